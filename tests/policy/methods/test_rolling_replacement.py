@@ -26,10 +26,10 @@ from tests.support.policy.rolling_replacement import (
 from tests.support.pool_kinds import BOTH_KINDS
 from unmoor.model import names
 from unmoor.model.config.settings import Settings
+from unmoor.policy.disruption.command_reasons import format_reason, has_cause
 from unmoor.policy.disruption.types import MAX_COMMAND_NODES
 from unmoor.policy.methods import expiration
 from unmoor.policy.methods import registry as methods_registry
-from unmoor.policy.methods.rolling_replacement import format_reason, has_cause
 from unmoor.policy.verdict import Method, Reason
 
 pytestmark = BOTH_KINDS

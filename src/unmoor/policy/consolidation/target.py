@@ -8,13 +8,11 @@ from functools import cached_property
 from unmoor.model.disruption import Disruption
 from unmoor.model.karpenter.node_pool import NodePool
 from unmoor.model.kinds import NODE_POOLS
-from unmoor.model.state.snapshot import View
 from unmoor.policy import observe_mode, pause
 from unmoor.policy.consolidation.estimate import rank_nodes
 from unmoor.policy.disruption.context import DisruptionContext
 from unmoor.policy.disruption.health import workload_recovery
 from unmoor.policy.disruption.schedules import budgets
-from unmoor.policy.disruption.selection.eligibility import is_lasting_pdb_block
 from unmoor.policy.disruption.types import Candidate, CandidateScan
 from unmoor.policy.disruption.workloads import do_not_disrupt
 from unmoor.policy.disruption.worth import objective
@@ -22,7 +20,6 @@ from unmoor.policy.modes import get_mode, is_ranked, uses_soft_taints
 from unmoor.policy.provisioning.reservations import find_pending_moves
 from unmoor.policy.verdict import Method, Reason, Verdict
 
-BRIEF_BLOCKERS = frozenset({Reason.TTL_NOT_EXPIRED, Reason.NOMINATED, Reason.PDB_BLOCKED})
 BRIEF_S = 600.0
 """A node that has to wait longer for ``consolidateAfter`` stays for now, so its room is used."""
 
@@ -42,7 +39,7 @@ class Target:
         soon = [
             candidate
             for result in self._scan.results
-            if all(_is_brief(ctx.view, verdict) for verdict in result.verdicts)
+            if all(_is_brief(verdict) for verdict in result.verdicts)
             and (candidate := ctx.candidate_cache.candidates.get(result.verdict.subject.name))
             and candidate.pods
             and not _is_protected(ctx, candidate)
@@ -124,9 +121,9 @@ def find_soon_deleted(ctx: DisruptionContext, name: str) -> Candidate | None:
     return candidate if (is_new or waits) and not _is_protected(ctx, candidate) else None
 
 
-def _is_brief(view: View, verdict: Verdict) -> bool:
+def _is_brief(verdict: Verdict) -> bool:
     is_short = float(verdict.evidence.get("left_s", 0)) <= BRIEF_S
-    return verdict.reason in BRIEF_BLOCKERS and is_short and not is_lasting_pdb_block(view, verdict)
+    return verdict.ends_soon or (verdict.reason is Reason.TTL_NOT_EXPIRED and is_short)
 
 
 def _is_protected(ctx: DisruptionContext, candidate: Candidate) -> bool:

@@ -13,19 +13,12 @@ from unmoor.model.moment import MINUTE
 from unmoor.policy.disruption.context import DisruptionContext
 from unmoor.policy.disruption.schedules import domains
 from unmoor.policy.disruption.schedules.domains import Domain
-from unmoor.policy.disruption.selection.eligibility import is_lasting_pdb_block
 from unmoor.policy.disruption.types import Candidate, CandidateScan, reject_candidate
 from unmoor.policy.verdict import Method, Reason, Verdict
 
 BRIEF_S = 10 * MINUTE
 """A wait without a known end holds up other domains for this long after the last command."""
 _TIMED_WAITS = frozenset({Reason.PACE, Reason.ROLLOUT_WAITING})
-_BRIEF_WAITS = _TIMED_WAITS | {
-    Reason.BUDGET_EXHAUSTED,
-    Reason.CONCURRENCY_LIMIT,
-    Reason.NOMINATED,
-    Reason.PDB_BLOCKED,
-}
 
 
 class DomainOrder:
@@ -83,5 +76,6 @@ class DomainOrder:
         if verdict.reason in _TIMED_WAITS and "until" in verdict.evidence:
             return True
         is_recent = last.ended_at is None or self._ctx.moment.is_recent(last.ended_at, BRIEF_S)
-        is_brief = verdict.reason in _BRIEF_WAITS
-        return is_recent and is_brief and not is_lasting_pdb_block(self._ctx.view, verdict)
+        # A node that waits for a domain or a command must not hold up others in turn.
+        is_queued = verdict.reason in {Reason.OTHER_DOMAIN, Reason.COMMAND_RUNNING}
+        return is_recent and verdict.ends_soon and not is_queued

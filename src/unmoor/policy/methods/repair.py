@@ -13,6 +13,7 @@ from unmoor.model.core.node import Node
 from unmoor.model.duration import format_duration
 from unmoor.model.moment import Moment, rfc3339
 from unmoor.model.validation import truncate_text
+from unmoor.policy.disruption.command_reasons import format_reason
 from unmoor.policy.disruption.context import DisruptionContext
 from unmoor.policy.disruption.health import node_health
 from unmoor.policy.disruption.holds import table
@@ -45,7 +46,7 @@ def propose(ctx: DisruptionContext) -> Proposal:
     proposal = rolling_replacement.propose(ctx, ROLLING_METHOD, scan, reasons)
     if proposal.command is None and (found := _find_held_by_limits(ctx, scan, proposal)):
         work = "no pod on it is ready, and its pool's limits allow a replacement only afterwards"
-        reason = rolling_replacement.format_reason(reasons[found.node.uid], work)
+        reason = format_reason(reasons[found.node.uid], work)
         return build_proposal(scan, [found], reason)
     return proposal
 

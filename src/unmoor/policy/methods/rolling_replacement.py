@@ -13,8 +13,7 @@ the pool has enough other nodes with room. Turning off ``unmoor.softTaints`` dis
 
 from __future__ import annotations
 
-import re
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from itertools import islice
 
 import msgspec
@@ -28,9 +27,11 @@ from unmoor.model.karpenter.node_claim import NodeClaim
 from unmoor.model.moment import Moment
 from unmoor.policy import observe_mode
 from unmoor.policy.disruption import concurrency
+from unmoor.policy.disruption.command_reasons import format_reason, strip_names
 from unmoor.policy.disruption.context import DisruptionContext
 from unmoor.policy.disruption.health import rollout
-from unmoor.policy.disruption.holds import budget_accounting, local_data
+from unmoor.policy.disruption.holds import budget_accounting, local_data, table
+from unmoor.policy.disruption.holds.types import Deadline
 from unmoor.policy.disruption.schedules import max_wait
 from unmoor.policy.disruption.schedules.drain_timing import find_in_other_domains
 from unmoor.policy.disruption.selection import batches, causes, eligibility
@@ -90,10 +91,7 @@ def find_due_nodes(ctx: DisruptionContext, spec: RollingMethod) -> list[Node]:
     """Return the nodes that a method should disrupt and that are at most briefly blocked."""
     view, nodes = ctx.view, []
     for result in eligibility.scan_pass(ctx, spec.method, spec.should_disrupt).results:
-        if result.candidate is None and any(
-            v.reason not in TRANSIENT_BLOCKERS or eligibility.is_lasting_pdb_block(view, v)
-            for v in result.verdicts
-        ):
+        if result.candidate is None and not all(v.ends_soon for v in result.verdicts):
             continue
         node = view.node(result.verdict.subject.name)
         node_pool = None if node is None else view.node_pool(node.node_pool_name)
@@ -193,16 +191,6 @@ def check_other_controller(candidate: Candidate, spec: RollingMethod) -> Verdict
     )
 
 
-def format_reason(cause: str, work: str) -> str:
-    """Join the parts of ``spec.reason``. Stored Disruptions have this format: do not change it."""
-    return f"{cause}; {work}"
-
-
-def has_cause(reason: str, cause: str) -> bool:
-    """Check whether ``format_reason`` built ``reason`` from ``cause``."""
-    return reason.startswith(format_reason(cause, ""))
-
-
 def propose(
     ctx: DisruptionContext, spec: RollingMethod, scan: CandidateScan, reasons: Mapping[str, str]
 ) -> Proposal:
@@ -266,7 +254,10 @@ def _block(
 ) -> Verdict:
     """Return the verdict for a rejection, with a deadline if it would not stop Karpenter."""
     view, verdict = ctx.view, block_candidate(candidate, spec.method, rejection)
-    is_limited = rejection.reason in max_wait.LIMITED_REASONS or _PREDICTED in rejection.evidence
+    is_limited = (
+        rejection.reason in table.list_reasons(Deadline.MAX_WAIT)
+        or _PREDICTED in rejection.evidence
+    )
     if rejection.reason is Reason.PODS_UNSCHEDULABLE and not is_limited:
         is_limited = unsimulated.find_first_gap(view, candidate.pods) is not None or (
             spec.method is not Method.DRIFT and bool(ctx.find_unschedulable(candidate.node.name))
@@ -419,13 +410,6 @@ def _plan_batch(
                 return batch, option
         batch = batch[: len(batch) // 2]
     return None
-
-
-def strip_names(text: str, object_names: Iterable[str]) -> str:
-    """Replace the names with a placeholder, so that messages about two nodes can be compared."""
-    for name in sorted(filter(None, object_names), key=len, reverse=True):
-        text = re.sub(rf"(?<![\w.-]){re.escape(name)}(?![\w.-])", "it", text)
-    return text
 
 
 def _check_blocked(

@@ -50,7 +50,7 @@ SETTING = "unmoor.maxWaitingRatio"
 MIN_HORIZON_S = 72 * HOUR
 """A protected pod is awaited for ``unmoor.maxWait``, but a short one must not starve its node."""
 AWAITED_REASONS = frozenset({Reason.RUNNING_WORK, Reason.DO_NOT_EVICT})
-_TOLERATED_REASONS = AWAITED_REASONS | rolling_replacement.TRANSIENT_BLOCKERS
+_TOLERATED_REASONS = AWAITED_REASONS | {Reason.PDB_BLOCKED, Reason.NOMINATED}
 
 
 class WaitingNode(NamedTuple):

@@ -40,7 +40,6 @@ from unmoor.policy.disruption.types import Candidate, CandidateScan
 from unmoor.policy.disruption.workloads import do_not_disrupt
 from unmoor.policy.methods import registry as methods_registry
 from unmoor.policy.methods.registry import MethodSpec
-from unmoor.policy.methods.rolling_replacement import TRANSIENT_BLOCKERS
 from unmoor.policy.modes import get_mode, is_ranked, uses_soft_taints
 from unmoor.policy.orchestration.placement_accuracy import resolve_node_name
 from unmoor.policy.verdict import Reason
@@ -235,13 +234,11 @@ def _find_leaving(
 ) -> Iterator[str]:
     """Yield the nodes that the method should remove, unless something keeps them for long."""
     scan = spec.screen(ctx, eligibility.scan_pass(ctx, spec.method, spec.should_disrupt))
-    brief = {*TRANSIENT_BLOCKERS, Reason.TTL_NOT_EXPIRED}
-    is_lasting = eligibility.is_lasting_pdb_block
     found = [
         candidate
         for result in scan.results
-        if result.candidate or all(verdict.reason in brief for verdict in result.verdicts)
-        if result.candidate or not any(is_lasting(ctx.view, verdict) for verdict in result.verdicts)
+        if result.candidate
+        or all(v.ends_soon or v.reason is Reason.TTL_NOT_EXPIRED for v in result.verdicts)
         if (candidate := ctx.candidate_cache.candidates.get(result.verdict.subject.name))
         and candidate.node_pool.name in pools
     ]

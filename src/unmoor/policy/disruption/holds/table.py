@@ -11,6 +11,7 @@ from unmoor.model import kinds
 from unmoor.policy.disruption.holds import (
     budget_accounting,
     circuit_breakers,
+    drift_holds,
     local_data,
     node_backoff,
     node_state,
@@ -311,8 +312,18 @@ SCREENS = (
         node=repair_holds.check,
         methods=frozenset({Method.REPAIR}),
     ),
+    Rule(
+        "drift",
+        _SAFEGUARD,
+        "too many nodes have drifted, a selector matches nothing, or a replacement has drifted too",
+        (Reason.TOO_MANY_DRIFTED, Reason.SELECTOR_UNRESOLVED, Reason.REPLACEMENT_DRIFTED),
+        _only_proposals("the command evicts nothing unless its own replacements become ready"),
+        pool=drift_holds.check_pool,
+        node=drift_holds.check_node,
+        methods=frozenset({Method.DRIFT}),
+    ),
 )
-"""What holds one method as a whole. No wait of a node starts meanwhile."""
+"""What holds repair or drift as a whole. No wait of a node starts meanwhile."""
 
 TURNS = (
     Rule(
@@ -429,3 +440,9 @@ def select_by_action(
     stage: Stage, *actions: Action, rules: tuple[Rule, ...] = RULES
 ) -> tuple[Rule, ...]:
     return tuple(rule for rule in rules if rule.get_cell(stage) in actions)
+
+
+@cache
+def list_reasons(deadline: Deadline) -> frozenset[Reason]:
+    """Return the reasons of the rules that yield to this deadline."""
+    return frozenset(reason for r in RULES if r.yields_to is deadline for reason in r.reasons)
