@@ -84,7 +84,7 @@ def find_start_blockers(view: View, waiting: Disruption | None = None) -> dict[s
         counted = _filter_serial(active) if not has_concurrent else []
     blockers = {c.name: f"disruption {c.name} is {c.phase} and must finish first" for c in counted}
     for command in active:
-        if command.name not in blockers and (cause := _explain_unknown_usage(view, command)):
+        if command.name not in blockers and (cause := _explain_unknown_usage(command)):
             blockers[command.name] = f"disruption {command.name} {cause}"
     return blockers | dict(_find_repeated_stalls(view, running))
 
@@ -93,25 +93,13 @@ def _filter_serial(commands: Iterable[Disruption]) -> list[Disruption]:
     return [command for command in commands if not command.spec.is_concurrent]
 
 
-def _explain_unknown_usage(view: View, command: Disruption) -> str:
+def _explain_unknown_usage(command: Disruption) -> str:
     """Say why the command's use of budgets, limits or capacity is not known yet, or return ""."""
     if command.phase is DisruptionPhase.PENDING:
         return "must pass validation first"
     if command.phase is DisruptionPhase.LAUNCHING:
         is_created = all(r.name in command.status.launched for r in command.replacements)
         return "" if is_created else "must create its replacements first"
-    since = command.metadata.creation_timestamp
-    for workload in workload_recovery.find_unrecovered(view, command.moved, since):
-        if workload.unschedulable_pod:
-            return f"has moved pod {workload.unschedulable_pod}, which is unschedulable"
-    return workload_recovery.describe_uncreated(view, command)
-
-
-def describe_uncreated_pods(view: View) -> str:
-    """Name a running command whose evicted pods have not been created again, or return ""."""
-    for command in list_running(view):
-        if not command.stall and (cause := workload_recovery.describe_uncreated(view, command)):
-            return f"disruption {command.name} {cause}"
     return ""
 
 

@@ -74,14 +74,17 @@ def test_breaker_is_open_during_startup_delay(after_s: float, *, is_open: bool) 
 
 
 def command_with_moved_pods(ended_s: float) -> Any:
-    owner = MovedOwner(kind="Rollout", namespace="shop", name="web", uid="uid-Rollout-web", ready=1)
+    owners = tuple(
+        MovedOwner(kind="Rollout", namespace="shop", name=name, uid=f"uid-Rollout-{name}", ready=1)
+        for name in ("web", "api")
+    )
     command = builders.disruption(
         "consolidation-1", phase=DisruptionPhase.SUCCEEDED, finished_at=at(ended_s)
     )
     return builders.replace_fields(
         command,
         metadata=builders.replace_fields(command.metadata, creation_timestamp=at(-900)),
-        spec=builders.replace_fields(command.spec, moved=(owner,)),
+        spec=builders.replace_fields(command.spec, moved=owners),
     )
 
 
@@ -96,16 +99,24 @@ def command_with_moved_pods(ended_s: float) -> Any:
         (0, (), False),
     ],
 )
-def test_breaker_opens_while_moved_pod_is_unschedulable(
+def test_breaker_opens_while_moved_pods_of_two_workloads_are_unschedulable(
     ended_s: float, conditions: tuple[Any, ...], *, is_open: bool
 ) -> None:
-    owners = (builders.owner("Rollout", "web"),)
-    unschedulable = pod(
-        on="", phase="Pending", conditions=conditions, owners=owners, created_at=at(-20)
-    )
+    pending = [
+        pod(
+            f"{name}-1",
+            on="",
+            phase="Pending",
+            conditions=conditions,
+            owners=(builders.owner("Rollout", name),),
+            created_at=at(-20),
+        )
+        for name in ("web", "api")
+    ]
 
-    messages = open_breakers(command_with_moved_pods(ended_s), unschedulable)
+    messages = open_breakers(command_with_moved_pods(ended_s), *pending)
 
+    assert not open_breakers(command_with_moved_pods(ended_s), pending[0])
     assert bool(messages) is is_open
     if messages:
         assert messages[0].startswith("pod shop/web-1, moved by consolidation-1, is unschedulable")

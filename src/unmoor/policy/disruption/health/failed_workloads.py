@@ -26,8 +26,6 @@ MIN_DOWN_S = 1 * MINUTE
 """A workload that has had no ready pod for this long counts for the breaker, unless it is known to
 be slow. It may only be pulling its image, so it is not reported yet.
 """
-MIN_FAILED_WORKLOADS = 2
-"""One broken workload is normal, and holds only its own nodes."""
 MIN_HOLD_S, MAX_HOLD_S = 30 * MINUTE, 8 * HOUR
 """The breaker stays open this long after a command, and twice as long after each further one."""
 MAX_REFUSED_HOLD_S = 72 * HOUR
@@ -155,7 +153,7 @@ def find_breaker(view: View, moment: Moment) -> RecoveryBreaker | None:
         for found in list_failed(view, moment)
         if workload_recovery.lacks_pods(view, found.workload) or not found.command.spec.revisions
     ]
-    if len(failed) < MIN_FAILED_WORKLOADS:
+    if not workload_recovery.are_several(view, (found.workload.owner for found in failed)):
         return None
     successes = [
         c.created_at for c in view.all(DISRUPTIONS).values() if _has_recovered_workloads(c)
@@ -166,7 +164,7 @@ def find_breaker(view: View, moment: Moment) -> RecoveryBreaker | None:
         if moment.is_recent(found.command.ended_at or moment.wall, MIN_HOLD_S)
         or not any(created_at > found.command.created_at for created_at in successes)
     ]
-    if len(failed) < MIN_FAILED_WORKLOADS:
+    if not workload_recovery.are_several(view, (found.workload.owner for found in failed)):
         return None
     ends = {found.command.name: found.command.ended_at for found in failed}
     if None in ends.values():

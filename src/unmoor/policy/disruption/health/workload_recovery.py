@@ -166,14 +166,15 @@ def awaits_node(view: View, pod: Pod, moment: Moment) -> bool:
     )
 
 
-def find_stranded_pod(view: View, command: Disruption, moment: Moment) -> str:
-    """Name an unschedulable pod that the command has moved, and for which no node is coming."""
+def find_stranded_pods(
+    view: View, command: Disruption, moment: Moment
+) -> Iterator[tuple[MovedOwner, str]]:
+    """Name each unschedulable pod that the command has moved, and for which no node is coming."""
     for workload in find_unrecovered(view, command.moved):
         for pod in view.unready_pods_owned_by(workload.owner.uid):
             is_pending = pod.is_unschedulable and not (pod.node_name or pod.is_deleting)
             if is_pending and may_have_moved(command, pod) and not awaits_node(view, pod, moment):
-                return "/".join(pod.key)
-    return ""
+                yield workload.owner, "/".join(pod.key)
 
 
 def get_timeout_s(view: View, moved: Iterable[MovedOwner], key: str = RECOVERY_TIMEOUT) -> float:
@@ -241,19 +242,29 @@ def lacks_pods(view: View, workload: UnrecoveredWorkload) -> bool:
     """
     owner = workload.owner
     if owner.kind == REPLICA_SETS.kind:
-        return len(workload_health.list_replicas(view, owner.uid)) < workload.desired
+        created = len(workload_health.list_replicas(view, owner.uid))
+        return created + count_released(view, owner) < workload.desired
     return owner.kind == STATEFUL_SETS.kind and not view.count_unready_pods(owner.uid)
 
 
-def describe_uncreated(view: View, command: Disruption) -> str:
-    """Name an owner that has not replaced the pods which the command has evicted, or return ""."""
-    found = find_unrecovered(view, command.moved) if command.is_evicting else ()
-    owner = next((workload.owner for workload in found if lacks_pods(view, workload)), None)
-    if owner is None:
-        return ""
-    return (
-        f"has evicted pods that {owner.kind} {owner.namespace}/{owner.name} has not created again"
+def count_released(view: View, owner: MovedOwner) -> int:
+    """Count the pods that a surge has taken from the owner. They still serve."""
+    owned = view.pods_owned_by(get_workload_uid(view, owner))
+    return sum(pod.is_released and pod.is_ready and not pod.is_deleting for pod in owned)
+
+
+def get_workload_uid(view: View, owner: MovedOwner) -> str:
+    """Return the same UID for all ReplicaSets of one parent, which fail for the same causes."""
+    replica_set = view.get(REPLICA_SETS, owner.name, owner.namespace)
+    parent = (
+        replica_set.metadata.controller if replica_set and replica_set.uid == owner.uid else None
     )
+    return parent.uid if parent else owner.uid
+
+
+def are_several(view: View, owners: Iterable[MovedOwner]) -> bool:
+    """Return whether these are several workloads. One is no evidence about the whole cluster."""
+    return len({get_workload_uid(view, owner) for owner in owners}) > 1
 
 
 class LostReplicas:

@@ -3,7 +3,7 @@
 | condition | rationale |
 |---|---|
 | many nodes are NotReady | fewer nodes do not help (``unmoor.maxNotReadyRatio``) |
-| moved pods are unschedulable | the last simulation was wrong, so the next may be too |
+| moved pods of several workloads are unschedulable | the next simulation may be wrong too |
 | several evicted workloads do not recover | the next eviction may fail for the same reason |
 | the controller just started | its view may be incomplete (``unmoor.startupDelay``) |
 | a Prometheus query fires or fails | an incident may be under way (``unmoor.alertQuery``) |
@@ -26,7 +26,6 @@ from unmoor.model.kinds import DISRUPTIONS
 from unmoor.model.moment import add_seconds, rfc3339
 from unmoor.model.state.snapshot import View
 from unmoor.policy.beside import permission
-from unmoor.policy.disruption import concurrency
 from unmoor.policy.disruption.health import alerts, failed_workloads, workload_recovery
 from unmoor.policy.disruption.holds.types import HoldContext
 from unmoor.policy.modes import get_mode
@@ -72,8 +71,6 @@ def check_failed_workloads(ctx: HoldContext) -> Iterator[Hold]:
     if breaker := failed_workloads.find_breaker(view, ctx.moment):
         is_early = any(found.is_early for found in breaker.failed)
         yield Hold(_OPEN, breaker.message, "", Ends.WITH_CAUSE, breaker.until, may_wait=is_early)
-    elif command and (cause := concurrency.describe_uncreated_pods(view)):
-        yield Hold(Reason.COMMAND_RUNNING, cause, "", Ends.SOON)
 
 
 def check_not_ready(ctx: HoldContext) -> Iterator[Hold]:
@@ -96,24 +93,21 @@ def check_not_ready(ctx: HoldContext) -> Iterator[Hold]:
 
 
 def check_unschedulable_pods(ctx: HoldContext) -> Iterator[Hold]:
-    """Open the breaker while a pod that a command moved is unschedulable.
+    """Open the breaker while the moved pods of several workloads are unschedulable.
 
-    It closes at the latest ``timing.workloadRecoveryTimeout`` after that command ended.
+    A pod counts for ``timing.workloadRecoveryTimeout`` after its command ended.
     """
-    view, moment = ctx.view, ctx.moment
-    limit_s = view.settings.timing.workload_recovery_timeout_s
-    for command in view.sorted(DISRUPTIONS):
-        finished_at = command.status.finished_at
-        if finished_at is None or not moment.is_recent(finished_at, limit_s):
-            continue
-        if not workload_recovery.has_moved_pods(view, command):
-            continue
-        if pod := workload_recovery.find_stranded_pod(view, command, moment):
-            until = add_seconds(finished_at, limit_s).replace(microsecond=0)
-            message = (
-                f"pod {pod}, moved by {command.name}, is unschedulable: "
-                f"add capacity for it, or wait {format_duration(limit_s)} after that command "
-                f"(until {rfc3339(until)})"
-            )
-            yield Hold(_OPEN, message, "", Ends.WITH_CAUSE, until)
-            return
+    view, limit_s = ctx.view, ctx.view.settings.timing.workload_recovery_timeout_s
+    stranded = [
+        (add_seconds(finished_at, limit_s).replace(microsecond=0), command.name, pod, owner)
+        for command in view.sorted(DISRUPTIONS)
+        if (finished_at := command.status.finished_at)
+        and ctx.moment.is_recent(finished_at, limit_s)
+        if workload_recovery.has_moved_pods(view, command)
+        for owner, pod in workload_recovery.find_stranded_pods(view, command, ctx.moment)
+    ]
+    if workload_recovery.are_several(view, (owner for *_, owner in stranded)):
+        until, name, pod, _ = max(stranded, key=lambda found: found[0])
+        cause = f"pod {pod}, moved by {name}, is unschedulable, as is one of another workload"
+        remedy = f"add capacity for them, or wait until {rfc3339(until)}"
+        yield Hold(_OPEN, cause, remedy, Ends.WITH_CAUSE, until)

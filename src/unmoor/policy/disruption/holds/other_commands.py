@@ -21,17 +21,17 @@ def check_apply_only(ctx: HoldContext) -> Iterator[Hold]:
 
 def check_start(ctx: HoldContext) -> Iterator[Hold]:
     for name, cause in concurrency.find_start_blockers(ctx.view).items():
-        yield _build(ctx.view.all(DISRUPTIONS)["", name], cause)
+        yield build_hold(ctx.view.all(DISRUPTIONS)["", name], cause)
 
 
 def check_locks(ctx: HoldContext, candidate: Candidate) -> Iterator[Hold]:
     if conflict := ctx.state.locks.find_conflict(candidate):
         command, clause = conflict
         state = "stalled" if command.stall else "running"
-        yield _build(command, f"it waits for the {state} disruption {command.name}, {clause}")
+        yield build_hold(command, f"it waits for the {state} disruption {command.name}, {clause}")
 
 
-def _build(command: Disruption, cause: str) -> Hold:
+def build_hold(command: Disruption, cause: str) -> Hold:
     return Hold(
         Reason.COMMAND_RUNNING,
         cause,

@@ -13,6 +13,7 @@ from unmoor.policy.disruption.holds import (
     circuit_breakers,
     drift_holds,
     local_data,
+    missing_pods,
     node_backoff,
     node_state,
     other_commands,
@@ -106,7 +107,7 @@ BREAKERS = (
     Rule(
         "moved-pods-pending",
         _BREAKERS,
-        "a pod that a command moved is unschedulable",
+        "the moved pods of several workloads are unschedulable",
         (Reason.CIRCUIT_BREAKER_OPEN,),
         _only_proposals("validation keeps room for pending pods"),
         cluster=circuit_breakers.check_unschedulable_pods,
@@ -405,6 +406,17 @@ TURNS = (
         (Reason.COMMAND_RUNNING,),
         Stages(RECHECK, _STARTED, _STARTED, _STARTED),
         node=other_commands.check_locks,
+    ),
+    Rule(
+        "missing-pods",
+        _CONCURRENCY,
+        "a pod that a running command evicted has not been created again, or is unschedulable",
+        (Reason.COMMAND_RUNNING,),
+        Stages(RECHECK, RECHECK, _OWN_PODS, _OWN_PODS),
+        cluster=missing_pods.check_cluster,
+        pool=missing_pods.check_pool,
+        node=missing_pods.check_node,
+        methods=_VOLUNTARY - {Method.EMPTINESS},
     ),
 )
 """What makes a candidate wait for its turn. A pass reports only the first."""
