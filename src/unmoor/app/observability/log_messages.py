@@ -36,6 +36,7 @@ from unmoor.runtime.trace import EffectOutcome, StepRecord, describe_effect
 
 ERROR_REASONS = frozenset(
     (
+        Reason.RULE_FAILED,
         Reason.UNPLACEABLE,
         Reason.CREATION_REJECTED,
         Reason.TYPES_UNKNOWN,

@@ -10,6 +10,7 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
+from functools import partial
 from typing import Any
 
 import msgspec
@@ -36,9 +37,13 @@ from unmoor.policy import pause
 from unmoor.policy.disruption import concurrency
 from unmoor.policy.disruption.capacity.simulation import SimulationCache
 from unmoor.policy.disruption.health import pool_breaker, zone_outage
+from unmoor.policy.disruption.holds import table
+from unmoor.policy.disruption.holds.find import find_holds
+from unmoor.policy.disruption.holds.types import HoldContext
+from unmoor.policy.disruption.types import build_failure
 from unmoor.policy.methods import registry as methods_registry
 from unmoor.policy.ranking.ranks import Ranking
-from unmoor.policy.verdict import Method, Reason, Verdict
+from unmoor.policy.verdict import Method, Reason, Scope, Verdict
 
 
 class Memory(msgspec.Struct, frozen=True):
@@ -82,7 +87,7 @@ def report_pauses(view: View, moment: Moment) -> Step[Any]:
         for subject, paused in pauses.items()
         if paused is not None
     )
-    return report_step(*verdicts)
+    return join(report_step(*verdicts), Step(metrics=tuple(pause_gauges(view, moment))))
 
 
 def command_gauges(commands: Sequence[Disruption]) -> Iterator[MetricSample]:
@@ -118,13 +123,7 @@ def reconcile(view: View, key: str, memory: Memory | None, moment: Moment) -> St
     state = memory or Memory()
     state.simulator.drop_stale_views(view)
     running = concurrency.list_running(view)
-    metrics = (*pause_gauges(view, moment), *command_gauges(running))
-    step: Step[Any] = join(cleanup.clean_up(view, moment), Step(metrics=metrics))
-    step = join(join(step, rollout.reconcile(view, moment)), report_pool_breakers(view, moment))
-    step = join(step, report_outages(view, moment))
-    step = join(step, report_pauses(view, moment))
-    step = join(step, gone_nodes.report_stuck_claims(view, moment))
-    step = join(step, recovery.reconcile(view, moment))
+    step: Step[Any] = join(_run_upkeep(view, moment), Step(metrics=tuple(command_gauges(running))))
     commands = [] if view.identity.is_observing else running
     memories: dict[str, phases.Memory] = {}
     for command in commands:
@@ -133,15 +132,49 @@ def reconcile(view: View, key: str, memory: Memory | None, moment: Moment) -> St
         if len(step.effects) + len(result.effects) > MAX_EFFECTS:
             result = Step(wake_at=moment.after(view.settings.timing.disruption_requeue_delay_s))
         step, memories[command.uid] = join(step, result), result.memory or previous
-    ranked = rank_if_due(view, state.ranking, state.commands, state.simulator, moment)
+    ranked = _isolate(
+        view, partial(rank_if_due, view, state.ranking, state.commands, state.simulator, moment)
+    )
     step = join(step, ranked)
     state = msgspec.structs.replace(state, commands=memories, ranking=ranked.memory)
     # The search also waits while running commands use over half of a step's effects.
-    if commands and (len(step.effects) > MAX_EFFECTS // 2 or concurrency.find_start_blockers(view)):
+    holds = (
+        find_holds(HoldContext(view, moment), None, table.select("command-order"))
+        if commands
+        else []
+    )
+    if holds or (commands and len(step.effects) > MAX_EFFECTS // 2):
+        failures = [hold for hold in holds if hold.reason is Reason.RULE_FAILED]
+        step = join(step, proposer.report_holds(view, failures))
         return join(step, Step(memory=msgspec.structs.replace(state, search_at=0.0)))
     # Nodes that this step uncordons still carry the disruption annotation in this view, so they
     # cannot become candidates before the next pass.
     return join(step, _propose_if_due(view, commands, state, moment))
+
+
+def _run_upkeep(view: View, moment: Moment) -> Step[Any]:
+    """Prune, record and report. These steps evaluate rules for all pools, but start no eviction."""
+    step = Step[Any]()
+    for run in (
+        cleanup.clean_up,
+        rollout.reconcile,
+        report_pool_breakers,
+        report_outages,
+        report_pauses,
+        gone_nodes.report_stuck_claims,
+        recovery.reconcile,
+    ):
+        step = join(step, _isolate(view, partial(run, view, moment)))
+    return step
+
+
+def _isolate(view: View, run: partial[Step[Any]]) -> Step[Any]:
+    """Report an error instead of raising it, so that one pool does not stop all commands."""
+    try:
+        return run()
+    except Exception as error:  # noqa: BLE001 - the table holds the nodes that it concerns
+        name = f"{run.func.__module__.rpartition('.')[2]}.{run.func.__name__}"
+        return proposer.report_holds(view, [build_failure(name, Scope.CLUSTER, error)])
 
 
 def _orchestrate(

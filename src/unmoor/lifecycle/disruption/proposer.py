@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Collection, Iterable, Iterator
+from typing import Any
 
 import msgspec
 
@@ -66,11 +67,12 @@ MAX_EVENTS_PER_PASS = 100
 def reconcile(view: View, memory: Memory, moment: Moment) -> Step[Memory]:
     breakers = find_open_breakers(view, moment, memory.simulator.get_first_pass_time(moment))
     breakers += find_holds(HoldContext(view, moment), None, table.select("apply-only"))
-    if causes := tuple(breaker.message for breaker in breakers):
+    if breakers:
         exempt = get_exempt_methods(view, breakers)
         memory = msgspec.structs.replace(memory, idle=None)
         rest = _search(view, memory, moment, exempt) if exempt else _untaint(view, memory, moment)
-        step = join(_report_circuit_breakers(view, causes, memory, moment), rest)
+        report = report_holds(view, breakers, "disruption is on hold: ")
+        step = join(join(report, Step(memory=memory, wake_at=_next_pass_at(view, moment))), rest)
     else:
         step = _search(view, memory, moment)
     return join(step, Step(metrics=tuple(circuit_breaker_gauges(view, breakers))))
@@ -244,22 +246,21 @@ def _merge_proposals(first: Proposal, second: Proposal) -> Proposal:
     )
 
 
-def _report_circuit_breakers(
-    view: View, causes: tuple[str, ...], memory: Memory, moment: Moment
-) -> Step[Memory]:
-    """Report open circuit breakers on the settings ConfigMap, which holds their thresholds."""
-    verdicts = tuple(
+def report_holds(view: View, holds: Iterable[Hold], lead_in: str = "") -> Step[Any]:
+    """Report holds of the whole cluster on the settings ConfigMap, which has their thresholds."""
+    verdicts = (
         Verdict(
             subject=CONFIG_MAPS.ref(view.identity.settings_name, view.identity.namespace),
             method=Method.LIFECYCLE,
-            reason=Reason.CIRCUIT_BREAKER_OPEN,
-            message=f"disruption is on hold: {cause}",
+            reason=hold.reason,
+            message=lead_in + hold.message,
             event="DeprovisioningHeld",
             is_warning=True,
+            hold=hold,
         )
-        for cause in causes
+        for hold in holds
     )
-    return join(Step(memory=memory), report_step(*verdicts, wake_at=_next_pass_at(view, moment)))
+    return report_step(*verdicts)
 
 
 def _next_events(proposal: Proposal, offset: int) -> tuple[tuple[Publish, ...], int]:

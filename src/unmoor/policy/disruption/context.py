@@ -22,6 +22,7 @@ from unmoor.model.core.node import Node
 from unmoor.model.core.pod import Pod
 from unmoor.model.disruption import Disruption
 from unmoor.model.formatting import pluralize
+from unmoor.model.karpenter.node_pool import NodePool
 from unmoor.model.kinds import DISRUPTIONS, NODE_POOLS, NODES
 from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
@@ -37,9 +38,11 @@ from unmoor.policy.disruption.capacity.simulation import (
 )
 from unmoor.policy.disruption.health import pool_backoff, pool_breaker, rollout, zone_outage
 from unmoor.policy.disruption.schedules import max_wait
+from unmoor.policy.disruption.types import RemovalRejection, build_failure
 from unmoor.policy.disruption.work import WorkBudget
 from unmoor.policy.provisioning import offerings, pending_pods, reservations
 from unmoor.policy.provisioning.buffers import Buffers, read_buffers
+from unmoor.policy.verdict import Scope
 
 _T = TypeVar("_T")
 
@@ -135,8 +138,17 @@ class DisruptionContext:
     def rollouts(self) -> dict[str, rollout.Rollout]:
         """The rollouts in progress, by pool."""
         pools = self.view.sorted(NODE_POOLS)
-        found = {pool.name: rollout.get_rollout(self.view, pool, self.moment) for pool in pools}
+        found = {pool.name: self._get_rollout(pool) for pool in pools}
         return {name: state for name, state in found.items() if state}
+
+    def _get_rollout(self, pool: NodePool) -> rollout.Rollout | None:
+        try:
+            return rollout.get_rollout(self.view, pool, self.moment)
+        except Exception as error:  # noqa: BLE001 - the simulation of every pool reads this
+            hold = build_failure("rollout", Scope.POOL, error)
+            return rollout.Rollout(
+                rollout.Stage.WAITING, RemovalRejection(hold.reason, hold.message)
+            )
 
     @cached_property
     def pool_breakers(self) -> dict[str, pool_breaker.PoolBreaker]:

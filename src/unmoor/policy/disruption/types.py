@@ -6,6 +6,7 @@ replacements first. A pass proposes one command; other candidates get a verdict 
 
 from __future__ import annotations
 
+import traceback
 from collections.abc import Iterable, Mapping
 from datetime import datetime
 from itertools import chain
@@ -19,7 +20,8 @@ from unmoor.model.disruption import DisruptedNode
 from unmoor.model.karpenter.node_claim import NodeClaim
 from unmoor.model.karpenter.node_pool import NodePool
 from unmoor.model.kinds import object_ref
-from unmoor.policy.verdict import Ends, Hold, Method, Reason, Verdict
+from unmoor.model.validation import truncate_text
+from unmoor.policy.verdict import Ends, Hold, Method, Reason, Scope, Verdict
 
 BLOCKED_EVENT = "DeprovisioningBlocked"
 MAX_COMMAND_NODES = 1_000
@@ -273,3 +275,23 @@ def _next_command_verdict(candidate: Candidate, command: Command) -> Verdict:
     name = candidate.node.name
     message = f"node {name} is waiting for the command that disrupts {command.summary} to finish"
     return reject_candidate(candidate, command.method, Reason.AWAITING_NEXT_COMMAND, message)
+
+
+def build_failure(rule: str, scope: Scope, error: Exception) -> Hold:
+    """Return the hold that stands in for the result of a check that has raised an error."""
+    frame, line = [*traceback.walk_tb(error.__traceback__)][-1]
+    cause = (
+        f"the rule {rule} failed with {truncate_text(repr(error))} "
+        f"in {frame.f_globals.get('__name__')}, line {line}"
+    )
+    remedy = "report this as a bug of unmoor"
+    return Hold(
+        Reason.RULE_FAILED,
+        cause,
+        remedy,
+        Ends.BY_USER,
+        is_warning=True,
+        may_wait=False,
+        scope=scope,
+        rule=rule,
+    )

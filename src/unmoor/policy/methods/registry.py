@@ -145,7 +145,7 @@ def propose(ctx: DisruptionContext, only: Collection[str] = ()) -> Proposal:
     for spec in specs:
         if spec.is_cost_driven and ((is_rolling_out and not turn) or _awaits_domain(verdicts)):
             continue
-        proposal = spec.propose(ctx)
+        proposal = _propose_despite_failures(ctx, spec)
         if spec.may_use_down_zones and _lacks_room(proposal) and ctx.outages:
             proposal = spec.propose(ctx.without_outages())
         verdicts += proposal.verdicts
@@ -160,6 +160,28 @@ def propose(ctx: DisruptionContext, only: Collection[str] = ()) -> Proposal:
     if deferred is None or (deferred[0].is_cost_driven and _awaits_domain(verdicts)):
         return Proposal(verdicts=tuple(verdicts), eligible=eligible)
     return Proposal(_complete(ctx, *deferred), tuple(verdicts), eligible)
+
+
+def _propose_despite_failures(ctx: DisruptionContext, spec: MethodSpec) -> Proposal:
+    """A method reads some of what the rules read, for example to order its candidates.
+
+    If it fails where a rule fails too, it runs again without the nodes that this error holds.
+    """
+    try:
+        return spec.propose(ctx)
+    except Exception:
+        holds = HoldContext.for_pass(ctx, spec.method)
+        failed = {
+            name: to_verdict(candidate, spec.method, hold)
+            for name, candidate in ctx.candidate_cache.candidates.items()
+            for hold in find_holds(holds, candidate)
+            if hold.reason is Reason.RULE_FAILED
+        }
+        if not failed:
+            raise
+    ctx.candidate_cache.restrict(lambda node: node.name not in failed)
+    proposal = spec.propose(ctx)
+    return replace(proposal, verdicts=(*failed.values(), *proposal.verdicts))
 
 
 def _awaits_domain(verdicts: Iterable[Verdict]) -> bool:

@@ -44,6 +44,8 @@ LOST_ZONE_S = 4 * 3600.0
 """A failed node that is deleted counts for at most this long, until one is Ready in its zone."""
 CRASH_CALM_S = 600.0
 MIN_FAILED_NODES = 2
+COMMON_FAILURES = ("have not recovered", "is unschedulable")
+"""A circuit breaker with one of these texts needs several workloads as its cause."""
 WORKLOAD_REASONS = frozenset({"pods-cannot-start", "last-replica"})
 
 
@@ -79,9 +81,11 @@ class HoldCauseChecker:
 
     def _get_cause_end_s(self, verdict: Verdict) -> float | None:
         """Return until when the hold's cause may have lasted, or None for another verdict."""
+        if verdict.reason == "rule-failed":  # No state of the cluster justifies an error.
+            return -inf
         if verdict.reason == "zone-outage":
             return self._get_outage_end_s()
-        if verdict.reason == "braked" and "have not recovered" in verdict.message:
+        if verdict.reason == "braked" and any(text in verdict.message for text in COMMON_FAILURES):
             return self._get_common_failure_end_s()
         if verdict.reason not in WORKLOAD_REASONS or verdict.subject.kind != "Node":
             return None

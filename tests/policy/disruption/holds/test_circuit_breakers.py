@@ -102,7 +102,18 @@ def command_with_moved_pods(ended_s: float) -> Any:
 def test_breaker_opens_while_moved_pods_of_two_workloads_are_unschedulable(
     ended_s: float, conditions: tuple[Any, ...], *, is_open: bool
 ) -> None:
-    pending = [
+    pending = pending_pods(conditions)
+
+    messages = open_breakers(command_with_moved_pods(ended_s), *pending)
+
+    assert not open_breakers(command_with_moved_pods(ended_s), pending[0])
+    assert bool(messages) is is_open
+    if messages:
+        assert messages[0].startswith("pod shop/web-1, moved by consolidation-1, is unschedulable")
+
+
+def pending_pods(conditions: tuple[Any, ...] = UNSCHEDULABLE) -> list[Any]:
+    return [
         pod(
             f"{name}-1",
             on="",
@@ -114,24 +125,12 @@ def test_breaker_opens_while_moved_pods_of_two_workloads_are_unschedulable(
         for name in ("web", "api")
     ]
 
-    messages = open_breakers(command_with_moved_pods(ended_s), *pending)
-
-    assert not open_breakers(command_with_moved_pods(ended_s), pending[0])
-    assert bool(messages) is is_open
-    if messages:
-        assert messages[0].startswith("pod shop/web-1, moved by consolidation-1, is unschedulable")
-
-
-def pending_pod() -> Any:
-    owners = (builders.owner("Rollout", "web"),)
-    return pod(on="", phase="Pending", conditions=UNSCHEDULABLE, owners=owners, created_at=at(-20))
-
 
 def test_a_pod_from_after_the_recovery_is_not_blamed_on_the_command() -> None:
     command = command_with_moved_pods(-480)
     status = builders.replace_fields(command.status, drained_at=at(-500))
 
-    assert not open_breakers(builders.replace_fields(command, status=status), pending_pod())
+    assert not open_breakers(builders.replace_fields(command, status=status), *pending_pods())
 
 
 def test_a_moved_pod_that_waits_for_a_new_node_opens_no_breaker() -> None:
@@ -139,4 +138,4 @@ def test_a_moved_pod_that_waits_for_a_new_node_opens_no_breaker() -> None:
     metadata = builders.replace_fields(claim.metadata, creation_timestamp=at(-10))
     launched = builders.replace_fields(claim, metadata=metadata)
 
-    assert not open_breakers(command_with_moved_pods(0), pending_pod(), launched)
+    assert not open_breakers(command_with_moved_pods(0), *pending_pods(), launched)

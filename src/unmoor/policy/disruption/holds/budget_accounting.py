@@ -32,12 +32,13 @@ from unmoor.model.state.snapshot import View
 from unmoor.policy import observe_mode, ownership
 from unmoor.policy.disruption.context import DisruptionContext
 from unmoor.policy.disruption.health import stall, zone_outage
-from unmoor.policy.disruption.holds.types import HoldContext, Stage, build_failure
+from unmoor.policy.disruption.holds.types import HoldContext, Stage
 from unmoor.policy.disruption.schedules import budgets
 from unmoor.policy.disruption.schedules.budgets import AllowedDisruptions
 from unmoor.policy.disruption.schedules.drain_timing import find_in_other_domains
 from unmoor.policy.disruption.types import (
     Candidate,
+    build_failure,
 )
 from unmoor.policy.disruption.workloads import held_drains
 from unmoor.policy.ownership import is_managed_node

@@ -21,10 +21,9 @@ from unmoor.policy.disruption.holds.types import (
     HoldContext,
     Rule,
     Stage,
-    build_failure,
 )
 from unmoor.policy.disruption.schedules import max_wait
-from unmoor.policy.disruption.types import Candidate, to_verdict
+from unmoor.policy.disruption.types import Candidate, build_failure, to_verdict
 from unmoor.policy.termination import forced_drain
 from unmoor.policy.verdict import EVENTUAL_METHODS, Hold, Method, Reason, Scope, Verdict
 

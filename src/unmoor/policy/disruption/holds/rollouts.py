@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
+from msgspec.structs import replace
+
 from unmoor.model.karpenter.node_pool import NodePool
 from unmoor.policy.disruption.health import rollout
 from unmoor.policy.disruption.holds.types import HoldContext
@@ -15,7 +17,11 @@ def check_pool(ctx: HoldContext, pool: NodePool, _reason: str = "") -> Iterator[
     """A command is stopped only by a halt, since it may be the canary itself."""
     state = None if ctx.command else ctx.state.rollouts.get(pool.name)
     if state and state.stage is rollout.Stage.WAITING and state.rejection:
-        yield state.rejection.to_hold(Ends.SOON, has_event=False)
+        has_failed = state.rejection.reason is Reason.RULE_FAILED
+        hold = state.rejection.to_hold(
+            Ends.BY_USER if has_failed else Ends.SOON, has_event=has_failed
+        )
+        yield replace(hold, is_warning=has_failed)
     elif (state or ctx.command) and (halt := rollout.find_halt(ctx.view, pool, ctx.moment)):
         yield halt.rejection.to_hold(Ends.WITH_CAUSE, halt.remedy, has_event=False)
 

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import traceback
 from collections.abc import Callable, Iterable, Sequence
 from datetime import datetime
 from enum import StrEnum
@@ -21,14 +20,13 @@ from unmoor.model.karpenter.node_pool import NodePool, with_disruption
 from unmoor.model.kinds import Resource
 from unmoor.model.moment import Moment, rfc3339
 from unmoor.model.state.snapshot import View
-from unmoor.model.validation import truncate_text
 from unmoor.policy import ownership, pods
 from unmoor.policy.disruption.candidate_cache import CandidateCache
 from unmoor.policy.disruption.context import DisruptionContext
 from unmoor.policy.disruption.health import stall
 from unmoor.policy.disruption.schedules import voluntary_commands
 from unmoor.policy.disruption.types import Candidate
-from unmoor.policy.verdict import EVENTUAL_METHODS, Ends, Hold, Method, Reason, Scope
+from unmoor.policy.verdict import EVENTUAL_METHODS, Hold, Method, Reason, Scope
 
 _T = TypeVar("_T")
 
@@ -246,23 +244,3 @@ class HoldContext:
 def describe_until(until: datetime | None) -> dict[str, str | int | float | bool]:
     """Return the evidence for the end of a hold."""
     return {"until": rfc3339(until)} if until else {}
-
-
-def build_failure(rule: str, scope: Scope, error: Exception) -> Hold:
-    """Return the hold that stands in for the result of a check that has raised an error."""
-    frame, line = [*traceback.walk_tb(error.__traceback__)][-1]
-    cause = (
-        f"the rule {rule} failed with {truncate_text(repr(error))} "
-        f"in {frame.f_globals.get('__name__')}, line {line}"
-    )
-    remedy = "report this as a bug of unmoor"
-    return Hold(
-        Reason.RULE_FAILED,
-        cause,
-        remedy,
-        Ends.BY_USER,
-        is_warning=True,
-        may_wait=False,
-        scope=scope,
-        rule=rule,
-    )

@@ -1,0 +1,71 @@
+"""Direct ``apply`` watches what can hold a node during its drain, and waits for slow pods."""
+
+from __future__ import annotations
+
+import json
+
+import pytest
+
+from tests.support.app.apply_runner import run_scenario
+from tests.support.app.node_group_dumps import node, pdb, pod, protected_node
+from unmoor.analysis.apply.next_action import ApplyMode
+from unmoor.model import kinds, names
+from unmoor.sim.apiserver.json_patch import merge
+from unmoor.sim.node.pod_start import START_SECONDS
+
+ONE_BY_ONE = (
+    protected_node("a"),
+    node("b"),
+    *(pod(f"web-{n}", "b", "100m") for n in range(3)),
+    pdb("web", 1),
+)
+
+
+def pause_cluster(harness):
+    harness.set_setting("unmoor.paused", "true")
+
+
+def close_window(harness):
+    hour = (harness.env.clock.now().wall.hour + 12) % 24
+    window = json.dumps([{"start": f"{hour:02}:00", "end": f"{hour:02}:30"}])
+    body = {"metadata": {"annotations": {names.MAINTENANCE_WINDOWS: window}}}
+    harness.server.patch(kinds.NAMESPACES.ref("default"), body)
+
+
+@pytest.mark.parametrize(("change", "text"), [(pause_cluster, "paused"), (close_window, "window")])
+def test_a_hold_stops_the_drain_after_its_first_eviction(tmp_path, change, text):
+    async def scenario(harness):
+        harness.hooks["terminating"] = lambda: change(harness)
+
+        [result] = await harness.apply()
+
+        assert (result.state, harness.nodes()) == ("failed", "ab")
+        assert text in result.reasons[0]
+        assert sum(not pod.is_deleting for pod in harness.view.pods_on("b")) == 2
+
+    run_scenario(tmp_path, ApplyMode.DIRECT, scenario, ONE_BY_ONE)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("is_paused", "expected"), [(False, ("done", "a")), (True, ("failed", "ab"))]
+)
+def test_the_node_is_kept_while_its_pod_needs_twelve_minutes(tmp_path, is_paused, expected):
+    slow = merge(pod("web-0", "b"), {"metadata": {"annotations": {START_SECONDS: "720"}}})
+    slow["spec"]["containers"][0]["startupProbe"] = {
+        "tcpSocket": {"port": 80},
+        "periodSeconds": 10,
+        "failureThreshold": 90,
+    }
+
+    async def scenario(harness):
+        started = harness.env.clock.now()
+        if is_paused:
+            harness.hooks["waiting: ReplicaSet"] = lambda: pause_cluster(harness)
+
+        [result] = await harness.apply()
+
+        assert (result.state, harness.nodes()) == expected
+        assert harness.env.clock.now().mono - started.mono > 720
+
+    run_scenario(tmp_path, ApplyMode.DIRECT, scenario, (protected_node("a"), node("b"), slow))
