@@ -9,10 +9,11 @@ from msgspec.structs import replace
 from unmoor.model import names
 from unmoor.model.cloudprovider.overlays import apply_overlays
 from unmoor.model.cloudprovider.types import InstanceType, price_for_labels
+from unmoor.model.formatting import format_names
 from unmoor.model.karpenter.api import Origin
 from unmoor.model.karpenter.node_overlay import NodeOverlay, Overlay, parse_overlay
 from unmoor.model.karpenter.node_pool import NodePool, node_requirements
-from unmoor.model.kinds import NODE_OVERLAYS
+from unmoor.model.kinds import NODE_OVERLAYS, NODE_POOLS
 from unmoor.model.requirement import RequirementError
 from unmoor.model.state.snapshot import View
 
@@ -32,6 +33,26 @@ def find_overlays(
     ordered = sorted(objects, key=lambda overlay: -overlay.spec.weight)
     parsed = (overlay for overlay in map(parse_overlay, ordered) if isinstance(overlay, Overlay))
     return tuple(bound for overlay in parsed for bound in _bind(overlay, pool))
+
+
+def describe_pool_overlays(view: View) -> tuple[str, str] | None:
+    """Return a problem and its remedy if an overlay changes the prices of only some pools.
+
+    Karpenter's price metric has no pool label, so it shows whichever pool was listed last.
+    """
+    pools = [pool for pool in view.sorted(NODE_POOLS) if pool.origin is Origin.NODE_POOL]
+    uneven = []
+    for overlay in view.sorted(NODE_OVERLAYS):
+        by_pool = {find_overlays(view, pool, overlay) for pool in pools}
+        if len(by_pool) > 1 and any(o.factor is not None for own in by_pool for o in own):
+            uneven.append(overlay.name)
+    if not uneven:
+        return None
+    problem = (
+        f"NodeOverlay {format_names(uneven)} changes the prices of only some pools, but "
+        "Karpenter's metrics have one price for all, which may be that of any pool"
+    )
+    return problem, "read prices with --cloud aws or --prices instead of from those metrics"
 
 
 def _bind(overlay: Overlay, pool: NodePool) -> Iterator[Overlay]:

@@ -7,6 +7,7 @@ from collections.abc import Mapping
 import msgspec
 
 from unmoor.engine.reasons import FilterFailure
+from unmoor.model.cloudprovider.catalog_gaps import CHOSEN_BY_KARPENTER
 from unmoor.model.core.meta import Key
 from unmoor.model.requirement import Requirements
 from unmoor.model.resources import Resources
@@ -39,6 +40,11 @@ class NewNodeClaim(msgspec.Struct, frozen=True, kw_only=True):
     overflow_types: tuple[str, ...] = ()
 
     @property
+    def has_unknown_type(self) -> bool:
+        """Whether Karpenter chooses the type, so that ``instance_types`` has only a placeholder."""
+        return self.price_book == CHOSEN_BY_KARPENTER
+
+    @property
     def compatible_types(self) -> tuple[str, ...]:
         """Every type that could run the pods, cheapest first."""
         return self.instance_types + self.overflow_types
@@ -64,6 +70,10 @@ class SchedulingResult(msgspec.Struct, frozen=True, kw_only=True):
     @property
     def is_feasible(self) -> bool:
         return not self.unschedulable
+
+    @property
+    def has_unknown_types(self) -> bool:
+        return any(node_claim.has_unknown_type for node_claim in self.node_claims)
 
     @property
     def fits_existing_nodes(self) -> bool:

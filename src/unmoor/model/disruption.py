@@ -14,6 +14,7 @@ from enum import StrEnum
 import msgspec
 from msgspec import field
 
+from unmoor.model.cloudprovider.catalog_gaps import CHOSEN_BY_KARPENTER
 from unmoor.model.core.meta import Object, Struct
 from unmoor.model.moment import MIN_TIME
 from unmoor.model.requirement import NodeSelectorRequirement
@@ -99,6 +100,11 @@ class ReplacementSpec(Struct):
     requests: dict[str, str | int | float] = field(default_factory=dict)
     price_usd_per_hour: str = field(default="", name="priceUSDPerHour")
     price_book: str = ""
+
+    @property
+    def has_unknown_type(self) -> bool:
+        """Whether Karpenter chooses the type, so that ``instance_types`` has only a placeholder."""
+        return self.price_book == CHOSEN_BY_KARPENTER
 
 
 class DisruptionSpec(Struct):

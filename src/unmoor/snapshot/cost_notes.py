@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 
-from unmoor.engine.node_prices import find_overlays
+from unmoor.engine.node_prices import describe_pool_overlays, find_overlays
 from unmoor.model import kinds, names
-from unmoor.model.cloudprovider.overlays import find_matching
+from unmoor.model.cloudprovider.overlays import KARPENTER_BOOK, find_matching
 from unmoor.model.cloudprovider.types import InstanceType
 from unmoor.model.formatting import format_names, pluralize
 from unmoor.model.karpenter.node_overlay import Overlay, parse_overlay
@@ -34,6 +34,10 @@ def _describe_overlays(view: View, types: Sequence[InstanceType]) -> Iterator[st
         if view.all(kinds.NODE_OVERLAYS):
             yield "no NodeOverlay is applied, because Karpenter's feature gate NodeOverlay is off"
         return
+    if (problem := describe_pool_overlays(view)) and KARPENTER_BOOK in {
+        t.price_book for t in types
+    }:
+        yield ": ".join(problem)
     applied = []
     for overlay in view.sorted(kinds.NODE_OVERLAYS):
         if not isinstance(parse_overlay(overlay), Overlay):

@@ -23,6 +23,7 @@ from unmoor.engine.snapshot.state_node import effective_capacity
 from unmoor.errors import Failure
 from unmoor.inputs.files import InputError
 from unmoor.model import names, resources
+from unmoor.model.cloudprovider.catalog_gaps import CatalogGaps
 from unmoor.model.cloudprovider.price_file import (
     MAX_PRICE_USD_PER_H,
     MIN_PRICE_USD_PER_H,
@@ -172,6 +173,7 @@ class ClusterCatalog(PricedCatalog, frozen=True):
     """
 
     substitute_region: str = ""
+    gaps: CatalogGaps = CatalogGaps()
 
 
 class PriceSource:
@@ -243,6 +245,7 @@ class PriceSource:
             bundled = instance_types.all_ec2_types() if self._uses_catalog else ()
             base = _offer_in_zones(bundled, zones)
         book = self.karpenter_book or book
+        gaps = self._find_gaps(base, nodes, is_complete=listing is not None)
         if not is_simulated:
             base = _with_zone_ids(_add_node_types(base, nodes, zones), zone_ids)
         by_name = {t.name: t for t in (*_apply_prices(base, book), *self._types)}
@@ -255,7 +258,7 @@ class PriceSource:
         books += [book.full_name] if self._uses_catalog else []
         billed = (node for node in nodes if not names.is_reserved(node.metadata.labels))
         unpriced = [node for node in billed if not _is_priced(node, by_name)]
-        notes += self._price_notes(base, types, unpriced)
+        notes += self._price_notes(base, types, unpriced, gaps)
         is_unknown = bool(nodes) and len(unpriced) == len(nodes)
         catalog_region = (
             instance_types.load().region
@@ -272,7 +275,16 @@ class PriceSource:
         if is_bundled or listing is not None:
             notes += self._windows_notes(nodes, by_name, book)
         name = UNKNOWN if is_unknown else ", otherwise ".join(books)
-        return ClusterCatalog(types, name, catalog_region if other_regions else ""), notes
+        return ClusterCatalog(types, name, catalog_region if other_regions else "", gaps), notes
+
+    def _find_gaps(self, base: _Types, nodes: Sequence[Node], *, is_complete: bool) -> CatalogGaps:
+        listed = {instance_type.name for instance_type in (*base, *self._types)}
+        from_nodes = frozenset(group_by_type(nodes).keys() - listed)
+        if self.karpenter_book is None:
+            return CatalogGaps(from_nodes, () if is_complete else None)
+        known = {name.lower() for name in listed | from_nodes}
+        priced = {name for name, _, _ in self.karpenter_book.listed}
+        return CatalogGaps(from_nodes, tuple(sorted(priced - known)))
 
     def _windows_notes(
         self, nodes: Sequence[Node], types: dict[str, InstanceType], book: PriceBook
@@ -285,9 +297,19 @@ class PriceSource:
             )
 
     def _price_notes(
-        self, base: Sequence[InstanceType], types: Sequence[InstanceType], unpriced: Sequence[Node]
+        self,
+        base: Sequence[InstanceType],
+        types: Sequence[InstanceType],
+        unpriced: Sequence[Node],
+        gaps: CatalogGaps,
     ) -> Iterator[str]:
         yield from self.karpenter_book.warnings if self.karpenter_book else ()
+        if gaps.unknown:
+            yield (
+                f"Karpenter prices {pluralize(len(gaps.unknown), 'instance type')} that unmoor "
+                f"does not know ({format_names(gaps.unknown)}), and consolidation launches none of "
+                "them: upgrade unmoor, or add --cloud aws"
+            )
         if unpriced:
             type_names = (
                 format_names(_label_values(unpriced, names.INSTANCE_TYPE))
@@ -435,6 +457,7 @@ def _add_node_labels(types: _Types, nodes: Sequence[Node]) -> _Types:
         name: {
             key: value
             for key, value in max((node.metadata.labels for node in type_nodes), key=len).items()
+            if key != names.INSTANCE_TENANCY  # It is chosen at launch.
             if (key.startswith("karpenter.") and "/instance-" in key)
             or (names.is_instance_type_label(key) and not key.startswith(names.AUTO_MODE_GROUP))
         }

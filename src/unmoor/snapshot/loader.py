@@ -146,6 +146,7 @@ def assemble(
     )
     listed = Observation(moment, catalog.types)
     store.record(QueryKind.INSTANCE_TYPES, store.identity.scheme, listed)
+    store.record(QueryKind.CATALOG_GAPS, store.identity.scheme, Observation(moment, catalog.gaps))
     if is_managed:
         notes = _prepare_managed(found, store)
     else:

@@ -18,7 +18,7 @@ from tests.support.analysis.explain import (
     annotated_node_pool,
     budgeted_node_pool,
 )
-from tests.support.app import explain_shutdown
+from tests.support.app import explain_shutdown, kubectl_dumps, v1_dumps
 from tests.support.builders import (
     at,
     condition,
@@ -455,3 +455,16 @@ def test_explanation_of_a_pod_says_that_its_job_would_fail() -> None:
     because = explain_pod(ctx.view, ctx.moment, job_pod).because
 
     assert any("an eviction fails Job shop/run" in gate.message for gate in because)
+
+
+@pytest.mark.parametrize("is_managed", [True, False])
+def test_one_pod_per_node_counts_only_managed_nodes(is_managed):
+    term = {"topologyKey": names.HOSTNAME, "labelSelector": {}}
+    affinity = {"podAntiAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": [term]}}
+    items = [v1_dumps.node_pool()]
+    for name in "ab":
+        items += v1_dumps.member(name) if is_managed else [kubectl_dumps.node(name)]
+        items.append(kubectl_dumps.pod("karpenter", name, affinity=affinity))
+        items[-1]["metadata"] |= {"name": name, "uid": name}
+
+    assert ("one-pod-per-node" in v1_dumps.read_report(items, "check")) is is_managed

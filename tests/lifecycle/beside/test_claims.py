@@ -248,3 +248,53 @@ def test_a_replacement_is_launched_by_the_prices_of_overlays(is_aws, family, ann
 
     assert claim["metadata"]["annotations"].get(names.PRICE_OVERLAY_APPLIED) == annotation
     assert sorted(get_values(claim, names.INSTANCE_TYPE)) == types
+
+
+@pytest.mark.parametrize(
+    ("allowed", "selected", "expected"),
+    [
+        (["dedicated"], None, "dedicated"),
+        (["default"], None, "default"),
+        (["default", "dedicated"], "dedicated", "dedicated"),
+        ([], "dedicated", "dedicated"),
+        ([], "default", "default"),
+    ],
+)
+def test_tenancy_is_chosen_at_launch_whatever_other_nodes_of_the_type_have(
+    allowed, selected, expected
+):
+    key, only = names.INSTANCE_TENANCY, requirement(names.INSTANCE_TYPE, "m5.2xlarge")
+    owner = node_pool(requirements=[only, *([requirement(key, *allowed)] if allowed else [])])
+    [opposite] = set(names.TENANCIES) - {expected}
+    other = member("0", pool_name="other", labels={key: opposite})
+    running = pod("p", "a", nodeSelector={key: selected} if selected else {})
+    own = member("a", "Drifted", labels={key: expected})
+
+    claim = build_claim(owner, *other, pod("full", "0", cpu="8"), *own, running)
+
+    assert get_values(claim, key) == [expected]
+    assert get_values(claim, names.INSTANCE_TYPE) == ["m5.2xlarge"]
+
+
+@pytest.mark.parametrize(
+    "required",
+    [
+        requirement(names.INSTANCE_FAMILY, "r99g"),
+        requirement(names.INSTANCE_FAMILY, "r99g", "r99gd", minValues=2),
+        requirement(names.INSTANCE_TYPE, "r99g.large", "r99g.xlarge"),
+        requirement(names.INSTANCE_GENERATION, "98", operator="Gt"),
+        requirement("karpenter.k8s.aws/instance-new-feature", "true"),
+    ],
+    ids=["family", "minValues", "types", "generation", "label"],
+)
+def test_a_claim_for_an_unknown_type_has_only_the_needs_of_its_pool_and_pods(required):
+    *old, running = drifted("m5.2xlarge", {FUSE: "1"}, **{FUSE: "1"})
+    running["spec"]["nodeSelector"] = {names.ZONE: "eu-west-1a"}
+
+    claim = build_claim(node_pool(requirements=[required]), *old, running)
+
+    by_key = {r["key"]: r | {"values": [*r["values"]]} for r in claim["spec"]["requirements"]}
+    assert by_key.pop(required["key"]) == required
+    assert by_key.keys() == {names.ZONE, names.NODE_POOL, names.EC2_NODE_CLASS}
+    assert required["key"] not in claim["metadata"]["labels"]
+    assert claim["spec"]["resources"]["requests"] == {"cpu": "1", "pods": "1"}

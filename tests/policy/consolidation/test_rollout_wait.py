@@ -3,6 +3,7 @@
 import pytest
 from msgspec.structs import replace
 
+from tests.support.app import kubectl_dumps, rollouts, v1_dumps
 from tests.support.builders import at, condition, disruption, replace_fields
 from tests.support.policy.priced_cluster import (
     SMALL,
@@ -85,3 +86,24 @@ def test_a_drifted_node_that_stays_for_long_takes_pods(hold):
 
     assert disrupted_nodes(proposal) == ["b"]
     assert set(proposal.command.plan.placements.values()) == {"old"}
+
+
+def test_pods_that_cannot_land_on_drifted_nodes_move_during_the_bake_time():
+    selecting = replace_fields(pod("db-2", "c"), spec__node_selector={names.NODE_POOL: "other"})
+
+    assert disrupted_nodes(propose(node("c", node_pool="other"), selecting)) == ["c"]
+
+
+@pytest.mark.parametrize(
+    ("selector", "command"), [({}, ""), ({names.NODE_POOL: "other"}, "consolidation/replace c")]
+)
+def test_a_running_rollout_holds_only_pods_that_could_land_in_its_pool(selector, command):
+    running = rollouts.drift_command("drift-1", phase="Deleting")
+    running["spec"]["concurrent"] = True
+    snapshot = kubectl_dumps.load_snapshot(
+        *(v1_dumps.node_pool(), running, *rollouts.busy_node("a")),
+        *(v1_dumps.node_pool("other"), *v1_dumps.member("c", pool_name="other")),
+        kubectl_dumps.pod("db", "c", nodeSelector=selector),
+    )
+
+    assert kubectl_dumps.first_command(snapshot) == command

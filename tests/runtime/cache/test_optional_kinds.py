@@ -3,6 +3,7 @@
 import asyncio
 
 import pytest
+from msgspec import Raw
 from msgspec.structs import replace
 
 from tests.support.capacity_buffers import capacity_buffer
@@ -175,10 +176,12 @@ async def test_pod_groups_are_read_in_the_version_that_is_served(cluster, versio
     class GroupApi:
         async def list(self, resource, *args, **options):
             if (resource.kind, resource.version) == (POD_GROUPS.kind, version):
-                resource = CAPACITY_BUFFERS.raw()  # The simulator serves no PodGroups.
+                # The simulator serves no PodGroups, so another kind's page stands in.
+                page = await cluster.env.api.list(CAPACITY_BUFFERS)
+                return replace(page, items=[Raw(b'{"metadata": {"name": "g", "namespace": "a"}}')])
             return await cluster.env.api.list(resource, *args, **options)
 
     inventory = Inventory()
     await live.read_cluster(GroupApi(), cluster.env.clock, inventory)
 
-    assert POD_GROUPS.kind in inventory.listed
+    assert list(inventory.objects[POD_GROUPS.kind]) == [("a", "g")]

@@ -10,6 +10,7 @@ from tests.support.app.kubectl_dumps import (
     propose,
     read_inventory,
 )
+from tests.support.app.rollouts import rolled_pool
 from tests.support.app.v1_dumps import (
     member,
     node_pool,
@@ -21,7 +22,10 @@ from tests.support.app.v1_dumps import (
     run,
 )
 from unmoor.app.karpenter import PRICE_METRIC, parse_metrics
+from unmoor.lifecycle.beside.prices import reconcile
 from unmoor.model import names
+from unmoor.model.cloudprovider.price_status import PriceStatus
+from unmoor.model.state.observations import Observation, QueryKind
 from unmoor.policy.disruption.worth.savings import NodePricer
 from unmoor.snapshot.instance_types import PriceSource
 from unmoor.snapshot.loader import assemble
@@ -78,6 +82,22 @@ def test_prices_from_karpenter_are_not_adjusted_again():
     inventory = read_inventory(encode_list(*CLUSTER, overlay(priceAdjustment="-50%")))
 
     assert get_price(assemble(inventory, prices)) == 0.192
+
+
+@pytest.mark.parametrize("has_metrics", [True, False])
+def test_the_overlay_of_one_pool_makes_karpenters_prices_unreliable(has_metrics):
+    labels = 'instance_type="m5.2xlarge",zone="eu-west-1a",capacity_type="on-demand"'
+    book = parse_metrics(f"{PRICE_METRIC}{{{labels}}} 0.192\n") if has_metrics else None
+    half = overlay("half", requirement(names.NODE_POOL, "other"), priceAdjustment="-50%")
+    inventory = read_inventory(encode_list(*CLUSTER, rolled_pool("other"), half))
+    snapshot = assemble(inventory, PriceSource(karpenter_book=book))
+    status = Observation(snapshot.moment, PriceStatus(source=snapshot.prices))
+    snapshot.store.record(QueryKind.PRICES, "all", status)
+
+    events = reconcile(snapshot.store, "all", None, snapshot.moment).effects
+
+    for messages in (snapshot.notes, [event.message for event in events]):
+        assert any("half changes the prices of only some" in m for m in messages) is has_metrics
 
 
 def test_capacity_lets_a_type_run_pods_that_request_it():

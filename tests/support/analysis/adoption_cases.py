@@ -1,7 +1,13 @@
 """For each rule on handovers, a cluster that breaks it and a similar one that does not."""
 
 from tests.support.app.kubectl_dumps import node_with_claim, obj, pod, pool
-from tests.support.app.v1_dumps import SPOT_TO_SPOT, karpenter_deployment
+from tests.support.app.v1_dumps import (
+    SPOT_TO_SPOT,
+    karpenter_deployment,
+    node_pool,
+    overlay,
+    requirement,
+)
 from tests.support.devices import claim_template, device_class, pod_with_claim, resource_slice
 from unmoor.model import names
 from unmoor.model.config.settings import CONFIG_MAP_NAME, NAMESPACE
@@ -14,6 +20,7 @@ AUTO_MODE = {"nodeClassRef": {"group": names.AUTO_MODE_GROUP, "kind": "NodeClass
 AZURE = {"nodeClassRef": {"group": "karpenter.azure.com", "kind": "AKSNodeClass", "name": "a"}}
 FLUX = {"kustomize.toolkit.fluxcd.io/name": "pools"}
 NO_LEASE = {"karpenter": KarpenterStatus("absent", "no Lease")}
+STATIC_POOL = node_pool("other", replicas=0)
 PROTECTED = {names.DO_NOT_DISRUPT: "true"}
 
 
@@ -214,6 +221,26 @@ CASES = [
         "adopt-option-overridden",
         cluster(karpenter_deployment(SPOT_TO_SPOT), settings("unmoor.spotToSpot", "false")),
         cluster(karpenter_deployment(SPOT_TO_SPOT), settings("unmoor.spotToSpot", "true")),
+    ),
+    (
+        "adopt-option-ignored",
+        cluster(karpenter_deployment({"FEATURE_GATES": "PredictionEnabled=true"})),
+        cluster(karpenter_deployment({"FEATURE_GATES": "PredictionEnabled=false"})),
+    ),
+    (
+        "adopt-option-ignored",
+        cluster(karpenter_deployment({"SCHEDULER_CONFIG": "podTopologySpread: {}"})),
+        cluster(karpenter_deployment({"SCHEDULER_CONFIG": None}, envFrom=[{}])),
+    ),
+    (
+        "adopt-types-unknown",
+        cluster(template={"requirements": [requirement(names.INSTANCE_FAMILY, "r99g")]}),
+        cluster(template={"requirements": [requirement(names.INSTANCE_FAMILY, "r8g")]}),
+    ),
+    (
+        "adopt-overlay-prices",
+        cluster(STATIC_POOL, overlay("o", requirement(names.NODE_POOL, "other"), price="1")),
+        cluster(STATIC_POOL, overlay("o", requirement(names.ARCH, "arm64"), price="1")),
     ),
     ("adopt-spot-prices-estimated", with_spot("estimated: blocked"), with_spot("real")),
     ("adopt-spot-prices-estimated", with_spot(""), with_spot("", names.ON_DEMAND)),

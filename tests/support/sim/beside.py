@@ -75,8 +75,8 @@ class BesideCluster:
         self.created = []
         """The NodeClaims that unmoor created, as it sent them."""
         self._zones = (ZONE,)
-        self._types_file = directory / "types.json"
-        self._types_file.write_text(TYPES_JSON)
+        self.types_file = directory / "types.json"
+        self.types_file.write_text(TYPES_JSON)
 
     async def start(self, *, is_observing=False, **settings) -> None:
         """Start or restart unmoor. Write "__" for "." in the keys of ``settings``."""
@@ -84,7 +84,7 @@ class BesideCluster:
             await self.process.kill()
         if settings:
             self.server.create(*objects.settings("karpenter", **settings))
-        env, prices = self.env, PriceSource(str(self._types_file))
+        env, prices = self.env, PriceSource(str(self.types_file))
         catalog = self.catalog or KarpenterCatalog(env.api, env.clock, BesideOptions(prices))
         self.process = ControllerProcess(
             env,
@@ -109,7 +109,7 @@ class BesideCluster:
         self._zones, types = zones, json.loads(TYPES_JSON)
         for kind in types:
             kind["offerings"] = [o | {"zone": zone} for o in kind["offerings"] for zone in zones]
-        self._types_file.write_text(json.dumps(types))
+        self.types_file.write_text(json.dumps(types))
 
     def add_pool(self, name="default", *, is_adopted=True, edit=None, **spec) -> None:
         """Create a Ready pool. ``edit`` changes its manifest first."""

@@ -38,7 +38,7 @@ from unmoor.policy.disruption.selection.eligibility import OVERRIDES
 from unmoor.policy.disruption.types import Candidate, CandidateResult, Command, RemovalRejection
 from unmoor.policy.disruption.workloads import unready_pods
 from unmoor.policy.disruption.worth.removal import Removal
-from unmoor.policy.methods import rolling_replacement, static_replacement
+from unmoor.policy.methods import rolling_replacement, static_replacement, unknown_types
 from unmoor.policy.methods.registry import (
     MethodSpec,
     get_method_spec,
@@ -234,6 +234,7 @@ def _check_drain(
         is_repack=command.is_repack,
         is_forced=is_forced,
     )
+    ctx = unknown_types.for_replacements(ctx, node_names, command.replacements)
     return predict_drain(ctx, request).rejection
 
 
@@ -311,8 +312,10 @@ def _simulate_placement(
         return _simulate_static(ctx, rolling, static[0], planned if len(candidates) == 1 else ())
     if not (planned or ctx.buffers.pods or any(candidate.pods for candidate in candidates)):
         return Placement()
-    simulation = ctx.required_simulation
     nodes = [candidate.node.name for candidate in candidates]
+    if rolling and any(new.has_unknown_type for new in planned):
+        ctx = unknown_types.with_placeholders(ctx, nodes)
+    simulation = ctx.required_simulation
     outcome = simulation.simulate_removal(nodes)
     if not outcome.is_feasible:
         if not planned and unready_pods.needs_no_room(spec.method, candidates):

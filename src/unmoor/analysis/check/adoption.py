@@ -19,6 +19,7 @@ from unmoor.analysis.check.finding import (
 )
 from unmoor.analysis.explain.focus import FocusedContext
 from unmoor.analysis.mistakes.values import list_blocking_errors
+from unmoor.engine.node_prices import describe_pool_overlays
 from unmoor.engine.pods import replacement
 from unmoor.model import gitops, handover, karpenter_v1, names
 from unmoor.model.cloudprovider import price_status
@@ -43,6 +44,7 @@ from unmoor.policy.disruption.workloads import do_not_disrupt, running_work, uns
 from unmoor.policy.disruption.worth import estimated_prices
 from unmoor.policy.disruption.worth.savings import NodePricer
 from unmoor.policy.karpenter_lease import KarpenterStatus
+from unmoor.policy.methods import unknown_types
 from unmoor.policy.provisioning import offerings
 from unmoor.policy.termination import surge_eligibility
 from unmoor.policy.verdict import Method
@@ -53,7 +55,12 @@ MAX_PROBLEM_CHARS = 500
 MAX_SMALL_POOL_NODES = 33
 """Up to this many nodes, an average node is over 3% of the pool's price."""
 SURGE_RULE = "adopt-surge-keeps-node"
-CLUSTER_RULES = ("adopt-no-controller", "adopt-no-karpenter-lease")
+CLUSTER_RULES = (
+    "adopt-no-controller",
+    "adopt-no-karpenter-lease",
+    "adopt-option-ignored",
+    "adopt-overlay-prices",
+)
 """The rules whose differences are the same for every pool."""
 
 
@@ -110,9 +117,12 @@ def list_differences(cluster: CheckContext, facts: HandoverFacts, name: str) -> 
         *_check_limits(cluster, facts, pool, nodes),
         *_check_deletion_costs(cluster.view, written, nodes),
         *_check_prices(cluster.view, facts, written, nodes),
+        *_check_types(cluster, pool),
+        *_check_overlays(cluster.view, facts, pool),
         *_check_spot_prices(cluster.view, facts, pool),
         *_check_settings(cluster, written),
         *_check_overrides(cluster.view),
+        *_check_dropped_options(cluster.view),
         *_check_controllers(cluster.view, facts),
         *_check_source(facts, written),
     )
@@ -411,6 +421,16 @@ def _check_prices(
         yield make_difference("adopt-no-prices", cause, remedy)
 
 
+def _check_types(cluster: CheckContext, pool: NodePool) -> Iterator[Difference]:
+    if gap := unknown_types.describe_gap(cluster.ctx, pool.name):
+        yield make_difference("adopt-types-unknown", gap, unknown_types.REMEDY)
+
+
+def _check_overlays(view: View, facts: HandoverFacts, pool: NodePool) -> Iterator[Difference]:
+    if pool.is_aws and not facts.has_price_list and (problem := describe_pool_overlays(view)):
+        yield make_difference("adopt-overlay-prices", *problem)
+
+
 def _check_spot_prices(view: View, facts: HandoverFacts, pool: NodePool) -> Iterator[Difference]:
     if facts.spot_prices is None or facts.spot_prices == price_status.REAL:
         return
@@ -460,6 +480,24 @@ def _check_overrides(view: View) -> Iterator[Difference]:
                 f"{key} is {BY_KEY[key].text(own)}, unlike that option of Karpenter's Deployment"
             )
             yield make_difference("adopt-option-overridden", cause, f"remove the setting {key}")
+
+
+def _check_dropped_options(view: View) -> Iterator[Difference]:
+    """Report the options of Karpenter's simulation that unmoor does not follow."""
+    if view.settings.karpenter.predicts_requests:
+        yield make_difference(
+            "adopt-option-ignored",
+            "Karpenter's feature gate PredictionEnabled sizes moved pods by their VPA "
+            "recommendations, which unmoor does not read",
+            "keep spare room with a CapacityBuffer, or leave the pool to Karpenter",
+        )
+    if view.settings.karpenter.has_scheduler_config:
+        yield make_difference(
+            "adopt-option-ignored",
+            "Karpenter's SCHEDULER_CONFIG gives pods default topology spread constraints, which "
+            "unmoor does not apply",
+            "put the constraints into the pod templates, or leave the pool to Karpenter",
+        )
 
 
 def _check_controllers(view: View, facts: HandoverFacts) -> Iterator[Difference]:

@@ -194,6 +194,15 @@ RULES: Mapping[str, tuple[Severity, str]] = {
         "once the pool is adopted, a scale-down no longer prefers the nodes that go next",
     ),
     "adopt-option-overridden": (Severity.INFO, "once the pool is adopted, the setting applies"),
+    "adopt-option-ignored": (Severity.INFO, "once the pool is adopted, moved pods may not fit"),
+    "adopt-types-unknown": (
+        Severity.INFO,
+        "once the pool is adopted, consolidation launches only the types of existing nodes",
+    ),
+    "adopt-overlay-prices": (
+        Severity.INFO,
+        "once the pool is adopted, consolidation and reports may use another pool's prices",
+    ),
     "adopt-value-ignored": (Severity.INFO, "unmoor does not apply the value as Karpenter does"),
     "adopt-gitops": (Severity.INFO, "a sync may revert the handover, or half of it"),
     "shutdown-exceeds-limit": (

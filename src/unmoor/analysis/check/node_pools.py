@@ -25,6 +25,7 @@ from unmoor.policy.disruption.health import node_health, rollout
 from unmoor.policy.disruption.holds import budget_accounting
 from unmoor.policy.disruption.schedules import budgets, windows
 from unmoor.policy.disruption.types import Candidate
+from unmoor.policy.methods import unknown_types
 from unmoor.policy.ownership import is_managed_node_claim
 from unmoor.policy.provisioning.unready_nodes import has_failed_to_initialize
 
@@ -159,13 +160,16 @@ def _list_templates(cluster: CheckContext) -> Iterator[NodeClaimTemplate]:
 def check_launchable(cluster: CheckContext) -> Iterator[Finding]:
     for template in _list_templates(cluster):
         name = template.terms.format_ref(template.node_pool)
-        if template.problem and not template.is_config_valid:
+        is_unusable = template.problem and not template.is_config_valid
+        if is_unusable and not unknown_types.has_priced_types(cluster.ctx, template.node_pool):
+            has_gap = unknown_types.describe_gap(cluster.ctx, template.node_pool)
+            impact = "it launches no nodes, unless Karpenter knows such a type" if has_gap else ""
             fix = template.remedy or (
                 f"correct {template.terms.requirements}; if the instance types exist, add them "
                 "with --prices"
             )
             yield cluster.make_finding(
-                "provisioner-unusable", name, template.cause or template.problem, fix
+                "provisioner-unusable", name, template.cause or template.problem, fix, impact=impact
             )
         if template.types and not any(
             resources.fits(template.daemon_overhead, it.allocatable) for it in template.types

@@ -30,7 +30,7 @@ from unmoor.policy.disruption.workloads import (
     running_work,
     unsimulated,
 )
-from unmoor.policy.methods import static_replacement
+from unmoor.policy.methods import static_replacement, unknown_types
 from unmoor.policy.pods import tolerates_cordon
 from unmoor.policy.rescheduling.prediction import Drain, may_deadlock, predict_drain
 from unmoor.policy.termination import drain
@@ -235,7 +235,8 @@ def check_deadlocks(cluster: CheckContext) -> Iterator[Finding]:
             continue
         cluster.progress(f"simulating the drain of node {name}")
         outcome = static_replacement.simulate_removal(cluster.ctx, candidate)
-        prediction = predict_drain(cluster.ctx, Drain([name], outcome))
+        ctx = unknown_types.for_replacements(cluster.ctx, [name], outcome.node_claims)
+        prediction = predict_drain(ctx, Drain([name], outcome))
         if outcome.is_feasible and prediction.deadlock and not prediction.without_deadlock:
             found = prediction.deadlock
             if pdb := found.evidence.get("budget"):
@@ -250,16 +251,18 @@ def check_deadlocks(cluster: CheckContext) -> Iterator[Finding]:
 
 
 def check_one_pod_per_node(cluster: CheckContext) -> Iterator[Finding]:
-    """Find workloads whose anti-affinity sets a lower bound on the number of nodes."""
+    """Find workloads whose anti-affinity sets a lower bound on the number of managed nodes."""
+    managed = {c.node.name for members in cluster.managed.values() for c in members}
     anti_affine = (
         pod
         for pod in cluster.evictable
+        if pod.node_name in managed
         if any(
             term.key == names.HOSTNAME and term.pod_selector.matches_pod(pod)
             for term in required_anti_affinity(pod, cluster.view)
         )
     )
-    total = len(cluster.view.all(NODES))
+    total = len(managed)
     for name, pods in cluster.group_by_workload(anti_affine).items():
         nodes = {pod.node_name for pod in pods}
         if len(nodes) > 1 and len(nodes) >= WIDESPREAD_RATIO * total:

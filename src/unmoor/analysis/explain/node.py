@@ -51,7 +51,7 @@ from unmoor.policy.disruption.types import (
 )
 from unmoor.policy.disruption.worth.savings import NodePricer
 from unmoor.policy.methods import registry as methods_registry
-from unmoor.policy.methods import repair, waiting
+from unmoor.policy.methods import repair, unknown_types, waiting
 from unmoor.policy.modes import get_mode
 from unmoor.policy.rescheduling.prediction import Drain, predict_drain
 from unmoor.policy.termination import forced_drain
@@ -146,6 +146,7 @@ def _list_placement_notes(
     if extra := describe_extra_nodes(ctx, [node.name]):
         yield GateCheck(gates.PLACEMENT, GateResult.INFO, extra[1])
     if command.plan.placements and has_details(ctx.view):
+        ctx = unknown_types.for_replacements(ctx, [node.name], command.replacements)
         delays = predict_drain(ctx, Drain([node.name], command.plan)).delays
         for pod, message in islice(delays.items(), MAX_DETAILED_PODS):
             yield GateCheck(gates.PLACEMENT, GateResult.INFO, f"pod {'/'.join(pod)}: {message}")

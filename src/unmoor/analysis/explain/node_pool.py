@@ -35,6 +35,7 @@ from unmoor.policy.disruption.schedules import annotation_errors, budgets, domai
 from unmoor.policy.disruption.selection import eligibility
 from unmoor.policy.disruption.worth.savings import NodePricer
 from unmoor.policy.methods import registry as methods_registry
+from unmoor.policy.methods import unknown_types
 from unmoor.policy.verdict import Hold, Reason
 
 _DETAILED = {Reason.NODE_POOL_INVALID, Reason.BUDGET_EXHAUSTED, Reason.OUTSIDE_WINDOW, Reason.PACE}
@@ -182,10 +183,13 @@ def _launch_gates(ctx: DisruptionContext, pool: NodePool) -> Iterator[GateCheck]
             "deletion", GateResult.REFUSE, message, since=pool.metadata.deletion_timestamp
         )
         return
+    is_unusable = template.problem and not unknown_types.has_priced_types(ctx, pool.name)
+    known = template.problem or f"{pluralize(len(template.types), 'type')} allowed and available"
+    gap = unknown_types.describe_gap(ctx, pool.name)
     yield GateCheck(
         "instance types",
-        GateResult.REFUSE if template.problem else GateResult.PASS,
-        template.problem or f"{pluralize(len(template.types), 'type')} allowed and available",
+        GateResult.REFUSE if is_unusable else GateResult.PASS,
+        f"{known}; {gap}" if gap else known,
         until=datetime.fromisoformat(template.retry_at) if template.retry_at else None,
     )
     if hold := template.hold:

@@ -18,6 +18,8 @@ MAX_DESTINATIONS = 3
 def describe_node_claim(view: View, node_claim: NewNodeClaim) -> str:
     price = format_usd_per_h(node_claim.price_usd_per_h)
     noun = view.pool_terms(node_claim.node_pool).noun
+    if node_claim.has_unknown_type:
+        return f"a new node of {noun} {node_claim.node_pool}, whose type Karpenter chooses"
     return f"a new {node_claim.instance_types[0]} ({price}) of {noun} {node_claim.node_pool}"
 
 

@@ -8,6 +8,7 @@ from functools import partial
 from math import ceil
 
 from msgspec import UNSET, UnsetType
+from msgspec.structs import replace
 
 from unmoor.analysis import surge_advice
 from unmoor.analysis.plan import forced_drains, lost_data, lost_work, schema
@@ -181,9 +182,10 @@ def _describe_replacements(
 ) -> Iterator[schema.PlanReplacement]:
     for node_claim in command.replacements:
         node = launched[node_claim.name]
-        yield describe_replacement(
+        described = describe_replacement(
             view, node, node_claim.instance_types, node_claim.requirements, node_claim.requests
         )
+        yield replace(described, has_unknown_type=node_claim.has_unknown_type or UNSET)
 
 
 def _describe_moves(

@@ -31,7 +31,7 @@ from unmoor.policy.disruption.holds import budget_accounting
 from unmoor.policy.disruption.holds.find import find_open_breakers, get_exempt_methods
 from unmoor.policy.disruption.selection import eligibility
 from unmoor.policy.disruption.types import Command, Proposal
-from unmoor.policy.methods import deadlines, timers, waiting
+from unmoor.policy.methods import deadlines, timers, unknown_types, waiting
 from unmoor.policy.methods import registry as methods_registry
 from unmoor.policy.verdict import Hold, Method, Reason, Verdict
 
@@ -227,6 +227,8 @@ class Planner:
             ctx, proposal = self._run_pass()
             if proposal.command is not None and not self._must_finish_first(proposal):
                 self._nominations = _get_nominations(ctx)
+                nodes = [node.name for node in proposal.command.nodes]
+                ctx = unknown_types.for_replacements(ctx, nodes, proposal.command.replacements)
                 return self._predictor.predict(proposal.command, ctx)
             has_changed = is_first and self.scale_up.sync(index)
             next_ready_s = 0.0 if has_changed else self.scale_up.next_ready_s

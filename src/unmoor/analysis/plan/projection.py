@@ -22,7 +22,7 @@ from unmoor.engine.node_prices import NodePrices
 from unmoor.engine.pods import local_volumes
 from unmoor.engine.pods.replacement import predict_replacement
 from unmoor.engine.results import NewNodeClaim
-from unmoor.engine.scheduling.instance_selection import predict_launch
+from unmoor.engine.scheduling.instance_selection import OfferingChoice, predict_launch
 from unmoor.engine.scheduling.nodes import filter_available
 from unmoor.engine.snapshot.builder import ClusterStateBuilder
 from unmoor.engine.snapshot.daemon_overhead import DaemonSetTracker
@@ -59,6 +59,7 @@ from unmoor.policy.disruption.types import Command
 from unmoor.policy.disruption.workloads import job_failure
 from unmoor.policy.disruption.workloads.serving_pods import ServingPods
 from unmoor.policy.drift.static import get_missing_annotations, is_drift_enabled
+from unmoor.policy.methods import unknown_types
 from unmoor.policy.modes import get_mode
 from unmoor.policy.ownership import is_managed_node_claim
 from unmoor.policy.provisioning import offerings
@@ -341,7 +342,11 @@ class Projection(View):
 
     def _launch(self, planned: NewNodeClaim, purpose: node_claim_template.NodeClaimPurpose) -> Node:
         node_claim = self.create_node_claim(planned, "replacement", purpose)
-        return self.launch_node(node_claim, planned.instance_types, planned.requirements)
+        if not planned.has_unknown_type:
+            return self.launch_node(node_claim, planned.instance_types, planned.requirements)
+        known = (node_classes.resolve_for_pool(self, planned.node_pool) or self._types).values()
+        placeholder = unknown_types.build_placeholder(planned.requirements, planned.requests, known)
+        return self._add_node(node_claim, predict_launch([placeholder], planned.requirements))
 
     def create_node_claim(
         self,
@@ -364,17 +369,17 @@ class Projection(View):
         self, node_claim: NodeClaim, types: Iterable[str], requirements: Requirements
     ) -> Node:
         """Give a NodeClaim an initialized node, using the offering that the cloud would pick."""
-        name = (
-            node_claim.name
-            if node_claim.name in self.created_node_claims
-            else self._next_name(NEW_PREFIX)
-        )
         resolved_class = node_classes.for_node_claim(self, node_claim)
         listed = [self._types[n] for n in types]
         # After a manual deletion, the replacements take the room that the nodes leave behind.
         resolved = filter_available(resolved_class.resolve(listed), requirements)
         resolved = resolved or replace(resolved_class, reserved={}).resolve(listed)
-        choice = predict_launch(resolved, requirements)
+        return self._add_node(node_claim, predict_launch(resolved, requirements))
+
+    def _add_node(self, node_claim: NodeClaim, choice: OfferingChoice) -> Node:
+        is_planned = node_claim.name in self.created_node_claims
+        name = node_claim.name if is_planned else self._next_name(NEW_PREFIX)
+        resolved_class = node_classes.for_node_claim(self, node_claim)
         self._add_csi_node(name, node_claim.node_pool_name, resolved_class, choice.type)
         agent_labels = read_agent_labels(self, node_claim.node_pool_name).for_node(choice.type)
         labels = {**agent_labels, **node_claim.metadata.labels, **choice.node_labels(name)}

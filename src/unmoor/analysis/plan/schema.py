@@ -31,7 +31,8 @@ class PlanReplacement(ReportStruct, kw_only=True):
     """A NodeClaim that is ready before its command's nodes are removed, numbered per plan.
 
     The cloud may launch any of instanceTypes within requirements. The plan assumes the first, in
-    zone and as capacityType, at pricePerHour.
+    zone and as capacityType, at pricePerHour. With hasUnknownType, no known type fits and Karpenter
+    chooses one, so instanceTypes has only a placeholder.
     """
 
     name: str
@@ -42,6 +43,7 @@ class PlanReplacement(ReportStruct, kw_only=True):
     price_per_hour: float | None
     requirements: tuple[NodeSelectorRequirement, ...]
     requests: dict[str, str]
+    has_unknown_type: bool | msgspec.UnsetType = msgspec.UNSET
 
 
 class PlanMove(ReportStruct):

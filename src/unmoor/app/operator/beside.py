@@ -22,7 +22,7 @@ from unmoor.model.core.meta import find_condition, with_annotations
 from unmoor.model.formatting import format_names, format_price_book
 from unmoor.model.karpenter.node_claim import READY
 from unmoor.model.karpenter.node_pool import NodePool, WrittenTemplate
-from unmoor.model.state.observations import QueryKind
+from unmoor.model.state.observations import Observation, QueryKind
 from unmoor.model.state.snapshot import View
 from unmoor.policy.beside import permission
 from unmoor.policy.provisioning import offerings
@@ -112,6 +112,8 @@ class KarpenterCatalog:
         await self._fetch_prices()
         catalog, notes = await self._build_catalog()
         self._on_built(catalog)
+        gaps = Observation(self._clock.now(), catalog.gaps)
+        self._store.record(QueryKind.CATALOG_GAPS, self.scheme, gaps)
         if catalog.types != self._types:  # Caches last as long as the same tuple is returned.
             self._types = catalog.types
         self._store.prepare_pools()
@@ -181,7 +183,7 @@ class KarpenterCatalog:
         """Have the types listed again when a node or node class shows something new."""
         if new is not None and kind == kinds.NODES.kind and new.is_initialized:
             keys = (names.NODE_POOL, names.INSTANCE_TYPE, names.ZONE, names.CAPACITY_TYPE)
-            fact = tuple(new.metadata.labels.get(key, "") for key in keys)
+            fact = tuple(new.metadata.labels.get(k, "") for k in (*keys, names.INSTANCE_TENANCY))
         elif new is not None and kind == kinds.NODE_CLASSES.kind:
             ready = find_condition(new.status.conditions, READY)
             fact = (

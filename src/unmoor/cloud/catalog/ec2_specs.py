@@ -15,6 +15,7 @@ import msgspec
 
 from unmoor.model import names
 from unmoor.model.cloudprovider import ec2_capacity
+from unmoor.model.cloudprovider.catalog_gaps import parse_type_name
 from unmoor.model.cloudprovider.ec2_capacity import DataSheet, NetworkLimits
 from unmoor.model.cloudprovider.types import InstanceType, Offering
 
@@ -22,7 +23,6 @@ NEURON_CORE = "aws.amazon.com/neuroncore"
 EFA = "vpc.amazonaws.com/efa"
 ARCHITECTURES = {"x86_64": "amd64", "arm64": "arm64"}
 _GPU_RESOURCES = {"nvidia": names.GPU, "amd": "amd.com/gpu", "habana": "habana.ai/gaudi"}
-_CATEGORY_AND_GENERATION = re.compile(r"([a-z]+)(?:-[0-9]+tb)?([0-9]+)")
 _TOTAL_BANDWIDTH = re.compile(r"(?:([0-9]+)x )?([0-9]+) Gigabit")
 
 _INSTANCE_LABELS = {
@@ -94,11 +94,8 @@ class InstanceTypeSpec(msgspec.Struct, frozen=True, array_like=True, kw_only=Tru
 
     def labels(self, region: str) -> dict[str, str]:
         """Return the labels of a Linux node of this type."""
-        family, _, size = self.name.partition(".")
         values: dict[str, object] = {
-            "family": family,
-            "size": size,
-            "capability-flex": "true" if "-flex" in family else "false",
+            "capability-flex": "true" if "-flex" in self.family else "false",
             "cpu": self.vcpus,
             "memory": self.memory_mib,
             "hypervisor": self.hypervisor,
@@ -109,8 +106,6 @@ class InstanceTypeSpec(msgspec.Struct, frozen=True, array_like=True, kw_only=Tru
             "ebs-bandwidth": self.ebs_mbps,
             "local-nvme": self.local_nvme_gb,
         }
-        if match := _CATEGORY_AND_GENERATION.match(family):
-            values["category"], values["generation"] = match.groups()
         for kind, device in (("gpu", self.gpu), ("accelerator", self.accelerator)):
             if device is not None:
                 values[f"{kind}-name"] = device.name
@@ -121,7 +116,7 @@ class InstanceTypeSpec(msgspec.Struct, frozen=True, array_like=True, kw_only=Tru
             values["gpu-memory"] = self.gpu.memory_mib
         return {
             names.ARCH: self.arch,
-            names.INSTANCE_TYPE: self.name,
+            **parse_type_name(self.name),
             names.OS: "linux",
             names.REGION: region,
         } | {_INSTANCE_LABELS[suffix]: str(value) for suffix, value in values.items() if value}

@@ -240,6 +240,11 @@ def pick_label_value(requirement: Requirement) -> str:
     is_custom = requirement.key not in names.PROVIDER_LABELS
     if not is_custom or requirement.may_be_absent or names.check_restricted_label(requirement.key):
         return ""
+    return pick_allowed_value(requirement)
+
+
+def pick_allowed_value(requirement: Requirement) -> str:
+    """Return the first value that the requirement allows, or "" if there is none."""
     if not requirement.is_complement:
         return min(requirement.values, default="")
     numbers = map(str, range(*_bounds(requirement)))

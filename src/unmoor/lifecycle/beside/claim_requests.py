@@ -14,6 +14,7 @@ from unmoor.engine import node_classes
 from unmoor.engine.results import NewNodeClaim
 from unmoor.model import device_resources, names, resources
 from unmoor.model.karpenter.node_pool import NodePool
+from unmoor.model.kinds import NODE_CLAIMS
 from unmoor.model.quantity import QuantityError
 from unmoor.model.resources import Resources
 from unmoor.model.state.snapshot import View
@@ -22,12 +23,23 @@ from unmoor.policy.provisioning import offerings
 
 def cap_requests(view: View, pool: NodePool, planned: NewNodeClaim) -> Resources:
     """Return requests that rule out none of the claim's types, all of which fit its pods."""
+    if planned.has_unknown_type:
+        requests = device_resources.without_devices(planned.requests)
+        return {name: n for name, n in requests.items() if _is_known_to_provider(view, name)}
     figures = _get_provider_figures(view, pool, planned.instance_types)
     capped = {
         name: min(amount, *(figures.get(kind, {}).get(name, 0) for kind in planned.instance_types))
         for name, amount in device_resources.without_devices(planned.requests).items()
     }
     return {name: amount for name, amount in capped.items() if amount > 0}
+
+
+def _is_known_to_provider(view: View, name: str) -> bool:
+    return (
+        not resources.is_added_by_node(name)
+        or name in names.DEVICE_RESOURCES
+        or any(name in claim.status.allocatable for claim in view.all(NODE_CLAIMS).values())
+    )
 
 
 def _get_provider_figures(

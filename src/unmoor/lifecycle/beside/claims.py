@@ -2,7 +2,8 @@
 
 A claim inherits nothing from its NodePool, so it carries the pool's whole template and Karpenter's
 hash. Karpenter does not know what a claim is meant to save, so it names one capacity type besides
-"reserved", and only the instance types and zones whose prices are acceptable.
+"reserved", and only the instance types and zones whose prices are acceptable. The exception is a
+claim for which no known type fits: it has only the requirements of its pool and its pods.
 """
 
 from __future__ import annotations
@@ -81,6 +82,9 @@ def create(
         planned = record.to_new_node_claim(
             command, replace(spec, instance_types=fitting[spec.name])
         )
+        if planned.has_unknown_type:
+            effects.append(_build_create(view, pool, planned, {}, purpose))
+            continue
         types = node_classes.resolve_for_pool(view, pool.name)
         available = {
             it.name: it for it in offerings.mark_unavailable(tuple(types.values()), unavailable)
@@ -99,6 +103,11 @@ def check_creatable(view: View, command: Disruption, spec: ReplacementSpec, pool
     """Return why the planned claim no longer suits its pool, or ""."""
     types = node_classes.resolve_for_pool(view, pool.name)
     planned = record.to_new_node_claim(command, spec)
+    if planned.has_unknown_type:
+        conflict = node_requirements(pool.as_written).first_conflict(planned.requirements)
+        return (
+            f"the requirements of {pool.display_name} have changed: {conflict}" if conflict else ""
+        )
     if not types or _narrow(planned, pool, types, CAPACITY_TYPE_ORDER):
         return ""
     return f"{pool.display_name} allows no available offering of its instance types any more"
@@ -238,7 +247,8 @@ def _build_create(
     written = pool.as_written
     template = written.spec.template
     requirements = planned.requirements.intersection(node_requirements(written))
-    reported = {*types[planned.instance_types[0]].labels, *view.label_aliases}
+    expected = types.get(planned.instance_types[0])
+    reported = {*(expected.labels if expected else ()), *view.label_aliases}
     labels = _pick_custom_labels(requirements, reported) | written.node_labels
     spec = replace(
         template.spec,
@@ -251,7 +261,7 @@ def _build_create(
     hashes = {key: pool.metadata.annotations[key] for key in names.KARPENTER_POOL_HASHES}
     annotations = template.metadata.annotations | hashes | purpose.annotations
     annotations |= node_claim_template.build_driver_annotation(planned)
-    if claim_overlays.has_price_overlay(view, pool, planned, types):
+    if expected and claim_overlays.has_price_overlay(view, pool, planned, types):
         annotations[names.PRICE_OVERLAY_APPLIED] = names.TRUE
     effect = node_claim_template.create(view, pool, planned, planned.name, types, purpose)
     # Karpenter adds the finalizer. Without managed-by, no standalone unmoor takes the claim.
@@ -314,6 +324,13 @@ def check_launch(view: View, command: Disruption, claim: NodeClaim, moment: Mome
         value = claim.metadata.labels.get(req.key)
         if is_priced and req.operator == IN and value is not None and value not in req.values:
             return f"Karpenter launched it with {req.key}={value}, which was not requested"
+    is_unknown = any(r.has_unknown_type and r.name == claim.name for r in command.replacements)
+    pool = view.node_pool(claim.node_pool_name)
+    if is_unknown and pool and (exceeded := limits.list_exceeded(view, pool)):
+        return (
+            f"the instance type that Karpenter chose exceeds spec.limits.{exceeded[0]} of "
+            f"{pool.display_name}; raise the limit"
+        )
     # With commitments, list prices prove nothing. Validation checks the bill before the drain.
     is_by_list_price = _is_cost_driven(command) and not has_commitments(view, moment.wall)
     return _check_price(view, command) if is_by_list_price else ""

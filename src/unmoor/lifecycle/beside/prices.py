@@ -1,11 +1,13 @@
-"""Warns on the NodePools when real prices cannot be read, or spot prices are estimated."""
+"""Warns on the NodePools when real prices cannot be read, or are estimated or unreliable."""
 
 from __future__ import annotations
 
 from collections.abc import Iterator
 
+from unmoor.engine.node_prices import describe_pool_overlays
 from unmoor.lifecycle.effects import Publish
 from unmoor.lifecycle.step import Step
+from unmoor.model.cloudprovider.overlays import KARPENTER_BOOK
 from unmoor.model.cloudprovider.price_status import PriceStatus
 from unmoor.model.formatting import format_price_book
 from unmoor.model.karpenter.node_pool import NodePool
@@ -17,6 +19,7 @@ from unmoor.policy.beside import permission
 from unmoor.policy.disruption.worth import estimated_prices
 
 EVENT = "RealPricesUnavailable"
+OVERLAY_EVENT = "PricesMixOverlays"
 REPEAT_S = 1800.0
 """An event expires after an hour. Repeating it sooner would use up the pool's rate limit."""
 
@@ -55,7 +58,13 @@ def _list_pools(view: View) -> list[NodePool]:
 
 def _list_events(view: View, status: PriceStatus) -> Iterator[Publish]:
     affected = list_affected_pools(view)
+    overlays = describe_pool_overlays(view) if status.source == KARPENTER_BOOK else None
     for pool in _list_pools(view):
+        if overlays:
+            message = ": ".join(overlays)
+            yield Publish(
+                regarding=object_ref(pool), reason=OVERLAY_EVENT, message=message, is_warning=True
+            )
         if status.problem or pool.name in affected:
             yield Publish(
                 regarding=object_ref(pool), reason=EVENT, message=_describe(status), is_warning=True

@@ -222,6 +222,8 @@ def _summarize_replacements(planned: Sequence[NewNodeClaim]) -> str:
 
 
 def _summarize_types(node_claim: NewNodeClaim) -> str:
+    if node_claim.has_unknown_type:
+        return "a type of Karpenter's choice"
     first, *others = node_claim.instance_types or ("any type",)
     return f"{first} or {len(others)} more" if others else first
 

@@ -1,4 +1,4 @@
-"""The options of Karpenter's own controller that unmoor follows, read from its Deployment."""
+"""The options of Karpenter's own controller that matter to unmoor, read from its Deployment."""
 
 from __future__ import annotations
 
@@ -14,21 +14,25 @@ RESPECT, IGNORE = "Respect", "Ignore"
 PREFERENCE_POLICIES = (RESPECT, IGNORE)
 _CONTAINER = "controller"
 _GATES, _POLICY = "FEATURE_GATES", "PREFERENCE_POLICY"
+_SCHEDULER_CONFIG = "SCHEDULER_CONFIG"
 _BOOLEANS = {"1": True, "t": True, "true": True, "0": False, "f": False, "false": False}
 
 
 class KarpenterOptions(msgspec.Struct, frozen=True, rename="camel", omit_defaults=True):
-    """Three feature gates and the preference policy. One that is not known is None."""
+    """Feature gates and other options. One that unmoor follows is None if it is not known."""
 
     spot_to_spot: bool | None = None
     node_overlay: bool | None = None
     capacity_buffer: bool | None = None
     preference_policy: str | None = None
+    predicts_requests: bool = False
+    has_scheduler_config: bool = False
 
 
-class _Variable(msgspec.Struct):
+class _Variable(msgspec.Struct, rename="camel"):
     name: str = ""
-    value: str | None = None
+    value: str = ""
+    value_from: object = None
 
 
 class _Container(msgspec.Struct, rename="camel"):
@@ -56,7 +60,12 @@ def read_options(deployment: JSON) -> KarpenterOptions | None:
         return None
     policy = _read_option(container, _POLICY)
     policy = RESPECT if policy == "" else policy
-    options = KarpenterOptions(preference_policy=policy if policy in PREFERENCE_POLICIES else None)
+    # A document is often read from a ConfigMap, so it is enough that the container names it.
+    config = _read_option(msgspec.structs.replace(container, env_from=()), _SCHEDULER_CONFIG)
+    options = KarpenterOptions(
+        preference_policy=policy if policy in PREFERENCE_POLICIES else None,
+        has_scheduler_config=config is None or config.strip() not in {"", "{}"},
+    )
     if (text := _read_option(container, _GATES)) is None:
         return options
     pairs = (pair.partition("=") for pair in text.split(","))
@@ -67,6 +76,7 @@ def read_options(deployment: JSON) -> KarpenterOptions | None:
         node_overlay=gates.get("NodeOverlay", False),
         # To drop a buffer's room by mistake would be worse than to keep it.
         capacity_buffer=gates.get("CapacityBuffer"),
+        predicts_requests=bool(gates.get("PredictionEnabled")),
     )
 
 
@@ -76,7 +86,9 @@ def _read_option(container: _Container, variable: str) -> str | None:
     A flag overrides the variable, and of several the last one counts.
     """
     values: list[str | None] = [None if container.env_from else ""]
-    values += [entry.value for entry in container.env if entry.name == variable]
+    values += [
+        v.value if v.value_from is None else None for v in container.env if v.name == variable
+    ]
     flag, words = variable.lower().replace("_", "-"), (*container.command, *container.args)
     for word, following in zip(words, (*words[1:], None), strict=False):
         name, has_value, value = word.partition("=")

@@ -57,6 +57,8 @@ class QueryKind(StrEnum):
     """The word "all" -> when the uncached list of nodes began (monotonic). The View has them."""
     INSTANCE_TYPES = "instance-types"
     """Provider scheme -> tuple of InstanceType."""
+    CATALOG_GAPS = "catalog-gaps"
+    """Provider scheme -> CatalogGaps, recorded with the instance types."""
     PRICES = "prices"
     """The key of a singleton reconciler -> PriceStatus, recorded with the instance types.
 

@@ -63,6 +63,12 @@ def find_over_limits(
     }
 
 
+def list_exceeded(view: View, pool: NodePool) -> list[str]:
+    """Name the limits that the pool's claims exceed."""
+    room = _get_room(view, pool, offerings.get_types_by_name(view)) if pool.spec.limits else {}
+    return sorted(name for name, amount in room.items() if amount < 0)
+
+
 def _get_room(view: View, pool: NodePool, types: Mapping[str, InstanceType]) -> Resources:
     claims = [claim for claim in view.node_claims_launched_by(pool.name) if not claim.is_deleting]
     capacities = [_get_capacity(view, claim, types) for claim in claims]

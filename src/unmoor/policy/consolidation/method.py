@@ -16,7 +16,7 @@ from unmoor.policy.consolidation.bounds import Bounds
 from unmoor.policy.consolidation.lookahead import reconsider
 from unmoor.policy.consolidation.merges import share_replacement, try_merges
 from unmoor.policy.consolidation.node_sets import generate_rounds
-from unmoor.policy.consolidation.rollout_wait import find_new_replacements, find_resuming_rollout
+from unmoor.policy.consolidation.rollout_wait import find_new_replacements, find_waiting
 from unmoor.policy.consolidation.search import Search
 from unmoor.policy.consolidation.settled import SearchMemory
 from unmoor.policy.consolidation.splitting import split_replacements
@@ -85,15 +85,9 @@ def propose(ctx: DisruptionContext) -> Proposal:
     ordered = cost.sort_candidates(scan.candidates, order, ctx.moment)
     target = Target(ctx, scan, ordered)
     scan, allowed = batches.filter_individually_allowed(ctx, scan, ordered)
-    if new := find_new_replacements(ctx, allowed):
-        scan, allowed = scan.with_verdicts(new), tuple(c for c in allowed if c.node.uid not in new)
-    if allowed and (held := find_resuming_rollout(ctx)):
-        waiting = {
-            c.node.uid: reject_candidate(c, METHOD, held.reason, held.message, **held.evidence)
-            for c in allowed
-            if c.pods
-        }
-        scan, allowed = scan.with_verdicts(waiting), tuple(c for c in allowed if not c.pods)
+    if held := find_waiting(ctx, allowed) | find_new_replacements(ctx, allowed):
+        scan = scan.with_verdicts(held)
+        allowed = tuple(c for c in allowed if c.node.uid not in held)
     if not allowed or ctx.simulation is None:
         unknown = RemovalRejection(Reason.TYPES_UNKNOWN, "instance types are not available yet")
         scan = scan.with_verdicts({c.node.uid: to_event_verdict(c, unknown) for c in allowed})

@@ -20,7 +20,7 @@ from unmoor.model.disruption import Disruption, DisruptionPhase
 from unmoor.model.kinds import object_ref
 from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
-from unmoor.policy.consolidation import long_rollouts
+from unmoor.policy.consolidation import long_rollouts, rollout_wait
 from unmoor.policy.consolidation import method as consolidation_method
 from unmoor.policy.consolidation import validation as consolidation_validation
 from unmoor.policy.disruption.context import DisruptionContext
@@ -131,7 +131,7 @@ def select_methods(only: Collection[str] = ()) -> list[MethodSpec]:
 def propose(ctx: DisruptionContext, only: Collection[str] = ()) -> Proposal:
     """Return the first command that a method proposes, with the verdicts of all that ran.
 
-    Methods that save money wait for a running rollout, which would move their pods again, except
+    Methods that save money wait for a running rollout if it could move their pods again, except
     in their turn during a long one.
     """
     running = (get_method_spec(command) for command in ctx.other_commands if not command.stall)
@@ -143,7 +143,7 @@ def propose(ctx: DisruptionContext, only: Collection[str] = ()) -> Proposal:
     eligible: dict[Method, int] = {}
     deferred: tuple[MethodSpec, Command] | None = None
     for spec in specs:
-        if spec.is_cost_driven and ((is_rolling_out and not turn) or _awaits_domain(verdicts)):
+        if spec.is_cost_driven and (rollout_wait.holds_all_pools(ctx) or _awaits_domain(verdicts)):
             continue
         proposal = _propose_despite_failures(ctx, spec)
         if spec.may_use_down_zones and _lacks_room(proposal) and ctx.outages:
@@ -208,7 +208,7 @@ def _lacks_room(proposal: Proposal) -> bool:
 
 
 def _restrict_zones(ctx: DisruptionContext, spec: MethodSpec, command: Command) -> Command:
-    if command.is_repack or not command.replacements:
+    if command.is_repack or not command.replacements or command.plan.has_unknown_types:
         return command
     node_names = [node.name for node in command.nodes]
     # Replicas on nodes that the rollout replaces next do not stay in their zone.

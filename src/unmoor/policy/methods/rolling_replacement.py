@@ -56,7 +56,7 @@ from unmoor.policy.disruption.worth import (
     pool_limits,
 )
 from unmoor.policy.disruption.worth.removal import Removal, reject_infeasible, reject_unschedulable
-from unmoor.policy.methods import gangs, sizing, static_replacement
+from unmoor.policy.methods import gangs, sizing, static_replacement, unknown_types
 from unmoor.policy.methods.domain_order import DomainOrder
 from unmoor.policy.modes import get_mode, is_ranked, uses_soft_taints
 from unmoor.policy.provisioning.reservations import find_over_limits
@@ -145,7 +145,8 @@ def rank_outcomes(
         if prediction.without_deadlock is not None:
             yield prediction.without_deadlock
         # Bin packing puts replicas together, but kube-scheduler spreads them over several nodes.
-        split = len(outcome.node_claims) == 1 and Availability(ctx, nodes).split(outcome)
+        is_single = len(outcome.node_claims) == 1 and not outcome.has_unknown_types
+        split = is_single and Availability(ctx, nodes).split(outcome)
         if split and _is_variant_usable(ctx, nodes, split, must_simulate=False):
             yield split
         yield outcome
@@ -155,7 +156,7 @@ def _is_last_command(
     ctx: DisruptionContext, spec: RollingMethod, nodes: Sequence[str], default: SchedulingResult
 ) -> bool:
     """Return whether the command launches nodes, and no later one could fill them."""
-    if not (default.is_feasible and default.node_claims):
+    if not (default.is_feasible and default.node_claims) or default.has_unknown_types:
         return False
     pools = {claim.node_pool for claim in default.node_claims}
     pools.update(node.node_pool_name for node in filter(None, map(ctx.view.node, nodes)))
@@ -221,7 +222,8 @@ def propose(
             rejections[candidate.node.uid] = msgspec.structs.replace(verdict, event="")
             continue
         choose = _choose_static_outcome if candidate.node_pool.is_static else _choose_outcome
-        chosen = choose(ctx, spec, candidate)
+        planning = unknown_types.with_placeholders(ctx, [candidate.node.name])
+        chosen = choose(planning, spec, candidate)
         if isinstance(chosen, RemovalRejection):
             rejections[candidate.node.uid] = _block(ctx, spec, candidate, chosen)
             continue
@@ -241,12 +243,19 @@ def propose(
             continue
         batch = local_data.filter_one_per_workload(ctx.view, batch)
         batch, chosen = _plan_batch(ctx, spec, batch) or ([candidate], chosen)
-        work = _describe_work(batch, len(chosen.node_claims))
-        reason = format_reason(reasons[candidate.node.uid], work)
-        plan = capacity_reservations.list_reserved_types(ctx.simulation, chosen)
-        plan = committed_capacity.prefer_committed(ctx, batch, plan)
+        reason = format_reason(reasons[candidate.node.uid], _describe_work(batch, chosen))
+        plan = _prefer_prepaid(ctx, batch, chosen)
         return build_proposal(scan.with_verdicts(rejections), batch, reason, plan)
     return build_proposal(scan.with_verdicts(rejections), (), "")
+
+
+def _prefer_prepaid(
+    ctx: DisruptionContext, batch: Sequence[Candidate], plan: SchedulingResult
+) -> SchedulingResult:
+    if plan.has_unknown_types:
+        return plan
+    plan = capacity_reservations.list_reserved_types(ctx.required_simulation, plan)
+    return committed_capacity.prefer_committed(ctx, batch, plan)
 
 
 def _block(
@@ -402,11 +411,12 @@ def _plan_batch(
     is_gang = len(batch) > 1 and bool(gangs.list_linked_nodes(ctx, batch[0]))
     while len(batch) > 1:
         nodes = [candidate.node.name for candidate in batch]
-        default = ctx.required_simulation.simulate_removal(nodes)
-        for option in rank_outcomes(ctx, spec, nodes, default):
+        planning = unknown_types.with_placeholders(ctx, nodes) if is_gang else ctx
+        default = planning.required_simulation.simulate_removal(nodes)
+        for option in rank_outcomes(planning, spec, nodes, default):
             is_final = due.isdisjoint(option.placements.values())
             is_good = is_gang or (is_final and not sizing.costs_more_together(ctx, batch, option))
-            if is_good and not _check_blocked(ctx, spec, batch, option):
+            if is_good and not _check_blocked(planning, spec, batch, option):
                 return batch, option
         batch = batch[: len(batch) // 2]
     return None
@@ -446,6 +456,7 @@ def _find_unremovable(
         )
         for candidate, blocking in pairs
         if blocking is not None
+        and not unknown_types.may_fit(ctx, candidate.node.name, blocking.pod)
     }
 
 
@@ -467,8 +478,11 @@ def get_sort_key(
     return since_s, created_s, node.name
 
 
-def _describe_work(batch: Sequence[Candidate], node_claims: int) -> str:
+def _describe_work(batch: Sequence[Candidate], plan: SchedulingResult) -> str:
     moved = pluralize(sum(len(candidate.pods) for candidate in batch), "pod")
-    if not node_claims:
+    if not plan.node_claims:
         return f"evicting {moved} to existing nodes"
-    return f"launching {pluralize(node_claims, 'replacement')}, then evicting {moved}"
+    launched = pluralize(len(plan.node_claims), "replacement")
+    if plan.has_unknown_types:
+        launched += " whose instance type Karpenter chooses, since no known type fits"
+    return f"launching {launched}, then evicting {moved}"

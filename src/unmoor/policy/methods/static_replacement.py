@@ -24,6 +24,7 @@ from unmoor.model.kinds import DISRUPTIONS
 from unmoor.policy.disruption.context import DisruptionContext
 from unmoor.policy.disruption.types import Candidate, RemovalRejection
 from unmoor.policy.disruption.worth import pool_limits
+from unmoor.policy.methods import unknown_types
 from unmoor.policy.verdict import Reason
 
 _ONE_NODE_CLAIM = NodePoolHold("it replaces its nodes one for one", allows_probe=True)
@@ -77,7 +78,10 @@ def simulate(
 def simulate_removal(ctx: DisruptionContext, candidate: Candidate) -> SchedulingResult:
     """Simulate the removal of a node of any pool. One of a static pool gets its replacement."""
     replaced = next(simulate(ctx, candidate), None) if candidate.node_pool.is_static else None
-    return replaced or ctx.required_simulation.simulate_removal([candidate.node.name])
+    nodes = [candidate.node.name]
+    if replaced:
+        return replaced
+    return unknown_types.with_placeholders(ctx, nodes).required_simulation.simulate_removal(nodes)
 
 
 def explain_no_replacement(ctx: DisruptionContext, candidate: Candidate) -> RemovalRejection:

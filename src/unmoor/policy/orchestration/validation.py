@@ -32,7 +32,7 @@ from unmoor.policy.disruption.holds import zonal_shift
 from unmoor.policy.disruption.types import Candidate, reject_candidate
 from unmoor.policy.disruption.workloads import pdb_deadlock, unready_pods
 from unmoor.policy.disruption.worth import buffer_room, cooldown
-from unmoor.policy.methods import rolling_replacement
+from unmoor.policy.methods import rolling_replacement, unknown_types
 from unmoor.policy.methods.registry import get_method, get_method_spec
 from unmoor.policy.provisioning import buffers, reservations
 from unmoor.policy.rescheduling.prediction import HELD_NODE, Drain, predict_drain
@@ -138,6 +138,8 @@ def _validate_by_simulation(
 def _validate_fit(ctx: DisruptionContext, command: Disruption, nodes: Sequence[Candidate]) -> str:
     """Return why the pods of a command do not fit, or "", if its method has no check of its own."""
     node_names, spec = ([candidate.node.name for candidate in nodes], get_method_spec(command))
+    if command.phase in NOT_STARTED:  # Afterwards, only the real nodes count.
+        ctx = unknown_types.for_replacements(ctx, node_names, command.spec.replacements)
     outcome = _simulate(ctx, command, node_names).plan
     message = _check_fit(command, outcome)
     rolling = spec.rolling_method if spec else None

@@ -32,10 +32,20 @@ def list_cautions(plan: PlanDocument, limit: int | None = None) -> list[str]:
         )
     if not plan.is_complete:
         messages.append(f"The plan is cut short: {plan.end}.")
+    messages += _describe_unknown_types(plan)
     messages += [*_describe_pauses(plan)][:limit]
     messages += (plan.cautions or ())[:limit]
     messages += _describe_short_estimates(plan)
     return [*messages, *[*_describe_blocked_drains(plan), *_describe_large_commands(plan)][:limit]]
+
+
+def _describe_unknown_types(plan: PlanDocument) -> Iterator[str]:
+    if unknown := [new for c in plan.commands for new in c.replacements if new.has_unknown_type]:
+        yield (
+            f"Karpenter chooses the instance type of {pluralize(len(unknown), 'replacement')} in "
+            f"pool {format_names(sorted({new.node_pool for new in unknown}))}, because no type "
+            "that unmoor knows fits. If Karpenter finds none either, the old nodes stay."
+        )
 
 
 def _describe_pauses(plan: PlanDocument) -> Iterator[str]:

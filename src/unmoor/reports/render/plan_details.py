@@ -114,6 +114,8 @@ def _describe_bake(command: PlanCommand) -> str:
 
 
 def _describe_replacement(new: PlanReplacement) -> str:
+    if new.has_unknown_type:
+        return f"{new.name} in pool {new.node_pool}: a type of Karpenter's choice, price unknown"
     hourly = new.price_per_hour
     price = "price unknown" if hourly is None else format_monthly(hourly * HOURS_PER_MONTH)
     attributes = ", ".join(

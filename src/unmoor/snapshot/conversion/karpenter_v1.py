@@ -36,7 +36,12 @@ from unmoor.model.karpenter.node_pool import (
 )
 from unmoor.model.label_aliases import find_aliases, translate
 from unmoor.model.quantity import is_quantity
-from unmoor.model.requirement import NodeSelectorRequirement, Requirement, RequirementError
+from unmoor.model.requirement import (
+    NodeSelectorRequirement,
+    Requirement,
+    RequirementError,
+    Requirements,
+)
 from unmoor.model.resources import CPU
 from unmoor.model.validation import truncate_text
 from unmoor.runtime.cache.store import Store
@@ -45,7 +50,6 @@ from unmoor.snapshot.conversion.adoption import adopt, adopt_node, overwrite, wi
 from unmoor.snapshot.types import Inventory
 
 CLASS_SUFFIX = ".ec2nodeclass"
-_EC2_DEFAULT_LABELS = {names.INSTANCE_TENANCY: names.DEFAULT_TENANCY}
 _NO_NODE_CLAIM = (
     "it has no NodeClaim, so neither Karpenter nor unmoor disrupts it; check whether its instance "
     "has leaked, or add the missing NodeClaim to the input"
@@ -234,6 +238,30 @@ def _types_known_to_satisfy(
     )
 
 
+def _convert_tenancy(
+    inventory: Inventory, pool: NodePool
+) -> tuple[list[NodeClaimRequirement], dict[str, str]]:
+    """Return the tenancies of the pool's new nodes as a requirement, or as a label if there is one.
+
+    Without a requirement, pods may select either. Older providers reject the label, so it is then
+    used only as far as the pool's nodes have it.
+    """
+    key, template = names.INSTANCE_TENANCY, pool.spec.template
+    written = [req for req in template.spec.requirements if req.key == key]
+    try:
+        allowed = set(filter(Requirements.from_api(written).get(key).allows, names.TENANCIES))
+    except RequirementError:
+        return written, {}  # Validation of the pool reports it.
+    if not written:
+        nodes = (n for n in inventory.objects["Node"].values() if _pool_name(n) == pool.name)
+        seen = allowed.intersection(node.metadata.labels.get(key) for node in nodes)
+        allowed = seen and seen | {names.DEFAULT_TENANCY}
+    if len(allowed) == 1:
+        return [], {key: allowed.pop()}
+    # NotIn without values lets pods choose, and does not drift a node that lacks the label.
+    return [NodeClaimRequirement(key, requirement.NOT_IN, ())] if allowed else written, {}
+
+
 def _convert_requirements(
     inventory: Inventory, pool: NodePool, types: Sequence[InstanceType]
 ) -> tuple[tuple[NodeClaimRequirement, ...], dict[str, str]]:
@@ -242,12 +270,12 @@ def _convert_requirements(
     A requirement on a label that unmoor does not model becomes a list of instance types, or a
     label.
     """
-    kept, labels = [], {}
-    implied_labels = _class_labels(pool.spec.template.spec.node_class_ref) | _EC2_DEFAULT_LABELS
+    kept, labels = _convert_tenancy(inventory, pool)
+    implied_labels = _class_labels(pool.spec.template.spec.node_class_ref)
     aliases = find_aliases(inventory.objects["Node"].values())
     # Manifests do not show which region the cluster is in.
-    unknown = {names.REGION} if has_only_manifests(inventory) else set()
-    for written in (req for req in pool.spec.template.spec.requirements if req.key not in unknown):
+    skipped = {names.INSTANCE_TENANCY, *([names.REGION] if has_only_manifests(inventory) else [])}
+    for written in (req for req in pool.spec.template.spec.requirements if req.key not in skipped):
         req = _check_min_values(inventory, pool, translate(written, aliases), types)
         try:
             parsed = Requirement.parse(req.key, req.operator, req.values)

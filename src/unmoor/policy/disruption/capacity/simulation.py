@@ -208,6 +208,9 @@ class SchedulingSimulation:
         placements = {pod: target for pod, target in plan.placements.items() if pod not in moved}
         base = self._what_if.simulate_removal(sorted(self._removed))
         node_claims = _get_extra_node_claims(plan, base, moved)
+        if self._removed.isdisjoint(nodes) and set(plan.unschedulable) <= set(base.unschedulable):
+            # This removal is not the cause. Their own command may have left the type to Karpenter.
+            plan = msgspec.structs.replace(plan, unschedulable={})
         return self._apply_min_values(
             msgspec.structs.replace(plan, placements=placements, node_claims=node_claims)
         )

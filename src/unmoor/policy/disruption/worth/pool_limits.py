@@ -57,7 +57,7 @@ def check_launch_limits(
             )
             return reject(pool, names.MAX_NODES, message)
         for req in owner.spec.template.spec.requirements:
-            if min_values := req.min_values:
+            if (min_values := req.min_values) and not node_claim.has_unknown_type:
                 key = names.normalize_label(req.key)
                 resolved = node_classes.resolve_for_pool(ctx.view, pool)
                 types = [resolved[name] for name in node_claim.instance_types]

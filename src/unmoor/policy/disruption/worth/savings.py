@@ -111,6 +111,8 @@ def compute_saving_usd_per_h(
     priced as its cheapest type at that type's most expensive offering. With a ``bill``, it is the
     saving on that bill.
     """
+    if command.plan.has_unknown_types:
+        return None
     pools = {node_claim.node_pool for node_claim in command.replacements}
     types = {pool: node_classes.resolve_for_pool(view, pool) for pool in pools}
     nodes = [*filter(None, (view.node(ref.name) for ref in command.nodes))]
