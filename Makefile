@@ -20,13 +20,17 @@ SHUTDOWN_SEEDS ?= 1-4
 SHUTDOWN_WIDE ?= 1-60
 SEED ?= 1
 # A stage with a + runs in the background, on the CPU time that the later ones leave unused.
-SOAK ?= install system-packages controlplane chart-tools +swarm-fresh +swarm-shutdowns soak-e2e random-clusters-fresh e2e-karpenter-1.14 e2e-nodes tutorial soak-slow thorough
+SOAK ?= install system-packages controlplane chart-tools +swarm-fresh +swarm-shutdowns soak-e2e random-clusters-fresh e2e-karpenter-1.14 e2e-kubernetes-1.37 e2e-provider e2e-nodes tutorial soak-slow thorough
 
 # Write bytecode files; otherwise every worker and subprocess compiles its modules again.
 PYTEST := PYTHONDONTWRITEBYTECODE= $(BIN)/pytest
 PYTEST_PARALLEL := $(PYTEST) -n $(WORKERS) --dist worksteal
 # The tests of a module share a control plane, so a module stays on one worker.
 PYTEST_E2E := $(PYTEST) -n $(E2E_WORKERS) --dist loadfile --no-loadscope-reorder -rfEs --durations=10
+# These also run against other versions of Karpenter and Kubernetes.
+CORE_KARPENTER_TESTS := tests/e2e/karpenter/test_handover.py \
+  'tests/e2e/karpenter/test_beside_surge.py::test_surge[pdb_keeps_the_pod_when_karpenter_drains]' \
+  tests/e2e/karpenter/test_beside.py::test_it_deletes_and_replaces_nodes_until_the_pool_is_released
 
 # A copied or moved checkout has a virtual environment whose scripts point to the old path, so the
 # stamp records the directory in which it was created.
@@ -40,7 +44,7 @@ endif
 help: ## List these targets
 	@awk 'BEGIN { FS = ":.*## " } \
 	  /^##@ / { printf "\n%s\n", substr($$0, 5) } \
-	  /^[a-z0-9.-]+:.*## / { printf "  make %-18s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
+	  /^[a-z0-9.-]+:.*## / { printf "  make %-21s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
 
 .PHONY: demo
 demo: $(STAMP) ## Run unmoor on a simulated cluster
@@ -176,9 +180,23 @@ e2e-karpenter-1.14: export UNMOOR_KARPENTER_VERSION = 1.14
 e2e-karpenter-1.14: $(STAMP) chart-tools ## Run a short part of those tests against Karpenter 1.14
 	@hack/controlplane/build.sh
 	@hack/controlplane/karpenter/build.sh
-	@$(PYTEST_E2E) -m ci_karpenter tests/e2e/karpenter/test_handover.py \
-	  'tests/e2e/karpenter/test_beside_surge.py::test_surge[pdb_keeps_the_pod_when_karpenter_drains]' \
-	  tests/e2e/karpenter/test_beside.py::test_it_deletes_and_replaces_nodes_until_the_pool_is_released
+	@$(PYTEST_E2E) -m ci_karpenter $(CORE_KARPENTER_TESTS)
+
+# Without inlining and debug information, this second control plane compiles faster.
+.PHONY: e2e-kubernetes-1.37
+e2e-kubernetes-1.37: export UNMOOR_KUBERNETES_VERSION = 1.37
+e2e-kubernetes-1.37: $(STAMP) chart-tools ## Run that part, the scenarios and the API contracts on Kubernetes 1.37
+	@GOFLAGS="$$GOFLAGS '-gcflags=all=-l -dwarf=false'" hack/controlplane/1.37/build.sh
+	@hack/controlplane/karpenter/build.sh
+	@$(PYTEST_E2E) -m "ci_e2e or ci_karpenter" $(CORE_KARPENTER_TESTS) tests/e2e/test_scenarios.py \
+	  tests/e2e/test_read_and_apply.py tests/contract tests/model/e2e
+
+.PHONY: e2e-provider
+e2e-provider: $(STAMP) chart-tools ## Run unmoor beside Karpenter's AWS provider and a fake AWS account (needs Linux)
+	@hack/controlplane/build.sh
+	@hack/controlplane/karpenter/build.sh --aws
+	@hack/setup/system-packages.sh iproute2 >/dev/null
+	@hack/controlplane/loopback-only.sh env $(PYTEST_E2E) -m soak_provider tests/e2e/karpenter/aws
 
 .PHONY: random-clusters
 random-clusters: $(STAMP) controlplane chart-tools ## Compare unmoor and the model with real Karpenter on random clusters (SEEDS=1-6)

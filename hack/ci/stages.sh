@@ -23,7 +23,7 @@ report=""
 failed=""
 background=()
 
-row() { printf '%-16s %5d s  %s' "$@"; }
+row() { printf '%-21s %5d s  %s' "$@"; }
 
 run() { # run <target> [<command prefix>...]: leaves the row of the summary in $logs
   local target=$1 began=$SECONDS result=passed

@@ -37,7 +37,8 @@ ALL: Final[tuple[Component, ...]] = (
     "kube-scheduler",
 )
 
-BUILD: Final = Path(__file__).parents[2] / "hack" / "controlplane" / "build.sh"
+MODULES: Final = Path(__file__).parents[2] / "hack" / "controlplane"
+BUILD: Final = MODULES / os.environ.get("UNMOOR_KUBERNETES_VERSION", "") / "build.sh"
 
 # Users, by context name in the kubeconfig. The first two may do everything.
 TOKEN: Final = "token"
@@ -57,15 +58,15 @@ class ControlPlaneError(RuntimeError):
     """The control plane failed. The message names the log file."""
 
 
-def binaries_or_skip(build: Path = BUILD, what: str = "the real Kubernetes control plane") -> Path:
+def binaries_or_skip(
+    build: Path = BUILD, what: str = "the real Kubernetes control plane", *args: str
+) -> Path:
     """Return the directory of the binaries. Without them, skip the test, or fail in CI."""
-    if subprocess.run([build, "--check"], check=False).returncode != 0:
+    if subprocess.run([build, *args, "--check"], check=False).returncode != 0:
         go = "" if shutil.which("go") else "install Go, which is not on PATH, then "
-        tools.skip_or_fail(
-            what,
-            f"{go}run {build.relative_to(BUILD.parents[2])} (about 5 minutes the first time)",
-        )
-    result = subprocess.run([build, "--where"], check=True, capture_output=True, text=True)
+        command = " ".join([str(build.relative_to(MODULES.parents[1])), *args])
+        tools.skip_or_fail(what, f"{go}run {command} (about 5 minutes the first time)")
+    result = subprocess.run([build, *args, "--where"], check=True, capture_output=True, text=True)
     return Path(result.stdout.strip())
 
 

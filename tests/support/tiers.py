@@ -11,6 +11,7 @@ STAGES = (
     "ci_karpenter",
     "soak_slow",
     "soak_e2e",
+    "soak_provider",
     "soak_nodes",
     "vm",
 )
@@ -30,7 +31,7 @@ def resolve_stage(module, function, markers):
     """`module` is a path relative to tests/; `markers` are the names of the test's markers."""
     entries = (f"{module}::{function}", str(module), *map(str, module.parents))
     listed = next((LISTED[entry] for entry in entries if entry in LISTED), None)
-    if listed in {"ci_karpenter", "soak_slow", "soak_e2e", "soak_nodes", "vm"}:
+    if listed not in {None, "quick", "ci_slow"}:
         return listed
     if "e2e" in markers:  # also the real-server cases of a module that is listed as ci_slow
         return "ci_e2e"

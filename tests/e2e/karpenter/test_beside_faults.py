@@ -2,7 +2,7 @@
 
 import pytest
 
-from tests.support.e2e.beside import find_starting, get_phase, get_signals
+from tests.support.e2e.beside import get_phase, get_signals
 from tests.support.e2e.karpenter import deployment, node_pool
 from unmoor.model import names
 from unmoor.policy.karpenter_lease import RESTART_GRACE_S
@@ -25,12 +25,8 @@ def pool(request, karpenter, beside):
     beside.patch("nodepool", name, {"spec": {"disruption": {"budgets": [{"nodes": "0"}]}}})
 
 
-def edit_template(beside, pool, **spec):
-    beside.patch("nodepool", pool, {"spec": {"template": {"spec": spec}}})
-
-
 def edit_pool(beside, pool, _claim):
-    edit_template(beside, pool, expireAfter="500h")
+    beside.edit_template(pool, expireAfter="500h")
 
 
 def delete_claim(beside, _pool, claim):
@@ -52,8 +48,7 @@ def stop_karpenter(beside, _pool, _claim):
 def test_a_fault_while_the_replacement_starts(beside, pool, fault, reason, message):
     karpenter = beside.karpenter
     old = karpenter.claims(pool)
-    edit_template(beside, pool, startupTaints=[{"key": "starting", "effect": "NoSchedule"}])
-    beside.until("replacement", lambda: find_starting(beside, pool))
+    beside.hold_replacement(pool)
     command = beside.wait_for_phase(old, "Launching")
 
     fault(beside, pool, command["spec"]["replacements"][0]["name"])
@@ -72,7 +67,7 @@ def test_a_claim_that_karpenter_cannot_launch_is_withdrawn(beside, pool, instanc
     template = node_pool(pool, types=["c6a.large", instance_type])["spec"]["template"]["spec"]
 
     # The kwok provider fails to launch a claim that lists a type which it does not know.
-    edit_template(beside, pool, requirements=template["requirements"], expireAfter="500h")
+    beside.edit_template(pool, requirements=template["requirements"], expireAfter="500h")
 
     command = beside.wait_for_phase(old, "Cancelled")
     assert "did not launch it within 20s (LaunchFailed" in command["status"]["message"]
@@ -87,7 +82,7 @@ def test_a_rollout_goes_on_after_a_replacement_finds_no_capacity(beside, pool, s
 
     def allow_only(instance_type):
         template = node_pool(pool, types=[instance_type])["spec"]["template"]["spec"]
-        edit_template(beside, pool, requirements=template["requirements"])
+        beside.edit_template(pool, requirements=template["requirements"])
 
     def find_unlaunched():
         return [
@@ -117,7 +112,7 @@ def test_a_rollout_goes_on_after_a_replacement_finds_no_capacity(beside, pool, s
 def test_a_drain_is_announced_before_the_first_eviction(beside, pool, ending):
     karpenter, old = beside.karpenter, beside.karpenter.claims(pool)
     beside.configure({"unmoor.loadBalancerWait": "1h"})
-    edit_template(beside, pool, expireAfter="500h")
+    beside.edit_template(pool, expireAfter="500h")
 
     def find_announced():
         return [node for node in beside.nodes(pool) if get_signals(node) == (True, True)]
@@ -148,7 +143,7 @@ def test_a_drain_pauses_while_karpenter_restarts(beside, pool, stop_s):
     [pod] = beside.plane.get("pods", f"--selector=app={pool}")["items"]
     name = f"pod/{pod['metadata']['name']}"
     kubectl("annotate", name, f"{STOP_SECONDS}={stop_s}")
-    edit_template(beside, pool, expireAfter="500h")
+    beside.edit_template(pool, expireAfter="500h")
     karpenter.wait(name, "--for=jsonpath={.metadata.deletionTimestamp}")
     [command] = beside.commands(old)
 

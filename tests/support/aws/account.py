@@ -1,6 +1,7 @@
 """An account with an EKS cluster, tagged subnets, a security group and published images."""
 
 from contextlib import asynccontextmanager
+from itertools import product
 
 import msgspec
 from msgspec.structs import replace
@@ -37,7 +38,7 @@ IMAGE_PARAMETERS = {
 class Account:
     """``subnets`` by zone; ``images`` by SSM parameter."""
 
-    def __init__(self, aws, cluster=CLUSTER):
+    def __init__(self, aws, cluster=CLUSTER, version=VERSION):
         self.aws, self.cluster, self.settings = aws, cluster, SETTINGS
         ec2 = aws.boto("ec2")
         self.subnets = {
@@ -50,7 +51,7 @@ class Account:
         ec2.create_tags(Resources=[*self.subnets.values(), self.group], Tags=tags)
         self.eks = aws.boto("eks").create_cluster(
             name=cluster,
-            version=VERSION,
+            version=version,
             roleArn=f"arn:aws:iam::{ACCOUNT}:role/eks",
             resourcesVpcConfig={"subnetIds": list(self.subnets.values())},
         )["cluster"]
@@ -62,6 +63,22 @@ class Account:
         for architecture, parameters in IMAGE_PARAMETERS.items():
             for parameter in parameters:
                 self.images[parameter] = self.aws.add_image("eks-node", architecture)
+
+    def publish_release(self, alias):
+        """Publish the images of an alias such as al2023@v20260101, and return their IDs."""
+        (family, release), version = alias.split("@"), self.eks["version"]
+        images = set()
+        for arch, variant in product(IMAGE_PARAMETERS, ("standard", "nvidia")):
+            if family == "bottlerocket":
+                flavor = f"aws-k8s-{version}-{variant}".removesuffix("-standard")
+                name = f"bottlerocket-{flavor}-{arch}-{release}"
+                path = f"bottlerocket/{flavor}/{arch}/{release.removeprefix('v')}"
+            else:
+                name = f"amazon-eks-node-al2023-{arch}-{variant}-{version}-{release}"
+                path = f"eks/optimized-ami/{version}/amazon-linux-2023/{arch}/{variant}/{name}"
+            image = self.images[f"/aws/service/{path}/image_id"] = self.aws.add_image(name, arch)
+            images.add(image)
+        return images
 
     def add_role(self, name, *profiles):
         """Create an IAM role and instance profiles that hold it."""

@@ -91,18 +91,8 @@ class FakeAws:
         self.calls = []
         self.page_size = 0
         self.ssm_parameters = {}
-        self.instance_types = list(INSTANCE_TYPES)
         self.zones = dict(ZONES)
-        self.on_demand_prices = {
-            kind.name: kind.offerings[0].price_usd_per_h
-            for kind in ec2_types()
-            if kind.name in INSTANCE_TYPES
-        }
-        self.spot_prices = {
-            (name, zone): round(price * (SPOT_PRICE_RATIO + index / 100), 5)
-            for name, price in self.on_demand_prices.items()
-            for index, zone in enumerate(ZONES)
-        }
+        self.offer(INSTANCE_TYPES)
         self.fleets = Fleets(self)
         self._faults = {}
         self.handlers = {
@@ -113,6 +103,20 @@ class FakeAws:
             "ssm:GetParameter": self._get_parameter,
             "ssm:GetParameters": self._get_parameters,
             **self.fleets.handlers,
+        }
+
+    def offer(self, type_names):
+        """List these instance types, with prices for those that the catalog has."""
+        self.instance_types = list(type_names)
+        self.on_demand_prices = {
+            kind.name: kind.offerings[0].price_usd_per_h
+            for kind in ec2_types()
+            if kind.name in type_names
+        }
+        self.spot_prices = {
+            (name, zone): round(price * (SPOT_PRICE_RATIO + index / 100), 5)
+            for name, price in self.on_demand_prices.items()
+            for index, zone in enumerate(ZONES)
         }
 
     @property
@@ -177,6 +181,13 @@ class FakeAws:
             tags=tags,
         )
         return image_id
+
+    def find_running(self):
+        """Return the IDs of running instances. Unlike a request, this is cheap enough to poll."""
+        from moto.ec2.models import ec2_backends  # noqa: PLC0415
+
+        reservations = list(ec2_backends[ACCOUNT][REGION].reservations.values())
+        return {i.id for group in reservations for i in group.instances if i.state == "running"}
 
     def calls_to(self, action):
         return [call.params for call in self.calls if call.action == action]

@@ -1,4 +1,4 @@
-"""Adds price-based choice, capacity errors, client tokens and lag to moto's CreateFleet."""
+"""Adds price-based choice, capacity errors, client tokens, lag and slow shutdowns to moto."""
 
 import base64
 import threading
@@ -9,6 +9,8 @@ from tests.support.aws.wire import ServiceError
 
 MAX_USER_DATA_BYTES = 16_384
 MAX_FILTER_VALUES = 200
+STATE_FILTER = "instance-state-name"
+SHUTTING_DOWN = {"Code": 32, "Name": "shutting-down"}
 
 
 class Launch(NamedTuple):
@@ -29,13 +31,17 @@ class Fleets:
     """``capacity_errors`` maps (type, zone, capacity type) patterns to an error code.
 
     ``lag_s``: how long a new instance is unknown to every call but CreateFleet.
+    ``shutdown_s``: how long a terminated instance is described as shutting down. A change also
+    applies to those that were terminated earlier.
     """
 
     def __init__(self, aws):
         self.aws = aws
         self.capacity_errors = {}
         self.lag_s = 0.0
+        self.shutdown_s = 0.0
         self.launches = {}
+        self.terminated_at = {}
         self._by_token = {}
         self._lock = threading.Lock()
         self.handlers = {
@@ -49,7 +55,13 @@ class Fleets:
         pattern = (instance_type, zone, capacity_type)
         self.capacity_errors[pattern] = code or "InsufficientInstanceCapacity"
 
+    def is_shutting_down(self, instance_id):
+        since = self.terminated_at.get(instance_id)
+        return since is not None and self.aws.clock.now().mono < since + self.shutdown_s
+
     def create_fleet(self, params):
+        if params.get("DryRun"):
+            raise ServiceError("DryRunOperation", status=412)
         with self._lock:
             token = params["ClientToken"]
             if len(token) > 64:
@@ -63,6 +75,7 @@ class Fleets:
 
     def _launch(self, params):
         capacity_type = params["TargetCapacitySpecification"]["DefaultTargetCapacityType"]
+        count = params["TargetCapacitySpecification"]["TotalTargetCapacity"]
         options = [
             {"LaunchTemplateSpecification": config["LaunchTemplateSpecification"], "Overrides": row}
             for config in params["LaunchTemplateConfigs"]
@@ -76,7 +89,7 @@ class Fleets:
                 errors.append(result | {"ErrorCode": code, "ErrorMessage": f"{code} (fake)"})
                 continue
             instance = {
-                "InstanceIds": [self._start(params, option, capacity_type)],
+                "InstanceIds": [self._start(params, option, capacity_type) for _ in range(count)],
                 "InstanceType": option["Overrides"]["InstanceType"],
             }
             return {"Instances": [result | instance], "Errors": errors or None}
@@ -104,7 +117,9 @@ class Fleets:
         versions = self.aws.forward("ec2:DescribeLaunchTemplateVersions", name)
         template = versions["LaunchTemplateVersions"][-1]["LaunchTemplateData"]
         configs = [{"LaunchTemplateSpecification": specification, "Overrides": [override]}]
-        fleet = self.aws.forward("ec2:CreateFleet", params | {"LaunchTemplateConfigs": configs})
+        target = {"DefaultTargetCapacityType": capacity_type, "TotalTargetCapacity": 1}
+        single = {"LaunchTemplateConfigs": configs, "TargetCapacitySpecification": target}
+        fleet = self.aws.forward("ec2:CreateFleet", params | single)
         (instance_id,) = fleet["Instances"][0]["InstanceIds"]
         visible_at = self.aws.clock.now().mono + self.lag_s
         self.launches[instance_id] = Launch(
@@ -129,15 +144,19 @@ class Fleets:
         filters = {term["Name"]: term["Values"] for term in params.get("Filters", ())}
         if profiles := filters.get("iam-instance-profile.arn"):
             return self._describe_by_profile({arn.rpartition("/")[2] for arn in profiles})
+        # moto terminates an instance at once, so it cannot filter by state.
+        states = filters.get(STATE_FILTER)
+        others = {"Filters": [f for f in params.get("Filters", ()) if f["Name"] != STATE_FILTER]}
         with self._lock:
-            reservations = self.aws.forward("ec2:DescribeInstances", params)["Reservations"]
-        instances = [
-            instance | self._from_template(instance["InstanceId"])
-            for reservation in reservations
+            response = self.aws.forward("ec2:DescribeInstances", params | others)
+        instances = (
+            instance | self._get_corrections(instance["InstanceId"])
+            for reservation in response["Reservations"]
             for instance in reservation["Instances"]
             if not self._is_hidden(instance["InstanceId"])
-        ]
-        return {"Reservations": [{"Instances": [instance]} for instance in instances]}
+        )
+        matches = (i for i in instances if states is None or i["State"]["Name"] in states)
+        return {"Reservations": [{"Instances": [instance]} for instance in matches]}
 
     def _describe_by_profile(self, names):
         """Filter by the instance profile of the launch template, which moto drops."""
@@ -149,17 +168,23 @@ class Fleets:
         }
         return {"Reservations": [r for r in reservations if r["Instances"][0]["InstanceId"] in ids]}
 
-    def _from_template(self, instance_id):
-        """Restore the security groups of the launch template, which moto drops."""
+    def _get_corrections(self, instance_id):
+        """Return the fields of an instance that moto drops or does not model."""
+        fields = {"State": SHUTTING_DOWN} if self.is_shutting_down(instance_id) else {}
         launch = self.launches.get(instance_id)
-        if launch is None or "NetworkInterfaces" not in launch.template:
-            return {}
-        groups = launch.template["NetworkInterfaces"][0]["Groups"]
-        return {"SecurityGroups": [{"GroupId": group} for group in groups]}
+        if launch and launch.capacity_type == "spot":
+            fields["SpotInstanceRequestId"] = f"sir-{instance_id[-8:]}"
+        if launch and "NetworkInterfaces" in launch.template:
+            groups = launch.template["NetworkInterfaces"][0]["Groups"]
+            fields["SecurityGroups"] = [{"GroupId": group} for group in groups]
+        return fields
 
     def _terminate_instances(self, params):
         for instance_id in filter(self._is_hidden, params["InstanceIds"]):
             message = f"The instance ID '{instance_id}' does not exist"
             raise ServiceError("InvalidInstanceID.NotFound", message)
         with self._lock:
-            return self.aws.forward("ec2:TerminateInstances", params)
+            response = self.aws.forward("ec2:TerminateInstances", params)
+            for instance_id in params["InstanceIds"]:
+                self.terminated_at.setdefault(instance_id, self.aws.clock.now().mono)
+            return response

@@ -40,7 +40,8 @@ def decode_request(service, path, headers, body):
 
 def _decode(shape, node):
     if shape.type_name == "list":
-        return [_decode(shape.member, node[index]) for index in sorted(node, key=int)]
+        items = node.get("member", node) if node else {}  # IAM has Tags.member.1, and EC2 Tag.1.
+        return [_decode(shape.member, items[index]) for index in sorted(items, key=int)]
     if shape.type_name != "structure":
         return SCALARS.get(shape.type_name, str)(node)
     decoded = {}

@@ -11,6 +11,7 @@ from tests.support.e2e.deployment import UNMOOR
 from tests.support.e2e.karpenter import NAMESPACE, POLL_S, Karpenter, conditions
 from unmoor.cloud.catalog.instance_types import ec2_types
 from unmoor.model import names
+from unmoor.model.cloudprovider.price_status import REAL
 from unmoor.model.config.settings import CONFIG_MAP_NAME
 
 TIMEOUT_S = 150.0
@@ -38,13 +39,17 @@ class Beside:
         prices.write_text(json.dumps(list_spot_prices(karpenter.catalog)))
         self.price_args = (f"--prices={prices}", "--keep-rest")
         """The kwok provider publishes no prices. Without these, spot prices are only estimates."""
+        self.env = {"HOME": str(self.plane.directory)}
+        if karpenter.publishes_prices:
+            # The chart's roles only let the controller read them as it does inside a cluster.
+            self.price_args, self.env["KUBERNETES_SERVICE_HOST"] = (), "127.0.0.1"
 
     def start(self, *args: str) -> None:
         command = [
             *(UNMOOR, *self.account.args, f"--kubeconfig={self.account.kubeconfig}"),
             *("--identity=unmoor", "--log-format=text", *self.price_args, *args),
         ]
-        environment = {**os.environ, "HOME": str(self.plane.directory)}
+        environment = os.environ | self.env
         with self.log_file.open("a") as log:
             self.process = subprocess.Popen(command, env=environment, stdout=log, stderr=log)
 
@@ -82,6 +87,10 @@ class Beside:
         assert done.returncode == 0, done.stdout + done.stderr
         return done.stdout
 
+    def read(self, *args: str):
+        """Run a command that reads the cluster and its settings, and return its report."""
+        return json.loads(self.cli(*args, f"--namespace={NAMESPACE}", "--output=json"))
+
     def until(self, what: str, probe):
         def checked():
             assert self.process is None or self.process.poll() in {None, -9}, self.log_tail()
@@ -105,6 +114,22 @@ class Beside:
 
     def patch(self, kind: str, name: str, body) -> None:
         self.plane.kubectl("patch", kind, name, "--type=merge", "--patch", json.dumps(body))
+
+    def edit_template(self, pool, **spec) -> None:
+        self.patch("nodepool", pool, {"spec": {"template": {"spec": spec}}})
+
+    def hold_replacement(self, pool):
+        """Drift the pool, and return a replacement that waits for the taint `starting` to go."""
+        self.edit_template(pool, startupTaints=[{"key": "starting", "effect": "NoSchedule"}])
+        [node] = self.until("replacement", lambda: find_starting(self, pool))
+        return next(c for c in self.karpenter.claims(pool) if c["status"]["nodeName"] == node)
+
+    def wait_for_real_prices(self) -> None:
+        def list_values():
+            leases = self.plane.get("leases", f"--namespace={NAMESPACE}")["items"]
+            return [x["metadata"].get("annotations", {}).get(names.SPOT_PRICES) for x in leases]
+
+        self.until("real spot prices", lambda: REAL in list_values())
 
     def nodes(self, pool):
         return self.plane.get("nodes", f"--selector={names.NODE_POOL}={pool}")["items"]

@@ -15,7 +15,13 @@ from contextlib import contextmanager
 from datetime import UTC, datetime, timedelta
 
 from tests.support import ports
-from tests.support.controlplane import BUILD, GO_GC_ENV, ControlPlane, binaries_or_skip, eventually
+from tests.support.controlplane import (
+    GO_GC_ENV,
+    MODULES,
+    ControlPlane,
+    binaries_or_skip,
+    eventually,
+)
 from tests.support.e2e.account import audited_plane
 from tests.support.e2e.deployment import UNMOOR
 from unmoor.cloud.catalog.instance_types import ec2_types
@@ -26,6 +32,7 @@ from unmoor.sim.environment import SimDelays
 from unmoor.sim.node.instances import InstanceDelays
 from unmoor.sim.node.kubelet import HOLLOW_LABEL, KubeletDelays
 
+BUILD = MODULES / "karpenter" / "build.sh"
 NAMESPACE = "kube-system"
 HASH = "karpenter.sh/nodepool-hash"
 LEASE = "karpenter-leader-election"
@@ -148,9 +155,12 @@ def conditions(obj):
 class Karpenter:
     """The Karpenter process of a control plane, and queries for the objects that it manages."""
 
+    build_args = ()
+    publishes_prices = False
+
     def __init__(self, plane: ControlPlane, args: Sequence[str] = ()) -> None:
         self.plane = plane
-        self.directory = binaries_or_skip(BUILD.parent / "karpenter" / "build.sh", "Karpenter")
+        self.directory = binaries_or_skip(BUILD, "Karpenter", *self.build_args)
         self.log_file = plane.directory / "karpenter.log"
         self.types_file = plane.directory / "karpenter-instance-types.json"
         self.metrics_port, self.health_port = ports.free(), ports.free()
@@ -169,26 +179,30 @@ class Karpenter:
         self.types_file.write_text(json.dumps(instance_types(type_names, self.catalog)))
         if self.plane.get("crds")["items"]:  # The database is a copy.
             return
+        self._install_crds()
+        kind = {"apiVersion": f"{NODE_CLASS['group']}/v1alpha1", "kind": NODE_CLASS["kind"]}
+        self.plane.create({**kind, "metadata": {"name": NODE_CLASS["name"]}})
+
+    def _install_crds(self) -> None:
         self.plane.kubectl("create", f"--filename={self.directory / 'crds'}")
         self.plane.create(*(c for c in all_crds() if c["spec"]["group"].endswith("unmoor.dev")))
         self.plane.kubectl("wait", "crds", "--all", "--for=condition=Established")
-        kind = {"apiVersion": f"{NODE_CLASS['group']}/v1alpha1", "kind": NODE_CLASS["kind"]}
-        self.plane.create({**kind, "metadata": {"name": NODE_CLASS["name"]}})
+
+    def _spawn(self, command, **env):
+        types = f"--instance-types-file-path={self.types_file}"
+        return self.plane.spawn([*command, types], self.log_file, **env)
 
     def start(self) -> None:
         """Start Karpenter and wait until it leads. After ``stop``, that takes 15 s."""
         previous = self.leader()
         command = [
             self.directory / "karpenter",
-            f"--instance-types-file-path={self.types_file}",
             f"--leader-election-namespace={NAMESPACE}",
             f"--metrics-port={self.metrics_port}",
             f"--health-probe-port={self.health_port}",
             *self.args,
         ]
-        self.process = self.plane.spawn(
-            command, self.log_file, KUBECONFIG=str(self.plane.kubeconfig), **GO_GC_ENV
-        )
+        self.process = self._spawn(command, KUBECONFIG=str(self.plane.kubeconfig), **GO_GC_ENV)
 
         def leads() -> bool:
             assert self.process.poll() is None, self.log_file.read_text()[-2000:]
@@ -198,13 +212,13 @@ class Karpenter:
             self.until("Karpenter that leads", leads)
 
     def stop(self) -> None:
-        """Kill Karpenter. Its Lease is left to expire, as it is after SIGTERM with kwok."""
+        """Kill Karpenter. Its Lease is left to expire, as both providers leave it on SIGTERM."""
         if self.process is not None:
             self.process.kill()
             self.process.wait()
 
     def shut_down(self, *, ago_s: float = 0.0) -> None:
-        """Stop Karpenter and release its Lease, as the AWS provider does on SIGTERM."""
+        """Stop Karpenter and clear its Lease, so that a test need not wait for the expiry."""
         self.stop()
         released_at = rfc3339_micro(datetime.now(UTC) - timedelta(seconds=ago_s))  # noqa: TID251
         spec = {"holderIdentity": "", "leaseDurationSeconds": 1, "renewTime": released_at}
@@ -274,7 +288,7 @@ class Karpenter:
         return "\n".join(parts)
 
 
-def _build_plane(directory, *, has_node_lifecycle: bool) -> ControlPlane:
+def build_plane(directory, *, has_node_lifecycle: bool) -> ControlPlane:
     """Leave out the controllers that act on an outdated state of a new node.
 
     A kwok node runs pods a second after its creation, which kube-controller-manager's caches may
@@ -297,7 +311,7 @@ def karpenter_cluster(
 
     ``args`` are flags for Karpenter, and ``database`` is the data of an earlier cluster's etcd.
     """
-    plane = _build_plane(directory, has_node_lifecycle=has_node_lifecycle)
+    plane = build_plane(directory, has_node_lifecycle=has_node_lifecycle)
     karpenter = Karpenter(plane, args)
     if database:
         shutil.copytree(database, directory / "etcd")

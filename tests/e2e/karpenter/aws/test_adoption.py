@@ -1,0 +1,104 @@
+"""The getting-started pool beside the AWS provider, from `check` to `release`."""
+
+import json
+import subprocess
+
+import pytest
+
+from tests.support.e2e.aws_provider import SYSTEM_NODE, TERMINATING, build_requirements
+from tests.support.e2e.beside import is_drifted, is_tainted
+from tests.support.e2e.deployment import UNMOOR
+from tests.support.e2e.karpenter import NAMESPACE, deployment, requirement
+from unmoor.model import names
+
+pytestmark = pytest.mark.timeout(600)
+
+PRICES = "--karpenter-metrics=leader"
+
+
+def get_price(karpenter, claim):
+    labels = claim["metadata"]["labels"]
+    if labels[names.CAPACITY_TYPE] == names.SPOT:
+        return karpenter.aws.spot_prices[labels[names.INSTANCE_TYPE], labels[names.ZONE]]
+    return karpenter.aws.on_demand_prices[labels[names.INSTANCE_TYPE]]
+
+
+def wait_for_cheaper_node(karpenter, beside, old):
+    command = beside.wait_for_phase([old], "Succeeded")
+    [new] = karpenter.live_claims("shop")
+    assert [r["name"] for r in command["spec"]["replacements"]] == [new["metadata"]["name"]]
+    assert get_price(karpenter, new) < get_price(karpenter, old)
+    assert not is_drifted(new)
+    return new
+
+
+def test_a_pool_is_checked_planned_adopted_and_consolidated(karpenter, beside, tmp_path):
+    beside.configure({"unmoor.workloadMoveCooldown": "0s", "timing.instanceTypesTTL": "20s"})
+    karpenter.add_pool("shop")
+    karpenter.deploy(deployment("shop", pool="shop", replicas=14))
+    karpenter.plane.kubectl("scale", "deployment/shop", "--replicas=3")
+    [large] = karpenter.claims("shop")
+    beside.wait_for_real_prices()
+
+    assert not [f for f in beside.read("check")["findings"] if f["severity"] == "error"]
+    what_if = "--set=nodepool/shop.spec.disruption.consolidateAfter=0s"
+    plan = beside.read("plan", PRICES, what_if)
+    dump = str(tmp_path / "dump.json")
+    beside.cli("dump", dump, PRICES, f"--namespace={NAMESPACE}")
+    assert read_dump_plan(dump, what_if)["after"] == plan["after"]
+
+    beside.cli("adopt", "nodepool/shop")
+    beside.patch("nodepool", "shop", {"spec": {"disruption": {"consolidateAfter": "0s"}}})
+    small = wait_for_cheaper_node(karpenter, beside, large)
+    assert plan["before"]["pricePerHour"] == pytest.approx(get_price(karpenter, large))
+    assert plan["after"]["pricePerHour"] == pytest.approx(get_price(karpenter, small))
+
+    either = requirement(names.CAPACITY_TYPE, names.ON_DEMAND, names.SPOT)
+    beside.edit_template("shop", requirements=build_requirements(either))
+    spot = wait_for_cheaper_node(karpenter, beside, small)
+    assert spot["metadata"]["labels"][names.CAPACITY_TYPE] == names.SPOT
+    assert beside.count_karpenters_claims("shop") == 1
+    assert beside.count_evictions("shop") == 6
+
+
+def read_dump_plan(dump, *args):
+    command = [UNMOOR, "plan", f"--from={dump}", f"--namespace={NAMESPACE}", "--output=json", *args]
+    return json.loads(subprocess.check_output(command))
+
+
+def test_release_during_a_command_hands_the_rollout_to_karpenter(karpenter, beside):
+    karpenter.add_pool("web")
+    karpenter.deploy(deployment("web", pool="web"))
+    beside.cli("adopt", "nodepool/web")
+    old = karpenter.claims("web")
+    replacement = beside.hold_replacement("web")
+
+    beside.cli("release", "nodepool/web")
+
+    beside.wait_for_phase(old, "Cancelled")
+    karpenter.wait("nodeclaim", replacement["metadata"]["name"], TERMINATING)
+    assert not is_tainted(karpenter.plane.get("node", old[0]["status"]["nodeName"]))
+    assert beside.count_evictions("web") == 0
+    beside.until("Karpenter's replacement", lambda: beside.count_karpenters_claims("web") == 2)
+    assert len(beside.commands(old)) == 1
+
+
+def test_prices_are_read_from_a_leader_on_the_hosts_network(karpenter, beside):
+    karpenter.add_pool("spot", requirement(names.CAPACITY_TYPE, names.SPOT))
+    karpenter.deploy(deployment("spot", pool="spot"))
+    beside.stop()
+    karpenter.shut_down()
+    karpenter.create_pod(is_host_network=True)
+    karpenter.start()
+    assert karpenter.leader().startswith(f"{SYSTEM_NODE}_")
+
+    beside.configure({"timing.instanceTypesTTL": "10s"})
+    karpenter.plane.kubectl(
+        "annotate", "leases", "--all", f"--namespace={NAMESPACE}", f"{names.SPOT_PRICES}-"
+    )
+    beside.start()
+
+    beside.wait_for_real_prices()
+    [claim] = karpenter.claims("spot")
+    before = beside.read("plan", PRICES)["before"]
+    assert before["pricePerHour"] == pytest.approx(get_price(karpenter, claim))
