@@ -182,11 +182,11 @@ e2e-karpenter-1.14: $(STAMP) chart-tools ## Run a short part of those tests agai
 	@hack/controlplane/karpenter/build.sh
 	@$(PYTEST_E2E) -m ci_karpenter $(CORE_KARPENTER_TESTS)
 
-# Without inlining and debug information, this second control plane compiles faster.
+# Without optimization and debug information, this second control plane compiles faster.
 .PHONY: e2e-kubernetes-1.37
 e2e-kubernetes-1.37: export UNMOOR_KUBERNETES_VERSION = 1.37
 e2e-kubernetes-1.37: $(STAMP) chart-tools ## Run that part, the scenarios and the API contracts on Kubernetes 1.37
-	@GOFLAGS="$$GOFLAGS '-gcflags=all=-l -dwarf=false'" hack/controlplane/1.37/build.sh
+	@GOFLAGS="$$GOFLAGS '-gcflags=all=-N -l -dwarf=false'" hack/controlplane/1.37/build.sh
 	@hack/controlplane/karpenter/build.sh
 	@$(PYTEST_E2E) -m "ci_e2e or ci_karpenter" $(CORE_KARPENTER_TESTS) tests/e2e/test_scenarios.py \
 	  tests/e2e/test_read_and_apply.py tests/contract tests/model/e2e
@@ -253,11 +253,11 @@ install: $(STAMP)
 
 .PHONY: dbus
 dbus:
-	@hack/setup/system-packages.sh dbus
+	@hack/setup/system-packages.sh dbus iproute2
 
 .PHONY: system-packages
 system-packages:
-	@hack/setup/system-packages.sh dbus systemd chromium
+	@hack/setup/system-packages.sh dbus systemd chromium iproute2
 
 ##@ Housekeeping
 

@@ -18,8 +18,8 @@ if [ "${1:-}" = --aws ]; then
   shift
   name="Karpenter's AWS provider" pins=aws module=github.com/aws/karpenter-provider-aws
   package=cmd/controller crds=pkg/apis/crds
-  # It shares no libraries with the other builds, and compiles faster with less optimization.
-  flags=(-trimpath "-gcflags=all=-l -dwarf=false" "-gcflags=github.com/aws/aws-sdk-go-v2/...=-N -l -dwarf=false")
+  # It shares no libraries with the other builds, and compiles faster without optimization.
+  flags=(-trimpath "-gcflags=all=-N -l -dwarf=false")
 else
   name=Karpenter pins=${UNMOOR_KARPENTER_VERSION:-1.15} module=sigs.k8s.io/karpenter
   package=kwok crds="pkg/apis/crds kwok/apis/crds"
