@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from datetime import datetime
 from enum import StrEnum
+from itertools import takewhile
 
 import msgspec
 
@@ -40,6 +41,8 @@ FORCING_METHODS = frozenset({Method.EXPIRATION, Method.DRIFT})
 """The methods for which a ``terminationGracePeriod`` overrides PDBs and protected pods."""
 EVENTUAL_METHODS = FORCING_METHODS | {Method.REPAIR}
 """The methods that must remove a node in the end, whereas the others only save money."""
+DISRUPTION_METHODS = frozenset(takewhile(lambda method: method is not Method.TERMINATION, Method))
+"""Derived from their order, so that the rules hold a new method from the start."""
 
 
 class Reason(StrEnum):
@@ -335,7 +338,9 @@ class Hold(msgspec.Struct, frozen=True, gc=False):
     omits_remedy: bool = False
     """Events and logs leave the remedy out, so only reports show it."""
     has_event: bool = True
+    """Whether its verdict says that the method is blocked. A wait for a turn does not."""
     is_routine: bool = False
+    """Its verdict says so, but is too common to be published."""
     is_warning: bool = False
     may_wait: bool = True
     """Whether a running command waits for the end of the hold, instead of releasing the node."""

@@ -29,7 +29,7 @@ from unmoor.policy import pods
 from unmoor.policy.disruption.context import DisruptionContext
 from unmoor.policy.disruption.holds import protected_pods, replicas, table
 from unmoor.policy.disruption.holds.find import find_holds
-from unmoor.policy.disruption.holds.types import HoldContext
+from unmoor.policy.disruption.holds.types import Deadline, HoldContext
 from unmoor.policy.disruption.selection import causes
 from unmoor.policy.disruption.types import to_verdict
 from unmoor.policy.disruption.workloads import (
@@ -113,7 +113,7 @@ def _explain_eviction(ctx: FocusedContext, node: Node, pod: Pod) -> Explanation:
     outcome = "movable" if drain_class.is_evicted else "ignored"
     if any(gate.result is GateResult.REFUSE for gate in checks):
         outcome = "blocking"
-    is_overridden = any(gate.reason in forced_drain.OVERRIDDEN_REASONS for gate in checks)
+    is_overridden = any(gate.reason in table.list_reasons(Deadline.GRACE_PERIOD) for gate in checks)
     if is_overridden and forced_drain.get_grace_period_s(view, node) is not None:
         message = f"expiration and drift go ahead: {forced_drain.describe(view, node)}"
         checks.append(GateCheck("drain deadline", GateResult.INFO, message))

@@ -64,8 +64,6 @@ from unmoor.policy.rescheduling.prediction import HELD_NODE, Drain, predict_drai
 from unmoor.policy.termination import forced_drain
 from unmoor.policy.verdict import Ends, Method, Reason, Verdict
 
-TRANSIENT_BLOCKERS = frozenset({Reason.PDB_BLOCKED, Reason.NOMINATED})
-"""Reasons that block a node only briefly."""
 _PREDICTED = "predicted"
 """The evidence key of a rejection that only the drain's prediction gives: all pods would fit."""
 

@@ -19,12 +19,7 @@ from unmoor.model.state.snapshot import View
 from unmoor.policy import lifetime
 from unmoor.policy.termination.drain import DrainDeadline
 from unmoor.policy.termination.last_replica import get_draining_command
-from unmoor.policy.verdict import FORCING_METHODS, Method, Reason
-
-OVERRIDDEN_REASONS = frozenset(
-    {Reason.PDB_BLOCKED, Reason.MULTIPLE_PDBS, Reason.DO_NOT_EVICT, Reason.SURGE_BLOCKED}
-)
-"""The blockers that only delay a forced drain."""
+from unmoor.policy.verdict import FORCING_METHODS, Method
 
 
 def get_grace_period_s(view: View, node: Node) -> int | None:

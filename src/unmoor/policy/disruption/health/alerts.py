@@ -2,6 +2,12 @@
 
 The controller reads its own observations, and records the state on the settings ConfigMap. Reports,
 ``unmoor apply`` and replays read that record, so they need no access to Prometheus.
+
+unmoor asks Thanos and VictoriaMetrics to fail rather than answer in part. Even so, Thanos leaves
+out a store that fails its health check without a warning, and a Prometheus that has lost its rules
+reports no alert either. The optional ``unmoor.alertHeartbeatQuery`` covers both: an empty result
+counts only if that query returns a series. With several clusters behind one server, select this
+cluster's ``Watchdog``.
 """
 
 from __future__ import annotations

@@ -7,6 +7,26 @@ any change of the template starts again with a canary.
 
 The cause of a halt may lie outside the template, as in a network outage. So a new canary also
 starts after a delay that doubles with each failure, provided that the moved pods are ready again.
+
+- A replacement must be ready within ``timing.replacementTimeout``, and a moved pod within
+  ``timing.workloadRecoveryTimeout``. Otherwise the rollout halts.
+- An unready pod counts only against the command that moved it, and only if its workload has fewer
+  ready pods than before.
+- If the pod that halted a rollout becomes ready and stays so for the bake time, its command counts
+  as healthy.
+- A launch that fails outright, for example for lack of capacity, does not halt the rollout. It only
+  backs off.
+- The first retry comes ``timing.failedOfferingTTL`` after a halt. If the failed command had moved
+  pods, the bake time and the recovery timeout are added to that delay, and those pods must be ready
+  again.
+- unmoor derives the stage of a rollout from ``spec.revisions`` and ``status.health`` of its
+  Disruptions, and keeps those when it prunes the history.
+- Nodes are not replaced in one command if that would cost over 5% more than replacing them one by
+  one.
+- The last command of a rollout launches smaller replacements if they cost at least 5% less, since
+  no later command would fill spare room. Like any replacement in a rollout, they may launch as a
+  larger type if the cheapest one is not available.
+- ``unmoor apply`` does not wait for the bake time.
 """
 
 from __future__ import annotations

@@ -39,10 +39,10 @@ from unmoor.policy.disruption.holds.types import (
     Stage,
     Stages,
 )
-from unmoor.policy.verdict import EVENTUAL_METHODS, Method, Reason
+from unmoor.policy.verdict import DISRUPTION_METHODS, EVENTUAL_METHODS, Method, Reason
 
 RELEASE, WAIT, RECHECK = Action.RELEASE, Action.WAIT, Action.RECHECK
-ALL_METHODS = EVENTUAL_METHODS | {Method.EMPTINESS, Method.CONSOLIDATION}
+ALL_METHODS = DISRUPTION_METHODS
 _VOLUNTARY = ALL_METHODS - {Method.REPAIR}
 
 _ALWAYS = Stages(RELEASE, RELEASE, RELEASE, RELEASE)

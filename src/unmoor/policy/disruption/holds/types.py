@@ -26,7 +26,7 @@ from unmoor.policy.disruption.context import DisruptionContext
 from unmoor.policy.disruption.health import stall
 from unmoor.policy.disruption.schedules import voluntary_commands
 from unmoor.policy.disruption.types import Candidate
-from unmoor.policy.verdict import EVENTUAL_METHODS, Hold, Method, Reason, Scope
+from unmoor.policy.verdict import DISRUPTION_METHODS, Hold, Method, Reason, Scope
 
 _T = TypeVar("_T")
 
@@ -118,7 +118,7 @@ class Rule(msgspec.Struct, frozen=True, eq=False):
     cluster: Callable[[HoldContext], Iterable[Hold]] | None = None
     pool: Callable[[HoldContext, NodePool, str], Iterable[Hold]] | None = None
     node: Callable[[HoldContext, Candidate], Iterable[Hold]] | None = None
-    methods: frozenset[Method] = EVENTUAL_METHODS | {Method.EMPTINESS, Method.CONSOLIDATION}
+    methods: frozenset[Method] = DISRUPTION_METHODS
     yields_to: Deadline | None = None
     reads: tuple[Resource[Any], ...] = ()
     """What the check reads during a drain, besides nodes and pods. Direct ``apply`` watches it."""

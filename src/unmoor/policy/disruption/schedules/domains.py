@@ -9,6 +9,22 @@ only between the drains of other domains. If moved pods do not become ready, the
 ``unmoor.maxWait``.
 
 If the domains are zones, one that is down counts as the current domain.
+
+``unmoor.dev/rollout-topology-key`` names a node label, and each of its values is a domain.
+``zone``, ``region`` and ``hostname`` stand for the standard labels.
+
+- Drains stay in one domain until the pods that they move are ready. This also applies to
+  consolidation, but not to empty nodes.
+- Drift and expiration finish a domain before they start the next. They pass over a node that is
+  blocked or outside its windows, and return to it later.
+- All pools that name the same key share the current domain, because a quorum may span them.
+- If moved pods do not become ready, the other domains wait for up to ``unmoor.maxWait``, and the
+  alert ``UnmoorDomainNotRecovered`` fires.
+- A stalled drain gives up its domain once its moved pods are ready. It resumes only between the
+  drains of other domains, unless its node is deleted or about to reach a deadline. Nodes with other
+  pods of the workload on which it stalled wait for it.
+- A node without the label is a domain of its own. A wrong key therefore drains one node at a time,
+  and ``unmoor check`` reports it.
 """
 
 from __future__ import annotations
@@ -54,7 +70,7 @@ class Domain(NamedTuple):
     value: str
 
 
-class Hold(NamedTuple):
+class DomainTurn(NamedTuple):
     """A command that keeps drains in its domain.
 
     ``unready`` is set if the command no longer waits for its pods, and the hold then ends by
@@ -122,9 +138,11 @@ def _list_domains(view: View, nodes: Iterable[Node]) -> Iterator[Domain]:
             yield domain
 
 
-def find_holds(view: View, key: str, now: datetime, own: Disruption | None = None) -> list[Hold]:
+def find_holds(
+    view: View, key: str, now: datetime, own: Disruption | None = None
+) -> list[DomainTurn]:
     """Return the holds on a key's domains, newest first. ``own`` is being validated."""
-    holds: list[Hold] = []
+    holds: list[DomainTurn] = []
     limit_s = view.settings.max_wait_s
     limit_s = DEFAULT_MAX_WAIT_S if limit_s is None else limit_s
     # Once drains have moved on to another domain, a workload that lacks pods has another cause.
@@ -132,12 +150,14 @@ def find_holds(view: View, key: str, now: datetime, own: Disruption | None = Non
     for command in reversed(voluntary_commands.list_ahead(view, own)):
         value = command.spec.domains.get(key)
         if command.is_running and not command.stall:
-            holds += (Hold(command, found) for found in _list_running_values(view, command, key))
+            holds += (
+                DomainTurn(command, found) for found in _list_running_values(view, command, key)
+            )
         elif value and later <= {value} and workload_recovery.has_stopped_waiting(command):
             until = add_seconds(command.ended_at or now, limit_s) if limit_s < inf else None
             is_over = until is not None and until <= now
             if not is_over and (unready := workload_recovery.find_short_of_pods(view, command)):
-                holds.append(Hold(command, value, tuple(unready), until))
+                holds.append(DomainTurn(command, value, tuple(unready), until))
         if value and command.has_drained:
             later.add(value)
     return holds
@@ -145,7 +165,7 @@ def find_holds(view: View, key: str, now: datetime, own: Disruption | None = Non
 
 def find_hold_against(
     view: View, command: Disruption, domain: Domain, now: datetime
-) -> Hold | None:
+) -> DomainTurn | None:
     """Return the hold of another domain for which a drain that has begun must wait.
 
     A command that has not begun to drain does not count, so the drain has its turn while the next
@@ -176,7 +196,7 @@ def _list_running_values(view: View, command: Disruption, key: str) -> list[str]
     return [UNKNOWN] if command.moved and key in map(get_key, pools) else []
 
 
-def check(view: View, candidate: Candidate, holds: Iterable[Hold]) -> RemovalRejection | None:
+def check(view: View, candidate: Candidate, holds: Iterable[DomainTurn]) -> RemovalRejection | None:
     """Return why the node must wait for another domain, given the holds for its pool's key."""
     if (domain := get_drain_domain(candidate)) is None:
         return None
@@ -200,14 +220,14 @@ def get_remedy(command_name: str) -> str:
     return f"fix the workload, {OPT_OUT_REMEDY}, or run {delete} to go on"
 
 
-def describe_hold(domain: Domain, hold: Hold) -> str:
+def describe_hold(domain: Domain, hold: DomainTurn) -> str:
     return (
         f"it is in {domain.value}, and drains stay in {hold.value} ({domain.key}) until the "
         f"pods that disruption {hold.command.name} moves are ready"
     )
 
 
-def _has_unready_pods(view: View, candidate: Candidate, hold: Hold) -> bool:
+def _has_unready_pods(view: View, candidate: Candidate, hold: DomainTurn) -> bool:
     """Return whether the unready pods are on this node, so that they may recover by leaving it."""
     unready = (pod for found in hold.unready for pod in view.unready_pods_owned_by(found.owner.uid))
     return any(pod.node_name == candidate.node.name and not pod.is_deleting for pod in unready)

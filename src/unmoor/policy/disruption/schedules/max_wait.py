@@ -32,7 +32,7 @@ from unmoor.model.state.snapshot import View
 from unmoor.policy.disruption.health import node_health
 from unmoor.policy.modes import get_mode
 from unmoor.policy.termination import forced_drain
-from unmoor.policy.verdict import Hold, Reason
+from unmoor.policy.verdict import Hold
 
 SETTING = MAX_WAIT
 DEFAULT_LIMIT_S = DEFAULT_MAX_WAIT_S
@@ -42,17 +42,6 @@ KEPT_CLAIM = "keptClaim"
 """The evidence key for the claim whose local volume keeps a node without a deadline."""
 LIMITED_BY = "limitedBy"
 """The evidence key for what limits a wait: the setting, or ``terminationGracePeriod``."""
-LIMITED_REASONS = frozenset(
-    {
-        Reason.RUNNING_WORK,
-        Reason.GANG,
-        Reason.OTHER_SCHEDULER,
-        Reason.REPLICAS_LOST,
-        Reason.PODS_CANNOT_START,
-        Reason.LAST_REPLICA,
-    }
-)
-"""The reasons that never keep a node under Karpenter. ``no-place`` is one only in some cases."""
 EXPIRY_MARGIN_S = 600.0
 """A wait ends this long before Karpenter deletes an expired node, so that the node's other pods
 still get their replacement first.

@@ -15,12 +15,11 @@ from typing import TypeAlias
 
 from msgspec.structs import replace
 
-from unmoor.model.core.meta import parse_key
 from unmoor.model.core.node import Node
 from unmoor.model.disruption import DisruptionPhase
 from unmoor.model.karpenter.node_claim import NodeClaim
 from unmoor.model.karpenter.node_pool import NodePool
-from unmoor.model.kinds import NODE_POOLS, PDBS, object_ref
+from unmoor.model.kinds import NODE_POOLS, object_ref
 from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
 from unmoor.policy import ownership
@@ -76,14 +75,6 @@ def scan_pass(
 ) -> CandidateScan:
     """Like ``scan_nodes``, with the view, moment and cache of a disruption pass."""
     return scan_nodes(ctx.view, method, should_disrupt, ctx.moment, ctx.candidate_cache)
-
-
-def is_lasting_pdb_block(view: View, verdict: Verdict) -> bool:
-    """A PDB that allows nothing although all of its pods are ready is not expected to change."""
-    if verdict.reason is not Reason.PDB_BLOCKED:
-        return False
-    pdb = view.all(PDBS).get(parse_key(str(verdict.evidence["budget"])))
-    return pdb is None or pdb.status.current_healthy >= pdb.status.expected_pods
 
 
 def evaluate_node(

@@ -1,4 +1,4 @@
-"""Which pods keep their node, and when a node is due to go.
+"""What the pods of a node would lose in an eviction.
 
 What the rule covers
 --------------------

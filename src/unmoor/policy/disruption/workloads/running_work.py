@@ -53,7 +53,7 @@ MAX_RESTART_COST_USD = 1e9
 RESTART_COST_REMEDY = 'set it on the pod template to the USD that one eviction costs, such as "2.5"'
 
 
-class Hold(NamedTuple):
+class ProtectedWork(NamedTuple):
     """A pod that keeps its node, and why."""
 
     pod: Pod
@@ -69,7 +69,7 @@ def is_enabled(view: View, pool: NodePool | None) -> bool:
     return policy == WAIT
 
 
-def get_remedy(view: View, node: Node, hold: Hold, method: str) -> str:
+def get_remedy(view: View, node: Node, hold: ProtectedWork, method: str) -> str:
     if hold.reason is Reason.GANG:
         return GANG_REMEDY
     is_repair = method in EVENTUAL_METHODS and method not in FORCING_METHODS
@@ -184,7 +184,9 @@ class RunningWork:
         examples = {get_group(pod): pod for pod in node_pods if not pod.is_deleting}
         return sorted({m.node_name for pod in examples.values() for m in self.list_members(pod)})
 
-    def find_holds(self, node: Node, node_pods: Sequence[Pod], method: str) -> Iterator[Hold]:
+    def find_holds(
+        self, node: Node, node_pods: Sequence[Pod], method: str
+    ) -> Iterator[ProtectedWork]:
         """Yield those of a node's counted pods that keep it from this method."""
         view = self._view
         if not node_pods or not is_enabled(view, view.node_pool(node.node_pool_name)):
@@ -203,14 +205,14 @@ class RunningWork:
                         f"it is terminating until {rfc3339(pod.stops_by)}, and the drain deadline "
                         "would cut its grace period short"
                     )
-                    yield Hold(pod, Reason.RUNNING_WORK, cause, self._moment.plus(cut_s))
+                    yield ProtectedWork(pod, Reason.RUNNING_WORK, cause, self._moment.plus(cut_s))
             elif cause := self._describe_loss(node, pod, evictions[pod.metadata.controller]):
                 until = self._get_deadline(node, pod) if is_eventual else None
                 if until is None or self._moment.wall < until:
-                    yield Hold(pod, Reason.RUNNING_WORK, cause, until)
+                    yield ProtectedWork(pod, Reason.RUNNING_WORK, cause, until)
             elif not is_eventual and any(m.node_name != node.name for m in self.list_members(pod)):
                 cause = f"it belongs to {get_group(pod)}, which also runs on other nodes"
-                yield Hold(pod, Reason.GANG, cause)
+                yield ProtectedWork(pod, Reason.GANG, cause)
 
     def _describe_loss(self, node: Node, pod: Pod, evictions: int) -> str:
         if not pod.runs_to_completion:
