@@ -7,8 +7,8 @@ from collections.abc import Mapping
 import msgspec
 
 from unmoor.engine.reasons import FilterFailure
-from unmoor.model.cloudprovider.catalog_gaps import CHOSEN_BY_KARPENTER
 from unmoor.model.core.meta import Key
+from unmoor.model.disruption import CHOSEN_BY_KARPENTER
 from unmoor.model.requirement import Requirements
 from unmoor.model.resources import Resources
 

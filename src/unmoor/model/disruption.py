@@ -14,10 +14,12 @@ from enum import StrEnum
 import msgspec
 from msgspec import field
 
-from unmoor.model.cloudprovider.catalog_gaps import CHOSEN_BY_KARPENTER
 from unmoor.model.core.meta import Object, Struct
 from unmoor.model.moment import MIN_TIME
 from unmoor.model.requirement import NodeSelectorRequirement
+
+CHOSEN_BY_KARPENTER = "chosen by Karpenter"
+"""The price book of a replacement whose instance type, and so its price, is left to Karpenter."""
 
 
 class DisruptionPhase(StrEnum):

@@ -42,7 +42,7 @@ from unmoor.runtime.cache.store import Store
 from unmoor.runtime.ports import Undecodable
 from unmoor.snapshot import completeness, cost_notes, revisions
 from unmoor.snapshot.conversion import adoption, karpenter_v1, node_classes, node_groups
-from unmoor.snapshot.instance_types import PriceSource
+from unmoor.snapshot.instance_types import ClusterCatalog, PriceSource
 from unmoor.snapshot.sources import files
 from unmoor.snapshot.types import ClusterSnapshot, Inventory, NodeAutoscaler
 
@@ -144,9 +144,7 @@ def assemble(
         classes=found.sorted(kinds.NODE_CLASSES),
         progress=found.progress,
     )
-    listed = Observation(moment, catalog.types)
-    store.record(QueryKind.INSTANCE_TYPES, store.identity.scheme, listed)
-    store.record(QueryKind.CATALOG_GAPS, store.identity.scheme, Observation(moment, catalog.gaps))
+    _record_catalog(store, catalog, moment)
     if is_managed:
         notes = _prepare_managed(found, store)
     else:
@@ -195,6 +193,12 @@ def _has_controller(inventory: Inventory, moment: Moment) -> bool | None:
         return None
     leases = inventory.installation.list_leases(names.CONTROLLER_LEASE)
     return judge_leases(leases, moment.wall).state == "alive"
+
+
+def _record_catalog(store: Store, catalog: ClusterCatalog, moment: Moment) -> None:
+    scheme = store.identity.scheme
+    store.record(QueryKind.INSTANCE_TYPES, scheme, Observation(moment, catalog.types))
+    store.record(QueryKind.CATALOG_GAPS, scheme, Observation(moment, catalog.gaps))
 
 
 def _prepare_managed(inventory: Inventory, store: Store) -> list[str]:

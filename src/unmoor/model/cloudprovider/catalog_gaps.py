@@ -9,10 +9,8 @@ import msgspec
 from unmoor.model import names
 from unmoor.model.requirement import Requirements
 
-CHOSEN_BY_KARPENTER = "chosen by Karpenter"
-"""The price book of a replacement whose instance type, and so its price, is left to Karpenter."""
 UNKNOWN_TYPE = "unknown"
-"""The instance type of such a replacement in a plan, unless its requirements name one."""
+"""The planned type of a replacement that is left to Karpenter, unless its pool names one."""
 _CATEGORY_AND_GENERATION = re.compile(r"([a-z]+)(?:-[0-9]+tb)?([0-9]+)")
 
 

@@ -31,7 +31,7 @@ class KarpenterOptions(msgspec.Struct, frozen=True, rename="camel", omit_default
 
 class _Variable(msgspec.Struct, rename="camel"):
     name: str = ""
-    value: str = ""
+    value: str | None = None
     value_from: object = None
 
 
@@ -61,10 +61,11 @@ def read_options(deployment: JSON) -> KarpenterOptions | None:
     policy = _read_option(container, _POLICY)
     policy = RESPECT if policy == "" else policy
     # A document is often read from a ConfigMap, so it is enough that the container names it.
-    config = _read_option(msgspec.structs.replace(container, env_from=()), _SCHEDULER_CONFIG)
+    is_referenced = any(v.name == _SCHEDULER_CONFIG and v.value_from for v in container.env)
+    config = _read_option(container, _SCHEDULER_CONFIG) or ""
     options = KarpenterOptions(
         preference_policy=policy if policy in PREFERENCE_POLICIES else None,
-        has_scheduler_config=config is None or config.strip() not in {"", "{}"},
+        has_scheduler_config=is_referenced or config.strip() not in {"", "{}"},
     )
     if (text := _read_option(container, _GATES)) is None:
         return options
@@ -86,9 +87,7 @@ def _read_option(container: _Container, variable: str) -> str | None:
     A flag overrides the variable, and of several the last one counts.
     """
     values: list[str | None] = [None if container.env_from else ""]
-    values += [
-        v.value if v.value_from is None else None for v in container.env if v.name == variable
-    ]
+    values += [entry.value for entry in container.env if entry.name == variable]
     flag, words = variable.lower().replace("_", "-"), (*container.command, *container.args)
     for word, following in zip(words, (*words[1:], None), strict=False):
         name, has_value, value = word.partition("=")

@@ -48,8 +48,10 @@ class _Wait(NamedTuple):
 
 def find_waiting(ctx: DisruptionContext, nodes: Sequence[Candidate]) -> dict[str, Verdict]:
     """Return a verdict, by UID, for each node that a rollout keeps consolidation away from."""
+    if not nodes:
+        return {}
     verdicts: dict[str, Verdict] = {}
-    for held, targets, pools in (*_list_resuming(ctx), *_list_running(ctx)) if nodes else ():
+    for held, targets, pools in (*_list_resuming(ctx), *_list_running(ctx)):
         fit = NodeFit(ctx.view, targets, ctx.usage)
         verdicts |= {
             c.node.uid: reject_candidate(

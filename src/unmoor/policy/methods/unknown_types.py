@@ -33,7 +33,6 @@ from unmoor.engine.snapshot.daemon_overhead import DaemonSetTracker
 from unmoor.engine.snapshot.new_node_overhead import OverheadCalculator, read_agent_labels
 from unmoor.model import names, resources
 from unmoor.model.cloudprovider.catalog_gaps import (
-    CHOSEN_BY_KARPENTER,
     UNKNOWN_TYPE,
     CatalogGaps,
     describes_type,
@@ -42,7 +41,7 @@ from unmoor.model.cloudprovider.pricing import CAPACITY_TYPES
 from unmoor.model.cloudprovider.types import InstanceType, Offering
 from unmoor.model.core.meta import Key
 from unmoor.model.core.pod import Pod
-from unmoor.model.disruption import ReplacementSpec
+from unmoor.model.disruption import CHOSEN_BY_KARPENTER, ReplacementSpec
 from unmoor.model.formatting import format_names
 from unmoor.model.karpenter.api import Origin
 from unmoor.model.karpenter.node_pool import NodePool, node_requirements, validate
