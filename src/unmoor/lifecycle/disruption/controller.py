@@ -15,6 +15,7 @@ from typing import Any
 
 import msgspec
 
+from unmoor.lifecycle import gone_nodes
 from unmoor.lifecycle.disruption import (
     cleanup,
     events,
@@ -28,7 +29,6 @@ from unmoor.lifecycle.disruption import (
 from unmoor.lifecycle.disruption.ranking import rank_if_due
 from unmoor.lifecycle.effects import MetricSample
 from unmoor.lifecycle.step import MAX_EFFECTS, Step, join, report_step
-from unmoor.lifecycle.termination import gone_nodes
 from unmoor.model.disruption import Disruption, StallReason
 from unmoor.model.kinds import CONFIG_MAPS, NODE_POOLS, NODES, object_ref
 from unmoor.model.moment import Moment

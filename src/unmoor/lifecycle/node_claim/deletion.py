@@ -15,7 +15,7 @@ from typing import Any, TypeAlias, assert_never
 
 import msgspec
 
-from unmoor.lifecycle import instance_status, live_reads
+from unmoor.lifecycle import gone_nodes, instance_status, live_reads
 from unmoor.lifecycle.effects import (
     Observe,
     Patch,
@@ -28,7 +28,6 @@ from unmoor.lifecycle.effects import (
 )
 from unmoor.lifecycle.node_claim.launch import may_have_launched
 from unmoor.lifecycle.step import Step, report_step
-from unmoor.lifecycle.termination import gone_nodes
 from unmoor.model import names
 from unmoor.model.core.node import Node
 from unmoor.model.karpenter.node_claim import NodeClaim

@@ -15,7 +15,7 @@ from typing import Any
 
 import msgspec
 
-from unmoor.lifecycle import live_reads
+from unmoor.lifecycle import gone_nodes, live_reads
 from unmoor.lifecycle.effects import AnyEffect, Observe, Terminate, adopt, delete_node, publish_all
 from unmoor.lifecycle.instance_status import (
     is_missing_but_alive,
@@ -27,7 +27,6 @@ from unmoor.lifecycle.instance_status import (
 )
 from unmoor.lifecycle.node_claim.launch import delete_failed_node_claim
 from unmoor.lifecycle.step import Step, join
-from unmoor.lifecycle.termination import gone_nodes
 from unmoor.model import names
 from unmoor.model.cloudprovider.types import CloudInstance, InstanceState
 from unmoor.model.core.meta import Ref

@@ -16,7 +16,7 @@ from typing import TypeAlias, assert_never
 
 import msgspec
 
-from unmoor.lifecycle import event_dedupe, instance_status
+from unmoor.lifecycle import event_dedupe, gone_nodes, instance_status
 from unmoor.lifecycle.effects import (
     Delete,
     MetricSample,
@@ -28,7 +28,7 @@ from unmoor.lifecycle.effects import (
     remove_finalizer,
 )
 from unmoor.lifecycle.step import Step, join
-from unmoor.lifecycle.termination import drain, gone_nodes, surge_undo, volume_detach
+from unmoor.lifecycle.termination import drain, surge_undo, volume_detach
 from unmoor.lifecycle.termination.eviction import Memory, memory_for_node
 from unmoor.model import names
 from unmoor.model.core.node import Node

@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from unmoor.lifecycle import instance_status
+from unmoor.lifecycle import gone_nodes, instance_status
 from unmoor.lifecycle.step import Step, join
-from unmoor.lifecycle.termination import controller, gone_nodes
+from unmoor.lifecycle.termination import controller
 from unmoor.lifecycle.termination.eviction import Memory
 from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
