@@ -14,8 +14,10 @@ from unmoor.analysis.apply.preconditions import validate_command
 from unmoor.analysis.check.runner import run_checks
 from unmoor.analysis.plan.schema import PlanDocument
 from unmoor.model import names
+from unmoor.model.cloudprovider.catalog_gaps import parse_type_name
 from unmoor.model.cloudprovider.pricing import PriceBook
 from unmoor.model.kinds import DISRUPTIONS, NODES, PODS
+from unmoor.policy.disruption.context import DisruptionContext
 from unmoor.snapshot.instance_types import PriceSource
 from unmoor.snapshot.loader import assemble
 
@@ -112,6 +114,35 @@ def test_a_node_from_before_the_tenancy_label_has_not_drifted(tenancy):
     commands = plan_commands([rolled_pool(), node_class(), *labelled, *member("b")])
 
     assert {command["method"] for command in commands} == {"consolidation"}
+
+
+@pytest.mark.parametrize(("cpu", "expected"), [("8", "r99g.large"), ("2", "unknown")])
+def test_a_type_is_known_from_its_first_node_but_its_family_is_not(cpu, expected):
+    node, claim = member("new", labels=parse_type_name("r99g.large"))
+    node["status"]["allocatable"] = node["status"]["allocatable"] | {"cpu": cpu}
+
+    command, *_ = plan_commands([*drifted(NEW_POOL), node, claim, pod("q", "new", cpu="2")])
+
+    assert command["replacements"][0]["instanceTypes"] == [expected]
+
+
+def test_the_nodes_of_a_gang_are_replaced_together():
+    items = [NEW_POOL, node_class()]
+    for name in "ab":
+        group = {"podGroupName": "g"}
+        items += [*member(name, "Drifted"), pod(name, name, cpu="7", schedulingGroup=group)]
+
+    [command] = plan_commands(items)
+
+    assert (command["nodes"], len(command["replacements"])) == (["a", "b"], 2)
+
+
+def test_an_observed_replacement_does_not_seem_to_block_other_nodes():
+    snapshot = load([*drifted(NEW_POOL), *member("empty")])
+
+    ctx = DisruptionContext(snapshot.store.freeze(), snapshot.moment, observed_removals=["a"])
+
+    assert ctx.simulation.with_cordoned(["empty"]).simulate_removal(["empty"]).is_feasible
 
 
 async def move_pool(cluster, instance_type, replicas=3, cpu="1", **spec):
