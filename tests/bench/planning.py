@@ -35,6 +35,7 @@ from unmoor.sim.clusters.profile import ClusterProfile
 from unmoor.snapshot.loader import from_files, with_rare_gc, without_gc
 from unmoor.snapshot.types import ClusterSnapshot
 
+STATUS_NODES = 100
 SMALL = 300
 DATA = Path(__file__).parent.parent / "data"
 DISRUPTION = "nodepool/default.spec.disruption"
@@ -79,13 +80,22 @@ def measure_small(nodes: int) -> dict[str, float]:
         small = Path(directory, "small.json")
         write_dump(small, min(nodes, SMALL), 0)
         small_s = measure_cli("--from", small).whole_s
+        write_dump(small, min(nodes, STATUS_NODES), 0)
+        status_s = _measure_status(small)
     recorded = measure_cli(*RECORDED_ARGS)
     return {
         "small_s": small_s,
+        "status_s": status_s,
         "recorded_s": recorded.whole_s,
         "first_lines_s": recorded.first_lines_s,
         "topology_s": measure_cli(*TOPOLOGY_ARGS).whole_s,
     }
+
+
+def _measure_status(file: Path) -> float:
+    before_s, unmoor = _get_children_cpu_s(), Path(sys.executable).with_name("unmoor")
+    subprocess.run([unmoor, "status", "--from", file], check=True, capture_output=True)
+    return _get_children_cpu_s() - before_s
 
 
 def _measure_large(file: Path) -> dict[str, float]:

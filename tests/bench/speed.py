@@ -111,6 +111,8 @@ def read_small_plans(raw: dict[str, Any]) -> Iterator[Figure]:
     yield Figure("whole `unmoor plan` on the recorded cluster", raw["recorded_s"], "s")
     yield Figure("its first lines on the screen", raw["first_lines_s"], "s")
     yield Figure("whole `unmoor plan` on `topology-n150`", raw["topology_s"], "s")
+    if "status_s" in raw:  # Stored results may be older than the command.
+        yield Figure("whole `unmoor status` at 100 nodes", raw["status_s"], "s")
 
 
 BENCHMARKS = (

@@ -83,7 +83,6 @@ REMEDIES: Mapping[Reason, str] = {
     ),
     Reason.OTHER_DOMAIN: "wait until that domain is done",
     Reason.NODE_POOL_CONSTRAINT: "relax that limit",
-    Reason.TOO_MANY_DRIFTED: "undo the change, or raise that setting",
     Reason.TYPES_UNKNOWN: "provide instance types and prices with --prices",
     Reason.PRICE_UNKNOWN: "provide its price with --prices",
 }

@@ -26,8 +26,9 @@ from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
 from unmoor.policy import observe_mode, ownership
 from unmoor.policy.methods.registry import METHODS
-from unmoor.policy.verdict import Ends, Scope
+from unmoor.policy.verdict import Ends, Reason, Scope
 
+_NOT_ACTING = {Reason.NOT_MANAGED, Reason.OBSERVED}
 _COST_DRIVEN = frozenset(spec.method for spec in METHODS if spec.is_cost_driven)
 
 
@@ -62,7 +63,8 @@ def build_status(view: View, moment: Moment, setup: Setup) -> StatusReport:
         problems=tuple(problems),
         pools=tuple(statuses),
         commands=commands,
-        holds=summary.groups,
+        # Without a pool of its own, the answer already says that unmoor does not act.
+        holds=tuple(g for g in summary.groups if owned or g.reason not in _NOT_ACTING),
     )
 
 

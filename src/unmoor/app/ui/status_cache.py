@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from datetime import datetime
 from functools import partial
 from math import inf
 
@@ -36,7 +37,7 @@ class StatusCache:
     def __init__(self, controller: Operator, prices: str) -> None:
         self._controller, self._prices = controller, prices
         self._executor, self._lock = ThreadExecutor("unmoor-status"), asyncio.Lock()
-        self._expires_at = -inf
+        self._expires_at, self._started_at = -inf, controller.ports.clock.now().wall
         self._overview: dict[str, object] = {"answer": "The controller is reading the cluster."}
 
     async def get_overview(self) -> dict[str, object]:
@@ -48,7 +49,7 @@ class StatusCache:
                     # A standby queries nothing, so it reads the result that the leader recorded.
                     view.identity = replace(view.identity, has_prometheus=False)
                 try:
-                    work = partial(build_overview, view, now, self._prices)
+                    work = partial(build_overview, view, now, self._prices, self._started_at)
                     self._overview = await self._executor.run(work)
                 except Exception:  # The rest of the page is still of use.
                     log.exception("cannot compute the status for --ui-port")
@@ -58,14 +59,16 @@ class StatusCache:
         return self._overview
 
 
-def build_overview(view: View, moment: Moment, prices: str) -> dict[str, object]:
+def build_overview(
+    view: View, moment: Moment, prices: str, started_at: datetime | None = None
+) -> dict[str, object]:
     """Return the status as texts for the page."""
     if status := estimated_prices.get_status(view):
         prices = describe_prices(status.lease_annotations[names.PRICE_SOURCE], status.annotation)
     is_observing = view.identity.is_observing
     # An observer does not know whether another process acts.
     state = ControllerState.UNKNOWN if is_observing else ControllerState.RUNNING
-    controller = ControllerStatus(state, "", prices=prices, has_observer=is_observing)
+    controller = ControllerStatus(state, "", started_at, prices=prices, has_observer=is_observing)
     setup = Setup(controller, UNMOOR)
     if not get_mode(view.identity).launches_instances:
         setup = Setup(controller, KARPENTER, {p.name: p for p in view.sorted(NODE_POOLS)})

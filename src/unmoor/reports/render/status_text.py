@@ -128,7 +128,7 @@ def _describe_command(command: CommandStatus, now: datetime) -> Item:
     age = f", for {_format_span(command.started_at, now)}" if command.started_at else ""
     heading = f"{command.name}: {command.action} of {pluralize(len(command.nodes), 'node')}{age}"
     remedy = f"see unmoor explain disruption/{command.name}" if command.is_stalled else ""
-    return Item(heading, command.message, remedy)
+    return Item(heading, f"{command.message} ({format_names(command.nodes)})", remedy)
 
 
 def describe_owner(pool: PoolStatus) -> str:
