@@ -24,7 +24,7 @@ MAX_EVENTS_PER_STEP = 20
 def mark_terminating(view: View, provider_id: str, moment: Moment) -> tuple[Patch, ...]:
     """Set ``InstanceTerminating``, as Karpenter does, if the cloud has accepted the termination.
 
-    Standalone mode needs this only for a Node that outlasts that call, which most do not.
+    Standalone mode needs this only for a Node that outlasts that call.
     """
     if not instance_status.is_termination_accepted(view, provider_id):
         return ()
@@ -57,7 +57,7 @@ def track_instances(
 def report_stuck_instances(
     view: View, listed: Iterable[CloudInstance], first_seen: Mapping[str, Moment], moment: Moment
 ) -> Step[Any]:
-    """Report from the cloud's list, since standalone mode does not keep a claim until the end."""
+    """Report from the cloud's list, since standalone mode may not keep a claim until the end."""
     verdicts = []
     for instance in listed:
         provider_id = instance.provider_id

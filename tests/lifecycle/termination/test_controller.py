@@ -162,12 +162,12 @@ def test_static_pod_is_never_evicted() -> None:
     """Mirror and DaemonSet pods stay, and the node does not wait for them. Covers T075."""
     env = deleted_node_env(mirror_pod(), daemon_pod(), pod())
     env.run(TERMINATION, for_s=29)
-    assert env.names("Node") == ["a"]
+    assert env.effects_by_type(Terminate) == []
 
     env.run(TERMINATION, for_s=2)
     assert evicted(env) == ["web-1"]
     assert env.names("Pod") == ["agent-1", "proxy-1"]
-    assert env.names("Node") == []
+    assert len(env.effects_by_type(Terminate)) == 1
 
 
 def test_the_node_stays_until_both_pods_are_gone() -> None:
@@ -231,11 +231,11 @@ def test_stuck_pod_times_out() -> None:
     env = deleted_node_env(pod(grace_s=30))
     env.stuck_pods.add("web-1")
     env.run(TERMINATION, for_s=90)
-    assert env.names("Node") == ["a"]
+    assert env.effects_by_type(Terminate) == []
 
     env.run(TERMINATION, for_s=2)
     assert env.names("Pod") == ["web-1"]
-    assert env.names("Node") == []
+    assert len(env.effects_by_type(Terminate)) == 1
     (terminate,) = env.effects_by_type(Terminate)
     assert terminate.cause == "node a is drained, except for 1 skipped pod: shop/web-1"
 
@@ -281,7 +281,7 @@ def test_returning_pods_are_reported_and_skipped_after_three_rounds() -> None:
             env.put(pod(f"web-{number}", grace_s=5))
 
     assert Reason.RETURNING_PODS in seen
-    assert env.names("Node") == []
+    assert len(env.effects_by_type(Terminate)) == 1
     assert evicted(env) == ["web-0", "web-1", "web-2", "web-3"]
     assert any(
         "scheduled back onto this cordoned node 3 times" in event.message for event in env.events()

@@ -182,7 +182,7 @@ def test_only_volumes_of_evicted_pods_are_waited_for() -> None:
 
     env.drop(env.view._objects["VolumeAttachment"]["", "attached-v1"])
     env.run(TERMINATION, for_s=2)
-    assert env.names("Node") == []
+    assert len(env.effects_by_type(Terminate)) == 1
 
 
 class NoClaimScanView(View):

@@ -89,7 +89,7 @@ def test_last_decodable_version_is_used() -> None:
     env = deleted_node_env(daemon_pod("odd-1"))
     env.view._undecodable["Pod"]["kube-system", "odd-1"] = DecodeFailure(PROBLEM, "a")
     env.run(TERMINATION, for_s=8)
-    assert env.names("Node") == []
+    assert len(env.effects_by_type(Terminate)) == 1
 
 
 def test_pod_last_decoded_while_pending_blocks_its_current_node() -> None:

@@ -83,6 +83,24 @@ def test_the_model_keeps_a_silent_node_until_its_instance_has_terminated():
     run(scenario())
 
 
+def test_standalone_mode_keeps_the_node_while_a_pod_may_still_run_on_its_instance():
+    async def scenario():
+        async with running("standalone", nodes=1, shut_down_s=120) as env:
+            store = env.ctx.store
+            [node], [pod] = store.sorted(kinds.NODES), store.sorted(kinds.PODS)
+            env.kubelets.crash(node.name, 3600)
+            env.server.delete(kinds.object_ref(node))
+            await await_terminations(env, 1)
+            await env.clock.sleep(110)
+            claims = env.server.list(kinds.NODE_CLAIMS).items
+            assert any(has_condition(claim, "InstanceTerminating") for claim in claims)
+            assert pod.key in store.all(kinds.PODS)
+            await env.clock.sleep(25)
+            assert store.node(node.name) is None
+
+    run(scenario())
+
+
 @pytest.mark.parametrize("mode", ["beside", "standalone"])
 def test_under_a_budget_of_one_the_next_empty_node_goes_as_soon_as_under_karpenter(mode):
     async def measure_gaps_s(mode):

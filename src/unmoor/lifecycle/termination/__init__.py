@@ -15,7 +15,8 @@ Deleting a Node or its NodeClaim starts it.
    the wait restarts.
 5. List the node's pods live; return to 2 if any remain, else terminate the instance. After a crash:
    repeats both. A list is valid for 10 s (``timing.podListTTL``).
-6. Remove the Node's finalizer. After a crash: the API server removes the node.
+6. Remove the Node's finalizer; if pods remain on it, only once the instance has terminated. After a
+   crash: repeats 5, or the API server removes the node.
 7. Remove the NodeClaim's finalizer. After a crash: terminates once more first.
 
 ``unmoor drain`` performs the cordon, steps 2 and 3 and the live list. If it is interrupted, the

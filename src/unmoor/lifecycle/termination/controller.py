@@ -106,6 +106,16 @@ class TerminatingNode(msgspec.Struct, frozen=True):
     progress: drain.DrainProgress
 
 
+class AwaitingShutdown(msgspec.Struct, frozen=True):
+    """The instance is terminating, but pods may still run on it.
+
+    Kubernetes force deletes the pods of a missing Node within a minute, and a StatefulSet would
+    then start a second copy. So the Node stays, although it counts as gone.
+    """
+
+    node: Node
+
+
 class RemovingNodeFinalizer(msgspec.Struct, frozen=True):
     """The instance is terminating, is still used by another Node, or never existed."""
 
@@ -122,6 +132,7 @@ Phase: TypeAlias = (
     | AwaitingDetach
     | InstanceMissingButAlive
     | TerminatingNode
+    | AwaitingShutdown
     | RemovingNodeFinalizer
 )
 
@@ -137,12 +148,16 @@ def determine_phase(view: View, key: str, memory: Memory | None, moment: Moment)
     # The cloud can be wrong about a missing instance. A node that still sends heartbeats runs pods,
     # so it is drained like any other.
     is_alive = instance_status.is_missing_but_alive(view, node.provider_id, moment)
-    if instance_status.is_gone(view, node.provider_id) and not is_alive:
+    is_gone = instance_status.is_gone(view, node.provider_id)
+    is_accepted = instance_status.is_termination_accepted(view, node.provider_id)
+    if is_gone and not (is_alive or is_accepted):
         return _out_of_service_phase(view, node, memory, moment) or InstanceGone(node)
-    if instance_status.is_termination_accepted(view, node.provider_id):
+    if is_accepted:
+        if not is_gone and any(not pod.is_terminal for pod in view.pods_on(node.name)):
+            return AwaitingShutdown(node)
         waiting = (
             _out_of_service_phase(view, node, memory, moment)
-            if volume_detach.pending_volumes(view, node)
+            if is_gone or volume_detach.pending_volumes(view, node)
             else None
         )
         return waiting or RemovingNodeFinalizer(node, "its instance is terminating")
@@ -233,6 +248,8 @@ def _reconcile_phase(view: View, key: str, memory: Memory | None, moment: Moment
             return _wait_for_detach(view, phase, moment)
         case TerminatingNode(node, progress):
             return join(progress.step, _terminate(view, node, progress, moment))
+        case AwaitingShutdown(node):
+            return wait_for_shutdown(view, node, memory, moment)
         case RemovingNodeFinalizer(node, cause):
             return Step(
                 effects=(_remove_termination_finalizer(node, cause, moment),), memory=memory
@@ -253,8 +270,7 @@ def _delete_node_claims(view: View, node: Node) -> Step[Memory]:
 
 
 def _while_waiting(view: View, node: Node, step: Step[Memory], moment: Moment) -> Step[Memory]:
-    poll = poll_instance(view, node, view.settings.timing.instance_check_interval_s, moment)
-    combined = join(join(_delete_node_claims(view, node), step), poll)
+    combined = join(join(_delete_node_claims(view, node), step), _poll_instance(view, node, moment))
     if not instance_status.is_missing_but_alive(view, node.provider_id, moment):
         return combined
     verdict = _missing_but_alive_verdict(
@@ -289,9 +305,18 @@ def _missing_but_alive_verdict(node: Node, evidence: str) -> Verdict:
     )
 
 
-def poll_instance(view: View, node: Node, interval_s: float, moment: Moment) -> Step[Memory]:
+def wait_for_shutdown(
+    view: View, node: Node, memory: Memory | None, moment: Moment
+) -> Step[Memory]:
+    """Let the node count as gone, and poll until its instance has terminated."""
+    marks = gone_nodes.mark_terminating(view, node.provider_id, moment)
+    return _while_waiting(view, node, Step(effects=marks, memory=memory), moment)
+
+
+def _poll_instance(view: View, node: Node, moment: Moment) -> Step[Memory]:
     if not node.provider_id:
         return Step()
+    interval_s = view.settings.timing.instance_check_interval_s
     observation = view.instance(node.provider_id)
     due = moment.mono if observation is None else observation.retry_at(interval_s)
     if moment.mono < due:
