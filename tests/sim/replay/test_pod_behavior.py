@@ -159,6 +159,8 @@ def test_pods_that_are_still_starting_become_ready(tmp_path):
 def test_a_stuck_pod_stays_stuck(tmp_path, reason, phase, moved, stuck_age_s, ready):
     pods = [ready_pod("web-0"), unready_pod("web-1", "b", reason, phase, stuck_age_s)]
     readiness = move(tmp_path, pods, moved, 60)
+    if reason == "ImagePullBackOff" and moved == "web-0":
+        ready = []  # A later start on an old node may have used its cache.
     assert (len(readiness), [name for name in readiness if readiness[name]]) == (2, ready)
 
 
@@ -169,7 +171,32 @@ def test_a_node_without_sandboxes_is_at_fault_and_not_its_pods(tmp_path, moved, 
     assert (readiness[f"{moved}-r1"], readiness["y-0"]) == (is_ready, False)
 
 
-@pytest.mark.parametrize(("refusal", "count"), [("violates PodSecurity", 0), ("exceeded quota", 1)])
+def test_a_pull_on_a_new_node_shows_that_the_image_is_back(tmp_path):
+    pods = [ready_pod("web-0", "c", age_s=HOUR), unready_pod("web-1", "b", "ImagePullBackOff")]
+    assert move(tmp_path, [ready_node("c", 2 * HOUR), *pods], "web-0", 60)["web-0-r1"]
+
+
+def test_a_node_on_which_daemon_sets_crash_also_crashes_moved_pods(tmp_path):
+    agents = []
+    for name in "xy":
+        pair = [
+            ready_pod(f"{name}-0"),
+            unready_pod(f"{name}-1", "b", "CrashLoopBackOff", "Running"),
+        ]
+        for body in pair:
+            body["metadata"]["ownerReferences"][0]["kind"] = "DaemonSet"
+        agents += pair
+    assert not move(tmp_path, [ready_pod("web-0"), *agents], "web-0", 60)["web-0-r1"]
+
+
+@pytest.mark.parametrize(
+    ("refusal", "count"),
+    [
+        ("violates PodSecurity", 0),
+        ("exceeded quota", 1),
+        ("exceeded quota: q, requested: pods=1, used: pods=1, limited: pods=0", 0),
+    ],
+)
 def test_a_refused_replica_set_gets_back_only_the_quota_that_it_frees(tmp_path, refusal, count):
     assert len(move(tmp_path, [replica_set(3, refusal), ready_pod("web-0")], "web-0")) == count
 
