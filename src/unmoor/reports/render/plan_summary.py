@@ -34,6 +34,7 @@ from unmoor.model.formatting import (
     pluralize,
 )
 from unmoor.policy.disruption.health.node_health import DELETED_BY_KARPENTER
+from unmoor.policy.disruption.holds import table
 from unmoor.policy.disruption.worth.savings import sum_usd
 from unmoor.policy.verdict import Ends, Method, Reason
 from unmoor.reports.render import plan_cautions, plan_comparison
@@ -382,13 +383,15 @@ def _describe_rollouts(plan: PlanDocument) -> Iterator[str]:
         for ends in (Ends.SOON, Ends.AT_TIME)
         if estimate.ends_at
     }
+    # A plan that an older release has saved does not say how its holds end.
+    protections = {reason for rule in table.PROTECTIONS for reason in rule.reasons}
     for rolling_method in ROLLING_METHODS:
         blocked = {
             node.name: skip.reason
             for node in plan.nodes
             for skip in node.skip_reasons
             if skip.method == rolling_method
-            and skip.ends
+            and (skip.ends or skip.reason in protections)
             and (skip.method, node.node_pool, skip.ends) not in waits
         }
         if blocked:
