@@ -28,6 +28,8 @@ QUEUE = "interruptions"
 SYSTEM_NODE = "system"
 """The node outside every pool on which Karpenter's pod runs."""
 AL2023, BOTTLEROCKET = "al2023@v20260101", "bottlerocket@v1.50.0"
+NEW_FAMILY = "r99i"
+"""The account offers this family, which no catalog has."""
 SHUTDOWN_S = 90.0
 TERMINATING = "--for=condition=InstanceTerminating"
 KUBELET_DELAYS = KubeletDelays(ready_s=(3, 4), start_s=(0.5, 1), stop_s=(0.5, 1))
@@ -134,7 +136,10 @@ class AwsProvider(Karpenter):
 def _create_account(aws, plane) -> Account:
     from moto.ec2.models.instance_types import INSTANCE_TYPES  # noqa: PLC0415 - slow
 
+    new_type = f"{NEW_FAMILY}.large"
+    INSTANCE_TYPES[new_type] = INSTANCE_TYPES["r6i.large"] | {"InstanceType": new_type}
     aws.offer(INSTANCE_TYPES)
+    aws.on_demand_prices[new_type] = aws.on_demand_prices["r6i.large"]
     aws.fleets.shutdown_s = SHUTDOWN_S
     server = json.loads(plane.kubectl("get", "--raw=/version").stdout)
     account = Account(aws, version=f"{server['major']}.{server['minor']}")

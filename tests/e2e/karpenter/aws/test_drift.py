@@ -3,7 +3,7 @@
 import pytest
 
 from tests.support.aws.kubelets import POD_ENI
-from tests.support.e2e.aws_provider import BOTTLEROCKET
+from tests.support.e2e.aws_provider import BOTTLEROCKET, NEW_FAMILY, build_requirements
 from tests.support.e2e.beside import is_drifted
 from tests.support.e2e.karpenter import deployment, requirement
 from unmoor.model import names
@@ -71,3 +71,17 @@ def test_pools_with_special_requirements_roll(karpenter, beside):
 
     for pool in POOLS:
         expect_replaced_by_unmoor(beside, pool, images, 1)
+
+
+def test_a_pool_moves_to_a_family_that_the_catalog_lacks(karpenter, beside):
+    karpenter.add_pool("next")
+    karpenter.deploy(deployment("next", pool="next"))
+    beside.cli("adopt", "nodepool/next")
+    old, family = karpenter.claims("next"), requirement(names.INSTANCE_FAMILY, NEW_FAMILY)
+
+    beside.edit_template("next", requirements=build_requirements(family))
+
+    beside.wait_for_phase(old, "Succeeded")
+    expect_replaced_by_unmoor(beside, "next", {old[0]["status"]["imageID"]}, 1)
+    [new] = karpenter.live_claims("next")
+    assert new["metadata"]["labels"][names.INSTANCE_FAMILY] == NEW_FAMILY
