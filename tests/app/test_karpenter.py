@@ -254,12 +254,28 @@ async def test_an_unreachable_leader_is_explained(handlers, message):
             await karpenter.read_leader_prices(api, ManualClock())
 
 
+def count_spot_requests(code):
+    labels = f'action="DescribeSpotPriceHistory",code="{code}",service="EC2"'
+    return f"aws_sdk_go_request_total{{{labels}}} 1"
+
+
+@pytest.mark.parametrize(("codes", "is_real"), [([403], False), ([403, 200], True), ([], True)])
+def test_spot_prices_are_unknown_until_a_request_for_them_has_succeeded(codes, is_real):
+    prices = [offering("a", "on-demand", 0.11), offering("a", "spot", 0.1)]
+
+    book = karpenter.parse_metrics("\n".join([*prices, *map(count_spot_requests, codes)]))
+
+    assert any(key[2] == "spot" for key in book.listed) == is_real
+    assert book.warnings == (() if is_real else (karpenter.PLACEHOLDER_SPOT_PRICES,))
+
+
 @pytest.mark.parametrize(
     ("handler", "message"),
     [
         (respond(200, b"go_goroutines 7\n"), "there are no prices"),
         (respond(200, b""), "the response is empty"),
         (respond(200, STANDBY.encode()), "standby answered"),
+        (respond(200, count_spot_requests(200).encode()), "not published any prices yet"),
         (respond(200, b"\xff\x00<html>"), "there are no prices"),
         (respond(200, b"#" * 1001), "response is longer than"),
         (respond(200, offering("a", "spot", "cheap").encode()), "cannot read the line"),

@@ -61,6 +61,7 @@ PLACEHOLDER_SPOT_PRICES = (
 _LEASE_QUERY = Query(fields=f"metadata.name={LEASE_NAME}")
 _OFFERING_LINE = re.compile(rf"^(?:{PRICE_METRIC}|{AVAILABLE_METRIC})\b.*", re.MULTILINE)
 _STANDBY_LINE = re.compile(rf'(?m)^leader_election_master_status{{name="{LEASE_NAME}"}} 0')
+_AWS_REQUEST_LINE = re.compile(r"(?m)^aws_sdk_go_request_total\{.*")
 _API_SERVICE_NAMES = ("kubernetes.default.svc", "kubernetes.default.svc.cluster.local")
 _ALTERNATIVE = "or pass the URL of the leader's metrics"
 _CHECK_POD = "check Karpenter and its pod"
@@ -319,9 +320,20 @@ def parse_metrics(text: str) -> PriceBook:
         raise PriceError(_explain_no_prices(text))
     flags = values[AVAILABLE_METRIC]
     available = frozenset(key for key, flag in flags.items() if flag == 1) if flags else None
-    warnings = (PLACEHOLDER_SPOT_PRICES,) if _has_placeholders(prices) else ()
+    lacks_spot = _has_never_read_spot_prices(text) or _has_placeholders(prices)
+    warnings = (PLACEHOLDER_SPOT_PRICES,) if lacks_spot else ()
     listed = {key: v for key, v in prices.items() if not (warnings and key[2] == names.SPOT)}
     return PriceBook(name=BOOK_NAME, listed=listed, available=available, warnings=warnings)
+
+
+def _has_never_read_spot_prices(text: str) -> bool:
+    """Judge by the provider's request counts, if it publishes them.
+
+    Its placeholders are bundled on-demand prices, which may differ from those of its region.
+    """
+    lines = _AWS_REQUEST_LINE.findall(text)
+    succeeded = (line for line in lines if 'code="200"' in line)
+    return bool(lines) and not any('"DescribeSpotPriceHistory"' in line for line in succeeded)
 
 
 def _has_placeholders(prices: PriceList) -> bool:
@@ -341,6 +353,11 @@ def _explain_no_prices(text: str) -> str:
         return (
             "there are no prices, because Karpenter's standby answered: read the leader's metrics "
             f"with the value {LEADER}, and not through a Service"
+        )
+    if _AWS_REQUEST_LINE.search(text):
+        return (
+            "Karpenter has not published any prices yet: wait a few minutes after it has started, "
+            "and check that a NodePool and its node class are ready"
         )
     return (
         f"there are no prices in {PRICE_METRIC}, which only the leader of Karpenter on AWS "

@@ -139,6 +139,8 @@ def _create_account(aws, plane) -> Account:
     new_type = f"{NEW_FAMILY}.large"
     INSTANCE_TYPES[new_type] = INSTANCE_TYPES["r6i.large"] | {"InstanceType": new_type}
     aws.offer(INSTANCE_TYPES)
+    # As in most regions, prices differ from those that unmoor and the provider bundle.
+    aws.on_demand_prices = {name: round(1.1 * p, 4) for name, p in aws.on_demand_prices.items()}
     aws.on_demand_prices[new_type] = aws.on_demand_prices["r6i.large"]
     aws.fleets.shutdown_s = SHUTDOWN_S
     server = json.loads(plane.kubectl("get", "--raw=/version").stdout)

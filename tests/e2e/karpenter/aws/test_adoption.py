@@ -6,7 +6,7 @@ import subprocess
 import pytest
 
 from tests.support.e2e.aws_provider import SYSTEM_NODE, TERMINATING, build_requirements
-from tests.support.e2e.beside import is_drifted, is_tainted
+from tests.support.e2e.beside import find_starting, is_drifted, is_tainted
 from tests.support.e2e.deployment import UNMOOR
 from tests.support.e2e.karpenter import NAMESPACE, deployment, requirement
 from unmoor.model import names
@@ -79,7 +79,11 @@ def test_release_during_a_command_hands_the_rollout_to_karpenter(karpenter, besi
     karpenter.wait("nodeclaim", replacement["metadata"]["name"], TERMINATING)
     assert not is_tainted(karpenter.plane.get("node", old[0]["status"]["nodeName"]))
     assert beside.count_evictions("web") == 0
-    beside.until("Karpenter's replacement", lambda: beside.count_karpenters_claims("web") == 2)
+    withdrawn = {replacement["status"]["nodeName"]}
+    [node] = beside.until("Karpenter's node", lambda: set(find_starting(beside, "web")) - withdrawn)
+    karpenter.plane.kubectl("taint", "node", node, "starting-")
+    karpenter.wait("nodeclaim", old[0]["metadata"]["name"], TERMINATING)
+    assert beside.count_karpenters_claims("web") == 2
     assert len(beside.commands(old)) == 1
 
 
