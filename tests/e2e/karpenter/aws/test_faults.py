@@ -41,6 +41,17 @@ def wait_for_cancellation(beside, pool, old) -> str:
     return command["status"]["message"]
 
 
+def follow_log(beside, text):
+    """Return a function that lists the controller's warnings with this text from now on."""
+    offset = len(beside.log_file.read_text())
+
+    def list_warnings():
+        lines = beside.log_file.read_text()[offset:].splitlines()
+        return [line for line in lines if " warning " in line and text in line]
+
+    return list_warnings
+
+
 def expect_completion(beside, pool, old, replacement):
     beside.plane.kubectl("taint", "node", replacement["status"]["nodeName"], "starting-")
     beside.wait_for_phase(old, "Succeeded")
@@ -79,21 +90,21 @@ def test_a_spot_warning_for_the_replacement_cancels_the_command(karpenter, besid
     assert "budget" not in message
 
 
-def test_a_command_pauses_while_the_provider_restarts(karpenter, beside):
+def test_a_command_survives_a_restart_of_the_provider(karpenter, beside):
     old = start_pool(beside, "restart")
     replacement, leader = beside.hold_replacement("restart"), karpenter.leader()
-    [command] = beside.commands(old)
+    list_warnings = follow_log(beside, "disruption is on hold: Karpenter's Lease")
 
     karpenter.process.terminate()
     karpenter.process.wait()
     try:
         assert karpenter.leader() == leader, "the provider has released its Lease"
-        message = beside.wait_for_event(command["metadata"]["name"], "DeprovisioningPaused")
+        beside.until("warning about the Lease", list_warnings)
     finally:
         karpenter.start()
 
-    assert message.count("Karpenter's Lease") == 1
     expect_completion(beside, "restart", old, replacement)
+    assert len(list_warnings()) == 1
 
 
 def test_a_command_finishes_after_the_provider_has_lost_its_spot_prices(karpenter, beside):
@@ -102,11 +113,7 @@ def test_a_command_finishes_after_the_provider_has_lost_its_spot_prices(karpente
     beside.configure(NO_RETRY | {"timing.instanceTypesTTL": "10s"})
     beside.wait_for_real_prices()
     replacement = beside.hold_replacement("prices")
-    offset = len(beside.log_file.read_text())
-
-    def list_warnings():
-        lines = beside.log_file.read_text()[offset:].splitlines()
-        return [line for line in lines if "DescribeSpotPriceHistory" in line]
+    list_warnings = follow_log(beside, SPOT_PRICES)
 
     karpenter.aws.fail(SPOT_PRICES, "UnauthorizedOperation", times=inf, status=403)
     try:

@@ -76,7 +76,7 @@ def test_an_instance_that_never_terminates_is_gone_and_raises_an_alert(karpenter
 
     plan = beside.read("plan")
     assert plan["before"] == plan["after"]
-    assert plan["before"]["nodes"] == 1
+    assert plan["before"]["nodes"] == 2  # the replacement and the system node
     assert list_rules() == []
     explanation = beside.cli("explain", f"node/{node}", f"--namespace={NAMESPACE}")
     assert "shutting down" in explanation
