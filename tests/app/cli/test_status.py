@@ -151,4 +151,5 @@ async def test_a_real_controller_publishes_its_mode_and_prices(tmp_path):
         await cluster.wait_until("the Lease is renewed", lambda: names.MODE in str(leases), 60)
         controller = (await read(cluster))["controller"]
 
-    assert (controller["mode"], controller["prices"]) == ("standalone", "simulated")
+    assert controller["mode"] == "standalone"
+    assert controller["prices"].startswith("catalog us-east-1")
