@@ -75,7 +75,8 @@ def test_every_field_name_exists_in_the_api(kind: str) -> None:
 
 def test_recorded_api_data_covers_every_built_in_kind() -> None:
     """Scripts generate three files: field names, and the simulator's schemas and encodings."""
-    built_in = [item for item in KINDS.values() if item.is_built_in and "alpha" not in item.version]
+    # The server from which they are recorded serves no alpha or beta version.
+    built_in = [item for item in KINDS.values() if item.is_built_in and item.version == "v1"]
     schemas = json.loads((SIMULATED / "openapi.json").read_text())["schemas"].values()
     modelled = [gvk for item in schemas for gvk in item.get("x-kubernetes-group-version-kind", ())]
     encoded = json.loads((SIMULATED / "wire.json").read_text())["kinds"]

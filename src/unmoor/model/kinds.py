@@ -169,6 +169,7 @@ DISRUPTIONS = Resource(
 )
 INSTANCES = Resource("Instance", "instances", SIM_GROUP, "v1alpha1", False, cluster.Instance)
 
+AnyResource = Resource[Any]
 KINDS: dict[str, Resource[Any]] = {
     value.kind: value for value in list(globals().values()) if isinstance(value, Resource)
 }

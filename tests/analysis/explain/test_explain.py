@@ -186,15 +186,17 @@ def test_wait_after_command_starts_when_it_finished(reason: str) -> None:
 
 def test_circuit_breaker_closes_at_reported_time() -> None:
     condition = builders.condition("PodScheduled", "False", reason="Unschedulable")
-    owners = (builders.owner("Rollout", "web"),)
-    pending = builders.pod(
-        on="", phase="Pending", conditions=(condition,), owners=owners, created_at=NOW
+    owners = [builders.owner("Rollout", name) for name in ("web", "cart")]
+    state = {"on": "", "phase": "Pending", "conditions": (condition,), "created_at": NOW}
+    pending = [builders.pod(f"{owner.name}-9", owners=(owner,), **state) for owner in owners]
+    moved = tuple(
+        MovedOwner(kind="Rollout", namespace="shop", name=owner.name, uid=owner.uid, ready=1)
+        for owner in owners
     )
-    moved = MovedOwner(kind="Rollout", namespace="shop", name="web", uid="uid-Rollout-web", ready=1)
-    command = replace_fields(SUCCEEDED_COMMAND, spec__moved=(moved,))
+    command = replace_fields(SUCCEEDED_COMMAND, spec__moved=moved)
 
     def get_ends(after_s: float) -> list[Any]:
-        cluster = gates.build_cluster_section(make_context(command, pending, after_s=after_s))
+        cluster = gates.build_cluster_section(make_context(command, *pending, after_s=after_s))
         return [gate.until for gate in cluster.failures]
 
     [until] = get_ends(20)  # Provisioning has had time to launch a node for the pod.

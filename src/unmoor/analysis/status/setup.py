@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
 from datetime import datetime
-from typing import NamedTuple
+from typing import Any, NamedTuple
 
 from unmoor.analysis.status.schema import ControllerState, ControllerStatus, SetupProblem
 from unmoor.model import handover, names
@@ -12,7 +12,7 @@ from unmoor.model.cloudprovider import price_status
 from unmoor.model.formatting import format_price_book
 from unmoor.model.installation import Installation, Leader
 from unmoor.model.karpenter.node_pool import NodePool
-from unmoor.model.kinds import DISRUPTIONS, NODE_CLAIMS, NODE_POOLS, PROVISIONERS
+from unmoor.model.kinds import DISRUPTIONS, NODE_CLAIMS, NODE_POOLS, PROVISIONERS, Resource
 from unmoor.model.moment import MIN_TIME, rfc3339
 from unmoor.model.state.snapshot import View
 from unmoor.policy import karpenter_lease, modes
@@ -109,7 +109,9 @@ def list_problems(view: View, now: datetime, setup: Setup) -> list[SetupProblem]
 
 def _check_crds(setup: Setup, owned: tuple[str, ...]) -> Iterator[SetupProblem]:
     unserved = setup.installation.unserved_kinds
-    remedies = {DISRUPTIONS: "run `unmoor crds --mode beside | kubectl apply -f -`"}
+    remedies: dict[Resource[Any], str] = {
+        DISRUPTIONS: "run `unmoor crds --mode beside | kubectl apply -f -`"
+    }
     if PROVISIONERS.kind in unserved:
         remedy = "check --context, or install Karpenter 1.1 or later"
         remedies |= dict.fromkeys((NODE_POOLS, NODE_CLAIMS), remedy)

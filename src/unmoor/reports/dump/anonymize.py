@@ -40,6 +40,7 @@ from unmoor.model.core.pod_spec import (
 from unmoor.model.core.quota import parse_quota_refusal
 from unmoor.model.karpenter.ec2 import ID_FILTERS
 from unmoor.model.karpenter.node_pool import NodePool
+from unmoor.model.kinds import OLDER_VERSIONS
 from unmoor.model.label_aliases import find_aliases
 from unmoor.model.moment import rfc3339
 from unmoor.model.validation import ONE_INTEGER
@@ -181,6 +182,7 @@ _KEPT_VALUES = {
     "schedulerName": {"default-scheduler"},
     "priorityClassName": {names.SYSTEM_CLUSTER_CRITICAL, names.SYSTEM_NODE_CRITICAL},
     "apiVersion": {resource.api_version for resource in INPUT_KINDS.values()}
+    | {f"{INPUT_KINDS[kind].group}/{v}" for kind, older in OLDER_VERSIONS.items() for v in older}
     | {
         "karpenter.sh/v1beta1",
         "extensions/v1beta1",

@@ -6,6 +6,7 @@ from collections.abc import Callable, Iterable
 from functools import cache
 from itertools import islice
 from math import inf
+from typing import TypeVarTuple, cast
 
 from msgspec.structs import replace
 
@@ -27,6 +28,7 @@ from unmoor.policy.disruption.types import Candidate, build_failure, to_verdict
 from unmoor.policy.termination import forced_drain
 from unmoor.policy.verdict import EVENTUAL_METHODS, Hold, Method, Reason, Scope, Verdict
 
+_Subject = TypeVarTuple("_Subject")
 MAX_HOLDS_PER_RULE = 3
 """The most holds of one rule that are reported for a node. A drain needs all of them."""
 
@@ -101,7 +103,7 @@ def _check_shared(
     ctx: HoldContext, rule: Rule, pool: NodePool | None, reason: str
 ) -> tuple[Hold, ...]:
     key = (rule, pool.name, reason) if pool and rule.pool else rule
-    found: tuple[Hold, ...] | None = ctx.results.get(key)
+    found = cast("tuple[Hold, ...] | None", ctx.results.get(key))
     if found is None:
         if pool and rule.pool:
             found = _run(ctx, rule, Scope.POOL, rule.pool, pool, reason)
@@ -115,8 +117,8 @@ def _run(
     ctx: HoldContext,
     rule: Rule,
     scope: Scope,
-    check: Callable[..., Iterable[Hold]],
-    *subject: object,
+    check: Callable[[HoldContext, *_Subject], Iterable[Hold]],
+    *subject: *_Subject,
 ) -> tuple[Hold, ...]:
     try:
         found = iter(check(ctx, *subject))

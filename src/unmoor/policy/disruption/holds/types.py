@@ -7,7 +7,7 @@ from datetime import datetime
 from enum import StrEnum
 from functools import cached_property
 from math import inf
-from typing import Any, NamedTuple, TypeAlias, TypeVar, cast
+from typing import NamedTuple, TypeAlias, TypeVar, cast
 
 import msgspec
 
@@ -17,7 +17,7 @@ from unmoor.model.core.pod import Pod
 from unmoor.model.disruption import Disruption, DisruptionPhase
 from unmoor.model.karpenter.node_claim import NodeClaim
 from unmoor.model.karpenter.node_pool import NodePool, with_disruption
-from unmoor.model.kinds import Resource
+from unmoor.model.kinds import AnyResource
 from unmoor.model.moment import Moment, rfc3339
 from unmoor.model.state.snapshot import View
 from unmoor.policy import ownership, pods
@@ -120,7 +120,7 @@ class Rule(msgspec.Struct, frozen=True, eq=False):
     node: Callable[[HoldContext, Candidate], Iterable[Hold]] | None = None
     methods: frozenset[Method] = DISRUPTION_METHODS
     yields_to: Deadline | None = None
-    reads: tuple[Resource[Any], ...] = ()
+    reads: tuple[AnyResource, ...] = ()
     """What the check reads during a drain, besides nodes and pods. Direct ``apply`` watches it."""
     is_reused: bool = False
     """The result for a node stays valid for as long as its entry in the ``CandidateCache``."""
@@ -150,7 +150,7 @@ class HoldContext:
 
     def __init__(self, view: View, moment: Moment, method: Method = Method.LIFECYCLE) -> None:
         self.view, self.moment, self.method = view, moment, method
-        self.results: dict[object, Any] = {}
+        self.results: dict[object, object] = {}
         self.overridden: dict[str, Hold] = {}
         """The first hold that a ``terminationGracePeriod`` overrides, by the name of its node."""
         self._is_pass = False
@@ -161,7 +161,7 @@ class HoldContext:
         """Return a context for proposals, which shares its results with the rest of the pass."""
         new = cls(ctx.view, ctx.moment, method)
         new.state, new._is_pass = ctx, True
-        new.results = cast("dict[object, Any]", ctx.cached.setdefault((cls, method), {}))
+        new.results = cast("dict[object, object]", ctx.cached.setdefault((cls, method), {}))
         return new
 
     @classmethod
