@@ -29,6 +29,8 @@ class Mode:
 
     name = "standalone"
     """The value of ``--mode`` that selects these rules."""
+    needs_karpenter = False
+    """Whether unmoor acts only on adopted pools, and only while Karpenter runs."""
     launches_instances = True
     """Whether unmoor reads node classes, launches instances and enforces a pool's limits itself."""
     drains_deleted_nodes = True
@@ -103,6 +105,7 @@ class BesideMode(Mode):
     """
 
     name = "beside"
+    needs_karpenter = True
     launches_instances = False
     drains_deleted_nodes = False
     writes_conditions = False

@@ -122,19 +122,19 @@ def _check_crds(setup: Setup, owned: tuple[str, ...]) -> Iterator[SetupProblem]:
 
 
 def _check_controller(setup: Setup, pools: list[NodePool]) -> Iterator[SetupProblem]:
-    controller, is_beside = setup.controller, setup.autoscaler == KARPENTER
+    controller, has_karpenter = setup.controller, setup.autoscaler == KARPENTER
     if not pools or controller.state is ControllerState.UNKNOWN:
         return
     if controller.state is ControllerState.OBSERVING:
         cause = "the only controller runs with --observe"
     elif controller.state is not ControllerState.RUNNING:
         cause = f"no controller holds the Lease {names.CONTROLLER_LEASE}"
-    elif is_beside and controller.mode == modes.STANDALONE.name:
+    elif has_karpenter and controller.mode == modes.STANDALONE.name:
         cause = "the controller runs in standalone mode, which ignores adopted pools"
     else:
         return
-    remedy = f"start `unmoor run{' --mode beside' if is_beside else ''}` without --observe"
-    if is_beside:
+    remedy = f"start `unmoor run{' --mode beside' if has_karpenter else ''}` without --observe"
+    if has_karpenter:
         remedy += f", or run `unmoor release {'--all' if pools[1:] else pools[0].display_ref}`"
     if controller.state is not ControllerState.RUNNING:
         remedy += "; a controller with --no-leader-election cannot be seen"

@@ -55,7 +55,7 @@ class Memory(msgspec.Struct, frozen=True):
 def circuit_breaker_gauges(view: View, breakers: Iterable[Hold]) -> Iterator[MetricSample]:
     opened = {breaker.rule for breaker in breakers}
     for name in (rule.name for rule in table.BREAKERS):
-        if name != "karpenter-down" or view.identity.is_beside:
+        if name != "karpenter-down" or get_mode(view.identity).needs_karpenter:
             yield MetricSample("deprovisioning_braked", {"brake": name}, float(name in opened))
 
 

@@ -81,7 +81,7 @@ def check_owned_node(ctx: HoldContext, candidate: Candidate) -> Iterator[Hold]:
 
 def _describe_loss(view: View, node: Node) -> str:
     is_managed = ownership.is_managed_node(view, node)
-    if not view.identity.is_beside:
+    if not get_mode(view.identity).needs_karpenter:
         return "" if is_managed else ownership.explain_unmanaged_node(view, node)
     if (pool := view.node_pool(node.node_pool_name)) is None or pool.is_deleting:
         return f"NodePool {node.node_pool_name} was deleted"
