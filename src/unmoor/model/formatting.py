@@ -119,5 +119,5 @@ def join_limited(items: Iterable[str], separator: str = ", ") -> str:
 
 
 def format_host_port(host: str, port: object) -> str:
-    """Join them as in a URL, where an IPv6 address needs brackets."""
+    """Join a host and a port as in a URL, where an IPv6 address needs brackets."""
     return f"[{host}]:{port}" if ":" in host else f"{host}:{port}"

@@ -7,6 +7,7 @@ import pytest
 
 from tests.support.app.kubectl_dumps import encode_list, first_command, obj, pod, read_inventory
 from tests.support.app.rollouts import node_class, rolled_pool
+from tests.support.app.running_work import after
 from tests.support.app.v1_dumps import member, plan, plan_commands, read_report, requirement
 from tests.support.lifecycle.beside import OLD
 from tests.support.sim.beside import POOL, TYPES_JSON, in_virtual_time
@@ -64,6 +65,18 @@ CASES = {
 @pytest.mark.parametrize(("items", "command"), CASES.values(), ids=CASES)
 def test_karpenter_chooses_only_where_an_unknown_type_could_help(items, command):
     assert first_command(load(items)) == command
+
+
+@pytest.mark.parametrize(
+    ("selector", "command"), [({}, "repair/replace a"), ({"team": "a"}, "repair/delete a")]
+)
+def test_an_unknown_type_is_tried_after_the_maximum_wait_if_it_could_help(selector, command):
+    types = requirement(names.INSTANCE_TYPE, "m5.large", "r99g.2xlarge")
+    pool = rolled_pool(requirements=[types], annotations={names.REPAIR: "[]"})
+    overdue = {names.STATUS_CHECK_FAILED: after(hours=-1), names.WAITING_SINCE: after(hours=-73)}
+    node = [*member("a", annotations=overdue), pod("p", "a", cpu="7", nodeSelector=selector)]
+
+    assert first_command(load([pool, node_class(), *node])) == command
 
 
 def test_standalone_mode_has_no_karpenter_to_choose():

@@ -3,8 +3,8 @@
 Consolidation waits while a command of a rollout runs, and so it does during a short bake time.
 Otherwise it would fill the drifted nodes that are replaced next, or launch nodes elsewhere because
 the new ones are not available yet. A rollout that is held for long does not stop it, and the
-drifted nodes then take pods like any others. Pods that selectors or taints keep off the rollout's
-nodes never wait.
+drifted nodes then take pods like any others. In other pools, pods that selectors or taints keep off
+the rollout's nodes never wait.
 """
 
 from __future__ import annotations

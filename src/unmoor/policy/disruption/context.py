@@ -262,9 +262,14 @@ class DisruptionContext:
     @cached_property
     def simulation(self) -> SchedulingSimulation | None:
         """The scheduling simulation, or None until the instance types are known."""
+        return self.build_simulation()
+
+    def build_simulation(self, kept: Collection[Key] = ()) -> SchedulingSimulation | None:
+        """Leave out the pods of overdue nodes that fit nowhere, except for the ``kept`` ones."""
         if (simulation := self._full_simulation) is None:
             return None
-        left_out = {n: keys for n in self.overdue_nodes if (keys := self.find_unschedulable(n))}
+        found = {n: self.find_unschedulable(n).difference(kept) for n in self.overdue_nodes}
+        left_out = {name: keys for name, keys in found.items() if keys}
         return unschedulable_pods.leave_out(simulation, left_out) if left_out else simulation
 
     def find_unschedulable(self, node_name: str) -> set[Key]:

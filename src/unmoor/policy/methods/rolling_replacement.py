@@ -389,7 +389,9 @@ def _select_batch(
     cause = get_cause(first)
     elsewhere = find_in_other_domains(ordered, spec.method)
     similar = (c for c in ordered if c.node.uid not in elsewhere and get_cause(c) == cause)
-    removable = (c for c in similar if simulation.simulate_removal([c.node.name]).is_feasible)
+    feasible = (c for c in similar if simulation.simulate_removal([c.node.name]).is_feasible)
+    # A batch is planned with known types, so it would leave out an overdue pod that needs another.
+    removable = (c for c in feasible if unknown_types.with_placeholders(ctx, [c.node.name]) is ctx)
     # A node that is free to remove is allowed even if the budget is overspent.
     size = min(max(allowed.get(first.node_pool.name, 1), 1), MAX_BATCH_NODES)
     batch = pdb_deadlock.filter_drainable([*islice(removable, size)], ctx.candidate_cache.get_pdbs)

@@ -7,7 +7,8 @@ other constraints apply as usual, and the NodeClaim gets the pods' requirements 
 of a list of types.
 
 The placeholder only justifies a launch. No pod is evicted before validation has found room for all
-of them on the real node, whose type is known from then on.
+of them on the real node, whose type is known from then on. The exception is an unhealthy node
+whose wait is over, which goes without room once such a launch has been tried.
 """
 
 from __future__ import annotations
@@ -49,6 +50,7 @@ from unmoor.model.kinds import DISRUPTIONS
 from unmoor.model.requirement import IN, NOT_IN, Requirement, Requirements
 from unmoor.model.resources import Resources
 from unmoor.model.state.observations import QueryKind
+from unmoor.policy.disruption.capacity.simulation import SchedulingSimulation
 from unmoor.policy.disruption.context import DisruptionContext
 from unmoor.policy.disruption.health.pool_breaker import is_recent_failure
 from unmoor.policy.modes import get_mode
@@ -172,18 +174,43 @@ def _find_pools(
 
 def with_placeholders(ctx: DisruptionContext, node_names: Sequence[str]) -> DisruptionContext:
     """Return a context with the placeholders that these nodes need, or ``ctx`` if none helps."""
-    simulation = ctx.simulation
-    if simulation is None or not get_mode(ctx.view.identity).karpenter_launches:
+    if ctx.simulation is None or not get_mode(ctx.view.identity).karpenter_launches:
         return ctx
+    restored = _restore_overdue_pods(ctx, node_names)
+    for simulation in filter(None, (restored, ctx.simulation)):
+        if extended := _add_placeholders(ctx, simulation, node_names):
+            return ctx.with_simulation(extended)
+    return ctx
+
+
+def _restore_overdue_pods(
+    ctx: DisruptionContext, node_names: Sequence[str]
+) -> SchedulingSimulation | None:
+    """Return a simulation with the left-out pods that an unknown type may take, if there are any.
+
+    After a failed attempt they stay left out, or the node's wait would never end.
+    """
+    overdue = ctx.overdue_nodes.intersection(node_names)
+    keys = {key for name in overdue for key in ctx.find_unschedulable(name)}
+    if not keys or _count_failures(ctx, node_names) or not (full := ctx.build_simulation(keys)):
+        return None
+    pods = (pod for name in overdue for pod in full.get_displaced_pods(name) if pod.key in keys)
+    kept = [pod.key for pod in pods if _find_pools(ctx, node_names, [pod])]
+    return ctx.build_simulation(kept) if kept else None
+
+
+def _add_placeholders(
+    ctx: DisruptionContext, simulation: SchedulingSimulation, node_names: Sequence[str]
+) -> SchedulingSimulation | None:
     if not (stranded := set(simulation.simulate_removal(node_names).unschedulable)):
-        return ctx
+        return None
     by_node = [
         [*simulation.get_displaced_pods(name), *simulation.virtual_pods.get(name, ())]
         for name in node_names
     ]
     pods = [pod for own in by_node for pod in own if pod.key in stranded]
     if not (pools := _find_pools(ctx, node_names, pods)):
-        return ctx
+        return None
     infos = [[build_required_pod_info(pod, ctx.view) for pod in own] for own in by_node]
     parts = 2 ** min(_count_failures(ctx, node_names), MAX_HALVINGS)
     size = resources.max_resources(*(_get_size(own, parts) for own in infos))
@@ -191,8 +218,7 @@ def with_placeholders(ctx: DisruptionContext, node_names: Sequence[str]) -> Disr
     for pool in pools:
         if template := _build_template(ctx, pool, ordered, size):
             simulation = simulation.with_template(template)
-    is_feasible = simulation.simulate_removal(node_names).is_feasible
-    return ctx.with_simulation(simulation) if is_feasible else ctx
+    return simulation if simulation.simulate_removal(node_names).is_feasible else None
 
 
 def for_replacements(
