@@ -17,7 +17,7 @@ def stages_run_by(targets):
     """Return the stages that these targets run whole, that is, without naming files."""
     recipes = dict(re.findall(r"^([\w.-]+):.*\n((?:\t.*\n)+)", MAKEFILE, re.MULTILINE))
     commands = "".join(recipes.get(target, "") for target in re.findall(r"[\w.-]+", targets))
-    selections = re.findall(r' -m ("[^"]+"|\w+)(?!\w| tests/\S+\.py)', commands)
+    selections = re.findall(r' -m ("[^"]+"|\w+)(?!\w| tests/\S+\.py| \$\(\w+_TESTS\))', commands)
     return [word for word in re.findall(r"\w+", " ".join(selections)) if word in tiers.STAGES]
 
 

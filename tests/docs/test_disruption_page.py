@@ -36,7 +36,7 @@ TEXT = "\n".join((tree.ROOT / "docs" / page).read_text() for page in PAGES)
 V1ALPHA5 = (tree.ROOT / "docs/without-karpenter/v1alpha5.md").read_text()
 BLOCKS = FENCE.findall(TEXT)
 BODIES = [yaml.safe_load(block) for kind, block in FENCE.findall(TEXT + V1ALPHA5) if kind == "yaml"]
-EXAMPLES = [block for kind, block in BLOCKS if kind == "text"]
+EXAMPLES = [block for kind, block in BLOCKS if kind == "text" and block.startswith("node ")]
 POOLS = {
     (body["kind"], body["metadata"]["name"]): to_core(
         msgspec.convert(body, KINDS[body["kind"]].type)

@@ -465,6 +465,11 @@ def is_instance_type_label(key: str) -> bool:
     return _TYPE_LABEL.fullmatch(key) is not None
 
 
+def is_cpu_count_label(key: str) -> bool:
+    """Return whether this is Azure's label for the CPUs, which the capacity of any type shows."""
+    return key.endswith("/sku-cpu")
+
+
 def is_set_by_cloud(key: str) -> bool:
     """Return whether Karpenter, its provider or the kubelet chooses the value of a node's label."""
     return key.startswith(_CLOUD_LABEL_PREFIXES) or key in PROVIDER_LABELS or key == HOSTNAME

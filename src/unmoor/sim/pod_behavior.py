@@ -264,8 +264,8 @@ def _find_crashing_nodes(
 def _find_lost_images(pods: list[_DumpedPod]) -> Iterator[tuple[tuple[str, str], str]]:
     """Yield the images that fail to pull, unless a node has since run one for the first time."""
     first_runs: defaultdict[tuple[str, str], dict[str, float]] = defaultdict(dict)
-    for pod in sorted(pods, key=lambda pod: pod.started_at or 0.0):
-        for image in pod.images.values() if pod.is_ready else ():
+    for pod in sorted((p for p in pods if p.is_ready), key=lambda pod: pod.started_at or 0.0):
+        for image in pod.images.values():
             # An old node may have cached the image for a pod that is gone.
             pulled_at = min(pod.started_at or 0.0, (pod.node_ready_at or 0.0) + HOUR)
             first_runs[image].setdefault(pod.spec.node_name, pulled_at)

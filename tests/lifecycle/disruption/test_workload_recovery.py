@@ -123,7 +123,7 @@ def test_command_without_evictions_ends_with_its_nodes() -> None:
     assert only_command(env).spec.moved == ()
 
     env.run(DISRUPTION, TERMINATION, MACHINE, for_s=60)
-    assert env.names("Node") == []
+    assert not list(env.view.present_nodes())
     assert only_command(env).phase is DisruptionPhase.SUCCEEDED
 
 

@@ -20,13 +20,13 @@ from tests.support.app.node_group_dumps import (
     write_dump,
 )
 from unmoor.app.cli import main
+from unmoor.cloud.simulated.provider import SimulatedCloud
 from unmoor.model import kinds, names
 from unmoor.model.core.meta import JSON
 from unmoor.runtime.ports import CloudError
 from unmoor.sim import fixtures, virtual_time
 from unmoor.sim.apiserver import ApiServer
-from unmoor.sim.replay import world
-from unmoor.sim.replay.run import ReplayReport, ReplayScenario, replay
+from unmoor.sim.replay.run import ReplayReport, ReplayScenario, configure, replay
 from unmoor.sim.replay.violations import ViolationKind
 from unmoor.sim.replay.world import Restored
 
@@ -227,7 +227,7 @@ def test_a_what_if_is_replayed(tmp_path: Path, edit: str, nodes: int) -> None:
     assert json.loads(result.stdout)["figures"]["nodesAfter"] == nodes
 
 
-class WrongAccountCloud(world._PermissiveCloud):
+class WrongAccountCloud(SimulatedCloud):
     """Finds no instance after three minutes, when the first Leases have become too old to count."""
 
     async def get(self, provider_id):
@@ -240,11 +240,19 @@ class WrongAccountCloud(world._PermissiveCloud):
 
 
 @pytest.mark.parametrize("settings", [{}, {"timing.heartbeatTimeout": "45s"}])
-def test_a_ready_node_that_the_cloud_does_not_find_stays(tmp_path, monkeypatch, settings):
-    monkeypatch.setattr(world, "_PermissiveCloud", WrongAccountCloud)
+def test_a_ready_node_that_the_cloud_does_not_find_stays(tmp_path, settings):
     snapshot = load_snapshot(tmp_path, protected_node("a"), pod("web-0", "a"))
-    scenario = ReplayScenario(hours=0.3, churn=0, mode="standalone", settings=settings)
 
-    report = virtual_time.run(replay(snapshot, scenario))
+    async def list_pods_after_replay():
+        env = Restored(snapshot, settings=settings)
+        env.cloud = WrongAccountCloud(env.api, snapshot.types)
+        configure(env, ReplayScenario(settings=settings))
+        async with env:
+            process = env.unmoor()
+            await process.start()
+            await env.clock.sleep(1080)
+            await process.stop()
+            assert not env.ctx.store.node("a").is_deleting
+            return [pod.name for pod in env.ctx.store.pods_on("a")]
 
-    assert (report.removed_nodes, report.stats.evictions) == ((), 0)
+    assert virtual_time.run(list_pods_after_replay()) == ["web-0"]

@@ -60,7 +60,7 @@ FORMATS = {
     "tar.gz": gzip.compress(make_tar(a=encode_list(*ITEMS[:2]), b=encode_list(*ITEMS[2:]))),
     "utf-16": TEXT.decode().encode("utf-16"),
     "bom-crlf": TEXT.decode().replace("\n", "\r\n").encode("utf-8-sig"),
-    "latin-1": TEXT.replace(b'"image": "c"', b'"image": "\xe9"'),
+    "latin-1": TEXT.replace(b'"image": "c"', b'"image": "c", "workingDir": "\xe9"'),
     "array": json.dumps(ITEMS).encode(),
     "lines": "\n".join(map(json.dumps, ITEMS)).encode(),
     "appended": encode_list(*ITEMS[:2]) + encode_list(*ITEMS[2:]),

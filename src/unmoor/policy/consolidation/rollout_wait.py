@@ -80,7 +80,8 @@ def _list_running(ctx: DisruptionContext) -> Iterator[_Wait]:
     nodes = filter(None, (view.node(node.name) for c in rolling for node in c.spec.nodes))
     pools = {node.node_pool_name for node in nodes}.union(*(c.spec.node_pools for c in rolling))
     pools.update(new.node_pool for command in rolling for new in command.replacements)
-    pools.update(c.node_pool_name for c in view.all(NODE_CLAIMS).values() if c.has(CLAIM_DRIFTED))
+    claims = view.all(NODE_CLAIMS).values()
+    pools.update(c.node_pool_name for c in claims if c.has(CLAIM_DRIFTED) and not c.is_gone)
     message = f"it waits for the running disruption {name}, after which its pods could move again"
     held = RemovalRejection(Reason.COMMAND_RUNNING, message, {"disruption": name})
     yield _Wait(held, [n for n in view.present_nodes() if n.node_pool_name in pools], pools)

@@ -80,7 +80,9 @@ class _PoolGaps:
                 *(req for req in written if describes_type(req.key)),
             ]
         )
-        self._is_narrowed = converted.get(names.INSTANCE_TYPE) != written.get(names.INSTANCE_TYPE)
+        is_converted = converted.get(names.INSTANCE_TYPE) != written.get(names.INSTANCE_TYPE)
+        dropped = {req.key for req in written} - {req.key for req in converted}
+        self._is_narrowed = is_converted and not all(map(names.is_cpu_count_label, dropped))
         described = (r for r in converted if describes_type(r.key) or r.key == names.ARCH)
         self.has_listed_type = bool(filter_compatible(self._listed, Requirements.all_of(described)))
 

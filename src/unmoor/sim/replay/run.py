@@ -54,7 +54,7 @@ async def replay(
         mode=mode,
         policy=scenario.policy,
     )
-    _configure(env, scenario)
+    configure(env, scenario)
     async with env:
         recorder, churn = ReplayRecorder(env, scenario.settings), Churn(env, scenario.seed)
         player = DemandPlayer(env, scenario.demand) if scenario.demand else None
@@ -90,7 +90,8 @@ async def replay(
         )
 
 
-def _configure(env: Restored, scenario: ReplayScenario) -> None:
+def configure(env: Restored, scenario: ReplayScenario) -> None:
+    """Set up the cloud and the kubelets for a replay."""
     assert isinstance(env.cloud, SimulatedCloud)
     env.cloud.spreads_zones = True
     config, _ = settings.read(merge_settings(env.survey.store, scenario.settings))

@@ -224,7 +224,7 @@ def _types_known_to_satisfy(
         for labels in labelled
         if parsed.allows(labels.get(parsed.key))
     }
-    if parsed.key.endswith("/sku-cpu"):
+    if names.is_cpu_count_label(parsed.key):
         return tuple(t.name for t in types if parsed.allows(str(t.capacity.get(CPU, 0) // 1000)))
     may_lack = parsed.may_be_absent and not names.is_instance_type_label(parsed.key)
     return tuple(

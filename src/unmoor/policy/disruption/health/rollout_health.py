@@ -172,8 +172,8 @@ def _find_unready(
             is_moved = not pod.is_ready and workload_recovery.may_have_moved(command, pod)
             if is_moved and _is_on_current_template(view, pod, pool):
                 yield _describe_pod(view, command, pod, workload.owner.start_seconds)
-    for node in _list_new_nodes(view, command, pool):
-        for pod in view.pods_on(node.name) if node.is_ready else ():
+    for node in (n for n in _list_new_nodes(view, command, pool) if n.is_ready):
+        for pod in view.pods_on(node.name):
             is_down = pod.is_daemon and not pod.is_ready
             is_failing = is_down or workload_health.keeps_crashing(pod, moment)
             if is_failing and _works_on_old_nodes(view, pod, pool, moment):
