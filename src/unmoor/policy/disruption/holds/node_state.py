@@ -24,7 +24,7 @@ REQUIRED_LABELS = (names.CAPACITY_TYPE, names.ZONE)
 def check_annotation(_: HoldContext, candidate: Candidate) -> Iterator[Hold]:
     if annotation := do_not_disrupt.get_node_protection(candidate.node, candidate.node_claim):
         cause = f'it has the annotation "{annotation}"'
-        yield Hold(Reason.DO_NOT_DISRUPT, cause, "remove it to allow disruption", Ends.BY_USER)
+        yield Hold(Reason.DO_NOT_DISRUPT, cause, "remove the annotation", Ends.BY_USER)
 
 
 def check_labels(_: HoldContext, candidate: Candidate) -> Iterator[Hold]:

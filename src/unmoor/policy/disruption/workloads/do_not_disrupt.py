@@ -43,7 +43,7 @@ class ProtectedPod(msgspec.Struct, frozen=True):
     @property
     def remedy(self) -> str:
         expiry = f", or wait until {rfc3339(self.until)}" if self.until else ""
-        return f"remove it to allow disruption{expiry}"
+        return f"remove the annotation{expiry}"
 
 
 def get_node_protection(node: Node, node_claim: NodeClaim) -> str:
