@@ -76,6 +76,8 @@ def test_a_termination_that_does_not_finish_is_one_finding(finalizer, cause):
     assert finding["rule"] == "instance-stuck-terminating"
     assert cause in finding["why"]
     assert cause in read_report(items, "explain", "node/old")
+    assert cause in read_report(items, "status")
+    assert cause not in read_report(terminating(2, finalizer), "status")
 
 
 def test_the_record_and_the_metrics_stop_billing_when_only_the_claim_changes():

@@ -8,6 +8,7 @@ import sys
 from datetime import datetime
 from pathlib import Path
 
+import msgspec
 import pytest
 
 from hack.docs import holds as holds_page
@@ -16,9 +17,11 @@ from tests.support.app.rollouts import annotated, busy_node, drift_command, node
 from tests.support.app.running_work import PROTECTED, after, settings
 from tests.support.app.v1_dumps import plan, run
 from unmoor.analysis.status.groups import summarize_holds
+from unmoor.analysis.status.schema import StatusReport
 from unmoor.app.ui.status_cache import build_overview
 from unmoor.model import names
 from unmoor.policy.disruption.context import DisruptionContext
+from unmoor.reports.render.status_text import format_status
 from unmoor.sim.apiserver.json_patch import merge
 
 POOL, OLD = rolled_pool(), busy_node("old", "Drifted")
@@ -198,6 +201,20 @@ def test_many_pools_and_long_texts_fit_one_screen_as_text():
     assert r"\x1b[2J" in "".join(map(str.strip, lines))
     assert "--all lists" in str(lines)
     assert "--all lists" not in run(dump(*items), "status", "--all")
+
+
+def test_a_long_path_of_the_dump_is_not_left_out():
+    report = msgspec.convert(read([POOL, *OLD]), StatusReport)
+    source = "/home/someone/incidents/2026-03-02/production-us-east-1.json.gz"
+
+    assert format_status(report, datetime.fromisoformat(NOW), source)[-1] == f"{source}."
+
+
+def test_a_hold_names_its_node_once():
+    text = run(dump(consolidating_after("1h"), *busy_node("a", annotations=PROTECTED)), "status")
+
+    assert "\n  the pods of node a changed" in text
+    assert "\n  on a, it has the annotation" in text
 
 
 ROOT = Path(__file__).parents[3]

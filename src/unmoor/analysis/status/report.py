@@ -26,6 +26,7 @@ from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
 from unmoor.policy import observe_mode, ownership
 from unmoor.policy.methods.registry import METHODS
+from unmoor.policy.termination import stuck_instances
 from unmoor.policy.verdict import Ends, Reason, Scope
 
 _NOT_ACTING = {Reason.NOT_MANAGED, Reason.OBSERVED}
@@ -44,6 +45,9 @@ def build_status(view: View, moment: Moment, setup: Setup) -> StatusReport:
     started_at = moment.mono - moment.since_s(since) if since else -inf
     summary = summarize_holds(ctx, [*evaluated.values()], started_at)
     problems, commands = list_problems(view, moment.wall, setup), tuple(_list_commands(view))
+    # Such a node counts as gone, so no other part of the status shows it.
+    for _, stuck in stuck_instances.find_stuck(view, moment):
+        problems.append(SetupProblem("termination", stuck.cause, stuck.remedy))
     statuses = sorted(
         _list_pools(view, setup, summary, set(evaluated)),
         key=lambda pool: (pool.owner != NO_OWNER, pool.owner != UNMOOR, -pool.nodes),

@@ -60,7 +60,7 @@ def format_status(
     head += _wrap("Controller: ", controller.message + uptime, limit and 2)
     head += _wrap("Prices:     ", controller.prices or "not reported by a controller", limit)
     as_of = f"As of {rfc3339(now.replace(microsecond=0))}, from {source}."
-    foot = ["", *_wrap("", as_of, limit and 1)]
+    foot = ["", *_wrap("", as_of, limit)]
     header, *rows = _format_pools(report.pools, None if shows_all else MAX_NAME_CHARS)
     commands = (_describe_command(command, now) for command in report.commands)
     sections = {
@@ -118,7 +118,8 @@ def _describe_hold(group: HoldGroup, now: datetime) -> Item:
         at = f"{group.until.astimezone(UTC):%Y-%m-%d %H:%M} UTC"
         latest = "" if group.ends == Ends.AT_TIME else " at the latest"
         end = f"ends in {_format_span(now, group.until)}{latest} ({at})"
-    place = f"on {group.nodes[0]}, " if group.scope == "node" else ""
+    needs_place = group.scope == "node" and f"node {group.nodes[0]} " not in group.cause
+    place = f"on {group.nodes[0]}, " if needs_place else ""
     example = "for example, " if group.is_example else ""
     heading = f"{group.rule}: {subject}{methods}, {end}"
     return Item(heading, f"{example}{place}{group.cause}", group.remedy)
