@@ -54,8 +54,9 @@ MIN_COMPARED_PRICES = 5
 MIN_PLACEHOLDER_RATIO = 0.9
 """A real spot price can reach the on-demand price, but not for this share of all offerings."""
 PLACEHOLDER_SPOT_PRICES = (
-    "spot prices are unknown, because Karpenter publishes on-demand prices in their place: check "
-    "in its log why it cannot call ec2:DescribeSpotPriceHistory"
+    "spot prices are unknown, because Karpenter publishes on-demand prices in their place: if it "
+    "has just started, wait a few minutes, or else check in its log why it cannot call "
+    "ec2:DescribeSpotPriceHistory"
 )
 
 _LEASE_QUERY = Query(fields=f"metadata.name={LEASE_NAME}")
