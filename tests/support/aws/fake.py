@@ -22,7 +22,7 @@ from tests.support.aws import wire
 from tests.support.aws.fake_fleets import Fleets
 from tests.support.aws.guard import sitecustomize
 from tests.support.aws.wire import ServiceError
-from unmoor.cloud.catalog.instance_types import ec2_types
+from unmoor.cloud.catalog.instance_types import on_demand_prices
 from unmoor.model.moment import Moment
 
 REGION = "us-east-1"
@@ -108,11 +108,7 @@ class FakeAws:
     def offer(self, type_names):
         """List these instance types, with prices for those that the catalog has."""
         self.instance_types = list(type_names)
-        self.on_demand_prices = {
-            kind.name: kind.offerings[0].price_usd_per_h
-            for kind in ec2_types()
-            if kind.name in type_names
-        }
+        self.on_demand_prices = {n: p for n, p in on_demand_prices().items() if n in type_names}
         self.spot_prices = {
             (name, zone): round(price * (SPOT_PRICE_RATIO + index / 100), 5)
             for name, price in self.on_demand_prices.items()

@@ -7,7 +7,7 @@ from random import Random
 from tests.support.aws import bootstrap_parser
 from tests.support.aws.fake import REGION
 from tests.support.scenarios.virtual_cluster import FAST_DELAYS
-from unmoor.cloud.catalog.instance_types import ec2_types
+from unmoor.cloud.catalog.instance_types import branch_interfaces
 from unmoor.model import names
 from unmoor.model.cloudprovider.types import InstanceType
 from unmoor.model.kinds import NODES
@@ -20,7 +20,6 @@ POLL_S = 0.2
 MIB = 2**20
 USABLE_MEMORY_RATIO = 0.94
 EVICTION_THRESHOLD_MIB = 100
-POD_ENI = "vpc.amazonaws.com/pod-eni"
 ARCHITECTURES = {"x86_64": "amd64", "arm64": "arm64"}
 
 
@@ -39,9 +38,8 @@ def _build_hardware(name, bootstrap):
     }
     for gpu in info.get("GpuInfo", {}).get("Gpus", ()):
         capacity[f"{gpu['Manufacturer'].lower()}.com/gpu"] = gpu["Count"]
-    # EC2 does not publish the number of branch interfaces.
-    listed = next((kind.capacity for kind in ec2_types() if kind.name == name), {})
-    capacity |= {POD_ENI: listed[POD_ENI]} if POD_ENI in listed else {}
+    if count := branch_interfaces().get(name):
+        capacity[names.POD_ENI] = count
     reserved = {
         "cpu": sum((60, 10, 5, 5)[:cores]) + int(2.5 * max(cores - 4, 0)),
         "memory": (255 + 11 * bootstrap.max_pods + EVICTION_THRESHOLD_MIB) * MIB,

@@ -28,6 +28,7 @@ QUEUE = "interruptions"
 SYSTEM_NODE = "system"
 """The node outside every pool on which Karpenter's pod runs."""
 AL2023, BOTTLEROCKET = "al2023@v20260101", "bottlerocket@v1.50.0"
+FEW_TYPES = (*fake.INSTANCE_TYPES, "m5d.xlarge", "r5.large")
 NEW_FAMILY = "r99i"
 """The account offers this family, which no catalog has."""
 SHUTDOWN_S = 90.0
@@ -121,6 +122,12 @@ class AwsProvider(Karpenter):
     def live_claims(self, pool):
         return [c for c in self.claims(pool) if "deletionTimestamp" not in c["metadata"]]
 
+    def get_price(self, claim):
+        labels = claim["metadata"]["labels"]
+        if labels[names.CAPACITY_TYPE] == names.SPOT:
+            return self.aws.spot_prices[labels[names.INSTANCE_TYPE], labels[names.ZONE]]
+        return self.aws.on_demand_prices[labels[names.INSTANCE_TYPE]]
+
     def interrupt(self, event: str) -> None:
         self.aws.boto("sqs").send_message(QueueUrl=self._queue_url, MessageBody=event)
 
@@ -133,12 +140,12 @@ class AwsProvider(Karpenter):
         self.fleets.shutdown_s = SHUTDOWN_S
 
 
-def _create_account(aws, plane) -> Account:
+def _create_account(aws, plane, has_all_types) -> Account:
     from moto.ec2.models.instance_types import INSTANCE_TYPES  # noqa: PLC0415 - slow
 
     new_type = f"{NEW_FAMILY}.large"
     INSTANCE_TYPES[new_type] = INSTANCE_TYPES["r6i.large"] | {"InstanceType": new_type}
-    aws.offer(INSTANCE_TYPES)
+    aws.offer(INSTANCE_TYPES if has_all_types else (*FEW_TYPES, new_type))
     # As in most regions, prices differ from those that unmoor and the provider bundle.
     aws.on_demand_prices = {name: round(1.1 * p, 4) for name, p in aws.on_demand_prices.items()}
     aws.on_demand_prices[new_type] = aws.on_demand_prices["r6i.large"]
@@ -173,10 +180,10 @@ def _run_kubelets(plane, account):
 
 
 @contextmanager
-def provider_cluster(directory):
+def provider_cluster(directory, *, has_all_types):
     """Run a control plane, a fake account with kubelets for its instances, and the provider."""
     with fake.serving() as aws, build_plane(directory, has_node_lifecycle=True) as plane:
-        provider = AwsProvider(plane, _create_account(aws, plane))
+        provider = AwsProvider(plane, _create_account(aws, plane, has_all_types))
         provider.install()
         with _run_kubelets(plane, provider.account):
             provider.create_pod()

@@ -6,10 +6,17 @@ from tests.support.e2e.aws_provider import POD_ADDRESS, provider_cluster
 
 
 @pytest.fixture(scope="module")
-def karpenter(tmp_path_factory):
+def has_all_types():
+    """With all of EC2's types, a restart on a busy machine takes longer than a command waits."""
+    return False
+
+
+@pytest.fixture(scope="module")
+def karpenter(tmp_path_factory, has_all_types):
     if not POD_ADDRESS:
         pytest.skip("the AWS provider needs the network namespace of `make e2e-provider`")
-    with provider_cluster(tmp_path_factory.mktemp("provider")) as started:
+    directory = tmp_path_factory.mktemp("provider")
+    with provider_cluster(directory, has_all_types=has_all_types) as started:
         yield started
 
 

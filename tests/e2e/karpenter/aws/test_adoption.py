@@ -5,7 +5,7 @@ import subprocess
 
 import pytest
 
-from tests.support.e2e.aws_provider import SYSTEM_NODE, TERMINATING, build_requirements
+from tests.support.e2e.aws_provider import TERMINATING, build_requirements
 from tests.support.e2e.beside import find_starting, is_drifted, is_tainted
 from tests.support.e2e.deployment import UNMOOR
 from tests.support.e2e.karpenter import NAMESPACE, deployment, requirement
@@ -16,18 +16,16 @@ pytestmark = pytest.mark.timeout(600)
 PRICES = "--karpenter-metrics=leader"
 
 
-def get_price(karpenter, claim):
-    labels = claim["metadata"]["labels"]
-    if labels[names.CAPACITY_TYPE] == names.SPOT:
-        return karpenter.aws.spot_prices[labels[names.INSTANCE_TYPE], labels[names.ZONE]]
-    return karpenter.aws.on_demand_prices[labels[names.INSTANCE_TYPE]]
+@pytest.fixture(scope="module")
+def has_all_types():
+    return True
 
 
 def wait_for_cheaper_node(karpenter, beside, old):
     command = beside.wait_for_phase([old], "Succeeded")
     [new] = karpenter.live_claims("shop")
     assert [r["name"] for r in command["spec"]["replacements"]] == [new["metadata"]["name"]]
-    assert get_price(karpenter, new) < get_price(karpenter, old)
+    assert karpenter.get_price(new) < karpenter.get_price(old)
     assert not is_drifted(new)
     return new
 
@@ -50,8 +48,8 @@ def test_a_pool_is_checked_planned_adopted_and_consolidated(karpenter, beside, t
     beside.cli("adopt", "nodepool/shop")
     beside.patch("nodepool", "shop", {"spec": {"disruption": {"consolidateAfter": "0s"}}})
     small = wait_for_cheaper_node(karpenter, beside, large)
-    assert plan["before"]["pricePerHour"] == pytest.approx(get_price(karpenter, large))
-    assert plan["after"]["pricePerHour"] == pytest.approx(get_price(karpenter, small))
+    assert plan["before"]["pricePerHour"] == pytest.approx(karpenter.get_price(large))
+    assert plan["after"]["pricePerHour"] == pytest.approx(karpenter.get_price(small))
 
     either = requirement(names.CAPACITY_TYPE, names.ON_DEMAND, names.SPOT)
     beside.edit_template("shop", requirements=build_requirements(either))
@@ -85,24 +83,3 @@ def test_release_during_a_command_hands_the_rollout_to_karpenter(karpenter, besi
     karpenter.wait("nodeclaim", old[0]["metadata"]["name"], TERMINATING)
     assert beside.count_karpenters_claims("web") == 2
     assert len(beside.commands(old)) == 1
-
-
-def test_prices_are_read_from_a_leader_on_the_hosts_network(karpenter, beside):
-    karpenter.add_pool("spot", requirement(names.CAPACITY_TYPE, names.SPOT))
-    karpenter.deploy(deployment("spot", pool="spot"))
-    beside.stop()
-    karpenter.shut_down()
-    karpenter.create_pod(is_host_network=True)
-    karpenter.start()
-    assert karpenter.leader().startswith(f"{SYSTEM_NODE}_")
-
-    beside.configure({"timing.instanceTypesTTL": "10s"})
-    karpenter.plane.kubectl(
-        "annotate", "leases", "--all", f"--namespace={NAMESPACE}", f"{names.SPOT_PRICES}-"
-    )
-    beside.start()
-
-    beside.wait_for_real_prices()
-    [claim] = karpenter.claims("spot")
-    before = beside.read("plan", PRICES)["before"]
-    assert before["pricePerHour"] == pytest.approx(get_price(karpenter, claim))

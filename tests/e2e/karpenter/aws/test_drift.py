@@ -2,7 +2,6 @@
 
 import pytest
 
-from tests.support.aws.kubelets import POD_ENI
 from tests.support.e2e.aws_provider import BOTTLEROCKET, NEW_FAMILY, build_requirements
 from tests.support.e2e.beside import is_drifted
 from tests.support.e2e.karpenter import deployment, requirement
@@ -18,7 +17,7 @@ POOLS = {
     "zone-id": ([requirement(ZONE_ID, "use1-az1")], {}, {}),
     "dedicated": ([requirement(TENANCY, "dedicated")], {}, {}),
     "gpu": ([requirement(names.INSTANCE_CATEGORY, "g")], {}, {"nvidia.com/gpu": "1"}),
-    "pod-eni": ([], {}, {POD_ENI: "1"}),
+    "pod-eni": ([], {}, {names.POD_ENI: "1"}),
     "raid0": ([], {"instanceStorePolicy": "RAID0"}, {"ephemeral-storage": "80Gi"}),
     "bottlerocket": ([], {"amiSelectorTerms": [{"alias": BOTTLEROCKET}]}, {}),
 }

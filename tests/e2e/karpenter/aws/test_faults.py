@@ -5,9 +5,9 @@ from math import inf
 import pytest
 
 from tests.support.aws import events
-from tests.support.e2e.aws_provider import get_instance_id
+from tests.support.e2e.aws_provider import SYSTEM_NODE, get_instance_id
 from tests.support.e2e.beside import get_phase, is_tainted
-from tests.support.e2e.karpenter import deployment, requirement
+from tests.support.e2e.karpenter import NAMESPACE, deployment, requirement
 from unmoor.model import names
 
 pytestmark = pytest.mark.timeout(600)
@@ -124,3 +124,24 @@ def test_a_command_finishes_after_the_provider_has_lost_its_spot_prices(karpente
         karpenter.aws.fail(SPOT_PRICES, "", times=0)
 
     assert len(list_warnings()) == 1
+
+
+def test_prices_are_read_from_a_leader_on_the_hosts_network(karpenter, beside):
+    karpenter.add_pool("spot", SPOT)
+    karpenter.deploy(deployment("spot", pool="spot"))
+    beside.stop()
+    karpenter.shut_down()
+    karpenter.create_pod(is_host_network=True)
+    karpenter.start()
+    assert karpenter.leader().startswith(f"{SYSTEM_NODE}_")
+
+    beside.configure({"timing.instanceTypesTTL": "10s"})
+    karpenter.plane.kubectl(
+        "annotate", "leases", "--all", f"--namespace={NAMESPACE}", f"{names.SPOT_PRICES}-"
+    )
+    beside.start()
+
+    beside.wait_for_real_prices()
+    [claim] = karpenter.claims("spot")
+    before = beside.read("plan", "--karpenter-metrics=leader")["before"]
+    assert before["pricePerHour"] == pytest.approx(karpenter.get_price(claim))

@@ -64,7 +64,7 @@ def test_an_instance_that_never_terminates_is_gone_and_raises_an_alert(karpenter
     karpenter.deploy(deployment("stuck", pool="stuck"))
     beside.cli("adopt", "nodepool/stuck")
     [old] = karpenter.claims("stuck")
-    node = old["status"]["nodeName"]
+    claim, node = old["metadata"]["name"], old["status"]["nodeName"]
 
     def list_rules():
         findings = beside.read("check", "--fail-on=never")["findings"]
@@ -83,9 +83,9 @@ def test_an_instance_that_never_terminates_is_gone_and_raises_an_alert(karpenter
     assert "rescue" not in explanation
 
     with watching_alerts(tmp_path, port) as is_firing:
-        backdate_termination(karpenter, old["metadata"]["name"])
+        backdate_termination(karpenter, claim)
         beside.until("alert", lambda: is_firing(ALERT))
-        assert len(beside.wait_for_event(node, "InstanceStuckTerminating").splitlines()) == 1
+        assert len(beside.wait_for_event(claim, "InstanceStuckTerminating").splitlines()) == 1
         assert list_rules() == ["instance-stuck-terminating"]
 
         karpenter.fleets.shutdown_s = 0.0
