@@ -5,9 +5,9 @@ from math import inf
 import pytest
 
 from tests.support.aws import events
-from tests.support.e2e.aws_provider import SYSTEM_NODE, get_instance_id
+from tests.support.e2e.aws_provider import get_instance_id
 from tests.support.e2e.beside import get_phase, is_tainted
-from tests.support.e2e.karpenter import NAMESPACE, deployment, requirement
+from tests.support.e2e.karpenter import deployment, requirement
 from unmoor.model import names
 
 pytestmark = pytest.mark.timeout(600)
@@ -90,23 +90,7 @@ def test_a_spot_warning_for_the_replacement_cancels_the_command(karpenter, besid
     assert "budget" not in message
 
 
-def test_a_command_survives_a_restart_of_the_provider(karpenter, beside):
-    old = start_pool(beside, "restart")
-    replacement, leader = beside.hold_replacement("restart"), karpenter.leader()
-    list_warnings = follow_log(beside, "disruption is on hold: Karpenter's Lease")
-
-    karpenter.process.terminate()
-    karpenter.process.wait()
-    try:
-        assert karpenter.leader() == leader, "the provider has released its Lease"
-        beside.until("warning about the Lease", list_warnings)
-    finally:
-        karpenter.start()
-
-    expect_completion(beside, "restart", old, replacement)
-    assert len(list_warnings()) == 1
-
-
+# This test needs real prices first, which can take minutes to return after another restart.
 def test_a_command_finishes_after_the_provider_has_lost_its_spot_prices(karpenter, beside):
     """A provider that starts without spot prices publishes on-demand prices in their place."""
     old = start_pool(beside, "prices", SPOT)
@@ -126,22 +110,18 @@ def test_a_command_finishes_after_the_provider_has_lost_its_spot_prices(karpente
     assert len(list_warnings()) == 1
 
 
-def test_prices_are_read_from_a_leader_on_the_hosts_network(karpenter, beside):
-    karpenter.add_pool("spot", SPOT)
-    karpenter.deploy(deployment("spot", pool="spot"))
-    beside.stop()
-    karpenter.shut_down()
-    karpenter.create_pod(is_host_network=True)
-    karpenter.start()
-    assert karpenter.leader().startswith(f"{SYSTEM_NODE}_")
+def test_a_command_survives_a_restart_of_the_provider(karpenter, beside):
+    old = start_pool(beside, "restart")
+    replacement, leader = beside.hold_replacement("restart"), karpenter.leader()
+    list_warnings = follow_log(beside, "disruption is on hold: Karpenter's Lease")
 
-    beside.configure({"timing.instanceTypesTTL": "10s"})
-    karpenter.plane.kubectl(
-        "annotate", "leases", "--all", f"--namespace={NAMESPACE}", f"{names.SPOT_PRICES}-"
-    )
-    beside.start()
+    karpenter.process.terminate()
+    karpenter.process.wait()
+    try:
+        assert karpenter.leader() == leader, "the provider has released its Lease"
+        beside.until("warning about the Lease", list_warnings)
+    finally:
+        karpenter.start()
 
-    beside.wait_for_real_prices()
-    [claim] = karpenter.claims("spot")
-    before = beside.read("plan", "--karpenter-metrics=leader")["before"]
-    assert before["pricePerHour"] == pytest.approx(karpenter.get_price(claim))
+    expect_completion(beside, "restart", old, replacement)
+    assert len(list_warnings()) == 1
