@@ -41,7 +41,7 @@ from unmoor.model import names
 from unmoor.model.config.settings import Settings
 from unmoor.model.config.timing import Timing
 from unmoor.model.karpenter.hash import node_pool_hash
-from unmoor.model.kinds import NODES
+from unmoor.model.kinds import NODE_CLAIMS, NODES
 from unmoor.model.moment import Moment
 from unmoor.model.state.observations import Problem
 from unmoor.model.state.snapshot import View
@@ -266,6 +266,9 @@ def run(
             env.restart()
             restarts = False
         env.wait(1)
+    for claim in [c for c in env.view.all(NODE_CLAIMS).values() if c.is_gone]:
+        del env.cloud[claim.provider_id]  # Its instance has finished terminating.
+        env.run(*reconcilers, for_s=2 * env.view.settings.timing.instance_check_interval_s)
     return final_state(env), injector.sizes
 
 

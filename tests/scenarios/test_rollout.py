@@ -74,7 +74,7 @@ async def test_crashing_pods_halt_every_method_and_their_node_is_replaced_first(
     assert "rollout-halted" in {finding.rule for finding in run_checks(view, now)}
     explanation = explain_node_pool(view, now, view.node_pool(POOL))
     events = await fleet.cluster.events("RolloutHalted", POOL)
-    assert any(gate.message in events for gate in explanation.because)
+    assert any(f"{gate.message}; {gate.remedy}" in events for gate in explanation.because)
     samples = rollout_controller.reconcile(view, now).metrics
     assert [s.labels["reason"] for s in samples if s.value] == ["PodNotReady"]
     assert fleet.sizes == [1]

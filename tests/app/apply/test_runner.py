@@ -197,7 +197,7 @@ INTERFERENCES: dict[str, tuple[str, Callable[[ApplyHarness], object]]] = {
         lambda harness: harness.cordon("b", to=False),
     ),
     "node b was uncordoned": ("pods ready", lambda harness: harness.cordon("b", to=False)),
-    "now protected": (
+    "node b stays: it has the annotation": (
         "pods ready",
         lambda harness: harness.server.patch(kinds.NODES.ref("b"), PROTECT_NODE),
     ),

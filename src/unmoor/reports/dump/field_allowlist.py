@@ -137,7 +137,7 @@ def _build_field_tree(info: inspect.Type) -> FieldTree:
         return None
     tree = {field.encode_name: _build_field_tree(field.type) for field in info.fields}
     tree.pop("userData", None)  # User data often holds a bootstrap token.
-    tree.pop("nodeInfo", None)  # It identifies the hardware, and is needed only when live.
+    tree.pop("systemUUID", None)  # It identifies the hardware, and only fencing reads it.
     for name, extra in _REPLAY_FIELDS.get(info.cls.__name__, {}).items():
         tree[name] = extra if isinstance(extra, dict) else _field_tree(extra)
     return tree
