@@ -195,7 +195,7 @@ async def test_deleted_partitioned_node_is_tainted_after_its_instance_terminates
     async with database_setup() as (env, _, db, _):
         env.kubelets.crash(db.node, 3600)
         await db.cluster.delete(kinds.NODES.ref(db.node))
-        while env.server.get(kinds.INSTANCES.ref(db.node))["status"]["state"] != "terminated":
+        while env.server.get(kinds.INSTANCES.ref(db.node))["status"]["phase"] != "Terminated":
             assert await db.is_untainted()
             await elapse(env, 10)
         await elapse(env, FAILOVER_S)

@@ -205,7 +205,8 @@ async def test_api_outage_is_reported_once(cluster: LoopbackCluster) -> None:
 async def test_dry_run_queries_server_without_writing(cluster: LoopbackCluster) -> None:
     await cluster.create_deployment("web", 2, available=1)
     await wait_for_pods(cluster, 2)
-    before = cluster.server.version
+    written = set()
+    cluster.server.observers.append(lambda resource, _record: written.add(resource.kind))
 
     code, lines, _ = await drain(cluster, "a", "--dry-run")
 
@@ -217,7 +218,7 @@ async def test_dry_run_queries_server_without_writing(cluster: LoopbackCluster) 
     )
     assert lines[4] == "  nothing was changed"
     assert len(cluster.running_pods("a")) == 2
-    assert cluster.server.version == before
+    assert written <= {"Lease"}, "only the kubelets write"
     assert not is_cordoned(cluster, "a")
 
 
