@@ -190,7 +190,8 @@ class Timeline:
         if new.is_initialized and (old is None or not old.is_initialized):
             zone = new.metadata.labels.get(names.ZONE, "?")
             self.add("cluster", f"node {new.name} in {zone} is initialized")
-        elif old is not None and old.is_initialized and old.is_ready != new.is_ready:
+        elif old and old.is_initialized and old.is_ready != new.is_ready and not new.is_deleting:
+            # A deleted node turns NotReady while its instance terminates, which is no fault.
             state = "is ready again" if new.is_ready else "is not ready: no heartbeat"
             self.add("cluster", f"node {new.name} {state}", is_warning=not new.is_ready)
         if old is not None:
