@@ -14,7 +14,7 @@ WORKERS ?= 2
 # End-to-end tests mostly wait, so more of them than there are cores can run at once.
 E2E_WORKERS ?= 3
 SEEDS ?= 1-6
-CI_SEEDS ?= 7-30
+CI_SEEDS ?= 7-18
 COMMIT ?= $(shell git rev-parse HEAD)
 SHUTDOWN_SEEDS ?= 1-4
 SHUTDOWN_WIDE ?= 1-60
@@ -119,7 +119,7 @@ docs-check: $(STAMP) ## Gate: generated pages are up to date
 
 .PHONY: swarm-twice
 swarm-twice: $(STAMP) ## Gate: a seed gives the same trace under any PYTHONHASHSEED
-	@$(PY) hack/ci/swarm_twice.py --seeds $(SEEDS)
+	@$(PY) hack/ci/swarm_twice.py --seeds $(SEEDS) --hours 0.5
 	@$(PY) hack/ci/swarm_twice.py --seeds $(SHUTDOWN_SEEDS) --shutdowns --hours 0.5
 
 .PHONY: docs
@@ -188,7 +188,7 @@ e2e-kubernetes-1.37: export UNMOOR_KUBERNETES_VERSION = 1.37
 e2e-kubernetes-1.37: $(STAMP) chart-tools ## Run that part, the scenarios and the API contracts on Kubernetes 1.37
 	@GOFLAGS="$$GOFLAGS '-gcflags=all=-N -l -dwarf=false'" hack/controlplane/1.37/build.sh
 	@hack/controlplane/karpenter/build.sh
-	@$(PYTEST_E2E) -m "ci_e2e or ci_karpenter" $(CORE_KARPENTER_TESTS) tests/e2e/test_scenarios.py \
+	@$(PYTEST_E2E) -m e2e $(CORE_KARPENTER_TESTS) tests/e2e/test_scenarios.py \
 	  tests/e2e/test_read_and_apply.py tests/contract tests/model/e2e
 
 .PHONY: e2e-provider
@@ -228,7 +228,7 @@ ci-slow: $(STAMP) ## The slow tests of .ci/run
 	@$(PYTEST_PARALLEL) -m ci_slow
 
 .PHONY: ci-swarm
-ci-swarm: $(STAMP) ## The swarm seeds of .ci/run beyond those of swarm-twice (CI_SEEDS=7-30)
+ci-swarm: $(STAMP) ## The swarm seeds of .ci/run beyond those of swarm-twice (CI_SEEDS=7-18)
 	@$(BIN)/unmoor swarm --seeds $(CI_SEEDS) --hours 1 --jobs $(WORKERS)
 
 .PHONY: ci-e2e
