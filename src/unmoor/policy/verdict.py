@@ -63,9 +63,7 @@ class Reason(StrEnum):
     NODE_POOL_INVALID = "provisioner-invalid"
     """The NodePool is invalid. The message gives the field, its value and the remedy."""
     SHUTTING_DOWN = "shutting-down"
-    """The node is shutting down or may be rebooting. For a reboot, the message says until when it
-    is skipped.
-    """
+    """The node is shutting down or may be rebooting. For a reboot, the message gives an end."""
     ZONAL_SHIFT = "zonal-shift"
     """The node has the taint of a zonal shift, so it stays until the shift ends."""
     ZONE_OUTAGE = "zone-outage"

@@ -33,8 +33,6 @@ from unmoor.policy.termination import drain, forced_drain, last_replica, surge_e
 from unmoor.policy.termination.surge_eligibility import BEST_EFFORT, PERMISSION_REMEDY
 from unmoor.policy.verdict import Method, Reason, Verdict
 
-REFUSAL_GRACE_S = 10.0
-"""A ReplicaSet retries several times within this period, so one failed request ends no surge."""
 MAX_REJECTION_CHARS = 400
 """The API server names the pod and the policy first, and the policy's own message last."""
 REJECTION_TTL_S = 30.0
@@ -181,7 +179,7 @@ def find_failure(view: View, pod: Pod, moment: Moment, started: datetime | None 
     """
     if not pod.is_released:
         return _find_release_failure(view, pod, moment, started)
-    if not (has_timed_out(view, pod, moment) or _is_refused(view, pod, moment)):
+    if not has_timed_out(view, pod, moment):
         return ""
     if is_replaced(view, pod):
         eviction = view.observation(QueryKind.EVICTION, pod.uid)
@@ -194,18 +192,6 @@ def find_failure(view: View, pod: Pod, moment: Moment, started: datetime | None 
             message = truncate_text(failure.message, MAX_REJECTION_CHARS)
             return f"its replacement cannot be created: {message}"
     return _describe_timeout(view, pod)
-
-
-def _is_refused(view: View, pod: Pod, moment: Moment) -> bool:
-    """Return whether a quota or a webhook refuses the replacement, so that waiting is in vain.
-
-    A pod that would be evicted after a failure still gets the whole timeout.
-    """
-    node = view.node(pod.node_name)
-    if node is None or moment.is_recent(get_since(pod), REFUSAL_GRACE_S) or is_replaced(view, pod):
-        return False
-    refusals = (workload_health.describe_refusal(view, rs) for rs in list_replica_sets(view, pod))
-    return any(refusals) and not is_best_effort(view, node, pod, moment)
 
 
 def _find_release_failure(view: View, pod: Pod, moment: Moment, started: datetime | None) -> str:
