@@ -346,6 +346,8 @@ def test_without_the_ranking_an_upgrade_removes_its_taints(path, annotations, tm
     stored = read_cluster(path)
     [pool] = by_name(stored["items"], "NodePool").values()
     pool["metadata"].setdefault("annotations", {}).update(annotations)
+    for config in by_name(stored["items"], "ConfigMap").values():
+        config.get("data", {}).pop("unmoor.softTaints", None)  # Since 0.5.0, ranks need it.
 
     after, phases, drifted = upgrade(path, tmp_path, stored, 120)
 
