@@ -14,7 +14,7 @@ node=$(kubectl get nodes -o name | grep -v "$held" | cut -d/ -f2)
 """
 WAITS = {
     "unmoor history": "until kubectl get disruptions | grep Observed; do sleep 1; done",
-    "unmoor release": 'kubectl wait --for=delete "node/$node" --timeout=230s',
+    "unmoor release": "until kubectl get disruptions | grep Succeeded; do sleep 1; done",
 }
 """What a reader waits for before typing these commands."""
 
@@ -33,7 +33,8 @@ def test_readme_observes_adopts_saves_and_releases(tmp_path, capsys):
         [before] = cluster.get("nodepools")
         run_in_bash(map(add_waits, blocks), tmp_path, tmp_path / "sim/kubeconfig")
         [after] = cluster.get("nodepools")
-        nodes = cluster.get("nodes")
+        # The replaced Node stays for a minute or two, until its instance has terminated.
+        nodes = [n for n in cluster.get("nodes") if "deletionTimestamp" not in n["metadata"]]
 
     printed = capsys.readouterr().out
     assert "Traceback" not in printed, printed
