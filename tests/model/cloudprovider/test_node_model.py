@@ -6,7 +6,7 @@ import pytest
 from unmoor.cloud.catalog.instance_types import all_ec2_types
 from unmoor.model import names
 from unmoor.model.cloudprovider.ec2_capacity import GIB
-from unmoor.model.cloudprovider.node_model import resolve_types
+from unmoor.model.cloudprovider.node_model import _get_resolver, resolve_types
 from unmoor.model.config.settings import AWSSettings
 from unmoor.model.karpenter.discovery import Selection
 from unmoor.model.karpenter.ec2 import AMI, BlockDevice, BlockDeviceMapping, Subnet
@@ -33,6 +33,8 @@ def image(*terms):
 
 
 def test_the_default_class_returns_the_same_objects():
+    _get_resolver.cache_clear()  # An earlier test may have cached equal copies of these types.
+
     assert all(a is b for a, b in zip(resolve().values(), TYPES, strict=True))
 
 
