@@ -14,8 +14,9 @@ from unmoor.errors import Failure
 from unmoor.model import kinds
 from unmoor.runtime.cache.store import Store
 from unmoor.runtime.clock import SystemClock
-from unmoor.runtime.ports import CloudError
+from unmoor.runtime.ports import CloudError, Unreachable
 from unmoor.runtime.reconcile.loop import InlineExecutor
+from unmoor.sim.faults.crash_points import ApiGate
 from unmoor.snapshot.instance_types import PriceSource
 
 
@@ -68,6 +69,23 @@ async def test_no_remedy_overwrites_the_crds_of_karpenter(unserved, remedy, tmp_
                 await check_served(api, required)
 
     assert ("kubectl apply" in str(raised.value)) is (unserved == {"Disruption"})
+
+
+async def test_startup_survives_one_lost_request_but_not_two(tmp_path):
+    is_lost = iter([True, False, True, True])
+
+    def lose_request(_call):
+        if next(is_lost):
+            raise Unreachable("request timed out")
+
+    async with (
+        serve_cluster(tmp_path, "v1") as cluster,
+        connect(str(cluster.kubeconfig), "", cluster.clock) as api,
+    ):
+        unreliable = ApiGate(api, before=lose_request)
+        await check_served(unreliable, [kinds.NODE_POOLS])
+        with pytest.raises(Unreachable, match="timed out"):
+            await check_served(unreliable, [kinds.NODE_POOLS])
 
 
 @pytest.mark.slow

@@ -54,10 +54,24 @@ async def detect_api(api: Api) -> KarpenterApi:
     return KarpenterApi.V1 if is_v1 else KarpenterApi.V1ALPHA5
 
 
+async def _probe(api: Api, resource: Resource[Any]) -> bool:
+    """Return whether an object of this kind exists.
+
+    A failure here ends the process, so a request that got no response is sent once more.
+    """
+    try:
+        page = await api.list(resource.raw(), limit=1)
+    except CredentialsUnavailable:
+        raise
+    except Unreachable:
+        page = await api.list(resource.raw(), limit=1)
+    return bool(page.items)
+
+
 async def _has_objects(api: Api, resource: Resource[Any]) -> bool | None:
     """Return whether an object of this kind exists, or None if it is not served to this user."""
     try:
-        return bool((await api.list(resource.raw(), limit=1)).items)
+        return await _probe(api, resource)
     except ApiError as error:
         if error.code in {HTTPStatus.NOT_FOUND, HTTPStatus.FORBIDDEN, HTTPStatus.UNAUTHORIZED}:
             return None
@@ -94,7 +108,7 @@ def _describe_crd_remedy(required: list[Resource[Any]], missing: list[Resource[A
 
 async def is_served(api: Api, resource: Resource[Any]) -> bool:
     try:
-        await api.list(resource.raw(), limit=1)
+        await _probe(api, resource)
     except ApiError as error:
         if error.code == HTTPStatus.NOT_FOUND:
             return False
