@@ -131,7 +131,7 @@ def _index_restarted_by_owner(pod: Pod) -> list[str]:
 
 def _index_unpulled_images(pod: Pod) -> list[str]:
     images = pod.unpulled_images
-    return [] if images and (pod.is_deleting or pod.is_terminal) else images
+    return [] if not images or pod.is_deleting or pod.is_terminal else ["", *images]
 
 
 def _index_claims_by_node(pod: Pod) -> tuple[str, ...]:
@@ -412,8 +412,12 @@ class View:
         """The owner's pods with a container that has restarted repeatedly, however long ago."""
         return self._lookup("restarted_pods_by_owner", "Pod", owner_uid)
 
+    @property
+    def has_failed_pull(self) -> bool:
+        return "" in self._indexes["pods_by_unpulled_image"]
+
     def pods_failing_to_pull(self, image: str) -> tuple[Pod, ...]:
-        return self._lookup("pods_by_unpulled_image", "Pod", image)
+        return self._lookup("pods_by_unpulled_image", "Pod", image) if image else ()
 
     def pods_with_claims_on(self, node_name: str) -> tuple[Pod, ...]:
         """The pods on a node that name a PersistentVolumeClaim."""

@@ -43,6 +43,7 @@ class _Entry(msgspec.Struct, frozen=True, gc=False):
     pods: tuple[Pod, ...]
     counted: tuple[Pod, ...]
     work: tuple[Pod, ...]
+    pod_by_owner: dict[str, Pod]
     is_time_independent: bool
     namespaces: frozenset[str]
     blocking: dict[_Key, dict[str, tuple[Hold, ...]]]
@@ -117,7 +118,7 @@ class CandidateCache:
 
     @cached_property
     def serving_pods(self) -> ServingPods:
-        return ServingPods(self.view, self.moment)
+        return ServingPods(self.view, self.moment, self._pods)
 
     @cached_property
     def running_work(self) -> running_work.RunningWork:
@@ -172,6 +173,10 @@ class CandidateCache:
         """Return the counted pods that the rules for running work may apply to."""
         return self._get_entry(node).work
 
+    def has_complete_owners(self, node: str) -> bool:
+        """Return whether the owners of all counted pods have all their replicas."""
+        return self.serving_pods.are_complete(self._get_entry(node).pod_by_owner)
+
     def get_reused_holds(self, candidate: Candidate, method: Method) -> dict[str, tuple[Hold, ...]]:
         """Return the store, by rule, for the holds that depend only on the node's pods."""
         node, node_claim = candidate.node, candidate.node_claim
@@ -199,6 +204,7 @@ class CandidateCache:
             pods=node_pods,
             counted=counted,
             work=tuple(filter(running_work.is_relevant, counted)),
+            pod_by_owner={owner.uid: p for p in counted if (owner := p.metadata.controller)},
             is_time_independent=not any(
                 pod.is_deleting or do_not_disrupt.has_timed_protection(pod) for pod in node_pods
             ),

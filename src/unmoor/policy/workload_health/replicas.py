@@ -123,14 +123,22 @@ def count_ready(view: View, owner_uid: str) -> int:
 def is_complete(view: View, pod: Pod) -> bool:
     """Return True only if the pod's owner has all its replicas, and none is in doubt."""
     owner = pod.metadata.controller
+    siblings = view.pods_owned_by(owner.uid) if owner and view.has_failed_node else ()
+    return has_healthy_pods(view, pod) and not any(
+        view.get_failed_node(sibling.node_name) for sibling in siblings
+    )
+
+
+def has_healthy_pods(view: View, pod: Pod) -> bool:
+    """Like ``is_complete``, for a caller that checks the nodes of the replicas itself."""
+    owner = pod.metadata.controller
     if owner is None:
         return True
     if view.has_shifted_zone or view.count_unready_pods(owner.uid):
         return False
-    if view.restarted_pods_owned_by(owner.uid) or any(map(view.pods_failing_to_pull, pod.images)):
+    if view.restarted_pods_owned_by(owner.uid):
         return False
-    siblings = view.pods_owned_by(owner.uid) if view.has_failed_node else ()
-    if any(view.get_failed_node(sibling.node_name) for sibling in siblings):
+    if view.has_failed_pull and any(map(view.pods_failing_to_pull, pod.images)):
         return False
     controller = get_owner(view, pod)
     if not isinstance(controller, ReplicaSet | StatefulSet):

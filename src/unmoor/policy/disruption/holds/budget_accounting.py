@@ -91,6 +91,8 @@ def check_node(ctx: HoldContext, candidate: Candidate) -> Iterator[Hold]:
     """A proposal checks each node by itself, whereas the nodes of a command share the budgets."""
     if (command := ctx.command) is None:
         pool, reason = candidate.node_pool, ctx.get_reason(candidate)
+        if not _is_limited(ctx.state, [candidate]):
+            return
         is_free = is_exempt(ctx.state, candidate)
         key = (check_node, pool.name, reason, is_free)
         hold = ctx.get_cached(key, lambda: _get_tracker(ctx).check(pool, reason, is_free=is_free))

@@ -31,7 +31,8 @@ def check(ctx: HoldContext, candidate: Candidate) -> Iterator[Hold]:
             evidence={"disruption": command.name},
             may_wait=False,
         )
-    for kept in cache.serving_pods.find_kept(candidate.node, candidate.pods, method):
+    at_risk = () if cache.has_complete_owners(candidate.node.name) else candidate.pods
+    for kept in cache.serving_pods.find_kept(candidate.node, at_risk, method):
         if reported.isdisjoint(kept.workload.controller_uids):
             reported.update(kept.workload.controller_uids)
             hold = kept.rejection.to_hold(Ends.WITH_CAUSE, kept.remedy)

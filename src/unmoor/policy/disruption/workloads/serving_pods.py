@@ -10,8 +10,9 @@ The same rules apply before a command and during its drain.
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Mapping
 from functools import cached_property
+from itertools import filterfalse
 from typing import NamedTuple
 
 from unmoor.model.config.settings import LAST_REPLICA_WAIT
@@ -70,8 +71,11 @@ class KeptPod(NamedTuple):
 class ServingPods:
     """Finds the kept pods of one view. The replicas of an owner share their results."""
 
-    def __init__(self, view: View, moment: Moment) -> None:
-        self._view, self._moment = view, moment
+    def __init__(
+        self, view: View, moment: Moment, pods_by_node: Mapping[str, tuple[Pod, ...]] | None = None
+    ) -> None:
+        """With the view's ``pods_by_node``, it is faster if most nodes are queried."""
+        self._view, self._moment, self._pods_by_node = view, moment, pods_by_node
         self._is_complete: dict[str, bool] = {}
         self._failures: dict[tuple[str, str, bool], str] = {}
         self._start_failures = workload_health.StartFailures(view, moment)
@@ -170,17 +174,37 @@ class ServingPods:
         moves = (m for uid in workload.controller_uids for m in self._recent_moves.get(uid, ()))
         return [moved for command, moved in moves if newest < command.created_at]
 
+    def are_complete(self, pod_by_owner: Mapping[str, Pod]) -> bool:
+        """Return whether these owners, each given by its UID and one pod, have all replicas."""
+        unproven = filterfalse(self._is_complete.get, pod_by_owner)
+        return all(self._has_all_replicas(pod_by_owner[uid]) for uid in unproven)
+
     def _has_all_replicas(self, pod: Pod) -> bool:
         if (owner := pod.metadata.controller) is None:
             return True
         if (is_complete := self._is_complete.get(owner.uid)) is None:
-            # If two replicas are on nodes that stay, no pod of the owner is the last one.
-            is_complete = workload_health.is_complete(self._view, pod) and not any(
-                last_replica.may_go_at_any_time(self._view, replica)
-                for replica in self._view.pods_owned_by(owner.uid)[:2]
-            )
+            if self._pods_by_node and owner.uid not in self._owners_on_unreliable_nodes:
+                is_complete = workload_health.has_healthy_pods(self._view, pod)
+            else:
+                # If two replicas are on nodes that stay, no pod of the owner is the last one.
+                is_complete = workload_health.is_complete(self._view, pod) and not any(
+                    last_replica.may_go_at_any_time(self._view, replica)
+                    for replica in self._view.pods_owned_by(owner.uid)[:2]
+                )
             self._is_complete[owner.uid] = is_complete
         return is_complete
+
+    @cached_property
+    def _owners_on_unreliable_nodes(self) -> set[str]:
+        """The UIDs of the owners with a pod on a node that has failed, or may go at any time."""
+        view = self._view
+        return {
+            owner.uid
+            for name, node_pods in (self._pods_by_node or {}).items()
+            if view.get_failed_node(name) or last_replica.may_go_at_any_time(view, node_pods[0])
+            for pod in node_pods
+            for owner in pod.metadata.owner_references
+        }
 
     def _list_at_risk(
         self, node: Node, node_pods: Iterable[Pod], method: str
