@@ -215,6 +215,33 @@ tests:
               summary: Pods that were moved in one topology domain are not ready, so drains in the others wait.
               runbook: docs/operate/monitoring.md#unmoordomainnotrecovered
       - {alertname: UnmoorDomainNotRecovered, eval_time: 35m}
+  - name: a rollout is held briefly, and later for a quarter of an hour
+    interval: 1m
+    input_series:
+      - {series: 'unmoor_leader{job="unmoor", instance="a"}', values: "1x40"}
+      - series: 'unmoor_deprovisioning_node_class_stale{job="unmoor", instance="a", provisioner="shop"}'
+        values: "1x2 0x6 1x15 0x14"
+      - series: 'unmoor_deprovisioning_rollout_halted{job="unmoor", instance="a", provisioner="shop"}'
+        values: "1x2 0x6 1x15 0x14"
+    alert_rule_test:
+      - {alertname: UnmoorNodeClassStale, eval_time: 12m}
+      - alertname: UnmoorNodeClassStale
+        eval_time: 22m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: unmoor, provisioner: shop}
+            exp_annotations:
+              summary: The rollout of pool shop waits for the status of its node class.
+              runbook: docs/operate/monitoring.md#unmoornodeclassstale
+      - {alertname: UnmoorNodeClassStale, eval_time: 30m}
+      - {alertname: UnmoorRolloutHalted, eval_time: 12m}
+      - alertname: UnmoorRolloutHalted
+        eval_time: 22m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: unmoor, provisioner: shop}
+            exp_annotations:
+              summary: The rollout of pool shop is halted.
+              runbook: docs/operate/monitoring.md#unmoorrollouthalted
+      - {alertname: UnmoorRolloutHalted, eval_time: 30m}
   - name: evicted pods are late once, and later fail for ten minutes, as do the pods on a node
     interval: 1m
     input_series:

@@ -166,6 +166,28 @@ groups:
         annotations:
           summary: The windows of its pods keep node {{ $labels.node }}, which has drifted or expired.
           runbook: docs/operate/monitoring.md#unmoorpodwindowkeepsnode
+      - alert: UnmoorNodeClassStale
+        expr: >-
+          max by (job, namespace, provisioner) (
+            unmoor_deprovisioning_node_class_stale{job="unmoor"} and on (job, instance) unmoor_leader == 1
+          ) > 0
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: The rollout of pool {{ $labels.provisioner }} waits for the status of its node class.
+          runbook: docs/operate/monitoring.md#unmoornodeclassstale
+      - alert: UnmoorRolloutHalted
+        expr: >-
+          max by (job, namespace, provisioner) (
+            unmoor_deprovisioning_rollout_halted{job="unmoor"} and on (job, instance) unmoor_leader == 1
+          ) > 0
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: The rollout of pool {{ $labels.provisioner }} is halted.
+          runbook: docs/operate/monitoring.md#unmoorrollouthalted
       - alert: UnmoorDomainNotRecovered
         expr: >-
           max by (job, namespace) (

@@ -300,6 +300,11 @@ UNMOOR_METRICS = (
         "blocker",
     ),
     _gauge(
+        "deprovisioning_node_class_stale",
+        "1 while a pool's rollout waits for the status of its edited node class.",
+        "provisioner",
+    ),
+    _gauge(
         "deprovisioning_rollout_halted",
         "1 while a pool's rollout is halted, by reason: `NodeNotReady`, `PodNotReady` or "
         "`AlertFiring`.",

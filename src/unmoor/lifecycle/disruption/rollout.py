@@ -19,9 +19,11 @@ from unmoor.model.kinds import NODE_POOLS, object_ref
 from unmoor.model.moment import Moment, rfc3339
 from unmoor.model.state.snapshot import View
 from unmoor.policy.disruption.health import rollout
+from unmoor.policy.modes import get_mode
 from unmoor.policy.verdict import Method, Reason, Verdict
 
 METRIC = "deprovisioning_rollout_halted"
+STALE_CLASS_METRIC = "deprovisioning_node_class_stale"
 MAX_RESULTS_PER_STEP = 100
 UNREADY_RECORD_INTERVAL_S = 10.0
 
@@ -42,8 +44,15 @@ def _record_results(view: View, moment: Moment) -> Iterator[Patch]:
 
 def reconcile(view: View, moment: Moment) -> Step[Any]:
     patches = [] if view.identity.is_observing else [*_record_results(view, moment)]
-    metrics, verdicts = [MetricSample(METRIC, value=None)], []  # Drops those of deleted pools.
+    # A sample without a value drops the series of deleted pools.
+    metrics = [MetricSample(name, value=None) for name in (METRIC, STALE_CLASS_METRIC)]
+    verdicts = []
     for pool in view.sorted(NODE_POOLS):
+        is_own = not get_mode(view.identity).check_disruption(view, pool)
+        is_stale = is_own and bool(rollout.describe_stale_node_class(view, pool))
+        metrics.append(
+            MetricSample(STALE_CLASS_METRIC, {"provisioner": pool.name}, float(is_stale))
+        )
         halt = rollout.find_halt(view, pool, moment)
         for cause in HEALTH_FAILURES:
             is_cause = halt is not None and halt.health.result is cause

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import pytest
 
+from tests.support.app import kubectl_dumps, rollouts
 from tests.support.builders import at, condition, disruption, replace_fields
 from tests.support.policy.priced_cluster import consolidating_pool, make_context, node, pod
 from tests.support.policy.rolling_replacement import due_node
@@ -234,3 +235,17 @@ def test_a_halt_does_not_hold_the_repair_of_a_node_with_the_new_template(name, i
     assert result.verdict.reason is (
         Reason.REPLACEMENT_REQUESTED if is_repaired else Reason.ROLLOUT_HALTED
     )
+
+
+@pytest.mark.parametrize(
+    ("generation", "conditions", "value"), [(2, ["Drifted"], 1), (1, ["Drifted"], 0), (2, [], 0)]
+)
+def test_the_wait_for_a_node_class_has_a_metric_for_its_alert(generation, conditions, value):
+    snapshot = kubectl_dumps.load_snapshot(
+        rollouts.rolled_pool(),
+        rollouts.with_ready(rollouts.node_class(), generation=generation),
+        *rollouts.busy_node("old", *conditions),
+    )
+    samples = rollout_controller.reconcile(snapshot.store, snapshot.moment).metrics
+    stale = [s.value for s in samples if s.name == rollout_controller.STALE_CLASS_METRIC]
+    assert stale == [None, value]

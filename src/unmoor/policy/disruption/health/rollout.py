@@ -247,17 +247,29 @@ def get_rollout(view: View, pool: NodePool, moment: Moment) -> Rollout | None:
     return Rollout(Stage.WAVE if is_proven else Stage.CANARY)
 
 
+def describe_stale_node_class(view: View, pool: NodePool) -> str:
+    """Say why the pool's rollout waits for the status of its node class, or return "".
+
+    That wait has an alert instead of a deadline, since replacements would get the very image that
+    the edit retires.
+    """
+    node_class = get_node_class(view, pool)
+    if node_class is None or not (node_class.is_status_stale and _is_rolling_out(view, pool)):
+        return ""
+    return (
+        f"the rollout of {pool.display_name} waits until the status of {node_class.subject} is for "
+        f"its latest edit, generation {node_class.metadata.generation}; if that takes minutes, see "
+        f"kubectl describe {node_class.subject}, and the log of its controller"
+    )
+
+
 def _check_recent_edit(view: View, pool: NodePool, moment: Moment) -> RemovalRejection | None:
     """Give Karpenter time to hash an edited template, and to mark the nodes of the previous one.
 
     The hash changes the revision again, so an earlier canary would never be judged. The same goes
     for the status of an edited node class.
     """
-    if (node_class := get_node_class(view, pool)) is not None and node_class.is_status_stale:
-        message = (
-            f"the rollout of {pool.display_name} waits until the status of {node_class.subject} "
-            f"is for its latest edit, generation {node_class.metadata.generation}"
-        )
+    if message := describe_stale_node_class(view, pool):
         return RemovalRejection(Reason.ROLLOUT_WAITING, message)
     read_at = get_mode(view.identity).get_template_read_at(view, pool)
     if read_at is None or (left_s := read_at - moment.mono) <= 0:
