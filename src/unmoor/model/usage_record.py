@@ -14,20 +14,25 @@ from typing import Annotated, Literal, NamedTuple
 import msgspec
 from msgspec.structs import replace
 
+from unmoor.model import offering_usage
 from unmoor.model.cluster import ConfigMap
 from unmoor.model.moment import HOUR, add_seconds, to_utc
+from unmoor.model.offering_usage import Amount, OfferingUsage, UsageByOffering
 from unmoor.model.validation import truncate_text
 
 CONFIG_MAP_NAME = "unmoor-record"
 DATA_KEY = "record.json"
 MAX_DAYS = 90
-MAX_BYTES = 900_000
-"""A ConfigMap holds at most 1 MiB. The oldest days are dropped to stay below this."""
+MAX_BYTES = 1_000_000
+"""A ConfigMap holds at most 1 MiB."""
+MAX_OFFERINGS = 24
+"""A sample and the current day list this many offerings of each pool and capacity type."""
+OFFERING_LIMITS = (12, 6, 3)
+"""Earlier days list the first of these numbers of offerings with which the record fits."""
 CLEANUP_S = 24 * HOUR
 MAX_SKEW_S = HOUR
 """A record that ends further in the future than this was written with a wrong clock."""
 
-_Amount = Annotated[float, msgspec.Meta(ge=0, le=1e15)]
 _Time = Annotated[datetime, msgspec.Meta(tz=True)]
 
 
@@ -48,15 +53,16 @@ class Stage(StrEnum):
 class Usage(NamedTuple):
     """The sums of one pool over ``hours``. DaemonSet and static pods do not count."""
 
-    hours: _Amount = 0.0
-    spend_usd: _Amount = 0.0
-    node_hours: _Amount = 0.0
-    unpriced_node_hours: _Amount = 0.0
-    cpu_hours: _Amount = 0.0
-    memory_gib_hours: _Amount = 0.0
-    pod_hours: _Amount = 0.0
-    evictions: _Amount = 0.0
-    downtime_s: _Amount = 0.0
+    hours: Amount = 0.0
+    spend_usd: Amount = 0.0
+    node_hours: Amount = 0.0
+    unpriced_node_hours: Amount = 0.0
+    cpu_hours: Amount = 0.0
+    memory_gib_hours: Amount = 0.0
+    pod_hours: Amount = 0.0
+    evictions: Amount = 0.0
+    downtime_s: Amount = 0.0
+    accelerator_hours: Amount = 0.0
 
 
 def sum_usage(parts: Iterable[Usage]) -> Usage:
@@ -69,6 +75,8 @@ class Day(NamedTuple):
     date: date
     stage: Stage
     usage: Usage
+    offerings: UsageByOffering | None = None
+    """None if release 0.5.0 recorded any of the day. Its accelerators are then unknown too."""
 
 
 class PoolRecord(msgspec.Struct, frozen=True, rename="camel", forbid_unknown_fields=True):
@@ -96,6 +104,7 @@ class Sample(msgspec.Struct, frozen=True):
     end: datetime
     pools: Mapping[str, Usage]
     adopted: Mapping[str, bool]
+    offerings: Mapping[str, UsageByOffering] = {}
 
     @property
     def middle(self) -> datetime:
@@ -145,34 +154,57 @@ def _add_to_pool(pool: PoolRecord, name: str, samples: Sequence[Sample]) -> Pool
         else:
             is_cleanup = sample.middle < add_seconds(adopted_at, CLEANUP_S)
             stage = Stage.CLEANUP if is_cleanup else Stage.AFTER
-        added.append(Day(to_utc(sample.middle).date(), stage, sample.pools[name]))
-    days = pool.days
-    if days and days[-1].date != added[-1].date:
+        offerings = sample.offerings.get(name, {})
+        added.append(Day(to_utc(sample.middle).date(), stage, sample.pools[name], offerings))
+    days = merge_days((*pool.days, *added), sum_usage)
+    if pool.days and pool.days[-1].date != added[-1].date:
         # Rounding once a day keeps the record small, and its errors do not add up.
-        days = tuple(day._replace(usage=_round(day.usage)) for day in days)
-    return PoolRecord(merge_days((*days, *added), sum_usage), adopted_at)
+        days = tuple(day if day.date == added[-1].date else compact_day(day) for day in days)
+    return PoolRecord(days, adopted_at)
 
 
-def _round(usage: Usage) -> Usage:
-    return Usage(*(float(f"{amount:.7g}") for amount in usage))
+def compact_day(day: Day, max_offerings: int = OFFERING_LIMITS[0]) -> Day:
+    """Return the day with rounded amounts and fewer offerings."""
+    usage = Usage(*(float(f"{amount:.7g}") for amount in day.usage))
+    if day.offerings is None:
+        return day._replace(usage=usage)
+    rows = offering_usage.list_rows(offering_usage.truncate(day.offerings, max_offerings))
+    offerings = offering_usage.sum_rows(
+        (capacity_type, name, OfferingUsage(*(float(f"{amount:.5g}") for amount in amounts)))
+        for capacity_type, name, amounts in rows
+    )
+    return day._replace(usage=usage, offerings=offerings)
 
 
 def merge_days(days: Iterable[Day], merge: Callable[[Sequence[Usage]], Usage]) -> tuple[Day, ...]:
     """Return one entry for each date and stage, sorted by date."""
-    groups: dict[tuple[date, Stage], list[Usage]] = {}
+    groups: dict[tuple[date, Stage], list[Day]] = {}
     for day in days:
-        groups.setdefault((day.date, day.stage), []).append(day.usage)
-    merged = (Day(*key, merge(parts) if parts[1:] else parts[0]) for key, parts in groups.items())
+        groups.setdefault((day.date, day.stage), []).append(day)
+    merged = (
+        Day(*key, merge([part.usage for part in parts]), _merge_offerings(parts))
+        if parts[1:]
+        else parts[0]
+        for key, parts in groups.items()
+    )
     return tuple(sorted(merged, key=lambda day: day.date))
 
 
+def _merge_offerings(parts: Sequence[Day]) -> UsageByOffering | None:
+    if any(part.offerings is None for part in parts):
+        return None
+    rows = (row for part in parts for row in offering_usage.list_rows(part.offerings or {}))
+    return offering_usage.truncate(offering_usage.sum_rows(rows), MAX_OFFERINGS)
+
+
 def encode(record: Record) -> str:
-    """Return the newest days that fit, as text.
+    """Return the newest days that fit, as text. Fewer offerings are listed before a day is lost.
 
     Recorded dates are counted instead of comparing them with the time, so that a wrong clock cannot
     delete the whole record.
     """
     dates = sorted({day.date for pool in record.pools.values() for day in pool.days})[-MAX_DAYS:]
+    limits = iter(OFFERING_LIMITS)
     while True:
         kept = set(dates)
         pools = {
@@ -183,4 +215,18 @@ def encode(record: Record) -> str:
         text = msgspec.json.encode(replace(record, pools=pools))
         if len(text) <= MAX_BYTES:
             return text.decode()
-        dates = dates[max(len(dates) - len(dates) * MAX_BYTES // len(text), 1) :]
+        if limit := next(limits, None):
+            pools = {name: _limit_offerings(pool, limit) for name, pool in pools.items()}
+            record = replace(record, pools=pools)
+        else:
+            dates = dates[max(len(dates) - len(dates) * MAX_BYTES // len(text), 1) :]
+
+
+def _limit_offerings(pool: PoolRecord, limit: int) -> PoolRecord:
+    days = (
+        compact_day(day, limit)
+        if day.offerings and max(map(len, day.offerings.values())) > limit + 1
+        else day
+        for day in pool.days
+    )
+    return replace(pool, days=tuple(days))

@@ -14,6 +14,7 @@ from tests.support.sim.beside import POOL, in_virtual_time
 from unmoor.lifecycle.usage import meter
 from unmoor.model import handover, kinds, names, usage_record
 from unmoor.model.cluster import ConfigMap
+from unmoor.model.offering_usage import OfferingUsage
 from unmoor.model.usage_record import Day, PoolRecord, Record, Stage, Usage
 from unmoor.sim.replay.workload_meter import WorkloadMeter
 
@@ -164,7 +165,8 @@ def test_only_the_eviction_of_a_last_ready_pod_starts_downtime(cluster):
     cluster.start_pod("web-4", "a")
     cluster.run(HOUR)
 
-    assert cluster.get_total()[-2:] == (3, 15 + 150)
+    total = cluster.get_total()
+    assert (total.evictions, total.downtime_s) == (3, 15 + 150)
 
 
 def test_a_workload_that_is_scaled_to_zero_is_no_longer_down(cluster):
@@ -192,6 +194,49 @@ def test_the_record_keeps_the_newest_days_that_fit(pools, least_days):
     assert least_days <= len(kept["p0"].days) <= 90
     assert kept["p0"].days[-1].date == last
     assert "deleted" not in kept
+
+
+def test_node_hours_are_recorded_by_offering(cluster):
+    cluster.run(HOUR)
+    cluster.add_node("b", of=LARGE)
+    cluster.add_node("c", of=instance_type("unlisted"))
+    cluster.run(HOUR)
+
+    [day] = usage_record.read(cluster.config_map).pools["web"].days
+    used = {name.split("/")[0]: usage for name, usage in day.offerings["on-demand"].items()}
+    assert used == {"medium": pytest.approx((2, 0.4)), "large": pytest.approx((1, 1.6))}
+
+
+def test_only_accelerators_count_among_the_extended_resources(cluster):
+    requests = {"nvidia.com/gpu": "2", "vpc.amazonaws.com/pod-eni": "1"}
+    spec = {"nodeName": "a", "containers": [{"name": "a", "resources": {"requests": requests}}]}
+    cluster.view._put(msgspec.convert({"metadata": {"name": "a"}, "spec": spec}, kinds.PODS.type))
+    cluster.run(HOUR)
+
+    assert cluster.get_total().accelerator_hours == pytest.approx(2)
+
+
+@pytest.mark.parametrize(("pools", "max_bytes"), [(1, 130_000), (20, 2**20)])
+def test_pools_with_500_instance_types_keep_all_their_days(pools, max_bytes):
+    used = {
+        f"m{n}a.12xlarge/us-east-1{zone}": OfferingUsage(100 / 7, 100 / 3)
+        for n in range(500)
+        for zone in "abc"
+    }
+    offerings = {"spot": used, "on-demand": used}
+    usage, record = Usage(24, *[1234.567] * 9), usage_record.EMPTY
+    for at in (builders.at(0), builders.at(24 * HOUR)):
+        sample = usage_record.Sample(at, at, {"p": usage}, {}, {"p": offerings})
+        record = usage_record.add_samples(record, [sample, sample])
+    past, today = record.pools["p"].days
+    days = (*(past._replace(date=today.date - timedelta(n)) for n in range(89, 0, -1)), today)
+
+    text = usage_record.encode(Record(1, None, {f"p{n}": PoolRecord(days) for n in range(pools)}))
+
+    kept = msgspec.json.decode(text, type=Record).pools["p0"].days
+    assert (len(text) < max_bytes, len(kept)) == (True, 90)
+    for day in (kept[0], kept[-1]):
+        assert sum(usd for _, usd in day.offerings["spot"].values()) == pytest.approx(1e5, 1e-3)
 
 
 @in_virtual_time

@@ -1,8 +1,8 @@
 """Measures each pool, and adds the samples to the daily record every ``timing.recordInterval``.
 
-A step runs every minute and whenever a node comes or goes, so spend is exact and requests are
-sampled. Samples stay in memory until a read of the record shows that it covers them. Losing the
-memory therefore leaves a gap of a few minutes, and nothing is counted twice.
+A step runs every minute and whenever a node comes or goes, so spend is exact, while requests and
+offerings are sampled. Samples stay in memory until a read of the record shows that it covers them.
+Losing the memory therefore leaves a gap of a few minutes, and nothing is counted twice.
 """
 
 from __future__ import annotations
@@ -176,7 +176,8 @@ def _find_adopted(view: View) -> dict[str, bool]:
 
 def _end_sample(view: View, memory: Memory, moment: Moment) -> tuple[Memory, Step[Memory]]:
     """Start the next sample, and request the record if a write is due."""
-    sample = memory.current
+    seconds = (memory.current.end - memory.current.start).total_seconds()
+    sample = replace(memory.current, offerings=meter.measure_offerings(memory.loads, seconds))
     memory = replace(
         memory,
         current=Sample(moment.wall, moment.wall, {}, {}),

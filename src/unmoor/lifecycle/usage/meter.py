@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import re
+from collections import Counter
 from collections.abc import Iterator, Mapping
 from operator import add, sub
 from typing import NamedTuple, TypeVar
@@ -9,21 +11,24 @@ from typing import NamedTuple, TypeVar
 import msgspec
 
 from unmoor.engine.pods.requests import pod_requests
-from unmoor.model import resources
+from unmoor.model import names, offering_usage, resources
 from unmoor.model.core.meta import Key
 from unmoor.model.core.node import Node
 from unmoor.model.core.pod import Pod
 from unmoor.model.kinds import NODES, PODS
 from unmoor.model.moment import HOUR
+from unmoor.model.offering_usage import OfferingUsage, UsageByOffering
 from unmoor.model.quantity import QuantityError
 from unmoor.model.state.snapshot import View
 from unmoor.model.state.versioned_table import TableSnapshot
-from unmoor.model.usage_record import Usage
+from unmoor.model.usage_record import MAX_OFFERINGS, Usage
 from unmoor.policy.disruption.worth.savings import NodePricer
 
 T = TypeVar("T")
 NANO = 10**9
 GIB = 2**30
+_ACCELERATOR = re.compile(r"/(gpu(\.shared)?|mig-.+|neuron(core|device)?|gaudi|tpu)$")
+"""Other extended resources, such as network interfaces, hardly affect the price of a node."""
 
 
 class Load(NamedTuple):
@@ -35,6 +40,7 @@ class Load(NamedTuple):
     milli_cpu: int = 0
     memory_bytes: int = 0
     pods: int = 0
+    accelerators: int = 0
 
     def plus(self, other: Load) -> Load:
         return Load(*map(add, self, other))
@@ -52,6 +58,7 @@ class Load(NamedTuple):
             cpu_hours=hours * self.milli_cpu / resources.MILLI_CORES,
             memory_gib_hours=hours * self.memory_bytes / GIB,
             pod_hours=hours * self.pods,
+            accelerator_hours=hours * self.accelerators,
         )
 
 
@@ -59,10 +66,12 @@ NO_LOAD = Load()
 
 
 class Member(NamedTuple):
-    """A node's pool, and its load without its pods."""
+    """A node's pool and offering, and its load without its pods."""
 
     pool: str
     load: Load
+    capacity_type: str
+    offering: str
 
 
 class Meter(msgspec.Struct, frozen=True, kw_only=True):
@@ -107,6 +116,20 @@ def update(meter: Meter, view: View, *, reprices: bool) -> Meter:
     return Meter(pools=used, members=members, requests=requests, gone=gone, nodes=nodes, pods=pods)
 
 
+def measure_offerings(meter: Meter, seconds: float) -> dict[str, UsageByOffering]:
+    """Return what the current nodes of each pool use in this time."""
+    rows: dict[str, list[offering_usage.Row]] = {}
+    for member, count in Counter(meter.members.values()).items():
+        if not member.load.unpriced_nodes:
+            hours = count * seconds / HOUR
+            usage = OfferingUsage(hours, hours * member.load.nano_usd_per_h / NANO)
+            rows.setdefault(member.pool, []).append((member.capacity_type, member.offering, usage))
+    return {
+        pool: offering_usage.truncate(offering_usage.sum_rows(sorted(used)), MAX_OFFERINGS)
+        for pool, used in rows.items()
+    }
+
+
 def is_node_changed(old: Node | None, new: Node | None) -> bool:
     """Return whether the change may affect the price of a pool."""
     return old is None or new is None or old.metadata.labels != new.metadata.labels
@@ -133,7 +156,10 @@ def _update_members(members: dict[str, Member], view: View, node_names: set[str]
             # A listing of the instance types that fails does not make a known price unknown.
             if price is None and before is not None:
                 load = before.load
-            members[name] = Member(node.node_pool_name, load)
+            labels = node.metadata.labels
+            offering = f"{labels.get(names.INSTANCE_TYPE, '')}/{labels.get(names.ZONE, '')}"
+            capacity_type = labels.get(names.CAPACITY_TYPE, "")
+            members[name] = Member(node.node_pool_name, load, capacity_type, offering)
         if members.get(name) != before:
             touched.add(name)
     return touched
@@ -170,4 +196,8 @@ def _get_load(pod: Pod) -> Load:
     except QuantityError:
         return Load(pods=1)
     cpu, memory = requested.get(resources.CPU, 0), requested.get(resources.MEMORY, 0)
-    return Load(milli_cpu=cpu, memory_bytes=memory, pods=1)
+    # Most ResourceClaims are for one GPU, and the report only needs to notice a change.
+    accelerators = len(pod.spec.resource_claims) + sum(
+        amount for name, amount in requested.items() if "/" in name and _ACCELERATOR.search(name)
+    )
+    return Load(milli_cpu=cpu, memory_bytes=memory, pods=1, accelerators=accelerators)
