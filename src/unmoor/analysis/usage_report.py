@@ -1,55 +1,36 @@
-"""Compares each pool's recorded cost, evictions and downtime before and after its adoption.
-
-Every measure is a ratio to what was requested, so growth alone changes none of them. A change
-counts only if it exceeds what the measure varies from day to day, or shows on every day of the
-week.
-"""
+"""Builds the report of each pool's cost, evictions and downtime before and after its adoption."""
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Sequence
 from datetime import date, datetime, timedelta
-from enum import StrEnum
-from math import hypot, sqrt
-from typing import NamedTuple
 
 from msgspec.structs import replace
 
 from unmoor.analysis.plan.schema import ReportStruct
+from unmoor.analysis.usage_comparison import (
+    COST,
+    DAY_H,
+    DIGITS,
+    DOWNTIME,
+    EVICTIONS,
+    MEASURES,
+    Change,
+    Measure,
+    PoolDays,
+    compare,
+    is_priced,
+)
+from unmoor.analysis.usage_prices import MIN_AMOUNT
 from unmoor.model import usage_record
+from unmoor.model.formatting import format_names
 from unmoor.model.kinds import CONFIG_MAPS, NODE_POOLS
 from unmoor.model.moment import MINUTE
 from unmoor.model.state.snapshot import View
 from unmoor.model.usage_record import Day, PoolRecord, Record, Stage, Usage, sum_usage
 
-DAY_H = 24
-MIN_DAYS = 3
-"""Each side of a comparison needs this many days' worth of recorded hours."""
-GIB_PER_UNIT = 8
-"""Clouds charge about as much for this much memory as for one CPU."""
-MAX_UNPRICED = 0.02
-"""The spend of a day is unknown if a larger share of its node hours had no price."""
-STANDARD_ERRORS = 2.5
-MIN_CHANGE = 0.01
-MAX_SAME_CHANGE = 0.1
-"""A larger change is never called about the same, however much the days vary."""
-MIN_WEEKDAYS = 6
-"""By chance, this many days of the week change in the same direction once in 32 times."""
-MIN_AMOUNT = 1e-9
-"""A smaller divisor counts as zero."""
 MAX_SPAN_DAYS = 366
 """Days without a record are listed only this far back."""
-DIGITS = 6
-
-
-class Judgement(StrEnum):
-    """How a measure after the adoption compares with before. Lower is better in all of them."""
-
-    LOWER = "lower"
-    HIGHER = "higher"
-    SAME = "about the same"
-    UNCERTAIN = "uncertain"
-    TOO_FEW_DAYS = "too few days"
 
 
 class Figures(ReportStruct, kw_only=True):
@@ -64,6 +45,7 @@ class Figures(ReportStruct, kw_only=True):
     nodes: float
     requested_cpu: float
     requested_memory_gib: float
+    requested_accelerators: float | None
     pods: float
     evictions_per_day: float
     downtime_seconds_per_day: float
@@ -71,17 +53,6 @@ class Figures(ReportStruct, kw_only=True):
     cost_per_unit_hour: float | None
     evictions_per_pod_day: float | None
     downtime_seconds_per_pod_day: float | None
-
-
-class Change(ReportStruct):
-    """``change`` is a fraction of the value before, and None if that is zero or unknown.
-
-    ``control_change`` is that of the pools that were never adopted, between the same dates.
-    """
-
-    judgement: Judgement
-    change: float | None = None
-    control_change: float | None = None
 
 
 class ReportDay(ReportStruct, kw_only=True):
@@ -101,13 +72,15 @@ class ReportDay(ReportStruct, kw_only=True):
     cost_per_unit_hour: float | None = None
     evictions_per_pod_day: float | None = None
     downtime_seconds_per_pod_day: float | None = None
+    requested_accelerator_hours: float | None = None
+    has_offerings: bool | None = None
 
 
 class PoolReport(ReportStruct, kw_only=True):
     """One pool. ``changes`` has the keys of MEASURES, and is empty if it was never adopted.
 
-    ``saving_per_day`` is what the demand after the adoption would have cost in addition at the
-    earlier cost per unit. ``unpriced_days`` are left out of the costs.
+    ``saving_per_day`` is what the days after the adoption would have cost in addition without the
+    net change of the cost. ``unpriced_days`` are left out of the costs.
     """
 
     pool: str
@@ -131,51 +104,21 @@ class UsageReport(ReportStruct):
     control: tuple[str, ...]
 
 
-def covers_days(hours: float, days: int = 1) -> bool:
-    """Days with a few restarts of the controller still count as whole days."""
-    return hours >= days * DAY_H - 1
-
-
-def _is_priced(usage: Usage) -> bool:
-    return usage.unpriced_node_hours <= MAX_UNPRICED * usage.node_hours
-
-
-def _get_unit_hours(usage: Usage) -> float:
-    return usage.cpu_hours + usage.memory_gib_hours / GIB_PER_UNIT
-
-
-class Measure(NamedTuple):
-    """The ratio of two sums, over the days that ``includes`` accepts."""
-
-    amount: Callable[[Usage], float]
-    base: Callable[[Usage], float]
-    includes: Callable[[Usage], bool] = lambda _: True
-
-    def compute(self, days: Iterable[Usage]) -> float | None:
-        total = sum_usage(filter(self.includes, days))
-        return self.amount(total) / base if (base := self.base(total)) > MIN_AMOUNT else None
-
-    def estimate_error(self, days: Sequence[Usage], ratio: float) -> float:
-        """Return the standard error of the ratio, with each day as one observation."""
-        squares = sum((self.amount(day) - ratio * self.base(day)) ** 2 for day in days)
-        return sqrt(squares * len(days) / max(len(days) - 1, 1)) / self.base(sum_usage(days))
-
-
-COST = Measure(lambda usage: usage.spend_usd, _get_unit_hours, _is_priced)
-EVICTIONS = Measure(lambda usage: usage.evictions, lambda usage: usage.pod_hours / DAY_H)
-DOWNTIME = Measure(lambda usage: usage.downtime_s, EVICTIONS.base)
-MEASURES = {"cost": COST, "evictions": EVICTIONS, "downtime": DOWNTIME}
-
-
 def _sum_pools(parts: Sequence[Usage]) -> Usage:
     """Add up pools that were recorded during the same hours."""
     return sum_usage(parts)._replace(hours=max(part.hours for part in parts))
 
 
 def read_record(view: View) -> Record:
-    """Return the record of a snapshot. Raises RecordError."""
-    name = usage_record.CONFIG_MAP_NAME
-    return usage_record.read(view.get(CONFIG_MAPS, name, view.identity.namespace))
+    """Return the record beside the settings, or else the only other one. Raises RecordError."""
+    configs = view.all(CONFIG_MAPS).values()
+    found = {c.namespace: c for c in configs if c.name == usage_record.CONFIG_MAP_NAME}
+    if len(found) > 1 and view.identity.namespace not in found:
+        raise usage_record.RecordError(
+            f"the namespaces {format_names(sorted(found))} each have a daily record; select one "
+            "with --namespace"
+        )
+    return usage_record.read(found.get(view.identity.namespace) or next(iter(found.values()), None))
 
 
 def rename_pool(record: Record, old: str, new: str) -> Record:
@@ -189,119 +132,80 @@ def rename_pool(record: Record, old: str, new: str) -> Record:
     return replace(record, pools=pools)
 
 
-def build_report(record: Record, view: View, now: datetime) -> UsageReport:
+def build_report(
+    record: Record, view: View, now: datetime, since: date = date.min, until: date = date.max
+) -> UsageReport:
     recorded = {name: pool for name, pool in sorted(record.pools.items()) if pool.days}
     control = {
-        name: pool.days
+        name: PoolDays(pool.days)
         for name, pool in recorded.items()
         if all(day.stage is Stage.BEFORE for day in pool.days)
     }
     existing = {pool.name for pool in view.all(NODE_POOLS).values()}
     pools = (
-        _build_pool(name, pool, control, exists=name in existing) for name, pool in recorded.items()
+        _build_pool(
+            name,
+            replace(pool, days=days),
+            {} if name in control else _compare_pool(pool, days, [*control.values()]),
+            exists=name in existing,
+        )
+        for name, pool in recorded.items()
+        if (days := _select_days(pool.days, since, until))
     )
     max_age_s = 3 * view.settings.timing.record_interval_s + 5 * MINUTE
     is_current = record.until is not None and (now - record.until).total_seconds() <= max_age_s
     return UsageReport(record.until, is_current, tuple(pools), tuple(control))
 
 
+def _select_days(days: Sequence[Day], since: date, until: date) -> tuple[Day, ...]:
+    """A range that starts after the adoption is still compared with the days before it."""
+    if not any(since <= day.date <= until for day in days):
+        return ()
+    was_adopted = any(day.stage is not Stage.BEFORE and day.date <= since for day in days)
+    return tuple(
+        day
+        for day in days
+        if day.date <= until and (day.date >= since or (was_adopted and day.stage is Stage.BEFORE))
+    )
+
+
+def _compare_pool(
+    pool: PoolRecord, selected: Sequence[Day], control: Sequence[PoolDays]
+) -> dict[str, Change]:
+    days = PoolDays(pool.days, selected)
+    return {key: compare(measure, days, control) for key, measure in MEASURES.items()}
+
+
+def _compute_saving(cost: Change | None, after: Figures | None) -> float | None:
+    if cost is None or cost.confounder or cost.net_change is None or cost.net_change <= -1:
+        return None
+    spend = after.spend_per_day if after else None
+    return None if spend is None else _round(spend / (1 + cost.net_change) - spend)
+
+
 def _build_pool(
-    name: str, pool: PoolRecord, control: Mapping[str, Sequence[Day]], *, exists: bool
+    name: str, pool: PoolRecord, changes: dict[str, Change], *, exists: bool
 ) -> PoolReport:
-    stages = {stage: [day.usage for day in pool.days if day.stage is stage] for stage in Stage}
-    before, after = stages[Stage.BEFORE], stages[Stage.AFTER]
-    changes = {}
-    if name not in control:
-        changes = {
-            key: replace(_compare(m, pool.days), control_change=_compare_control(m, pool, control))
-            for key, m in MEASURES.items()
-        }
-    saving = None
-    if changes and changes["cost"].judgement is not Judgement.TOO_FEW_DAYS:
-        priced = sum_usage(filter(_is_priced, after))
-        at_earlier_cost = (COST.compute(before) or 0.0) * _get_unit_hours(priced)
-        saving = _round((at_earlier_cost - priced.spend_usd) / priced.hours * DAY_H)
+    figures = {s: _build_figures([day for day in pool.days if day.stage is s]) for s in Stage}
     return PoolReport(
         pool=name,
         exists=exists,
         adopted_at=pool.adopted_at,
-        before=_build_figures(before),
-        cleanup=_build_figures(stages[Stage.CLEANUP]),
-        after=_build_figures(after),
+        before=figures[Stage.BEFORE],
+        cleanup=figures[Stage.CLEANUP],
+        after=figures[Stage.AFTER],
         changes=changes,
-        saving_per_day=saving,
-        unpriced_days=len({day.date for day in pool.days if not _is_priced(day.usage)}),
+        saving_per_day=_compute_saving(changes.get("cost"), figures[Stage.AFTER]),
+        unpriced_days=len({day.date for day in pool.days if not is_priced(day.usage)}),
         days=_list_days(pool.days),
     )
 
 
-def _split(measure: Measure, days: Iterable[Day]) -> tuple[list[Usage], list[Usage]]:
-    """Return the days that count for the measure, before and after the adoption."""
-    counted = [day for day in days if measure.includes(day.usage)]
-    return (
-        [day.usage for day in counted if day.stage is Stage.BEFORE],
-        [day.usage for day in counted if day.stage is Stage.AFTER],
-    )
-
-
-def _has_enough_days(measure: Measure, *sides: Sequence[Usage]) -> bool:
-    return all(
-        covers_days(sum(day.hours for day in days if measure.base(day) > MIN_AMOUNT), MIN_DAYS)
-        for days in sides
-    )
-
-
-def _compare(measure: Measure, days: Sequence[Day]) -> Change:
-    before, after = _split(measure, days)
-    old, new = measure.compute(before), measure.compute(after)
-    if old is None or new is None or not _has_enough_days(measure, before, after):
-        return Change(Judgement.TOO_FEW_DAYS)
-    size = abs(new - old)
-    error = hypot(measure.estimate_error(before, old), measure.estimate_error(after, new))
-    is_certain = size > STANDARD_ERRORS * error or _shows_every_weekday(measure, days, new - old)
-    if is_certain and size > MIN_CHANGE * old:
-        judgement = Judgement.LOWER if new < old else Judgement.HIGHER
-    else:
-        judgement = Judgement.UNCERTAIN if size > MAX_SAME_CHANGE * old else Judgement.SAME
-    return Change(judgement, _round(new / old - 1) if old > MIN_AMOUNT else None)
-
-
-def _shows_every_weekday(measure: Measure, days: Sequence[Day], change: float) -> bool:
-    """Compare Mondays with Mondays, since quiet weekends would otherwise hide a large change."""
-    agreements = []
-    for weekday in range(7):
-        sides = _split(measure, (day for day in days if day.date.weekday() == weekday))
-        old, new = map(measure.compute, sides)
-        if old is not None and new is not None:
-            agreements.append((new - old) * change > 0)
-    return len(agreements) >= MIN_WEEKDAYS and all(agreements)
-
-
-def _compare_control(
-    measure: Measure, pool: PoolRecord, control: Mapping[str, Sequence[Day]]
-) -> float | None:
-    """Return the change of the other pools, on the dates on which this one had only one stage.
-
-    Each is compared with its own past, so that a costly pool that appears or grows is no change.
-    """
-    before_dates, after_dates = (
-        {day.date for day in pool.days} - {day.date for day in pool.days if day.stage is not stage}
-        for stage in (Stage.BEFORE, Stage.AFTER)
-    )
-    actual = expected = 0.0
-    for days in control.values():
-        before, after = (
-            [day.usage for day in days if day.date in dates and measure.includes(day.usage)]
-            for dates in (before_dates, after_dates)
-        )
-        if _has_enough_days(measure, before, after):
-            total = sum_usage(after)
-            actual += measure.amount(total)
-            expected += (measure.compute(before) or 0.0) * measure.base(total)
-    return _round(actual / expected - 1) if expected > MIN_AMOUNT else None
-
-
-def _build_figures(days: Sequence[Usage]) -> Figures | None:
+def _build_figures(recorded: Sequence[Day]) -> Figures | None:
+    days = [day.usage for day in recorded]
+    accelerators = Measure(
+        lambda usage: usage.accelerator_hours, lambda usage: usage.hours
+    ).compute(day.usage for day in recorded if day.offerings is not None)
     total = sum_usage(days)
     if total.hours <= MIN_AMOUNT:
         return None
@@ -311,6 +215,7 @@ def _build_figures(days: Sequence[Usage]) -> Figures | None:
         nodes=round(total.node_hours / total.hours, DIGITS),
         requested_cpu=round(total.cpu_hours / total.hours, DIGITS),
         requested_memory_gib=round(total.memory_gib_hours / total.hours, DIGITS),
+        requested_accelerators=_round(accelerators),
         pods=round(total.pod_hours / total.hours, DIGITS),
         evictions_per_day=round(total.evictions / total.hours * DAY_H, DIGITS),
         downtime_seconds_per_day=round(total.downtime_s / total.hours * DAY_H, DIGITS),
@@ -336,7 +241,7 @@ def _build_day(day: Day) -> ReportDay:
         date=day.date,
         stage=day.stage,
         hours=round(usage.hours, 3),
-        spend_usd=usage.spend_usd if _is_priced(usage) else None,
+        spend_usd=usage.spend_usd if is_priced(usage) else None,
         node_hours=usage.node_hours,
         unpriced_node_hours=usage.unpriced_node_hours,
         requested_cpu_hours=usage.cpu_hours,
@@ -347,6 +252,8 @@ def _build_day(day: Day) -> ReportDay:
         cost_per_unit_hour=_round(COST.compute([usage])),
         evictions_per_pod_day=_round(EVICTIONS.compute([usage])),
         downtime_seconds_per_pod_day=_round(DOWNTIME.compute([usage])),
+        requested_accelerator_hours=None if day.offerings is None else usage.accelerator_hours,
+        has_offerings=day.offerings is not None,
     )
 
 

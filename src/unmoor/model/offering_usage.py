@@ -19,6 +19,8 @@ Amount = Annotated[float, msgspec.Meta(ge=0, le=1e15)]
 
 
 class OfferingUsage(NamedTuple):
+    """The sums of one offering. Their ratio is its average price."""
+
     node_hours: Amount
     spend_usd: Amount
 

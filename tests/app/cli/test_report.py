@@ -8,10 +8,13 @@ import pytest
 from click.testing import CliRunner
 
 from tests.support.app import v1_dumps
+from tests.support.app.fortnights import Scenario, encode_sample, generate
 from tests.support.app.kubectl_dumps import encode_list
 from tests.support.app.usage_dumps import ADOPTED, BEFORE, days, dump, encode
 from tests.support.lifecycle.usage import RecordedCluster, Recorder
+from unmoor.app.bundled import find_example
 from unmoor.app.cli import main
+from unmoor.model import usage_record
 from unmoor.model.usage_record import Day, Stage
 
 STEP_S = 600
@@ -95,8 +98,8 @@ def test_the_report_and_the_history_give_the_same_result():
     for command in ("report", "history"):
         text = v1_dumps.read_report(items, command)
 
-        assert "Pool web costs 20.0 USD a day less since its adoption" in text
-        assert "20.0% lower, while it changed by -10.0% in the other pools" in text
+        assert "Pool web costs 10.00 USD a day less since its adoption" in text
+        assert "11.1% lower, allowing for -10.0% in the other pools" in text
         assert "evictions per pod is about the same" in text
     assert "Evictions a day 10.0 80.0 10.0" in v1_dumps.read_report(items, "report")
 
@@ -104,14 +107,15 @@ def test_the_report_and_the_history_give_the_same_result():
 @pytest.mark.parametrize(
     ("after", "expected"),
     [
-        ((80, 80), "cannot be judged: that needs 3 days"),
-        ((80, 115, 90), "costs about the same"),
-        ((40, 115, 90), "changed by -18.3%, which is within its variation"),
+        ((80, 80), "cannot be judged: that needs 3 whole days"),
+        ((100, 101, 100), "costs about the same"),
+        ((80, 115, 90), "too early to tell whether"),
+        ((40, 115, 90), "changed by -18.3%, but the days vary"),
         ((120, 121, 119), "costs 20.0 USD a day more"),
     ],
 )
 def test_a_change_needs_enough_days_and_must_exceed_their_variation(after, expected):
-    items = dump(encode(web=BEFORE + days(Stage.AFTER, 5, *after)))
+    items = dump(encode(web=BEFORE + days(Stage.AFTER, 6, *after)))
 
     assert expected in v1_dumps.read_report(items, "report")
 
@@ -120,7 +124,7 @@ def test_quiet_weekends_do_not_hide_a_change_that_shows_on_every_day_of_the_week
     before = days(Stage.BEFORE, 1, 100, 100, 100, 10, 10, 100, 100)
     after = days(Stage.AFTER, 9, 50, 50, 5, 5, 50, 50)
 
-    assert "52.9% lower" in v1_dumps.read_report(dump(encode(web=before + after)), "report")
+    assert "50.0% lower" in v1_dumps.read_report(dump(encode(web=before + after)), "report")
 
 
 def test_days_with_nodes_but_no_requests_count_in_the_cost():
@@ -136,7 +140,7 @@ def test_a_costly_pool_that_appears_later_does_not_change_the_control():
     flat, costly = days(Stage.BEFORE, 1, *[50] * 8), days(Stage.BEFORE, 5, *[500] * 4)
     items = dump(encode(web=BEFORE + ADOPTED, batch=flat, gpu=costly))
 
-    assert "20.0% lower, while it changed by +0.0%" in v1_dumps.read_report(items, "report")
+    assert "20.0% lower, allowing for +0.0%" in v1_dumps.read_report(items, "report")
 
 
 @pytest.mark.parametrize(("control_usd", "is_doubted"), [(45, False), (35, True)])
@@ -145,7 +149,76 @@ def test_a_change_that_the_other_pools_share_is_not_credited(control_usd, is_dou
 
     text = v1_dumps.read_report(dump(encode(web=BEFORE + ADOPTED, batch=batch)), "report")
 
-    assert ("probably not the adoption" in text) == is_doubted
+    assert ("is a change in the other pools" in text) == is_doubted
+
+
+@pytest.mark.parametrize(
+    ("scenario", "expected"),
+    [
+        (Scenario(prices=0.85), "%, which is not counted."),
+        (Scenario(departed_gpus=2), "Pool default cannot be judged, because the share of GPUs"),
+        (Scenario(pods=2), "Pool default cannot be judged, because the average size of the pods"),
+        (Scenario(hours=8), "Pool default cannot be judged, because too many days are only partly"),
+        (Scenario(control_cost=1.3), "most of the difference is a change in the other pools"),
+    ],
+)
+def test_another_cause_is_named_instead_of_a_saving(scenario, expected):
+    text = v1_dumps.read_report(dump(usage_record.encode(generate(1, scenario))), "report")
+
+    assert expected in text
+    assert "a day less" not in text
+
+
+def test_a_weekly_peak_is_compared_with_the_same_day_of_the_week():
+    before = days(Stage.BEFORE, 1, 100, 300, 100, 100, 100, 100, 100)
+    after = days(Stage.AFTER, 9, 279, 93, 93, 93, 93)
+
+    assert "7.0% lower" in v1_dumps.read_report(dump(encode(web=before + after)), "report")
+
+
+def test_days_without_offerings_are_marked():
+    items = dump(encode(web=BEFORE + ADOPTED))
+
+    text = v1_dumps.read_report(items, "report")
+
+    assert "Prices are not held constant, because an earlier version recorded 7 days" in text
+    assert v1_dumps.run(items, "report", "-o", "csv").count(",False\n") == 7
+
+
+@pytest.mark.parametrize(
+    ("flags", "code", "expected"),
+    [
+        ((), 0, "too early to tell"),
+        (("--since=2024-05-13",), 0, "50.0% lower"),
+        (("--until=2024-05-12",), 0, "50.0% higher"),
+        (("--since=2024-05-02",), 0, "cannot be judged"),
+        (("--since=2025-01-01",), 1, "use dates from 2024-05-01 to 2024-05-19"),
+        (("--since=2024-05-13", "--until=2024-05-12"), 2, "is after --until"),
+    ],
+)
+def test_a_range_of_dates_is_compared_with_the_days_before_the_adoption(flags, code, expected):
+    items = dump(encode(web=BEFORE + days(Stage.AFTER, 6, *[150] * 7, *[50] * 7)))
+
+    result = run(items, "report", *flags)
+
+    assert (result.exit_code, expected in result.output) == (code, True)
+
+
+def test_a_record_is_found_in_another_namespace_unless_there_are_several():
+    *items, config = dump(encode(web=BEFORE + ADOPTED))
+    a, b = (config | {"metadata": config["metadata"] | {"namespace": n, "uid": n}} for n in "ab")
+
+    assert "20.0% lower" in v1_dumps.read_report([*items, a], "report")
+    assert "select one with --namespace" in run([*items, a, b], "report").stderr
+    assert "20.0% lower" in v1_dumps.read_report([*items, a, b], "report", "--namespace=b")
+
+
+def test_the_sample_shows_a_report_and_says_that_it_is_made_up():
+    result = CliRunner().invoke(main, ["report", "--sample"])
+
+    assert "a day less since its adoption" in result.stdout
+    assert "made up" in result.stderr
+    assert find_example("sample-record.json").read_text() == encode_sample()
 
 
 def test_other_prices_are_refused_instead_of_ignored():

@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+from datetime import date, datetime
 from typing import TYPE_CHECKING
 
 import click
 
+from unmoor.app.bundled import find_example
 from unmoor.app.cli.handover_options import parse_pool_name
 from unmoor.app.cli.options import CliCommand
 from unmoor.app.cli.source_options import SourceOptions, read_snapshot, source_options
@@ -13,13 +15,19 @@ from unmoor.app.cli.source_options import SourceOptions, read_snapshot, source_o
 if TYPE_CHECKING:
     from unmoor.analysis.usage_report import UsageReport
     from unmoor.model.usage_record import Record
+    from unmoor.snapshot.types import ClusterSnapshot
+
+SAMPLE_RECORD = "sample-record.json"
+SAMPLE_NOTE = "The sample's record is made up. It is not a measurement of unmoor."
+_DATE = click.DateTime(["%Y-%m-%d"])
 
 
 @click.command(
     cls=CliCommand,
     examples=(
         "unmoor report",
-        "unmoor report nodepool/default",
+        "unmoor report --sample",
+        "unmoor report nodepool/default --since 2026-03-16",
         "unmoor report --from cluster.json.gz -o html > report.html",
     ),
 )
@@ -29,6 +37,18 @@ if TYPE_CHECKING:
     multiple=True,
     metavar="OLD=NEW",
     help="Count the days of the pool OLD as those of the pool NEW. Can be repeated.",
+)
+@click.option(
+    "--since",
+    type=_DATE,
+    metavar="YYYY-MM-DD",
+    help=(
+        "Leave out the days before this date in UTC. If the pool was adopted by then, the days "
+        "before the adoption remain as the baseline."
+    ),
+)
+@click.option(
+    "--until", type=_DATE, metavar="YYYY-MM-DD", help="Leave out the days after this date."
 )
 @source_options
 @click.option(
@@ -40,19 +60,24 @@ if TYPE_CHECKING:
     help="Set the output format. Use csv for a row per pool and day, and html for charts.",
 )
 def report(
-    pools: tuple[str, ...], renamed: tuple[str, ...], source: SourceOptions, output: str
+    *,
+    pools: tuple[str, ...],
+    renamed: tuple[str, ...],
+    since: datetime | None,
+    until: datetime | None,
+    source: SourceOptions,
+    output: str,
 ) -> None:
     """Show whether adopting a pool lowered its cost, evictions and downtime.
 
     Compares the days before the adoption with those after its first day, per requested CPU and
-    memory and per pod. The pools that are not adopted serve as a control. Reads the daily record
-    that an observing or acting controller keeps for 90 days. Read-only.
+    memory at constant prices, and per pod. The pools that are not adopted serve as a control. Reads
+    the daily record that an observing or acting controller keeps for 90 days. Read-only.
     """
     import msgspec  # noqa: PLC0415
 
     from unmoor.analysis import usage_report  # noqa: PLC0415 - heavy
     from unmoor.errors import Failure  # noqa: PLC0415
-    from unmoor.model.usage_record import RecordError  # noqa: PLC0415
     from unmoor.reports import terminal  # noqa: PLC0415
     from unmoor.reports.render import usage_output, usage_wording  # noqa: PLC0415 - heavy
     from unmoor.reports.render.json_output import print_json  # noqa: PLC0415
@@ -63,16 +88,19 @@ def report(
             "afterwards: remove --prices, --commitments and --karpenter-metrics"
         )
     selected = [parse_pool_name(pool) for pool in pools]
+    first, last = since.date() if since else date.min, until.date() if until else date.max
+    if first > last:
+        raise click.UsageError(f"--since {first} is after --until {last}; swap them")
     snapshot = read_snapshot(source)
-    if snapshot.record_problem:
-        raise Failure(snapshot.record_problem)
-    try:
-        record = usage_report.read_record(snapshot.store)
-    except RecordError as error:
-        raise Failure(str(error)) from None
+    record = _read_record(snapshot, is_sample=source.sample)
     for pair in renamed:
         record = _rename(record, pair)
-    result = usage_report.build_report(record, snapshot.store, snapshot.moment.wall)
+    result = usage_report.build_report(record, snapshot.store, snapshot.moment.wall, first, last)
+    dates = [day.date for pool in record.pools.values() for day in pool.days]
+    if dates and not result.pools:
+        raise Failure(
+            f"no day in that range is recorded; use dates from {min(dates)} to {max(dates)}"
+        )
     if selected and result.pools:
         result = _select(result, selected)
     if output == "text":
@@ -84,6 +112,25 @@ def report(
     if output in {"json", "csv"}:
         for warning in usage_wording.describe_end(result):
             terminal.echo(warning, err=True)
+
+
+def _read_record(snapshot: ClusterSnapshot, *, is_sample: bool) -> Record:
+    import msgspec  # noqa: PLC0415
+
+    from unmoor.analysis.usage_report import read_record  # noqa: PLC0415 - heavy
+    from unmoor.errors import Failure  # noqa: PLC0415
+    from unmoor.model.usage_record import Record, RecordError  # noqa: PLC0415
+
+    if is_sample:
+        # The sample cluster has not been adopted, so the other commands must not see this record.
+        click.echo(SAMPLE_NOTE, err=True)
+        return msgspec.json.decode(find_example(SAMPLE_RECORD).read_bytes(), type=Record)
+    if snapshot.record_problem:
+        raise Failure(snapshot.record_problem)
+    try:
+        return read_record(snapshot.store)
+    except RecordError as error:
+        raise Failure(str(error)) from None
 
 
 def _select(result: UsageReport, names: list[str]) -> UsageReport:

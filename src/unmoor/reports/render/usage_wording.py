@@ -5,17 +5,16 @@ from __future__ import annotations
 from collections.abc import Iterator
 from math import floor, log10
 
-from unmoor.analysis.usage_report import (
+from unmoor.analysis.usage_comparison import (
     DAY_H,
     GIB_PER_UNIT,
     MIN_DAYS,
     Change,
-    Figures,
+    Confounder,
     Judgement,
-    PoolReport,
-    UsageReport,
     covers_days,
 )
+from unmoor.analysis.usage_report import Figures, PoolReport, UsageReport
 from unmoor.model.formatting import format_names, pluralize
 from unmoor.model.moment import rfc3339
 
@@ -29,11 +28,21 @@ MEASURE_NAMES = {
     "evictions": "The number of evictions per pod",
     "downtime": "The downtime per pod",
 }
+CONFOUNDERS = {
+    Confounder.COVERAGE: "too many days are only partly recorded; keep the controller running",
+    Confounder.CONTROL: "most of the difference is a change in the other pools",
+    Confounder.POD_SIZE: "the average size of the pods has changed",
+    Confounder.MEMORY_PER_CPU: "the requested memory per CPU has changed",
+    Confounder.ACCELERATORS: "the share of GPUs in the requests has changed",
+}
+MIN_PRICE_CHANGE = 0.005
 ROWS = (
     ("USD a day", "spend_per_day", ""),
     ("Nodes", "nodes", ""),
+    ("Pods", "pods", ""),
     ("Requested CPUs", "requested_cpu", ""),
     ("Requested GiB", "requested_memory_gib", ""),
+    ("Requested GPUs", "requested_accelerators", ""),
     ("USD per CPU hour", "cost_per_cpu_hour", ""),
     ("USD per unit hour", "cost_per_unit_hour", "cost"),
     ("Evictions a day", "evictions_per_day", ""),
@@ -54,18 +63,24 @@ def format_number(value: float | None) -> str:
 
 def describe_pool(pool: PoolReport) -> Iterator[str]:
     """Yield the sentences that sum up a pool."""
+    confounders = {change.confounder for change in pool.changes.values()}
     if not pool.changes:
         yield f"Pool {pool.pool} has not been adopted in the time on record."
         yield from _describe_figures(pool.before)
+    elif len(confounders) == 1 and (confounder := confounders.pop()):
+        yield f"Pool {pool.pool} cannot be judged, because {CONFOUNDERS[confounder]}."
+        yield "To compare only the days that are alike, pass --since or --until."
     elif all(change.judgement is Judgement.TOO_FEW_DAYS for change in pool.changes.values()):
         yield (
-            f"Pool {pool.pool} cannot be judged: that needs {MIN_DAYS} days with pods both before "
-            f"the adoption and after its first day, and the record has {_describe_record(pool)}."
+            f"Pool {pool.pool} cannot be judged: that needs {MIN_DAYS} whole days with pods before "
+            f"the adoption and {MIN_DAYS} like days of the week after its first day, and the "
+            f"record has {_describe_record(pool)}."
         )
         yield from _describe_figures(pool.after or pool.cleanup)
     else:
         yield _describe_saving(pool)
         yield from (_describe_change(key, change) for key, change in pool.changes.items())
+        yield from _describe_prices(pool)
     if pool.unpriced_days:
         yield (
             f"The costs leave out {pluralize(pool.unpriced_days, 'day')} on which nodes had no "
@@ -107,39 +122,49 @@ def _describe_figures(figures: Figures | None) -> Iterator[str]:
 
 
 def _describe_saving(pool: PoolReport) -> str:
-    judgement, amount = pool.changes["cost"].judgement, abs(pool.saving_per_day or 0.0)
-    if judgement is Judgement.TOO_FEW_DAYS:
+    cost = pool.changes["cost"]
+    judgement = cost.judgement
+    if pool.saving_per_day is None:
         return f"The saving in pool {pool.pool} is unknown."
     if judgement is Judgement.UNCERTAIN:
         return f"It is too early to tell whether pool {pool.pool} costs less since its adoption."
-    if judgement is Judgement.SAME:
-        return f"Pool {pool.pool} costs about the same since its adoption, for the same requests."
-    return (
-        f"Pool {pool.pool} costs {format_number(amount)} USD a day "
-        f"{'less' if judgement is Judgement.LOWER else 'more'} since its adoption than the same "
-        "requests would have cost before."
-    )
+    basis = "for the same requests at the same prices"
+    if cost.price_change is None:
+        basis = "for the same requests, but prices may have changed too"
+    amount = "about the same"
+    if judgement is not Judgement.SAME:
+        direction = "less" if judgement is Judgement.LOWER else "more"
+        amount = f"{format_number(abs(pool.saving_per_day))} USD a day {direction}"
+    return f"Pool {pool.pool} costs {amount} since its adoption, {basis}."
 
 
 def _describe_change(key: str, change: Change) -> str:
+    name, net, control = MEASURE_NAMES[key], change.net_change, ""
+    if change.confounder:
+        return f"{name} cannot be judged, because {CONFOUNDERS[change.confounder]}."
     if change.judgement is Judgement.TOO_FEW_DAYS:
-        return f"{MEASURE_NAMES[key]} is known for too few days."
-    if change.judgement is Judgement.UNCERTAIN:
-        moved = "rose" if change.change is None else f"changed by {_format_change(change.change)}"
-        return (
-            f"{MEASURE_NAMES[key]} {moved}, which is within its variation from day to day; "
-            "measure for longer."
-        )
-    is_sized = change.change is not None and change.judgement is not Judgement.SAME
-    size = f"{abs(change.change or 0.0):.1%} " if is_sized else ""
-    control = ""
+        return f"{name} is known for too few days."
     if change.control_change is not None:
-        control = (
-            f", while it changed by {_format_change(change.control_change)} in the other pools"
-        )
-        if is_sized and change.change and change.control_change / change.change >= 1:
-            control += ", so the cause is probably not the adoption"
-    return f"{MEASURE_NAMES[key]} is {size}{change.judgement}{control}."
+        control = f", allowing for {_format_change(change.control_change)} in the other pools"
+    if change.judgement is Judgement.UNCERTAIN:
+        moved = "changed" if net is None else f"changed by {_format_change(net)}"
+        return f"{name} {moved}{control}, but the days vary so much that it is too early to tell."
+    size = "" if net is None or change.judgement is Judgement.SAME else f"{abs(net):.1%} "
+    return f"{name} is {size}{change.judgement}{control}."
+
+
+def _describe_prices(pool: PoolReport) -> Iterator[str]:
+    cost = pool.changes["cost"]
+    older = len({day.date for day in pool.days if day.has_offerings is False})
+    cause = f"an earlier version recorded {pluralize(older, 'day')} without offerings and GPUs"
+    if cost.price_change is not None:
+        if abs(cost.price_change) >= MIN_PRICE_CHANGE:
+            yield f"Prices changed by {_format_change(cost.price_change)}, which is not counted."
+        if older:
+            yield f"The cost is judged on the newer days only, because {cause}."
+    elif cost.judgement is not Judgement.TOO_FEW_DAYS:
+        cause = cause if older else "the days before and after have no offering in common"
+        yield f"Prices are not held constant, because {cause}."
 
 
 def _format_change(change: float | None) -> str:
@@ -173,10 +198,14 @@ def build_table(pool: PoolReport) -> list[tuple[str, ...]]:
     if not pool.changes:
         stages = {"Not adopted": pool.before}
     rows = [
-        ("", *stages, "Change", "Other pools"),
+        ("", *stages, "Adjusted", "Other pools"),
         ("Recorded", *(_format_span(f) if f else "-" for f in stages.values()), "", ""),
     ]
     for label, field, key in ROWS:
+        if field == "requested_accelerators" and not any(
+            getattr(f, field, 0) for f in stages.values()
+        ):
+            continue
         values = (_format_cell(f, field) for f in stages.values())
         change = pool.changes.get(key, Change(Judgement.TOO_FEW_DAYS))
         rows.append((label, *values, *map(_format_change, (change.change, change.control_change))))
@@ -201,9 +230,12 @@ def list_notes(report: UsageReport) -> Iterator[str]:
         "Hours without a controller are left out."
     )
     if any(pool.changes for pool in report.pools):
-        control = f"The column of other pools covers {format_names(report.control)}."
+        control = (
+            f"The column of other pools covers {format_names(report.control)}, where comparable."
+        )
         yield (
-            "The first day after an adoption is a cleanup, and is not compared. A small change "
-            "within the variation from day to day reads as about the same. "
+            "The first day after an adoption is a cleanup, and is not compared. The adjusted "
+            "change compares whole days with like days of the week, at constant prices where the "
+            "record allows it. "
             + (control if report.control else "There is no other pool to serve as a control.")
         )

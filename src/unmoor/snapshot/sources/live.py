@@ -63,7 +63,8 @@ async def read_cluster(
         for index, item in enumerate(items):
             location = InputLocation(inventory.source, f"{resource.plural}[{index}]")
             inventory.add(item, location, TypeMeta(version, kind))
-    await _read_misplaced_settings(api, inventory)
+    for name in (inventory.settings_key[1], usage_record.CONFIG_MAP_NAME):
+        await _read_other_namespaces(api, inventory, name)
     await _read_record(api, inventory)
     # A Lease expires within seconds, so it is read last.
     await _read_leaders(api, inventory)
@@ -85,9 +86,9 @@ async def _read_leaders(api: Api, inventory: Inventory) -> None:
         inventory.installation = replace(inventory.installation, leaders=tuple(leaders))
 
 
-async def _read_misplaced_settings(api: Api, inventory: Inventory) -> None:
+async def _read_other_namespaces(api: Api, inventory: Inventory, name: str) -> None:
     """Add the ConfigMaps of that name in other namespaces, if the user may list them."""
-    namespace, name = inventory.settings_key
+    namespace = inventory.settings_key[0]
     with suppress(ApiError, Unreachable):
         page = await api.list(
             CONFIG_MAPS.raw(), Query(fields=f"metadata.name={name}"), limit=PAGE_SIZE
