@@ -1,4 +1,9 @@
-"""What a node needs to join the cluster: from the settings, and from EKS where they are unset."""
+"""What a node needs to join the cluster: from the settings, and from EKS where they are unset.
+
+With ``aws.clusterEndpoint``, ``aws.clusterCABundle`` and an image selector, only AL2023 still needs
+``eks:DescribeCluster``, but the EKS endpoint must be reachable in any case. The family Custom needs
+only the cluster's IP family, and assumes IPv4 without an answer.
+"""
 
 from __future__ import annotations
 

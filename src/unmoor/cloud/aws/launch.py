@@ -10,6 +10,9 @@ either the earlier response or a parameter mismatch.
 * A rejected call does not advance n: EC2 has no record of it, so a retry may still launch.
 * A mismatch means that an earlier call reached EC2. Only the tag is checked from then on.
 * After any other error except insufficient capacity, the NodeClaim keeps its launch token.
+
+If a spot fleet launches nothing, an on-demand one follows where the pool allows it, but not after
+throttling or an internal error. A quota error ends the launch, and the next NodeClaim falls back.
 """
 
 from __future__ import annotations

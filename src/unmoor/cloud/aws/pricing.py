@@ -1,4 +1,9 @@
-"""Fetches on-demand and spot prices, and falls back to the bundled catalog without them."""
+"""Fetches on-demand and spot prices, and falls back to the bundled catalog without them.
+
+On-demand prices are Linux list prices. They come from the catalog with ``aws.isolatedVPC``, in
+GovCloud or China, or without ``pricing:GetProducts``. Spot prices are estimated in China, or
+without ``ec2:DescribeSpotPriceHistory``.
+"""
 
 from __future__ import annotations
 
