@@ -8,6 +8,11 @@ that was resized up keeps its size, since an autoscaler may give the replacement
 
 The exception is a request that admission is known to have lowered, since it lowers that of the
 replacement too.
+
+That is known from a VerticalPodAutoscaler's annotation ``vpaUpdates``, or if the pod comes from the
+current template and its spec has never changed. A pod is simulated as it is if it is below a
+StatefulSet's ``partition``, has a custom owner, or its owner is not in the input. Changes to the
+labels of a template are not simulated.
 """
 
 from __future__ import annotations

@@ -7,6 +7,8 @@ unschedulable, as does an ephemeral volume's PVC that the pod does not own.
 A generic ephemeral volume is deleted with its pod, so a bound pod that is rescheduled may go
 wherever a WaitForFirstConsumer class can provision. An unbound PVC of a "no-provisioner" class
 makes the pod unschedulable, since the volume that it will get is unknown.
+
+In-tree volumes, inline ones too, count against the attach limit of their CSI driver.
 """
 
 from __future__ import annotations

@@ -3,6 +3,11 @@
 They check schedulability, taints, node selector and affinity, volume topology, attach limits and
 resources. Every failure is returned, not only the first. The bin packer must agree with this
 module. Host ports and inter-pod constraints are checked elsewhere.
+
+The engine follows kube-scheduler also where Karpenter 0.30 did not. Any one term of a node affinity
+or a volume's topology may match, ``matchFields`` and the zone labels of volumes apply, and
+deprecated label names are aliases only on new nodes. A pod waits for its scheduling gates, and for
+a claim that is terminating, or is ReadWriteOncePod and in use.
 """
 
 from __future__ import annotations

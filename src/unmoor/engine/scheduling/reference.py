@@ -5,6 +5,9 @@ rest go largest first: to the first feasible existing node, else to the pending 
 fewest pods, else to a new NodeClaim of the highest-weight NodePool that fits. A pod that does not
 fit drops one preference and is requeued. Once every queued pod has failed with no preference left
 to drop, and none was placed in between, those pods are unschedulable.
+
+Price does not choose the destination: a NodeClaim takes every pod that fits its largest remaining
+type.
 """
 
 from __future__ import annotations

@@ -4,6 +4,13 @@ Counting follows kube-scheduler, with two additions for future nodes. A pod on a
 end up in one of several domains counts as ``possible`` in each and as ``certain`` in none: upper
 bounds include both counts, lower bounds only the certain one. A domain where a node could be
 launched counts as present and empty, so a placement cannot violate maxSkew once that node exists.
+
+Some of kube-scheduler's rules are easy to miss, and Karpenter 0.30 did not follow them:
+
+- One pod must match all affinity terms. If none does, a pod that matches its own terms may start.
+- A node that lacks one of a pod's spread keys is left out for all of them.
+- An empty spread selector matches no pod, and a pod's volumes do not restrict the counted nodes.
+- Terminating pods count for affinity, but not for spread.
 """
 
 from __future__ import annotations
