@@ -1,8 +1,21 @@
 """Detects clock skew against the API server from the Date header (RFC 9110).
 
 A response is generated between sending the request and receiving it, so one response gives a lower
-bound on the skew regardless of latency. Skew is reported, never corrected;
-The docstring of :mod:`unmoor.runtime` describes its effects.
+bound on the skew regardless of latency. Skew is reported, never corrected.
+
+A controller clock that is behind only delays things. One that is ahead has these effects:
+
+- A drain deadline comes earlier, but ``timing.minDrainDeadline`` or its full length still passes on
+  the monotonic clock. So does the grace period of a pod that seems to be stuck terminating.
+- An empty node may be deleted early, but the live list of its pods still applies.
+- The timeouts for registration, lost nodes and replacements may delete a NodeClaim early. Its node
+  is still drained.
+- After a restart, a NodeClaim without a live node may be released before the cloud shows its
+  instance. Garbage collection terminates that instance later.
+- Cooldowns and the wait for moved workloads end earlier, but budgets still hold.
+- The Lease of a node that has not registered may be collected early, and its kubelet recreates it.
+
+Leader election, the heartbeats of nodes and the age of orphaned instances are not affected.
 """
 
 from __future__ import annotations

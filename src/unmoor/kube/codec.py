@@ -3,6 +3,8 @@
 The fast path decodes a whole page or watch event at once. On failure, objects are decoded one by
 one with nulls dropped, because servers send ``null`` for empty lists (``"drivers": null``). An
 object that still fails is reported and skipped, so that it cannot hide the others.
+
+Protobuf is not used, because decoding is only a small part of an event's cost.
 """
 
 from __future__ import annotations

@@ -3,6 +3,11 @@
 The CEL library has neither Kubernetes' types nor ``cel.bind`` and optional fields. Quantities and
 versions are therefore passed as maps in a canonical form, so that ``==`` works on them, and the
 missing syntax is rewritten before it is compiled.
+
+A selector may use ``device.driver``, ``device.attributes`` and ``device.capacity``, and the
+functions for quantities, versions, strings and sets. It is not simulated if it uses another
+function, is too expensive, or fails on any published device. kube-scheduler also fails on an
+attribute that a device lacks, unless the selector tests for it with ``has()``.
 """
 
 from __future__ import annotations

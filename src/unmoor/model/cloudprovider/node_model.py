@@ -1,4 +1,9 @@
-"""Computes the node that an instance type becomes when it is launched with a node class."""
+"""Computes the node that an instance type becomes when it is launched with a node class.
+
+A type needs a matching image, and a zone a matching subnet. The operating system follows from the
+image family, or for Custom from the pool's requirement. The fee of EKS Auto Mode and its local NVMe
+disks are not modelled.
+"""
 
 from __future__ import annotations
 

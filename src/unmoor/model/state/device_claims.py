@@ -2,6 +2,14 @@
 
 The store applies the results to its pods and nodes, so every simulation counts devices like any
 other resource. A claim that cannot be simulated gets a problem, and its pod fits nowhere else.
+
+A claim is simulated if it comes unchanged from a template, has one consumer, and requests a number
+of whole devices of its node with ``exactly``. Static MIG devices count as whole ones. A device
+counts only while all ResourceSlices of its pool's newest generation exist. The claims of DaemonSet
+pods keep no node, but without access to ``resource.k8s.io``, every other claim does.
+
+The slices of a broken node may vanish. If no known device then satisfies a claim, its pod needs as
+many devices of the same driver as it holds, on a node of the same instance type.
 """
 
 from __future__ import annotations

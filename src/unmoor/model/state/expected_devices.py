@@ -2,6 +2,10 @@
 
 The newest node counts, since a new image may change attributes. If it has only a part of the
 devices of another node, it has lost some or has not published all yet, and the other one counts.
+
+If a claim accepts only the devices of the old image, its drifted node therefore stays. If NVIDIA's
+DeviceClass exists, a type that has never run is expected to have the GPUs of the catalog. Their
+attributes are unknown, so only claims for any whole GPU count on them.
 """
 
 from __future__ import annotations

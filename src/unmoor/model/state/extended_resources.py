@@ -2,6 +2,10 @@
 
 kube-scheduler turns such a request into a claim on the DeviceClass that names the resource. The
 resource never appears in the node's allocatable.
+
+A replacement's NodeClaim must therefore not request it, or Karpenter would never initialize the
+node. If Karpenter has requested it, repair sees no fault in that while a pod on the node has its
+device.
 """
 
 from __future__ import annotations

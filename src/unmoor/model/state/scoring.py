@@ -1,6 +1,9 @@
 """The cluster's NodeResourcesFit strategy, which no Kubernetes API shows.
 
 Unless a setting states it, it follows from the placements that recent commands have recorded.
+
+Both strategies are assumed to weigh CPU and memory equally, with the default weights of the
+plugins.
 """
 
 from __future__ import annotations

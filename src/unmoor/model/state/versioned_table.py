@@ -9,6 +9,8 @@ atomic, and because readers check the table before the overlay, while the writer
 before the table.
 
 Only one thread may write, and only through ``put`` and ``remove``.
+
+Persistent maps would give snapshots too, but would slow down every lookup.
 """
 
 from __future__ import annotations

@@ -1,6 +1,9 @@
 """Verifies that an anonymized dump yields the same plan as the original cluster.
 
 It compares actions, nodes, pods and savings, not messages.
+
+An empty plan would prove nothing. The plans are then compared with consolidation on, and if they
+are still empty, with all nodes expired.
 """
 
 from __future__ import annotations

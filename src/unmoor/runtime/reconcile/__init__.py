@@ -1,1 +1,7 @@
-"""Work queue, reconcile loop, reconciler table and effect interpreter."""
+"""The loop that runs the controllers' steps and executes their effects.
+
+``registry`` lists each ``reconciler``, and maps changed objects to keys in its ``workqueue``.
+``loop`` runs the step for a key, or hands a pass over the whole cluster to ``executor``.
+``interpreter`` then executes the effects, with ``interruption_inbox`` for those on the cloud's
+queue.
+"""

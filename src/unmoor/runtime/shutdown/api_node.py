@@ -2,6 +2,10 @@
 
 ``ApiNode`` implements ``LocalNode`` and ``Killer``. It watches its Node and that node's pods, so it
 need not list them when a shutdown starts. It never force-deletes a pod.
+
+It deletes pods instead of calling the CRI, because a kubelet restarts containers that another
+process stops. Webhooks apply to these deletions, but PDBs do not. A long Retry-After can delay a
+deletion beyond its phase, and the Node cannot be marked while requests take more than 5 s.
 """
 
 from __future__ import annotations

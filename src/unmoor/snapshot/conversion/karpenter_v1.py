@@ -2,6 +2,9 @@
 
 Fields that a plan cannot honor are reported, and a malformed value never causes a
 node to be removed.
+
+Karpenter's Drifted conditions are kept, and a pool without a Ready condition counts as Ready. A
+node without a NodeClaim stays, unless the input has no NodeClaims at all.
 """
 
 from __future__ import annotations

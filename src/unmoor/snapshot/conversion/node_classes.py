@@ -1,6 +1,10 @@
 """Derives the properties of each pool's new nodes from a plan's input.
 
 The sources are the status of its node class, the NodeClass of EKS Auto Mode, and its own nodes.
+
+The subnets and images in the status restrict the zones and the types. A pool launches nothing if
+its class is missing, terminating or not Ready, or has an empty list in its status. The setting
+``aws.reservedENIs`` overrides the number that the nodes show.
 """
 
 from __future__ import annotations

@@ -1,1 +1,5 @@
-"""Reads objects from files, a live cluster or a cloud provider."""
+"""Reads objects from files, a live cluster or a cloud provider.
+
+``files`` opens the paths of ``--from``, whose text ``documents`` or ``chart_values`` parses.
+``live`` lists the objects of an API server, and ``cloud`` the instance types of an account.
+"""
