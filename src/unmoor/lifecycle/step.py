@@ -1,4 +1,16 @@
-"""The result of a reconcile: ``reconcile(view, key, memory, moment) -> Step``."""
+"""The result of a reconcile: ``reconcile(view, key, memory, moment) -> Step``.
+
+Memory and observations are lost at every restart, and the swarm erases them at random. That has
+only these costs:
+
+- Backoffs end early, so an unavailable offering may cause one more failed launch.
+- Waits start again. A drain deadline may come up to five minutes later, and a deleted NodeClaim
+  whose launch was rejected waits up to seven minutes for an instance.
+- Nominations are forgotten, except those in ``unmoor.dev/made-for``. A pod may be planned again,
+  and a new node may stay empty.
+- Soft taints that a user has removed may return.
+- Interruption notices are delivered again, events may be repeated or missed, and counters restart.
+"""
 
 from __future__ import annotations
 

@@ -7,6 +7,9 @@ one with an unknown NodePool, unless unmoor launched it and it never became a ma
 
 An instance with a node is not terminated directly: the node is deleted, which drains it first.
 Unmanaged NodeClaims and nodes are never touched.
+
+If the cloud does not find an instance whose node is alive, that is only reported, since the account
+or the region may be wrong. A failed list changes nothing.
 """
 
 from __future__ import annotations

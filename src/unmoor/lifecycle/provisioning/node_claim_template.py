@@ -3,6 +3,9 @@
 The name is derived from the NodePool and the first pod, so repeating a plan after a crash, or in
 another replica, finds the existing NodeClaim. If that one has no room for the pod, the new name
 gets a numeric suffix.
+
+A hash of all pods would change with each arrival, and a live read before each creation would be
+stale by the time it returned.
 """
 
 from __future__ import annotations

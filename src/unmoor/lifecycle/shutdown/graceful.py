@@ -4,6 +4,14 @@
 advance independently, so that a slow call in one does not block the others: the logind connection
 (``inhibitor``), the shutdown in progress (``phases``) and the *marks* that show on the Node that it
 is shutting down (``NodeMarks``).
+
+A node that shuts down has seconds, a lock that belongs to one process, and perhaps no API server.
+The controller's loop does not suit that, because its effects are unordered and it loads the engine.
+A single coroutine would miss a cancellation or a lost bus.
+
+After a cancellation, the manager stops killing pods, removes its marks and takes the lock again.
+The phases go on if D-Bus or logind restarts, and finish before the process exits on a signal. A
+process that is killed loses the lock, and continues with the remaining time when it restarts.
 """
 
 from __future__ import annotations

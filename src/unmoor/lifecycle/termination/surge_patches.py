@@ -1,4 +1,10 @@
-"""The patches of a surge. The chart's admission policy allows exactly these."""
+"""The patches of a surge. The chart's admission policy allows exactly these.
+
+One patch releases a pod, and makes the Deployment an owner, so that the pod is deleted with it. To
+undo that, one patch restores ``pod-template-hash``, and another removes the marks once the
+ReplicaSet has adopted the pod. If the new pod is ready by then, it first gets the lowest deletion
+cost, so that the ReplicaSet deletes that one. It gets its earlier cost back if it survives.
+"""
 
 from __future__ import annotations
 

@@ -6,6 +6,11 @@ renewed while the pod is pending, and ends when the pod is bound or :func:`get_w
 last renewal.
 
 An in-flight NodeClaim stays reserved for its nominated pods, even if other pods arrive later.
+
+Without that reservation, larger newcomers would take the NodeClaim, and its own pods would launch
+another each time. In return, a newcomer may get its own node where swapping two pods would have
+sufficed. Placing the oldest pods first would pack worse, and hiding in-flight NodeClaims would buy
+their spare capacity twice.
 """
 
 from __future__ import annotations

@@ -4,6 +4,9 @@ That takes a recent response about this one machine, requested after its kubelet
 heartbeating: "stopped" or "terminated" from the cloud, or "off" from the fencing plug-in. If either
 source reports the machine as on, it does not count as off. A list result, an error, "not found" or
 a missing response never confirms anything.
+
+From the API, a network partition looks like a power cut, and tainting a running node lets two nodes
+write to one volume. So no timeout counts as proof, and ``unmoor rescue`` has no flag that skips it.
 """
 
 from __future__ import annotations

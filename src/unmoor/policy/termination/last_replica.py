@@ -4,6 +4,11 @@ Nodes drain in parallel, and the view may not show an eviction that is in flight
 the nodes of commands are put in an order that does not depend on the progress of any drain: by
 command, then by node, then by age. A pod may be evicted only if a ready replica comes after it in
 that order, or runs on a node that stays. Two evictions therefore never rely on each other's pod.
+
+The rule covers a Deployment with all its ReplicaSets, a ReplicaSet, a StatefulSet and a custom
+owner, but not Jobs, DaemonSets or bare pods. Under another parent, such as an Argo Rollout, each
+ReplicaSet keeps a ready pod of its own, because preview pods get none of the active Service's
+traffic. Nothing waits during an interruption, after a manual deletion, or in ``unmoor drain``.
 """
 
 from __future__ import annotations

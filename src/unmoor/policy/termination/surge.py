@@ -6,6 +6,11 @@ process can finish or undo the surge.
 
 Only a denied patch fails a surge at once. A temporary obstacle, such as a rollout, a full
 quota or a failing webhook, is waited out until ``timing.surgeTimeout``.
+
+The released pod goes as soon as its Deployment no longer needs it, as after a scale-down, or when a
+spot warning arrives. If Karpenter drains the node, it may launch a node for that pod, which then
+stays empty. In standalone mode, a stalled node with a drain deadline is deleted, and its remaining
+surges are best-effort.
 """
 
 from __future__ import annotations

@@ -1,4 +1,10 @@
-"""Plans replacements into capacity reservations, and keeps them within what is free there."""
+"""Plans replacements into capacity reservations, and keeps them within what is free there.
+
+A reservation is billed whether or not a node uses it. A reserved node is therefore consolidated
+only when it is empty, and after all others. A repack launches into no reservation. If a node drifts
+while its reservation is full, its pods move to other capacity and later back, which a plan shows as
+the risk ``idle-reservation``.
+"""
 
 from __future__ import annotations
 
