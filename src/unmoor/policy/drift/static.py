@@ -4,6 +4,9 @@ Static fields are those whose every change counts as drift. At creation, a NodeC
 with their hashes, and with their values so that a change can be named. Annotations that are missing
 or have an older hash version are filled in from the current values, which is not drift.
 Changes to nodes or instances are irrelevant here.
+
+A NodeClaim that had drifted before its hashes were filled in stays drifted. An observer writes
+nothing, so it compares with the spec that it first saw after its start.
 """
 
 from __future__ import annotations

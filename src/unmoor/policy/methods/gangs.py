@@ -1,4 +1,9 @@
-"""Groups the due nodes of a gang, so that expiration and drift restart the gang only once."""
+"""Groups the due nodes of a gang, so that expiration and drift restart the gang only once.
+
+That also applies to a canary. A gang still takes several commands if it has more nodes than the
+budget allows, if they cannot be drained together or span topology domains, or if its pool is
+static.
+"""
 
 from __future__ import annotations
 

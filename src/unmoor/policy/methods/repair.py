@@ -2,6 +2,9 @@
 
 It takes one node at a time, and overrides no annotation. For PDBs, see ``unready_pods``. Pods
 on a node that does not answer get stuck terminating, and the drain then stops waiting for them.
+
+Kubernetes evicts most pods from an unreachable node after five minutes, so such a node is usually
+empty when its rule is due, and is simply deleted.
 """
 
 from __future__ import annotations

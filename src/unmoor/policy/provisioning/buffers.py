@@ -2,6 +2,11 @@
 
 A buffer's pods have a namespace that no real pod can have. They therefore never satisfy a real
 pod's affinity or count in its topology spread, although they have the labels of their template.
+
+The pod comes from the buffer's ``podTemplateRef`` or ``scalableRef``. Their number is
+``status.replicas``, or 0 while ReadyForProvisioning is false. If the status does not describe the
+current spec yet, it is the larger of ``replicas`` and ``percentage``, within ``limits``. unmoor
+neither refills a buffer nor writes its status.
 """
 
 from __future__ import annotations

@@ -1,6 +1,10 @@
 """Capacity that running disruption commands reserve for the pods that they move.
 
 Other scheduling simulations must leave that capacity to those pods, and launch nothing for them.
+
+Reservations are derived from the Disruptions in each pass, and kube-scheduler does not know them.
+If the pods of one command take the capacity of another, that one fails validation, and keeps the
+nodes whose pods no longer fit.
 """
 
 from __future__ import annotations

@@ -1,1 +1,6 @@
-"""Budgets, windows, paces, topology domains and deadlines: how many nodes may go, and when."""
+"""Budgets, windows, paces, topology domains and deadlines: how many nodes may go, and when.
+
+``budgets``, ``windows``, ``pod_windows``, ``pace`` and ``domains`` each evaluate one control, and
+``annotation_errors`` reports invalid ones. ``drain_timing`` applies them to a running drain.
+``expiry`` says when a node is due, and ``max_wait`` how long it may then wait.
+"""

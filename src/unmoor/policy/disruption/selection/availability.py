@@ -2,6 +2,9 @@
 
 kube-scheduler spreads replicas over the nodes that it is given, so a command only has to provide
 the right ones. It can launch a replacement in another zone, or two small ones instead of one.
+
+Drift, expiration and repair do so too, but never keep a node for it, and a cancelled command is
+retried without it. The pods' own affinities and spread constraints come first.
 """
 
 from __future__ import annotations

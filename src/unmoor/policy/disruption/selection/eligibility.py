@@ -6,6 +6,9 @@ as a ``DeprovisioningBlocked`` event on the Node and NodeClaim, so that no reaso
 The protections of the table of holds are checked here so that no method can skip them.
 
 Repair, expiration and drift must finish, so they also take a node that never initialized.
+
+Emptiness and consolidation leave such a node, because the next one would probably fail in the same
+way.
 """
 
 from __future__ import annotations

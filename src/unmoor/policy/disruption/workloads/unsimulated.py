@@ -3,6 +3,10 @@
 Such a pod keeps its node: another scheduler may refuse any node, and a pod with a gap fits nowhere
 in the simulation. Once the node's wait is over, its pods are approximated instead. Storage capacity
 limits only some CSI drivers, so a new volume is just a risk in plans.
+
+An approximated pod follows kube-scheduler's rules, without its template's scheduling gates and
+``nodeName``, and without a local volume. If its resource claim is not simulated, it gets a new node
+of the same instance type, or else one with at least as many GPUs and accelerators.
 """
 
 from __future__ import annotations

@@ -1,6 +1,9 @@
 """Finds the pods that the taint of a waiting node keeps from running at all.
 
 The work that the node waits for may need such a pod, as a pipeline needs its next task.
+
+These are the missing pods of DaemonSets, the pods that a hostname, a pod affinity or a local volume
+ties to the node, and any other that fits there and has found no node for ``PENDING_TIMEOUT_S``.
 """
 
 from __future__ import annotations

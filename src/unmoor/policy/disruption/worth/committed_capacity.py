@@ -2,6 +2,9 @@
 
 The cloud picks an offering by its list price and prefers spot. So such a replacement is restricted
 to on-demand capacity, and to the types and zones that add least to the bill.
+
+Drift and expiration choose such replacements too, but still run if every replacement costs more, or
+if the covered one fails to launch.
 """
 
 from __future__ import annotations

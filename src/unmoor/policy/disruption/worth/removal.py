@@ -4,6 +4,10 @@ The nodes can be deleted if their pods fit elsewhere. They can be replaced if on
 suffices and is cheaper than they are together, whichever offering the cloud picks. A free
 capacity reservation is cheaper than any node. An unknown or zero price prevents a replacement but
 not a deletion.
+
+With ``unmoor.spotToSpot``, a single spot node needs 15 cheaper spot types, and so does each
+replacement of a repack. As in Karpenter, one is enough to merge several nodes. A spot node is
+replaced by an on-demand one only if an unused commitment covers that.
 """
 
 from __future__ import annotations
