@@ -2,9 +2,11 @@
 
 Each controller is a pure function from a View and a Moment to a Step. Imports point down only:
 
-app -> sim | kube | cloud | host -> runtime -> lifecycle -> policy -> engine -> model
+    sim -> app -> reports -> snapshot -> kube | cloud | host -> runtime | analysis | inputs
+        -> lifecycle -> policy -> engine -> model
 
-This module defines only the version, so importing it is cheap.
+docs/contribute/architecture.md describes these packages. This module defines only the version, so
+importing it is cheap.
 """
 
 __all__ = ["__version__"]

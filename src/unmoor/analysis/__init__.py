@@ -1,1 +1,6 @@
-"""Read-only reports about a cluster: plans, explanations, checks and history."""
+"""Read-only reports about a cluster: plans, explanations, checks and history.
+
+``plan``, ``apply``, ``explain``, ``check``, ``status`` and ``rollout`` each compute the result of
+one command, which ``reports`` renders. They run the controller's own rules, and share modules such
+as ``node_holds`` and ``mistakes``, so that they agree with it and with each other.
+"""

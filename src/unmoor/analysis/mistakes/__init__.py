@@ -1,1 +1,4 @@
-"""What users wrote for unmoor that does not take effect. Both plan and check report it."""
+"""What users wrote for unmoor that does not take effect. Both plan and check report it.
+
+``objects`` searches the cluster, with ``values`` for annotations and ``config_maps`` for settings.
+"""

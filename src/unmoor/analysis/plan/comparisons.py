@@ -3,6 +3,9 @@
 They are independent of each other, so they can run in different processes. Each has a budget of
 work, which is counted and not timed. A plan that is cut short is compared with no other plan,
 because its final price says little.
+
+One search for a command costs a unit for each node and pod. ``--steps`` raises the budgets of the
+further plans, and ``--all-blockers`` lifts that of the fixes.
 """
 
 from __future__ import annotations

@@ -2,6 +2,13 @@
 
 Drifted and expired nodes are replaced one at a time, as in the model of Karpenter. Repairs are
 planned as unmoor would do them.
+
+Budgets, PDBs and Karpenter's annotations apply, but none of unmoor's own protections. A pod counts
+with the requests that it runs with, and a bare pod needs room too.
+
+The estimate packs the moved pods tightly, whereas unmoor expects kube-scheduler to spread them. In
+a small cluster that can decide a whole node. Real Karpenter also moves many of the spread pods
+again, so the estimate has too few pod moves, and the summary does not compare them.
 """
 
 from __future__ import annotations

@@ -2,6 +2,10 @@
 
 It is off only if the system has the UUID that the node's kubelet reported, and reads as Off twice
 with a pause in between. No power state is remembered from one query to the next.
+
+The UUID catches swapped entries and reused addresses, and the pause rules out a short power cycle.
+Every error or doubtful state counts as unknown. After a rejected login, the next attempt waits
+unless the entry changes, so that the BMC does not lock the account.
 """
 
 from __future__ import annotations

@@ -1,1 +1,4 @@
-"""``unmoor uninstall``: removes what a stopped controller would leave stranded."""
+"""``unmoor uninstall``: removes what a stopped controller would leave stranded.
+
+``findings`` decides on each object, and ``runner`` reads the cluster and sends the patches.
+"""
