@@ -6,4 +6,8 @@ in virtual time, which skips every wait, or at a multiple of real time. Only ser
 never unmoor's own clients, so production code behaves as it does in a real cluster.
 
 The demo, replays, the sandbox and their commands are here too. No product code imports them.
+
+``environment`` assembles a cluster from the ``components``: ``apiserver``, ``controllers``,
+``node`` and optionally ``karpenter``. Its objects come from ``manifests``, ``clusters`` or
+``traces``. ``demo``, ``replay``, ``sandbox`` and ``swarm`` each run such a cluster.
 """

@@ -2,6 +2,15 @@
 
 This is the ground truth against which a replay tests unmoor's own judgement of a workload's health,
 so the two share no code. A pod on a node that is not Ready says nothing about its workload.
+
+- New pods of a workload need the median of the times that its pods needed, and at least the initial
+  delay of their probes.
+- A pod that has an error, or is unready past that time, stays so, and so does its replacement.
+- If an image or a configuration is missing, or a ReplicaSet's pod has never been ready, no new pod
+  of the workload starts, unless a newer one is ready already.
+- The pods of a ReplicaSet with the condition ReplicaFailure are refused. If the cause is a full
+  quota, it can replace a pod once that is gone.
+- No pod starts on a node where those of several workloads get no sandbox. They start if they move.
 """
 
 from __future__ import annotations

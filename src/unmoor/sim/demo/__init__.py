@@ -1,1 +1,5 @@
-"""``unmoor demo``: scripted runs of a simulated cluster."""
+"""``unmoor demo``: scripted runs of a simulated cluster.
+
+``runner``, ``beside`` and ``shutdown`` are the scripts, which share ``stages`` and print a
+``timeline``. The other modules measure the result.
+"""

@@ -1,1 +1,5 @@
-"""Fault injection."""
+"""Fault injection.
+
+``injectors`` drops, delays and rejects calls, and ``crash_points`` stops a process at a chosen
+call.
+"""

@@ -1,4 +1,11 @@
-"""Karpenter's candidates and disruption methods, without the protections that unmoor adds."""
+"""Karpenter's candidates and disruption methods, without the protections that unmoor adds.
+
+In order, they delete the empty nodes, replace one drifted node at any price, merge several nodes,
+and remove a single one; see ``policy/consolidation/karpenter_rules.py``. They plan with the
+requests of the running pods, need room for bare pods too, and move no pod to a node that is within
+its ``consolidateAfter``. ``make soak`` compares the policy Balanced with real Karpenter, on cases
+just above and below its threshold.
+"""
 
 from __future__ import annotations
 

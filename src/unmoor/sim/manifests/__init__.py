@@ -1,1 +1,5 @@
-"""Loads manifests into a simulated cluster."""
+"""Loads manifests into a simulated cluster.
+
+``reader`` and ``validation`` read files, and ``export`` converts a snapshot. ``seed`` stores the
+objects, and ``instances`` adds a simulated instance for each NodeClaim.
+"""

@@ -1,1 +1,5 @@
-"""Field ownership for server-side apply."""
+"""Field ownership for server-side apply.
+
+``merge`` applies a configuration by its ``schema``, and ``managers`` records who owns which
+``field_paths``.
+"""
