@@ -1,8 +1,4 @@
-"""Finds a NodePool's node class, and adjusts instance types and volume limits for it.
-
-A new node has the attach limit that the CSINodes of its pool and type report. Without such a node,
-it has the type's EBS limit less any extra block devices, and at most the lowest limit in the pool.
-"""
+"""Finds a NodePool's node class, and adjusts instance types and volume limits for it."""
 
 from __future__ import annotations
 

@@ -12,7 +12,8 @@ either the earlier response or a parameter mismatch.
 * After any other error except insufficient capacity, the NodeClaim keeps its launch token.
 
 If a spot fleet launches nothing, an on-demand one follows where the pool allows it, but not after
-throttling or an internal error. A quota error ends the launch, and the next NodeClaim falls back.
+throttling or an internal error. If EC2 rejects the whole call for a quota, the launch ends, and the
+next NodeClaim falls back.
 """
 
 from __future__ import annotations

@@ -5,8 +5,8 @@ pod's affinity or count in its topology spread, although they have the labels of
 
 The pod comes from the buffer's ``podTemplateRef`` or ``scalableRef``. Their number is
 ``status.replicas``, or 0 while ReadyForProvisioning is false. If the status does not describe the
-current spec yet, it is the larger of ``replicas`` and ``percentage``, within ``limits``. unmoor
-neither refills a buffer nor writes its status.
+current spec yet, the number is computed from the spec. unmoor neither refills a buffer nor writes
+its status.
 """
 
 from __future__ import annotations
