@@ -47,6 +47,7 @@ def format_usd_per_h(price: float | None, book: str = "") -> str:
 
 def format_price_book(name: str) -> str:
     """Return a price book's name for display. Annotations and JSON keep the older spelling."""
+    name = name.replace(" +0 %", "")
     return name.replace("catalogue ", "catalog ").replace("spot assumed", "spot estimated")
 
 

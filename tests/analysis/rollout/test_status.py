@@ -66,6 +66,25 @@ def test_each_node_is_done_running_waiting_or_blocked(is_adopted):
     assert "shop/web-kept" in describe(status, "kept")[1]
 
 
+@each_controller
+def test_a_node_that_is_not_ready_is_not_done(is_adopted):
+    node = merge(CURRENT[0], {"status": {"conditions": [{"type": "Ready", "status": "Unknown"}]}})
+
+    status = read(rolled_pool(is_adopted=is_adopted), CLASS, node, *CURRENT[1:])
+
+    assert describe(status, "new") == ("blocked", "it has the current template, but it is NotReady")
+    assert (status.state, status.is_blocked) == ("progressing", True)
+
+
+def test_a_rollout_with_only_blocked_nodes_says_so_and_lists_each_once():
+    kept = busy_node("kept", "Drifted", pod_annotations=PROTECTED)
+
+    text = read_report([rolled_pool(budgets=["0"]), CLASS, *CURRENT, *kept], "rollout", "status")
+
+    assert "The rollout of nodepool/main is blocked." in text
+    assert (text.count(" kept "), text.count("Fix:")) == (1, 2)
+
+
 def test_no_node_waits_for_a_command_that_has_not_started():
     status = read(POOL, CLASS, *OLD, *busy_node("other", "Drifted"))
 

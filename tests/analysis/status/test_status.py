@@ -1,5 +1,6 @@
 """``unmoor status`` on dumps, and its agreement with the other reports."""
 
+import gzip
 import json
 import os
 import shutil
@@ -13,9 +14,11 @@ import pytest
 
 from hack.docs import holds as holds_page
 from tests.support.app.kubectl_dumps import NOW, load_snapshot, obj
+from tests.support.app.kubectl_dumps import pod as running_pod
 from tests.support.app.rollouts import annotated, busy_node, drift_command, node_class, rolled_pool
 from tests.support.app.running_work import PROTECTED, after, settings
 from tests.support.app.v1_dumps import plan, run
+from tests.support.app.workloads import replica, unready
 from unmoor.analysis.status.groups import summarize_holds
 from unmoor.analysis.status.schema import StatusReport
 from unmoor.app.ui.status_cache import build_overview
@@ -28,8 +31,8 @@ POOL, OLD = rolled_pool(), busy_node("old", "Drifted")
 SATURDAY = '[{"days": ["sat"], "start": "02:00", "end": "04:00"}]'
 
 
-def dump(*items):
-    header = {"takenAt": NOW, "listed": ["PodDisruptionBudget"]}
+def dump(*items, listed=()):
+    header = {"takenAt": NOW, "listed": ["PodDisruptionBudget", *listed]}
     done = obj("Pod", "done", {"namespace": "other"}, status={"phase": "Succeeded"})
     items = [node_class(), done, *items]
     return json.dumps({"apiVersion": "v1", "kind": "List", "unmoor": header, "items": items})
@@ -156,6 +159,7 @@ STALL = {"reason": "PodDisruptionBudget", "message": "PDB shop/web allows nothin
     ("items", "state", "expected"),
     [
         ([POOL, *OLD], "idle", "nothing holds 1 node due for drift"),
+        ([rolled_pool(budgets=["0"]), *OLD], "held", "budget 0 allows no disruptions."),
         ([POOL, *busy_node("a")], "idle", "Consolidation may take 1 node"),
         ([consolidating_after("Never"), *busy_node("a")], "idle", "not consolidated in main"),
         ([consolidating_after("1h"), *busy_node("a")], "held", "consolidateAfter (1h)"),
@@ -174,6 +178,63 @@ def test_the_answer_names_the_state(items, state, expected):
 
     assert report["state"] == state
     assert expected in report["answer"]
+
+
+@pytest.mark.parametrize(
+    ("limits", "cpu", "is_held"),
+    [
+        ({"cpu": "0"}, "1", True),
+        ({"cpu": "9"}, "1", True),
+        ({"cpu": "10"}, "1", False),
+        ({"cpu": "10"}, "6", True),
+        ({"nodes": "1"}, "1", True),
+        ({"nvidia.com/gpu": "0"}, "1", False),
+    ],
+)
+def test_limits_without_room_for_a_replacement_hold_a_drifted_node(limits, cpu, is_held):
+    items = [rolled_pool(limits=limits), *OLD[:2], running_pod("web", "old", cpu=cpu)]
+
+    report = read(items)
+
+    assert ("the limits of NodePool main leave no room" in report["answer"]) is is_held
+    assert report["pools"][0]["held"] == read_rollout(items)["counts"]["blocked"] == is_held
+
+
+def test_a_node_that_crashes_every_pod_is_a_problem_and_is_not_done():
+    items = [POOL, *busy_node("good"), *busy_node("bad")[:2]]
+    for name in ("web", "cart"):
+        items += [replica(f"{name}-0", "good"), unready(f"{name}-1", "bad", "CrashLoopBackOff")]
+
+    [problem] = read(items)["problems"]
+
+    assert problem["cause"].startswith("node bad is Ready, but the new pods of 2 workloads")
+    assert read_rollout(items)["counts"]["done"] == 1
+
+
+@pytest.mark.parametrize(
+    ("pools", "listed", "cause"),
+    [
+        ([], [], "the input has no NodePool"),
+        ([], ["NodePool"], "NodePool main does not exist"),
+        (["other"], [], "NodePool main does not exist"),
+    ],
+)
+def test_a_missing_pool_has_no_owner(pools, listed, cause):
+    text = dump(*map(rolled_pool, pools), *OLD, listed=listed)
+
+    report = json.loads(run(text, "status", "-o", "json"))
+
+    assert [pool["name"] for pool in report["pools"]] == pools
+    assert [cause in problem["cause"] for problem in report["problems"]] == [True]
+
+
+@pytest.mark.parametrize(
+    "objects", [[pool_with(names.PAUSED, "true")], [POOL, settings(paused="true")]]
+)
+def test_check_reports_a_pause_once(objects):
+    findings = read([*objects, *OLD], "check")["findings"]
+
+    assert [f["rule"] for f in findings if "paused" in f["why"]] == ["paused"]
 
 
 def test_a_pause_of_karpenters_pool_is_no_hold():
@@ -235,6 +296,14 @@ BREAKERS += (audit("of-cluster", "cluster"),)
 TURNS += (audit("of-pool", "pool"),)
 PROTECTIONS += (audit("of-node", "node"), audit("failing", "node"))
 """
+
+
+def test_the_cause_of_a_halt_is_a_problem():
+    text = gzip.decompress((ROOT / "examples/halted-rollout.json.gz").read_bytes()).decode()
+
+    problems = json.loads(run(text, "status", "-o", "json"))["problems"]
+
+    assert ["ImagePullBackOff" in p["cause"] for p in problems if p["kind"] == "rollout"] == [True]
 
 
 @pytest.mark.slow

@@ -1,6 +1,7 @@
 """``unmoor status`` against the embedded API server: the controllers, CRDs and permissions."""
 
 import json
+import re
 
 import pytest
 from click.testing import CliRunner
@@ -9,10 +10,12 @@ from tests.support.app.loopback_cluster import LoopbackCluster
 from tests.support.app.run import run_controller
 from tests.support.model.v1_manifests import hashed_node_pool
 from unmoor.app.cli import main
+from unmoor.app.operator.beside import BesideOptions
 from unmoor.model import handover, names
 from unmoor.model.core.meta import Ref
 from unmoor.model.moment import rfc3339_micro
 from unmoor.policy.karpenter_lease import LEASE_NAME as KARPENTER
+from unmoor.snapshot.instance_types import PriceSource
 
 POOL = Ref("NodePool", "default")
 PUBLISHED = {names.MODE: "beside", names.PRICE_SOURCE: "/etc/acme.csv", names.SPOT_PRICES: "real"}
@@ -50,6 +53,14 @@ async def test_it_shows_the_controller_and_its_prices_and_only_lists(cluster):
     assert "Prices:     /etc/acme.csv\n" in result.stdout
     assert "Problems" not in result.stdout
     assert {request.verb for request in cluster.requests} == {"list"}
+
+
+@pytest.mark.parametrize(
+    ("spec", "cloud", "pattern"),
+    [("+0%", "none", r"catalog us-east-1 [-\d]+, spot estimated"), ("-10%", "aws", "aws -10 %")],
+)
+def test_a_percentage_is_published_with_the_prices_that_it_adjusts(spec, cloud, pattern):
+    assert re.fullmatch(pattern, BesideOptions(PriceSource(spec), spec).describe(cloud))
 
 
 async def test_an_older_controller_still_says_why_it_lacks_spot_prices(cluster):

@@ -15,10 +15,10 @@ from unmoor.analysis.explain.focus import FocusedContext
 from unmoor.analysis.explain.schema import Explanation, GateCheck, GateResult, GateSection
 from unmoor.analysis.rollout_estimate import estimate_drift
 from unmoor.analysis.status.groups import describe_cause, summarize_holds
+from unmoor.analysis.status.limits import describe_usage
 from unmoor.engine.cluster_state import NodeClaimTemplate
-from unmoor.engine.limits import NODE_COUNT, RemainingLimits, get_usage
+from unmoor.engine.limits import RemainingLimits, get_usage
 from unmoor.engine.reasons import rank_limit_failures
-from unmoor.model import resources
 from unmoor.model.core.node import Node
 from unmoor.model.duration import format_duration
 from unmoor.model.formatting import format_cost, format_names, join_limited, pluralize
@@ -147,10 +147,7 @@ def build_limits_gate(template: NodeClaimTemplate) -> GateCheck:
     remaining = RemainingLimits(
         node_pool=template.node_pool, amounts=template.remaining, limits=template.limits
     )
-    used = join_limited(
-        _format_usage(name, limit - template.remaining[name], limit)
-        for name, limit in sorted(template.limits.items())
-    )
+    used = describe_usage(template)
     if min(
         (remaining.check(get_usage(it.capacity)) for it in template.types),
         key=rank_limit_failures,
@@ -161,12 +158,6 @@ def build_limits_gate(template: NodeClaimTemplate) -> GateCheck:
             "limits", GateResult.REFUSE, message, remedy=f"raise {template.terms.limits}"
         )
     return GateCheck("limits", GateResult.PASS, f"{used} in use" if used else "none are set")
-
-
-def _format_usage(name: str, used: int, limit: int) -> str:
-    if name == NODE_COUNT:
-        return f"{used} of {pluralize(limit, 'node')}"
-    return resources.format_usage(name, used, limit)
 
 
 def _launch_gates(ctx: DisruptionContext, pool: NodePool) -> Iterator[GateCheck]:

@@ -24,13 +24,13 @@ class NodeProgress(StrEnum):
     """Where a node is in a rollout."""
 
     DONE = "done"
-    """It has the current template."""
+    """It has the current template, and works."""
     RUNNING = "running"
     """It is being replaced."""
     WAITING = "waiting"
     """Its turn comes without any action, for example when the budget has room."""
     BLOCKED = "blocked"
-    """It is kept by something that may last, such as a PDB or a pause."""
+    """It is kept by something that may last, such as a PDB, or it is new and does not work."""
 
 
 class RolloutHold(ReportStruct):
@@ -59,6 +59,8 @@ class PoolRollout(ReportStruct, kw_only=True):
     the pool's nodes. ``waits_for`` has what keeps the rollout as a whole from being complete.
     ``estimate`` says what decides ``estimated_end``, or why there is none. ``lacks_controller``
     is set if the rollout of an adopted pool is in progress and no controller holds the Lease.
+    ``is_blocked`` is set if only blocked nodes are left. ``cause`` and ``remedy`` are set during a
+    halt, and before it as soon as the new nodes are seen to fail.
     """
 
     name: str
@@ -74,6 +76,9 @@ class PoolRollout(ReportStruct, kw_only=True):
     estimated_end: datetime | None = None
     estimate: str = ""
     lacks_controller: bool = False
+    is_blocked: bool = False
+    cause: str = ""
+    remedy: str = ""
 
 
 class RolloutReport(ReportStruct):

@@ -1,7 +1,7 @@
 """Works out how far a pool's rollout has come, from a view and a moment.
 
-A rollout is complete when every node has the current template, no change is waiting to be read,
-and the last commands have shown that the new nodes work.
+A rollout is complete when every node has the current template and works, no change is waiting to be
+read, and the last commands have shown that the new nodes work.
 """
 
 from __future__ import annotations
@@ -18,6 +18,7 @@ from unmoor.analysis.explain.disruption import describe_state
 from unmoor.analysis.explain.focus import FocusedContext
 from unmoor.analysis.node_holds import may_last
 from unmoor.analysis.rollout import holds, unmarked_drift
+from unmoor.analysis.rollout.failure import REVERT, RolloutFailure, find_failure
 from unmoor.analysis.rollout.schema import (
     NodeProgress,
     PoolRollout,
@@ -34,12 +35,14 @@ from unmoor.model.karpenter.node_pool import NodePool
 from unmoor.model.kinds import DISRUPTIONS, NODE_POOLS
 from unmoor.model.moment import Moment, add_seconds
 from unmoor.model.state.snapshot import View
+from unmoor.policy import workload_health
 from unmoor.policy.disruption.health import rollout
 from unmoor.policy.disruption.health.rollout_health import Undecided
 from unmoor.policy.disruption.schedules import domains
 from unmoor.policy.verdict import Ends, Hold, Method, Reason
 
 UNMOOR, KARPENTER = "unmoor", "karpenter"
+_REPAIR_REMEDY = f"{REVERT}; otherwise repair the node, or remove it with kubectl delete node"
 _AWAITING_TURN = (RolloutHold("it is waiting for its turn"),)
 
 
@@ -48,13 +51,14 @@ def get_status(
 ) -> PoolRollout:
     """Return the pool's rollout. With ``image``, its node class must select that one."""
     is_own = replaced_by == UNMOOR
-    nodes = _list_nodes(view, moment, pool, is_own=is_own)
-    counts = Counter(node.state for node in nodes)
     unread = [*unmarked_drift.find_unread_changes(view, pool)]
     if missing_image := image and unmarked_drift.check_image(view, pool, image):
         unread.append(missing_image)
     # A halt that precedes the expected image says nothing about it, and that image may be the fix.
-    halt = rollout.find_halt(view, pool, moment) if is_own and not missing_image else None
+    failure = find_failure(view, moment, pool) if is_own and not missing_image else None
+    halt = failure.halt if failure else None
+    nodes = _list_nodes(view, moment, pool, failure, is_own=is_own)
+    counts = Counter(node.state for node in nodes)
     unproven = [*_find_unproven(view, moment, pool)] if is_own and not halt else []
     if halt:
         state = RolloutState.HALTED
@@ -66,6 +70,9 @@ def get_status(
     has_old_nodes = is_own and len(nodes) > counts[NodeProgress.DONE]
     blocked = {node.name for node in nodes if node.state is NodeProgress.BLOCKED}
     end, estimate = _estimate_end(view, moment, pool, blocked) if is_open else (None, "")
+    if failure:
+        end, estimate = None, f"unknown, because the rollout is {failure.state}"
+    is_moving = unproven or counts[NodeProgress.RUNNING] or counts[NodeProgress.WAITING]
     now = moment.wall
     domain = domains.get_current_domain(view, pool, Method.DRIFT, now) if has_old_nodes else ""
     return PoolRollout(
@@ -81,6 +88,9 @@ def get_status(
         current_domain=domain,
         estimated_end=end,
         estimate=estimate,
+        is_blocked=bool(blocked) and not is_moving,
+        cause=failure.cause if failure else "",
+        remedy=failure.remedy if failure else "",
     )
 
 
@@ -143,7 +153,7 @@ def _find_unproven(view: View, moment: Moment, pool: NodePool) -> Iterator[str]:
 
 
 def _list_nodes(
-    view: View, moment: Moment, pool: NodePool, *, is_own: bool
+    view: View, moment: Moment, pool: NodePool, failure: RolloutFailure | None, *, is_own: bool
 ) -> tuple[RolloutNode, ...]:
     claims = sorted(view.present_node_claims(pool.name), key=lambda claim: claim.name)
     pairs = [(c, next(iter(view.nodes_by_provider_id(c.provider_id)), None)) for c in claims]
@@ -152,12 +162,21 @@ def _list_nodes(
     if due:
         ctx = FocusedContext(view, moment, [node for _, node in pairs if node])
         held = (holds.find_own_holds if is_own else holds.find_karpenters_holds)(ctx, pool)
+    faults = workload_health.StuckNodes(view, moment).find_all()
+    faults |= {node.name: "it is NotReady" for _, node in pairs if node and not node.is_ready}
+    if failure:
+        held = {name: failure.merge_symptoms(own) for name, own in held.items()}
+        faults |= failure.nodes
     listed = []
     for claim, node in pairs:
         node_holds = held.get(node.name, []) if node else []
         if progress := _classify_node(view, pool, claim, node, node_holds):
             name = node.name if node else claim.name
             state, found = progress
+            if state is NodeProgress.DONE and name in faults:
+                message = f"it has the current template, but {faults[name]}"
+                hold = RolloutHold(message, remedy=failure.remedy if failure else _REPAIR_REMEDY)
+                state, found = NodeProgress.BLOCKED, (hold,)
             listed.append(
                 RolloutNode(
                     name=name, node_claim=claim.name, zone=claim.zone, state=state, holds=found

@@ -7,6 +7,7 @@ from math import inf
 from typing import NamedTuple
 
 from unmoor.analysis.node_holds import NodeHolds, list_node_holds, may_last
+from unmoor.analysis.status import limits
 from unmoor.analysis.status.schema import HoldGroup
 from unmoor.model.karpenter.node_pool import NodePool
 from unmoor.model.moment import MAX_TIME
@@ -58,7 +59,7 @@ def summarize_holds(
 ) -> HoldSummary:
     names = {pool.name for pool in pools}
     nodes = [
-        found
+        limits.add_hold(ctx, found)
         for spec in METHODS
         for found in list_node_holds(ctx, spec.method, started_at)
         if found.candidate.node_pool.name in names

@@ -9,6 +9,7 @@ from math import inf
 from unmoor.analysis.explain.disruption import describe_state
 from unmoor.analysis.explain.focus import FocusedContext
 from unmoor.analysis.node_holds import NodeHolds
+from unmoor.analysis.rollout.failure import find_failure
 from unmoor.analysis.status.groups import HoldSummary, describe_cause, summarize_holds
 from unmoor.analysis.status.schema import (
     Activity,
@@ -21,10 +22,10 @@ from unmoor.analysis.status.schema import (
 from unmoor.analysis.status.setup import INPUT, KARPENTER, NO_OWNER, UNMOOR, Setup, list_problems
 from unmoor.model.formatting import format_names, pluralize
 from unmoor.model.karpenter.node_pool import NodePool
-from unmoor.model.kinds import DISRUPTIONS, NODE_POOLS
+from unmoor.model.kinds import DISRUPTIONS
 from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
-from unmoor.policy import observe_mode, ownership
+from unmoor.policy import observe_mode, ownership, workload_health
 from unmoor.policy.methods.registry import METHODS
 from unmoor.policy.termination import stuck_instances
 from unmoor.policy.verdict import Ends, Reason, Scope
@@ -35,7 +36,7 @@ _COST_DRIVEN = frozenset(spec.method for spec in METHODS if spec.is_cost_driven)
 
 def build_status(view: View, moment: Moment, setup: Setup) -> StatusReport:
     """Evaluate unmoor's pools. If it has none, evaluate all pools as if it had."""
-    pools = view.sorted(NODE_POOLS)
+    pools = setup.list_pools(view)
     owned = [pool for pool in pools if setup.get_owner(pool.name) == UNMOOR]
     evaluated = {pool.name: pool for pool in owned or pools}
     ctx = FocusedContext(
@@ -45,9 +46,7 @@ def build_status(view: View, moment: Moment, setup: Setup) -> StatusReport:
     started_at = moment.mono - moment.since_s(since) if since else -inf
     summary = summarize_holds(ctx, [*evaluated.values()], started_at)
     problems, commands = list_problems(view, moment.wall, setup), tuple(_list_commands(view))
-    # Such a node counts as gone, so no other part of the status shows it.
-    for _, stuck in stuck_instances.find_stuck(view, moment):
-        problems.append(SetupProblem("termination", stuck.cause, stuck.remedy))
+    problems += _list_node_problems(ctx, owned)
     statuses = sorted(
         _list_pools(view, setup, summary, set(evaluated)),
         key=lambda pool: (pool.owner != NO_OWNER, pool.owner != UNMOOR, -pool.nodes),
@@ -70,6 +69,22 @@ def build_status(view: View, moment: Moment, setup: Setup) -> StatusReport:
         # Without a pool of its own, the answer already says that unmoor does not act.
         holds=tuple(g for g in summary.groups if owned or g.reason not in _NOT_ACTING),
     )
+
+
+def _list_node_problems(ctx: FocusedContext, owned: Sequence[NodePool]) -> Iterator[SetupProblem]:
+    """Yield the broken nodes. They are not due for any method, so no hold shows them."""
+    view, moment = ctx.view, ctx.moment
+    # An error in judging a rollout is already reported as a hold, and would be raised again here.
+    reasons = {state.rejection.reason for state in ctx.rollouts.values() if state.rejection}
+    for pool in (p for p in owned if p.name in ctx.rollouts and Reason.RULE_FAILED not in reasons):
+        if failure := find_failure(view, moment, pool):
+            cause = f"the rollout of {pool.display_name} is {failure.state}: {failure.cause}"
+            yield SetupProblem("rollout", cause, failure.remedy)
+    for name, evidence in workload_health.StuckNodes(view, moment).find_all().items():
+        cause = f"node {name} is Ready, but {evidence}"
+        yield SetupProblem("node", cause, workload_health.STUCK_NODE_REMEDY)
+    for _, stuck in stuck_instances.find_stuck(view, moment):
+        yield SetupProblem("termination", stuck.cause, stuck.remedy)
 
 
 def _list_commands(view: View) -> Iterator[CommandStatus]:
@@ -105,7 +120,7 @@ def _list_pools(
         Counter(node.node_pool_name for node in nodes if node.name in names)
         for names in (due, held, leaving)
     )
-    for pool in view.sorted(NODE_POOLS):
+    for pool in setup.list_pools(view):
         owner = setup.get_owner(pool.name)
         yield PoolStatus(
             name=pool.name,

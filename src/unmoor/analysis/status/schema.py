@@ -32,7 +32,7 @@ class ControllerStatus(ReportStruct):
 
 
 class SetupProblem(ReportStruct):
-    """Something that is missing, such as a controller, a CRD or a permission.
+    """Something that is missing or broken, such as a controller, a permission or a node.
 
     It keeps unmoor from disrupting ``pools``. If there are none, it may only hide a fact.
     """

@@ -9,8 +9,9 @@ from typing import Any, NamedTuple
 from unmoor.analysis.status.schema import ControllerState, ControllerStatus, SetupProblem
 from unmoor.model import handover, names
 from unmoor.model.cloudprovider import price_status
-from unmoor.model.formatting import format_price_book
+from unmoor.model.formatting import format_names, format_price_book
 from unmoor.model.installation import Installation, Leader
+from unmoor.model.karpenter.api import Origin
 from unmoor.model.karpenter.node_pool import NodePool
 from unmoor.model.kinds import DISRUPTIONS, NODE_CLAIMS, NODE_POOLS, PROVISIONERS, Resource
 from unmoor.model.moment import MIN_TIME, rfc3339
@@ -44,6 +45,11 @@ class Setup(NamedTuple):
             return UNMOOR
         half = handover.find_missing_half(pool.metadata.annotations, pool.spec.disruption.budgets)
         return NO_OWNER if half == "annotation" else self.autoscaler
+
+    def list_pools(self, view: View) -> list[NodePool]:
+        """Leave out the pools that a report derives from labels if Karpenter has no NodePool."""
+        pools, has_karpenter = view.sorted(NODE_POOLS), self.autoscaler == KARPENTER
+        return [pool for pool in pools if not (has_karpenter and pool.origin is Origin.NODE_GROUP)]
 
 
 def find_leader(installation: Installation, name: str, now: datetime) -> Leader | None:
@@ -89,6 +95,7 @@ def list_problems(view: View, now: datetime, setup: Setup) -> list[SetupProblem]
     pools = [pool for pool in view.sorted(NODE_POOLS) if setup.get_owner(pool.name) == UNMOOR]
     owned = tuple(pool.name for pool in pools)
     problems = [*_check_crds(setup, owned), *_check_controller(setup, pools)]
+    problems += _check_missing_pools(view, setup)
     if setup.autoscaler == KARPENTER:
         problems += (*_check_karpenter(view, now, setup, owned), *_check_handovers(setup))
     leader = find_leader(setup.installation, names.CONTROLLER_LEASE, now)
@@ -105,6 +112,21 @@ def list_problems(view: View, now: datetime, setup: Setup) -> list[SetupProblem]
         cause = f"leases cannot be listed in all namespaces ({error})"
         problems.append(SetupProblem("permission" if remedy else "request", cause, remedy))
     return sorted((*problems, *setup.gaps), key=lambda p: (not p.pools, p.kind != INPUT))
+
+
+def _check_missing_pools(view: View, setup: Setup) -> Iterator[SetupProblem]:
+    if any(gap.kind == INPUT for gap in setup.gaps):
+        return  # The pools may exist, although they could not be read.
+    known = {"", *setup.karpenter_pools, *(pool.name for pool in setup.list_pools(view))}
+    orphans: dict[str, list[str]] = {}
+    for node in view.present_nodes():
+        name = node.metadata.labels.get(names.NODE_POOL, "")
+        if name not in known and not node.is_deleting and view.node_claim_for_node(node):
+            orphans.setdefault(name, []).append(node.name)
+    for name, nodes in orphans.items():
+        cause = f"NodePool {name} does not exist, so nothing replaces {format_names(nodes)}"
+        remedy = "recreate the NodePool, or remove its nodes with kubectl delete node"
+        yield SetupProblem("pool", cause, remedy)
 
 
 def _check_crds(setup: Setup, owned: tuple[str, ...]) -> Iterator[SetupProblem]:

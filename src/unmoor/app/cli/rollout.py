@@ -162,6 +162,8 @@ def _describe_ending(report: RolloutReport) -> str:
         return "a rollout is halted"
     if any(pool.lacks_controller for pool in report.pools):
         return "timed out; no controller was found to continue the rollout"
+    if any(pool.is_blocked for pool in report.pools):
+        return "timed out; a rollout is blocked"
     return "timed out; the rollout continues"
 
 

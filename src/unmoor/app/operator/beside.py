@@ -15,8 +15,10 @@ from msgspec.structs import replace
 
 from unmoor.app import karpenter
 from unmoor.app.connect import check_served, is_served
+from unmoor.cloud.catalog.instance_types import SPOT_NOTE, list_name
 from unmoor.errors import Failure
 from unmoor.model import kinds, names
+from unmoor.model.cloudprovider import pricing
 from unmoor.model.cloudprovider.types import InstanceType
 from unmoor.model.core.meta import find_condition, with_annotations
 from unmoor.model.formatting import format_names, format_price_book
@@ -50,6 +52,9 @@ class BesideOptions(NamedTuple):
     def describe(self, cloud: str) -> str:
         if self.metrics:
             return karpenter.BOOK_NAME + ("" if self.is_chosen else ", if available")
+        if pricing.is_percentage(self.price_spec):
+            name, note = (list_name(), SPOT_NOTE) if cloud == "none" else (cloud, "")
+            return format_price_book(pricing.adjusted_book(name, self.price_spec, note).full_name)
         return self.price_spec or cloud
 
 

@@ -21,7 +21,6 @@ from unmoor.reports.render.reports import wrap
 MAX_GROUPS = 20
 """Caps the holds that are shown for each state of a pool's nodes."""
 _STATES = {
-    RolloutState.HALTED: "is halted",
     RolloutState.PROGRESSING: "is in progress",
     RolloutState.PENDING: "is not known to be complete",
     RolloutState.COMPLETE: "is complete",
@@ -39,7 +38,8 @@ def format_progress(pool: PoolRollout) -> list[str]:
     """Return a summary for a log. It has no relative time, so it changes only with the state."""
     domain = f"; current domain {pool.current_domain}" if pool.current_domain else ""
     blocked = _group_by_hold(pool, NodeProgress.BLOCKED)
-    causes = [f"blocked: {format_names(nodes)}: {hold.message}" for hold, nodes in blocked.items()]
+    causes = [f"the rollout {_describe_state(pool)}"] if pool.cause else []
+    causes += [f"blocked: {format_names(nodes)}: {hold.message}" for hold, nodes in blocked.items()]
     causes += pool.waits_for
     if not (causes or pool.counts[NodeProgress.RUNNING]):
         causes += [hold.message for hold in _group_by_hold(pool, NodeProgress.WAITING)][:1]
@@ -56,29 +56,35 @@ def _format_counts(pool: PoolRollout) -> str:
     return ", ".join(f"{count:,} {state}" for state, count in pool.counts.items())
 
 
+def _describe_state(pool: PoolRollout) -> str:
+    if pool.state is RolloutState.HALTED:
+        return f"is halted: {pool.cause}"
+    if pool.cause:
+        return f"is failing: {pool.cause}"
+    return "is blocked" if pool.is_blocked else _STATES[pool.state]
+
+
 def _format_pool(pool: PoolRollout, now: datetime) -> Iterator[str]:
-    yield from wrap("", f"The rollout of {pool.object} {_STATES[pool.state]}.")
+    yield from wrap("", f"The rollout of {pool.object} {_describe_state(pool)}.")
     end = format_time(pool.estimated_end, now) if pool.estimated_end else ""
     is_karpenters = pool.replaced_by == KARPENTER and pool.state is not RolloutState.COMPLETE
+    # The first entry of a halted pool repeats its cause and its remedy.
+    waits_for = pool.waits_for[1:] if pool.state is RolloutState.HALTED else pool.waits_for
     facts = [
+        ("Fix", pool.remedy),
         ("Nodes", _format_counts(pool)),
         ("Replaced by", "Karpenter, since the pool is not adopted" if is_karpenters else ""),
         ("Domain", pool.current_domain and f"{pool.topology_key}={pool.current_domain}"),
         ("End", ", ".join(filter(None, (end and f"about {end}", pool.estimate)))),
-        *(
-            ("Halt" if pool.state is RolloutState.HALTED else "Waits for", m)
-            for m in pool.waits_for
-        ),
+        *(("Waits for", message) for message in waits_for if message != pool.cause),
     ]
     for label, text in facts:
         yield from wrap(f"  {label + ':':<13}", text)
     if pool.state is RolloutState.COMPLETE:
         return
-    if done := [node.name for node in pool.nodes if node.state is NodeProgress.DONE]:
-        yield from ("", "Done", *wrap("  ", format_names(done)))
-    for state in (NodeProgress.RUNNING, NodeProgress.WAITING, NodeProgress.BLOCKED):
-        if groups := _group_by_hold(pool, state):
-            yield from ("", state.capitalize(), *_format_groups(groups, now))
+    for state in NodeProgress:
+        if pool.counts[state]:
+            yield from ("", state.capitalize(), *_format_nodes(pool, state, now))
 
 
 def _group_by_hold(pool: PoolRollout, state: NodeProgress) -> dict[RolloutHold, list[str]]:
@@ -89,12 +95,18 @@ def _group_by_hold(pool: PoolRollout, state: NodeProgress) -> dict[RolloutHold, 
     return groups
 
 
-def _format_groups(groups: dict[RolloutHold, list[str]], now: datetime) -> Iterator[str]:
-    for hold, nodes in [*groups.items()][:MAX_GROUPS]:
+def _format_nodes(pool: PoolRollout, state: NodeProgress, now: datetime) -> Iterator[str]:
+    """List each node once, together with those that have the same holds."""
+    groups: dict[tuple[RolloutHold, ...], list[str]] = {}
+    for node in (node for node in pool.nodes if node.state is state):
+        groups.setdefault(node.holds, []).append(node.name)
+    for holds, nodes in [*groups.items()][:MAX_GROUPS]:
         yield from wrap("  ", format_names(nodes))
-        yield from wrap("    ", hold.message)
-        if hold.until:
-            yield f"    Until: {format_time(hold.until, now)}"
-        yield from wrap("    Fix: ", hold.remedy)
+        for hold in holds:
+            yield from wrap("    ", hold.message)
+            if hold.until:
+                yield f"    Until: {format_time(hold.until, now)}"
+            if hold.remedy != pool.remedy:
+                yield from wrap("    Fix: ", hold.remedy)
     if len(groups) > MAX_GROUPS:
         yield f"  ... and {len(groups) - MAX_GROUPS:,} more; -o json lists them."

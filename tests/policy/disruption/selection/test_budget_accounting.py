@@ -56,7 +56,8 @@ def test_budget_limits_empty_nodes_per_command(nodes: str, allowed: int) -> None
     ]
     assert len(blocked) == 5 - allowed
     if blocked:
-        assert f"disruption budget {nodes} ({allowed} of 5 nodes)" in blocked[0].message
+        share = f"{allowed} of 5 nodes" if allowed else "no disruptions"
+        assert f"disruption budget {nodes} allows {share}" in blocked[0].message
 
 
 @pytest.mark.parametrize(

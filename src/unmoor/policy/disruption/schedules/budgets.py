@@ -114,11 +114,9 @@ def get_most_restrictive(
         return AllowedDisruptions()
     tightest = min(active, key=lambda budget: get_node_limit(budget, nodes))
     window = f" during the window {tightest.schedule}" if tightest.schedule else ""
-    return AllowedDisruptions(
-        get_node_limit(tightest, nodes),
-        f"disruption budget {tightest.nodes} ({get_node_limit(tightest, nodes)} of "
-        f"{pluralize(nodes, 'node')}){window}",
-    )
+    limit = get_node_limit(tightest, nodes)
+    allowed = f"{limit} of {pluralize(nodes, 'node')} at once" if limit else "no disruptions"
+    return AllowedDisruptions(limit, f"disruption budget {tightest.nodes} allows {allowed}{window}")
 
 
 def get_next_allowed_time(
