@@ -11,7 +11,7 @@ from __future__ import annotations
 
 from unmoor.lifecycle.beside import deadline
 from unmoor.lifecycle.disruption import events, replacements
-from unmoor.lifecycle.effects import Delete, MetricSample, Publish
+from unmoor.lifecycle.effects import AnyEffect, Delete, MetricSample, Publish
 from unmoor.lifecycle.step import Step, join
 from unmoor.lifecycle.termination import drain, surge, surge_undo
 from unmoor.lifecycle.termination.eviction import Memory
@@ -22,12 +22,16 @@ from unmoor.model.kinds import object_ref
 from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
 from unmoor.policy import ownership, pods
-from unmoor.policy.disruption.workloads import unready_pods
+from unmoor.policy.disruption.workloads import held_drains, unready_pods
 from unmoor.policy.orchestration import held_nodes
 from unmoor.policy.termination.last_replica import get_draining_command
 from unmoor.policy.verdict import Method
 
 OPTIONS = drain.DrainOptions(method=Method.TERMINATION, excludes_from_load_balancers=True)
+MAX_SEPARATE_STARTS = 10
+"""The holds at the start of a drain visit every node of the cluster. So in a command with more
+nodes than this, the step of the first node checks them once, and starts all the drains.
+"""
 
 
 def reconcile(view: View, key: str, memory: Memory | None, moment: Moment) -> Step[Memory]:
@@ -46,10 +50,48 @@ def _drain(view: View, node: Node, memory: Memory | None, moment: Moment) -> Ste
     if ownership.is_being_removed(view, node):
         early = _report_early_deletion(view, command, node, moment)
         return deadline.pass_on(view, node, moment) or Step(effects=early)
-    claim = view.node_claim_for_node(node)
-    is_listed = any(recorded.uid == node.uid for recorded in command.nodes)
-    if claim is None or not is_listed or get_draining_command(view, node) is None:
+    if (claim := _get_drained_claim(view, command, node)) is None:
         return Step()
+    if len(command.spec.nodes) <= MAX_SEPARATE_STARTS:
+        return _drain_node(view, command, node, claim, memory, moment)
+    starts = Step[Memory](effects=_start_all(view, command, node, moment))
+    if held_drains.has_begun(view, command, node):
+        return join(starts, _drain_node(view, command, node, claim, memory, moment))
+    poll_at = moment.after(view.settings.timing.drain_poll_interval_s)
+    return join(starts, Step(memory=memory, wake_at=poll_at))
+
+
+def _get_drained_claim(view: View, command: Disruption, node: Node) -> NodeClaim | None:
+    """Return the node's NodeClaim if the command has yet to drain the node."""
+    if ownership.is_being_removed(view, node) or get_draining_command(view, node) is not command:
+        return None
+    return view.node_claim_for_node(node)
+
+
+def _start_all(
+    view: View, command: Disruption, node: Node, moment: Moment
+) -> tuple[AnyEffect, ...]:
+    """Announce the command's drains that nothing holds, if ``node`` is the first that remains."""
+    members = view.nodes_in(command.name)
+    if node is not next((m for m in members if _get_drained_claim(view, command, m)), None):
+        return ()
+    unstarted = (m for m in members if not held_drains.has_begun(view, command, m))
+    nodes = [m for m in unstarted if _get_drained_claim(view, command, m)]
+    if not nodes or _is_being_cancelled(view, command):
+        return ()
+    held = {v.subject.name for v in held_nodes.check_drains(view, command, nodes, moment)}
+    free = (n for n in nodes if n.name not in held)
+    return tuple(effect for n in free for effect in surge.announce(view, command, n, moment) or ())
+
+
+def _drain_node(
+    view: View,
+    command: Disruption,
+    node: Node,
+    claim: NodeClaim,
+    memory: Memory | None,
+    moment: Moment,
+) -> Step[Memory]:
     poll_at = moment.after(view.settings.timing.drain_poll_interval_s)
     if (effects := surge.announce(view, command, node, moment)) is not None:
         must_stop = _must_stop(view, command, node, moment)
@@ -76,11 +118,15 @@ def _drain(view: View, node: Node, memory: Memory | None, moment: Moment) -> Ste
 
 def _must_stop(view: View, command: Disruption, node: Node, moment: Moment) -> bool:
     """Check what the orchestrator checks, since it may be busy with a search."""
+    return _is_being_cancelled(view, command) or held_nodes.must_stop(view, command, node, moment)
+
+
+def _is_being_cancelled(view: View, command: Disruption) -> bool:
+    """Return whether a user has removed a node's taint, or a replacement is lost."""
     members = (m for m in view.nodes_in(command.name) if m.name not in command.status.excluded)
     if not all(m.has_disrupted_taint or ownership.is_being_removed(view, m) for m in members):
         return True
-    is_lost = bool(replacements.describe_lost(view, command))
-    return is_lost or held_nodes.must_stop(view, command, node, moment)
+    return bool(replacements.describe_lost(view, command))
 
 
 def _delete_claim(view: View, command: Disruption, node: Node, claim: NodeClaim) -> Step[Memory]:

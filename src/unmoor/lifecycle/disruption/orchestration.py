@@ -125,11 +125,12 @@ def reconcile(
     excluded_nodes = _excluded_marked_nodes(view, command)[:MAX_NODE_WRITES_PER_STEP]
     # Excluding nodes does not restart the validation wait of the others.
     ready_at = state.ready_at if isinstance(situation, ExcludingNodes) else None
-    uncordon_step = Step[Memory](
-        effects=tuple(_uncordon_node(node, command) for node in excluded_nodes),
-        memory=msgspec.structs.replace(state, ready_at=ready_at, writing_uids=()),
-    )
-    return join(uncordon_step, _reconcile_situation(view, command, situation, state, moment))
+    idle = msgspec.structs.replace(state, ready_at=ready_at, writing_uids=())
+    step = Step(effects=tuple(_uncordon_node(n, command) for n in excluded_nodes), memory=idle)
+    is_held = isinstance(situation, TemporarilyBlocked | AwaitingProvisioning)
+    if is_held and command.phase is DisruptionPhase.DELETING:
+        step = join(step, stall_marking.reconcile(view, command, idle, moment))
+    return join(step, _reconcile_situation(view, command, situation, state, moment))
 
 
 def _reconcile_situation(

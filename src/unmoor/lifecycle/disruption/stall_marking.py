@@ -13,10 +13,12 @@ from unmoor.lifecycle.disruption.phases import Memory
 from unmoor.lifecycle.effects import Patch, patch_if_unchanged
 from unmoor.lifecycle.step import Step, join, report_step
 from unmoor.model.config.settings import STALL_TIMEOUT
-from unmoor.model.disruption import Disruption, Stall
+from unmoor.model.disruption import Disruption, Stall, StallReason
 from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
+from unmoor.policy import ownership
 from unmoor.policy.disruption.health import stall, workload_recovery
+from unmoor.policy.orchestration import held_nodes
 
 
 def reconcile(view: View, command: Disruption, memory: Memory, moment: Moment) -> Step[Memory]:
@@ -35,13 +37,24 @@ def reconcile(view: View, command: Disruption, memory: Memory, moment: Moment) -
     if marked is None and moment.mono < due_at:
         return Step(memory=memory, wake_at=due_at)
     found = msgspec.structs.replace(
-        stall.diagnose(view, command, moment),
+        _find_held_node(view, command, moment) or stall.diagnose(view, command, moment),
         since=marked.since if marked else moment.wall,
         remaining=marked.remaining if marked else memory.fewest_remaining,
     )
     if marked is not None and (marked.reason, marked.blocker) == (found.reason, found.blocker):
         return join(Step(memory=memory), report_step(events.stalled_verdict(command, marked)))
     return Step(effects=(_patch(command, found, f"stalled: {found.message}"),), memory=memory)
+
+
+def _find_held_node(view: View, command: Disruption, moment: Moment) -> Stall | None:
+    """Name a hold for which a whole node waits, since its pods are then not the cause."""
+    remaining = stall.list_remaining_nodes(view, command)
+    nodes = [node for node in remaining if not ownership.is_being_removed(view, node)]
+    if not (held := held_nodes.check_drains(view, command, nodes, moment)):
+        return None
+    name, cause = held[0].subject.name, held[0].cause or held[0].message
+    message = f"the drain of node {name} waits: {cause}"
+    return Stall(reason=StallReason.NODE, blocker=name, message=message)
 
 
 def _patch(command: Disruption, stalled: Stall | None, cause: str) -> Patch:

@@ -11,7 +11,7 @@ from collections.abc import Sequence
 
 from unmoor.model.core.node import Node
 from unmoor.model.disruption import Disruption
-from unmoor.model.kinds import NODES, object_ref
+from unmoor.model.kinds import object_ref
 from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
 from unmoor.policy.disruption.holds import table
@@ -22,10 +22,6 @@ from unmoor.policy.disruption.workloads import held_drains
 from unmoor.policy.termination import surge
 from unmoor.policy.verdict import Hold, Verdict
 
-TRUSTED_S_PER_NODE = 0.005
-"""The checks at the start of a drain visit every node of the cluster. In a large one, the drains
-of a command rely on its validation for a few seconds, instead of repeating them hundreds of times.
-"""
 _NODE_RULES = tuple(rule for rule in table.RULES if rule.node)
 _CHECKED_FIRST = table.BREAKERS + table.select("ownership", "zone-outage")
 """These release a node even while it waits for something else, or is no candidate any more."""
@@ -70,14 +66,7 @@ def check_drains(
 
 def must_stop(view: View, command: Disruption, node: Node, moment: Moment) -> bool:
     """Like ``check_drains``, for the step of one node's drain."""
-    is_fresh = moment.is_recent(
-        command.status.phase_since, TRUSTED_S_PER_NODE * len(view.all(NODES))
-    )
-    has_begun = is_fresh or held_drains.has_begun(view, command, node)
-    ctx = HoldContext.for_command(
-        view, command, moment, Stage.EVICTION if has_begun else Stage.DRAIN_START
-    )
-    return _check_drain(ctx, command, node) is not None
+    return bool(check_drains(view, command, [node], moment))
 
 
 def find_pod_holds(view: View, command: Disruption, node: Node, moment: Moment) -> list[Hold]:
