@@ -14,7 +14,8 @@ from msgspec.structs import replace
 from unmoor.policy import workload_health
 from unmoor.policy.consolidation.verdicts import STRANDED_POD_REASONS
 from unmoor.policy.disruption.context import DisruptionContext
-from unmoor.policy.disruption.health import zone_outage
+from unmoor.policy.disruption.holds import outages
+from unmoor.policy.disruption.holds.types import HoldContext
 from unmoor.policy.disruption.types import RemovalRejection
 from unmoor.policy.verdict import Reason, Verdict
 
@@ -62,4 +63,5 @@ def _find_fault(
             f"{workload_health.STUCK_NODE_REMEDY}"
         )
         return RemovalRejection(Reason.DESTINATION_STUCK, message, {_DESTINATION: stuck[0]})
-    return zone_outage.explain_hold(ctx.outages)
+    hold = next(outages.check(HoldContext.for_pass(ctx)), None)
+    return RemovalRejection(hold.reason, hold.message) if hold else None

@@ -37,9 +37,7 @@ from unmoor.model.moment import HOUR, MINUTE, Moment, add_seconds, rfc3339, to_u
 from unmoor.model.requirement import RequirementError, Requirements
 from unmoor.model.state.snapshot import View
 from unmoor.policy.disruption.health.node_recovery import get_recovery_time, has_started
-from unmoor.policy.disruption.types import RemovalRejection
 from unmoor.policy.shutdown.status import is_announced_by_kubelet
-from unmoor.policy.verdict import Reason
 
 MIN_FAILED_NODES = 2
 CALM_S = 5 * MINUTE
@@ -149,15 +147,6 @@ def _check_record(
     )
     outage = Outage(zone, len(nodes), (), failed_at, min(ends), is_recorded=True)
     return outage if moment.wall < outage.until else None
-
-
-def explain_hold(outages: Mapping[str, Outage]) -> RemovalRejection | None:
-    """Return why nothing is consolidated, naming the zone that is expected back last."""
-    if not outages:
-        return None
-    last = max(outages.values(), key=lambda outage: outage.until)
-    evidence = {"zone": last.zone, "until": rfc3339(last.until)}
-    return RemovalRejection(Reason.ZONE_OUTAGE, f"{last.cause}; {last.remedy}", evidence)
 
 
 def find_replacement_zones(view: View, command: Disruption, zones: Collection[str]) -> list[str]:
