@@ -32,9 +32,27 @@ def close_window(harness):
     harness.server.patch(kinds.NAMESPACES.ref("default"), body)
 
 
-@pytest.mark.parametrize(("change", "text"), [(pause_cluster, "paused"), (close_window, "window")])
-def test_a_hold_stops_the_drain_after_its_first_eviction(tmp_path, change, text):
+def forbid_new_watches(harness):
+    """Allow only the watches that direct mode needed in 0.5.0."""
+    needed = {"Node", "Pod", "PodDisruptionBudget", "ReplicaSet", "StatefulSet"}
+    harness.forbidden |= {("watch", kind) for kind in kinds.KINDS.keys() - needed}
+
+
+def test_a_role_that_may_only_list_the_other_kinds_is_enough(tmp_path):
     async def scenario(harness):
+        forbid_new_watches(harness)
+
+        assert (await harness.states(), harness.nodes()) == (["done"], "a")
+
+    run_scenario(tmp_path, ApplyMode.DIRECT, scenario, ONE_BY_ONE)
+
+
+@pytest.mark.parametrize("may_watch", [True, False])
+@pytest.mark.parametrize(("change", "text"), [(pause_cluster, "paused"), (close_window, "window")])
+def test_a_hold_stops_the_drain_after_its_first_eviction(tmp_path, change, text, may_watch):
+    async def scenario(harness):
+        if not may_watch:
+            forbid_new_watches(harness)
         harness.hooks["terminating"] = lambda: change(harness)
 
         [result] = await harness.apply()

@@ -157,7 +157,7 @@ class NodeDrainer:
     def watch(self, resources: Iterable[Resource[Any]], snapshot: View, claim: NodeClaim) -> None:
         """Let ``abort_reason`` see all nodes, these kinds, the settings and the node's NodeClaim.
 
-        Call this before ``run``.
+        A kind that may only be listed is polled. Call this before ``run``.
         """
         name, namespace = snapshot.identity.settings_name, snapshot.identity.namespace
         self._also_watched = dict.fromkeys((NODES, *resources), Query())
@@ -230,6 +230,7 @@ class NodeDrainer:
         informer = Informer(
             api, self._store, clock, jitter=Random().random, report=self._on_watch_error
         )
+        informer.may_poll = {resource.kind for resource in self._also_watched}
         loop = ReconcileLoop(
             self._store,
             Interpreter(api, self._store, clock, cloud=None, recorder=self._ports.recorder),

@@ -52,6 +52,8 @@ RELIST_DELAY_S = 60.0
 """The delay from an event without a readable UID until the relist."""
 OPTIONAL_KIND_RETRY_S = 300.0
 """How often an optional kind that is not served is listed again."""
+POLL_INTERVAL_S = 1.0
+"""The pause between two lists of a kind that is polled because it may not be watched."""
 FORBIDDEN_GRACE_S = 60.0
 """A new 403 is retried like any other failure for this long. An API server that is starting answers
 403 until it has loaded the roles.
@@ -149,6 +151,9 @@ class Informer:
         self._allowed: set[str] = set()
         """The kinds that were listed or found missing, and have had no lasting 403 since."""
         self._forbidden_since: dict[str, float] = {}
+        self._polled: set[str] = set()
+        self.may_poll: set[str] = set()
+        """The kinds that are listed again and again if their watch is forbidden."""
         self.forbidden: set[str] = set()
         """The plurals of the required kinds whose last list or watch was forbidden."""
 
@@ -185,6 +190,8 @@ class Informer:
                 if isinstance(error, ApiError) and error.code == _NOT_FOUND and versions[1:]:
                     cursor, versions = _Cursor(), versions[1:]
                     continue
+                if cursor.version and self._start_polling(resource, error):
+                    continue
                 is_new = self._is_newly_forbidden(resource, error)
                 is_transient = is_new and resource.kind in self._allowed
                 cursor.failures += 1
@@ -208,6 +215,15 @@ class Informer:
             if cursor.failures and cursor.failures % MAX_WATCH_FAILURES == 0:
                 cursor.version = ""
             await self._back_off(cursor)
+
+    def _start_polling(self, resource: Resource[Any], error: PortError) -> bool:
+        """Return whether lists take the place of the watch that has failed with this error."""
+        is_forbidden = isinstance(error, ApiError) and error.code == _FORBIDDEN
+        if not is_forbidden or resource.kind not in self.may_poll:
+            return False
+        self._polled.add(resource.kind)
+        self._report(resource, f"{error}; listing them every {POLL_INTERVAL_S:g}s instead")
+        return True
 
     def _is_newly_forbidden(self, resource: Resource[Any], error: PortError) -> bool:
         """Return whether this is a 403, and the kind has had them only for a short time."""
@@ -251,6 +267,10 @@ class Informer:
             cursor.version = await self._list(resource, query)
             self._allowed.add(resource.kind)
             self._mark_synced(resource)
+        if resource.kind in self._polled:
+            cursor.version, cursor.failures = "", 0
+            await self._clock.sleep(POLL_INTERVAL_S)
+            return
         opened_at, before = self._clock.now().mono, cursor.version
         is_healthy = False
         self.forbidden.discard(resource.plural)
