@@ -1,4 +1,4 @@
-"""The PodGroups of three schedulers. Only the number of pods that a group needs is read."""
+"""The PodGroups of three schedulers. Only what makes a group a gang is read."""
 
 from __future__ import annotations
 
@@ -17,8 +17,8 @@ class CoschedulingPodGroup(Object):
     spec: MinMemberSpec = MinMemberSpec()
 
     @property
-    def min_members(self) -> int:
-        return self.spec.min_member
+    def is_gang(self) -> bool:
+        return self.spec.min_member > 1
 
 
 class VolcanoPodGroup(CoschedulingPodGroup):
@@ -37,10 +37,22 @@ class PodGroupSchedulingPolicy(Struct):
     gang: GangSchedulingPolicy | None = None
 
 
+class AllDisruptionMode(Struct):
+    """Marks a group whose pods can only be disrupted together."""
+
+
+class DisruptionMode(Struct):
+    """Without ``all``, each pod of the group can be disrupted by itself."""
+
+    all: AllDisruptionMode | None = None
+
+
 class PodGroupSpec(Struct):
     """The spec of Kubernetes' own PodGroup."""
 
     scheduling_policy: PodGroupSchedulingPolicy = PodGroupSchedulingPolicy()
+    disruption_mode: DisruptionMode | str | None = None
+    """In v1alpha2, this is ``Pod`` or ``PodGroup``."""
 
 
 class PodGroup(Object):
@@ -49,6 +61,8 @@ class PodGroup(Object):
     spec: PodGroupSpec = PodGroupSpec()
 
     @property
-    def min_members(self) -> int:
-        gang = self.spec.scheduling_policy.gang
-        return gang.min_count if gang else 1
+    def is_gang(self) -> bool:
+        gang, mode = self.spec.scheduling_policy.gang, self.spec.disruption_mode
+        if gang is not None and gang.min_count > 1:
+            return True
+        return mode.all is not None if isinstance(mode, DisruptionMode) else mode == "PodGroup"

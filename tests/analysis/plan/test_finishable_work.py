@@ -185,6 +185,11 @@ def test_no_method_waits_for_a_pod_on_a_node_that_is_down(due, status, since, is
     assert (["a"] in removed(items, "--wait=1m", "--mode=standalone")) == is_removed
 
 
+def native_group(version, count, mode):
+    policy = {"gang": {"minCount": count}}
+    return group(f"scheduling.k8s.io/{version}", schedulingPolicy=policy, disruptionMode=mode)
+
+
 def group(api_version, **spec):
     meta = {"name": "g", "namespace": "shop"}
     return {"apiVersion": api_version, "kind": "PodGroup", "metadata": meta, "spec": spec}
@@ -213,6 +218,11 @@ NATIVE = {"spec": {"schedulingGroup": {"podGroupName": "g"}}}
             group("scheduling.k8s.io/v1alpha2", schedulingPolicy={"gang": {"minCount": 2}}),
             True,
         ),
+        (NATIVE, native_group("v1beta1", 2, {"single": {}}), True),
+        (NATIVE, native_group("v1beta1", 1, {"single": {}}), False),
+        (NATIVE, native_group("v1beta1", 1, {"all": {}}), True),
+        (NATIVE, native_group("v1alpha2", 1, "Pod"), False),
+        (NATIVE, native_group("v1alpha2", 1, "PodGroup"), True),
     ],
 )
 def test_a_group_that_needs_one_pod_is_no_gang_even_in_an_anonymized_dump(mark, pod_group, is_gang):

@@ -48,7 +48,7 @@ def get_gang(view: View, pod: Pod) -> Gang | None:
     if (group := get_group(pod)) is None or group.key not in _POD_GROUP_KEYS:
         return group
     if (found := _find_pod_group(view, group)) is not None:
-        return group if found.min_members > 1 else None
+        return group if found.is_gang else None
     return None if _is_automatic_group_of_one(view, pod, group) else group
 
 

@@ -179,6 +179,7 @@ _KEPT_VALUES = {
     "namespace": {names.NODE_LEASES},
     "provisioningStrategy": {ACTIVE_CAPACITY},
     "apiGroup": {"apps"},
+    "disruptionMode": {"Pod", "PodGroup"},
     "schedulerName": {"default-scheduler"},
     "priorityClassName": {names.SYSTEM_CLUSTER_CRITICAL, names.SYSTEM_NODE_CRITICAL},
     "apiVersion": {resource.api_version for resource in INPUT_KINDS.values()}
