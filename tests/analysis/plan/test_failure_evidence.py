@@ -211,6 +211,63 @@ def test_drift_moves_replicas_that_land_together_and_says_that_they_go_down():
     assert "share the ReadWriteOnce claim data" in risks(command)["all-replicas"]
 
 
+@pytest.mark.parametrize(
+    ("items", "remedy"),
+    [
+        (sharing("ReadWriteOnce", "web-0", "web-1"), "give each pod its own claim"),
+        ([owner("web", 3, refusal=quota("3500m")), WEB, SECOND], "raise ResourceQuota shop/team"),
+        ([WEB, SECOND, unready("next-0", "spare", PULL, image="web:1")], "restore the image"),
+        (
+            [replica("db-0", "a", kind="Cluster"), unready("db-1", "spare", kind="Cluster")],
+            "annotate the workload's pods",
+        ),
+    ],
+    ids=["volume", "quota", "image", "custom-owner"],
+)
+def test_the_remedy_suits_the_cause(items, remedy):
+    assert remedy in explain(cluster(*items), "node/a")
+    assert remedy in find(cluster(*items), "pods-cannot-start")[0]["fix"]
+
+
+def test_a_volume_that_works_on_two_nodes_keeps_neither():
+    *items, third = sharing("ReadWriteOnce", "web-0", "web-1", "web-2")
+
+    assert not is_kept(*items, merge(third, {"spec": {"nodeName": "spare"}}))
+
+
+def test_the_last_pod_of_an_operators_stateful_set_stays():
+    parent = {"apiVersion": "x.io/v1", "kind": "Db", "name": "db", "uid": "db", "controller": True}
+    db = merge(owner("db", 2, "StatefulSet"), {"metadata": {"ownerReferences": [parent]}})
+
+    assert is_kept(db, replica("db-0", "a", kind="StatefulSet"))
+
+
+def test_a_pod_does_not_stay_for_its_own_crashes():
+    assert not is_kept(owner("web", 1), crashing("web-0", "a", run_s=1200))
+
+
+def test_a_pod_that_may_not_pull_shows_nothing_about_the_image():
+    failing = unready("next-0", "spare", "ErrImageNeverPull", image="web:1")
+
+    assert not is_kept(owner("web", 2), WEB, SECOND, failing)
+
+
+def test_two_revisions_of_one_deployment_do_not_blame_their_node():
+    pods = [unready(f"{name}-0", "spare", "ContainerCreating") for name in ("web", "next")]
+
+    assert find(cluster(*pods), "node-cannot-start-pods")
+    assert not find(cluster(*release("Deployment", 1), *pods), "node-cannot-start-pods")
+
+
+def test_an_opt_out_reaches_the_old_revision_of_a_stuck_release():
+    old, new = release("Deployment", 2)
+    new = merge(
+        new, {"metadata": {"creationTimestamp": after(minutes=-61), "annotations": OPT_OUT}}
+    )
+
+    assert not is_kept(old, new, WEB, unready("next-0", "spare", PULL))
+
+
 STANDBY = unready("web-1", "spare")
 
 
@@ -243,7 +300,7 @@ def test_a_job_can_opt_out():
     assert not is_kept(annotated(fragile, OPT_OUT), pod)
 
 
-def test_an_invalid_opt_out_is_reported_and_the_hold_agent_namesthe_right_value():
+def test_an_invalid_opt_out_is_reported_and_the_hold_names_the_right_value():
     items = cluster(owner("web", 2), annotated(WEB, {names.WORKLOAD_PROTECTION: "none"}), STANDBY)
 
     [finding] = find(items, "key-ignored")

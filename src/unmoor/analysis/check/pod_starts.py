@@ -21,11 +21,13 @@ def check_workloads(cluster: CheckContext) -> Iterator[Finding]:
     }
     for node in filter(None, map(view.node, sorted({p.node_name for p in cluster.evictable}))):
         sharing = serving_pods.find_sharing_volumes(node)
-        failures |= {kept.pod.key: kept.failure for kept in sharing}
+        failures |= {kept.pod.key: kept.failure for kept in sharing if kept.failure}
     groups = cluster.group_by_workload(pod for pod in cluster.evictable if pod.key in failures)
     for name, members in groups.items():
-        message = f"its pods would not come back after an eviction: {failures[members[0].key]}"
-        fix = f"make its new pods start, scale it down, or {workload_health.OPT_OUT_REMEDY}"
+        cause, remedy = failures[members[0].key]
+        message = f"its pods would not come back after an eviction: {cause}"
+        remedy = remedy or "make its new pods start, scale it down"
+        fix = f"{remedy}, or {workload_health.describe_opt_out(members[0])}"
         nodes = (pod.node_name for pod in members)
         yield cluster.make_finding("pods-cannot-start", name, message, fix, nodes)
 

@@ -14,7 +14,7 @@ restart, and change as soon as the cluster does.
 | a workload may decline all of this | ``opt_out`` |
 """
 
-from unmoor.policy.workload_health.opt_out import OPT_OUT_REMEDY, is_opted_out
+from unmoor.policy.workload_health.opt_out import OPT_OUT_REMEDY, describe_opt_out, is_opted_out
 from unmoor.policy.workload_health.pod_status import (
     CRASH_LOOP,
     MIN_FAILING_S,
@@ -42,6 +42,7 @@ from unmoor.policy.workload_health.shared_volumes import (
     list_shared_volumes,
 )
 from unmoor.policy.workload_health.start_failures import (
+    StartFailure,
     StartFailures,
     find_start_failure,
     is_starting,
@@ -65,12 +66,14 @@ __all__ = [
     "OPT_OUT_REMEDY",
     "START_MARGIN",
     "STUCK_NODE_REMEDY",
+    "StartFailure",
     "StartFailures",
     "StartTime",
     "StuckNodes",
     "Workload",
     "count_ready",
     "describe_failure",
+    "describe_opt_out",
     "describe_refusal",
     "describe_timeout",
     "find_claim_of_all_replicas",

@@ -16,6 +16,7 @@ from unmoor.model.moment import HOUR, MIN_TIME, Moment, add_seconds
 from unmoor.model.state.snapshot import View
 from unmoor.policy.workload_health.pod_status import (
     get_failed_at,
+    get_start_error,
     get_started_at,
     has_new_error,
 )
@@ -37,7 +38,9 @@ class ImagePulls:
         """Return a pod of any owner whose lasting failure to pull would recur for this one."""
         failing = (p for image in pod.images for p in self._view.pods_failing_to_pull(image))
         lasting = (other for other in failing if not has_new_error(other, self._moment))
-        alike = (other for other in lasting if self._pulls_like(pod, other))
+        # A pod with the pull policy Never has not asked the registry.
+        tried = (other for other in lasting if get_start_error(other) != "ErrImageNeverPull")
+        alike = (other for other in tried if self._pulls_like(pod, other))
         return next((other for other in alike if not self.is_disproved(other)), None)
 
     def is_disproved(self, failed: Pod) -> bool:

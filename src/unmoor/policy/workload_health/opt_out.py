@@ -15,11 +15,30 @@ def is_opted_out(view: View, pod: Pod) -> bool:
     """Return whether the pod, or else its workload, has opted out. An invalid value protects."""
     value = pod.metadata.annotations.get(names.WORKLOAD_PROTECTION)
     if value is None and (owner := _get_controller(view, pod)):
-        # A Deployment's annotations are copied to its ReplicaSet, but never removed from it. The
-        # copy has to do where Deployments are not watched.
-        parent = _get_controller(view, owner) if isinstance(owner, ReplicaSet) else None
-        value = (parent or owner).metadata.annotations.get(names.WORKLOAD_PROTECTION)
+        value = _read_owner(view, owner)
     return value is not None and spelling.fold(value) == names.FALSE
+
+
+def describe_opt_out(pod: Pod) -> str:
+    """Return the remedy. unmoor does not read custom owners, so their pods need the annotation."""
+    owner = pod.metadata.controller
+    is_read = owner is not None and owner.qualified_kind in kinds.KINDS
+    target = "the workload" if is_read else "the workload's pods"
+    return f"annotate {target} with {names.WORKLOAD_PROTECTION}=false"
+
+
+def _read_owner(view: View, owner: Object) -> str | None:
+    key, ref = names.WORKLOAD_PROTECTION, owner.metadata.controller
+    own = owner.metadata.annotations.get(key)
+    if ref is None or not isinstance(owner, ReplicaSet):
+        return own
+    if parent := _get_controller(view, owner):
+        return parent.metadata.annotations.get(key)
+    # The controller does not watch Deployments. Kubernetes copies their annotations, but only to
+    # the newest ReplicaSet, which in a stuck release is not the one that serves.
+    active = (revision for revision in view.replica_sets_owned_by(ref.uid) if revision.spec.desired)
+    newest = max(active, key=lambda revision: revision.created_at, default=owner)
+    return newest.metadata.annotations.get(key, own)
 
 
 def _get_controller(view: View, obj: Object) -> Object | None:

@@ -15,9 +15,7 @@ from unmoor.model.disruption import MovedOwner
 from unmoor.model.moment import Moment
 from unmoor.model.requirement import parse_int
 from unmoor.model.state.snapshot import View
-from unmoor.policy.workload_health.pod_status import (
-    keeps_crashing,
-)
+from unmoor.policy.workload_health.pod_status import keeps_crashing
 
 
 class Workload(msgspec.Struct, frozen=True):
@@ -144,10 +142,12 @@ def has_healthy_pods(view: View, pod: Pod) -> bool:
     if not isinstance(controller, ReplicaSet | StatefulSet):
         return view.count_pods_owned_by(owner.uid) > 1
     count = view.count_pods_owned_by(owner.uid)
+    if count < controller.spec.desired:
+        return False
     if count == 1 and (parent := controller.metadata.controller):
         # In a rollout, the other replicas belong to other ReplicaSets.
         return sum(rs.spec.desired for rs in view.replica_sets_owned_by(parent.uid)) <= 1
-    return count >= controller.spec.desired
+    return True
 
 
 def get_parent_replicas(view: View, pod: Pod) -> int | None:

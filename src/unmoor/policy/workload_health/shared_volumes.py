@@ -13,9 +13,7 @@ from unmoor.model import kinds, names
 from unmoor.model.core.label_selector import check_selector
 from unmoor.model.core.pod import Pod
 from unmoor.model.state.snapshot import View
-from unmoor.policy.workload_health.replicas import (
-    Workload,
-)
+from unmoor.policy.workload_health.replicas import Workload, is_serving
 
 
 class SharedVolume(NamedTuple):
@@ -41,7 +39,17 @@ def list_shared_volumes(view: View, node_name: str) -> Iterator[SharedVolume]:
         if not (pod.is_deleting or pod.is_terminal or pod.is_daemon_or_static or pod.is_unmanaged):
             for claim in list_single_node_claims(view, pod):
                 users.setdefault((pod.namespace, claim), []).append(pod)
-    return (SharedVolume(claim, pods) for (_, claim), pods in users.items() if len(pods) > 1)
+    for (_, claim), pods in users.items():
+        if len(pods) > 1 and not _works_elsewhere(view, claim, pods):
+            yield SharedVolume(claim, pods)
+
+
+def _works_elsewhere(view: View, claim: str, pods: Sequence[Pod]) -> bool:
+    """Some file systems ignore the access mode, which shows if replicas serve on two nodes."""
+    owners = dict.fromkeys((pod.metadata.controller or pod).uid for pod in pods if pod.is_ready)
+    siblings = (other for uid in owners for other in view.pods_owned_by(uid))
+    elsewhere = (p for p in siblings if p.node_name != pods[0].node_name and is_serving(view, p))
+    return any(claim in list_single_node_claims(view, other) for other in elsewhere)
 
 
 def list_single_node_claims(view: View, pod: Pod) -> list[str]:
@@ -58,12 +66,8 @@ def find_claim_of_all_replicas(view: View, pod: Pod, workload: Workload) -> str:
     for claim in list_single_node_claims(view, pod):
         pods = (p for uid in workload.controller_uids for p in view.pods_owned_by(uid))
         others = [other for other in pods if other.uid != pod.uid and not other.is_terminal]
-        # Some file systems ignore the access mode, which shows if a replica runs elsewhere.
-        if others and all(
-            claim in list_single_node_claims(view, other)
-            and (other.node_name == pod.node_name or not other.is_ready)
-            for other in others
-        ):
+        is_shared = others and all(claim in list_single_node_claims(view, p) for p in others)
+        if is_shared and all(p.node_name == pod.node_name or not p.is_ready for p in others):
             return claim
     return ""
 

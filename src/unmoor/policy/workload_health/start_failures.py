@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
+from typing import NamedTuple
 
 from unmoor.engine.pods.replacement import get_owner
 from unmoor.model.core.pod import Pod
@@ -18,25 +19,24 @@ from unmoor.policy.workload_health.pod_status import (
     get_start_error,
     has_failed_late,
     has_new_error,
+    keeps_crashing,
 )
 from unmoor.policy.workload_health.refusals import (
     describe_refusal,
     frees_quota,
+    get_quota_refusal,
     is_refused,
 )
-from unmoor.policy.workload_health.replicas import (
-    Workload,
-    get_parent_replicas,
-    list_replicas,
-)
-from unmoor.policy.workload_health.start_time import (
-    MAX_START_S,
-    get_start_limit_s,
-    get_start_time,
-)
-from unmoor.policy.workload_health.stuck_nodes import (
-    StuckNodes,
-)
+from unmoor.policy.workload_health.replicas import Workload, get_parent_replicas, list_replicas
+from unmoor.policy.workload_health.start_time import MAX_START_S, get_start_limit_s, get_start_time
+from unmoor.policy.workload_health.stuck_nodes import StuckNodes
+
+
+class StartFailure(NamedTuple):
+    """Why a pod's successor would not start. Without a ``remedy``, the workload is at fault."""
+
+    cause: str
+    remedy: str = ""
 
 
 def is_starting(view: View, pod: Pod, moment: Moment) -> bool:
@@ -54,7 +54,8 @@ def is_starting(view: View, pod: Pod, moment: Moment) -> bool:
 
 def find_start_failure(view: View, pod: Pod, moment: Moment) -> str:
     """Return what shows that the pod's successor would not become ready, or ""."""
-    return StartFailures(view, moment).find(pod)
+    failure = StartFailures(view, moment).find(pod)
+    return failure.cause if failure else ""
 
 
 class StartFailures:
@@ -64,30 +65,35 @@ class StartFailures:
         self._view, self._moment = view, moment
         self._nodes, self._pulls = StuckNodes(view, moment), ImagePulls(view, moment)
 
-    def find(self, pod: Pod, *, only_lasting: bool = False) -> str:
-        """Return what shows that the pod's successor would not become ready, or "".
+    def find(self, pod: Pod, *, only_lasting: bool = False) -> StartFailure | None:
+        """Return what shows that the pod's successor would not become ready.
 
         Except for its images, only the pod's direct owner is read. If a Deployment's rollout is
         stuck, the old ReplicaSet still replaces its own pods.
         """
         view, moment, owner = self._view, self._moment, pod.metadata.controller
         if owner is None or pod.is_daemon_or_static or pod.runs_to_completion:
-            return ""
-        controller, cause = get_owner(view, pod), ""
-        if isinstance(controller, ReplicaSet) and not frees_quota(view, controller, pod, moment):
-            cause = describe_refusal(view, controller)
+            return None
+        if refusal := _find_refusal(view, pod, moment):
+            return refusal
         suspects = (
             *view.unready_pods_owned_by(owner.uid),
             *view.restarted_pods_owned_by(owner.uid),
         )
         counted = [p for p in suspects if not (only_lasting and has_new_error(p, moment))]
-        if isinstance(controller, StatefulSet):
-            cause = _explain_no_pod(view, controller, pod, counted, moment)
+        if keeps_crashing(pod, moment):
+            # A successor that is ready between its crashes would be no worse than this pod.
+            counted = [p for p in counted if not p.is_ready]
+        cause = _describe_earlier_ordinal(view, pod, counted, moment)
         if cause := cause or self._describe_siblings(pod, owner.uid, counted):
-            return cause
+            return StartFailure(cause)
         if failed := self._pulls.find_failed(pod):
-            return f"pod {'/'.join(failed.key)} is in {get_start_error(failed)} for the same image"
-        return ""
+            name = "/".join(failed.key)
+            return StartFailure(
+                f"pod {name} is in {get_start_error(failed)} for the same image",
+                "restore the image or that pod's access to it",
+            )
+        return None
 
     def _describe_siblings(self, pod: Pod, owner_uid: str, suspects: Iterable[Pod]) -> str:
         view, moment = self._view, self._moment
@@ -105,13 +111,26 @@ class StartFailures:
         return failures[found.name] if found else ""
 
 
-def _explain_no_pod(
-    view: View, stateful_set: StatefulSet, pod: Pod, suspects: Iterable[Pod], moment: Moment
-) -> str:
-    """Say why a StatefulSet would not create the pod again, or return ""."""
+def _find_refusal(view: View, pod: Pod, moment: Moment) -> StartFailure | None:
+    owner = get_owner(view, pod)
+    if isinstance(owner, StatefulSet) and is_refused(view, owner, moment):
+        return StartFailure(
+            f"StatefulSet {'/'.join(owner.key)} does not create the pods that it lacks",
+            "fix the quota or admission error in its events, scale it down",
+        )
+    if not isinstance(owner, ReplicaSet) or not (cause := describe_refusal(view, owner)):
+        return None
+    if (refusal := get_quota_refusal(owner)) is None:
+        return StartFailure(cause)
+    remedy = f"raise ResourceQuota {pod.namespace}/{refusal.quota}, free some of it"
+    return None if frees_quota(view, owner, pod, moment) else StartFailure(cause, remedy)
+
+
+def _describe_earlier_ordinal(view: View, pod: Pod, suspects: Iterable[Pod], moment: Moment) -> str:
+    """Say which pod would keep a StatefulSet from creating this one again, or return ""."""
+    if not isinstance(stateful_set := get_owner(view, pod), StatefulSet):
+        return ""
     name = f"StatefulSet {'/'.join(stateful_set.key)}"
-    if is_refused(view, stateful_set, moment):
-        return f"{name} does not create the pods that it lacks"
     for earlier in (p for p in suspects if stateful_set.creates_first(p.name, pod.name)):
         if earlier.is_deleting or not earlier.node_name:
             is_late = moment.since_s(earlier.gone_by or earlier.created_at) >= MIN_FAILING_S

@@ -11,10 +11,7 @@ from unmoor.model.core.pod_spec import Container
 from unmoor.model.duration import format_duration
 from unmoor.model.moment import HOUR, MIN_TIME, MINUTE, to_utc
 from unmoor.model.state.snapshot import View
-from unmoor.policy.workload_health.pod_status import (
-    MIN_FAILING_S,
-    get_started_at,
-)
+from unmoor.policy.workload_health.pod_status import MIN_FAILING_S, get_started_at
 
 MAX_START_S = 2 * HOUR
 """No pod is given longer to start, whatever its probes allow."""
@@ -66,8 +63,9 @@ def measure_start_s(view: View, pod: Pod) -> float:
     """
     if not pod.is_ready or (ready_at := pod.ready_changed_at) is None:
         return 0.0
-    if any(status.restart_count for status in pod.status.container_statuses):
-        return 0.0
+    for status in pod.status.container_statuses + pod.status.init_container_statuses:
+        if status.restart_count and not status.state.terminated:
+            return 0.0
     start_s = (to_utc(ready_at) - get_started_at(pod)).total_seconds()
     if not 0 < start_s <= MAX_START_S:
         return 0.0

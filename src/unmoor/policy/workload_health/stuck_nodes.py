@@ -7,6 +7,7 @@ workload's own, so it counts only if the same thing works on another node.
 
 from __future__ import annotations
 
+from unmoor.engine.pods.replacement import get_owner
 from unmoor.model.core.pod import Pod
 from unmoor.model.formatting import format_names
 from unmoor.model.moment import Moment
@@ -24,12 +25,8 @@ from unmoor.policy.workload_health.pod_status import (
     has_failed_late,
     keeps_crashing,
 )
-from unmoor.policy.workload_health.replicas import (
-    is_reliable,
-)
-from unmoor.policy.workload_health.start_time import (
-    get_start_time,
-)
+from unmoor.policy.workload_health.replicas import is_reliable
+from unmoor.policy.workload_health.start_time import get_start_time
 
 MIN_STUCK_WORKLOADS = 2
 """If the new pods of this many workloads are stuck on one node, the node is the likely cause."""
@@ -80,7 +77,7 @@ class StuckNodes:
         """Return one pod of each workload that fails because of the node, if there are several."""
         if node_name not in self._evidence:
             pods = filter(self._counts_against_node, self._view.pods_on(node_name))
-            found = [*{_get_owner_uid(pod): pod for pod in pods}.values()]
+            found = [*{_get_workload_uid(self._view, pod): pod for pod in pods}.values()]
             self._evidence[node_name] = found if len(found) >= MIN_STUCK_WORKLOADS else []
         return self._evidence[node_name]
 
@@ -145,3 +142,10 @@ def _has_no_container(pod: Pod) -> bool:
 
 def _get_owner_uid(pod: Pod) -> str:
     return (pod.metadata.controller or pod).uid
+
+
+def _get_workload_uid(view: View, pod: Pod) -> str:
+    """The revisions of a Deployment, or the runs of a CronJob, may well fail for one reason."""
+    owner = get_owner(view, pod)
+    parent = owner.metadata.controller if owner else None
+    return parent.uid if parent else _get_owner_uid(pod)

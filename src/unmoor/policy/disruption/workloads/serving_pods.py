@@ -10,11 +10,12 @@ The same rules apply before a command and during its drain.
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Hashable, Iterable, Iterator, Mapping
 from functools import cached_property
 from itertools import filterfalse
 from typing import NamedTuple
 
+from unmoor.model import names
 from unmoor.model.config.settings import LAST_REPLICA_WAIT
 from unmoor.model.core.node import Node
 from unmoor.model.core.pod import Pod
@@ -28,7 +29,7 @@ from unmoor.policy.disruption.health import workload_recovery
 from unmoor.policy.disruption.types import RemovalRejection
 from unmoor.policy.termination import last_replica, surge_eligibility
 from unmoor.policy.verdict import EVENTUAL_METHODS, Method, Reason
-from unmoor.policy.workload_health import OPT_OUT_REMEDY, Workload
+from unmoor.policy.workload_health import StartFailure, Workload
 
 MEMORY_S = 4 * HOUR
 """For this long, a finished command is read for what it has shown about its workloads."""
@@ -42,14 +43,16 @@ class KeptPod(NamedTuple):
 
     pod: Pod
     workload: Workload
-    failure: str = ""
+    failure: StartFailure | None = None
     is_new: bool = False
 
     @property
     def remedy(self) -> str:
         if self.failure:
-            return f"fix {self.workload}, scale it down, or {OPT_OUT_REMEDY}"
-        return f"wait for the other pods, fix {self.workload}, or {OPT_OUT_REMEDY}"
+            fix = self.failure.remedy or f"fix {self.workload}, scale it down"
+        else:
+            fix = f"wait for the other pods, fix {self.workload}"
+        return f"{fix}, or {workload_health.describe_opt_out(self.pod)}"
 
     @property
     def rejection(self) -> RemovalRejection:
@@ -57,7 +60,8 @@ class KeptPod(NamedTuple):
         evidence = {"pod": name, "owner": str(self.workload)}
         if self.failure:
             message = (
-                f"pod {name} would not come back after an eviction: {self.failure}; {self.remedy}"
+                f"pod {name} would not come back after an eviction: {self.failure.cause}; "
+                f"{self.remedy}"
             )
             return RemovalRejection(Reason.PODS_CANNOT_START, message, evidence)
         message = (
@@ -77,7 +81,7 @@ class ServingPods:
         """With the view's ``pods_by_node``, it is faster if most nodes are queried."""
         self._view, self._moment, self._pods_by_node = view, moment, pods_by_node
         self._is_complete: dict[str, bool] = {}
-        self._failures: dict[tuple[str, str, bool], str] = {}
+        self._failures: dict[Hashable, StartFailure | None] = {}
         self._start_failures = workload_health.StartFailures(view, moment)
 
     def find_kept(self, node: Node, node_pods: Iterable[Pod], method: str) -> Iterator[KeptPod]:
@@ -87,8 +91,8 @@ class ServingPods:
         for pod, workload in self._list_at_risk(node, node_pods, method):
             if failure := self.get_failure(pod):
                 yield KeptPod(pod, workload, failure, not self.get_failure(pod, only_lasting=True))
-            elif failure := self._find_moved_unready(pod):
-                yield KeptPod(pod, workload, failure)
+            elif cause := self._find_moved_unready(pod):
+                yield KeptPod(pod, workload, StartFailure(cause))
             elif self._is_last(pod, workload, self._list_lost(workload), method) and not (
                 method in EVENTUAL_METHODS
                 and (self._expects_replica(workload) or may_take_last(view, pod, workload, method))
@@ -107,12 +111,18 @@ class ServingPods:
             ):
                 yield KeptPod(pod, workload)
 
-    def get_failure(self, pod: Pod, *, only_lasting: bool = False) -> str:
-        """Return ``workload_health.find_start_failure``, which is quick for a healthy owner."""
+    def get_failure(self, pod: Pod, *, only_lasting: bool = False) -> StartFailure | None:
+        """Return the result of ``StartFailures.find``, quickly if the owner is healthy."""
         if (owner := pod.metadata.controller) is None or self._has_all_replicas(pod):
-            return ""
-        # The successor of a StatefulSet's pod also depends on its ordinal.
-        key = (owner.uid, pod.name if owner.kind == "StatefulSet" else "", only_lasting)
+            return None
+        # Replicas differ in their ordinal, in the platform of their image, and in their crashes.
+        ordinal, node = (
+            pod.name if owner.kind == "StatefulSet" else "",
+            self._view.node(pod.node_name),
+        )
+        arch = node.metadata.labels.get(names.ARCH) if node else None
+        is_crashing = workload_health.keeps_crashing(pod, self._moment)
+        key = (owner.uid, ordinal, arch, is_crashing, only_lasting)
         if key not in self._failures:
             self._failures[key] = self._start_failures.find(pod, only_lasting=only_lasting)
         return self._failures[key]
@@ -134,9 +144,10 @@ class ServingPods:
                 may_be_down = method in EVENTUAL_METHODS or not workload.has_several_replicas(view)
                 if not (is_together and may_be_down):
                     other = next(other for other in shared.pods if other is not pod)
-                    failure = (
+                    failure = StartFailure(
                         f"it shares the ReadWriteOnce volume of claim {shared.claim} with pod "
-                        f"{'/'.join(other.key)}, and only one node can attach it"
+                        f"{'/'.join(other.key)}, and only one node can attach it",
+                        "give each pod its own claim, use a ReadWriteMany volume",
                     )
                     yield KeptPod(pod, workload, failure)
 
