@@ -2,23 +2,27 @@
 
 from __future__ import annotations
 
+import json
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Any
 
 from unmoor.lifecycle import conditions, instance_status
-from unmoor.lifecycle.effects import MetricSample, Patch, publish_all
-from unmoor.lifecycle.step import Step
+from unmoor.lifecycle.effects import MetricSample, Patch, patch_if_unchanged, publish_all
+from unmoor.lifecycle.step import Step, join
+from unmoor.model import names
 from unmoor.model.cloudprovider.interruption import instance_id
 from unmoor.model.cloudprovider.types import CloudInstance, InstanceState
 from unmoor.model.karpenter.node_claim import CLAIM_INSTANCE_TERMINATING
-from unmoor.model.kinds import object_ref
-from unmoor.model.moment import Moment
+from unmoor.model.karpenter.node_pool import NodePool
+from unmoor.model.kinds import NODE_POOLS, object_ref
+from unmoor.model.moment import Moment, rfc3339
 from unmoor.model.state.snapshot import View
 from unmoor.policy.ownership import is_managed_node_claim
 from unmoor.policy.termination import stuck_instances
 from unmoor.policy.verdict import Verdict
 
 MAX_EVENTS_PER_STEP = 20
+MAX_RECORDED_INSTANCES = 100
 
 
 def mark_terminating(view: View, provider_id: str, moment: Moment) -> tuple[Patch, ...]:
@@ -58,16 +62,33 @@ def report_stuck_instances(
     view: View, listed: Iterable[CloudInstance], first_seen: Mapping[str, Moment], moment: Moment
 ) -> Step[Any]:
     """Report from the cloud's list, since standalone mode may not keep a claim until the end."""
-    verdicts = []
+    pools = view.sorted(NODE_POOLS)
+    recorded = {key: at for pool in pools for key, at in stuck_instances.read_record(pool).items()}
+    verdicts, records = [], {pool.name: dict[str, str]() for pool in pools}
     for instance in listed:
         provider_id = instance.provider_id
-        since = first_seen.get(provider_id)
-        is_stuck = since and moment.mono >= since.after(stuck_instances.STUCK_AFTER_S)
-        if since and is_stuck and not view.has_node_claim_for(provider_id):
+        if (seen := first_seen.get(provider_id)) is None or view.has_node_claim_for(provider_id):
+            continue
+        if provider_id in recorded or moment.mono >= seen.after(stuck_instances.STUCK_AFTER_S):
+            since = recorded.get(provider_id, seen.wall)
             subject = view.claim_ref(instance.node_claim or instance_id(provider_id))
-            stuck = stuck_instances.describe_instance(provider_id, since.wall)
-            verdicts.append(stuck.to_verdict(subject))
-    return _report(verdicts, "cloud")
+            verdicts.append(
+                stuck_instances.describe_instance(provider_id, since).to_verdict(subject)
+            )
+            if pools:  # If its own pool is gone, any other one keeps the record.
+                own = view.node_pool(instance.labels.get(names.NODE_POOL, "")) or pools[0]
+                records[own.name][provider_id] = rfc3339(since)
+    patches = (_record(pool, records[pool.name]) for pool in pools)
+    return join(_report(verdicts, "cloud"), Step(effects=tuple(filter(None, patches))))
+
+
+def _record(pool: NodePool, stuck: Mapping[str, str]) -> Patch | None:
+    """Annotate the pool with its stuck instances, since reports do not list those of the cloud."""
+    text = json.dumps(dict(sorted(stuck.items())[:MAX_RECORDED_INSTANCES])) if stuck else None
+    if text == pool.metadata.annotations.get(names.STUCK_INSTANCES):
+        return None
+    body = {"metadata": {"annotations": {names.STUCK_INSTANCES: text}}}
+    return patch_if_unchanged(pool, body, cause="recording the instances that do not terminate")
 
 
 def _report(verdicts: Sequence[Verdict], source: str) -> Step[Any]:

@@ -131,6 +131,7 @@ STATE_KEYS = (
     KeySpec(names.OBSERVED, _COMMAND, "The command was recorded, but not run.", _LABEL),
     KeySpec(names.OBSERVER, _COMMAND, "A process with `--observe` recorded the command.", _LABEL),
     KeySpec(names.PLAN, _COMMAND, "It is the digest of the plan that `unmoor apply` runs."),
+    KeySpec(names.STUCK_INSTANCES, POOL, "It lists instances that do not finish terminating."),
     KeySpec(names.ALERT_STATUS, ("ConfigMap",), "It has the last result of the alert query."),
     KeySpec(names.MODE, ("Lease",), "It names the mode in which the controller runs."),
     KeySpec(names.PRICE_SOURCE, ("Lease",), "It names the source of the controller's prices."),

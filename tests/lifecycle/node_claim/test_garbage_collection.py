@@ -26,6 +26,8 @@ from tests.support.lifecycle.reconcilers import (
     MACHINE,
     TERMINATION,
 )
+from unmoor.analysis.check.runner import run_checks
+from unmoor.lifecycle import gone_nodes
 from unmoor.lifecycle.effects import Delete, Evict, MarkUnavailable, Observe, Patch, Terminate
 from unmoor.model import names
 from unmoor.model.cloudprovider.types import InstanceState
@@ -453,3 +455,26 @@ def test_failed_termination_of_orphaned_instance_is_retried() -> None:
     env.run(GARBAGE_COLLECTION, for_s=12)
 
     assert 2 <= len(env.effects_by_type(Terminate)) <= 4
+
+
+@pytest.mark.parametrize("annotations", [{}, {names.STUCK_INSTANCES: "[malformed"}])
+def test_check_reports_a_stuck_instance_without_a_claim_until_it_has_terminated(annotations):
+    pool = builders.replace_fields(builders.node_pool(), metadata__annotations=annotations)
+    stuck = instance(state=InstanceState.SHUTTING_DOWN)
+
+    def check(listed, first_seen_s):
+        nonlocal pool
+        now = builders.moment()
+        seen = gone_nodes.track_instances(listed, {}, builders.moment(first_seen_s))
+        step = gone_nodes.report_stuck_instances(builders.make_view(pool), listed, seen, now)
+        for patch in (effect for effect in step.effects if isinstance(effect, Patch)):
+            written = {k: v for k, v in patch.body["metadata"]["annotations"].items() if v}
+            pool = builders.replace_fields(pool, metadata__annotations=written)
+        findings = run_checks(builders.make_view(pool), now)
+        return [f.why for f in findings if f.rule == "instance-stuck-terminating"]
+
+    assert check([stuck], -60) == []
+    [cause] = check([stuck], -1300)
+    assert stuck.provider_id in cause
+    assert check([stuck], 0) == [cause], "a restart must not forget it"
+    assert check([], 0) == []

@@ -10,7 +10,7 @@ from tests.support.e2e.karpenter import deployment, node_pool
 from tests.support.scenarios.virtual_cluster import FAST_DELAYS
 from unmoor.cloud.catalog.instance_types import ec2_types
 from unmoor.cloud.simulated.provider import SimulatedCloud
-from unmoor.model import handover, kinds
+from unmoor.model import handover, kinds, names
 from unmoor.runtime.operator import OperatorOptions
 from unmoor.sim.apiserver import ServerFeatures
 from unmoor.sim.environment import ControllerProcess, Environment
@@ -150,6 +150,9 @@ def test_an_instance_that_does_not_terminate_gives_one_warning_and_sets_the_gaug
                 if e["type"] == "Warning" and e["reason"] != "FailedScheduling"
             }
             assert "has been shutting down since" in warning
+            assert (names.STUCK_INSTANCES in env.server.get(POOL)["metadata"]["annotations"]) is (
+                mode == "standalone"
+            )
             await env.clock.sleep(300)
             assert count_stuck() == 0
 

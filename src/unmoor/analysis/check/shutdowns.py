@@ -128,6 +128,9 @@ def check_terminations(cluster: CheckContext) -> Iterator[Finding]:
     for claim, stuck in stuck_instances.find_stuck(cluster.view, cluster.moment):
         ref = f"{claim.terms.claim_kind.lower()}/{claim.name}"
         yield cluster.make_finding("instance-stuck-terminating", ref, stuck.cause, stuck.remedy)
+    for pool, stuck in stuck_instances.find_recorded(cluster.view):
+        ref = pool.terms.format_ref(pool.name)
+        yield cluster.make_finding("instance-stuck-terminating", ref, stuck.cause, stuck.remedy)
 
 
 def _get_stale_taint_time(cluster: CheckContext, node: Node) -> datetime | None:

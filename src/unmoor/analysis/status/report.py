@@ -83,7 +83,10 @@ def _list_node_problems(ctx: FocusedContext, owned: Sequence[NodePool]) -> Itera
     for name, evidence in workload_health.StuckNodes(view, moment).find_all().items():
         cause = f"node {name} is Ready, but {evidence}"
         yield SetupProblem("node", cause, workload_health.STUCK_NODE_REMEDY)
-    for _, stuck in stuck_instances.find_stuck(view, moment):
+    for _, stuck in (
+        *stuck_instances.find_stuck(view, moment),
+        *stuck_instances.find_recorded(view),
+    ):
         yield SetupProblem("termination", stuck.cause, stuck.remedy)
 
 

@@ -9,10 +9,14 @@ from collections.abc import Iterator
 from datetime import datetime
 from typing import NamedTuple
 
+import msgspec
+
 from unmoor.model import names
 from unmoor.model.core.meta import Ref
 from unmoor.model.karpenter.node_claim import CLAIM_INSTANCE_TERMINATING, NodeClaim
-from unmoor.model.moment import MINUTE, Moment, rfc3339
+from unmoor.model.karpenter.node_pool import NodePool
+from unmoor.model.kinds import NODE_POOLS
+from unmoor.model.moment import MINUTE, Moment, rfc3339, to_utc
 from unmoor.model.state.snapshot import View
 from unmoor.policy.modes import STANDALONE, get_mode
 from unmoor.policy.verdict import Method, Reason, Verdict
@@ -42,6 +46,22 @@ def find_stuck(view: View, moment: Moment) -> Iterator[tuple[NodeClaim, StuckTer
     for claim in view.gone_node_claims():
         if stuck := check_claim(view, claim, moment):
             yield claim, stuck
+
+
+def read_record(pool: NodePool) -> dict[str, datetime]:
+    """Return the stuck instances without a NodeClaim, as standalone mode has recorded them."""
+    try:
+        text = pool.metadata.annotations.get(names.STUCK_INSTANCES, "{}")
+        record = msgspec.json.decode(text, type=dict[str, datetime])
+        return {provider_id: to_utc(since) for provider_id, since in record.items()}
+    except (msgspec.MsgspecError, UnicodeError, OverflowError):
+        return {}
+
+
+def find_recorded(view: View) -> Iterator[tuple[NodePool, StuckTermination]]:
+    for pool in view.sorted(NODE_POOLS):
+        for provider_id, since in read_record(pool).items():
+            yield pool, describe_instance(provider_id, since)
 
 
 def check_claim(view: View, claim: NodeClaim, moment: Moment) -> StuckTermination | None:
