@@ -5,6 +5,7 @@ import pytest
 from tests.support import builders
 from tests.support.builders import at, moment
 from tests.support.policy.hold_stages import StagedCluster
+from tests.support.sim.beside import in_virtual_time
 from unmoor.lifecycle import effects
 from unmoor.lifecycle.beside import drain
 from unmoor.lifecycle.disruption import orchestration
@@ -12,6 +13,7 @@ from unmoor.model import names
 from unmoor.model.config.settings import CONFIG_MAP_NAME
 from unmoor.model.core import taint
 from unmoor.model.disruption import DisruptionPhase
+from unmoor.model.kinds import NODES
 from unmoor.policy.disruption.health.alerts import AlertStatus
 from unmoor.policy.karpenter_lease import LEASE_NAME
 
@@ -81,3 +83,15 @@ def test_a_hold_on_the_whole_node_marks_its_drain_as_stalled():
     [patch] = (effect for effect in step.effects if isinstance(effect, effects.Patch))
     assert patch.body["status"]["stalled"]["blocker"] == name
     assert "Lease" in patch.body["status"]["stalled"]["message"]
+
+
+@in_virtual_time
+async def test_a_large_command_removes_all_its_nodes(cluster):
+    cluster.add_pool()
+    for index in range(MANY):
+        cluster.add_node(f"n{index}")
+    await cluster.start()
+
+    await cluster.until(lambda: cluster.phases() == ["Succeeded"])
+
+    assert not cluster.get_names(NODES)
