@@ -5,6 +5,7 @@ import json
 import msgspec
 import pytest
 
+from tests.support import builders
 from tests.support.app.kubectl_dumps import encode_list, first_command, obj, pod, read_inventory
 from tests.support.app.rollouts import node_class, rolled_pool
 from tests.support.app.running_work import after
@@ -17,6 +18,13 @@ from unmoor.analysis.plan.schema import PlanDocument
 from unmoor.model import names
 from unmoor.model.cloudprovider.catalog_gaps import parse_type_name
 from unmoor.model.cloudprovider.pricing import PriceBook
+from unmoor.model.disruption import (
+    CHOSEN_BY_KARPENTER,
+    DisruptionPhase,
+    ExclusionReason,
+    NodeExclusion,
+    ReplacementSpec,
+)
 from unmoor.model.kinds import DISRUPTIONS, NODES, PODS
 from unmoor.policy.disruption.context import DisruptionContext
 from unmoor.snapshot.instance_types import PriceSource
@@ -29,6 +37,13 @@ REPLACED = "drift/replace a"
 
 def drifted(*pools, **pod_spec):
     return [*pools, node_class(), *member("a", "Drifted"), pod("p", "a", cpu="7", **pod_spec)]
+
+
+def overdue(**pod_spec):
+    types = requirement(names.INSTANCE_TYPE, "m5.large", "r99g.2xlarge")
+    pool = rolled_pool(requirements=[types], annotations={names.REPAIR: "[]"})
+    marks = {names.STATUS_CHECK_FAILED: after(hours=-1), names.WAITING_SINCE: after(hours=-73)}
+    return [pool, node_class(), *member("a", annotations=marks), pod("p", "a", cpu="7", **pod_spec)]
 
 
 def with_types(*type_names):
@@ -71,12 +86,39 @@ def test_karpenter_chooses_only_where_an_unknown_type_could_help(items, command)
     ("selector", "command"), [({}, "repair/replace a"), ({"team": "a"}, "repair/delete a")]
 )
 def test_an_unknown_type_is_tried_after_the_maximum_wait_if_it_could_help(selector, command):
-    types = requirement(names.INSTANCE_TYPE, "m5.large", "r99g.2xlarge")
-    pool = rolled_pool(requirements=[types], annotations={names.REPAIR: "[]"})
-    overdue = {names.STATUS_CHECK_FAILED: after(hours=-1), names.WAITING_SINCE: after(hours=-73)}
-    node = [*member("a", annotations=overdue), pod("p", "a", cpu="7", nodeSelector=selector)]
+    assert first_command(load(overdue(nodeSelector=selector))) == command
 
-    assert first_command(load([pool, node_class(), *node])) == command
+
+@pytest.mark.parametrize(
+    ("is_shortage", "backoffs", "action"),
+    [(True, 0.9, "replace"), (True, 1.1, "delete"), (False, 0.9, "delete")],
+)
+def test_an_overdue_node_tries_again_for_a_while_after_a_capacity_error(
+    is_shortage, backoffs, action
+):
+    snapshot = load(overdue())
+    view, failed = snapshot.store, NodeExclusion(ExclusionReason.REPLACEMENT_FAILED)
+    command = builders.disruption(
+        method="repair",
+        phase=DisruptionPhase.CANCELLED,
+        finished_at=snapshot.moment.plus(
+            -backoffs * view.settings.timing.max_replacement_backoff_s
+        ),
+        excluded={"a": failed},
+        insufficient_capacity=is_shortage,
+    )
+    replacement = ReplacementSpec(name="new", node_pool="main", price_book=CHOSEN_BY_KARPENTER)
+    view.put(DISRUPTIONS, builders.replace_fields(command, spec__replacements=(replacement,)))
+
+    assert first_command(snapshot) == f"repair/{action} a"
+
+
+def test_without_karpenters_prices_an_unknown_family_is_only_a_warning():
+    snapshot = load(drifted(NEW_POOL))
+
+    rules = {finding.rule for finding in run_checks(snapshot.store, snapshot.moment)}
+
+    assert rules & {"instance-types-unknown", "provisioner-unusable"} == {"instance-types-unknown"}
 
 
 def test_standalone_mode_has_no_karpenter_to_choose():

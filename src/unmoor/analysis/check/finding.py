@@ -96,6 +96,7 @@ RULES: Mapping[str, tuple[Severity, str]] = {
     "template-decides-size": (Severity.INFO, "these nodes may stay, or be replaced by larger ones"),
     "daemonset-does-not-fit": (Severity.ERROR, "nodes run without it, or cannot be launched"),
     "provisioner-unusable": (Severity.ERROR, "it launches no nodes, not even replacements"),
+    "instance-types-unknown": (Severity.WARNING, "it launches no nodes if no such type exists"),
     "manifest-invalid": (Severity.ERROR, "the manifest is rejected, or the value has no effect"),
     "value-unknown": (Severity.WARNING, "unmoor does not apply the value as Karpenter does"),
     "protection-ignored": (Severity.ERROR, "it protects nothing"),

@@ -161,9 +161,14 @@ def check_launchable(cluster: CheckContext) -> Iterator[Finding]:
     for template in _list_templates(cluster):
         name = template.terms.format_ref(template.node_pool)
         is_unusable = template.problem and not template.is_config_valid
-        if is_unusable and not unknown_types.has_priced_types(cluster.ctx, template.node_pool):
-            has_gap = unknown_types.describe_gap(cluster.ctx, template.node_pool)
-            impact = "it launches no nodes, unless Karpenter knows such a type" if has_gap else ""
+        gap = unknown_types.describe_gap(cluster.ctx, template.node_pool) if is_unusable else ""
+        if gap and unknown_types.may_have_newer_types(cluster.ctx, template.node_pool):
+            if not unknown_types.has_priced_types(cluster.ctx, template.node_pool):
+                yield cluster.make_finding(
+                    "instance-types-unknown", name, gap, unknown_types.REMEDY
+                )
+        elif is_unusable:
+            impact = "it launches no nodes, unless Karpenter knows such a type" if gap else ""
             fix = template.remedy or (
                 f"correct {template.terms.requirements}; if the instance types exist, add them "
                 "with --prices"

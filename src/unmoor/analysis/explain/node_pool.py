@@ -174,7 +174,7 @@ def _launch_gates(ctx: DisruptionContext, pool: NodePool) -> Iterator[GateCheck]
             "deletion", GateResult.REFUSE, message, since=pool.metadata.deletion_timestamp
         )
         return
-    is_unusable = template.problem and not unknown_types.has_priced_types(ctx, pool.name)
+    is_unusable = template.problem and not unknown_types.may_have_newer_types(ctx, pool.name)
     known = template.problem or f"{pluralize(len(template.types), 'type')} allowed and available"
     gap = unknown_types.describe_gap(ctx, pool.name)
     yield GateCheck(

@@ -8,7 +8,7 @@ of a list of types.
 
 The placeholder only justifies a launch. No pod is evicted before validation has found room for all
 of them on the real node, whose type is known from then on. The exception is an unhealthy node
-whose wait is over, which goes without room once such a launch has been tried.
+whose wait is over, which goes without room once such launches have failed.
 """
 
 from __future__ import annotations
@@ -42,7 +42,7 @@ from unmoor.model.cloudprovider.pricing import CAPACITY_TYPES
 from unmoor.model.cloudprovider.types import InstanceType, Offering
 from unmoor.model.core.meta import Key
 from unmoor.model.core.pod import Pod
-from unmoor.model.disruption import CHOSEN_BY_KARPENTER, ReplacementSpec
+from unmoor.model.disruption import CHOSEN_BY_KARPENTER, Disruption, ReplacementSpec
 from unmoor.model.formatting import format_names
 from unmoor.model.karpenter.api import Origin
 from unmoor.model.karpenter.node_pool import NodePool, node_requirements, validate
@@ -62,6 +62,7 @@ REMEDY = (
     "check the pool's requirements for a typo; if the types exist, upgrade unmoor, or add them "
     "with --cloud aws or --prices"
 )
+_NAME_KEYS = (names.INSTANCE_TYPE, names.INSTANCE_FAMILY, names.INSTANCE_GENERATION)
 _PLATFORM_KEYS = (names.ARCH, names.OS, names.REGION, names.WINDOWS_BUILD)
 
 
@@ -109,6 +110,10 @@ class _PoolGaps:
             return ""
         return "no instance type in unmoor's catalog meets its requirements"
 
+    def names_only_unknown_types(self) -> bool:
+        named = Requirements.all_of(req for req in self.requirements if req.key in _NAME_KEYS)
+        return not filter_compatible(self._listed, named)
+
     def needs_unknown_type(self, pod: PodInfo) -> bool:
         """Return whether the pod fits on none of the known types, but may fit on another."""
         options = (self.requirements.intersection(option) for option in pod.alternatives)
@@ -155,6 +160,14 @@ def has_priced_types(ctx: DisruptionContext, pool_name: str) -> bool:
     return bool(gaps and not gaps.has_listed_type and gaps.catalog.list_allowed(gaps.requirements))
 
 
+def may_have_newer_types(ctx: DisruptionContext, pool_name: str) -> bool:
+    """Return whether such a pool has priced types, or names a new type, family or generation."""
+    if not describe_gap(ctx, pool_name):
+        return False
+    gaps = ctx.get_cached(_list_pools)[pool_name]
+    return has_priced_types(ctx, pool_name) or gaps.names_only_unknown_types()
+
+
 def may_fit(ctx: DisruptionContext, node_name: str, key: Key) -> bool:
     """Return whether an unknown type may take this pod of the node, without a simulation."""
     pods = (p for p in ctx.required_simulation.get_displaced_pods(node_name) if p.key == key)
@@ -188,13 +201,10 @@ def with_placeholders(ctx: DisruptionContext, node_names: Sequence[str]) -> Disr
 def _restore_overdue_pods(
     ctx: DisruptionContext, node_names: Sequence[str]
 ) -> SchedulingSimulation | None:
-    """Return a simulation with the left-out pods that an unknown type may take, if there are any.
-
-    After a failed attempt they stay left out, or the node's wait would never end.
-    """
+    """Return a simulation with the left-out pods that an unknown type may take, if any."""
     overdue = ctx.overdue_nodes.intersection(node_names)
     keys = {key for name in overdue for key in ctx.find_unschedulable(name)}
-    if not keys or _count_failures(ctx, node_names) or not (full := ctx.build_simulation(keys)):
+    if not (keys and _may_retry(ctx, node_names)) or not (full := ctx.build_simulation(keys)):
         return None
     pods = (pod for name in overdue for pod in full.get_displaced_pods(name) if pod.key in keys)
     kept = [pod.key for pod in pods if _find_pools(ctx, node_names, [pod])]
@@ -214,7 +224,7 @@ def _add_placeholders(
     if not (pools := _find_pools(ctx, node_names, pods)):
         return None
     infos = [[build_required_pod_info(pod, ctx.view) for pod in own] for own in by_node]
-    parts = 2 ** min(_count_failures(ctx, node_names), MAX_HALVINGS)
+    parts = 2 ** min(len(_list_failures(ctx, node_names)), MAX_HALVINGS)
     size = resources.max_resources(*(_get_size(own, parts) for own in infos))
     ordered = sorted((i for own in infos for i in own), key=lambda i: i.pod.key not in stranded)
     for pool in pools:
@@ -233,13 +243,28 @@ def for_replacements(
     return with_placeholders(ctx, node_names) if has_unknown else ctx
 
 
-def _count_failures(ctx: DisruptionContext, node_names: Sequence[str]) -> int:
-    return sum(
-        is_recent_failure(command.status.finished_at, ctx.view.settings.timing, ctx.moment)
+def _list_failures(ctx: DisruptionContext, node_names: Sequence[str]) -> list[Disruption]:
+    return [
+        command
         for command in ctx.view.all(DISRUPTIONS).values()
         if command.status.finished_at and (command.unreplaced_uids or command.failed_validation)
         if any(replacement.has_unknown_type for replacement in command.spec.replacements)
         if any(node.name in node_names for node in command.spec.nodes)
+        if is_recent_failure(command.status.finished_at, ctx.view.settings.timing, ctx.moment)
+    ]
+
+
+def _may_retry(ctx: DisruptionContext, node_names: Sequence[str]) -> bool:
+    """Return whether an overdue node gets a launch, instead of going without room for its pods.
+
+    Capacity may return, or exist in a smaller type. But the node's wait must end, so the attempts
+    stop after the longest backoff. Their first failure is still on record by then.
+    """
+    limit_s = ctx.view.settings.timing.max_replacement_backoff_s
+    failures = [command.status for command in _list_failures(ctx, node_names)]
+    return len(failures) <= MAX_HALVINGS and all(
+        status.insufficient_capacity and ctx.moment.is_recent(status.finished_at, limit_s)
+        for status in failures
     )
 
 
