@@ -104,6 +104,21 @@ tests:
               summary: The termination of an instance does not finish.
               runbook: docs/operate/monitoring.md#unmoorinstancestuckterminating
       - {alertname: UnmoorInstanceStuckTerminating, eval_time: 12m}
+  - name: nodes that will expire alert until their pool has enough time
+    interval: 1m
+    input_series:
+      - {series: 'unmoor_leader{job="unmoor", instance="a"}', values: "1x30"}
+      - {series: 'unmoor_nodes_expiring_unreplaced{job="unmoor", instance="a", provisioner="shop"}', values: "4x20 stale"}
+    alert_rule_test:
+      - {alertname: UnmoorNodesExpireUnreplaced, eval_time: 14m}
+      - alertname: UnmoorNodesExpireUnreplaced
+        eval_time: 16m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: unmoor, provisioner: shop}
+            exp_annotations:
+              summary: Nodes of NodePool shop will expire before unmoor may replace them.
+              runbook: docs/operate/monitoring.md#unmoornodesexpireunreplaced
+      - {alertname: UnmoorNodesExpireUnreplaced, eval_time: 23m}
   - name: a record that falls behind alerts, and the last value of a former leader does not
     interval: 1m
     input_series:

@@ -117,6 +117,17 @@ groups:
         annotations:
           summary: Zone {{ $labels.zone }} is down, so nothing is consolidated.
           runbook: docs/operate/monitoring.md#unmoorzonedown
+      - alert: UnmoorNodesExpireUnreplaced
+        expr: >-
+          max by (job, namespace, provisioner) (
+            unmoor_nodes_expiring_unreplaced{job="unmoor"} and on (job, instance) unmoor_leader == 1
+          ) > 0
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: Nodes of NodePool {{ $labels.provisioner }} will expire before unmoor may replace them.
+          runbook: docs/operate/monitoring.md#unmoornodesexpireunreplaced
       - alert: UnmoorInstanceStuckTerminating
         expr: >-
           max by (job, namespace) (

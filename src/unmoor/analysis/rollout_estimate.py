@@ -18,17 +18,14 @@ from math import ceil
 from statistics import mean, median
 from typing import NamedTuple
 
-from unmoor.analysis import history
 from unmoor.analysis.node_holds import list_node_holds, may_last
 from unmoor.analysis.plan import commands
-from unmoor.model.disruption import DisruptionPhase
 from unmoor.model.duration import format_duration, format_rounded
 from unmoor.model.formatting import pluralize
 from unmoor.model.karpenter.node_claim import CLAIM_DRIFTED
 from unmoor.model.karpenter.node_pool import NodePool
 from unmoor.model.moment import HOUR, MAX_TIME, add_seconds, rfc3339
 from unmoor.model.state.snapshot import View
-from unmoor.policy.disruption import concurrency
 from unmoor.policy.disruption.context import DisruptionContext
 from unmoor.policy.disruption.health import rollout
 from unmoor.policy.disruption.holds.budget_accounting import get_budget_counts
@@ -40,7 +37,8 @@ from unmoor.policy.disruption.schedules import (
     pod_windows,
     windows,
 )
-from unmoor.policy.disruption.types import MAX_BATCH_NODES, Candidate
+from unmoor.policy.disruption.schedules.rounds import LAUNCH_S, list_past_lengths_s, read_limits
+from unmoor.policy.disruption.types import Candidate
 from unmoor.policy.verdict import Hold, Method, Reason, Scope
 
 MAX_SAMPLED_ROUNDS = 20
@@ -102,16 +100,9 @@ class RolloutEstimate(NamedTuple):
 
 def measure_replacements(view: View) -> tuple[float | None, str]:
     """Return the median duration of past replacements, if any, and the basis of an estimate."""
-    past = [
-        entry.duration_seconds
-        for entry in history.list_entries(view)
-        if entry.duration_seconds
-        and entry.phase == DisruptionPhase.SUCCEEDED
-        and entry.action.endswith("/replace")
-    ]
-    if past:
+    if past := list_past_lengths_s(view):
         return median(past), f"based on the median of {pluralize(len(past), 'past replacement')}"
-    launch = format_duration(commands.LAUNCH_S)
+    launch = format_duration(LAUNCH_S)
     return None, f"assuming {launch} for a launch, plus the grace periods and start times of pods"
 
 
@@ -133,13 +124,8 @@ def count_at_once(
     view: View, pool: NodePool, size: int, reason: str, at: datetime
 ) -> tuple[int, Control]:
     """Return how many of a pool's ``size`` nodes one round replaces, and what limits that."""
-    settings = view.settings
     budget = budgets.get_allowed(pool, reason, size, at).max_nodes
-    batch = (budget or 1) if concurrency.allows_concurrency(view, pool) else 1
-    if pace.get_interval_s(pool, reason) is not None:  # A round is then a single command.
-        batch = 1 if pool.is_static else min(batch, MAX_BATCH_NODES)
-    limits = (settings.max_disrupted_nodes, settings.max_disrupted_nodes_per_provisioner)
-    at_once = min(filter(None, (*limits, batch)))
+    at_once = read_limits(view, pool, size, reason).count_at_once(budget)
     return at_once, Control.BUDGET if at_once == budget else Control.CONCURRENCY
 
 

@@ -412,7 +412,7 @@ def test_every_rule_is_tested_and_documented() -> None:
     # These need settings, facts or manifests, and are tested with them.
     elsewhere = {"manifest-invalid", "value-unknown", "window-misses-expiry", "alert-query-holds"}
     elsewhere |= {"repair-blocked", "repair-condition-missing", "commitment-overpriced"}
-    elsewhere |= {"paused", "ranking-overrides", "soft-taints-left"}
+    elsewhere |= {"paused", "ranking-overrides", "soft-taints-left", "expires-unreplaced"}
     elsewhere |= {
         "zone-down",
         "pods-cannot-start",

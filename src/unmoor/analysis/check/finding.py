@@ -133,6 +133,7 @@ RULES: Mapping[str, tuple[Severity, str]] = {
         Severity.WARNING,
         "these nodes stay, and drift and expiration ignore the pods' windows after unmoor.maxWait",
     ),
+    "expires-unreplaced": (Severity.WARNING, "their pods are evicted before new nodes are ready"),
     "rollout-outlasts-expiry": (Severity.WARNING, "nodes expire before their turn comes"),
     "topology-key-missing": (
         Severity.WARNING,

@@ -23,7 +23,15 @@ from unmoor.model.moment import add_seconds, rfc3339
 from unmoor.model.state.snapshot import View
 from unmoor.policy import lifetime, pause
 from unmoor.policy.disruption.health import alerts, rollout
-from unmoor.policy.disruption.schedules import budgets, domains, expiry, pace, pod_windows, windows
+from unmoor.policy.disruption.schedules import (
+    budgets,
+    domains,
+    expiry,
+    expiry_forecast,
+    pace,
+    pod_windows,
+    windows,
+)
 from unmoor.policy.disruption.types import Candidate
 
 
@@ -81,6 +89,16 @@ def _estimate_backlog(
 
 
 def check_missed_expiry(cluster: CheckContext, facts: HandoverFacts) -> Iterator[Finding]:
+    """Find nodes that Karpenter would expire before the limits of their pool let unmoor act."""
+    findings = [*_check_missed_windows(cluster, facts)]
+    yield from findings
+    reported = {node for finding in findings for node in finding.nodes}
+    for pool, nodes, cause, fix in expiry_forecast.find_missed(cluster.view, cluster.moment.wall):
+        if pool.name in cluster.managed and not reported.issuperset(nodes):
+            yield cluster.make_finding("expires-unreplaced", pool.display_ref, cause, fix, nodes)
+
+
+def _check_missed_windows(cluster: CheckContext, facts: HandoverFacts) -> Iterator[Finding]:
     """Find nodes that Karpenter would expire before a window lets unmoor replace them."""
     for name, members in cluster.managed.items():
         pool = members[0].node_pool

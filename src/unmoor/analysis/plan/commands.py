@@ -33,6 +33,7 @@ from unmoor.policy.disruption.bill import Bill, read_bill
 from unmoor.policy.disruption.context import DisruptionContext
 from unmoor.policy.disruption.health import rollout
 from unmoor.policy.disruption.holds import budget_accounting
+from unmoor.policy.disruption.schedules.rounds import LAUNCH_S
 from unmoor.policy.disruption.types import Candidate, Command
 from unmoor.policy.disruption.workloads import (
     job_failure,
@@ -48,8 +49,6 @@ from unmoor.policy.rescheduling.eviction_order import is_stateful
 from unmoor.policy.termination import drain, last_replica, surge_eligibility
 from unmoor.policy.verdict import EVENTUAL_METHODS, Method
 
-LAUNCH_S = 60
-"""Assumed time from creating a NodeClaim until its node is initialized."""
 POD_START_S = 10
 """The least time that is assumed from a pod's termination until its replacement is ready."""
 NODE_DELETE_S = 2

@@ -13,6 +13,7 @@ import msgspec
 from msgspec.structs import replace
 
 from unmoor.analysis.plan import commands, running_removals, schema
+from unmoor.analysis.plan.expired_nodes import EXPIRED_BY_KARPENTER, ExpiredNodes
 from unmoor.analysis.plan.placements import PlacementPredictor
 from unmoor.analysis.plan.projection import PlanCaches, Projection
 from unmoor.analysis.plan.scale_up import ScaleUpSimulator
@@ -121,6 +122,9 @@ class Planner:
         self.scale_up = ScaleUpSimulator(projection, self.caches)
         self._nominations: dict[Key, str] = {}
         self._methods = scope.methods
+        # A plan without expiration would show deletions that the controller prevents.
+        has_expiration = not scope.methods or Method.EXPIRATION in scope.methods
+        self._expired = ExpiredNodes(projection, lambda n: has_expiration and scope.includes(n))
 
     def __iter__(self) -> Iterator[schema.PlanCommand]:
         projection, started = self.projection, self.projection.moment
@@ -219,6 +223,8 @@ class Planner:
             if self.passes >= self._max_passes:
                 self._stop("its budget of work is spent")
                 return None
+            if expired := self._expired.delete_due():
+                return self._build_deletion(expired, EXPIRED_BY_KARPENTER)
             # As in the controller, the first search for a command runs before any scale-up changes
             # the cluster.
             is_first = not (index or idle_s)
@@ -301,11 +307,13 @@ class Planner:
     def _include_expiry(
         self, ctx: DisruptionContext, verdicts: tuple[Verdict, ...], wait_s: float, idle_s: float
     ) -> float:
-        """Shorten a wait to the pass in which the next node is due for expiration.
+        """Shorten a wait to the pass in which the next node is due for expiration, or expires.
 
         Nearly every node expires at some time, so an expiry after ``--wait`` makes the plan suggest
         a longer wait only if ``--method`` selects expiration.
         """
+        if idle_s + (deletion_s := self._expired.get_next_s() + ROUNDING_S) <= self.scope.wait_s:
+            wait_s = min(wait_s, deletion_s)
         expiry_s = timers.get_next_expiry_s(ctx, verdicts, self.projection.launched)
         due_s = _get_next_pass_s(ctx, (), expiry_s + ROUNDING_S)
         is_relevant = idle_s + due_s <= self.scope.wait_s or bool(self.scope.methods)

@@ -198,11 +198,15 @@ class Projection(View):
         NodeClaims that the plan launched are skipped. With a short TTL they would expire and be
         replaced again, and the plan would never end.
         """
-        for pool in self.sorted(kinds.NODE_POOLS):
-            if not validate(pool):
-                for node_claim in self.list_original_node_claims(pool.name):
-                    updates = [compute(self, node_claim, pool, self.moment) for compute in sources]
-                    self.set_conditions(node_claim, updates)
+        # All are computed first, since each write makes the schedule of expiration stale.
+        results = [
+            (node_claim, [compute(self, node_claim, pool, self.moment) for compute in sources])
+            for pool in self.sorted(kinds.NODE_POOLS)
+            if not validate(pool)
+            for node_claim in self.list_original_node_claims(pool.name)
+        ]
+        for node_claim, updates in results:
+            self.set_conditions(node_claim, updates)
 
     def list_original_node_claims(self, node_pool: str) -> list[NodeClaim]:
         """Return a NodePool's managed NodeClaims, except those deleted or launched by the plan."""

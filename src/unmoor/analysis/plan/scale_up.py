@@ -37,6 +37,7 @@ from unmoor.model.moment import Moment
 from unmoor.model.quantity import QuantityError
 from unmoor.model.requirement import RequirementError, Requirements
 from unmoor.policy.disruption.capacity import pending_claims
+from unmoor.policy.disruption.schedules.rounds import LAUNCH_S
 from unmoor.policy.ownership import is_managed_node_claim
 from unmoor.policy.provisioning import offerings, pending_pods
 
@@ -50,7 +51,7 @@ def get_ready_at(node_claim: NodeClaim, moment: Moment) -> float | None:
     """Return when a NodeClaim should be ready (monotonic), or None if it is ready or stuck."""
     age_s = max(moment.since_s(node_claim.metadata.creation_timestamp), 0)
     is_starting = not node_claim.is_initialized and age_s < STUCK_NODE_CLAIM_S
-    return moment.after(commands.LAUNCH_S - age_s) if is_starting else None
+    return moment.after(LAUNCH_S - age_s) if is_starting else None
 
 
 class ScaleUpSimulator:
@@ -168,7 +169,7 @@ class ScaleUpSimulator:
             if not waiting.isdisjoint(planned.pods):
                 self._launches_per_pod.update(planned.pods)
                 self._ready_at[projection.create_node_claim(planned).name] = (
-                    projection.moment.after(commands.LAUNCH_S)
+                    projection.moment.after(LAUNCH_S)
                 )
 
     def _plan_provisioning(self, ignored: Collection[Key] = ()) -> SchedulingResult:

@@ -285,6 +285,12 @@ UNMOOR_METRICS = (
         "`nodeclaim` or `cloud`.",
         "source",
     ),
+    _gauge(
+        "nodes_expiring_unreplaced",
+        "Nodes that Karpenter will delete at `expireAfter` within 14 days, because the limits "
+        "of their pool leave too little time to replace them.",
+        "provisioner",
+    ),
     _gauge("zone_down", "1 for each zone that is down, which holds consolidation.", "zone"),
     _gauge(
         "workloads_not_recovered",

@@ -11,6 +11,7 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
 from functools import partial
+from math import inf
 from typing import Any
 
 import msgspec
@@ -19,6 +20,7 @@ from unmoor.lifecycle import gone_nodes
 from unmoor.lifecycle.disruption import (
     cleanup,
     events,
+    missed_expiry,
     orchestration,
     outage_record,
     phases,
@@ -59,6 +61,8 @@ class Memory(msgspec.Struct, frozen=True):
     active: tuple[str, ...] = ()
     search_at: float = 0.0
     ranking: Ranking | None = None
+    forecast_at: float = -inf
+    """When the nodes that will expire are next counted (monotonic)."""
 
 
 def pause_gauges(view: View, moment: Moment) -> Iterator[MetricSample]:
@@ -124,6 +128,9 @@ def reconcile(view: View, key: str, memory: Memory | None, moment: Moment) -> St
     state.simulator.drop_stale_views(view)
     running = concurrency.list_running(view)
     step: Step[Any] = join(_run_upkeep(view, moment), Step(metrics=tuple(command_gauges(running))))
+    if moment.mono >= state.forecast_at and not view.identity.is_observing:
+        step = join(step, _isolate(view, partial(missed_expiry.report, view, moment)))
+        state = msgspec.structs.replace(state, forecast_at=moment.after(missed_expiry.INTERVAL_S))
     commands = [] if view.identity.is_observing else running
     memories: dict[str, phases.Memory] = {}
     for command in commands:

@@ -34,9 +34,9 @@ from unmoor.model.moment import Moment
 from unmoor.model.requirement import Requirements
 from unmoor.model.state.snapshot import View
 from unmoor.policy import observe_mode
-from unmoor.policy.disruption import concurrency
 from unmoor.policy.disruption.health import rollout, workload_recovery
 from unmoor.policy.disruption.schedules import domains
+from unmoor.policy.disruption.schedules.rounds import allows_concurrency
 from unmoor.policy.disruption.types import MAX_COMMAND_NODES, Command
 from unmoor.policy.disruption.worth.savings import NodePricer
 from unmoor.policy.orchestration.placement_accuracy import NODE_PREFIX
@@ -130,7 +130,7 @@ def _is_observed(view: View, command: Command, recorded: DisruptedNode) -> bool:
 def _is_concurrent(view: View, recorded: DisruptedNode) -> bool:
     node = view.node(recorded.name)
     pool = view.node_pool(node.node_pool_name) if node is not None else None
-    return pool is not None and concurrency.allows_concurrency(view, pool)
+    return pool is not None and allows_concurrency(view, pool)
 
 
 def _describe(command: Command, spec: DisruptionSpec) -> str:

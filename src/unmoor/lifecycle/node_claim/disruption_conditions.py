@@ -75,7 +75,7 @@ def check_expiration(
     view: View, node_claim: NodeClaim, node_pool: NodePool, moment: Moment
 ) -> ConditionResult:
     """Check the TTL, counted from the older of NodeClaim and node."""
-    if (due := expiry.get_expiry(view, node_claim, node_pool)) is None:
+    if (due := expiry.get_expiry(view, node_claim, node_pool, moment.wall)) is None:
         return ConditionResult(CLAIM_EXPIRED)
     if moment.wall < due.due_at:
         return ConditionResult(CLAIM_EXPIRED, wake_at=moment.at(due.due_at))

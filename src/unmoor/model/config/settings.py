@@ -409,8 +409,9 @@ class Settings(msgspec.Struct, frozen=True, kw_only=True):
         float | None,
         "unmoor.expirationLeadTime",
         parsers.optional_duration_parser(MIN_INTERVAL_S),
-        "beside Karpenter: replace a node this long before expireAfter, but only in the last "
-        "quarter of its lifetime; off: leave expiration to Karpenter",
+        "beside Karpenter: replace a node this long before expireAfter (at most a quarter of its "
+        "lifetime), or earlier if the limits of its pool need more time; off: leave expiration to "
+        "Karpenter",
     ] = 2 * HOUR
     expiration_jitter: Annotated[
         float,

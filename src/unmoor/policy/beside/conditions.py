@@ -34,6 +34,6 @@ def _derive(view: View, claim: NodeClaim, moment: Moment, *, is_empty: bool) -> 
     pool = view.node_pool(claim.node_pool_name)
     if pool is None or view.settings.expiration_lead_time_s is None:
         return
-    if (due := expiry.get_expiry(view, claim, pool)) and moment.wall >= due.due_at:
+    if (due := expiry.get_expiry(view, claim, pool, moment.wall)) and moment.wall >= due.due_at:
         message = expiry.describe_early(view, pool, due)
         yield Condition(CLAIM_EXPIRED, "True", expiry.EXPIRES_SOON, message, due.due_at)

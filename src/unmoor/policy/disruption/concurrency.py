@@ -29,6 +29,7 @@ from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
 from unmoor.policy.disruption import pod_constraints
 from unmoor.policy.disruption.health import stall, workload_recovery
+from unmoor.policy.disruption.schedules.rounds import allows_concurrency
 from unmoor.policy.disruption.types import Candidate
 from unmoor.policy.pods import tolerates_cordon
 from unmoor.policy.provisioning import reservations
@@ -59,12 +60,6 @@ def list_running(view: View, *, before: Disruption | None = None) -> list[Disrup
 
 def has_started(view: View, command: Disruption) -> bool:
     return command.phase is not DisruptionPhase.PENDING or bool(view.nodes_in(command.name))
-
-
-def allows_concurrency(view: View, pool: NodePool) -> bool:
-    """Return whether several commands may disrupt the pool's nodes at once."""
-    limit = view.settings.max_concurrent_commands
-    return pool.origin.defaults.allows_concurrency if limit is None else limit > 1
 
 
 def find_start_blockers(view: View, waiting: Disruption | None = None) -> dict[str, str]:

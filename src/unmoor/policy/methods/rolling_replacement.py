@@ -26,7 +26,6 @@ from unmoor.model.formatting import pluralize
 from unmoor.model.karpenter.node_claim import NodeClaim
 from unmoor.model.moment import Moment
 from unmoor.policy import observe_mode
-from unmoor.policy.disruption import concurrency
 from unmoor.policy.disruption.command_reasons import format_reason, strip_names
 from unmoor.policy.disruption.context import DisruptionContext
 from unmoor.policy.disruption.health import rollout
@@ -34,6 +33,7 @@ from unmoor.policy.disruption.holds import budget_accounting, local_data, table
 from unmoor.policy.disruption.holds.types import Deadline
 from unmoor.policy.disruption.schedules import max_wait
 from unmoor.policy.disruption.schedules.drain_timing import find_in_other_domains
+from unmoor.policy.disruption.schedules.rounds import allows_concurrency
 from unmoor.policy.disruption.selection import batches, causes, eligibility
 from unmoor.policy.disruption.selection.availability import Availability
 from unmoor.policy.disruption.selection.backoff import check_backoff
@@ -374,7 +374,7 @@ def _select_batch(
     says how many nodes may be down at once, so the first node stays alone. So does a canary.
     """
     first, simulation = ordered[0], ctx.simulation
-    if simulation is None or not concurrency.allows_concurrency(ctx.view, first.node_pool):
+    if simulation is None or not allows_concurrency(ctx.view, first.node_pool):
         return [first]
     if first.node_pool.is_static:
         return [first]  # Each node needs a replacement of its own.

@@ -32,8 +32,8 @@ def get_grace_period_s(view: View, node: Node) -> int | None:
 def is_forced(view: View, node: Node, method: str, now: datetime) -> bool:
     """Return whether a command may take the node now although its pods would block the drain.
 
-    Jitter and maintenance windows make a node due days before its expiry. A forced drain that began
-    then would wait for those pods, and use the budget, for all that time.
+    Jitter and the limits of a pool make a node due days before its expiry. A forced drain that
+    began then would wait for those pods, and use the budget, for all that time.
     """
     if method not in FORCING_METHODS or get_grace_period_s(view, node) is None:
         return False

@@ -13,6 +13,7 @@ from math import isclose
 from typing import NamedTuple
 
 from unmoor.analysis.plan.blockers import is_cooldown
+from unmoor.analysis.plan.expired_nodes import EXPIRED_BY_KARPENTER
 from unmoor.analysis.plan.schema import (
     PlanBlocker,
     PlanCommand,
@@ -365,6 +366,8 @@ def _describe_rollouts(plan: PlanDocument) -> Iterator[str]:
     for command in plan.commands:
         if command.reason == DELETED_BY_KARPENTER:
             yield f"No repair protects the pods of {format_names(command.nodes)}: {command.reason}."
+    if expired := [n for c in plan.commands if c.reason == EXPIRED_BY_KARPENTER for n in c.nodes]:
+        yield f"Karpenter deletes {format_names(expired)} at expireAfter, before any replacement."
     rollouts = group_rollouts(plan)
     for method, commands in rollouts.items():
         nodes = [name for command in commands for name in command.nodes]

@@ -59,18 +59,27 @@ def is_due(truth: GroundTruth, node: JSON) -> bool:
 
 def _is_leaving(truth: GroundTruth, node: JSON, skew_s: float = 0.0) -> bool:
     """Beside Karpenter, no condition marks an expiry. It is due in the last quarter of the
-    lifetime, or earlier if the pool or a pod has maintenance windows.
+    lifetime, or earlier if the pool or a pod has maintenance windows. A node that may have to wait
+    for its turn can be due once it is both 30 minutes old and past its first quarter.
     """
     claims = truth.node_claims_for(node["spec"].get("providerID", "")) if truth.is_beside else []
     pool = truth.node_pool_for(node) or {"metadata": {}}
     sources = (pool, *truth.all("Namespace"), *truth.pods_on(name_of(node))) if claims else ()
     has_windows = any(names.MAINTENANCE_WINDOWS in get_annotations(obj) for obj in sources)
     share = 0.0 if has_windows else 0.75
-    return is_due(truth, node) or any(
-        (truth.now() - created_at(claim)).total_seconds() + skew_s + 1 >= share * ttl_s
-        for claim in claims
-        if (ttl_s := parse_seconds(claim["spec"]["expireAfter"])) is not None
-    )
+    for claim in claims:
+        if (ttl_s := parse_seconds(claim["spec"]["expireAfter"])) is None:
+            continue
+        age_s = (truth.now() - created_at(claim)).total_seconds() + skew_s + 1
+        if age_s >= share * ttl_s or (age_s >= max(ttl_s / 4, 1800) and _may_wait(truth, pool)):
+            return True
+    return is_due(truth, node)
+
+
+def _may_wait(truth: GroundTruth, pool: JSON) -> bool:
+    budgets = pool.get("spec", {}).get("disruption", {}).get("budgets") or ()
+    is_timed = names.PACE in get_annotations(pool) or any("schedule" in b for b in budgets)
+    return is_timed or len([*truth.all("Node")]) > 1
 
 
 def explain_needless(truth: GroundTruth, node: JSON) -> str:

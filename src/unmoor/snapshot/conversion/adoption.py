@@ -123,11 +123,12 @@ def adopt_node(store: Store, node: Node, node_pool: NodePool) -> None:
 
 def set_conditions(store: Store, moment: Moment) -> None:
     """Set the Expired and Empty conditions, dated as a running unmoor would have dated them."""
+    updated = []  # Written last, since each write makes the schedule of expiration stale.
     for node_claim in store.sorted(kinds.NODE_CLAIMS):
         node_pool = store.node_pool(node_claim.node_pool_name)
         if node_pool is None:
             continue
-        due = expiry.get_expiry(store, node_claim, node_pool)
+        due = expiry.get_expiry(store, node_claim, node_pool, moment.wall)
         is_recorded = node_claim.status.last_pod_event_time is not None
         transition_times = {
             disruption_conditions.check_expiration: due.due_at if due else moment.wall,
@@ -141,4 +142,6 @@ def set_conditions(store: Store, moment: Moment) -> None:
             if result.condition is not None and not node_claim.has(result.type):
                 conditions[result.type] = replace(result.condition, last_transition_time=since)
         status = replace(node_claim.status, conditions=tuple(conditions.values()))
-        overwrite(store, replace(node_claim, status=status))
+        updated.append(replace(node_claim, status=status))
+    for node_claim in updated:
+        overwrite(store, node_claim)

@@ -101,7 +101,7 @@ def test_the_condition_is_set_at_the_due_time(identity):
     [
         (BESIDE, 30, "2024-05-25T20:00:00Z"),
         (REPORT, 30, "2024-05-25T20:00:00Z"),
-        (BESIDE, 7, "2024-05-08T10:00:00Z"),  # The window is not in its last quarter.
+        (BESIDE, 2, "2024-05-03T10:00:00Z"),  # No window opens in its lifetime.
         (IDENTITY, 30, "2024-05-31T12:00:00Z"),
     ],
 )
@@ -116,7 +116,8 @@ def test_beside_karpenter_a_node_is_due_in_the_last_window(identity, days, due_a
     [
         (REPORT, True, 30, 28, True),
         (REPORT, True, 30, 26, False),
-        (REPORT, True, 7, 0, True),
+        (REPORT, True, 7, 0, False),
+        (REPORT, True, 2, 0, True),
         (IDENTITY, True, 30, 28, True),
         (IDENTITY, True, 30, 26, False),
         (IDENTITY, False, 30, 28, False),

@@ -12,6 +12,7 @@ from __future__ import annotations
 import re
 from collections.abc import Iterable, Mapping, Sequence
 from datetime import UTC, datetime
+from itertools import islice, takewhile
 from math import ceil
 from types import MappingProxyType
 
@@ -169,6 +170,16 @@ def is_active(budget: Budget, now: datetime) -> bool:
         if hit > earliest_start:
             return hit <= now
     return False
+
+
+def list_active_times(budget: Budget, since: datetime, until: datetime) -> list[windows.Opening]:
+    """Return when a valid budget is active between two times in UTC, and possibly beyond them."""
+    if budget.schedule is None or budget.duration is None:
+        return [windows.Opening(since, until)]
+    cron, length_s = _to_cron(budget.schedule), duration.parse(budget.duration)
+    before = islice(CronSim(cron, add_seconds(since, 1), reverse=True), 1)
+    hits = (*before, *takewhile(lambda hit: hit < until, CronSim(cron, since)))
+    return windows.merge(windows.Opening(hit, add_seconds(hit, length_s)) for hit in hits)
 
 
 def get_node_limit(budget: Budget, nodes: int) -> int:

@@ -22,8 +22,8 @@ skips moves to the end of the gap, and a time that it repeats means its first oc
 
 Karpenter deletes a node at ``expireAfter``, whatever the windows say. If a window names
 ``Expired``, unmoor therefore replaces the node in the last window before
-``unmoor.expirationLeadTime``, but only in the last quarter of its lifetime. A weekly window thus
-needs an ``expireAfter`` of at least 28 days. Standalone, an expired node waits for the next window.
+``unmoor.expirationLeadTime``, or in an earlier one if ``expiry_schedule`` needs that. Standalone,
+an expired node waits for the next window.
 
 ``unmoor explain nodepool/shop`` shows the next 14 days as a calendar.
 """
@@ -164,7 +164,7 @@ def find_next_period(windows: Iterable[Window], now: datetime) -> Opening | None
     """Return the rest of the current opening, or else the next, with those that continue it."""
     if not (openings := list_openings(windows, now, add_seconds(now, HORIZON_S))):
         return None
-    start, end = _merge(openings)[0]
+    start, end = merge(openings)[0]
     return Opening(max(start, now), end)
 
 
@@ -192,13 +192,13 @@ def _intersect(texts: frozenset[str], reason: str, day: date) -> tuple[Opening, 
         if problems:
             return ()
         if windows := [window for window in parsed if reason in window.reasons]:
-            own = _merge(list_openings(windows, since, until))
+            own = merge(list_openings(windows, since, until))
             pairs = ((a, b) for a in common for b in own if a.start < b.end and b.start < a.end)
             common = [Opening(max(a.start, b.start), min(a.end, b.end)) for a, b in pairs]
     return tuple(common)
 
 
-def _merge(ordered: Iterable[Opening]) -> list[Opening]:
+def merge(ordered: Iterable[Opening]) -> list[Opening]:
     merged: list[Opening] = []
     for opening in ordered:
         if merged and opening.start <= merged[-1].end:

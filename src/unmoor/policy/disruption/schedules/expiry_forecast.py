@@ -1,0 +1,106 @@
+"""Predicts which nodes Karpenter deletes in the next two weeks before unmoor may replace them.
+
+It runs the rounds of the schedule forwards, from the time at which each node is due. It assumes
+that every replacement succeeds, and that only budgets, windows, paces and topology keys hold nodes.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from datetime import UTC, datetime
+from functools import cache
+from typing import NamedTuple
+
+from unmoor.model import names
+from unmoor.model.duration import format_duration
+from unmoor.model.formatting import pluralize
+from unmoor.model.karpenter.node_pool import NodePool
+from unmoor.model.kinds import NODE_POOLS
+from unmoor.model.moment import rfc3339
+from unmoor.model.state.snapshot import View
+from unmoor.policy.disruption.schedules import budgets, domains, max_wait, pace, rounds, windows
+from unmoor.policy.disruption.schedules.expiry import get_expiry
+from unmoor.policy.disruption.schedules.expiry_schedule import (
+    ExpiringNode,
+    ExpiringPool,
+    get_schedule,
+)
+from unmoor.policy.disruption.schedules.round_assignment import (
+    Calendar,
+    Request,
+    assign_earliest,
+    shorten_periods,
+)
+from unmoor.policy.disruption.types import MAX_BATCH_NODES
+
+
+class MissedExpiry(NamedTuple):
+    """The nodes of a pool that expire before their turn, in the order of their expiry."""
+
+    pool: NodePool
+    nodes: tuple[str, ...]
+    cause: str
+    remedy: str
+
+
+def find_missed(view: View, now: datetime) -> Iterator[MissedExpiry]:
+    pools = {pool.name: pool for pool in view.sorted(NODE_POOLS)}
+    for schedule in filter(None, dict.fromkeys(get_schedule(view, p) for p in pools.values())):
+        requests = [r for p in schedule.pools for r in _list_requests(view, pools[p.name], p, now)]
+        missed = {request.name for request in requests} - assign_earliest(requests).keys()
+        for expiring in schedule.pools:
+            if nodes := [node for node in expiring.nodes if node.name in missed]:
+                yield _describe(view, pools[expiring.name], nodes)
+
+
+def _list_requests(
+    view: View, pool: NodePool, expiring: ExpiringPool, now: datetime
+) -> Iterator[Request]:
+    limits, now_s = expiring.limits, now.timestamp()
+    today, free_at = int(now_s // rounds.DAY_S), now_s
+    if wait := pace.find_wait(view, pool, budgets.EXPIRED, now):
+        free_at = wait.until.timestamp() if wait.until else now_s + wait.pace.interval_s
+
+    @cache
+    def build_calendar(texts: tuple[str, ...]) -> Calendar:
+        periods = rounds.list_periods(limits, texts, range(today, today + windows.HORIZON_DAYS + 2))
+        periods = shorten_periods(periods, rounds.LAUNCH_S)
+        return Calendar(pool.name, periods, expiring.round_s, limits.interval_s)
+
+    for expires_at, name, _, _, domain, texts in expiring.nodes:
+        node = view.node(name) if now_s < expires_at <= now_s + windows.HORIZON_S else None
+        claim = view.node_claim_for_node(node) if node else None
+        if claim is None or (due := get_expiry(view, claim, pool)) is None:
+            continue
+        earliest, calendar = max(free_at, due.due_at.timestamp()), build_calendar(texts)
+        if calendar.find_start(earliest)[0] >= expires_at:
+            # The windows of pods give way shortly before the expiry, but those of the pool do not.
+            earliest = max(earliest, expires_at - max_wait.EXPIRY_MARGIN_S)
+            calendar = build_calendar(texts[:1])
+        yield Request(name, earliest, expires_at - 1, domain, calendar)
+
+
+def _describe(view: View, pool: NodePool, nodes: list[ExpiringNode]) -> MissedExpiry:
+    limits, remedies = ["its budgets"], [f"raise {pool.terms.budgets}"]
+    if errors := pace.parse_paces(pool)[1]:
+        limits.append("its invalid pace")
+        remedies = [f"correct {names.PACE}: {errors[0].remedy}"]
+    if interval_s := pace.get_interval_s(pool, budgets.EXPIRED):
+        limits.append(f"its pace of {format_duration(interval_s)}")
+        remedies.append(f"shorten {names.PACE}")
+    if windows.has_windows(pool) or any(node.window_texts[1:] for node in nodes):
+        limits.append("the maintenance windows")
+        remedies.append(f"add windows to {names.MAINTENANCE_WINDOWS}")
+    if domains.get_key(pool):
+        limits.append("its topology key")
+    if rounds.read_limits(view, pool, 1, budgets.EXPIRED).max_nodes < MAX_BATCH_NODES:
+        limits.append("the settings that limit concurrent disruptions")
+        remedies.append("raise those settings")
+    first_at = rfc3339(datetime.fromtimestamp(nodes[0].expires_at, UTC))
+    listed = " and ".join(filter(None, (", ".join(limits[:-1]), limits[-1])))
+    cause = (
+        f"Karpenter will delete {pluralize(len(nodes), 'node')} of {pool.display_name} at "
+        f"{pool.terms.expiry}, first {nodes[0].name} at {first_at}, because {listed} leave too "
+        "little time for a replacement"
+    )
+    return MissedExpiry(pool, tuple(node.name for node in nodes), cause, ", or ".join(remedies))

@@ -1,0 +1,220 @@
+"""Schedules replacements backwards from the times at which Karpenter deletes the nodes.
+
+The nodes of a pool are put into the latest rounds that its budgets, windows, pace and topology key
+allow. Pools that take turns are scheduled together. The first rounds do not affect the later ones,
+so the schedule stays as it is while it is carried out, and nothing needs to be stored.
+
+Real commands take fewer nodes or more time than assumed. In the last quarter of a lifetime, every
+round therefore gets twice its time. A node goes before that quarter only if the plain rounds need
+it, and never before ``lifetime.get_max_lead_s``, so a pool that cannot keep up does not replace
+its new nodes at once. The schedule only makes nodes due, and every limit still applies to them.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping, Sequence
+from datetime import UTC, datetime
+from functools import cached_property, lru_cache
+from math import ceil, inf
+from statistics import mean, median
+from typing import NamedTuple
+
+from unmoor.model.karpenter.node_pool import NodePool
+from unmoor.model.kinds import NODE_POOLS
+from unmoor.model.moment import HOUR, MINUTE
+from unmoor.model.state.snapshot import View
+from unmoor.policy import lifetime, workload_health
+from unmoor.policy.disruption import pod_groups
+from unmoor.policy.disruption.schedules import budgets, domains, pod_windows, rounds, windows
+from unmoor.policy.disruption.schedules.round_assignment import (
+    Calendar,
+    Request,
+    assign_latest,
+    shorten_periods,
+)
+from unmoor.policy.modes import get_mode
+
+ROUND_STEP_S = 5 * MINUTE
+"""A round's length is rounded up to a multiple of this, so that few changes move the schedule."""
+CLOSING_RESERVE_S = 1 * HOUR
+"""With time to spare, the last round starts this long before a window or a budget closes."""
+MAX_SAMPLED_NODES = 3
+_MAX_TIMESTAMP = datetime(9000, 1, 1, tzinfo=UTC).timestamp()
+
+
+class ExpiringNode(NamedTuple):
+    """A node that no command has taken. ``expires_at`` is in seconds since the epoch."""
+
+    expires_at: float
+    name: str
+    ttl_s: int
+    lead_s: float
+    domain: str
+    window_texts: tuple[str, ...]
+    """The windows of its pool, followed by those of its pods."""
+
+
+class ExpiringPool(NamedTuple):
+    """All that the schedule reads of a pool. The nodes are in the order of their expiry."""
+
+    name: str
+    limits: rounds.RoundLimits
+    round_s: float
+    nodes: tuple[ExpiringNode, ...]
+
+
+class Schedule:
+    """The nodes that must be due before their lead time, among pools that take turns."""
+
+    def __init__(self, view: View, pools: Sequence[NodePool]) -> None:
+        self.pools = tuple(_read_pool(view, pool) for pool in pools)
+        self._aligned: dict[datetime, Mapping[str, datetime]] = {}
+
+    @cached_property
+    def starts(self) -> Mapping[str, datetime]:
+        """When each of those nodes is due, by name."""
+        steps = ((pool, ceil(pool.round_s / ROUND_STEP_S)) for pool in self.pools)
+        return _find_starts(tuple(pool._replace(round_s=n * ROUND_STEP_S) for pool, n in steps))
+
+    def align_gangs(self, view: View, now: datetime) -> Mapping[str, datetime]:
+        """Return ``starts``, with all nodes of a gang due once one is, so that it restarts once."""
+        if (aligned := self._aligned.get(now)) is None:
+            due = sorted(((at, n) for n, at in self.starts.items() if at <= now), reverse=True)
+            gangs = {gang: at for at, name in due for gang in list_gangs(view, name)}
+            starts = dict(self.starts)
+            for node in (node for pool in self.pools if gangs for node in pool.nodes):
+                if times := [gangs[g] for g in list_gangs(view, node.name) if g in gangs]:
+                    starts[node.name] = min(times)
+            aligned, self._aligned = starts, {now: starts}
+        return aligned
+
+
+def list_gangs(view: View, node_name: str) -> Iterator[pod_groups.Gang]:
+    pods = view.pods_on(node_name)
+    live = (p for p in pods if not (p.is_daemon_or_static or p.is_terminal or p.is_deleting))
+    return filter(None, (pod_groups.get_gang(view, pod) for pod in live))
+
+
+class _Cache:
+    """A pool's schedule, which is valid for one version of the view and its settings."""
+
+    def __init__(self, _pool: NodePool) -> None:
+        self.source: object = None
+        self.schedule: Schedule | None = None
+
+
+def get_schedule(view: View, pool: NodePool) -> Schedule | None:
+    """Return the pool's schedule, or None if unmoor does not replace its nodes before Karpenter.
+
+    It is read again after any change of the view, so ask for all nodes before writing to one.
+    """
+    cache, source = view.get_cache(pool, _Cache), (view.version, view.settings, view.identity)
+    if cache.source != source:
+        group = _list_group(view, pool) if _is_scheduled(view, pool) else []
+        schedule = Schedule(view, group) if group else None
+        for shared in (cache, *(view.get_cache(member, _Cache) for member in group)):
+            shared.schedule, shared.source = schedule, source
+    return cache.schedule
+
+
+def _is_scheduled(view: View, pool: NodePool) -> bool:
+    mode, has_lead = get_mode(view.identity), view.settings.expiration_lead_time_s is not None
+    return mode.expires_before_karpenter and has_lead and not mode.check_disruption(view, pool)
+
+
+def _list_group(view: View, pool: NodePool) -> list[NodePool]:
+    """Return the pools that share a topology key or a limit of the whole cluster with this one."""
+    key, settings = domains.get_key(pool), view.settings
+    shares_limit = settings.max_disrupted_nodes or settings.max_concurrent_commands
+    if not (key or shares_limit):
+        return [pool]
+    pools = (other for other in view.sorted(NODE_POOLS) if _is_scheduled(view, other))
+    return [other for other in pools if shares_limit or domains.get_key(other) == key]
+
+
+def _read_pool(view: View, pool: NodePool) -> ExpiringPool:
+    nodes, size, texts = list[ExpiringNode](), 0, (windows.get_text(pool),)
+    has_key, has_pod_windows = bool(domains.get_key(pool)), view.has_pod_windows
+    for claim in view.node_claims_launched_by(pool.name):
+        found = view.nodes_by_provider_id(claim.provider_id)
+        if (
+            len(found) != 1
+            or claim.is_deleting
+            or (node := found[0]).disruption
+            or node.is_deleting
+        ):
+            continue
+        size += 1
+        ttl_s, created_at = lifetime.get_ttl_s(claim, pool), lifetime.get_first_time(claim, node)
+        if not (ttl_s and created_at and 0 < ttl_s < _MAX_TIMESTAMP):
+            continue
+        if not ttl_s < (expires_at := created_at.timestamp() + ttl_s) < _MAX_TIMESTAMP:
+            continue
+        domain, own = domains.get_domain(pool, node) if has_key else None, list[str]()
+        if has_pod_windows:
+            own = [s.text for s in pod_windows.list_sources(view, node.name, budgets.EXPIRED)]
+        lead_s, value = lifetime.get_lead_s(view, ttl_s) or 0.0, domain.value if domain else ""
+        nodes.append(ExpiringNode(expires_at, node.name, ttl_s, lead_s, value, (*texts, *own)))
+    nodes.sort()
+    limits = rounds.read_limits(view, pool, max(size, 1), budgets.EXPIRED)
+    return ExpiringPool(pool.name, limits, _estimate_round_s(view, nodes), tuple(nodes))
+
+
+def _estimate_round_s(view: View, nodes: Sequence[ExpiringNode]) -> float:
+    """Use past commands, unless the pods on the oldest nodes need longer to start."""
+    past_s, drains_s = rounds.list_past_lengths_s(view), list[float]()
+    for node in nodes[:MAX_SAMPLED_NODES]:
+        pods = (pod for pod in view.pods_on(node.name) if not pod.is_daemon_or_static)
+        times_s = (
+            workload_health.get_start_time(view, pod).usual_s + (0 if past_s else pod.grace_s)
+            for pod in {pod.metadata.controller: pod for pod in pods}.values()
+        )
+        drains_s.append(max([0.0, *times_s]))
+    return max(median(past_s or [0.0]), rounds.LAUNCH_S + mean(drains_s or [0.0]))
+
+
+@lru_cache(maxsize=64)  # Every pass has a new view, but nodes rarely come and go.
+def _find_starts(pools: tuple[ExpiringPool, ...]) -> Mapping[str, datetime]:
+    starts: dict[str, float] = {}
+    for has_margin in (False, True):
+        requests = [r for pool in pools for r in _list_requests(pool, has_margin=has_margin)]
+        assigned = assign_latest(requests)
+        for name, earliest, latest, _, calendar in requests:
+            # A node without a round goes as soon as it may. Without any opening, that is no use.
+            if (start := assigned.get(name) or calendar.find_start(earliest)[0]) <= latest:
+                starts[name] = min(start, starts.get(name, inf))
+    return {
+        node.name: datetime.fromtimestamp(starts[node.name], UTC)
+        for pool in pools
+        for node in pool.nodes
+        if starts.get(node.name, inf) < node.expires_at - node.lead_s
+    }
+
+
+def _list_requests(pool: ExpiringPool, *, has_margin: bool) -> Iterator[Request]:
+    factor = 2 if has_margin else 1
+    round_s, interval_s = factor * pool.round_s, factor * pool.limits.interval_s
+    reserve_s = max(round_s, CLOSING_RESERVE_S) if has_margin else round_s
+    days, calendars = _list_days(pool), dict[tuple[str, ...], Calendar]()
+    for expires_at, name, ttl_s, lead_s, domain, texts in pool.nodes:
+        if texts not in calendars:
+            periods = shorten_periods(rounds.list_periods(pool.limits, texts, days), reserve_s)
+            calendars[texts] = Calendar(pool.name, periods, round_s, interval_s)
+        earliest = expires_at - lifetime.get_max_lead_s(ttl_s)
+        # Rounds may use half of the lead time, so a pool that needs no more keeps that time.
+        latest = expires_at - min(lead_s, max(lead_s / 2, round_s))
+        if has_margin:
+            earliest = max(earliest, expires_at - ttl_s * lifetime.MAX_LEAD_FRACTION)
+            # Another method may have started the pace's interval just before.
+            latest = max(earliest, latest - pool.limits.interval_s)
+        yield Request(name, earliest, latest, domain, calendars[texts])
+
+
+def _list_days(pool: ExpiringPool) -> set[int]:
+    """Return the days on which any node may go, and one more, so that no period is cut short."""
+    ends = {(int(node.expires_at // rounds.DAY_S), node.ttl_s) for node in pool.nodes}
+    return {
+        day
+        for last, ttl_s in ends
+        for day in range(last - ceil(lifetime.get_max_lead_s(ttl_s) / rounds.DAY_S), last + 2)
+    }

@@ -1,0 +1,191 @@
+"""Expiration starts early enough for a pool's limits, or the reports say what Karpenter deletes.
+
+A plan takes its commands from the controller's methods, and skips the time between them.
+"""
+
+import pytest
+
+from tests.support.builders import IDENTITY, NOW, at, moment, replace_fields, with_budgets
+from tests.support.policy.priced_cluster import SMALL, consolidating_pool, make_context, node, pod
+from tests.support.policy.rollout_controls import BY_ZONE, command, namespace, window
+from unmoor.analysis.check.runner import run_checks
+from unmoor.analysis.plan.build import build_plan
+from unmoor.analysis.plan.expired_nodes import EXPIRED_BY_KARPENTER
+from unmoor.analysis.plan.planner import Planner, PlanScope
+from unmoor.analysis.plan.projection import Projection
+from unmoor.model import kinds, names
+from unmoor.model.config.settings import Settings
+from unmoor.model.core.meta import with_meta
+from unmoor.model.moment import HOUR
+from unmoor.policy.disruption.schedules.expiry import get_expiry
+from unmoor.policy.disruption.schedules.expiry_forecast import find_missed
+from unmoor.reports.render.page import render_page
+
+HOURLY = {names.PACE: '[{"interval": "1h", "reasons": ["Drifted", "Expired"]}]'}
+OFFICE_HOURS = {"nodes": "0", "schedule": "0 9 * * mon-fri", "duration": "8h"}
+SCOPE = PlanScope(methods=frozenset({"expiration"}), wait_s=720 * HOUR)
+
+
+def cohort(count, left_h, *budgets, annotations=None, ttl_h=720, name="default", **pod_fields):
+    """Return a pool and its full nodes in three zones, which were launched seconds apart."""
+    pool = consolidating_pool(name, ttlSecondsUntilExpired=int(ttl_h * HOUR))
+    objects = [with_budgets(with_meta(pool, annotations=annotations or {}), *budgets)]
+    for index in range(count):
+        own, labels = f"{name}{index:03}", {names.ZONE: f"test-zone-{index % 3 + 1}"}
+        created_at = at((left_h - ttl_h) * HOUR + index)
+        pair = node(own, SMALL, labels=labels, node_pool=name)
+        objects += (with_meta(obj, creation_timestamp=created_at) for obj in pair)
+        objects.append(pod(f"{own}-1", own, cpu="1500m", **pod_fields))
+    return tuple(objects)
+
+
+def beside(*objects, **settings):
+    view = make_context(*objects, types=(SMALL,), settings=Settings(**settings)).view
+    view.identity = replace_fields(IDENTITY, reports_beside=True)
+    return view
+
+
+def list_expiries(view, now=None):
+    claims = view.sorted(kinds.NODE_CLAIMS)
+    return [get_expiry(view, claim, view.node_pool(claim.node_pool_name), now) for claim in claims]
+
+
+def list_leads_h(view, now=None):
+    return [(e.expires_at - e.due_at).total_seconds() / HOUR for e in list_expiries(view, now)]
+
+
+def plan(view):
+    return list(Planner(Projection(view, moment()), SCOPE, is_scored=False))
+
+
+def assert_replaced_in_time(view):
+    commands = plan(view)
+
+    assert {planned.method for planned in commands} == {"expiration"}
+    assert sum(len(planned.nodes) for planned in commands) == len(view.all(kinds.NODES))
+    end = at(commands[-1].start_seconds + commands[-1].duration_seconds)
+    assert end < min(expiry.expires_at for expiry in list_expiries(view))
+    assert not list(find_missed(view, NOW))
+
+
+CASES = {
+    "budget closes soon": cohort(1, 2.33, "10%", OFFICE_HOURS | {"schedule": "10 12 * * *"}),
+    "office hours": cohort(4, 27, "1", OFFICE_HOURS),
+    "budget spans days": cohort(3, 110, OFFICE_HOURS | {"schedule": "@weekly", "duration": "72h"}),
+    "pace": cohort(6, 12, "1", annotations=HOURLY),
+    "pace needs most of the lifetime": cohort(12, 9, "2", annotations=HOURLY, ttl_h=9),
+    "pace and zones": cohort(12, 9, "2", annotations=HOURLY | BY_ZONE, ttl_h=9),
+    "several windows": cohort(5, 200, "1", annotations=HOURLY | window("01:00", "03:00")),
+    "early window": cohort(2, 168, annotations=window("01:00", "03:00", days=["sat"]), ttl_h=168),
+    "pod windows": (*cohort(5, 200, "1", annotations=HOURLY), namespace(window("01:00", "03:00"))),
+    "shared key": (
+        *cohort(5, 48, "1", annotations=HOURLY | BY_ZONE),
+        *cohort(5, 48, "1", annotations=HOURLY | BY_ZONE, name="other"),
+    ),
+    "slow pods": tuple(
+        replace_fields(o, spec__termination_grace_period_seconds=3000) if "-1" in o.name else o
+        for o in cohort(5, 24, "1")
+    ),
+}
+
+
+@pytest.mark.parametrize("case", CASES)
+def test_every_node_is_replaced_before_it_expires(case):
+    assert_replaced_in_time(beside(CASES[case]))
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("budgets", "annotations"), [(("10%", OFFICE_HOURS), {}), (("2",), HOURLY | BY_ZONE)]
+)
+def test_none_of_100_nodes_that_were_launched_together_expires(budgets, annotations):
+    assert_replaced_in_time(beside(cohort(100, 720, *budgets, annotations=annotations)))
+
+
+@pytest.mark.parametrize(
+    ("lead_s", "count"), [(2 * HOUR, 6), (120, 1), (48 * HOUR, 20), (None, 20)]
+)
+def test_a_lead_time_that_is_enough_or_off_applies_as_it_is(lead_s, count):
+    view = beside(cohort(count, 100, "1"), expiration_lead_time_s=lead_s)
+
+    assert set(list_leads_h(view)) == {(lead_s or 0) / HOUR}
+
+
+def test_without_karpenter_no_node_is_due_early():
+    assert set(list_leads_h(make_context(CASES["pace"]).view)) == {0}
+
+
+@pytest.mark.parametrize(("ttl_h", "max_lead_h"), [(8, 6), (1, 0.5), (0.5, 0.125)])
+def test_a_pool_that_cannot_keep_up_keeps_its_new_nodes(ttl_h, max_lead_h):
+    view = beside(cohort(20, ttl_h, "1", annotations=HOURLY, ttl_h=ttl_h))
+
+    assert max(list_leads_h(view)) == max_lead_h
+
+
+def test_the_later_nodes_keep_their_times_when_the_first_is_gone():
+    objects = CASES["pace"]
+
+    assert list_leads_h(beside(objects[0], objects[4:])) == list_leads_h(beside(objects))[1:]
+
+
+def test_pools_that_share_a_limit_of_the_cluster_start_earlier():
+    pools = (cohort(6, 24, "1"), cohort(6, 24, "1", name="other"))
+
+    assert max(list_leads_h(beside(*pools, max_disrupted_nodes=1))) > 2
+    assert max(list_leads_h(beside(*pools))) == 2
+
+
+def test_the_nodes_of_a_gang_are_due_together():
+    view = beside(cohort(4, 8, "1", annotations=HOURLY, labels={names.GANG_LABELS[0]: "train"}))
+
+    [due_at] = {expiry.due_at for expiry in list_expiries(view, NOW)}
+
+    assert due_at <= NOW
+
+
+@pytest.mark.parametrize(
+    ("budget", "annotations"),
+    [
+        ("0", {}),
+        ("many", {}),
+        ({"nodes": "0", "schedule": "@hourly", "duration": "1h"}, {}),
+        ("1", {names.PACE: "soon"}),
+        ("1", {names.MAINTENANCE_WINDOWS: "["}),
+    ],
+)
+def test_a_pool_that_never_allows_a_node_is_reported_two_weeks_ahead(budget, annotations):
+    view = beside(cohort(2, 15 * 24, budget, annotations=annotations))
+
+    assert list_leads_h(view) == [2, 2]
+    assert not list(find_missed(view, NOW))
+    assert [len(missed.nodes) for missed in find_missed(view, at(48 * HOUR))] == [2]
+
+
+def test_the_forecast_counts_the_interval_after_the_last_drain():
+    objects = cohort(1, 0.5, "1", annotations=HOURLY)
+
+    assert not list(find_missed(beside(objects), NOW))
+    assert list(find_missed(beside(objects, command(-60)), NOW))
+
+
+def test_check_and_the_plan_name_the_nodes_that_karpenter_deletes():
+    view = beside(cohort(4, 1.5, "1", annotations=HOURLY))
+
+    document = build_plan(view, moment(), SCOPE)
+    [finding] = (f for f in run_checks(view, moment()) if f.rule == "expires-unreplaced")
+
+    deletions = [c for c in document.commands if c.reason == EXPIRED_BY_KARPENTER]
+    assert tuple(n for c in deletions for n in c.nodes) == finding.nodes
+    assert finding.nodes == ("default002", "default003")
+    assert deletions[0].start_seconds == 1.5 * HOUR + 2
+    assert "at 2024-05-01T13:30:02Z, because its budgets and its pace of 1h" in finding.why
+    assert "Karpenter deletes default002" in render_page(document)
+
+
+def test_a_protected_pod_holds_up_the_drain_after_karpenters_deletion():
+    pool, own, claim, web = cohort(1, 1, "1")
+    view = beside(pool, own, claim, with_meta(web, annotations={names.DO_NOT_DISRUPT: "true"}))
+    planner = Planner(Projection(view, moment()), SCOPE)
+
+    assert list(planner) == []
+    assert planner.projection.node(own.name).is_deleting
