@@ -13,7 +13,7 @@ from unmoor.model.core.meta import Condition
 from unmoor.model.karpenter.node_claim import CLAIM_EMPTY, CLAIM_EXPIRED, NodeClaim
 from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
-from unmoor.policy.disruption.schedules import expiry
+from unmoor.policy.disruption.schedules import expiry, expiry_schedule
 from unmoor.policy.disruption.workloads import do_not_disrupt
 
 
@@ -33,6 +33,8 @@ def _derive(view: View, claim: NodeClaim, moment: Moment, *, is_empty: bool) -> 
         yield Condition(CLAIM_EMPTY, "True", last_transition_time=since)
     pool = view.node_pool(claim.node_pool_name)
     if pool is None or view.settings.expiration_lead_time_s is None:
+        return
+    if not expiry_schedule.may_be_due(view, pool, claim.status.node_name, moment.wall):
         return
     if (due := expiry.get_expiry(view, claim, pool, moment.wall)) and moment.wall >= due.due_at:
         message = expiry.describe_early(view, pool, due)

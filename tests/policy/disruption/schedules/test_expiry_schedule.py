@@ -17,6 +17,7 @@ from unmoor.model import kinds, names
 from unmoor.model.config.settings import Settings
 from unmoor.model.core.meta import with_meta
 from unmoor.model.moment import HOUR
+from unmoor.policy.beside.conditions import with_derived_conditions
 from unmoor.policy.disruption.schedules.expiry import get_expiry
 from unmoor.policy.disruption.schedules.expiry_forecast import find_missed
 from unmoor.reports.render.page import render_page
@@ -26,8 +27,9 @@ OFFICE_HOURS = {"nodes": "0", "schedule": "0 9 * * mon-fri", "duration": "8h"}
 SCOPE = PlanScope(methods=frozenset({"expiration"}), wait_s=720 * HOUR)
 
 
-def cohort(count, left_h, *budgets, annotations=None, ttl_h=720, name="default", **pod_fields):
+def cohort(count, left_h, *budgets, annotations=None, ttl_h=720, **pod_fields):
     """Return a pool and its full nodes in three zones, which were launched seconds apart."""
+    name = pod_fields.pop("name", "default")
     pool = consolidating_pool(name, ttlSecondsUntilExpired=int(ttl_h * HOUR))
     objects = [with_budgets(with_meta(pool, annotations=annotations or {}), *budgets)]
     for index in range(count):
@@ -75,6 +77,10 @@ CASES = {
     "pace": cohort(6, 12, "1", annotations=HOURLY),
     "pace needs most of the lifetime": cohort(12, 9, "2", annotations=HOURLY, ttl_h=9),
     "pace and zones": cohort(12, 9, "2", annotations=HOURLY | BY_ZONE, ttl_h=9),
+    "long pace, zones and office hours": cohort(
+        6, 72, "2", OFFICE_HOURS, annotations={names.PACE: "5h"} | BY_ZONE, ttl_h=72
+    ),
+    "full window": cohort(4, 72, "2", annotations=HOURLY | window("18:00", "20:00"), ttl_h=72),
     "several windows": cohort(5, 200, "1", annotations=HOURLY | window("01:00", "03:00")),
     "early window": cohort(2, 168, annotations=window("01:00", "03:00", days=["sat"]), ttl_h=168),
     "pod windows": (*cohort(5, 200, "1", annotations=HOURLY), namespace(window("01:00", "03:00"))),
@@ -119,13 +125,24 @@ def test_without_karpenter_no_node_is_due_early():
 def test_a_pool_that_cannot_keep_up_keeps_its_new_nodes(ttl_h, max_lead_h):
     view = beside(cohort(20, ttl_h, "1", annotations=HOURLY, ttl_h=ttl_h))
 
-    assert max(list_leads_h(view)) == max_lead_h
+    assert max_lead_h - 0.01 < max(list_leads_h(view)) <= max_lead_h
 
 
 def test_the_later_nodes_keep_their_times_when_the_first_is_gone():
     objects = CASES["pace"]
 
     assert list_leads_h(beside(objects[0], objects[4:])) == list_leads_h(beside(objects))[1:]
+
+
+@pytest.mark.parametrize("case", ["pace", "office hours", "several windows", "pod windows"])
+@pytest.mark.parametrize("jitter", [0, 0.1])
+def test_the_controller_derives_the_condition_at_the_due_time(case, jitter):
+    view = beside(CASES[case], expiration_jitter=jitter)
+
+    for claim, due in zip(view.sorted(kinds.NODE_CLAIMS), list_expiries(view), strict=True):
+        times = (moment((due.due_at - NOW).total_seconds() + offset_s) for offset_s in (-1, 0))
+        derived = (with_derived_conditions(view, claim, now, is_empty=False) for now in times)
+        assert [own.has("Expired") for own in derived] == [False, True]
 
 
 def test_pools_that_share_a_limit_of_the_cluster_start_earlier():

@@ -38,7 +38,10 @@ ROUND_STEP_S = 5 * MINUTE
 """A round's length is rounded up to a multiple of this, so that few changes move the schedule."""
 CLOSING_RESERVE_S = 1 * HOUR
 """With time to spare, the last round starts this long before a window or a budget closes."""
+TOGETHER_S = 10 * MINUTE
+"""Nodes that expire within this time count as launched together."""
 MAX_SAMPLED_NODES = 3
+_NO_WINDOWS = (windows.get_text(NodePool()),)
 _MAX_TIMESTAMP = datetime(9000, 1, 1, tzinfo=UTC).timestamp()
 
 
@@ -76,6 +79,15 @@ class Schedule:
         steps = ((pool, ceil(pool.round_s / ROUND_STEP_S)) for pool in self.pools)
         return _find_starts(tuple(pool._replace(round_s=n * ROUND_STEP_S) for pool, n in steps))
 
+    @cached_property
+    def not_due_until(self) -> Mapping[str, float]:
+        """For each node, a time before which only jitter or ``starts`` can make it due."""
+        return {
+            name: end - (lead_s if texts == _NO_WINDOWS else ttl_s * lifetime.MAX_LEAD_FRACTION)
+            for pool in self.pools
+            for end, name, ttl_s, lead_s, _, texts in pool.nodes
+        }
+
     def align_gangs(self, view: View, now: datetime) -> Mapping[str, datetime]:
         """Return ``starts``, with all nodes of a gang due once one is, so that it restarts once."""
         if (aligned := self._aligned.get(now)) is None:
@@ -108,13 +120,31 @@ def get_schedule(view: View, pool: NodePool) -> Schedule | None:
 
     It is read again after any change of the view, so ask for all nodes before writing to one.
     """
-    cache, source = view.get_cache(pool, _Cache), (view.version, view.settings, view.identity)
+    cache, source = view.get_cache(pool, _Cache), _get_source(view)
     if cache.source != source:
         group = _list_group(view, pool) if _is_scheduled(view, pool) else []
         schedule = Schedule(view, group) if group else None
         for shared in (cache, *(view.get_cache(member, _Cache) for member in group)):
             shared.schedule, shared.source = schedule, source
     return cache.schedule
+
+
+def may_be_due(view: View, pool: NodePool, node_name: str, now: datetime) -> bool:
+    """Return False if a schedule that has already been read rules that out.
+
+    This saves a pass the time that it has spent on reading the schedule.
+    """
+    cache, settings = view.get_cache(pool, _Cache), view.settings
+    if (schedule := cache.schedule) is None or cache.source != _get_source(view):
+        return True
+    if now.timestamp() >= schedule.not_due_until.get(node_name, -inf) - 1:
+        return True
+    start = schedule.align_gangs(view, now).get(node_name)
+    return bool(settings.expiration_jitter or (start and start <= now))
+
+
+def _get_source(view: View) -> object:
+    return view.version, view.settings, view.identity
 
 
 def _is_scheduled(view: View, pool: NodePool) -> bool:
@@ -196,18 +226,40 @@ def _list_requests(pool: ExpiringPool, *, has_margin: bool) -> Iterator[Request]
     round_s, interval_s = factor * pool.round_s, factor * pool.limits.interval_s
     reserve_s = max(round_s, CLOSING_RESERVE_S) if has_margin else round_s
     days, calendars = _list_days(pool), dict[tuple[str, ...], Calendar]()
-    for expires_at, name, ttl_s, lead_s, domain, texts in pool.nodes:
+    pairs = zip(pool.nodes, _list_common_expiries(pool), strict=True)
+    for (expires_at, name, ttl_s, lead_s, domain, texts), common in pairs:
         if texts not in calendars:
             periods = shorten_periods(rounds.list_periods(pool.limits, texts, days), reserve_s)
             calendars[texts] = Calendar(pool.name, periods, round_s, interval_s)
-        earliest = expires_at - lifetime.get_max_lead_s(ttl_s)
+        earliest = common - lifetime.get_max_lead_s(ttl_s)
         # Rounds may use half of the lead time, so a pool that needs no more keeps that time.
         latest = expires_at - min(lead_s, max(lead_s / 2, round_s))
         if has_margin:
-            earliest = max(earliest, expires_at - ttl_s * lifetime.MAX_LEAD_FRACTION)
-            # Another method may have started the pace's interval just before.
-            latest = max(earliest, latest - pool.limits.interval_s)
+            earliest = max(earliest, common - ttl_s * lifetime.MAX_LEAD_FRACTION)
+        if pool.limits.interval_s:
+            latest = _leave_interval(calendars[texts], earliest, latest, pool.limits.interval_s)
         yield Request(name, earliest, latest, domain, calendars[texts])
+
+
+def _leave_interval(calendar: Calendar, earliest: float, latest: float, interval_s: float) -> float:
+    """Bring the latest start forward by one interval of the pace, as far as the calendar allows.
+
+    Another method, or a round that was not full, may have started such an interval just before.
+    """
+    in_last_period, _ = calendar.find_start(calendar.find_last_start(latest) - interval_s)
+    first, _ = calendar.find_start(earliest)
+    return min(latest, max(first, min(in_last_period, latest - interval_s)))
+
+
+def _list_common_expiries(pool: ExpiringPool) -> list[float]:
+    """Return for each node the expiry from which its earliest start follows.
+
+    Under a pace, a node that is due seconds before the others would use up a whole interval alone.
+    """
+    common, within_s = [inf], min(TOGETHER_S, pool.limits.interval_s)
+    for node in reversed(pool.nodes):
+        common.append(common[-1] if common[-1] - node.expires_at < within_s else node.expires_at)
+    return common[:0:-1]
 
 
 def _list_days(pool: ExpiringPool) -> set[int]:

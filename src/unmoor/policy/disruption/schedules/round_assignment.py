@@ -35,6 +35,12 @@ class Calendar:
         period = self._periods[index]
         return max(since, period.start), period.at_once
 
+    def find_last_start(self, until: float) -> float:
+        """Return the last start up to this time, or minus infinity."""
+        if self.find_start(until)[0] == until:
+            return until
+        return self._ends[index - 1] if (index := bisect_left(self._ends, until)) else -inf
+
     def reverse(self) -> Calendar:
         periods = [Period(-end, -start, at_once) for start, end, at_once in self._periods[::-1]]
         return Calendar(self.pool, periods, self.round_s, self.interval_s)
