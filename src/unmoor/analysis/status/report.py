@@ -26,6 +26,7 @@ from unmoor.model.kinds import DISRUPTIONS
 from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
 from unmoor.policy import observe_mode, ownership, workload_health
+from unmoor.policy.disruption.schedules import expiry_forecast
 from unmoor.policy.methods.registry import METHODS
 from unmoor.policy.termination import stuck_instances
 from unmoor.policy.verdict import Ends, Reason, Scope
@@ -72,7 +73,7 @@ def build_status(view: View, moment: Moment, setup: Setup) -> StatusReport:
 
 
 def _list_node_problems(ctx: FocusedContext, owned: Sequence[NodePool]) -> Iterator[SetupProblem]:
-    """Yield the broken nodes. They are not due for any method, so no hold shows them."""
+    """Yield the broken nodes and those that will expire. No hold shows a node that is not due."""
     view, moment = ctx.view, ctx.moment
     # An error in judging a rollout is already reported as a hold, and would be raised again here.
     reasons = {state.rejection.reason for state in ctx.rollouts.values() if state.rejection}
@@ -88,6 +89,9 @@ def _list_node_problems(ctx: FocusedContext, owned: Sequence[NodePool]) -> Itera
         *stuck_instances.find_recorded(view),
     ):
         yield SetupProblem("termination", stuck.cause, stuck.remedy)
+    for missed in expiry_forecast.find_missed(view, moment.wall):
+        if any(pool.name == missed.pool.name for pool in owned):
+            yield SetupProblem("expiry", missed.cause, missed.remedy)
 
 
 def _list_commands(view: View) -> Iterator[CommandStatus]:

@@ -13,6 +13,9 @@ from unmoor.analysis.plan.build import build_plan
 from unmoor.analysis.plan.expired_nodes import EXPIRED_BY_KARPENTER
 from unmoor.analysis.plan.planner import Planner, PlanScope
 from unmoor.analysis.plan.projection import Projection
+from unmoor.analysis.status.report import build_status
+from unmoor.analysis.status.schema import ControllerState, ControllerStatus
+from unmoor.analysis.status.setup import Setup
 from unmoor.model import kinds, names
 from unmoor.model.config.settings import Settings
 from unmoor.model.core.meta import with_meta
@@ -197,6 +200,16 @@ def test_check_and_the_plan_name_the_nodes_that_karpenter_deletes():
     assert deletions[0].start_seconds == 1.5 * HOUR + 2
     assert "at 2024-05-01T13:30:02Z, because its budgets and its pace of 1h" in finding.why
     assert "Karpenter deletes default002" in render_page(document)
+
+
+@pytest.mark.parametrize(("owner", "count"), [("unmoor", 1), ("karpenter", 0)])
+def test_status_warns_days_ahead_about_unmoors_pools(owner, count):
+    view = beside(cohort(9, 100, "1", annotations={names.PACE: "24h"}))
+    setup = Setup(ControllerStatus(ControllerState.RUNNING, ""), owner)
+
+    problems = build_status(view, moment(), setup).problems
+
+    assert sum("Karpenter will delete 4 nodes" in problem.cause for problem in problems) == count
 
 
 def test_a_protected_pod_holds_up_the_drain_after_karpenters_deletion():
