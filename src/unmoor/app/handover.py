@@ -82,10 +82,11 @@ async def change_pools(
     If a pool that is yet to be adopted has an unsafe difference, every change is refused.
     """
     changes = [_plan_change(action, pool, is_named=False) for pool in pools]
+    found = {c.name: (*c.differences, *differences.get(c.name, ())) for c in changes}
     unsafe = [
         change.name
         for change in changes
-        if change.patch and not force and any(d.unsafe for d in differences.get(change.name, ()))
+        if change.patch and not force and any(d.unsafe for d in found[change.name])
     ]
     for pool, change in zip(pools, changes, strict=True):
         made = change
@@ -98,11 +99,20 @@ async def change_pools(
             taints = await _remove_soft_taints(api, made.name, dry_run=send != "yes")
             notes = (made.note, risk, taints, await _describe_leftovers(api, made.name))
             made = replace(made, note="; ".join(filter(None, notes)))
-        yield replace(made, differences=differences.get(made.name, ()))
+        yield replace(made, differences=found[made.name])
     if unsafe:
         raise Failure(
-            f"no pool is adopted, because that is unsafe for {format_names(unsafe)}: apply the "
-            "remedies, or accept the differences with --force"
+            f"no pool is adopted, because that is unsafe for {format_names(unsafe)}",
+            ["Apply the remedies, or accept the differences with --force."],
+        )
+
+
+def require_released(pools: Sequence[JSON]) -> None:
+    """Raise Failure if a release had to leave out one of these pools. Call it after the others."""
+    if kept := [pool["metadata"]["name"] for pool in pools if handover.lacks_annotation(pool)]:
+        raise Failure(
+            f"a budget of 0 still stops Karpenter in {format_names(kept)}",
+            ["Apply the fix, and then run this command again."],
         )
 
 
@@ -245,6 +255,12 @@ def _plan_change(action: Action, pool: JSON, *, is_named: bool) -> PoolChange:
         if is_named:
             raise Failure(f"nodepool/{name} cannot be adopted: {reason}; leave it to Karpenter")
         return replace(unchanged, result="skipped", note=reason)
+    if handover.lacks_annotation(pool):
+        cause, remedy = handover.describe_missing_annotation(f"nodepool/{name}")
+        if action == "release":
+            return replace(unchanged, result="refused", note=f"{cause}: {remedy}")
+        found = Difference("handover-incomplete", unsafe=True, cause=cause, remedy=remedy, nodes=())
+        unchanged = replace(unchanged, note="", differences=(found,))
     patch = handover.adopt_patch(pool) if action == "adopt" else handover.release_patch(pool)
     if patch is None:
         return unchanged

@@ -72,6 +72,29 @@ def get_annotations(pool: JSON) -> Mapping[str, str]:
     return pool["metadata"].get("annotations") or {}
 
 
+def is_adopted(pool: JSON) -> bool:
+    return is_handed_over(get_annotations(pool), get_budgets(pool))
+
+
+def lacks_annotation(pool: JSON) -> bool:
+    """Return whether a handover seems to have left its budget behind. Only the user can know."""
+    half = find_missing_half(get_annotations(pool), get_budgets(pool))
+    return half == "annotation" and not why_unsupported(pool)
+
+
+def describe_missing_annotation(ref: str) -> tuple[str, str]:
+    """Return the cause and the remedy for a pool that has only the budget of a handover."""
+    cause = (
+        f"it has unmoor's budget of 0 without a valid annotation {names.ADOPTED}, so neither "
+        "Karpenter nor unmoor disrupts it"
+    )
+    remedy = (
+        f"run `kubectl annotate --overwrite {ref} {names.ADOPTED}=true`, or remove the budget, "
+        "also in Git; if the budget is your own, remove its reasons"
+    )
+    return cause, remedy
+
+
 def why_unsupported(pool: JSON) -> str:
     """Return why this kind of NodePool can never be handed over, or ""."""
     spec = pool.get("spec", {})

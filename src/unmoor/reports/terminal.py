@@ -6,6 +6,8 @@ text that can contain them is printed through this module.
 
 from __future__ import annotations
 
+import shutil
+import textwrap
 from collections.abc import Iterable
 
 import click
@@ -16,6 +18,17 @@ from unmoor.model.formatting import escape_unprintable
 def echo(text: str, *, err: bool = False) -> None:
     """Print a message of one or more lines to stdout, or with ``err`` to stderr."""
     echo_lines(text.split("\n"), err=err)
+
+
+def echo_wrapped(text: str, *, err: bool = False) -> None:
+    """Like ``echo``, within the terminal's width. In a pipe, lines stay whole for ``grep``."""
+    width = shutil.get_terminal_size((0, 0)).columns
+    for line in map(escape_unprintable, text.split("\n")):
+        indent = " " * (len(line) - len(line.lstrip()) + 2)
+        wrapper = textwrap.TextWrapper(
+            width, subsequent_indent=indent, break_long_words=False, break_on_hyphens=False
+        )
+        echo_lines(wrapper.wrap(line) if width else [line], err=err)
 
 
 def echo_lines(lines: Iterable[str], *, err: bool = False) -> None:

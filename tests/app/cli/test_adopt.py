@@ -272,7 +272,7 @@ async def test_an_unsafe_difference_stops_every_change_unless_forced(cluster, fl
     assert (refused.exit_code, cluster.server.version) == (1, version)
     forced = await cluster.run("adopt", "--all", "--force", *flags)
 
-    assert "unsafe for web: " in refused.stderr
+    assert "unsafe for web\n" in refused.stderr
     assert forced.exit_code == 0
     for result in (refused, forced):
         listed = result.stderr if "--print-patch" in flags else result.stdout

@@ -7,12 +7,12 @@ import pytest
 from click.testing import CliRunner
 
 from tests.support.app.loopback_cluster import LoopbackCluster
-from tests.support.app.rollouts import busy_node, drift_command, node_class, rolled_pool
+from tests.support.app.rollouts import busy_node, drift_command, halt, node_class, rolled_pool
 from tests.support.app.v1_dumps import read_report, run
 from tests.support.model.v1_manifests import hashed_node_pool
 from unmoor.app.cli import main
 from unmoor.model import handover, kinds, names
-from unmoor.model.moment import rfc3339, rfc3339_micro
+from unmoor.model.moment import rfc3339_micro
 
 POOL = kinds.NODE_POOLS.ref("main")
 PROTECTED = {"karpenter.sh/do-not-disrupt": "true"}
@@ -80,19 +80,6 @@ async def cluster(tmp_path):
 async def read_json(cluster, *arguments):
     result = await cluster.run("rollout", *arguments, "-o", "json")
     return result.exit_code, json.loads(result.stdout)
-
-
-async def halt(cluster):
-    _, report = await read_json(cluster, "status")
-    command = drift_command("canary", revision=report["pools"][0]["revision"])
-    status = {
-        "phase": "Succeeded",
-        "finishedAt": rfc3339(cluster.clock.now().wall),
-        "health": {"main": {"result": "NodeNotReady", "message": "the new node is not Ready"}},
-    }
-    ref = kinds.DISRUPTIONS.ref("canary")
-    cluster.server.create(ref, {"metadata": {"name": "canary"}, "spec": command["spec"]})
-    await cluster.api.patch(ref, {"status": status}, subresource="status")
 
 
 def get_resumed(cluster):

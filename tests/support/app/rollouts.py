@@ -1,9 +1,12 @@
 """Small Karpenter v1 clusters in the middle of a rollout, in kubectl's format."""
 
+import json
+
 from tests.support.app.kubectl_dumps import CREATED_AT, NOW, obj, pod
 from tests.support.app.v1_dumps import member, node_pool
 from tests.support.model.v1_manifests import ec2_node_class
-from unmoor.model import handover, names
+from unmoor.model import handover, kinds, names
+from unmoor.model.moment import rfc3339
 from unmoor.sim.apiserver.json_patch import merge
 
 
@@ -61,3 +64,17 @@ def drift_command(name, node="gone", *, revision=None, phase="Succeeded", **stat
     }
     ended = {"finishedAt": NOW} if phase == "Succeeded" else {}
     return obj("Disruption", name, spec=spec, status={"phase": phase, **ended, **status})
+
+
+async def halt(cluster):
+    """Halt the rollout of the pool main in a LoopbackCluster."""
+    report = json.loads((await cluster.run("rollout", "status", "main", "-o", "json")).stdout)
+    command = drift_command("canary", revision=report["pools"][0]["revision"])
+    status = {
+        "phase": "Succeeded",
+        "finishedAt": rfc3339(cluster.clock.now().wall),
+        "health": {"main": {"result": "NodeNotReady", "message": "the new node is not Ready"}},
+    }
+    ref = kinds.DISRUPTIONS.ref("canary")
+    cluster.server.create(ref, {"metadata": {"name": "canary"}, "spec": command["spec"]})
+    await cluster.api.patch(ref, {"status": status}, subresource="status")

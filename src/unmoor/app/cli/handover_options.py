@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import json
+import sys
+from collections.abc import Iterable
 from typing import TYPE_CHECKING, NamedTuple
 
 import click
@@ -21,11 +23,16 @@ if TYPE_CHECKING:
     from unmoor.model.core.meta import JSON
     from unmoor.runtime.ports import Api, Clock
 
+_REFUSED = {"adopt": "is not adopted", "release": "is not released"}
 _UNCHANGED = {"adopt": "is already adopted", "release": "is not adopted"}
 
 
+class _UnconfirmedError(Exception):
+    """Nothing was changed, because the user must confirm the release first."""
+
+
 class HandoverOptions(NamedTuple):
-    """The values of :func:`handover_options`, and of the options that only ``adopt`` has."""
+    """The values of :func:`handover_options`, and of the options that only one command has."""
 
     pools: tuple[str, ...]
     all_pools: bool
@@ -35,6 +42,7 @@ class HandoverOptions(NamedTuple):
     context: str
     output: str
     force: bool = False
+    yes: bool = False
     namespace: str = NAMESPACE
     settings_name: str = CONFIG_MAP_NAME
 
@@ -64,7 +72,42 @@ def run_handover(action: Action, options: HandoverOptions) -> None:
 
     if bool(options.pools) == options.all_pools:
         raise click.UsageError("specify either nodepool/NAME or --all")
-    asyncio.run(_run(action, [parse_pool_name(value) for value in options.pools], options))
+    pool_names = [parse_pool_name(value) for value in options.pools]
+    try:
+        asyncio.run(_run(action, pool_names, options))
+    except _UnconfirmedError:  # Inside the event loop, Ctrl-C would not end the prompt.
+        click.confirm("Hand these nodes to Karpenter anyway?", abort=True, err=True)
+        asyncio.run(_run(action, pool_names, options, is_confirmed=True))
+
+
+def print_warnings(warnings: Iterable[str]) -> None:
+    for warning in warnings:
+        terminal.echo_wrapped(f"warning: {warning}", err=True)
+
+
+def _may_ask(options: HandoverOptions) -> bool:
+    """A script must not wait for an answer, even if it has inherited a terminal as its input."""
+    if options.yes or options.dry_run or options.print_patch or options.output == "json":
+        return False
+    return all(stream and stream.isatty() for stream in (sys.stdin, sys.stdout, sys.stderr))
+
+
+async def _check_release(
+    api: Api, clock: Clock, pools: list[JSON], options: HandoverOptions
+) -> list[str]:
+    """Print and return the warnings about halts and pauses. Raises _UnconfirmedError."""
+    from unmoor.app.release_check import ReleaseCheck  # noqa: PLC0415
+    from unmoor.snapshot.types import Inventory  # noqa: PLC0415
+
+    with status_line() as progress:
+        inventory = Inventory((options.namespace, options.settings_name), progress=progress)
+        check = ReleaseCheck(api, clock, inventory)
+        await check.run(pools)
+    warnings = [*check.unchecked, *check.holds]
+    print_warnings(warnings)
+    if check.holds and _may_ask(options):
+        raise _UnconfirmedError
+    return warnings
 
 
 def parse_pool_name(value: str, kinds: tuple[str, ...] = ("nodepool",)) -> str:
@@ -76,25 +119,28 @@ def parse_pool_name(value: str, kinds: tuple[str, ...] = ("nodepool",)) -> str:
     return name
 
 
-async def _run(action: Action, pool_names: list[str], options: HandoverOptions) -> None:
+async def _run(
+    action: Action, pool_names: list[str], options: HandoverOptions, *, is_confirmed: bool = False
+) -> None:
     import msgspec  # noqa: PLC0415
 
     from unmoor.analysis.check.adoption import CLUSTER_RULES  # noqa: PLC0415
+    from unmoor.app import handover  # noqa: PLC0415
     from unmoor.app.connect import connect  # noqa: PLC0415 - imports aiohttp
-    from unmoor.app.handover import change_pools, list_rollout_warnings, select_pools  # noqa: PLC0415
     from unmoor.runtime.clock import SystemClock  # noqa: PLC0415
 
     changes: list[PoolChange] = []
     is_dry, clock = options.dry_run or options.print_patch, SystemClock()
     async with connect(options.kubeconfig, options.context, clock) as api:
-        pools = await select_pools(api, action, pool_names)
+        pools = await handover.select_pools(api, action, pool_names)
         report = await _check_pools(api, clock, pools if action == "adopt" else [], options)
         warnings = report.list_warnings(("adopt-no-controller",))
+        if action == "release" and not is_confirmed:
+            warnings += await _check_release(api, clock, pools, options)
         summary = {"action": action, "dry_run": is_dry, "warnings": warnings}
-        for warning in report.list_warnings(CLUSTER_RULES):
-            terminal.echo(f"warning: {warning}", err=True)
+        print_warnings(report.list_warnings(CLUSTER_RULES))
         try:
-            async for change in change_pools(
+            async for change in handover.change_pools(
                 api,
                 action,
                 pools,
@@ -109,16 +155,18 @@ async def _run(action: Action, pool_names: list[str], options: HandoverOptions) 
                     _print_differences(change.name, own, err=options.print_patch)
             # This comes last, so that no pool's release waits for it.
             released = [p for p, c in zip(pools, changes, strict=True) if c.result == "released"]
-            for warning in await list_rollout_warnings(api, released, dry_run=is_dry):
-                warnings.append(warning)
-                terminal.echo(f"warning: {warning}", err=True)
+            drifted = await handover.list_rollout_warnings(api, released, dry_run=is_dry)
+            warnings += drifted
+            print_warnings(drifted)
+            if action == "release":
+                handover.require_released(pools)
         finally:
             if options.output == "json" and changes:
                 print_json({**summary, "nodepools": msgspec.to_builtins(changes)})
     if not changes and options.output == "json":
         print_json({**summary, "nodepools": []})
     elif not changes:
-        terminal.echo("the cluster has no NodePools", err=True)
+        terminal.echo_wrapped("the cluster has no NodePools", err=True)
 
 
 async def _check_pools(
@@ -137,11 +185,11 @@ async def _check_pools(
 
 def _print_differences(name: str, differences: list[Difference], *, err: bool) -> None:
     if differences:
-        terminal.echo(f"nodepool/{name} behaves differently under unmoor:", err=err)
+        terminal.echo_wrapped(f"nodepool/{name} behaves differently under unmoor:", err=err)
     for found in differences:
         nodes = f" (nodes: {format_names(found.nodes)})" if found.nodes else ""
         mark = "UNSAFE " if found.unsafe else ""
-        terminal.echo(
+        terminal.echo_wrapped(
             f"  {mark}[{found.rule}] {found.cause}{nodes}\n    Fix: {found.remedy}", err=err
         )
 
@@ -149,23 +197,25 @@ def _print_differences(name: str, differences: list[Difference], *, err: bool) -
 def _print_change(action: Action, change: PoolChange, options: HandoverOptions) -> None:
     subject = f"nodepool/{change.name}"
     if change.result == "skipped":
-        terminal.echo(f"{subject} skipped: {change.note}", err=options.print_patch)
+        terminal.echo_wrapped(f"{subject} skipped: {change.note}", err=options.print_patch)
         return
     if change.result == "refused":
-        terminal.echo(f"{subject} is not adopted", err=options.print_patch)
+        terminal.echo_wrapped(f"{subject} {_REFUSED[action]}", err=options.print_patch)
     elif change.patch is None:
-        terminal.echo(f"{subject} {_UNCHANGED[action]}", err=options.print_patch)
+        terminal.echo_wrapped(f"{subject} {_UNCHANGED[action]}", err=options.print_patch)
     elif options.print_patch:
         kind = {"apiVersion": "karpenter.sh/v1", "kind": "NodePool"}
         metadata = {"name": change.name, **change.patch["metadata"]}
         print_yaml([kind | change.patch | {"metadata": metadata}])
     else:
-        terminal.echo(f"{subject} {change.result}{' (dry run)' if options.dry_run else ''}")
+        terminal.echo_wrapped(f"{subject} {change.result}{' (dry run)' if options.dry_run else ''}")
         for key, value in change.patch["metadata"]["annotations"].items():
-            terminal.echo(f"  + annotation {key}: {value}" if value else f"  - annotation {key}")
+            terminal.echo_wrapped(
+                f"  + annotation {key}: {value}" if value else f"  - annotation {key}"
+            )
         _print_budgets(change)
     if change.note:
-        terminal.echo(f"{subject}: {change.note}", err=True)
+        terminal.echo_wrapped(f"{subject}: {change.note}", err=True)
 
 
 def _print_budgets(change: PoolChange) -> None:
@@ -176,4 +226,4 @@ def _print_budgets(change: PoolChange) -> None:
         for budgets in (change.budgets_before, change.budgets_after)
     )
     for line in ndiff(before, after):
-        terminal.echo(f"  {line}")
+        terminal.echo_wrapped(f"  {line}")

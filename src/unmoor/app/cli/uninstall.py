@@ -9,8 +9,9 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 import click
 import msgspec
 
+from unmoor.app.cli.handover_options import print_warnings
 from unmoor.app.cli.options import CliCommand, cluster_options, output_option
-from unmoor.app.cli.source_options import status_line, unused_settings_options
+from unmoor.app.cli.source_options import settings_options, status_line
 from unmoor.errors import Failure
 from unmoor.model.formatting import pluralize
 from unmoor.reports import terminal
@@ -18,17 +19,23 @@ from unmoor.reports.render.json_output import print_json
 
 if TYPE_CHECKING:
     from unmoor.app.uninstall.runner import UninstallEntry
+    from unmoor.model.core.meta import JSON
 
 
 class _UninstallOptions(NamedTuple):
     keep_finalizers: bool
     kubeconfig: str
     context: str
+    namespace: str
+    settings_name: str
 
 
 class _Result(NamedTuple):
     entries: list[UninstallEntry]
     notes: list[str]
+    warnings: list[str]
+    pools: list[JSON]
+    """The NodePools before any change."""
 
     @property
     def changed(self) -> int:
@@ -51,7 +58,7 @@ class _Result(NamedTuple):
     help="Keep finalizers and owner references, for Karpenter or a later unmoor to use.",
 )
 @cluster_options
-@unused_settings_options
+@settings_options
 @output_option
 def uninstall(*, dry_run: bool, yes: bool, output: str, **kwargs: Any) -> None:
     """Remove unmoor's finalizers, taints and cordons, and hand NodePools back to Karpenter.
@@ -59,18 +66,24 @@ def uninstall(*, dry_run: bool, yes: bool, output: str, **kwargs: Any) -> None:
     Stop the controller first. Running commands are cancelled. Only unmoor's Leases are deleted, and
     no instance is terminated. Your own cordons stay, and so do nodes that are already being
     deleted. Run it again to resume after an interruption.
+
+    It warns of halts, pauses and drifted nodes, since Karpenter goes on to replace such nodes.
     """
+    from unmoor.app.handover import require_released  # noqa: PLC0415 - heavy
+
     if not (dry_run or yes or sys.stdin.isatty()):
         raise click.UsageError("cannot prompt without a terminal: use --yes or --dry-run")
-    options, result = _UninstallOptions(**kwargs), _Result([], [])
+    options, result = _UninstallOptions(**kwargs), _Result([], [], [], [])
     if not (dry_run or yes):
-        preview = _Result([], [])
+        preview = _Result([], [], [], [])
         _run(options, preview, dry_run=True, refuses=True)
         if preview.changed:
             terminal.echo(_format(preview, dry_run=True), err=True)
+            print_warnings(preview.warnings)
             click.confirm("Make these changes?", abort=True, err=True)
         else:
             _print(preview, output, dry_run=False)
+            require_released(preview.pools)
             return
     try:
         _run(options, result, dry_run=dry_run, refuses=not dry_run)
@@ -79,14 +92,19 @@ def uninstall(*, dry_run: bool, yes: bool, output: str, **kwargs: Any) -> None:
             _print(result, output, dry_run=dry_run)
         raise
     _print(result, output, dry_run=dry_run)
+    require_released(result.pools)
 
 
 def _run(options: _UninstallOptions, result: _Result, *, dry_run: bool, refuses: bool) -> None:
     """Add to ``result`` as the work proceeds. ``refuses`` makes a running controller an error."""
     from unmoor.app import signals  # noqa: PLC0415 - heavy
     from unmoor.app.connect import connect  # noqa: PLC0415 - imports aiohttp
+    from unmoor.app.handover import list_rollout_warnings  # noqa: PLC0415
+    from unmoor.app.release_check import ReleaseCheck  # noqa: PLC0415
     from unmoor.app.uninstall.runner import Uninstaller  # noqa: PLC0415
+    from unmoor.model.handover import is_adopted  # noqa: PLC0415
     from unmoor.runtime.clock import SystemClock  # noqa: PLC0415
+    from unmoor.snapshot.types import Inventory  # noqa: PLC0415
 
     async def work() -> bool:
         async with connect(options.kubeconfig, options.context, clock) as api:
@@ -95,6 +113,13 @@ def _run(options: _UninstallOptions, result: _Result, *, dry_run: bool, refuses:
                 if refuses:
                     raise Failure(controller)
                 result.notes.append(controller)
+            result.pools.extend(await uninstaller.list_pools())
+            adopted = [*filter(is_adopted, result.pools)]
+            inventory = Inventory((options.namespace, options.settings_name), progress=progress)
+            check = ReleaseCheck(api, clock, inventory)
+            await check.run(adopted)
+            drifted = await list_rollout_warnings(api, adopted, dry_run=dry_run)
+            result.warnings.extend((*check.unchecked, *drifted, *check.holds))
             keeps = options.keep_finalizers
             async for entry in uninstaller.run(dry_run=dry_run, keeps_finalizers=keeps):
                 result.entries.append(entry)
@@ -110,9 +135,17 @@ def _run(options: _UninstallOptions, result: _Result, *, dry_run: bool, refuses:
 def _print(result: _Result, output: str, *, dry_run: bool) -> None:
     if output == "json":
         objects = msgspec.to_builtins(result.entries)
-        print_json({"dry_run": dry_run, "objects": objects, "notes": result.notes})
+        print_json(
+            {
+                "dry_run": dry_run,
+                "objects": objects,
+                "notes": result.notes,
+                "warnings": result.warnings,
+            }
+        )
     else:
         terminal.echo(_format(result, dry_run=dry_run))
+    print_warnings(result.warnings)
 
 
 def _format(result: _Result, *, dry_run: bool) -> str:
@@ -122,5 +155,8 @@ def _format(result: _Result, *, dry_run: bool) -> str:
     lines += [f"Note: {note}" for note in result.notes]
     verb = "Would change" if dry_run else "Changed"
     total = f"{verb} {pluralize(result.changed, 'object')}." if result.changed else "No changes."
-    lines.append(f"{total} No node is deleted, and every instance keeps running.")
+    if result.warnings:
+        lines.append(f"{total} unmoor deletes no node, but Karpenter may.")
+    else:
+        lines.append(f"{total} No node is deleted, and every instance keeps running.")
     return "\n".join(lines)

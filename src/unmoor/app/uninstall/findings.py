@@ -68,10 +68,7 @@ class Leftovers:
             case "Disruption":
                 return self._examine_command(body, now)
             case "NodePool":
-                patch = handover.release_patch(body)
-                changes = ("hand disruption back to Karpenter",) if patch else ()
-                risk = handover.describe_release_risk(body)
-                return Finding(patch, changes, (f"may not stay released: {risk}",) if risk else ())
+                return _examine_pool(body)
             case "EC2NodeClass":
                 return self._examine_node_class(body)
             case _:
@@ -189,6 +186,15 @@ class Leftovers:
             "finishedAt": rfc3339(now),
         }
         return Finding({"status": status}, (f"cancel in phase {command.phase}",))
+
+
+def _examine_pool(body: JSON) -> Finding:
+    if handover.lacks_annotation(body):
+        cause, remedy = handover.describe_missing_annotation(f"nodepool/{body['metadata']['name']}")
+        return Finding(stays=(f"is not released, because {cause}: {remedy}",))
+    patch, risk = handover.release_patch(body), handover.describe_release_risk(body)
+    changes = ("hand disruption back to Karpenter",) if patch else ()
+    return Finding(patch, changes, (f"may not stay released: {risk}",) if risk else ())
 
 
 def _list_kept_marks(node: Node, *, is_cordoned: bool) -> Iterable[str]:

@@ -84,6 +84,9 @@ class Uninstaller:
             "if it was killed, try again when the Lease has expired"
         )
 
+    async def list_pools(self) -> list[JSON]:
+        return await self._list(kinds.NODE_POOLS)
+
     async def run(self, *, dry_run: bool, keeps_finalizers: bool) -> AsyncIterator[UninstallEntry]:
         """Yield an entry for each object that has leftovers, once it is changed."""
         status = await karpenter.read_status(self._api, self._clock)

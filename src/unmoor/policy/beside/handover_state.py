@@ -40,12 +40,8 @@ def describe_missing_half(pool: NodePool) -> tuple[str, str] | None:
         return None
     ref, annotation = pool.display_ref, f"annotation {names.ADOPTED}"
     if half == "annotation":
-        cause = f"it has unmoor's budget of 0 without a valid {annotation}, so neither Karpenter "
-        cause += "nor unmoor disrupts it"
-        remedy = f"run `kubectl annotate --overwrite {ref} {names.ADOPTED}=true`, or remove the "
-        remedy += "budget, also in Git; if the budget is your own, remove its reasons"
-    else:
-        cause = f"it has the {annotation} without unmoor's budget of 0, so it is left to Karpenter"
-        remedy = f"put the output of `unmoor adopt {ref} --print-patch` into the pool's source, "
-        remedy += f"or run `unmoor release {ref}`"
+        return handover.describe_missing_annotation(ref)
+    cause = f"it has the {annotation} without unmoor's budget of 0, so it is left to Karpenter"
+    remedy = f"put the output of `unmoor adopt {ref} --print-patch` into the pool's source, "
+    remedy += f"or run `unmoor release {ref}`"
     return cause, remedy
