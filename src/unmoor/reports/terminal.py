@@ -7,6 +7,7 @@ text that can contain them is printed through this module.
 from __future__ import annotations
 
 import shutil
+import sys
 import textwrap
 from collections.abc import Iterable
 
@@ -22,13 +23,17 @@ def echo(text: str, *, err: bool = False) -> None:
 
 def echo_wrapped(text: str, *, err: bool = False) -> None:
     """Like ``echo``, within the terminal's width. In a pipe, lines stay whole for ``grep``."""
-    width = shutil.get_terminal_size((0, 0)).columns
+    stream = sys.stderr if err else sys.stdout
+    if not (stream and stream.isatty()):
+        echo(text, err=err)
+        return
+    width = shutil.get_terminal_size().columns
     for line in map(escape_unprintable, text.split("\n")):
         indent = " " * (len(line) - len(line.lstrip()) + 2)
         wrapper = textwrap.TextWrapper(
             width, subsequent_indent=indent, break_long_words=False, break_on_hyphens=False
         )
-        echo_lines(wrapper.wrap(line) if width else [line], err=err)
+        echo_lines(wrapper.wrap(line), err=err)
 
 
 def echo_lines(lines: Iterable[str], *, err: bool = False) -> None:

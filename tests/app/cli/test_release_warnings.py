@@ -8,12 +8,10 @@ import subprocess
 from types import SimpleNamespace
 
 import pytest
-from click.testing import CliRunner
 
 from tests.support.app.loopback_cluster import UNMOOR, LoopbackCluster
 from tests.support.app.rollouts import halt
 from tests.support.model.v1_manifests import hashed_node_pool
-from unmoor.app.cli import main
 from unmoor.model import handover, kinds, names
 from unmoor.model.config.settings import CONFIG_MAP_NAME
 
@@ -44,6 +42,22 @@ async def run(cluster, command):
         done = await asyncio.to_thread(subprocess.run, arguments, capture_output=True, text=True)
     out, err = done.stdout, done.stderr
     return SimpleNamespace(exit_code=done.returncode, stdout=out, stderr=err, output=out + err)
+
+
+async def run_in_terminal(cluster, command, answer):
+    ours, theirs = pty.openpty()
+    os.write(ours, f"{answer}\n".encode())
+    async with cluster.serve():
+        arguments = (*command.split(), f"--kubeconfig={cluster.kubeconfig}")
+        streams = dict.fromkeys(("stdin", "stdout", "stderr"), theirs)
+        process = await asyncio.create_subprocess_exec(
+            UNMOOR, *arguments, env=os.environ | {"COLUMNS": "80"}, **streams
+        )
+        await process.wait()
+    shown = os.read(ours, 2**16).decode()
+    os.close(ours)
+    os.close(theirs)
+    return process.returncode, shown
 
 
 def annotate(cluster, key, value, ref=POOL):
@@ -117,19 +131,11 @@ async def test_a_missing_permission_is_named_and_does_not_stop_a_release(cluster
 )
 async def test_a_terminal_is_asked_after_the_warning(cluster, command, answer, code):
     await halt(cluster)
-    ours, theirs = pty.openpty()
-    os.write(ours, f"{answer}\n".encode())
-    async with cluster.serve():
-        arguments = (*command.split(), f"--kubeconfig={cluster.kubeconfig}")
-        streams = dict.fromkeys(("stdin", "stdout", "stderr"), theirs)
-        process = await asyncio.create_subprocess_exec(UNMOOR, *arguments, **streams)
-        await process.wait()
-    shown = os.read(ours, 2**16).decode()
-    os.close(ours)
-    os.close(theirs)
+
+    exit_code, shown = await run_in_terminal(cluster, command, answer)
 
     assert "is halted" in shown.partition("[y/N]")[0]
-    assert (process.returncode, is_adopted(cluster)) == (code, bool(code))
+    assert (exit_code, is_adopted(cluster)) == (code, bool(code))
 
 
 @pytest.mark.parametrize("value", [None, "yes"])
@@ -158,13 +164,16 @@ async def test_force_keeps_an_identical_budget_as_the_users_own(cluster):
     assert cluster.server.get(POOL)["spec"] == before
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("command", ["adopt", "release"])
 async def test_the_output_fits_the_terminal(cluster, command):
     annotate(cluster, names.PAUSED, "\x1b[2J" + "a long reason " * 5)
     annotate(cluster, names.ADOPTED, None, OTHER)
-    async with cluster.serve():
-        arguments = [command, "--all", f"--kubeconfig={cluster.kubeconfig}"]
-        result = await asyncio.to_thread(CliRunner(env={"COLUMNS": "80"}).invoke, main, arguments)
 
-    assert "is paused" in result.output
-    assert all(len(line) <= 80 and line.isprintable() for line in result.output.splitlines())
+    _, shown = await run_in_terminal(cluster, f"{command} --all", "y")
+
+    lines = [
+        line.rpartition("\r\x1b[K")[2] for line in shown.replace("[y/N]: ", "\r\n").split("\r\n")
+    ]
+    assert "is paused" in shown
+    assert [line for line in lines if len(line) > 80 or not line.isprintable()] == []

@@ -20,7 +20,7 @@ success.
 Reading the status
 ------------------
 
-- ``done``: It has the current template. A new node counts once it is initialized.
+- ``done``: It has the current template, and works. A new node counts once it is initialized.
 - ``running``: It is being replaced.
 - ``waiting``: Its turn will come without any action, for example after the canary, another zone,
   the pace, the budget, a window or a pause that has an end.
