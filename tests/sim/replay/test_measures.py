@@ -99,6 +99,28 @@ def test_concentration_at_the_end_has_no_say_in_the_summary():
     assert "Karpenter wins on replicated workloads in one zone." in text
 
 
+def test_a_tenth_fewer_is_not_called_about_the_same():
+    measures, text = compare(build_report(launched_nodes=100), build_report(launched_nodes=90))
+
+    assert (measures["launchedNodes"].winner, measures["launchedNodes"].is_uncertain) == (
+        "tie",
+        True,
+    )
+    assert "-10.0% cannot tell" in text
+    assert "cannot tell which is better on nodes launched." in text
+    assert "about the same in every measure" not in text
+
+
+def test_the_cleanup_names_the_policy_that_it_is_compared_with():
+    snapshot = load_snapshot(node_pool(), *member("a"))
+    own, balanced, unmoor = (build_report((count, *NO_EVICTIONS)) for count in (41, 20, 29))
+    balanced = replace(balanced, scenario=ReplayScenario(mode="karpenter", policy="Balanced"))
+
+    lines = render_text(compare_reports(snapshot, [own, balanced], unmoor), snapshot)
+
+    assert "9 more evictions than Karpenter with Balanced" in " ".join(lines)
+
+
 def test_the_policy_that_wins_is_named():
     snapshot = load_snapshot(node_pool(), *member("a"))
     karpenters = [

@@ -2,6 +2,7 @@
 
 import multiprocessing
 import os
+import re
 import signal
 import subprocess
 from contextlib import suppress
@@ -52,7 +53,7 @@ def test_no_process_outlives_the_command(tmp_path, send, signum):
         preexec_fn=lambda: signal.signal(signal.SIGINT, signal.SIG_DFL),  # noqa: PLW1509
     ) as process:
         try:
-            assert any("Karpenter: minute" in s and "unmoor: minute" in s for s in process.stderr)
+            assert any(re.search(r"Karpenter: \d+%; .*unmoor: \d+%", s) for s in process.stderr)
             send(process.pid, signum)
             # All three processes hold the pipe, so it ends only after the last of them.
             _, errors = process.communicate(timeout=60)

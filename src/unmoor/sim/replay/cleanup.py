@@ -24,12 +24,14 @@ Totals: TypeAlias = Sequence[Sequence[float]]
 class Repayment(msgspec.Struct, frozen=True, rename="camel"):
     """unmoor's ``extra`` spend or evictions in the cleanup, and when it has made up for them.
 
-    ``at_seconds`` is None if it does not catch up. A time after the replay is projected.
+    ``at_seconds`` is None if it does not catch up. A time after the replay is projected. ``policy``
+    is the one of Karpenter that it is compared with, or "" for the cluster's own.
     """
 
     key: str
     extra: float
     at_seconds: int | None
+    policy: str = ""
 
 
 class Cleanup(msgspec.Struct, frozen=True, rename="camel"):

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Callable, Iterator, Sequence
 from functools import partial
 
@@ -36,8 +37,8 @@ from unmoor.snapshot.types import ClusterSnapshot
 
 MODEL_NOTE = (
     "Karpenter is a model here, built from its documented and measured behaviour. A difference "
-    'within the error of the model counts as "about the same". A larger one may still change with '
-    "the seed."
+    'within the error of the model reads "cannot tell", unless it is small enough to be "about the '
+    'same". A larger one may still change with the seed.'
 )
 
 
@@ -94,8 +95,9 @@ def compare(
         raise Failure(f"cannot compare with Karpenter: {problem}", damage[:1])
 
     def run(own: ReplayScenario, send: Callable[[str], None]) -> ReplayReport:
-        # They share one status line, which only has room for the time.
-        return virtual_time.run(replay(snapshot, own, lambda line: send(line.partition(":")[0])))
+        # Their status line has room for one estimate. unmoor's replay is the slowest.
+        end = "[,:]" if own.mode == "karpenter" else ":"
+        return virtual_time.run(replay(snapshot, own, lambda line: send(re.split(end, line)[0])))
 
     policies = dict.fromkeys(("", choose_other_policy(snapshot.store)))
     alone = (replace(scenario, mode="karpenter", policy=policy) for policy in policies)
@@ -115,8 +117,10 @@ def compare_with_packing(
             f"--setting {scoring.SETTING}=LeastAllocated to see what that saves"
         )
     stated = {**scenario.settings, scoring.SETTING: settings.MOST_ALLOCATED}
-    usual = compare(snapshot, scenario, progress)
-    packing = compare(snapshot, replace(scenario, settings=stated), progress)
+    usual = compare(snapshot, scenario, lambda line: progress(f"{line} (1/2)"))
+    packing = compare(
+        snapshot, replace(scenario, settings=stated), lambda line: progress(f"{line} (2/2)")
+    )
     added = (f"With MostAllocated: {c}" for c in packing.cautions if c not in usual.cautions)
     return replace(usual, packing=packing, cautions=(*usual.cautions, *added))
 
@@ -162,11 +166,17 @@ def _summarize(measures: Sequence[ComparedMeasure], other_policy: str) -> Iterat
         theirs = other_policy if measure.is_won_by_other_policy else "Karpenter"
         winner = theirs if measure.winner == "karpenter" else "unmoor"
         winners.setdefault(winner, []).append(measure.name)
-    for winner, (*others, last) in winners.items():
-        won = f"{', '.join(others)} and {last}" if others else last
-        yield f"{winner} wins on {won}."
-    if not winners:
+    for winner, won in winners.items():
+        yield f"{winner} wins on {_join_names(won)}."
+    if uncertain := [m.name for m in measures if m.is_shown and m.is_uncertain]:
+        yield f"The model cannot tell which is better on {_join_names(uncertain)}."
+    elif not winners:
         yield "The controllers are about the same in every measure that was compared."
+
+
+def _join_names(measures: Sequence[str]) -> str:
+    *others, last = measures
+    return f"{', '.join(others)} and {last}" if others else last
 
 
 def _describe_pauses(snapshot: ClusterSnapshot, scenario: ReplayScenario) -> Iterator[str]:

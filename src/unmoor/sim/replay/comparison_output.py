@@ -104,7 +104,7 @@ def _list_rows(comparison: ReplayComparison) -> list[Sequence[str]]:
         values = (_format_value(value, m.unit) for value in (*theirs, m.unmoor))
         change = _format_change(m.baseline, m.unmoor, m.unit) if m.winner else ""
         winner = _list_columns(comparison)[1] if m.is_won_by_other_policy else _WINNERS[m.winner]
-        rows.append((_format_name(m), *values, change, winner))
+        rows.append((_format_name(m), *values, change, "cannot tell" if m.is_uncertain else winner))
     return rows
 
 
@@ -213,7 +213,8 @@ def _describe_cleanup(comparison: ReplayComparison) -> str:
             )
         else:
             outcome = f"which was repaid after {format_approx_duration(at_s)}"
-        sentences.append(f"In it, unmoor {extra} than Karpenter, {outcome}.")
+        policy = f" with {repayment.policy}" if repayment.policy else ""
+        sentences.append(f"In it, unmoor {extra} than Karpenter{policy}, {outcome}.")
     if not comparison.cleanup.repayments:
         sentences.append("It left unmoor with nothing to repay.")
     return " ".join(sentences)

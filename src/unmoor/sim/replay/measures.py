@@ -13,19 +13,26 @@ from unmoor.sim.replay.report import ReplayReport
 
 
 class Tolerance(NamedTuple):
-    """Two figures are about the same if they differ by at most this share, or by this amount."""
+    """A difference up to ``share`` or ``amount`` is within the error of the model.
+
+    It is also too small to matter if it is at most ``small_share`` or ``amount``.
+    """
 
     share: float
     amount: float = 0.0
+    small_share: float = 0.05
 
     def covers(self, own: float, other: float) -> bool:
         return abs(own - other) <= max(self.share * other, self.amount)
 
+    def is_small(self, own: float, other: float) -> bool:
+        return self._replace(share=min(self.share, self.small_share)).covers(own, other)
+
 
 # The shares are the errors that `make bench BENCH=calibration` shows, rounded. The amounts keep
 # one pod or one node from deciding the result in a small cluster.
-_COST = Tolerance(0.02)
-_PRICE = Tolerance(0.03)
+_COST = Tolerance(0.02, small_share=0.01)
+_PRICE = Tolerance(0.03, small_share=0.01)
 _COUNT = Tolerance(0.2, 2)
 _DOWNTIME = Tolerance(0.6, 10)
 _SHARE = Tolerance(0, 0.03)
@@ -55,7 +62,8 @@ _RUNNING_TOTALS = ("evictions", "spent")
 class ComparedMeasure(msgspec.Struct, frozen=True, rename="camel"):
     """One figure of all replays. Less is better, and ``winner`` is None if that is unknown.
 
-    ``winner`` compares unmoor with the better of ``karpenter`` and ``other_policy``.
+    ``winner`` compares unmoor with the better of ``karpenter`` and ``other_policy``. A tie
+    ``is_uncertain`` if the difference would matter, but lies within the error of the model.
     """
 
     key: str
@@ -65,6 +73,7 @@ class ComparedMeasure(msgspec.Struct, frozen=True, rename="camel"):
     unmoor: float | None
     winner: Literal["karpenter", "unmoor", "tie"] | None = None
     other_policy: float | None = None
+    is_uncertain: bool = False
 
     @property
     def baseline(self) -> float | None:
@@ -116,7 +125,8 @@ def list_measures(
         if own is None or baseline is None or (unit.startswith("USD") and not has_costs):
             yield measure
         elif tolerance.covers(own, baseline):
-            yield msgspec.structs.replace(measure, winner="tie")
+            is_uncertain = not tolerance.is_small(own, baseline)
+            yield msgspec.structs.replace(measure, winner="tie", is_uncertain=is_uncertain)
         else:
             winner = "karpenter" if baseline < own else "unmoor"
             yield msgspec.structs.replace(measure, winner=winner)
@@ -131,7 +141,8 @@ def analyze_cleanup(unmoor: ReplayReport, karpenters: Sequence[ReplayReport]) ->
     repayments = []
     for key in _RUNNING_TOTALS if are_costs_comparable(*reports) else ("evictions",):
         own, tolerance = _get_totals(unmoor, key), _MEASURES[key][2]
-        other = min((_get_totals(r, key) for r in karpenters), key=lambda totals: totals[-1][1])
+        runs = ((_get_totals(report, key), report.scenario.policy) for report in karpenters)
+        other, policy = min(runs, key=lambda run: run[0][-1][1])
         ours, theirs = (cleanup.get_total(totals, end_s) for totals in (own, other))
         if ours <= theirs or tolerance.covers(ours, theirs):
             continue
@@ -139,5 +150,5 @@ def analyze_cleanup(unmoor: ReplayReport, karpenters: Sequence[ReplayReport]) ->
         is_level = tolerance.covers(*(cleanup.get_total_after(t, end_s) for t in (own, other)))
         if is_level and own[-1][1] > other[-1][1]:
             at_s = None  # A projection would rest on a difference within the model's error.
-        repayments.append(cleanup.Repayment(key, round_usd(ours - theirs), at_s))
+        repayments.append(cleanup.Repayment(key, round_usd(ours - theirs), at_s, policy))
     return cleanup.Cleanup(round(end_s), tuple(repayments))

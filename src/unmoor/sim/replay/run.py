@@ -13,12 +13,14 @@ from unmoor.errors import Failure
 from unmoor.model.config import settings
 from unmoor.model.formatting import format_usd_per_h
 from unmoor.model.moment import HOUR
+from unmoor.runtime.clock import monotonic_s
 from unmoor.sim.environment import ControllerProcess, SimDelays
 from unmoor.sim.faults.crash_points import ApiGate
 from unmoor.sim.replay.churn import Churn
 from unmoor.sim.replay.demand_player import DemandPlayer
 from unmoor.sim.replay.karpenter_objects import check_provisioners
 from unmoor.sim.replay.objects import merge_settings
+from unmoor.sim.replay.progress import ProgressEstimate
 from unmoor.sim.replay.recorder import ReplayRecorder
 from unmoor.sim.replay.report import ReplayReport, ReplayScenario
 from unmoor.sim.replay.trace_cluster import TraceCluster
@@ -67,7 +69,7 @@ async def replay(
             else:
                 demand = player.run() if player else churn.run(scenario.churn)
             demand_task = tasks.create_task(demand)
-            end_s, step = scenario.hours * HOUR, 0
+            end_s, step, estimate = scenario.hours * HOUR, 0, ProgressEstimate()
             steps_per_sample = STEPS_PER_MINUTE * ceil(end_s / 60 / MAX_SAMPLES)
             while (now_s := env.clock.now().mono) < end_s:
                 if step % steps_per_sample == 0:
@@ -75,7 +77,7 @@ async def replay(
                     _release_memory(env, recorder, controllers)
                 last, step = recorder.samples[-1], step + 1
                 progress(
-                    f"minute {now_s / 60:.0f} of {end_s / 60:.0f}: {last.nodes:,} nodes, "
+                    f"{estimate.describe(now_s / end_s, monotonic_s())}: {last.nodes:,} nodes, "
                     f"{format_usd_per_h(last.price_per_hour)}, {last.evictions:,} evictions"
                 )
                 await env.clock.sleep(min(STEP_S, end_s - now_s))
