@@ -102,10 +102,10 @@ def read_bytes(read: Callable[[int], bytes], limit: int, remedy: str = _SIZE_REM
         return buffer.getvalue()
 
 
-def read_text(path: str | Path, limit: int = MAX_FILE_BYTES) -> str:
+def read_text(path: str | Path, limit: int = MAX_FILE_BYTES, remedy: str = _SIZE_REMEDY) -> str:
     """Read a text file in any supported encoding. Raises InputError."""
     with open_file(path) as stream:
-        return to_text(read_bytes(stream.read, limit))
+        return to_text(read_bytes(stream.read, limit, remedy))
 
 
 def reject_packed(data: bytes) -> None:

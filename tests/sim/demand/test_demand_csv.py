@@ -53,6 +53,15 @@ def test_the_order_of_day_and_month_does_not_matter_within_one_day(read):
     assert get_changes(recording) == {"shop/web": [(0, 1), (60, 2)]}
 
 
+@pytest.mark.parametrize(("title", "name"), [("web", "/web"), ("shop/web", "shop/web")])
+def test_a_column_needs_no_namespace_and_those_left_out_are_named(read, title, name):
+    recording = read(f"Date,Monday\nTime,{title},cart,Note,Total\n2027-06-30,1,2,sale,3")
+
+    assert get_changes(recording) == {name: [(0, 1)], "/cart": [(0, 2)]}
+    assert "column note is left out (row 3: the replicas are 'sale'" in recording.notes[0]
+    assert recording.notes[1].endswith("left out: Total")
+
+
 def test_a_workload_may_be_called_total(read):
     recording = read("workload,time,replicas\ntotal,2027-06-30,3\nTotal,,3")
 
@@ -81,6 +90,8 @@ def test_gaps_and_contradictions_are_named(read):
     ("text", "message"),
     [
         ("", "it has no header"),
+        ("time,namespace,app,replicas\n2027-06-30,a,web,1", "it has no header"),
+        ("time,web\n2027-06-30,2.5", "row 2: the replicas are '2.5'"),
         ("PK\3\4", "save it as CSV"),
         (HEADER, "it has no replica counts"),
         (f"{HEADER},count", "row 1: two columns give the replicas"),

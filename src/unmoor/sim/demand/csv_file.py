@@ -8,19 +8,20 @@ rejected.
 from __future__ import annotations
 
 import csv
-import io
 import re
 import unicodedata
+from array import array
 from collections import defaultdict
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from functools import lru_cache
-from itertools import islice
+from itertools import chain, islice
 from pathlib import Path
 from typing import NamedTuple
 
 from unmoor.errors import Failure
-from unmoor.inputs.files import MAX_DOCUMENT_BYTES, InputError, read_text
+from unmoor.inputs.files import MAX_DOCUMENT_BYTES, OUT_OF_MEMORY, InputError, read_text
 from unmoor.model.config.aws_terms import squash
+from unmoor.model.formatting import format_names
 from unmoor.model.spreadsheets import TOTAL
 from unmoor.model.validation import truncate_text
 from unmoor.sim.demand.recording import MAX_REPLICAS, Recording, ReplicaSeries, WorkloadName
@@ -28,6 +29,8 @@ from unmoor.sim.demand.times import parse_times
 
 HEADER = "time,namespace,workload,replicas"
 MAX_TITLE_ROWS = 50
+_SIZE_REMEDY = "export a shorter time or a longer step, or use --demand prometheus"
+_LINE = re.compile(r"[^\r\n]*(?:\r\n?|\n)|[^\r\n]+")
 _COLUMN_NAMES = {
     "date": "date|day",
     "time": "(date)?time(stamp)?(utc)?",
@@ -41,6 +44,7 @@ _COLUMN_NAMES = {
 _NAME_COLUMNS = ("workload", "deployment", "statefulset")
 _KINDS = {"deployment": "deploy(ments?)?(apps)?", "statefulset": "(sts|statefulsets?)(apps)?"}
 _QUALIFIED_NAME = re.compile(r"([a-z.]+/)?[a-z0-9-]+ ?/ ?[a-z0-9.-]+", re.IGNORECASE)
+_BARE_NAME = re.compile(r"[0-9]*[a-z][a-z0-9.-]*", re.IGNORECASE)
 _SERIES_LABEL = re.compile(r'[{,] *(namespace|deployment|statefulset)="([^"]+)"')
 _EMPTY = re.compile(r"[-\u2013\u2014]*|#?n/?a|nan|null|none|undefined", re.IGNORECASE)
 _NUMBER = re.compile(r"\+?\d{1,9}([.,]\d*)?(e\+?\d{1,2})?", re.ASCII | re.IGNORECASE)
@@ -55,46 +59,104 @@ class _Header(NamedTuple):
     titles: list[str]
     columns: dict[str, int]
     workloads: dict[int, WorkloadName]
+    bare: dict[int, WorkloadName]
+    """The columns with a title such as ``web``. They are workloads if they hold only counts."""
 
 
 def read_recording(file: str) -> Recording:
     """Raises Failure, which names the file, the row, the value and the remedy."""
     try:
-        return Recording(Path(file).name, _parse(read_text(file, MAX_DOCUMENT_BYTES)))
+        return _parse(Path(file).name, read_text(file, MAX_DOCUMENT_BYTES, _SIZE_REMEDY))
     except InputError as error:
-        raise Failure(f"--demand {file}: {error}") from None
+        if error.problem != OUT_OF_MEMORY:
+            raise Failure(f"--demand {file}: {error}") from None
+    except MemoryError:
+        pass  # The samples are freed only after this block.
+    raise Failure(f"--demand {file}: it does not fit into memory; {_SIZE_REMEDY}")
 
 
-def _parse(text: str) -> dict[WorkloadName, ReplicaSeries]:
-    lines = io.StringIO(unicodedata.normalize("NFKC", text), newline="")
-    header = _find_header(lines)
-    first_rows: dict[str, tuple[str, int]] = {}
-    samples: defaultdict[WorkloadName, list[tuple[str, int]]] = defaultdict(list)
-    for row, cells in _read_rows(lines, header):
-        named = {column: cells[index] for column, index in header.columns.items()}
-        time = " ".join(named[column] for column in ("date", "time") if column in named)
-        counts = [(name, cells[index]) for index, name in header.workloads.items()]
-        for name, cell in counts or [(_read_name(named), named["replicas"])]:
-            if (count := _parse_count(cell)) is None:
-                continue
-            if count < 0:
-                raise _explain_count(cell, row)
-            if not name.name:
-                raise InputError("the workload is missing; add its name", f"row {row}")
-            # All workloads share one copy of each time's text.
-            samples[name].append((first_rows.setdefault(time, (time, row))[0], count))
+def _parse(source: str, text: str) -> Recording:
+    # A StringIO would copy the text at four bytes for each character.
+    lines = (unicodedata.normalize("NFKC", line[0]) for line in _LINE.finditer(text))
+    start = list(islice(lines, MAX_TITLE_ROWS + 1))
+    header = _find_header(start)
+    first_rows: dict[str, int] = {}
+    # Each sample is two numbers: the first row with its time, and its count.
+    samples: defaultdict[WorkloadName, array[int]] = defaultdict(lambda: array("I"))
+    rejected: dict[WorkloadName, InputError] = {}
+    for row, time, name, cell in _read_cells(chain(start[header.row :], lines), header):
+        if (count := _parse_count(cell)) is None or name in rejected:
+            continue
+        if count < 0:
+            rejected[name] = _explain_count(cell, row)
+            if name not in header.bare.values():
+                raise rejected[name]
+            samples.pop(name, None)
+        elif not name.name:
+            raise InputError("the workload is missing; add its name", f"row {row}")
+        else:
+            samples[name].extend((first_rows.setdefault(time, row), count))
     if not samples:
-        raise InputError("it has no replica counts; add rows below the header")
-    times = parse_times(dict(first_rows.values()))
+        empty = InputError("it has no replica counts; add rows below the header")
+        raise next(iter(rejected.values()), empty)
+    times = {first_rows[time]: at_s for time, at_s in parse_times(first_rows).items()}
     series = {name: ReplicaSeries() for name in sorted(samples)}
     for name, own in series.items():
-        own.extend((times[time], count) for time, count in samples.pop(name))
-    return series
+        numbers = samples.pop(name)
+        own.extend(zip(map(times.__getitem__, numbers[::2]), numbers[1::2], strict=True))
+    recording = Recording(source, series)
+    recording.notes = tuple(_describe_unread(header, rejected))
+    return recording
 
 
-def _find_header(lines: Iterator[str]) -> _Header:
-    """Consume the lines up to the header."""
-    for row, line in enumerate(islice(lines, MAX_TITLE_ROWS + 1), start=1):
+def _read_cells(
+    lines: Iterator[str], header: _Header
+) -> Iterator[tuple[int, str, WorkloadName, str]]:
+    """Yield the row, the time, the workload and the text of each count."""
+    columns, workloads = header.columns, header.workloads | header.bare
+    times = [columns[column] for column in ("date", "time") if column in columns]
+    naming = {c: columns[c] for c in ("kind", "namespace", *_NAME_COLUMNS) if c in columns}
+    names: dict[tuple[str, ...], WorkloadName] = {}
+    for row, cells in _read_rows(lines, header):
+        time = " ".join(map(cells.__getitem__, times))
+        for index, name in workloads.items():
+            yield row, time, name, cells[index]
+        if not workloads:
+            if (key := tuple(map(cells.__getitem__, naming.values()))) not in names:
+                names[key] = _read_name(dict(zip(naming, key, strict=True)))
+            yield row, time, names[key], cells[columns["replicas"]]
+
+
+def _describe_unread(header: _Header, rejected: dict[WorkloadName, InputError]) -> Iterator[str]:
+    """Name the columns of a wide file that are left out, since each may be meant as a workload."""
+    for name, error in rejected.items():
+        yield f"the column {truncate_text(name.name)} is left out ({error})"
+    read = {*header.workloads, *header.bare, *map(header.columns.get, ("date", "time"))}
+    others = [truncate_text(t) for index, t in enumerate(header.titles) if t and index not in read]
+    if others and (header.workloads or header.bare):
+        yield f"columns without a title such as shop/web are left out: {format_names(others)}"
+
+
+def _find_header(lines: Sequence[str]) -> _Header:
+    """A title row such as ``Date,Monday`` looks like a header of bare names, so those come last."""
+    candidates: list[_Header] = []
+    for header in _list_headers(lines):
+        if header.workloads or not header.bare:
+            candidates = [header]
+            break
+        if header.columns.keys() <= {"date", "time"}:
+            candidates.append(header)
+    if not candidates:
+        raise InputError(f"it has no header; save it as CSV that starts with the line {HEADER}")
+    header = max(candidates, key=lambda candidate: len(candidate.bare))
+    known = [_match_column(title) for title in header.titles]
+    if twice := [name for name in header.columns if known.count(name) > 1]:
+        raise InputError(f"two columns give the {twice[0]}; remove one", f"row {header.row}")
+    return header
+
+
+def _list_headers(lines: Sequence[str]) -> Iterator[_Header]:
+    for row, line in enumerate(lines, start=1):
         for delimiter in ",;\t|":
             try:
                 cells = next(csv.reader([line], delimiter=delimiter, skipinitialspace=True), [])
@@ -109,12 +171,17 @@ def _find_header(lines: Iterator[str]) -> _Header:
                 for index, title in enumerate(titles)
                 if not is_long and (name := _read_title(title))
             }
-            if columns.keys().isdisjoint(("date", "time")) or not (is_long or workloads):
-                continue
-            if twice := [name for name in columns if known.count(name) > 1]:
-                raise InputError(f"two columns give the {twice[0]}; remove one", f"row {row}")
-            return _Header(row, delimiter, titles, columns, workloads)
-    raise InputError(f"it has no header; save it as CSV that starts with the line {HEADER}")
+            bare = {
+                index: _build_name("", "", title)
+                for index, title in enumerate(titles)
+                if not (is_long or known[index]) and _is_bare_name(title)
+            }
+            if columns.keys() & {"date", "time"} and (is_long or workloads or bare):
+                yield _Header(row, delimiter, titles, columns, workloads, bare)
+
+
+def _is_bare_name(title: str) -> bool:
+    return bool(_BARE_NAME.fullmatch(title)) and ("-" in title or not TOTAL.fullmatch(title))
 
 
 def _match_column(title: str) -> str:
@@ -128,7 +195,7 @@ def _read_rows(lines: Iterator[str], header: _Header) -> Iterator[tuple[int, lis
     width, time = len(header.titles), header.columns.get("time", header.columns.get("date", 0))
     try:
         for values in reader:
-            row, cells = header.row + reader.line_num, [cell.strip() for cell in values]
+            row, cells = header.row + reader.line_num, list(map(str.strip, values))
             start = next(filter(None, cells), "#")
             is_header = cells == header.titles
             cells += [""] * (width - len(cells))
@@ -162,7 +229,6 @@ def _read_name(cells: dict[str, str]) -> WorkloadName:
     return _build_name(kind, cells.get("namespace", ""), cells.get(column, ""))
 
 
-@lru_cache(maxsize=2**14)
 def _build_name(kind: str, namespace: str, workload: str) -> WorkloadName:
     """Kubernetes names are in lower case and end without a period, whatever was typed."""
     *path, name = (part.strip(" .") for part in workload.lower().split("/"))
