@@ -176,6 +176,7 @@ def assemble(
         installation=found.installation,
         has_controller=_has_controller(found, moment),
         record_problem=found.record_problem,
+        chart_forbids_surge=found.chart_forbids_surge,
         unconverted=found if found.objects["NodePool"] and not is_managed else None,
         is_one_namespace=bool(namespace_warning),
         is_manifests=completeness.has_only_manifests(found),

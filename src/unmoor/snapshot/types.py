@@ -121,6 +121,7 @@ class ClusterSnapshot(msgspec.Struct, frozen=True, kw_only=True):
     is_manifests: bool = False
     unconverted: Inventory | None = None
     record_problem: str = ""
+    chart_forbids_surge: bool = False
     has_controller: bool | None = None
     server_version: str = ""
     installation: Installation = Installation()
@@ -266,8 +267,13 @@ class Inventory:
         self.list_errors: dict[str, str] = {}
         """Kinds that the API server failed to list, with the reason."""
         self.autoscaler_status = ""
-        self.record_problem = ""
         """The text of cluster-autoscaler's status ConfigMap."""
+        self.record_problem = ""
+        self.chart_values: dict[str, Any] | None = None
+        """The merged values files, if the input has any."""
+        self.chart_alias = "unmoor"
+        """The key of those values in an umbrella chart."""
+        self.chart_forbids_surge = False
         self.karpenter_options: KarpenterOptions | None = None
         """What Karpenter's Deployment says, if the input has it."""
         self.installation = Installation()

@@ -84,6 +84,8 @@ class HandoverFacts(msgspec.Struct, frozen=True, kw_only=True):
     is_manifests: bool = False
     spot_prices: str | None = None
     has_price_list: bool = False
+    chart_forbids_surge: bool = False
+    """Set if the input has chart values, and they lack ``surge.enabled``."""
 
 
 class Difference(msgspec.Struct, frozen=True):

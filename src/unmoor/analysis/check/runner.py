@@ -95,6 +95,7 @@ def run_checks(
     results += shutdowns.check_graceful_shutdown(cluster, overrides)
     results += maintenance.check_missed_expiry(cluster, facts)
     results += surges.check_released_pods(cluster, has_controller=facts.has_controller)
+    results += surges.check_permission(cluster, is_forbidden=facts.chart_forbids_surge)
     # The list for `unmoor adopt` repeats each pause, which has a rule of its own here.
     pauses = {finding.why for finding in results if finding.rule == "paused"}
     results += (f for f in adoption.check_handovers(cluster, facts) if f.why not in pauses)

@@ -41,6 +41,17 @@ def check_surges(cluster: CheckContext) -> Iterator[Finding]:
         yield cluster.make_finding("surge-would-help", f"setting/{SETTING}", message, fix)
 
 
+def check_permission(cluster: CheckContext, *, is_forbidden: bool) -> Iterator[Finding]:
+    if is_forbidden and cluster.view.settings.surge == "all":
+        yield cluster.make_finding(
+            "setting-invalid",
+            f"setting/{SETTING}",
+            f"{SETTING} is all, but the chart's values do not permit surges",
+            "set the value surge.enabled to true, or pass the file that does with another --from",
+            impact="no pod can surge",
+        )
+
+
 def check_released_pods(cluster: CheckContext, *, has_controller: bool | None) -> Iterator[Finding]:
     view, moment = cluster.view, cluster.moment
     for pod in cluster.pods:

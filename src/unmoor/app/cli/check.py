@@ -93,7 +93,11 @@ def check(
             snapshot = _without_cluster(snapshot)
         overrides: ShutdownOverrides = kwargs["overrides"]
         view, facts = snapshot.store, _read_handover_facts(source, snapshot)
-        facts = replace(facts, has_price_list=bool(source.prices))
+        facts = replace(
+            facts,
+            has_price_list=bool(source.prices),
+            chart_forbids_surge=snapshot.chart_forbids_surge,
+        )
         all_findings = run_checks(view, snapshot.moment, ignore, progress, overrides, facts)
     findings = [
         f

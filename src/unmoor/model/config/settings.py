@@ -567,7 +567,10 @@ def read(
                 value = fallback.commitments if has_earlier else Commitments(problem=str(error))
                 kept = "the last valid one" if has_earlier else "on-demand nodes that have pods"
                 raw, problem = "", f"invalid value{_KEEPING}{kept}"
-            errors.append(FieldError("", f"data[{key}]", raw or "", problem, str(error)))
+            remedy = str(error)
+            if raw == "false" and re.search(rf"\b{parsers.OFF}\b", remedy):
+                remedy += f'; write "{parsers.OFF}" in quotes, or YAML reads it as false'
+            errors.append(FieldError("", f"data[{key}]", raw or "", problem, remedy))
         values[setting.group][setting.attribute] = value
     settings = Settings(
         aws=msgspec.structs.replace(DEFAULTS.aws, **values["aws"]),

@@ -208,7 +208,9 @@ def _read_document(text: memoryview, location: InputLocation, inventory: Invento
     try:
         decoded = _DOCUMENT.decode(text)
     except DECODE_ERRORS as error:
-        inventory.report_unusable(location, f"not a Kubernetes object or list ({error})")
+        # The values of an umbrella chart have the same key as the header of a dump.
+        if not chart_values.add_settings(text, location, inventory):
+            inventory.report_unusable(location, f"not a Kubernetes object or list ({error})")
     else:
         _add_document(decoded, text, location, inventory)
 
@@ -223,11 +225,7 @@ def _add_document(
     if document.items is msgspec.UNSET:
         if document.kind:
             inventory.add(msgspec.Raw(bytes(text)), location)
-        # A directory may have the values of several clusters, so only a named file is applied.
-        elif not (
-            location.file in inventory.named_files
-            and chart_values.add_settings(text, location, inventory)
-        ):
+        elif not chart_values.add_settings(text, location, inventory):
             problem = "not a Kubernetes object or list, because it has neither kind nor items"
             inventory.report_unusable(location, problem, is_safe=document.metadata is None)
         return
