@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import re
 
 import msgspec
 import pytest
@@ -259,7 +260,7 @@ def test_an_observed_command_that_ran_later_is_not_called_withdrawn(pools, chang
     )
 
     web, has_run = summary.observed[-1], outcome != "Withdrawn"
-    assert "earlier Observed: Withdrawn" in text
-    assert f"last Observed: {outcome}" in text
+    assert re.search(r"earlier Observed [^A-Z]+ Withdrawn, started", text)
+    assert re.search(rf"last Observed [^A-Z]+ {outcome}, started", text)
     assert (web.executed, web.withdrawn) == (has_run, 2 - has_run)
     assert ("did not run" in text) != has_run

@@ -277,8 +277,6 @@ async def test_reads_that_fail_or_hang_do_not_prevent_the_change(cluster):
         (("pause", *WHY), "either nodepool/NAME or --all"),
         (("resume", "default", "--all"), "either nodepool/NAME or --all"),
         (("pause", "node/a", *WHY), "is not a NodePool"),
-        (("pause", "--all"), "--reason"),
-        (("pause", "--all", "--reason", " "), "say why"),
         *(
             (("pause", "--all", *WHY, "--for", end), message)
             for end, message in {
@@ -345,3 +343,12 @@ def test_a_reason_that_reads_like_an_end_is_no_mistake(by):
 
     assert pause.parse_pause(wanted.format()) == wanted
     assert list(check_pause("nodepool/default", names.PAUSED, wanted.format())) == []
+
+
+async def test_a_pause_needs_no_reason_and_fits_the_terminal(cluster):
+    argv = ("pause", "--all", "--by=ops", "--kubeconfig", str(cluster.kubeconfig))
+
+    result = await asyncio.to_thread(CliRunner(env={"COLUMNS": "80"}).invoke, main, argv)
+
+    assert cluster.server.get(SETTINGS)["data"]["unmoor.paused"] == "by=ops"
+    assert max(map(len, result.output.splitlines())) <= 80

@@ -1,5 +1,6 @@
 """``unmoor report`` judges an adoption from the daily record."""
 
+import asyncio
 import csv
 import json
 from math import ceil, pi, sin
@@ -7,7 +8,7 @@ from math import ceil, pi, sin
 import pytest
 from click.testing import CliRunner
 
-from tests.support.app import v1_dumps
+from tests.support.app import loopback_cluster, v1_dumps
 from tests.support.app.fortnights import Scenario, encode_sample, generate
 from tests.support.app.kubectl_dumps import encode_list
 from tests.support.app.usage_dumps import ADOPTED, BEFORE, days, dump, encode
@@ -15,6 +16,7 @@ from tests.support.lifecycle.usage import RecordedCluster, Recorder
 from unmoor.app.bundled import find_example
 from unmoor.app.cli import main
 from unmoor.model import usage_record
+from unmoor.model.core.meta import Ref
 from unmoor.model.usage_record import Day, Stage
 
 STEP_S = 600
@@ -211,6 +213,19 @@ def test_a_record_is_found_in_another_namespace_unless_there_are_several():
     assert "20.0% lower" in v1_dumps.read_report([*items, a], "report")
     assert "select one with --namespace" in run([*items, a, b], "report").stderr
     assert "20.0% lower" in v1_dumps.read_report([*items, a, b], "report", "--namespace=b")
+
+
+async def test_a_live_cluster_is_searched_for_the_record(tmp_path):
+    ref = Ref("ConfigMap", usage_record.CONFIG_MAP_NAME, namespace="ops")
+    data = {usage_record.DATA_KEY: encode(web=BEFORE + ADOPTED)}
+    async with loopback_cluster.serve_cluster(tmp_path, "v1") as cluster:
+        cluster.server.create(Ref("Namespace", "ops"), {"metadata": {"name": "ops"}})
+        cluster.server.create(ref, {"metadata": {"name": ref.name}, "data": data})
+
+        argv = ["report", f"--kubeconfig={cluster.kubeconfig}"]
+        result = await asyncio.to_thread(CliRunner().invoke, main, argv)
+
+    assert "20.0% lower" in result.stdout
 
 
 def test_the_sample_shows_a_report_and_says_that_it_is_made_up():

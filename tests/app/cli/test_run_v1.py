@@ -70,6 +70,17 @@ async def test_refuses_to_start_while_karpenter_is_running(cluster):
 
 
 @pytest.mark.slow
+async def test_an_observer_suggests_beside_mode_while_karpenter_is_running(cluster):
+    await cluster.api.create(LEASE, {"metadata": {"name": LEASE_NAME}} | lease_spec(cluster, 0))
+
+    async with run_controller(cluster, "--observe") as unmoor:
+        message = "Karpenter is running, but unmoor observes in standalone mode"
+        warning = await unmoor.wait_for_log(cluster, message)
+
+    assert "--mode beside" in warning["remedy"]
+
+
+@pytest.mark.slow
 async def test_provisions_until_karpenter_comes_back(cluster):
     await cluster.api.create(LEASE, {"metadata": {"name": LEASE_NAME}} | lease_spec(cluster, 9_000))
     await cluster.api.create(kinds.NODE_CLASSES.ref("default"), v1_manifests.ec2_node_class())

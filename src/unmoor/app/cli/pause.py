@@ -15,12 +15,12 @@ from unmoor.app.cli.pause_options import PauseOptions, pause_options, run_pause
 @click.command(
     cls=CliCommand,
     examples=(
-        'unmoor pause --all --reason "incident 4711"',
+        "unmoor pause --all",
         'unmoor pause nodepool/default --reason "database migration" --for 2h',
         'unmoor pause --all --reason "release" --until "18:00 Europe/Berlin" --dry-run',
     ),
 )
-@click.option("--reason", required=True, help="Why. Reports and events show it.")
+@click.option("--reason", default="", help="Why. Reports and events show it.")
 @click.option(
     "--until",
     "--for",
@@ -46,8 +46,6 @@ def pause(reason: str, end: str | None, by: str | None, **kwargs: Any) -> None:
     from unmoor.policy.pause import make_pause, parse_end  # noqa: PLC0415 - keeps --help fast
     from unmoor.runtime.clock import wall_time  # noqa: PLC0415
 
-    if not reason.strip():
-        raise click.BadParameter("it is empty: say why you pause", param_hint="'--reason'")
     try:
         until = None if end is None else parse_end(end, wall_time())
     except ValueError as error:

@@ -10,7 +10,7 @@ import click
 from unmoor.app.cli.handover_options import parse_pool_name
 from unmoor.app.cli.options import cluster_options, output_option
 from unmoor.app.cli.source_options import settings_options, status_line
-from unmoor.model.formatting import format_names
+from unmoor.model.formatting import escape_unprintable, format_names
 from unmoor.reports import terminal
 from unmoor.reports.render.json_output import print_json
 
@@ -90,7 +90,7 @@ async def _run(wanted: Pause | None, pool_names: list[str], options: PauseOption
         finally:
             if report["changes"]:
                 for warning in pauser.warnings:
-                    terminal.echo_lines([f"warning: {warning}"], err=True)
+                    _print_wrapped([f"warning: {warning}"], err=True)
                 if options.output == "json":
                     print_json(msgspec.to_builtins(report))
 
@@ -104,7 +104,7 @@ async def _change_and_report(pauser: Pauser, report: dict[str, Any], *, is_text:
         report["changes"].append(change)
         if is_text:
             now = pauser.clock.now().wall
-            terminal.echo_lines(_format_change(change, now, is_dry_run=request.dry_run))
+            _print_wrapped(_format_change(change, now, is_dry_run=request.dry_run))
     if request.pause:
         commands = report["commands"] = await pause_report.report_pause(pauser, running)
         found = [
@@ -122,7 +122,15 @@ async def _change_and_report(pauser: Pauser, report: dict[str, Any], *, is_text:
     if request.dry_run:
         lines.append("This was a dry run, so nothing was changed.")
     if is_text and lines:
-        terminal.echo_lines(lines)
+        _print_wrapped(lines)
+
+
+def _print_wrapped(lines: list[str], *, err: bool = False) -> None:
+    from unmoor.reports.render.reports import wrap  # noqa: PLC0415 - heavy
+
+    for line in map(escape_unprintable, lines):
+        text = line.lstrip()
+        terminal.echo_lines(wrap(line.removesuffix(text), text), err=err)
 
 
 def _format_list(title: str, items: list[str], empty: str) -> list[str]:

@@ -6,6 +6,7 @@ cluster's nodes correct the sizes and labels, and add the types of clouds that h
 
 from __future__ import annotations
 
+from contextlib import suppress
 from functools import partial
 from math import inf
 from typing import Any, NamedTuple, NoReturn
@@ -15,8 +16,10 @@ from msgspec.structs import replace
 
 from unmoor.app import karpenter
 from unmoor.app.connect import check_served, is_served
+from unmoor.app.operator.permissions import Permission, review_access
 from unmoor.cloud.catalog.instance_types import SPOT_NOTE, list_name
 from unmoor.errors import Failure
+from unmoor.kube.client import KubeApi
 from unmoor.model import kinds, names
 from unmoor.model.cloudprovider import pricing
 from unmoor.model.cloudprovider.types import InstanceType
@@ -29,7 +32,7 @@ from unmoor.model.state.snapshot import View
 from unmoor.policy.beside import permission
 from unmoor.policy.provisioning import offerings
 from unmoor.runtime.cache.store import Store
-from unmoor.runtime.ports import Api, Clock, Cloud, CloudError, Executor
+from unmoor.runtime.ports import Api, Clock, Cloud, CloudError, Executor, PortError
 from unmoor.snapshot.conversion import karpenter_v1, node_classes
 from unmoor.snapshot.instance_types import ClusterCatalog, PriceSource
 from unmoor.snapshot.sources.cloud import RegionCatalog
@@ -56,6 +59,18 @@ class BesideOptions(NamedTuple):
             name, note = (list_name(), SPOT_NOTE) if cloud == "none" else (cloud, "")
             return format_price_book(pricing.adjusted_book(name, self.price_spec, note).full_name)
         return self.price_spec or cloud
+
+
+async def suggest_beside_mode(api: KubeApi, clock: Clock) -> None:
+    """Warn a standalone observer if Karpenter runs, since ``--mode`` was probably forgotten."""
+    if not await review_access(api, Permission("list", kinds.LEASES)):
+        return
+    with suppress(PortError):
+        if (await karpenter.read_status(api, clock)).state == "alive":
+            log.warning(
+                "Karpenter is running, but unmoor observes in standalone mode",
+                remedy="pass --mode beside, unless unmoor is to replace Karpenter",
+            )
 
 
 async def check_crds(api: Api) -> set[str]:

@@ -20,7 +20,7 @@ from unmoor.app.observability.logging import LogObserver
 from unmoor.app.observability.metrics import Metrics
 from unmoor.app.observability.pod_startup import PodStartupObserver
 from unmoor.app.observability.pool_log import PoolLog, log_pools
-from unmoor.app.operator.beside import BesideOptions, check_crds, log_handover
+from unmoor.app.operator.beside import BesideOptions, check_crds, log_handover, suggest_beside_mode
 from unmoor.app.operator.initial_settings import log_misplaced_settings, read_initial_settings
 from unmoor.app.operator.live_prices import LiveCatalog
 from unmoor.app.operator.permissions import WritePermissions, list_writes
@@ -207,6 +207,8 @@ async def run(options: RunOptions, on_bound: Callable[[BoundPorts], None]) -> No
         log_observer.trace = controller.trace
         _attach_metrics(metrics, controller, clock)
         _log_startup(options, controller)
+        if options.observe and options.api is KarpenterApi.V1 and options.mode == "standalone":
+            await suggest_beside_mode(api, clock)
         permissions = WritePermissions(api, clock, list_writes(controller.options))
         await asyncio.gather(
             permissions.review(),

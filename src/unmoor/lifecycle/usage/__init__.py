@@ -8,7 +8,7 @@ An observing or acting controller measures every NodePool, and adds the sums to 
 and an acting controller share a namespace, each minute is counted once. The same figures are
 metrics, such as ``unmoor_nodepool_spend_usd_total`` and ``unmoor_nodepool_evictions_total``.
 
-- The record keeps the last 90 recorded dates, in UTC. With more than about 90 pools it keeps fewer,
+- The record keeps the last 90 recorded dates, in UTC. With more than 20 pools it may keep fewer,
   to fit into the ConfigMap.
 - Time without a controller is a gap, not a zero. A restart loses the minutes since the last write,
   and the rest of any outage that was going on.

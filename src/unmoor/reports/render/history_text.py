@@ -20,6 +20,7 @@ from unmoor.reports.render.usage_output import format_summary
 from unmoor.reports.render.usage_wording import describe_end
 
 MAX_BLOCKERS = 4
+TABLE_WIDTH = 80
 REPLAY_HINT = (
     "An observer evicts no pods, so the measured evictions and downtime of its pools are not "
     "unmoor's. To compare both controllers on your own demand, run `unmoor sim replay --compare "
@@ -39,9 +40,10 @@ def format_history(
     for sentence in _format_totals(entries, totals, pools):
         yield from wrap("", sentence)
     if commitments is not None:
-        yield (
+        yield from wrap(
+            "",
             f"Commitments cost {format_usd(commitments.price_per_hour)} USD/h, of which "
-            f"{format_usd(commitments.unused_per_hour)} USD/h is unused now."
+            f"{format_usd(commitments.unused_per_hour)} USD/h is unused now.",
         )
     if pools.is_truncated:
         yield "Older commands may have been deleted; unmoor.disruptionHistoryLimit keeps more."
@@ -160,11 +162,13 @@ def _format_observed(pool: ObservedPool) -> Iterator[str]:
 
 
 def _format_commands(entries: Sequence[HistoryEntry]) -> Iterator[str]:
-    header = ("STARTED", "NAME", "PHASE", "DURATION", "NODES", "PODS", "PREDICTED", "ACTUAL")
+    header = ("NAME", "PHASE", "TOOK", "NODES", "PODS", "PREDICTED", "ACTUAL")
     heading, *rows = _format_table([header, *map(_build_row, entries)])
     yield from ("", heading)
     for entry, row in zip(entries, rows, strict=True):
-        yield from (row, *wrap("  ", _name_nodes(entry)))
+        started = f"started {rfc3339(entry.started_at)}" if entry.started_at else ""
+        details = ", ".join(filter(None, (entry.outcome, started, _name_nodes(entry))))
+        yield from (row, *wrap("  ", details))
     yield "PODS: moved (predicted). Savings in USD/h. More: unmoor explain disruption/NAME"
     for entry in entries:
         yield from wrap(f"{entry.name}: ", entry.message)
@@ -189,9 +193,8 @@ def _build_row(entry: HistoryEntry) -> tuple[str, ...]:
     savings = (entry.predicted_saving_per_hour, entry.real_saving_per_hour)
     nodes = len(entry.nodes)
     return (
-        rfc3339(entry.started_at) if entry.started_at else "-",
         entry.name,
-        f"{entry.phase}: {entry.outcome}" if entry.outcome else entry.phase,
+        entry.phase,
         "-" if entry.duration_seconds is None else format_duration(round(entry.duration_seconds)),
         f"{nodes - len(entry.left_out)} of {nodes}" if entry.left_out else str(nodes),
         f"{'-' if entry.pods_moved is None else entry.pods_moved} ({entry.predicted_pods_moved})",
@@ -201,7 +204,8 @@ def _build_row(entry: HistoryEntry) -> tuple[str, ...]:
 
 def _format_table(rows: Sequence[Sequence[str]]) -> Iterator[str]:
     widths = [max(map(len, column)) for column in zip(*rows, strict=True)]
-    return ("  ".join(map(str.ljust, row, widths)).rstrip() for row in rows)
+    gap = "  " if sum(widths) + 2 * (len(widths) - 1) <= TABLE_WIDTH else " "
+    return (gap.join(map(str.ljust, row, widths)).rstrip() for row in rows)
 
 
 def _name_pool(name: str) -> str:
