@@ -13,6 +13,9 @@ from unmoor.inputs import files, yaml_stream
 from unmoor.inputs.files import MAX_DEPTH, InputError, LimitError
 
 _GAP = re.compile(rf"(?:{files.KUBECTL_NOISE.decode()}|[\s\ufeff]++|---|\.\.\.)*")
+"""What may stand before, between and after JSON documents: kubectl's warnings and log lines, white
+space, the byte order marks of concatenated files, and YAML's markers ``---`` and ``...``.
+"""
 
 
 def load_documents(text: str, *, splits_objects: bool = False) -> list[Any]:
@@ -76,6 +79,16 @@ def _load_json(text: str) -> list[Any]:
         raise
     except ValueError:
         raise InputError("invalid JSON: a number is too long, or an escape is invalid") from None
+    _check_depth(documents)
+    return documents
+
+
+def _check_depth(documents: list[Any]) -> None:
+    """Raise LimitError if a document nests more than ``MAX_DEPTH`` lists and objects.
+
+    The decoder accepts deeper ones, on which recursive callers could overflow the stack. Each round
+    replaces the containers of one level with those inside them, so none may be left at the end.
+    """
     level: list[Any] = [documents]
     for _ in range(MAX_DEPTH + 1):
         level = [
@@ -86,4 +99,3 @@ def _load_json(text: str) -> list[Any]:
         ]
     if level:
         raise LimitError(yaml_stream.TOO_DEEP)
-    return documents

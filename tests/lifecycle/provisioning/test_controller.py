@@ -1,4 +1,4 @@
-"""The provisioning controller batches pending pods and creates each Machine once."""
+"""The provisioning controller batches pending pods and creates each NodeClaim once."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ from tests.support.lifecycle.pending_pods import (
     requirements_by_key,
     unschedulable_pods,
 )
-from tests.support.lifecycle.reconcilers import MACHINE, PROVISIONING
+from tests.support.lifecycle.reconcilers import NODE_CLAIM, PROVISIONING
 from unmoor.engine.cluster_state import ClusterState
 from unmoor.engine.results import NewNodeClaim, SchedulingResult
 from unmoor.lifecycle.effects import Create, Nominate, Observe
@@ -128,7 +128,7 @@ def test_failed_instance_type_list_is_retried() -> None:
 
 
 def test_unavailable_offerings_are_not_requested_again() -> None:
-    """The Machine is deleted, and the next one has another type (T126)."""
+    """The NodeClaim is deleted, and the next one has another type (T126)."""
     env = provisioned_env(
         pending_pod(cpu="100m"), types=(SINGLE, instance_type("other", price=9.0))
     )
@@ -142,7 +142,7 @@ def test_unavailable_offerings_are_not_requested_again() -> None:
         ProblemKind.INSUFFICIENT_CAPACITY, "none left", unavailable_offerings=unavailable
     )
     env.launch_problems = [no_capacity]
-    env.run(MACHINE, PROVISIONING, for_s=15)
+    env.run(NODE_CLAIM, PROVISIONING, for_s=15)
     [second] = list_node_claims(env)
 
     assert second.uid != first.uid
@@ -416,7 +416,7 @@ def test_creates_are_capped_per_step() -> None:
     pods = tuple(pending_pod(f"web-{number}") for number in range(MAX_CREATES_PER_STEP + 2))
     node_claims = tuple(
         NewNodeClaim(
-            name=f"machine-{number}",
+            name=f"claim-{number}",
             node_pool="default",
             requirements=Requirements({}),
             instance_types=("small-instance-type",),

@@ -79,7 +79,7 @@ def test_memory(sheet: DataSheet, settings: AWSSettings, mib: int) -> None:
         pytest.param(PLAIN, DEFAULTS, AWSSettings(), "NoSuch", 58, id="unknown family"),
         pytest.param(PLAIN, kubelet(maxPods=20), AWSSettings(), "AL2", 20, id="maxPods"),
         pytest.param(PLAIN, kubelet(maxPods=250), AWSSettings(), "AL2", 250, id="beyond addresses"),
-        pytest.param(PLAIN, kubelet(maxPods=0), AWSSettings(), "AL2", 0, id="maxPods 0 is unset"),
+        pytest.param(PLAIN, kubelet(maxPods=0), AWSSettings(), "AL2", 0, id="maxPods 0 is a limit"),
         pytest.param(
             PLAIN, kubelet(maxPods=-1), AWSSettings(), "AL2", 58, id="maxPods -1 is invalid"
         ),

@@ -19,7 +19,7 @@ from unmoor.model.karpenter.node_claim import NodeClaim, parse_seconds
 from unmoor.model.kinds import NODE_CLAIMS, NODES
 from unmoor.model.moment import MINUTE, Moment
 from unmoor.model.state.snapshot import View
-from unmoor.policy.disruption.capacity.node_fit import NodeFit
+from unmoor.policy.disruption.capacity.node_fit import NodeFit, build_constraints_key
 from unmoor.policy.disruption.capacity.simulation import is_reschedulable
 from unmoor.policy.modes import get_mode
 
@@ -38,7 +38,8 @@ def find_needed_nodes(view: View, ranked: Sequence[Node], moment: Moment) -> lis
     if not pods:
         return []
     fit = NodeFit(view, (node for node in ranked if node.name not in removed), PodUsageCache())
-    alike = {(id(fit.list_allowed(p)), content_key(fit.usage.for_pod(p))): p for p in pods}
+    # Pods with the same constraints and size fit on the same nodes, so one stands for all.
+    alike = {(build_constraints_key(p), content_key(fit.usage.for_pod(p))): p for p in pods}
     # Pods of different sizes may select the same nodes, so each selects enough for all pods.
     count = max(len(pods), MIN_NODES_PER_ZONE)
     choices = zip_longest(*(_select_nodes(fit, pod, count) for pod in alike.values()))

@@ -51,13 +51,20 @@ class QueuedCommand(NamedTuple):
     ends_at: float
 
 
+class ProposedRemoval(NamedTuple):
+    """A removal that awaits its validation, with the position of its method in ``METHODS``."""
+
+    method_index: int
+    removal: Removal
+
+
 class Memory(msgspec.Struct, frozen=True):
     """The state of the loop. Times are monotonic."""
 
     simulator: SimulationCache = msgspec.field(default_factory=SimulationCache)
     search_at: float = 0.0
-    proposed: tuple[int, Removal] | None = None
-    """The index of a method, and its removal, which is validated at ``search_at``."""
+    proposed: ProposedRemoval | None = None
+    """The removal that is validated at ``search_at``."""
     queue: tuple[QueuedCommand, ...] = ()
     nominated_until: Mapping[str, float] = {}
     last_search: idle.EmptySearch | None = None
@@ -115,16 +122,21 @@ def _search(view: View, memory: Memory, moment: Moment) -> Step[Memory]:
         reason: KarpenterPass(view, moment, memory.simulator, reason, memory.nominated_until)
         for reason, _ in METHODS
     }
-    last, proposed = memory.proposed or (-1, None)
-    previous, memory = memory.last_search, replace(memory, proposed=None, last_search=None)
-    if proposed and (valid := validate(ctx := passes[METHODS[last].reason], proposed)):
-        return _start(ctx, valid, memory)
-    for index, method in list(enumerate(METHODS))[last + 1 :]:
+    proposed, previous = memory.proposed, memory.last_search
+    memory = replace(memory, proposed=None, last_search=None)
+    first_method = 0
+    if proposed:
+        ctx = passes[METHODS[proposed.method_index].reason]
+        if valid := validate(ctx, proposed.removal):
+            return _start(ctx, valid, memory)
+        # The removal no longer holds, so the pass that proposed it goes on with the next method.
+        first_method = proposed.method_index + 1
+    for index, method in enumerate(METHODS[first_method:], start=first_method):
         ctx = passes[method.reason]
         if ctx.candidates and (removal := method.find(ctx, ctx.candidates)):
             if method.reason == budgets.DRIFTED:
                 return _start(ctx, removal, memory)
-            memory = replace(memory, proposed=(index, removal))
+            memory = replace(memory, proposed=ProposedRemoval(index, removal))
             break
     if not (proposed or memory.proposed):  # After a validation, some methods were not tried.
         memory = replace(memory, last_search=idle.record_search(view, previous, moment))

@@ -9,10 +9,21 @@ from unmoor.engine.scheduling.filters import filter_daemon_pod
 from unmoor.engine.scheduling.nodes import PodUsageCache
 from unmoor.model import resources
 from unmoor.model.core.node import Node
+from unmoor.model.core.node_selector import NodeSelectorTerm
 from unmoor.model.core.pod import Pod
 from unmoor.model.quantity import QuantityError
 from unmoor.model.resources import Resources
 from unmoor.model.state.snapshot import View
+
+
+def build_constraints_key(pod: Pod) -> bytes:
+    """Return a key that is equal for pods which require the same of a node's labels and taints."""
+    return content_key((pod.spec.node_selector, _get_required_terms(pod), pod.spec.tolerations))
+
+
+def _get_required_terms(pod: Pod) -> Sequence[NodeSelectorTerm]:
+    affinity = pod.spec.affinity.node_affinity if pod.spec.affinity else None
+    return affinity.required.node_selector_terms if affinity and affinity.required else ()
 
 
 class NodeFit:
@@ -26,11 +37,10 @@ class NodeFit:
         self._free: dict[str, Resources] = {}
 
     def list_allowed(self, pod: Pod) -> Sequence[Node]:
-        """Return the nodes whose labels and taints suit the pod. Equal pods get the same list."""
-        affinity = pod.spec.affinity.node_affinity if pod.spec.affinity else None
-        terms = affinity.required.node_selector_terms if affinity and affinity.required else ()
-        key = content_key((pod.spec.node_selector, terms, pod.spec.tolerations))
+        """Return the nodes whose labels and taints suit the pod."""
+        key = build_constraints_key(pod)
         if key not in self._allowed:
+            terms = _get_required_terms(pod)
             labels = {*pod.spec.node_selector, *(e.key for t in terms for e in t.match_expressions)}
             has_names = any(term.match_fields for term in terms)
             groups = [[n] for n in self._nodes] if has_names else self._group(*sorted(labels))

@@ -18,7 +18,11 @@ from unmoor.policy.disruption.types import Candidate
 from unmoor.policy.lifetime import get_ttl_s
 
 DELETION_COST_UNIT = 2.0**27
+"""The annotated cost that weighs as much as one more pod, as in Karpenter. It scales a 32-bit
+integer to between -16 and 16, so only very large values matter.
+"""
 PRIORITY_UNIT = 2.0**25
+"""The priority that weighs as much as one more pod, as in Karpenter. It is about 34 million."""
 MAX_EVICTION_COST = 10.0
 """A pod's eviction cost is clamped to plus or minus this value."""
 _INTEGER = re.compile(r"[+-]?[0-9]{1,20}")
