@@ -28,7 +28,7 @@ BODIES = {
     if kind == "yaml"
     for body in yaml.safe_load_all(block)
 }
-EXAMPLES = [block for kind, block in BLOCKS if kind == "text"]
+EXAMPLES = [block for kind, block in FENCE.findall(DETECTION) if kind == "text"]
 FIELD = re.compile(rf"({PROVISIONER}|{NODE_TEMPLATE}) (\w+): (.*)")
 
 

@@ -157,6 +157,21 @@ async def test_a_pod_that_never_becomes_ready_is_undone_and_the_node_backs_off(c
     assert nodes.count(cluster.node) == 1
 
 
+@pytest.mark.slow
+@scenario({}, has_pdb=False)
+async def test_without_the_annotation_a_repair_evicts_after_the_second_failure(cluster):
+    cluster.configure({"unmoor.surge": "all", "timing.uncordonCooldown": "10s"})
+    cluster.keep_new_pods_unready()
+    annotated = {"metadata": {"annotations": {names.REPLACE: "true"}}}
+    cluster.server.patch(kinds.NODES.ref(cluster.node), annotated)
+    await cluster.until(lambda: cluster.events("SurgeFailed"))
+    assert cluster.fewest_ready == 1
+
+    await cluster.until(lambda: not cluster.has_old_node())
+
+    assert len(cluster.events("SurgeFailed")) == len(cluster.events("SurgeSkipped")) == 1
+
+
 @scenario({names.SURGE: "best-effort"}, has_pdb=False)
 async def test_best_effort_evicts_at_the_timeout(cluster):
     await start_slow_surge(cluster)
@@ -229,7 +244,8 @@ async def test_a_pod_that_cannot_be_created_ends_the_surge_with_that_cause(clust
     cluster.edit_template({"spec": {"priorityClassName": "missing"}})
     cluster.expire()
 
-    await cluster.expect_undone()
+    await cluster.until(cluster.released)
+    await cluster.expect_undone(timeout_s=TIMEOUT_S // 2)
 
     (event,) = cluster.events("SurgeFailed")
     assert "its replacement cannot be created" in event

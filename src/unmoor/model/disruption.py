@@ -252,7 +252,8 @@ HEALTH_FAILURES = (
 class Health(Struct):
     """The result of a command for one pool's rollout.
 
-    It is recorded once, unless the ``pod`` (``namespace/name``) that failed becomes ready late.
+    It is recorded once, unless the ``pod`` (``namespace/name``) that failed becomes ready late,
+    or the template is replaced while that pod is down.
     """
 
     result: HealthResult
@@ -262,6 +263,11 @@ class Health(Struct):
     @property
     def is_failure(self) -> bool:
         return self.result in HEALTH_FAILURES
+
+    @property
+    def is_tolerated(self) -> bool:
+        """Whether a pod failed, but that was put down to its workload instead of the template."""
+        return self.result is HealthResult.INCONCLUSIVE and bool(self.pod)
 
 
 class ObservedOutcome(StrEnum):
@@ -414,7 +420,7 @@ class Disruption(Object):
 
     @property
     def has_failed_health(self) -> bool:
-        """Whether the command halted the rollout of one of its pools."""
+        """Whether the template of one of its pools failed in this command."""
         return any(health.is_failure for health in self.status.health.values())
 
     @property

@@ -162,6 +162,8 @@ class Reason(StrEnum):
     """The pool's rollout waits for its canary, or for moved pods that are slow to become ready."""
     ROLLOUT_HALTED = "rollout-halted"
     """Nodes of the pool's current template, or pods moved to them, did not become ready."""
+    DRIFTED_TARGET = "drifted-target"
+    """Consolidation would return its pods to a drifted node, from which they must move again."""
     OTHER_CONTROLLER = "marked-by-others"
     """Another controller has set the voluntary-disruption annotation."""
     SELECTOR_UNRESOLVED = "nothing-selected"

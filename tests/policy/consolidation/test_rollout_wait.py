@@ -107,3 +107,34 @@ def test_a_running_rollout_holds_only_pods_that_could_land_in_its_pool(selector,
     )
 
     assert kubectl_dumps.first_command(snapshot) == command
+
+
+@pytest.mark.parametrize(
+    ("budget", "has_deadline", "has_other_room", "is_kept"),
+    [
+        ("1", False, False, True),
+        ("1", True, True, True),
+        ("1", False, True, False),
+        ("0", False, False, False),
+    ],
+)
+def test_pods_do_not_return_to_a_drifted_node_of_their_pool(
+    budget, has_deadline, has_other_room, is_kept
+):
+    pool = with_disruption(
+        node_pool("default"), budgets=(Budget(nodes=budget, reasons=("Drifted",)),)
+    )
+    protected = {names.DO_NOT_DISRUPT: "true"}
+    waiting = {names.WAITING_SINCE: at(-60).isoformat()} if has_deadline else {}
+    old, claim = due_node("old", Method.DRIFT)
+    other, other_claim = node("other", SMALL)
+    proposal = consolidate(
+        (pool, with_meta(old, annotations=old.metadata.annotations | waiting), claim),
+        (with_meta(other, annotations=other.metadata.annotations | protected), other_claim),
+        replace_fields(pod("api-1", "old", "100m"), spec__scheduler_name="custom"),
+        pod("db-1", "other", "500m" if has_other_room else "1800m"),
+        (*node("new", SMALL), pod("web-1", "new", "1")),
+    )
+
+    assert (proposal.command is None) is is_kept
+    assert (get_verdict(proposal, "new").reason is Reason.DRIFTED_TARGET) is is_kept

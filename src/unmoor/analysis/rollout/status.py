@@ -146,6 +146,8 @@ def _find_unproven(view: View, moment: Moment, pool: NodePool) -> Iterator[str]:
             judged.add(command.name)
             unrecorded = f"the controller has not recorded the result of disruption {command.name}"
             yield unrecorded if isinstance(result, Health) else result.message
+    if not judged:
+        yield from rollout.find_failing_workloads(view, pool, moment).values()
     for command in view.sorted(DISRUPTIONS):
         is_rollout = command.spec.method == Method.DRIFT and pool.name in command.spec.node_pools
         if is_rollout and command.is_running and command.name not in judged:

@@ -208,11 +208,13 @@ def write_rejected_verdict(command: Disruption, node: Node, problem: Problem) ->
     )
 
 
-def replacement_lost_verdict(command: Disruption, node: Node, cause: str) -> Verdict:
+def replacement_lost_verdict(
+    command: Disruption, node: Node, cause: str, reason: Reason = Reason.REPLACEMENT_FAILED
+) -> Verdict:
     return Verdict(
         subject=object_ref(node),
         method=get_method(command),
-        reason=Reason.REPLACEMENT_FAILED,
+        reason=reason,
         message=f"{command.name} continues without this node: {cause}",
         evidence={"disruption": command.name},
         event="DeprovisioningCancelled",

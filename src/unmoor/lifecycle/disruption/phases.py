@@ -43,7 +43,7 @@ from unmoor.model.state.snapshot import View
 from unmoor.policy import ownership
 from unmoor.policy.disruption.capacity.simulation import SimulationCache
 from unmoor.policy.disruption.context import DisruptionContext
-from unmoor.policy.disruption.health import stall, workload_recovery
+from unmoor.policy.disruption.health import rollout, stall, workload_recovery
 from unmoor.policy.disruption.health.workload_recovery import UnrecoveredWorkload
 from unmoor.policy.disruption.types import Candidate, CandidateResult
 from unmoor.policy.disruption.workloads import held_drains
@@ -57,7 +57,7 @@ from unmoor.policy.modes import get_mode
 from unmoor.policy.orchestration import held_nodes, validation
 from unmoor.policy.provisioning import offerings
 from unmoor.policy.rescheduling.prediction import Drain, predict_drain
-from unmoor.policy.verdict import Verdict
+from unmoor.policy.verdict import Reason, Verdict
 
 
 class Memory(msgspec.Struct, frozen=True):
@@ -449,6 +449,14 @@ def _while_deleting(view: View, command: Disruption, memory: Memory, moment: Mom
     if undeleted and (cause := replacements.describe_lost(view, command)):
         return ExcludingNodes(
             tuple(events.replacement_lost_verdict(command, node, cause) for node in undeleted)
+        )
+    # The drain would keep the budget that the replacement of its failed nodes needs.
+    if (cause := rollout.describe_outdated_failure(view, command)) and (
+        kept := [node for node in undeleted if held_drains.can_cancel(view, command, node, moment)]
+    ):
+        reason = Reason.VALIDATION_FAILED
+        return ExcludingNodes(
+            tuple(events.replacement_lost_verdict(command, n, cause, reason) for n in kept)
         )
     # Holds come second, because a lost replacement consumes budgets and would hide the true cause.
     held = held_nodes.check_drains(view, command, remaining, moment)

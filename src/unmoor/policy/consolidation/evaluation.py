@@ -14,7 +14,7 @@ from msgspec.structs import replace
 from unmoor.engine.results import NewNodeClaim
 from unmoor.model.core.meta import Key
 from unmoor.model.formatting import format_names
-from unmoor.policy.consolidation import repack
+from unmoor.policy.consolidation import drifted_targets, repack
 from unmoor.policy.consolidation.fit import simulate_fit
 from unmoor.policy.consolidation.target import find_soon_deleted
 from unmoor.policy.disruption.context import DisruptionContext
@@ -167,6 +167,7 @@ def check_drain(ctx: DisruptionContext, removal: Removal) -> RemovalRejection | 
         _check_returning(ctx, removal)
         or check_backoff(ctx, removal, Method.CONSOLIDATION)
         or _check_targets(ctx, removal)
+        or drifted_targets.check(ctx, removal)
         or _check_terminating(ctx, removal)
         or availability.check_saving(ctx, removal)
     ):

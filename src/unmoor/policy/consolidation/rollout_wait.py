@@ -2,9 +2,9 @@
 
 Consolidation waits while a command of a rollout runs, and so it does during a short bake time.
 Otherwise it would fill the drifted nodes that are replaced next, or launch nodes elsewhere because
-the new ones are not available yet. A rollout that is held for long does not stop it, and the
-drifted nodes then take pods like any others. In other pools, pods that selectors or taints keep off
-the rollout's nodes never wait.
+the new ones are not available yet. A rollout that is held for long does not stop it, but see
+``drifted_targets``. In other pools, pods that selectors or taints keep off the rollout's nodes
+never wait.
 """
 
 from __future__ import annotations
@@ -28,6 +28,7 @@ from unmoor.policy.disruption.schedules import budgets
 from unmoor.policy.disruption.selection import eligibility
 from unmoor.policy.disruption.types import (
     Candidate,
+    CandidateResult,
     RemovalRejection,
     accept_candidate,
     reject_candidate,
@@ -121,6 +122,11 @@ def find_new_replacements(ctx: DisruptionContext, nodes: Iterable[Candidate]) ->
         if names.REPLACEMENT in c.node_claim.metadata.annotations
         if ctx.moment.is_recent(c.node_claim.created_at, MAX_WAIT_S)
     }
+
+
+def evaluate_drifted(ctx: DisruptionContext, node: Node) -> CandidateResult:
+    """Return a drifted node as a candidate of its rollout, or the verdicts that keep it."""
+    return eligibility.evaluate_node(ctx.candidate_cache, node, Method.DRIFT, _has_drifted)
 
 
 def _has_drifted(candidate: Candidate, _: Moment) -> Verdict:

@@ -4,8 +4,9 @@ A *released* pod has lost its ``pod-template-hash`` label, so its ReplicaSet no 
 has created another. Services and PDBs still select it. Everything is recorded on the pod, so any
 process can finish or undo the surge.
 
-Only a denied patch fails a surge at once. A temporary obstacle, such as a rollout, a full
-quota or a failing webhook, is waited out until ``timing.surgeTimeout``.
+A denied patch fails a surge at once, and a refused replacement within seconds. A temporary
+obstacle, such as a rollout or a quota under which pods take turns, is waited out until
+``timing.surgeTimeout``.
 
 The released pod goes as soon as its Deployment no longer needs it, as after a scale-down, or when a
 spot warning arrives. If Karpenter drains the node, it may launch a node for that pod, which then
@@ -26,7 +27,7 @@ from unmoor.model.core.pdb import compute_pdb_counts
 from unmoor.model.core.pod import Pod
 from unmoor.model.core.workload import Deployment, ReplicaSet
 from unmoor.model.disruption import Disruption
-from unmoor.model.moment import MIN_TIME, Moment, to_utc
+from unmoor.model.moment import MIN_TIME, Moment, add_seconds, to_utc
 from unmoor.model.requirement import parse_int
 from unmoor.model.state.observations import Problem, ProblemKind, QueryKind
 from unmoor.model.state.snapshot import View
@@ -34,10 +35,18 @@ from unmoor.model.validation import truncate_text
 from unmoor.policy import workload_health
 from unmoor.policy.modes import get_mode
 from unmoor.policy.ownership import is_managed_node
-from unmoor.policy.termination import drain, forced_drain, last_replica, surge_eligibility
+from unmoor.policy.termination import (
+    drain,
+    forced_drain,
+    last_replica,
+    surge_eligibility,
+    surge_fallback,
+)
 from unmoor.policy.termination.surge_eligibility import BEST_EFFORT, PERMISSION_REMEDY
 from unmoor.policy.verdict import Method, Reason, Verdict
 
+REFUSAL_GRACE_S = 10.0
+"""A ReplicaSet retries several times within this period, so one failed request ends no surge."""
 MAX_REJECTION_CHARS = 400
 """The API server names the pod and the policy first, and the policy's own message last."""
 REJECTION_TTL_S = 30.0
@@ -184,7 +193,7 @@ def find_failure(view: View, pod: Pod, moment: Moment, started: datetime | None 
     """
     if not pod.is_released:
         return _find_release_failure(view, pod, moment, started)
-    if not has_timed_out(view, pod, moment):
+    if not (has_timed_out(view, pod, moment) or _is_refused(view, pod, moment)):
         return ""
     if is_replaced(view, pod):
         eviction = view.observation(QueryKind.EVICTION, pod.uid)
@@ -197,6 +206,46 @@ def find_failure(view: View, pod: Pod, moment: Moment, started: datetime | None 
             message = truncate_text(failure.message, MAX_REJECTION_CHARS)
             return f"its replacement cannot be created: {message}"
     return _describe_timeout(view, pod)
+
+
+def _is_refused(view: View, pod: Pod, moment: Moment) -> bool:
+    """Return whether a quota or a webhook refuses the replacement, so that waiting is in vain.
+
+    A pod that would be evicted whatever the cause still gets the whole timeout.
+    """
+    node, replica_sets = view.node(pod.node_name), list_replica_sets(view, pod)
+    if node is None or moment.is_recent(get_since(pod), REFUSAL_GRACE_S):
+        return False
+    refused = [rs for rs in replica_sets if workload_health.describe_refusal(view, rs)]
+    if not refused or _has_replacement(view, pod):
+        return False
+    if _must_go(view, node) or surge_eligibility.is_marked_best_effort(view, pod):
+        return False
+    return not (any(map(workload_health.get_quota_refusal, refused)) and _may_get_quota(view, pod))
+
+
+def _has_replacement(view: View, pod: Pod) -> bool:
+    return len([*list_replicas(view, list_replica_sets(view, pod))]) >= get_needed(view, pod)
+
+
+def _may_get_quota(view: View, pod: Pod) -> bool:
+    """Return whether another pod of the namespace is about to free quota, or may just have.
+
+    A ReplicaSet keeps its condition until its next attempt. By then, the only trace of a pod that
+    has gone is its successor, which became ready at most a grace period earlier.
+    """
+    since = get_since(pod)
+
+    def is_changing(other: Pod) -> bool:
+        if other.is_deleting or other.is_released:
+            return other.is_deleting or _has_replacement(view, other)
+        ready_at = other.ready_changed_at if other.is_ready else None
+        return (
+            ready_at is not None and add_seconds(ready_at, other.grace_s + REFUSAL_GRACE_S) >= since
+        )
+
+    neighbors = (p for p in view.all(kinds.PODS).values() if p.namespace == pod.namespace)
+    return any(map(is_changing, neighbors))
 
 
 def _find_release_failure(view: View, pod: Pod, moment: Moment, started: datetime | None) -> str:
@@ -284,7 +333,17 @@ def is_best_effort(view: View, node: Node, pod: Pod, moment: Moment) -> bool:
     if _must_go(view, node):
         return True
     is_marked = surge_eligibility.is_marked_best_effort(view, pod)
-    return is_marked and not _is_held_by_pdb(view, pod, moment)
+    may_evict = is_marked or _falls_back(view, node, pod, moment)
+    return may_evict and not _is_held_by_pdb(view, pod, moment)
+
+
+def _falls_back(view: View, node: Node, pod: Pod, moment: Moment) -> bool:
+    if not (pod.is_released and surge_fallback.is_allowed(view, node, pod)):
+        return False
+    if has_timed_out(view, pod, moment) and not _has_replacement(view, pod):
+        return False  # After so many refusals, the ReplicaSet would not retry for minutes.
+    adopter = find_adopter(view, pod)
+    return adopter is not None and surge_fallback.is_in_the_way(view, pod, adopter, moment)
 
 
 def is_given_up(view: View, node: Node, pod: Pod) -> bool:
@@ -292,7 +351,11 @@ def is_given_up(view: View, node: Node, pod: Pod) -> bool:
     return (
         pod.has_surge_marks
         and not pod.is_released
-        and (_must_go(view, node) or surge_eligibility.is_marked_best_effort(view, pod))
+        and (
+            _must_go(view, node)
+            or surge_eligibility.is_marked_best_effort(view, pod)
+            or surge_fallback.is_allowed(view, node, pod)
+        )
     )
 
 

@@ -24,7 +24,7 @@ from unmoor.policy.workload_health.pod_status import (
     has_new_error,
     keeps_crashing,
 )
-from unmoor.policy.workload_health.refusals import describe_refusal, get_quota_refusal
+from unmoor.policy.workload_health.refusals import describe_refusal, frees_quota, get_quota_refusal
 from unmoor.policy.workload_health.replicas import (
     Workload,
     count_ready,
@@ -78,6 +78,7 @@ __all__ = [
     "describe_timeout",
     "find_claim_of_all_replicas",
     "find_start_failure",
+    "frees_quota",
     "get_parent_replicas",
     "get_quota_refusal",
     "get_start_error",

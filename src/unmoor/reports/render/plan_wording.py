@@ -110,6 +110,7 @@ REASON_PHRASES: dict[str, str] = {
     Reason.TOO_MANY_DRIFTED: "too many nodes of the pool have drifted",
     Reason.REPLACEMENT_DRIFTED: "an earlier replacement has drifted too",
     Reason.OTHER_CONTROLLER: "another controller has marked the node",
+    Reason.DRIFTED_TARGET: "pods would return to a drifted node",
     Reason.ROLLOUT_WAITING: "a rollout is waiting",
     Reason.ROLLOUT_HALTED: "a rollout has halted",
     Reason.PODS_UNSCHEDULABLE: "a pod would fit nowhere else",

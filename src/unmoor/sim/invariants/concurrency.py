@@ -86,12 +86,14 @@ class ReservationInvariant(_ConcurrencyInvariant):
 
     It moves a workload that another command moves only from nodes of NodePools, without a workload
     cooldown, and if the pods neither have a hard topology constraint nor tolerate the cordon.
+    A command whose template has failed keeps no workload, since only another move can repair it.
     """
 
     name = "no-capacity-is-promised-twice"
 
     def _check_new(self, command: JSON, others: list[JSON]) -> Iterator[str]:
-        moved = {owner["uid"] for other in others for owner in other["spec"].get("moved") or ()}
+        moving = (other for other in others if not _has_failed_health(other))
+        moved = {owner["uid"] for other in moving for owner in other["spec"].get("moved") or ()}
         for owner in command["spec"].get("moved") or ():
             if owner["uid"] in moved:
                 self._history.coverage["commands share a workload"] += 1
@@ -144,6 +146,11 @@ class ReservationInvariant(_ConcurrencyInvariant):
             pod = self._truth.get("Pod", name, namespace)
             if pod is not None and pod["spec"].get("nodeName") in sources and not is_deleting(pod):
                 yield pod
+
+
+def _has_failed_health(command: JSON) -> bool:
+    results = (health["result"] for health in (get_status(command).get("health") or {}).values())
+    return any(result not in {"Healthy", "Inconclusive"} for result in results)
 
 
 def _could_deadlock(spec: JSON) -> bool:

@@ -12,6 +12,7 @@ from unmoor.sim.invariants.command_history import CommandHistory, evicting_comma
 from unmoor.sim.invariants.ground_truth import (
     GroundTruth,
     get_annotations,
+    get_status,
     has_condition,
     is_active,
     is_deleting,
@@ -19,6 +20,7 @@ from unmoor.sim.invariants.ground_truth import (
     owner_uid,
     uid_of,
 )
+from unmoor.sim.invariants.methods import is_cost_driven
 from unmoor.sim.invariants.tally import Check
 
 
@@ -107,6 +109,9 @@ class SurgeInvariant:
     for that. A pod that something else took away, or a change of the replica count, is an excuse
     for as long as unmoor may not know about it. Nodes drain in parallel, so a pod that the drain of
     another node has released within that time counts too, provided that it is still ready.
+
+    A pod without the annotation may also go if a surge has kept its node before, the node must be
+    replaced, the template is proven, and its replacement runs or is refused by a quota.
     """
 
     name = "a-surge-keeps-its-replicas-ready"
@@ -117,6 +122,10 @@ class SurgeInvariant:
         """By UID: when a Deployment was last scaled, or a ReplicaSet last lost a ready pod."""
         self._releases: dict[str, tuple[float, str]] = {}
         """By UID: when a pod was released, and from which ReplicaSet."""
+        self._kept_nodes: set[str] = set()
+        """The names of the nodes that a failed surge has kept."""
+        self._proven: set[tuple[str, str]] = set()
+        """The pools and revisions with which a command was healthy."""
         self._before = ReadyBeforeRelease(history)
 
     def check(self, entry: WriteRecord, writer: str) -> Iterator[str]:
@@ -132,6 +141,8 @@ class SurgeInvariant:
             if get_annotations(deployment).get(names.SURGE) == "best-effort":
                 continue
             uids = {uid_of(rs) for rs in truth.all("ReplicaSet") if owner_uid(rs) in owners}
+            if self._may_fall_back(pod, deployment, *found) and self._is_in_the_way(uids):
+                continue
             known_until = truth.time_s() - self._history.tolerances.staleness_s
             others = (p for p in truth.all("Pod") if self._counts(p, pod, uids, known_until))
             ready = sum(map(is_serving, others))
@@ -139,6 +150,32 @@ class SurgeInvariant:
             changed_at = max(self._disturbed_at.get(uid, -inf) for uid in (*uids, *owners))
             if ready < desired and changed_at < known_until:
                 yield f"Deployment {name_of(deployment)} has {ready} of {desired} pods ready"
+
+    def _may_fall_back(self, pod: JSON, deployment: JSON, node: JSON, command: JSON) -> bool:
+        namespace = self._truth.get("Namespace", pod["metadata"]["namespace"])
+        if any(obj and names.SURGE in get_annotations(obj) for obj in (pod, deployment, namespace)):
+            return False
+        if is_cost_driven(command) or name_of(node) not in self._kept_nodes:
+            return False
+        if revisions := command["spec"].get("revisions"):
+            return self._proven.issuperset(revisions.items())
+        return bool(command["spec"]["method"] != "drift")
+
+    def _is_in_the_way(self, replica_sets: set[str]) -> bool:
+        pods = (p for p in self._truth.all("Pod") if owner_uid(p) in replica_sets)
+        owners = (rs for rs in self._truth.all("ReplicaSet") if uid_of(rs) in replica_sets)
+        conditions = (c for rs in owners for c in get_status(rs).get("conditions") or ())
+        is_refused = any("exceeded quota" in c.get("message", "") for c in conditions)
+        return is_refused or any(get_status(pod).get("phase") == "Running" for pod in pods)
+
+    def _record_command(self, command: JSON) -> None:
+        status, revisions = get_status(command), command["spec"].get("revisions") or {}
+        for name, exclusion in (status.get("leftOut") or {}).items():
+            if exclusion["reason"] == "SurgeFailed":
+                self._kept_nodes.add(name)
+        for pool, health in (status.get("health") or {}).items():
+            if health["result"] == "Healthy":
+                self._proven.add((pool, revisions.get(pool, "")))
 
     def _counts(self, other: JSON, evicted: JSON, replica_sets: set[str], since_s: float) -> bool:
         if owner_uid(other):
@@ -153,7 +190,9 @@ class SurgeInvariant:
         obj, old, now_s = entry.obj, entry.old, self._truth.time_s()
         if old is None:
             return
-        if obj.get("kind") == "Deployment" and old["spec"] != obj["spec"]:
+        if obj.get("kind") == "Disruption":
+            self._record_command(obj)
+        elif obj.get("kind") == "Deployment" and old["spec"] != obj["spec"]:
             self._disturbed_at[uid_of(obj)] = now_s
         elif obj.get("kind") == "Pod" and is_serving(old) and stops_serving(entry):
             self._disturbed_at[owner_uid(old)] = now_s

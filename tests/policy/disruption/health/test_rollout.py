@@ -73,6 +73,17 @@ GIVEN_UP = {
     "status__outcome": NOT_RECOVERED,
     "status__actual": ActualCosts(),
 }
+
+
+def late_db(**fields):
+    """A second workload that is down on node ``new``, and the command that moved it."""
+    db = replace_fields(
+        pod("db-1", "new"), status=late_web().status, metadata__creation_timestamp=at(-700)
+    )
+    owner = MovedOwner("Custom", "shop", "db", db.metadata.controller.uid, 1)
+    return db, command("b", spec__moved=(owner,), **RUNNING | fields)
+
+
 STAGES = {
     "no history": ([], Stage.CANARY),
     "running": ([command(**RUNNING), web()], Stage.WAITING),
@@ -95,8 +106,12 @@ STAGES = {
         [command("a", 99, PASSED), command(**RUNNING), web(is_ready=False)],
         Stage.WAVE,
     ),
-    "a wave's pod is overdue": (
+    "one workload of a wave is overdue": (
         [command("a", 99, PASSED), command(**RUNNING), web(is_ready=False, age_s=180)],
+        Stage.WAVE,
+    ),
+    "two workloads of a wave are overdue": (
+        [command("a", 99, PASSED), command(**RUNNING), web(is_ready=False, age_s=180), *late_db()],
         Stage.WAITING,
     ),
     "a wave has given up on a pod": (
@@ -249,3 +264,53 @@ def test_the_wait_for_a_node_class_has_a_metric_for_its_alert(generation, condit
     samples = rollout_controller.reconcile(snapshot.store, snapshot.moment).metrics
     stale = [s.value for s in samples if s.name == rollout_controller.STALE_CLASS_METRIC]
     assert stale == [None, value]
+
+
+TOLERATED = {"status__health": {"default": Health(HealthResult.INCONCLUSIVE, "why", "shop/db-1")}}
+
+
+def judge(ctx):
+    results = rollout.judge_open_commands(ctx.view, ctx.moment)
+    return {c.name: getattr(result, "result", "undecided") for c, _, result in results}
+
+
+@pytest.mark.parametrize(
+    ("others", "result"),
+    [
+        ((), "Inconclusive"),
+        (late_db(), FAILED),
+        (late_db(**TOLERATED), FAILED),
+        (late_db(**TOLERATED)[1:], "Inconclusive"),
+    ],
+    ids=["alone", "with another", "after another", "after one that is gone"],
+)
+def test_only_a_second_workload_fails_a_proven_template(others, result):
+    ctx = context(command("a", 99, PASSED), command(**RUNNING), late_web(), *others)
+    assert judge(ctx)["c"] == result
+
+
+def test_an_overdue_workload_holds_only_its_own_nodes():
+    ready = [replace_fields(pod(f"web-{n}", n), status=web().status) for n in ("b", "new")]
+    objects = (command("a", 99, PASSED), command(ready=3), web(is_ready=False, age_s=180), *ready)
+    proposal = registry.propose(context(due_node("b", Method.DRIFT), *objects), ["drift"])
+
+    assert [n.name for n in proposal.command.nodes] == ["old"]
+    [held] = (v for v in proposal.verdicts if v.subject.name == "b")
+    assert "pod shop/web-1 is not ready on the new node new" in held.message
+    assert "unmoor.maxWait" in held.message
+
+
+@pytest.mark.parametrize(
+    ("moved", "fields", "result"),
+    [
+        (web(), RUNNING, None),
+        (web(is_ready=False, age_s=59), RUNNING, "undecided"),
+        (web(is_ready=False, age_s=60), RUNNING, FAILED),
+        (late_web(), {"ended_s": 780}, None),
+        (late_web(), {"ended_s": 780} | TOLERATED, FAILED),
+        (late_web(), {"result": PASSED}, None),
+    ],
+)
+def test_after_an_edit_a_late_pod_fails_its_command_at_once(moved, fields, result):
+    objects = (due_node("new", Method.DRIFT), moved, command(revision="x", **fields))
+    assert judge(make_context(POOL, *objects, settings=ON)).get("c") == result

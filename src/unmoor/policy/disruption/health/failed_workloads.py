@@ -70,6 +70,8 @@ def _is_watched(view: View, command: Disruption, moment: Moment) -> bool:
 def find_failed(view: View, command: Disruption, moment: Moment) -> Iterator[FailedWorkload]:
     has_given_up = command.phase is DisruptionPhase.SUCCEEDED
     for workload in workload_recovery.find_short_of_pods(view, command):
+        if command.is_finished and workload_recovery.had_recovered(view, command, workload):
+            continue
         cause = _describe_failure(view, command, workload, workload_health.MIN_FAILING_S, moment)
         is_over = has_given_up or (command.is_finished and workload.unschedulable_pod)
         if cause or (is_over and not _is_recovering(view, workload, moment)):

@@ -10,6 +10,10 @@ starts after a delay that doubles with each failure, provided that the moved pod
 
 - A replacement must be ready within ``timing.replacementTimeout``, and a moved pod within
   ``timing.workloadRecoveryTimeout``. Otherwise the rollout halts.
+- Once the template is proven, one failing workload holds only its own nodes, and a second one
+  halts the rollout. A failed surge takes nothing down, so it does not count.
+- Before that, the failed surge of one workload leads to a canary on another node.
+- After an edit of the template, a command whose pods are late on its new nodes fails at once.
 - An unready pod counts only against the command that moved it, and only if its workload has fewer
   ready pods than before.
 - If the pod that halted a rollout becomes ready and stays so for the bake time, its command counts
@@ -49,10 +53,12 @@ from unmoor.model.moment import MIN_TIME, Moment, add_seconds, exponential_delay
 from unmoor.model.state.snapshot import View
 from unmoor.policy.disruption.health.rollout_health import (
     Undecided,
+    find_failing_pods,
     find_late_success,
     has_unready_pods,
     judge,
     judge_canary,
+    judge_outdated,
 )
 from unmoor.policy.disruption.health.workload_recovery import get_timeout_s
 from unmoor.policy.disruption.types import Candidate, Command, RemovalRejection
@@ -230,8 +236,9 @@ def get_rollout(view: View, pool: NodePool, moment: Moment) -> Rollout | None:
     if rejection := _check_recent_edit(view, pool, moment):
         return Rollout(Stage.WAITING, rejection)
     commands = _list_since_halt(view, _list_current(view, pool), pool)
-    judge_command = _select_judge(commands, pool)
-    results = {c.name: judge_command(view, c, pool.name, moment) for c in commands}
+    judge_command = _select_judge(view, commands, pool, moment)
+    results = {c.name: judge_command(c) for c in commands}
+    results |= {c.name: result for c, result in _judge_outdated_commands(view, pool, moment)}
     is_proven = any(map(_is_healthy, results.values()))
     for name, result in results.items():
         if isinstance(result, Undecided):
@@ -245,6 +252,16 @@ def get_rollout(view: View, pool: NodePool, moment: Moment) -> Rollout | None:
             rejection = RemovalRejection(Reason.ROLLOUT_WAITING, message, evidence)
             return Rollout(Stage.WAITING, rejection)
     return Rollout(Stage.WAVE if is_proven else Stage.CANARY)
+
+
+def find_failing_workloads(view: View, pool: NodePool, moment: Moment) -> dict[str, str]:
+    """Return the workloads that are short of pods on a proven template, each with a message."""
+    commands = _list_since_halt(view, _list_current(view, pool), pool)
+    if not _is_proven(commands, pool):
+        return {}
+    failing = [pod for c in commands for pod in find_failing_pods(view, c, pool.name, moment)]
+    surging = {pod.workload for pod in failing if pod.is_surge}
+    return {pod.workload: pod.message for pod in failing if pod.workload not in surging}
 
 
 def describe_stale_node_class(view: View, pool: NodePool) -> str:
@@ -283,12 +300,53 @@ def _is_healthy(result: Health | Undecided | None) -> bool:
     return isinstance(result, Health) and result.result is HealthResult.HEALTHY
 
 
+def _is_proven(since_halt: Iterable[Disruption], pool: NodePool) -> bool:
+    return any(_is_healthy(command.status.health.get(pool.name)) for command in since_halt)
+
+
 def _select_judge(
-    since_halt: Iterable[Disruption], pool: NodePool
-) -> Callable[[View, Disruption, str, Moment], Health | Undecided]:
+    view: View, since_halt: list[Disruption], pool: NodePool, moment: Moment
+) -> Callable[[Disruption], Health | Undecided]:
     """Every command is a canary until one has been recorded as healthy."""
-    is_proven = any(_is_healthy(command.status.health.get(pool.name)) for command in since_halt)
-    return judge if is_proven else judge_canary
+    is_proven = _is_proven(since_halt, pool)
+    failing = [pod for c in since_halt for pod in find_failing_pods(view, c, pool.name, moment)]
+    workloads = {pod.workload for pod in failing}
+    surging = {pod.workload for pod in failing if pod.is_surge}
+
+    def judge_command(command: Disruption) -> Health | Undecided:
+        if is_proven:
+            tolerated = workloads if len(workloads - surging) == 1 else surging
+            return judge(view, command, pool.name, moment, tolerated)
+        earlier = _list_tolerated(since_halt, pool)
+        is_alone = len(workloads) == 1 and all(c.spec.nodes == command.spec.nodes for c in earlier)
+        return judge_canary(view, command, pool.name, moment, surging if is_alone else ())
+
+    return judge_command
+
+
+def _list_tolerated(commands: Iterable[Disruption], pool: NodePool) -> list[Disruption]:
+    return [
+        c for c in commands if (health := c.status.health.get(pool.name)) and health.is_tolerated
+    ]
+
+
+def _judge_outdated_commands(
+    view: View, pool: NodePool, moment: Moment
+) -> Iterator[tuple[Disruption, Health | Undecided]]:
+    history = list_history(view, pool)
+    revision = get_revision(view, pool) if history else ""
+    for command in (c for c in history if c.spec.revisions[pool.name] != revision):
+        if result := judge_outdated(view, command, pool.name, moment):
+            yield command, result
+
+
+def describe_outdated_failure(view: View, command: Disruption) -> str:
+    """Describe the command's failure on a template that has been edited since, or return ""."""
+    for name, health in command.status.health.items():
+        pool = view.node_pool(name) if health.is_failure else None
+        if pool and command.spec.revisions.get(name) != get_revision(view, pool):
+            return f"{health.message}, and the template of {pool.display_name} has changed since"
+    return ""
 
 
 def judge_open_commands(
@@ -297,12 +355,14 @@ def judge_open_commands(
     """Yield the commands whose result for a pool is open or has changed, with pool and result."""
     for pool in view.sorted(NODE_POOLS):
         current = _list_current(view, pool)
-        judge_command = _select_judge(_list_since_halt(view, current, pool), pool)
+        judge_command = _select_judge(view, _list_since_halt(view, current, pool), pool, moment)
         for command in current:
             if pool.name not in command.status.health:
-                yield command, pool.name, judge_command(view, command, pool.name, moment)
+                yield command, pool.name, judge_command(command)
             elif health := find_late_success(view, command, pool.name, moment):
                 yield command, pool.name, health
+        for command, result in _judge_outdated_commands(view, pool, moment):
+            yield command, pool.name, result
 
 
 def _find_bad_start(history: list[Disruption], pool: NodePool) -> Disruption | None:
@@ -335,6 +395,7 @@ def find_needed_history(view: View) -> Iterator[str]:
             if failures
             else None,
             *failures[:KEPT_FAILURES],
+            *_list_tolerated(current, pool)[:KEPT_FAILURES],
             *_list_failures(history, pool)[:1],
             _find_bad_start(history, pool),
         )

@@ -11,11 +11,11 @@ node, both count if their siblings work on the old nodes.
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Iterable, Iterator
+from collections.abc import Collection, Iterable, Iterator
 from datetime import datetime
 from typing import NamedTuple
 
-from unmoor.model.config.settings import RECOVERY_TIMEOUT
+from unmoor.model.config.settings import RECOVERY_TIMEOUT, SURGE_TIMEOUT
 from unmoor.model.core.meta import find_condition, parse_key
 from unmoor.model.core.node import Node
 from unmoor.model.core.pod import Pod
@@ -32,8 +32,13 @@ from unmoor.model.karpenter.node_claim import CLAIM_DRIFTED, READY
 from unmoor.model.kinds import DISRUPTIONS, PODS
 from unmoor.model.moment import MAX_TIME, Moment, add_seconds, rfc3339
 from unmoor.model.state.snapshot import View
-from unmoor.policy import workload_health
+from unmoor.policy import pods, workload_health
 from unmoor.policy.disruption.health import alerts, workload_recovery
+from unmoor.policy.disruption.health.failed_workloads import MIN_DOWN_S
+from unmoor.policy.termination import surge
+
+SURGE_TIMEOUT_SHARE = 0.9
+"""The new pod of a surge is judged shortly before the surge times out, which deletes that pod."""
 
 
 class Undecided(NamedTuple):
@@ -51,16 +56,54 @@ class Undecided(NamedTuple):
 
 
 class _Unready(NamedTuple):
-    """A node or pod that fails the command after ``timeout_s``, and is late after ``start_s``."""
+    """A node or pod that fails the command after ``timeout_s``, and is late after ``start_s``.
+
+    ``workload`` is "" for a node and for a DaemonSet's pod. With ``is_surge``, the pod that it
+    should replace still serves, and stays if it fails.
+    """
 
     since: datetime
     health: Health
     timeout_s: float
     start_s: float = 0.0
+    workload: str = ""
+    is_surge: bool = False
+
+    def is_overdue(self, min_s: float, moment: Moment) -> bool:
+        return moment.since_s(self.since) >= min(max(min_s, self.start_s), self.timeout_s)
 
 
-def judge(view: View, command: Disruption, pool: str, moment: Moment) -> Health | Undecided:
-    """Return the recorded result for the pool's template, or else work it out."""
+class FailingPod(NamedTuple):
+    """An overdue pod on the current template. With ``is_surge``, its workload has lost nothing."""
+
+    workload: str
+    message: str
+    is_surge: bool
+
+
+def describe_workload(view: View, pod: Pod) -> str:
+    return " ".join(pods.get_workload(view, pod))
+
+
+def find_failing_pods(
+    view: View, command: Disruption, pool: str, moment: Moment
+) -> Iterator[FailingPod]:
+    """Yield the overdue pods of a command that has no result yet, or has tolerated a failure."""
+    health, bake_s = command.status.health.get(pool), view.settings.drift_bake_time_s
+    if health is None or health.is_tolerated:
+        for item in _find_unready(view, command, pool, (), moment):
+            has_failed = health is None and _has_failed(command, item, bake_s, moment)
+            if item.workload and (has_failed or item.is_overdue(bake_s, moment)):
+                yield FailingPod(item.workload, item.health.message, item.is_surge)
+
+
+def judge(
+    view: View, command: Disruption, pool: str, moment: Moment, tolerated: Collection[str] = ()
+) -> Health | Undecided:
+    """Return the recorded result for the pool's template, or else work it out.
+
+    The pods of the ``tolerated`` workloads count neither for nor against the template.
+    """
     if (recorded := command.status.health.get(pool)) is not None:
         return recorded
     if command.phase is DisruptionPhase.CANCELLED and not has_unready_pods(
@@ -70,11 +113,11 @@ def judge(view: View, command: Disruption, pool: str, moment: Moment) -> Health 
     bake_s, ended_at = view.settings.drift_bake_time_s, command.ended_at
     nodes = _list_new_nodes(view, command, pool)
     if unready := [*_find_unready(view, command, pool, nodes, moment)]:
-        return _judge_unready(command, unready, bake_s, moment)
+        return _judge_unready(command, unready, bake_s, moment, tolerated)
     if ended_at is None:
         return Undecided(f"disruption {command.name} is running")
-    pods = (pod for node in nodes for pod in view.pods_on(node.name))
-    has_ready_pod = any(pod.is_ready and not pod.is_daemon_or_static for pod in pods)
+    new_pods = (pod for node in nodes for pod in view.pods_on(node.name))
+    has_ready_pod = any(pod.is_ready and not pod.is_daemon_or_static for pod in new_pods)
     if not nodes or (command.moved and not has_ready_pod):
         return Health(HealthResult.INCONCLUSIVE, "no pod is ready on a node that it launched")
     ready_at = max(ended_at, command.status.last_unready_at or ended_at)
@@ -88,22 +131,60 @@ def judge(view: View, command: Disruption, pool: str, moment: Moment) -> Health 
     return Undecided(message, until=until)
 
 
-def _judge_unready(
-    command: Disruption, unready: list[_Unready], bake_s: float, moment: Moment
-) -> Health | Undecided:
+def _has_failed(command: Disruption, item: _Unready, bake_s: float, moment: Moment) -> bool:
     ended_at = command.ended_at
     # What was ready when the command ended may recover, but has a limited time to stay ready.
     was_ready = command.phase is DisruptionPhase.SUCCEEDED and not command.status.message
-    unready.sort(key=lambda item: (item.since, item.health.message))
-    for item in unready:
-        is_late = ended_at is not None and moment.since_s(ended_at) >= bake_s + item.timeout_s
-        if is_late or (not was_ready and moment.since_s(item.since) >= item.timeout_s):
-            return item.health
+    is_late = ended_at is not None and moment.since_s(ended_at) >= bake_s + item.timeout_s
+    return is_late or (not was_ready and moment.since_s(item.since) >= item.timeout_s)
+
+
+def _judge_unready(
+    command: Disruption,
+    unready: list[_Unready],
+    bake_s: float,
+    moment: Moment,
+    tolerated: Collection[str],
+) -> Health | Undecided:
+    unready.sort(key=lambda item: (item.workload in tolerated, item.since, item.health.message))
+    failed = next((item for item in unready if _has_failed(command, item, bake_s, moment)), None)
+    if failed and failed.workload not in tolerated:
+        return failed.health
+    counted = [item for item in unready if item.workload not in tolerated]
+    is_overdue = any(item.is_overdue(bake_s, moment) for item in counted)
+    if failed and not is_overdue:
+        message = f"{failed.health.message}, but the cause may lie in {failed.workload}"
+        return Health(HealthResult.INCONCLUSIVE, message, failed.health.pod)
     # Otherwise consolidation could remove the node of the failing pods, and nothing would halt.
-    is_overdue = command.status.outcome == NOT_RECOVERED or any(
-        moment.since_s(item.since) >= max(bake_s, item.start_s) for item in unready
-    )
-    return Undecided(unready[0].health.message, is_overdue, restarts_bake=ended_at is not None)
+    is_overdue |= bool(counted) and command.status.outcome == NOT_RECOVERED
+    has_ended = command.ended_at is not None
+    return Undecided(unready[0].health.message, is_overdue, restarts_bake=has_ended)
+
+
+def judge_outdated(
+    view: View, command: Disruption, pool: str, moment: Moment
+) -> Health | Undecided | None:
+    """Judge a command whose template has been edited since, if its pods are down on its new nodes.
+
+    Those nodes must go anyway, and the edit is probably the fix. So the command fails as soon as a
+    pod is late, which lets the next one replace them first.
+    """
+    health, ended_at = command.status.health.get(pool), command.ended_at
+    if not command.has_drained or (health and not health.is_tolerated):
+        return None
+    open_s = view.settings.drift_bake_time_s + workload_recovery.get_timeout_s(view, command.moved)
+    if health is None and ended_at and not moment.is_recent(ended_at, open_s):
+        return None
+    claims = {n.name: view.node_claim_for_node(n) for n in _list_new_nodes(view, command, pool)}
+    drifted = {name for name, claim in claims.items() if claim and claim.has(CLAIM_DRIFTED)}
+    unready = [
+        _describe_pod(view, command, pod, owner.start_seconds)
+        for owner, pod in _list_unready_moved(view, command)
+        if pod.node_name in drifted
+    ]
+    if late := [item for item in unready if item.is_overdue(MIN_DOWN_S, moment)]:
+        return late[0].health
+    return Undecided(unready[0].health.message, is_overdue=True) if unready else None
 
 
 def find_late_success(view: View, command: Disruption, pool: str, moment: Moment) -> Health | None:
@@ -126,12 +207,14 @@ def find_late_success(view: View, command: Disruption, pool: str, moment: Moment
     return Health(HealthResult.HEALTHY, f"pod {health.pod} became ready late, and stayed ready")
 
 
-def judge_canary(view: View, command: Disruption, pool: str, moment: Moment) -> Health | Undecided:
+def judge_canary(
+    view: View, command: Disruption, pool: str, moment: Moment, tolerated: Collection[str] = ()
+) -> Health | Undecided:
     """Judge a canary, which also fails if the alert query returns a series while it bakes.
 
     Evicting Prometheus makes the query fail, so an error only delays the result.
     """
-    result, ended_at = judge(view, command, pool, moment), command.ended_at
+    result, ended_at = judge(view, command, pool, moment, tolerated), command.ended_at
     is_baking = isinstance(result, Undecided) or result.result is HealthResult.HEALTHY
     if ended_at is None or pool in command.status.health or not is_baking:
         return result
@@ -167,17 +250,42 @@ def _find_unready(
             since = (ready.last_transition_time if ready else None) or command.created_at
             health = Health(HealthResult.NODE_NOT_READY, f"the new node {node.name} is not Ready")
             yield _Unready(since, health, view.settings.timing.workload_recovery_timeout_s)
-    for workload in workload_recovery.find_unrecovered(view, _list_owners(view, command)):
-        for pod in workload_health.list_replicas(view, workload.owner.uid):
-            is_moved = not pod.is_ready and workload_recovery.may_have_moved(command, pod)
-            if is_moved and _is_on_current_template(view, pod, pool):
-                yield _describe_pod(view, command, pod, workload.owner.start_seconds)
+    for owner, pod in _list_unready_moved(view, command):
+        if _is_on_current_template(view, pod, pool):
+            item = _describe_pod(view, command, pod, owner.start_seconds)
+            yield (
+                _as_surge(view, item, owner) if _is_covered_by_surge(view, owner, moment) else item
+            )
     for node in (n for n in _list_new_nodes(view, command, pool) if n.is_ready):
         for pod in view.pods_on(node.name):
             is_down = pod.is_daemon and not pod.is_ready
             is_failing = is_down or workload_health.keeps_crashing(pod, moment)
             if is_failing and _works_on_old_nodes(view, pod, pool, moment):
                 yield _describe_pod(view, command, pod)
+
+
+def _list_unready_moved(view: View, command: Disruption) -> Iterator[tuple[MovedOwner, Pod]]:
+    for workload in workload_recovery.find_unrecovered(view, _list_owners(view, command)):
+        for pod in workload_health.list_replicas(view, workload.owner.uid):
+            if not pod.is_ready and workload_recovery.may_have_moved(command, pod):
+                yield workload.owner, pod
+
+
+def _is_covered_by_surge(view: View, owner: MovedOwner, moment: Moment) -> bool:
+    """Return whether released pods make up for the unready ones, and stay if their surges fail."""
+    kept = sum(
+        not surge.is_best_effort(view, node, pod, moment)
+        for pod in view.pods_owned_by(workload_recovery.get_workload_uid(view, owner))
+        if pod.is_released and pod.is_ready and not pod.is_deleting
+        if (node := view.node(pod.node_name))
+    )
+    ready = workload_health.count_ready(view, owner.uid)
+    return ready + kept >= workload_recovery.get_desired_ready(view, owner)
+
+
+def _as_surge(view: View, item: _Unready, owner: MovedOwner) -> _Unready:
+    limit_s = SURGE_TIMEOUT_SHARE * workload_recovery.get_timeout_s(view, [owner], SURGE_TIMEOUT)
+    return item._replace(timeout_s=min(item.timeout_s, limit_s), is_surge=True)
 
 
 def _works_on_old_nodes(view: View, pod: Pod, pool: str, moment: Moment) -> bool:
@@ -218,7 +326,9 @@ def _describe_pod(view: View, command: Disruption, pod: Pod, recorded_s: float =
         start = workload_health.get_start_time(view, pod, recorded_s)
     timeout_s = workload_health.get_timeout_s(view, RECOVERY_TIMEOUT, start.limit_s)
     late_s = start.usual_s * workload_health.START_MARGIN
-    return _Unready(since, Health(HealthResult.POD_NOT_READY, message, name), timeout_s, late_s)
+    health = Health(HealthResult.POD_NOT_READY, message, name)
+    workload = "" if pod.is_daemon_or_static else describe_workload(view, pod)
+    return _Unready(since, health, timeout_s, late_s, workload)
 
 
 def _list_owners(view: View, command: Disruption) -> Iterator[MovedOwner]:

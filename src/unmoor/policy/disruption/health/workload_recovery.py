@@ -309,17 +309,18 @@ class LostReplicas:
                 for command, owner in self._records.get(uid, ())
                 for workload in find_unrecovered(self._view, [owner])
                 if _is_missing_pods(self._view, workload)
-                and not self._had_recovered(command, workload)
+                and not had_recovered(self._view, command, workload)
             )
             self._found[uid] = next(unrecovered, None)
         return self._found[uid]
 
-    def _had_recovered(self, command: Disruption, workload: UnrecoveredWorkload) -> bool:
-        """Return whether a later command found all pods ready, so that there is another cause."""
-        since = command.status.finished_at or command.created_at
-        later = (c for c in self._view.sorted(DISRUPTIONS) if c.created_at > since)
-        counts = (o.ready for c in later for o in c.moved if o.uid == workload.owner.uid)
-        return max(counts, default=0) >= workload.desired
+
+def had_recovered(view: View, command: Disruption, workload: UnrecoveredWorkload) -> bool:
+    """Return whether a later command found all pods ready, so that there is another cause."""
+    since = command.status.finished_at or command.created_at
+    later = (c for c in view.sorted(DISRUPTIONS) if c.created_at > since)
+    counts = (o.ready for c in later for o in c.moved if o.uid == workload.owner.uid)
+    return max(counts, default=0) >= workload.desired
 
 
 def _is_missing_pods(view: View, workload: UnrecoveredWorkload) -> bool:

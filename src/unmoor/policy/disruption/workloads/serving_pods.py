@@ -25,7 +25,7 @@ from unmoor.model.moment import HOUR, Moment
 from unmoor.model.state.snapshot import View
 from unmoor.policy import workload_health
 from unmoor.policy.disruption import pod_constraints
-from unmoor.policy.disruption.health import workload_recovery
+from unmoor.policy.disruption.health import rollout, rollout_health, workload_recovery
 from unmoor.policy.disruption.types import RemovalRejection
 from unmoor.policy.termination import last_replica, surge_eligibility
 from unmoor.policy.verdict import EVENTUAL_METHODS, Method, Reason
@@ -82,6 +82,7 @@ class ServingPods:
         self._view, self._moment, self._pods_by_node = view, moment, pods_by_node
         self._is_complete: dict[str, bool] = {}
         self._failures: dict[Hashable, StartFailure | None] = {}
+        self._failing_by_pool: dict[str, dict[str, str]] = {}
         self._start_failures = workload_health.StartFailures(view, moment)
 
     def find_kept(self, node: Node, node_pods: Iterable[Pod], method: str) -> Iterator[KeptPod]:
@@ -91,7 +92,7 @@ class ServingPods:
         for pod, workload in self._list_at_risk(node, node_pods, method):
             if failure := self.get_failure(pod):
                 yield KeptPod(pod, workload, failure, not self.get_failure(pod, only_lasting=True))
-            elif cause := self._find_moved_unready(pod):
+            elif cause := self._find_moved_unready(pod) or self._find_rollout_failure(node, pod):
                 yield KeptPod(pod, workload, StartFailure(cause))
             elif self._is_last(pod, workload, self._list_lost(workload), method) and not (
                 method in EVENTUAL_METHODS
@@ -173,6 +174,15 @@ class ServingPods:
                     name = "/".join(sibling.key)
                     return f"pod {name} replaces an unready pod, and is not ready either"
         return ""
+
+    def _find_rollout_failure(self, node: Node, pod: Pod) -> str:
+        """A rollout goes on despite one failing workload, but moves no more of its serving pods."""
+        view, failing = self._view, self._failing_by_pool
+        if (pool := view.node_pool(node.node_pool_name)) is None:
+            return ""
+        if pool.name not in failing:
+            failing[pool.name] = rollout.find_failing_workloads(view, pool, self._moment)
+        return failing[pool.name].get(rollout_health.describe_workload(view, pod), "")
 
     def _list_lost(self, workload: Workload) -> list[MovedOwner]:
         """Return the earlier ready counts of a custom owner that has not replaced evicted pods.

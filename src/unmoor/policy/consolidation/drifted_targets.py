@@ -1,0 +1,77 @@
+"""Keeps consolidation from undoing a rollout that is held.
+
+A pod that returns to a drifted node of its pool runs on the retired image again, and must move once
+more. So no saving may depend on the room of such a node. If the node's wait has a deadline, no pod
+may be expected there at all. That would be too strict for a wait without an end, since
+kube-scheduler prefers the node for as long as it has the most room.
+
+A node that the user protects for good is ordinary room. So is one that nothing holds during
+consolidation's turn in a long rollout, where ``rollout_wait`` keeps the new replacements.
+"""
+
+from __future__ import annotations
+
+from unmoor.model.core.node import Node
+from unmoor.model.karpenter.node_claim import CLAIM_DRIFTED
+from unmoor.model.karpenter.node_pool import NodePool
+from unmoor.policy.consolidation import long_rollouts, rollout_wait
+from unmoor.policy.disruption.context import DisruptionContext
+from unmoor.policy.disruption.schedules import budgets, max_wait
+from unmoor.policy.disruption.types import RemovalRejection
+from unmoor.policy.disruption.worth.removal import Removal
+from unmoor.policy.verdict import Ends, Reason
+
+
+def check(ctx: DisruptionContext, removal: Removal) -> RemovalRejection | None:
+    """Reject a removal that would return pods from current nodes to drifted ones."""
+    current = [c for c in removal.nodes if c.pods and not c.node_claim.has(CLAIM_DRIFTED)]
+    pools = {candidate.node_pool.name: candidate.node_pool for candidate in current}
+    drifted = {node.name: node for pool in pools.values() for node in _list_drifted(ctx, pool)}
+    for name in sorted(drifted.keys() & set(removal.plan.placements.values())):
+        if _is_ordinary_room(ctx, drifted[name]):
+            del drifted[name]
+    returns = [
+        (candidate.node.name, pod, target)
+        for candidate in current
+        for pod in candidate.pods
+        if (target := drifted.get(removal.plan.placements.get(pod.key, "")))
+    ]
+    if not returns:
+        return None
+    has_deadline = any(max_wait.get_start(target) for _, _, target in returns)
+    if not has_deadline and _saves_without(ctx, removal, frozenset(drifted)):
+        return None
+    _, pod, target = returns[0]
+    message = (
+        f"pod {'/'.join(pod.key)} would return to the drifted node {target.name}, and move again "
+        f"when that is replaced; see unmoor explain node/{target.name}"
+    )
+    sources = frozenset(source for source, _, _ in returns)
+    return RemovalRejection(Reason.DRIFTED_TARGET, message, nodes=sources)
+
+
+def _list_drifted(ctx: DisruptionContext, pool: NodePool) -> list[Node]:
+    """Return the pool's drifted nodes, unless the user has turned their replacement off."""
+    view = ctx.view
+    claims = [claim for claim in view.present_node_claims(pool.name) if claim.has(CLAIM_DRIFTED)]
+    if not claims or view.settings.drift_enabled is False:
+        return []
+    if budgets.get_next_allowed_time(pool, budgets.DRIFTED, 1, 0, ctx.moment.wall) is None:
+        return []
+    return [node for claim in claims for node in view.nodes_by_provider_id(claim.provider_id)]
+
+
+def _is_ordinary_room(ctx: DisruptionContext, node: Node) -> bool:
+    result = rollout_wait.evaluate_drifted(ctx, node)
+    if result.candidate:
+        turn = ctx.get_cached(long_rollouts.find_turn)
+        return turn is not None and node.node_pool_name in turn.pools
+    holds = (verdict.hold for verdict in result.verdicts if verdict.hold)
+    return any(hold.ends is Ends.BY_USER and hold.until is None for hold in holds)
+
+
+def _saves_without(ctx: DisruptionContext, removal: Removal, closed: frozenset[str]) -> bool:
+    ctx.work.charge_placements(sum(len(candidate.pods) for candidate in removal.nodes))
+    plan = ctx.get_simulation(closed).simulate_removal([c.node.name for c in removal.nodes])
+    price, planned = plan.price_usd_per_h, removal.plan.price_usd_per_h
+    return plan.is_feasible and price is not None and price <= (planned or 0.0)

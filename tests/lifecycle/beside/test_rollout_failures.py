@@ -1,0 +1,221 @@
+"""Rollouts beside Karpenter with a bad template, a broken workload or a surge that fails."""
+
+import pytest
+
+from tests.support.sim.beside import POOL, in_virtual_time
+from unmoor.analysis.rollout.status import get_status
+from unmoor.model import names
+from unmoor.model.kinds import DEPLOYMENTS, DISRUPTIONS, NODE_CLAIMS, NODES, PODS
+from unmoor.model.moment import MINUTE
+from unmoor.sim.apiserver.pod_admission import REFUSE_PODS
+from unmoor.sim.node.kubelet import READY
+from unmoor.sim.node.pod_start import START_SECONDS, STUCK
+
+pytestmark = pytest.mark.slow
+
+SHORT = {
+    "unmoor__driftBakeTime": "20s",
+    "timing__workloadRecoveryTimeout": "150s",
+    "timing__surgeTimeout": "150s",
+    "timing__uncordonCooldown": "20s",
+    "unmoor__disruptionHistoryLimit": "0",
+}
+FULL_QUOTA = "exceeded quota: pods, requested: pods=1, used: pods=1, limited: pods=1"
+
+
+def count_ready(cluster):
+    return sum(p.is_ready and not p.is_deleting for p in cluster.env.ctx.store.sorted(PODS))
+
+
+def list_old(cluster):
+    return "".join(name for name in cluster.get_names(NODES) if len(name) == 1)
+
+
+def annotate(cluster, workload, annotations):
+    body = {"metadata": {"annotations": annotations}}
+    cluster.server.patch(DEPLOYMENTS.ref(workload, "default"), body)
+
+
+async def add_nodes(cluster, nodes, replicas=(1,)):
+    """Fill each node with workloads of these sizes. Those of node a are a0, a1 and so on."""
+    cluster.add_pool(disruption={"consolidateAfter": "Never", "budgets": [{"nodes": "1"}]})
+    for count, name in enumerate(nodes, 1):
+        cluster.add_node(name)
+        for index, size in enumerate(replicas):
+            requests = {"cpu": f"{7500 // sum(replicas)}m"}
+            container = {
+                "name": "main",
+                "image": f"{name}{index}",
+                "resources": {"requests": requests},
+            }
+            cluster.deploy(f"{name}{index}", replicas=size, containers=[container])
+        await cluster.until(lambda count=count: count_ready(cluster) == count * sum(replicas))
+    await cluster.run_for(MINUTE)
+
+
+def edit_template(cluster, ready):
+    """Set a label that decides whether pods become ready, and mark the drift as Karpenter does."""
+    cluster.server.patch(POOL, {"spec": {"template": {"metadata": {"labels": {READY: ready}}}}})
+    for meta in (claim["metadata"] for claim in cluster.get_all(NODE_CLAIMS)):
+        status = str(meta["labels"].get(READY) != ready)
+        cluster.set_conditions(NODE_CLAIMS.ref(meta["name"]), "Drifted", status=status)
+
+
+@pytest.mark.parametrize("fix", [None, "true"], ids=["reverted", "corrected"])
+@pytest.mark.parametrize("replicas", [(1, 1), (1, 2)], ids=["settling", "draining"])
+@in_virtual_time
+async def test_a_fix_repairs_the_canary_at_once(cluster, replicas, fix):
+    await add_nodes(cluster, "abcd", replicas)
+    total = count_ready(cluster)
+    edit_template(cluster, "false")
+    await cluster.start()
+    await cluster.until(lambda: count_ready(cluster) < total)
+    await cluster.run_for(2 * MINUTE)
+    assert count_ready(cluster) == total - 2
+
+    edit_template(cluster, fix)
+
+    await cluster.until(lambda: count_ready(cluster) != total - 2, MINUTE)
+    await cluster.until(lambda: count_ready(cluster) == total, 5)
+
+
+@pytest.mark.parametrize(("broken", "left"), [("b", ""), ("bcde", "de"), ("a", "bcde")])
+@in_virtual_time
+async def test_one_broken_workload_does_not_halt_a_proven_template(cluster, broken, left):
+    await add_nodes(cluster, "abcde")
+    for name in broken:
+        annotate(cluster, f"{name}0", {STUCK: "ImagePullBackOff"})
+    paced = {names.PACE: "1m"}
+    cluster.server.patch(POOL, {"metadata": {"annotations": paced}})
+    edit_template(cluster, "true")
+    await cluster.start(**SHORT)
+
+    await cluster.run_for(8 * MINUTE)
+
+    assert list_old(cluster) == left
+    assert bool(cluster.events("RolloutHalted")) is bool(left)
+    view = cluster.process.controller.store.freeze()
+    status = get_status(view, cluster.env.clock.now(), view.node_pool(POOL.name))
+    assert status.state == ("halted" if left else "progressing")
+    assert "is not ready on the new node" in status.waits_for[0]
+
+
+@pytest.mark.parametrize(
+    ("fault", "left"),
+    [
+        ({STUCK: "Unready"}, ""),
+        ({REFUSE_PODS: FULL_QUOTA}, ""),
+        ({STUCK: "Unready", names.SURGE: "true"}, "a"),
+        ({STUCK: "CrashLoopBackOff"}, "a"),
+        ({REFUSE_PODS: "the webhook is down"}, "a"),
+    ],
+    ids=["lock", "quota", "annotated", "crash", "webhook"],
+)
+@in_virtual_time
+async def test_after_a_failed_surge_the_other_nodes_go_first(cluster, fault, left):
+    await add_nodes(cluster, "abc")
+    annotate(cluster, "a0", fault)
+    edit_template(cluster, "true")
+    await cluster.start(unmoor__surge="all", **SHORT)
+
+    await cluster.until(lambda: list_old(cluster) == "a", 8 * MINUTE)
+    assert count_ready(cluster) == 3
+    await cluster.run_for(5 * MINUTE)
+
+    assert (list_old(cluster), count_ready(cluster)) == (left, 2 + len(left))
+    assert not cluster.events("RolloutHalted")
+
+
+@pytest.mark.parametrize("replicas", [(1,), (1, 1)])
+@in_virtual_time
+async def test_the_failed_surges_of_two_workloads_halt_a_bad_template(cluster, replicas):
+    await add_nodes(cluster, "abc", replicas)
+    edit_template(cluster, "false")
+    await cluster.start(unmoor__surge="all", **SHORT)
+
+    await cluster.until(lambda: cluster.events("RolloutHalted"), 8 * MINUTE / len(replicas))
+
+    assert (list_old(cluster), count_ready(cluster)) == ("abc", 3 * len(replicas))
+
+
+@in_virtual_time
+async def test_a_surge_under_a_full_quota_is_undone_at_once(cluster):
+    await add_nodes(cluster, "ab")
+    annotate(cluster, "a0", {REFUSE_PODS: FULL_QUOTA})
+    edit_template(cluster, "true")
+    await cluster.start(unmoor__surge="all")
+    await cluster.until(lambda: cluster.events("Surging"))
+
+    await cluster.until(lambda: "exceeded quota" in cluster.events("SurgeFailed"), 20)
+
+    await cluster.until(lambda: list_old(cluster) == "a", MINUTE)
+    assert count_ready(cluster) == 2
+
+
+@in_virtual_time
+async def test_surges_take_turns_under_a_quota(cluster):
+    await add_nodes(cluster, "a", (1, 1))
+    annotate(cluster, "a0", {REFUSE_PODS: FULL_QUOTA})
+    annotate(cluster, "a1", {START_SECONDS: "30"})
+    edit_template(cluster, "true")
+    await cluster.start(unmoor__surge="all")
+    await cluster.until(lambda: cluster.events("Surged"))
+    await cluster.run_for(20)
+
+    annotate(cluster, "a0", {REFUSE_PODS: None})
+
+    await cluster.until(lambda: not list_old(cluster))
+    assert not cluster.events("SurgeFailed")
+
+
+@in_virtual_time
+async def test_a_surge_ignores_the_refusal_of_an_added_replica(cluster):
+    await add_nodes(cluster, "a")
+    annotate(cluster, "a0", {START_SECONDS: "60"})
+    edit_template(cluster, "true")
+    await cluster.start(unmoor__surge="all")
+    await cluster.until(lambda: len(cluster.get_all(PODS)) == 2)
+
+    annotate(cluster, "a0", {REFUSE_PODS: FULL_QUOTA})
+    cluster.server.patch(DEPLOYMENTS.ref("a0", "default"), {"spec": {"replicas": 3}})
+
+    await cluster.until(lambda: not list_old(cluster))
+    assert not cluster.events("SurgeFailed")
+
+
+@in_virtual_time
+async def test_a_paused_command_is_not_blamed_for_the_next_eviction(cluster):
+    await add_nodes(cluster, "a", (2,))
+    annotate(cluster, "a0", {START_SECONDS: "30"})
+    edit_template(cluster, "true")
+    await cluster.start()
+    await cluster.until(lambda: count_ready(cluster) == 1)
+    cluster.server.patch(POOL, {"metadata": {"annotations": {names.PAUSED: "true"}}})
+    await cluster.run_for(2 * MINUTE)
+    assert (cluster.phases(), count_ready(cluster)) == (["Cancelled"], 2)
+
+    annotate(cluster, "a0", {REFUSE_PODS: FULL_QUOTA})
+    cluster.server.patch(POOL, {"metadata": {"annotations": {names.PAUSED: None}}})
+    await cluster.until(lambda: count_ready(cluster) == 1)
+    await cluster.run_for(20)
+
+    assert not any(command["status"].get("outcome") for command in cluster.get_all(DISRUPTIONS))
+    assert not cluster.events("WorkloadNotRecovered")
+
+
+@in_virtual_time
+async def test_consolidation_does_not_undo_a_blocked_rollout(cluster):
+    await add_nodes(cluster, "ab", (2, 4))
+    annotate(cluster, "b0", {REFUSE_PODS: "the webhook is down"})
+    cluster.server.patch(DEPLOYMENTS.ref("b0", "default"), {"spec": {"replicas": 3}})
+    edit_template(cluster, "true")
+    await cluster.start(**SHORT)
+    await cluster.until(lambda: list_old(cluster) == "b")
+
+    for name in ("a1", "b1"):
+        cluster.server.patch(DEPLOYMENTS.ref(name, "default"), {"spec": {"replicas": 0}})
+    cluster.server.patch(POOL, {"spec": {"disruption": {"consolidateAfter": "0s"}}})
+    await cluster.run_for(20 * MINUTE)
+
+    assert "would return to the drifted node b" in cluster.events("Unconsolidatable")
+    assert {pod.name[:2] for pod in cluster.env.ctx.store.pods_on("b")} == {"b0"}
