@@ -10,6 +10,8 @@ part of any plan.
 
 Topology spread, inter-pod affinity, host ports, limits and pending pods are ignored, since they can
 only raise the cost. The bound is for reporting and affects no decision.
+
+It is furthest from what a plan can reach when the pods of on-demand nodes could also run on spot.
 """
 
 from __future__ import annotations

@@ -2,6 +2,9 @@
 
 In-flight NodeClaims become ready, pending pods are bound where they fit, and provisioning creates
 NodeClaims for the others. No node is removed and no bound pod is moved.
+
+The new nodes count in the plan's final price, but not in its saving, and ``unmoor apply`` stops
+before a command that removes one of them.
 """
 
 from __future__ import annotations

@@ -3,6 +3,8 @@
 Missing claims are created within ``limits.nodes``, which also counts those that are terminating.
 Of surplus claims, unlaunched and empty ones are deleted first, and protected ones last. The extra
 claim of a running replacement is not a surplus. A pool with an unmanaged claim is left alone.
+
+No disruption budget applies to a lower number of replicas.
 """
 
 from __future__ import annotations

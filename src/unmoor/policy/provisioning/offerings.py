@@ -8,6 +8,8 @@ If a NodeClaim's node never registers, its NodePool skips that offering with a s
 since the cause (no route to the API server, an incompatible image) probably persists. Other
 NodePools are not affected. The backoff is reset if the NodePool is recreated or its static
 fields or template change.
+
+A broken image therefore costs one instance of each offering, until its registration times out.
 """
 
 from __future__ import annotations

@@ -2,6 +2,9 @@
 
 A controller begins with whatever waste the cluster has. That work is done once, so it says little
 about the evictions and the spend of an ordinary hour.
+
+A cleanup ends once the evictions pause for five minutes. After the first half hour, it also ends
+once five minutes have no higher rate of evictions than the rest of the replay.
 """
 
 from __future__ import annotations

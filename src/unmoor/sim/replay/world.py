@@ -2,6 +2,15 @@
 
 Use ``async with Restored(snapshot) as env`` in virtual time at time 0, then start the controller
 with ``await env.unmoor().start()``. In any mode but standalone, also start ``env.karpenter()``.
+
+The cluster is simplified in these ways:
+
+- An evicted pod that has a controller is replaced by a copy. If its owner is not in the input, the
+  number of its pods stays the same.
+- New nodes get copies of the per-node pods, except those of a DaemonSet that is not in the input.
+  Their startup taints are removed when they are ready.
+- Nodes that are not ready stay that way, and a new node lands in any zone where it is cheapest.
+- Custom scheduler names and the finalizers of other controllers are dropped.
 """
 
 from __future__ import annotations

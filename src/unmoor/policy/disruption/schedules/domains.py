@@ -1,30 +1,14 @@
 """Keeps voluntary drains in one domain: the annotation ``unmoor.dev/rollout-topology-key``.
 
-A command that moves pods holds the domain of its nodes until those pods are ready. All pools that
-name the same key respect that hold. A node without the label is a domain of its own, so a wrong key
-makes a rollout slow, but neither stops it nor lets it drain two zones at once.
+It names a node label, for which ``zone``, ``region`` and ``hostname`` are accepted as short forms.
+A command that moves pods holds the domain of its nodes until those pods are ready, or for at most
+``unmoor.maxWait``. All pools that name the same key respect that hold. A node without the label is
+a domain of its own, so a wrong key makes a rollout slow, but neither stops it nor lets it drain two
+zones at once. If the domains are zones, one that is down counts as the current domain.
 
-A drain that stalls releases its domain once the pods that it has moved are ready, and evicts again
-only between the drains of other domains. If moved pods do not become ready, the hold ends after
-``unmoor.maxWait``.
-
-If the domains are zones, one that is down counts as the current domain.
-
-``unmoor.dev/rollout-topology-key`` names a node label, and each of its values is a domain.
-``zone``, ``region`` and ``hostname`` stand for the standard labels.
-
-- Drains stay in one domain until the pods that they move are ready. This also applies to
-  consolidation, but not to empty nodes.
-- Drift and expiration finish a domain before they start the next. They pass over a node that is
-  blocked or outside its windows, and return to it later.
-- All pools that name the same key share the current domain, because a quorum may span them.
-- If moved pods do not become ready, the other domains wait for up to ``unmoor.maxWait``, and the
-  alert ``UnmoorDomainNotRecovered`` fires.
-- A stalled drain gives up its domain once its moved pods are ready. It resumes only between the
-  drains of other domains, unless its node is deleted or about to reach a deadline. Nodes with other
-  pods of the workload on which it stalled wait for it.
-- A node without the label is a domain of its own. A wrong key therefore drains one node at a time,
-  and ``unmoor check`` reports it.
+A drain that stalls releases its domain once the pods that it has moved are ready. It evicts again
+only between the drains of other domains, unless its node is deleted or about to reach a deadline.
+Nodes with other pods of the workload on which it stalled wait for it.
 """
 
 from __future__ import annotations
