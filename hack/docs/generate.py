@@ -38,7 +38,6 @@ from unmoor.model.crds import definitions
 
 ROOT = Path(__file__).resolve().parents[2]
 MAX_DIFF_LINES = 12
-MAX_MESSAGES = 2
 
 
 class Page(NamedTuple):
@@ -61,26 +60,12 @@ def make_page(path: str, title: str, source: str, lines: Callable[[], Iterable[s
     return Page(path, text)
 
 
-def reasons_lines() -> Iterator[str]:
-    """Events, metrics, log lines and reports give one of these reasons for blocking, waiting or
-    acting. The tables have typical messages, in which `{x}` stands for a value.
-    """
-    for title, rows in reasons.list_sections():
-        yield ""
-        yield f"## {title}"
-        yield from table(
-            ("reason", "messages or meaning"),
-            (
-                (code(reason), plain(" · ".join(messages[:MAX_MESSAGES])))
-                for reason, messages in rows
-            ),
-        )
-
-
 def metrics_lines() -> Iterator[str]:
-    """The metrics that `/metrics` serves. Names under `karpenter_` and their labels match
-    Karpenter's, so its dashboards work. Metrics that this version never updates are listed too.
-    On v1alpha5, read Provisioner for NodePool and Machine for NodeClaim.
+    """The metrics that `/metrics` serves. Those under `karpenter_` are named as in Karpenter 0.30,
+    and the label `provisioner` names the NodePool. The dashboards of Karpenter v1 need the label
+    `nodepool` and do not work, so use [unmoor's own](../operate/monitoring.md). Metrics that are
+    never updated are listed too, and [the agent](../without-karpenter/agent.md#configure) has
+    others. On v1alpha5, read Provisioner for NodePool and Machine for NodeClaim.
     """
     for prefix, rows in METRICS_BY_PREFIX.items():
         yield ""
@@ -128,7 +113,7 @@ PAGES = (
             ),
             ("holds.md", "Holds", "policy/disruption/holds/table.py", holds.render_lines),
             ("metrics.md", "Metrics", "app/observability/metric_definitions.py", metrics_lines),
-            ("reasons.md", "Reasons", "policy/verdict.py", reasons_lines),
+            ("reasons.md", "Reasons", "policy/verdict.py", reasons.render_lines),
             ("settings.md", "Settings", "model/config/settings.py", settings.render_settings),
             (
                 "timings.md",

@@ -21,7 +21,14 @@ SECTIONS = (
         "These keys hold [the controller's state](../../src/unmoor/lifecycle/__init__.py).",
         keys.STATE_KEYS,
     ),
-    ("In dumps and plans", "unmoor never writes these keys to a real cluster.", keys.REPORT_KEYS),
+    (
+        "In dumps and plans",
+        (
+            "unmoor never writes these keys to a real cluster. Those that stand for a field of v1 are "
+            "read only on v1alpha5 objects."
+        ),
+        keys.REPORT_KEYS,
+    ),
     (
         "In the simulator",
         "Only simulated clusters and clouds read these keys.",

@@ -63,13 +63,11 @@ def test_every_generated_page_has_a_generator() -> None:
     )
 
 
-@pytest.mark.slow
-def test_every_reason_has_a_row_and_a_message() -> None:
+def test_every_reason_has_a_row_and_a_meaning() -> None:
     rows = [row for _, rows in reasons.list_sections() for row in rows]
 
     assert [row.reason for row in rows] == [reason.value for reason in Reason]
-    without_message = [row.reason for row in rows if not any(row.messages)]
-    assert without_message == [], "no message can be extracted: add a docstring to the Reason"
+    assert [row.reason for row in rows if not row.meaning] == [], "add a docstring to the Reason"
 
 
 def test_every_setting_has_a_row_and_every_mode_pattern_matches_one() -> None:

@@ -139,18 +139,17 @@ STATE_KEYS = (
     KeySpec("unmoor.dev/machine", _INSTANCE, "It names the NodeClaim of an EC2 instance.", _TAG),
     KeySpec("unmoor.dev/launch-token", _INSTANCE, "It identifies the launch attempt.", _TAG),
 )
-_FIRST_RELEASE = "Release 0.1.0 kept a field of Karpenter v1 in it."
 REPORT_KEYS = (
     KeySpec(names.MIN_NODES, NODE + POOL, "It is the minimum size of a node group."),
     KeySpec(names.NODE_CLASS, POOL, "It has what a plan needs to know of the node class."),
     KeySpec("unmoor.dev/approximated-from", POD, "A simulation approximates the pod.", _LABEL),
-    KeySpec(names.CONVERTED_FROM, POOL + CLAIM, "Release 0.1.0 kept the original kind in it."),
-    KeySpec(names.NODE_LABELS, POOL, _FIRST_RELEASE),
-    KeySpec(names.CONSOLIDATE_AFTER, POOL, _FIRST_RELEASE),
-    KeySpec(names.MIN_VALUES, POOL, _FIRST_RELEASE),
-    KeySpec(names.MAX_NODES, POOL, _FIRST_RELEASE),
-    KeySpec(names.LAST_POD_EVENT, CLAIM, _FIRST_RELEASE),
-    KeySpec(names.EXPIRE_AFTER, CLAIM, _FIRST_RELEASE),
+    KeySpec(names.CONVERTED_FROM, POOL + CLAIM, "It names the kind that the object stands for."),
+    KeySpec(names.NODE_LABELS, POOL, "It lists further labels of the pool's nodes."),
+    KeySpec(names.CONSOLIDATE_AFTER, POOL, "It stands for `consolidateAfter`."),
+    KeySpec(names.MIN_VALUES, POOL, "It stands for the `minValues` of the requirements."),
+    KeySpec(names.MAX_NODES, POOL, "It stands for `limits.nodes`."),
+    KeySpec(names.LAST_POD_EVENT, CLAIM, "It stands for `status.lastPodEventTime`."),
+    KeySpec(names.EXPIRE_AFTER, CLAIM, "It stands for `expireAfter`."),
 )
 _WORKLOAD = (*POD, "Deployment", "ReplicaSet", "StatefulSet", "DaemonSet", "Job")
 SIMULATOR_KEYS = tuple(

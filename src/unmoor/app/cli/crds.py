@@ -46,8 +46,9 @@ _OLD_API_NOTE = (
 def crds(api: str, mode: str, output: str) -> None:
     """Print the CustomResourceDefinitions that unmoor needs, ready to apply.
 
-    Without --mode beside, the output has CRDs of the same names as Karpenter's. Where Karpenter is
-    or was installed, add them with `kubectl create`, since `kubectl apply` would overwrite its own.
+    Without --mode beside, the output has CRDs of the same names as those of Karpenter 0.30, or with
+    --api v1 of Karpenter v1. Where that version is or was installed, add them with `kubectl
+    create`, since `kubectl apply` would overwrite its own.
 
     That output also has the Instance CRD, in which the simulated cloud keeps its instances. It
     stays empty with a real cloud.
