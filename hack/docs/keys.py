@@ -24,8 +24,8 @@ SECTIONS = (
     (
         "In dumps and plans",
         (
-            "unmoor never writes these keys to a real cluster. Those that stand for a field of v1 are "
-            "read only on v1alpha5 objects."
+            "unmoor never writes these keys to a real cluster. Those that stand for a field of v1 "
+            "are read only on v1alpha5 objects."
         ),
         keys.REPORT_KEYS,
     ),

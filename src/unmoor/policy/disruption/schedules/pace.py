@@ -5,15 +5,8 @@ command. The reasons of one item share a clock, and run one command at a time, s
 how many nodes go per interval. A bare duration stands for one item with every reason. An invalid
 annotation blocks every reason that it could name, which leaves only repair.
 
-The times come from the Disruptions, so a restart does not reset them.
-
-- ``reasons`` are those of a window, and the default is all of them. So ``unmoor.dev/pace: 30m``
-  also paces consolidation and the removal of empty nodes.
-- The reasons of one item share a clock, and run one command at a time. A drain that stalls counts
-  as ended.
-- The clock is the pool's last Disruption, so it survives a restart. To go on at once, delete that
-  Disruption.
-- An invalid annotation allows nothing but repair, and ``unmoor check`` fails on it.
+The times come from the Disruptions, so a restart does not reset them. A drain that stalls counts as
+ended.
 """
 
 from __future__ import annotations

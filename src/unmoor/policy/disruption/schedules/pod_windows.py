@@ -5,20 +5,6 @@ of all its pods allow that. DaemonSet pods do not count, since their windows wou
 
 If there is no such time, or a window is invalid, a drifted or expired node waits only until the
 deadline of ``max_wait``. No window keeps a node past the time at which Karpenter would delete it.
-
-- A pod's own annotation replaces that of its namespace, so ``[]`` exempts the pod. The windows of
-  DaemonSet pods do not count.
-- If a pod's window closes before the pod is evicted, the drain is cancelled and the node takes pods
-  again. A drain under a ``terminationGracePeriod`` keeps the pod until that deadline instead.
-- If a node's windows overlap, the node waits for that time, however far away it is. If they never
-  overlap for five minutes, or if one is invalid, the node is not consolidated. Drift and expiration
-  then ignore its pods' windows after ``unmoor.maxWait``. Other nodes are not affected.
-- Beside Karpenter, a node is replaced in the last overlap before it expires, as with a pool's
-  windows. If there is none, it goes ten minutes before Karpenter would delete it.
-
-A drifted or expired node that waits gets the event ``DeprovisioningBlocked``. ``unmoor check``
-reports windows that are invalid or never overlap, and so does the alert
-``UnmoorPodWindowKeepsNode``. ``unmoor explain nodepool/NAME`` lists the next overlaps.
 """
 
 from __future__ import annotations

@@ -6,26 +6,6 @@ leaves only repair.
 
 A window belongs to the day on which it starts, and excludes its end. A time that a clock change
 skips moves to the end of the gap, and a time that it repeats means its first occurrence.
-
-- The annotation belongs to the pool itself, not to its template. It may be JSON or YAML, with the
-  usual spellings.
-- An empty list limits nothing, so ``unmoor check`` reports it.
-- A reason that any window names acts only inside the windows that name it. A pool may have 50
-  windows.
-- A drain that has begun finishes after the pool's window closes. A command that has not begun to
-  drain is cancelled.
-- A time that a clock change skips moves to the end of the gap. A time that it repeats means its
-  first occurrence.
-- An invalid annotation allows nothing but repair, which no window limits. ``unmoor check`` fails on
-  it.
-- Karpenter does not read the annotation. Beside Karpenter, it applies only to adopted pools.
-
-Karpenter deletes a node at ``expireAfter``, whatever the windows say. If a window names
-``Expired``, unmoor therefore replaces the node in the last window before
-``unmoor.expirationLeadTime``, or in an earlier one if ``expiry_schedule`` needs that. Standalone,
-an expired node waits for the next window.
-
-``unmoor explain nodepool/shop`` shows the next 14 days as a calendar.
 """
 
 from __future__ import annotations
