@@ -33,7 +33,7 @@ def list_shared_volumes(view: View, node_name: str) -> Iterator[SharedVolume]:
     sources = [volume.persistent_volume_claim for pod in with_claims for volume in pod.spec.volumes]
     claim_names = [source.claim_name for source in sources if source]
     if len(set(claim_names)) == len(claim_names):
-        return iter(())  # This is the usual case, and needs no lookup of the claims.
+        return  # This is the usual case, and needs no lookup of the claims.
     users: dict[tuple[str, str], list[Pod]] = {}
     for pod in with_claims:
         if not (pod.is_deleting or pod.is_terminal or pod.is_daemon_or_static or pod.is_unmanaged):
