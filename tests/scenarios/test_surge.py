@@ -245,7 +245,7 @@ async def test_a_pod_that_cannot_be_created_ends_the_surge_with_that_cause(clust
     cluster.expire()
 
     await cluster.until(cluster.released)
-    await cluster.expect_undone(timeout_s=TIMEOUT_S // 2)
+    await cluster.expect_undone(timeout_s=TIMEOUT_S - 5)
 
     (event,) = cluster.events("SurgeFailed")
     assert "its replacement cannot be created" in event

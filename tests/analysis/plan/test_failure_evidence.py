@@ -102,6 +102,21 @@ def test_an_evicted_pod_frees_the_quota_for_its_successor(refusal, neighbor, sta
 
 
 @pytest.mark.parametrize(
+    ("pods", "resource", "stays"),
+    [
+        ([WEB], "limits.cpu", True),
+        ([WEB], "requests.nvidia.com/gpu", False),
+        ([WEB, SECOND], "limits.cpu", False),
+    ],
+    ids=["single", "other-resource", "several"],
+)
+def test_a_single_replica_does_not_lose_its_quota_to_a_neighbor(pods, resource, stays):
+    neighbor = owner("api", 1, refusal=quota("3").replace("limits.cpu", resource))
+
+    assert is_kept(owner("web", len(pods)), neighbor, *pods) is stays
+
+
+@pytest.mark.parametrize(
     ("node_age_s", "policy", "stays"),
     [
         (9 * DAY_S, "IfNotPresent", True),
@@ -149,6 +164,14 @@ def test_a_stuck_release_does_not_make_a_single_replica_the_last_of_two(kind):
 
     assert "single-replica" in risks(command)
     assert is_kept(*release(kind, 2), WEB, failed)
+
+
+@pytest.mark.parametrize(
+    ("reason", "stays"),
+    [("CreateContainerConfigError", True), ("ContainerCreating", True), (CRASH, False)],
+)
+def test_a_single_replica_stays_if_its_stuck_release_may_lack_a_secret(reason, stays):
+    assert is_kept(*release("Deployment", 1), WEB, unready("next-0", "spare", reason)) is stays
 
 
 def agents(agent_names, reason=""):

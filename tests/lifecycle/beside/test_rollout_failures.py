@@ -153,6 +153,21 @@ async def test_a_surge_under_a_full_quota_is_undone_at_once(cluster):
 
 
 @in_virtual_time
+async def test_a_surge_outlasts_the_restart_of_a_webhook(cluster):
+    await add_nodes(cluster, "a")
+    annotate(cluster, "a0", {REFUSE_PODS: "the webhook is down"})
+    edit_template(cluster, "true")
+    await cluster.start(unmoor__surge="all")
+    await cluster.until(lambda: cluster.events("Surging"))
+    await cluster.run_for(30)
+
+    annotate(cluster, "a0", {REFUSE_PODS: None})
+
+    await cluster.until(lambda: not list_old(cluster))
+    assert not cluster.events("SurgeFailed")
+
+
+@in_virtual_time
 async def test_surges_take_turns_under_a_quota(cluster):
     await add_nodes(cluster, "a", (1, 1))
     annotate(cluster, "a0", {REFUSE_PODS: FULL_QUOTA})

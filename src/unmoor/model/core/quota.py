@@ -21,6 +21,11 @@ class QuotaRefusal(NamedTuple):
     used: dict[str, int]
     limited: dict[str, int]
 
+    def applies_to(self, requests: Mapping[str, int]) -> bool:
+        """Return whether a pod with these requests uses one of the exceeded resources."""
+        resources = (name.removeprefix("limits.") for name in self.requested)
+        return any(name in {"pods", "count/pods"} or name in requests for name in resources)
+
     def fits_after(self, freed: Mapping[str, int]) -> bool:
         """Return whether the refused pod fits once a pod with these requests has ended.
 

@@ -217,6 +217,11 @@ def _index_named_nodes(volume: PersistentVolume) -> list[str]:
     return sorted({value for requirement in named for value in requirement.values})
 
 
+def _index_over_quota(replica_set: ReplicaSet) -> tuple[str, ...]:
+    is_refused = any("exceeded quota" in c.message for c in replica_set.status.conditions)
+    return (replica_set.namespace,) if is_refused else ()
+
+
 INDEXES: tuple[Index, ...] = (
     Index("pods_by_node", "Pod", lambda pod: _non_empty(pod.spec.node_name)),
     Index("pods_by_nomination", "Pod", lambda pod: _non_empty(pod.nominated_to)),
@@ -237,6 +242,7 @@ INDEXES: tuple[Index, ...] = (
         "ReplicaSet",
         lambda replica_set: [o.uid for o in replica_set.metadata.owner_references],
     ),
+    Index("replica_sets_over_quota", "ReplicaSet", _index_over_quota),
     Index("nodes_by_provider_id", "Node", lambda node: _non_empty(node.spec.provider_id)),
     Index("nodes_by_disruption", "Node", lambda node: _non_empty(node.disruption)),
     Index(
@@ -455,6 +461,10 @@ class View:
 
     def replica_sets_owned_by(self, owner_uid: str) -> tuple[ReplicaSet, ...]:
         return self._lookup("replica_sets_by_owner", "ReplicaSet", owner_uid)
+
+    def replica_sets_over_quota(self, namespace: str) -> tuple[ReplicaSet, ...]:
+        """The ReplicaSets of a namespace with a condition that names an exceeded quota."""
+        return self._lookup("replica_sets_over_quota", "ReplicaSet", namespace)
 
     def nodes_by_provider_id(self, provider_id: str) -> tuple[Node, ...]:
         return self._lookup("nodes_by_provider_id", "Node", provider_id) if provider_id else ()

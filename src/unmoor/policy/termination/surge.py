@@ -4,7 +4,7 @@ A *released* pod has lost its ``pod-template-hash`` label, so its ReplicaSet no 
 has created another. Services and PDBs still select it. Everything is recorded on the pod, so any
 process can finish or undo the surge.
 
-A denied patch fails a surge at once, and a refused replacement within seconds. A temporary
+A denied patch fails a surge at once, and a refused replacement within a minute. A temporary
 obstacle, such as a rollout or a quota under which pods take turns, is waited out until
 ``timing.surgeTimeout``.
 
@@ -45,8 +45,10 @@ from unmoor.policy.termination import (
 from unmoor.policy.termination.surge_eligibility import BEST_EFFORT, PERMISSION_REMEDY
 from unmoor.policy.verdict import Method, Reason, Verdict
 
-REFUSAL_GRACE_S = 10.0
+QUOTA_GRACE_S = 10.0
 """A ReplicaSet retries several times within this period, so one failed request ends no surge."""
+ADMISSION_GRACE_S = 45.0
+"""Lets a webhook restart. A ReplicaSet doubles its delay, and retries after about 20 and 41 s."""
 MAX_REJECTION_CHARS = 400
 """The API server names the pod and the policy first, and the policy's own message last."""
 REJECTION_TTL_S = 30.0
@@ -214,14 +216,16 @@ def _is_refused(view: View, pod: Pod, moment: Moment) -> bool:
     A pod that would be evicted whatever the cause still gets the whole timeout.
     """
     node, replica_sets = view.node(pod.node_name), list_replica_sets(view, pod)
-    if node is None or moment.is_recent(get_since(pod), REFUSAL_GRACE_S):
+    if node is None or moment.is_recent(get_since(pod), QUOTA_GRACE_S):
         return False
     refused = [rs for rs in replica_sets if workload_health.describe_refusal(view, rs)]
     if not refused or _has_replacement(view, pod):
         return False
     if _must_go(view, node) or surge_eligibility.is_marked_best_effort(view, pod):
         return False
-    return not (any(map(workload_health.get_quota_refusal, refused)) and _may_get_quota(view, pod))
+    if any(map(workload_health.get_quota_refusal, refused)):
+        return not _may_get_quota(view, pod)
+    return not moment.is_recent(get_since(pod), ADMISSION_GRACE_S)
 
 
 def _has_replacement(view: View, pod: Pod) -> bool:
@@ -241,7 +245,7 @@ def _may_get_quota(view: View, pod: Pod) -> bool:
             return other.is_deleting or _has_replacement(view, other)
         ready_at = other.ready_changed_at if other.is_ready else None
         return (
-            ready_at is not None and add_seconds(ready_at, other.grace_s + REFUSAL_GRACE_S) >= since
+            ready_at is not None and add_seconds(ready_at, other.grace_s + QUOTA_GRACE_S) >= since
         )
 
     neighbors = (p for p in view.all(kinds.PODS).values() if p.namespace == pod.namespace)

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from contextlib import suppress
+
 from unmoor.engine.pods.requests import pod_requests
 from unmoor.model import kinds
 from unmoor.model.core.meta import find_condition
@@ -53,6 +55,21 @@ def get_quota_refusal(replica_set: ReplicaSet) -> QuotaRefusal | None:
     return parse_quota_refusal(failure.message) if failure and failure.is_true else None
 
 
+def find_waiting_for_quota(view: View, pod: Pod) -> tuple[ReplicaSet, QuotaRefusal] | None:
+    """Return a ReplicaSet that could take the pod's share of a quota before its successor does.
+
+    One whose Deployment is in a surge does not count, since the released pod frees as much again.
+    """
+    for other in view.replica_sets_over_quota(pod.namespace):
+        refusal, parent = get_quota_refusal(other), other.metadata.controller
+        is_surging = parent and any(p.is_released for p in view.pods_owned_by(parent.uid))
+        if refusal and not is_surging and describe_refusal(view, other):
+            with suppress(QuantityError):
+                if refusal.applies_to(pod_requests(pod)):
+                    return other, refusal
+    return None
+
+
 def frees_quota(view: View, replica_set: ReplicaSet, pod: Pod, moment: Moment) -> bool:
     """Return whether only a full quota refuses pods, and this one leaves its successor the room.
 
@@ -64,8 +81,8 @@ def frees_quota(view: View, replica_set: ReplicaSet, pod: Pod, moment: Moment) -
             return False
     except QuantityError:
         return False
-    for other in view.all(kinds.REPLICA_SETS).values():
-        is_neighbor = other.namespace == pod.namespace and other.uid != replica_set.uid
+    for other in view.replica_sets_over_quota(pod.namespace):
+        is_neighbor = other.uid != replica_set.uid
         waiting = get_quota_refusal(other) if is_neighbor and other.spec.desired else None
         if waiting and waiting.quota == refusal.quota:
             return False

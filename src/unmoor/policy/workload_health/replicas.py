@@ -142,7 +142,9 @@ def has_healthy_pods(view: View, pod: Pod) -> bool:
     if not isinstance(controller, ReplicaSet | StatefulSet):
         return view.count_pods_owned_by(owner.uid) > 1
     count = view.count_pods_owned_by(owner.uid)
-    if count < controller.spec.desired:
+    if count < controller.spec.desired or (
+        count == 1 and view.replica_sets_over_quota(pod.namespace)
+    ):
         return False
     if count == 1 and (parent := controller.metadata.controller):
         # In a rollout, the other replicas belong to other ReplicaSets.

@@ -8,6 +8,7 @@ from typing import NamedTuple
 from unmoor.engine.pods.replacement import get_owner
 from unmoor.model.core.pod import Pod
 from unmoor.model.core.pod_spec import PULL_ERRORS
+from unmoor.model.core.quota import QuotaRefusal
 from unmoor.model.core.workload import ReplicaSet, StatefulSet
 from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
@@ -23,6 +24,7 @@ from unmoor.policy.workload_health.pod_status import (
 )
 from unmoor.policy.workload_health.refusals import (
     describe_refusal,
+    find_waiting_for_quota,
     frees_quota,
     get_quota_refusal,
     is_refused,
@@ -68,8 +70,8 @@ class StartFailures:
     def find(self, pod: Pod, *, only_lasting: bool = False) -> StartFailure | None:
         """Return what shows that the pod's successor would not become ready.
 
-        Except for its images, only the pod's direct owner is read. If a Deployment's rollout is
-        stuck, the old ReplicaSet still replaces its own pods.
+        Except for its images and quotas, only the pod's direct owner is read. If a Deployment's
+        rollout is stuck, the old ReplicaSet still replaces its own pods.
         """
         view, moment, owner = self._view, self._moment, pod.metadata.controller
         if owner is None or pod.is_daemon_or_static or pod.runs_to_completion:
@@ -119,11 +121,28 @@ def _find_refusal(view: View, pod: Pod, moment: Moment) -> StartFailure | None:
             "fix the quota or admission error in its events, scale it down",
         )
     if not isinstance(owner, ReplicaSet) or not (cause := describe_refusal(view, owner)):
-        return None
+        return _find_contended_quota(view, pod)
     if (refusal := get_quota_refusal(owner)) is None:
         return StartFailure(cause)
-    remedy = f"raise ResourceQuota {pod.namespace}/{refusal.quota}, free some of it"
+    remedy = _describe_quota_remedy(pod, refusal)
     return None if frees_quota(view, owner, pod, moment) else StartFailure(cause, remedy)
+
+
+def _find_contended_quota(view: View, pod: Pod) -> StartFailure | None:
+    """Keep a single replica. A larger workload still serves when its own refusal stops a drain."""
+    owner = get_owner(view, pod)
+    is_single = isinstance(owner, ReplicaSet | StatefulSet) and owner.spec.desired == 1
+    if not (is_single and pod.is_ready) or (found := find_waiting_for_quota(view, pod)) is None:
+        return None
+    other, refusal = found
+    return StartFailure(
+        f"ReplicaSet {'/'.join(other.key)} waits for a full quota, and could take this pod's share",
+        _describe_quota_remedy(pod, refusal),
+    )
+
+
+def _describe_quota_remedy(pod: Pod, refusal: QuotaRefusal) -> str:
+    return f"raise ResourceQuota {pod.namespace}/{refusal.quota}, free some of it"
 
 
 def _describe_earlier_ordinal(view: View, pod: Pod, suspects: Iterable[Pod], moment: Moment) -> str:
@@ -168,11 +187,24 @@ def _find_typical_failure(failed: Sequence[Pod], working: Sequence[Pod]) -> Pod 
 
 
 def is_stuck_release(view: View, pod: Pod, workload: Workload, moment: Moment) -> bool:
-    """Return whether the pod is a single replica, beside which only failed revisions have pods."""
+    """Return whether the pod is a single replica, beside which only failed revisions have pods.
+
+    A pod that may lack a Secret, ConfigMap or volume does not count, since the old revision may
+    need the same one.
+    """
     if len(workload.controller_uids) == 1 or get_parent_replicas(view, pod) != 1:
         return False
     others = [other for other in workload.list_pods(view) if other.uid != pod.uid]
+    if any(map(_may_lack_configuration, others)):
+        return False
     return bool(others) and all(_has_failed(view, other, moment) for other in others)
+
+
+def _may_lack_configuration(pod: Pod) -> bool:
+    # A volume that cannot be mounted leaves the pod Pending, without an error in its status.
+    if error := get_start_error(pod):
+        return error == CONFIG_ERROR
+    return bool(pod.node_name) and pod.status.phase == "Pending"
 
 
 def _has_failed(view: View, pod: Pod, moment: Moment) -> bool:
