@@ -14,7 +14,9 @@ from tests.support.analysis.plan_validator.inputs import load_catalog
 from tests.support.analysis.plan_validator.objects import HOSTNAME, JSON, REQUIRED, TYPE, ZONE, Pod
 from tests.support.analysis.plan_validator.validate import validate_plan
 from tests.support.analysis.random_dumps import ROOT, run_plan
+from tests.support.app import v1_dumps
 from tests.support.app.node_group_dumps import CREATED_AT, make_object, node, pdb, pod, write_dump
+from tests.support.app.running_work import after
 from unmoor.model import names
 
 
@@ -232,3 +234,15 @@ def test_validator_imports_only_the_catalog_from_unmoor() -> None:
     lines = (line.strip() for file in files for line in file.read_text().splitlines())
     unmoor_imports = [line for line in lines if line.startswith(("from unmoor", "import unmoor"))]
     assert unmoor_imports == ["from unmoor.cloud.catalog.instance_types import all_ec2_types"]
+
+
+def test_karpenter_deletes_a_node_only_once_it_has_expired() -> None:
+    old, claim = v1_dumps.member("a", labels={ZONE: "us-east-1a"}, expireAfter="61m")
+    for obj in (old, claim):
+        obj["metadata"]["creationTimestamp"] = after(minutes=-60)
+    items = [v1_dumps.node_pool(disruption={"budgets": [{"nodes": "0"}]}), old, claim]
+    plan = v1_dumps.plan(items, "--wait=5m")
+
+    assert validate_plan(items, plan, load_catalog()) == []
+    claim["spec"]["expireAfter"] = "62m"
+    assert [found.rule for found in validate_plan(items, plan, load_catalog())] == ["not-deleted"]

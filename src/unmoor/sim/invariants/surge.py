@@ -111,7 +111,8 @@ class SurgeInvariant:
     another node has released within that time counts too, provided that it is still ready.
 
     A pod without the annotation may also go if a surge has kept its node before, the node must be
-    replaced, the template is proven, and its replacement runs or is refused by a quota.
+    replaced, the template is proven, and its replacement runs or is refused by a quota. No pod of
+    its ReplicaSet may be known to be Pending or to have restarted.
     """
 
     name = "a-surge-keeps-its-replicas-ready"
@@ -126,6 +127,8 @@ class SurgeInvariant:
         """The names of the nodes that a failed surge has kept."""
         self._proven: set[tuple[str, str]] = set()
         """The pools and revisions with which a command was healthy."""
+        self._failing_since: dict[str, float] = {}
+        """By UID: since when a pod has been Pending, or has had a restart."""
         self._before = ReadyBeforeRelease(history)
 
     def check(self, entry: WriteRecord, writer: str) -> Iterator[str]:
@@ -141,7 +144,7 @@ class SurgeInvariant:
             if get_annotations(deployment).get(names.SURGE) == "best-effort":
                 continue
             uids = {uid_of(rs) for rs in truth.all("ReplicaSet") if owner_uid(rs) in owners}
-            if self._may_fall_back(pod, deployment, *found) and self._is_in_the_way(uids):
+            if self._may_fall_back(pod, deployment, *found) and self._is_in_the_way(pod, uids):
                 continue
             known_until = truth.time_s() - self._history.tolerances.staleness_s
             others = (p for p in truth.all("Pod") if self._counts(p, pod, uids, known_until))
@@ -161,12 +164,27 @@ class SurgeInvariant:
             return self._proven.issuperset(revisions.items())
         return bool(command["spec"]["method"] != "drift")
 
-    def _is_in_the_way(self, replica_sets: set[str]) -> bool:
-        pods = (p for p in self._truth.all("Pod") if owner_uid(p) in replica_sets)
+    def _is_in_the_way(self, released: JSON, replica_sets: set[str]) -> bool:
+        pods = [p for p in self._truth.all("Pod") if owner_uid(p) in replica_sets]
+        _, own = self._releases.get(uid_of(released), (-inf, ""))
+        known_until_s = self._truth.time_s() - self._history.tolerances.staleness_s
+        siblings = (p for p in pods if owner_uid(p) == own and not is_deleting(p))
+        if any(self._failing_since.get(uid_of(p), inf) < known_until_s for p in siblings):
+            return False
         owners = (rs for rs in self._truth.all("ReplicaSet") if uid_of(rs) in replica_sets)
         conditions = (c for rs in owners for c in get_status(rs).get("conditions") or ())
-        is_refused = any("exceeded quota" in c.get("message", "") for c in conditions)
+        # Only the amounts in a quota's message can show that the eviction frees enough.
+        is_refused = any(", limited: " in c.get("message", "") for c in conditions)
         return is_refused or any(get_status(pod).get("phase") == "Running" for pod in pods)
+
+    def _record_start(self, pod: JSON) -> None:
+        status = get_status(pod)
+        has_restarted = any(s.get("restartCount") for s in status.get("containerStatuses") or ())
+        is_failing = status.get("phase") == ("Running" if has_restarted else "Pending")
+        if is_failing and owner_uid(pod):
+            self._failing_since.setdefault(uid_of(pod), self._truth.time_s())
+        else:
+            self._failing_since.pop(uid_of(pod), None)
 
     def _record_command(self, command: JSON) -> None:
         status, revisions = get_status(command), command["spec"].get("revisions") or {}
@@ -190,6 +208,8 @@ class SurgeInvariant:
         obj, old, now_s = entry.obj, entry.old, self._truth.time_s()
         if old is None:
             return
+        if obj.get("kind") == "Pod":
+            self._record_start(obj)
         if obj.get("kind") == "Disruption":
             self._record_command(obj)
         elif obj.get("kind") == "Deployment" and old["spec"] != obj["spec"]:

@@ -7,6 +7,7 @@ import re
 from collections import defaultdict
 from collections.abc import Iterable
 from contextlib import suppress
+from datetime import datetime
 from typing import Any
 
 from tests.support.analysis.plan_validator.objects import (
@@ -22,6 +23,7 @@ from tests.support.analysis.plan_validator.objects import (
     dig,
     get_key,
     parse_amounts,
+    parse_seconds,
     selects,
 )
 
@@ -122,6 +124,16 @@ class DumpedCluster:
             or any(taint["key"] == "karpenter.sh/disrupted" for taint in node.taints)
             or node.name in running
         )
+
+    def has_expired(self, node: Node, now: datetime) -> bool:
+        """Return whether the node has reached ``expireAfter``, at which Karpenter deletes it."""
+        template = dig(self.pools.get(node.pool, {}), "spec.template.spec")
+        for claim in self.objects["NodeClaim"].values():
+            if dig(claim, "status.providerID") == dig(node.raw, "spec").get("providerID"):
+                ttl = claim["spec"].get("expireAfter") or template.get("expireAfter", "720h")
+                age = now - datetime.fromisoformat(claim["metadata"]["creationTimestamp"])
+                return ttl != "Never" and age.total_seconds() >= parse_seconds(ttl)
+        return False
 
     def start(self, node: Node) -> None:
         """Make a node ready and remove its startup taints."""

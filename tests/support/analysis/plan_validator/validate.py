@@ -99,7 +99,9 @@ def _check_command(
     evicted = [pod for pod in node_pods if not (pod.is_fixed or pod.is_terminating)]
     if method == "termination":
         running = {node.name for node in removed if cluster.is_being_removed(node)}
-        yield from (("not-deleted", n) for n in names if n not in cluster.deleted | running)
+        expired = {node.name for node in removed if cluster.has_expired(node, now)}
+        deleted = cluster.deleted | running | expired
+        yield from (("not-deleted", name) for name in names if name not in deleted)
         rules.recover_pdbs([node for node in removed if node.name in running], started_at)
     else:
         for node in removed:
