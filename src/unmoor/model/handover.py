@@ -77,8 +77,13 @@ def is_adopted(pool: JSON) -> bool:
 
 
 def lacks_annotation(pool: JSON) -> bool:
-    """Return whether a handover seems to have left its budget behind. Only the user can know."""
-    half = find_missing_half(get_annotations(pool), get_budgets(pool))
+    """Return whether a handover seems to have left its budget behind. Only the user can know.
+
+    A handover appends its budget to the pool's own or to Karpenter's default. So without any trace
+    of the annotation, the first budget counts as the user's.
+    """
+    annotations, budgets = get_annotations(pool), get_budgets(pool)
+    half = find_missing_half(annotations, budgets if names.ADOPTED in annotations else budgets[1:])
     return half == "annotation" and not why_unsupported(pool)
 
 

@@ -154,6 +154,17 @@ async def test_a_pool_that_lost_its_annotation_fails_with_a_fix_that_works(clust
     assert (await run(cluster, command)).exit_code == 0
 
 
+@pytest.mark.parametrize("command", ["release --all", "adopt main"])
+async def test_an_identical_budget_in_first_place_is_the_users_own(cluster, command):
+    annotate(cluster, names.ADOPTED, None)
+    cluster.server.patch(POOL, {"spec": {"disruption": {"budgets": [handover.ZERO_BUDGET]}}})
+
+    result = await run(cluster, command)
+
+    assert result.exit_code == 0
+    assert "its own budget of 0" in result.stderr
+
+
 async def test_force_keeps_an_identical_budget_as_the_users_own(cluster):
     annotate(cluster, names.ADOPTED, None)
     before = cluster.server.get(POOL)["spec"]

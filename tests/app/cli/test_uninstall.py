@@ -37,8 +37,8 @@ OWN_TAINTS = [
 class UninstallCluster:
     """An API server that records the verbs it is sent. ``on_patch`` runs before each patch."""
 
-    def __init__(self, directory):
-        features = ServerFeatures(karpenter_api="v1")
+    def __init__(self, directory, karpenter_api="v1"):
+        features = ServerFeatures(karpenter_api=karpenter_api)
         self.server = ApiServer(lambda: SystemClock().now().wall, features=features)
         self.api, self.kubeconfig = DirectApi(self.server), directory / "kubeconfig"
         self.verbs, self.on_patch = set(), None
@@ -131,9 +131,13 @@ async def test_beside_karpenter_releases_pools_and_keeps_its_finalizers(cluster)
     labels = {names.EXCLUDE_FROM_LOAD_BALANCERS: "unmoor"}
     await cluster.api.patch(Ref("Node", "a"), {"metadata": {"labels": labels}})
     assert (await cluster.run("adopt", "web"))[0] == 0
+    stuck = {"metadata": {"annotations": {names.STUCK_INSTANCES: "{}"}}}
+    await cluster.api.patch(Ref("NodePool", "web"), stuck)
 
     await cluster.run("uninstall", "--yes")  # Karpenter has no Lease, as in EKS Auto Mode
 
+    annotations = cluster.get("NodePool", "web")["metadata"]["annotations"]
+    assert annotations == pool["metadata"]["annotations"]
     assert cluster.get("NodePool", "web")["spec"] == pool["spec"]
     assert cluster.get("Node", "a")["spec"]["taints"] == [NOT_READY]
     assert not cluster.get("Node", "a")["metadata"].get("labels")
@@ -141,6 +145,16 @@ async def test_beside_karpenter_releases_pools_and_keeps_its_finalizers(cluster)
     for kind in ("Node", "NodeClaim"):
         assert not cluster.get(kind, "a")["metadata"].get("annotations")
     assert cluster.finalizers("a") == [FINALIZERS] * 2
+
+
+async def test_a_provisioner_loses_its_record_of_stuck_instances(tmp_path):
+    cluster = UninstallCluster(tmp_path, "v1alpha5")
+    meta = {"name": "web", "annotations": {names.STUCK_INSTANCES: "{}"}}
+    await cluster.api.create(Ref("Provisioner", "web"), {"metadata": meta, "spec": {}})
+
+    await cluster.run("uninstall", "--yes")
+
+    assert not cluster.get("Provisioner", "web")["metadata"].get("annotations")
 
 
 async def test_a_pool_that_gitops_may_hand_over_again_is_listed(cluster):

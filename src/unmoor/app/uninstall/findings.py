@@ -67,7 +67,7 @@ class Leftovers:
                 return self._examine_node(body)
             case "Disruption":
                 return self._examine_command(body, now)
-            case "NodePool":
+            case "NodePool" | "Provisioner":
                 return _examine_pool(body)
             case "EC2NodeClass":
                 return self._examine_node_class(body)
@@ -189,6 +189,13 @@ class Leftovers:
 
 
 def _examine_pool(body: JSON) -> Finding:
+    release = _examine_handover(body)
+    patch: JSON = release.patch or {"metadata": {}}
+    removed = _remove_annotations(body, patch["metadata"], (names.STUCK_INSTANCES,))
+    return Finding(patch, (*release.changes, *removed), release.stays) if removed else release
+
+
+def _examine_handover(body: JSON) -> Finding:
     if handover.lacks_annotation(body):
         cause, remedy = handover.describe_missing_annotation(f"nodepool/{body['metadata']['name']}")
         return Finding(stays=(f"is not released, because {cause}: {remedy}",))

@@ -29,6 +29,7 @@ ORDER: tuple[Resource[Any], ...] = (
     kinds.NODE_CLAIMS,
     kinds.NODE_CLASSES,
     kinds.DISRUPTIONS,
+    kinds.PROVISIONERS,
     kinds.NODE_POOLS,
 )
 """Nodes lose their owners before those lose their finalizers, and Karpenter resumes last."""
@@ -198,6 +199,8 @@ class Uninstaller:
             if error.code == HTTPStatus.NOT_FOUND and resource.group:
                 self._unserved.add(resource.kind)
                 return []
+            if error.code == HTTPStatus.FORBIDDEN and resource is kinds.PROVISIONERS:
+                return []  # They have at most a harmless annotation, so no role needs them.
             raise
         return sorted(items, key=lambda body: body["metadata"]["name"])
 
