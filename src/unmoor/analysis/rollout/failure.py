@@ -89,7 +89,7 @@ def _list_failing_nodes(
         n for claim in claims if claim for n in view.nodes_by_provider_id(claim.provider_id)
     ):
         for pod in (pod for pod in view.pods_on(node.name) if pod.key in moved):
-            limit_s = workload_health.get_start_time(view, pod).limit_s
+            limit_s = workload_health.get_start_limit_s(view, pod)
             cause = workload_health.describe_failure(pod, limit_s, moment)
             if cause and not workload_health.has_new_error(pod, moment):
                 yield node.name, cause
