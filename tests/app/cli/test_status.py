@@ -7,6 +7,7 @@ import pytest
 from click.testing import CliRunner
 
 from tests.support.app.loopback_cluster import LoopbackCluster
+from tests.support.app.rollouts import drift_command
 from tests.support.app.run import run_controller
 from tests.support.model.v1_manifests import hashed_node_pool
 from unmoor.app.cli import main
@@ -88,6 +89,20 @@ async def test_status_and_explain_name_a_missing_controller(cluster, lease, stat
     assert cause in report["answer"]
     assert "unmoor release nodepool/default" in report["problems"][0]["remedy"]
     assert (explanation["outcome"], cause in explanation["answer"]) == ("restricted", True)
+
+
+@pytest.mark.parametrize(
+    ("age_s", "expected"), [(0, "is draining"), (700, "in phase Deleting until a controller runs")]
+)
+async def test_a_command_drains_only_while_its_controller_runs(cluster, age_s, expected):
+    await add_lease(cluster, age_s=age_s)
+    ref = Ref("Disruption", "c")
+    await cluster.api.create(ref, {"metadata": {"name": "c"}, "spec": drift_command("c")["spec"]})
+    await cluster.api.patch(ref, {"status": {"phase": "Deleting"}}, subresource="status")
+
+    [command] = (await read(cluster))["commands"]
+
+    assert expected in command["message"]
 
 
 async def test_it_notices_that_it_has_not_read_the_controllers_settings(cluster):

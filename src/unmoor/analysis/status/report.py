@@ -46,7 +46,8 @@ def build_status(view: View, moment: Moment, setup: Setup) -> StatusReport:
     since = setup.controller.leader_since
     started_at = moment.mono - moment.since_s(since) if since else -inf
     summary = summarize_holds(ctx, [*evaluated.values()], started_at)
-    problems, commands = list_problems(view, moment.wall, setup), tuple(_list_commands(view))
+    commands = tuple(_list_commands(view, setup.controller.state))
+    problems = list_problems(view, moment.wall, setup)
     problems += _list_node_problems(ctx, owned)
     statuses = sorted(
         _list_pools(view, setup, summary, set(evaluated)),
@@ -94,9 +95,12 @@ def _list_node_problems(ctx: FocusedContext, owned: Sequence[NodePool]) -> Itera
             yield SetupProblem("expiry", missed.cause, missed.remedy)
 
 
-def _list_commands(view: View) -> Iterator[CommandStatus]:
+def _list_commands(view: View, controller: ControllerState) -> Iterator[CommandStatus]:
     running = (command for command in view.sorted(DISRUPTIONS) if command.is_running)
     for command in sorted(running, key=lambda c: (not c.stall, c.sort_key)):
+        state = describe_state(command)
+        if controller is ControllerState.STOPPED:
+            state = f"stays in phase {command.phase} until a controller runs"
         yield CommandStatus(
             name=command.name,
             action=command.action,
@@ -104,7 +108,7 @@ def _list_commands(view: View) -> Iterator[CommandStatus]:
             nodes=tuple(node.name for node in command.nodes),
             started_at=command.metadata.creation_timestamp,
             is_stalled=bool(command.stall),
-            message=f"it {describe_state(command)}",
+            message=f"it {state}",
         )
 
 
