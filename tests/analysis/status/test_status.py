@@ -237,6 +237,14 @@ def test_check_reports_a_pause_once(objects):
     assert [f["rule"] for f in findings if "paused" in f["why"]] == ["paused"]
 
 
+def test_check_does_not_promise_that_a_pause_stops_karpenter():
+    pool = rolled_pool(is_adopted=False, annotations={names.PAUSED: "true"})
+
+    [finding] = (f for f in read([pool, *OLD], "check")["findings"] if f["rule"] == "paused")
+
+    assert "Karpenter ignores a pause" in str(finding)
+
+
 def test_a_pause_of_karpenters_pool_is_no_hold():
     other = rolled_pool("other", is_adopted=False, annotations={names.PAUSED: "true"})
 
@@ -244,6 +252,14 @@ def test_a_pause_of_karpenters_pool_is_no_hold():
 
     assert [(p["owner"], p["due"]) for p in report["pools"]] == [("unmoor", 1), ("karpenter", None)]
     assert report["holds"] == []
+
+
+def test_a_pause_holds_no_node_while_the_last_command_of_a_released_pool_runs():
+    pool = rolled_pool(is_adopted=False, annotations={names.PAUSED: "true"})
+
+    report = read([pool, *OLD, *DRAINING, drift_command("c", "a", phase="Deleting")])
+
+    assert report["answer"] == "unmoor is running 1 command on 1 node."
 
 
 def test_many_pools_and_long_texts_fit_one_screen_as_text():

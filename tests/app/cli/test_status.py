@@ -104,6 +104,10 @@ async def test_a_command_drains_only_while_its_controller_runs(cluster, age_s, e
 
     assert expected in command["message"]
 
+    await cluster.run("release", "nodepool/default")
+
+    assert (await read(cluster))["state"] == ("inactive" if age_s else "disrupting")
+
 
 async def test_it_notices_that_it_has_not_read_the_controllers_settings(cluster):
     await add_lease(cluster)

@@ -101,7 +101,7 @@ RULES: Mapping[str, tuple[Severity, str]] = {
     "value-unknown": (Severity.WARNING, "unmoor does not apply the value as Karpenter does"),
     "protection-ignored": (Severity.ERROR, "it protects nothing"),
     "key-ignored": (Severity.WARNING, "it has no effect"),
-    "paused": (Severity.WARNING, "the nodes are neither consolidated nor replaced nor repaired"),
+    "paused": (Severity.WARNING, "unmoor leaves the nodes alone, but Karpenter ignores a pause"),
     "pause-invalid": (Severity.ERROR, "the nodes are neither consolidated nor replaced"),
     "setting-invalid": (Severity.ERROR, "the default or an earlier value applies instead"),
     "settings-ignored": (Severity.ERROR, "none of these settings applies"),

@@ -15,6 +15,7 @@ from unmoor.analysis.status.schema import (
     Activity,
     CommandStatus,
     ControllerState,
+    HoldGroup,
     PoolStatus,
     SetupProblem,
     StatusReport,
@@ -55,8 +56,10 @@ def build_status(view: View, moment: Moment, setup: Setup) -> StatusReport:
     )
     if found := _answer_problems(problems):
         state, answer = found
-    elif commands:
-        state, answer = Activity.DISRUPTING, _answer_running(commands, summary)
+    elif commands and setup.controller.state is not ControllerState.STOPPED:
+        # Karpenter ignores the holds that were found in its pools.
+        groups = summary.groups if owned else ()
+        state, answer = Activity.DISRUPTING, _answer_running(commands, groups)
     elif not owned:
         state, answer = Activity.INACTIVE, _answer_inactive(setup, statuses)
     else:
@@ -158,12 +161,12 @@ def _answer_problems(problems: Sequence[SetupProblem]) -> tuple[Activity, str] |
     return None
 
 
-def _answer_running(commands: Sequence[CommandStatus], summary: HoldSummary) -> str:
+def _answer_running(commands: Sequence[CommandStatus], groups: Sequence[HoldGroup]) -> str:
     nodes = pluralize(sum(len(command.nodes) for command in commands), "node")
     answer = f"unmoor is running {pluralize(len(commands), 'command')} on {nodes}."
     if commands[0].is_stalled:
         return f"{answer} {commands[0].name}{commands[0].message.removeprefix('it')}."
-    wide = (g for g in summary.groups if g.nodes and g.scope != Scope.NODE and g.ends != Ends.SOON)
+    wide = (g for g in groups if g.nodes and g.scope != Scope.NODE and g.ends != Ends.SOON)
     group = next(wide, None)
     return f"{answer} Other nodes are held: {describe_cause(group)}." if group else answer
 
