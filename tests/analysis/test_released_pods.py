@@ -11,7 +11,7 @@ from unmoor.analysis.explain.node import explain_node
 from unmoor.analysis.explain.pod import explain_pod
 from unmoor.model import names
 from unmoor.model.core.meta import ObjectMeta
-from unmoor.model.core.workload import ReplicaSet, WorkloadSpec, WorkloadStatus
+from unmoor.model.core.workload import ReplicaSet, ReplicaSetStatus, WorkloadSpec
 from unmoor.model.disruption import DisruptionPhase
 from unmoor.model.moment import rfc3339
 from unmoor.model.state.snapshot import View
@@ -29,7 +29,7 @@ def make_view(objects, releaser="command", *, is_replaced=True):
     metadata = ObjectMeta(
         name="web", namespace="shop", uid="uid-ReplicaSet-web", owner_references=(deployment,)
     )
-    status = WorkloadStatus(available_replicas=int(is_replaced))
+    status = ReplicaSetStatus(available_replicas=int(is_replaced))
     replica_set = ReplicaSet(metadata=metadata, spec=WorkloadSpec(replicas=1), status=status)
     old = pod(
         "old",

@@ -345,10 +345,7 @@ def test_a_reason_that_reads_like_an_end_is_no_mistake(by):
     assert list(check_pause("nodepool/default", names.PAUSED, wanted.format())) == []
 
 
-async def test_a_pause_needs_no_reason_and_fits_the_terminal(cluster):
-    argv = ("pause", "--all", "--by=ops", "--kubeconfig", str(cluster.kubeconfig))
-
-    result = await asyncio.to_thread(CliRunner(env={"COLUMNS": "80"}).invoke, main, argv)
+async def test_a_pause_needs_no_reason(cluster):
+    await run(cluster, "pause", "--all", "--by=ops")
 
     assert cluster.server.get(SETTINGS)["data"]["unmoor.paused"] == "by=ops"
-    assert max(map(len, result.output.splitlines())) <= 80

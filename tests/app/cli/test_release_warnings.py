@@ -188,3 +188,11 @@ async def test_the_output_fits_the_terminal(cluster, command):
     ]
     assert "is paused" in shown
     assert [line for line in lines if len(line) > 80 or not line.isprintable()] == []
+
+
+@pytest.mark.slow
+async def test_the_warning_of_a_pause_fits_a_terminal(cluster):
+    exit_code, shown = await run_in_terminal(cluster, "pause main", "")
+
+    assert (exit_code, "warning:" in shown) == (0, True)
+    assert max(map(len, shown.replace("\x1b[K", "").splitlines())) <= 80

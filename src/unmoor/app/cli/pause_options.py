@@ -126,11 +126,7 @@ async def _change_and_report(pauser: Pauser, report: dict[str, Any], *, is_text:
 
 
 def _print_wrapped(lines: list[str], *, err: bool = False) -> None:
-    from unmoor.reports.render.reports import wrap  # noqa: PLC0415 - heavy
-
-    for line in map(escape_unprintable, lines):
-        text = line.lstrip()
-        terminal.echo_lines(wrap(line.removesuffix(text), text), err=err)
+    terminal.echo_wrapped("\n".join(map(escape_unprintable, lines)), err=err)
 
 
 def _format_list(title: str, items: list[str], empty: str) -> list[str]:
