@@ -7,6 +7,7 @@ import sys
 from pathlib import Path
 
 import pytest
+from click.testing import CliRunner
 
 from tests.support import karpenter_dump
 from tests.support.app import loopback_cluster
@@ -24,6 +25,7 @@ from tests.support.app.kubectl_dumps import (
 )
 from tests.support.app.rbac import is_allowed, read_rules
 from tests.support.reports.dump import run_dump
+from unmoor.app.cli import main
 from unmoor.app.cli.source_options import SourceOptions, read_snapshot
 from unmoor.cloud.catalog.instance_types import ec2_types
 from unmoor.errors import Failure
@@ -256,3 +258,11 @@ def test_reader_role_grants_exactly_the_input_kinds() -> None:
     assert granted == {
         (resource.group, resource.plural, "list") for resource in INPUT_KINDS.values()
     }
+
+
+@pytest.mark.parametrize("options", [(), ("--prices=+5%",)])
+def test_a_dump_warns_that_it_does_not_save_the_given_prices(options):
+    result = CliRunner().invoke(main, ["dump", "--from=-", *options], encode_list(node("a")))
+
+    assert result.exit_code == 0
+    assert ("holds no prices" in result.stderr) is bool(options)

@@ -26,6 +26,7 @@ from unmoor.reports import terminal
 from unmoor.reports.render.json_output import print_json
 
 STDOUT = "-"
+PRICES_NOT_SAVED = "a dump holds no prices: pass the same source of prices when you read it"
 
 
 @click.command(
@@ -92,6 +93,8 @@ def dump(
         count, plan = verified or (None, None)
         print_json(snapshot.summary() | details | {"verifiedCommands": count, "verifiedPlan": plan})
         return
+    if source.prices or source.karpenter_metrics or source.cloud:
+        terminal.echo(f"warning: {PRICES_NOT_SAVED}", err=True)
     notes = (completeness.single_namespace_warning(inventory),) if snapshot.is_one_namespace else ()
     for line in filter(None, (*replace(snapshot, notes=notes).warnings(), snapshot.record_problem)):
         terminal.echo(f"warning: {line}", err=True)

@@ -1,6 +1,7 @@
 """The getting-started pool beside the AWS provider, from `check` to `release`."""
 
 import json
+import os
 import subprocess
 
 import pytest
@@ -42,8 +43,8 @@ def test_a_pool_is_checked_planned_adopted_and_consolidated(karpenter, beside, t
     what_if = "--set=nodepool/shop.spec.disruption.consolidateAfter=0s"
     plan = beside.read("plan", PRICES, what_if)
     dump = str(tmp_path / "dump.json")
-    beside.cli("dump", dump, PRICES, f"--namespace={NAMESPACE}")
-    assert read_dump_plan(dump, what_if)["after"] == plan["after"]
+    beside.cli("dump", dump, f"--namespace={NAMESPACE}")
+    assert read_dump_plan(karpenter, dump, PRICES, what_if)["after"] == plan["after"]
 
     beside.cli("adopt", "nodepool/shop")
     beside.patch("nodepool", "shop", {"spec": {"disruption": {"consolidateAfter": "0s"}}})
@@ -59,9 +60,10 @@ def test_a_pool_is_checked_planned_adopted_and_consolidated(karpenter, beside, t
     assert beside.count_evictions("shop") == 6
 
 
-def read_dump_plan(dump, *args):
+def read_dump_plan(karpenter, dump, *args):
     command = [UNMOOR, "plan", f"--from={dump}", f"--namespace={NAMESPACE}", "--output=json", *args]
-    return json.loads(subprocess.check_output(command))
+    env = os.environ | {"KUBECONFIG": str(karpenter.plane.kubeconfig)}
+    return json.loads(subprocess.check_output(command, env=env))
 
 
 def test_release_during_a_command_hands_the_rollout_to_karpenter(karpenter, beside):
