@@ -54,7 +54,9 @@ def explain_kept(
             resources.fits(used, free) for free in upcoming
         ):
             rejection = replace(rejection, message=f"{rejection.message}; {UNINITIALIZED_HINT}")
-        if rejection.reason in STRANDED_POD_REASONS and (stuck := _find_stuck_room(ctx, used)):
+        if rejection.reason in STRANDED_POD_REASONS and (
+            stuck := _find_stuck_room(ctx, candidate.node.name)
+        ):
             hint = f"node {stuck} has room, but {ctx.stuck_nodes[stuck]}"
             rejection = replace(rejection, message=f"{rejection.message}; {hint}")
         if rejection.reason in CAPACITY_REASONS and ctx.get_cached(estimated_prices.excludes_spot):
@@ -63,10 +65,11 @@ def explain_kept(
     return scan.with_verdicts(verdicts)
 
 
-def _find_stuck_room(ctx: DisruptionContext, used: resources.Resources) -> str:
-    """Name a node that has room for these requests, but cannot start pods."""
+def _find_stuck_room(ctx: DisruptionContext, node: str) -> str:
+    """Name another node that has room for the pods of this one, but cannot start pods."""
     get_load = ctx.required_simulation.get_load
-    return next((name for name in ctx.stuck_nodes if resources.fits(used, get_load(name).free)), "")
+    others = (name for name in ctx.stuck_nodes if name != node)
+    return next((n for n in others if resources.fits(get_load(node).used, get_load(n).free)), "")
 
 
 def find_causes(
