@@ -25,6 +25,7 @@ from unmoor.sim.invariants.ground_truth import (
     kind_of,
     list_marks,
     name_of,
+    owner_uid,
     pool_name,
     uid_of,
 )
@@ -35,6 +36,7 @@ from unmoor.sim.invariants.tally import Check
 SETTING = "unmoor.softTaints"
 DECISION_AGE_S = 180.0
 """A write may rest on a decision of this age, on top of the staleness of the cache."""
+MIN_UNREADY_S = 300.0
 
 
 def list_soft_taints(node: JSON) -> list[JSON]:
@@ -101,10 +103,21 @@ def _list_pool(truth: GroundTruth, node: JSON) -> list[JSON]:
     return [other for other in in_pool if truth.is_managed_node(other)]
 
 
-def _may_be_stuck(truth: GroundTruth, node: JSON) -> bool:
+def _may_be_stuck(truth: GroundTruth, node: JSON, skew_s: float = 0.0) -> bool:
     """A node on which the pods of several workloads do not start is tainted in any case."""
-    phases = [get_status(pod).get("phase") for pod in truth.pods_on(name_of(node))]
-    return phases.count("Pending") > 1
+    return sum(_has_not_started(truth, pod, skew_s) for pod in truth.pods_on(name_of(node))) > 1
+
+
+def _has_not_started(truth: GroundTruth, pod: JSON, skew_s: float) -> bool:
+    """A running pod counts only if it stays unready while a sibling is ready on another node."""
+    if (phase := get_status(pod).get("phase")) != "Running" or has_condition(pod, "Ready"):
+        return phase == "Pending"
+    age_s = (truth.now() - created_at(pod)).total_seconds() + skew_s
+    return age_s >= MIN_UNREADY_S and any(
+        has_condition(other, "Ready") and other["spec"].get("nodeName") != pod["spec"]["nodeName"]
+        for other in truth.all("Pod")
+        if owner_uid(other) == owner_uid(pod)
+    )
 
 
 def _is_usable(node: JSON) -> bool:
@@ -155,10 +168,11 @@ class SoftTaintInvariant:
             return
         yield Check.APPLIES
         since_s = truth.time_s() - self._history.tolerances.staleness_s - DECISION_AGE_S
-        if _may_be_stuck(truth, node) or self._stuck_at.get(name_of(node), -inf) >= since_s:
+        skew_s = self._history.tolerances.skew_s
+        if _may_be_stuck(truth, node, skew_s) or self._stuck_at.get(name_of(node), -inf) >= since_s:
             return
         was_leaving = self._leaving_at.get(name_of(node), -inf) >= since_s
-        if not (was_leaving or _is_leaving(truth, node, self._history.tolerances.skew_s)):
+        if not (was_leaving or _is_leaving(truth, node, skew_s)):
             yield "the node is not due for drift, expiration or repair"
         usable = [n for n in _list_pool(truth, node) if _is_usable(n)]
         closed = (n for n, at_s in self._closed.values() if at_s >= since_s)
@@ -175,10 +189,12 @@ class SoftTaintInvariant:
         truth, old, now_s = self._truth, entry.old, self._truth.time_s()
         if old is None:
             return
-        if kind_of(old) == "Pod" and get_status(old).get("phase") == "Pending":
-            name = old["spec"].get("nodeName", "")
-            pending = (p for p in truth.pods_on(name) if get_status(p).get("phase") == "Pending")
-            if name and any(uid_of(pod) != uid_of(old) for pod in pending):
+        skew_s = self._history.tolerances.skew_s
+        if kind_of(old) == "Pod" and (name := old["spec"].get("nodeName")):
+            if _has_not_started(truth, old, skew_s) and any(
+                uid_of(pod) != uid_of(old) and _has_not_started(truth, pod, skew_s)
+                for pod in truth.pods_on(name)
+            ):
                 self._stuck_at[name] = now_s
         elif kind_of(old) == "NodeClaim":
             if has_condition(old, "Drifted") or has_condition(old, "Expired"):
