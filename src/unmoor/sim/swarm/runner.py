@@ -424,7 +424,10 @@ class SwarmRun:
             return bool(self._checker.violations) or self._is_quiet()
 
         drifted = self._chaos.rollouts.list_drifted()
-        await self._until(is_done, LIVENESS_LIMIT_S)
+        # Recovery edits expireAfter, and the controller has yet to mark the nodes that this drifts.
+        await self._until(is_done, CHECK_INTERVAL_S)
+        drifted |= self._chaos.rollouts.list_drifted()
+        await self._until(is_done, LIVENESS_LIMIT_S - CHECK_INTERVAL_S)
         while not is_done() and (gone := drifted - self._chaos.rollouts.list_drifted()):
             drifted -= gone
             await self._until(is_done, LIVENESS_LIMIT_S)
