@@ -98,7 +98,9 @@ class HoldCauseChecker:
                 nodes = {p["spec"].get("nodeName", "") for p in replicas} - {verdict.subject.name}
                 ends += map(self._get_removal_end_s, nodes)
         elif verdict.method == "lifecycle":
-            ends = [inf] if sum(not has_condition(pod, "Ready") for pod in pods) > 1 else []
+            # A node is blamed only while two of its pods fail, so the later end does not count.
+            failing = (self._get_crash_end_s(p) if has_condition(p, "Ready") else inf for p in pods)
+            ends = sorted(failing)[:-1]
         else:
             return None
         return max([*ends, self._pods_changed_at.get(verdict.subject.name, -inf)])
@@ -136,9 +138,13 @@ class HoldCauseChecker:
         """Return until when a failed node or recent crashes contradicted a Ready pod."""
         node = self._truth.get("Node", pod["spec"].get("nodeName", ""))
         _, end_s = self._failures.get(uid_of(node) if node else "", ("", -inf))
+        return max(end_s, self._get_crash_end_s(pod))
+
+    def _get_crash_end_s(self, pod: JSON) -> float:
+        """Return until when a Ready pod may only have been between two crashes."""
         if any(s.get("restartCount") for s in get_status(pod).get("containerStatuses") or ()):
-            return max(end_s, self._pods_changed_at.get(owner_uid(pod), -inf) + CRASH_CALM_S)
-        return end_s
+            return self._pods_changed_at.get(owner_uid(pod), -inf) + CRASH_CALM_S
+        return -inf
 
     def _get_outage_end_s(self) -> float:
         """Return until when some zone has had several nodes that were NotReady or just back."""
