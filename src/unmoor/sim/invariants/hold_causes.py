@@ -84,7 +84,7 @@ class HoldCauseChecker:
         if verdict.reason == "rule-failed":  # No state of the cluster justifies an error.
             return -inf
         if verdict.reason == "zone-outage":
-            return self._get_outage_end_s()
+            return self.get_outage_end_s()
         if verdict.reason == "braked" and any(text in verdict.message for text in COMMON_FAILURES):
             return self._get_common_failure_end_s()
         if verdict.reason not in WORKLOAD_REASONS or verdict.subject.kind != "Node":
@@ -146,7 +146,7 @@ class HoldCauseChecker:
             return self._pods_changed_at.get(owner_uid(pod), -inf) + CRASH_CALM_S
         return -inf
 
-    def _get_outage_end_s(self) -> float:
+    def get_outage_end_s(self) -> float:
         """Return until when some zone has had several nodes that were NotReady or just back."""
         seen: Counter[str] = Counter()
         failures = ((zone, self._limit_loss_s(uid)) for uid, (zone, _) in self._failures.items())

@@ -134,7 +134,7 @@ class ChaosRunner:
         self.holds = HoldTracker(checker.truth)
         self.deadlines = deadlines.DeadlineTracker(checker.history)
         self.rollouts = RolloutTracker(checker.history)
-        self._hold_causes = hold_causes.HoldCauseChecker(checker.history)
+        self.hold_causes = hold_causes.HoldCauseChecker(checker.history)
         self.primary = ChaosReplica(self, "unmoor-a", LEASE)
         self.standby = ChaosReplica(self, "unmoor-b", LEASE)
         self.unelected = ChaosReplica(self, "unmoor-c", None)
@@ -156,7 +156,7 @@ class ChaosRunner:
         self.rollouts.record(record)
         for message in self.deadlines.check(record):
             self.checker.report(deadlines.INVARIANT, message)
-        for message in self._hold_causes.check(record):
+        for message in self.hold_causes.check(record):
             self.checker.report(hold_causes.INVARIANT, message)
         batch = nominations.extract_nominations(identity, record)
         if batch is not None:

@@ -29,7 +29,7 @@ from unmoor.sim.apiserver import LENIENT
 from unmoor.sim.apiserver.client import DirectApi
 from unmoor.sim.environment import Environment, SimDelays
 from unmoor.sim.faults.injectors import NEVER
-from unmoor.sim.invariants import deadlines, holds, liveness, rollout_controls
+from unmoor.sim.invariants import deadlines, hold_causes, holds, liveness, rollout_controls
 from unmoor.sim.invariants.audit import AuditLog
 from unmoor.sim.invariants.ground_truth import GroundTruth, InvariantTolerances, name_of, uid_of
 from unmoor.sim.invariants.safety import InvariantChecker, InvariantViolation
@@ -360,6 +360,7 @@ class SwarmRun:
             has_max_wait = self._endless is not None
             await self._controls.check_end(self._user, self._chaos, has_max_wait=has_max_wait)
         await self._until_quiet()
+        await self._wait_for_lost_zone()
         await self._check_holds()
         await self._check_deadlines()
         if self._interruptions is not None and self._is_quiet() and not self._checker.violations:
@@ -382,6 +383,13 @@ class SwarmRun:
         if not self._checker.violations and not self._is_quiet():
             self._checker.report("unmoor-comes-to-rest", "unmoor is still writing")
         self._check_user_cordons()
+
+    async def _wait_for_lost_zone(self) -> None:
+        """A zone that has lost its nodes counts as down for hours, unless it gets a new one."""
+        remaining_s = self._chaos.hold_causes.get_outage_end_s() - self._time_s()
+        if 0 < remaining_s <= hold_causes.LOST_ZONE_S and not self._is_quiet():
+            await self._until(lambda: bool(self._checker.violations), remaining_s)
+            await self._until_quiet()
 
     async def _check_holds(self) -> None:
         """Wait for each hold without a cause to end, and for the commands that then start."""
