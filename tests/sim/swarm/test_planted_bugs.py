@@ -78,7 +78,7 @@ FIRST_SEEDS: dict[tuple[type[Interceptor], str], int] = {
     (planted_bugs.LimitIgnored, "limits-hold"): 2,
     (provisioning_bugs.NominationsForgotten, "a-pod-gets-one-machine"): 58,
     (replacement_bugs.ReplacementRecreated, "a-machine-is-made-for-a-pod"): 22,
-    (disruption_bugs.CooldownIgnored, "a-workload-is-moved-once"): 40,
+    (disruption_bugs.CooldownIgnored, "a-workload-is-moved-once"): 42,
     (disruption_bugs.RunningCommandsIgnored, "no-capacity-is-promised-twice"): 14,
     (disruption_bugs.WindowsIgnored, "maintenance-windows-hold"): 21,
     (disruption_bugs.RepairRulesShortened, "repair-takes-one-unhealthy-node"): 26,
