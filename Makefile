@@ -55,7 +55,7 @@ plan: $(STAMP) ## Show what unmoor would do with the sample cluster
 	@$(BIN)/unmoor plan --sample
 
 .PHONY: tutorial
-tutorial: $(STAMP) ## Run the commands of the tutorial (needs kubectl, or `make controlplane`; 4 minutes)
+tutorial: $(STAMP) ## Run the commands of the tutorial (needs kubectl, or `make controlplane`; 7 minutes)
 	@$(PY) -m hack.docs.tutorial
 
 .PHONY: swarm
