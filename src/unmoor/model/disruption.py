@@ -54,6 +54,18 @@ class DisruptedNode(Struct):
     node_claim_uid: str = field(default="", name="machineUID")
 
 
+class PartialDrain(Struct):
+    """A node that stays, and from which a command evicts a few pods to make room for others.
+
+    ``pods`` has the UID of each pod to evict, by ``namespace/name``. ``room_for`` names the pods of
+    the removed nodes that are expected to take their place.
+    """
+
+    node: DisruptedNode
+    pods: dict[str, str] = {}
+    room_for: tuple[str, ...] = ()
+
+
 class PoolShare(Struct):
     """A command's nodes in one pool, with their total price ("" if unknown)."""
 
@@ -136,6 +148,7 @@ class DisruptionSpec(Struct):
     next_nodes: tuple[str, ...] = ()
     summary: str = ""
     nodes: tuple[DisruptedNode, ...] = ()
+    partial_drains: tuple[PartialDrain, ...] = ()
     replacement_summary: str = ""
     replacements: tuple[ReplacementSpec, ...] = ()
     saving_per_hour: str = ""

@@ -16,7 +16,7 @@ import msgspec
 from unmoor.engine.results import NewNodeClaim, SchedulingResult
 from unmoor.model.core.node import Node
 from unmoor.model.core.pod import Pod
-from unmoor.model.disruption import DisruptedNode
+from unmoor.model.disruption import DisruptedNode, PartialDrain
 from unmoor.model.karpenter.node_claim import NodeClaim
 from unmoor.model.karpenter.node_pool import NodePool
 from unmoor.model.kinds import object_ref
@@ -138,6 +138,8 @@ class Command(msgspec.Struct, frozen=True, kw_only=True):
     cause: str = ""
     is_repack: bool = False
     next_nodes: tuple[str, ...] = ()
+    partial_drains: tuple[PartialDrain, ...] = ()
+    """The pods of these nodes are evicted first, and come first in ``plan.placements``."""
 
     @property
     def action(self) -> str:

@@ -63,6 +63,8 @@ class Removal(msgspec.Struct, frozen=True):
     saving_usd_per_h: float | None
     is_repack: bool = False
     next_nodes: tuple[str, ...] = ()
+    partly_drained: tuple[Candidate, ...] = ()
+    """Nodes that stay, each with only those ``pods`` that are evicted to make room."""
 
     @property
     def is_replacement(self) -> bool:
