@@ -97,6 +97,10 @@ class ProjectedCluster:
         """Apply a command, and return the number of pods moved."""
         hosts = {node_claim.name: self._launch(node_claim) for node_claim in command.replacements}
         before = sum(self.moves.values())
+        for partial in command.partial_drains:
+            for pod in self.store.pods_on(partial.node.name):
+                if (target := command.plan.placements.get(pod.key)) is not None:
+                    self._move(pod, hosts.get(target, target))
         for ref in command.nodes:
             for pod in self.store.pods_on(ref.name):
                 target = command.plan.placements.get(pod.key)

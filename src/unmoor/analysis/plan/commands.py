@@ -11,7 +11,7 @@ from msgspec import UNSET, UnsetType
 from msgspec.structs import replace
 
 from unmoor.analysis import surge_advice
-from unmoor.analysis.plan import forced_drains, lost_data, lost_work, schema
+from unmoor.analysis.plan import forced_drains, lost_data, lost_work, partial_drains, schema
 from unmoor.analysis.plan.projection import Projection
 from unmoor.analysis.plan.schema import BudgetUse, PlanMove, PlanRisk, RiskKind
 from unmoor.engine.pods.replacement import predict_replacement
@@ -78,32 +78,32 @@ def execute_and_describe(
     nodes = [*filter(None, (projection.node(ref.name) for ref in command.nodes))]
     command = lost_data.without_stranded_pods(projection, command)
     pods_by_node = {node.name: _list_evictable(projection, node) for node in nodes}
-    evicted = {pod.key: pod for group in pods_by_node.values() for pod in group}
-    candidates = [
-        Candidate(node, claim, pool, pods_by_node[node.name])
-        for node in nodes
-        if (claim := projection.node_claim_for_node(node))
-        and (pool := projection.node_pool(node.node_pool_name))
-    ]
+    displaced = partial_drains.list_pods(projection, command)
+    evicted = {pod.key: pod for group in (displaced | pods_by_node).values() for pod in group}
+    candidates = _build_candidates(projection, displaced | pods_by_node)
     held = [*forced_drains.find_deleted_unready(projection, command, candidates)]
     deleted = {parse_key(pod.risk.pod) for pod in held if pod.risk}
     pdb_use = _get_pdb_use(projection, (p for p in evicted.values() if p.key not in deleted))
     budgets = (*_get_node_budget_use(projection, command, candidates), *pdb_use)
-    evictions = [(node, pod) for node in nodes for pod in pods_by_node[node.name]]
+    evictions = [(n, pod) for pod in evicted.values() if (n := projection.node(pod.node_name))]
     held += forced_drains.find_held_pods(projection, command, candidates, deadlocked_pdb)
     held += lost_work.find_awaited_pods(projection, command, nodes)
     risks = (*(pod.risk for pod in held if pod.risk), *_list_risks(projection, command, evictions))
     cost = sum(get_disruption_cost(candidate, projection.moment) for candidate in candidates)
-    grace_s = [_get_effective_grace_s(projection, moment, node, pod) for node, pod in evictions]
+    drained = [(node, pod) for node, pod in evictions if node.name in pods_by_node]
+    grace_s = [_get_effective_grace_s(projection, moment, node, pod) for node, pod in drained]
     grace_s += (pod.wait_s for pod in held)
     duration_s = _estimate_drain_s(projection, command.method, grace_s, budgets, evicted.values())
     duration_s += LAUNCH_S if command.replacements else 0
+    # The nodes are drained only once the pods that make room have stopped.
+    duration_s += ceil(max((p.grace_s for group in displaced.values() for p in group), default=0))
     duration_s += _estimate_replica_wait_s(projection, moment, [*pods_by_node], evicted.values())
     bill = read_bill(projection, projection.moment.wall)
     worst_case_saving = compute_saving_usd_per_h(projection, command, bill)
     stage, bake_s = _get_stage(projection, command)
     launched = projection.execute(command, duration_s)
     saving, list_saving = _get_savings(projection, bill, nodes, [*launched.values()])
+    removed = [candidate for candidate in candidates if candidate.node.name in pods_by_node]
     return schema.PlanCommand(
         method=str(command.method),
         reason=command.cause or command.reason,
@@ -116,7 +116,7 @@ def execute_and_describe(
         worst_case_saving_per_hour=round_hourly(worst_case_saving),
         disruption_cost=round(cost, 3),
         budgets=budgets,
-        risks=(*risks, *_find_idle_reservations(candidates, launched.values())),
+        risks=(*risks, *_find_idle_reservations(removed, launched.values())),
         is_estimate=is_estimate,
         start_seconds=round(start_s),
         duration_seconds=duration_s,
@@ -124,7 +124,17 @@ def execute_and_describe(
         bake_seconds=bake_s,
         list_saving_per_hour=list_saving,
         is_repack=command.is_repack,
+        partial_drains=partial_drains.describe(command) or UNSET,
     )
+
+
+def _build_candidates(view: View, pods_by_node: Mapping[str, tuple[Pod, ...]]) -> list[Candidate]:
+    return [
+        Candidate(node, claim, pool, pods_by_node[node.name])
+        for node in filter(None, map(view.node, pods_by_node))
+        if (claim := view.node_claim_for_node(node))
+        and (pool := view.node_pool(node.node_pool_name))
+    ]
 
 
 def _get_savings(
@@ -377,7 +387,9 @@ def _find_risks(
     """Yield a pod's risks. The command evicts ``owner_evictions`` pods of the same controller."""
     yield from _find_outage(view, command, pod, owner_evictions)
     yield from ((RiskKind.NOT_SIMULATED, gap) for gap in unsimulated.list_gaps(view, pod))
-    if (grace_s := _get_effective_grace_s(view, view.moment, node, pod)) < pod.grace_s:
+    stays = any(drained.node.name == node.name for drained in command.partial_drains)
+    grace_s = pod.grace_s if stays else _get_effective_grace_s(view, view.moment, node, pod)
+    if grace_s < pod.grace_s:
         requested, available = format_duration(pod.grace_s), format_duration(grace_s)
         message = f"its grace period is {requested}, but the drain deadline leaves {available}"
         yield RiskKind.CUT_OFF, message

@@ -15,6 +15,7 @@ from typing import Any
 import msgspec
 from msgspec.structs import replace
 
+from unmoor.analysis.plan import partial_drains
 from unmoor.engine import node_classes
 from unmoor.engine.kube_scheduler.cache import SchedulerPodCache
 from unmoor.engine.node_classes import ResolvedNodeClass
@@ -236,21 +237,18 @@ class Projection(View):
         )
         launched = {new.name: self._launch(new, purpose) for new in command.replacements}
         serving = ServingPods(self, self.moment)
-        evicted = (pod for ref in command.nodes for pod in self.pods_on(ref.name))
+        displaced = [p for pods in partial_drains.list_pods(self, command).values() for p in pods]
+        evicted = (*displaced, *(pod for ref in command.nodes for pod in self.pods_on(ref.name)))
         failing = {pod.key for pod in evicted if not self._starts_elsewhere(pod, serving)}
+        targets = {
+            key: launched[to].name if to in launched else to
+            for key, to in command.plan.placements.items()
+        }
+        for pod in displaced:
+            self._evict(pod, targets.get(pod.key), failing)
         for ref in command.nodes:
             for pod in self.pods_on(ref.name):
-                if (to := command.plan.placements.get(pod.key)) is None:
-                    waits_for_volume = not pod.is_unmanaged and local_volumes.list_for_pod(
-                        self, pod
-                    )
-                    self._delete_pod(pod)
-                    if waits_for_volume:  # Its replacement waits for the volume, and is not ready.
-                        self._move(replace(pod, status=PodStatus(phase="Pending")), "")
-                else:
-                    self._count_job_failure(pod)
-                    replacement = self._predict_status(predict_replacement(self, pod), failing)
-                    self._move(replacement, launched[to].name if to in launched else to)
+                self._evict(pod, targets.get(pod.key), failing)
             for attachment in self.attachments_on(ref.name):
                 self.drop(attachment)
             self._drop(kinds.NODES.kind, ("", ref.name))
@@ -266,6 +264,17 @@ class Projection(View):
             disruption = replace(disruption, spec=replace(disruption.spec, replacements=renamed))
         self._mark_succeeded(disruption)
         return launched
+
+    def _evict(self, pod: Pod, to: str | None, failing: Container[Key]) -> None:
+        """Move a pod to the node ``to``, or delete it if it has no placement."""
+        if to is None:
+            waits_for_volume = not pod.is_unmanaged and local_volumes.list_for_pod(self, pod)
+            self._delete_pod(pod)
+            if waits_for_volume:  # Its replacement waits for the volume, and is not ready.
+                self._move(replace(pod, status=PodStatus(phase="Pending")), "")
+        else:
+            self._count_job_failure(pod)
+            self._move(self._predict_status(predict_replacement(self, pod), failing), to)
 
     def _starts_elsewhere(self, pod: Pod, serving: ServingPods) -> bool:
         """Return whether the pod's successor becomes ready. A move cures only a node's fault."""

@@ -59,6 +59,15 @@ class PlanMove(ReportStruct):
     memory: int | None = None
 
 
+class PlanPartialDrain(ReportStruct):
+    """A node that stays, and the pods that leave it to make room for those in roomFor."""
+
+    node: str
+    node_ref: DisruptedNode
+    pods: tuple[str, ...]
+    room_for: tuple[str, ...]
+
+
 class PlanBinding(ReportStruct):
     """A pending pod and the node that it fits on."""
 
@@ -172,6 +181,9 @@ class PlanCommand(ReportStruct):
 
     With isRepack, the replacements are sized for pods that are evicted in that order.
 
+    nodes lists only the nodes that are removed. The nodes in partialDrains stay. Their listed pods
+    are evicted first, and come first in moves.
+
     With commitments, savings are those on the bill, and listSavingPerHour is that at list prices.
 
     stage is set in a rollout: canary or wave. A canary that launches a node is followed by a wait
@@ -201,6 +213,7 @@ class PlanCommand(ReportStruct):
     bake_seconds: int | msgspec.UnsetType = msgspec.UNSET
     is_repack: bool = False
     list_saving_per_hour: float | msgspec.UnsetType = msgspec.UNSET
+    partial_drains: tuple[PlanPartialDrain, ...] | msgspec.UnsetType = msgspec.UNSET
 
 
 class PlanCommitments(ReportStruct):

@@ -81,6 +81,7 @@ class DisruptionRules:
         nodes = self._cluster.nodes.values()
         shifted = {n.name: n for n in nodes if any(t["key"] == ZONAL_SHIFT for t in n.taints)}
         used = {*command["nodes"], *(move["to"] for move in command["moves"])}
+        used.update(partial["node"] for partial in command.get("partialDrains", ()))
         yield from (("zonal-shift", name) for name in sorted(used & shifted.keys()))
         zones = {node.labels.get(ZONE) for node in shifted.values()}
         launched = (new["name"] for new in command["replacements"] if new["zone"] in zones)

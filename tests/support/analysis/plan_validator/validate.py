@@ -6,6 +6,7 @@ from collections.abc import Container, Iterable
 from datetime import datetime, timedelta
 from typing import NamedTuple
 
+from tests.support.analysis.plan_validator import partial_drains
 from tests.support.analysis.plan_validator.bill import Bill
 from tests.support.analysis.plan_validator.cluster import DumpedCluster
 from tests.support.analysis.plan_validator.disruption_rules import DisruptionRules, Violations
@@ -97,6 +98,9 @@ def _check_command(
     removed = [cluster.nodes[name] for name in names if name in cluster.nodes]
     node_pods = (pod for node in removed for pod in node.pods.values())
     evicted = [pod for pod in node_pods if not (pod.is_fixed or pod.is_terminating)]
+    staying, displaced = partial_drains.find_nodes_and_pods(cluster, command)
+    yield from partial_drains.check(cluster, command)
+    evicted = [*displaced, *evicted]
     if method == "termination":
         running = {node.name for node in removed if cluster.is_being_removed(node)}
         expired = {node.name for node in removed if cluster.has_expired(node, now)}
@@ -104,10 +108,10 @@ def _check_command(
         yield from (("not-deleted", name) for name in names if name not in deleted)
         rules.recover_pdbs([node for node in removed if node.name in running], started_at)
     else:
-        for node in removed:
+        for node in (*removed, *staying):
             yield from rules.check_protections(command, node, now)
         yield from rules.check_zonal_shift(command)
-        yield from rules.check_node_budgets(method, removed, now)
+        yield from rules.check_node_budgets(method, [*removed, *staying], now)
     if method == "emptiness" and evicted:
         yield "not-empty", evicted[0].key
     yield from rules.check_pdbs(command, evicted)
@@ -156,6 +160,8 @@ def _check_moves(
     cluster: DumpedCluster, command: JSON, removed: list[Node], evicted: list[Pod]
 ) -> Violations:
     unmoved = {(pod.key, pod.node.name): pod for pod in evicted if pod.node}
+    for evicted_pod in evicted:
+        cluster.bind(evicted_pod, None)
     for removed_node in removed:
         cluster.remove(removed_node)
     reserved = [cluster.pods[entry["pod"]] for entry in command["reserved"]]
