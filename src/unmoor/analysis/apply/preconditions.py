@@ -232,6 +232,7 @@ def _check_drain(
         command.plan,
         spec.is_cost_driven,
         is_repack=command.is_repack,
+        partial_drains=command.partial_drains,
         is_forced=is_forced,
     )
     ctx = unknown_types.for_replacements(ctx, node_names, command.replacements)

@@ -14,6 +14,11 @@ def describe_horizon(ctx: DisruptionContext, candidate: Candidate) -> str:
     pool = candidate.node_pool
     if not (candidate.pods and ctx.simulation and objective.applies_to(ctx.view, pool)):
         return ""
+    if objective.has_min_horizon(ctx.view, pool):
+        return (
+            f"a saving must repay its evictions within {format_hours(horizon.MIN_H)}, because "
+            f"{pool.display_name} has the consolidationPolicy Balanced"
+        )
     found = ctx.get_cached(horizon.HorizonEstimator).estimate(candidate.node.name, pool.name)
     return (
         f"a saving is expected to last {format_hours(found.hours)}: "

@@ -103,6 +103,7 @@ class PlacementPredictor:
             variants=variants,
             usage=self._usage,
             is_repack=command.is_repack,
+            partial_drains=command.partial_drains,
         )
         prediction = predict_drain(ctx, request)
         self.unschedulable, self.evict_first = prediction.unschedulable, prediction.evict_first

@@ -26,6 +26,7 @@ from unmoor.policy.disruption.health import pool_breaker, rollout
 from unmoor.policy.disruption.health.workload_recovery import LostReplicas, get_timeout_s
 from unmoor.policy.disruption.holds import repair_holds
 from unmoor.policy.disruption.schedules import domains, pace
+from unmoor.policy.disruption.workloads import movable_pods
 from unmoor.policy.disruption.worth.cooldown import get_workload_cooldown_s
 from unmoor.policy.termination import surge_fallback
 from unmoor.policy.verdict import Method, Reason, Verdict
@@ -127,4 +128,4 @@ def _is_still_needed(view: View, command: Disruption, moment: Moment) -> bool:
     if command.all_moved and not command.failed_validation:
         cooldown_s = get_workload_cooldown_s(settings)
         within_s = max(within_s, cooldown_s, get_timeout_s(view, command.moved))
-    return moment.is_recent(finished_at, within_s)
+    return moment.is_recent(finished_at, within_s) or movable_pods.causes_backoff(command, moment)

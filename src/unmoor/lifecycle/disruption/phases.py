@@ -323,7 +323,12 @@ def _start_deleting(
     method_spec = get_method_spec(command)
     is_cost_driven = method_spec is not None and method_spec.is_cost_driven
     ctx, node_names = _build_context(view, command, memory, moment), [node.name for node in nodes]
-    request = Drain(node_names, is_cost_driven=is_cost_driven, is_repack=command.is_repack)
+    request = Drain(
+        node_names,
+        is_cost_driven=is_cost_driven,
+        is_repack=command.is_repack,
+        partial_drains=command.spec.partial_drains,
+    )
     prediction = predict_drain(ctx, request)
     return Transitioning(DisruptionPhase.DELETING, prediction.evict_first)
 

@@ -24,7 +24,8 @@ from unmoor.policy.verdict import Ends, Reason
 
 def check(ctx: DisruptionContext, removal: Removal) -> RemovalRejection | None:
     """Reject a removal that would return pods from current nodes to drifted ones."""
-    current = [c for c in removal.nodes if c.pods and not c.node_claim.has(CLAIM_DRIFTED)]
+    drained = (*removal.nodes, *removal.partly_drained)
+    current = [c for c in drained if c.pods and not c.node_claim.has(CLAIM_DRIFTED)]
     pools = {candidate.node_pool.name: candidate.node_pool for candidate in current}
     drifted = {node.name: node for pool in pools.values() for node in _list_drifted(ctx, pool)}
     for name in sorted(drifted.keys() & set(removal.plan.placements.values())):
@@ -47,6 +48,7 @@ def check(ctx: DisruptionContext, removal: Removal) -> RemovalRejection | None:
         f"when that is replaced; see unmoor explain node/{target.name}"
     )
     sources = frozenset(source for source, _, _ in returns)
+    sources -= {candidate.node.name for candidate in removal.partly_drained}
     return RemovalRejection(Reason.DRIFTED_TARGET, message, nodes=sources)
 
 

@@ -13,8 +13,9 @@ from msgspec.structs import replace
 
 from unmoor.engine.results import NewNodeClaim
 from unmoor.model.core.meta import Key
+from unmoor.model.core.pod import Pod
 from unmoor.model.formatting import format_names
-from unmoor.policy.consolidation import drifted_targets, repack
+from unmoor.policy.consolidation import drifted_targets, partial_drains, repack
 from unmoor.policy.consolidation.fit import simulate_fit
 from unmoor.policy.consolidation.target import find_soon_deleted
 from unmoor.policy.disruption.context import DisruptionContext
@@ -54,6 +55,8 @@ class NodeSet(msgspec.Struct, frozen=True):
     """
     is_repack: bool = False
     """Whether those are the replacements of a repack, on which the pods must fit when spread."""
+    moved_first: Sequence[Pod] = ()
+    """The pods that have yet to leave the partly drained nodes of that repack."""
     may_repeat_type: bool = False
     """Whether the replacement may have the type of one of the nodes, because it would not be
     enough to keep that node.
@@ -119,7 +122,11 @@ def _evaluate_ordinary(ctx: DisruptionContext, node_set: NodeSet) -> Removal | R
     ctx.work.charge_placements(node_set.pod_count)
     # A deletion may use no NodeClaim, and a replacement only one.
     fit = simulate_fit(
-        simulation, node_set.names, int(node_set.may_launch), is_repack=node_set.is_repack
+        simulation,
+        node_set.names,
+        int(node_set.may_launch),
+        is_repack=node_set.is_repack,
+        moved_first=node_set.moved_first,
     )
     packed, surplus = fit.plan, fit.surplus_pods
     if node_set.is_chosen and (stranded := fit.stranded_buffers):
@@ -173,7 +180,13 @@ def check_drain(ctx: DisruptionContext, removal: Removal) -> RemovalRejection | 
     ):
         return rejection
     node_names = [candidate.node.name for candidate in removal.nodes]
-    drain = Drain(node_names, removal.plan, is_cost_driven=True, is_repack=removal.is_repack)
+    drain = Drain(
+        node_names,
+        removal.plan,
+        is_cost_driven=True,
+        is_repack=removal.is_repack,
+        partial_drains=partial_drains.to_records(removal),
+    )
     prediction = predict_drain(ctx, drain)
     if (rejection := prediction.rejection) is None:
         return None
@@ -236,4 +249,5 @@ def get_worth(ctx: DisruptionContext, removal: Removal) -> float:
         return saving - MIN_WORTH_USD if removal.is_replacement else saving
     objective = ctx.get_cached(Objective)
     worth = objective.get_worth(nodes, price, price - saving, is_repack=removal.is_repack)
+    worth -= objective.get_room_cost(removal.partly_drained)
     return worth * availability.get_worth_factor(ctx, removal)

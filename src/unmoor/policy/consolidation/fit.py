@@ -11,9 +11,11 @@ from typing import NamedTuple
 
 from unmoor.engine.results import SchedulingResult
 from unmoor.model.core.meta import Key
+from unmoor.model.core.pod import Pod
 from unmoor.policy.disruption.capacity.buffer_placement import list_stranded_buffers
 from unmoor.policy.disruption.capacity.simulation import SchedulingSimulation
 from unmoor.policy.rescheduling.eviction_order import order_workloads
+from unmoor.policy.rescheduling.making_room import RoomSimulation
 
 EVICTION_ORDERS = 3
 
@@ -46,16 +48,19 @@ def simulate_fit(
     launches: int = 0,
     *,
     is_repack: bool = False,
+    moved_first: Sequence[Pod] = (),
 ) -> Fit:
     """Bin pack the pods of these nodes, or for a repack spread them in the order of its evictions.
 
     Equal pods are evicted in no fixed order, so one that fails by chance is not held against them.
+    ``moved_first`` are the pods that a repack evicts from partly drained nodes.
     """
     if not is_repack:
         return Fit(simulation.simulate_removal(node_names), launches)
     first = order_workloads(simulation, node_names)
+    room = RoomSimulation(simulation, node_names, moved_first)
     for seed in range(1, EVICTION_ORDERS):
-        fit = Fit(simulation.simulate_ordered_removal(node_names, first, seed), launches)
+        fit = Fit(room.run(first, seed), launches)
         if fit.holds:
             return fit
-    return Fit(simulation.simulate_ordered_removal(node_names, first), launches)
+    return Fit(room.run(first), launches)

@@ -7,7 +7,7 @@ are added until every pod fits in each of several eviction orders, and surplus o
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Sequence
 from functools import partial
 from math import ceil, inf
 from operator import attrgetter
@@ -19,7 +19,7 @@ from unmoor.engine.cluster_state import StateNode
 from unmoor.engine.results import NewNodeClaim, SchedulingResult
 from unmoor.model import resources
 from unmoor.model.core.meta import Key
-from unmoor.model.formatting import format_usd_per_h
+from unmoor.model.formatting import format_names, format_usd_per_h
 from unmoor.model.kinds import PODS
 from unmoor.policy.consolidation import repack_types
 from unmoor.policy.consolidation.fit import EVICTION_ORDERS, Fit, simulate_fit
@@ -39,8 +39,10 @@ from unmoor.policy.disruption.worth.removal import (
     Removal,
     check_limits_and_balance,
     get_billed_price,
+    reject_unschedulable,
 )
 from unmoor.policy.rescheduling.eviction_order import order_workloads
+from unmoor.policy.rescheduling.making_room import RoomSimulation
 from unmoor.policy.rescheduling.prediction import build_expected_node, get_expected_name
 from unmoor.policy.verdict import Reason
 
@@ -50,18 +52,23 @@ HEADROOM = 0.01
 """The share of a replacement's CPU and memory that the plan leaves free."""
 
 
-def check_allowed(ctx: DisruptionContext, nodes: Sequence[Candidate]) -> RemovalRejection | None:
-    """Return why the rules forbid a repack of these nodes."""
+def check_allowed(
+    ctx: DisruptionContext, nodes: Sequence[Candidate], *, is_deletion: bool = False
+) -> RemovalRejection | None:
+    """Return why the rules forbid a repack of these nodes. A deletion launches nothing."""
     for candidate in nodes:
         if not objective.allows_repack(ctx.view, candidate.node_pool):
             return _reject(f"unmoor.repack is off for {candidate.node_pool.display_name}")
-        if cooldown.is_spot(candidate) and not ctx.view.settings.allows_spot_to_spot:
+        if cooldown.is_spot(candidate) and not (
+            is_deletion or ctx.view.settings.allows_spot_to_spot
+        ):
             return _reject(
                 f"node {candidate.node.name} is a spot node, and unmoor.spotToSpot is off"
             )
-    for rejection in cooldown.get_instance_type_cooldowns(ctx, nodes).values():
-        return rejection
-    return cooldown.check_workload_cooldown(ctx, nodes, is_deletion=False)
+    if not is_deletion:
+        for rejection in cooldown.get_instance_type_cooldowns(ctx, nodes).values():
+            return rejection
+    return cooldown.check_workload_cooldown(ctx, nodes, is_deletion=is_deletion)
 
 
 class Draft(NamedTuple):
@@ -78,21 +85,27 @@ class Repack:
     """Finds replacements for some nodes, whose pods do not move to the ``closed`` ones."""
 
     def __init__(
-        self, ctx: DisruptionContext, nodes: Sequence[Candidate], closed: frozenset[str]
+        self,
+        ctx: DisruptionContext,
+        nodes: Sequence[Candidate],
+        closed: frozenset[str],
+        partly_drained: Sequence[Candidate] = (),
     ) -> None:
-        self._ctx, self._nodes = ctx, nodes
+        self._ctx, self._nodes, self._partly_drained = ctx, nodes, tuple(partly_drained)
+        self._moved_first = [pod for candidate in partly_drained for pod in candidate.pods]
         self._simulation = ctx.get_simulation(closed)
         self._names = [candidate.node.name for candidate in nodes]
         self._order = order_workloads(self._simulation, self._names)
         self._price = get_billed_price(ctx, nodes) or 0.0
         self._objective = ctx.get_cached(objective.Objective)
         self._get_max_price = partial(self._objective.get_max_repack_price, nodes, self._price)
+        self._max_price = self._get_max_price(self._objective.get_room_cost(partly_drained))
         self._availability = Availability(ctx, self._names)
 
     def draft(self, ordinary: NewNodeClaim | None, worth_to_beat: float) -> Draft | None:
         """Return a draft, unless it costs too much or ``ordinary`` can launch the same."""
         base = self._simulation
-        plan = self._simulate(base)
+        plan = self._simulate(RoomSimulation(base, self._names, self._moved_first))
         node_claims = repack_types.add_pinned(base, (), plan.node_claims, self._availability)
         if not (node_claims and plan.is_feasible) or (
             ordinary and _includes(ordinary, node_claims)
@@ -115,7 +128,8 @@ class Repack:
             simulation = base.with_nodes((*base.state.nodes, *expected))
             if (plan := self._spread(simulation)).fits_existing_nodes:
                 plan = self._trim(simulation, node_claims, plan)
-                return self._build_removal(node_claims, expected, plan)
+                result = self._build_removal(node_claims, expected, plan)
+                return _filter_replacement(result)
             if not plan.is_feasible:
                 break
             # Spreading puts other pods on an added NodeClaim too, so more is added than is missing.
@@ -128,28 +142,33 @@ class Repack:
 
     def plan_with(self, node_claims: Sequence[NewNodeClaim]) -> Removal | None:
         """Return the repack with at most these replacements, if they are enough."""
+        return _filter_replacement(self.evaluate(node_claims))
+
+    def evaluate(self, node_claims: Sequence[NewNodeClaim]) -> Removal | RemovalRejection:
+        """Return the repack with those of these replacements that get pods, which may be none."""
         base = self._simulation
         expected = [_with_headroom(build_expected_node(base, m)) for m in node_claims]
-        plan = self._spread(base.with_nodes((*base.state.nodes, *expected)))
-        if not plan.fits_existing_nodes:
-            return None
-        return self._build_removal(node_claims, expected, plan)
+        plan = self._spread(base.with_nodes((*base.state.nodes, *expected)) if expected else base)
+        if plan.fits_existing_nodes:
+            return self._build_removal(node_claims, expected, plan)
+        if buffers := Fit(plan, 0).stranded_buffers:
+            return buffer_room.reject(buffers)
+        return reject_unschedulable(format_names([*map("/".join, list_stranded_pods(plan))]))
 
-    def _simulate(
-        self, simulation: SchedulingSimulation, seed: int = 0, unused: Iterable[NewNodeClaim] = ()
-    ) -> SchedulingResult:
-        self._ctx.work.charge_placements(sum(len(candidate.pods) for candidate in self._nodes))
-        removed = [*self._names, *map(get_expected_name, unused)]
-        return simulation.simulate_ordered_removal(removed, self._order, seed)
+    def _simulate(self, room: RoomSimulation, seed: int = 0) -> SchedulingResult:
+        self._ctx.work.charge_placements(len(room.pods) + sum(len(c.pods) for c in self._nodes))
+        return room.run(self._order, seed)
 
     def _spread(
         self, simulation: SchedulingSimulation, unused: Sequence[NewNodeClaim] = ()
     ) -> SchedulingResult:
         """Return the result of the first eviction order that leaves pods over, or of order 0."""
+        removed = [*self._names, *map(get_expected_name, unused)]
+        room = RoomSimulation(simulation, removed, self._moved_first)
         for seed in range(1, EVICTION_ORDERS):
-            if not (plan := self._simulate(simulation, seed, unused)).fits_existing_nodes:
+            if not (plan := self._simulate(room, seed)).fits_existing_nodes:
                 return plan
-        return self._simulate(simulation, 0, unused)
+        return self._simulate(room)
 
     def _trim(
         self,
@@ -180,7 +199,7 @@ class Repack:
         node_claims: Sequence[NewNodeClaim],
         expected: Sequence[StateNode],
         plan: SchedulingResult,
-    ) -> Removal | None:
+    ) -> Removal | RemovalRejection:
         simulation, pods = self._simulation, self._ctx.view.all(PODS)
         used = []
         for node_claim, node in zip(
@@ -191,27 +210,49 @@ class Repack:
             if requests:
                 total = resources.total((node.daemon_reserved, *requests))
                 used.append(replace(node_claim, requests=total))
-        selector = repack_types.TypeSelector(self._ctx, self._nodes)
-        if not used or (listed := selector.select(used, self._get_max_price())) is None:
-            return None
+        if sum(node_claim.price_usd_per_h or 0.0 for node_claim in used) > self._max_price:
+            message = f"the saving would not repay the evictions ({objective.SETTING})"
+            return RemovalRejection(Reason.LOW_SAVINGS_OR_COOLDOWN, message)
+        if (listed := self._select_types(used) if used else used) is None:
+            message = "no cheaper instance types satisfy the limits, minValues and the spot rule"
+            return RemovalRejection(Reason.NOT_CHEAPER, message)
         plan = _assign_pods(plan, listed)
-        saving = self._price - (plan.price_usd_per_h or inf)
-        removal = Removal(tuple(self._nodes), plan, self._price, saving, is_repack=True)
-        return None if check_limits_and_balance(self._ctx, removal) else removal
+        saving = self._price - ((plan.price_usd_per_h or inf) if listed else 0.0)
+        removal = Removal(
+            tuple(self._nodes),
+            plan,
+            self._price,
+            saving,
+            is_repack=True,
+            partly_drained=self._partly_drained,
+        )
+        return check_limits_and_balance(self._ctx, removal) or removal
+
+    def _select_types(self, node_claims: Sequence[NewNodeClaim]) -> list[NewNodeClaim] | None:
+        selector = repack_types.TypeSelector(self._ctx, self._nodes, self._moved_first)
+        return selector.select(node_claims, self._max_price)
+
+
+def _filter_replacement(result: Removal | RemovalRejection) -> Removal | None:
+    return result if isinstance(result, Removal) and result.is_replacement else None
 
 
 def check_planned(
-    ctx: DisruptionContext, nodes: Sequence[Candidate], node_claims: Sequence[NewNodeClaim]
+    ctx: DisruptionContext,
+    nodes: Sequence[Candidate],
+    node_claims: Sequence[NewNodeClaim],
+    partly_drained: Sequence[Candidate] = (),
 ) -> Removal | RemovalRejection:
     """Return the repack with these replacements, if it still works whatever they launch as."""
     simulation = ctx.required_simulation
-    if rejection := check_allowed(ctx, nodes) or pool_limits.check_min_size(
-        ctx, nodes, node_claims
-    ):
+    moved_first = [pod for candidate in partly_drained for pod in candidate.pods]
+    if rejection := check_allowed(ctx, nodes, is_deletion=not node_claims):
+        return rejection
+    if rejection := pool_limits.check_min_size(ctx, nodes, node_claims):
         return rejection
     if rejection := estimated_prices.check_replacement(ctx, nodes, node_claims):
         return rejection
-    selector = repack_types.TypeSelector(ctx, nodes)
+    selector = repack_types.TypeSelector(ctx, nodes, moved_first)
     for node_claim in node_claims:
         suitable = selector.list_substitutes(node_claim)
         for name in (name for name in node_claim.instance_types or ("",) if name not in suitable):
@@ -222,17 +263,28 @@ def check_planned(
         get_billed_price(ctx, nodes),
         repack_types.get_worst_price(simulation, node_claims),
     )
-    if price is None or worst >= price * (1 - objective.get_min_savings_ratio(ctx.view, nodes)):
+    if not (node_claims or price):
+        return _reject("removing its nodes is no longer known to save anything")
+    min_ratio = objective.get_min_savings_ratio(ctx.view, nodes) if node_claims else 0.0
+    if price is None or worst >= price * (1 - min_ratio):
         return _reject(
             f"its replacements may now cost {format_usd_per_h(worst)}, which saves too little of "
             f"the {format_usd_per_h(price)} that its nodes cost"
         )
     expected = (build_expected_node(simulation, node_claim) for node_claim in node_claims)
     launched = simulation.with_nodes((*simulation.state.nodes, *expected))
-    fit = simulate_fit(launched, [candidate.node.name for candidate in nodes], is_repack=True)
+    node_names = [candidate.node.name for candidate in nodes]
+    fit = simulate_fit(launched, node_names, is_repack=True, moved_first=moved_first)
     rejection = pool_limits.check_launch_limits(ctx, nodes, node_claims) or _explain_misfit(fit)
     plan = _assign_pods(fit.plan, node_claims)
-    return rejection or Removal(tuple(nodes), plan, price, price - worst, is_repack=True)
+    return rejection or Removal(
+        tuple(nodes),
+        plan,
+        price,
+        price - worst,
+        is_repack=True,
+        partly_drained=tuple(partly_drained),
+    )
 
 
 def _explain_misfit(fit: Fit) -> RemovalRejection | None:

@@ -145,10 +145,12 @@ def list_substitutes(
 class TypeSelector:
     """Lists the instance types of the replacements for some nodes."""
 
-    def __init__(self, ctx: DisruptionContext, nodes: Sequence[Candidate]) -> None:
+    def __init__(
+        self, ctx: DisruptionContext, nodes: Sequence[Candidate], moved_first: Iterable[Pod] = ()
+    ) -> None:
         self._ctx, self._simulation, self._nodes = ctx, ctx.required_simulation, nodes
         self._replaces_spot = any(map(cooldown.is_spot, nodes))
-        self._label_keys = get_label_keys(ctx, (pod for c in nodes for pod in c.pods))
+        self._label_keys = get_label_keys(ctx, chain(moved_first, *(c.pods for c in nodes)))
 
     def list_substitutes(self, node_claim: NewNodeClaim) -> list[str]:
         return list_substitutes(self._ctx, node_claim, self._label_keys)

@@ -9,6 +9,7 @@ from unmoor.engine.results import NewNodeClaim
 from unmoor.model.disruption import Disruption, DisruptionPhase, ReplacementSpec
 from unmoor.model.formatting import format_usd_per_h, pluralize
 from unmoor.model.requirement import RequirementError, Requirements
+from unmoor.policy.consolidation import partial_drains, repack
 from unmoor.policy.consolidation.evaluation import NodeSet, evaluate
 from unmoor.policy.consolidation.node_sets import has_fixed_order
 from unmoor.policy.consolidation.verdicts import to_event_verdict
@@ -17,6 +18,7 @@ from unmoor.policy.disruption.types import Candidate, RemovalRejection
 from unmoor.policy.disruption.worth import committed_capacity, estimated_prices
 from unmoor.policy.disruption.worth.removal import Removal, get_total_price
 from unmoor.policy.provisioning import reservations
+from unmoor.policy.rescheduling.making_room import list_remaining
 from unmoor.policy.verdict import Reason, Verdict
 
 NOT_STARTED = frozenset({DisruptionPhase.PENDING, DisruptionPhase.OBSERVED})
@@ -24,13 +26,36 @@ NOT_STARTED = frozenset({DisruptionPhase.PENDING, DisruptionPhase.OBSERVED})
 
 
 def check_repack(ctx: DisruptionContext, command: Disruption, nodes: Sequence[Candidate]) -> str:
-    """Return why the replacements of a repack must not be launched, or ""."""
+    """Return why a repack must not begin, or ""."""
     try:
         replacements = [_to_node_claim(spec) for spec in command.replacements]
     except RequirementError as error:
         return f"a replacement has invalid requirements: {error}"
-    result = evaluate(ctx, NodeSet(nodes, may_launch=False), replacements)
+    partly_drained = partial_drains.to_candidates(ctx.view, command.spec.partial_drains)
+    result = _check_room_needed(ctx, command, nodes) or repack.check_planned(
+        ctx, nodes, replacements, partly_drained
+    )
     return "" if isinstance(result, Removal) else result.message
+
+
+def _check_room_needed(
+    ctx: DisruptionContext, command: Disruption, nodes: Sequence[Candidate]
+) -> RemovalRejection | None:
+    """Reject a command that would make room for pods that are gone, or whose node is excluded.
+
+    Once a listed pod has left, a cancellation could waste its eviction.
+    """
+    records = command.spec.partial_drains
+    running = sum(not pod.is_deleting for pod in list_remaining(ctx.view, records))
+    if not records or running < sum(len(record.pods) for record in records):
+        return None
+    moving = {"/".join(pod.key) for c in nodes for pod in c.pods if not pod.is_deleting}
+    idle = [r.node.name for r in records if r.room_for and moving.isdisjoint(r.room_for)]
+    # Launched replacements are given up only if no partial drain has a purpose any more.
+    if idle and (command.phase in NOT_STARTED or len(idle) == len(records)):
+        message = f"the pods for which it would make room on node {idle[0]} no longer have to move"
+        return RemovalRejection(Reason.VALIDATION_FAILED, message)
+    return None
 
 
 def _to_node_claim(spec: ReplacementSpec) -> NewNodeClaim:
@@ -52,6 +77,9 @@ def validate(
         return None
     if command.phase not in NOT_STARTED:
         return _validate_launched(ctx, command, nodes)
+    if command.spec.partial_drains or (command.is_repack and not command.spec.replacements):
+        failure = RemovalRejection(Reason.VALIDATION_FAILED, check_repack(ctx, command, nodes))
+        return to_event_verdict(nodes[0], failure) if failure.message else None
     node_set = NodeSet(
         nodes,
         may_launch=bool(command.spec.replacements),
@@ -80,9 +108,14 @@ def _validate_launched(
     ctx: DisruptionContext, command: Disruption, nodes: Sequence[Candidate]
 ) -> Verdict | None:
     node_set = NodeSet(
-        nodes, may_launch=False, is_chosen=True, is_launched=True, is_repack=command.is_repack
+        nodes,
+        may_launch=False,
+        is_chosen=True,
+        is_launched=True,
+        is_repack=command.is_repack,
+        moved_first=list_remaining(ctx.view, command.spec.partial_drains),
     )
-    result = evaluate(ctx, node_set)
+    result = _check_room_needed(ctx, command, nodes) or evaluate(ctx, node_set)
     if not (isinstance(result, Removal) or command.is_repack):
         # Greedy packing may miss the original solution now that the replacement is an existing
         # node, so retry with the placements that the command recorded.

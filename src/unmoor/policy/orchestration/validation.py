@@ -35,6 +35,7 @@ from unmoor.policy.disruption.worth import buffer_room, cooldown
 from unmoor.policy.methods import rolling_replacement, unknown_types
 from unmoor.policy.methods.registry import get_method, get_method_spec
 from unmoor.policy.provisioning import buffers, reservations
+from unmoor.policy.rescheduling.making_room import list_remaining
 from unmoor.policy.rescheduling.prediction import HELD_NODE, Drain, predict_drain
 from unmoor.policy.termination import drain, forced_drain
 from unmoor.policy.verdict import Reason, Verdict
@@ -68,7 +69,13 @@ def _count_launches(command: Disruption) -> int:
 
 def _simulate(ctx: DisruptionContext, command: Disruption, node_names: Sequence[str]) -> Fit:
     launches = _count_launches(command)
-    return simulate_fit(ctx.required_simulation, node_names, launches, is_repack=command.is_repack)
+    return simulate_fit(
+        ctx.required_simulation,
+        node_names,
+        launches,
+        is_repack=command.is_repack,
+        moved_first=list_remaining(ctx.view, command.spec.partial_drains),
+    )
 
 
 def validate_command(
@@ -163,7 +170,12 @@ def _validate_fit(ctx: DisruptionContext, command: Disruption, nodes: Sequence[C
 
 def _check_deadlock(ctx: DisruptionContext, command: Disruption, node_names: Sequence[str]) -> str:
     method, outcome = command.spec.method, _simulate(ctx, command, node_names).plan
-    request = Drain(node_names, replace(outcome, node_claims=()), is_repack=command.is_repack)
+    request = Drain(
+        node_names,
+        replace(outcome, node_claims=()),
+        is_repack=command.is_repack,
+        partial_drains=command.spec.partial_drains,
+    )
     if (deadlock := predict_drain(ctx, request).deadlock) is None:
         return ""
     held = [deadlock.evidence[HELD_NODE]]

@@ -9,6 +9,7 @@ with the scheduler's scores alone. Evicting pod by pod would be too slow.
 
 ``prediction`` is the entry point for the checks before a drain:
 
+- ``making_room`` first moves the pods of partly drained nodes.
 - ``drain_simulation`` places the pods by their scores, and improves the order.
 - ``unschedulable_check`` and ``device_contention`` find the pods that would still stay Pending.
 - ``deadlock_check`` finds a drain that could not finish. It runs even without

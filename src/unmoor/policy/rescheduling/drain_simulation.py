@@ -37,7 +37,7 @@ from unmoor.model.core import taint
 from unmoor.model.core.meta import Key
 from unmoor.model.core.node import Node
 from unmoor.model.core.pod import Pod
-from unmoor.model.disruption import EvictionPriority
+from unmoor.model.disruption import EvictionPriority, PartialDrain
 from unmoor.model.label_aliases import add_aliases
 from unmoor.model.state.snapshot import View
 from unmoor.policy.disruption.capacity.simulation import SchedulingSimulation
@@ -225,6 +225,8 @@ class Drain(msgspec.Struct, frozen=True):
     """The owners to evict first, unless another order is better. ``predict_drain`` sets them."""
     is_forced: bool = False
     """The drain ends at a deadline, so a deadlock only delays it."""
+    partial_drains: Sequence[PartialDrain] = ()
+    """Those of their pods that have not left yet move before all others."""
 
 
 class DrainSimulation:
@@ -265,6 +267,25 @@ class DrainSimulation:
             result = self._bind(waves, is_reversed=is_reversed, is_strict=is_strict)
             known = self._runs[key] = nodes, result
         return cast("SimulationResult", known[1])
+
+    def bind_pending(self, pods: Iterable[Pod]) -> SchedulingResult:
+        """Bind pods that are on no node, before any pod of the drained nodes is evicted."""
+        cache = Cache.from_nodes(self.view, self._during, self._usage)
+        placements, relaxed = dict[Key, str](), dict[Key, tuple[str, ...]]()
+
+        def bind(pod: Pod) -> bool:
+            info = cache.get_pod_info(pod)
+            if not (feasible := feasible_nodes(info, cache)):
+                return False
+            best = list_best([n.name for n in feasible], score_nodes(info, feasible, cache))[0]
+            if dropped := _get_relaxed_preferences(info, cache, best):
+                relaxed[pod.key] = dropped
+            placements[pod.key] = best
+            cache.assume(best, info)
+            return True
+
+        pending = {pod.key: () for pod in bind_until_stable([*pods], bind)}
+        return SchedulingResult(placements=placements, unschedulable=pending, relaxed=relaxed)
 
     def _bind(
         self, waves: list[list[Pod]], *, is_reversed: bool, is_strict: bool

@@ -18,6 +18,7 @@ from unmoor.policy.disruption import pod_groups
 from unmoor.policy.disruption.capacity.simulation import is_reschedulable
 from unmoor.policy.disruption.context import DisruptionContext
 from unmoor.policy.disruption.health import node_health
+from unmoor.policy.disruption.selection.causes import list_stranded_pods
 from unmoor.policy.disruption.types import RemovalRejection
 from unmoor.policy.disruption.work import FILTER_COST, MAX_STEP_SHARE, PREDICTION_BUDGET, SCORE_COST
 from unmoor.policy.disruption.workloads import unready_pods
@@ -40,6 +41,7 @@ from unmoor.policy.rescheduling.drain_simulation import (
     list_bound_nodes,
 )
 from unmoor.policy.rescheduling.eviction_order import order_workloads
+from unmoor.policy.rescheduling.making_room import predict_partial_drains
 from unmoor.policy.verdict import Reason
 
 __all__ = [
@@ -84,6 +86,9 @@ class DrainPrediction:
     """
 
     def __init__(self, ctx: DisruptionContext, request: Drain) -> None:
+        self._plan, self._moved_first = request.plan, SchedulingResult()
+        if request.partial_drains and ctx.simulation is not None:
+            ctx, request, self._moved_first = predict_partial_drains(ctx, request)
         self._ctx, self._request = ctx, request
 
     @property
@@ -113,7 +118,8 @@ class DrainPrediction:
     @property
     def unschedulable(self) -> frozenset[Key]:
         """The pods that may stay Pending in the best order, even if only after an unlucky tie."""
-        return frozenset(pod.key for pod in self._order.unschedulable)
+        keys = frozenset(pod.key for pod in self._order.unschedulable)
+        return keys.union(list_stranded_pods(self._moved_first))
 
     @property
     def delays(self) -> dict[Key, str]:
@@ -136,6 +142,9 @@ class DrainPrediction:
 
         A saving is also no reason to take a workload down.
         """
+        for key in list_stranded_pods(self._moved_first):
+            message = f"pod {'/'.join(key)} would stay Pending if it were evicted to make room"
+            return RemovalRejection(Reason.PODS_UNSCHEDULABLE, message)
         if self._over_budget:
             message = "too many pods would move at once to simulate their drain"
             return RemovalRejection(Reason.PODS_UNSCHEDULABLE, message)
@@ -143,7 +152,7 @@ class DrainPrediction:
             return self._held
         if risk := self._pending_risk:
             return RemovalRejection(Reason.PODS_UNSCHEDULABLE, risk.message)
-        if message := describe_contention(self._ctx.view, self._request.plan):
+        if message := describe_contention(self._ctx.view, self._plan):
             return RemovalRejection(Reason.PODS_UNSCHEDULABLE, message)
         return self._lost_room
 
@@ -285,10 +294,11 @@ class DrainPrediction:
             keys = {pod.key for pod in result.unschedulable}
             others = ([pod for pod in wave if pod.key not in keys] for wave in result.waves)
             result = self._simulation.run([result.unschedulable, *others], is_strict=True)
-        if result.unschedulable:
+        first, binder = self._moved_first, result.binder
+        if result.unschedulable or not first.fits_existing_nodes:
             return None
-        binder = result.binder
-        return replace(self._request.plan, placements=binder.placements, relaxed=binder.relaxed)
+        placements = first.placements | binder.placements
+        return replace(self._plan, placements=placements, relaxed=first.relaxed | binder.relaxed)
 
     @cached_property
     def _moved(self) -> list[Key]:

@@ -21,6 +21,7 @@ from unmoor.engine.scheduling.instance_selection import cheapest_first, cheapest
 from unmoor.engine.scheduling.nodes import available_offerings
 from unmoor.model import resources
 from unmoor.model.core.meta import Key
+from unmoor.model.core.pod import Pod
 from unmoor.model.disruption import DisruptionPhase
 from unmoor.model.kinds import DISRUPTIONS, PODS
 from unmoor.model.names import CAPACITY_TYPE, HOSTNAME, ZONE
@@ -63,7 +64,9 @@ def check_saving(ctx: DisruptionContext, removal: Removal) -> RemovalRejection |
 
 
 def _find_concentrated(ctx: DisruptionContext, removal: Removal) -> Collection[tuple[str, str]]:
-    return Availability(ctx, (c.node.name for c in removal.nodes)).find_concentrated(removal.plan)
+    moved_first = [pod for candidate in removal.partly_drained for pod in candidate.pods]
+    availability = Availability(ctx, (c.node.name for c in removal.nodes), moved_first=moved_first)
+    return availability.find_concentrated(removal.plan)
 
 
 class _Locations:
@@ -105,17 +108,31 @@ class Availability:
     """Judges and improves the plans that remove these nodes, before those in ``next_nodes``."""
 
     def __init__(
-        self, ctx: DisruptionContext, node_names: Iterable[str], next_nodes: Iterable[str] = ()
+        self,
+        ctx: DisruptionContext,
+        node_names: Iterable[str],
+        next_nodes: Iterable[str] = (),
+        moved_first: Sequence[Pod] = (),
     ) -> None:
+        """``moved_first`` are the pods that leave partly drained nodes."""
         self._ctx, self._removed = ctx, frozenset(node_names)
         self._leaving = self._removed.union(next_nodes)
         self._locations = ctx.get_cached(_Locations)
         self.unready_zones = ctx.unready_zones
+        self._vacated: dict[str, frozenset[str]] = {}
+        """The nodes that keep no replica of a workload, if partly drained ones are among them."""
+        find_workload, keys = self._locations.find_workload, {pod.key for pod in moved_first}
+        for pod in moved_first:
+            name, others = find_workload(pod.key), ctx.view.pods_on(pod.node_name)
+            staying = (p for p in others if not (p.key in keys or p.is_deleting or p.is_terminal))
+            if all(find_workload(other.key) != name for other in staying):
+                self._vacated[name] = self._vacated.get(name, self._leaving) | {pod.node_name}
 
     def _get_remaining(self, workload: str, key: str) -> set[str]:
         """Return up to two domains in which the workload keeps a replica."""
         domains = self._locations.domains[workload, key].items()
-        return set(islice((name for name, nodes in domains if not nodes <= self._leaving), 2))
+        leaving = self._vacated.get(workload, self._leaving)
+        return set(islice((name for name, nodes in domains if not nodes <= leaving), 2))
 
     def _list_workloads(self, pods: Iterable[Key]) -> Collection[str]:
         return dict.fromkeys(filter(None, map(self._locations.find_workload, pods)))

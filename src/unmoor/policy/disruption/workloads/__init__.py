@@ -9,6 +9,7 @@ These modules supply the facts for the table of holds and for the drains:
   to a running drain.
 - ``pdb_deadlock`` finds drains that a PDB would never let finish, and ``unready_pods`` the PDBs
   that a repair may pass.
+- ``movable_pods`` finds the pods that may be evicted just to make room.
 - ``unsimulated`` finds the pods whose place the simulation cannot predict.
 
 ``schedules/max_wait.py`` ends the waits that the user did not ask for. The guide for users is

@@ -49,13 +49,22 @@ class BalanceWeight(msgspec.Struct):
         return BalanceWeight(self.price, self.disruption + node_cost * self.nodes, self.nodes)
 
 
-def check_balance(ctx: DisruptionContext, nodes: Sequence[Candidate], saving: float | None) -> str:
+def check_balance(
+    ctx: DisruptionContext,
+    nodes: Sequence[Candidate],
+    saving: float | None,
+    partly_drained: Sequence[Candidate] = (),
+) -> str:
     """Return why the saving does not justify the disruption, or "" if it does in every pool."""
-    pools = {candidate.node_pool.name: candidate.node_pool for candidate in nodes}
+    pools = {c.node_pool.name: c.node_pool for c in (*nodes, *partly_drained)}
     rules = [(name, rule) for name in sorted(pools) for rule in _list_rules(ctx, pools[name])]
     if not rules or (simulation := ctx.simulation) is None:
         return ""
     removed = _sum_weights(simulation, ((c.node, c.pods) for c in nodes))
+    for name, partial in _sum_weights(
+        simulation, ((c.node, c.pods) for c in partly_drained)
+    ).items():
+        removed.setdefault(name, BalanceWeight()).disruption += partial.disruption
     removed_price = sum(weight.price for weight in removed.values())
     totals = ctx.get_cached(_get_total_weights)
     for name, rule in rules:
@@ -92,7 +101,7 @@ def compute_balance_score(saving: float, disruption: float, total: BalanceWeight
 
 def _sum_weights(
     simulation: SchedulingSimulation, nodes: Iterable[tuple[Node, Sequence[Pod]]]
-) -> Mapping[str, BalanceWeight]:
+) -> dict[str, BalanceWeight]:
     weights: dict[str, BalanceWeight] = {}
     for node, node_pods in nodes:
         weight = weights.setdefault(node.node_pool_name, BalanceWeight())

@@ -21,13 +21,14 @@ from operator import itemgetter
 from unmoor.model.core.pod import Pod
 from unmoor.model.duration import format_hours
 from unmoor.model.formatting import format_usd_per_h, pluralize
-from unmoor.model.karpenter.node_pool import NodePool
+from unmoor.model.karpenter.node_pool import BALANCED, NodePool
 from unmoor.model.moment import HOUR
 from unmoor.model.state.snapshot import View
 from unmoor.policy.disruption.context import DisruptionContext
 from unmoor.policy.disruption.types import Candidate, RemovalRejection
+from unmoor.policy.disruption.workloads.movable_pods import is_single_replica
 from unmoor.policy.disruption.worth import cooldown, cost, restart_cost
-from unmoor.policy.disruption.worth.horizon import DEFAULT_H, HorizonEstimator
+from unmoor.policy.disruption.worth.horizon import DEFAULT_H, MIN_H, HorizonEstimator
 from unmoor.policy.verdict import Reason
 
 SETTING = "unmoor.evictionCost"
@@ -36,6 +37,8 @@ OVERLAP_H = 0.05
 """A replacement is paid for about this long before the nodes that it replaces are gone."""
 RECENT_MOVE_FACTOR = 3.0
 """Moving a pod costs this many times as much if a recent command has already moved it."""
+SINGLE_REPLICA_FACTOR = 2.0
+"""Moving a single replica costs this many times as much, since its workload is down meanwhile."""
 SECOND_MOVE_REPAYMENT_H = 2.0
 """Moving a pod again must be repaid within this time plus the time since its last move. Otherwise a
 quiet pool would move the same pods several times in a row for ever smaller savings.
@@ -58,6 +61,11 @@ def allows_repack(view: View, pool: NodePool) -> bool:
     return pool.origin.defaults.allows_repack if override is None else override
 
 
+def has_min_horizon(view: View, pool: NodePool) -> bool:
+    """Return whether the pool has asked for few evictions, and so is always treated as busy."""
+    return view.settings.partial_drains and pool.spec.disruption.consolidation_policy == BALANCED
+
+
 def get_min_savings_ratio(view: View, nodes: Sequence[Candidate]) -> float:
     if (ratio := view.settings.min_savings_ratio) is not None:
         return ratio
@@ -71,6 +79,7 @@ class Objective:
         self._ctx, self._simulation = ctx, ctx.required_simulation
         self._move_costs: dict[tuple[str, bool], float] = {}
         self._horizons: dict[str, tuple[float, float]] = {}
+        self._is_single: dict[str, bool] = {}
         self._estimator = ctx.get_cached(HorizonEstimator)
 
     @cached_property
@@ -93,8 +102,10 @@ class Objective:
         usd = usd_per_h = 0.0
         for candidate in nodes:
             if (name := candidate.node.name) not in self._horizons:
+                pool = candidate.node_pool
+                is_min = has_min_horizon(self._ctx.view, pool)
                 self._horizons[name] = (
-                    self._estimator.estimate(name, candidate.node_pool.name).hours,
+                    MIN_H if is_min else self._estimator.estimate(name, pool.name).hours,
                     self._simulation.get_price(candidate.node.metadata.labels) or 0.0,
                 )
             hours, price = self._horizons[name]
@@ -117,6 +128,21 @@ class Objective:
                 self._move_costs[key] = usd_per_move * weight + self._get_restart_cost(candidate)
         return sum(self._move_costs[candidate.node.name, is_repack] for candidate in nodes)
 
+    def get_pod_move_cost(self, candidate: Candidate, pod: Pod) -> float:
+        """Return one pod's part of what it costs a repack to move the pods of its node, in USD."""
+        ctx, hours = self._ctx, self.get_horizon_h([candidate])
+        restart_usd = restart_cost.get_cost_usd(ctx, candidate, pod) * max(hours, 1.0)
+        if (per_pod := ctx.view.settings.repack_min_saving_per_pod) is not None:
+            return per_pod * hours + restart_usd
+        if not applies_to(ctx.view, candidate.node_pool):
+            return 0.0
+        weight = self._get_weight(pod, hours, max(hours / REPACK_REPAYMENT_H, 1.0))
+        return self.usd_per_move.get(candidate.node_pool.name, 0.0) * weight + restart_usd
+
+    def get_room_cost(self, partly_drained: Sequence[Candidate]) -> float:
+        """Return the cost of moving the pods that leave these nodes to make room."""
+        return sum(self.get_pod_move_cost(c, pod) for c in partly_drained for pod in c.pods)
+
     def _get_restart_cost(self, candidate: Candidate) -> float:
         """Lost work must be repaid within an hour, or a Job's age would justify its eviction."""
         usd = sum(usd for usd, _ in restart_cost.list_costs(self._ctx, candidate))
@@ -127,7 +153,16 @@ class Objective:
         if moved_at and cooldown.get_workload_cooldown_s(self._ctx.view.settings):
             within_h = SECOND_MOVE_REPAYMENT_H + self._ctx.moment.since_s(moved_at) / HOUR
             factor = max(horizon_h / within_h, RECENT_MOVE_FACTOR if self._was_moved(pod) else 1.0)
-        return max(factor, min_factor) * max(cost.get_eviction_cost(pod), 0.0)
+        weight = max(factor, min_factor) * max(cost.get_eviction_cost(pod), 0.0)
+        return weight * self._get_replica_factor(pod)
+
+    def _get_replica_factor(self, pod: Pod) -> float:
+        view = self._ctx.view
+        if not view.settings.partial_drains or (owner := pod.metadata.controller) is None:
+            return 1.0
+        if owner.uid not in self._is_single:
+            self._is_single[owner.uid] = is_single_replica(view, pod)
+        return SINGLE_REPLICA_FACTOR if self._is_single[owner.uid] else 1.0
 
     def _was_moved(self, pod: Pod) -> bool:
         if (end := self._estimator.get_move_end(pod)) is None:

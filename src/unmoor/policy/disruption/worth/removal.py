@@ -211,7 +211,9 @@ def check_limits_and_balance(ctx: DisruptionContext, removal: Removal) -> Remova
     ):
         if violation := check(ctx, removal.nodes, removal.plan.node_claims):
             return violation
-    message = balanced.check_balance(ctx, removal.nodes, removal.saving_usd_per_h)
+    message = balanced.check_balance(
+        ctx, removal.nodes, removal.saving_usd_per_h, removal.partly_drained
+    )
     return RemovalRejection(Reason.LOW_SAVINGS_OR_COOLDOWN, message) if message else None
 
 

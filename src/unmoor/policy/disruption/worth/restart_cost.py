@@ -17,7 +17,7 @@ from unmoor.policy.disruption.workloads import pod_progress, running_work
 def list_costs(ctx: DisruptionContext, candidate: Candidate) -> list[tuple[float, Pod]]:
     """Return each pod of the node that has such a cost, with the amount."""
     work = ctx.candidate_cache.get_work_pods(candidate.node.name)
-    costs = ((_get_cost_usd(ctx, candidate, pod), pod) for pod in work if not pod.is_deleting)
+    costs = ((get_cost_usd(ctx, candidate, pod), pod) for pod in work)
     return [(usd, pod) for usd, pod in costs if usd > 0]
 
 
@@ -28,7 +28,9 @@ def describe(usd: float, pod: Pod) -> str:
     return f"pod {name} would lose work that has cost {usd:.3g} USD, so wait for it to finish"
 
 
-def _get_cost_usd(ctx: DisruptionContext, candidate: Candidate, pod: Pod) -> float:
+def get_cost_usd(ctx: DisruptionContext, candidate: Candidate, pod: Pod) -> float:
+    if pod.is_deleting:
+        return 0.0
     if (stated := running_work.get_restart_cost_usd(pod)) is not None:
         return stated
     simulation, started_at = ctx.simulation, pod.status.start_time

@@ -1,0 +1,125 @@
+"""Verifies a removal that may first evict a few pods from nodes that stay, to make room there.
+
+The search proposes the nodes, those pods and the replacements from requests and prices alone. Here
+the engine places the pods with every constraint, and the rules of a repack are applied.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Sequence
+
+from msgspec.structs import replace
+
+from unmoor.engine.results import NewNodeClaim
+from unmoor.model.core.pod import Pod
+from unmoor.model.disruption import PartialDrain
+from unmoor.model.state.snapshot import View
+from unmoor.policy.consolidation import repack
+from unmoor.policy.disruption.context import DisruptionContext
+from unmoor.policy.disruption.types import Candidate, RemovalRejection
+from unmoor.policy.disruption.workloads import pdb_deadlock
+from unmoor.policy.disruption.workloads.movable_pods import PartialDrainBackoff, find_obstacle
+from unmoor.policy.disruption.worth import cooldown, objective
+from unmoor.policy.disruption.worth.removal import Removal
+from unmoor.policy.rescheduling.making_room import list_remaining
+from unmoor.policy.verdict import Reason
+
+
+def list_movable(ctx: DisruptionContext, candidate: Candidate) -> list[Pod]:
+    """Return the node's pods that may be evicted just to make room."""
+    return [
+        pod
+        for pod in candidate.pods
+        if not (_find_rule(ctx, candidate, pod) or find_obstacle(ctx.view, pod, ctx.moment))
+    ]
+
+
+def may_make_room_for(ctx: DisruptionContext, candidate: Candidate) -> bool:
+    """Return False if a recent command with partial drains has failed to remove the node."""
+    return candidate.node.uid not in ctx.get_cached(_read_backoff).kept_uids
+
+
+def _read_backoff(ctx: DisruptionContext) -> PartialDrainBackoff:
+    return PartialDrainBackoff(ctx.view, ctx.moment)
+
+
+def _find_rule(ctx: DisruptionContext, candidate: Candidate, pod: Pod) -> str:
+    """Return the setting or the earlier command because of which the pod stays, or ""."""
+    view, backoff = ctx.view, ctx.get_cached(_read_backoff)
+    if not (view.settings.partial_drains and objective.allows_repack(view, candidate.node_pool)):
+        return "unmoor.partialDrains or unmoor.repack is off"
+    if candidate.node.uid in backoff.partly_drained_uids or backoff.covers(pod):
+        return "a recent partial drain of its node or its workload removed no node"
+    alone = [replace(candidate, pods=(pod,))]
+    rejection = cooldown.check_workload_cooldown(ctx, alone, is_deletion=False)
+    return rejection.message if rejection else ""
+
+
+def verify(
+    ctx: DisruptionContext,
+    nodes: Sequence[Candidate],
+    partly_drained: Sequence[Candidate],
+    node_claims: Sequence[NewNodeClaim],
+) -> Removal | RemovalRejection:
+    """Return the repack of these nodes, without the partial drains and replacements it leaves idle.
+
+    ``partly_drained`` have only the pods that leave, and each of ``node_claims`` has one offering.
+    The caller checks the budgets, and runs ``check_drain`` on the removal that it chooses.
+    """
+    if rejection := repack.check_allowed(ctx, nodes, is_deletion=not node_claims):
+        return rejection
+    if partly_drained and (rejection := _check_evictions(ctx, nodes, partly_drained)):
+        return rejection
+    result = repack.Repack(ctx, nodes, frozenset(), partly_drained).evaluate(node_claims)
+    if isinstance(result, RemovalRejection):
+        return result
+    targets = set(result.plan.placements.values())
+    used = [candidate for candidate in partly_drained if candidate.node.name in targets]
+    if len(used) == len(partly_drained):
+        return result
+    smaller = verify(ctx, nodes, used, node_claims)
+    return smaller if isinstance(smaller, Removal) else result
+
+
+def _check_evictions(
+    ctx: DisruptionContext, nodes: Sequence[Candidate], partly_drained: Sequence[Candidate]
+) -> RemovalRejection | None:
+    """The pods must be able to leave all at once, since their nodes are tainted until they have."""
+    for node in (c.node for c in nodes if not may_make_room_for(ctx, c)):
+        message = f"a recent command that was to make room did not remove node {node.name}"
+        return RemovalRejection(Reason.VALIDATION_BACKOFF, message, nodes=frozenset({node.name}))
+    pods = {pod.uid: pod for candidate in partly_drained for pod in candidate.pods}
+    for source, pod in ((c, pod) for c in partly_drained for pod in c.pods):
+        if cause := _find_rule(ctx, source, pod) or find_obstacle(ctx.view, pod, ctx.moment, pods):
+            message = f"pod {'/'.join(pod.key)} is not evicted to make room: {cause}"
+            return RemovalRejection(Reason.VALIDATION_FAILED, message)
+    too_strict = pdb_deadlock.find_too_strict_pdbs(pods.values(), ctx.candidate_cache.get_pdbs)
+    for key, needed in too_strict.items():
+        message = f"PDB {'/'.join(key)} does not allow the {needed} evictions that would make room"
+        return RemovalRejection(Reason.PDB_BLOCKED, message, {"budget": "/".join(key)})
+    return None
+
+
+def to_records(removal: Removal) -> tuple[PartialDrain, ...]:
+    """Return the removal's partial drains as a command stores them."""
+    placements = removal.plan.placements
+    moved = [pod.key for candidate in removal.nodes for pod in candidate.pods]
+    return tuple(
+        PartialDrain(
+            node=c.identity,
+            pods={"/".join(pod.key): pod.uid for pod in c.pods},
+            room_for=tuple("/".join(key) for key in moved if placements.get(key) == c.node.name),
+        )
+        for c in removal.partly_drained
+    )
+
+
+def to_candidates(view: View, records: Iterable[PartialDrain]) -> tuple[Candidate, ...]:
+    """Return the partly drained nodes that still have listed pods, each with only those."""
+    return tuple(
+        Candidate(node, node_claim, pool, tuple(pods))
+        for record in records
+        if (pods := list_remaining(view, [record])) and (node := view.node(record.node.name))
+        if (node_claim := view.node_claim_for_node(node))
+        if (pool := view.node_pool(node.node_pool_name))
+    )

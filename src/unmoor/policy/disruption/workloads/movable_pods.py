@@ -1,0 +1,111 @@
+"""Decides which pods may be evicted from a node that stays, just to make room for others.
+
+Such an eviction removes no node by itself, and the command may still be cancelled afterwards. So it
+takes only a stateless replica that stops quickly, and whose workload keeps serving without it.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Container, Iterator
+
+from unmoor.model.core.pod import Pod
+from unmoor.model.core.pod_spec import Volume
+from unmoor.model.disruption import Disruption, DisruptionPhase
+from unmoor.model.kinds import DISRUPTIONS, REPLICA_SETS
+from unmoor.model.moment import HOUR, Moment
+from unmoor.model.state.snapshot import View
+from unmoor.policy import workload_health
+from unmoor.policy.disruption.workloads import do_not_disrupt, running_work
+from unmoor.policy.pods import tolerates_cordon
+from unmoor.policy.termination import drain, last_replica, surge_eligibility
+
+MAX_GRACE_S = 120
+"""The rest of the command waits until the pod is gone, while its replacements are paid for."""
+BACKOFF_S = 6 * HOUR
+MAX_NAME_PREFIX_LENGTH = 58
+"""The API server shortens ``generateName`` to this length."""
+
+
+def find_obstacle(view: View, pod: Pod, moment: Moment, leaving: Container[str] = ()) -> str:
+    """Return why the pod must not be evicted now to make room, or "".
+
+    ``leaving`` has the UIDs of the pods that are evicted together with it.
+    """
+    if obstacle := next(_list_own_obstacles(pod, moment), ""):
+        return obstacle
+    if not workload_health.is_reliable(view, pod, moment):
+        return "it is not ready, or keeps crashing"
+    workload = workload_health.get_workload(view, pod)
+    if workload is None or is_single_replica(view, pod):
+        return "it is a single replica"
+    if all(
+        other.node_name == pod.node_name
+        or other.uid in leaving
+        or last_replica.was_evicted(view, other)
+        or last_replica.may_go_at_any_time(view, other)
+        for other in workload.list_reliable(view, moment)
+    ):
+        return f"{workload} would have no serving replica on another node"
+    if surge_eligibility.decide(view, pod) is not None:
+        return "a surge is requested for it"
+    is_blocked = drain.is_blocked_by_pdbs(pod, drain.get_pdbs(view, pod))
+    return "its PDB allows no eviction" if is_blocked else ""
+
+
+def _list_own_obstacles(pod: Pod, moment: Moment) -> Iterator[str]:
+    owner = pod.metadata.controller
+    if owner is None or owner.qualified_kind != REPLICA_SETS.kind:
+        yield "no ReplicaSet owns it"
+    if pod.is_deleting:
+        yield "it is terminating"
+    if running_work.is_relevant(pod):
+        yield "it has work to lose, or belongs to a gang"
+    # The sources that hold no data, such as ConfigMaps and Secrets, are not decoded.
+    if any(volume != Volume(name=volume.name) for volume in pod.spec.volumes):
+        yield "it has a volume"
+    if pod.spec.resource_claims:
+        yield "it claims a device"
+    if drain.get_tier(pod):
+        yield "it is a critical pod"
+    if tolerates_cordon(pod):
+        yield "its tolerations would let it return to the node"
+    if pod.grace_s > MAX_GRACE_S or pod.metadata.finalizers:
+        yield f"it may take more than {MAX_GRACE_S}s to terminate"
+    if do_not_disrupt.get_pod_protection(pod, moment):
+        yield "an annotation protects it"
+
+
+def is_single_replica(view: View, pod: Pod) -> bool:
+    """Return whether the pod's workload should have one pod, not counting a rollout's extra one."""
+    if (workload := workload_health.get_workload(view, pod)) is None:
+        return False
+    if not workload.has_several_replicas(view):
+        return True
+    return len(workload.controller_uids) > 1 and workload_health.get_parent_replicas(view, pod) == 1
+
+
+def causes_backoff(command: Disruption, moment: Moment) -> bool:
+    """Return whether a command with partial drains has recently ended without removing a node."""
+    if not command.spec.partial_drains or command.is_observed:
+        return False
+    has_failed = command.phase is DisruptionPhase.CANCELLED or not command.nodes
+    return has_failed and moment.is_recent(command.status.finished_at, BACKOFF_S)
+
+
+class PartialDrainBackoff:
+    """The nodes and workloads that take no part in a partial drain, because one has failed."""
+
+    def __init__(self, view: View, moment: Moment) -> None:
+        failed = [c for c in view.all(DISRUPTIONS).values() if causes_backoff(c, moment)]
+        records = [record for command in failed for record in command.spec.partial_drains]
+        self.partly_drained_uids = {record.node.uid for record in records}
+        self.kept_uids = {node.uid for command in failed for node in command.spec.nodes}
+        """The nodes that those commands were to remove."""
+        self._pods = [name for record in records for name in record.pods]
+
+    def covers(self, pod: Pod) -> bool:
+        """The evicted pods are gone, so only their names still show their ReplicaSet."""
+        if not self._pods or (owner := pod.metadata.controller) is None:
+            return False
+        prefix = f"{owner.name}-"[:MAX_NAME_PREFIX_LENGTH]
+        return any(name.startswith(f"{pod.namespace}/{prefix}") for name in self._pods)
