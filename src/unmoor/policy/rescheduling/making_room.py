@@ -28,6 +28,7 @@ from unmoor.policy.rescheduling.drain_simulation import (
     as_drained,
     with_expected_nodes,
 )
+from unmoor.policy.rescheduling.remaining_pods import get_pod_size
 
 _PLACEHOLDER = "evicted pods"
 """The engine moves only the pods of removed nodes, so they are put on a node of this name."""
@@ -56,8 +57,8 @@ class RoomSimulation:
         self._simulation, self._node_names = simulation, node_names
         self._keys = {pod.key for pod in moved_first}
         self._sources = {pod.node_name for pod in moved_first}
-        self.pods = [*filter(is_reschedulable, moved_first)]
-        """The pods that need room. A terminating one has been replaced already."""
+        self.pods = sorted(filter(is_reschedulable, moved_first), key=get_pod_size, reverse=True)
+        """The pods that need room, in eviction order. A terminating one is already replaced."""
         self._after: dict[frozenset[tuple[Key, str]], SchedulingSimulation] = {}
 
     @cached_property
@@ -78,18 +79,8 @@ class RoomSimulation:
         return self._simulation.with_nodes((*nodes, evicted))
 
     def place_first(self, seed: int = 0) -> SchedulingResult:
-        """Place the pods that move first.
-
-        They do not wait for each other, so any may be bound first. Seed 0 begins with the largest,
-        and the other seeds go by name, in either direction.
-        """
-        pods = sorted(self.pods, key=lambda pod: pod.key, reverse=seed % 2 == 0) if seed else []
-        order = (
-            EvictionPriority(owner.qualified_kind, pod.namespace, owner.name, owner.uid, batch)
-            for batch, pod in enumerate(pods)
-            if (owner := pod.metadata.controller)
-        )
-        plan = self.while_closed.simulate_ordered_removal([_PLACEHOLDER], order, seed)
+        """Place the pods that move first, from the largest down. ``seed`` orders equal ones."""
+        plan = self.while_closed.simulate_ordered_removal([_PLACEHOLDER], (), seed)
         # Observe mode also places the pods of the nodes that it assumes to be removed.
         own = {key: to for key, to in plan.placements.items() if key in self._keys}
         return replace(plan, placements=own)
