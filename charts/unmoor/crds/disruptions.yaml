@@ -156,6 +156,39 @@ spec:
               observed:
                 description: If true, the command is recorded but not executed.
                 type: boolean
+              partialDrains:
+                description: Nodes that stay, but lose a few pods to make room for
+                  others.
+                items:
+                  properties:
+                    node:
+                      properties:
+                        machine:
+                          type: string
+                        machineUID:
+                          type: string
+                        name:
+                          type: string
+                        uid:
+                          type: string
+                      required:
+                      - name
+                      - uid
+                      type: object
+                    pods:
+                      additionalProperties:
+                        type: string
+                      description: UIDs of the pods to evict, by namespace/name.
+                      type: object
+                    roomFor:
+                      description: The pods that are expected in their place.
+                      items:
+                        type: string
+                      type: array
+                  required:
+                  - node
+                  type: object
+                type: array
               reason:
                 description: Human-readable reason.
                 type: string
@@ -435,6 +468,63 @@ spec:
                   Withdrawn. For another command, set if its workloads did not recover
                   in time: NotRecovered, RecoveredLate.'
                 type: string
+              partialDrain:
+                description: Progress of the partial drains.
+                properties:
+                  finishedAt:
+                    description: When the taints and the evicted pods were gone.
+                    format: date-time
+                    type: string
+                  owners:
+                    description: Owners of the pods to evict, with their number of
+                      bound pods.
+                    items:
+                      properties:
+                        kind:
+                          type: string
+                        name:
+                          type: string
+                        namespace:
+                          type: string
+                        ready:
+                          format: int64
+                          type: integer
+                        startSeconds:
+                          description: How long a new pod may need to become ready.
+                          format: int64
+                          type: integer
+                        uid:
+                          type: string
+                      required:
+                      - kind
+                      - namespace
+                      - name
+                      - uid
+                      type: object
+                    type: array
+                  pods:
+                    description: Number of pods to evict.
+                    format: int64
+                    type: integer
+                  podsMoved:
+                    description: Number of pods that had left when the partial drains
+                      ended.
+                    format: int64
+                    type: integer
+                  scheduledAt:
+                    description: When the replacement pods were bound.
+                    format: date-time
+                    type: string
+                  startedAt:
+                    description: When they passed validation.
+                    format: date-time
+                    type: string
+                  taintedAt:
+                    description: When their nodes were tainted, so that evictions
+                      could begin.
+                    format: date-time
+                    type: string
+                type: object
               phase:
                 default: Pending
                 description: Current phase.

@@ -14,6 +14,7 @@ from enum import StrEnum
 import msgspec
 from msgspec import field
 
+from unmoor.model import names
 from unmoor.model.core.meta import Object, Struct
 from unmoor.model.moment import MIN_TIME
 from unmoor.model.requirement import NodeSelectorRequirement
@@ -28,7 +29,9 @@ class DisruptionPhase(StrEnum):
     PENDING = "Pending"
     """The command is stored. Any node that it has already changed is annotated with its name."""
     LAUNCHING = "Launching"
-    """The command creates its replacements and waits until they can take pods."""
+    """The command creates its replacements and waits until they can take pods. Any partial
+    drain follows in this phase too.
+    """
     DELETING = "Deleting"
     """Validation has passed: the nodes are cordoned and their deletion is requested."""
     WORKLOAD_RECOVERY = "Settling"
@@ -305,6 +308,24 @@ class ScoringEvidence(Struct):
     most_allocated: int = 0
 
 
+class PartialDrainStatus(Struct):
+    """The progress of a command's partial drains, which run together.
+
+    Validation passed at ``started_at``, with ``pods`` left to evict. ``owners`` are their owners,
+    whose ``ready`` counts all pods that were bound then. No pod is evicted before ``tainted_at``.
+    At ``scheduled_at``, the replacement pods were bound, and at ``finished_at`` the taints and the
+    old pods were gone. ``pods_moved`` counts the pods that left, once no more will be evicted.
+    """
+
+    started_at: datetime | None = None
+    tainted_at: datetime | None = None
+    scheduled_at: datetime | None = None
+    finished_at: datetime | None = None
+    owners: tuple[MovedOwner, ...] = ()
+    pods: int = 0
+    pods_moved: int | None = None
+
+
 class DisruptionStatus(Struct):
     """The progress of a Disruption.
 
@@ -339,6 +360,7 @@ class DisruptionStatus(Struct):
     started_at: datetime | None = None
     drained_at: datetime | None = None
     finished_at: datetime | None = None
+    partial_drain: PartialDrainStatus = PartialDrainStatus()
     actual: ActualCosts | None = None
     stalled: Stall | None = None
     health: dict[str, Health] = {}
@@ -392,11 +414,38 @@ class Disruption(Object):
     def is_evicting(self) -> bool:
         """Whether the command drains its nodes, or waits for the evicted pods."""
         phases = (DisruptionPhase.DELETING, DisruptionPhase.WORKLOAD_RECOVERY)
-        return self.is_running and self.phase in phases
+        return self.is_running and (self.phase in phases or self.has_displaced_pods)
+
+    @property
+    def partial_drains(self) -> tuple[PartialDrain, ...]:
+        """The partial drains that have not finished, and whose nodes have not been excluded."""
+        drains, status = self.spec.partial_drains, self.status
+        if not drains or status.partial_drain.finished_at or status.actual is not None:
+            return ()
+        return tuple(drain for drain in drains if drain.node.name not in status.excluded)
+
+    @property
+    def is_making_room(self) -> bool:
+        """Whether its partial drains are under way."""
+        has_started = self.status.partial_drain.started_at is not None
+        return has_started and self.is_running and bool(self.partial_drains)
+
+    @property
+    def has_displaced_pods(self) -> bool:
+        """Whether a partial drain may have evicted a pod."""
+        return self.status.partial_drain.tainted_at is not None
+
+    @property
+    def has_lost_partial_drains(self) -> bool:
+        """Whether the API server has dropped ``spec.partialDrains``, as the CRD is outdated."""
+        had_drains = names.HAS_PARTIAL_DRAINS in self.metadata.annotations
+        return had_drains and not self.spec.partial_drains
 
     @property
     def has_drained(self) -> bool:
         """Whether the command has begun to drain, even if it was cancelled afterwards."""
+        if self.has_displaced_pods:
+            return True
         if self.phase is DisruptionPhase.CANCELLED:
             return self.status.actual is not None
         return self.phase not in {DisruptionPhase.PENDING, DisruptionPhase.LAUNCHING}

@@ -92,6 +92,7 @@ KARPENTER_KEYS = (
 )
 STATE_KEYS = (
     KeySpec(names.DISRUPTED, NODE, "Beside Karpenter, a command is removing the node.", _TAINT),
+    KeySpec(names.MAKING_ROOM, NODE, "A few pods are leaving to make room for others.", _TAINT),
     KeySpec(names.LESS_PREFERRED, NODE, "Other nodes are better for a new pod.", _TAINT),
     KeySpec(names.SOFT_TAINT, NODE, "The node is likely to be removed next.", _TAINT),
     KeySpec(names.WAITING, NODE, "The node is replaced once its work has finished.", _TAINT),
@@ -130,6 +131,7 @@ STATE_KEYS = (
     KeySpec(names.SURGE_DELETION_COST, POD, "It keeps the deletion cost during a surge's undo."),
     KeySpec(names.OBSERVED, _COMMAND, "The command was recorded, but not run.", _LABEL),
     KeySpec(names.OBSERVER, _COMMAND, "A process with `--observe` recorded the command.", _LABEL),
+    KeySpec(names.HAS_PARTIAL_DRAINS, _COMMAND, "The command includes a partial drain."),
     KeySpec(names.PLAN, _COMMAND, "It is the digest of the plan that `unmoor apply` runs."),
     KeySpec(names.STUCK_INSTANCES, POOL, "It lists instances that do not finish terminating."),
     KeySpec(names.ALERT_STATUS, ("ConfigMap",), "It has the last result of the alert query."),

@@ -211,6 +211,10 @@ it.
 """
 DISRUPTED = "unmoor.dev/disrupted"
 """The NoSchedule taint that takes the place of a command's cordon beside Karpenter."""
+MAKING_ROOM = "unmoor.dev/making-room"
+"""The NoSchedule taint on a partly drained node while pods leave. Its value names the command."""
+HAS_PARTIAL_DRAINS = "unmoor.dev/has-partial-drains"
+"""On a Disruption with ``spec.partialDrains``, to show if an outdated CRD has dropped the field."""
 TO_BE_DELETED = "ToBeDeletedByClusterAutoscaler"
 """cluster-autoscaler's taint on a node that it drains.
 

@@ -15,7 +15,8 @@ from unmoor.runtime.ports import ApiError, Unreachable
 
 async def submit(target: TargetCluster, create: Create, digest: str) -> None:
     """Create the Disruption. Its name derives from its nodes, so it cannot be duplicated."""
-    meta = create.body["metadata"] | {"annotations": {names.PLAN: digest}}
+    annotations = create.body["metadata"].get("annotations", {}) | {names.PLAN: digest}
+    meta = create.body["metadata"] | {"annotations": annotations}
     try:
         await target.api.create(create.ref, create.body | {"metadata": meta})
     except ApiError as error:

@@ -25,7 +25,13 @@ from unmoor.model.moment import rfc3339
 
 T = TypeVar("T")
 
-OWN_TAINTS = (names.LESS_PREFERRED, names.SOFT_TAINT, names.WAITING, names.DISRUPTED)
+OWN_TAINTS = (
+    names.LESS_PREFERRED,
+    names.SOFT_TAINT,
+    names.WAITING,
+    names.DISRUPTED,
+    names.MAKING_ROOM,
+)
 REPLACEMENT_RECORDS = (names.REPLACEMENT, names.REPLACED_TYPES)
 FINISH_DELETION = (
     "is being deleted, so it is not changed: run the controller until it is gone, or drain the "

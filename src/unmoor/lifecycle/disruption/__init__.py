@@ -7,7 +7,7 @@
 - ``orchestration`` runs each stored command. ``phases`` works out its next step, ``replacements``
   launches its new nodes, and ``drivers`` marks and deletes the old ones as the mode requires. If a
   drain does not advance, ``stall_marking`` lets other commands start, or ``kept_nodes`` gives it
-  up.
+  up. ``partial_drain`` evicts the pods that make room on nodes that stay.
 
 After a command, ``cleanup`` and ``replacement_cleanup`` remove what it has left, and ``recovery``
 and ``rollout`` record whether its pods came back.

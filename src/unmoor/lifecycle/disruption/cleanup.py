@@ -117,6 +117,8 @@ def find_prunable(view: View, moment: Moment) -> list[Disruption]:
 
 
 def _is_still_needed(view: View, command: Disruption, moment: Moment) -> bool:
+    if movable_pods.causes_backoff(command, moment):
+        return True
     if command.spec.is_observed:
         return False
     settings, finished_at = view.settings, command.status.finished_at
@@ -128,4 +130,4 @@ def _is_still_needed(view: View, command: Disruption, moment: Moment) -> bool:
     if command.all_moved and not command.failed_validation:
         cooldown_s = get_workload_cooldown_s(settings)
         within_s = max(within_s, cooldown_s, get_timeout_s(view, command.moved))
-    return moment.is_recent(finished_at, within_s) or movable_pods.causes_backoff(command, moment)
+    return moment.is_recent(finished_at, within_s)

@@ -5,7 +5,7 @@ The object is created first, so a restart resumes the command. In order:
 1. Cordon each node and set the disruption annotation in the same patch.
 2. After a short wait, revalidate each node. Record exclusions in the status, then uncordon.
 3. List the pods with a live read, and validate the command as a whole.
-4. Launch any replacements, wait for them, and validate again.
+4. Launch any replacements, wait for them, and validate again. Do the same for any partial drains.
 5. Set the phase to Deleting, and only then delete the nodes.
 6. Wait until the nodes are gone and the evicted workloads have recovered.
 
@@ -31,6 +31,7 @@ from unmoor.lifecycle.disruption.phases import (
     Completing,
     DeletingNodes,
     ExcludingNodes,
+    MakingRoom,
     MarkingNodes,
     Memory,
     NoCandidatesLeft,
@@ -63,7 +64,6 @@ from unmoor.lifecycle.step import Step, join, report_step
 from unmoor.model.core.node import Node
 from unmoor.model.disruption import (
     NOT_RECOVERED,
-    ActualCosts,
     Disruption,
     DisruptionPhase,
     ExclusionReason,
@@ -71,7 +71,6 @@ from unmoor.model.disruption import (
     HealthResult,
     MovedOwner,
     NodeExclusion,
-    ScoringEvidence,
 )
 from unmoor.model.formatting import parse_usd
 from unmoor.model.moment import Moment
@@ -101,6 +100,7 @@ _STATUS_FIELDS = {
     "scoring": "scoring",
     "evict_first": "evictFirst",
     "outcome": "outcome",
+    "partial_drain": "partialDrain",
 }
 
 
@@ -168,6 +168,10 @@ def _reconcile_situation(
         case AwaitingProvisioning(cause):
             requeue_at = moment.after(view.settings.timing.replacement_poll_interval_s)
             return report_step(events.paused_verdict(command, cause), wake_at=requeue_at)
+        case MakingRoom(cause):
+            requeue_at = moment.after(view.settings.timing.replacement_poll_interval_s)
+            verdict = events.progress_verdict(command, f"making room: {cause}")
+            return report_step(verdict, wake_at=requeue_at)
         case AwaitingRecovery(owners):
             requeue_at = moment.after(view.settings.timing.drain_poll_interval_s)
             return report_step(events.recovery_verdict(command, owners), wake_at=requeue_at)
@@ -212,8 +216,8 @@ def _transition(
     moment: Moment,
 ) -> Step[Memory]:
     match situation:
-        case Transitioning(target, eviction_priorities, skipped):
-            was_launching = command.phase is DisruptionPhase.LAUNCHING
+        case Transitioning(target, eviction_priorities, skipped, partial_drain):
+            was_launching = _awaits_replacements(command)
             metrics = [replacements.wait_time_metric(command, moment)] if was_launching else []
             saving = parse_usd(command.spec.saving_per_hour) or 0.0
             if target is DisruptionPhase.DELETING and saving > 0:
@@ -235,6 +239,7 @@ def _transition(
                 actual=actual,
                 evict_first=eviction_priorities,
                 skipped=skipped,
+                partial_drain=partial_drain,
             )
             return Step(effects=(patch,))
         case NoCandidatesLeft():
@@ -249,6 +254,11 @@ def _transition(
             return Step()
         case never:
             assert_never(never)
+
+
+def _awaits_replacements(command: Disruption) -> bool:
+    is_launching = command.phase is DisruptionPhase.LAUNCHING
+    return is_launching and command.status.partial_drain.started_at is None
 
 
 def _late_workloads(view: View, command: Disruption, moment: Moment) -> tuple[MovedOwner, ...]:
@@ -281,8 +291,8 @@ def _finish_or_exclude(
             )
         case ValidationFailed(verdict):
             # If replacements were launched, exclude the nodes, which starts a cooldown before the
-            # same command is tried again.
-            has_launched = command.phase is DisruptionPhase.LAUNCHING
+            # same command is tried again. A partial drain has a backoff of its own.
+            has_launched = _awaits_replacements(command)
             patch = _patch_status(
                 command,
                 DisruptionPhase.CANCELLED,
@@ -341,7 +351,7 @@ def _patch_status(
     *,
     message: str = "",
     metrics: tuple[MetricSample, ...] = (),
-    **fields: dict[str, Any] | tuple[Any, ...] | ActualCosts | ScoringEvidence | str | bool | None,
+    **fields: dict[str, Any] | tuple[Any, ...] | msgspec.Struct | str | bool | None,
 ) -> Patch:
     """Patch the status. Map values in ``fields`` are merged; other values are replaced."""
     status = events.phase_status(command, phase, moment)

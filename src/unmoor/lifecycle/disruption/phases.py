@@ -4,7 +4,8 @@ The result is a ``Situation``, which is derived on each step and never stored. I
 stored ``status.phase``:
 
 * Pending: cordon the nodes, wait, then validate on fresh state.
-* Launching: create the replacements, wait for them, then validate again.
+* Launching: create the replacements, wait for them, then validate again. If the command has partial
+  drains, wait until ``partial_drain`` has run them, and validate once more.
 * Deleting: check the holds of each node, delete it, and wait until all are gone.
 * Settling: wait for the evicted workloads to recover.
 
@@ -16,6 +17,7 @@ the command, it is cancelled.
 from __future__ import annotations
 
 from collections.abc import Sequence
+from datetime import datetime
 from functools import partial
 from typing import Any, NamedTuple, TypeAlias, assert_never
 
@@ -33,14 +35,20 @@ from unmoor.lifecycle.disruption.replacements import (
 from unmoor.lifecycle.provisioning import exclusions
 from unmoor.lifecycle.step import Step
 from unmoor.lifecycle.termination import surge
-from unmoor.model import device_resources
+from unmoor.model import device_resources, names
 from unmoor.model.core.node import Node
-from unmoor.model.disruption import Disruption, DisruptionPhase, EvictionPriority
+from unmoor.model.disruption import (
+    Disruption,
+    DisruptionPhase,
+    EvictionPriority,
+    PartialDrainStatus,
+)
 from unmoor.model.karpenter.node_claim import NodeClaim
 from unmoor.model.moment import Moment
 from unmoor.model.state.observations import QueryKind
 from unmoor.model.state.snapshot import View
 from unmoor.policy import ownership
+from unmoor.policy.disruption import displaced_pods
 from unmoor.policy.disruption.capacity.simulation import SimulationCache
 from unmoor.policy.disruption.context import DisruptionContext
 from unmoor.policy.disruption.health import rollout, stall, workload_recovery
@@ -54,7 +62,7 @@ from unmoor.policy.methods.registry import (
     revalidate_nodes,
 )
 from unmoor.policy.modes import get_mode
-from unmoor.policy.orchestration import held_nodes, validation
+from unmoor.policy.orchestration import held_nodes, partial_drains, validation
 from unmoor.policy.provisioning import offerings
 from unmoor.policy.rescheduling.prediction import Drain, predict_drain
 from unmoor.policy.verdict import Reason, Verdict
@@ -68,7 +76,8 @@ class Memory(msgspec.Struct, frozen=True):
     since ``writing_since``. The nodes and pods that the drain has left fell to ``fewest_remaining``
     at ``progressed_at``. ``claims`` has the last known state of each replacement, and
     ``held_since`` the pods that the drain holds back. ``simulator`` is the cache that all commands
-    share with the proposer.
+    share with the proposer. The phase's timers start again at ``partial_drain_at``, the wall-clock
+    time at which a partial drain started or finished.
     """
 
     name: str = ""
@@ -82,6 +91,7 @@ class Memory(msgspec.Struct, frozen=True):
     claims: dict[str, NodeClaim] = {}
     held_since: dict[str, float] = {}
     simulator: SimulationCache = msgspec.field(default_factory=SimulationCache)
+    partial_drain_at: datetime | None = None
 
 
 class NodesUncordoned(msgspec.Struct, frozen=True):
@@ -134,6 +144,13 @@ class Transitioning(msgspec.Struct, frozen=True):
     next_phase: DisruptionPhase
     eviction_priorities: tuple[EvictionPriority, ...] = ()
     skipped: tuple[str, ...] = ()
+    partial_drain: PartialDrainStatus | None = None
+
+
+class MakingRoom(msgspec.Struct, frozen=True):
+    """A partial drain is under way, and waits for ``cause``."""
+
+    cause: str
 
 
 class NoCandidatesLeft(msgspec.Struct, frozen=True):
@@ -187,6 +204,7 @@ Situation: TypeAlias = (
     | ValidationFailed
     | ReplacementSituation
     | Transitioning
+    | MakingRoom
     | NoCandidatesLeft
     | DeletingNodes
     | NodesDeleted
@@ -199,7 +217,8 @@ Situation: TypeAlias = (
 def determine_situation(
     view: View, command: Disruption, memory: Memory, moment: Moment
 ) -> Situation:
-    if command.phase in {DisruptionPhase.PENDING, DisruptionPhase.LAUNCHING}:
+    is_before_drain = command.phase in {DisruptionPhase.PENDING, DisruptionPhase.LAUNCHING}
+    if is_before_drain and not command.is_making_room:
         nodes = _filter_undeleted(view, stall.list_remaining_nodes(view, command))
         if released := held_nodes.find_released(view, command, nodes, moment):
             return ExcludingNodes(released)
@@ -250,13 +269,25 @@ def _filter_undeleted(view: View, nodes: Sequence[Node]) -> tuple[Node, ...]:
     return tuple(node for node in nodes if not ownership.is_being_removed(view, node))
 
 
+def _revalidate(
+    view: View, command: Disruption, remaining: Sequence[Node], moment: Moment
+) -> tuple[list[CandidateResult], list[CandidateResult]]:
+    """Return the results for the nodes that go, without and with the partly drained nodes."""
+    partly_drained = displaced_pods.list_nodes(view, command.partial_drains if remaining else ())
+    results = revalidate_nodes(view, command, [*remaining, *partly_drained], moment)
+    return results[: len(remaining)], results
+
+
 def _while_pending(view: View, command: Disruption, memory: Memory, moment: Moment) -> Situation:
+    if command.has_lost_partial_drains:
+        verdict = validation.build_cancelled_verdict(command, partial_drains.OUTDATED_CRD)
+        return ValidationFailed(msgspec.structs.replace(verdict, is_warning=True))
     nodes = stall.list_remaining_nodes(view, command)
     if uncordoned := tuple(node for node in nodes if _was_uncordoned(view, node, command)):
         return NodesUncordoned(uncordoned)
     remaining = _filter_undeleted(view, nodes)
-    results = revalidate_nodes(view, command, remaining, moment)
-    if blocked := _blocking_verdicts(results) or validation.find_deadlocked_nodes(
+    results, all_results = _revalidate(view, command, remaining, moment)
+    if blocked := _blocking_verdicts(all_results) or validation.find_deadlocked_nodes(
         view, command, _candidates(results), moment
     ):
         # Only the blocked nodes are left out, so that one busy node does not cancel the others.
@@ -275,7 +306,7 @@ def _while_pending(view: View, command: Disruption, memory: Memory, moment: Mome
     failure = _validate(view, command, memory, _candidates(results), wait, moment)
     if failure is not None:
         return failure
-    if held := held_nodes.check_transition(view, command, _candidates(results), moment):
+    if held := held_nodes.check_transition(view, command, _candidates(all_results), moment):
         return _wait_or_exclude(view, command, memory, held, moment)
     if command.spec.replacements and remaining:
         ctx = _build_context(view, command, memory, moment)
@@ -294,10 +325,19 @@ def _while_launching(view: View, command: Disruption, memory: Memory, moment: Mo
     if not remaining:
         # A user deleted all nodes; their pods still need the replacements.
         return Transitioning(DisruptionPhase.DELETING)
+    if command.is_making_room:
+        return _while_making_room(view, command, memory, moment)
+    return _prepare_drain(view, command, memory, remaining, moment)
+
+
+def _prepare_drain(
+    view: View, command: Disruption, memory: Memory, remaining: Sequence[Node], moment: Moment
+) -> Situation:
+    """Wait for the replacements and for any holds, and then validate the command."""
     limit_s = _get_timeout_s(view, command)
     has_timed_out = _has_timed_out(view, command, memory, moment)
-    results = revalidate_nodes(view, command, remaining, moment)
-    held = _blocking_verdicts(results)
+    results, all_results = _revalidate(view, command, remaining, moment)
+    held = _blocking_verdicts(all_results)
     blocked = held or validation.find_deadlocked_nodes(view, command, _candidates(results), moment)
     if permanent := blocked if has_timed_out else tuple(v for v in held if not v.may_wait):
         return ExcludingNodes(permanent)
@@ -310,25 +350,42 @@ def _while_launching(view: View, command: Disruption, memory: Memory, moment: Mo
         return state
     if blocked:
         return TemporarilyBlocked(blocked)
-    if held := held_nodes.check_transition(view, command, _candidates(results), moment):
+    if held := held_nodes.check_transition(view, command, _candidates(all_results), moment):
         return _wait_or_exclude(view, command, memory, held, moment)
     wait = _ValidationWait(0.0, "replacements are ready")
     failure = _validate(view, command, memory, _candidates(results), wait, moment)
     return failure or _start_deleting(view, command, memory, remaining, moment)
 
 
+def _while_making_room(
+    view: View, command: Disruption, memory: Memory, moment: Moment
+) -> MakingRoom | ValidationFailed:
+    hold = partial_drains.find_obstacle(view, command, moment)
+    cause = hold.message if hold else partial_drains.describe_wait(view, command)
+    cause = cause or f"the taint {names.MAKING_ROOM} is not removed yet"
+    untainted, timing = partial_drains.list_untainted(view, command), view.settings.timing
+    # It is cheap to give up before the first eviction, so that wait is shorter.
+    limit_s = timing.rejected_write_timeout_s if untainted else partial_drains.TIMEOUT_S
+    if untainted and command.has_displaced_pods:
+        cause = f"a user removed the taint {names.MAKING_ROOM} from node {untainted[0].name}"
+    elif lost := replacements.describe_lost(view, command):
+        cause = lost
+    elif moment.mono - memory.phase_started_at >= limit_s:
+        cause = f"its partial drain has not finished within {limit_s:g}s: {cause}"
+    elif hold is None or hold.may_wait:
+        return MakingRoom(cause)
+    return ValidationFailed(validation.build_cancelled_verdict(command, cause))
+
+
 def _start_deleting(
     view: View, command: Disruption, memory: Memory, nodes: Sequence[Node], moment: Moment
 ) -> Transitioning:
+    if nodes and (status := partial_drains.build_status(view, command, moment)):
+        return Transitioning(DisruptionPhase.LAUNCHING, partial_drain=status)
     method_spec = get_method_spec(command)
     is_cost_driven = method_spec is not None and method_spec.is_cost_driven
     ctx, node_names = _build_context(view, command, memory, moment), [node.name for node in nodes]
-    request = Drain(
-        node_names,
-        is_cost_driven=is_cost_driven,
-        is_repack=command.is_repack,
-        partial_drains=command.spec.partial_drains,
-    )
+    request = Drain(node_names, is_cost_driven=is_cost_driven, is_repack=command.is_repack)
     prediction = predict_drain(ctx, request)
     return Transitioning(DisruptionPhase.DELETING, prediction.evict_first)
 
@@ -411,11 +468,18 @@ def memory_for_phase(command: Disruption, memory: Memory, moment: Moment) -> Mem
 
     The start time in the status is read only once, since the wall clock may jump.
     """
-    if (memory.name, memory.phase) == (command.name, command.phase):
+    progress, is_launching = (
+        command.status.partial_drain,
+        command.phase is DisruptionPhase.LAUNCHING,
+    )
+    at = (progress.finished_at or progress.started_at) if is_launching else None
+    if (memory.name, memory.phase, memory.partial_drain_at) == (command.name, command.phase, at):
         return memory
-    since = command.status.phase_since or command.metadata.creation_timestamp
+    since = at or command.status.phase_since or command.metadata.creation_timestamp
     started_at = moment.mono - moment.since_s(since)
-    return Memory(command.name, command.phase, started_at, simulator=memory.simulator)
+    return Memory(
+        command.name, command.phase, started_at, simulator=memory.simulator, partial_drain_at=at
+    )
 
 
 def _blocking_verdicts(results: Sequence[CandidateResult]) -> tuple[Verdict, ...]:

@@ -25,6 +25,7 @@ from unmoor.model.disruption import (
     DisruptedNode,
     Disruption,
     DisruptionSpec,
+    MovedOwner,
     PoolShare,
     ReplacementSpec,
 )
@@ -55,7 +56,7 @@ def build_create_effect(view: View, command: Command, moment: Moment) -> Create:
 
     If any of its nodes is in observe mode, so is the command.
     """
-    is_observed = any(_is_observed(view, command, node) for node in command.nodes)
+    is_observed = any(_is_observed(view, command, node) for node in command.drained_nodes)
     name = command_name(view, command)
     renamed = replacement_names(view, name, command.replacements)
     has_replacements = bool(command.replacements)
@@ -64,11 +65,12 @@ def build_create_effect(view: View, command: Command, moment: Moment) -> Create:
         action="replace" if has_replacements else "delete",
         reason=command.reason,
         is_observed=is_observed,
-        is_concurrent=all(_is_concurrent(view, node) for node in command.nodes),
+        is_concurrent=all(_is_concurrent(view, node) for node in command.drained_nodes),
         is_repack=command.is_repack,
         next_nodes=command.next_nodes[:MAX_COMMAND_NODES],
         summary=command.summary,
         nodes=command.nodes,
+        partial_drains=command.partial_drains,
         node_pools=_group_by_pool(view, command),
         domains={} if is_observed else domains.record(view, command),
         replacement_summary=_summarize_replacements(command.replacements),
@@ -77,9 +79,7 @@ def build_create_effect(view: View, command: Command, moment: Moment) -> Create:
         moved_pods=len(command.plan.placements),
         moves=_moves(view, command.plan, renamed),
         revisions={} if is_observed else rollout.get_revisions(view, command),
-        moved=()
-        if is_observed
-        else workload_recovery.record_baseline(view, command.nodes, moment)[:MAX_TRACKED_WORKLOADS],
+        moved=() if is_observed else _list_moved(view, command, moment),
     )
     body: dict[str, Any] = {
         "apiVersion": DISRUPTIONS.api_version,
@@ -87,6 +87,8 @@ def build_create_effect(view: View, command: Command, moment: Moment) -> Create:
         "metadata": {"name": name},
         "spec": msgspec.to_builtins(spec),
     }
+    if command.partial_drains:
+        body["metadata"]["annotations"] = {names.HAS_PARTIAL_DRAINS: names.TRUE}
     if is_observed:
         body["metadata"]["labels"] = {names.OBSERVED: names.TRUE}
         if view.identity.is_observing:
@@ -103,6 +105,12 @@ def build_create_effect(view: View, command: Command, moment: Moment) -> Create:
         cause=_describe(command, spec),
         metrics=(MetricSample("deprovisioning_actions_performed", labels),),
     )
+
+
+def _list_moved(view: View, command: Command, moment: Moment) -> tuple[MovedOwner, ...]:
+    drains = command.partial_drains
+    owners = workload_recovery.record_baseline(view, command.nodes, moment, partial_drains=drains)
+    return owners[:MAX_TRACKED_WORKLOADS]
 
 
 def _group_by_pool(view: View, command: Command) -> dict[str, PoolShare]:

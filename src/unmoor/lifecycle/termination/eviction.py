@@ -133,13 +133,9 @@ def record_results(
     attempts: dict[str, EvictionAttempt] = {}
     evicted_events: list[Publish] = []
     live_uids = {pod.uid for pod in live}
-    for uid, attempt in sorted(memory.attempts.items()):
-        observation = view.observation(QueryKind.EVICTION, uid)
-        if not attempt.is_accepted and observation is not None and observation.result is True:
-            retry_at = observation.at.after(view.settings.timing.accepted_eviction_timeout_s)
-            attempt = msgspec.structs.replace(  # noqa: PLW2901
-                attempt, is_accepted=True, not_before=retry_at
-            )
+    accepted = find_newly_accepted(view, memory)
+    for uid, attempt in sorted((memory.attempts | accepted).items()):
+        if uid in accepted:
             evicted_events.append(
                 Publish(
                     regarding=attempt.ref,
@@ -166,6 +162,17 @@ def record_results(
     )
     verdicts = _returning_verdicts(view, node, updated, live, method)
     return EvictionUpdate(updated, (*evicted_events, *publish_all(verdicts)), verdicts)
+
+
+def find_newly_accepted(view: View, memory: Memory) -> dict[str, EvictionAttempt]:
+    """Return the updated attempts, by pod UID, that have been accepted since the last step."""
+    accepted = {}
+    for uid, attempt in memory.attempts.items():
+        observation = view.observation(QueryKind.EVICTION, uid)
+        if not attempt.is_accepted and observation is not None and observation.result is True:
+            retry_at = observation.at.after(view.settings.timing.accepted_eviction_timeout_s)
+            accepted[uid] = msgspec.structs.replace(attempt, is_accepted=True, not_before=retry_at)
+    return accepted
 
 
 def _update_round_sizes(

@@ -112,6 +112,11 @@ class Node(Object):
         return self.metadata.annotations.get(names.DISRUPTION, "")
 
     @property
+    def partial_drain(self) -> str:
+        """The name of the command that has tainted the node to make room on it, or ""."""
+        return next((t.value for t in self.spec.taints if t.key == names.MAKING_ROOM), "")
+
+    @property
     def is_waiting(self) -> bool:
         """Whether the node takes no new pods, because it goes when its work has finished."""
         return self.has_taint(names.WAITING)

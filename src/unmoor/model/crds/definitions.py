@@ -170,14 +170,42 @@ def _moved_owner_schema() -> JSON:
     return _owner_schema(ready=schema.integer(), startSeconds=start)
 
 
-def _disruption_spec() -> JSON:
-    node = schema.object_type(
+def _disrupted_node_schema() -> JSON:
+    return schema.object_type(
         required=("name", "uid"),
         name=schema.string(),
         uid=schema.string(),
         machine=schema.string(),
         machineUID=schema.string(),
     )
+
+
+def _partial_drains_schema() -> JSON:
+    drain = schema.object_type(
+        required=("node",),
+        node=_disrupted_node_schema(),
+        pods=schema.map_type(schema.string(), "UIDs of the pods to evict, by namespace/name."),
+        roomFor=schema.array_type(schema.string(), "The pods that are expected in their place."),
+    )
+    return schema.array_type(drain, "Nodes that stay, but lose a few pods to make room for others.")
+
+
+def _partial_drain_status_schema() -> JSON:
+    return schema.object_type(
+        "Progress of the partial drains.",
+        startedAt=schema.time("When they passed validation."),
+        taintedAt=schema.time("When their nodes were tainted, so that evictions could begin."),
+        scheduledAt=schema.time("When the replacement pods were bound."),
+        finishedAt=schema.time("When the taints and the evicted pods were gone."),
+        owners=schema.array_type(
+            _moved_owner_schema(), "Owners of the pods to evict, with their number of bound pods."
+        ),
+        pods=schema.integer("Number of pods to evict."),
+        podsMoved=schema.integer("Number of pods that had left when the partial drains ended."),
+    )
+
+
+def _disruption_spec() -> JSON:
     replacement = schema.object_type(
         required=("name",),
         name=schema.string("Name of the Machine."),
@@ -204,7 +232,8 @@ def _disruption_spec() -> JSON:
             schema.string(), "The nodes that later commands are expected to remove."
         ),
         summary=schema.string("Abbreviated list of the nodes, for display."),
-        nodes=schema.array_type(node, "The nodes to remove, with their UIDs."),
+        nodes=schema.array_type(_disrupted_node_schema(), "The nodes to remove, with their UIDs."),
+        partialDrains=_partial_drains_schema(),
         replacementSummary=schema.string("Abbreviated list of the replacements, for display."),
         replacements=schema.array_type(
             replacement, "Machines that must be initialized before a node is removed."
@@ -291,6 +320,7 @@ def _disruption_status() -> JSON:
             _owner_schema(turn=schema.integer()),
             "Owners whose pods are evicted first, in ascending order of turn.",
         ),
+        partialDrain=_partial_drain_status_schema(),
         actual=_actual_costs_schema(),
         lastUnreadyAt=schema.time("When the bake time last began again."),
         health=schema.map_type(_health_schema(), "Results for the rollouts, by pool."),

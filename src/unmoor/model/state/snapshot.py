@@ -257,6 +257,12 @@ INDEXES: tuple[Index, ...] = (
     Index("node_claims_by_node_pool", "NodeClaim", lambda m: _non_empty(m.node_pool_name)),
     Index("pdbs_by_namespace", "PodDisruptionBudget", lambda pdb: [pdb.namespace]),
     Index("pdbs_by_label", "PodDisruptionBudget", _index_pdb_label),
+    Index("nodes_by_partial_drain", "Node", lambda node: _non_empty(node.partial_drain)),
+    Index(
+        "disruptions_with_partial_drains",
+        "Disruption",
+        lambda command: ["running"] if command.partial_drains and command.is_running else [],
+    ),
     Index("disruptions_by_cooldown_uid", "Disruption", lambda disruption: disruption.cooldown_uids),
     Index("services_by_template_hash", "Service", _index_template_hash),
     Index("local_services_by_namespace", "Service", _index_local_traffic),
@@ -471,6 +477,14 @@ class View:
 
     def nodes_in(self, disruption: str) -> tuple[Node, ...]:
         return self._lookup("nodes_by_disruption", "Node", disruption)
+
+    def nodes_partly_drained_by(self, disruption: str) -> tuple[Node, ...]:
+        """The nodes that have the taint of this command's partial drain."""
+        return self._lookup("nodes_by_partial_drain", "Node", disruption)
+
+    def disruptions_with_partial_drains(self) -> tuple[Disruption, ...]:
+        """The running commands that have yet to finish a partial drain."""
+        return self._lookup("disruptions_with_partial_drains", "Disruption", "running")
 
     def disruptions_excluding(self, node_uid: str) -> tuple[Disruption, ...]:
         """The Disruptions that dropped this node for a reason that delays disrupting it again.

@@ -48,6 +48,8 @@ def _find_rule(ctx: DisruptionContext, candidate: Candidate, pod: Pod) -> str:
     view, backoff = ctx.view, ctx.get_cached(_read_backoff)
     if not (view.settings.partial_drains and objective.allows_repack(view, candidate.node_pool)):
         return "unmoor.partialDrains or unmoor.repack is off"
+    if backoff.is_crd_outdated:
+        return "the Disruption CRD is outdated, and cannot store a partial drain"
     if candidate.node.uid in backoff.partly_drained_uids or backoff.covers(pod):
         return "a recent partial drain of its node or its workload removed no node"
     alone = [replace(candidate, pods=(pod,))]

@@ -31,7 +31,7 @@ def check_repack(ctx: DisruptionContext, command: Disruption, nodes: Sequence[Ca
         replacements = [_to_node_claim(spec) for spec in command.replacements]
     except RequirementError as error:
         return f"a replacement has invalid requirements: {error}"
-    partly_drained = partial_drains.to_candidates(ctx.view, command.spec.partial_drains)
+    partly_drained = partial_drains.to_candidates(ctx.view, command.partial_drains)
     result = _check_room_needed(ctx, command, nodes) or repack.check_planned(
         ctx, nodes, replacements, partly_drained
     )
@@ -45,7 +45,7 @@ def _check_room_needed(
 
     Once a listed pod has left, a cancellation could waste its eviction.
     """
-    records = command.spec.partial_drains
+    records = command.partial_drains
     running = sum(not pod.is_deleting for pod in list_remaining(ctx.view, records))
     if not records or running < sum(len(record.pods) for record in records):
         return None
@@ -77,7 +77,7 @@ def validate(
         return None
     if command.phase not in NOT_STARTED:
         return _validate_launched(ctx, command, nodes)
-    if command.spec.partial_drains or (command.is_repack and not command.spec.replacements):
+    if command.partial_drains or (command.is_repack and not command.spec.replacements):
         failure = RemovalRejection(Reason.VALIDATION_FAILED, check_repack(ctx, command, nodes))
         return to_event_verdict(nodes[0], failure) if failure.message else None
     node_set = NodeSet(
@@ -113,7 +113,7 @@ def _validate_launched(
         is_chosen=True,
         is_launched=True,
         is_repack=command.is_repack,
-        moved_first=list_remaining(ctx.view, command.spec.partial_drains),
+        moved_first=list_remaining(ctx.view, command.partial_drains),
     )
     result = _check_room_needed(ctx, command, nodes) or evaluate(ctx, node_set)
     if not (isinstance(result, Removal) or command.is_repack):

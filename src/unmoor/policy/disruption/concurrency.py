@@ -27,7 +27,7 @@ from unmoor.model.karpenter.node_pool import NodePool
 from unmoor.model.kinds import DISRUPTIONS, NODE_POOLS
 from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
-from unmoor.policy.disruption import pod_constraints
+from unmoor.policy.disruption import displaced_pods, pod_constraints
 from unmoor.policy.disruption.health import stall, workload_recovery
 from unmoor.policy.disruption.schedules.rounds import allows_concurrency
 from unmoor.policy.disruption.types import Candidate
@@ -171,6 +171,7 @@ class CommandLocks:
     def _add(self, command: Disruption, moment: Moment) -> None:
         view = self._view
         keys = [("Node", node.name) for node in command.nodes]
+        keys += (("Target", drain.node.name) for drain in command.partial_drains)
         # After a failed rollout, its workloads recover only if another command replaces its nodes.
         if not command.has_failed_health:
             keys += (("Target", n) for n in reservations.list_replacement_nodes(view, command))
@@ -190,6 +191,7 @@ class CommandLocks:
         view = self._view
         pods = [pod for owner in command.moved for pod in view.pods_owned_by(owner.uid)[:1]]
         pods += [pod for node in view.nodes_in(command.name) for pod in view.pods_on(node.name)]
+        pods += displaced_pods.list_present(view, command.partial_drains)
         pods = _filter_movable(pods)
         owners = [("Owner", owner.uid) for owner in command.moved]
         for key in dict.fromkeys([*owners, *(k for p in pods for k in _list_pod_locks(view, p))]):

@@ -147,6 +147,11 @@ class Command(msgspec.Struct, frozen=True, kw_only=True):
         return f"{self.method}/{'replace' if self.replacements else 'delete'}"
 
     @property
+    def drained_nodes(self) -> tuple[DisruptedNode, ...]:
+        """The nodes that go, followed by those that are partly drained."""
+        return (*self.nodes, *(drain.node for drain in self.partial_drains))
+
+    @property
     def replacements(self) -> tuple[NewNodeClaim, ...]:
         """The NodeClaims that must be ready before any node is deleted."""
         return self.plan.node_claims

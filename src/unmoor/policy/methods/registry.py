@@ -249,7 +249,8 @@ def _revalidate(ctx: HoldContext, disruption: Disruption, node: Node) -> Candida
         )
         return CandidateResult(unknown)
     should_disrupt = spec.should_disrupt
-    if spec.is_cost_driven and disruption.phase is DisruptionPhase.LAUNCHING:
+    is_launching = disruption.phase is DisruptionPhase.LAUNCHING
+    if spec.is_cost_driven and (is_launching or ctx.get_partial_drain(node)):
         should_disrupt = partial(_ignore_pod_events, should_disrupt)
     result = eligibility.evaluate(ctx, node, should_disrupt)
     if (candidate := result.candidate) is None:

@@ -74,7 +74,7 @@ def _simulate(ctx: DisruptionContext, command: Disruption, node_names: Sequence[
         node_names,
         launches,
         is_repack=command.is_repack,
-        moved_first=list_remaining(ctx.view, command.spec.partial_drains),
+        moved_first=list_remaining(ctx.view, command.partial_drains),
     )
 
 
@@ -174,7 +174,7 @@ def _check_deadlock(ctx: DisruptionContext, command: Disruption, node_names: Seq
         node_names,
         replace(outcome, node_claims=()),
         is_repack=command.is_repack,
-        partial_drains=command.spec.partial_drains,
+        partial_drains=command.partial_drains,
     )
     if (deadlock := predict_drain(ctx, request).deadlock) is None:
         return ""

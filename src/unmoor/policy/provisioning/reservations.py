@@ -34,6 +34,7 @@ from unmoor.model.kinds import DISRUPTIONS, NODES, PODS
 from unmoor.model.moment import Moment
 from unmoor.model.resources import Resources
 from unmoor.model.state.snapshot import View
+from unmoor.policy.disruption import displaced_pods
 from unmoor.policy.pods import has_ephemeral_volume
 from unmoor.policy.provisioning import offerings, pool_rules
 from unmoor.policy.provisioning.pending_pods import PendingPods, build_skipped_verdict
@@ -232,7 +233,8 @@ class PendingMoves(msgspec.Struct, frozen=True):
 
     ``pods`` still need capacity, and ``targets`` holds their planned ``node/NAME`` or
     ``machine/NAME``. ``sources`` are the nodes that they leave. ``replacements`` are nodes that
-    accept no other pods, above all since they may yet be deleted with a cancelled command.
+    accept no other pods, above all since they may yet be deleted with a cancelled command. They
+    include partly drained nodes, whose room may never become free.
     """
 
     pods: tuple[Pod, ...] = ()
@@ -282,7 +284,7 @@ def find_pending_moves(view: View, commands: Sequence[Disruption]) -> PendingMov
             for command in commands
             if command.phase is DisruptionPhase.LAUNCHING
             for name in list_replacement_nodes(view, command)
-        ),
+        ).union(drain.node.name for command in commands for drain in command.partial_drains),
     )
 
 
@@ -303,6 +305,10 @@ def _list_unplaced_pods(view: View, command: Disruption) -> Iterator[Pod]:
     for pod in pods:
         if not (pod.is_daemon_or_static or pod.is_terminal or pod.is_deleting or pod.is_unmanaged):
             yield pod
+    if sources:
+        displaced = displaced_pods.list_to_evict(view, command.partial_drains)
+        yield from (pod for pod in displaced if pod.key not in staying)
+        sources.update(drain.node.name for drain in command.partial_drains)
     for owner in command.moved:
         owned = [pod for pod in view.pods_owned_by(owner.uid) if not pod.is_terminal]
         live = [pod for pod in owned if not pod.is_deleting]
@@ -329,7 +335,7 @@ def _list_moves(view: View, command: Disruption) -> Iterator[tuple[Key, str]]:
         return
     sources = {
         ref.name
-        for ref in command.nodes
+        for ref in (*command.nodes, *(drain.node for drain in command.partial_drains))
         if (node := view.node(ref.name)) and node.uid == ref.uid and not node.is_deleting
     }
     for replacement in command.replacements:
@@ -351,8 +357,7 @@ def _is_draining(view: View, command: Disruption, moment: Moment) -> bool:
         return moment.is_recent(
             command.status.finished_at, view.settings.timing.unschedulable_timeout_s
         )
-    is_draining = command.phase in {DisruptionPhase.DELETING, DisruptionPhase.WORKLOAD_RECOVERY}
-    return command.is_running and is_draining and not command.stall
+    return command.is_evicting and not command.stall
 
 
 def is_blocked_by_pods(failures: Iterable[FilterFailure]) -> bool:

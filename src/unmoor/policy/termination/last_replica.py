@@ -32,7 +32,10 @@ from unmoor.policy.workload_health import StartTime, Workload, is_serving
 SETTING = LAST_REPLICA_WAIT
 _BEFORE_DRAIN = (DisruptionPhase.PENDING, DisruptionPhase.LAUNCHING)
 _Position: TypeAlias = tuple[datetime, str, int]
-"""A node's place in the eviction order: its command's age and name, and its index there."""
+"""A node's place in the eviction order: its command's age and name, and its index there.
+
+Partly drained nodes come first, with negative indexes.
+"""
 
 
 def get_protected_workload(view: View, pod: Pod) -> Workload | None:
@@ -137,12 +140,11 @@ def _outlasts(view: View, other: Pod, pod: Pod) -> bool:
     """Return whether ``other`` keeps running after ``pod`` is evicted."""
     if was_evicted(view, other):
         return False
-    if other.node_name == pod.node_name:
+    position, own_position = _get_position(view, other), _get_position(view, pod)
+    if other.node_name == pod.node_name and position == own_position:
         return _get_age_key(other) > _get_age_key(pod)
     if may_go_at_any_time(view, other):
         return False
-    position = _get_position(view, other.node_name)
-    own_position = _get_position(view, pod.node_name)
     return position is None or (own_position is not None and position > own_position)
 
 
@@ -156,12 +158,17 @@ def may_go_at_any_time(view: View, pod: Pod) -> bool:
     return node.is_deleting and get_draining_command(view, node) is None
 
 
-def _get_position(view: View, node_name: str) -> _Position | None:
-    """Return the node's place in the eviction order, or None if no command removes it.
+def _get_position(view: View, pod: Pod) -> _Position | None:
+    """Return the pod's place in the eviction order, or None if no command evicts it.
 
     A newer command comes later, since an older one may already have relied on its pods.
     """
-    node = view.node(node_name)
+    for displacing in view.disruptions_with_partial_drains():
+        drains = displacing.spec.partial_drains
+        for index, drain in enumerate(drains, -len(drains)):
+            if pod.uid in drain.pods.values() and drain in displacing.partial_drains:
+                return displacing.created_at, displacing.name, index
+    node = view.node(pod.node_name)
     if node is None or (command := _get_command(view, node)) is None:
         return None
     return command.created_at, command.name, [ref.uid for ref in command.spec.nodes].index(node.uid)

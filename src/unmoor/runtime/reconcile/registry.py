@@ -21,6 +21,7 @@ from unmoor.lifecycle.beside import prices as beside_prices
 from unmoor.lifecycle.disruption import (
     alert_query,
     observe_mode,
+    partial_drain,
     soft_taint,
     status_checks,
     waiting_admission,
@@ -303,6 +304,26 @@ def map_disrupted_node(view: View, old: Node | None, new: Node | None) -> Iterab
     return (SINGLETON_KEY,) if any(obj is not None and obj.disruption for obj in (old, new)) else ()
 
 
+def map_partial_drain(view: View, old: Disruption | None, new: Disruption | None) -> Iterable[str]:
+    del view
+    command = new_or_old(old, new)
+    return (command.name,) if command.status.partial_drain.started_at else ()
+
+
+def map_partly_drained_node(view: View, old: Node | None, new: Node | None) -> Iterable[str]:
+    del view
+    return sorted({node.partial_drain for node in (old, new) if node and node.partial_drain})
+
+
+def map_pod_to_partial_drains(view: View, old: Pod | None, new: Pod | None) -> Iterable[str]:
+    return [
+        command.name
+        for command in view.disruptions_with_partial_drains()
+        for owner in command.status.partial_drain.owners
+        if (controller := new_or_old(old, new).metadata.controller) and controller.uid == owner.uid
+    ]
+
+
 def map_soft_tainted_node(view: View, old: Node | None, new: Node | None) -> Iterable[str]:
     del view
     return (SINGLETON_KEY,) if (old.rank if old else 0) != (new.rank if new else 0) else ()
@@ -548,6 +569,15 @@ RECONCILERS: tuple[Reconciler, ...] = (
         mode=ExecutionMode.WORKER,
     ),
     Reconciler(
+        name="partial-drain",
+        step=partial_drain.reconcile,
+        watches=(
+            WatchSpec("Disruption", map_partial_drain),
+            WatchSpec("Node", map_partly_drained_node),
+            WatchSpec("Pod", map_pod_to_partial_drains, at_start=False),
+        ),
+    ),
+    Reconciler(
         name="alert-query", step=alert_query.poll, is_singleton=True, observations_expire=True
     ),
     Reconciler(name="alert-status", step=alert_query.record, triggered_by=QueryKind.ALERTS),
@@ -693,6 +723,7 @@ BESIDE_RECONCILERS: tuple[Reconciler, ...] = (
         for entry in RECONCILERS
         if entry.name in {"deprovisioning", "alert-query", "alert-status", "unreadable", "settings"}
         or entry.name in {"status-checks", "status-check-results", "waiting-daemons", "steering"}
+        or entry.name == "partial-drain"
     ),
 )
 """The reconcilers that run beside Karpenter, which does everything else."""

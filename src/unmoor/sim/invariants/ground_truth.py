@@ -87,6 +87,7 @@ _HANDOVER_BUDGET = {"nodes": "0", "reasons": ["Underutilized", "Empty", "Drifted
 COMMAND_MARKS = (
     names.DISRUPTION,
     names.DISRUPTED,
+    names.MAKING_ROOM,
     names.TO_BE_DELETED,
     names.EXCLUDE_FROM_LOAD_BALANCERS,
 )
@@ -168,6 +169,8 @@ class GroundTruth(msgspec.Struct, eq=False):
     """When a ResourceSlice or claim template was last written, or a ResourceClaim removed."""
     announced_nodes: set[str] = set()
     """Names of the nodes that a command has drained before their deletion, for a surge."""
+    displaced_by: dict[str, JSON] = {}
+    """By pod UID: the command that lists the pod, as it was when its partial drain started."""
     deleted_nodes: set[str] = set()
     """Names of managed nodes that were deleted, directly or through their NodeClaim. Names are
     never reused.
@@ -391,6 +394,11 @@ class GroundTruth(msgspec.Struct, eq=False):
             self.command_starts[uid_of(new)] = (writer, self.time_s())
             self.ended_at.pop(name_of(new), None)
             return
+        if writer and starts_partial_drain(entry):
+            for drain in list_partial_drains(new):
+                node = self.get("Node", drain["node"]["name"])
+                if node is not None and self.is_managed_node(node):
+                    self.displaced_by |= dict.fromkeys(drain["pods"].values(), new)
         for name in get_status(new).get("launched") or ():
             self.recorded_replacements.setdefault((uid_of(new), name), (writer, self.time_s()))
         if entry.type == "DELETED" or not is_active(new):
@@ -553,6 +561,17 @@ def is_active(disruption: JSON) -> bool:
         and not is_deleting(disruption)
         and not is_observed(disruption)
     )
+
+
+def list_partial_drains(command: JSON) -> list[JSON]:
+    """Return the command's partial drains, without those of the nodes that it has excluded."""
+    left_out = get_status(command).get("leftOut") or {}
+    drains = command["spec"].get("partialDrains") or ()
+    return [drain for drain in drains if drain["node"]["name"] not in left_out]
+
+
+def starts_partial_drain(entry: WriteRecord) -> bool:
+    return "partialDrain" in get_status(entry.obj) and "partialDrain" not in get_status(entry.old)
 
 
 def is_observed(disruption: JSON) -> bool:

@@ -81,7 +81,10 @@ def check_ownership(truth: GroundTruth, write: AuditedWrite, entry: WriteRecord)
             node = obj["spec"].get("nodeName", "")
             is_drained = node in truth.deleted_nodes or node in truth.announced_nodes
             is_undo = surge.is_released(obj) or surge.marks_surplus(entry)
-            is_managed = is_drained or is_undo or _is_early_surge(truth, entry)
+            is_displaced = (
+                uid_of(obj) in truth.displaced_by and write.call.subresource == "eviction"
+            )
+            is_managed = is_drained or is_displaced or is_undo or _is_early_surge(truth, entry)
         case "PodDisruptionBudget":
             is_managed = write.call.subresource == "eviction"
         case "Lease":

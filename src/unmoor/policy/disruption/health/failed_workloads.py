@@ -113,7 +113,7 @@ def _describe_failure(
         quota = workload_health.get_quota_refusal(replica_set) if replica_set else None
         if refusal and not (quota and quota.fits_after({})):
             return refusal
-        is_drained = command.phase is not DisruptionPhase.DELETING
+        is_drained = command.phase not in {DisruptionPhase.LAUNCHING, DisruptionPhase.DELETING}
         if is_drained and moment.since_s(command.status.phase_since) >= CREATION_TIMEOUT_S:
             return refusal or "its new pods have not been created"
     unready = (

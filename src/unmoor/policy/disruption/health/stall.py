@@ -54,7 +54,7 @@ def get_deadline(view: View, command: Disruption) -> datetime | None:
 def diagnose(view: View, command: Disruption, moment: Moment) -> Stall:
     """Return the most specific blocker of a command that still has nodes."""
     awaited = list_awaited_pods(view, command, moment)
-    blockers = [_explain_pod(view, pod) for pod in awaited]
+    blockers = [explain_pod(view, pod) for pod in awaited]
     blockers += [b for n in list_remaining_nodes(view, command) for b in _explain_node(view, n)]
     order = list(StallReason)
     reason, name, message = min(blockers, key=lambda blocker: (order.index(blocker[0]), blocker[1]))
@@ -64,7 +64,7 @@ def diagnose(view: View, command: Disruption, moment: Moment) -> Stall:
     return Stall(reason=reason, blocker=name, message=message, remaining=remaining)
 
 
-def _explain_pod(view: View, pod: Pod) -> _Blocker:
+def explain_pod(view: View, pod: Pod) -> _Blocker:
     name = "/".join(pod.key)
     if pod.is_deleting:
         message = f"pod {name} is still terminating; its grace period is {pod.grace_s}s"

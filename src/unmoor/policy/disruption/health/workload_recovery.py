@@ -24,11 +24,13 @@ from unmoor.model.disruption import (
     Disruption,
     DisruptionPhase,
     MovedOwner,
+    PartialDrain,
 )
 from unmoor.model.kinds import DISRUPTIONS, JOBS, KINDS, NODE_CLAIMS, REPLICA_SETS, STATEFUL_SETS
 from unmoor.model.moment import Moment, add_seconds
 from unmoor.model.state.snapshot import View
 from unmoor.policy import pods, workload_health
+from unmoor.policy.disruption import displaced_pods
 from unmoor.policy.workload_health import count_ready
 
 CLOCK_MARGIN_S = 5.0
@@ -56,7 +58,12 @@ class UnrecoveredWorkload(msgspec.Struct, frozen=True):
 
 
 def record_baseline(
-    view: View, nodes: Iterable[DisruptedNode], moment: Moment, *, with_unready: bool = False
+    view: View,
+    nodes: Iterable[DisruptedNode],
+    moment: Moment,
+    *,
+    with_unready: bool = False,
+    partial_drains: Iterable[PartialDrain] = (),
 ) -> tuple[MovedOwner, ...]:
     """Return the owners of the pods to be evicted from these nodes, with ready counts.
 
@@ -66,6 +73,7 @@ def record_baseline(
     earlier = {o.uid: o for c in running if not has_stopped_waiting(c) for o in c.moved}
     timeouts = pods.get_stuck_timeouts(view)
     node_pods = [pod for node in nodes for pod in view.pods_on(node.name)]
+    node_pods += displaced_pods.list_to_evict(view, partial_drains)
     owners: dict[str, MovedOwner] = {}
     for pod in pods.filter_evictable(node_pods, moment, timeouts):
         owner = pod.metadata.controller
@@ -103,7 +111,7 @@ def has_moved_pods(view: View, command: Disruption) -> bool:
 
     A drain may evict pods and still leave its node in place, for example after a failed surge.
     """
-    if command.phase is not DisruptionPhase.CANCELLED or command.status.actual is not None:
+    if command.phase is not DisruptionPhase.CANCELLED or command.has_drained:
         return True
     nodes = ((view.node(ref.name), ref.uid) for ref in command.nodes)
     return any(node is None or node.uid != uid or node.is_deleting for node, uid in nodes)
@@ -191,7 +199,8 @@ def may_have_moved(command: Disruption, pod: Pod) -> bool:
     if pod.created_at < command.created_at or not command.has_drained:
         return False
     since = command.status.drained_at or command.status.phase_since
-    if since is None or command.phase is DisruptionPhase.DELETING or has_stopped_waiting(command):
+    is_draining = command.phase in {DisruptionPhase.LAUNCHING, DisruptionPhase.DELETING}
+    if since is None or is_draining or has_stopped_waiting(command):
         return True
     return pod.created_at <= add_seconds(since, CLOCK_MARGIN_S)
 
@@ -221,6 +230,7 @@ def _count_moved_by(
 ) -> int:
     """Count the owner's unready pods that the ``others`` have moved, and the command has not."""
     other_nodes = {node.name for other in others for node in other.nodes}
+    other_nodes.update(drain.node.name for other in others for drain in other.partial_drains)
     count = 0
     for pod in view.unready_pods_owned_by(owner.uid):
         if pod.is_deleting:  # Only a StatefulSet has no new pod while the old one terminates.
@@ -345,7 +355,7 @@ def has_stopped_waiting(command: Disruption) -> bool:
     if command.phase is DisruptionPhase.SUCCEEDED:
         return bool(command.status.message)
     if command.phase is DisruptionPhase.CANCELLED:
-        return command.status.actual is not None
+        return command.has_drained
     return bool(command.stall) or command.has_failed_health
 
 

@@ -3,7 +3,8 @@
 A NodePool's budgets are based on its initialized nodes. Nodes that are deleted, in a command,
 being rebooted by Karpenter or NotReady consume them. Nodes that are merely NotReady count neither
 against the concurrency limits in the settings, nor against repair, which is there to replace them.
-A node whose instance is terminating counts nowhere, as in Karpenter.
+A node whose instance is terminating counts nowhere, as in Karpenter. A partly drained node counts
+until its pods have moved.
 
 Removing a node that serves no pods takes nothing more from its pool, so only a budget of zero keeps
 it. Otherwise one dead node would use up a small budget and then be refused its own removal. That
@@ -30,6 +31,7 @@ from unmoor.model.karpenter.node_pool import NodePool
 from unmoor.model.kinds import NODES
 from unmoor.model.state.snapshot import View
 from unmoor.policy import observe_mode, ownership
+from unmoor.policy.disruption import concurrency
 from unmoor.policy.disruption.context import DisruptionContext
 from unmoor.policy.disruption.health import stall, zone_outage
 from unmoor.policy.disruption.holds.types import HoldContext, Stage
@@ -158,6 +160,7 @@ def _check_command(ctx: HoldContext, command: Disruption) -> dict[str, Hold]:
         own = {candidate.node.name for candidate in nodes}.union(command.status.excluded)
         marked = view.nodes_in(command.name) if command.name else ()
         ignored = {node.name for node in marked if node.name in own}
+        ignored.update(drain.node.name for drain in command.partial_drains)
         held = {c.node.uid: hold for c, hold in admit(ctx, nodes, ignored=ignored)}
     may_wait = bool(held) and ctx.stage is Stage.LAUNCHING and _is_freed_soon(view, command)
     return {uid: replace(hold, may_wait=may_wait) for uid, hold in held.items()}
@@ -349,6 +352,10 @@ def _count_nodes(ctx: DisruptionContext, ignored: Collection[str] = ()) -> _Node
     view, observed = ctx.view, ctx.assumed_removed
     if observed:
         observed &= observe_mode.get_assumed_draining(view, ctx.moment)
+    started = (
+        c for c in view.disruptions_with_partial_drains() if concurrency.has_started(view, c)
+    )
+    partly_drained = {drain.node.uid for command in started for drain in command.partial_drains}
     totals = _NodeCounts(Counter(), Counter(), Counter(), defaultdict(list), defaultdict(list))
     for node in view.all(NODES).values():
         node_claim = view.node_claim_for_node(node)
@@ -363,7 +370,7 @@ def _count_nodes(ctx: DisruptionContext, ignored: Collection[str] = ()) -> _Node
         is_disrupting = node.is_deleting or (node_claim is not None and node_claim.is_deleting)
         is_disrupting = is_disrupting or node.name in observed or bool(node.disruption)
         is_disrupting = is_disrupting or is_rebooting or node.has_taint(names.KARPENTER_DISRUPTED)
-        is_disrupting = is_disrupting and node.name not in ignored
+        is_disrupting = (is_disrupting or node.uid in partly_drained) and node.name not in ignored
         totals.disrupting[node_pool] += is_disrupting
         if is_disrupting or (node.is_initialized and not node.is_ready):
             totals.unavailable[node_pool] += 1

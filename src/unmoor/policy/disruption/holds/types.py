@@ -14,13 +14,14 @@ import msgspec
 from unmoor.model.core.meta import ObjectMeta
 from unmoor.model.core.node import Node
 from unmoor.model.core.pod import Pod
-from unmoor.model.disruption import Disruption, DisruptionPhase
+from unmoor.model.disruption import Disruption, DisruptionPhase, PartialDrain
 from unmoor.model.karpenter.node_claim import NodeClaim
 from unmoor.model.karpenter.node_pool import NodePool, with_disruption
 from unmoor.model.kinds import AnyResource
 from unmoor.model.moment import Moment, rfc3339
 from unmoor.model.state.snapshot import View
 from unmoor.policy import ownership, pods
+from unmoor.policy.disruption import displaced_pods
 from unmoor.policy.disruption.candidate_cache import CandidateCache
 from unmoor.policy.disruption.context import DisruptionContext
 from unmoor.policy.disruption.health import stall
@@ -198,8 +199,11 @@ class HoldContext:
 
     @cached_property
     def nodes(self) -> Sequence[Candidate]:
-        """The nodes that the command has yet to remove, which share its budgets."""
-        remaining = stall.list_remaining_nodes(self.view, self.command) if self.command else ()
+        """The nodes that the command has yet to remove or partly drain, which share its budgets."""
+        if self.command is None:
+            return ()
+        remaining = [*stall.list_remaining_nodes(self.view, self.command)]
+        remaining += displaced_pods.list_nodes(self.view, self.command.partial_drains)
         return [
             self.to_candidate(n) for n in remaining if not ownership.is_being_removed(self.view, n)
         ]
@@ -213,7 +217,17 @@ class HoldContext:
         counted = pods.filter_counted(
             view.pods_on(node.name), self.moment, pods.get_stuck_timeouts(view)
         )
-        return Candidate(node, view.node_claim_for_node(node) or NodeClaim(), pool, counted)
+        claim = view.node_claim_for_node(node) or NodeClaim()
+        return Candidate(node, claim, pool, self.filter_leaving(node, counted))
+
+    def get_partial_drain(self, node: Node) -> PartialDrain | None:
+        drains = self.command.partial_drains if self.command else ()
+        return next((d for d in drains if d.node.uid == node.uid), None) if drains else None
+
+    def filter_leaving(self, node: Node, node_pods: tuple[Pod, ...]) -> tuple[Pod, ...]:
+        """Leave out the pods that stay on a partly drained node."""
+        drain = self.get_partial_drain(node)
+        return tuple(p for p in node_pods if p.uid in drain.pods.values()) if drain else node_pods
 
     @property
     def is_draining(self) -> bool:
@@ -221,7 +235,9 @@ class HoldContext:
 
     def get_reason(self, candidate: Candidate | None = None) -> str:
         """Return the reason, such as ``Drifted``, that selects budgets, windows and paces."""
-        is_empty = candidate is not None and not candidate.pods
+        is_empty = candidate is not None and not (
+            candidate.pods or self.get_partial_drain(candidate.node)
+        )
         return self.reason or voluntary_commands.get_budget_reason(self.method, is_empty=is_empty)
 
     def list_evictable(self, candidate: Candidate) -> Sequence[Pod]:

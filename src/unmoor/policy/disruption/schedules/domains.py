@@ -108,7 +108,7 @@ def waits_for_outage(candidate: Candidate, down_zones: Collection[str]) -> bool:
 
 def record(view: View, command: Command) -> dict[str, str]:
     """Return the domains that a new command records, by topology key."""
-    nodes = (view.node(node.name) for node in command.nodes)
+    nodes = (view.node(node.name) for node in command.drained_nodes)
     is_held = voluntary_commands.is_voluntary(command.method)
     return dict(_list_domains(view, filter(None, nodes))) if is_held else {}
 

@@ -112,7 +112,8 @@ def evaluate(ctx: HoldContext, node: Node, should_disrupt: ShouldDisrupt) -> Can
         orphan = Candidate(node, node_claim, NodePool())
         holds = find_holds(ctx, orphan, table.select("do-not-disrupt", "labels"))
         return _blocked_result(*(to_verdict(orphan, method, hold) for hold in holds), missing)
-    candidate = Candidate(node, node_claim, node_pool, cache.get_counted_pods(node.name))
+    leaving = ctx.filter_leaving(node, cache.get_counted_pods(node.name))
+    candidate = Candidate(node, node_claim, node_pool, leaving)
     cache.candidates[node.name] = candidate
     return _evaluate_candidate(ctx, candidate, should_disrupt)
 

@@ -86,6 +86,8 @@ def is_single_replica(view: View, pod: Pod) -> bool:
 
 def causes_backoff(command: Disruption, moment: Moment) -> bool:
     """Return whether a command with partial drains has recently ended without removing a node."""
+    if command.has_lost_partial_drains:
+        return moment.is_recent(command.created_at, BACKOFF_S)
     if not command.spec.partial_drains or command.is_observed:
         return False
     has_failed = command.phase is DisruptionPhase.CANCELLED or not command.nodes
@@ -101,6 +103,7 @@ class PartialDrainBackoff:
         self.partly_drained_uids = {record.node.uid for record in records}
         self.kept_uids = {node.uid for command in failed for node in command.spec.nodes}
         """The nodes that those commands were to remove."""
+        self.is_crd_outdated = any(command.has_lost_partial_drains for command in failed)
         self._pods = [name for record in records for name in record.pods]
 
     def covers(self, pod: Pod) -> bool:

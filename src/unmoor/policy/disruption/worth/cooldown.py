@@ -18,7 +18,7 @@ from typing import NamedTuple
 
 from unmoor.model import names
 from unmoor.model.config.settings import Settings
-from unmoor.model.disruption import DisruptionPhase, MovedOwner
+from unmoor.model.disruption import MovedOwner
 from unmoor.model.kinds import DISRUPTIONS
 from unmoor.model.moment import HOUR, MINUTE, add_seconds, rfc3339
 from unmoor.policy.disruption.context import DisruptionContext
@@ -121,8 +121,7 @@ def describe_repeated_move(ctx: DisruptionContext, nodes: Sequence[Candidate]) -
         return ""
     held = (candidate for candidate in nodes if _has_workload_cooldown(settings, candidate))
     owners = {uid for candidate in held for uid in _get_owner_uids(candidate)}
-    draining = (DisruptionPhase.DELETING, DisruptionPhase.WORKLOAD_RECOVERY)
-    for command in (c for c in ctx.other_commands if c.phase in draining and not c.stall):
+    for command in (c for c in ctx.other_commands if c.is_evicting and not c.stall):
         for owner in (owner for owner in command.all_moved if owner.uid in owners):
             return (
                 f"{owner.kind} {owner.namespace}/{owner.name} is being moved by {command.name}; "

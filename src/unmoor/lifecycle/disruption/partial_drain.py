@@ -1,0 +1,142 @@
+"""Runs the partial drains of one command: taints their nodes, evicts the listed pods, and untaints.
+
+The orchestrator starts and cancels a partial drain. The evictions are sent from here, because the
+orchestrator shares its step with the search, and its view is too old by the end of that.
+
+Each step is stored in ``status.partialDrain`` before the next one begins. The taint's value names
+the command, so a taint is removed however its command has ended, even if that no longer exists.
+"""
+
+from __future__ import annotations
+
+from typing import Any
+
+import msgspec
+from msgspec.structs import replace
+
+from unmoor.lifecycle import live_reads
+from unmoor.lifecycle.disruption import events, replacements
+from unmoor.lifecycle.effects import Patch, patch_if_unchanged
+from unmoor.lifecycle.rejected_writes import check_rejected_write
+from unmoor.lifecycle.step import Step, join, report_step
+from unmoor.lifecycle.termination import eviction
+from unmoor.lifecycle.termination.eviction import Memory
+from unmoor.model import names
+from unmoor.model.core.node import Node
+from unmoor.model.core.taint import NO_SCHEDULE, Taint
+from unmoor.model.disruption import Disruption
+from unmoor.model.moment import Moment
+from unmoor.model.state.snapshot import View
+from unmoor.policy.disruption import displaced_pods
+from unmoor.policy.disruption.health import stall
+from unmoor.policy.modes import get_mode
+from unmoor.policy.orchestration import partial_drains
+from unmoor.policy.termination.drain import DrainPlan, get_pdbs
+from unmoor.policy.verdict import Method
+
+MAX_TAINT_DELAY_S = 1.0
+"""The time for kube-scheduler to see the taint. It is shorter than for a cordon, because Karpenter
+launches a node for a pod that the taint keeps Pending, and a pod that returns costs one eviction.
+"""
+
+
+def reconcile(view: View, key: str, memory: Memory | None, moment: Moment) -> Step[Memory]:
+    """``key`` is the name of the command."""
+    command, tainted = view.disruption(key), view.nodes_partly_drained_by(key)
+    poll = Step[Memory](wake_at=moment.after(view.settings.timing.drain_poll_interval_s))
+    if command is None:
+        if not tainted:
+            return Step()
+        read_step = live_reads.confirm_command_gone(view, tainted[0], key, moment)
+        return join(poll, read_step or _set_taints(view, tainted, ""))
+    step = _report_evictions(view, command, memory or Memory())
+    if command.is_making_room:
+        return join(join(step, poll), _advance(view, command, step.memory or Memory(), moment))
+    step = replace(step, memory=None)
+    if command.has_displaced_pods and command.status.partial_drain.pods_moved is None:
+        step = join(step, _record(command, podsMoved=_count_moved(view, command)))
+    return join(join(step, poll), _set_taints(view, tainted, "")) if tainted else step
+
+
+def _advance(view: View, command: Disruption, memory: Memory, moment: Moment) -> Step[Memory]:
+    untainted = partial_drains.list_untainted(view, command)
+    if not command.has_displaced_pods:
+        if _must_stop(view, command, moment):
+            return Step()
+        if untainted:
+            return _set_taints(view, untainted, command.name)
+        return _record(command, taintedAt=moment.wall)
+    if command.status.partial_drain.scheduled_at:
+        if tainted := view.nodes_partly_drained_by(command.name):
+            return _set_taints(view, tainted, "")
+        is_terminating = bool(displaced_pods.list_present(view, command.partial_drains))
+        return Step() if is_terminating else _record(command, finishedAt=moment.wall)
+    if partial_drains.are_rescheduled(view, command):
+        return _record(command, scheduledAt=moment.wall, podsMoved=_count_moved(view, command))
+    return Step() if untainted else _evict(view, command, memory, moment)
+
+
+def _evict(view: View, command: Disruption, memory: Memory, moment: Moment) -> Step[Memory]:
+    since = moment.mono if memory.cordoned_at is None else memory.cordoned_at
+    memory = replace(memory, cordoned_at=since)
+    due_at = since + min(view.settings.timing.cordon_propagation_delay_s, MAX_TAINT_DELAY_S)
+    if moment.mono < due_at:
+        return Step(memory=memory, wake_at=due_at)
+    pods = tuple(partial_drains.select_evictions(view, command))
+    pdbs = {pod.uid: get_pdbs(view, pod) for pod in pods}
+    step = eviction.evict_due(view, DrainPlan(pods, pods), pdbs, memory, moment)
+    if step.effects and _must_stop(view, command, moment):
+        return Step(memory=memory)
+    cause = f"making room for {command.name}"
+    return replace(step, effects=tuple(replace(evict, cause=cause) for evict in step.effects))
+
+
+def _must_stop(view: View, command: Disruption, moment: Moment) -> bool:
+    """Check what the orchestrator checks, since it may be busy with a search."""
+    nodes = stall.list_remaining_nodes(view, command)
+    waited_s = moment.since_s(command.status.partial_drain.started_at)
+    return bool(
+        not (nodes and all(map(get_mode(view.identity).is_marked, nodes)))
+        or waited_s >= partial_drains.TIMEOUT_S
+        or replacements.describe_lost(view, command)
+        or partial_drains.find_obstacle(view, command, moment)
+    )
+
+
+def _report_evictions(view: View, command: Disruption, memory: Memory) -> Step[Memory]:
+    accepted = eviction.find_newly_accepted(view, memory)
+    notices = tuple(
+        events.made_room_event(command, drain, accepted[uid].ref)
+        for drain in command.spec.partial_drains
+        for uid in drain.pods.values()
+        if uid in accepted
+    )
+    return Step(notices, replace(memory, attempts=memory.attempts | accepted))
+
+
+def _count_moved(view: View, command: Disruption) -> int:
+    drains = (d for d in command.spec.partial_drains if d.node.name not in command.status.excluded)
+    remaining = displaced_pods.list_to_evict(view, drains)
+    return max(command.status.partial_drain.pods - len(remaining), 0)
+
+
+def _record(command: Disruption, **fields: Any) -> Step[Memory]:
+    body = {"status": {"partialDrain": msgspec.to_builtins(fields)}}
+    cause = "recording the progress of its partial drain"
+    return Step(effects=(patch_if_unchanged(command, body, subresource="status", cause=cause),))
+
+
+def _set_taints(view: View, nodes: tuple[Node, ...], command_name: str) -> Step[Memory]:
+    """Taint the nodes for this command, or remove their taints if the name is empty."""
+    rejected = (v for node in nodes for v in check_rejected_write(view, node, Method.LIFECYCLE))
+    patches = tuple(_build_patch(node, command_name) for node in nodes)
+    return join(Step(effects=patches), report_step(*rejected))
+
+
+def _build_patch(node: Node, command_name: str) -> Patch:
+    taints = [taint for taint in node.spec.taints if taint.key != names.MAKING_ROOM]
+    if command_name:
+        taints.append(Taint(key=names.MAKING_ROOM, value=command_name, effect=NO_SCHEDULE))
+    body = {"spec": {"taints": msgspec.to_builtins(taints) or None}}
+    cause = f"making room for {command_name}" if command_name else "its partial drain has ended"
+    return patch_if_unchanged(node, body, cause=cause)

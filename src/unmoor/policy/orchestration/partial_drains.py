@@ -1,0 +1,151 @@
+"""Decides which pods a running partial drain evicts next, when it is done, and when it must stop.
+
+A partial drain ends the phase Launching. The nodes that go have lost no pod by then, so their drain
+can still be validated or cancelled once the room has been made.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+
+from msgspec.structs import replace
+
+from unmoor.model.core.node import Node
+from unmoor.model.core.pod import Pod
+from unmoor.model.disruption import Disruption, MovedOwner, PartialDrainStatus
+from unmoor.model.moment import MINUTE, Moment
+from unmoor.model.state.snapshot import View
+from unmoor.policy import ownership
+from unmoor.policy.disruption import displaced_pods
+from unmoor.policy.disruption.health import stall, workload_recovery
+from unmoor.policy.disruption.holds.find import find_holds
+from unmoor.policy.disruption.holds.types import HoldContext, Stage
+from unmoor.policy.disruption.workloads import held_drains, movable_pods
+from unmoor.policy.modes import get_mode
+from unmoor.policy.rescheduling.remaining_pods import get_pod_size, is_unbound_replacement
+from unmoor.policy.termination import last_replica
+from unmoor.policy.verdict import Ends, Hold, Reason
+
+TIMEOUT_S = 5 * MINUTE
+"""This is enough for a pod to terminate, or for a node to start if its planned room was taken."""
+OUTDATED_CRD = (
+    "the API server dropped spec.partialDrains, because the Disruption CRD is outdated; update the "
+    "CRD, and delete this Disruption to allow partial drains again at once"
+)
+
+
+def build_status(view: View, command: Disruption, moment: Moment) -> PartialDrainStatus | None:
+    """Return the record that starts the partial drain, or None if it has no pod to evict."""
+    if not (pods := displaced_pods.list_to_evict(view, command.partial_drains)):
+        return None
+    owners = {
+        ref.uid: MovedOwner(ref.qualified_kind, pod.namespace, ref.name, ref.uid)
+        for pod in pods
+        if (ref := pod.metadata.controller)
+    }
+    counted = tuple(replace(owner, ready=_count_bound(view, owner)) for owner in owners.values())
+    return PartialDrainStatus(started_at=moment.wall, owners=counted, pods=len(pods))
+
+
+def _count_bound(view: View, owner: MovedOwner) -> int:
+    pods = view.pods_owned_by(owner.uid)
+    return sum(bool(pod.node_name) and not (pod.is_deleting or pod.is_terminal) for pod in pods)
+
+
+def list_untainted(view: View, command: Disruption) -> tuple[Node, ...]:
+    """Return the nodes that lack the command's taint although they need it."""
+    drains = () if command.status.partial_drain.scheduled_at else command.partial_drains
+    nodes = displaced_pods.list_nodes(view, drains)
+    return tuple(node for node in nodes if node.partial_drain != command.name)
+
+
+def find_obstacle(view: View, command: Disruption, moment: Moment) -> Hold | None:
+    """Return why no pod may be evicted now. Unless it ``may_wait``, the command is cancelled.
+
+    The nodes that go are checked too, since the evictions would be in vain if one of them stayed.
+    """
+    pods = displaced_pods.list_to_evict(view, command.partial_drains)
+    if cause := next(_list_failures(view, command, pods, moment), ""):
+        return Hold(Reason.VALIDATION_FAILED, cause, "", Ends.WITH_CAUSE, may_wait=False)
+    stage = Stage.DRAIN_START if pods else Stage.EVICTION
+    ctx = HoldContext.for_command(view, command, moment, stage)
+    holds = [
+        replace(hold, cause=f"node {candidate.node.name} is held: {hold.cause}")
+        for candidate in ctx.nodes
+        for hold in find_holds(ctx, candidate)
+    ]
+    # If one pod cannot leave, evicting the others would not make enough room.
+    causes = filter(None, (_describe_kept(view, command, pod, moment) for pod in pods))
+    holds += (Hold(Reason.VALIDATION_FAILED, kept, "", Ends.SOON) for kept in causes)
+    return min(holds, key=lambda hold: hold.may_wait, default=None)
+
+
+def _list_failures(
+    view: View, command: Disruption, pods: Sequence[Pod], moment: Moment
+) -> Iterator[str]:
+    mode = get_mode(view.identity)
+    for pod in pods:
+        node, name = view.node(pod.node_name), "/".join(pod.key)
+        if node is None or not node.is_ready or node.is_cordoned:
+            yield f"node {pod.node_name} no longer accepts pods"
+        elif ownership.is_being_removed(view, node) or mode.is_disrupted_by_another(view, node):
+            yield f"node {node.name} is being removed"
+        if movable_pods.is_single_replica(view, pod):
+            yield f"pod {name} is now the only replica of its workload"
+    unscheduled = {owner.uid for owner in _list_unscheduled(view, command)}
+    for owner, name in workload_recovery.find_stranded_pods(view, command, moment):
+        if owner.uid in unscheduled:
+            yield f"pod {name} is unschedulable"
+
+
+def select_evictions(view: View, command: Disruption) -> list[Pod]:
+    """Return the pods to evict now.
+
+    The largest go first, and the others wait until the replacement pods of those are bound. Small
+    pods would otherwise fragment the room that was planned for the large ones.
+    """
+    if any(_list_unscheduled(view, command)):
+        return []
+    pods = displaced_pods.list_to_evict(view, command.partial_drains)
+    largest = max(map(get_pod_size, pods), default=0)
+    return [pod for pod in pods if get_pod_size(pod) == largest]
+
+
+def _describe_kept(view: View, command: Disruption, pod: Pod, moment: Moment) -> str:
+    """Return why the pod's workload cannot spare it now, or ""."""
+    listed = {uid for drain in command.partial_drains for uid in drain.pods.values()}
+    if cause := movable_pods.find_obstacle(view, pod, moment, listed):
+        return f"pod {'/'.join(pod.key)} cannot be evicted: {cause}"
+    if workload := last_replica.find_kept_workload(view, pod, command.moved, moment):
+        return f"pod {'/'.join(pod.key)} keeps running until another replica of {workload} is ready"
+    node, method = view.node(pod.node_name), command.spec.method
+    held = node and held_drains.find_held_pods(view, node, [pod], method, command.moved, moment)
+    return held[0].rejection.message if held else ""
+
+
+def _list_unscheduled(view: View, command: Disruption) -> Iterator[MovedOwner]:
+    """Yield the owners of evicted pods whose replacement pods are not all bound yet."""
+    progress = command.status.partial_drain
+    for owner in () if progress.scheduled_at else progress.owners:
+        unbound = (p for p in view.pods_owned_by(owner.uid) if is_unbound_replacement(command, p))
+        is_short = _count_bound(view, owner) < workload_recovery.get_desired_ready(view, owner)
+        if is_short or any(not pod.is_unschedulable for pod in unbound):
+            yield owner
+
+
+def are_rescheduled(view: View, command: Disruption) -> bool:
+    """Return whether all pods are evicted, and none can return to its node any more."""
+    remaining = displaced_pods.list_to_evict(view, command.partial_drains)
+    return not (remaining or any(_list_unscheduled(view, command)))
+
+
+def describe_wait(view: View, command: Disruption) -> str:
+    """Return what the partial drain waits for, or "" once it has made the room."""
+    for node in list_untainted(view, command):
+        return f"node {node.name} is not tainted yet"
+    for owner in _list_unscheduled(view, command):
+        return f"a new pod of {owner.kind} {owner.namespace}/{owner.name} is not scheduled yet"
+    pods = displaced_pods.list_present(view, command.partial_drains)
+    for pod in sorted(pods, key=lambda pod: (pod.is_deleting, -get_pod_size(pod))):
+        return stall.explain_pod(view, pod)[-1]
+    return ""
