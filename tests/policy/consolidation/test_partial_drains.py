@@ -24,6 +24,7 @@ from unmoor.policy.disruption.workloads.movable_pods import BACKOFF_S, find_obst
 from unmoor.policy.disruption.worth.balanced import check_balance
 from unmoor.policy.disruption.worth.horizon import MAX_H, MIN_H
 from unmoor.policy.disruption.worth.objective import Objective
+from unmoor.policy.orchestration.partial_drains import build_status
 from unmoor.policy.orchestration.validation import validate_command
 from unmoor.policy.rescheduling.prediction import Drain, predict_drain
 from unmoor.policy.verdict import Method, Reason
@@ -201,6 +202,7 @@ def test_pods_that_may_each_leave_may_not_always_leave_together():
         ("spec", {"volumes": [{"persistentVolumeClaim": {"claimName": "v"}}]}, "volume"),
         ("spec", {"volumes": [{"emptyDir": {}}]}, "volume"),
         ("spec", {"tolerations": [{"operator": "Exists"}]}, "tolerations"),
+        ("spec", {"tolerations": [{"key": names.MAKING_ROOM, "operator": "Exists"}]}, "return"),
         ("spec", {"priorityClassName": "system-cluster-critical"}, "critical"),
         ("spec", {"terminationGracePeriodSeconds": 600}, "to terminate"),
         ("metadata", {"ownerReferences": []}, "no ReplicaSet"),
@@ -240,12 +242,15 @@ def test_the_workload_and_the_settings_can_keep_a_pod(changes):
 
 def test_a_command_that_removed_no_node_is_not_repeated_during_the_backoff():
     ctx, settings = cluster(), replace(ON, disruption_history_limit=0)
-    failed = store(ctx, make_room(ctx), DisruptionPhase.CANCELLED, finished_at=moment().wall)
+    early = store(ctx, make_room(ctx), DisruptionPhase.CANCELLED, finished_at=moment().wall)
+    begun = build_status(ctx.view, early, ctx.moment)
+    failed = replace(early, status=replace(early.status, partial_drain=begun))
     during, after = (
         cluster(failed, ready("db-2", "c", "0"), settings=settings, after_s=BACKOFF_S + offset_s)
         for offset_s in (-1, 1)
     )
 
+    assert movable(cluster(early)) == ["web-1"]
     assert (movable(during, "b"), movable(during, "c")) == ([], ["db-2"])
     assert make_room(during).reason is Reason.VALIDATION_BACKOFF
     assert not find_prunable(during.view, during.moment)

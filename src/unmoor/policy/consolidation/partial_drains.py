@@ -16,12 +16,12 @@ from unmoor.model.disruption import PartialDrain
 from unmoor.model.state.snapshot import View
 from unmoor.policy.consolidation import repack
 from unmoor.policy.disruption.context import DisruptionContext
+from unmoor.policy.disruption.displaced_pods import list_present
 from unmoor.policy.disruption.types import Candidate, RemovalRejection
 from unmoor.policy.disruption.workloads import pdb_deadlock
 from unmoor.policy.disruption.workloads.movable_pods import PartialDrainBackoff, find_obstacle
 from unmoor.policy.disruption.worth import cooldown, objective
 from unmoor.policy.disruption.worth.removal import Removal
-from unmoor.policy.rescheduling.making_room import list_remaining
 from unmoor.policy.verdict import Reason
 
 
@@ -121,7 +121,7 @@ def to_candidates(view: View, records: Iterable[PartialDrain]) -> tuple[Candidat
     return tuple(
         Candidate(node, node_claim, pool, tuple(pods))
         for record in records
-        if (pods := list_remaining(view, [record])) and (node := view.node(record.node.name))
+        if (pods := list_present(view, [record])) and (node := view.node(record.node.name))
         if (node_claim := view.node_claim_for_node(node))
         if (pool := view.node_pool(node.node_pool_name))
     )

@@ -14,11 +14,11 @@ from unmoor.policy.consolidation.evaluation import NodeSet, evaluate
 from unmoor.policy.consolidation.node_sets import has_fixed_order
 from unmoor.policy.consolidation.verdicts import to_event_verdict
 from unmoor.policy.disruption.context import DisruptionContext
+from unmoor.policy.disruption.displaced_pods import list_present
 from unmoor.policy.disruption.types import Candidate, RemovalRejection
 from unmoor.policy.disruption.worth import committed_capacity, estimated_prices
 from unmoor.policy.disruption.worth.removal import Removal, get_total_price
 from unmoor.policy.provisioning import reservations
-from unmoor.policy.rescheduling.making_room import list_remaining
 from unmoor.policy.verdict import Reason, Verdict
 
 NOT_STARTED = frozenset({DisruptionPhase.PENDING, DisruptionPhase.OBSERVED})
@@ -46,7 +46,7 @@ def _check_room_needed(
     Once a listed pod has left, a cancellation could waste its eviction.
     """
     records = command.partial_drains
-    running = sum(not pod.is_deleting for pod in list_remaining(ctx.view, records))
+    running = sum(not pod.is_deleting for pod in list_present(ctx.view, records))
     if not records or running < sum(len(record.pods) for record in records):
         return None
     moving = {"/".join(pod.key) for c in nodes for pod in c.pods if not pod.is_deleting}
@@ -113,7 +113,7 @@ def _validate_launched(
         is_chosen=True,
         is_launched=True,
         is_repack=command.is_repack,
-        moved_first=list_remaining(ctx.view, command.partial_drains),
+        moved_first=list_present(ctx.view, command.partial_drains),
     )
     result = _check_room_needed(ctx, command, nodes) or evaluate(ctx, node_set)
     if not (isinstance(result, Removal) or command.is_repack):

@@ -28,6 +28,7 @@ from unmoor.policy.consolidation.fit import Fit, simulate_fit
 from unmoor.policy.consolidation.validation import NOT_STARTED, check_repack
 from unmoor.policy.disruption.capacity.simulation import diagnose, is_reschedulable
 from unmoor.policy.disruption.context import DisruptionContext
+from unmoor.policy.disruption.displaced_pods import list_present
 from unmoor.policy.disruption.holds import zonal_shift
 from unmoor.policy.disruption.types import Candidate, reject_candidate
 from unmoor.policy.disruption.workloads import pdb_deadlock, unready_pods
@@ -35,7 +36,6 @@ from unmoor.policy.disruption.worth import buffer_room, cooldown
 from unmoor.policy.methods import rolling_replacement, unknown_types
 from unmoor.policy.methods.registry import get_method, get_method_spec
 from unmoor.policy.provisioning import buffers, reservations
-from unmoor.policy.rescheduling.making_room import list_remaining
 from unmoor.policy.rescheduling.prediction import HELD_NODE, Drain, predict_drain
 from unmoor.policy.termination import drain, forced_drain
 from unmoor.policy.verdict import Reason, Verdict
@@ -74,7 +74,7 @@ def _simulate(ctx: DisruptionContext, command: Disruption, node_names: Sequence[
         node_names,
         launches,
         is_repack=command.is_repack,
-        moved_first=list_remaining(ctx.view, command.partial_drains),
+        moved_first=list_present(ctx.view, command.partial_drains),
     )
 
 

@@ -15,13 +15,13 @@ from unmoor.engine.cluster_state import StateNode
 from unmoor.engine.kube_scheduler.schedule_one import MAX_FULLY_SCORED_NODES
 from unmoor.engine.pods.replacement import predict_replacement
 from unmoor.engine.results import SchedulingResult
-from unmoor.model.core.meta import Key, parse_key
+from unmoor.model.core.meta import Key
 from unmoor.model.core.pod import Pod
-from unmoor.model.disruption import EvictionPriority, PartialDrain
-from unmoor.model.kinds import NODES, PODS
-from unmoor.model.state.snapshot import View
+from unmoor.model.disruption import EvictionPriority
+from unmoor.model.kinds import NODES
 from unmoor.policy.disruption.capacity.simulation import SchedulingSimulation, is_reschedulable
 from unmoor.policy.disruption.context import DisruptionContext
+from unmoor.policy.disruption.displaced_pods import list_present
 from unmoor.policy.rescheduling.drain_simulation import (
     Drain,
     DrainSimulation,
@@ -32,17 +32,6 @@ from unmoor.policy.rescheduling.remaining_pods import get_pod_size
 
 _PLACEHOLDER = "evicted pods"
 """The engine moves only the pods of removed nodes, so they are put on a node of this name."""
-
-
-def list_remaining(view: View, records: Iterable[PartialDrain]) -> list[Pod]:
-    """Return the listed pods that are still on their nodes, even if they are terminating."""
-    return [
-        pod
-        for record in records
-        for name, uid in record.pods.items()
-        if (pod := view.all(PODS).get(parse_key(name))) and pod.uid == uid
-        if pod.node_name == record.node.name
-    ]
 
 
 class RoomSimulation:
@@ -120,7 +109,7 @@ def predict_partial_drains(
     view, base, plan = ctx.view, ctx.required_simulation, request.plan
     variants = request.variants or with_expected_nodes(base, request).variants
     launched = base.with_nodes((*base.state.nodes, *(nodes[0] for nodes in variants.values())))
-    pods = list_remaining(view, request.partial_drains)
+    pods = list_present(view, request.partial_drains)
     room, keys = RoomSimulation(launched, request.node_names, pods), {pod.key for pod in pods}
     renamed = dict(zip((claim.name for claim in plan.node_claims), variants, strict=True))
     others = {key: renamed.get(to, to) for key, to in plan.placements.items() if key not in keys}

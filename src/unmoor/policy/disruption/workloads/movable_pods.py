@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Container, Iterator
 
+from unmoor.model import names
 from unmoor.model.core.pod import Pod
 from unmoor.model.core.pod_spec import Volume
 from unmoor.model.disruption import Disruption, DisruptionPhase
@@ -22,8 +23,6 @@ from unmoor.policy.termination import drain, last_replica, surge_eligibility
 MAX_GRACE_S = 120
 """The rest of the command waits until the pod is gone, while its replacements are paid for."""
 BACKOFF_S = 6 * HOUR
-MAX_NAME_PREFIX_LENGTH = 58
-"""The API server shortens ``generateName`` to this length."""
 
 
 def find_obstacle(view: View, pod: Pod, moment: Moment, leaving: Container[str] = ()) -> str:
@@ -67,7 +66,7 @@ def _list_own_obstacles(pod: Pod, moment: Moment) -> Iterator[str]:
         yield "it claims a device"
     if drain.get_tier(pod):
         yield "it is a critical pod"
-    if tolerates_cordon(pod):
+    if tolerates_cordon(pod) or any(t.key == names.MAKING_ROOM for t in pod.spec.tolerations):
         yield "its tolerations would let it return to the node"
     if pod.grace_s > MAX_GRACE_S or pod.metadata.finalizers:
         yield f"it may take more than {MAX_GRACE_S}s to terminate"
@@ -85,10 +84,13 @@ def is_single_replica(view: View, pod: Pod) -> bool:
 
 
 def causes_backoff(command: Disruption, moment: Moment) -> bool:
-    """Return whether a command with partial drains has recently ended without removing a node."""
+    """Return whether a command began its partial drains, and recently ended with no node removed.
+
+    One that was cancelled earlier has evicted nothing, so the usual backoffs are enough.
+    """
     if command.has_lost_partial_drains:
         return moment.is_recent(command.created_at, BACKOFF_S)
-    if not command.spec.partial_drains or command.is_observed:
+    if command.status.partial_drain.started_at is None:
         return False
     has_failed = command.phase is DisruptionPhase.CANCELLED or not command.nodes
     return has_failed and moment.is_recent(command.status.finished_at, BACKOFF_S)
@@ -104,11 +106,7 @@ class PartialDrainBackoff:
         self.kept_uids = {node.uid for command in failed for node in command.spec.nodes}
         """The nodes that those commands were to remove."""
         self.is_crd_outdated = any(command.has_lost_partial_drains for command in failed)
-        self._pods = [name for record in records for name in record.pods]
+        self._owner_uids = {owner.uid for c in failed for owner in c.status.partial_drain.owners}
 
     def covers(self, pod: Pod) -> bool:
-        """The evicted pods are gone, so only their names still show their ReplicaSet."""
-        if not self._pods or (owner := pod.metadata.controller) is None:
-            return False
-        prefix = f"{owner.name}-"[:MAX_NAME_PREFIX_LENGTH]
-        return any(name.startswith(f"{pod.namespace}/{prefix}") for name in self._pods)
+        return (pod.metadata.controller or pod).uid in self._owner_uids
