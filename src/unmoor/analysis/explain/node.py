@@ -147,7 +147,8 @@ def _list_placement_notes(
         yield GateCheck(gates.PLACEMENT, GateResult.INFO, extra[1])
     if command.plan.placements and has_details(ctx.view):
         ctx = unknown_types.for_replacements(ctx, [node.name], command.replacements)
-        delays = predict_drain(ctx, Drain([node.name], command.plan)).delays
+        request = Drain([node.name], command.plan, partial_drains=command.partial_drains)
+        delays = predict_drain(ctx, request).delays
         for pod, message in islice(delays.items(), MAX_DETAILED_PODS):
             yield GateCheck(gates.PLACEMENT, GateResult.INFO, f"pod {'/'.join(pod)}: {message}")
 
