@@ -43,6 +43,8 @@ from unmoor.engine.removal.single_nodes import BlockingPod, SingleNodeRemovals, 
 from unmoor.engine.results import SchedulingResult
 from unmoor.engine.scheduling.nodes import PodUsageCache
 from unmoor.engine.scheduling.reference import ReferenceScheduler
+from unmoor.engine.trials.builder import build_problem
+from unmoor.engine.trials.problem import Removable, TrialProblem
 from unmoor.model.core.meta import Key
 from unmoor.model.core.pod import Pod
 
@@ -212,6 +214,12 @@ class RemovalSimulator:
         """Prices the pods of the current state."""
         with self._checkout() as compiled:
             return compiled.pricer
+
+    def build_trial_problem(
+        self, removable: Sequence[Removable], avoided_zones: Collection[str]
+    ) -> TrialProblem:
+        with self._checkout() as compiled:
+            return build_problem(compiled.packer, removable, avoided_zones)
 
     def _filter_known(self, names: Collection[str]) -> frozenset[str]:
         return frozenset(name for name in names if name in self._indices or name in self._in_flight)

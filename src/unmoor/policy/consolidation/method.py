@@ -13,9 +13,15 @@ from unmoor.model.config.settings import FEWEST_PODS
 from unmoor.model.formatting import format_usd_per_h, pluralize
 from unmoor.model.moment import Moment
 from unmoor.policy.consolidation.bounds import Bounds
+from unmoor.policy.consolidation.evaluation import NodeSet
 from unmoor.policy.consolidation.lookahead import reconsider
 from unmoor.policy.consolidation.merges import share_replacement, try_merges
-from unmoor.policy.consolidation.node_sets import generate_rounds
+from unmoor.policy.consolidation.node_sets import (
+    generate_empty_rounds,
+    generate_rounds,
+    has_fixed_order,
+)
+from unmoor.policy.consolidation.partial_drains import to_records
 from unmoor.policy.consolidation.rollout_wait import find_new_replacements, find_waiting
 from unmoor.policy.consolidation.search import Search
 from unmoor.policy.consolidation.settled import SearchMemory
@@ -41,7 +47,9 @@ from unmoor.policy.disruption.types import (
 )
 from unmoor.policy.disruption.workloads import do_not_disrupt
 from unmoor.policy.disruption.worth import buffer_room, cost, estimated_prices
+from unmoor.policy.disruption.worth.objective import allows_repack
 from unmoor.policy.disruption.worth.removal import Removal
+from unmoor.policy.modes import is_ranked
 from unmoor.policy.verdict import Method, Reason, Verdict
 
 METHOD = Method.CONSOLIDATION
@@ -118,11 +126,16 @@ def _find_removal(
     if memory.is_settled and (single := memory.try_changed_nodes()) is None:
         return memory.keep()
 
+    search, tried = Search(ctx), [c for c in nodes if not target.is_waiting(c)]
+    if _may_make_room(ctx, nodes):
+        if removal := _search_with_trials(ctx, search, tried) or single:
+            return removal
+        memory.record(causes := find_causes(ctx, tried, search.rejections, {}))
+        return causes
+
     # 2. The search tries sets of nodes, the most promising first.
-    search = Search(ctx)
     removal = search.run(generate_rounds(ctx, nodes, target)) or single
 
-    tried = [candidate for candidate in nodes if not target.is_waiting(candidate)]
     if removal is None:
         # 3. If it finds nothing, the merges that it does not propose are tried.
         merge = try_merges(ctx, tried)
@@ -142,6 +155,29 @@ def _find_removal(
     return split_replacements(ctx, removal)
 
 
+def _may_make_room(ctx: DisruptionContext, nodes: Sequence[Candidate]) -> bool:
+    """A fixed order and the ranking both decide which nodes go next, so trials cannot."""
+    view = ctx.view
+    return view.settings.partial_drains and all(
+        allows_repack(view, c.node_pool)
+        and not (has_fixed_order(ctx, c) or is_ranked(view, c.node_pool))
+        for c in nodes
+    )
+
+
+def _search_with_trials(
+    ctx: DisruptionContext, search: Search, nodes: Sequence[Candidate]
+) -> Removal | None:
+    """Each node is also tried alone, since the arrays of the trials cannot describe every pod."""
+    from unmoor.policy.consolidation import trials  # noqa: PLC0415 - numpy takes a tenth of a second
+
+    return (
+        search.run(generate_empty_rounds(ctx, nodes))
+        or trials.find_removal(ctx, nodes)
+        or search.run([[NodeSet([candidate]) for candidate in nodes]])
+    )
+
+
 def _propose_removal(ctx: DisruptionContext, scan: CandidateScan, removal: Removal) -> Proposal:
     count, saving = len(removal.plan.placements), removal.saving_usd_per_h
     if not (removal.is_replacement or any(candidate.pods for candidate in removal.nodes)):
@@ -157,5 +193,10 @@ def _propose_removal(ctx: DisruptionContext, scan: CandidateScan, removal: Remov
     reason = f"{cause}, saves {format_usd_per_h(saving)}" if saving else cause
     proposal = build_proposal(scan, removal.nodes, reason, removal.plan, saving, cause)
     assert proposal.command is not None
-    command = replace(proposal.command, is_repack=removal.is_repack, next_nodes=removal.next_nodes)
+    command = replace(
+        proposal.command,
+        is_repack=removal.is_repack,
+        next_nodes=removal.next_nodes,
+        partial_drains=to_records(removal),
+    )
     return replace(proposal, command=command)

@@ -69,6 +69,11 @@ def generate_rounds(
     yield from _list_empty(ctx, empty)
 
 
+def generate_empty_rounds(ctx: DisruptionContext, nodes: Sequence[Candidate]) -> Iterator[Round]:
+    """Yield the first round of ``generate_rounds``."""
+    return _list_empty(ctx, [c for c in nodes if not (c.pods or ctx.is_prepaid(c.node))])
+
+
 def list_alternatives(
     ctx: DisruptionContext, winner: Removal, ordered: Sequence[Candidate]
 ) -> Round:

@@ -50,6 +50,7 @@ if TYPE_CHECKING:
     from unmoor.engine.removal.refusals import Refusals
     from unmoor.engine.removal.simulator import RemovalSimulator
     from unmoor.engine.removal.single_nodes import BlockingPod
+    from unmoor.engine.trials.problem import Removable, TrialProblem
 
 MAX_VIEW_LAG = 200_000
 """Caches built from a view that is more than this many changes old are dropped to free memory."""
@@ -352,6 +353,11 @@ class SchedulingSimulation:
         """
         found = self._what_if.find_unremovable([*nodes], work.charge_if_spare)
         return {node: blocking for node, blocking in found.items() if not is_virtual(blocking.pod)}
+
+    def build_trial_problem(
+        self, removable: Sequence[Removable], avoided_zones: Collection[str]
+    ) -> TrialProblem:
+        return self._what_if.build_trial_problem(removable, avoided_zones)
 
     def explain_launch(self, pod: Pod) -> FilterFailures:
         """Return why the closest NodePool has no node for the pod, whatever else is running."""

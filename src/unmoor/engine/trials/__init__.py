@@ -1,0 +1,12 @@
+"""Seeded random trials that look for nodes to remove, on small arrays.
+
+A *trial* takes a few nodes away and finds a place for each of their pods: in free room, in room
+that it makes by moving smaller pods off a node that stays, or on a new node. The arrays know only
+requests, prices, allowed nodes and how a workload's replicas are spread, so a trial is a suggestion
+that the caller must verify with the whole engine.
+
+- ``problem`` has the arrays, ``builder`` takes them from the bin packer, and ``values`` gives pods
+  and free room a price.
+- ``layout`` tracks where the pods are during a trial, and predicts kube-scheduler's choices.
+- ``packing`` runs one trial, and ``search`` chooses the nodes of each and ranks the results.
+"""

@@ -1,0 +1,200 @@
+"""Takes the arrays of the trials from the bin packer."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Hashable, Iterator, Sequence
+from functools import cache
+from math import inf
+
+import numpy as np
+
+from unmoor.engine.binpacking.equivalence_classes import EquivalenceClass
+from unmoor.engine.binpacking.instance_types import Costs, Counts, Flags, to_array
+from unmoor.engine.binpacking.interning import Interner
+from unmoor.engine.binpacking.scheduler import BinPacker
+from unmoor.engine.cluster_state import NodeClaimTemplate
+from unmoor.engine.pods.size_class import size_class
+from unmoor.engine.results import NewNodeClaim
+from unmoor.engine.trials.problem import Capacities, Removable, Replicas, TrialPod, TrialProblem
+from unmoor.engine.trials.values import find_unit_prices
+from unmoor.model import names, resources
+from unmoor.model.core.pod import Pod
+from unmoor.model.requirement import IN, Requirement, Requirements
+from unmoor.model.state.scoring import get_scoring
+
+MAX_OTHER_NODES = 100
+"""Of the nodes that are not removable, the trials see this many with the most free CPU."""
+HEADROOM = 0.01
+"""The share of a replacement's CPU and memory that a plan leaves free."""
+
+
+def build_problem(
+    packer: BinPacker, removable: Sequence[Removable], avoided_zones: Collection[str]
+) -> TrialProblem:
+    """Build the problem, in which no node is launched in ``avoided_zones``."""
+    keys = [[(packer.classes.get_id(m.pod), _get_owner(m.pod)) for m in r.moves] for r in removable]
+    samples = {
+        key: move.pod
+        for own, node in zip(keys, removable, strict=True)
+        for key, move in zip(own, node.moves, strict=True)
+    }
+    arrays = _Arrays(packer, removable, [*samples.values()], avoided_zones)
+    replicas = dict(zip(samples, arrays.list_replicas(), strict=True))
+    pods = [
+        [TrialPod(move, replicas[key], index) for key, move in zip(own, node.moves, strict=True)]
+        for index, (own, node) in enumerate(zip(keys, removable, strict=True))
+    ]
+    scoring = get_scoring(packer.state.view)
+    return TrialProblem(
+        removable, pods, arrays.nodes, arrays.offerings, arrays.node_claims, scoring
+    )
+
+
+def _get_owner(pod: Pod) -> str:
+    return (pod.metadata.controller or pod).uid
+
+
+class _Arrays:
+    def __init__(
+        self,
+        packer: BinPacker,
+        removable: Sequence[Removable],
+        samples: Sequence[Pod],
+        avoided_zones: Collection[str],
+    ) -> None:
+        self._packer, self._samples, self._zones = packer, samples, Interner[str]()
+        self._classes = [packer.classes.get(pod, 0) for pod in samples]
+        requested = sorted({column for c in self._classes for column, _ in c.nonzero_requests})
+        first = map(packer.columns.index, (resources.CPU, resources.MEMORY))
+        self._columns = [*dict.fromkeys((*first, *requested))]
+        state_nodes = packer.existing.state_nodes
+        self._by_name = {node.name: index for index, node in enumerate(state_nodes)}
+        self._node_zones = np.array(
+            [self._zones.intern(node.labels.get(names.ZONE, "")) for node in state_nodes]
+        )
+        self._indices = self._select_nodes(removable)
+        nodes = [state_nodes[index] for index in self._indices]
+        self.nodes = Capacities(
+            self._to_rows(to_array([node.allocatable for node in nodes], packer.columns)),
+            self._to_rows(packer.existing.initial_free[self._indices]),
+            self._node_zones[self._indices],
+            np.array([node.labels.get(names.CAPACITY_TYPE) == names.SPOT for node in nodes]),
+            np.array([node.price for node in removable]),
+        )
+        self._read_offerings(avoided_zones)
+
+    def _to_rows(self, amounts: Counts) -> Costs:
+        return np.ascontiguousarray(amounts[:, self._columns].T, dtype=np.float64)
+
+    def _select_nodes(self, removable: Sequence[Removable]) -> list[int]:
+        existing, own = self._packer.existing, [self._by_name[node.name] for node in removable]
+        by_room = np.argsort(-existing.initial_free[:, self._columns[0]], kind="stable").tolist()
+        taken = set(own)
+        others = [i for i in by_room if i not in taken and existing.state_nodes[i].is_schedulable]
+        return own + others[:MAX_OTHER_NODES]
+
+    def _read_offerings(self, avoided_zones: Collection[str]) -> None:
+        packer, types = self._packer, self._packer.types
+        allowed = np.array([*map(self._find_allowed, self._classes)])
+        found = [*self._list_offerings(allowed, avoided_zones)]
+        templates, rows, keys = np.array(found, dtype=np.int64).reshape(-1, 3).T
+        overhead = to_array([t.daemon_overhead for t in packer.templates], packer.columns)
+        allocatable = self._to_rows(types.allocatable[rows])
+        free = allocatable - self._to_rows(overhead[templates])
+        free[:2] -= HEADROOM * allocatable[:2]
+        zones = [self._zones.intern(types.offering_keys[key][0]) for key in keys]
+        is_spot = np.array([types.offering_keys[key][1] == names.SPOT for key in keys], dtype=bool)
+        prices = types.prices_usd_per_h[rows, keys]
+        self.offerings = Capacities(allocatable, free, np.array(zones, np.int64), is_spot, prices)
+        self._offered = allowed[:, templates, rows, keys]
+        pin = cache(lambda number, key: _pin(packer.templates[number], types.offering_keys[key]))
+        self.node_claims = [
+            NewNodeClaim(
+                name="",
+                node_pool=packer.templates[number].node_pool,
+                requirements=pin(number, key),
+                instance_types=(types.all[row].name,),
+                requests={},
+                pods=(),
+                price_usd_per_h=price,
+                price_book=types.all[row].price_book_for(types.offering_keys[key][1]),
+            )
+            for (number, row, key), price in zip(found, prices.tolist(), strict=True)
+        ]
+
+    def _find_allowed(self, pod_class: EquivalenceClass) -> Flags:
+        """Return flags by template, type and offering. A pod gets the first pool that suits it."""
+        packer, types = self._packer, self._packer.types
+        allowed = np.zeros((len(packer.templates), *types.available.shape), dtype=bool)
+        for number, template in enumerate(packer.templates):
+            for group, flags in packer.launch_options(pod_class):
+                if group.requirements.has_intersection(template.requirements):
+                    usual = flags & ~types.is_exotic
+                    allowed[number] |= group.available & (usual if usual.any() else flags)[:, None]
+            if allowed.any():
+                break
+        return allowed
+
+    def _list_offerings(
+        self, allowed: Flags, avoided_zones: Collection[str]
+    ) -> Iterator[tuple[int, int, int]]:
+        """Leave out an offering if a cheaper one in its zone is as large and takes its pods."""
+        types = self._packer.types
+        prices = types.prices_usd_per_h
+        is_useful = allowed.any(axis=0) & (prices > 0) & (prices < inf)
+        for number, key in np.argwhere(is_useful.any(axis=1)).tolist():
+            zone, capacity_type, *_ = types.offering_keys[key]
+            # A reservation has room for few nodes, so it is left to single replacements.
+            if zone in avoided_zones or capacity_type == names.RESERVED:
+                continue
+            rows = np.flatnonzero(is_useful[number, :, key])
+            rows = rows[np.argsort(prices[rows, key], kind="stable")]
+            sizes = types.allocatable[rows][:, self._columns]
+            abilities = np.hstack((sizes, allowed[:, number, rows, key].T))
+            while len(rows):
+                yield number, rows.item(0), key
+                is_better = (abilities > abilities[0]).any(axis=1)
+                rows, abilities = rows[is_better], abilities[is_better]
+
+    def list_replicas(self) -> list[Replicas]:
+        """Pods that need the same capacity type and devices are valued at the same unit prices."""
+        replicas = [*map(self._describe, self._samples, self._classes, self._offered)]
+        keys = [(r.may_use_spot, (r.requests[2:] > 0).tobytes()) for r in replicas]
+        groups: dict[Hashable, list[Replicas]] = {}
+        for key, member in zip(keys, replicas, strict=True):
+            groups.setdefault(key, []).append(member)
+        prices = {key: find_unit_prices(group, self.offerings) for key, group in groups.items()}
+        return [
+            r._replace(value=round(float(prices[key] @ r.requests), 9))
+            for key, r in zip(keys, replicas, strict=True)
+        ]
+
+    def _describe(self, pod: Pod, pod_class: EquivalenceClass, offered: Flags) -> Replicas:
+        existing, info, owner = self._packer.existing, pod_class.pod_info, _get_owner(pod)
+        siblings = (p for p in self._packer.state.view.pods_owned_by(owner) if not p.is_deleting)
+        located = [self._by_name[p.node_name] for p in siblings if p.node_name in self._by_name]
+        located = located or [self._by_name[pod.node_name]]
+        nodes = (existing.filter_nodes(pod_class) & existing.is_usable)[self._indices]
+        zones = np.zeros(len(self._zones.ids), dtype=bool)
+        zones[self.nodes.zones[nodes]] = zones[self.offerings.zones[offered]] = True
+        limits = {s.key: s.max_skew for s in info.spreads if s.counts(pod)}
+        limits |= {t.key: 1 for t in info.pod_anti_affinity if t.pod_selector.matches_pod(pod)}
+        return Replicas(
+            owner=owner,
+            requests=pod_class.requests[self._columns].astype(np.float64),
+            size_class=size_class(pod, info.requests),
+            nodes=nodes,
+            offerings=offered,
+            may_use_spot=bool((offered & self.offerings.is_spot).any()),
+            by_node=np.bincount(located, minlength=existing.count)[self._indices],
+            by_zone=np.bincount(self._node_zones[located], minlength=len(zones)),
+            zones=zones,
+            max_per_node=limits.get(names.HOSTNAME, inf),
+            max_skew=limits.get(names.ZONE, inf),
+        )
+
+
+def _pin(template: NodeClaimTemplate, offering_key: Sequence[str]) -> Requirements:
+    pins = zip((names.ZONE, names.CAPACITY_TYPE), offering_key, strict=False)
+    required = Requirements.all_of(Requirement.parse(key, IN, [value]) for key, value in pins)
+    return template.requirements.intersection(required)

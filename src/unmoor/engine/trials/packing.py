@@ -1,0 +1,182 @@
+"""Runs one trial: finds a place for each pod of some nodes."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Sequence
+from typing import NamedTuple
+
+import numpy as np
+
+from unmoor.engine.binpacking.instance_types import Costs, Counts, Flags
+from unmoor.engine.trials.layout import Layout, filter_zones
+from unmoor.engine.trials.problem import Replicas, TrialPod, TrialProblem
+from unmoor.engine.trials.values import TINY, RoomValues
+
+MAKE_ROOM_SHARE, SPOT_ONLY_SHARE = 0.6, 0.3
+"""These shares of the trials make room, and keep pods that may use spot off on-demand nodes."""
+MAX_DISPLACED_PODS = 3
+"""The most pods that leave one partly drained node."""
+MAX_DISPLACED_VALUE = 1.5
+"""Their value and their moves must stay below this multiple of the pod that takes their place."""
+MAX_LAUNCHES = 4
+ROOM_WEIGHT = 0.5
+"""Free room counts for this share of its value, because only some of it will ever be used."""
+ON_DEMAND_PENALTY, NODE_NOISE, OFFERING_NOISE = 2.0, 0.5, 0.3
+
+
+class Trial(NamedTuple):
+    """The indices of the nodes to remove and the offerings to launch, and the pods that move only
+    to make room.
+    """
+
+    removed: Sequence[int]
+    launched: Sequence[int]
+    displaced: Sequence[TrialPod]
+
+
+class Packing:
+    """The state of one trial."""
+
+    def __init__(
+        self, problem: TrialProblem, removed: Sequence[int], rng: np.random.Generator
+    ) -> None:
+        self._problem, self._removed, self._rng = problem, removed, rng
+        self._layout = Layout(problem, removed)
+        self._makes_room = rng.random() < MAKE_ROOM_SHARE
+        self._is_spot_only = rng.random() < SPOT_ONLY_SHARE
+        nodes = [problem.removable[index] for index in removed]
+        self._max_launches = MAX_LAUNCHES if all(node.is_replaceable for node in nodes) else 0
+        self._taken = Counter(node.pool for node in nodes)
+        self._margin = sum(node.price for node in nodes)
+        """What the trial can still save at best."""
+        self._queue: list[TrialPod] = []
+        self._displaced: list[TrialPod] = []
+        self._incoming: dict[int, list[TrialPod]] = {}
+        self._enqueue([pod for index in removed for pod in problem.pods[index]])
+
+    def run(self, room: RoomValues) -> Trial | None:
+        layout = self._layout
+        while self._queue and self._margin > 0:
+            if (node := self._place(pod := self._queue.pop())) is None:
+                return None
+            layout.bind(pod.replicas, node)
+            self._incoming.setdefault(node, []).append(pod)
+            if node >= layout.existing:
+                self._margin -= pod.replicas.value
+        if self._margin <= 0:
+            return None
+        new = range(layout.existing, len(layout.zones))
+        return Trial(self._removed, [self._resize(node, room) for node in new], self._displaced)
+
+    def _enqueue(self, pods: Sequence[TrialPod]) -> None:
+        """The last pod is placed first: one that needs on-demand, and then the most valuable."""
+        self._layout.evict(pods)
+        self._margin -= sum(pod.move.cost for pod in pods)
+        self._queue += pods
+        self._queue.sort(key=lambda pod: (not pod.replicas.may_use_spot, pod.replicas.value))
+
+    def _place(self, pod: TrialPod) -> int | None:
+        layout, replicas, is_displaced = self._layout, pod.replicas, pod.node not in self._removed
+        by_node, by_zone = layout.count_siblings(replicas)
+        allowed = layout.filter_nodes(replicas, by_node, zones := filter_zones(replicas, by_zone))
+        if self._is_spot_only and replicas.may_use_spot:
+            allowed &= layout.is_spot
+        if is_displaced:  # Partly drained nodes are tainted while these pods move.
+            allowed[[other.node for other in self._displaced]] = False
+        if len(nodes := layout.find_room(replicas, allowed)):
+            return self._select_tightest(replicas, nodes, by_node, by_zone)
+        node = self._make_room(replicas, allowed) if self._makes_room and not is_displaced else None
+        return self._launch(replicas, zones) if node is None else node
+
+    def _select_tightest(
+        self, pod: Replicas, nodes: Counts, by_node: Counts, by_zone: Counts
+    ) -> int:
+        """Prefer an existing node of the pod's cheapest capacity type, away from its siblings."""
+        if len(nodes) == 1:
+            return nodes.item(0)
+        layout = self._layout
+        scores = (pod.requests[:2, None] / (layout.free[:2, nodes] + TINY)).max(axis=0)
+        scores -= by_node[nodes] + (nodes >= layout.existing)
+        scores -= by_zone[layout.zones[nodes]] / max(sum(by_zone.tolist()), 1)
+        scores -= NODE_NOISE * self._rng.random(len(nodes))
+        if pod.may_use_spot:
+            scores += ON_DEMAND_PENALTY * layout.is_spot[nodes]
+        return nodes.item(scores.argmax())
+
+    def _make_room(self, pod: Replicas, allowed: Flags) -> int | None:
+        """Displace the cheapest pods that free enough room on one node, and return that node."""
+        removable, drained = self._problem.removable, {other.node for other in self._displaced}
+        suitable = (allowed & (self._layout.is_spot == pod.may_use_spot))[: len(removable)]
+        best, lowest = list[TrialPod](), MAX_DISPLACED_VALUE * pod.value
+        for node in suitable.nonzero()[0].tolist():
+            has_budget = self._taken[removable[node].pool] < removable[node].budget
+            is_needed = any(p.node in drained for p in self._incoming.get(node, ()))
+            if (has_budget or node in drained) and not is_needed:
+                pods = self._select_displaced(pod, node)
+                if pods and (cost := sum(map(_get_displacement_cost, pods))) < lowest:
+                    best, lowest = pods, cost
+        if not best:
+            return None
+        self._taken[removable[best[0].node].pool] += best[0].node not in drained
+        self._displaced += best
+        self._enqueue(best)
+        return best[0].node
+
+    def _select_displaced(self, pod: Replicas, node: int) -> list[TrialPod]:
+        """Take pods by the share of the missing room that they free for their cost."""
+        gone = {other.move.pod.uid for other in self._displaced if other.node == node}
+        options = [
+            (other, other.replicas.requests.tolist())
+            for other in self._problem.pods[node]
+            if other.move.may_make_room and other.replicas.value < pod.value
+            if not gone or other.move.pod.uid not in gone
+        ]
+        missing, taken = (pod.requests - self._layout.free[:, node]).tolist(), list[TrialPod]()
+        while max(missing) > 0:
+            if not options or len(gone) + len(taken) == MAX_DISPLACED_PODS:
+                return []
+            lacking = [(row, amount) for row, amount in enumerate(missing) if amount > 0]
+            gains = [
+                sum(min(freed[row] / amount, 1.0) for row, amount in lacking)
+                / _get_displacement_cost(other)
+                for other, freed in options
+            ]
+            other, freed = options.pop(gains.index(max(gains)))
+            missing = [amount - freed[row] for row, amount in enumerate(missing)]
+            taken.append(other)
+        return taken
+
+    def _launch(self, pod: Replicas, zones: Flags) -> int | None:
+        """Add the node that the queue would fill with the most value for its price."""
+        if len(self._layout.launched) == self._max_launches:
+            return None
+        offerings = self._problem.offerings
+        left = offerings.free - pod.requests[:, None]
+        allowed = pod.offerings & zones[offerings.zones] & (left >= 0).all(axis=0)
+        if not len(options := (allowed & (offerings.is_spot == pod.may_use_spot)).nonzero()[0]):
+            return None
+        left, values = left[:, options], np.full(len(options), pod.value + TINY)
+        counts = Counter([pod.owner])
+        for _, other, _ in reversed(self._queue):
+            counts[other.owner] += 1
+            if counts[other.owner] <= other.max_per_node:
+                fits = (left >= other.requests[:, None]).all(axis=0) & other.offerings[options]
+                left -= other.requests[:, None] * fits
+                values += other.value * fits
+        values *= 1 + OFFERING_NOISE * self._rng.random(len(options))
+        return self._layout.launch(options.item((values / offerings.prices[options]).argmax()))
+
+    def _resize(self, node: int, room: RoomValues) -> int:
+        """Return the best offering for the pods of a new node, in its zone and capacity type."""
+        offerings, layout, pods = self._problem.offerings, self._layout, self._incoming[node]
+        left: Costs = offerings.free - sum(pod.replicas.requests[:, None] for pod in pods)
+        allowed = np.all([pod.replicas.offerings for pod in pods], axis=0) & (left > -1).all(axis=0)
+        allowed &= offerings.zones == layout.zones[node]
+        options = (allowed & (offerings.is_spot == layout.is_spot[node])).nonzero()[0]
+        spare = room.estimate(left[:, options], offerings.is_spot[options])
+        return int(options[(offerings.prices[options] - ROOM_WEIGHT * spare).argmin()])
+
+
+def _get_displacement_cost(pod: TrialPod) -> float:
+    return pod.replicas.value + pod.move.cost + TINY

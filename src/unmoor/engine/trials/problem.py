@@ -1,0 +1,88 @@
+"""The input of the trials. All prices, values and costs are in USD per hour."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import NamedTuple
+
+from unmoor.engine.binpacking.instance_types import Costs, Counts, Flags
+from unmoor.engine.results import NewNodeClaim
+from unmoor.model.core.pod import Pod
+
+
+class Move(NamedTuple):
+    """The eviction of a pod. Those of a lower ``batch`` come first in a drain."""
+
+    pod: Pod
+    cost: float
+    batch: float
+    may_make_room: bool
+
+
+class Removable(NamedTuple):
+    """A node that a trial may remove or partly drain.
+
+    ``budget`` is the number of its pool's nodes that one command may take. ``overlap`` is the share
+    of a replacement's price that is lost while both nodes run.
+    """
+
+    name: str
+    pool: str
+    budget: int
+    price: float
+    overlap: float
+    is_replaceable: bool
+    moves: Sequence[Move]
+
+
+class Replicas(NamedTuple):
+    """Equal pods of one owner.
+
+    ``nodes`` and ``offerings`` say where they may run. ``by_node`` and ``by_zone`` count the
+    owner's pods. ``max_per_node`` and ``max_skew`` treat a preference as a requirement.
+    """
+
+    owner: str
+    requests: Costs
+    size_class: int
+    nodes: Flags
+    offerings: Flags
+    may_use_spot: bool
+    by_node: Counts
+    by_zone: Counts
+    zones: Flags
+    max_per_node: float
+    max_skew: float
+    value: float = 0.0
+
+
+class TrialPod(NamedTuple):
+    """A pod of the node with the index ``node``."""
+
+    move: Move
+    replicas: Replicas
+    node: int
+
+
+class Capacities(NamedTuple):
+    """Nodes or offerings. Amounts have a row for each resource, beginning with CPU and memory."""
+
+    allocatable: Costs
+    free: Costs
+    zones: Counts
+    is_spot: Flags
+    prices: Costs
+
+
+class TrialProblem(NamedTuple):
+    """The first ``nodes`` are the ``removable`` ones, and ``pods`` has their pods.
+
+    ``node_claims`` has a NodeClaim without pods for each of the ``offerings``.
+    """
+
+    removable: Sequence[Removable]
+    pods: Sequence[Sequence[TrialPod]]
+    nodes: Capacities
+    offerings: Capacities
+    node_claims: Sequence[NewNodeClaim]
+    scoring: str
