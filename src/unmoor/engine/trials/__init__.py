@@ -8,5 +8,6 @@ that the caller must verify with the whole engine.
 - ``problem`` has the arrays, ``builder`` takes them from the bin packer, and ``values`` gives pods
   and free room a price.
 - ``layout`` tracks where the pods are during a trial, and predicts kube-scheduler's choices.
-- ``packing`` runs one trial, and ``search`` chooses the nodes of each and ranks the results.
+- ``packing`` runs one trial, for which ``displacement`` makes room.
+- ``search`` chooses the nodes of each trial, and ranks the results.
 """

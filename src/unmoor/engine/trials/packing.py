@@ -9,16 +9,13 @@ from typing import NamedTuple
 import numpy as np
 
 from unmoor.engine.binpacking.instance_types import Costs, Counts, Flags
+from unmoor.engine.trials.displacement import MovablePods
 from unmoor.engine.trials.layout import Layout, filter_zones
 from unmoor.engine.trials.problem import Replicas, TrialPod, TrialProblem
 from unmoor.engine.trials.values import TINY, RoomValues
 
 MAKE_ROOM_SHARE, SPOT_ONLY_SHARE = 0.6, 0.3
 """These shares of the trials make room, and keep pods that may use spot off on-demand nodes."""
-MAX_DISPLACED_PODS = 3
-"""The most pods that leave one partly drained node."""
-MAX_DISPLACED_VALUE = 1.5
-"""Their value and their moves must stay below this multiple of the pod that takes their place."""
 MAX_LAUNCHES = 4
 ROOM_WEIGHT = 0.5
 """Free room counts for this share of its value, because only some of it will ever be used."""
@@ -39,19 +36,25 @@ class Packing:
     """The state of one trial."""
 
     def __init__(
-        self, problem: TrialProblem, removed: Sequence[int], rng: np.random.Generator
+        self,
+        problem: TrialProblem,
+        movable: MovablePods,
+        removed: Sequence[int],
+        rng: np.random.Generator,
     ) -> None:
         self._problem, self._removed, self._rng = problem, removed, rng
-        self._layout = Layout(problem, removed)
-        self._makes_room = rng.random() < MAKE_ROOM_SHARE
-        self._is_spot_only = rng.random() < SPOT_ONLY_SHARE
+        self._layout, self._movable = Layout(problem, removed), movable
         nodes = [problem.removable[index] for index in removed]
+        self._makes_room = rng.random() < MAKE_ROOM_SHARE and all(n.may_displace for n in nodes)
+        self._is_spot_only = rng.random() < SPOT_ONLY_SHARE
         self._max_launches = MAX_LAUNCHES if all(node.is_replaceable for node in nodes) else 0
         self._taken = Counter(node.pool for node in nodes)
         self._margin = sum(node.price for node in nodes)
         """What the trial can still save at best."""
         self._queue: list[TrialPod] = []
         self._displaced: list[TrialPod] = []
+        self._receivers: set[int] = set()
+        """The nodes that take a displaced pod, and so must not be tainted."""
         self._incoming: dict[int, list[TrialPod]] = {}
         self._enqueue([pod for index in removed for pod in problem.pods[index]])
 
@@ -61,8 +64,10 @@ class Packing:
             if (node := self._place(pod := self._queue.pop())) is None:
                 return None
             layout.bind(pod.replicas, node)
-            self._incoming.setdefault(node, []).append(pod)
+            if pod.node not in self._removed:
+                self._receivers.add(node)
             if node >= layout.existing:
+                self._incoming.setdefault(node, []).append(pod)
                 self._margin -= pod.replicas.value
         if self._margin <= 0:
             return None
@@ -106,46 +111,24 @@ class Packing:
 
     def _make_room(self, pod: Replicas, allowed: Flags) -> int | None:
         """Displace the cheapest pods that free enough room on one node, and return that node."""
-        removable, drained = self._problem.removable, {other.node for other in self._displaced}
-        suitable = (allowed & (self._layout.is_spot == pod.may_use_spot))[: len(removable)]
-        best, lowest = list[TrialPod](), MAX_DISPLACED_VALUE * pod.value
-        for node in suitable.nonzero()[0].tolist():
-            has_budget = self._taken[removable[node].pool] < removable[node].budget
-            is_needed = any(p.node in drained for p in self._incoming.get(node, ()))
-            if (has_budget or node in drained) and not is_needed:
-                pods = self._select_displaced(pod, node)
-                if pods and (cost := sum(map(_get_displacement_cost, pods))) < lowest:
-                    best, lowest = pods, cost
-        if not best:
-            return None
-        self._taken[removable[best[0].node].pool] += best[0].node not in drained
-        self._displaced += best
-        self._enqueue(best)
-        return best[0].node
-
-    def _select_displaced(self, pod: Replicas, node: int) -> list[TrialPod]:
-        """Take pods by the share of the missing room that they free for their cost."""
-        gone = {other.move.pod.uid for other in self._displaced if other.node == node}
-        options = [
-            (other, other.replicas.requests.tolist())
-            for other in self._problem.pods[node]
-            if other.move.may_make_room and other.replicas.value < pod.value
-            if not gone or other.move.pod.uid not in gone
+        layout, removable, taken = self._layout, self._problem.removable, self._taken
+        drained = {other.node for other in self._displaced}
+        suitable = (allowed & (layout.is_spot == pod.may_use_spot))[: len(removable)]
+        nodes = [
+            node
+            for node in suitable.nonzero()[0].tolist()
+            if node in drained or taken[removable[node].pool] < removable[node].budget
+            if node not in self._receivers
         ]
-        missing, taken = (pod.requests - self._layout.free[:, node]).tolist(), list[TrialPod]()
-        while max(missing) > 0:
-            if not options or len(gone) + len(taken) == MAX_DISPLACED_PODS:
-                return []
-            lacking = [(row, amount) for row, amount in enumerate(missing) if amount > 0]
-            gains = [
-                sum(min(freed[row] / amount, 1.0) for row, amount in lacking)
-                / _get_displacement_cost(other)
-                for other, freed in options
-            ]
-            other, freed = options.pop(gains.index(max(gains)))
-            missing = [amount - freed[row] for row, amount in enumerate(missing)]
-            taken.append(other)
-        return taken
+        if not nodes or not (
+            pods := self._movable.select(pod, np.array(nodes), layout.free, self._displaced)
+        ):
+            return None
+        node = pods[0].node
+        taken[removable[node].pool] += node not in drained
+        self._displaced += pods
+        self._enqueue(pods)
+        return node
 
     def _launch(self, pod: Replicas, zones: Flags) -> int | None:
         """Add the node that the queue would fill with the most value for its price."""
@@ -176,7 +159,3 @@ class Packing:
         options = (allowed & (offerings.is_spot == layout.is_spot[node])).nonzero()[0]
         spare = room.estimate(left[:, options], offerings.is_spot[options])
         return int(options[(offerings.prices[options] - ROOM_WEIGHT * spare).argmin()])
-
-
-def _get_displacement_cost(pod: TrialPod) -> float:
-    return pod.replicas.value + pod.move.cost + TINY

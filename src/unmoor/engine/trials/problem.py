@@ -23,7 +23,8 @@ class Removable(NamedTuple):
     """A node that a trial may remove or partly drain.
 
     ``budget`` is the number of its pool's nodes that one command may take. ``overlap`` is the share
-    of a replacement's price that is lost while both nodes run.
+    of a replacement's price that is lost while both nodes run. With ``may_displace``, other pods
+    may be moved to make room for the node's own.
     """
 
     name: str
@@ -32,6 +33,7 @@ class Removable(NamedTuple):
     price: float
     overlap: float
     is_replaceable: bool
+    may_displace: bool
     moves: Sequence[Move]
 
 

@@ -15,6 +15,7 @@ from zlib import crc32
 
 import numpy as np
 
+from unmoor.engine.trials.displacement import MovablePods
 from unmoor.engine.trials.layout import Layout
 from unmoor.engine.trials.packing import ROOM_WEIGHT, Packing, Trial
 from unmoor.engine.trials.problem import TrialProblem
@@ -22,6 +23,7 @@ from unmoor.engine.trials.values import TINY, RoomValues
 
 FIRST_TRIALS, FURTHER_TRIALS = 100, 80
 """The search gives up after the first number, and runs the second after its first success."""
+MAX_TRIALS_PER_NODE = 8
 VARIATION_SHARE = 0.5
 """This share of the further trials adds, drops or swaps one node of the best trial."""
 SET_SIZES = (1, 1, 1, 1, 2, 2, 2, 3, 3, 4, 5, 6)
@@ -41,19 +43,21 @@ class TrialSearch:
         values = np.array([sum(pod.replicas.value for pod in pods) for pods in problem.pods])
         net = np.maximum(nodes.prices - self._move_costs, TINY)
         self._weights = np.maximum(net - values, 0.0) + MIN_WEIGHT_SHARE * net
+        self._movable = MovablePods(problem)
         self._seen: set[Hashable] = set()
 
     def run(self) -> list[Trial]:
-        """Return trials that are worth something, the best first. Another call finds other ones."""
+        """Return trials that are worth something, the best first."""
         found: list[tuple[float, Trial]] = []
-        remaining = FIRST_TRIALS
+        most = MAX_TRIALS_PER_NODE * len(self._problem.removable)
+        remaining = min(FIRST_TRIALS, most)
         while remaining:
             remaining -= 1
             varies = found and self._rng.random() < VARIATION_SHARE
             removed = self._vary(found[0][1].removed) if varies else self._draw()
-            trial = Packing(self._problem, removed, self._rng).run(self._room)
+            trial = Packing(self._problem, self._movable, removed, self._rng).run(self._room)
             if trial and self._is_new(trial) and (rating := self._rate(trial)) > 0:
-                remaining = remaining if found else FURTHER_TRIALS
+                remaining = remaining if found else min(FURTHER_TRIALS, most)
                 found.append((rating, trial))
                 found.sort(key=lambda pair: -pair[0])
         return [trial for _, trial in found]

@@ -75,6 +75,7 @@ def _describe(ctx: DisruptionContext, nodes: Sequence[Candidate]) -> Iterator[Re
             price=get_billed_price(ctx, [candidate]) or 0.0,
             overlap=OVERLAP_H / hours,
             is_replaceable=is_replaceable and not repack.check_allowed(ctx, [candidate]),
+            may_displace=partial_drains.may_make_room_for(ctx, candidate),
             moves=[
                 Move(
                     pod,
