@@ -5,6 +5,7 @@ With the bug an invariant is violated; without it the scenario passes.
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Awaitable, Callable
 from typing import Any
 
@@ -12,17 +13,20 @@ import msgspec
 import pytest
 
 from tests.support.scenarios import objects
-from tests.support.scenarios.virtual_cluster import FAST_DELAYS
-from tests.support.sim import disruption_bugs, planted_bugs, replacement_bugs
+from tests.support.scenarios.virtual_cluster import FAST_DELAYS, NAMESPACE
+from tests.support.sim import disruption_bugs, planted_bugs, provisioning_bugs, replacement_bugs
 from tests.support.sim.crash_harness import POOL, CrashHarness, create_node_with_pod, machine
 from unmoor.model import kinds, names
 from unmoor.model.core.meta import JSON, Ref
+from unmoor.model.moment import rfc3339
 from unmoor.runtime.ports import DeleteOptions
+from unmoor.runtime.trace import StepRecord
 from unmoor.sim.apiserver.storage import WriteRecord
 from unmoor.sim.environment import SimDelays
 from unmoor.sim.invariants.audit import AuditedWrite
 from unmoor.sim.invariants.command_history import command_phase
-from unmoor.sim.node.kubelet import STOP_SECONDS
+from unmoor.sim.invariants.nominations import NominationChecker, extract_nominations
+from unmoor.sim.node.kubelet import READY, STOP_SECONDS
 from unmoor.sim.swarm.chaos import Interceptor
 from unmoor.sim.virtual_time import run
 
@@ -47,7 +51,7 @@ async def patch_node_pool(harness: CrashHarness, **fields: object) -> None:
     await harness.env.api.patch(RED, {"spec": fields})
 
 
-async def annotate(harness: CrashHarness, ref: Ref, key: str, value: str) -> None:
+async def annotate(harness: CrashHarness, ref: Ref, key: str, value: str | None) -> None:
     await harness.env.api.patch(ref, {"metadata": {"annotations": {key: value}}})
 
 
@@ -66,6 +70,53 @@ async def set_consolidation(harness: CrashHarness, *, is_on: bool = True) -> Non
 
 def commands(harness: CrashHarness, phase: str) -> list[JSON]:
     return [command for command in harness.all("Disruption") if command_phase(command) == phase]
+
+
+def deployment(name: str, cpu: str, replicas: int = 1, **pod: Any) -> tuple[Ref, JSON]:
+    ref, body = objects.deployment(name, namespace=POOL, replicas=replicas, **pod)
+    body["spec"]["template"]["spec"]["containers"][0]["resources"]["requests"]["cpu"] = cpu
+    return ref, body
+
+
+async def configure(harness: CrashHarness, **settings: str) -> None:
+    await harness.env.api.patch(*objects.settings(NAMESPACE, **settings))
+    await harness.env.clock.sleep(PROPAGATION_S)
+
+
+async def label_new_nodes(harness: CrashHarness, labels: dict[str, str]) -> None:
+    await configure(harness, featureGates__driftEnabled="false")
+    await patch_node_pool(harness, labels=labels)
+
+
+async def allow_small_nodes(harness: CrashHarness) -> None:
+    small = {"key": names.INSTANCE_TYPE, "operator": "In", "values": [SMALL]}
+    await label_new_nodes(harness, {objects.POOL_LABEL: POOL})
+    await patch_node_pool(harness, limits=None, requirements=[small])
+
+
+async def create_two_full_nodes(harness: CrashHarness, *deployments: tuple[Ref, JSON]) -> None:
+    """Create two nodes with one pod each, which two commands may replace at once."""
+    harness.checker.tolerances.max_concurrent_commands = 2
+    await harness.create_nodes(machine("m1"), machine("m2"), unmoor__maxConcurrentCommands="2")
+    await harness.apply(*deployments)
+    await harness.until(lambda: len(harness.running()) == 2)
+    await allow_small_nodes(harness)
+    await annotate(harness, RED, names.BUDGETS, '[{"nodes": "2"}]')
+
+
+async def expire_nodes(harness: CrashHarness) -> None:
+    """Let the nodes expire, and turn expiration off before their replacements do."""
+    ttl_s = 30
+    await harness.env.clock.sleep(ttl_s)
+    await patch_node_pool(harness, ttlSecondsUntilExpired=ttl_s)
+    await harness.env.clock.sleep(ttl_s - 1)
+    await patch_node_pool(harness, ttlSecondsUntilExpired=None)
+
+
+async def create_node_with_two_replicas(harness: CrashHarness) -> None:
+    await create_node_with_pod(harness, LARGE, SMALL)
+    await harness.env.api.patch(kinds.DEPLOYMENTS.ref("web", POOL), {"spec": {"replicas": 2}})
+    await harness.env.clock.sleep(PROPAGATION_S)
 
 
 # Scenarios.
@@ -194,6 +245,66 @@ async def pod_is_recreated_before_its_eviction(harness: CrashHarness) -> None:
     await delete(harness, kinds.NODES.ref(drained))
 
 
+async def budget_closes_mid_command(harness: CrashHarness) -> None:
+    await node_is_replaced(harness)
+    await harness.until(lambda: bool(commands(harness, "Launching")))
+    await annotate(harness, RED, names.BUDGETS, '[{"nodes": "0"}]')
+
+
+async def node_is_briefly_unhealthy(harness: CrashHarness) -> None:
+    await create_node_with_pod(harness, SMALL)
+    rules = '[{"type": "KernelDeadlock", "status": "True", "for": "10m"}]'
+    await annotate(harness, RED, names.REPAIR, rules)
+    ref, [node] = node_ref(harness, "web"), harness.all("Node")
+    since = rfc3339(harness.truth.now())
+    deadlock = {"type": "KernelDeadlock", "status": "True", "lastTransitionTime": since}
+    status = {"conditions": [*node["status"]["conditions"], deadlock]}
+    await harness.env.api.patch(ref, {"status": status}, subresource="status")
+
+
+async def two_nodes_of_one_workload_expire(harness: CrashHarness) -> None:
+    """The second node loses its protection while the first is being replaced."""
+    await create_two_full_nodes(harness, deployment("web", "1500m", replicas=2))
+    second = kinds.NODES.ref(harness.all("Node")[1]["metadata"]["name"])
+    await annotate(harness, second, names.DO_NOT_DISRUPT, names.TRUE)
+    expiration = asyncio.create_task(expire_nodes(harness))
+    await harness.until(lambda: bool(commands(harness, "Launching")))
+    await annotate(harness, second, names.DO_NOT_DISRUPT, None)
+    await expiration
+
+
+async def nodes_in_two_domains_expire(harness: CrashHarness) -> None:
+    await create_two_full_nodes(harness, *(deployment(name, "1500m", **SLOW) for name in "ab"))
+    await annotate(harness, RED, names.ROLLOUT_TOPOLOGY_KEY, names.HOSTNAME)
+    await expire_nodes(harness)
+
+
+async def node_with_both_replicas_expires(harness: CrashHarness) -> None:
+    await create_node_with_two_replicas(harness)
+    await expire_nodes(harness)
+
+
+async def moved_replica_stays_unready(harness: CrashHarness) -> None:
+    """Consolidation moves both replicas to a node on which no pod becomes ready."""
+    await create_node_with_two_replicas(harness)
+    await label_new_nodes(harness, {READY: "false"})
+    await configure(harness, timing__drainPollInterval="10s", timing__disruptionInterval="10s")
+    await set_consolidation(harness)
+    await harness.until(lambda: bool(commands(harness, "Deleting")))
+    await harness.env.clock.sleep(harness.checker.tolerances.last_replica_wait_s)
+    await set_consolidation(harness, is_on=False)
+
+
+async def larger_pod_arrives_during_a_launch(harness: CrashHarness) -> None:
+    """Either pod fits on the Machine that is launched for the first, but not both."""
+    await harness.create_nodes()
+    await allow_small_nodes(harness)
+    await harness.apply(deployment("first", "1", nodeSelector={}))
+    await harness.until(lambda: bool(harness.all("Instance")))
+    await harness.env.clock.sleep(2)  # A NodeClaim that has just changed is an excuse.
+    await harness.apply(deployment("larger", "1500m"))
+
+
 BUGS: list[tuple[type[Interceptor], Scenario, str]] = [
     (replacement_bugs.ReplacementNotAwaited, node_is_replaced, "a-node-goes-for-a-reason"),
     (
@@ -230,6 +341,38 @@ BUGS: list[tuple[type[Interceptor], Scenario, str]] = [
         pod_is_recreated_before_its_eviction,
         "nothing-that-is-not-ours",
     ),
+    (disruption_bugs.NodeBudgetIgnored, budget_is_used_by_slow_drain, "budgets-of-nodes-hold"),
+    (
+        disruption_bugs.BudgetCheckedOnlyOnce,
+        budget_closes_mid_command,
+        "no-drain-starts-beyond-its-budget",
+    ),
+    (
+        disruption_bugs.RepairRulesShortened,
+        node_is_briefly_unhealthy,
+        "repair-takes-one-unhealthy-node",
+    ),
+    (
+        disruption_bugs.RunningCommandsIgnored,
+        two_nodes_of_one_workload_expire,
+        "no-capacity-is-promised-twice",
+    ),
+    (disruption_bugs.TopologyKeyIgnored, nodes_in_two_domains_expire, "drains-stay-in-one-domain"),
+    (
+        disruption_bugs.LastReplicaEvicted,
+        node_with_both_replicas_expires,
+        "one-replica-stays-ready",
+    ),
+    (
+        disruption_bugs.ConsolidationWaitEnds,
+        moved_replica_stays_unready,
+        "consolidation-keeps-a-replica",
+    ),
+    (
+        provisioning_bugs.NominationsForgotten,
+        larger_pod_arrives_during_a_launch,
+        "a-pod-gets-one-machine",
+    ),
 ]
 """(bug, scenario, violated invariant)."""
 
@@ -259,6 +402,13 @@ def run_scenario(scenario: Scenario, bug: Interceptor | None = None) -> tuple[se
 
 async def _run_scenario(scenario: Scenario, bug: Interceptor | None) -> tuple[set[str], list[str]]:
     harness = CrashHarness(None, bug, SLOW_BOOT)
+    nominations = NominationChecker(harness.truth, harness.checker.report)
+
+    def check_nominations(record: StepRecord) -> None:
+        if batch := extract_nominations("unmoor", record):
+            nominations.check(batch, staleness_s=0.0)  # No fault delays a watch here.
+
+    harness.step_observers.append(check_nominations)
     async with harness.env:
         await harness.process.start()
         await scenario(harness)

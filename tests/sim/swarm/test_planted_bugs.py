@@ -33,7 +33,6 @@ HOURS = 1.0
 RANKED = {"unmoor.softTaints": "true"}
 """The known seeds were found with the ranking, which lets more commands run at once."""
 BUGS: list[tuple[type[Interceptor], str]] = [
-    (planted_bugs.NoUidPrecondition, "nothing-that-is-not-ours"),
     (planted_bugs.DeleteInsteadOfEvict, "a-pod-leaves-by-eviction"),
     (planted_bugs.FinalizerRemovedFirst, "the-finalizer-holds"),
     (planted_bugs.LostResponseTreatedAsFailure, "a-machine-is-launched-once"),
@@ -47,28 +46,20 @@ BUGS: list[tuple[type[Interceptor], str]] = [
     (planted_bugs.InFlightNodeClaimsIgnored, "a-machine-is-made-for-a-pod"),
     (planted_bugs.BatchNeverEnds, "pods-find-a-place"),
     (provisioning_bugs.ExistingCapacityIgnored, "a-machine-is-made-for-want-of-room"),
-    (provisioning_bugs.NominationsForgotten, "a-pod-gets-one-machine"),
     (planted_bugs.LimitIgnored, "limits-hold"),
     (planted_bugs.RunningCommandForgotten, "one-command-at-a-time"),
     (replacement_bugs.ReplacementRecreated, "a-machine-is-made-for-a-pod"),
-    (disruption_bugs.NodeBudgetIgnored, "budgets-of-nodes-hold"),
     (disruption_bugs.WindowsIgnored, "maintenance-windows-hold"),
-    (disruption_bugs.RepairRulesShortened, "repair-takes-one-unhealthy-node"),
     (disruption_bugs.CooldownIgnored, "a-workload-is-moved-once"),
-    (disruption_bugs.RunningCommandsIgnored, "no-capacity-is-promised-twice"),
     (disruption_bugs.ExhaustedPdbIgnored, "a-started-drain-finishes"),
     (disruption_bugs.StallNotMarked, stalls.INVARIANT),
     (disruption_bugs.StalledCommandStillBlocks, stalls.INVARIANT),
-    (disruption_bugs.LastReplicaEvicted, "one-replica-stays-ready"),
     (disruption_bugs.BudgetNeverReleased, holds.INVARIANT),
-    (disruption_bugs.BudgetCheckedOnlyOnce, "no-drain-starts-beyond-its-budget"),
-    (disruption_bugs.ConsolidationWaitEnds, "consolidation-keeps-a-replica"),
     (disruption_bugs.OutageNeverEnds, hold_causes.INVARIANT),
 ]
 """(bug, violated invariant). Bugs that the swarm rarely triggers have targeted tests instead."""
 
 FIRST_SEEDS: dict[tuple[type[Interceptor], str], int] = {
-    (planted_bugs.NoUidPrecondition, "nothing-that-is-not-ours"): 166,
     (planted_bugs.LostResponseTreatedAsFailure, "a-machine-is-launched-once"): 5,
     (planted_bugs.TerminatingPodsIgnored, "no-machine-ended-under-a-pod"): 3,
     (planted_bugs.WatchTrusted, "no-machine-ended-under-a-pod"): 42,
@@ -76,36 +67,24 @@ FIRST_SEEDS: dict[tuple[type[Interceptor], str], int] = {
     (planted_bugs.KeepsTokenIgnored, "a-machine-is-launched-once"): 4,
     (planted_bugs.NotFoundTrusted, "the-finalizer-holds"): 4,
     (planted_bugs.LimitIgnored, "limits-hold"): 2,
-    (provisioning_bugs.NominationsForgotten, "a-pod-gets-one-machine"): 58,
     (replacement_bugs.ReplacementRecreated, "a-machine-is-made-for-a-pod"): 22,
     (disruption_bugs.CooldownIgnored, "a-workload-is-moved-once"): 42,
-    (disruption_bugs.RunningCommandsIgnored, "no-capacity-is-promised-twice"): 14,
     (disruption_bugs.WindowsIgnored, "maintenance-windows-hold"): 21,
-    (disruption_bugs.RepairRulesShortened, "repair-takes-one-unhealthy-node"): 26,
     (disruption_bugs.StallNotMarked, stalls.INVARIANT): 5,
     (disruption_bugs.StalledCommandStillBlocks, stalls.INVARIANT): 5,
-    (disruption_bugs.LastReplicaEvicted, "one-replica-stays-ready"): 15,
     (disruption_bugs.ExhaustedPdbIgnored, "a-started-drain-finishes"): 45,
     (disruption_bugs.BudgetNeverReleased, holds.INVARIANT): 13,
-    (disruption_bugs.BudgetCheckedOnlyOnce, "no-drain-starts-beyond-its-budget"): 121,
-    (disruption_bugs.ConsolidationWaitEnds, "consolidation-keeps-a-replica"): 116,
     (disruption_bugs.OutageNeverEnds, hold_causes.INVARIANT): 33,
 }
 """The seed at which the search for a bug starts."""
 
-BAD_DAY_BUGS = (
-    disruption_bugs.BudgetCheckedOnlyOnce,
-    disruption_bugs.ConsolidationWaitEnds,
-    disruption_bugs.OutageNeverEnds,
-)
+BAD_DAY_BUGS = (disruption_bugs.OutageNeverEnds,)
 """Only the search for these runs with slow, stuck and refused pods and with zone outages."""
 
 SHORT_HOURS: dict[type[Interceptor], float] = {
     disruption_bugs.ExhaustedPdbIgnored: 0.05,
     planted_bugs.BatchNeverEnds: 0.2,
     disruption_bugs.BudgetNeverReleased: 0.2,
-    disruption_bugs.BudgetCheckedOnlyOnce: 0.25,
-    disruption_bugs.ConsolidationWaitEnds: 0.4,
     disruption_bugs.OutageNeverEnds: 0.5,
     disruption_bugs.StallNotMarked: 0.05,
     disruption_bugs.StalledCommandStillBlocks: 0.05,
@@ -216,7 +195,6 @@ def test_a_wait_that_does_not_end_is_found_on_v1(bug: type[Interceptor]) -> None
 @pytest.mark.parametrize(
     ("bug", "invariant", "first_seed"),
     [
-        (disruption_bugs.TopologyKeyIgnored, rollout_controls.DomainInvariant.name, 57),
         (disruption_bugs.PaceIgnored, rollout_controls.PaceInvariant.name, 45),
         (disruption_bugs.PodWindowsIgnored, rollout_controls.PodWindowInvariant.name, 17),
         (disruption_bugs.PaceNeverEnds, rollout_controls.ROLLOUT_ENDS, 40),

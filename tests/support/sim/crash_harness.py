@@ -26,6 +26,7 @@ from unmoor.model.kinds import EVENTS
 from unmoor.runtime.middleware import ApiCall
 from unmoor.runtime.operator import OperatorOptions
 from unmoor.runtime.reconcile.registry import RECONCILERS
+from unmoor.runtime.trace import StepRecord
 from unmoor.sim.environment import ControllerProcess, Environment, SimDelays
 from unmoor.sim.faults.crash_points import CrashPoint, CrashTiming
 from unmoor.sim.invariants.audit import AuditLog
@@ -96,6 +97,8 @@ class CrashHarness:
             self.truth, audit_log, InvariantTolerances(watch_lag_s=WATCH_LAG_S, stuck_s=STUCK_S)
         )
         audited = audit_log.audited_api("unmoor", self.env.api, self.crash_point)
+        self.step_observers: list[Callable[[StepRecord], None]] = []
+        """They see each step of the process from its next start."""
         self.process = ControllerProcess(
             self.env,
             OperatorOptions(namespace=NAMESPACE, lease=None),
@@ -105,6 +108,7 @@ class CrashHarness:
                     audit_log.audited_api("unmoor", self.env.api, self.crash_point)
                 )
             ),
+            observers=self.step_observers,
             reconcilers=hooks.wrap_reconcilers(RECONCILERS),
         )
         self._crash_at = crash_at

@@ -318,7 +318,7 @@ class RunningCommandsIgnored(ReconcilerBug):
 class LastReplicaEvicted(_ViewBug):
     """Drains without waiting for another replica to be ready."""
 
-    reconciler_names = ("termination",)
+    reconciler_names = ("deprovisioning", "termination")
 
     def overrides(self, view: View) -> dict[str, Any]:
         return {"settings": msgspec.structs.replace(view.settings, last_replica_wait_s=None)}
