@@ -1,23 +1,32 @@
 """The generator and the verdicts of `make random-clusters`, without a control plane."""
 
 import json
-from pathlib import Path
 
 import pytest
 from msgspec.structs import replace
 
 from tests.support.e2e.random_clusters.batch import split_into_batches
-from tests.support.e2e.random_clusters.comparison import Runs, compare_unmoor, is_only_order
+from tests.support.e2e.random_clusters.comparison import Cause, Prediction, Runs, compare_unmoor
 from tests.support.e2e.random_clusters.generator import draw_case
 from tests.support.e2e.random_clusters.outcome import Outcome
 
-START = Outcome(2.0, {"old": ""}, drifted=["old"], pending_pods=0, launched_pools=[])
+PRICES = {"old": 0.5, "other": 0.25}
+START = Outcome(0.75, dict.fromkeys(PRICES, ""), ["old"], 0, [], node_prices=PRICES)
 KARPENTER = Outcome(1.0, {"new": ""}, drifted=[], pending_pods=0, launched_pools=["default"])
 
 
-def compare(rules=(), **fields):
-    runs = Runs(START, KARPENTER, replace(KARPENTER, **fields), list(rules))
-    return [(found.kind, found.named_by) for found in compare_unmoor(Path(), Path(), runs)]
+def compare(causes=(), plan=None, **fields):
+    own = replace(KARPENTER, **fields)
+    runs = Runs(START, KARPENTER, own, list(causes), released=own)
+    differences = compare_unmoor(runs, lambda: plan or Prediction(1.0))
+    return [(found.kind, found.named_by) for found in differences]
+
+
+def test_every_fourth_seed_has_30_to_100_pods_before_and_after_it_scales_in():
+    for case in map(draw_case, range(40)):
+        for manifests in (case.before, case.after):
+            pods = sum(obj.get("spec", {}).get("replicas", 0) for obj in manifests)
+            assert pods <= 20 if case.seed % 4 else 30 <= pods <= 100
 
 
 def test_a_hundred_seeds_draw_every_shape():
@@ -46,19 +55,39 @@ def test_each_seed_is_in_one_batch_whose_cases_share_their_feature_gates():
     ],
 )
 def test_only_a_worse_outcome_than_karpenters_fails(fields, kinds):
-    assert compare(["adopt-gitops"], **fields) == [(kind, "") for kind in kinds]
-
-
-def test_a_higher_price_passes_if_adopt_named_its_cause():
-    assert compare(["adopt-larger-pods"], usd_per_h=1.04) == [("price", "adopt-larger-pods")]
+    assert compare([Cause("adopt-gitops", ["old"])], **fields) == [(kind, "") for kind in kinds]
 
 
 @pytest.mark.parametrize(
-    ("price", "after_release", "expected"), [(1.5, 1.5, True), (1.5, 1.0, False), (2.5, 2.5, False)]
+    ("rule", "nodes", "price", "is_excused"),
+    [
+        ("adopt-small-pool", ["old"], 1.04, False),
+        ("adopt-larger-pods", [], 1.04, False),
+        ("adopt-larger-pods", ["old"], 1.5, True),
+        ("adopt-larger-pods", ["old"], 1.6, False),
+        ("adopt-limit-reached", ["old", "other"], 1.6, True),
+    ],
 )
-def test_order_explains_only_one_node_that_karpenter_cannot_remove_either(
-    price, after_release, expected
-):
-    own, released = (replace(KARPENTER, usd_per_h=usd) for usd in (price, after_release))
+def test_a_cause_excuses_at_most_the_price_of_its_nodes(rule, nodes, price, is_excused):
+    assert compare([Cause(rule, nodes)], usd_per_h=price) == [("price", rule if is_excused else "")]
 
-    assert is_only_order(Runs(START, KARPENTER, own, [], released)) is expected
+
+@pytest.mark.parametrize(
+    ("node", "predicted", "is_excused"),
+    [("planned", 1.6, True), ("planned", 1.2, False), ("old", 1.6, False)],
+)
+def test_a_plan_that_predicts_the_price_adds_the_nodes_that_adopt_did_not_name(
+    node, predicted, is_excused
+):
+    plan = Prediction(predicted, [Cause("plan: pace", [node])], {"planned": 0.1})
+
+    [(_, named_by)] = compare([Cause("adopt-larger-pods", ["old"])], plan, usd_per_h=1.6)
+
+    assert named_by == ("adopt-larger-pods, plan: pace" if is_excused else "")
+
+
+@pytest.mark.parametrize(("node", "named_by"), [("old", "adopt-pod-keeps-node"), ("other", "")])
+def test_a_drifted_node_may_stay_only_if_adopt_named_it(node, named_by):
+    causes = [Cause("adopt-pod-keeps-node", [node])]
+
+    assert compare(causes, nodes={"old": ""}) == [("drift", named_by)]

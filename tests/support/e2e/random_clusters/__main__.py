@@ -18,7 +18,7 @@ from tests.support.e2e.random_clusters.batch import (
     run_batch,
     split_into_batches,
 )
-from tests.support.e2e.random_clusters.comparison import MAX_PRICE_RATIO, Runs
+from tests.support.e2e.random_clusters.comparison import MAX_PRICE_RATIO, Runs, costs_more
 
 MIN_CLUSTERS_FOR_TOTAL = 20
 UNFINISHED = "unfinished"
@@ -45,6 +45,11 @@ def main() -> int:
     failed, runs = run_seeds(args.seeds, directory, args.jobs)
     own, real = sum(r.unmoor.usd_per_h for r in runs), sum(r.karpenter.usd_per_h for r in runs)
     print(f"in total, unmoor ends at {own:.3f} USD/h, and Karpenter at {real:.3f}")
+    misses = sum(costs_more(run.unmoor, run.karpenter) for run in runs)
+    print(
+        f"{misses} of {len(runs)} clusters end over {MAX_PRICE_RATIO - 1:.0%} above Karpenter, "
+        "with or without a named cause"
+    )
     if failed:
         print("Karpenter and kube-scheduler break ties at random, so these clusters run once more")
         again, _ = run_seeds(sorted({seed for seed, _ in failed}), directory / "again", args.jobs)

@@ -3,6 +3,7 @@
 import asyncio
 import json
 import re
+from functools import partial
 from math import ceil
 from pathlib import Path
 
@@ -15,16 +16,18 @@ from tests.support.e2e.random_clusters.generator import CLOSED, Case, draw_case
 from tests.support.e2e.random_clusters.outcome import Outcome
 
 DUMP, PRICES = "dump.json", "prices.json"
-MAX_BATCH_CASES = 12
+MAX_BATCH_SCALE = 20
+"""A batch has about as many pods as this number of small cases."""
 
 
 def split_into_batches(seeds) -> list[list[int]]:
     """Group the seeds by Karpenter's feature gates, which apply to a whole control plane."""
-    batches = []
+    # In the order of size, the large cases are divided evenly among the batches.
+    batches, cases = [], sorted(map(draw_case, seeds), key=lambda case: case.scale)
     for spot_to_spot in (False, True):
-        group = [seed for seed in seeds if draw_case(seed).spot_to_spot is spot_to_spot]
-        count = ceil(len(group) / MAX_BATCH_CASES)
-        batches += [group[index::count] for index in range(count)]
+        group = [case for case in cases if case.spot_to_spot is spot_to_spot]
+        count = ceil(sum(case.scale for case in group) / MAX_BATCH_SCALE)
+        batches += [[case.seed for case in group[index::count]] for index in range(count)]
     return batches
 
 
@@ -57,8 +60,8 @@ def run_beside(cases, directory: Path) -> None:
     with real_runs.run_cluster(logs / "unmoor", cases, logs / "database") as karpenter:
         beside = Beside(karpenter)
         beside.configure({"unmoor.requireKarpenterLease": "false"})
-        rules = real_runs.adopt(beside)
-        named = {case.seed: [r for pool in case.pools for r in rules[pool]] for case in cases}
+        found = real_runs.adopt(beside)
+        named = {case.seed: [d for pool in case.pools for d in found[pool]] for case in cases}
         _save(directory, "adopt", named)
         beside.start("--no-leader-election")
         try:
@@ -104,8 +107,9 @@ def load_runs(directory: Path) -> Runs:
 
 def compare(case: Case, directory: Path) -> list[Difference]:
     runs = load_runs(directory)
+    plan = partial(comparison.run_plan, directory / DUMP, directory / PRICES)
     return [
-        *comparison.compare_unmoor(directory / DUMP, directory / PRICES, runs),
+        *comparison.compare_unmoor(runs, plan),
         *comparison.compare_model(case, directory / DUMP, runs.karpenter),
     ]
 

@@ -3,7 +3,7 @@
 import asyncio
 import json
 import subprocess
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from pathlib import Path
 from random import Random
 
@@ -15,7 +15,7 @@ from tests.support.e2e.random_clusters.generator import Case
 from tests.support.e2e.random_clusters.outcome import CaseWatcher, Outcome
 from unmoor.analysis.plan.schema import PlanDocument
 from unmoor.cloud.catalog.instance_types import ec2_types
-from unmoor.reports.render.plan_comparison import compare_with_karpenter
+from unmoor.reports.render.plan_comparison import OWN_PROTECTIONS, compare_with_karpenter
 from unmoor.sim import virtual_time
 from unmoor.sim.replay.world import Restored
 from unmoor.snapshot.loader import SnapshotOptions, from_files
@@ -28,7 +28,21 @@ MODEL_S = 1200.0
 DRIFT_CAUSES = {"adopt-limit-reached", "adopt-pod-keeps-node"}
 """The differences of ``unmoor adopt`` that can keep a drifted node."""
 PRICE_CAUSES = DRIFT_CAUSES | {"adopt-larger-pods"}
-SMALL_POOL = "adopt-small-pool"
+
+
+class Cause(msgspec.Struct, frozen=True):
+    """A rule of ``adopt`` or a protection in the plan, and the nodes that it names."""
+
+    rule: str
+    nodes: list[str]
+
+
+class Prediction(msgspec.Struct, frozen=True):
+    """A plan's final price, the causes that it gives for that, and the prices of its nodes."""
+
+    usd_per_h: float
+    causes: list[Cause] = []
+    node_prices: dict[str, float] = {}
 
 
 class Runs(msgspec.Struct, frozen=True):
@@ -40,7 +54,7 @@ class Runs(msgspec.Struct, frozen=True):
     start: Outcome
     karpenter: Outcome
     unmoor: Outcome
-    adopt: list[str]
+    adopt: list[Cause]
     released: Outcome | None = None
 
 
@@ -99,40 +113,58 @@ def _describe_prices(own: Outcome, real: Outcome) -> str:
     return f"ends at {own.usd_per_h:.3f} USD/h, and Karpenter at {real.usd_per_h:.3f}"
 
 
-def compare_unmoor(dump: Path, prices: Path, runs: Runs) -> Iterator[Difference]:
+def compare_unmoor(runs: Runs, plan: Callable[[], Prediction]) -> Iterator[Difference]:
+    """A cause excuses only the nodes that it names, and no more than their price."""
     own, real = runs.unmoor, runs.karpenter
     if not own.is_settled and real.is_settled:
         yield Difference("unsettled", "it keeps removing nodes, or a drain does not end")
     if own.pending_pods > max(real.pending_pods, runs.start.pending_pods):
         yield Difference("pending", f"it leaves {own.pending_pods} pods pending")
     if kept := sorted({*runs.start.drifted} & {*own.nodes} - {*real.nodes}):
-        named = ", ".join(sorted(DRIFT_CAUSES.intersection(runs.adopt)))
-        yield Difference("drift", f"it keeps the drifted NodeClaims {', '.join(kept)}", named)
+        causes = [cause for cause in runs.adopt if cause.rule in DRIFT_CAUSES]
+        named = _join_rules(causes) if _get_nodes(causes).issuperset(kept) else ""
+        yield Difference("drift", f"it keeps the drifted nodes {', '.join(kept)}", named)
     if costs_more(own, real):
-        causes = PRICE_CAUSES | ({SMALL_POOL} if is_only_order(runs) else set())
-        named = ", ".join(sorted(causes.intersection(runs.adopt)))
-        yield Difference(
-            "price", _describe_prices(own, real), named or _ask_plan(dump, prices, own)
-        )
+        detail = _describe_prices(own, real)
+        if runs.released:
+            detail += f"; from unmoor's result, Karpenter reaches {runs.released.usd_per_h:.3f}"
+        yield Difference("price", detail, _explain_price(runs, plan()))
 
 
 def costs_more(own: Outcome, other: Outcome) -> bool:
     return own.usd_per_h > MAX_PRICE_RATIO * other.usd_per_h
 
 
-def is_only_order(runs: Runs) -> bool:
-    """Return whether unmoor is within one node of Karpenter, and has missed none of its moves."""
-    own, real = runs.unmoor, runs.karpenter
-    node_usd_per_h = real.usd_per_h / max(len(real.nodes), 1)
-    is_close = own.usd_per_h - real.usd_per_h <= node_usd_per_h
-    return is_close and runs.released is not None and not costs_more(own, runs.released)
+def _get_nodes(causes: list[Cause]) -> set[str]:
+    return {node for cause in causes for node in cause.nodes}
 
 
-def _ask_plan(dump: Path, prices: Path, own: Outcome) -> str:
-    """Return the protections with which the plan explains this price, if it predicts the price."""
+def _join_rules(causes: list[Cause]) -> str:
+    return ", ".join(sorted({cause.rule for cause in causes}))
+
+
+def _explain_price(runs: Runs, plan: Prediction) -> str:
+    """Return the causes, if their nodes cost at least as much as unmoor is above the limit."""
+    causes = [cause for cause in runs.adopt if cause.rule in PRICE_CAUSES]
+    if runs.unmoor.usd_per_h <= MAX_PRICE_RATIO * plan.usd_per_h:
+        causes += plan.causes
+    prices = plan.node_prices | runs.start.node_prices
+    excused = sum(prices.get(node, 0.0) for node in sorted(_get_nodes(causes)))
+    excess = runs.unmoor.usd_per_h - MAX_PRICE_RATIO * runs.karpenter.usd_per_h
+    return _join_rules(causes) if excess <= excused else ""
+
+
+def run_plan(dump: Path, prices: Path) -> Prediction:
+    """Protections count as causes only if the plan says that they cost more than Karpenter."""
     command = [UNMOOR, "plan", f"--from={dump}", f"--prices={prices}", "--keep-rest", "-o", "json"]
     output = subprocess.run(command, capture_output=True, check=True).stdout
     plan = msgspec.convert(json.loads(output), PlanDocument)
-    _, found, causes = compare_with_karpenter(plan).partition("unmoor keeps ")
-    is_predicted = own.usd_per_h <= MAX_PRICE_RATIO * plan.after.price_per_hour
-    return f"plan: {causes.partition('. ')[0]}" if found and is_predicted else ""
+    nodes = plan.nodes if "unmoor keeps " in compare_with_karpenter(plan) else ()
+    causes = [
+        Cause(f"plan: {skip.reason}", [node.name])
+        for node in nodes
+        for skip in node.skip_reasons
+        if skip.reason in OWN_PROTECTIONS
+    ]
+    node_prices = {node.name: node.price_per_hour or 0.0 for node in nodes}
+    return Prediction(plan.after.price_per_hour, causes, node_prices)

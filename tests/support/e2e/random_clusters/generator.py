@@ -1,4 +1,4 @@
-"""Draws small clusters of the shapes that Karpenter's users have.
+"""Draws clusters of the shapes that Karpenter's users have.
 
 A case has a namespace, a node label and a taint with its name, so that many can share a control
 plane. Karpenter first provisions its workloads on nodes of one size. Then the workloads scale in,
@@ -21,6 +21,13 @@ POOL_NAMES = ("apps", "default", "general", "on-demand", "reserved", "spot")
 DRIVER = "disk.example.com"
 CLOSED = {"nodes": "0", "reasons": ["Empty", "Drifted", "Underutilized"]}
 """The first budget of every pool, which is removed while a controller may disrupt the case."""
+LARGE_SEED_INTERVAL = 4
+"""The multiples of this number draw a large case."""
+MIN_LARGE_PODS, MAX_LARGE_PODS = 30, 100
+"""A large case has this many workload pods, both before and after it scales in."""
+LARGE_SCALE = 7
+"""A large case has about this many times the pods of a small one."""
+MAX_REPLICAS = 5
 
 
 class Case(NamedTuple):
@@ -31,6 +38,7 @@ class Case(NamedTuple):
     before: list[dict]
     after: list[dict]
     price_adjustments: dict[str, int]
+    scale: int
 
     @property
     def name(self) -> str:
@@ -43,9 +51,10 @@ class Case(NamedTuple):
 
 def draw_case(seed: int) -> Case:
     rng, name = Random(f"random-cluster/{seed}"), f"case-{seed}"
+    scale = 1 if seed % LARGE_SEED_INTERVAL else LARGE_SCALE
     spot_to_spot = rng.random() < 0.2
     pool_names = rng.sample(POOL_NAMES, rng.choice((1, 2, 2, 3)))
-    pools = [_draw_pool(rng, name, n, is_first=n == pool_names[0]) for n in pool_names]
+    pools = [_draw_pool(rng, name, n, scale, is_first=n == pool_names[0]) for n in pool_names]
     price_adjustments = (
         {rng.choice(FAMILIES): rng.choice((-40, -25, 30))} if rng.random() < 0.25 else {}
     )
@@ -56,8 +65,7 @@ def draw_case(seed: int) -> Case:
     if rng.random() < 0.6:
         fixed.append(_draw_daemon_set(rng, name))
     workloads = []
-    for index in range(rng.randint(2, 4)):
-        workload, *others = _draw_workload(rng, name, index, pools)
+    for workload, *others in _draw_workloads(rng, name, pools, is_large=scale > 1):
         workloads.append(workload)
         fixed += others
     # A pool that is added only after the provisioning competes with nodes that already exist.
@@ -65,10 +73,27 @@ def draw_case(seed: int) -> Case:
         pool for pool in pools if pool is pools[0] or _is_dedicated(pool) or rng.random() < 0.7
     ]
     before = [*fixed, *(_restrict(rng, pool) for pool in early), *deepcopy(workloads)]
-    for workload in workloads:
-        workload["spec"]["replicas"] = rng.randint(1, workload["spec"]["replicas"])
-    _change_pools(rng, pools)
-    return Case(seed, spot_to_spot, before, [*pools, *workloads], price_adjustments)
+    _scale_in(rng, workloads, MIN_LARGE_PODS if scale > 1 else 1)
+    _change_pools(rng, pools, scale)
+    return Case(seed, spot_to_spot, before, [*pools, *workloads], price_adjustments, scale)
+
+
+def _draw_workloads(rng, case, pools, *, is_large):
+    """Return the manifests of each workload."""
+    if not is_large:
+        return [[*_draw_workload(rng, case, index, pools)] for index in range(rng.randint(2, 4))]
+    drawn, pods = [], rng.randint(MAX_LARGE_PODS // 2, MAX_LARGE_PODS - MAX_REPLICAS)
+    while sum(workload["spec"]["replicas"] for workload, *_ in drawn) < pods:
+        drawn.append([*_draw_workload(rng, case, len(drawn), pools)])
+    return drawn
+
+
+def _scale_in(rng, workloads, min_pods):
+    counts = []
+    while sum(counts) < min_pods:
+        counts = [rng.randint(1, workload["spec"]["replicas"]) for workload in workloads]
+    for workload, count in zip(workloads, counts, strict=True):
+        workload["spec"]["replicas"] = count
 
 
 def build_shared_objects(feature_gates: str) -> list[dict]:
@@ -105,7 +130,7 @@ def _manifest(api_version, kind, name, namespace="", **fields):
     return {"apiVersion": api_version, "kind": kind, "metadata": metadata, **fields}
 
 
-def _draw_pool(rng, case, name, *, is_first):
+def _draw_pool(rng, case, name, scale, *, is_first):
     """The first pool has every zone and no other taint, so that it accepts most pods."""
     families = rng.sample(FAMILIES, rng.randint(1, 3))
     sizes = ["xlarge", "2xlarge", *(size for size in ("large", "4xlarge") if rng.random() < 0.7)]
@@ -131,7 +156,7 @@ def _draw_pool(rng, case, name, *, is_first):
         template["metadata"]["labels"][DEDICATED] = name
         template["spec"]["taints"].append({"key": DEDICATED, "effect": "NoSchedule"})
     elif not is_first and rng.random() < 0.35:
-        pool["spec"]["limits"] = {"cpu": rng.choice((5, 9, 17))}
+        pool["spec"]["limits"] = {"cpu": scale * rng.choice((5, 9, 17))}
     return pool
 
 
@@ -147,9 +172,9 @@ def _restrict(rng, pool):
     return pool
 
 
-def _change_pools(rng, pools):
+def _change_pools(rng, pools, scale):
     if rng.random() < 0.12:
-        pools[0]["spec"]["limits"] = {"cpu": rng.choice((17, 25, 33))}
+        pools[0]["spec"]["limits"] = {"cpu": scale * rng.choice((17, 25, 33))}
     if rng.random() < 0.45:
         for pool in rng.sample(pools, rng.randint(1, len(pools))):
             pool["spec"]["template"]["metadata"]["labels"]["example.com/image"] = "new"
@@ -188,7 +213,7 @@ def _draw_workload(rng, case, index, pools):
     """Yield a Deployment or StatefulSet, and then its volumes and its PDB."""
     name, cpu_m = f"app-{index}", rng.choice((250, 500, 500, 1000, 1000, 1500, 2000, 3000))
     workload = _build_workload(case, name, cpu_m, min(cpu_m * rng.choice((1, 2, 4)), 5000))
-    workload["spec"]["replicas"] = rng.randint(2, 5 if cpu_m < 2000 else 3)
+    workload["spec"]["replicas"] = rng.randint(2, MAX_REPLICAS if cpu_m < 2000 else 3)
     template = workload["spec"]["template"]
     yield workload
     dedicated = [pool for pool in pools if _is_dedicated(pool)]

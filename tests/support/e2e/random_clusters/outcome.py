@@ -16,7 +16,7 @@ _PRICES = {
 
 
 class Outcome(msgspec.Struct, frozen=True):
-    """``nodes`` describes each NodeClaim by name. The price includes the case's overlay."""
+    """``nodes`` describes each node by name. The prices include the case's overlay."""
 
     usd_per_h: float
     nodes: dict[str, str]
@@ -24,6 +24,7 @@ class Outcome(msgspec.Struct, frozen=True):
     pending_pods: int
     launched_pools: list[str]
     is_settled: bool = True
+    node_prices: dict[str, float] = {}
 
 
 class CaseWatcher:
@@ -45,18 +46,21 @@ class CaseWatcher:
 
     def get_outcome(self, *, is_settled: bool = True) -> Outcome:
         claims = [claim for claim in self.list(kinds.NODE_CLAIMS) if claim.provider_id]
-        nodes, usd_per_h = {}, 0.0
+        nodes, prices, drifted = {}, {}, []
         for claim in claims:
+            name = claim.status.node_name or claim.name
             pool, *offering = (claim.metadata.labels[key] for key in _LABELS)
             percent = self._case.price_adjustments.get(offering[0].partition(".")[0], 0)
-            usd_per_h += _PRICES[tuple(offering)] * (1 + percent / 100)
+            prices[name] = _PRICES[tuple(offering)] * (1 + percent / 100)
             pods = (
                 pod.metadata.labels["app"]
                 for pod in self._store.pods_on(claim.status.node_name)
                 if not pod.is_daemon_or_static
             )
-            nodes[claim.name] = " ".join((pool, *offering, *sorted(pods)))
-        drifted = sorted(claim.name for claim in claims if claim.has(CLAIM_DRIFTED))
+            nodes[name] = " ".join((pool, *offering, *sorted(pods)))
+            if claim.has(CLAIM_DRIFTED):
+                drifted.append(name)
         pods = (pod for pod in self.list(kinds.PODS) if not pod.is_daemon_or_static)
         pending = sum(not pod.node_name for pod in pods)
-        return Outcome(usd_per_h, nodes, drifted, pending, list(self._launched), is_settled)
+        usd_per_h, launched = sum(prices.values()), list(self._launched)
+        return Outcome(usd_per_h, nodes, sorted(drifted), pending, launched, is_settled, prices)

@@ -35,7 +35,7 @@ STUCK_S = 120.0
 """A case in which nothing has changed for this long counts as quiet, whatever is unfinished."""
 MAX_ROUNDS = 5
 MAX_REMOVED_NODES = 25
-"""A controller that removes more nodes of one case is going round in circles."""
+"""A controller that removes more nodes of a small case is going round in circles."""
 _PASS_METRIC = re.compile(
     r"^karpenter_voluntary_disruption_(decision_evaluation_duration_seconds_count|decisions_total)"
     r'\{[^}]*consolidation_type="single"[^}]*\} (\d+)',
@@ -63,7 +63,7 @@ class RealCase(CaseWatcher):
 
     @property
     def is_looping(self) -> bool:
-        return self._removed_nodes > MAX_REMOVED_NODES
+        return self._removed_nodes > MAX_REMOVED_NODES * self.case.scale
 
     @property
     def is_quiet(self) -> bool:
@@ -243,10 +243,10 @@ async def wait_for_empty_pass(karpenter: Karpenter, gives_up) -> bool:
     return False
 
 
-def adopt(beside: Beside) -> dict[str, list[str]]:
-    """Adopt every pool, and return the rules of the differences that this names for each."""
+def adopt(beside: Beside) -> dict[str, list[dict]]:
+    """Adopt every pool, and return the differences that this names for each."""
     pools = json.loads(beside.cli("adopt", "--all", "--force", "-o", "json"))["nodepools"]
-    return {pool["name"]: [found["rule"] for found in pool["differences"]] for pool in pools}
+    return {pool["name"]: pool["differences"] for pool in pools}
 
 
 async def run_unmoor(beside: Beside, cases) -> dict[int, Outcome]:
