@@ -1,7 +1,8 @@
 """Runs the benchmarks and saves the results, which ``make performance`` then publishes.
 
-make bench                          all but head-to-head, plan-speed and replay-speed, in two hours
+make bench                          all but those in ON_REQUEST of registry.py, in two hours
 make bench BENCH=speed              those of speed and memory
+make bench BENCH=rollout            rollouts in the simulator and beside real Karpenter
 make bench BENCH="sync planning"    the named ones
 
 ``BenchSize`` in tests/bench/harness.py describes the options.
@@ -13,13 +14,13 @@ import argparse
 import sys
 import traceback
 
-from tests.bench import day, results
+from tests.bench import day, results, rollout
 from tests.bench.harness import Benchmark, BenchSize
 from tests.bench.instruments import Stopwatch
 from tests.bench.registry import BENCHMARKS, DEFAULT, SPEED
 from unmoor.sim.traces.generator import PROFILES
 
-STATED_SIZES = ("broken_", "day_", "real_", "trace")
+STATED_SIZES = ("broken_", "day_", "real_", "rollout_", "trace")
 """The page states the sizes with these prefixes. It assumes the defaults of the others."""
 
 
@@ -47,7 +48,8 @@ def main() -> None:
     parser = argparse.ArgumentParser(
         description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
     )
-    groups = {"speed": SPEED} | {name: (benchmark,) for name, benchmark in BENCHMARKS.items()}
+    groups = {"speed": SPEED, "rollout": rollout.BENCHMARKS}
+    groups |= {name: (benchmark,) for name, benchmark in BENCHMARKS.items()}
     parser.add_argument("names", nargs="*", metavar="|".join(groups))
     for field, value in BenchSize()._asdict().items():
         flag = f"--{field.replace('_', '-')}"
@@ -57,6 +59,7 @@ def main() -> None:
         ("BENCH", args["names"], groups),
         ("--trace", [args["trace"]], PROFILES),
         ("--day-traces", filter(None, args["day_traces"].split(",")), day.RUNS),
+        ("--rollout-cases", args["rollout_cases"].split(","), rollout.CASES),
     ):
         if unknown := [value for value in values if value not in known]:
             sys.exit(f"{option} has {unknown[0]!r}: choose from {', '.join(known)}")

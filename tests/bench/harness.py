@@ -51,6 +51,13 @@ class BenchSize(NamedTuple):
     broken_hours: float = 2.0
     broken_deployments: int = 40
     broken_jobs: int = 2
+    rollout_cases: str = "good,on-demand,bad"
+    rollout_seeds: str = "501,502,503"
+    """Do not tune on these either."""
+    rollout_deployments: int = 40
+    rollout_minutes: int = 90
+    """A rollout that is not over by then counts as unfinished."""
+    rollout_jobs: int = 2
 
 
 class Figure(NamedTuple):

@@ -16,7 +16,7 @@ from collections.abc import Iterable, Iterator
 from pathlib import Path
 from typing import Any
 
-from tests.bench import broken, day, registry, results, tables, trace_head_to_head
+from tests.bench import broken, day, registry, results, rollout, tables, trace_head_to_head
 from tests.bench.harness import ROOT, Figure
 from tests.bench.price_chart import render_chart
 from unmoor.sim.traces import generator
@@ -39,14 +39,18 @@ def load_figures(record: dict[str, Any]) -> dict[str, Figure]:
 
 def describe_run(published: dict[str, Any]) -> str:
     """Return when and where the benchmarks ran. Exit if it was on several machines."""
-    machines: dict[str, list[str]] = {}
+    published, machines = dict(published), dict[str, list[str]]()
+    virtual = published.pop(rollout.SIMULATED, None)  # None of its figures depends on the machine.
     for name, record in published.items():
         machine = "{processor}, {memory}, {system}, {python}".format(**record["machine"])
         machines.setdefault(machine, []).append(name)
     if len(machines) > 1:
         found = "; ".join(f"{', '.join(names)} on {key}" for key, names in machines.items())
         sys.exit(f"the results are from several machines ({found}): run them again on one")
-    return f"{describe_time(published.values())}, on one machine ({next(iter(machines))})"
+    text = f"{describe_time(published.values())}, on one machine ({next(iter(machines))})"
+    if virtual:
+        text += f".\nThe simulated rollouts ran in virtual time, {describe_time([virtual])}"
+    return text
 
 
 def describe_time(records: Iterable[dict[str, Any]]) -> str:
@@ -83,9 +87,7 @@ def render_pages(published: dict[str, Any]) -> dict[str, str]:
         )
     figures = {name: load_figures(record) for name, record in published.items()}
     days, traced = list(tables.list_days(figures[day.NAME])), figures[trace_head_to_head.NAME]
-    real = tables.Comparison(
-        f"{traced['duration']} on a real control plane", "Karpenter 1.15", traced
-    )
+    real = tables.Comparison(f"{traced['duration']} on a real control plane", tables.REAL, traced)
     static = []
     if found := figures.get("head-to-head"):
         title = f"{found['duration']} of a static cluster of {found['nodes before']} nodes"
@@ -103,11 +105,11 @@ def render_pages(published: dict[str, Any]) -> dict[str, str]:
         record=tables.describe_record(traced),
         static_table="".join(comparison.render() for comparison in static),
         calibration=tables.render_calibration(figures["calibration"]),
+        rollouts=tables.render_rollouts(figures),
         speed=tables.render_speed(figures),
     )
-    shown = [real, *tables.list_days(figures[day.NAME], generator.PROFILES)]
     blocks = {
-        "README.md": tables.render_headline(shown),
+        "README.md": tables.render_headline(figures, real),
         "docs/adopt/install.md": tables.render_sizing(figures["sizing"]),
     }
     pages = {name: replace_block(ROOT / name, content) for name, content in blocks.items()}

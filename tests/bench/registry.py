@@ -10,6 +10,7 @@ from tests.bench import (
     plan_speed,
     redfish,
     replay_speed,
+    rollout,
     sizing,
     speed,
     trace_head_to_head,
@@ -23,6 +24,7 @@ SPEED = (
     sizing.BENCHMARK,
 )
 COMPARISONS = (trace_head_to_head.BENCHMARK, calibration.BENCHMARK, day.BENCHMARK)
-DEFAULT = (*SPEED, *COMPARISONS, broken.BENCHMARK)
-ON_REQUEST = (head_to_head.BENCHMARK, plan_speed.BENCHMARK, replay_speed.BENCHMARK)
+SIMULATED_ROLLOUT, REAL_ROLLOUT = rollout.BENCHMARKS
+DEFAULT = (*SPEED, *COMPARISONS, broken.BENCHMARK, SIMULATED_ROLLOUT)
+ON_REQUEST = (head_to_head.BENCHMARK, REAL_ROLLOUT, plan_speed.BENCHMARK, replay_speed.BENCHMARK)
 BENCHMARKS = {benchmark.name: benchmark for benchmark in (*ON_REQUEST, *DEFAULT)}

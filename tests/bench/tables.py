@@ -5,13 +5,19 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import NamedTuple, TypeAlias
 
-from tests.bench import broken, day, policies
+from tests.bench import broken, day, policies, rollout
 from tests.bench.harness import Figure
 from tests.bench.trace_head_to_head import RECORDED
+from unmoor.sim.traces.generator import PROFILES
 
 Figures: TypeAlias = Mapping[str, Figure]
 
-HEADLINE = ("spend", "evictions", policies.AFTER_CLEANUP, "single-replica downtime")
+ROLLOUT_HEADLINES = {
+    "bad": ("workloads that went down",),
+    "good": ("workloads that went down", "time until done"),
+}
+COST_HEADLINES = ("spend", "evictions")
+MODEL, REAL = "model of Karpenter", "Karpenter 1.15"
 ONLY_UNMOOR = "ranking writes per node and hour"
 VARIANT_TITLES = {day.RANKING: " with the ranking", day.PACKING: " with MostAllocated"}
 SPEED_ROWS = {
@@ -133,7 +139,7 @@ def list_days(figures: Figures, runs: Iterable[str] = day.RUNS) -> Iterator[Comp
     for run in (run for run in runs if f"{run}, unmoor: spend" in figures):
         trace, suffix = day.RUNS[run]
         title = f"{figures['duration']} of `{trace}`{VARIANT_TITLES.get(suffix, '')}"
-        yield Comparison(title, "model of Karpenter", figures, f"{run}, ")
+        yield Comparison(title, MODEL, figures, f"{run}, ")
 
 
 def describe_record(figures: Figures) -> str:
@@ -153,14 +159,50 @@ def render_losses(comparisons: Iterable[Comparison]) -> str:
     return "\n".join(("**Karpenter does better in these measures:**\n", *lines))
 
 
-def render_headline(comparisons: Sequence[Comparison]) -> str:
-    labels = [label for label in HEADLINE if any(label in c.list_labels() for c in comparisons)]
-    rows = ((c.title, c.baseline, *map(c.format_change, labels)) for c in comparisons)
-    table = render_table(("run", "compared with", *labels), rows)
-    losses = dict.fromkeys(n for c in comparisons for n in c.list_losses() if n not in labels)
+def list_rollouts(results: Mapping[str, Figures]) -> Iterator[tuple[str, Comparison]]:
+    """Yield each case that was measured. Those beside real Karpenter come last."""
+    for name, baseline in ((rollout.SIMULATED, MODEL), (rollout.REAL, REAL)):
+        figures = results.get(name, {})
+        for case, (_, _, title) in rollout.CASES.items():
+            if nodes := figures.get(f"{case}: nodes before"):
+                sized = f"{title} on {nodes.value:.0f} nodes"
+                yield case, Comparison(sized, baseline, figures, f"{case}, ")
+
+
+def render_rollouts(results: Mapping[str, Figures]) -> str:
+    tables = []
+    for case, c in list_rollouts(results):
+        title = f"{c.title}, mean of {c.figures[f'{case}: seeds']} seeds"
+        rows = ((label, *c.get_pair(label)) for label in c.list_labels())
+        tables.append(render_table((title, c.baseline, "with unmoor"), rows))
+    return "\n\n".join(tables)
+
+
+def render_headline(results: Mapping[str, Figures], real: Comparison) -> str:
+    """Return the README's table. It shows real Karpenter wherever that has been measured."""
+    rollouts, days = dict(list_rollouts(results)), results[day.NAME]
+    shown = [(rollouts[k], labels) for k, labels in ROLLOUT_HEADLINES.items() if k in rollouts]
+    for kind, c in (("busy", real), *(("quiet", c) for c in list_days(days, ["quiet"]))):
+        title = f"a {kind} cluster for {c.figures['duration']}"
+        shown.append((c._replace(title=title), COST_HEADLINES))
+    rows = []
+    for c, labels in shown:
+        for label in labels:
+            theirs, ours = c.get_pair(label)
+            cell = f"**{theirs}**" if theirs.value < ours.value else theirs
+            source = "a model" if c.baseline == MODEL else "real"
+            rows.append((f"{c.title}: {label}", cell, ours, source))
+    table = render_table(("measure", "Karpenter", "unmoor", "Karpenter was"), rows)
+    losses = dict.fromkeys(
+        label
+        for c in (real, *list_days(days, PROFILES))
+        for label in c.list_losses()
+        if label != policies.AFTER_CLEANUP
+    )
     if not losses:
         return table
-    return f"{table}\n\nKarpenter also wins these measures in some runs: {', '.join(losses)}."
+    won = ", ".join(losses)
+    return f"{table}\n\nKarpenter wins these measures of consolidation in some runs: {won}."
 
 
 def render_calibration(figures: Figures) -> str:

@@ -34,7 +34,7 @@ from unmoor.model.karpenter.node_pool import BALANCED
 from unmoor.runtime.cache.store import Store
 from unmoor.runtime.clock import SystemClock
 from unmoor.runtime.ports import Api
-from unmoor.sim.demo.cost_report import CostTracker
+from unmoor.sim.demo.cost_report import CostReport, CostTracker
 from unmoor.sim.node.kubelet import HOLLOW_LABEL
 from unmoor.sim.replay.workload_meter import WorkloadMeter
 from unmoor.sim.traces import objects
@@ -94,7 +94,7 @@ class Recorder:
     def __init__(self, karpenter: Karpenter, store: Store) -> None:
         self._karpenter, self._store, self._clock = karpenter, store, SystemClock()
         self._types = {instance_type.name: instance_type for instance_type in karpenter.catalog}
-        self._costs, self._meter = CostTracker(), WorkloadMeter(store, self._clock)
+        self._costs, self.meter = CostTracker(), WorkloadMeter(store, self._clock)
         self._started_at = self._clock.now().mono
         self._prices: list[tuple[float, float]] = []
         self._evictions: list[tuple[float, int]] = []
@@ -110,6 +110,9 @@ class Recorder:
     def _get_elapsed_s(self) -> float:
         return self._clock.now().mono - self._started_at
 
+    def get_cost(self) -> CostReport:
+        return self._costs.report("", self._before, self._get_elapsed_s())
+
     def _on_change(self, kind: str, old: Any, new: Any) -> None:
         if kind == kinds.NODE_CLAIMS.kind and old is None:
             self._launched += 1
@@ -118,8 +121,8 @@ class Recorder:
         if kind == kinds.CONFIG_MAPS.kind and new and new.name == usage_record.CONFIG_MAP_NAME:
             days = usage_record.read(new).pools[objects.POOL].days
             recorded = usage_record.sum_usage(day.usage for day in days)
-            spent = self._costs.report("", self._before, self._get_elapsed_s()).spent_usd
-            pairs = (recorded.spend_usd, spent), (recorded.evictions, len(self._meter.evicted))
+            spent = self.get_cost().spent_usd
+            pairs = (recorded.spend_usd, spent), (recorded.evictions, len(self.meter.evicted))
             self._writes.append(dict(zip(RECORDED, pairs, strict=True)))
         if kind != kinds.NODES.kind:
             return
@@ -132,26 +135,26 @@ class Recorder:
 
     def take_sample(self) -> None:
         head_to_head.check_running(self._karpenter)
-        self._meter.take_sample()
-        self._evictions.append((round(self._get_elapsed_s()), len(self._meter.evicted)))
+        self.meter.take_sample()
+        self._evictions.append((round(self._get_elapsed_s()), len(self.meter.evicted)))
         self._node_counts.append(len(self._costs.running))
         self._prices.append((self._get_elapsed_s(), self._costs.hourly_cost().usd))
 
     def get_totals(self) -> dict[str, float]:
         """Return the running totals. A node without a price would falsify them, so it fails."""
-        cost = self._costs.report("", self._before, self._get_elapsed_s())
+        cost = self.get_cost()
         assert not cost.unpriced, f"nodes without a price: {cost.unpriced}"
         claims = head_to_head.list_provisioned_claims(self._karpenter)
         node_hours = mean(self._node_counts) * self._get_elapsed_s() / 3600
-        get_share = self._meter.get_mean_single_domain_share
-        return self._meter.get_downtime()._asdict() | {
+        get_share = self.meter.get_mean_single_domain_share
+        return self.meter.get_downtime()._asdict() | {
             "nodes": len(self._costs.running),
             "usd_per_h": cost.usd_per_h_after,
             "spent_usd": cost.spent_usd,
-            "evictions": len(self._meter.evicted),
+            "evictions": len(self.meter.evicted),
             "launched_nodes": self._launched,
             "provisioned_nodes": len(claims),
-            "unplanned_nodes": len(self._meter.launched_for_moves.intersection(claims)),
+            "unplanned_nodes": len(self.meter.launched_for_moves.intersection(claims)),
             "single_node_percent": 100 * (get_share(names.HOSTNAME) or 0),
             "single_zone_percent": 100 * (get_share(names.ZONE) or 0),
             "ranking_writes": _divide(self._ranking_writes, node_hours),
@@ -196,6 +199,11 @@ async def _record(recorders: dict[str, Recorder], minutes: int, label: str) -> d
 
 
 async def _drive(trace: Trace, api: Api, name: str) -> None:
+    await start_consolidation(api, name)
+    await objects.send_events(trace, api, SystemClock())
+
+
+async def start_consolidation(api: Api, name: str) -> None:
     # The budgets must stay as they are, since adopting the pool added one that stops Karpenter.
     patch = {
         "spec": {"disruption": {"consolidateAfter": objects.CONSOLIDATION["consolidateAfter"]}}
@@ -203,7 +211,6 @@ async def _drive(trace: Trace, api: Api, name: str) -> None:
     if name == BALANCED:
         patch["spec"]["disruption"]["consolidationPolicy"] = BALANCED
     await api.patch(kinds.NODE_POOLS.ref(objects.POOL), patch)
-    await objects.send_events(trace, api, SystemClock())
 
 
 def measure(name: str, seed: int, minutes: int, deployments: int) -> dict[str, Any]:

@@ -18,6 +18,7 @@ from tests.bench import (
     page,
     registry,
     results,
+    rollout,
     tables,
     trace_head_to_head,
 )
@@ -95,7 +96,7 @@ def test_new_results_replace_all_published_ones(saved: dict) -> None:
     assert json.loads(files[page.DATA]).keys() == saved.keys()
     assert "| spend | 10 USD | 8.5 USD | -15.0 % (-20.0 to -10.0) |" in files[page.PAGE]
     assert "spend | 10 USD | 9 USD | -10.0 % |" in files[page.PAGE]
-    assert "| -15.0 % (-20.0 to -10.0) | -42.5 % (-50.0 to -40.0) |" in files["README.md"]
+    assert "| a busy cluster for 30 min: spend | 10 USD | 8.5 USD | real |" in files["README.md"]
     assert "| 7 nodes | 0.1 cores | 100 MiB | 8/min |" in files["docs/adopt/install.md"]
     lines = ET.fromstring(files[page.CHART]).findall(".//{*}polyline")  # noqa: S314 - own output
     heights = [[float(p.split(",")[1]) for p in line.get("points").split()] for line in lines]
@@ -133,9 +134,7 @@ def test_simulated_comparisons_have_the_mean_and_range_of_their_seeds(saved: dic
     assert "Each of the 3 seeds" in files[page.PAGE]
     assert "| spend | 200 USD | 180 USD | -10.0 % (-20.0 to -5.0) |" in files[page.PAGE]
     assert "| 10 % | 15 % | +5.0 points (-5.0 to +20.0) |" in files[page.PAGE]
-    assert (
-        "`quiet` | model of Karpenter | -10.0 % (-20.0 to -5.0) | -50.0 % |" in files["README.md"]
-    )
+    assert "a quiet cluster for 6 h: spend | 200 USD | 180 USD | a model |" in files["README.md"]
 
 
 def test_every_comparison_on_a_trace_has_three_seeds_by_default() -> None:
@@ -210,6 +209,23 @@ def test_the_page_says_what_broken_workloads_cost(saved, spent, outcome) -> None
 
     assert "| `services` | 100 USD | 90 USD | 10.0 % |" in files[page.PAGE]
     assert outcome in files[page.PAGE]
+
+
+def test_the_readme_prefers_a_real_rollout_and_marks_where_karpenter_wins(saved) -> None:
+    def make_result(seconds):
+        others = {"nodesBefore": 9, "isFinished": True, "secondsPerNode": {}}
+        return dict.fromkeys(rollout.MEASURES["good"], 0) | others | {"rolloutSeconds": seconds}
+
+    for name, seconds in ((rollout.SIMULATED, 700), (rollout.REAL, 900)):
+        seeds = {"1": {"Balanced": make_result(600), "unmoor": make_result(seconds)}}
+        saved[name] = saved["day"] | {
+            "raw": {"cases": {"good": seeds}, "failed": [], "bake_s": 180}
+        }
+
+    files = page.render_results(saved)
+
+    assert "on 9 nodes: time until done | **600 s** | 900 s | real |" in files["README.md"]
+    assert "| time without the bake time | 600 s | 520 s |" in files[page.PAGE]
 
 
 def test_a_missing_comparison_is_refused(saved: dict) -> None:

@@ -2,11 +2,13 @@
 
 from types import SimpleNamespace
 
+import msgspec
 import pytest
 
 from tests.support import builders
 from unmoor.model import kinds, names
 from unmoor.model.core.meta import Condition
+from unmoor.model.core.workload import ReplicaSet
 from unmoor.runtime.cache.store import Store
 from unmoor.sim.replay.workload_meter import WorkloadMeter
 
@@ -66,3 +68,19 @@ def test_the_mean_share_on_one_node_leaves_out_workloads_that_began_so(began_so,
 
     assert meter.get_single_domain_share(names.HOSTNAME) == 0
     assert meter.get_mean_single_domain_share(names.HOSTNAME) == expected
+
+
+@pytest.mark.parametrize(("lost", "expected"), [(1, (0, 0)), (2, (1, 0)), (3, (1, 1))])
+def test_three_replicas_lose_their_majority_before_they_go_down(lost, expected):
+    store, ready = Store(), Condition(type="Ready", status="True")
+    metadata = {"name": "web", "namespace": web_pod("web").namespace, "uid": OWNER.uid}
+    body = {"metadata": metadata, "spec": {"replicas": 3}}
+    store.put(kinds.REPLICA_SETS, msgspec.convert(body, ReplicaSet))
+    for number in range(3):
+        store.put(kinds.PODS, web_pod(f"web-{number}", "a", ready))
+    meter = WorkloadMeter(store, SimpleNamespace(now=builders.moment))
+
+    for number in range(lost):
+        store.put(kinds.PODS, web_pod(f"web-{number}", "a", version="2"))
+
+    assert (len(meter.lost_majority), meter.count_ever_down()) == expected

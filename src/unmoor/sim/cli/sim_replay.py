@@ -64,6 +64,7 @@ def _parse_settings(_context: object, _option: object, pairs: tuple[str, ...]) -
         "unmoor sim replay --from cluster.json.gz --churn 0 --expect expect.yaml",
         "unmoor sim replay --from cluster.json.gz --demand replicas.csv",
         "unmoor sim replay --trace services --seed 2 --hours 24",
+        "unmoor sim replay --from cluster.json.gz --compare --rollout bad",
         "unmoor sim replay --from cluster.json.gz --compare -o html > comparison.html",
     ),
 )
@@ -100,6 +101,14 @@ def _parse_settings(_context: object, _option: object, pairs: tuple[str, ...]) -
     help="The share of ReplicaSet pods that is added or removed per hour.",
 )
 @demand_options
+@click.option(
+    "--rollout",
+    type=click.Choice(["good", "bad"]),
+    help=(
+        "Give every NodePool a new node image while the workloads stand still, and end once that "
+        "rollout is over. No pod becomes ready on a bad image, which is reverted after 15 minutes."
+    ),
+)
 @click.option(
     "--seed",
     type=int,
@@ -191,14 +200,21 @@ def _read_input(
     source: SourceOptions, edits: tuple[str, ...], options: dict[str, Any]
 ) -> tuple[ClusterSnapshot, ReplayScenario]:
     from unmoor.sim.replay.report import ReplayScenario  # noqa: PLC0415 - heavy
+    from unmoor.sim.replay.rollout import list_pools  # noqa: PLC0415 - heavy
 
-    _check_trace_options(click.get_current_context())
+    _check_combinations(click.get_current_context())
     demand = DemandSource(options)
+    options |= {"churn": 0.0} if options["rollout"] else {"rollout": ""}
     if options["trace"]:
         scenario = ReplayScenario(**options | {"churn": 0.0, "mode": source.mode or "beside"})
         return apply_edits(_provision_trace(source, scenario), edits), scenario
     scenario = ReplayScenario(**options | {"trace": "", "mode": source.mode})
     snapshot = read_snapshot(source, keeps_raw=True, edits=edits)
+    if scenario.rollout and not list_pools(snapshot.store):
+        raise Failure(
+            "the input has no NodePools, or only static ones: add them with another --from, or "
+            "remove --rollout"
+        )
     return snapshot, demand.apply(snapshot, scenario)
 
 
@@ -212,7 +228,7 @@ def _print_comparison(both: ReplayComparison, snapshot: ClusterSnapshot, output:
         click.echo(render(both, snapshot).encode())
 
 
-def _check_trace_options(context: click.Context) -> None:
+def _check_combinations(context: click.Context) -> None:
     flags = {
         option.name: option.opts[0]
         for option in context.command.params
@@ -220,6 +236,8 @@ def _check_trace_options(context: click.Context) -> None:
     }
     if "deployments" in flags and "trace" not in flags:
         raise click.UsageError("--deployments sets the size of a trace: add --trace services")
+    if "rollout" in flags and (others := [flags[n] for n in ("churn", "demand") if n in flags]):
+        raise click.UsageError(f"--rollout keeps the workloads as they are: remove {others[0]}")
     if "trace" in flags and (others := [flags[n] for n in _NOT_FOR_TRACES if n in flags]):
         raise click.UsageError(f"--trace generates its own cluster and demand: remove {others[0]}")
 

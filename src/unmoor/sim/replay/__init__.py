@@ -5,6 +5,7 @@
 1. ``world`` restores the cluster, whose objects ``objects`` and ``karpenter_objects`` have
    prepared. For a trace, ``trace_cluster`` builds it first.
 2. ``churn``, the trace or ``demand_player`` scales the workloads, whatever the controller does.
+   Alternatively, they stand still while ``rollout`` changes the templates of the pools.
 3. ``recorder`` collects the figures of ``eviction_counter``, ``workload_meter`` and ``bill_meter``.
    They and the ``violations`` make up the ``report``, which ``expectations`` can check.
 

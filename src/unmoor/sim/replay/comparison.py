@@ -99,7 +99,9 @@ def compare(
         end = "[,:]" if own.mode == "karpenter" else ":"
         return virtual_time.run(replay(snapshot, own, lambda line: send(re.split(end, line)[0])))
 
-    policies = dict.fromkeys(("", choose_other_policy(snapshot.store)))
+    # A bad rollout is about drift, to which no consolidation policy applies.
+    other_policy = "" if scenario.rollout == "bad" else choose_other_policy(snapshot.store)
+    policies = dict.fromkeys(("", other_policy))
     alone = (replace(scenario, mode="karpenter", policy=policy) for policy in policies)
     scenarios = {_name_controller(own): own for own in (*alone, scenario)}
     reports = run_in_parallel({name: partial(run, s) for name, s in scenarios.items()}, progress)
@@ -144,7 +146,7 @@ def compare_reports(
     snapshot: ClusterSnapshot, karpenters: Sequence[ReplayReport], unmoor: ReplayReport
 ) -> ReplayComparison:
     """``karpenters`` has the replay with the cluster's own policies, and perhaps one more."""
-    cleanup = analyze_cleanup(unmoor, karpenters)
+    cleanup = Cleanup(None) if unmoor.rollout else analyze_cleanup(unmoor, karpenters)
     measures = tuple(list_measures(unmoor, karpenters, cleanup.end_seconds))
     notes = dict.fromkeys(note for report in (unmoor, *karpenters) for note in report.warnings)
     return ReplayComparison(
@@ -211,6 +213,11 @@ def _list_cautions(
         )
     elif count := unmoor.stats.unpriced_nodes:
         yield f"All costs leave out {pluralize(count, 'node')} without a price."
+    if unfinished := [n for n, r in reports.items() if r.rollout and not r.rollout.is_finished]:
+        yield (
+            f"The replay ended before the rollout was over under {_join_names(unfinished)}, so "
+            "those figures may grow with --hours."
+        )
     fewest_lost = min(report.stats.lost_pods for report in reports.values())
     for name, report in reports.items():
         if lost := report.stats.lost_pods - fewest_lost:

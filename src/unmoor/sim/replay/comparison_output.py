@@ -26,6 +26,7 @@ from unmoor.reports.render.plan_wording import format_approx_duration
 from unmoor.sim.replay.comparison import ReplayComparison
 from unmoor.sim.replay.measures import ComparedMeasure
 from unmoor.sim.replay.price_chart import PricePanel, render_price_chart
+from unmoor.sim.replay.rollout import CONSOLIDATION_S, describe_rollout
 from unmoor.snapshot.types import ClusterSnapshot
 
 TEXT_WIDTH = 80
@@ -46,7 +47,7 @@ def render_text(comparison: ReplayComparison, snapshot: ClusterSnapshot) -> Iter
     yield from _format_text_table(_list_rows(comparison))
     for sentence in (*comparison.summary, *(f"Caution: {c}" for c in comparison.cautions)):
         yield from _wrap(sentence)
-    yield from ("", *_wrap(_describe_cleanup(comparison)), "")
+    yield from ("", *_wrap(_describe_phases(comparison)), "")
     if packing := _list_packing_rows(comparison):
         yield from _format_text_table(packing)
     yield from _wrap(comparison.model)
@@ -61,7 +62,7 @@ def render_markdown(comparison: ReplayComparison, snapshot: ClusterSnapshot) -> 
         f"**{' '.join(comparison.summary)}**",
         *(f"> **Caution:** {quote(caution)}" for caution in comparison.cautions),
         *map(_format_markdown_table, tables),
-        _describe_cleanup(comparison),
+        _describe_phases(comparison),
         quote(_describe_scenario(comparison, snapshot)),
         comparison.model,
         "### Notes",
@@ -83,7 +84,7 @@ def render_html(comparison: ReplayComparison, snapshot: ClusterSnapshot) -> str:
         cautions=to_elements("p", comparison.cautions, ' class="caution"'),
         scenario=to_elements("p", [_describe_scenario(comparison, snapshot), comparison.model]),
         tables="\n".join(_format_html_table(name, rows) for name, rows in tables.items() if rows),
-        cleanup=to_elements("p", [_describe_cleanup(comparison)]),
+        cleanup=to_elements("p", [_describe_phases(comparison)]),
         chart=_render_chart(comparison),
         notes=to_elements("li", _list_notes(comparison, snapshot)),
     )
@@ -173,10 +174,12 @@ def _describe_scenario(comparison: ReplayComparison, snapshot: ClusterSnapshot) 
     scenario, stats = comparison.unmoor.scenario, comparison.unmoor.stats
     count = stats.churn_events
     changes = f"the same {pluralize(count, 'change')}" if count else "no changes"
+    events = describe_rollout(scenario.rollout) if scenario.rollout else f"{changes} in demand"
+    length = f"{'up to ' if scenario.rollout else ''}{scenario.hours:g} h"
     return (
-        f"The replays ran {snapshot.source} for {scenario.hours:g} h with seed {scenario.seed}. "
+        f"The replays ran {snapshot.source} for {length} with seed {scenario.seed}. "
         f"They started with {pluralize(stats.nodes_before, 'node')} "
-        f"({format_usd_per_h(stats.price_per_hour_before)}) and had {changes} in demand. "
+        f"({format_usd_per_h(stats.price_per_hour_before)}) and had {events}. "
         f"unmoor ran in {scenario.mode} mode.{_describe_policies(comparison)}"
     )
 
@@ -191,7 +194,14 @@ def _describe_policies(comparison: ReplayComparison) -> str:
     )
 
 
-def _describe_cleanup(comparison: ReplayComparison) -> str:
+def _describe_phases(comparison: ReplayComparison) -> str:
+    if template := comparison.unmoor.scenario.rollout:
+        end = (
+            f"{format_approx_duration(round(CONSOLIDATION_S))} after its last drifted node has gone"
+            if template == "good"
+            else "when its bad nodes have gone and its workloads serve again"
+        )
+        return f"The workloads did not scale. Each replay ends {end}."
     if (end_s := comparison.cleanup.end_seconds) is None:
         return (
             "The replay is too short to separate the first cleanup from the steady state, so "
@@ -242,6 +252,8 @@ def _describe_node_hours(comparison: ReplayComparison) -> str:
 
 def _list_notes(comparison: ReplayComparison, snapshot: ClusterSnapshot) -> list[str]:
     prices = f"prices: {format_price_book(snapshot.prices)}"
+    if comparison.unmoor.rollout:
+        return [prices, *comparison.notes]
     other, own = (r.stats.spent_at_estimates for r in (comparison.karpenter, comparison.unmoor))
     if other or own:
         prices += (

@@ -53,6 +53,25 @@ _MEASURES = {
     "singleNodeWorkloadShare": ("replicated workloads on one node at the end", "share", _SHARE),
     "singleZoneWorkloadShare": ("replicated workloads in one zone at the end", "share", _SHARE),
 }
+_DURATION = Tolerance(_COUNT.share, 30)
+_OUTAGES = {
+    "workloadsDown": ("workloads that went down", "", _COUNT._replace(amount=0)),
+    **{key: measure for key, measure in _MEASURES.items() if measure[2] is _DOWNTIME},
+}
+_MOVES = {
+    **{key: _MEASURES[key] for key in ("evictions", "launchedNodes")},
+    "driftedNodesAfter": ("nodes left drifted", "", Tolerance(0)),
+}
+_ROLLOUT_MEASURES = {
+    "good": {
+        **_OUTAGES,
+        "rolloutSeconds": ("rollout time", "s", _DURATION),
+        **_MOVES,
+        "pricePerHourAfter": _MEASURES["pricePerHourAfter"],
+    },
+    "bad": {**_OUTAGES, "recoverySeconds": ("recovery after the revert", "s", _DURATION), **_MOVES},
+}
+"""The replays of a rollout end at different times, so their spend cannot be compared."""
 _ONLY_IN_JSON = frozenset(("singleNodeWorkloadShare", "singleZoneWorkloadShare"))
 """Release 0.4.0 has these keys. The last moment of a replay is mostly chance."""
 _RUNNING_TOTALS = ("evictions", "spent")
@@ -101,6 +120,10 @@ def _get_figures(report: ReplayReport, cleanup_s: float | None) -> dict[str, flo
     figures: dict[str, float | None] = msgspec.to_builtins(report.stats)
     if report.bill:
         figures["bill"] = report.bill.spent
+    if report.rollout:
+        figures |= msgspec.to_builtins(report.rollout)
+        if report.rollout.drifted_nodes_after:
+            figures["rolloutSeconds"] = None  # Giving up early must not count as being fast.
     if cleanup_s is not None:
         evictions, spent = (
             cleanup.get_total_after(_get_totals(report, key), cleanup_s) for key in _RUNNING_TOTALS
@@ -116,7 +139,8 @@ def list_measures(
     """``karpenters`` has the replay with the cluster's own policies, and perhaps one more."""
     ours, theirs, *others = (_get_figures(report, cleanup_s) for report in (unmoor, *karpenters))
     has_costs = are_costs_comparable(unmoor, *karpenters)
-    for key, (name, unit, tolerance) in _MEASURES.items():
+    measures = _ROLLOUT_MEASURES.get(unmoor.scenario.rollout, _MEASURES)
+    for key, (name, unit, tolerance) in measures.items():
         if key not in ours or key not in theirs:
             continue
         other = others[0].get(key) if others else None

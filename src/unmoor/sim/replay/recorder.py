@@ -18,7 +18,7 @@ from unmoor.model.karpenter.node_claim import NodeClaim
 from unmoor.policy.disruption.bill import has_commitments
 from unmoor.runtime.trace import StepRecord
 from unmoor.sim.apiserver.storage import WriteRecord
-from unmoor.sim.demo.cost_report import CostTracker
+from unmoor.sim.demo.cost_report import CostReport, CostTracker
 from unmoor.sim.replay.bill_meter import BillMeter
 from unmoor.sim.replay.eviction_counter import MAX_LISTED, EvictionCounter
 from unmoor.sim.replay.report import (
@@ -28,6 +28,7 @@ from unmoor.sim.replay.report import (
     ReplayScenario,
     ReplayStats,
 )
+from unmoor.sim.replay.rollout import RolloutPlayer
 from unmoor.sim.replay.trace_cluster import TraceCluster
 from unmoor.sim.replay.violations import ViolationKind, ViolationWatcher
 from unmoor.sim.replay.workload_meter import WorkloadMeter
@@ -82,9 +83,15 @@ class ReplayRecorder:
         if len(self._crashes) < MAX_CRASHES:
             self._crashes |= dict.fromkeys(filter(None, traces))
 
+    def build_rollout_player(self) -> RolloutPlayer:
+        return RolloutPlayer(self._env.ctx.store, self._env.clock, self._meter, self._get_cost)
+
+    def _get_cost(self) -> CostReport:
+        return self._costs.report(self._env.survey.prices, self._before, self._env.clock.now().mono)
+
     def take_sample(self) -> None:
         now_s, nodes = self._env.clock.now().mono, len(self._env.ctx.store.present_nodes())
-        cost = self._costs.report(self._env.survey.prices, self._before, now_s)
+        cost = self._get_cost()
         evictions = self.evictions.total
         self._meter.take_sample()
         self.samples.append(
@@ -187,7 +194,7 @@ class ReplayRecorder:
     def build_report(self, scenario: ReplayScenario, churn_events: int) -> ReplayReport:
         env, snapshot = self._env, self._env.survey
         before, after = snapshot.store, env.ctx.store
-        cost = self._costs.report(snapshot.prices, self._before, env.clock.now().mono)
+        cost = self._get_cost()
         unplanned = self._meter.launched_for_moves & self._provisioned
         stuck = sorted({*env.successors.errors.values()})
         downtime = self._meter.get_downtime()

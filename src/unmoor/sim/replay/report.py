@@ -10,6 +10,7 @@ import msgspec
 from unmoor.model.moment import HOUR
 from unmoor.sim.replay.bill_meter import ReplayBill
 from unmoor.sim.replay.demand import DemandCoverage, RecordedDemand
+from unmoor.sim.replay.rollout import RolloutStats, Template
 from unmoor.sim.replay.violations import ReplayViolation, ViolationKind
 from unmoor.sim.replay.world import ReplayMode
 from unmoor.sim.traces.generator import DEFAULT_DEPLOYMENTS, Trace, generate_trace
@@ -33,6 +34,8 @@ class ReplayScenario(msgspec.Struct, frozen=True, kw_only=True):
     demand: RecordedDemand | msgspec.UnsetType = msgspec.UNSET
     """It replaces the churn too. A report keeps only its coverage."""
     policy: str = ""
+    rollout: Template | Literal[""] = ""
+    """It replaces all changes in demand, and ends the replay early once it is over."""
 
     def generate_trace(self) -> Trace:
         return generate_trace(self.trace, self.seed, self.hours * HOUR, self.deployments)
@@ -111,3 +114,4 @@ class ReplayReport(msgspec.Struct, frozen=True, kw_only=True, rename="camel"):
     price_series: tuple[PriceSample, ...]
     bill: ReplayBill | msgspec.UnsetType = msgspec.UNSET
     demand: DemandCoverage | msgspec.UnsetType = msgspec.UNSET
+    rollout: RolloutStats | msgspec.UnsetType = msgspec.UNSET

@@ -14,6 +14,7 @@ from unmoor.model.formatting import (
     pluralize,
 )
 from unmoor.sim.replay.report import PriceSample, ReplayReport
+from unmoor.sim.replay.rollout import describe_rollout
 from unmoor.snapshot.types import ClusterSnapshot
 
 MAX_EXAMPLES_SHOWN = 3
@@ -52,6 +53,24 @@ def _format_cost_details(report: ReplayReport) -> Iterator[str]:
         )
 
 
+def _format_scenario(report: ReplayReport, snapshot: ClusterSnapshot) -> Iterator[str]:
+    scenario, rollout = report.scenario, report.rollout
+    origin = f" of {snapshot.source}" if scenario.trace else ""
+    if not (rollout and scenario.rollout):
+        noun = "recorded replica change" if report.demand else "churn event"
+        events = pluralize(report.stats.churn_events, "event" if scenario.trace else noun)
+        yield f"\nAfter {scenario.hours:g} h{origin} with {events}:"
+        return
+    length = timedelta(seconds=report.price_series[-1].at_seconds)
+    yield f"\nAfter {length}{origin} with {describe_rollout(scenario.rollout)}:"
+    state = f"done at {timedelta(seconds=rollout.rollout_seconds)}"
+    if left := rollout.drifted_nodes_after:
+        state = f"{pluralize(left, 'node')} left drifted"
+    yield f"  rollout       {state}; {pluralize(rollout.workloads_down, 'workload')} went down"
+    if rollout.recovery_seconds:
+        yield f"  recovery      still down for {rollout.recovery_seconds:,} s after the revert"
+
+
 def format_report(report: ReplayReport, snapshot: ClusterSnapshot) -> Iterator[str]:
     for command in report.commands:
         at = timedelta(seconds=command.at_seconds)
@@ -66,11 +85,8 @@ def format_report(report: ReplayReport, snapshot: ClusterSnapshot) -> Iterator[s
     before = format_usd_per_h(stats.price_per_hour_before)
     after = format_usd_per_h(stats.price_per_hour_after)
     spent = _format_spent(stats.spent)
-    noun = "recorded replica change" if report.demand else "churn event"
-    events = pluralize(stats.churn_events, "event" if report.scenario.trace else noun)
-    origin = f" of {snapshot.source}" if report.scenario.trace else ""
     mode = "beside a model of Karpenter" if report.scenario.mode == "beside" else "standalone"
-    yield f"\nAfter {report.scenario.hours:g} h{origin} with {events}:"
+    yield from _format_scenario(report, snapshot)
     yield f"  mode          {mode}"
     yield (
         f"  nodes         {stats.nodes_before:,} -> {stats.nodes_after:,}, "

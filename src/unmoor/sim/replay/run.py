@@ -23,6 +23,7 @@ from unmoor.sim.replay.objects import merge_settings
 from unmoor.sim.replay.progress import ProgressEstimate
 from unmoor.sim.replay.recorder import ReplayRecorder
 from unmoor.sim.replay.report import ReplayReport, ReplayScenario
+from unmoor.sim.replay.rollout import RolloutPlayer, list_pools
 from unmoor.sim.replay.trace_cluster import TraceCluster
 from unmoor.sim.replay.world import ReplayMode, Restored
 from unmoor.sim.traces.objects import send_events
@@ -60,36 +61,54 @@ async def replay(
     async with env:
         recorder, churn = ReplayRecorder(env, scenario.settings), Churn(env, scenario.seed)
         player = DemandPlayer(env, scenario.demand) if scenario.demand else None
+        rollout = recorder.build_rollout_player() if scenario.rollout else None
         controllers = _build_controllers(env, recorder)
         for controller in controllers:
             await controller.start()
         async with asyncio.TaskGroup() as tasks:
-            if trace:
+            if rollout and scenario.rollout:
+                demand = rollout.run(env.api, list_pools(snapshot.store), scenario.rollout)
+            elif trace:
                 demand = send_events(trace, env.api, env.clock)
             else:
                 demand = player.run() if player else churn.run(scenario.churn)
             demand_task = tasks.create_task(demand)
-            end_s, step, estimate = scenario.hours * HOUR, 0, ProgressEstimate()
-            steps_per_sample = STEPS_PER_MINUTE * ceil(end_s / 60 / MAX_SAMPLES)
-            while (now_s := env.clock.now().mono) < end_s:
-                if step % steps_per_sample == 0:
-                    recorder.take_sample()
-                    _release_memory(env, recorder, controllers)
-                last, step = recorder.samples[-1], step + 1
-                progress(
-                    f"{estimate.describe(now_s / end_s, monotonic_s())}: {last.nodes:,} nodes, "
-                    f"{format_usd_per_h(last.price_per_hour)}, {last.evictions:,} evictions"
-                )
-                await env.clock.sleep(min(STEP_S, end_s - now_s))
-                for controller in controllers:
-                    controller.raise_if_crashed()
+            await _advance(env, recorder, controllers, scenario.hours * HOUR, rollout, progress)
             demand_task.cancel()
         for controller in controllers:
             await controller.stop()
         recorder.take_sample()
+        if rollout:
+            report = recorder.build_report(scenario, 0)
+            return msgspec.structs.replace(report, rollout=rollout.get_stats())
         return recorder.build_report(
             scenario, len(trace.events) if trace else (player or churn).events
         )
+
+
+async def _advance(
+    env: Restored,
+    recorder: ReplayRecorder,
+    controllers: list[ControllerProcess],
+    end_s: float,
+    rollout: RolloutPlayer | None,
+    progress: Callable[[str], None],
+) -> None:
+    """Take samples until ``end_s``, or until the rollout is over."""
+    step, estimate = 0, ProgressEstimate()
+    steps_per_sample = STEPS_PER_MINUTE * ceil(end_s / 60 / MAX_SAMPLES)
+    while (now_s := env.clock.now().mono) < end_s and not (rollout and rollout.is_finished):
+        if step % steps_per_sample == 0:
+            recorder.take_sample()
+            _release_memory(env, recorder, controllers)
+        last, step = recorder.samples[-1], step + 1
+        progress(
+            f"{estimate.describe(now_s / end_s, monotonic_s())}: {last.nodes:,} nodes, "
+            f"{format_usd_per_h(last.price_per_hour)}, {last.evictions:,} evictions"
+        )
+        await env.clock.sleep(min(STEP_S, end_s - now_s))
+        for controller in controllers:
+            controller.raise_if_crashed()
 
 
 def configure(env: Restored, scenario: ReplayScenario) -> None:

@@ -17,6 +17,7 @@ from unmoor.sim.controller import Key
 
 REPLACEMENT_WINDOW_S = 30.0
 """A pod that its controller creates this soon after an eviction replaces the evicted pod."""
+MIN_QUORUM_REPLICAS = 3
 
 
 class Downtime(NamedTuple):
@@ -46,6 +47,8 @@ class WorkloadMeter:
         Such a NodeClaim was created during a disruption while no other pod was waiting for a node,
         or its first pod is a replacement that had been unschedulable.
         """
+        self.lost_majority: set[str] = set()
+        """The workloads of three or more replicas that fell to at most half of them ready."""
         self._unschedulable: set[str] = set()
         self._used_nodes = {name for _, name in store.all(kinds.NODES)}
         self._unreplaced: defaultdict[str, list[tuple[float, Key]]] = defaultdict(list)
@@ -81,6 +84,12 @@ class WorkloadMeter:
             sum(seconds for _, seconds, is_multi in outages if is_multi),
             len({name for name, _, is_multi in outages if is_multi}),
         )
+
+    def list_down(self) -> set[str]:
+        return set(self._down_since)
+
+    def count_ever_down(self) -> int:
+        return len(self.list_down().union(name for name, _ in self._down_s))
 
     def get_single_domain_share(self, key: str, without: Container[str] = ()) -> float | None:
         """Return the share of workloads with several ready pods that have all in one domain."""
@@ -189,7 +198,10 @@ class WorkloadMeter:
         elif workload is not None:
             name = str(self._workloads.pop(pod.uid))
             self._ready[name].discard(pod.uid)
-            if not self._ready[name] and (replicas := self._count_replicas(workload)):
+            ready, replicas = len(self._ready[name]), self._count_replicas(workload)
+            if replicas >= MIN_QUORUM_REPLICAS and ready <= replicas / 2:
+                self.lost_majority.add(name)
+            if replicas and not ready:
                 self._down_since[name] = (now_s, replicas > 1)
 
     def _count_replicas(self, workload: Workload) -> int:
