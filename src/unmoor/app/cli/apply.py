@@ -23,6 +23,7 @@ from unmoor.errors import Failure
 from unmoor.model.formatting import pluralize
 from unmoor.reports import terminal
 from unmoor.reports.render.json_output import print_json
+from unmoor.reports.render.plan_details import describe_partial_drains
 from unmoor.runtime.clock import SystemClock
 from unmoor.snapshot.loader import SnapshotOptions
 
@@ -162,6 +163,7 @@ def _format_results(plan: PlanDocument, runner: PlanRunner) -> Iterator[str]:
         if result.state in {ApplyState.READY, ApplyState.NOT_STARTED}:
             node_claims = pluralize(len(command.replacements), "replacement")
             yield f"   moves {pluralize(len(command.moves), 'pod')}, launches {node_claims}"
+            yield from (f"   {line}" for line in describe_partial_drains(command))
             yield from (f"   risk: {risk.pod}: {risk.message}" for risk in command.risks)
         yield from (f"   {line}" for line in (*result.reasons, *result.notes))
     yield from (f"note: {line}" for line in runner.warnings)

@@ -14,6 +14,7 @@ from collections.abc import Iterable, Sequence
 from typing import TypeAlias
 
 import numpy as np
+from msgspec.structs import replace
 from numpy.typing import NDArray
 
 from unmoor.engine.lower_bound.relaxation import Relaxation, RelaxedNode, RelaxedOffering
@@ -55,6 +56,7 @@ def solve_lower_bound(problem: Relaxation, max_flows: int = MAX_FLOWS) -> float:
 
 class _Program:
     def __init__(self, problem: Relaxation, max_flows: int) -> None:
+        problem = replace(problem, nodes=(*problem.nodes, *problem.emptied.values()))
         self._problem = problem
         self._flows_left = max_flows
         names = sorted({name for group in problem.groups for name in group.requests})
@@ -87,6 +89,15 @@ class _Program:
         self._add_entries(group_rows[group], node_columns[node], count[group, node])
         self._add_node_constraints(group_rows, node_columns)
         self._add_offering_constraints(group_rows, node_columns)
+        self._add_emptied_constraints(node_columns)
+
+    def _add_emptied_constraints(self, node_columns: Numbers) -> None:
+        """Let a node and its emptied copy stay only once between them. The copies come last."""
+        if emptied := [*self._problem.emptied]:
+            positions = np.cumsum([node.is_removable for node in self._problem.nodes]) - 1
+            rows = self._new_rows(np.full(len(emptied), -np.inf), 1.0)
+            for columns in (node_columns[positions[emptied]], node_columns[-len(emptied) :]):
+                self._add_entries(rows, columns, np.ones(len(emptied)))
 
     def _pod_counts(self) -> Amounts:
         counts = np.zeros((len(self._problem.groups), len(self._removable)))

@@ -7,6 +7,7 @@ the cpu of another. Inter-pod constraints are ignored.
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from math import log2
 
@@ -51,6 +52,7 @@ class NodeOptions(msgspec.Struct, frozen=True):
     is_replaceable: bool = True
     can_uncordon: bool = False
     """The node is cordoned, but may be uncordoned."""
+    may_drain_partly: bool = False
 
 
 def build_relaxation(
@@ -68,6 +70,11 @@ def build_relaxation(
         )
         for node, state_node in zip(nodes, state.nodes, strict=True)
     ]
+    emptied = {
+        index: _relax_emptied(node, _apply_uncordon(state_node, options), pod_groups, node_groups)
+        for index, (node, state_node) in enumerate(zip(nodes, state.nodes, strict=True))
+        if node.pods and options[state_node.name].may_drain_partly
+    }
     grouped += [_relax_in_flight(node_claim, node_groups) for node_claim in state.in_flight]
     offerings, allowed = _build_offerings(state.templates, pod_groups.pod_infos)
     return Relaxation(
@@ -78,6 +85,7 @@ def build_relaxation(
         groups=tuple(pod_groups.groups),
         nodes=tuple(grouped),
         offerings=offerings,
+        emptied=emptied,
     )
 
 
@@ -109,6 +117,19 @@ def _relax_node(
         pods=moving,
         is_removable=node_options.is_removable,
         is_replaceable=node_options.is_removable and node_options.is_replaceable,
+    )
+
+
+def _relax_emptied(
+    node: RelaxedNode, state_node: StateNode, pod_groups: _PodGroups, node_groups: _NodeGroups
+) -> RelaxedNode:
+    own = (pod_groups.groups[group].requests for group in Counter(node.pods).elements())
+    free = resources.total((node.free, *own))
+    return RelaxedNode(
+        price_usd_per_h=node.price_usd_per_h,
+        node_group=node_groups.get_id(state_node, free),
+        free=free,
+        is_replaceable=False,
     )
 
 

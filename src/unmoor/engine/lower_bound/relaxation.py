@@ -1,9 +1,9 @@
 """Lower bound on cluster cost: the LP relaxation of bin packing.
 
-Pods and nodes may be fractional, so no real packing is cheaper. A node that stays keeps its pods.
-The pods of removed nodes move to free capacity where they are allowed and would fit whole. ``lp``
-solves the relaxation exactly; :func:`bound_by_resources` gives a weaker bound from CPU and memory
-alone and needs no solver.
+Pods and nodes may be fractional, so no real packing is cheaper. A node that stays keeps its pods,
+unless it may be partly drained. Other pods move to free capacity where they are allowed and would
+fit whole. ``lp`` solves the relaxation exactly; :func:`bound_by_resources` gives a weaker bound
+from CPU and memory alone and needs no solver.
 """
 
 from __future__ import annotations
@@ -65,6 +65,11 @@ class Relaxation(msgspec.Struct, frozen=True, kw_only=True):
     groups: tuple[RelaxedPodGroup, ...]
     nodes: tuple[RelaxedNode, ...]
     offerings: tuple[RelaxedOffering, ...]
+    emptied: Mapping[int, RelaxedNode] = {}
+    """The nodes that may be partly drained, without their pods, by their index in ``nodes``.
+
+    Such a copy may stay in place of the node, and take any pods that it allows.
+    """
 
     @property
     def fixed_usd_per_h(self) -> float:

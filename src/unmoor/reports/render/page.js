@@ -73,17 +73,23 @@ function updatePod(node, pod, sign) {
   node.searchText = null;
 }
 
-function replay(command, sign) {
-  for (const move of command.moves) {
-    const [name, , to, cpu, memory] = move;
+function replay(step, sign) {
+  for (const move of plan.commands[step - 1].moves) {
+    const [name, from, to, cpu, memory] = move;
+    const source = nodes.get(from);
+    if (source && source.removedIn !== step) {
+      // The pod only makes room, and its node stays.
+      move.evicted ??= [...source.currentPods].find((pod) => pod[0] === name);
+      updatePod(source, move.evicted, -sign);
+    }
     move.replacement ??= cpu === null ? pods.get(name) : [name, cpu, memory];
     updatePod(nodes.get(to), move.replacement, sign);
   }
 }
 
 function goTo(step) {
-  while (state.step < step) replay(plan.commands[state.step++], 1);
-  while (state.step > step) replay(plan.commands[--state.step], -1);
+  while (state.step < step) replay(++state.step, 1);
+  while (state.step > step) replay(state.step--, -1);
   drawPosition();
   drawCommand();
   drawMap();
@@ -216,9 +222,15 @@ function drawNode() {
   byId("node").hidden = !node;
   if (!node) return;
   const command = plan.commands[node.removedIn - 1];
-  const destinations = new Map(command?.moves.map(([pod, , to]) => [pod, ` \u2192 ${to}`]));
+  const departures = plan.commands.flatMap(({ moves }, index) =>
+    moves.filter((move) => move[1] === node.name).map(([pod, , to]) => ({ pod, to, step: index + 1 })),
+  );
+  const upcoming = departures.filter(({ step }) => step > state.step || step === node.removedIn);
+  const destinations = new Map(upcoming.reverse().map(({ pod, to }) => [pod, ` \u2192 ${to}`]));
+  const displaced = departures.filter(({ step }) => step !== node.removedIn);
   const details = [
     command ? ["removed", `in command ${node.removedIn}, ${command.action}`] : ["kept", node.keepReason],
+    ...displaced.map(({ pod, to, step }, index) => [index ? "" : "makes room", `${pod} moves to ${to} in command ${step}`]),
     ["instance", [node.type, node.capacityType, node.zone].filter(Boolean).join(", ") || "unknown"],
     ["price", monthly(node.price)],
     ["cpu", `${percent(ratio(node.usedCpu, node.cpu))} of ${node.cpu / 1000} requested`],

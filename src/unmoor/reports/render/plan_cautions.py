@@ -83,7 +83,8 @@ def _describe_large_commands(plan: PlanDocument) -> Iterator[str]:
         removed = Counter(pools.get(name, "") for name in command.nodes)
         drained = Counter[str]()
         if command.method != Method.TERMINATION:
-            drained.update(pools.get(name, "") for name in {move.source for move in command.moves})
+            sources = {move.source for move in command.moves}.intersection(command.nodes)
+            drained.update(pools.get(name, "") for name in sources)
         allowed = {b.name: b.allowed for b in command.budgets if b.kind != PDBS.kind}
         for pool, count in sorted(drained.items()):
             is_large = count >= LARGE_COMMAND_NODES and count > LARGE_COMMAND_SHARE * sizes[pool]

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections import defaultdict
 from collections.abc import Iterator
 
+from unmoor.analysis.partial_drains import describe_partial_drain
 from unmoor.analysis.plan.blockers import is_cooldown
 from unmoor.analysis.plan.schema import (
     BudgetUse,
@@ -81,6 +82,7 @@ def describe_command(
     ]
     lists = {
         "launches": [_describe_replacement(new) for new in command.replacements],
+        "makes room": [*describe_partial_drains(command)],
         "evicts first": [f"{o.kind} {o.namespace}/{o.name}" for o in command.evict_first],
         "risks": [
             f"{RISK_PHRASES[risk.kind]} ({risk.pod}): {risk.message}" for risk in command.risks
@@ -94,6 +96,11 @@ def describe_command(
         if omitted := len(texts) - len(shown):
             rows.append(("", f"and {omitted:,} more"))
     return rows
+
+
+def describe_partial_drains(command: PlanCommand) -> Iterator[str]:
+    for partial in command.partial_drains or ():
+        yield describe_partial_drain(partial.node, partial.pods, partial.room_for)
 
 
 def _describe_price(plan: PlanDocument, command: PlanCommand) -> str:

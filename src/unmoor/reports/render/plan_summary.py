@@ -327,6 +327,9 @@ def _describe_commands(plan: PlanDocument) -> Iterator[str]:
         again = f", {repeated:,} of them more than once" if repeated else ""
         moved = f"It moves {len(moves):,} of {pluralize(total, 'pod')}{again}."
         yield moved if moves else "No pod moves."
+        if count := len({p for c in commands for d in c.partial_drains or () for p in d.pods}):
+            verb = "leaves a node that stays" if count == 1 else "leave nodes that stay"
+            yield f"Of these, {count:,} {verb}, to make room for others."
     else:
         yield from _describe_stays(plan)
     if new := [node for scale_up in plan.scale_ups for node in scale_up.launched]:

@@ -13,6 +13,7 @@ from contextlib import contextmanager
 from math import ceil
 from typing import NamedTuple
 
+from msgspec.structs import replace
 from rich.console import Console
 from rich.text import Text
 
@@ -271,6 +272,7 @@ def _lay_out_nodes(layout: _Layout, plan: PlanDocument) -> Iterator[Text]:
     legend = "CPU or memory requests, whichever is higher: {} own pods, {} moved in, {} free"
     yield from layout.section(Section("Nodes, before and after", legend.format(*characters)))
     moved_in = moved_pods_by_node(plan)
+    moved = {pod.name for pods in moved_in.values() for pod in pods}
     nodes = sorted(
         plan.nodes,
         key=lambda n: (n.removed_by is None, n.removed_by, not n.is_new, n.name not in moved_in),
@@ -279,7 +281,8 @@ def _lay_out_nodes(layout: _Layout, plan: PlanDocument) -> Iterator[Text]:
     yield Text(f"  {header}  {'before':{BAR_WIDTH}}  after", "dim")
     for label, node in zip(labels, nodes, strict=True):
         before = draw_bar(node, (), characters)
-        after = draw_bar(node, moved_in.get(node.name, ()), characters)
+        remaining = tuple(pod for pod in node.pods if pod.name not in moved)
+        after = draw_bar(replace(node, pods=remaining), moved_in.get(node.name, ()), characters)
         if node.added_by is not None:
             before = Text(f"new in #{node.added_by + 1}".ljust(BAR_WIDTH), "green")
         elif node.is_new:
