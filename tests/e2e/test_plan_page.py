@@ -13,10 +13,12 @@ from click.testing import CliRunner
 from msgspec.structs import replace
 from playwright.async_api import Browser, Page, async_playwright, expect
 
+from tests.support.analysis.partial_drains import build_cluster
 from tests.support.app import usage_dumps, v1_dumps
 from tests.support.app.loopback_cluster import serve_cluster
 from tests.support.app.run import run_controller
 from tests.support.app.sample_plans import INJECTION_PAYLOAD, halving_plan, plan_with_injection
+from tests.support.app.v1_dumps import run
 from tests.support.tools import require
 from unmoor.analysis.plan.schema import PlanTotals
 from unmoor.app.cli import main
@@ -96,6 +98,18 @@ async def test_slider_moves_pods_forward_and_back(browser: Browser, tmp_path: Pa
         await slider.press("Home")
         await expect(position).to_have_text("Now: 4 nodes, 584 USD a month")
         await expect(page.locator(TILES)).to_contain_text(["40%"] * 4)
+
+
+async def test_a_partly_drained_node_loses_its_pod(browser: Browser, tmp_path: Path) -> None:
+    async with open_page(browser, run(build_cluster(), "plan", "-o", "html"), tmp_path) as page:
+        tiles, slider = page.locator(TILES), page.get_by_role("slider")
+
+        await tiles.nth(1).click()
+        await expect(page.locator("#node")).to_contain_text("shop/web-0 moves to c in command 1")
+        await slider.press("ArrowRight")
+        await expect(tiles).to_contain_text(["removed in #1", "94%", "94%", "100%"])
+        await slider.press("Home")
+        await expect(tiles).to_contain_text(["75%", "69%", "81%", "100%"])
 
 
 async def test_search_blockers_and_colors_change_the_map(browser: Browser, tmp_path: Path) -> None:

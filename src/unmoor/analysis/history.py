@@ -11,7 +11,8 @@ from datetime import datetime
 from msgspec import UNSET, UnsetType
 from msgspec.structs import replace
 
-from unmoor.analysis.plan.schema import ReportStruct
+from unmoor.analysis.partial_drains import list_recorded
+from unmoor.analysis.plan.schema import PlanPartialDrain, ReportStruct
 from unmoor.model.disruption import Disruption, DisruptionPhase, Stall
 from unmoor.model.formatting import format_names, parse_usd
 from unmoor.model.kinds import DISRUPTIONS
@@ -29,6 +30,7 @@ class HistoryEntry(ReportStruct):
     subtracted from the savings. If the command ran with commitments, its savings are those on the
     bill, and it also has the actual saving at list prices and the commitment that it left unused.
     ``run_by`` names the commands that later did what an observed command had proposed.
+    The nodes of ``partial_drains`` stay, and the pods that left them count in ``pods_moved``.
     """
 
     name: str
@@ -51,6 +53,7 @@ class HistoryEntry(ReportStruct):
     list_saving_per_hour: float | UnsetType = UNSET
     unused_commitment_per_hour: float | UnsetType | None = UNSET
     run_by: tuple[str, ...] = ()
+    partial_drains: tuple[PlanPartialDrain, ...] | UnsetType = UNSET
 
 
 class HistoryTotals(ReportStruct):
@@ -145,6 +148,8 @@ def build_entry(command: Disruption) -> HistoryEntry:
     starts = filter(None, (command.metadata.creation_timestamp, status.started_at))
     started_at, finished_at = min(starts, default=None), status.finished_at
     saving, pods = _get_actual_result(command)
+    if (displaced := status.partial_drain.pods_moved) and (pods is not None or command.is_finished):
+        pods = (pods or 0) + displaced
     entry = HistoryEntry(
         name=command.name,
         action=command.action,
@@ -165,6 +170,7 @@ def build_entry(command: Disruption) -> HistoryEntry:
         stalled=command.stall,
         outcome=command.status.outcome,
         pools=tuple(sorted(spec.node_pools)),
+        partial_drains=list_recorded(command) or UNSET,
     )
     if saving is None or status.actual is None or (bill := status.actual.bill) is None:
         return entry

@@ -26,6 +26,7 @@ from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
 from unmoor.policy import observe_mode
 from unmoor.policy.beside.permission import is_handed_over
+from unmoor.policy.disruption import displaced_pods
 from unmoor.policy.disruption.capacity.simulation import is_reschedulable
 from unmoor.policy.disruption.context import DisruptionContext
 from unmoor.policy.methods import registry as methods_registry
@@ -173,9 +174,16 @@ def _is_still_observed(view: View, name: str) -> bool:
     return not is_handed_over(pool) and (latest is None or latest.is_observed)
 
 
+def _count_displaced(view: View, command: Disruption, pool: str) -> int:
+    """Count the pods that would make room. A command of several pools counts them in the first."""
+    is_first = pool == min(command.spec.node_pools, default=pool)
+    return len(displaced_pods.list_to_evict(view, command.partial_drains)) if is_first else 0
+
+
 def includes_node(command: Disruption, node: str) -> bool:
     """Return whether the command includes the named node. An empty name matches every command."""
-    return not node or any(ref.name == node for ref in command.spec.nodes)
+    refs = (*command.spec.nodes, *(drain.node for drain in command.spec.partial_drains))
+    return not node or any(ref.name == node for ref in refs)
 
 
 def add_blockers(history: PoolHistory, view: View, moment: Moment) -> PoolHistory:
@@ -264,7 +272,8 @@ def _sum_observed(
         open_saving_per_hour=_sum_usd(part.predicted_per_h for part in current),
         open_pods=sum(
             is_reschedulable(pod) for p in current for name in p.nodes for pod in view.pods_on(name)
-        ),
+        )
+        + sum(_count_displaced(view, part.command, pool) for part in current),
         matched_nodes=len(delays_s),
         matched_after_seconds=sum(delays_s) / len(delays_s) if delays_s else None,
         executed=sum(bool(part.entry.run_by) for part in ended),

@@ -7,6 +7,8 @@ from unmoor.model.config.settings import CONFIG_MAP_NAME, NAMESPACE
 from unmoor.sim.apiserver.json_patch import merge
 
 SETTINGS = {"unmoor.partialDrains": "true"}
+LOCATION = {names.REGION: "us-east-1", names.ZONE: "us-east-1a"}
+PDB = {"maxUnavailable": 1, "selector": {"matchLabels": {"app": "web"}}}
 
 
 def replica_set(name, cpu, *node_names):
@@ -24,13 +26,14 @@ def replica_set(name, cpu, *node_names):
 
 def build_cluster():
     """api-0 of node a fits on b once web-0 has moved from there to c. Node d is full."""
-    small, claim = member("a", labels={names.INSTANCE_TYPE: "m5.xlarge"})
+    small, claim = member("a", labels=LOCATION | {names.INSTANCE_TYPE: "m5.xlarge"})
     return [
         obj("ConfigMap", CONFIG_MAP_NAME, {"namespace": NAMESPACE}, data=SETTINGS),
         node_pool(),
+        obj("PodDisruptionBudget", "web", spec=PDB, status={"disruptionsAllowed": 1}),
         merge(small, {"status": {"capacity": {"cpu": "4"}, "allocatable": {"cpu": "4"}}}),
         claim,
-        *(item for name in "bcd" for item in member(name)),
+        *(item for name in "bcd" for item in member(name, labels=LOCATION)),
         *replica_set("api", "3", "a", "d"),
         *replica_set("web", "1", "b", "d"),
         *replica_set("db", "4500m", "b"),

@@ -17,6 +17,7 @@ from msgspec.structs import replace
 
 from unmoor.analysis.apply.preconditions import PreconditionError
 from unmoor.analysis.plan.schema import PlanCommand, RiskKind
+from unmoor.lifecycle.disruption.partial_drain import build_taint_patch
 from unmoor.model import kinds, names
 from unmoor.model.core.meta import JSON, with_meta
 from unmoor.model.core.node import Node
@@ -132,6 +133,18 @@ def check_eviction_order(ctx: DisruptionContext, nodes: Sequence[Node]) -> None:
         )
 
 
+def check_unordered_drain(ctx: DisruptionContext, nodes: Sequence[Node]) -> None:
+    """Raise PreconditionError if the pods of a repack fit only in the controller's order."""
+    node_names = [node.name for node in nodes]
+    outcome = ctx.required_simulation.simulate_removal(node_names)
+    drain = Drain(node_names, outcome, is_cost_driven=True)
+    if not outcome.fits_existing_nodes or predict_drain(ctx, drain).rejection:
+        raise PreconditionError(
+            "its pods fit elsewhere only if they are evicted in a set order, which requires a "
+            "running controller; start unmoor"
+        )
+
+
 def check_not_forced(command: PlanCommand) -> None:
     """Raise PreconditionError if the drain needs a deadline, which only the controller enforces."""
     for risk in (risk for risk in command.risks if risk.kind is RiskKind.FORCED):
@@ -194,19 +207,25 @@ def build_moved_patch(node: Node, moved: Sequence[MovedOwner]) -> JSON:
 
 
 def build_cleanup_patch(view: View, node: Node) -> JSON:
-    """Return the merge patch that removes stale annotations of earlier runs, or {}.
+    """Return the merge patch that removes stale annotations and taints of earlier runs, or {}.
 
     ``kubectl uncordon`` leaves the annotation, so a later manual cordon would look like unmoor's.
     """
+    untaint = build_untaint_patch(node)
     if node.is_cordoned or node.is_deleting:
-        return {}
+        return untaint
     stale = [names.CORDONED] if is_cordoned_by_apply(node) else []
     with suppress(PreconditionError):  # The error is reported when a command includes this node.
         if (moved := read_moved_owners(node)) and not workload_recovery.find_unrecovered(
             view, moved
         ):
             stale.append(names.MOVED)
-    return {"metadata": {"annotations": dict.fromkeys(stale)}} if stale else {}
+    return untaint | ({"metadata": {"annotations": dict.fromkeys(stale)}} if stale else {})
+
+
+def build_untaint_patch(node: Node) -> JSON:
+    """Return the merge patch that removes the taint of a direct partial drain, or {}."""
+    return build_taint_patch(node, "").body if node.partial_drain == CORDON_OWNER else {}
 
 
 def check_deletion_blocked(node: Node, node_claim: NodeClaim, pods: Sequence[Pod] | None) -> str:

@@ -12,12 +12,13 @@ from typing import TypeAlias
 
 import msgspec
 
-from unmoor.analysis.apply import direct_mode, preconditions
+from unmoor.analysis.apply import direct_mode, direct_partial_drain, preconditions
 from unmoor.analysis.apply.preconditions import PreconditionError
 from unmoor.analysis.plan.projection import Projection
 from unmoor.analysis.plan.schema import PlanDocument, PlanReplacement
 from unmoor.lifecycle.disruption import record
 from unmoor.lifecycle.effects import Create
+from unmoor.model import names
 from unmoor.model.core.node import Node
 from unmoor.model.disruption import Disruption, MovedOwner
 from unmoor.model.formatting import format_names
@@ -26,7 +27,7 @@ from unmoor.model.kinds import NODE_CLAIMS, NODE_POOLS, NODES
 from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
 from unmoor.policy.beside import permission
-from unmoor.policy.disruption import concurrency
+from unmoor.policy.disruption import concurrency, displaced_pods
 from unmoor.policy.disruption.context import DisruptionContext
 from unmoor.policy.disruption.health import workload_recovery
 from unmoor.policy.disruption.types import Candidate
@@ -48,7 +49,7 @@ class ApplyProgress(msgspec.Struct, frozen=True, kw_only=True):
 
     ``command_index`` counts from 0. ``is_managed`` means that unmoor manages the nodes.
     ``has_acted`` means that this run has moved pods or waited for them, and ``has_cordoned`` that
-    it has cordoned this command's nodes.
+    it has cordoned this command's nodes. With ``has_made_room``, its partial drains are done.
     """
 
     mode: ApplyMode
@@ -56,6 +57,7 @@ class ApplyProgress(msgspec.Struct, frozen=True, kw_only=True):
     is_managed: bool = True
     has_acted: bool = False
     has_cordoned: bool = False
+    has_made_room: bool = False
 
 
 class WaitAction(msgspec.Struct, frozen=True):
@@ -90,6 +92,17 @@ class CordonAction(msgspec.Struct, frozen=True):
     stale: tuple[Node, ...]
 
 
+class MakeRoomAction(msgspec.Struct, frozen=True):
+    """Run the partial drains of ``command``, and wait for the ``moved`` workloads to recover.
+
+    These are recorded on ``first``, the node that is drained next.
+    """
+
+    command: Disruption
+    moved: tuple[MovedOwner, ...]
+    first: Node
+
+
 class RemoveAction(msgspec.Struct, frozen=True):
     """Drain one node, wait for the ``moved`` workloads to recover, and delete the node."""
 
@@ -104,7 +117,13 @@ class DoneAction(msgspec.Struct, frozen=True):
 
 
 ApplyAction: TypeAlias = (
-    WaitAction | AwaitRecoveryAction | FollowAction | CordonAction | RemoveAction | DoneAction
+    WaitAction
+    | AwaitRecoveryAction
+    | FollowAction
+    | CordonAction
+    | MakeRoomAction
+    | RemoveAction
+    | DoneAction
 )
 
 
@@ -143,6 +162,10 @@ def decide_next_action(
         if cordoned and not progress.has_acted:
             node_names = " ".join(node.name for node in cordoned)
             reasons += (f"an earlier run left nodes cordoned: kubectl uncordon {node_names}",)
+        reasons += tuple(
+            f"an earlier run left a taint: kubectl taint node {node.name} {names.MAKING_ROOM}-"
+            for node in view.nodes_partly_drained_by(direct_mode.CORDON_OWNER)
+        )
         if error.is_transient and (planned_s or progress.has_acted):
             return WaitAction(reasons, planned_s + TRANSIENT_TIMEOUT_S)
         raise PreconditionError(*reasons) from None
@@ -201,9 +224,12 @@ def _check_workload_recovery(
 def _start_via_controller(
     view: View, plan: PlanDocument, progress: ApplyProgress, nodes: Sequence[Node], moment: Moment
 ) -> ApplyAction:
+    index = progress.command_index
+    drains = tuple(preconditions.resolve_partial_drains(view, plan, index))
     if not progress.is_managed:
-        _check_handed_over(view, nodes, plan.commands[progress.command_index].replacements)
-    command = preconditions.validate_command(view, plan, progress.command_index, nodes, moment)
+        drained = [*nodes, *displaced_pods.list_nodes(view, drains)]
+        _check_handed_over(view, drained, plan.commands[index].replacements)
+    command = preconditions.validate_command(view, plan, index, nodes, moment, drains)
     create = record.build_create_effect(view, command, moment)
     return FollowAction(create.ref.name, create)
 
@@ -228,21 +254,35 @@ def _check_handed_over(
 def _start_directly(
     view: View, plan: PlanDocument, progress: ApplyProgress, nodes: Sequence[Node], moment: Moment
 ) -> ApplyAction:
-    if plan.commands[progress.command_index].replacements:
+    index, planned = progress.command_index, plan.commands[progress.command_index]
+    if planned.replacements:
         raise PreconditionError(NEEDS_CONTROLLER)
-    direct_mode.check_not_forced(plan.commands[progress.command_index])
-    direct_mode.check_not_paced(view, plan.commands[progress.command_index], nodes)
+    direct_mode.check_not_forced(planned)
+    drains = tuple(
+        () if progress.has_made_room else preconditions.resolve_partial_drains(view, plan, index)
+    )
+    direct_mode.check_not_paced(view, planned, [*nodes, *displaced_pods.list_nodes(view, drains)])
     state = Projection(view, moment)  # No controller writes the NodeClaim conditions.
-    command = preconditions.validate_command(state, plan, progress.command_index, nodes, moment)
-    ctx = DisruptionContext(state, moment)
+    command = preconditions.validate_command(state, plan, index, nodes, moment, drains)
+    ctx = DisruptionContext(direct_partial_drain.predict_result(state, command), moment)
+    if command.is_repack:
+        direct_mode.check_unordered_drain(ctx, nodes)
     node = direct_mode.select_first_node(ctx, nodes)
     first = command.nodes[nodes.index(node)]
-    if not progress.has_cordoned:
+    # The pods that made room may have landed elsewhere than predicted, so the check is repeated.
+    if not progress.has_cordoned or (progress.has_made_room and len(nodes) == len(planned.nodes)):
         direct_mode.check_eviction_order(ctx, nodes)
+    if not progress.has_cordoned:
         stale = tuple(n for n in view.sorted(NODES) if direct_mode.build_cleanup_patch(view, n))
         return CordonAction(tuple(nodes), stale)
     if uncordoned := tuple(node.name for node in nodes if not node.is_cordoned):
         raise PreconditionError(f"uncordoned during the run: {format_names(uncordoned)}")
+    if drains := command.partial_drains:
+        moved = workload_recovery.record_baseline(view, (), moment, partial_drains=drains)
+        return MakeRoomAction(direct_partial_drain.build_record(view, command, moment), moved, node)
+    for tainted in view.nodes_partly_drained_by(direct_mode.CORDON_OWNER):
+        # The validation has assumed that this taint is gone.
+        raise PreconditionError(f"node {tainted.name} still has the taint {names.MAKING_ROOM}")
     node_claim = view.all(NODE_CLAIMS)["", first.node_claim]
     candidate = Candidate(node, node_claim, view.all(NODE_POOLS)["", node.node_pool_name])
     drain = direct_mode.DirectDrain(candidate, command.method, moment.wall)

@@ -22,13 +22,20 @@ from unmoor.lifecycle.provisioning import exclusions
 from unmoor.model import resources
 from unmoor.model.core.node import Node
 from unmoor.model.core.pod import Pod
-from unmoor.model.disruption import DisruptedNode, Disruption, DisruptionPhase, DisruptionSpec
+from unmoor.model.disruption import (
+    DisruptedNode,
+    Disruption,
+    DisruptionPhase,
+    DisruptionSpec,
+    PartialDrain,
+)
 from unmoor.model.formatting import pluralize
 from unmoor.model.kinds import DISRUPTIONS
 from unmoor.model.moment import Moment
 from unmoor.model.requirement import Requirements
 from unmoor.model.state.snapshot import View
-from unmoor.policy.consolidation.evaluation import NodeSet, evaluate
+from unmoor.policy.consolidation import partial_drains, repack
+from unmoor.policy.disruption import displaced_pods
 from unmoor.policy.disruption.capacity.simulation import SchedulingSimulation, diagnose
 from unmoor.policy.disruption.context import DisruptionContext
 from unmoor.policy.disruption.holds import local_data, table
@@ -132,8 +139,10 @@ def find_matching_disruption(view: View, plan: PlanDocument, index: int) -> Disr
     return max(matching, key=lambda disruption: disruption.sort_key, default=None)
 
 
-def _resolve_node_refs(view: View, plan: PlanDocument, position: int) -> Iterator[DisruptedNode]:
-    """Yield the command's nodes. A plan calls a node that an earlier command launches
+def _resolve_node_refs(
+    view: View, plan: PlanDocument, position: int, refs: Sequence[DisruptedNode] = ()
+) -> Iterator[DisruptedNode]:
+    """Yield ``refs``, or the command's nodes. A plan calls a node that an earlier command launches
     ``replacement-N``; this resolves that placeholder to the real node.
 
     The Disruptions of earlier commands record those launches, so no other state is needed.
@@ -143,7 +152,7 @@ def _resolve_node_refs(view: View, plan: PlanDocument, position: int) -> Iterato
         for earlier, command in enumerate(plan.commands[:position])
         for index, replacement in enumerate(command.replacements)
     }
-    for ref in plan.commands[position].node_refs:
+    for ref in refs or plan.commands[position].node_refs:
         if any(ref.name == new.name for scale_up in plan.scale_ups for new in scale_up.launched):
             raise PreconditionError(f"{ref.name} did not exist when the plan was made; plan again")
         if ref.name not in launched:
@@ -164,8 +173,34 @@ def _resolve_node_refs(view: View, plan: PlanDocument, position: int) -> Iterato
         yield DisruptedNode(*identity, name, uid)
 
 
+def resolve_partial_drains(view: View, plan: PlanDocument, index: int) -> Iterator[PartialDrain]:
+    """Yield the command's partial drains, with the listed pods that are still on their nodes.
+
+    A pod that an earlier command has moved has a new name, so a new sibling stands for it.
+    """
+    for planned in plan.commands[index].partial_drains or ():
+        [ref] = _resolve_node_refs(view, plan, index, [planned.node_ref])
+        if (node := view.node(ref.name)) is None or node.uid != ref.uid:
+            raise PreconditionError(f"node {planned.node}, on which it makes room, is gone")
+        present = {"/".join(pod.key): pod for pod in view.pods_on(node.name) if not pod.is_terminal}
+        uids = {name: present[name].uid for name in planned.pods if name in present}
+        moved = {move.pod for command in plan.commands[:index] for move in command.moves}
+        known = {pod.name for listed in plan.nodes for pod in listed.pods}
+        for old_name in sorted(moved.intersection(planned.pods) - present.keys()):
+            new = sorted(present.keys() - known - uids.keys())
+            if name := next((n for n in new if _has_sibling(present[n], {old_name})), ""):
+                uids[name] = present[name].uid
+        if uids:
+            yield PartialDrain(ref, uids, planned.room_for)
+
+
 def validate_command(
-    view: View, plan: PlanDocument, index: int, nodes: Sequence[Node], moment: Moment
+    view: View,
+    plan: PlanDocument,
+    index: int,
+    nodes: Sequence[Node],
+    moment: Moment,
+    drains: tuple[PartialDrain, ...] = (),
 ) -> Command:
     """Return the command for these nodes with fresh placements. Raises PreconditionError."""
     planned = plan.commands[index]
@@ -184,40 +219,53 @@ def validate_command(
         b.message for b in breakers if planned.method in table.get_rule(b.rule).methods
     ]:
         raise PreconditionError(*open_breakers)
-    draft = Disruption(spec=DisruptionSpec(method=planned.method))
-    results = revalidate_nodes(view, draft, nodes, moment)
-    _raise_if_blocked([verdict for r in results if r.candidate is None for verdict in r.verdicts])
-    _check_forced_drains(planned, results)
-    candidates = tuple(result.candidate for result in results if result.candidate is not None)
-    _check_local_data(view, planned, candidates)
-    _raise_if_blocked(
-        held_nodes.check_transition(view, draft, candidates, moment)
-        or validation.find_deadlocked_nodes(view, draft, candidates, moment)
-    )
+    draft = Disruption(spec=DisruptionSpec(method=planned.method, partial_drains=drains))
+    candidates = _validate_nodes(view, planned, draft, nodes, moment)
     if unplanned := list(_find_unplanned_pods(plan, index, candidates)):
         raise PreconditionError(*unplanned)
     ctx = DisruptionContext(view, moment, exclusions=exclusions.find_exclusions(view, {}, moment))
     spec = get_method_spec(draft)
     assert spec is not None, "revalidate_nodes rejects unknown methods"
     is_repack = spec.is_cost_driven and (planned.is_repack or len(planned.replacements) > 1)
+    if is_repack:
+        removal = _simulate_repack(ctx, candidates, planned.replacements, drains)
+    else:
+        placement = _simulate_placement(ctx, spec, candidates, planned.replacements)
+        removal = Removal(candidates, placement, None, None)
     command = Command(
         method=spec.method,
         reason=planned.reason,
         nodes=tuple(candidate.identity for candidate in candidates),
-        plan=_simulate_repack(ctx, candidates, planned.replacements)
-        if is_repack
-        else _simulate_placement(ctx, spec, candidates, planned.replacements),
+        plan=removal.plan,
+        partial_drains=partial_drains.to_records(removal),
         is_repack=is_repack,
         saving_usd_per_h=planned.saving_per_hour if has_all_nodes else None,
     )
     disruption = msgspec.convert(record.build_create_effect(view, command, moment).body, Disruption)
     if not is_repack and spec.validate and (failure := spec.validate(ctx, disruption, candidates)):
         _raise_if_blocked([failure])
-    removal = Removal(candidates, command.plan, None, None)
     rejection = backoff.check_validation_backoff(ctx, removal, spec.method)
     if rejection := rejection or _check_drain(ctx, spec, command):
         raise PreconditionError(rejection.message)
     return command
+
+
+def _validate_nodes(
+    view: View, planned: PlanCommand, draft: Disruption, nodes: Sequence[Node], moment: Moment
+) -> tuple[Candidate, ...]:
+    """Return the nodes that go, unless something holds one of them or a partly drained node."""
+    staying = displaced_pods.list_nodes(view, draft.partial_drains)
+    results = revalidate_nodes(view, draft, [*nodes, *staying], moment)
+    _raise_if_blocked([verdict for r in results if r.candidate is None for verdict in r.verdicts])
+    _check_forced_drains(planned, results)
+    drained = tuple(result.candidate for result in results if result.candidate is not None)
+    removed = drained[: len(nodes)]
+    _check_local_data(view, planned, removed)
+    _raise_if_blocked(
+        held_nodes.check_transition(view, draft, drained, moment)
+        or validation.find_deadlocked_nodes(view, draft, removed, moment)
+    )
+    return removed
 
 
 def _check_drain(
@@ -330,8 +378,11 @@ def _simulate_placement(
 
 
 def _simulate_repack(
-    ctx: DisruptionContext, candidates: Sequence[Candidate], planned: Sequence[PlanReplacement]
-) -> Placement:
+    ctx: DisruptionContext,
+    candidates: Sequence[Candidate],
+    planned: Sequence[PlanReplacement],
+    drains: Sequence[PartialDrain],
+) -> Removal:
     """Keep the planned replacements, since other ones might be as good."""
     simulation = ctx.required_simulation
     claims = []
@@ -353,10 +404,22 @@ def _simulate_repack(
                 price_usd_per_h=new.price_per_hour,
             )
         )
-    result = evaluate(ctx, NodeSet(candidates, may_launch=False), claims)
+    staying = partial_drains.to_candidates(ctx.view, drains)
+    result = repack.check_planned(ctx, candidates, claims, staying)
     if isinstance(result, RemovalRejection):
         raise PreconditionError(result.message)
-    return result.plan
+    # If the pods now go elsewhere, none is evicted for room that would stay unused.
+    used = [c for c in staying if c.node.name in result.plan.placements.values()]
+    if len(used) < len(staying):
+        smaller = repack.check_planned(ctx, candidates, claims, used)
+        result = smaller if isinstance(smaller, Removal) else result
+    running = [
+        replace(c, pods=tuple(p for p in c.pods if not p.is_deleting))
+        for c in result.partly_drained
+    ]
+    if running and (rejection := partial_drains.check_evictions(ctx, candidates, running)):
+        raise PreconditionError(rejection.message, is_transient=True)
+    return result
 
 
 def _simulate_static(

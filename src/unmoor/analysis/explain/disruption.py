@@ -9,8 +9,9 @@ from collections.abc import Iterator
 from datetime import datetime
 
 from unmoor.analysis import history
-from unmoor.analysis.explain import eviction
+from unmoor.analysis.explain import eviction, partial_drains
 from unmoor.analysis.explain.schema import Explanation, GateCheck, GateResult, GateSection
+from unmoor.analysis.partial_drains import list_recorded
 from unmoor.lifecycle.disruption import orchestration
 from unmoor.model import device_resources
 from unmoor.model.core.node import Node
@@ -20,6 +21,7 @@ from unmoor.model.moment import Moment, add_seconds, rfc3339
 from unmoor.model.state.snapshot import View
 from unmoor.policy.disruption.context import DisruptionContext
 from unmoor.policy.disruption.health import workload_recovery
+from unmoor.policy.orchestration.partial_drains import TIMEOUT_S
 from unmoor.policy.provisioning.reservations import NODE_CLAIM_PREFIX
 
 _PHASES = {
@@ -84,12 +86,21 @@ def describe_state(command: Disruption) -> str:
     if command.stall:
         return f"is stalled: {command.stall.message}"
     if command.is_running:
-        return f"is {_PHASES[command.phase]}"
+        return f"is {_describe_phase(command, command.phase)}"
     if command.status.outcome == NOT_RECOVERED:
         return "has ended, but the workloads that it moved have not recovered"
     if command.status.outcome == RECOVERED_LATE:
         return "has ended, and the workloads that it moved recovered only later"
     return "has succeeded" if command.phase is DisruptionPhase.SUCCEEDED else "was cancelled"
+
+
+def _describe_phase(command: Disruption, phase: DisruptionPhase) -> str:
+    if phase is DisruptionPhase.LAUNCHING and (drains := list_recorded(command)):
+        making_room = f"making room on {format_names([drain.node for drain in drains])}"
+        if command.status.partial_drain.started_at or not command.replacements:
+            return f"{making_room} for the pods of its nodes"
+        return f"{_PHASES[phase]}, before {making_room}"
+    return _PHASES[phase]
 
 
 def _phase_gates(view: View, moment: Moment, command: Disruption) -> Iterator[GateCheck]:
@@ -102,7 +113,8 @@ def _phase_gates(view: View, moment: Moment, command: Disruption) -> Iterator[Ga
         yield GateCheck(str(command.phase), result, text, since=status.finished_at)
         return
     result = GateResult.PASS
-    for phase, text in _PHASES.items():
+    for phase in _PHASES:
+        text = _describe_phase(command, phase)
         if phase is command.phase:
             verdicts = orchestration.reconcile(view, command, None, moment).verdicts
             message = join_limited((verdict.cause or verdict.message for verdict in verdicts), "; ")
@@ -113,11 +125,15 @@ def _phase_gates(view: View, moment: Moment, command: Disruption) -> Iterator[Ga
                 str(phase), GateResult.REFUSE, message or text, reason, since=since, until=until
             )
             result = GateResult.SKIP
-        elif phase is not DisruptionPhase.LAUNCHING or command.replacements:
+        elif (
+            phase is not DisruptionPhase.LAUNCHING or command.replacements or list_recorded(command)
+        ):
             yield GateCheck(str(phase), result, text)
 
 
 def _get_phase_deadline(view: View, command: Disruption) -> datetime | None:
+    if command.is_making_room and (started_at := command.status.partial_drain.started_at):
+        return add_seconds(started_at, TIMEOUT_S)
     timing, since = view.settings.timing, command.status.phase_since
     delay_s = device_resources.get_publish_delay_s(r.requests for r in command.replacements)
     limit_s = {
@@ -137,6 +153,7 @@ def _member_gates(view: View, command: Disruption) -> Iterator[GateCheck]:
         else:
             state = "deleted" if node is None or node.uid != ref.uid else "still present"
             yield GateCheck("node", GateResult.INFO, f"{ref.name} is {state}")
+    yield from partial_drains.list_command_gates(command)
     for spec in command.replacements:
         node_claim, state = view.node_claim(spec.name), "does not exist"
         if node_claim is not None:

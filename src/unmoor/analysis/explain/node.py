@@ -11,7 +11,7 @@ from itertools import islice
 
 from msgspec.structs import replace
 
-from unmoor.analysis.explain import eviction, gates, outage, placement, remedies
+from unmoor.analysis.explain import eviction, gates, outage, partial_drains, placement, remedies
 from unmoor.analysis.explain.focus import FocusedContext, has_details
 from unmoor.analysis.explain.horizon import describe_horizon
 from unmoor.analysis.explain.schema import (
@@ -82,6 +82,10 @@ def explain_node(view: View, moment: Moment, node: Node) -> Explanation:
 
 
 def explain_in_context(ctx: FocusedContext, node: Node) -> Explanation:
+    return partial_drains.add_to_node(ctx.view, node, _explain_methods(ctx, node))
+
+
+def _explain_methods(ctx: FocusedContext, node: Node) -> Explanation:
     common = _build_common_section(ctx, node)
     method = _find_eventual_method(ctx, node) or ""
     cluster = gates.build_cluster_section(ctx, method)

@@ -8,7 +8,7 @@ from collections.abc import Iterator
 
 from msgspec.structs import replace
 
-from unmoor.analysis.explain import eviction, gates, outage, placement, remedies
+from unmoor.analysis.explain import eviction, gates, outage, partial_drains, placement, remedies
 from unmoor.analysis.explain.focus import FocusedContext
 from unmoor.analysis.explain.node import explain_in_context
 from unmoor.analysis.explain.schema import Explanation, GateCheck, GateResult, GateSection
@@ -74,7 +74,7 @@ def explain_pod(view: View, moment: Moment, pod: Pod) -> Explanation:
         checks = [eviction.build_surge_gate(ctx, pod), eviction.build_pdb_gate(view, pod)]
         explanation = _build_explanation(view, pod, "released", checks)
     else:
-        explanation = _explain_eviction(ctx, node, pod)
+        explanation = partial_drains.add_to_pod(view, pod, _explain_eviction(ctx, node, pod))
     return replace(explanation, facts=explanation.facts | {"node": node_summary})
 
 

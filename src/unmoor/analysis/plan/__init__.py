@@ -7,7 +7,7 @@
    ``placements`` predicts where the pods land, and ``scale_up`` and ``running_removals`` what
    happens between commands.
 3. ``commands`` describes each command, with the risks from ``forced_drains``, ``lost_data``,
-   ``lost_work`` and ``preferences``. ``partial_drains`` adds the pods that only make room.
+   ``lost_work`` and ``preferences``.
 4. ``lower_bound`` and ``rollouts`` add their figures, and ``comparisons`` lists the slower
    estimates, such as ``karpenter_estimate`` and the savings of ``blockers``.
 

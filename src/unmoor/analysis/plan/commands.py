@@ -11,7 +11,7 @@ from msgspec import UNSET, UnsetType
 from msgspec.structs import replace
 
 from unmoor.analysis import surge_advice
-from unmoor.analysis.plan import forced_drains, lost_data, lost_work, partial_drains, schema
+from unmoor.analysis.plan import forced_drains, lost_data, lost_work, schema
 from unmoor.analysis.plan.projection import Projection
 from unmoor.analysis.plan.schema import BudgetUse, PlanMove, PlanRisk, RiskKind
 from unmoor.engine.pods.replacement import predict_replacement
@@ -31,6 +31,7 @@ from unmoor.model.state.snapshot import View
 from unmoor.policy import pods, workload_health
 from unmoor.policy.disruption.bill import Bill, read_bill
 from unmoor.policy.disruption.context import DisruptionContext
+from unmoor.policy.disruption.displaced_pods import list_to_evict
 from unmoor.policy.disruption.health import rollout
 from unmoor.policy.disruption.holds import budget_accounting
 from unmoor.policy.disruption.schedules.rounds import LAUNCH_S
@@ -78,7 +79,7 @@ def execute_and_describe(
     nodes = [*filter(None, (projection.node(ref.name) for ref in command.nodes))]
     command = lost_data.without_stranded_pods(projection, command)
     pods_by_node = {node.name: _list_evictable(projection, node) for node in nodes}
-    displaced = partial_drains.list_pods(projection, command)
+    displaced = {d.node.name: tuple(list_to_evict(projection, [d])) for d in command.partial_drains}
     evicted = {pod.key: pod for group in (displaced | pods_by_node).values() for pod in group}
     candidates = _build_candidates(projection, displaced | pods_by_node)
     held = [*forced_drains.find_deleted_unready(projection, command, candidates)]
@@ -94,9 +95,7 @@ def execute_and_describe(
     grace_s = [_get_effective_grace_s(projection, moment, node, pod) for node, pod in drained]
     grace_s += (pod.wait_s for pod in held)
     duration_s = _estimate_drain_s(projection, command.method, grace_s, budgets, evicted.values())
-    duration_s += LAUNCH_S if command.replacements else 0
-    # The nodes are drained only once the pods that make room have stopped.
-    duration_s += ceil(max((p.grace_s for group in displaced.values() for p in group), default=0))
+    duration_s += _estimate_preparation_s(projection, command)
     duration_s += _estimate_replica_wait_s(projection, moment, [*pods_by_node], evicted.values())
     bill = read_bill(projection, projection.moment.wall)
     worst_case_saving = compute_saving_usd_per_h(projection, command, bill)
@@ -124,7 +123,7 @@ def execute_and_describe(
         bake_seconds=bake_s,
         list_saving_per_hour=list_saving,
         is_repack=command.is_repack,
-        partial_drains=partial_drains.describe(command) or UNSET,
+        partial_drains=tuple(_describe_partial_drains(command, evicted)) or UNSET,
     )
 
 
@@ -208,6 +207,16 @@ def _describe_moves(
             yield PlanMove("/".join(key), destination, evicted[key].node_name, cpu, memory)
 
 
+def _describe_partial_drains(
+    command: Command, evicted: Container[Key]
+) -> Iterator[schema.PlanPartialDrain]:
+    """The predicted placements may give the room to other pods than those of the search did."""
+    for drained in command.partial_drains:
+        name, placements = drained.node.name, command.plan.placements.items()
+        arriving = tuple("/".join(key) for key, to in placements if to == name and key in evicted)
+        yield schema.PlanPartialDrain(name, drained.node, tuple(drained.pods), arriving)
+
+
 def find_pending_risks(
     command: schema.PlanCommand, unschedulable: Container[Key]
 ) -> Iterator[PlanRisk]:
@@ -271,6 +280,12 @@ def estimate_replacement_s(view: View, moment: Moment, nodes: Sequence[Candidate
     drain_s = _estimate_drain_s(view, Method.DRIFT, grace_s, _get_pdb_use(view, evicted), evicted)
     node_names = [member.node.name for member in nodes]
     return LAUNCH_S + drain_s + _estimate_replica_wait_s(view, moment, node_names, evicted)
+
+
+def _estimate_preparation_s(view: View, command: Command) -> int:
+    """Estimate how long the replacements need to start, and the pods that make room to stop."""
+    stop_s = max((pod.grace_s for pod in list_to_evict(view, command.partial_drains)), default=0)
+    return (LAUNCH_S if command.replacements else 0) + ceil(stop_s)
 
 
 def _estimate_drain_s(

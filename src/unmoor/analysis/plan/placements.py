@@ -35,7 +35,6 @@ from unmoor.policy.disruption.types import Command, RemovalRejection
 from unmoor.policy.disruption.workloads import unsimulated
 from unmoor.policy.methods.registry import select_methods
 from unmoor.policy.ranking import ranks
-from unmoor.policy.rescheduling.eviction_order import order_workloads
 from unmoor.policy.rescheduling.prediction import Drain, predict_drain
 from unmoor.policy.termination.forced_drain import are_all_forced
 from unmoor.policy.verdict import Method
@@ -74,10 +73,6 @@ class PlacementPredictor:
         self.unschedulable, self.evict_first, self.deadlock = frozenset(), (), None
         self.deadlocked_pdb, self.risks = "", ()
         node_names = [ref.name for ref in command.nodes]
-        if command.partial_drains and ctx.simulation:
-            # Its placements already come from a simulation of kube-scheduler, in eviction order.
-            self.evict_first = order_workloads(ctx.simulation, node_names)
-            return command
         self._predict_deadlock(command, ctx, node_names)
         if not self._is_enabled or len(self._projection.all(kinds.NODES)) > MAX_PREDICTED_NODES:
             return command

@@ -15,7 +15,6 @@ from typing import Any
 import msgspec
 from msgspec.structs import replace
 
-from unmoor.analysis.plan import partial_drains
 from unmoor.engine import node_classes
 from unmoor.engine.kube_scheduler.cache import SchedulerPodCache
 from unmoor.engine.node_classes import ResolvedNodeClass
@@ -38,12 +37,18 @@ from unmoor.lifecycle.provisioning import node_claim_template
 from unmoor.lifecycle.provisioning.controller import Memory
 from unmoor.model import kinds, names, resources
 from unmoor.model.cloudprovider.types import InstanceType
-from unmoor.model.core.meta import Key, Object, TimedCondition, with_meta
+from unmoor.model.core.meta import Key, Object, TimedCondition, parse_key, with_meta
 from unmoor.model.core.node import Node, NodeSpec, NodeStatus
 from unmoor.model.core.pod import Pod, PodStatus
 from unmoor.model.core.pod_spec import ContainerState, ContainerStateDetails
 from unmoor.model.core.storage import build_csi_node
-from unmoor.model.disruption import Disruption, DisruptionPhase, DisruptionStatus, Health
+from unmoor.model.disruption import (
+    Disruption,
+    DisruptionPhase,
+    DisruptionStatus,
+    Health,
+    PartialDrain,
+)
 from unmoor.model.karpenter.hash import node_pool_hash
 from unmoor.model.karpenter.node_claim import LIFECYCLE_CONDITIONS, READY, NodeClaim
 from unmoor.model.karpenter.node_pool import validate
@@ -54,6 +59,7 @@ from unmoor.model.requirement import Requirements
 from unmoor.model.state.expected_devices import get_pool_devices
 from unmoor.model.state.snapshot import View
 from unmoor.policy import workload_health
+from unmoor.policy.disruption import displaced_pods
 from unmoor.policy.disruption.capacity.simulation import SimulationCache
 from unmoor.policy.disruption.health import alerts, rollout
 from unmoor.policy.disruption.types import Command
@@ -62,6 +68,7 @@ from unmoor.policy.disruption.workloads.serving_pods import ServingPods
 from unmoor.policy.drift.static import get_missing_annotations, is_drift_enabled
 from unmoor.policy.methods import unknown_types
 from unmoor.policy.modes import get_mode
+from unmoor.policy.orchestration.placement_accuracy import resolve_node_name
 from unmoor.policy.ownership import is_managed_node_claim
 from unmoor.policy.provisioning import offerings
 from unmoor.policy.termination import drain
@@ -132,6 +139,7 @@ class Projection(View):
             self.launched |= view.launched
             self.created_node_claims |= view.created_node_claims
         else:
+            self._finish_partial_drains()
             self._finish_running()
             self._continue_crash_loops()
             self.ready_at = dict(self._list_starting())
@@ -237,15 +245,13 @@ class Projection(View):
         )
         launched = {new.name: self._launch(new, purpose) for new in command.replacements}
         serving = ServingPods(self, self.moment)
-        displaced = [p for pods in partial_drains.list_pods(self, command).values() for p in pods]
-        evicted = (*displaced, *(pod for ref in command.nodes for pod in self.pods_on(ref.name)))
+        evicted = (pod for ref in command.nodes for pod in self.pods_on(ref.name))
         failing = {pod.key for pod in evicted if not self._starts_elsewhere(pod, serving)}
         targets = {
             key: launched[to].name if to in launched else to
             for key, to in command.plan.placements.items()
         }
-        for pod in displaced:
-            self._evict(pod, targets.get(pod.key), failing)
+        self.make_room(command.partial_drains, targets)
         for ref in command.nodes:
             for pod in self.pods_on(ref.name):
                 self._evict(pod, targets.get(pod.key), failing)
@@ -264,6 +270,14 @@ class Projection(View):
             disruption = replace(disruption, spec=replace(disruption.spec, replacements=renamed))
         self._mark_succeeded(disruption)
         return launched
+
+    def make_room(self, drains: Iterable[PartialDrain], targets: Mapping[Key, str]) -> None:
+        """Move the listed pods to their ``targets``. A pod stays if its target is no node yet."""
+        for pod in displaced_pods.list_present(self, drains):
+            if pod.is_deleting:
+                self.drop(pod)
+            elif self.node(to := targets.get(pod.key, "")):
+                self._evict(pod, to, ())
 
     def _evict(self, pod: Pod, to: str | None, failing: Container[Key]) -> None:
         """Move a pod to the node ``to``, or delete it if it has no placement."""
@@ -310,6 +324,19 @@ class Projection(View):
                 self.put(with_meta(node, deletion_timestamp=self.moment.wall))
         for disruption in running:
             self._mark_succeeded(disruption)
+
+    def _finish_partial_drains(self) -> None:
+        """Make the room on which running commands count, and remove the taints that they set."""
+        for command in self.disruptions_with_partial_drains():
+            targets = {
+                parse_key(pod): resolve_node_name(self, to)
+                for to, pods in command.spec.moves.items()
+                for pod in pods
+            }
+            self.make_room(command.partial_drains, targets)
+        for node in [node for node in self.sorted(kinds.NODES) if node.partial_drain]:
+            taints = tuple(taint for taint in node.spec.taints if taint.key != names.MAKING_ROOM)
+            self.put(replace(node, spec=replace(node.spec, taints=taints)))
 
     def backfill_hashes(self) -> None:
         """Add missing drift hashes to NodeClaims, so that a later edit counts as drift."""

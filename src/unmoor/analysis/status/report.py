@@ -6,9 +6,12 @@ from collections import Counter
 from collections.abc import Iterator, Sequence
 from math import inf
 
+from msgspec import UNSET
+
 from unmoor.analysis.explain.disruption import describe_state
 from unmoor.analysis.explain.focus import FocusedContext
 from unmoor.analysis.node_holds import NodeHolds
+from unmoor.analysis.partial_drains import list_recorded
 from unmoor.analysis.rollout.failure import find_failure
 from unmoor.analysis.status.groups import HoldSummary, describe_cause, summarize_holds
 from unmoor.analysis.status.schema import (
@@ -112,6 +115,7 @@ def _list_commands(view: View, controller: ControllerState) -> Iterator[CommandS
             started_at=command.metadata.creation_timestamp,
             is_stalled=bool(command.stall),
             message=f"it {state}",
+            partial_drains=list_recorded(command) or UNSET,
         )
 
 

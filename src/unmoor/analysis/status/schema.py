@@ -5,7 +5,9 @@ from __future__ import annotations
 from datetime import datetime
 from enum import StrEnum
 
-from unmoor.analysis.plan.schema import ReportStruct
+from msgspec import UNSET, UnsetType
+
+from unmoor.analysis.plan.schema import PlanPartialDrain, ReportStruct
 
 
 class ControllerState(StrEnum):
@@ -71,6 +73,7 @@ class CommandStatus(ReportStruct, kw_only=True):
     started_at: datetime | None
     is_stalled: bool
     message: str
+    partial_drains: tuple[PlanPartialDrain, ...] | UnsetType = UNSET
 
 
 class HoldGroup(ReportStruct, kw_only=True):

@@ -48,12 +48,19 @@ async def wait_for_disruption(target: TargetCluster, name: str) -> None:
     Raises Failure unless its nodes are gone and the pods that it moved are ready.
     """
     disruption = await _wait_until_finished(target, name)
+    staying = {drain.node.name for drain in disruption.spec.partial_drains}
     reasons = [disruption.status.message] if disruption.status.message else []
     reasons += [
         f"node {node} was not removed: {exclusion.message}"
         for node, exclusion in disruption.status.excluded.items()
+        if node not in staying
     ]
     if reasons or disruption.phase is not DisruptionPhase.SUCCEEDED:
+        reasons += [
+            f"no room was made on node {node}: {exclusion.message}"
+            for node, exclusion in disruption.status.excluded.items()
+            if node in staying
+        ]
         raise Failure(
             f"disruption/{name} did not complete as planned ({disruption.phase})", reasons
         )

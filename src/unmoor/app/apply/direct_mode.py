@@ -11,11 +11,14 @@ from collections.abc import Awaitable, Callable, Sequence
 from http import HTTPStatus
 
 from unmoor.analysis.apply import direct_mode
+from unmoor.analysis.apply.next_action import MakeRoomAction
 from unmoor.analysis.apply.preconditions import PreconditionError
 from unmoor.app.apply.cluster import TargetCluster, is_rejection
+from unmoor.app.apply.direct_partial_drain import PartialDrainer
 from unmoor.app.drain.runner import DrainEvent, DrainPorts, NodeDrainer
 from unmoor.errors import Failure
 from unmoor.lifecycle import effects
+from unmoor.lifecycle.disruption.partial_drain import build_taint_patch
 from unmoor.model import names
 from unmoor.model.core.meta import JSON
 from unmoor.model.core.node import Node
@@ -24,6 +27,7 @@ from unmoor.model.formatting import format_names
 from unmoor.model.karpenter.node_claim import NodeClaim
 from unmoor.model.kinds import NODES, PODS, object_ref
 from unmoor.model.state.snapshot import View
+from unmoor.policy.disruption import displaced_pods
 from unmoor.policy.disruption.health import workload_recovery
 from unmoor.policy.termination import surge
 from unmoor.runtime.ports import ApiError, DeleteOptions, PortError, Query
@@ -81,24 +85,57 @@ class NodeRemover:
                 outcome = "was uncordoned" if "spec" in body else still_cordoned
                 self._add_note(f"node {current.name} {outcome}")
 
-        async def uncordon_with_retry(node: Node) -> None:
-            reason = "interrupted"
-            try:
-                async for waited_s in self._target.backoff():
-                    try:
-                        await self._retry_on_conflict(node, remove_cordon)
-                        reason = ""
-                    except (PortError, Failure, PreconditionError) as error:
-                        reason = str(error)
-                    if not reason or waited_s >= UNCORDON_TIMEOUT_S:
-                        return
-            finally:
-                if reason:
-                    self._add_note(
-                        f"the node may still be cordoned ({reason}): kubectl uncordon {node.name}"
-                    )
+        await asyncio.gather(
+            *(self._undo(n, remove_cordon, "cordoned", f"kubectl uncordon {n.name}") for n in nodes)
+        )
 
-        await asyncio.gather(*map(uncordon_with_retry, nodes))
+    async def _undo(
+        self, node: Node, write: Callable[[Node], Awaitable[None]], state: str, remedy: str
+    ) -> bool:
+        """Retry the write that ends the node's ``state``, and return whether it has succeeded."""
+        reason = "interrupted"
+        try:
+            async for waited_s in self._target.backoff():
+                try:
+                    await self._retry_on_conflict(node, write)
+                    reason = ""
+                except (PortError, Failure, PreconditionError) as error:
+                    reason = str(error)
+                if not reason or waited_s >= UNCORDON_TIMEOUT_S:
+                    break
+        finally:
+            if reason:
+                self._add_note(f"the node may still be {state} ({reason}): {remedy}")
+        return not reason
+
+    async def make_room(self, action: MakeRoomAction, view: View) -> None:
+        """Taint the partly drained nodes while their pods move, and wait until those are ready."""
+        command, drainer = action.command, PartialDrainer(self._target, action.command)
+        nodes = displaced_pods.list_nodes(view, command.partial_drains)
+        await self._begin_evictions(action.first, action.moved, view)
+        try:
+            for node in nodes:
+                await self._retry_on_conflict(
+                    node, lambda live: self._patch(live, build_taint_patch(live, command.name).body)
+                )
+                self._target.report(f"tainted node {node.name} to make room on it")
+            await self._target.clock.sleep(view.settings.timing.cordon_propagation_delay_s)
+            await drainer.evict_pods()
+        finally:
+            untainted = await asyncio.gather(*map(self._untaint, nodes))
+        if not all(untainted):
+            raise Failure(f"failed to remove the taint {names.MAKING_ROOM}")
+        await drainer.wait_until_gone()
+        await self.wait_for_recovery(action.moved, direct_mode.describe_skip_remedy(action.first))
+        await self._record_moved_owners(action.first, ())
+
+    async def _untaint(self, node: Node) -> bool:
+        return await self._undo(
+            node,
+            lambda live: self._patch(live, direct_mode.build_untaint_patch(live)),
+            "tainted",
+            f"kubectl taint node {node.name} {names.MAKING_ROOM}-",
+        )
 
     async def clean_up(self, node: Node, view: View) -> None:
         """Remove stale annotations of earlier runs; a failure becomes a note."""
@@ -118,6 +155,17 @@ class NodeRemover:
         later run can resume waiting for their pods.
         """
         node = drain.candidate.node
+        view = await self._begin_evictions(node, moved, view)
+        await self._drain(drain, moved, view)
+        if moved:  # Keep the node as a fallback until the moved pods are ready.
+            latest = await self.wait_for_recovery(moved, direct_mode.describe_skip_remedy(node))
+            await self._record_moved_owners(node, ())
+            if reason := drain.check_aborted(latest.store, latest.moment):
+                raise Failure(reason)
+        await self._delete(node, drain.candidate.node_claim)
+
+    async def _begin_evictions(self, node: Node, moved: Sequence[MovedOwner], view: View) -> View:
+        """Record the owners on the node, and return a view in which no other run is draining."""
         await self._record_moved_owners(node, moved)
         view = (await self._target.take_snapshot()).store if moved else view
         if moved and (other := direct_mode.find_concurrent_drain(view, node)):
@@ -126,13 +174,7 @@ class NodeRemover:
                 f"another `unmoor apply` is draining node {other.name}: wait for it to finish",
                 direct_mode.describe_skip_remedy(other),
             )
-        await self._drain(drain, moved, view)
-        if moved:  # Keep the node as a fallback until the moved pods are ready.
-            latest = await self.wait_for_recovery(moved, direct_mode.describe_skip_remedy(node))
-            await self._record_moved_owners(node, ())
-            if reason := drain.check_aborted(latest.store, latest.moment):
-                raise Failure(reason)
-        await self._delete(node, drain.candidate.node_claim)
+        return view
 
     async def _record_moved_owners(self, node: Node, moved: Sequence[MovedOwner]) -> None:
         await self._retry_on_conflict(

@@ -55,6 +55,11 @@ def _validate(plan: PlanDocument, document: object) -> str:
             ref.name for ref in command.node_refs
         ):
             return f"is inconsistent: commands[{index}].nodes and .nodeRefs differ or are empty"
+        staying = [drain.node_ref.name for drain in command.partial_drains or ()]
+        if staying and not command.is_repack:
+            return f"is inconsistent: commands[{index}] has partialDrains without isRepack"
+        if len({*staying} - {*command.nodes}) < len(staying):
+            return f"is inconsistent: commands[{index}] repeats a node in partialDrains"
         for replacement in command.replacements:
             Requirements.from_api(replacement.requirements)
             resources.parse_resources(replacement.requests)

@@ -23,6 +23,7 @@ from unmoor.analysis.apply.next_action import (
     CordonAction,
     DoneAction,
     FollowAction,
+    MakeRoomAction,
     RemoveAction,
     WaitAction,
 )
@@ -132,7 +133,9 @@ class PlanRunner:
                 f"{format_names(result.nodes)}"
             )
             result.state = ApplyState.INTERRUPTED
-            self._progress = replace(self._progress, command_index=index, has_cordoned=False)
+            self._progress = replace(
+                self._progress, command_index=index, has_cordoned=False, has_made_room=False
+            )
             try:
                 async with asyncio.timeout(timeout_s + next_action.get_idle_s(self._plan, index)):
                     result.state = await self._execute(result)
@@ -177,6 +180,9 @@ class PlanRunner:
                             snapshot.store.settings.timing.cordon_propagation_delay_s
                         )
                         self._progress = replace(self._progress, has_cordoned=True)
+                    case MakeRoomAction():
+                        await remover.make_room(action, snapshot.store)
+                        self._progress = replace(self._progress, has_made_room=True)
                     case RemoveAction(drain, moved):
                         await remover.remove(drain, moved, snapshot.store)
                     case never:
@@ -207,7 +213,12 @@ class PlanRunner:
         self,
     ) -> tuple[
         ClusterSnapshot,
-        AwaitRecoveryAction | FollowAction | CordonAction | RemoveAction | DoneAction,
+        AwaitRecoveryAction
+        | FollowAction
+        | CordonAction
+        | MakeRoomAction
+        | RemoveAction
+        | DoneAction,
     ]:
         backoff, since_s = self._target.backoff(), 0.0
         while True:

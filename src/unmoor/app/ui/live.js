@@ -9,7 +9,7 @@ const COLUMNS = {
   Phase: (command) => (command.outcome ? `${command.phase}: ${command.outcome}` : command.phase),
   Started: (command) => command.startedAt?.replace(/T(.{8}).*Z/, " $1 UTC") ?? "-",
   Pools: (command) => command.pools.join(", "),
-  Nodes: (command) => command.nodes.join(", "),
+  Nodes: (command) => [...command.nodes, ...(command.partialDrains ?? []).map(({ node }) => `${node} (partly drained, stays)`)].join(", "),
   "Predicted USD/h": (command) => usd(command.predictedSavingPerHour),
   "Actual USD/h": (command) => usd(command.realSavingPerHour),
   Message: (command) => (command.stalled ? `stalled: ${command.stalled.message}` : command.message),

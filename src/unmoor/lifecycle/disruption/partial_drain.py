@@ -129,11 +129,11 @@ def _record(command: Disruption, **fields: Any) -> Step[Memory]:
 def _set_taints(view: View, nodes: tuple[Node, ...], command_name: str) -> Step[Memory]:
     """Taint the nodes for this command, or remove their taints if the name is empty."""
     rejected = (v for node in nodes for v in check_rejected_write(view, node, Method.LIFECYCLE))
-    patches = tuple(_build_patch(node, command_name) for node in nodes)
+    patches = tuple(build_taint_patch(node, command_name) for node in nodes)
     return join(Step(effects=patches), report_step(*rejected))
 
 
-def _build_patch(node: Node, command_name: str) -> Patch:
+def build_taint_patch(node: Node, command_name: str) -> Patch:
     taints = [taint for taint in node.spec.taints if taint.key != names.MAKING_ROOM]
     if command_name:
         taints.append(Taint(key=names.MAKING_ROOM, value=command_name, effect=NO_SCHEDULE))

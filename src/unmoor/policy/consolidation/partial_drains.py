@@ -70,7 +70,7 @@ def verify(
     """
     if rejection := repack.check_allowed(ctx, nodes, is_deletion=not node_claims):
         return rejection
-    if partly_drained and (rejection := _check_evictions(ctx, nodes, partly_drained)):
+    if partly_drained and (rejection := check_evictions(ctx, nodes, partly_drained)):
         return rejection
     result = repack.Repack(ctx, nodes, frozenset(), partly_drained).evaluate(node_claims)
     if isinstance(result, RemovalRejection):
@@ -83,7 +83,7 @@ def verify(
     return smaller if isinstance(smaller, Removal) else result
 
 
-def _check_evictions(
+def check_evictions(
     ctx: DisruptionContext, nodes: Sequence[Candidate], partly_drained: Sequence[Candidate]
 ) -> RemovalRejection | None:
     """The pods must be able to leave all at once, since their nodes are tainted until they have."""

@@ -286,6 +286,9 @@ class Anonymizer:
             "disruptedPods": lambda pods: {
                 self.anonymize_name(name): at for name, at in pods.items()
             },
+            "pods": lambda uids: {
+                self.anonymize_name(name): self._value("uid", uid) for name, uid in uids.items()
+            },
             "domains": self._domains,
             "annotations": self._annotations,
             "data": self._settings,

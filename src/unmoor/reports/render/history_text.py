@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 
 from unmoor.analysis.history import HistoryEntry, HistoryTotals
+from unmoor.analysis.partial_drains import describe_partial_drain
 from unmoor.analysis.plan.schema import PlanCommitments
 from unmoor.analysis.pool_history import ObservedPool, PoolHistory
 from unmoor.analysis.usage_report import UsageReport
@@ -169,6 +170,9 @@ def _format_commands(entries: Sequence[HistoryEntry]) -> Iterator[str]:
         started = f"started {rfc3339(entry.started_at)}" if entry.started_at else ""
         details = ", ".join(filter(None, (entry.outcome, started, _name_nodes(entry))))
         yield from (row, *wrap("  ", details))
+        for drain in entry.partial_drains or ():
+            action = describe_partial_drain(drain.node, drain.pods, drain.room_for)
+            yield from wrap("  ", f"its plan {action}")
     yield "PODS: moved (predicted). Savings in USD/h. More: unmoor explain disruption/NAME"
     for entry in entries:
         yield from wrap(f"{entry.name}: ", entry.message)

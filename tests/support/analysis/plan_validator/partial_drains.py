@@ -9,6 +9,26 @@ from tests.support.analysis.plan_validator.objects import JSON, Node, Pod, dig
 _OWNERS = "metadata.ownerReferences"
 
 
+def finish_running(cluster: DumpedCluster) -> None:
+    """A plan begins as if the partial drains in the dump had gone as their commands recorded."""
+    claims = cluster.objects["NodeClaim"] | cluster.objects["Machine"]
+    hosts = {
+        f"machine/{name}": dig(claim, "status.nodeName") or "" for name, claim in claims.items()
+    }
+    for command in cluster.objects["Disruption"].values():
+        if dig(command, "status.finishedAt") or dig(command, "spec.observed"):
+            continue
+        targets = {key: to for to, keys in dig(command, "spec.moves").items() for key in keys}
+        drains, excluded = dig(command, "spec.partialDrains"), dig(command, "status.leftOut")
+        listed = (key for d in drains if d["node"]["name"] not in excluded for key in d["pods"])
+        for pod in filter(None, map(cluster.pods.get, listed)):
+            to = targets.get(pod.key, "")
+            node = cluster.nodes.get(hosts.get(to, to.removeprefix("node/")), pod.node)
+            cluster.bind(pod, None if pod.is_terminating else node)
+    for tainted in cluster.nodes.values():
+        tainted.taints = [t for t in tainted.taints if t["key"] != "unmoor.dev/making-room"]
+
+
 def find_nodes_and_pods(cluster: DumpedCluster, command: JSON) -> tuple[list[Node], list[Pod]]:
     """Return the partly drained nodes, and those of the listed pods that are on them."""
     listed = {partial["node"]: partial["pods"] for partial in command.get("partialDrains", ())}
@@ -34,8 +54,8 @@ def check(cluster: DumpedCluster, command: JSON) -> Violations:
         for key in sorted({*partial["pods"]} - keys):
             yield "partial-drain", f"{key} is not on {partial['node']}"
         arriving = {move["pod"] for move in later if move["to"] == partial["node"]}
-        if not set() < {*partial["roomFor"]} <= arriving:
-            yield "unused-room", f"{partial['roomFor']} do not move to {partial['node']}"
+        if {*partial["roomFor"]} != arriving:
+            yield "room-for", f"{sorted(arriving)} move to {partial['node']}"
     yield from (("not-movable", pod.key) for pod in pods if not _is_movable(cluster, pod))
 
 

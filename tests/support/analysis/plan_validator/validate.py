@@ -29,6 +29,7 @@ def validate_plan(items: Iterable[JSON], plan: JSON, types: Iterable[JSON]) -> l
     items, types = list(items), list(types)
     cluster = DumpedCluster(items, types, plan["whatIf"])
     cluster.bill = Bill(items, types, datetime.fromisoformat(plan["at"]))
+    partial_drains.finish_running(cluster)
     rules = DisruptionRules(cluster)
     findings = [
         Finding("before", *violation) for violation in _check_totals(cluster, plan["before"])
