@@ -16,13 +16,14 @@ from tests.support.lifecycle.pending_pods import (
     provisioned_env,
 )
 from tests.support.lifecycle.reconcilers import PROVISIONING
+from unmoor.lifecycle.effects import Create
 from unmoor.model import names
 from unmoor.model.core.meta import ObjectMeta
 from unmoor.model.core.pod import Pod
 from unmoor.model.core.pod_spec import ClaimSpec
 from unmoor.model.core.storage import PersistentVolumeClaim, StorageClass
 from unmoor.model.disruption import DisruptionPhase, MovedOwner
-from unmoor.policy.provisioning.reservations import MAX_DELAY_S
+from unmoor.policy.provisioning.reservations import MAX_DELAY_S, MAX_TERMINATION_DELAY_S
 
 AFFINITY_POD = pending_pod(spec={"affinity": pod_affinity("db", names.ZONE)})
 RETRY_S = 11
@@ -61,6 +62,28 @@ def test_long_drain_ends_the_deferral() -> None:
 @pytest.mark.parametrize("phase", [DisruptionPhase.PENDING, DisruptionPhase.LAUNCHING])
 def test_pod_is_not_deferred_before_evictions_begin(phase: DisruptionPhase) -> None:
     assert len(list_node_claims(unblocked_env(phase=phase))) == 1
+
+
+@pytest.mark.parametrize(
+    ("key", "zone", "is_deferred"),
+    [
+        (names.ZONE, "other", True),
+        (names.ZONE, TYPES[0].offerings[0].zone, False),
+        (names.HOSTNAME, "other", False),
+    ],
+)
+def test_pod_is_deferred_while_last_node_of_domain_terminates(key, zone, is_deferred) -> None:
+    spread = {"topologyKey": key, "labelSelector": {"matchLabels": {"app": "web"}}}
+    spec = {"affinity": pod_affinity("db", names.ZONE), "topologySpreadConstraints": [spread]}
+    env = unblocked_env(pending_pod(spec=spec))
+    now, conditions = env.moment.wall, (builders.condition("InstanceTerminating"),)
+    env.put(builders.node(labels={names.ZONE: zone}, deleted_at=now))
+    env.put(builders.node_claim(conditions=conditions, deleted_at=now))
+    env.put(builders.disruption(phase=DisruptionPhase.SUCCEEDED, finished_at=now))
+    env.run(PROVISIONING, for_s=MAX_DELAY_S)
+    assert len(env.effects_by_type(Create)) == (0 if is_deferred else 1)
+    env.run(PROVISIONING, for_s=MAX_TERMINATION_DELAY_S - MAX_DELAY_S)
+    assert len(env.effects_by_type(Create)) == 1
 
 
 def test_deferral_is_reported() -> None:

@@ -38,11 +38,14 @@ from unmoor.policy.disruption import displaced_pods
 from unmoor.policy.pods import has_ephemeral_volume
 from unmoor.policy.provisioning import offerings, pool_rules
 from unmoor.policy.provisioning.pending_pods import PendingPods, build_skipped_verdict
+from unmoor.policy.verdict import Verdict
 
 NODE_CLAIM_PREFIX = "machine/"
 """Marks a claim among the destinations in a Disruption, in every API version."""
 MAX_DELAY_S = 120.0
 """:meth:`Reservations.defer` skips a pod for at most this long after other pods last blocked it."""
+MAX_TERMINATION_DELAY_S = 300.0
+"""The same limit while the pod waits for an instance to terminate, which takes minutes."""
 CLAIM_WAIT_S = 5.0
 """Time for an ephemeral volume's PVC to be created and the scheduler to retry its pod."""
 INTER_POD_CONSTRAINTS = frozenset(
@@ -193,18 +196,27 @@ class Reservations(msgspec.Struct, frozen=True, kw_only=True):
     def defer(self, pending: PendingPods, blocked_at: Mapping[str, float]) -> PendingPods:
         """Skip pending pods that affinity or spread rules blocked before a drain began.
 
-        While the drain's pods are between nodes, such pods only appear schedulable. ``blocked_at``
-        maps pod UIDs to the monotonic time when other pods last blocked them.
+        While the drain's pods are between nodes, such pods only appear schedulable. The same holds
+        while a terminating node is the last of a spread domain, since kube-scheduler counts that
+        domain until the Node is removed. ``blocked_at`` maps pod UIDs to the monotonic time when
+        other pods last blocked them.
         """
-        if (command := self.draining) is None:
+        command, deferred = self.draining, dict[str, Verdict]()
+        last_nodes = _find_last_nodes_of_domains(self.view) if blocked_at else {}
+        if command is None and not last_nodes:
             return pending
-        reason = f"it is unschedulable, and is retried after {command.name} has moved its pods"
-        deferred = {
-            pod.uid: build_skipped_verdict(pod, reason)
-            for pod in pending.unschedulable
-            if self.moment.mono < blocked_at.get(pod.uid, -inf) + MAX_DELAY_S
-            and pod.created_at < command.created_at
-        }
+        for pod in pending.unschedulable:
+            delay_s = self.moment.mono - blocked_at.get(pod.uid, -inf)
+            keys = (s.topology_key for s in pod.spec.topology_spread_constraints if s.is_hard)
+            node = next((last_nodes[key] for key in keys if key in last_nodes), None)
+            if command and delay_s < MAX_DELAY_S and pod.created_at < command.created_at:
+                event = f"{command.name} has moved its pods"
+            elif node and delay_s < MAX_TERMINATION_DELAY_S:
+                event = f"node {node}, the last of its topology domain, has terminated"
+            else:
+                continue
+            reason = f"it is unschedulable, and is retried after {event}"
+            deferred[pod.uid] = build_skipped_verdict(pod, reason)
         others = tuple(pod for pod in pending.unschedulable if pod.uid not in deferred)
         return PendingPods(others, pending.displaced, (*pending.verdicts, *deferred.values()))
 
@@ -248,6 +260,25 @@ class PendingMoves(msgspec.Struct, frozen=True):
 
 def _has_hard_spread(pod: Pod) -> bool:
     return any(spread.is_hard for spread in pod.spec.topology_spread_constraints)
+
+
+def _find_last_nodes_of_domains(view: View) -> dict[str, str]:
+    """Return, by label key, a terminating node whose value no remaining node has.
+
+    Hostnames are left out, since provisioning always assumes that there is an empty host.
+    """
+    domains = {
+        label: node.name
+        for claim in view.gone_node_claims()
+        for node in view.nodes_by_provider_id(claim.provider_id)
+        for label in node.metadata.labels.items()
+    }
+    remaining = view.present_nodes() if domains else []
+    return {
+        key: name
+        for (key, value), name in domains.items()
+        if key != names.HOSTNAME and all(n.metadata.labels.get(key) != value for n in remaining)
+    }
 
 
 def _resolve_targets(view: View, state: ClusterState, targets: Mapping[Key, str]) -> dict[Key, str]:
