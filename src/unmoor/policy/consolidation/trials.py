@@ -14,7 +14,7 @@ from unmoor.engine.trials.search import TrialSearch
 from unmoor.model.core.pod import Pod
 from unmoor.policy.consolidation import partial_drains, repack
 from unmoor.policy.consolidation.bounds import Bounds
-from unmoor.policy.consolidation.evaluation import check_drain
+from unmoor.policy.consolidation.evaluation import NodeSet, check_drain, evaluate
 from unmoor.policy.consolidation.node_sets import filter_drainable, filter_within_budgets
 from unmoor.policy.disruption.context import DisruptionContext
 from unmoor.policy.disruption.schedules import budgets
@@ -103,4 +103,7 @@ def _verify(
         for number, offering in enumerate(trial.launched)
     ]
     result = partial_drains.verify(ctx, removed, drained, node_claims)
+    if not (isinstance(result, Removal) or drained or len(node_claims) > 1):
+        # An ordinary removal has fewer rules, for example when it merges spot nodes.
+        result = evaluate(ctx, NodeSet(removed, bool(node_claims)), worth_to_beat=inf)
     return result if isinstance(result, Removal) and not check_drain(ctx, result) else None
