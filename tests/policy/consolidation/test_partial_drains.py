@@ -8,7 +8,8 @@ from msgspec.structs import replace
 
 from tests.support.builders import moment, owner, pdb
 from tests.support.engine.states import instance_type
-from tests.support.policy.priced_cluster import consolidating_pool, make_context, node, pod
+from tests.support.policy.priced_cluster import consolidating_pool, make_context, node
+from tests.support.policy.ready_pods import patch, ready
 from unmoor.engine.results import NewNodeClaim
 from unmoor.lifecycle.disruption.cleanup import find_prunable
 from unmoor.lifecycle.disruption.record import build_create_effect
@@ -35,20 +36,6 @@ TWO = instance_type("two", cpu=2, memory_gib=8, pods=100, price=0.1)
 OTHER_TWO = instance_type("other-two", cpu=2, memory_gib=8, pods=100, price=0.11)
 WEB, BIG = ("shop", "web-1"), ("shop", "big-1")
 PHASES = [DisruptionPhase.PENDING, DisruptionPhase.LAUNCHING]
-
-
-def patch(obj, **parts):
-    fields = msgspec.to_builtins(obj)
-    merged = {name: fields.get(name, {}) | part for name, part in parts.items()}
-    return msgspec.convert(fields | merged, type(obj))
-
-
-def ready(name, on, cpu="900m"):
-    return patch(
-        pod(name, on, cpu),
-        metadata={"labels": {"app": name.partition("-")[0]}},
-        status={"phase": "Running", "conditions": [{"type": "Ready", "status": "True"}]},
-    )
 
 
 def cluster(*extra, settings=ON, after_s=0.0, **changes):

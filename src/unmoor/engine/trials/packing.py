@@ -14,8 +14,8 @@ from unmoor.engine.trials.layout import Layout, filter_zones
 from unmoor.engine.trials.problem import Replicas, TrialPod, TrialProblem
 from unmoor.engine.trials.values import TINY, RoomValues
 
-MAKE_ROOM_SHARE, SPOT_ONLY_SHARE = 0.6, 0.3
-"""These shares of the trials make room, and keep pods that may use spot off on-demand nodes."""
+SPOT_ONLY_SHARE = 0.3
+"""This share of the trials keeps pods that may use spot off on-demand nodes."""
 MAX_LAUNCHES = 4
 ROOM_WEIGHT = 0.5
 """Free room counts for this share of its value, because only some of it will ever be used."""
@@ -33,19 +33,18 @@ class Trial(NamedTuple):
 
 
 class Packing:
-    """The state of one trial."""
+    """The state of one trial, which makes room only if it is given ``movable`` pods."""
 
     def __init__(
         self,
         problem: TrialProblem,
-        movable: MovablePods,
+        movable: MovablePods | None,
         removed: Sequence[int],
         rng: np.random.Generator,
     ) -> None:
         self._problem, self._removed, self._rng = problem, removed, rng
         self._layout, self._movable = Layout(problem, removed), movable
         nodes = [problem.removable[index] for index in removed]
-        self._makes_room = rng.random() < MAKE_ROOM_SHARE and all(n.may_displace for n in nodes)
         self._is_spot_only = rng.random() < SPOT_ONLY_SHARE
         self._max_launches = MAX_LAUNCHES if all(node.is_replaceable for node in nodes) else 0
         self._taken = Counter(node.pool for node in nodes)
@@ -91,7 +90,7 @@ class Packing:
             allowed[[other.node for other in self._displaced]] = False
         if len(nodes := layout.find_room(replicas, allowed)):
             return self._select_tightest(replicas, nodes, by_node, by_zone)
-        node = self._make_room(replicas, allowed) if self._makes_room and not is_displaced else None
+        node = None if is_displaced else self._make_room(replicas, allowed)
         return self._launch(replicas, zones) if node is None else node
 
     def _select_tightest(
@@ -111,6 +110,8 @@ class Packing:
 
     def _make_room(self, pod: Replicas, allowed: Flags) -> int | None:
         """Displace the cheapest pods that free enough room on one node, and return that node."""
+        if self._movable is None:
+            return None
         layout, removable, taken = self._layout, self._problem.removable, self._taken
         drained = {other.node for other in self._displaced}
         suitable = (allowed & (layout.is_spot == pod.may_use_spot))[: len(removable)]

@@ -8,6 +8,7 @@ moves, and dividing by the whole cost would favour tiny ones.
 
 from __future__ import annotations
 
+from bisect import insort
 from collections import Counter
 from collections.abc import Hashable, Iterable, Sequence
 from math import sqrt
@@ -21,11 +22,14 @@ from unmoor.engine.trials.packing import ROOM_WEIGHT, Packing, Trial
 from unmoor.engine.trials.problem import TrialProblem
 from unmoor.engine.trials.values import TINY, RoomValues
 
-FIRST_TRIALS, FURTHER_TRIALS = 100, 80
-"""The search gives up after the first number, and runs the second after its first success."""
+MAX_TRIED_ALONE = 16
+"""The nodes that waste the most are tried alone first, so that luck does not decide about them."""
+MAX_TRIALS, MAX_FAILED_TRIALS = 100, 50
+"""The limits on random trials. The second one applies as long as none has succeeded."""
+MAKE_ROOM_SHARE = 0.6
 MAX_TRIALS_PER_NODE = 8
 VARIATION_SHARE = 0.5
-"""This share of the further trials adds, drops or swaps one node of the best trial."""
+"""This share of the trials adds, drops or swaps one node of the best trial so far."""
 SET_SIZES = (1, 1, 1, 1, 2, 2, 2, 3, 3, 4, 5, 6)
 MIN_WEIGHT_SHARE = 0.1
 """A node that wastes nothing is drawn as if it wasted this share of its price."""
@@ -44,23 +48,28 @@ class TrialSearch:
         net = np.maximum(nodes.prices - self._move_costs, TINY)
         self._weights = np.maximum(net - values, 0.0) + MIN_WEIGHT_SHARE * net
         self._movable = MovablePods(problem)
+        self._found: list[tuple[float, Trial]] = []
         self._seen: set[Hashable] = set()
 
     def run(self) -> list[Trial]:
         """Return trials that are worth something, the best first."""
-        found: list[tuple[float, Trial]] = []
+        for node in np.argsort(-self._weights, kind="stable")[:MAX_TRIED_ALONE].tolist():
+            self._try([node], makes_room=True)
         most = MAX_TRIALS_PER_NODE * len(self._problem.removable)
-        remaining = min(FIRST_TRIALS, most)
-        while remaining:
-            remaining -= 1
-            varies = found and self._rng.random() < VARIATION_SHARE
-            removed = self._vary(found[0][1].removed) if varies else self._draw()
-            trial = Packing(self._problem, self._movable, removed, self._rng).run(self._room)
-            if trial and self._is_new(trial) and (rating := self._rate(trial)) > 0:
-                remaining = remaining if found else min(FURTHER_TRIALS, most)
-                found.append((rating, trial))
-                found.sort(key=lambda pair: -pair[0])
-        return [trial for _, trial in found]
+        for number in range(min(MAX_TRIALS, most)):
+            if number == MAX_FAILED_TRIALS and not self._found:
+                break
+            varies = self._found and self._rng.random() < VARIATION_SHARE
+            removed = self._vary(self._found[0][1].removed) if varies else self._draw()
+            self._try(removed, makes_room=self._rng.random() < MAKE_ROOM_SHARE)
+        return [trial for _, trial in self._found]
+
+    def _try(self, removed: Sequence[int], *, makes_room: bool) -> None:
+        makes_room = makes_room and all(self._problem.removable[i].may_displace for i in removed)
+        movable = self._movable if makes_room else None
+        trial = Packing(self._problem, movable, removed, self._rng).run(self._room)
+        if trial and self._is_new(trial) and (rating := self._rate(trial)) > 0:
+            insort(self._found, (rating, trial), key=lambda pair: -pair[0])
 
     def _draw(self) -> list[int]:
         return self._extend([], SET_SIZES[self._rng.integers(len(SET_SIZES))])

@@ -22,6 +22,9 @@ Every stage judges a set with ``evaluation``, which places its pods with ``fit``
 repack, because it leaves the cloud more zones and types. Empty nodes take no part in a repack,
 because they have their own budget reason.
 
+With ``unmoor.partialDrains``, ``trials`` takes the place of stages 2 and 3. It may evict a few pods
+from a node that stays, which ``partial_drains`` verifies.
+
 ``validation`` repeats the evaluation while the command runs, and ``verdicts`` says why a node
 stays. ``karpenter_rules`` has Karpenter's own search, for comparisons.
 """

@@ -126,15 +126,12 @@ def _find_removal(
     if memory.is_settled and (single := memory.try_changed_nodes()) is None:
         return memory.keep()
 
+    # 2. The search runs trials, or tries sets of nodes, the most promising first.
     search, tried = Search(ctx), [c for c in nodes if not target.is_waiting(c)]
-    if _may_make_room(ctx, nodes):
-        if removal := _search_with_trials(ctx, search, tried) or single:
-            return removal
-        memory.record(causes := find_causes(ctx, tried, search.rejections, {}))
-        return causes
-
-    # 2. The search tries sets of nodes, the most promising first.
-    removal = search.run(generate_rounds(ctx, nodes, target)) or single
+    if uses_trials := _may_make_room(ctx, nodes):
+        removal = _search_with_trials(ctx, search, tried) or single
+    else:
+        removal = search.run(generate_rounds(ctx, nodes, target)) or single
 
     if removal is None:
         # 3. If it finds nothing, the merges that it does not propose are tried.
@@ -144,7 +141,9 @@ def _find_removal(
             memory.record(causes)
             return causes
         removal = merge
-    elif not target.running_wave:
+    elif removal.partly_drained:
+        return removal
+    elif not (uses_trials or target.running_wave):
         # 4. Its winner yields to a removal that leaves better room for later ones.
         removal = reconsider(ctx, removal, nodes)
 
@@ -159,7 +158,8 @@ def _may_make_room(ctx: DisruptionContext, nodes: Sequence[Candidate]) -> bool:
     """A fixed order and the ranking both decide which nodes go next, so trials cannot."""
     view = ctx.view
     return view.settings.partial_drains and all(
-        allows_repack(view, c.node_pool)
+        c.node_pool.origin.defaults.weighs_evictions
+        and allows_repack(view, c.node_pool)
         and not (has_fixed_order(ctx, c) or is_ranked(view, c.node_pool))
         for c in nodes
     )

@@ -107,9 +107,7 @@ class Repack:
         base = self._simulation
         plan = self._simulate(RoomSimulation(base, self._names, self._moved_first))
         node_claims = repack_types.add_pinned(base, (), plan.node_claims, self._availability)
-        if not (node_claims and plan.is_feasible) or (
-            ordinary and _includes(ordinary, node_claims)
-        ):
+        if not (node_claims and plan.is_feasible) or (ordinary and includes(ordinary, node_claims)):
             return None
         price = repack_types.get_worst_price(base, node_claims)
         if price > self._get_max_price(worth_to_beat):
@@ -310,7 +308,7 @@ def _assign_pods(plan: SchedulingResult, node_claims: Sequence[NewNodeClaim]) ->
     return replace(plan, placements=placements, node_claims=filled, unschedulable={})
 
 
-def _includes(ordinary: NewNodeClaim, draft: Sequence[NewNodeClaim]) -> bool:
+def includes(ordinary: NewNodeClaim, draft: Sequence[NewNodeClaim]) -> bool:
     """Such a draft seems to save more only because it is priced in its one zone."""
     return (
         len(draft) == 1

@@ -37,7 +37,7 @@ def find_removal(ctx: DisruptionContext, candidates: Sequence[Candidate]) -> Rem
         [*_describe(ctx, nodes)], ctx.unready_zones
     )
     for trial in TrialSearch(problem).run()[:MAX_VERIFIED]:
-        if removal := _verify(ctx, nodes, problem, trial):
+        if ctx.work.can_search and (removal := _verify(ctx, nodes, problem, trial)):
             return removal
     return None
 
@@ -102,8 +102,12 @@ def _verify(
         replace(problem.node_claims[offering], name=placeholder_name(number))
         for number, offering in enumerate(trial.launched)
     ]
-    result = partial_drains.verify(ctx, removed, drained, node_claims)
-    if not (isinstance(result, Removal) or drained or len(node_claims) > 1):
-        # An ordinary removal has fewer rules, for example when it merges spot nodes.
-        result = evaluate(ctx, NodeSet(removed, bool(node_claims)), worth_to_beat=inf)
-    return result if isinstance(result, Removal) and not check_drain(ctx, result) else None
+    results = [partial_drains.verify(ctx, removed, drained, node_claims)]
+    if not drained and len(node_claims) <= 1:
+        # An ordinary removal has fewer rules, for example when it merges spot nodes. Its
+        # replacement also leaves the cloud more zones and types, so it wins if it is as good.
+        ordinary = evaluate(ctx, NodeSet(removed, bool(node_claims)), worth_to_beat=inf)
+        claims = ordinary.plan.node_claims if isinstance(ordinary, Removal) else ()
+        is_equal = any(repack.includes(claim, node_claims) for claim in claims)
+        results.insert(0 if is_equal else 1, ordinary)
+    return next((r for r in results if isinstance(r, Removal) and not check_drain(ctx, r)), None)
