@@ -5,10 +5,10 @@ mode: beside
 # Records what would be done, without permission to modify nodes, pods or claims. Works in every mode.
 observe: false
 
-surge:
-  # Lets unmoor start a pod's replacement before it evicts the pod. This grants patch on pods, which a
-  # ValidatingAdmissionPolicy confines to the marks of a surge, so it needs Kubernetes 1.30.
-  enabled: false
+# `enabled: true` lets unmoor start a pod's replacement before it evicts the pod. This grants patch on pods, which a
+# ValidatingAdmissionPolicy confines to the marks of a surge, so it needs Kubernetes 1.30.
+# Unless you set it, it is true in mode beside on Kubernetes 1.30 or newer, and false otherwise.
+surge: {}
 
 image:
   # Required. The chart of a release names its image. In a checkout, build the Containerfile for

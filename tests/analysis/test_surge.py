@@ -9,6 +9,7 @@ from hack.data import sample_cluster
 from tests.support.app import node_group_dumps as dumps
 from tests.support.app import v1_dumps
 from tests.support.app.kubectl_dumps import load_snapshot, propose
+from tests.support.model.v1_manifests import node_pool
 from unmoor.analysis.check.runner import run_checks
 from unmoor.app.cli import main
 from unmoor.model import kinds, names
@@ -234,8 +235,35 @@ def test_a_pod_without_the_hash_label_is_refused_for_that_reason(tmp_path):
     assert "lacks the label pod-template-hash" in decide(tmp_path, objects).obstacle
 
 
+@pytest.mark.parametrize(
+    ("annotations", "values", "surges"),
+    [
+        ({}, "mode: beside", True),
+        ({names.ADOPTED: "true"}, "mode: beside", False),
+        ({names.ADOPTED: "true", names.SURGE_SINGLE_REPLICAS: " True"}, "mode: beside", True),
+        ({names.SURGE_SINGLE_REPLICAS: "false"}, "mode: beside", False),
+        ({names.SURGE_SINGLE_REPLICAS: "maybe"}, "mode: beside", False),
+        ({}, "settings: {unmoor.surge: annotated}", False),
+        ({}, "surge: {enabled: false}", False),
+    ],
+)
+def test_a_plan_assumes_what_adopt_would_do(tmp_path, annotations, values, surges):
+    objects, pool = cluster({}), merge(node_pool("web"), {"metadata": {"annotations": annotations}})
+    for node in objects[:2]:
+        node["metadata"]["labels"] |= {names.NODE_POOL: "web", **names.LIFECYCLE_LABELS}
+        node["metadata"]["labels"][names.CAPACITY_TYPE] = names.ON_DEMAND
+    (tmp_path / "values.yaml").write_text(f"{values}\n")
+
+    document = plan(tmp_path, [pool, *objects], f"--from={tmp_path}/values.yaml")
+
+    assert document["commands"]
+    assert any(command["risks"] for command in document["commands"]) is not surges
+    assert ("assumed to surge" in str(document["warnings"])) is (surges and not annotations)
+
+
 def test_the_deployments_of_the_sample_can_surge():
-    result = CliRunner().invoke(main, ["check", "--from", "-", "-o", "json"], sample_cluster.dump())
+    args = ["check", "--from=-", "--mode=standalone", "--output=json"]
+    result = CliRunner().invoke(main, args, sample_cluster.dump())
 
     findings = {finding["rule"]: finding for finding in json.loads(result.stdout)["findings"]}
     assert "to start the new pod first" in findings["pdb-single-replica"]["fix"]

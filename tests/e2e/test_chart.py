@@ -42,6 +42,7 @@ pytestmark = [pytest.mark.e2e, pytest.mark.timeout(300)]
 ROLE = "arn:aws:iam::123456789012:role/unmoor"
 PRICES = {"m5.large": {"*": {"on-demand": 0.088}}}
 MONITORING = {key: {"enabled": True} for key in ("serviceMonitor", "prometheusRule", "dashboard")}
+NO_SURGE = {"surge": {"enabled": False}}
 OPTIONS = {
     "image": {"digest": "sha256:" + "0" * 64, "pullSecrets": ["registry"]},
     "prices": PRICES,
@@ -149,7 +150,7 @@ def test_an_affinity_replaces_only_its_own_default(mode):
 def test_only_standalone_mode_may_write_more_than_claims_cordons_and_evictions():
     assert list_writes(render("observe")) == set()
     assert list_writes(render("standalone", {"observe": True, "cloud": "simulated"})) == set()
-    assert list_writes(render("beside")) == {
+    assert list_writes(render("beside", NO_SURGE)) == {
         "create nodeclaims",
         "patch nodeclaims",
         "delete nodeclaims",
@@ -168,7 +169,7 @@ def test_readiness_requires_the_writes_that_the_mode_is_granted(mode, api):
     )
     granted = {
         f"{verb} {resource}" + (f" in {namespace}" if namespace else "")
-        for manifest in render(mode, {"api": api})
+        for manifest in render(mode, {"api": api} | NO_SURGE)
         if (namespace := manifest["metadata"].get("namespace")) != "karpenter"
         for rule in manifest.get("rules", ())
         for resource in rule["resources"]
@@ -194,6 +195,26 @@ def test_a_policy_lets_the_controller_create_only_its_record(mode, options, coun
 
     assert "kind: Deployment" in text
     assert text.count("expression: object.metadata.name == 'unmoor-record'") == count
+
+
+@pytest.mark.parametrize(
+    ("mode", "values", "version", "is_granted"),
+    [
+        ("beside", {}, "v1.30.0-eks-036c24b", True),
+        ("beside", {"surge": None}, "v1.36.0", True),
+        ("beside", {}, "v1.29.15", False),
+        ("beside", NO_SURGE, "v1.36.0", False),
+        ("observe", {}, "v1.36.0", False),
+        ("standalone", {}, "v1.36.0", False),
+        ("standalone", {"surge": {"enabled": True}}, "v1.36.0", True),
+    ],
+)
+def test_pods_may_be_patched_only_where_a_policy_confines_that(mode, values, version, is_granted):
+    manifests = render(mode, values, options=[f"--kube-version={version}"])
+
+    kinds = {m["kind"] for m in manifests if m["metadata"]["name"] == "unmoor-surge"}
+    assert ("patch pods" in list_writes(manifests)) is is_granted
+    assert ("ValidatingAdmissionPolicyBinding" in kinds) is is_granted
 
 
 def test_rescue_mode_may_only_patch_nodes_and_can_be_switched_off():

@@ -1,4 +1,9 @@
-{{- if (.Values.surge).enabled }}
+{{- $enabled := (.Values.surge).enabled }}
+{{- if not (kindIs "bool" $enabled) }}
+{{- /* Only an adoption turns surges on by default, and only from 1.30 can a policy confine the permission. */}}
+{{- $enabled = and (eq .Values.mode "beside") (semverCompare ">=1.30.0-0" .Capabilities.KubeVersion.Version) }}
+{{- end }}
+{{- if $enabled }}
 {{- $name := printf "%s-surge" .Release.Name -}}
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole

@@ -2,13 +2,26 @@
 
 from __future__ import annotations
 
-from unmoor.model import names
+from collections.abc import Iterable, Iterator
+
+from unmoor.model import handover, names
 from unmoor.model.core.pdb import PodDisruptionBudget
 from unmoor.model.core.pod import Pod
 from unmoor.model.state.snapshot import View
 from unmoor.policy.termination import pdb_advice, surge_eligibility
 
 ACTION = f"annotate the Deployment with {names.SURGE}=true to start the new pod first"
+
+
+def describe_assumption(view: View, node_names: Iterable[str]) -> Iterator[str]:
+    """Say so if pods on these nodes surge only because an adoption of their pool is assumed."""
+    for node in filter(None, map(view.node, node_names)):
+        pool = view.node_pool(node.node_pool_name)
+        if pool and handover.would_mark(pool.metadata.annotations):
+            decisions = (surge_eligibility.decide(view, pod) for pod in view.pods_on(node.name))
+            if any(decision.is_default for decision in decisions if decision):
+                yield "single replicas are assumed to surge, as they do after `unmoor adopt`"
+                return
 
 
 def can_offer(view: View, pod: Pod) -> bool:

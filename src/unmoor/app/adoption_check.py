@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable, Mapping
+from collections.abc import Collection, Iterable, Mapping, Sequence
 from contextlib import suppress
 from http import HTTPStatus
 from typing import NamedTuple
@@ -23,8 +23,10 @@ from unmoor.errors import Failure
 from unmoor.model import names
 from unmoor.model.cluster import Lease
 from unmoor.model.core.meta import JSON, with_meta
+from unmoor.model.core.pod import Pod
 from unmoor.model.kinds import LEASES, NODE_CLAIMS, NODE_POOLS, NODES
 from unmoor.policy.karpenter_lease import judge_leases
+from unmoor.policy.termination.surge_eligibility import list_surging_by_default
 from unmoor.runtime.leader_election import LEASE_NAME, OBSERVER_LEASE_NAME
 from unmoor.runtime.ports import Api, ApiError, Clock, PortError, Query
 from unmoor.snapshot import loader
@@ -37,6 +39,7 @@ _NEEDED_FOR = {
     "NodeClaim": "which nodes are protected",
     "Pod": "the pods and limits",
     "ConfigMap": "the settings",
+    "Deployment": "which single replicas surge",
     **dict.fromkeys(("PersistentVolumeClaim", "PersistentVolume"), "local volumes"),
     **dict.fromkeys(("ReplicaSet", "StatefulSet", "Job"), "pod templates"),
 }
@@ -44,11 +47,15 @@ _NEEDED_FOR = {
 
 
 class AdoptionReport(NamedTuple):
-    """The differences by NodePool, and a message for each thing that could not be checked."""
+    """The differences by NodePool, and a message for each thing that could not be checked.
+
+    ``surging`` has, by NodePool and Deployment, the pods that surge by default.
+    """
 
     differences: Mapping[str, tuple[Difference, ...]] = {}
     unchecked: tuple[str, ...] = ()
     mistakes: tuple[str, ...] = ()
+    surging: Mapping[str, Mapping[str, Sequence[Pod]]] = {}
 
     def list_warnings(self, rules: Collection[str]) -> list[str]:
         """Return what was not checked, the mistakes, and each difference of these rules once."""
@@ -58,7 +65,7 @@ class AdoptionReport(NamedTuple):
 
 
 async def check_pools(
-    api: Api, clock: Clock, inventory: Inventory, pools: Iterable[JSON]
+    api: Api, clock: Clock, inventory: Inventory, pools: Iterable[JSON], *, surge: bool = True
 ) -> AdoptionReport:
     """Read the cluster into the empty ``inventory``, and list the differences for these pools."""
     try:
@@ -72,6 +79,8 @@ async def check_pools(
         inventory.add(msgspec.Raw(msgspec.json.encode(pool)), InputLocation(""), type_meta)
     _drop_managed_by(inventory)
     snapshot = loader.assemble(inventory, PriceSource())
+    store = snapshot.store
+    store.identity = replace(store.identity, assumes_adoption=surge)
     facts = replace(await read_facts(api, clock, snapshot), adopting=frozenset(checked))
     cluster = CheckContext(snapshot.store, snapshot.moment, inventory.progress)
     differences = {name: tuple(list_differences(cluster, facts, name)) for name in checked}
@@ -82,7 +91,10 @@ async def check_pools(
                 make_difference("adopt-pool-unsupported", cause, remedy),
             )
     unchecked = tuple(_list_unchecked(inventory, facts))
-    return AdoptionReport(differences, unchecked, describe_mistakes(snapshot.store))
+    surging = {n: cluster.group_by_workload(list_surging_by_default(store, n)) for n in checked}
+    return AdoptionReport(
+        differences, unchecked, describe_mistakes(store), surging if surge else {}
+    )
 
 
 def _drop_managed_by(inventory: Inventory) -> None:

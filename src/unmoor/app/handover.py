@@ -7,7 +7,7 @@ from collections.abc import AsyncIterator, Mapping, Sequence
 from contextlib import suppress
 from difflib import get_close_matches
 from http import HTTPStatus
-from typing import Literal
+from typing import Literal, NamedTuple
 
 import msgspec
 from msgspec.structs import replace
@@ -37,6 +37,14 @@ _CONTROLS = {
 Action = Literal["adopt", "release"]
 
 
+class ChangeOptions(NamedTuple):
+    """How pools are changed. Without ``surge``, an adoption does not turn surges on."""
+
+    send: Literal["yes", "dry-run", "no"] = "yes"
+    force: bool = False
+    surge: bool = True
+
+
 class PoolChange(msgspec.Struct, frozen=True, kw_only=True):
     """The change to one NodePool. ``patch`` is a merge patch, or None if nothing changes."""
 
@@ -47,6 +55,8 @@ class PoolChange(msgspec.Struct, frozen=True, kw_only=True):
     budgets_after: list[JSON]
     note: str = ""
     differences: tuple[Difference, ...] = ()
+    surging_deployments: tuple[str, ...] = ()
+    """The single replicas that surge because of this adoption."""
 
 
 async def select_pools(api: Api, action: Action, pool_names: Sequence[str]) -> list[JSON]:
@@ -73,15 +83,14 @@ async def change_pools(
     action: Action,
     pools: Sequence[JSON],
     differences: Mapping[str, tuple[Difference, ...]],
-    *,
-    send: Literal["yes", "dry-run", "no"],
-    force: bool,
+    options: ChangeOptions,
 ) -> AsyncIterator[PoolChange]:
     """Change the pools, and yield each change once it is made. Raises Failure.
 
     If a pool that is yet to be adopted has an unsafe difference, every change is refused.
     """
-    changes = [_plan_change(action, pool, is_named=False) for pool in pools]
+    send, force, surge = options
+    changes = [_plan_change(action, pool, is_named=False, surge=surge) for pool in pools]
     found = {c.name: (*c.differences, *differences.get(c.name, ())) for c in changes}
     unsafe = [
         change.name
@@ -93,7 +102,7 @@ async def change_pools(
         if change.patch is not None and unsafe:
             made = replace(made, result="refused", patch=None, budgets_after=made.budgets_before)
         elif change.patch is not None and send != "no":
-            made = await _patch(api, action, pool, dry_run=send == "dry-run")
+            made = await _patch(api, action, pool, dry_run=send == "dry-run", surge=surge)
         if action == "release":
             risk = handover.describe_release_risk(pool)
             taints = await _remove_soft_taints(api, made.name, dry_run=send != "yes")
@@ -209,13 +218,13 @@ async def _list_pools(api: Api) -> dict[str, JSON]:
     return {pool["metadata"]["name"]: pool for pool in page.items}
 
 
-async def _patch(api: Api, action: Action, pool: JSON, *, dry_run: bool) -> PoolChange:
+async def _patch(api: Api, action: Action, pool: JSON, *, dry_run: bool, surge: bool) -> PoolChange:
     """Patch the pool as it was read. If it has changed since, read it and decide again."""
     name = pool["metadata"]["name"]
     ref = NODE_POOLS.ref(name)
     try:
         for _ in range(MAX_ATTEMPTS):
-            change = _plan_change(action, pool, is_named=True)
+            change = _plan_change(action, pool, is_named=True, surge=surge)
             if change.patch is None:
                 return change
             version = {"resourceVersion": pool["metadata"]["resourceVersion"]}
@@ -241,7 +250,7 @@ def _to_failure(problem: str, error: ApiError) -> Failure:
     return Failure(f"{problem} ({error.message}){remedies.get(error.code, '')}")
 
 
-def _plan_change(action: Action, pool: JSON, *, is_named: bool) -> PoolChange:
+def _plan_change(action: Action, pool: JSON, *, is_named: bool, surge: bool = True) -> PoolChange:
     name, before = pool["metadata"]["name"], handover.get_budgets(pool)
     own = list(handover.user_budgets(handover.get_annotations(pool), before))
     unchanged = PoolChange(
@@ -261,8 +270,15 @@ def _plan_change(action: Action, pool: JSON, *, is_named: bool) -> PoolChange:
             return replace(unchanged, result="refused", note=f"{cause}: {remedy}")
         found = Difference("handover-incomplete", unsafe=True, cause=cause, remedy=remedy, nodes=())
         unchanged = replace(unchanged, note="", differences=(found,))
-    patch = handover.adopt_patch(pool) if action == "adopt" else handover.release_patch(pool)
+    patch = (
+        handover.adopt_patch(pool, surge=surge)
+        if action == "adopt"
+        else handover.release_patch(pool)
+    )
     if patch is None:
+        if not surge and handover.is_marked(handover.get_annotations(pool)):
+            command = f"kubectl annotate nodepool/{name} {names.SURGE_SINGLE_REPLICAS}-"
+            return replace(unchanged, note=f"its single replicas surge until you run `{command}`")
         return unchanged
     if action == "release":
         return replace(unchanged, result="released", patch=patch, budgets_after=own)

@@ -19,7 +19,7 @@ from unmoor.model.state.observations import Observation, QueryKind
 from unmoor.model.state.snapshot import View
 from unmoor.policy.orchestration import surge_undo
 from unmoor.policy.orchestration.surge_undo import UndoAction, UndoStep
-from unmoor.policy.termination import surge
+from unmoor.policy.termination.surge_eligibility import is_denial
 from unmoor.runtime.errors import to_problem
 from unmoor.runtime.ports import Api, ApiError, Clock, Query, build_eviction_body
 from unmoor.runtime.reconcile.interpreter import build_patch_body
@@ -107,7 +107,7 @@ class SurgeUndoer:
             if isinstance(effect, Evict):
                 cause = f"{planned.cause}, and its eviction is refused: {error.message}"
                 return UndoResult(key, UndoAction.KEEP, cause)
-            if not surge.is_denial(problem):
+            if not is_denial(problem):
                 raise
             self._denials[QueryKind.WRITE, planned.pod.uid] = Observation(moment, problem=problem)
             return None

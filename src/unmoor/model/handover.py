@@ -6,6 +6,9 @@ budget counts as the user's.
 
 A user may have a budget that is identical to unmoor's. The annotation records how many there were,
 so that none is mistaken for unmoor's after a user has reverted the list of budgets.
+
+A new handover can also mark the pool so that its single replicas surge. That mark is an annotation
+of its own, so users can change it, and an earlier release still reads the handover.
 """
 
 from __future__ import annotations
@@ -15,7 +18,7 @@ from typing import Annotated, Literal, TypeVar
 
 import msgspec
 
-from unmoor.model import gitops, names
+from unmoor.model import gitops, names, spelling
 from unmoor.model.core.meta import JSON
 
 B = TypeVar("B")
@@ -111,7 +114,24 @@ def why_unsupported(pool: JSON) -> str:
     return ""
 
 
-def adopt_patch(pool: JSON) -> JSON | None:
+def would_mark(annotations: Mapping[str, str]) -> bool:
+    """Return whether an adoption turns surges on. One that only repairs a handover does not."""
+    return names.ADOPTED not in annotations and names.SURGE_SINGLE_REPLICAS not in annotations
+
+
+def is_marked(annotations: Mapping[str, str]) -> bool:
+    """Return whether the pool lets its single replicas surge."""
+    return spelling.get_word(annotations, names.SURGE_SINGLE_REPLICAS) == names.TRUE
+
+
+def get_mark_changes(annotations: Mapping[str, str], *, surge: bool) -> dict[str, str | None]:
+    """Return the annotations that add or remove the mark. A user's "false" stays in both cases."""
+    if surge:
+        return {names.SURGE_SINGLE_REPLICAS: names.TRUE} if would_mark(annotations) else {}
+    return {names.SURGE_SINGLE_REPLICAS: None} if is_marked(annotations) else {}
+
+
+def adopt_patch(pool: JSON, *, surge: bool = False) -> JSON | None:
     """Return the merge patch that hands the NodePool over, or None if it is handed over.
 
     The patch replaces the whole list of budgets, so send it with the pool's resourceVersion.
@@ -125,7 +145,8 @@ def adopt_patch(pool: JSON) -> JSON | None:
     elif disruption.get("budgets") is None:
         record = _Record(absent_field="budgets")
     value = names.TRUE if record == _Record() else msgspec.json.encode(record).decode()
-    return {"metadata": {"annotations": {names.ADOPTED: value}}, "spec": {"disruption": changes}}
+    annotations = {names.ADOPTED: value, **get_mark_changes(get_annotations(pool), surge=surge)}
+    return {"metadata": {"annotations": annotations}, "spec": {"disruption": changes}}
 
 
 def release_patch(pool: JSON) -> JSON | None:
@@ -136,7 +157,8 @@ def release_patch(pool: JSON) -> JSON | None:
     annotations, budgets = get_annotations(pool), get_budgets(pool)
     if names.ADOPTED not in annotations:
         return None
-    patch: JSON = {"metadata": {"annotations": {names.ADOPTED: None}}}
+    removed = {names.ADOPTED: None, **get_mark_changes(annotations, surge=False)}
+    patch: JSON = {"metadata": {"annotations": removed}}
     record = _read_record(annotations)
     if record is None or not is_handed_over(annotations, budgets):
         return patch

@@ -65,6 +65,11 @@ USER_KEYS = (
         POOL,
         "`true` ranks the pool's nodes, `auto` taints only leaving ones, and `false` none.",
     ),
+    _safeguard(
+        names.SURGE_SINGLE_REPLICAS,
+        ("NodePool",),
+        "`true`, which `unmoor adopt` sets, lets the single replicas on its nodes surge.",
+    ),
     KeySpec(names.REPLACE, NODE, "`true` has the node replaced."),
     KeySpec(names.DRAIN_DEADLINE, NODE, "The drain is forced at this time or after this duration."),
     _safeguard(

@@ -307,6 +307,8 @@ RECLAIM_AT = "unmoor.dev/reclaim-at"
 """On a NodeClaim, after a spot warning: when the cloud reclaims its instance (RFC 3339)."""
 INTERRUPTED = "unmoor.dev/interrupted"
 """On a NodeClaim: the kind of interruption that arrived while a command was draining its node."""
+SURGE_SINGLE_REPLICAS = "unmoor.dev/surge-single-replicas"
+"""On a NodePool: single replicas surge from its nodes without an annotation of their own."""
 SURGE = "unmoor.dev/surge"
 """On a pod template, Deployment or Namespace: "true" starts a pod's replacement before its
 eviction, "best-effort" also evicts the pod if that fails, and "false" opts out.

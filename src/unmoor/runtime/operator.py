@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Mapping, Sequence
-from contextlib import suppress
 from itertools import takewhile
 from typing import Any
 
@@ -16,12 +15,10 @@ import msgspec
 
 from unmoor.lifecycle.usage import controller as usage_controller
 from unmoor.lifecycle.usage import evictions
-from unmoor.model import kinds, names, spelling
+from unmoor.model import kinds, names
 from unmoor.model.cluster import AWS_SCHEME
 from unmoor.model.config import settings as config_settings
-from unmoor.model.config.parsers import ALL
 from unmoor.model.config.settings import Settings
-from unmoor.model.core.meta import Object
 from unmoor.model.karpenter.api import KarpenterApi
 from unmoor.model.kinds import Resource
 from unmoor.model.state.observations import Observation, QueryKind
@@ -52,6 +49,7 @@ from unmoor.runtime.ports import (
 from unmoor.runtime.reconcile.interpreter import Interpreter
 from unmoor.runtime.reconcile.loop import ReconcileLoop
 from unmoor.runtime.reconcile.reconciler import ExecutionMode, Reconciler
+from unmoor.runtime.surge_kinds import SurgeKindsWatcher
 from unmoor.runtime.trace import Observer, Trace
 
 SETTINGS_DELETED_MESSAGE = (
@@ -95,8 +93,6 @@ RESCUE_MODE_KINDS: tuple[Resource[Any], ...] = (
     kinds.LEASES,
 )
 """The kinds that rescue mode watches. None of them needs a CRD."""
-SURGE_KINDS_WAIT_S = 20.0
-_SURGE_ANNOTATED_KINDS = {kinds.PODS.kind, kinds.REPLICA_SETS.kind, kinds.NAMESPACES.kind}
 """A Deployment's annotations are copied to its ReplicaSet."""
 
 
@@ -185,12 +181,11 @@ class Operator:
                 name=OBSERVER_LEASE_NAME if options.is_observing else options.lease_name,
                 times=options.lease,
             )
-        self._surge_requested, self._surge_kinds_listed = asyncio.Event(), asyncio.Event()
         self._pod_group_named = asyncio.Event()
         self._report = report or ignore_error
         self._on_leadership = on_leadership or _noop
         self._on_lease_problem = on_lease_problem or _noop
-        self.informer = self._build_informer()
+        self.informer = self._build_informer(self._report)
         self.loop = ReconcileLoop(
             self.store,
             _build_interpreter(ports, self.store),
@@ -200,6 +195,9 @@ class Operator:
             may_act=self.leader.may_act if self.leader is not None else lambda: True,
         )
         self.loop.executors[ExecutionMode.URGENT_WORKER] = ports.urgent_executor or ports.executor
+        self._surge_kinds = SurgeKindsWatcher(
+            self.store, self._build_informer, self._report, self.loop.enqueue_all
+        )
 
     @property
     def is_ready(self) -> bool:
@@ -213,18 +211,18 @@ class Operator:
         if any(reconciler.name == usage_controller.NAME for reconciler in reconcilers):
             self.store.subscribe(self._record_eviction)
         if not self.options.is_rescue_only:
-            self.store.subscribe(self._notice_surge)
+            self.store.subscribe(self._surge_kinds.notice)
             self.store.subscribe(self._notice_pod_group)
-            self._notice_surge(kinds.CONFIG_MAPS.kind, None, None)
+            self._surge_kinds.notice(kinds.CONFIG_MAPS.kind, None, None)
         try:
             async with asyncio.TaskGroup() as tasks:
                 tasks.create_task(
                     self.informer.run(self.options.watched_kinds, self._watch_queries())
                 )
-                tasks.create_task(self._watch_surge_kinds())
+                tasks.create_task(self._surge_kinds.run())
                 tasks.create_task(self._watch_pod_groups())
                 await self.informer.wait_synced()
-                await self._wait_for_surge_kinds()
+                await self._surge_kinds.wait_until_listed()
                 if self.options.is_beside:
                     reader = KarpenterOptionsReader(
                         self.ports.api, self.store, self._report, self.loop.enqueue_all
@@ -242,14 +240,14 @@ class Operator:
             if self.leader is not None:
                 await self.leader.release()
 
-    def _build_informer(self) -> Informer:
+    def _build_informer(self, report: ErrorHandler) -> Informer:
         ports, store = self.ports, self.store
         return Informer(
             ports.api,
             store,
             ports.clock,
             jitter=ports.jitter,
-            report=self._report,
+            report=report,
             timing=lambda: store.settings.timing,
         )
 
@@ -260,39 +258,7 @@ class Operator:
     async def _watch_pod_groups(self) -> None:
         """Watch PodGroups only where pods name them. Until then, their groups count as gangs."""
         await self._pod_group_named.wait()
-        await self._build_informer().run(kinds.POD_GROUP_RESOURCES)
-
-    def _notice_surge(self, kind: str, _old: Any | None, new: Any | None) -> None:
-        if self._surge_requested.is_set():
-            return
-        is_marked = kind in _SURGE_ANNOTATED_KINDS and new is not None and _requests_surge(new)
-        if is_marked or self.store.settings.surge == ALL:
-            self._surge_requested.set()
-            self._set_awaits_surge_kinds(is_waiting=True)
-
-    async def _watch_surge_kinds(self) -> None:
-        """Watch the kinds that only a surge needs, so that other clusters need no permission."""
-        await self._surge_requested.wait()
-        informer = self._build_informer()
-        async with asyncio.TaskGroup() as tasks:
-            tasks.create_task(informer.run(kinds.SURGE_RESOURCES))
-            await informer.wait_synced()
-            self._set_awaits_surge_kinds(is_waiting=False)
-            self._surge_kinds_listed.set()
-
-    async def _wait_for_surge_kinds(self) -> None:
-        """Without these kinds, a resumed command would give up its nodes with surging pods.
-
-        The wait is limited, since a missing permission must not stop everything else.
-        """
-        if self._surge_requested.is_set():
-            with suppress(TimeoutError):
-                async with asyncio.timeout(SURGE_KINDS_WAIT_S):
-                    await self._surge_kinds_listed.wait()
-
-    def _set_awaits_surge_kinds(self, *, is_waiting: bool) -> None:
-        identity = self.store.identity
-        self.store.identity = msgspec.structs.replace(identity, awaits_surge_kinds=is_waiting)
+        await self._build_informer(self._report).run(kinds.POD_GROUP_RESOURCES)
 
     def _watch_queries(self) -> Mapping[str, Query]:
         return {
@@ -349,11 +315,6 @@ class Operator:
         self.loop.enqueue_all()
 
 
-def _requests_surge(obj: Object) -> bool:
-    value = spelling.get_word(obj.metadata.annotations, names.SURGE, names.FALSE)
-    return value != names.FALSE or names.SURGE_HASH in obj.metadata.annotations
-
-
 def _build_identity(ports: OperatorPorts, options: OperatorOptions) -> OperatorIdentity:
     is_aws = ports.cloud is not None and ports.cloud.scheme == AWS_SCHEME
     return OperatorIdentity(
@@ -368,6 +329,7 @@ def _build_identity(ports: OperatorPorts, options: OperatorOptions) -> OperatorI
         has_prometheus=ports.prometheus is not None,
         api=options.api,
         is_beside=options.is_beside,
+        assumes_adoption=options.is_beside and options.is_observing,
         is_rescue_only=options.is_rescue_only,
         class_kind=kinds.NODE_CLASSES.kind if is_aws and options.api is KarpenterApi.V1 else "",
     )

@@ -184,7 +184,13 @@ def assemble(
 
 
 def _set_mode(found: Inventory, store: Store, mode: str) -> None:
-    store.identity = msgspec.structs.replace(store.identity, reports_beside=_is_beside(found, mode))
+    reports_beside = _is_beside(found, mode)
+    store.identity = msgspec.structs.replace(
+        store.identity,
+        reports_beside=reports_beside,
+        assumes_adoption=reports_beside,
+        is_surge_forbidden=found.chart_forbids_surge,
+    )
     if store.identity.reports_beside and found.karpenter_options:
         store.configure(msgspec.structs.replace(store.settings, karpenter=found.karpenter_options))
 

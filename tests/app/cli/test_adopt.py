@@ -28,6 +28,7 @@ from unmoor.sim.apiserver.json_patch import merge
 from unmoor.snapshot.loader import SnapshotOptions
 
 AUTO_MODE = {"group": "eks.amazonaws.com", "kind": "NodeClass", "name": "default"}
+MARK = names.SURGE_SINGLE_REPLICAS
 EMPTY_LIST = {"items": [], "metadata": {"resourceVersion": "1"}}
 POOLS = (
     node_pool("web"),
@@ -91,17 +92,88 @@ async def test_adopt_and_release_show_the_change_and_can_be_repeated(cluster):
     assert "".join(result.stdout for result in results).splitlines() == [
         "nodepool/web adopted",
         "  + annotation unmoor.dev/adopted: true",
+        "  + annotation unmoor.dev/surge-single-replicas: true",
         '    budget {"nodes": "10%"}',
         f"  + {zero}",
         "nodepool/web is already adopted",
         "nodepool/web released",
         "  - annotation unmoor.dev/adopted",
+        "  - annotation unmoor.dev/surge-single-replicas",
         '    budget {"nodes": "10%"}',
         f"  - {zero}",
         "nodepool/web is not adopted",
     ]
     assert [result.exit_code for result in results] == [0] * 4
     assert (await get_pool(cluster, "web"))["spec"] == before["spec"]
+
+
+async def add_single_replica(cluster, name, **deployment_spec):
+    """Add a Deployment whose pod is ready on a node of its own in the pool "web"."""
+    pool_labels = kubectl_dumps.POOL_LABELS | {names.NODE_POOL: "web"}
+    await cluster.api.create(Ref("Node", name), kubectl_dumps.node(name, pool_labels))
+    labels, pod = {"app": name, names.POD_TEMPLATE_HASH: "1"}, kubectl_dumps.pod(name, name)
+    template = {"metadata": {"labels": labels}, "spec": {"containers": pod["spec"]["containers"]}}
+    spec = {"replicas": 1, "selector": {"matchLabels": labels}, "template": template}
+    owners = []
+    for kind, own_name, own_spec in (
+        ("Deployment", name, spec | deployment_spec),
+        ("ReplicaSet", f"{name}-1", spec),
+        ("Pod", f"{name}-1-a", pod["spec"]),
+    ):
+        ref = Ref(kind, own_name, namespace="default")
+        meta = {"name": own_name, "labels": labels, "ownerReferences": owners}
+        created = await cluster.api.create(ref, {"metadata": meta, "spec": own_spec})
+        owner = {"kind": kind, "name": own_name, "uid": created["metadata"]["uid"]}
+        owners = [owner | {"apiVersion": "apps/v1", "controller": True}]
+    status = {"phase": "Running", "conditions": [{"type": "Ready", "status": "True"}]}
+    await cluster.api.patch(ref, {"status": status}, subresource="status")
+
+
+async def test_adopt_lists_the_deployments_that_will_surge_and_the_risks(cluster):
+    await add_single_replica(cluster, "admin")
+    await add_single_replica(cluster, "ledger", strategy={"type": "Recreate"})
+
+    text = await cluster.run("adopt", "web", "--dry-run")
+    declined = await cluster.run("adopt", "web", "--dry-run", "--no-surge")
+    patch = await cluster.run("adopt", "web", "--print-patch")
+    result = await cluster.run("adopt", "web", "batch", "-o", "json")
+
+    assert "will surge:\n  deployment/default/admin\nA surge starts" in text.stdout
+    assert "HorizontalPodAutoscaler" in text.stdout
+    assert "surge" not in declined.output
+    assert yaml.safe_load(patch.stdout)["kind"] == "NodePool"
+    listed = [pool["surging_deployments"] for pool in json.loads(result.stdout)["nodepools"]]
+    assert listed == [["deployment/default/admin"], []]
+
+
+@pytest.mark.parametrize(
+    ("annotations", "flags", "adopted", "released"),
+    [
+        ({}, [], "true", None),
+        ({}, ["--no-surge"], None, None),
+        ({MARK: "true"}, ["--no-surge"], None, None),
+        ({MARK: "false"}, [], "false", "false"),
+        ({names.ADOPTED: "true"}, [], None, None),
+    ],
+    ids=["new", "declined", "left-over", "set-by-the-user", "repaired"],
+)
+async def test_only_a_new_adoption_turns_surges_on(cluster, annotations, flags, adopted, released):
+    async def run(*args):
+        assert (await cluster.run(*args)).exit_code == 0
+        return (await get_pool(cluster, "web"))["metadata"]["annotations"].get(MARK)
+
+    await cluster.api.patch(Ref("NodePool", "web"), {"metadata": {"annotations": annotations}})
+
+    assert await run("adopt", "web", *flags) == await run("adopt", "web") == adopted
+    assert await run("release", "web") == released
+
+
+async def test_declining_surges_after_the_adoption_gives_the_command_for_it(cluster):
+    await cluster.run("adopt", "web")
+
+    result = await cluster.run("adopt", "web", "--no-surge")
+
+    assert f"kubectl annotate nodepool/web {MARK}-" in " ".join(result.stderr.split())
 
 
 async def test_release_names_the_nodes_that_a_stopped_controller_left_tainted(cluster):
@@ -204,7 +276,7 @@ async def test_dry_run_and_print_patch_change_nothing(cluster):
     assert web == {
         "apiVersion": "karpenter.sh/v1",
         "kind": "NodePool",
-        "metadata": {"name": "web", "annotations": {names.ADOPTED: "true"}},
+        "metadata": {"name": "web", "annotations": {names.ADOPTED: "true", MARK: "true"}},
         "spec": {"disruption": {"budgets": [{"nodes": "10%"}, ZERO_BUDGET]}},
     }
 

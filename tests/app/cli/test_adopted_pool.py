@@ -25,7 +25,7 @@ def with_budgets(*budgets):
 
 
 def adopted(node_pool):
-    return merge(node_pool, adopt_patch(node_pool))
+    return merge(node_pool, adopt_patch(node_pool, surge=True))
 
 
 def dump(node_pool):

@@ -58,7 +58,7 @@ def create_oversized(karpenter, beside, name, workloads):
     """Return the NodeClaims of an adopted pool that has only an expensive type so far."""
     disruption = {"consolidateAfter": "Never", "budgets": [{"nodes": "1"}]}
     karpenter.create_pool(node_pool(name, types=["r6a.2xlarge"], disruption=disruption))
-    beside.cli("adopt", f"nodepool/{name}")
+    beside.cli("adopt", f"nodepool/{name}", "--no-surge")
     for workload in workloads:
         karpenter.deploy(workload)
     return karpenter.claims(name)

@@ -53,7 +53,7 @@ def test_it_deletes_and_replaces_nodes_until_the_pool_is_released(karpenter, bes
         {"key": "example.com/tier", "operator": "Gte", "values": ["2"]},
     ]
     karpenter.create_pool(pool)
-    beside.cli("adopt", "nodepool/shop")
+    beside.cli("adopt", "nodepool/shop", "--no-surge")
     karpenter.deploy(deployment("shop", pool="shop", replicas=14))
     before = karpenter.claims("shop")
     assert len(before) == beside.count_karpenters_claims("shop") == 2
@@ -183,7 +183,8 @@ def test_the_tests_above_needed_exactly_the_granted_writes(beside):
     beside.wait_for_event(CONFIG_MAP_NAME, "InvalidSetting")
     beside.restart()  # The event is repeated, which patches it.
 
-    beside.account.expect_least_privilege()
+    # Admission checks this one when a surge changes the owners of a pod, so no request names it.
+    beside.account.expect_least_privilege({"delete pods"})
 
 
 def test_karpenter_deletes_the_unready_pods_that_a_pdb_keeps_from_a_repair(karpenter, beside):

@@ -17,7 +17,7 @@ def pool(request, karpenter, beside):
     name = request.node.callspec.id
     disruption = {"consolidateAfter": "Never", "budgets": [{"nodes": "100%"}]}
     karpenter.create_pool(node_pool(name, types=["c6a.large"], disruption=disruption))
-    beside.cli("adopt", f"nodepool/{name}")
+    beside.cli("adopt", f"nodepool/{name}", "--no-surge")
     karpenter.deploy(deployment(name, pool=name, terminationGracePeriodSeconds=600))
     beside.configure({"timing.replacementBackoff": "30m", "timing.karpenterLaunchTimeout": "20s"})
     yield name

@@ -318,8 +318,7 @@ async def pdb_keeps_the_pod_when_karpenter_drains(web):
 
 @pytest.fixture(scope="module")
 def surging(karpenter, beside):
-    values = {"surge": {"enabled": True}}
-    manifests = chart.render("beside", values, release="beside", namespace=NAMESPACE)
+    manifests = chart.render("beside", release="beside", namespace=NAMESPACE)
     items = [item for item in manifests if item["metadata"]["name"] == "beside-surge"]
     body = json.dumps({"apiVersion": "v1", "kind": "List", "items": items})
     karpenter.plane.kubectl("apply", "--filename=-", input=body)

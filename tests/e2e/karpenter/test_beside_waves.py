@@ -26,7 +26,7 @@ def create_fleet(beside, pool, *, instance_type=SMALL, pods, budget):
     beside.configure()
     disruption = {"consolidateAfter": "Never", "budgets": [{"nodes": budget}]}
     karpenter.create_pool(node_pool(pool, types=[instance_type], disruption=disruption))
-    beside.cli("adopt", f"nodepool/{pool}")
+    beside.cli("adopt", f"nodepool/{pool}", "--no-surge")
     workloads = [deployment(f"{pool}-{number}", pool=pool, cpu=CPU) for number in range(pods)]
     beside.plane.create(*workloads)
     karpenter.wait("deployments", *map(get_name, workloads), "--for=condition=Available")

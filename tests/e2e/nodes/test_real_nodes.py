@@ -23,7 +23,7 @@ from tests.support.e2e.traffic import PORT, send_requests
 from tests.support.host.agent import AgentHost
 from tests.support.host.logind import real_logind
 from unmoor.app.connect import connect
-from unmoor.model import names
+from unmoor.model import handover, names
 from unmoor.runtime.clock import SystemClock
 
 pytestmark = pytest.mark.timeout(1500)
@@ -163,12 +163,13 @@ def test_drain_moves_both_replicas_and_the_leader_and_no_request_fails(cluster, 
     plane.kubectl("uncordon", node)
 
 
-def move_single_replica(cluster, name, *prepare):
+def move_single_replica(cluster, name, *prepare, pool_annotations=None):
     """Have the controller replace the node of one replica, and return the traffic meanwhile."""
     plane = cluster.plane
     node_class, pool, _ = yaml.safe_load_all(POOLS.read_text())
     node_class["metadata"]["name"] = pool["metadata"]["name"] = name
     pool["spec"]["template"]["spec"]["nodeClassRef"]["name"] = name
+    pool["metadata"]["annotations"] = pool_annotations or {}
     taint = {"key": name, "effect": "NoSchedule"}
     pool["spec"]["template"]["spec"]["taints"] = [taint]
     plane.create(node_class, pool)
@@ -193,6 +194,17 @@ def test_surge_moves_a_single_replica_past_its_pdb_and_no_request_fails(cluster,
     traffic = move_single_replica(
         cluster, "admin", "annotate", "deployment/admin", f"{names.SURGE}=true"
     )
+
+    record_property("traffic", traffic)
+    assert (traffic.failed, len(traffic.served)) == ({}, 2)
+
+
+@pytest.mark.usefixtures("controllers")
+def test_a_single_replica_surges_by_default_and_no_request_fails(cluster, record_property):
+    """This cluster has no Karpenter to adopt from, so the pool gets only the mark of `adopt`."""
+    mark = handover.get_mark_changes({}, surge=True)
+
+    traffic = move_single_replica(cluster, "mail", "delete", "pdb/mail", pool_annotations=mark)
 
     record_property("traffic", traffic)
     assert (traffic.failed, len(traffic.served)) == ({}, 2)

@@ -2,63 +2,24 @@
 
 import pytest
 
+from tests.support.lifecycle.rollout_pool import (
+    FULL_QUOTA,
+    SHORT,
+    add_nodes,
+    annotate,
+    count_ready,
+    edit_template,
+    list_old,
+)
 from tests.support.sim.beside import POOL, in_virtual_time
 from unmoor.analysis.rollout.status import get_status
 from unmoor.model import names
-from unmoor.model.kinds import DEPLOYMENTS, DISRUPTIONS, NODE_CLAIMS, NODES, PODS
+from unmoor.model.kinds import DEPLOYMENTS, DISRUPTIONS, PODS
 from unmoor.model.moment import MINUTE
 from unmoor.sim.apiserver.pod_admission import REFUSE_PODS
-from unmoor.sim.node.kubelet import READY
 from unmoor.sim.node.pod_start import START_SECONDS, STUCK
 
 pytestmark = pytest.mark.slow
-
-SHORT = {
-    "unmoor__driftBakeTime": "20s",
-    "timing__workloadRecoveryTimeout": "150s",
-    "timing__surgeTimeout": "150s",
-    "timing__uncordonCooldown": "20s",
-    "unmoor__disruptionHistoryLimit": "0",
-}
-FULL_QUOTA = "exceeded quota: pods, requested: pods=1, used: pods=1, limited: pods=1"
-
-
-def count_ready(cluster):
-    return sum(p.is_ready and not p.is_deleting for p in cluster.env.ctx.store.sorted(PODS))
-
-
-def list_old(cluster):
-    return "".join(name for name in cluster.get_names(NODES) if len(name) == 1)
-
-
-def annotate(cluster, workload, annotations):
-    body = {"metadata": {"annotations": annotations}}
-    cluster.server.patch(DEPLOYMENTS.ref(workload, "default"), body)
-
-
-async def add_nodes(cluster, nodes, replicas=(1,)):
-    """Fill each node with workloads of these sizes. Those of node a are a0, a1 and so on."""
-    cluster.add_pool(disruption={"consolidateAfter": "Never", "budgets": [{"nodes": "1"}]})
-    for count, name in enumerate(nodes, 1):
-        cluster.add_node(name)
-        for index, size in enumerate(replicas):
-            requests = {"cpu": f"{7500 // sum(replicas)}m"}
-            container = {
-                "name": "main",
-                "image": f"{name}{index}",
-                "resources": {"requests": requests},
-            }
-            cluster.deploy(f"{name}{index}", replicas=size, containers=[container])
-        await cluster.until(lambda count=count: count_ready(cluster) == count * sum(replicas))
-    await cluster.run_for(MINUTE)
-
-
-def edit_template(cluster, ready):
-    """Set a label that decides whether pods become ready, and mark the drift as Karpenter does."""
-    cluster.server.patch(POOL, {"spec": {"template": {"metadata": {"labels": {READY: ready}}}}})
-    for meta in (claim["metadata"] for claim in cluster.get_all(NODE_CLAIMS)):
-        status = str(meta["labels"].get(READY) != ready)
-        cluster.set_conditions(NODE_CLAIMS.ref(meta["name"]), "Drifted", status=status)
 
 
 @pytest.mark.parametrize("fix", [None, "true"], ids=["reverted", "corrected"])

@@ -66,6 +66,8 @@ class BesideCluster:
         """The new nodes of these pools register, but never initialize."""
         self.prometheus = self.status_checks = None
         """The ports that unmoor gets at its next start."""
+        self.api = None
+        """If set, unmoor sends its requests through it from its next start."""
         self.catalog = None
         """If set, unmoor gets its types and prices from it at its next start."""
         self.process = None
@@ -89,6 +91,7 @@ class BesideCluster:
         self.process = ControllerProcess(
             env,
             OperatorOptions(is_beside=True, is_observing=is_observing, lease=None),
+            api=self.api,
             cloud=catalog,
             observers=(self._record,),
         )

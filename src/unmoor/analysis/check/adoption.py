@@ -85,7 +85,7 @@ class HandoverFacts(msgspec.Struct, frozen=True, kw_only=True):
     spot_prices: str | None = None
     has_price_list: bool = False
     chart_forbids_surge: bool = False
-    """Set if the input has chart values, and they lack ``surge.enabled``."""
+    """Set if the input has chart values, and they do not permit surges."""
 
 
 class Difference(msgspec.Struct, frozen=True):
@@ -230,14 +230,18 @@ def _check_pods(cluster: CheckContext, nodes: Iterable[Candidate]) -> Iterator[D
 
 
 def _check_surges(view: View, nodes: Iterable[Candidate]) -> Iterator[Difference]:
-    """The user has asked for these surges, so they do not make the adoption unsafe."""
+    """The user has asked for these surges, so they do not make the adoption unsafe.
+
+    A surge by default ends in an eviction if it keeps failing, so only a blocked one counts.
+    """
     if held := [
         pod.node_name
         for candidate in nodes
         if not candidate.node_claim.spec.termination_grace_period
         for pod in candidate.pods
         if (decision := surge_eligibility.decide(view, pod))
-        and (decision.keeps_node or surge_eligibility.must_surge(view, pod))
+        if decision.keeps_node
+        or (not decision.is_default and surge_eligibility.must_surge(view, pod))
     ]:
         cause = "a pod whose surge fails keeps its drifted node, while Karpenter never surges"
         remedy = (

@@ -20,7 +20,7 @@ def check_surges(cluster: CheckContext) -> Iterator[Finding]:
     if surge_eligibility.is_possible(view):
         for pod in cluster.evictable:
             decision = surge_eligibility.decide(view, pod) if pod.is_ready else None
-            if decision is not None and decision.obstacle:
+            if decision is not None and decision.obstacle and not decision.is_default:
                 value, _ = surge_eligibility.get_annotation(view, pod) or (names.TRUE, "")
                 # An invalid value is reported as a mistake.
                 if value in surge_eligibility.VALUES or not decision.keeps_node:

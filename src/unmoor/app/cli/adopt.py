@@ -22,6 +22,9 @@ from unmoor.app.cli.source_options import settings_options
 )
 @handover_options
 @click.option("--force", is_flag=True, help="Adopt a pool although a difference is unsafe.")
+@click.option(
+    "--no-surge", is_flag=True, help="Evict single replicas without starting their new pods first."
+)
 @settings_options
 def adopt(**kwargs: Any) -> None:
     """Hand the consolidation and drift of NodePools over from Karpenter to unmoor.
@@ -36,5 +39,9 @@ def adopt(**kwargs: Any) -> None:
     If either change is reverted, the pool is no longer handed over, so use --print-patch if a
     GitOps tool owns the pool. --all skips static pools and the built-in pools of EKS Auto Mode.
     `unmoor release` undoes the handover.
+
+    A newly adopted pool also gets the annotation unmoor.dev/surge-single-replicas, so that a
+    Deployment with one replica starts its new pod before the old one is evicted. The output lists
+    those Deployments and the risks.
     """
     run_handover("adopt", HandoverOptions(**kwargs))

@@ -11,6 +11,7 @@ import click
 
 from unmoor.app.cli.options import F, cluster_options, output_option, print_yaml
 from unmoor.app.cli.source_options import status_line
+from unmoor.model import names
 from unmoor.model.config.settings import CONFIG_MAP_NAME, NAMESPACE
 from unmoor.model.formatting import format_names
 from unmoor.reports import terminal
@@ -25,6 +26,16 @@ if TYPE_CHECKING:
 
 _REFUSED = {"adopt": "is not adopted", "release": "is not released"}
 _UNCHANGED = {"adopt": "is already adopted", "release": "is not adopted"}
+_SURGE_RISKS = (
+    "A surge starts the new pod before it evicts the old one. That has these risks:\n"
+    "  Each Deployment must tolerate two pods at once, as in a rolling update.\n"
+    "  A HorizontalPodAutoscaler on memory may add replicas and keep them.\n"
+    "  A Deployment whose own rollout is stuck keeps its node until you fix it.\n"
+    "  A pod with a required spread over zones may have to change zone, or stay.\n"
+    "  Without the chart's permission for surges, the pods are evicted as usual.\n"
+    f"To decline, annotate a Deployment with {names.SURGE}=false, or adopt with --no-surge. For a "
+    f"pool that is adopted, remove its annotation {names.SURGE_SINGLE_REPLICAS}."
+)
 
 
 class _UnconfirmedError(Exception):
@@ -42,6 +53,7 @@ class HandoverOptions(NamedTuple):
     context: str
     output: str
     force: bool = False
+    no_surge: bool = False
     yes: bool = False
     namespace: str = NAMESPACE
     settings_name: str = CONFIG_MAP_NAME
@@ -131,6 +143,11 @@ async def _run(
 
     changes: list[PoolChange] = []
     is_dry, clock = options.dry_run or options.print_patch, SystemClock()
+    how = handover.ChangeOptions(
+        send="no" if options.print_patch else "dry-run" if is_dry else "yes",
+        force=options.force,
+        surge=not options.no_surge,
+    )
     async with connect(options.kubeconfig, options.context, clock) as api:
         pools = await handover.select_pools(api, action, pool_names)
         report = await _check_pools(api, clock, pools if action == "adopt" else [], options)
@@ -140,19 +157,17 @@ async def _run(
         summary = {"action": action, "dry_run": is_dry, "warnings": warnings}
         print_warnings(report.list_warnings(CLUSTER_RULES))
         try:
-            async for change in handover.change_pools(
-                api,
-                action,
-                pools,
-                report.differences,
-                send="no" if options.print_patch else "dry-run" if is_dry else "yes",
-                force=options.force,
-            ):
+            async for made in handover.change_pools(api, action, pools, report.differences, how):
+                surging = report.surging.get(made.name, ()) if made.result == "adopted" else ()
+                change = msgspec.structs.replace(made, surging_deployments=tuple(sorted(surging)))
                 changes.append(change)
                 if options.output == "text":
                     _print_change(action, change, options)
                     own = [d for d in change.differences if d.rule not in CLUSTER_RULES]
                     _print_differences(change.name, own, err=options.print_patch)
+                    _print_surging(change, err=options.print_patch)
+            if options.output == "text" and any(c.surging_deployments for c in changes):
+                terminal.echo_wrapped(_SURGE_RISKS, err=options.print_patch)
             # This comes last, so that no pool's release waits for it.
             released = [p for p, c in zip(pools, changes, strict=True) if c.result == "released"]
             drifted = await handover.list_rollout_warnings(api, released, dry_run=is_dry)
@@ -180,7 +195,7 @@ async def _check_pools(
         return AdoptionReport()
     with status_line() as progress, without_gc():
         inventory = Inventory((options.namespace, options.settings_name), progress=progress)
-        return await check_pools(api, clock, inventory, pools)
+        return await check_pools(api, clock, inventory, pools, surge=not options.no_surge)
 
 
 def _print_differences(name: str, differences: list[Difference], *, err: bool) -> None:
@@ -192,6 +207,12 @@ def _print_differences(name: str, differences: list[Difference], *, err: bool) -
         terminal.echo_wrapped(
             f"  {mark}[{found.rule}] {found.cause}{nodes}\n    Fix: {found.remedy}", err=err
         )
+
+
+def _print_surging(change: PoolChange, *, err: bool) -> None:
+    if deployments := change.surging_deployments:
+        heading = f"In nodepool/{change.name}, these single replicas will surge:"
+        terminal.echo_wrapped("\n  ".join((heading, *deployments)), err=err)
 
 
 def _print_change(action: Action, change: PoolChange, options: HandoverOptions) -> None:

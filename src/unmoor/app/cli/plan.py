@@ -11,6 +11,7 @@ from typing import Any, NamedTuple
 import click
 import msgspec
 
+from unmoor.analysis import surge_advice
 from unmoor.analysis.mistakes.objects import describe_mistakes
 from unmoor.analysis.plan import what_if
 from unmoor.analysis.plan.build import draft_plan
@@ -225,6 +226,8 @@ def _describe_input(
         redundant.update(map(consolidation_hint, result.with_consolidation.node_pools))
     notes = (*overrides.remaining_notes(snapshot, projection), *scoring.list_notes(projection))
     kept = tuple(line for line in notes if line not in redundant)
+    removed = (name for command in result.commands for name in command.nodes)
+    kept += tuple(surge_advice.describe_assumption(snapshot.store, removed))
     input_warnings = msgspec.structs.replace(snapshot, notes=kept).warnings(with_skipped=False)
     return msgspec.structs.replace(
         result,

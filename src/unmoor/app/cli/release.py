@@ -27,7 +27,7 @@ from unmoor.app.cli.source_options import settings_options
 def release(**kwargs: Any) -> None:
     """Hand the consolidation and drift of NodePools back to Karpenter.
 
-    Removes the budget and the annotation that `unmoor adopt` added. Your own budgets stay as they
+    Removes the budget and the annotations that `unmoor adopt` added. Your own budgets stay as they
     are, including any that you have changed since.
 
     Also removes unmoor's soft taints from the nodes of these pools, and warns of drifted nodes,

@@ -163,6 +163,9 @@ class NodeDrainer:
         self._also_watched = dict.fromkeys((NODES, *resources), Query())
         self._also_watched[CONFIG_MAPS] = Query(namespace=namespace, fields=f"metadata.name={name}")
         self._store.configure(snapshot.settings)
+        # The pods that surge must be those that the plan has assumed.
+        is_assumed = snapshot.identity.assumes_adoption
+        self._store.identity = replace(self._store.identity, assumes_adoption=is_assumed)
         self._store.put(NODE_CLAIMS, claim)
 
         def update_settings(kind: str, _old: Any, new: Any) -> None:
@@ -230,7 +233,9 @@ class NodeDrainer:
         informer = Informer(
             api, self._store, clock, jitter=Random().random, report=self._on_watch_error
         )
-        informer.may_poll = {resource.kind for resource in self._also_watched}
+        # ``unmoor apply`` needs only the reader role, also for the surges of a pool's default.
+        polled = (*self._also_watched, *surges.KINDS) if self._also_watched else ()
+        informer.may_poll = {resource.kind for resource in polled}
         loop = ReconcileLoop(
             self._store,
             Interpreter(api, self._store, clock, cloud=None, recorder=self._ports.recorder),

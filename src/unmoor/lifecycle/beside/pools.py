@@ -1,15 +1,18 @@
-"""Warns about a NodePool with an invalid value, a partial handover or no replacements."""
+"""Warns of a NodePool's invalid values, partial handover, or blocked replacements or surges."""
 
 from __future__ import annotations
 
 from unmoor.lifecycle.status.node_pool import build_error_verdicts
 from unmoor.lifecycle.step import Step, join, report_step
+from unmoor.model.config.parsers import ALL
 from unmoor.model.karpenter.node_pool import NodePool, validate
 from unmoor.model.kinds import object_ref
 from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
 from unmoor.policy.beside import handover_state, permission
 from unmoor.policy.disruption.schedules.annotation_errors import validate_annotations
+from unmoor.policy.termination import surge_default
+from unmoor.policy.termination.surge_eligibility import NOT_PERMITTED
 from unmoor.policy.verdict import Method, Reason, Verdict
 
 SETTLE_S = 15.0
@@ -54,4 +57,7 @@ def _find_problem(view: View, pool: NodePool) -> tuple[str, str] | None:
         return "HandoverIncomplete", ": ".join(incomplete)
     if permission.is_handed_over(pool) and (problem := permission.check_launch(view, pool)):
         return "ReplacementsBlocked", f"unmoor launches no replacements here: {problem}"
+    is_acted_on = permission.is_handed_over(pool) and not view.identity.is_observing
+    if is_acted_on and view.identity.is_surge_forbidden and surge_default.is_wanted(view, pool):
+        return None if view.settings.surge == ALL else ("SurgeNotPermitted", NOT_PERMITTED)
     return None

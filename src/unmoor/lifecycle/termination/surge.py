@@ -36,6 +36,7 @@ from unmoor.policy.termination import (
     surge_eligibility,
 )
 from unmoor.policy.termination.drain import DrainPlan
+from unmoor.policy.termination.surge_eligibility import is_denial
 from unmoor.policy.verdict import Method, Reason, Verdict
 
 MAX_DRY_RUNS_PER_STEP = 1_000
@@ -61,16 +62,16 @@ def dry_run(
         return None
     is_late = moment.mono >= since + view.settings.timing.surge_timeout_s
     due, failures, is_waiting = list[Patch](), dict[str, Verdict](), False
-    for node in nodes:
-        if forced_drain.is_forced(view, node, method, moment.wall):
-            continue
+    for node in (n for n in nodes if not forced_drain.is_forced(view, n, method, moment.wall)):
         for pod in view.pods_on(node.name):
             for verb, patch in surge_patches.list_dry_runs(view, pod, moment):
                 assert patch.dry_run is not None
                 result = view.observation(patch.dry_run, pod.uid)
                 if result is None or result.at.mono < since:
                     due.append(patch)
-                elif (problem := result.problem) and (is_late or surge.is_denial(problem)):
+                elif result.problem and surge_eligibility.is_denied_default(view, pod):
+                    continue
+                elif (problem := result.problem) and (is_late or is_denial(problem)):
                     cause = f"it could not be {verb} {surge.describe_rejection(problem)}"
                     failures.setdefault(
                         node.name, surge.build_failure_verdict(node, pod, method, cause)
@@ -158,7 +159,8 @@ def _decide(
         return _Action.EVICT, None
     if decision and decision.obstacle and not (decision.keeps_node or decision.is_rollout):
         skipped = build_skip_verdict(node, pod, method, decision.obstacle)
-        return _Action.EVICT, skipped if decision.is_annotated and pod.is_ready else None
+        is_expected = decision.is_default or (decision.is_annotated and pod.is_ready)
+        return _Action.EVICT, skipped if is_expected else None
     if voluntary.left_s is not None and voluntary.left_s <= pod.grace_s + reclaim.MARGIN_S:
         return _give_up(view, voluntary, pod, "the drain's deadline is near", moment)
     if surge_undo.is_being_adopted(view, pod, moment):

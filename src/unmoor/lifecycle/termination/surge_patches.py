@@ -98,7 +98,10 @@ def list_dry_runs(view: View, pod: Pod, moment: Moment) -> Iterator[tuple[str, P
     state that a restoration leaves: it has its label and the marks, but no controller.
     """
     deployment = surge_eligibility.get_deployment(view, pod)
-    if deployment is None or not surge_eligibility.must_surge(view, pod):
+    # A denied pod is tried again, since the permission or the policy may have changed.
+    if deployment is None or not (
+        surge_eligibility.must_surge(view, pod) or surge_eligibility.is_denied_default(view, pod)
+    ):
         return
     patch = release(view, pod, deployment, Method.TERMINATION, moment)
     metadata = patch.body["metadata"]

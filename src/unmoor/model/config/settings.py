@@ -132,6 +132,9 @@ STALL_TIMEOUT = "timing.drainStallTimeout"
 START_TIMEOUTS = (LAST_REPLICA_WAIT, RECOVERY_TIMEOUT, SURGE_TIMEOUT, STALL_TIMEOUT)
 """The timeouts that wait for new pods. Unless one is set, it is longer for slow pods."""
 
+ANNOTATED = "annotated"
+"""The value of ``unmoor.surge`` under which only annotated pods surge."""
+
 OWN_PREFIXES = ("unmoor.", "timing.", "cadence.")
 
 
@@ -183,10 +186,11 @@ class Settings(msgspec.Struct, frozen=True, kw_only=True):
     surge: Annotated[
         str,
         "unmoor.surge",
-        parsers.choice_parser(("annotated", parsers.ALL)),
+        parsers.choice_parser((ANNOTATED, parsers.AUTO, parsers.ALL)),
         "which pods are replaced before their eviction; annotated: those with unmoor.dev/surge; "
-        "all: also every single replica that can be",
-    ] = "annotated"
+        "auto: also the single replicas in pools with unmoor.dev/surge-single-replicas; all: also "
+        "every single replica that can be",
+    ] = parsers.AUTO
     equivalent_schedulers: Annotated[
         tuple[str, ...],
         "unmoor.equivalentSchedulers",

@@ -89,6 +89,10 @@ class OperatorIdentity(msgspec.Struct, frozen=True):
     """
     awaits_surge_kinds: bool = False
     """A surge is requested, but the kinds that it needs have not been listed yet."""
+    is_surge_forbidden: bool = False
+    """unmoor may not list those kinds."""
+    assumes_adoption: bool = False
+    """A report or an observer treats an unadopted pool as ``unmoor adopt`` would leave it."""
     is_rescue_only: bool = False
     """The process only sets and removes the out-of-service taint."""
     keeps_pod_sizes: bool = False

@@ -13,7 +13,7 @@ from typing import TypeVar
 
 from msgspec.structs import replace
 
-from unmoor.model.config.settings import DEFAULTS, EVICT, Settings
+from unmoor.model.config.settings import ANNOTATED, DEFAULTS, EVICT, Settings
 from unmoor.model.state.snapshot import OperatorIdentity
 from unmoor.policy.consolidation.node_sets import filter_within_budgets, select_empty
 from unmoor.policy.disruption.context import DisruptionContext
@@ -49,7 +49,7 @@ def without_own_settings(settings: Settings) -> Settings:
         paused="",
         observe=(),
         alert_query=DEFAULTS.alert_query,
-        surge=DEFAULTS.surge,
+        surge=ANNOTATED,
     )
 
 

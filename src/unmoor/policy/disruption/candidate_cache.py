@@ -32,7 +32,7 @@ from unmoor.policy.disruption.types import Candidate
 from unmoor.policy.disruption.workloads import do_not_disrupt, running_work
 from unmoor.policy.disruption.workloads.serving_pods import ServingPods
 from unmoor.policy.modes import get_mode
-from unmoor.policy.termination import drain, surge_eligibility
+from unmoor.policy.termination import drain, surge_default, surge_eligibility
 from unmoor.policy.verdict import Hold, Method
 
 _Key: TypeAlias = tuple[Method, str, str, str]
@@ -66,6 +66,8 @@ def _list_stale_namespaces(view: View, earlier: View) -> frozenset[str] | None:
     may_surge = surge_eligibility.is_possible(view) or surge_eligibility.is_possible(earlier)
     changes = [view.changed_since(earlier, PDBS)]
     if may_surge:
+        if surge_default.list_pools(view) != surge_default.list_pools(earlier):
+            return None
         resources = (*SURGE_RESOURCES, NAMESPACES, REPLICA_SETS, DAEMON_SETS)
         changes += [view.changed_since(earlier, resource) for resource in resources]
     if None in changes:

@@ -61,7 +61,7 @@ from unmoor.policy.methods.domain_order import DomainOrder
 from unmoor.policy.modes import get_mode, is_ranked, uses_soft_taints
 from unmoor.policy.provisioning.reservations import find_over_limits
 from unmoor.policy.rescheduling.prediction import HELD_NODE, Drain, predict_drain
-from unmoor.policy.termination import forced_drain, surge_fallback
+from unmoor.policy.termination import forced_drain, surge_eligibility
 from unmoor.policy.verdict import Ends, Method, Reason, Verdict
 
 _PREDICTED = "predicted"
@@ -304,7 +304,7 @@ def _sort_candidates(
         key=lambda c: (
             not is_bad(c),
             order.is_elsewhere(c),
-            len(surge_fallback.list_failures(ctx.view, c.node)),
+            len(surge_eligibility.list_failures(ctx.view, c.node)),
             c.node.name in held,
             not c.node.is_waiting,
             bool(gangs.list_linked_nodes(ctx, c)),

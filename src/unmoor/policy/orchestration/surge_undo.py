@@ -18,6 +18,7 @@ from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
 from unmoor.policy.disruption.workloads.do_not_disrupt import get_pod_protection
 from unmoor.policy.termination import drain, surge
+from unmoor.policy.termination.surge_eligibility import is_denial
 
 LOWEST_DELETION_COST = str(-(2**31))
 
@@ -181,5 +182,5 @@ def _describe_refusal(view: View, pod: Pod, patched: Pod, moment: Moment) -> str
     """Describe a rejected patch of the undo. A server error is waited out for another timeout."""
     problem = surge.find_rejection(view, patched, moment)
     is_late = surge.has_timed_out(view, pod, moment, view.settings.timing.surge_timeout_s)
-    is_final = problem is not None and (is_late or surge.is_denial(problem))
+    is_final = problem is not None and (is_late or is_denial(problem))
     return surge.describe_rejection(problem) if problem and is_final else ""

@@ -29,7 +29,7 @@ from unmoor.model.core.workload import Deployment, ReplicaSet
 from unmoor.model.disruption import Disruption
 from unmoor.model.moment import MIN_TIME, Moment, add_seconds, to_utc
 from unmoor.model.requirement import parse_int
-from unmoor.model.state.observations import Problem, ProblemKind, QueryKind
+from unmoor.model.state.observations import Problem, QueryKind
 from unmoor.model.state.snapshot import View
 from unmoor.model.validation import truncate_text
 from unmoor.policy import workload_health
@@ -42,7 +42,7 @@ from unmoor.policy.termination import (
     surge_eligibility,
     surge_fallback,
 )
-from unmoor.policy.termination.surge_eligibility import BEST_EFFORT, PERMISSION_REMEDY
+from unmoor.policy.termination.surge_eligibility import BEST_EFFORT, PERMISSION_REMEDY, is_denial
 from unmoor.policy.verdict import Method, Reason, Verdict
 
 QUOTA_GRACE_S = 10.0
@@ -283,16 +283,12 @@ def find_rejection(view: View, pod: Pod, moment: Moment) -> Problem | None:
     return write.problem if write and moment.mono < write.at.after(REJECTION_TTL_S) else None
 
 
-def is_denial(problem: Problem) -> bool:
-    return problem.kind in {ProblemKind.FORBIDDEN, ProblemKind.INVALID}
-
-
 def describe_rejection(problem: Problem) -> str:
     """Quote the API server, which names the policy or webhook, and add the remedy."""
     message = problem.message
     if not is_denial(problem):
         remedy = "check the admission webhooks for pods"
-    elif "cannot patch" in message or "cannot set an ownerRef" in message:
+    elif surge_eligibility.is_missing_permission(problem):
         remedy = PERMISSION_REMEDY
     elif names.SURGE_SINCE in message and names.SURGE_DELETION_COST not in message:
         # The chart's policy lists the annotations that it allows, and an older one lacks the last.
@@ -342,7 +338,11 @@ def is_best_effort(view: View, node: Node, pod: Pod, moment: Moment) -> bool:
 
 
 def _falls_back(view: View, node: Node, pod: Pod, moment: Moment) -> bool:
-    if not (pod.is_released and surge_fallback.is_allowed(view, node, pod)):
+    if not pod.is_released:
+        return False
+    # Until it is over, the surge still shields the workload from a canary on a bad template.
+    is_over = has_timed_out(view, pod, moment) or not _has_replacement(view, pod)
+    if not surge_fallback.is_allowed(view, node, pod, is_over=is_over):
         return False
     if has_timed_out(view, pod, moment) and not _has_replacement(view, pod):
         return False  # After so many refusals, the ReplicaSet would not retry for minutes.
@@ -358,7 +358,7 @@ def is_given_up(view: View, node: Node, pod: Pod) -> bool:
         and (
             _must_go(view, node)
             or surge_eligibility.is_marked_best_effort(view, pod)
-            or surge_fallback.is_allowed(view, node, pod)
+            or surge_fallback.is_allowed(view, node, pod, is_over=True)
         )
     )
 

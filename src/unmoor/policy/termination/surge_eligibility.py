@@ -12,22 +12,31 @@ from typing import NamedTuple
 from unmoor.engine.pods.replacement import get_owner
 from unmoor.model import kinds, names, spelling
 from unmoor.model.config.parsers import ALL
+from unmoor.model.config.settings import ANNOTATED
 from unmoor.model.core.label_selector import LabelSelector, check_selector
 from unmoor.model.core.network import NetworkPolicy
+from unmoor.model.core.node import Node
 from unmoor.model.core.pdb import PodDisruptionBudget
 from unmoor.model.core.pod import Pod
 from unmoor.model.core.pod_spec import Volume
 from unmoor.model.core.workload import Deployment, ReplicaSet
+from unmoor.model.disruption import Disruption
+from unmoor.model.state.observations import Problem, ProblemKind, QueryKind
 from unmoor.model.state.snapshot import View
 from unmoor.model.validation import truncate_text
-from unmoor.policy import pods
-from unmoor.policy.termination import drain
+from unmoor.policy import pods, workload_health
+from unmoor.policy.termination import drain, surge_default
+from unmoor.policy.verdict import EVENTUAL_METHODS
 
 SETTING = "unmoor.surge"
 BEST_EFFORT = "best-effort"
 """The annotation value that evicts the old pod even if its surge fails."""
 VALUES = (names.TRUE, names.FALSE, BEST_EFFORT)
 PERMISSION_REMEDY = "set the chart value surge.enabled=true, or grant the same permissions"
+NOT_PERMITTED = (
+    "unmoor lacks the permission for surges, so it evicts single replicas before their "
+    f"replacements start; {PERMISSION_REMEDY}"
+)
 _REQUESTING_VALUES = frozenset({None, names.TRUE, BEST_EFFORT})
 _SHARED_ACCESS_MODES = frozenset({"ReadWriteMany", "ReadOnlyMany"})
 
@@ -35,13 +44,15 @@ _SHARED_ACCESS_MODES = frozenset({"ReadWriteMany", "ReadOnlyMany"})
 class SurgeDecision(NamedTuple):
     """The decision on a pod for which a surge is requested. ``obstacle`` is "" if it surges.
 
-    A drain that has begun waits for an obstacle that ``is_rollout``.
+    A drain that has begun waits for an obstacle that ``is_rollout``. With ``is_default``, only the
+    mark of the pod's pool asks for the surge.
     """
 
     is_annotated: bool
     obstacle: str = ""
     keeps_node: bool = False
     is_rollout: bool = False
+    is_default: bool = False
 
 
 def is_possible(view: View) -> bool:
@@ -76,7 +87,7 @@ def decide(view: View, pod: Pod) -> SurgeDecision | None:
         return None
     value, source = get_annotation(view, pod) or (None, "")
     if not _is_requested(view, pod, value):
-        return None
+        return _decide_by_default(view, pod) if value is None else None
     is_annotated = value is not None
     if refusal := find_refusal(view, pod):
         return SurgeDecision(is_annotated, refusal)
@@ -91,10 +102,83 @@ def decide(view: View, pod: Pod) -> SurgeDecision | None:
     return SurgeDecision(is_annotated, blocker, keeps_node, _is_rolling_out(view, pod))
 
 
+def _decide_by_default(view: View, pod: Pod) -> SurgeDecision | None:
+    if not (_is_single_replica(view, pod) and surge_default.applies_to(view, pod.node_name)):
+        return None
+    if workload_health.is_opted_out(view, pod) or find_refusal(view, pod):
+        return None
+    denial = _describe_final_denial(view, pod)
+    blocker = "" if denial else _find_blocker(view, pod)
+    return SurgeDecision(
+        is_annotated=False,
+        obstacle=denial or blocker,
+        keeps_node=bool(blocker),
+        is_rollout=bool(blocker) and _is_rolling_out(view, pod),
+        is_default=True,
+    )
+
+
+def _describe_final_denial(view: View, pod: Pod) -> str:
+    """Describe a denied patch because of which the pod is evicted as usual, or return "".
+
+    A denial by an admission policy is a failed surge, so it keeps the node the first time, and
+    always against consolidation.
+    """
+    if (denial := _find_denial(view, pod)) is None or (node := view.node(pod.node_name)) is None:
+        return ""
+    if is_missing_permission(denial):
+        return f"unmoor may not patch it; {PERMISSION_REMEDY}"
+    command = view.disruption(node.disruption)
+    if command and command.spec.method in EVENTUAL_METHODS and list_failures(view, node):
+        return f"its surge is denied again ({truncate_text(denial.message)})"
+    return ""
+
+
+def _find_denial(view: View, pod: Pod) -> Problem | None:
+    """Return a denial of the latest dry runs, or of a patch that was sent after them."""
+    queries = (QueryKind.RELEASE_DRY_RUN, QueryKind.RESTORE_DRY_RUN)
+    results = [result for query in queries if (result := view.observation(query, pod.uid))]
+    write = view.observation(QueryKind.WRITE, pod.uid)
+    if write and all(write.at.mono >= result.at.mono for result in results):
+        results.append(write)
+    return next((r.problem for r in results if r.problem and is_denial(r.problem)), None)
+
+
+def is_denial(problem: Problem) -> bool:
+    return problem.kind in {ProblemKind.FORBIDDEN, ProblemKind.INVALID}
+
+
+def is_missing_permission(denial: Problem) -> bool:
+    return "cannot patch" in denial.message or "cannot set an ownerRef" in denial.message
+
+
+def is_denied_default(view: View, pod: Pod) -> bool:
+    """Return whether the pod would surge by default, but is evicted because a patch is denied."""
+    decision = decide(view, pod)
+    return bool(decision and decision.is_default and decision.obstacle and not decision.keeps_node)
+
+
+def list_surging_by_default(view: View, pool: str) -> Iterator[Pod]:
+    """Yield the pods that surge only because of this pool's mark."""
+    singles = (d for d in view.all(kinds.DEPLOYMENTS).values() if d.spec.desired == 1)
+    for replica_set in (rs for d in singles for rs in view.replica_sets_owned_by(d.uid)):
+        for pod in view.pods_owned_by(replica_set.uid):
+            node = view.node(pod.node_name)
+            decision = decide(view, pod) if node and node.node_pool_name == pool else None
+            if decision and decision.is_default:
+                yield pod
+
+
+def list_failures(view: View, node: Node) -> list[Disruption]:
+    """Return the commands that have kept the node because a surge failed."""
+    return [c for c in view.disruptions_excluding(node.uid) if node.uid in c.failed_surge_uids]
+
+
 def may_keep_node(view: View, pod: Pod) -> bool:
     """Return whether ``decide`` may keep a node. Only the pod's owners and annotation matter."""
     value, _ = get_annotation(view, pod) or (None, "")
-    if not _is_requested(view, pod, value):
+    may_be_default = value is None and view.settings.surge != ANNOTATED
+    if not (_is_single_replica(view, pod) if may_be_default else _is_requested(view, pod, value)):
         return False
     return value not in _REQUESTING_VALUES or bool(_find_blocker(view, pod))
 
@@ -137,7 +221,11 @@ def _is_requested(view: View, pod: Pod, annotation: str | None) -> bool:
     if annotation is not None:
         deployment = get_deployment(view, pod)
         return annotation != names.FALSE and (deployment is None or deployment.spec.desired > 0)
-    if view.settings.surge != ALL or not isinstance(owner := get_owner(view, pod), ReplicaSet):
+    return view.settings.surge == ALL and _is_single_replica(view, pod)
+
+
+def _is_single_replica(view: View, pod: Pod) -> bool:
+    if not isinstance(owner := get_owner(view, pod), ReplicaSet):
         return False
     return (get_deployment(view, pod) or owner).spec.desired == 1
 

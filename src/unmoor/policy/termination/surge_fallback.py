@@ -4,12 +4,20 @@ A pod may be unable to run beside its replacement, for example because it holds 
 has not asked for the surge, so it must not keep a node that has to go. The first failure keeps the
 node, and the others go first. The second ends in an eviction, once neither the pool's template nor
 the workload itself is the likely cause.
+
+Usually the other nodes prove the template. If none can go first, a pod that holds a lock looks just
+like one on a bad template. In a pool where single replicas surge by default, other ready pods on
+that template then count as proof. If there are none, the pod stays for ``unmoor.maxWait``.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 
+from unmoor.engine.pods.affinity_terms import build_spread_selector
+from unmoor.engine.pods.pod_info import required_anti_affinity
+from unmoor.model import names
+from unmoor.model.config.settings import DEFAULT_MAX_WAIT_S
 from unmoor.model.core.node import Node
 from unmoor.model.core.pod import Pod
 from unmoor.model.core.workload import ReplicaSet
@@ -19,13 +27,9 @@ from unmoor.model.kinds import DISRUPTIONS, NODES
 from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
 from unmoor.policy import workload_health
-from unmoor.policy.termination import last_replica, surge_eligibility
+from unmoor.policy.termination import last_replica, surge_default, surge_eligibility
+from unmoor.policy.termination.surge_eligibility import list_failures
 from unmoor.policy.verdict import EVENTUAL_METHODS, Method
-
-
-def list_failures(view: View, node: Node) -> list[Disruption]:
-    """Return the commands that have kept the node because a surge failed."""
-    return [c for c in view.disruptions_excluding(node.uid) if node.uid in c.failed_surge_uids]
 
 
 def find_needed_history(view: View) -> Iterator[str]:
@@ -35,18 +39,67 @@ def find_needed_history(view: View) -> Iterator[str]:
             yield max(failures, key=lambda command: command.sort_key).name
 
 
-def is_allowed(view: View, node: Node, pod: Pod) -> bool:
-    """Return whether the node's drain may evict the pod, provided that it would come back."""
+def is_allowed(view: View, node: Node, pod: Pod, *, is_over: bool) -> bool:
+    """Return whether the node's drain may evict the pod, provided that it would come back.
+
+    ``is_over`` means that its surge has timed out or has no new pod.
+    """
     if not list_failures(view, node) or surge_eligibility.get_annotation(view, pod):
         return False
     command = last_replica.get_draining_command(view, node)
     if command is None or command.spec.method not in EVENTUAL_METHODS:
         return False
+    if is_over and _may_go_without_canary(view, node, pod, command):
+        return True
     if revisions := command.spec.revisions:
         return all(_is_proven(view, pool, revision) for pool, revision in revisions.items())
     # Without a rollout, the only template that is known to work is the node's own.
+    return command.spec.method != Method.DRIFT and not _is_drifted(view, node)
+
+
+def _is_drifted(view: View, node: Node) -> bool:
     claim = view.node_claim_for_node(node)
-    return command.spec.method != Method.DRIFT and not (claim and claim.has(CLAIM_DRIFTED))
+    return claim is not None and claim.has(CLAIM_DRIFTED)
+
+
+def _may_go_without_canary(view: View, node: Node, pod: Pod, command: Disruption) -> bool:
+    """A node whose surge has failed goes last, so by its next turn no other could be the canary."""
+    claim, revisions = view.node_claim_for_node(node), command.spec.revisions
+    if claim is None or not surge_default.applies_to(view, node.name):
+        return False
+    earlier = (c.spec.revisions.get(node.node_pool_name) for c in list_failures(view, node))
+    if revisions.get(node.node_pool_name) not in earlier or _has_failed_pods(view, revisions):
+        return False
+    drifted_for = command.created_at - (claim.since(CLAIM_DRIFTED) or command.created_at)
+    max_wait_s = view.settings.max_wait_s
+    if drifted_for.total_seconds() >= (DEFAULT_MAX_WAIT_S if max_wait_s is None else max_wait_s):
+        return True
+    deployment = surge_eligibility.get_deployment(view, pod)
+    return deployment is not None and all(
+        _has_working_template(view, host)
+        for replica_set in view.replica_sets_owned_by(deployment.uid)
+        for replica in workload_health.list_replicas(view, replica_set.uid)
+        if (host := view.node(replica.node_name))
+    )
+
+
+def _has_failed_pods(view: View, revisions: Mapping[str, str]) -> bool:
+    """Return whether pods have halted the rollout of one of these revisions."""
+    return any(
+        health.is_failure and health.pod
+        for command in view.all(DISRUPTIONS).values()
+        for pool, health in command.status.health.items()
+        if command.spec.revisions.get(pool) == revisions.get(pool)
+    )
+
+
+def _has_working_template(view: View, host: Node) -> bool:
+    """Return whether a workload is ready on this node, or on an up-to-date one of its pool."""
+    pool = (n for n in view.all(NODES).values() if n.node_pool_name == host.node_pool_name)
+    nodes = (host, *(node for node in pool if not _is_drifted(view, node)))
+    return any(
+        p.is_ready and not p.is_daemon_or_static for n in nodes for p in view.pods_on(n.name)
+    )
 
 
 def _is_proven(view: View, pool: str, revision: str) -> bool:
@@ -63,13 +116,26 @@ def _is_proven(view: View, pool: str, revision: str) -> bool:
 def is_in_the_way(view: View, pod: Pod, replica_set: ReplicaSet, moment: Moment) -> bool:
     """Return whether the released pod is the likely reason why its replacement is not ready.
 
-    That is so if the replacement runs without an error, or needs the pod's share of a quota.
+    That is so if the replacement runs without an error, or needs the pod's share of a quota. Where
+    pods surge by default, it is also so if a constraint that counts the pod keeps the new one
+    Pending.
     """
     if not (replicas := workload_health.list_replicas(view, replica_set.uid)):
         return workload_health.frees_quota(view, replica_set, pod, moment)
+    is_repelled = all(r.is_unschedulable and _avoids(view, r, pod) for r in replicas)
+    if is_repelled and surge_default.applies_to(view, pod.node_name):
+        return True
     return all(
         replica.status.phase == "Running"
         and not workload_health.get_start_error(replica)
         and not any(status.restart_count for status in replica.status.container_statuses)
         for replica in replicas
     )
+
+
+def _avoids(view: View, replica: Pod, pod: Pod) -> bool:
+    """A constraint on the hostname rules out only the node that goes anyway."""
+    terms = [(term.key, term.pod_selector) for term in required_anti_affinity(replica, view)]
+    spreads = (spread for spread in replica.spec.topology_spread_constraints if spread.is_hard)
+    terms += [(spread.topology_key, build_spread_selector(replica, spread)) for spread in spreads]
+    return any(key != names.HOSTNAME and selector.matches_pod(pod) for key, selector in terms)

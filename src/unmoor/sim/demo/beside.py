@@ -185,7 +185,7 @@ class BesideDemo:
             report = await adoption_check.check_pools(api, self._env.clock, inventory, pools)
         self._timeline.highlight("you", f"unmoor {action} {POOL}")
         async for change in handover.change_pools(
-            api, action, pools, report.differences, send="yes", force=False
+            api, action, pools, report.differences, handover.ChangeOptions()
         ):
             self._timeline.add("unmoor", f"{POOL} {change.result}")
 

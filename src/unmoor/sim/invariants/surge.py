@@ -18,10 +18,13 @@ from unmoor.sim.invariants.ground_truth import (
     is_deleting,
     name_of,
     owner_uid,
+    pool_name,
     uid_of,
 )
 from unmoor.sim.invariants.methods import is_cost_driven
 from unmoor.sim.invariants.tally import Check
+
+_REQUIRED = "requiredDuringSchedulingIgnoredDuringExecution"
 
 
 def is_released(pod: JSON) -> bool:
@@ -113,6 +116,10 @@ class SurgeInvariant:
     A pod without the annotation may also go if a surge has kept its node before, the node must be
     replaced, the template is proven, and its replacement runs or is refused by a quota. No pod of
     its ReplicaSet may be known to be Pending or to have restarted.
+
+    In a pool whose single replicas surge by default, a template also counts as proven once a surge
+    has failed on it, unless pods have halted its rollout. The replacement may then be unscheduled
+    if it has a required anti-affinity or a topology spread constraint.
     """
 
     name = "a-surge-keeps-its-replicas-ready"
@@ -127,6 +134,10 @@ class SurgeInvariant:
         """The names of the nodes that a failed surge has kept."""
         self._proven: set[tuple[str, str]] = set()
         """The pools and revisions with which a command was healthy."""
+        self._halted: set[tuple[str, str]] = set()
+        """Those with which the pods of a command failed."""
+        self._tried: set[tuple[str, str | None]] = set()
+        """The names of the kept nodes, each with the revisions of its failed surges."""
         self._failing_since: dict[str, float] = {}
         """By UID: since when a pod has been Pending, or has had a restart."""
         self._before = ReadyBeforeRelease(history)
@@ -144,7 +155,9 @@ class SurgeInvariant:
             if get_annotations(deployment).get(names.SURGE) == "best-effort":
                 continue
             uids = {uid_of(rs) for rs in truth.all("ReplicaSet") if owner_uid(rs) in owners}
-            if self._may_fall_back(pod, deployment, *found) and self._is_in_the_way(pod, uids):
+            if self._may_fall_back(pod, deployment, *found) and (
+                self._is_in_the_way(pod, uids) or self._repels_replacement(found[0], uids)
+            ):
                 continue
             known_until = truth.time_s() - self._history.tolerances.staleness_s
             others = (p for p in truth.all("Pod") if self._counts(p, pod, uids, known_until))
@@ -160,9 +173,26 @@ class SurgeInvariant:
             return False
         if is_cost_driven(command) or name_of(node) not in self._kept_nodes:
             return False
-        if revisions := command["spec"].get("revisions"):
+        revisions = command["spec"].get("revisions") or {}
+        was_tried = (name_of(node), revisions.get(pool_name(node))) in self._tried
+        if self._is_default(node) and was_tried and self._halted.isdisjoint(revisions.items()):
+            return True
+        if revisions:
             return self._proven.issuperset(revisions.items())
         return bool(command["spec"]["method"] != "drift")
+
+    def _is_default(self, node: JSON) -> bool:
+        pool = self._truth.get("NodePool", pool_name(node))
+        return pool is not None and names.SURGE_SINGLE_REPLICAS in get_annotations(pool)
+
+    def _repels_replacement(self, node: JSON, replica_sets: set[str]) -> bool:
+        specs = (p["spec"] for p in self._truth.all("Pod") if owner_uid(p) in replica_sets)
+        return self._is_default(node) and any(
+            spec.get("topologySpreadConstraints")
+            or _REQUIRED in spec.get("affinity", {}).get("podAntiAffinity", {})
+            for spec in specs
+            if not spec.get("nodeName")
+        )
 
     def _is_in_the_way(self, released: JSON, replica_sets: set[str]) -> bool:
         pods = [p for p in self._truth.all("Pod") if owner_uid(p) in replica_sets]
@@ -191,9 +221,12 @@ class SurgeInvariant:
         for name, exclusion in (status.get("leftOut") or {}).items():
             if exclusion["reason"] == "SurgeFailed":
                 self._kept_nodes.add(name)
+                self._tried.update((name, revision) for revision in (*revisions.values(), None))
         for pool, health in (status.get("health") or {}).items():
             if health["result"] == "Healthy":
                 self._proven.add((pool, revisions.get(pool, "")))
+            elif health["result"] == "PodNotReady":
+                self._halted.add((pool, revisions.get(pool, "")))
 
     def _counts(self, other: JSON, evicted: JSON, replica_sets: set[str], since_s: float) -> bool:
         if owner_uid(other):

@@ -83,13 +83,13 @@ def _restore_claim(view: View, body: JSON) -> None:
     conditions[:] = (c for c in conditions if c["type"] not in {CLAIM_EMPTY, CLAIM_EXPIRED})
 
 
-def adopt_pools(objects: ManifestList) -> Iterator[str]:
+def adopt_pools(objects: ManifestList, *, surge: bool = True) -> Iterator[str]:
     """Adopt the pools in place, as ``unmoor adopt --all --force`` does, and yield notes on that."""
     adopted = []
     for ref, body in objects:
         if ref.kind != kinds.NODE_POOLS.kind:
             continue
-        reason, patch = handover.why_unsupported(body), handover.adopt_patch(body)
+        reason, patch = handover.why_unsupported(body), handover.adopt_patch(body, surge=surge)
         if patch and len(handover.get_budgets(body)) >= handover.MAX_BUDGETS:
             reason = "spec.disruption.budgets has no room for unmoor's entry; remove one"
         if reason:

@@ -167,7 +167,9 @@ class Restored(Environment):
         if mode != "standalone":
             karpenter_objects.hand_to_karpenter(survey.store, objects)
         if mode == "beside":
-            self.notes += karpenter_objects.adopt_pools(objects)
+            self.notes += karpenter_objects.adopt_pools(
+                objects, surge=not survey.chart_forbids_surge
+            )
         elif mode == "karpenter":
             objects = karpenter_objects.remove_unmoor(survey, objects)
         for ref, body in objects:

@@ -142,7 +142,13 @@ class SwarmRun:
     ) -> None:
         """Faults and user actions last for ``seconds``; nothing happens before ``run``."""
         self._surges = surges.draw_request(scenario.seed) if self._may_stall else surges.NONE
-        settings = {**scenario.settings, **self._surges.settings, **interceptor.settings}
+        defaults = surges.draw_defaults(scenario) if self._may_stall else {}
+        settings = {
+            **scenario.settings,
+            **defaults,
+            **self._surges.settings,
+            **interceptor.settings,
+        }
         scenario = replace(scenario, settings=settings)
         self._scenario = scenario = self._draw_controls(scenario, interceptor)
         self._seconds = seconds

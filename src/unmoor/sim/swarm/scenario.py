@@ -243,6 +243,7 @@ def _with_expiration(seed: int, node_pools: Iterable[Manifest]) -> Iterator[Mani
 CLUSTER = "swarm"
 FOREIGN_CLUSTER = "elsewhere"
 """Another cluster with instances in the same cloud."""
+FIRST_SEED_WITH_NEW_DEFAULTS = 1000
 APPS_NAMESPACE = "apps"
 SWARM_INSTANCE_TYPES = frozenset(
     f"{family}.{size}"
@@ -380,6 +381,11 @@ def _describe_node_pool(body: JSON) -> str:
             f"hourly like {json.loads(fields[names.MAINTENANCE_WINDOWS])[0]}"
         )
     return " ".join(f"{k}={v}" for k, v in fields.items()) or "no disruption settings"
+
+
+def has_new_defaults(seed: int) -> bool:
+    """Lower seeds keep their draws and settings, since the planted bugs are found at known ones."""
+    return seed >= FIRST_SEED_WITH_NEW_DEFAULTS
 
 
 def generate_scenario(seed: int, types: Sequence[str]) -> SwarmScenario:

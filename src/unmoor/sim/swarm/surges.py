@@ -21,7 +21,7 @@ from unmoor.sim.fixtures import Manifest
 from unmoor.sim.invariants.ground_truth import GroundTruth, name_of
 from unmoor.sim.invariants.surge import is_release, is_released, is_serving
 from unmoor.sim.node.kubelet import READY
-from unmoor.sim.swarm.scenario import APPS_NAMESPACE
+from unmoor.sim.swarm.scenario import APPS_NAMESPACE, SwarmScenario, has_new_defaults
 from unmoor.sim.swarm.user_actions import UserClient, name_ref
 
 ROLLOUT_POINTS = ("surges with a rollout", "surges with a second rollout")
@@ -59,6 +59,14 @@ def draw_request(seed: int) -> SurgeRequest:
     if rng.randrange(3):
         return SurgeRequest(settings, {names.SURGE: names.TRUE})
     return SurgeRequest(settings | {"unmoor.surge": "all"}, {})
+
+
+def draw_defaults(scenario: SwarmScenario) -> dict[str, str]:
+    """Let single replicas surge in most seeds. Beside Karpenter, ``adopt`` does that itself."""
+    if not has_new_defaults(scenario.seed):
+        return {"unmoor.surge": "annotated"} if scenario.is_beside else {}
+    is_drawn = Random(f"swarm/default surges/{scenario.seed}").randrange(3) > 0
+    return {"unmoor.surge": "all"} if is_drawn and not scenario.is_beside else {}
 
 
 def has_disturbances(seed: int) -> bool:

@@ -64,11 +64,17 @@ def add_settings(text: memoryview, location: InputLocation, inventory: Inventory
     if is_merge:
         inventory.replaced.pop(key, None)
     inventory.chart_values = merged
-    inventory.chart_forbids_surge = not (values.surge and values.surge.enabled)
+    inventory.chart_forbids_surge = not _permits_surges(values)
     inventory.assume(
         f"{location.file} has chart values, of which only settings, commitments and surge are read"
     )
     return True
+
+
+def _permits_surges(values: _Values) -> bool:
+    """The chart's default also depends on the version of Kubernetes, which values do not show."""
+    is_enabled = values.surge.enabled if values.surge else None
+    return values.mode in (None, "beside") if is_enabled is None else is_enabled
 
 
 def _find_values(document: JSON, inventory: Inventory) -> JSON | None:

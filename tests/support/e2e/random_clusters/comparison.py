@@ -157,6 +157,7 @@ def _explain_price(runs: Runs, plan: Prediction) -> str:
 def run_plan(dump: Path, prices: Path) -> Prediction:
     """Protections count as causes only if the plan says that they cost more than Karpenter."""
     command = [UNMOOR, "plan", f"--from={dump}", f"--prices={prices}", "--keep-rest", "-o", "json"]
+    command.append("--set=settings.unmoor.surge=annotated")  # The adoption declines surges too.
     output = subprocess.run(command, capture_output=True, check=True).stdout
     plan = msgspec.convert(json.loads(output), PlanDocument)
     nodes = plan.nodes if "unmoor keeps " in compare_with_karpenter(plan) else ()

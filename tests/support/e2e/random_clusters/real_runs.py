@@ -245,7 +245,8 @@ async def wait_for_empty_pass(karpenter: Karpenter, gives_up) -> bool:
 
 def adopt(beside: Beside) -> dict[str, list[dict]]:
     """Adopt every pool, and return the differences that this names for each."""
-    pools = json.loads(beside.cli("adopt", "--all", "--force", "-o", "json"))["nodepools"]
+    # Karpenter never surges, and a pod that does cannot always take the cheapest place.
+    pools = json.loads(beside.cli("adopt", "--all", "--force", "--no-surge", "-ojson"))["nodepools"]
     return {pool["name"]: pool["differences"] for pool in pools}
 
 

@@ -14,7 +14,7 @@ from unmoor.policy.disruption.health.pool_breaker import is_recent_failure
 from unmoor.policy.disruption.holds.types import HoldContext, describe_until
 from unmoor.policy.disruption.schedules import max_wait
 from unmoor.policy.disruption.types import Candidate
-from unmoor.policy.termination import forced_drain, surge, surge_eligibility, surge_fallback
+from unmoor.policy.termination import forced_drain, surge, surge_eligibility
 from unmoor.policy.verdict import EVENTUAL_METHODS, Ends, Hold, Method, Reason
 
 MAX_BACKOFF_S = 4 * HOUR
@@ -95,7 +95,7 @@ def _check_surge_backoff(
     The backoff ends early once no pod on the node would surge.
     """
     node = candidate.node
-    failed = surge_fallback.list_failures(view, node)
+    failed = surge_eligibility.list_failures(view, node)
     if not failed or forced_drain.is_forced(view, node, method, moment.wall):
         return None
     for pod in candidate.pods:

@@ -9,6 +9,7 @@
 | ``unmoor.dev/repair`` | no node is repaired |
 | ``unmoor.dev/observe`` | treated as ``true`` |
 | ``unmoor.dev/soft-taints`` | treated as ``false`` |
+| ``unmoor.dev/surge-single-replicas`` | treated as ``false`` |
 | ``unmoor.dev/paused`` | paused indefinitely |
 | a misspelled or misplaced key | none |
 
@@ -54,6 +55,9 @@ def _find_problems(annotations: Mapping[str, str]) -> Iterator[tuple[str, str, s
     value = annotations.get(names.SOFT_TAINTS, "")
     if value.strip().lower() not in {"", names.TRUE, names.FALSE, AUTO}:
         yield names.SOFT_TAINTS, value, "it is treated as false", "use true, false or auto"
+    value = annotations.get(names.SURGE_SINGLE_REPLICAS, "")
+    if value.strip().lower() not in {"", names.TRUE, names.FALSE}:
+        yield names.SURGE_SINGLE_REPLICAS, value, "it is treated as false", "use true or false"
     value = annotations.get(names.PAUSED, "")
     if (parsed := pause.parse_pause(value)) is not None and parsed.parse_error:
         yield names.PAUSED, value, parsed.parse_error, pause.INVALID_TIME_REMEDY

@@ -51,7 +51,7 @@ class AdoptionCheck:
         setting = {MAX_WAIT_SETTING: f"{tolerances.max_wait_s:.0f}s"}
         await user.api.patch(kinds.CONFIG_MAPS.ref(CONFIG_MAP_NAME, NAMESPACE), {"data": setting})
         pools = [name_of(pool) for pool in self._truth.all("NodePool") if not is_deleting(pool)]
-        named = set(await commands.adopt(user.api, user.clock, pools))
+        named = set(await commands.adopt(user, pools))
         for name in pools:
             await user.patch_pool(name, {"annotations": {"example.org/edition": "adopted"}})
         await user.clock.sleep(DETECTION_S)
@@ -74,7 +74,7 @@ class AdoptionCheck:
         while (due := self._list_due(named)) and self._truth.time_s() < end_s:
             if await self._await_removal(due, MAX_WAIT_S):
                 continue
-            named.update(await commands.adopt(self._user.api, self._user.clock, pools))
+            named.update(await commands.adopt(self._user, pools))
             has_progress = await self._await_removal(self._list_due(named), TURN_S)
             if self._checker.violations or not (has_progress or self._holds.find_without_cause()):
                 return

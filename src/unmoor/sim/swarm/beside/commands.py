@@ -1,4 +1,4 @@
-"""Runs the production code of ``adopt`` and ``release`` in the swarm, with default flags."""
+"""Runs the production code of ``adopt`` and ``release`` in the swarm."""
 
 from __future__ import annotations
 
@@ -6,22 +6,26 @@ from collections.abc import Collection, Sequence
 
 from unmoor.analysis.check.adoption import SURGE_RULE
 from unmoor.app.adoption_check import check_pools
-from unmoor.app.handover import change_pools, select_pools
-from unmoor.runtime.ports import Api, Clock
+from unmoor.app.handover import ChangeOptions, change_pools, select_pools
+from unmoor.runtime.ports import Api
+from unmoor.sim.swarm.scenario import has_new_defaults
+from unmoor.sim.swarm.user_actions import UserClient
 from unmoor.snapshot.types import Inventory
 
 
-async def adopt(api: Api, clock: Clock, pools: Sequence[str]) -> Collection[str]:
-    """Run ``unmoor adopt --force``, and return the nodes that its unsafe differences name."""
+async def adopt(user: UserClient, pools: Sequence[str]) -> Collection[str]:
+    """Run ``unmoor adopt --force``, and return the nodes that its output says may stay."""
+    api, options = user.api, ChangeOptions(force=True, surge=has_new_defaults(user.scenario.seed))
     selected = await select_pools(api, "adopt", pools)
-    report = await check_pools(api, clock, Inventory(), selected)
-    changes = change_pools(api, "adopt", selected, report.differences, send="yes", force=True)
+    report = await check_pools(api, user.clock, Inventory(), selected, surge=options.surge)
+    changes = change_pools(api, "adopt", selected, report.differences, options)
     differences = [found async for change in changes for found in change.differences]
     keeping = (found for found in differences if found.unsafe or found.rule == SURGE_RULE)
-    return {node for found in keeping for node in found.nodes}
+    surging = (pod for own in report.surging.values() for pods in own.values() for pod in pods)
+    return {node for found in keeping for node in found.nodes} | {p.node_name for p in surging}
 
 
 async def release(api: Api, pools: Sequence[str]) -> None:
     selected = await select_pools(api, "release", pools)
-    async for _ in change_pools(api, "release", selected, {}, send="yes", force=False):
+    async for _ in change_pools(api, "release", selected, {}, ChangeOptions()):
         pass

@@ -45,7 +45,7 @@ class HandoverUser:
         while True:
             unadopted = (pool for pool in self._truth.all("NodePool") if not is_adopted(pool))
             if chosen := [name_of(pool) for pool in unadopted if rng.randrange(5)]:
-                await commands.adopt(user.api, user.clock, chosen)
+                await commands.adopt(user, chosen)
                 self.counts[ADOPTED] += len(chosen)
             await user.clock.sleep(rng.uniform(0.0, 600.0))
             if (pool := await self._choose_pool()) is None:

@@ -1,0 +1,104 @@
+"""Watches the kinds that only a surge needs, so that other clusters need no permission for them.
+
+If a user has asked for surges, a missing permission keeps the nodes and is reported on every retry.
+If only a pool's default asks for them, it is reported once, and the pods are evicted as usual.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable
+from contextlib import suppress
+from typing import Any
+
+from msgspec.structs import replace
+
+from unmoor.model import kinds, names, spelling
+from unmoor.model.config.parsers import ALL
+from unmoor.model.core.meta import Object
+from unmoor.model.kinds import Resource
+from unmoor.policy.termination import surge_default
+from unmoor.policy.termination.surge_eligibility import NOT_PERMITTED
+from unmoor.runtime.cache.informer import ErrorHandler, Informer
+from unmoor.runtime.cache.store import Store
+
+MAX_WAIT_S = 20.0
+_ANNOTATED_KINDS = {kinds.PODS.kind, kinds.REPLICA_SETS.kind, kinds.NAMESPACES.kind}
+_DEFAULT_KINDS = {kinds.NODE_POOLS.kind, kinds.CONFIG_MAPS.kind}
+
+
+class SurgeKindsWatcher:
+    """Starts the watches once a pod may surge, and records their state in the store's identity."""
+
+    def __init__(
+        self,
+        store: Store,
+        build_informer: Callable[[ErrorHandler], Informer],
+        report: ErrorHandler,
+        on_permission_change: Callable[[], None],
+    ) -> None:
+        self._store, self._report, self._on_permission_change = store, report, on_permission_change
+        self._informer = build_informer(self._handle_error)
+        self._needed, self._listed = asyncio.Event(), asyncio.Event()
+        self._is_requested = self._has_settings = self._has_reported = False
+
+    def notice(self, kind: str, _old: Any | None, new: Any | None) -> None:
+        """Handle a change of the store."""
+        if self._is_requested:
+            return
+        is_annotated = kind in _ANNOTATED_KINDS and new is not None and _requests_surge(new)
+        self._is_requested = is_annotated or self._store.settings.surge == ALL
+        if self._is_requested or (kind in _DEFAULT_KINDS and self._is_default_wanted()):
+            self._start()
+
+    async def run(self) -> None:
+        await self._needed.wait()
+        async with asyncio.TaskGroup() as tasks:
+            tasks.create_task(self._informer.run(kinds.SURGE_RESOURCES))
+            await self._informer.wait_synced()
+            self._store.identity = replace(self._store.identity, awaits_surge_kinds=False)
+            self._set_forbidden(is_forbidden=False)
+            self._listed.set()
+
+    async def wait_until_listed(self) -> None:
+        """Call this once the other kinds are listed, since the settings decide what a mark means.
+
+        Without these kinds, a resumed command would give up its nodes with surging pods. The wait
+        is limited, since a missing permission must not stop everything else.
+        """
+        self._has_settings = True
+        if self._is_default_wanted():
+            self._start()
+        if self._needed.is_set():
+            with suppress(TimeoutError):
+                async with asyncio.timeout(MAX_WAIT_S):
+                    await self._listed.wait()
+
+    def _is_default_wanted(self) -> bool:
+        return self._has_settings and bool(surge_default.list_pools(self._store))
+
+    def _start(self) -> None:
+        if not self._needed.is_set():
+            self._needed.set()
+            self._store.identity = replace(self._store.identity, awaits_surge_kinds=True)
+
+    def _handle_error(self, resource: Resource[Any], problem: str) -> None:
+        is_forbidden = resource.plural in self._informer.forbidden
+        if is_forbidden and not self._listed.is_set():
+            self._set_forbidden(is_forbidden=True)
+        if self._is_requested or not is_forbidden:
+            self._report(resource, problem)
+        elif not self._has_reported:
+            self._has_reported = True
+            self._report(resource, NOT_PERMITTED)
+
+    def _set_forbidden(self, *, is_forbidden: bool) -> None:
+        if self._store.identity.is_surge_forbidden != is_forbidden:
+            self._store.identity = replace(self._store.identity, is_surge_forbidden=is_forbidden)
+            if self._is_default_wanted():
+                self._on_permission_change()
+
+
+def _requests_surge(obj: Object) -> bool:
+    value = spelling.get_word(obj.metadata.annotations, names.SURGE, names.FALSE)
+    return value != names.FALSE or names.SURGE_HASH in obj.metadata.annotations
