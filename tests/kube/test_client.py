@@ -15,6 +15,7 @@ from tests.support.kube.fake_server import (
     respond,
     respond_status,
 )
+from tests.support.real_time import in_idle_time
 from unmoor import __version__
 from unmoor.kube.auth.types import BasicAuth, Secret, TokenAuth, TokenFileAuth
 from unmoor.kube.client import ClientSettings, KubeApi
@@ -281,6 +282,7 @@ async def test_requests_beyond_burst_are_throttled() -> None:
     assert clock.sleeps == [pytest.approx(0.1)] * 2
 
 
+@in_idle_time
 async def test_throttling_does_not_count_toward_timeout() -> None:
     settings = ClientSettings(rate_per_s=0.001, burst=1, timeout_s=1)
     async with FakeServer() as server, server.api(settings=settings) as api:
@@ -291,16 +293,32 @@ async def test_throttling_does_not_count_toward_timeout() -> None:
     assert len(server.requests) == 3
 
 
-async def test_client_is_usable_after_close() -> None:
-    async with FakeServer() as server:
-        server.default_handler = respond(200, node("a"))
-        api = server.api()
-        for _ in range(2):
-            await api.get(NODES.ref("a"))
-            await api.close()
+async def test_a_closed_client_sends_nothing() -> None:
+    async with FakeServer(respond(200, node("a"))) as server, server.api() as api:
+        await api.get(NODES.ref("a"))
         await api.close()
 
-    assert len(server.requests) == 2
+        with pytest.raises(Unreachable, match="the client is closed"):
+            await api.get(NODES.ref("a"))
+
+    assert len(server.requests) == 1
+
+
+async def test_a_throttled_request_is_not_sent_after_the_client_was_closed() -> None:
+    class ClosingClock(ManualClock):
+        async def sleep(self, _delay_s):
+            await api.close()
+
+    async with (
+        FakeServer(respond(200, node("a"))) as server,
+        server.api(clock=ClosingClock(), settings=ClientSettings(burst=1)) as api,
+    ):
+        await api.get(NODES.ref("a"))
+
+        with pytest.raises(Unreachable, match="the client is closed"):
+            await api.get(NODES.ref("a"))
+
+    assert len(server.requests) == 1
 
 
 @pytest.mark.parametrize(

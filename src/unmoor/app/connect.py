@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 from collections.abc import AsyncIterator, Iterable
 from contextlib import asynccontextmanager
 from http import HTTPStatus
@@ -22,6 +21,7 @@ from unmoor.model.kinds import (
     Resource,
 )
 from unmoor.runtime.ports import Api, ApiError, Clock, Unreachable
+from unmoor.runtime.tasks import gather_in_order
 
 
 @asynccontextmanager
@@ -81,7 +81,7 @@ async def _has_objects(api: Api, resource: Resource[Any]) -> bool | None:
 async def check_served(api: Api, resources: Iterable[Resource[Any]]) -> None:
     """Raise Failure, with a remedy, if the API server does not serve one of these kinds."""
     required = sorted(resources, key=lambda resource: resource.plural)
-    served = await asyncio.gather(*(is_served(api, resource) for resource in required))
+    served = await gather_in_order(is_served(api, resource) for resource in required)
     missing = [r for r, is_found in zip(required, served, strict=True) if not is_found]
     if missing:
         missing_names = ", ".join(f"{r.plural}.{r.group}/{r.version}" for r in missing)

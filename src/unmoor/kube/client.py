@@ -127,6 +127,7 @@ class KubeApi:
         self._settings = settings
         self._rate_limiter = TokenBucket(settings.rate_per_s, settings.burst)
         self._session: aiohttp.ClientSession | None = None
+        self._is_closed = False
         self.clock_skew = ClockSkewDetector()
 
     @property
@@ -140,7 +141,8 @@ class KubeApi:
         await self.close()
 
     async def close(self) -> None:
-        """Close the connections. In-flight requests fail with Unreachable."""
+        """Close the connections. In-flight and later requests fail with Unreachable."""
+        self._is_closed = True
         await self._credential_source.close()
         if self._session is not None:
             await self._session.close()
@@ -345,6 +347,7 @@ class KubeApi:
         wait_s = self._rate_limiter.reserve(self._clock.now().mono)
         if wait_s:
             await self._clock.sleep(wait_s)
+        self._check_open(request)
         headers = {"Authorization": credentials.header.reveal()} if credentials.header else {}
         if request.body is not None:
             headers["Content-Type"] = request.content_type
@@ -369,6 +372,11 @@ class KubeApi:
         self.clock_skew.observe(sent, self._clock.now().wall, response.headers.get("Date", ""))
         return response, deadline
 
+    def _check_open(self, request: ApiRequest) -> None:
+        """Nothing would close a session, or stop a credential plug-in, that was started now."""
+        if self._is_closed:
+            raise Unreachable(f"{request}: the client is closed")
+
     def _ensure_session(self) -> aiohttp.ClientSession:
         if self._session is None:
             connector = ConnectionPool(limit=self._settings.max_connections)
@@ -386,12 +394,14 @@ class KubeApi:
         return self._session
 
     async def _get_credentials(self, request: ApiRequest) -> RequestCredentials:
+        self._check_open(request)
         try:
             return await self._credential_source.get()
         except AuthError as error:
             raise CredentialsUnavailable(f"{request}: {error}") from None
 
     async def _refresh_credentials(self, request: ApiRequest, rejected: RequestCredentials) -> bool:
+        self._check_open(request)
         try:
             return await self._credential_source.refresh(rejected)
         except AuthError as error:

@@ -3,7 +3,7 @@
 ``operator`` assembles a process from the ``ports`` that its caller supplies. In it, ``cache`` keeps
 the view current, and ``reconcile`` runs the steps and their effects while ``leader_election``
 allows it. ``recorder`` sends the events, ``trace`` remembers recent steps, and
-``karpenter_options`` follows Karpenter's Deployment.
+``karpenter_options`` follows Karpenter's Deployment. ``tasks`` runs calls concurrently.
 
 ``shutdown`` is the separate driver of the node agent. ``shutdown_driver`` and ``shutdown_ports``
 are its public import paths.

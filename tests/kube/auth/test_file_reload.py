@@ -199,8 +199,9 @@ async def test_ca_file_is_reloaded(tmp_path: Path, clock: ManualClock, source: s
             config = load_file(write(tmp_path / "config", kubeconfig({"token": "t"}, cluster)))
         async with new_client(config, clock) as api:
             await get(api)
-            await api.close()
+            await tls_server.stop()
             tls_server.use_ca(OTHER_CA)
+            await tls_server.start()
             write(tmp_path / "ca.crt", "half wri")
             clock.elapsed_s = 61
             with pytest.raises(Unreachable, match="CERTIFICATE_VERIFY_FAILED"):

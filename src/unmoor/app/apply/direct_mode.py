@@ -207,6 +207,7 @@ class NodeRemover:
             result = await drainer.run(deadline_s=None, timeout_s=None)
         finally:
             recorder_task.cancel()
+            await asyncio.wait({recorder_task})
         if result.abandoned:
             raise Failure(
                 f"node {node.name} was not deleted: {format_names(result.abandoned)} could not be "

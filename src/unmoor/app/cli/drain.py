@@ -230,6 +230,7 @@ class _DrainSession:
             with suppress(TimeoutError):
                 await asyncio.wait_for(recorder.flush(), EVENT_FLUSH_TIMEOUT_S)
             recorder_task.cancel()
+            await asyncio.wait({recorder_task})
 
     def _summary(self) -> dict[str, object]:
         return {

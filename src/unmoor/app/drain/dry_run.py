@@ -33,6 +33,7 @@ from unmoor.policy.disruption.workloads import pdb_deadlock
 from unmoor.policy.rescheduling.prediction import may_deadlock
 from unmoor.policy.termination import drain, surge_eligibility
 from unmoor.runtime.ports import Api, ApiError, Query, build_eviction_body
+from unmoor.runtime.tasks import gather_in_order
 
 MAX_CONCURRENT_EVICTIONS = 20
 
@@ -89,7 +90,7 @@ async def dry_run_drain(api: Api, name: str, moment: Moment, *, surge: bool = Fa
             refusal = await surges.try_patches(api, view, pod, moment)
         return PodDryRun(pod=result.pod, action="held", reason=refusal) if refusal else result
 
-    predictions = await asyncio.gather(*(predict(pod) for pod in view.pods_on(name)))
+    predictions = await gather_in_order(predict(pod) for pod in view.pods_on(name))
     unreadable = [
         PodDryRun(
             pod=f"{entry.ref.namespace}/{entry.ref.name}",

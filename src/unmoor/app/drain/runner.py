@@ -195,13 +195,12 @@ class NodeDrainer:
             is_drained = self._finished.result() if self._finished.done() else False
         finally:
             loop_task.cancel()
+            await asyncio.wait({loop_task})
             if self._surges and self.may_have_written:
-                await self._restore_pods(loop_task)
-        await asyncio.wait({loop_task})
+                await self._restore_pods()
         return self.current_result(is_drained=is_drained)
 
-    async def _restore_pods(self, loop_task: asyncio.Task[None]) -> None:
-        await asyncio.wait({loop_task})
+    async def _restore_pods(self) -> None:
         try:
             async with asyncio.timeout(RESTORE_TIMEOUT_S):
                 notes = await surges.restore_pods(self._ports.api, self._ports.clock, self.node)

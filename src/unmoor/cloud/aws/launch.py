@@ -42,6 +42,7 @@ from unmoor.model.core.meta import JSON
 from unmoor.model.moment import HOUR, MINUTE
 from unmoor.model.resources import PODS
 from unmoor.runtime.ports import Clock, CloudError, Unreachable
+from unmoor.runtime.tasks import gather_in_order
 
 CONSISTENCY_WINDOW_S = 5 * MINUTE
 """How long EC2 may take to show a new instance."""
@@ -166,8 +167,8 @@ class Launcher:
         """Send a fleet; if a launch template has disappeared, recreate it and retry once."""
         response: JSON = {}
         for is_retry in (False, True):
-            await asyncio.gather(
-                *(self._templates.ensure(t, recreate=is_retry) for t in fleet.templates)
+            await gather_in_order(
+                self._templates.ensure(t, recreate=is_retry) for t in fleet.templates
             )
             try:
                 response = await self._send(request, state, fleet)
