@@ -16,8 +16,8 @@ from typing import Any, NoReturn, TypeVar
 
 T = TypeVar("T")
 
-STOP_TIMEOUT_S = 1.5
-"""Time allowed for cleanup before a forced exit. Keeps the total under 2 s."""
+STOP_TIMEOUT_S = 8.0
+"""Time allowed for cleanup before a forced exit. The pod and the systemd unit allow 10 s."""
 DUPLICATE_SIGNAL_WINDOW_S = 1.0
 STOP_SIGNALS = (signal.SIGTERM, signal.SIGINT, signal.SIGHUP)
 """SIGHUP arrives when the terminal is closed."""

@@ -31,7 +31,7 @@ OBSERVER_LEASE_NAME = names.OBSERVER_LEASE
 MAX_TRANSITIONS = 2**31 - 1
 """leaseTransitions is an int32; the server rejects larger values."""
 RELEASE_TIMEOUT_S = 1.0
-"""How long a clean stop tries to release the Lease; shorter than the process's grace period."""
+"""How long a clean stop tries to release the Lease, unless its process allows more."""
 _FORBIDDEN = 403
 _CONFLICT = 409
 
@@ -42,6 +42,7 @@ class LeaseTimes(msgspec.Struct, frozen=True):
     duration_s: float = 15.0
     renew_deadline_s: float = 10.0
     retry_s: float = 2.0
+    release_s: float = RELEASE_TIMEOUT_S
 
     def __post_init__(self) -> None:
         """Reject times that would allow two leaders at once."""
@@ -133,7 +134,7 @@ class LeaderElector:
         if not self._has_written:
             return
         try:
-            async with asyncio.timeout(RELEASE_TIMEOUT_S):
+            async with asyncio.timeout(self._times.release_s):
                 lease = await self._api.get(self._ref)
                 if _lease_spec(lease).get("holderIdentity") == self._identity:
                     await self._write(lease, {"holderIdentity": "", "leaseDurationSeconds": 1})

@@ -6,6 +6,7 @@ The reader is imported only when a command runs, and the HTTP client only for a 
 from __future__ import annotations
 
 import functools
+import os
 import sys
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
@@ -25,6 +26,7 @@ if TYPE_CHECKING:
 
 TERMINAL_INTERVAL_S = 0.25
 LOG_INTERVAL_S = 5.0
+NO_PROGRESS_VARIABLE = "UNMOOR_NO_PROGRESS"
 SAMPLE_DUMP = "sample-eks.json.gz"
 
 
@@ -307,6 +309,9 @@ def status_line() -> Iterator[Callable[[str], None]]:
     """Yield a rate-limited function that prints progress to stderr; fast work prints none."""
     from unmoor.runtime.clock import monotonic_s  # noqa: PLC0415 - imports asyncio
 
+    if os.environ.get(NO_PROGRESS_VARIABLE):
+        yield lambda _: None
+        return
     is_terminal = sys.stderr.isatty()
     interval_s = TERMINAL_INTERVAL_S if is_terminal else LOG_INTERVAL_S
     next_update_s = monotonic_s() + interval_s

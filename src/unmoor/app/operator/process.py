@@ -27,6 +27,7 @@ from unmoor.app.operator.permissions import WritePermissions, list_writes
 from unmoor.app.operator.probes import ALL_INTERFACES, BoundPorts, ProbeHandlers, serve_probes
 from unmoor.app.operator.prometheus import PrometheusClient
 from unmoor.app.operator.readiness import ReadinessLog
+from unmoor.app.signals import STOP_TIMEOUT_S
 from unmoor.app.ui.server import serve_ui
 from unmoor.cloud.plugins import CloudContext, CloudFactory
 from unmoor.errors import Failure
@@ -499,4 +500,5 @@ def _lease_times(initial_settings: Settings) -> LeaseTimes:
         duration_s=timing.lease_duration_s,
         renew_deadline_s=timing.lease_renew_timeout_s,
         retry_s=timing.lease_retry_interval_s,
+        release_s=STOP_TIMEOUT_S / 2,
     )

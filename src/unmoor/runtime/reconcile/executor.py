@@ -27,7 +27,7 @@ R = TypeVar("R")
 
 SWITCH_INTERVAL_S = 0.0001
 """How long a pass may hold the GIL while the event loop waits."""
-INTERRUPT_TIMEOUT_S = 0.4
+INTERRUPT_TIMEOUT_S = 1.5
 """How long the process waits at exit for an interrupted pass to return from native code."""
 
 _Job: TypeAlias = "tuple[Callable[[], Any], asyncio.Future[Any], asyncio.AbstractEventLoop]"
