@@ -1,13 +1,14 @@
 """Global pytest setup: markers by directory, and a summary of missing tools."""
 
 import gc
+import os
 from collections.abc import Generator
 from itertools import takewhile
 from pathlib import Path
 
 import pytest
 import structlog
-from hypothesis import settings
+from hypothesis import HealthCheck, settings
 
 from tests.support import pool_kinds, tiers, tools
 from unmoor.model.karpenter.api import Origin
@@ -16,6 +17,9 @@ from unmoor.model.karpenter.api import Origin
 # time.
 gc.set_threshold(50_000, 20, 20)
 
+# Otherwise the output of a command would depend on how long it took.
+os.environ["UNMOOR_NO_PROGRESS"] = "1"
+
 HERE = Path(__file__).parent
 CHILDREN = pytest.StashKey[list]()
 MISSING = "unmoor_missing_tools"
@@ -23,7 +27,9 @@ MISSING = "unmoor_missing_tools"
 # Fixed examples keep CI deterministic. To search for new failures: `make thorough SEED=$RANDOM`, or
 # pytest --hypothesis-profile=default.
 THOROUGH = "thorough"
-settings.register_profile("gate", derandomize=True, deadline=None)
+settings.register_profile(
+    "gate", derandomize=True, deadline=None, suppress_health_check=[HealthCheck.too_slow]
+)
 settings.register_profile(THOROUGH, max_examples=4000, deadline=None, print_blob=True)
 settings.load_profile("gate")
 

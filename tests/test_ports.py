@@ -7,6 +7,7 @@ import sys
 from pathlib import Path
 
 from tests.support import ports
+from tests.support.real_time import TIMEOUT_S
 
 OTHER = """
 import os
@@ -26,7 +27,7 @@ def test_processes_get_disjoint_ports() -> None:
         capture_output=True,
         text=True,
         check=True,
-        timeout=60,
+        timeout=TIMEOUT_S,
     )
 
     other_ports = {int(port) for port in result.stdout.split()}

@@ -8,10 +8,10 @@ import sys
 
 import pytest
 
+from tests.support.real_time import TIMEOUT_S
 from unmoor.app import signals
 from unmoor.runtime import leader_election
 
-TIMEOUT_S = 30.0
 PROGRAM = """
 import asyncio, signal
 from unmoor.app import signals

@@ -21,15 +21,18 @@ from tests.support.chaos.faults import (
 from tests.support.chaos.network_faults import SINGLE_FAULTS, run_concurrently
 from tests.support.chaos.response_faults import REQUEST_FAULTS, RESPONSE_FAULTS
 from tests.support.chaos.watch_faults import BETWEEN_LINE_FAULTS, LINE_FAULTS
+from tests.support.real_time import in_idle_time
 from unmoor.lifecycle.effects import Delete, Evict
 
 SEEDS = range(1, 13)
 
 
+@in_idle_time
 async def test_cache_converges_after_random_faults() -> None:
     await run_concurrently(partial(scenarios.run_random_faults, seed=seed) for seed in SEEDS)
 
 
+@in_idle_time
 async def test_cache_recovers_from_each_single_fault() -> None:
     # Bookmarks keep recovered clients from reconnecting while the others recover.
     bookmark_interval_s = FAST_TIMING.watch_idle_timeout_s / 2
@@ -39,10 +42,12 @@ async def test_cache_recovers_from_each_single_fault() -> None:
     )
 
 
+@in_idle_time
 async def test_each_increment_is_written_exactly_once() -> None:
     await run_concurrently(partial(scenarios.run_counter, seed=seed) for seed in (1, 2))
 
 
+@in_idle_time
 async def test_replacement_pod_with_same_name_is_not_removed() -> None:
     await run_concurrently(
         partial(scenarios.run_pod_removal, seed=1, effect_type=effect_type)

@@ -261,7 +261,6 @@ def format_object_history(history: list[str]) -> str:
 
 
 @pytest.mark.parametrize("seed", SEEDS)
-@pytest.mark.timeout(300)
 async def test_embedded_and_real_server_respond_identically(plane: ControlPlane, seed: int) -> None:
     generator = RequestGenerator(seed)
     async with api_backends.direct() as embedded_api, api_backends.real(plane)() as real_api:

@@ -195,7 +195,6 @@ def diff(embedded: Any, real: Any, path: str = "") -> list[str]:
 
 
 @pytest.mark.parametrize("seed", SEEDS)
-@pytest.mark.timeout(300)
 async def test_embedded_and_real_server_agree_on_managed_fields(
     plane: ControlPlane, seed: int
 ) -> None:

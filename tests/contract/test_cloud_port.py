@@ -108,8 +108,7 @@ def plane(tmp_path_factory: pytest.TempPathFactory) -> Iterator[controlplane.Con
     directory = tmp_path_factory.mktemp("plane")
     with controlplane.ControlPlane(directory=directory, components=()) as control_plane:
         control_plane.create(*all_crds())
-        crds = [f"crd/{crd['metadata']['name']}" for crd in all_crds()]
-        control_plane.kubectl("wait", "--for=condition=Established", *crds)
+        control_plane.wait_for_crds()
         yield control_plane
 
 

@@ -52,7 +52,7 @@ echo "bye $name"
 nor this one
 ```
 """
-QUICK_S = 20.0
+QUICK_S = 50.0
 
 
 def block(commands: str, *expected: str) -> Block:

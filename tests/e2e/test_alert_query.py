@@ -14,7 +14,7 @@ from unmoor.app.operator.prometheus import PrometheusClient
 from unmoor.model import names
 from unmoor.runtime.ports import Unreachable
 
-pytestmark = [pytest.mark.e2e, pytest.mark.timeout(300)]
+pytestmark = pytest.mark.e2e
 
 TOKEN = "s3cr3t-t0ken"
 SEVERITIES = {"CheckoutDown": "critical", "Watchdog": "none"}
@@ -79,7 +79,7 @@ async def test_the_controller_records_the_alert_and_never_the_token(url, tmp_pat
             def has_event():
                 return any("DeprovisioningHeld" in w and "CheckoutDown" in w for w in written)
 
-            await cluster.wait_until("the event", has_event, 60)
+            await cluster.wait_until("the event", has_event)
             _, metrics = await unmoor.get("metrics_port", "/metrics")
             await unmoor.stop()
         status = cluster.server.get(ref)["metadata"]["annotations"][names.ALERT_STATUS]

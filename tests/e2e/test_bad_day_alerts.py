@@ -20,7 +20,7 @@ from unmoor.lifecycle.effects import MetricSample
 from unmoor.model import names
 from unmoor.sim.apiserver.json_patch import merge
 
-pytestmark = [pytest.mark.e2e, pytest.mark.timeout(300)]
+pytestmark = pytest.mark.e2e
 
 ALERTS = (
     "UnmoorZoneDown",

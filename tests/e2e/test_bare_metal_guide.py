@@ -29,7 +29,7 @@ from unmoor.sim.controller import ControllerContext
 from unmoor.sim.controllers.csi_attacher import CsiAttacher
 from unmoor.sim.node.kubelet import HollowKubelets
 
-pytestmark = [pytest.mark.e2e, pytest.mark.timeout(600)]
+pytestmark = pytest.mark.e2e
 
 NODES = ("worker-1", "worker-2")
 
@@ -43,7 +43,7 @@ def plane(tmp_path_factory):
         started.wait_for_service_account()
         # The simulated kubelets watch Instances.
         started.create(*(crd for crd in all_crds() if crd["spec"]["group"] == names.SIM_GROUP))
-        started.kubectl("wait", "--for=condition=Established", "crd", "--all")
+        started.wait_for_crds()
         yield started
 
 

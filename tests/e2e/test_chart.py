@@ -37,7 +37,7 @@ from unmoor.runtime.operator import OperatorOptions
 from unmoor.sim.virtual_time import EPOCH
 from unmoor.snapshot import pricing
 
-pytestmark = [pytest.mark.e2e, pytest.mark.timeout(300)]
+pytestmark = pytest.mark.e2e
 
 ROLE = "arn:aws:iam::123456789012:role/unmoor"
 PRICES = {"m5.large": {"*": {"on-demand": 0.088}}}

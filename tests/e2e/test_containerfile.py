@@ -19,7 +19,7 @@ from tests.support.tools import require
 ROOT = Path(__file__).parents[2]
 IS_ROOT = os.getuid() == 0
 
-pytestmark = [pytest.mark.e2e, pytest.mark.timeout(600)]
+pytestmark = pytest.mark.e2e
 
 
 def read_instructions(root):
@@ -95,7 +95,7 @@ async def test_installed_controller_launches_a_node_without_root(image):
             assert await unmoor.get("health_port", "/readyz") == (200, "ok\n")
             _, metrics = await unmoor.get("metrics_port", "/metrics")
         finally:
-            code, _ = await unmoor.stop()
+            code = await unmoor.stop()
 
     assert code == 0
     assert "\nunmoor_leader 1.0\n" in metrics

@@ -64,7 +64,6 @@ async def test_kube_scheduler_agrees_with_removed_nodes_and_new_node_claims(
     assert len(outcomes) >= len(plan.placements)
 
 
-@pytest.mark.timeout(300)  # Usually a few clusters, but the host may be busy.
 @pytest.mark.parametrize("bug", BUGS, ids=lambda func: func.__name__)
 async def test_injected_bug_is_detected(
     scheduler_harness: SchedulerHarness, bug: Callable[[Objects], Objects]

@@ -23,7 +23,7 @@ from tests.support.e2e.processes import machine, provisioner
 from unmoor.model import names
 from unmoor.model.crds.definitions import all_crds
 
-pytestmark = [pytest.mark.e2e, pytest.mark.timeout(600)]
+pytestmark = pytest.mark.e2e
 
 RELEASES = {
     "0.1.0": "ef46e87",
@@ -53,7 +53,7 @@ class FailoverCluster:
 
     def apply_crds(self, crds):
         self.plane.kubectl("apply", "--filename=-", input=crds)
-        self.plane.kubectl("wait", "crds", "--all", "--for=condition=Established")
+        self.plane.wait_for_crds()
 
     def spawn(self, name, command, kubeconfig, **env):
         command = [*command, f"--kubeconfig={kubeconfig}"]

@@ -11,7 +11,7 @@ from tests.support.docs import guides
 from tests.tidy import tree
 from unmoor import __version__
 
-pytestmark = [pytest.mark.e2e, pytest.mark.timeout(600)]
+pytestmark = pytest.mark.e2e
 
 
 def run(commands, environment):

@@ -12,6 +12,7 @@ import pytest
 
 from tests.support import controlplane
 from tests.support.controlplane import ControlPlane, eventually
+from tests.support.real_time import TIMEOUT_S
 from unmoor.kube.client import ClientSettings, KubeApi
 from unmoor.kube.config import loader as config_loader
 from unmoor.lifecycle.effects import Publish
@@ -42,8 +43,6 @@ from unmoor.runtime.ports import (
 from unmoor.runtime.recorder import EventRecorder
 
 pytestmark = pytest.mark.e2e
-
-TIMEOUT_S = 20.0
 
 
 @pytest.fixture(scope="module")

@@ -100,7 +100,7 @@ def _is_served(plane: ControlPlane, kind: str) -> bool:
 def plane(tmp_path_factory: pytest.TempPathFactory) -> Iterator[ControlPlane]:
     with ControlPlane(directory=tmp_path_factory.mktemp("plane")) as started:
         started.create(*all_crds())
-        started.kubectl("wait", "--for=condition=Established", "--all", "crd", "--timeout=20s")
+        started.wait_for_crds()
         for definition in all_crds():
             name = definition["metadata"]["name"]
             controlplane.eventually(f"served {name}", partial(_is_served, started, name))

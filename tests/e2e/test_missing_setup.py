@@ -15,7 +15,7 @@ from tests.support.e2e.processes import TIMEOUT_S, run_process
 from unmoor.model.config.settings import CONFIG_MAP_NAME
 from unmoor.model.crds.definitions import all_crds
 
-pytestmark = [pytest.mark.e2e, pytest.mark.timeout(400)]
+pytestmark = pytest.mark.e2e
 
 VALUES = {"standalone": {"cloud": "simulated", "aws": {"region": ""}}}
 [DISRUPTION_CRD] = (crd for crd in all_crds() if crd["spec"]["names"]["kind"] == "Disruption")

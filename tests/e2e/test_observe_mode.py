@@ -28,7 +28,7 @@ from tests.support.e2e.processes import TIMEOUT_S, provisioner, run_process
 from tests.support.e2e.recording_proxy import OBSERVER_WRITABLE, RecordingProxy, WriteRequest
 from unmoor.model import names
 
-pytestmark = [pytest.mark.e2e, pytest.mark.timeout(300)]
+pytestmark = pytest.mark.e2e
 
 OBSERVATION_S = 6.0
 """How long to keep watching after the last command is recorded: a dozen passes."""

@@ -28,13 +28,13 @@ pytestmark = pytest.mark.e2e
 
 @pytest.fixture
 def plane(tmp_path_factory: pytest.TempPathFactory) -> Iterator[controlplane.ControlPlane]:
-    monitor = controlplane.NodeMonitor(period_s=1.0, grace_s=14.0)
+    monitor = controlplane.NodeMonitor(period_s=1.0, grace_s=20.0)
     with controlplane.ControlPlane(
         directory=tmp_path_factory.mktemp("plane"), node_monitor=monitor
     ) as started:
         started.wait_for_service_account()
         started.create(*all_crds())
-        started.kubectl("wait", "--for=condition=Established", "crd", "--all")
+        started.wait_for_crds()
         settings = SETTINGS | {"unmoor__outOfService": "true", "timing__powerPollInterval": "1s"}
         started.create(objects.namespace(NAMESPACE)[1], objects.settings(NAMESPACE, **settings)[1])
         yield started
@@ -43,7 +43,7 @@ def plane(tmp_path_factory: pytest.TempPathFactory) -> Iterator[controlplane.Con
 async def recover_automatically(stage: ScenarioCluster) -> None:
     db = await create_database(stage, "automatic")
     await db.set_power(is_on=False)
-    await stage.eventually("the pod has moved", db.has_moved, 120)
+    await stage.eventually("the pod has moved", db.has_moved)
     assert not await db.is_untainted()
 
     await db.set_power(is_on=True)
@@ -83,7 +83,6 @@ async def recover_manually(stage: ScenarioCluster, kubeconfig: str) -> None:
     assert await db.is_untainted()
 
 
-@pytest.mark.timeout(300)
 async def test_stateful_pod_moves_off_stopped_node_claim(plane: controlplane.ControlPlane) -> None:
     async with real_scenario_env(plane) as stage, asyncio.TaskGroup() as tasks:
         context = ControllerContext(stage.api, stage.clock, Random(2))

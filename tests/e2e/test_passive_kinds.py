@@ -17,7 +17,7 @@ from tests.support.controlplane import ControlPlane
 from tests.support.e2e.sim_up import start_sim
 from tests.tidy import tree
 
-pytestmark = [pytest.mark.e2e, pytest.mark.timeout(240)]
+pytestmark = pytest.mark.e2e
 
 Kubectl: TypeAlias = Callable[..., str]
 NAMESPACE = "--namespace=lab"

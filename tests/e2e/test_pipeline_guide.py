@@ -12,7 +12,7 @@ from tests.support.model.v1_manifests import ec2_node_class, node_pool
 from unmoor.model import names
 from unmoor.model.config.settings import CONFIG_MAP_NAME, NAMESPACE
 
-pytestmark = [pytest.mark.e2e, pytest.mark.timeout(600)]
+pytestmark = pytest.mark.e2e
 
 SETTINGS = {
     "unmoor.driftBakeTime": "30s",

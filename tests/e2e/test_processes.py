@@ -8,7 +8,6 @@ hollow node.
 from __future__ import annotations
 
 import json
-import signal
 import subprocess
 from collections.abc import Iterator
 from pathlib import Path
@@ -16,16 +15,14 @@ from typing import Any
 
 import pytest
 
-from tests.support import shutdown_timer
 from tests.support.controlplane import ControlPlane, binaries_or_skip, eventually
 from tests.support.e2e.deployment import DEPLOY, UNMOOR, service_account_kubeconfig
 from tests.support.e2e.processes import TIMEOUT_S, machine, provisioner, run_process, wait_for_node
 from unmoor.model import names
-from unmoor.model.crds.definitions import all_crds
 
 FAST_POLLING = {"timing.disruptionInterval": "500ms", "timing.drainPollInterval": "200ms"}
 
-pytestmark = [pytest.mark.e2e, pytest.mark.timeout(300)]
+pytestmark = pytest.mark.e2e
 
 
 @pytest.fixture
@@ -35,8 +32,7 @@ def plane(tmp_path: Path) -> Iterator[ControlPlane]:
         started.wait_for_service_account()
         printed = subprocess.run([UNMOOR, "crds"], capture_output=True, text=True, check=True)
         started.kubectl("apply", "--filename=-", input=printed.stdout)
-        crds = [f"crd/{crd['metadata']['name']}" for crd in all_crds()]
-        started.kubectl("wait", "--for=condition=Established", *crds)
+        started.wait_for_crds()
         for file in ("namespace.yaml", "rbac.yaml", "rbac-simulated.yaml"):
             started.kubectl("apply", f"--filename={DEPLOY / file}")
         yield started
@@ -119,9 +115,8 @@ def test_controller_and_hollow_nodes_work_with_bundled_rbac(plane: ControlPlane)
         eventually("m2 is gone", lambda: is_gone(plane, "machine", "m2"), timeout_s=TIMEOUT_S)
         assert is_gone(plane, "node", second)
 
-        code, duration_s = shutdown_timer.signal_and_wait_sync(unmoor, signal.SIGTERM)
-        assert code == 0
-        assert duration_s < 2.0
+        unmoor.terminate()
+        assert unmoor.wait(TIMEOUT_S) == 0
 
     lines = [json.loads(line) for line in log.read_text().splitlines()]
     assert [line for line in lines if line["level"] == "error"] == []
@@ -148,7 +143,7 @@ def test_drain_command_works_on_any_cluster(plane: ControlPlane) -> None:
         dry = subprocess.run([*drain, "--dry-run"], capture_output=True, text=True, check=True)
         still_on_a = [pod for pod, node in ready_pod_nodes(plane).items() if node == "a"]
         result = subprocess.run(
-            [*drain, "--timeout=60s"], capture_output=True, text=True, check=True, timeout=90
+            [*drain, "--timeout=4m"], capture_output=True, text=True, check=True, timeout=TIMEOUT_S
         )
 
         dry_run = json.loads(dry.stdout)

@@ -30,7 +30,7 @@ from tests.support.e2e.observe_mode import (
 from tests.support.e2e.processes import provisioner, run_process
 from tests.support.e2e.recording_proxy import RecordingProxy, WriteRequest
 
-pytestmark = [pytest.mark.e2e, pytest.mark.timeout(300)]
+pytestmark = pytest.mark.e2e
 
 READ_ONLY_COMMANDS = (
     "plan",

@@ -6,7 +6,7 @@ from tests.support.docs import guides
 from tests.support.docs.guide_shell import run_in_bash
 from tests.support.e2e.sim_up import start_sim
 
-pytestmark = [pytest.mark.e2e, pytest.mark.timeout(600)]
+pytestmark = pytest.mark.e2e
 
 PICK_NODE = """
 held=$(kubectl get pods -n shop -l app=checkout -o jsonpath='{.items[0].spec.nodeName}')

@@ -29,7 +29,6 @@ def account(plane):
     return Account.from_deploy(plane)
 
 
-@pytest.mark.timeout(300)
 @pytest.mark.parametrize("name", sorted(SCENARIOS))
 async def test_scenario(name: str, plane: controlplane.ControlPlane, account: Account) -> None:
     async with real_scenario_env(plane, account) as stage:
@@ -43,7 +42,6 @@ async def test_scenario(name: str, plane: controlplane.ControlPlane, account: Ac
             raise
 
 
-@pytest.mark.timeout(300)
 @pytest.mark.audits_module
 async def test_the_scenarios_needed_exactly_the_granted_writes(plane, account):
     pruning = {"unmoor.disruptionHistoryLimit": "1", "timing.leaseGCGracePeriod": "1s"}

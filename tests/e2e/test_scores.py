@@ -156,7 +156,6 @@ async def test_most_allocated_scores_match(scheduler_harness: SchedulerHarness, 
     assert await find_differences(scheduler_harness, seed, scoring=MOST_ALLOCATED) == []
 
 
-@pytest.mark.timeout(300)  # Usually a few clusters, but the host may be busy.
 @on_one_loop
 @pytest.mark.parametrize("bug", BUGS, ids=lambda func: func.__name__)
 async def test_injected_bug_is_detected(

@@ -134,7 +134,6 @@ def apply_mutation(mutation: Mutation, path: Path) -> None:
     module.write_text(text.replace(mutation.old, mutation.new), encoding="utf-8")
 
 
-@pytest.mark.timeout(600)
 @pytest.mark.parametrize("mutation", MUTATIONS.values(), ids=list(MUTATIONS))
 def test_shutdown_mutation_is_detected(mutation: Mutation, tmp_path: Path) -> None:
     apply_mutation(mutation, tmp_path)

@@ -19,7 +19,7 @@ from unmoor.app.bundled import find_example
 SHOP = find_example("quickstart") / "3-shop.yaml"
 DUMPED = "nodes,nodeclaims,instances,nodepools,ec2nodeclasses,ns,deploy,rs,pods,pdb"
 
-pytestmark = [pytest.mark.e2e, pytest.mark.timeout(240)]
+pytestmark = pytest.mark.e2e
 
 
 def read_until(watch: subprocess.Popen[str], *expected: str) -> set[str]:

@@ -26,7 +26,7 @@ def install_v1beta1(plane: ControlPlane) -> None:
         }
         head = {"apiVersion": "apiextensions.k8s.io/v1", "kind": "CustomResourceDefinition"}
         plane.create({**head, "metadata": {"name": f"{kind.plural}.{kind.group}"}, "spec": spec})
-    plane.kubectl("wait", "--for=condition=Established", "crd", "--all")
+    plane.wait_for_crds()
 
 
 def test_live_read_and_kubectl_dumps_agree(tmp_path: Path) -> None:

@@ -25,7 +25,7 @@ from tests.support.e2e.observe_mode import (
 from tests.support.e2e.processes import TIMEOUT_S, machine, provisioner, run_process, wait_for_node
 from unmoor.model import names
 
-pytestmark = [pytest.mark.e2e, pytest.mark.timeout(300)]
+pytestmark = pytest.mark.e2e
 
 LARGE_CPU_REQUEST = "1500m"
 """Two such pods do not fit on the two cores of an m5.large."""

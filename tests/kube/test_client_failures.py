@@ -20,6 +20,7 @@ from tests.support.kube.fake_server import (
     status,
     stream_body,
 )
+from tests.support.real_time import in_idle_time
 from unmoor.kube.auth.types import Secret, TokenAuth
 from unmoor.kube.client import ClientSettings, KubeApi
 from unmoor.model.kinds import NODES, PODS
@@ -197,6 +198,7 @@ UNREADABLE_RESPONSES: dict[str, Handler] = {
 
 @pytest.mark.parametrize("case", UNREADABLE_RESPONSES)
 @pytest.mark.parametrize("verb", [verb for verb in VERBS if verb != "watch"])
+@in_idle_time
 async def test_unreadable_response_is_unreachable(verb: str, case: str) -> None:
     # aiohttp repeats a GET, PUT or DELETE once when a used connection turns out to be closed.
     response = UNREADABLE_RESPONSES[case]
@@ -260,6 +262,7 @@ async def test_client_recovers_after_server_restart() -> None:
         assert await api.patch(ref, {}) == node("a")
 
 
+@in_idle_time
 async def test_tls_to_plain_http_server_is_unreachable() -> None:
     async with FakeServer() as server, server.api(settings=SHORT_TIMEOUTS) as api:
         api._server = api._server.replace("http:", "https:")

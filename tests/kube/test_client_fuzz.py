@@ -14,12 +14,12 @@ from hypothesis import strategies as st
 
 from tests.support.kube.fake_server import event, list_body, node, status
 from tests.support.kube.raw_server import RawServer, chunked, raw_response
+from tests.support.real_time import TIMEOUT_S
 from unmoor.kube.client import ClientSettings, KubeApi
 from unmoor.model.kinds import NODES
 from unmoor.runtime.ports import PortError
 
 A = NODES.ref("a")
-TIMEOUT_S = 5.0
 SHORT_TIMEOUTS = ClientSettings(
     timeout_s=0.3, watch_s=0.3, watch_grace_s=0.0, rate_per_s=1e6, burst=10**6
 )

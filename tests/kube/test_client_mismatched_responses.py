@@ -19,6 +19,7 @@ from tests.support.kube.fake_server import (
     stream_body,
 )
 from tests.support.kube.raw_server import RawServer, raw_response
+from tests.support.real_time import TIMEOUT_S
 from unmoor.kube.auth.types import Secret, TokenAuth
 from unmoor.kube.client import ClientSettings
 from unmoor.model.kinds import NODES, PODS
@@ -26,7 +27,6 @@ from unmoor.runtime.ports import ApiError, Unreachable
 
 A, B = NODES.ref("a"), NODES.ref("b")
 POD = PODS.ref("cart-0", "shop")
-TIMEOUT_S = 10.0
 
 # Mismatched responses
 

@@ -20,6 +20,7 @@ from tests.support.kube.fake_server import (
     status,
     stream_body,
 )
+from tests.support.real_time import in_idle_time
 from unmoor.kube.client import ClientSettings, KubeApi
 from unmoor.model.kinds import NODES
 from unmoor.runtime.ports import ApiError, Bookmark, ObjectChange, Query, Undecodable, Unreachable
@@ -158,6 +159,7 @@ async def test_forbidden_watch() -> None:
             await collect_events(api)
 
 
+@in_idle_time
 async def test_idle_watch_outlasts_request_timeout() -> None:
     """The request timeout covers only the response headers of a watch."""
     settings = ClientSettings(timeout_s=0.5, watch_s=30)

@@ -19,6 +19,7 @@ from rich.console import Console
 from tests.support.app.kubectl_dumps import encode_list, load_snapshot, pod
 from tests.support.app.sample_plans import halving_plan
 from tests.support.app.v1_dumps import members, node_pool
+from tests.support.real_time import TIMEOUT_S
 from unmoor.analysis.plan.build import draft_plan
 from unmoor.analysis.plan.comparisons import EstimateBudgets, list_estimates
 from unmoor.analysis.plan.planner import PlanScope
@@ -173,7 +174,8 @@ def test_the_draft_fits_the_screen_and_is_erased_exactly(height):
 @pytest.mark.parametrize(
     ("send", "signum"), [(os.killpg, signal.SIGINT), (os.kill, signal.SIGKILL)]
 )
-def test_a_terminal_has_the_result_first_and_no_process_is_left(send, signum):
+def test_a_terminal_has_the_result_first_and_no_process_is_left(monkeypatch, send, signum):
+    monkeypatch.delenv("UNMOOR_NO_PROGRESS")
     command, root = [sys.executable, "-c", WITH_ENDLESS_ESTIMATE], Path(__file__).parents[2]
     screen, terminal = pty.openpty()
     os.set_blocking(screen, False)
@@ -190,7 +192,7 @@ def test_a_terminal_has_the_result_first_and_no_process_is_left(send, signum):
             assert "endless estimate: running\n" in process.stderr
             send(process.pid, signum)
             # Every process holds the pipe, so it ends only after the last of them.
-            _, errors = process.communicate(timeout=60)
+            _, errors = process.communicate(timeout=TIMEOUT_S)
             shown = os.read(screen, 2**16).decode()
         finally:
             os.close(screen)

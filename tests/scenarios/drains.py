@@ -37,7 +37,7 @@ async def drain_deadline(cluster: ScenarioCluster) -> None:
     """A PDB blocks the drain only until the deadline."""
     pool = await cluster.create_pool("deadline")
     (node_name,) = await cluster.create_nodes(
-        pool, "deadline-1", annotations={names.DRAIN_DEADLINE: "8s"}
+        pool, "deadline-1", annotations={names.DRAIN_DEADLINE: "18s"}
     )
     (pod,) = await cluster.deploy_with_pdb(pool, 1, minAvailable=1)
     await cluster.begin_drain(node_name)

@@ -34,7 +34,7 @@ async def observed_command_is_recorded_but_not_executed(cluster: ScenarioCluster
     await cluster.eventually("the command is recorded", is_observed)
     await cluster.consistently("the command is recorded once", is_observed, for_s=4.0)
     assert await is_untouched()
-    assert await cluster.events("DeprovisioningObserved", node)
+    await cluster.wait_for_events("DeprovisioningObserved", node)
 
     stop_observing = {"metadata": {"annotations": {names.OBSERVE: None}}}
     await cluster.api.patch(kinds.PROVISIONERS.ref(pool), stop_observing)

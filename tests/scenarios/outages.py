@@ -6,7 +6,7 @@ from tests.support.scenarios import objects
 from tests.support.scenarios.cluster import ScenarioCluster
 from unmoor.model import kinds
 
-DRAIN_TIMEOUT_S = 180
+DISRUPTED_POD_TTL_S = 120
 """An interrupted eviction stays in the PDB's status.disruptedPods for two minutes."""
 
 
@@ -31,7 +31,9 @@ async def controller_restart_during_drain(cluster: ScenarioCluster) -> None:
     await cluster.unmoor.start()
 
     await cluster.wait_until_gone(
-        kinds.NODES.ref(first), kinds.MACHINES.ref("restart-1"), within_s=DRAIN_TIMEOUT_S
+        kinds.NODES.ref(first),
+        kinds.MACHINES.ref("restart-1"),
+        within_s=DISRUPTED_POD_TTL_S + cluster.timeout_s,
     )
     await cluster.wait_for_pods(pool, "web", 4)
     await cluster.eventually(
@@ -49,7 +51,9 @@ async def api_server_restart_during_drain(cluster: ScenarioCluster) -> None:
     await cluster.restart_server()
 
     await cluster.wait_until_gone(
-        kinds.NODES.ref(first), kinds.MACHINES.ref("outage-1"), within_s=DRAIN_TIMEOUT_S
+        kinds.NODES.ref(first),
+        kinds.MACHINES.ref("outage-1"),
+        within_s=DISRUPTED_POD_TTL_S + cluster.timeout_s,
     )
     await cluster.wait_for_pods(pool, "web", 4)
     await cluster.eventually(

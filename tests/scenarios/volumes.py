@@ -4,7 +4,9 @@ from __future__ import annotations
 
 from tests.support.scenarios import objects
 from tests.support.scenarios.cluster import ScenarioCluster
+from tests.support.scenarios.settings import SETTINGS
 from unmoor.model import kinds
+from unmoor.model.config.settings import NAMESPACE
 
 
 async def _create_node_with_volume(cluster: ScenarioCluster, name: str) -> str:
@@ -21,8 +23,14 @@ async def _create_node_with_volume(cluster: ScenarioCluster, name: str) -> str:
     return node_name
 
 
+async def _set_detach_timeout(cluster: ScenarioCluster, value: str) -> None:
+    ref, _ = objects.settings(NAMESPACE)
+    await cluster.api.patch(ref, {"data": {"timing.volumeDetachTimeout": value}})
+
+
 async def volume_detached(cluster: ScenarioCluster) -> None:
     """The instance is terminated once the volume is detached."""
+    await _set_detach_timeout(cluster, "1h")
     node_name = await _create_node_with_volume(cluster, "volume")
     await cluster.delete(kinds.NODES.ref(node_name))
     await cluster.wait_until_gone(kinds.PODS.ref("db", "volume"))
@@ -33,7 +41,8 @@ async def volume_detached(cluster: ScenarioCluster) -> None:
 
     await cluster.delete(kinds.ATTACHMENTS.ref("volume"))
 
-    await cluster.wait_until_gone(kinds.NODES.ref(node_name), within_s=3.0)
+    await cluster.wait_until_gone(kinds.NODES.ref(node_name))
+    await _set_detach_timeout(cluster, SETTINGS["timing__volumeDetachTimeout"])
 
 
 async def volume_never_detached(cluster: ScenarioCluster) -> None:

@@ -26,6 +26,7 @@ from types import TracebackType
 from typing import Any, Final, Literal, Self, TypeVar
 
 from tests.support import certificates, ports, tools
+from tests.support.real_time import TIMEOUT_S
 
 T = TypeVar("T")
 
@@ -48,7 +49,6 @@ ADMIN_TOKEN: Final = "admin-token"
 UNPRIVILEGED_TOKEN: Final = "unprivileged-token"
 
 POLL_S: Final = 0.05
-READY_S: Final = 60.0  # A start takes 2 s; the rest allows for a loaded machine.
 TERMINATE_S: Final = 10.0  # then a component is killed
 LOG_TAIL_LINES: Final = 15
 GO_GC_ENV: Final = {"GOGC": "400"}  # The heaps are small, and several control planes share the CPU.
@@ -71,7 +71,11 @@ def binaries_or_skip(
 
 
 def eventually(
-    description: str, probe: Callable[[], T], *, timeout_s: float = 30.0, poll_s: float = POLL_S
+    description: str,
+    probe: Callable[[], T],
+    *,
+    timeout_s: float = TIMEOUT_S,
+    poll_s: float = POLL_S,
 ) -> T:
     """Poll until the result is truthy, and return it. Uses real time."""
     deadline = time.monotonic() + timeout_s  # noqa: TID251 - see the docstring
@@ -94,7 +98,7 @@ class NodeMonitor:
 
     period_s: float = 5.0
     grace_s: float = 50.0
-    startup_grace_s: float = 60.0
+    startup_grace_s: float = TIMEOUT_S
 
 
 class ControlPlane:
@@ -230,7 +234,7 @@ class ControlPlane:
         *args: str,
         input: str | None = None,  # noqa: A002 - subprocess.run's own word
         check: bool = True,
-        timeout_s: float = 60.0,
+        timeout_s: float = TIMEOUT_S,
     ) -> subprocess.CompletedProcess[str]:
         """Run the real kubectl as the token admin; another user: `--context=certificate`."""
         result = subprocess.run(
@@ -258,6 +262,16 @@ class ControlPlane:
         body = {"apiVersion": "v1", "kind": "List", "items": manifests}
         self.kubectl("create", "--filename=-", input=json.dumps(body))
 
+    def wait_for_crds(self) -> None:
+        """Wait until every CRD is established. A new one has no conditions at first."""
+        status = '{.status.conditions[?(@.type=="Established")].status}'
+        command = ("get", "crds", "--no-headers", f"--output=custom-columns=STATUS:{status}")
+
+        def are_established() -> bool:
+            return set(self.kubectl(*command, check=False).stdout.split()) == {"True"}
+
+        eventually("established CRDs", are_established)
+
     def wait_for_service_account(self, namespace: str = "default", name: str = "default") -> None:
         """Wait for the ServiceAccount, without which no pod can be created."""
         command = ("get", "serviceaccount", name, f"--namespace={namespace}", "--ignore-not-found")
@@ -278,7 +292,7 @@ class ControlPlane:
             return process.poll() is not None or self._is_ready(component)
 
         with contextlib.suppress(ControlPlaneError):
-            eventually(f"ready {component}", ready_or_dead, timeout_s=READY_S)
+            eventually(f"ready {component}", ready_or_dead)
             if process.returncode is None:
                 return
         state = "not ready" if process.poll() is None else f"ended with {process.returncode}"

@@ -172,7 +172,6 @@ def test_reports_name_a_stored_pool_that_the_controller_would_skip(command):
 
 
 @pytest.mark.slow
-@pytest.mark.timeout(300)
 def test_the_plan_of_a_real_dump_is_the_same_before_and_after_adoption(tmp_path):
     def list_commands(path):
         snapshot = karpenter_dump.load_with_consolidation(path)

@@ -14,6 +14,7 @@ from click.testing import CliRunner
 
 import unmoor
 from tests.support import tools
+from tests.support.real_time import TIMEOUT_S
 from unmoor.app.cli import COMMANDS, main
 from unmoor.app.cli.options import DURATION
 from unmoor.model.crds.definitions import all_crds
@@ -56,7 +57,11 @@ def test_help_imports_nothing_heavy() -> None:
         f"print([name for name in {HEAVY_PACKAGES!r} if name in sys.modules], file=sys.stderr)"
     )
     result = subprocess.run(
-        [sys.executable, "-c", program], capture_output=True, text=True, check=True, timeout=60
+        [sys.executable, "-c", program],
+        capture_output=True,
+        text=True,
+        check=True,
+        timeout=TIMEOUT_S,
     )
 
     assert result.stderr.strip() == "[]"
@@ -221,7 +226,7 @@ def test_missing_kubeconfig_is_one_line_error(command: tuple[str, ...], tmp_path
         ("crds", "--mode=beside"),
         ("--help",),
         ("drain", "--help"),
-        ("demo", "-o", "json"),
+        ("demo", "--only=shutdown", "-o", "json"),
     ],
     ids=" ".join,
 )
@@ -232,7 +237,12 @@ def test_full_disk_is_one_line_error(args: tuple[str, ...]) -> None:
     with full.open("w") as stream:
         program = [sys.executable, "-c", "from unmoor.app.cli import main; main()", *args]
         result = subprocess.run(
-            program, check=False, stdout=stream, stderr=subprocess.PIPE, text=True, timeout=60
+            program,
+            check=False,
+            stdout=stream,
+            stderr=subprocess.PIPE,
+            text=True,
+            timeout=TIMEOUT_S,
         )
 
     assert result.returncode == 1
@@ -268,7 +278,7 @@ def test_bad_kubeconfig_or_credentials_is_one_line_error(
             check=False,
             capture_output=True,
             text=True,
-            timeout=50,
+            timeout=TIMEOUT_S,
         )
 
     assert (result.returncode, result.stdout) == (1, "")

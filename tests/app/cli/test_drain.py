@@ -60,7 +60,8 @@ async def test_blocked_drain_exits_1_names_pdb_and_skips_later_nodes(
     await wait_for_pods(cluster, 2)
     await cluster.create_node("b")
 
-    code, lines, err = await drain(cluster, "a", "b", "--timeout", "6s", "-o", "json")
+    # The first eviction is tried five seconds after the cordon.
+    code, lines, err = await drain(cluster, "a", "b", "--timeout", "20s", "-o", "json")
 
     events = [json.loads(line) for line in lines]
     assert code == 1

@@ -8,13 +8,16 @@ from pathlib import Path
 import pytest
 from click.testing import CliRunner
 
+from tests.support.real_time import TIMEOUT_S
 from unmoor.app.cli import main
 from unmoor.app.cli.arguments import normalize_arguments
 
 
 def run_entry_point(function: str, *args: str) -> str:
     program = f"from unmoor.app.cli import kubectl_plugin; kubectl_plugin.{function}()"
-    return subprocess.check_output([sys.executable, "-c", program, *args], text=True, timeout=60)
+    return subprocess.check_output(
+        [sys.executable, "-c", program, *args], text=True, timeout=TIMEOUT_S
+    )
 
 
 def test_help_names_the_plugin() -> None:
@@ -48,7 +51,9 @@ def test_bash_completes_commands_and_flags() -> None:
         script += '_unmoor_completion unmoor; echo "${COMPREPLY[*]}"\n'
     path = os.pathsep.join((str(Path(sys.executable).parent), os.environ["PATH"]))
 
-    out = subprocess.check_output(["bash", "-c", script], text=True, env={"PATH": path}, timeout=60)
+    out = subprocess.check_output(
+        ["bash", "-c", script], text=True, env={"PATH": path}, timeout=TIMEOUT_S
+    )
 
     assert out == "drain\n--selector\n"
 

@@ -23,10 +23,10 @@ from tests.support.chaos.faults import Fault
 from tests.support.chaos.gateway import Gateway
 from tests.support.kube.exec_plugins import FakePlugin, credential_output
 from tests.support.kube.oidc_issuer import FakeIssuer
+from tests.support.real_time import TIMEOUT_S
 from unmoor.model.core.meta import JSON, Ref
 
 SECRET = "hunter2"
-TIMEOUT_S = 60.0
 FAULTS = (
     "400 echoing the request",
     "401",

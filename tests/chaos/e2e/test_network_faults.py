@@ -28,8 +28,6 @@ from unmoor.lifecycle.effects import Delete, Evict
 from unmoor.runtime.clock import SystemClock
 from unmoor.runtime.ports import Api
 
-pytestmark = pytest.mark.timeout(300)
-
 BATCHES = [range(start, start + 12) for start in range(100, 160, 12)]
 MAX_RETAINED_BYTES = 2**20
 """Memory that a dozen runs may retain, to allow for cache growth."""

@@ -17,7 +17,7 @@ from unmoor.model.kinds import EVENTS, LEASES, NODE_CLAIMS, PODS
 from unmoor.model.moment import rfc3339_micro
 from unmoor.policy.karpenter_lease import LEASE_NAME
 
-pytestmark = [pytest.mark.slow, pytest.mark.timeout(120)]
+pytestmark = pytest.mark.slow
 
 LEASE = LEASES.ref(LEASE_NAME, "karpenter")
 READ_ONLY = {
@@ -56,7 +56,7 @@ async def fleet(aws, tmp_path):
 
 async def wait_for_replacement(fleet, key=names.INSTANCE_TYPE):
     """Return the instance types of the NodeClaim that unmoor creates, or its values of ``key``."""
-    await fleet.cluster.wait_until("a replacement", lambda: len(fleet.names(NODE_CLAIMS)) > 1, 60)
+    await fleet.cluster.wait_until("a replacement", lambda: len(fleet.names(NODE_CLAIMS)) > 1)
     [name] = fleet.names(NODE_CLAIMS) - {"old"}
     requirements = fleet.server.get(NODE_CLAIMS.ref(name))["spec"]["requirements"]
     return next(r["values"] for r in requirements if r["key"] == key)
@@ -72,7 +72,6 @@ async def test_with_cloud_aws_it_uses_the_accounts_prices_and_only_reads(fleet, 
         await fleet.cluster.wait_until(
             "the deletion of the old claim",
             lambda: "deletionTimestamp" in fleet.server.get(NODE_CLAIMS.ref("old"))["metadata"],
-            60,
         )
         await fleet.cluster.wait_until("the pod moves", lambda: fleet.cluster.running_pods(new))
         loaded = await unmoor.wait_for_log(fleet.cluster, "instance types loaded")

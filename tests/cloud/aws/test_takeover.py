@@ -58,7 +58,6 @@ def test_the_iam_policy_allows_terminating_karpenters_instances():
 
 
 @pytest.mark.slow
-@pytest.mark.timeout(200)
 async def test_takeover_keeps_the_fleet_and_can_terminate_its_nodes(fleet):
     cluster, server = fleet.cluster, fleet.server
     fleet.add_node("a")

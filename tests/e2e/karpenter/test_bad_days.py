@@ -3,15 +3,11 @@
 import time
 from contextlib import contextmanager
 
-import pytest
-
 from tests.support import ports
 from tests.support.e2e.beside import get_phase
 from tests.support.e2e.karpenter import conditions, deployment, node_pool
 from tests.support.e2e.prometheus import watching_alerts
 from unmoor.model import names
-
-pytestmark = pytest.mark.timeout(600)
 
 WATCH_S = 15.0
 """Many times the interval and the validation delay of the fast settings."""

@@ -11,8 +11,6 @@ from unmoor.model import names
 from unmoor.model.config.settings import CONFIG_MAP_NAME
 from unmoor.sim.node.kubelet import READY, STOP_SECONDS
 
-pytestmark = pytest.mark.timeout(600)
-
 ALL_AT_ONCE = {"budgets": [{"nodes": "100%"}]}
 NO_HISTORY = {
     "unmoor.disruptionHistoryLimit": "0",
@@ -54,6 +52,8 @@ def test_it_deletes_and_replaces_nodes_until_the_pool_is_released(karpenter, bes
     ]
     karpenter.create_pool(pool)
     beside.cli("adopt", "nodepool/shop", "--no-surge")
+    # A controller that is still starting would miss the first seconds of the nodes.
+    karpenter.wait("configmap/unmoor-record", f"--namespace={NAMESPACE}", "--for=create")
     karpenter.deploy(deployment("shop", pool="shop", replicas=14))
     before = karpenter.claims("shop")
     assert len(before) == beside.count_karpenters_claims("shop") == 2

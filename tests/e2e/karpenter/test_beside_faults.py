@@ -8,8 +8,6 @@ from unmoor.model import names
 from unmoor.policy.karpenter_lease import RESTART_GRACE_S
 from unmoor.sim.node.kubelet import STOP_SECONDS
 
-pytestmark = pytest.mark.timeout(600)
-
 
 @pytest.fixture
 def pool(request, karpenter, beside):
@@ -19,7 +17,7 @@ def pool(request, karpenter, beside):
     karpenter.create_pool(node_pool(name, types=["c6a.large"], disruption=disruption))
     beside.cli("adopt", f"nodepool/{name}", "--no-surge")
     karpenter.deploy(deployment(name, pool=name, terminationGracePeriodSeconds=600))
-    beside.configure({"timing.replacementBackoff": "30m", "timing.karpenterLaunchTimeout": "20s"})
+    beside.configure({"timing.replacementBackoff": "30m", "timing.karpenterLaunchTimeout": "5m"})
     yield name
     # A later test's shorter backoff must not let this pool's failed rollout start again.
     beside.patch("nodepool", name, {"spec": {"disruption": {"budgets": [{"nodes": "0"}]}}})
@@ -63,6 +61,7 @@ def test_a_fault_while_the_replacement_starts(beside, pool, fault, reason, messa
 
 @pytest.mark.parametrize("instance_type", [pytest.param("c5.large", id="unknown")])
 def test_a_claim_that_karpenter_cannot_launch_is_withdrawn(beside, pool, instance_type):
+    beside.configure({"timing.replacementBackoff": "30m", "timing.karpenterLaunchTimeout": "20s"})
     old = beside.karpenter.claims(pool)
     template = node_pool(pool, types=["c6a.large", instance_type])["spec"]["template"]["spec"]
 

@@ -5,8 +5,6 @@ import pytest
 from tests.support.e2e.karpenter import deployment, node_pool
 from unmoor.model import names
 
-pytestmark = pytest.mark.timeout(600)
-
 DRIFT_ONLY = {"budgets": [{"nodes": "100%"}], "consolidateAfter": "Never"}
 POD_GROUP_CRD = {
     "apiVersion": "apiextensions.k8s.io/v1",
@@ -107,7 +105,7 @@ def test_work_that_never_ends_loses_its_node_after_max_wait_despite_a_restart(be
 def test_the_pods_of_a_group_are_consolidated_once_it_needs_only_one(karpenter, beside):
     beside.configure()
     beside.plane.create(POD_GROUP_CRD)
-    karpenter.wait("crd/podgroups.scheduling.volcano.sh", "--for=condition=Established")
+    beside.plane.wait_for_crds()
     meta, spec = {"name": "loose", "namespace": "default"}, {"minMember": 2}
     group = {"apiVersion": "scheduling.volcano.sh/v1beta1", "kind": "PodGroup"}
     beside.plane.create(group | {"metadata": meta, "spec": spec})

@@ -14,8 +14,6 @@ from tests.support.e2e.surge import open_case
 from unmoor.model import names
 from unmoor.sim.node.kubelet import READY, STOP_SECONDS
 
-pytestmark = pytest.mark.timeout(900)
-
 STRICT = {"minAvailable": 1}
 PROTECTED = {names.DO_NOT_DISRUPT: "true"}
 SLOW_STOP = {STOP_SECONDS: "3"}

@@ -6,14 +6,10 @@ The tests end each state that they inspect themselves, so none depends on the ma
 import json
 import re
 
-import pytest
-
 from tests.support.e2e.beside import find_starting, get_phase, is_drifted, is_tainted
 from tests.support.e2e.karpenter import NAMESPACE, conditions, deployment, node_pool
 from unmoor.model import names
 from unmoor.sim.node.kubelet import READY
-
-pytestmark = pytest.mark.timeout(900)
 
 SMALL, LARGE = "c6a.large", "r6a.xlarge"
 CPU = "1500m"

@@ -8,7 +8,7 @@ from tests.support.e2e.chart import find_tool
 from tests.support.e2e.karpenter import deployment, node_pool
 from unmoor.model.crds.definitions import known_crds
 
-pytestmark = [pytest.mark.e2e, pytest.mark.timeout(600)]
+pytestmark = pytest.mark.e2e
 
 PAGES = [page for page in guides.list_pages() if guides.find_blocks(page, "", guides.EXITS_WITH_1)]
 TAINT = {"key": "guides", "effect": "NoSchedule"}

@@ -3,16 +3,12 @@
 import asyncio
 import subprocess
 
-import pytest
-
 from tests.support.e2e.deployment import UNMOOR
 from tests.support.e2e.karpenter import NAMESPACE, TIMEOUT_S, conditions, deployment, node_pool
 from unmoor.app.connect import connect
 from unmoor.app.karpenter import read_status
 from unmoor.model import handover
 from unmoor.runtime.clock import SystemClock
-
-pytestmark = pytest.mark.timeout(300)
 
 
 def unmoor(karpenter, *args):

@@ -2,8 +2,6 @@
 
 import json
 
-import pytest
-
 from tests.support.e2e.karpenter import (
     HASH,
     conditions,
@@ -14,8 +12,6 @@ from tests.support.e2e.karpenter import (
 from unmoor.cloud.catalog.instance_types import ec2_types
 from unmoor.model import names, resources
 from unmoor.sim.node.kubelet import STOP_SECONDS
-
-pytestmark = pytest.mark.timeout(300)
 
 ZERO_BUDGET = {"budgets": [{"nodes": "0", "reasons": ["Underutilized", "Empty", "Drifted"]}]}
 

@@ -3,12 +3,8 @@
 The control is a twin of each Deployment that tolerates the soft taints and avoids the leaving node.
 """
 
-import pytest
-
 from tests.support.e2e.karpenter import deployment, node_pool, requirement
 from unmoor.model import names
-
-pytestmark = pytest.mark.timeout(900)
 
 POOL, TYPE, OLD_TYPE = "mixed", "c6a.xlarge", "c6a.2xlarge"
 ZONES = ("us-east-1a", "us-east-1b", "us-east-1c")

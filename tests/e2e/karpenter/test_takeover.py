@@ -21,7 +21,6 @@ from unmoor.runtime.reconcile.loop import InlineExecutor
 from unmoor.runtime.reconcile.registry import RECONCILERS
 from unmoor.runtime.recorder import EventRecorder
 
-pytestmark = pytest.mark.timeout(300)
 NO_DISRUPTION = {"budgets": [{"nodes": "0"}]}
 
 

@@ -11,8 +11,6 @@ from unmoor.model import names
 from unmoor.model.moment import rfc3339
 from unmoor.sim.node.kubelet import HOLLOW_LABEL
 
-pytestmark = pytest.mark.timeout(600)
-
 POOL, NODES = "outage", 6
 ZONES = ("us-east-1a", "us-east-1b", "us-east-1c")
 WATCH_S = 15.0

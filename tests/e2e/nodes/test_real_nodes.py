@@ -51,7 +51,7 @@ def installed(tmp_path_factory):
             cluster.start_node(name, "--node-labels=role=system", images="pod unmoor")
         crds = subprocess.check_output([UNMOOR, "crds", "--api=v1"], text=True)
         plane.kubectl("apply", "--filename=-", input=crds)
-        plane.kubectl("wait", "crds", "--all", "--for=condition=Established")
+        plane.wait_for_crds()
         cluster.watch_instances()
         plane.kubectl("create", "namespace", "karpenter")
         level = "pod-security.kubernetes.io/enforce=restricted"

@@ -25,8 +25,6 @@ from tests.tidy import tree
 from unmoor.model import names
 from unmoor.runtime.clock import monotonic_s
 
-pytestmark = pytest.mark.timeout(900)
-
 GUIDE = "docs/without-karpenter/agent.md"
 MACHINE, SPARE = "worker-1", "worker-2"
 PERIOD_S = 25

@@ -7,6 +7,7 @@ import threading
 
 import pytest
 
+from tests.support.real_time import TIMEOUT_S
 from unmoor.runtime.reconcile.executor import SWITCH_INTERVAL_S, ThreadExecutor
 
 
@@ -80,7 +81,7 @@ async def main():
 
 asyncio.run(main())
 """
-    subprocess.run([sys.executable, "-c", program], check=True, timeout=30)
+    subprocess.run([sys.executable, "-c", program], check=True, timeout=TIMEOUT_S)
 
 
 def test_a_pass_in_numpy_ends_before_python_shuts_down():
@@ -106,7 +107,7 @@ async def main():
 
 asyncio.run(main())
 """
-    assert subprocess.check_output([sys.executable, "-c", program], timeout=60) == b"ended\n"
+    assert subprocess.check_output([sys.executable, "-c", program], timeout=TIMEOUT_S) == b"ended\n"
 
 
 FIRST_DECODE_ON_TWO_THREADS = """

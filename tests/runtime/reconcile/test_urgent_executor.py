@@ -5,6 +5,7 @@ import threading
 
 import msgspec
 
+from tests.support.real_time import TIMEOUT_S
 from tests.support.runtime.loop_harness import NullRecorder
 from unmoor.lifecycle.step import Step
 from unmoor.runtime.clock import SystemClock
@@ -17,7 +18,7 @@ async def test_provisioning_runs_while_a_consolidation_pass_does():
     both_running, records = threading.Barrier(2), asyncio.Queue()
 
     def step(*_):
-        both_running.wait(timeout=20)
+        both_running.wait(timeout=TIMEOUT_S)
         return Step()
 
     ports = OperatorPorts(

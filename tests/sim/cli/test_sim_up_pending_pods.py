@@ -14,7 +14,7 @@ SHOP = Path(__file__).parents[3] / "examples" / "shop"
 
 async def test_unschedulable_pod_gets_timeline_entry_and_event(tmp_path: Path) -> None:
     path = tmp_path / "kubeconfig"
-    async with sim_up.start_sim(path, "--speed=20") as cluster:
+    async with sim_up.start_sim(path) as cluster:
         container = {"name": "main", "image": "none", "resources": {"requests": {"cpu": "9k"}}}
         meta = {"name": "huge", "namespace": "default"}
         body = {"metadata": meta, "spec": {"containers": [container]}}

@@ -10,6 +10,7 @@ import subprocess
 import pytest
 
 from tests.support.app.loopback_cluster import UNMOOR
+from tests.support.real_time import TIMEOUT_S
 from unmoor.sim.cli.swarm import print_seed_result
 from unmoor.sim.swarm.runner import SeedResult
 
@@ -23,7 +24,7 @@ def swarm(*args: str, hash_seed: str = "1") -> list[str]:
         capture_output=True,
         text=True,
         check=False,
-        timeout=100,
+        timeout=TIMEOUT_S,
     )
     assert result.returncode == 0, result.stdout + result.stderr
     assert result.stderr == ""
@@ -79,7 +80,7 @@ def test_coverage_fails_if_a_case_never_occurred() -> None:
         capture_output=True,
         text=True,
         check=False,
-        timeout=100,
+        timeout=TIMEOUT_S,
     )
 
     assert result.returncode == 1

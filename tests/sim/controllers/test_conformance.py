@@ -578,8 +578,7 @@ def plane(tmp_path_factory: pytest.TempPathFactory) -> Iterator[controlplane.Con
     directory = tmp_path_factory.mktemp("plane")
     with controlplane.ControlPlane(directory=directory, node_monitor=monitor) as up:
         up.create(*all_crds())
-        crds = [f"crd/{crd['metadata']['name']}" for crd in all_crds()]
-        up.kubectl("wait", "--for=condition=Established", *crds)
+        up.wait_for_crds()
         yield up
 
 

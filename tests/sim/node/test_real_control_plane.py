@@ -39,8 +39,7 @@ def plane(tmp_path_factory: pytest.TempPathFactory) -> Iterator[controlplane.Con
     with controlplane.ControlPlane(directory=tmp_path_factory.mktemp("plane")) as up:
         up.wait_for_service_account()
         up.create(*all_crds())
-        crds = [f"crd/{crd['metadata']['name']}" for crd in all_crds()]
-        up.kubectl("wait", "--for=condition=Established", *crds)
+        up.wait_for_crds()
         yield up
 
 

@@ -12,6 +12,7 @@ import pytest
 from tests.support.app.kubectl_dumps import encode_list
 from tests.support.app.v1_dumps import member, node_pool
 from tests.support.e2e.deployment import UNMOOR
+from tests.support.real_time import TIMEOUT_S
 from unmoor.errors import Failure
 from unmoor.sim.replay.parallel import run_in_parallel
 
@@ -41,7 +42,8 @@ def test_a_failure_of_one_process_ends_the_other(job, message):
 @pytest.mark.parametrize(
     ("send", "signum"), [(os.killpg, signal.SIGINT), (os.kill, signal.SIGKILL)]
 )
-def test_no_process_outlives_the_command(tmp_path, send, signum):
+def test_no_process_outlives_the_command(tmp_path, monkeypatch, send, signum):
+    monkeypatch.delenv("UNMOOR_NO_PROGRESS")
     (tmp_path / "dump.json").write_bytes(encode_list(node_pool(), *member("a")))
     command = [UNMOOR, "sim", "replay", f"--from={tmp_path}", "--compare", "--hours=8760"]
     with subprocess.Popen(
@@ -56,7 +58,7 @@ def test_no_process_outlives_the_command(tmp_path, send, signum):
             assert any(re.search(r"Karpenter: \d+%; .*unmoor: \d+%", s) for s in process.stderr)
             send(process.pid, signum)
             # All three processes hold the pipe, so it ends only after the last of them.
-            _, errors = process.communicate(timeout=60)
+            _, errors = process.communicate(timeout=TIMEOUT_S)
         finally:
             with suppress(ProcessLookupError):
                 os.killpg(process.pid, signal.SIGKILL)

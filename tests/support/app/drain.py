@@ -3,8 +3,7 @@
 import asyncio
 
 from tests.support.app.loopback_cluster import UNMOOR, LoopbackCluster
-
-TIMEOUT_S = 30.0
+from tests.support.real_time import TIMEOUT_S
 
 
 async def start(cluster: LoopbackCluster, *args: str) -> asyncio.subprocess.Process:

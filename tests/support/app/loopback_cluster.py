@@ -18,6 +18,7 @@ from typing import Any
 
 from click.testing import CliRunner, Result
 
+from tests.support.real_time import TIMEOUT_S
 from unmoor.app.cli import main
 from unmoor.cloud.catalog.instance_types import ec2_types
 from unmoor.model import names
@@ -161,7 +162,9 @@ class LoopbackCluster:
             p["metadata"]["name"] for p in pods if p.get("status", {}).get("phase") == "Running"
         ]
 
-    async def wait_until(self, description: str, condition: Any, timeout_s: float = 20.0) -> None:
+    async def wait_until(
+        self, description: str, condition: Any, timeout_s: float = TIMEOUT_S
+    ) -> None:
         deadline_s = self.clock.now().mono + timeout_s
         interval_s = 0.05
         while not condition():

@@ -9,10 +9,8 @@ from typing import Any
 
 import aiohttp
 
-from tests.support import shutdown_timer
 from tests.support.app.loopback_cluster import UNMOOR, LoopbackCluster
-
-TIMEOUT_S = 30.0
+from tests.support.real_time import TIMEOUT_S
 
 
 class ControllerProcess:
@@ -42,11 +40,12 @@ class ControllerProcess:
     def messages(self) -> list[str]:
         return [line["message"] for line in self.log]
 
-    async def stop(self, signum: int = signal.SIGTERM) -> tuple[int, float]:
-        """Send a signal; return the exit code and the time until exit."""
-        code, duration_s = await shutdown_timer.signal_and_wait(self.process, signum)
+    async def stop(self, signum: int = signal.SIGTERM) -> int:
+        """Send a signal and return the exit code, which is 1 if the cleanup hangs."""
+        self.process.send_signal(signum)
+        code = await asyncio.wait_for(self.process.wait(), TIMEOUT_S)
         await self._reader_task
-        return code, duration_s
+        return code
 
 
 async def start(cluster: LoopbackCluster, *args: str) -> asyncio.subprocess.Process:

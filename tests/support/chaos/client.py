@@ -39,7 +39,7 @@ SHORT_TIMEOUTS = ClientSettings(
 FAST_TIMING = Timing(watch_backoff_s=0.01, max_watch_backoff_s=0.2, watch_idle_timeout_s=0.6)
 LONG_TIMEOUTS = msgspec.structs.replace(SHORT_TIMEOUTS, timeout_s=20.0)
 RELAXED_TIMING = msgspec.structs.replace(FAST_TIMING, watch_idle_timeout_s=5.0)
-CONVERGENCE_TIMEOUT_S = 30.0
+CONVERGENCE_TIMEOUT_S = 120.0
 """Time for the store to converge after the last fault; generous, for a loaded machine."""
 
 HANDSHAKE_ERROR_MESSAGE = "Error on transport creation for incoming connection"

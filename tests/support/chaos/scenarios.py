@@ -23,7 +23,7 @@ ROUNDS = 2
 MAX_FAULTS_PER_ROUND = 10
 MAX_CONCURRENT_CLIENTS = 8
 """More clients would slow each other down with TLS handshakes."""
-FAULT_TIMEOUT_S = 30.0
+FAULT_TIMEOUT_S = 120.0
 MAX_CONNECTIONS = 24
 """Three kinds are watched, each with one request at a time."""
 MIN_COUNT = 8

@@ -20,7 +20,7 @@ from unmoor.runtime.errors import to_problem
 from unmoor.runtime.ports import Api, ObjectChange, PortError, Query
 from unmoor.runtime.reconcile.interpreter import Interpreter
 
-WRITE_TIMEOUT_S = 30.0
+WRITE_TIMEOUT_S = 120.0
 COUNTER = CONFIG_MAPS.ref("counter", NAMESPACE)
 COUNT_ANNOTATION = "unmoor.dev/counted"
 

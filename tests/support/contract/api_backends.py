@@ -20,6 +20,7 @@ import pytest
 from tests.support import controlplane
 from tests.support.builders import V1ALPHA5_KINDS
 from tests.support.controlplane import ControlPlane
+from tests.support.real_time import TIMEOUT_S
 from unmoor.kube.auth.types import Secret, TokenAuth
 from unmoor.kube.client import KubeApi
 from unmoor.kube.config import loader as config_loader
@@ -50,7 +51,6 @@ T = TypeVar("T")
 Backend: TypeAlias = Callable[[], Opened[Api]]
 
 BACKENDS = ["direct", "http", pytest.param("real", marks=pytest.mark.e2e)]
-TIMEOUT_S = 20.0
 """Timeout for asynchronous work on a real server."""
 
 
@@ -140,7 +140,7 @@ def real_plane(*, collects_garbage: bool = False) -> Iterator[ControlPlane]:
         components=(), extra_args={"kube-controller-manager": controller_flags}
     ) as plane:
         plane.create(*all_crds())
-        plane.kubectl("wait", "--for=condition=Established", "--all", "crd", "--timeout=20s")
+        plane.wait_for_crds()
         for crd in all_crds():
             controlplane.eventually("served kind", functools.partial(_is_served, plane, crd))
         if collects_garbage:  # It discovers kinds at startup and then every 30 s.

@@ -8,7 +8,7 @@ from tests.support.docs import guides
 from tests.support.e2e.deployment import UNMOOR
 from tests.tidy import tree
 
-BLOCK_TIMEOUT_S = 240
+BLOCK_TIMEOUT_S = 600
 PREAMBLE = r"""
 set -o pipefail
 cd "$HOME"

@@ -144,7 +144,7 @@ class Account:
     def expect_least_privilege(self, unused=frozenset()) -> None:
         """Nothing was forbidden, and soon every write permission but `unused` has been used."""
         with suppress(ControlPlaneError):
-            eventually("use of all", lambda: self.find_unused_writes() <= unused, timeout_s=60)
+            eventually("use of all", lambda: self.find_unused_writes() <= unused)
         assert self.find_forbidden() == set()
         assert self.find_unused_writes() - unused == set()
 

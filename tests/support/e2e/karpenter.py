@@ -24,6 +24,7 @@ from tests.support.controlplane import (
 )
 from tests.support.e2e.account import audited_plane
 from tests.support.e2e.deployment import UNMOOR
+from tests.support.real_time import TIMEOUT_S
 from unmoor.cloud.catalog.instance_types import ec2_types
 from unmoor.model import names, resources
 from unmoor.model.crds.definitions import all_crds
@@ -51,7 +52,6 @@ TYPES = tuple(
 NODE_CLASS = {"group": "karpenter.kwok.sh", "kind": "KWOKNodeClass", "name": "default"}
 KWOK_OVERHEAD = {resources.CPU: 100, resources.MEMORY: 10 * 2**20}
 """What the kwok provider subtracts from a type's resources to get its allocatable."""
-TIMEOUT_S = 90.0
 POLL_S = 0.5
 """Each probe starts kubectl, which would otherwise take the CPU from the cluster."""
 
@@ -186,7 +186,7 @@ class Karpenter:
     def _install_crds(self) -> None:
         self.plane.kubectl("create", f"--filename={self.directory / 'crds'}")
         self.plane.create(*(c for c in all_crds() if c["spec"]["group"].endswith("unmoor.dev")))
-        self.plane.kubectl("wait", "crds", "--all", "--for=condition=Established")
+        self.plane.wait_for_crds()
 
     def _spawn(self, command, **env):
         types = f"--instance-types-file-path={self.types_file}"

@@ -17,7 +17,8 @@ from collections.abc import AsyncIterator, Awaitable, Callable
 from pathlib import Path
 from typing import Any, NamedTuple
 
-TIMEOUT_S = 30.0
+from tests.support.real_time import TIMEOUT_S
+
 POLL_INTERVAL_S = 0.1
 EDITOR = "sed -i s/before/after/"
 _RANDOM_CHAR = "[bcdfghjklmnpqrstvwxz2456789]"

@@ -214,7 +214,7 @@ def main(directory: Path) -> None:
     ]
     with ControlPlane(directory=directory, extra_args={"kube-controller-manager": flags}) as plane:
         plane.create(*all_crds())
-        plane.kubectl("wait", "--for=condition=Established", "crd", "--all")
+        plane.wait_for_crds()
         plane.wait_for_service_account()
         real_result = asyncio.run(_until_input_closes(plane, embedded_result["objects"]))
     (directory / "real.json").write_text(json.dumps(real_result))

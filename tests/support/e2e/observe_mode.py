@@ -59,8 +59,7 @@ def real_cluster(directory: Path) -> Iterator[KubectlCluster]:
     with ControlPlane(directory=directory) as plane:
         plane.wait_for_service_account()
         plane.create(*all_crds())
-        crds = [f"crd/{crd['metadata']['name']}" for crd in all_crds()]
-        plane.kubectl("wait", "--for=condition=Established", *crds)
+        plane.wait_for_crds()
         for file in ("namespace.yaml", "rbac.yaml", "rbac-simulated.yaml"):
             plane.kubectl("apply", f"--filename={DEPLOY / file}")
         account = service_account_kubeconfig(plane)

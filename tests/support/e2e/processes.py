@@ -13,6 +13,7 @@ from typing import Any, Protocol
 from tests.support import ports
 from tests.support.controlplane import eventually
 from tests.support.e2e.deployment import UNMOOR, service_account_kubeconfig
+from tests.support.real_time import TIMEOUT_S
 from unmoor.model import names
 
 
@@ -20,9 +21,6 @@ class ObjectGetter(Protocol):
     """A cluster whose objects can be read."""
 
     def get(self, *args: str) -> dict[str, Any]: ...
-
-
-TIMEOUT_S = 60.0
 
 
 @contextmanager

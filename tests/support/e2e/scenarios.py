@@ -11,6 +11,7 @@ import pytest
 
 from tests.support import controlplane
 from tests.support.e2e.account import Account, audited_plane
+from tests.support.real_time import TIMEOUT_S
 from tests.support.scenarios import objects
 from tests.support.scenarios.cluster import ScenarioCluster
 from tests.support.scenarios.settings import SETTINGS
@@ -41,14 +42,14 @@ def plane(tmp_path_factory: pytest.TempPathFactory) -> Iterator[controlplane.Con
     with audited_plane(tmp_path_factory.mktemp("plane")) as started:
         started.wait_for_service_account()
         started.create(*all_crds())
-        names = [crd["metadata"]["name"] for crd in all_crds()]
-        started.kubectl("wait", "--for=condition=Established", *(f"crd/{name}" for name in names))
+        started.wait_for_crds()
         started.create(objects.namespace(NAMESPACE)[1], objects.settings(NAMESPACE, **SETTINGS)[1])
         yield started
 
 
 class _RealCluster(ScenarioCluster):
     needs_service_accounts = True
+    timeout_s = TIMEOUT_S
 
 
 class _RealProcess:

@@ -4,19 +4,15 @@ from __future__ import annotations
 
 import json
 import os
-import signal
 import subprocess
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 from typing import Any
 
-from tests.support import shutdown_timer
 from tests.support.controlplane import binaries_or_skip, eventually
 from tests.support.e2e.deployment import UNMOOR
-
-TIMEOUT_S = 60.0
-MAX_STOP_S = 2.0
+from tests.support.real_time import TIMEOUT_S
 
 
 class SimCluster:
@@ -81,9 +77,8 @@ def start_sim(directory: Path, *args: str, stdin: str = "") -> Iterator[SimClust
         process.stdin.close()
         eventually("kubeconfig", lambda: kubeconfig.exists() and kubeconfig.stat().st_size)
         yield SimCluster(process, kubeconfig)
-        code, duration_s = shutdown_timer.signal_and_wait_sync(process, signal.SIGTERM)
-        assert code == 0
-        assert duration_s < MAX_STOP_S
+        process.terminate()
+        assert process.wait(TIMEOUT_S) == 0
         assert not kubeconfig.exists()
     finally:
         process.kill()

@@ -8,11 +8,11 @@ from itertools import filterfalse
 from tests.support.e2e.beside import Beside, get_phase
 from tests.support.e2e.karpenter import conditions, deployment, node_pool
 from tests.support.e2e.raw_client import RawClient, RequestError
+from tests.support.real_time import TIMEOUT_S
 from unmoor.model import handover, names
 from unmoor.sim.node.kubelet import READY
 
 ADMISSION = "/apis/admissionregistration.k8s.io/v1"
-TIMEOUT_S = 300
 POLL_S = 0.5
 
 

@@ -22,7 +22,6 @@ from unmoor.sim.apiserver.passive_kinds import PASSIVE_KINDS
 T = TypeVar("T")
 Restart: TypeAlias = Callable[[], Awaitable[None]]
 POLL_INTERVAL_S = 0.1
-DEFAULT_TIMEOUT_S = 60.0
 
 
 class Unmoor(Protocol):
@@ -44,6 +43,8 @@ class Unmoor(Protocol):
 class ScenarioCluster:
     """A cluster that scenarios can share, each in its own namespace."""
 
+    timeout_s = 60.0
+    """The default limit of a wait. In virtual time, it also shows that unmoor acts promptly."""
     needs_service_accounts = False
     """A real API server refuses a pod until its namespace has the default ServiceAccount."""
 
@@ -85,9 +86,10 @@ class ScenarioCluster:
         self,
         description: str,
         probe: Callable[[], Awaitable[T]],
-        within_s: float = DEFAULT_TIMEOUT_S,
+        within_s: float | None = None,
     ) -> T:
         """Wait until ``probe`` is truthy; on timeout, fail with its last value."""
+        within_s = self.timeout_s if within_s is None else within_s
         deadline = self.clock.now().mono + within_s
         while True:
             try:
@@ -218,7 +220,7 @@ class ScenarioCluster:
 
         await self.eventually(f"PDB {namespace}/{name} has counted its pods", has_status)
 
-    async def wait_until_gone(self, *refs: Ref, within_s: float = DEFAULT_TIMEOUT_S) -> None:
+    async def wait_until_gone(self, *refs: Ref, within_s: float | None = None) -> None:
         """Wait until none of these objects exists."""
         for ref in refs:
 

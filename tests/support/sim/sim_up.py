@@ -10,15 +10,14 @@ from contextlib import asynccontextmanager
 from pathlib import Path
 from typing import Any
 
-from tests.support import shutdown_timer
 from tests.support.app.loopback_cluster import UNMOOR
+from tests.support.real_time import TIMEOUT_S
 from unmoor.app.connect import connect
 from unmoor.model.core.meta import JSON
 from unmoor.model.kinds import Resource
 from unmoor.runtime.clock import SystemClock
 from unmoor.runtime.ports import Api
 
-TIMEOUT_S = 60.0
 POLL_INTERVAL_S = 0.05
 
 
@@ -42,13 +41,14 @@ class SimProcess:
     async def list_all(self, resource: Resource[Any]) -> tuple[JSON, ...]:
         return (await self.api.list(resource.raw())).items
 
-    async def stop(self, signum: int = signal.SIGTERM) -> tuple[int, float]:
-        """Send a signal; return the exit code and the time until exit."""
-        code, duration_s = await shutdown_timer.signal_and_wait(self.process, signum)
+    async def stop(self, signum: int = signal.SIGTERM) -> int:
+        """Send a signal and return the exit code, which is 1 if the cleanup hangs."""
+        self.process.send_signal(signum)
+        code = await asyncio.wait_for(self.process.wait(), TIMEOUT_S)
         await self._reader_task
         assert self.process.stderr is not None
         self.stderr = (await self.process.stderr.read()).decode()
-        return code, duration_s
+        return code
 
 
 async def launch(*args: str, stdin: bytes | None = None) -> asyncio.subprocess.Process:

@@ -14,6 +14,7 @@ from tests.support.e2e.account import Account as ServiceAccount
 from tests.support.e2e.account import audited_plane
 from tests.support.e2e.deployment import DEPLOY, UNMOOR
 from tests.support.model import v1_manifests
+from tests.support.real_time import TIMEOUT_S
 from tests.support.scenarios import objects
 from tests.support.scenarios.cluster import ScenarioCluster
 from tests.support.scenarios.settings import SETTINGS
@@ -50,7 +51,7 @@ def plane(tmp_path_factory):
     with audited_plane(tmp_path_factory.mktemp("plane")) as started:
         started.wait_for_service_account()
         started.create(*all_crds(), *karpenter_crds("v1"))
-        started.kubectl("wait", "--for=condition=Established", "crds", "--all")
+        started.wait_for_crds()
         started.kubectl("apply", f"--filename={DEPLOY / 'namespace.yaml'}")
         started.create(objects.settings("karpenter", **SETTINGS | AWS_SETTINGS)[1])
         yield started
@@ -91,6 +92,7 @@ class ControllerProcess:
 class AwsScenarioCluster(ScenarioCluster):
     """The scenario harness, with an AWS account in place of the simulated cloud."""
 
+    timeout_s = TIMEOUT_S
     needs_service_accounts = True
 
     def __init__(self, api, account, controller):
@@ -156,14 +158,14 @@ class AwsScenarioCluster(ScenarioCluster):
         )
         return sum(map(int, response["Attributes"].values()))
 
-    async def until_instances(self, description, condition, within_s=90):
+    async def until_instances(self, description, condition):
         """Wait until the live instances meet a condition, and return them by id."""
 
         async def probe():
             instances = await asyncio.to_thread(self.account.live_instances)
             return [instances] if condition(list(instances.values())) else []
 
-        return (await self.eventually(description, probe, within_s))[0]
+        return (await self.eventually(description, probe))[0]
 
     async def delete_pools(self):
         for resource in (kinds.PROVISIONERS, kinds.NODE_TEMPLATES):

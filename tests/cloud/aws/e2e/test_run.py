@@ -8,11 +8,11 @@ import pytest
 from tests.support.aws import events
 from tests.support.aws.account import IMAGE_PARAMETERS
 from tests.support.e2e.account import V1_RESOURCES
+from tests.support.real_time import TIMEOUT_S
 from tests.support.scenarios import objects
 from unmoor.model import kinds, names
 from unmoor.model.karpenter.node_claim import CLAIM_DRIFTED
 
-pytestmark = pytest.mark.timeout(300)
 SPOT_NOTICE_S = 120
 
 
@@ -134,7 +134,7 @@ async def test_spot_warning_empties_the_node_within_two_minutes(cluster):
     (replacement,) = cluster.account.live_instances()
     assert {pod.node_name for pod in await cluster.wait_for_pods("spot", "web", 2)} == {replacement}
     assert cluster.aws.fleets.launches[replacement].override != warned.override
-    assert await cluster.events("SpotInterrupted", warned.instance_id)
+    await cluster.wait_for_events("SpotInterrupted", warned.instance_id)
     assert cluster.queued_messages() == 0
 
 
@@ -144,14 +144,14 @@ async def test_controller_killed_during_a_launch_leaves_one_instance(cluster):
     def hold_response(params):
         response = cluster.aws.fleets.create_fleet(params)
         launched.set()
-        killed.wait(60)
+        killed.wait(TIMEOUT_S)
         return response
 
     cluster.aws.fleets.lag_s = 15
     cluster.aws.handlers["ec2:CreateFleet"] = hold_response
     await cluster.pool("restart")
     await deploy(cluster, "restart", 1)
-    assert await asyncio.to_thread(launched.wait, 60)
+    assert await asyncio.to_thread(launched.wait, TIMEOUT_S)
 
     await cluster.unmoor.kill()
     killed.set()
@@ -182,7 +182,7 @@ async def test_broken_pool_is_reported_and_deleting_a_node_pool_terminates_every
     await deploy(cluster, "doomed", 3)
     await cluster.wait_for_pods("doomed", "web", 3)
     assert len(cluster.account.live_instances()) == 3
-    messages = await cluster.events("NothingSelected", "broken")
+    messages = await cluster.wait_for_events("NothingSelected", "broken")
     assert "spec.subnetSelector" in messages[-1]
 
     await cluster.delete(cluster.served(kinds.PROVISIONERS).ref("doomed"))

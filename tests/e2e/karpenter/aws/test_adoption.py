@@ -12,8 +12,6 @@ from tests.support.e2e.deployment import UNMOOR
 from tests.support.e2e.karpenter import NAMESPACE, deployment, requirement
 from unmoor.model import names
 
-pytestmark = pytest.mark.timeout(600)
-
 PRICES = "--karpenter-metrics=leader"
 
 

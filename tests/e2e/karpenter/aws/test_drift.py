@@ -1,13 +1,9 @@
 """New images beside the AWS provider, which launches the NodeClaims that unmoor writes."""
 
-import pytest
-
 from tests.support.e2e.aws_provider import BOTTLEROCKET, NEW_FAMILY, build_requirements
 from tests.support.e2e.beside import is_drifted
 from tests.support.e2e.karpenter import deployment, requirement
 from unmoor.model import names
-
-pytestmark = pytest.mark.timeout(900)
 
 FAMILIES = {"key": names.INSTANCE_FAMILY, "operator": "Exists", "minValues": 3}
 ZONE_ID, TENANCY = "topology.k8s.aws/zone-id", "karpenter.k8s.aws/instance-tenancy"

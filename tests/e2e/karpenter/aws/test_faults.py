@@ -2,15 +2,11 @@
 
 from math import inf
 
-import pytest
-
 from tests.support.aws import events
 from tests.support.e2e.aws_provider import get_instance_id
 from tests.support.e2e.beside import get_phase, is_tainted
 from tests.support.e2e.karpenter import deployment, requirement
 from unmoor.model import names
-
-pytestmark = pytest.mark.timeout(600)
 
 NO_RETRY = {"timing.replacementBackoff": "30m", "timing.karpenterLaunchTimeout": "30s"}
 SPOT = requirement(names.CAPACITY_TYPE, names.SPOT)

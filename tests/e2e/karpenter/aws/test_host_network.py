@@ -6,8 +6,6 @@ from tests.support.e2e.aws_provider import SYSTEM_NODE
 from tests.support.e2e.karpenter import deployment, requirement
 from unmoor.model import names
 
-pytestmark = pytest.mark.timeout(600)
-
 
 def test_the_controller_and_the_cli_read_the_leaders_prices(karpenter, beside):
     """The pool comes last, since a provider that starts with one can keep placeholder prices."""

@@ -5,16 +5,12 @@ from datetime import datetime, timedelta
 from itertools import pairwise
 from math import inf
 
-import pytest
-
 from tests.support import ports
 from tests.support.e2e.aws_provider import get_instance_id
 from tests.support.e2e.karpenter import NAMESPACE, deployment, requirement
 from tests.support.e2e.prometheus import watching_alerts
 from unmoor.model import names
 from unmoor.model.moment import rfc3339
-
-pytestmark = pytest.mark.timeout(900)
 
 NODES = 4
 ALERT = "UnmoorInstanceStuckTerminating"

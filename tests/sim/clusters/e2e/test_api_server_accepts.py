@@ -65,7 +65,6 @@ async def rejection(rest: RawClient, body: JSON) -> str:
     return ""
 
 
-@pytest.mark.timeout(300)
 async def test_every_object_is_accepted(rest: RawClient) -> None:
     bodies = [body for profile in PROFILES for _, body in generate(profile)]
     for is_first in (True, False):
