@@ -145,7 +145,8 @@ def adopt_patch(pool: JSON, *, surge: bool = False) -> JSON | None:
     elif disruption.get("budgets") is None:
         record = _Record(absent_field="budgets")
     value = names.TRUE if record == _Record() else msgspec.json.encode(record).decode()
-    annotations = {names.ADOPTED: value, **get_mark_changes(get_annotations(pool), surge=surge)}
+    mark = get_mark_changes(get_annotations(pool), surge=surge)
+    annotations: JSON = {names.ADOPTED: value, **mark}
     return {"metadata": {"annotations": annotations}, "spec": {"disruption": changes}}
 
 
@@ -157,7 +158,7 @@ def release_patch(pool: JSON) -> JSON | None:
     annotations, budgets = get_annotations(pool), get_budgets(pool)
     if names.ADOPTED not in annotations:
         return None
-    removed = {names.ADOPTED: None, **get_mark_changes(annotations, surge=False)}
+    removed: JSON = {names.ADOPTED: None, **get_mark_changes(annotations, surge=False)}
     patch: JSON = {"metadata": {"annotations": removed}}
     record = _read_record(annotations)
     if record is None or not is_handed_over(annotations, budgets):

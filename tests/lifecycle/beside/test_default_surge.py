@@ -15,6 +15,7 @@ from tests.support.sim.beside import POOL, in_virtual_time
 from unmoor.model import handover, names
 from unmoor.model.kinds import NODE_CLAIMS, NODES, PODS, SURGE_RESOURCES
 from unmoor.model.moment import MINUTE
+from unmoor.policy.termination.surge_eligibility import will_surge
 from unmoor.runtime.middleware import ApiMiddleware
 from unmoor.runtime.ports import ApiError
 from unmoor.sim import fixtures
@@ -83,6 +84,18 @@ async def test_a_single_replica_stays_up_unless_declined(cluster, annotations, s
 
     await expect_done(cluster)
     assert min(counts) == fewest
+
+
+@in_virtual_time
+async def test_an_observer_assumes_the_surges_of_an_adoption(cluster):
+    await add_nodes(cluster, "a")
+    cluster.server.patch(POOL, handover.release_patch(cluster.server.get(POOL)))
+
+    await cluster.start(is_observing=True)
+
+    await cluster.run_for(5)
+    view = cluster.process.controller.store
+    assert [will_surge(view, pod) for pod in view.pods_on("a")] == [True]
 
 
 @in_virtual_time

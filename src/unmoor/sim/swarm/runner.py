@@ -149,9 +149,8 @@ class SwarmRun:
             **self._surges.settings,
             **interceptor.settings,
         }
-        scenario = replace(scenario, settings=settings)
-        self._scenario = scenario = self._draw_controls(scenario, interceptor)
-        self._seconds = seconds
+        scenario = self._draw_controls(replace(scenario, settings=settings), interceptor)
+        self._scenario, self._seconds = scenario, seconds
         delays = _draw_delays(scenario)
         features = replace(self._server_features, karpenter_api=scenario.karpenter_api)
         self._env = Environment(
