@@ -26,7 +26,8 @@ PROTECTED = {names.DO_NOT_DISRUPT: names.TRUE}
 COSTLY = {"controller.kubernetes.io/pod-deletion-cost": str(2**28)}
 """Such a pod counts three times."""
 THRESHOLD = 0.5
-MODEL_S = 120.0
+MODEL_S = 600.0
+"""A simulated instance can take minutes to terminate."""
 
 
 class Case(NamedTuple):
