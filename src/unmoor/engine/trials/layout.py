@@ -90,11 +90,9 @@ class Layout:
         sizes = np.array((used, used, allocatable)), np.array((requests, requests))
         scores = score.score_resources(*sizes, self._problem.scoring)
         if pod.max_skew == inf:
-            spread = score.raw_spread_score(
-                by_node[nodes] * 1.0, DEFAULT_SKEWS[names.HOSTNAME], len(nodes)
-            ) + score.raw_spread_score(
-                by_zone[zones] * 1.0, DEFAULT_SKEWS[names.ZONE], len(set(zones.tolist()))
-            )
+            on_node, in_zone = np.array((by_node[nodes], by_zone[zones]), dtype=np.float64)
+            spread = score.raw_spread_score(on_node, DEFAULT_SKEWS[names.HOSTNAME], len(nodes))
+            spread += score.raw_spread_score(in_zone, DEFAULT_SKEWS[names.ZONE], len({*zones}))
             scores[score.ScorePlugin.SPREAD] = score.normalize_spread(spread)
         return int(score.weighted_totals(scores).argmax())
 

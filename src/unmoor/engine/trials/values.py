@@ -57,4 +57,5 @@ class RoomValues:
     def estimate(self, free: Costs, is_spot: Flags) -> Costs:
         # The half keeps a resource that is neither free nor requested from limiting the copies.
         copies = np.floor(((np.maximum(free, 0.0)[:, None] + 0.5) / self._requests).min(axis=0))
-        return np.where(is_spot, self._spot @ copies, self._on_demand @ copies)
+        values: Costs = np.where(is_spot, self._spot @ copies, self._on_demand @ copies)
+        return values
