@@ -62,7 +62,7 @@ from unmoor.policy.methods.registry import (
     revalidate_nodes,
 )
 from unmoor.policy.modes import get_mode
-from unmoor.policy.orchestration import held_nodes, partial_drains, validation
+from unmoor.policy.orchestration import held_nodes, partial_drains, terminating_nodes, validation
 from unmoor.policy.provisioning import offerings
 from unmoor.policy.rescheduling.prediction import Drain, predict_drain
 from unmoor.policy.verdict import Reason, Verdict
@@ -113,7 +113,7 @@ class MarkingNodes(msgspec.Struct, frozen=True):
 
 
 class AwaitingValidation(msgspec.Struct, frozen=True):
-    """Waiting for kube-scheduler to see the cordon, or for a read that validation needs."""
+    """Waiting for kube-scheduler to see the cordon, for a terminating node, or for a read."""
 
     since: float
     read_step: Step[Any]
@@ -415,6 +415,12 @@ def _validate(
     """List the pods with a live read, then validate the whole command. None means valid."""
     delay_s, message = wait
     since = moment.mono if memory.ready_at is None else memory.ready_at
+    is_drain_next = command.phase is DisruptionPhase.LAUNCHING or not command.spec.replacements
+    if is_drain_next and moment.mono < since + terminating_nodes.MAX_WAIT_S:
+        pods = (pod for candidate in nodes for pod in candidate.pods)
+        if cause := terminating_nodes.describe_wait(view, pods, moment):
+            poll_at = moment.after(view.settings.timing.drain_poll_interval_s)
+            return AwaitingValidation(since, Step(wake_at=poll_at), cause)
     method = get_method(command)
     cordoned = [candidate.node for candidate in nodes]
     step = live_reads.ensure_pods_listed(view, cordoned, method, since + delay_s, moment)

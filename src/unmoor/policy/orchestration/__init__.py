@@ -3,6 +3,7 @@
 ``held_nodes`` applies the table of holds to each node, and ``validation`` checks the remaining
 command as a whole. ``surge_undo`` decides how to restore a pod whose drain was given up. After a
 drain, ``placement_accuracy`` and ``scoring_evidence`` compare the pods' nodes with the prediction.
+``terminating_nodes`` delays a drain whose pods could land on a node that is about to disappear.
 
 ``lifecycle/disruption`` acts on these decisions.
 """

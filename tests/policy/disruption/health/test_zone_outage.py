@@ -94,6 +94,10 @@ STATES = {
         pod(name, name),
     ],
     "drained": patched({"metadata": {"deletionTimestamp": ago(630)}}),
+    "pod-returned": lambda name: [
+        *STATES["drained"](name),
+        merge(pod(name, name), {"spec": {"tolerations": [{"operator": "Exists"}]}}),
+    ],
     "record": lambda name: recording(name, f"{DOWN}={ago(600)}"),
     "bad-record": lambda name: recording(name, f"=,{DOWN}=soon,{DOWN}=0001-01-01T00:00:00+09:00"),
     "shut-down": lambda name: with_ready(member(name), "False", 60, message=NOT_READY_MESSAGE),
@@ -136,6 +140,7 @@ STATES = {
         ("unmanaged-starting unmanaged-starting", None),
         ("deleted deleted", None),
         ("drained drained", None),
+        ("pod-returned pod-returned", None),
         ("deleted-after-failing stopped", 4 * HOUR - 600),
         ("record", 4 * HOUR - 600),
         ("record ready", 1200),

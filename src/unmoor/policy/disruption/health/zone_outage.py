@@ -37,6 +37,7 @@ from unmoor.model.moment import HOUR, MINUTE, Moment, add_seconds, rfc3339, to_u
 from unmoor.model.requirement import RequirementError, Requirements
 from unmoor.model.state.snapshot import View
 from unmoor.policy.disruption.health.node_recovery import get_recovery_time, has_started
+from unmoor.policy.pods import tolerates_cordon
 from unmoor.policy.shutdown.status import is_announced_by_kubelet
 
 MIN_FAILED_NODES = 2
@@ -214,8 +215,9 @@ def _is_stopped(view: View, node: Node, failed_at: datetime, moment: Moment) -> 
     claim = view.node_claim_for_node(node)
     deletions = (obj.metadata.deletion_timestamp for obj in (node, claim) if obj)
     if deleted_at := min(filter(None, deletions), default=None):
-        # An orderly removal stops the instance only after the drain.
-        pods = view.pods_on(node.name)
+        # An orderly removal stops the instance only after the drain. Pods that tolerate the cordon
+        # may have been bound to the node since.
+        pods = (pod for pod in view.pods_on(node.name) if not tolerates_cordon(pod))
         is_drained = all(pod.is_daemon_or_static or pod.is_terminal for pod in pods)
         if failed_at >= add_seconds(deleted_at, 0.0 if is_drained else DETECTION_S):
             return True
