@@ -161,9 +161,12 @@ async def _describe_leftovers(api: Api, pool_name: str) -> str:
     with suppress(PortError):  # A release needs no permission to read nodes or pods.
         nodes = (await api.list(NODES, Query(labels=f"{names.NODE_POOL}={pool_name}"))).items
         pods = (await api.list(PODS, Query(labels=names.SURGING))).items
-    node_names, found = {node.name for node in nodes}, []
-    if tainted := [node.name for node in nodes if node.has_disrupted_taint]:
-        found.append(f"the taint {names.DISRUPTED} is still on {format_names(tainted)}")
+    node_names = {node.name for node in nodes}
+    found = [
+        f"the taint {key} is still on {format_names(tainted)}"
+        for key in (names.DISRUPTED, names.MAKING_ROOM)
+        if (tainted := [node.name for node in nodes if node.has_taint(key)])
+    ]
     found += [
         f"pod {'/'.join(pod.key)} is still released from its ReplicaSet by a surge, so no rollout "
         "or scale-down affects it"

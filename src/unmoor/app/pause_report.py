@@ -90,7 +90,9 @@ def _predict(
         return None
     deleted = tuple(node.name for node in left if node.uid in going)
     staying = [node for node in left if node.uid not in going]
-    kept = tuple(node.name for node in staying if not pools or node.node_pool_name in pools)
+    # A partial drain is given up as a whole, whichever of its command's pools is paused.
+    keeps_all = not pools or command.is_making_room
+    kept = tuple(node.name for node in staying if keeps_all or node.node_pool_name in pools)
     not_paused = tuple(node.name for node in staying if node.name not in kept)
     is_whole = len(kept) == len(command.nodes)
     parts = []

@@ -10,13 +10,15 @@ from unmoor.model.validation import truncate_text
 from unmoor.policy.verdict import Method, Reason, Verdict
 
 
-def check_rejected_write(view: View, subject: Object, method: Method) -> tuple[Verdict, ...]:
+def check_rejected_write(
+    view: View, subject: Object, method: Method, result: str = "the drain cannot start"
+) -> tuple[Verdict, ...]:
     """Warn if the API server rejected the last write to a node or NodeClaim that must drain."""
     observation = view.observation(QueryKind.WRITE, subject.uid)
     if observation is None or (problem := observation.problem) is None:
         return ()
     message = (
-        f"the drain cannot start: the API server rejected a write to {object_ref(subject)} "
+        f"{result}: the API server rejected a write to {object_ref(subject)} "
         f"({problem.kind}): {truncate_text(problem.message)}; check admission webhooks, policies "
         "and unmoor's RBAC"
     )

@@ -138,7 +138,8 @@ class DisruptionSpec(Struct):
     ``moves`` lists the pods (``namespace/name``) that are expected on each ``node/NAME`` or
     ``machine/NAME``. It is truncated to limit the object's size, and ``moved_pods`` counts all.
     ``revisions`` has the template revision of each pool in whose rollout the command takes part.
-    ``node_pools`` has the nodes by pool, which the history needs after they are gone.
+    ``node_pools`` has the nodes by pool, which the history needs after they are gone. A pool whose
+    nodes are only partly drained has an entry without nodes.
     ``domains`` has the domain of the nodes with pods, by their pools' topology key.
     """
 
@@ -422,7 +423,9 @@ class Disruption(Object):
         drains, status = self.spec.partial_drains, self.status
         if not drains or status.partial_drain.finished_at or status.actual is not None:
             return ()
-        return tuple(drain for drain in drains if drain.node.name not in status.excluded)
+        # If a hand-written command also removes the node, all its pods must pass the holds.
+        others = {*status.excluded, *(node.name for node in self.spec.nodes)}
+        return tuple(drain for drain in drains if drain.node.name not in others)
 
     @property
     def is_making_room(self) -> bool:

@@ -176,8 +176,9 @@ async def test_declining_surges_after_the_adoption_gives_the_command_for_it(clus
     assert f"kubectl annotate nodepool/web {MARK}-" in " ".join(result.stderr.split())
 
 
-async def test_release_names_the_nodes_that_a_stopped_controller_left_tainted(cluster):
-    taints = [{"key": names.DISRUPTED, "effect": "NoSchedule"}]
+@pytest.mark.parametrize("key", [names.DISRUPTED, names.MAKING_ROOM])
+async def test_release_names_the_nodes_that_a_stopped_controller_left_tainted(cluster, key):
+    taints = [{"key": key, "effect": "NoSchedule"}]
     for name, pool, spec in (("a", "web", taints), ("b", "web", []), ("c", "batch", taints)):
         metadata = {"name": name, "labels": {names.NODE_POOL: pool}}
         node = {"apiVersion": "v1", "kind": "Node", "metadata": metadata, "spec": {"taints": spec}}
@@ -187,7 +188,7 @@ async def test_release_names_the_nodes_that_a_stopped_controller_left_tainted(cl
     result = await cluster.run("release", "web")
 
     assert result.exit_code == 0
-    assert "unmoor.dev/disrupted is still on a. " in result.stderr
+    assert f"{key} is still on a. " in result.stderr
     assert "`unmoor uninstall`" in result.stderr
 
 

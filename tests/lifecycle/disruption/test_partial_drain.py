@@ -1,9 +1,25 @@
 """A command that makes room on a node that stays, run by the whole controller in virtual time."""
 
+from collections import defaultdict
+
 import pytest
 
 from tests.support.sim.cluster import in_virtual_time
-from tests.support.sim.partial_drains import room_cluster
+from tests.support.sim.partial_drains import POOL, WEB, room_cluster
+from unmoor.app.uninstall.findings import Leftovers
+from unmoor.model import handover, kinds, names
+from unmoor.policy.consolidation.partial_drains import list_movable
+from unmoor.policy.disruption.context import DisruptionContext
+from unmoor.policy.disruption.holds import table
+from unmoor.policy.disruption.holds.find import find_holds
+from unmoor.policy.disruption.holds.types import HoldContext
+from unmoor.policy.verdict import Method
+from unmoor.runtime.ports import ApiError
+from unmoor.sim import fixtures
+from unmoor.sim.apiserver.pod_admission import REFUSE_PODS
+from unmoor.sim.faults.crash_points import ApiGate
+from unmoor.sim.node.kubelet import STOP_SECONDS
+from unmoor.sim.swarm.chaos import Interceptor
 
 BOTH_MODES = pytest.mark.parametrize("is_beside", [True, False], ids=["beside", "standalone"])
 
@@ -31,3 +47,280 @@ async def test_small_pods_leave_first_and_the_large_one_takes_their_room(is_besi
             f"({cluster.ref.name})"
         )
         assert cluster.events("Evicted")[:2] == [message] * 2
+
+
+def list_movable_pods(cluster):
+    view, moment = cluster.view, cluster.env.clock.now()
+    candidate = HoldContext(view, moment).to_candidate(view.node(cluster.other))
+    return list_movable(DisruptionContext(view, moment), candidate)
+
+
+def find_rules(cluster, node_name):
+    """Name the rules that other commands would meet on this node because of the running one."""
+    ctx = HoldContext(cluster.view, cluster.env.clock.now(), Method.CONSOLIDATION)
+    candidate = ctx.to_candidate(cluster.view.node(node_name))
+    return [h.rule for h in find_holds(ctx, candidate, table.select("command-locks", "budgets"))]
+
+
+def is_step(call):
+    return call.ref.kind in {"Disruption", "Node", "Pod"}
+
+
+class CrashAfterEachStep(Interceptor):
+    """The process is cut off after each write, before it learns the result."""
+
+    cluster, has_crashed = None, False
+
+    def wrap_api(self, api):
+        return ApiGate(api, after=self._crash)
+
+    def _crash(self, call):
+        if self.cluster and call.is_write and is_step(call):
+            self.cluster.process.disconnect()
+            self.has_crashed = True
+
+
+@BOTH_MODES
+@in_virtual_time
+async def test_a_crash_after_each_write_repeats_no_eviction(is_beside):
+    crash, restarts = CrashAfterEachStep(), 0
+    async with room_cluster(is_beside=is_beside, fault=crash) as cluster:
+        await cluster.start()
+        crash.cluster = cluster
+        while cluster.command.phase in {"Pending", "Launching"}:
+            await cluster.until(lambda: crash.has_crashed)
+            await cluster.process.kill()
+            crash.has_crashed, restarts = False, restarts + 1
+            await cluster.process.start()
+        crash.cluster = None
+        await cluster.expect("Succeeded")
+
+        # The mark, five status updates, two evictions, and the taint and its removal.
+        assert restarts == 10
+        assert cluster.evicted == ["web", "api", "big"]
+        assert cluster.pods("big", on=cluster.stays)
+
+
+STOPS = {
+    "paused": lambda c: c.annotate(POOL, names.PAUSED),
+    "has the annotation": lambda c: c.annotate(kinds.NODES.ref(c.stays), names.DO_NOT_DISRUPT),
+    "budget": lambda c: c.set_budget("1"),
+    "not handed over": lambda c: c.server.patch(POOL, handover.release_patch(c.server.get(POOL))),
+    "a user removed the taint": lambda c: c.patch_node(c.stays, spec={"taints": None}),
+    "a user uncordoned": lambda c: c.patch_node(c.goes, spec={"taints": None}),
+    "no longer accepts pods": lambda c: c.patch_node(c.stays, spec={"unschedulable": True}),
+    "the only replica": lambda c: c.make_single_replica(),
+}
+
+
+@pytest.mark.parametrize("message", STOPS)
+@in_virtual_time
+async def test_it_is_cancelled_before_the_next_eviction(message):
+    async with room_cluster() as cluster:
+        await cluster.start(until="tainted_at")
+        STOPS[message](cluster)
+
+        await cluster.expect("Cancelled", message)
+        assert cluster.evicted == []
+        assert cluster.command.status.partial_drain.pods_moved == 0
+
+
+@pytest.mark.parametrize("message", ["has the annotation", "budget"])
+@in_virtual_time
+async def test_a_node_that_is_held_at_validation_is_never_tainted(message):
+    async with room_cluster() as cluster:
+        await cluster.start()
+        STOPS[message](cluster)
+
+        await cluster.expect("Cancelled")
+        assert message in cluster.command.status.excluded[cluster.stays].message
+        assert cluster.command.status.partial_drain.started_at is None
+
+
+@in_virtual_time
+async def test_it_goes_on_without_a_held_node_if_there_is_room_elsewhere():
+    async with room_cluster() as cluster:
+        await cluster.start()
+        cluster.scale("cache", 0)
+        STOPS["has the annotation"](cluster)
+
+        await cluster.expect("Succeeded")
+        assert cluster.evicted == ["big"]
+
+
+@in_virtual_time
+async def test_a_protected_pod_that_stays_does_not_stop_it():
+    async with room_cluster() as cluster:
+        await cluster.start()
+        cluster.server.create(*fixtures.pdb("db", "default", "db", maxUnavailable=0))
+
+        await cluster.expect("Succeeded")
+
+
+@pytest.mark.parametrize("is_down", [False, True])
+@in_virtual_time
+async def test_deleting_the_disruption_removes_the_taint(is_down):
+    async with room_cluster() as cluster:
+        await cluster.start(until="tainted_at")
+        if is_down:
+            await cluster.process.kill()
+        cluster.server.delete(cluster.ref)
+        if is_down:
+            await cluster.process.start()
+
+        await cluster.until(lambda: not cluster.marks(), 10)
+        assert cluster.evicted == []
+
+
+@in_virtual_time
+async def test_uninstall_removes_the_taint():
+    async with room_cluster() as cluster:
+        await cluster.start(until="tainted_at")
+        await cluster.process.kill()
+        found = {kind: [*cluster.truth.all(kind)] for kind in ("Node", "NodeClaim", "Disruption")}
+        leftovers = Leftovers(defaultdict(list, found), keeps_finalizers=True)
+        assert names.MAKING_ROOM in cluster.marks()
+
+        for node in found["Node"]:
+            patch = leftovers.examine("Node", node, cluster.truth.now()).patch
+            cluster.patch_node(node["metadata"]["name"], **patch or {})
+
+        assert cluster.marks() == []
+
+
+@in_virtual_time
+async def test_the_node_takes_pods_but_no_other_command_while_a_pod_stops_slowly():
+    async with room_cluster() as cluster:
+        cluster.set_budget("2")
+        cluster.annotate(WEB, STOP_SECONDS, "40")
+        await cluster.start(until="scheduled_at")
+        await cluster.run_for(30)
+
+        assert names.MAKING_ROOM not in cluster.marks()
+        assert cluster.evicted == ["web", "api"]
+        assert find_rules(cluster, cluster.stays) == ["command-locks", "budgets"]
+        await cluster.until(lambda: cluster.command.phase == "Deleting")
+        assert "budgets" not in find_rules(cluster, cluster.stays)
+        await cluster.expect("Succeeded")
+
+
+@in_virtual_time
+async def test_other_commands_leave_it_the_room_for_all_its_pods():
+    async with room_cluster() as cluster:
+        await cluster.start(until="tainted_at")
+
+        simulation = DisruptionContext(cluster.view, cluster.env.clock.now()).simulation
+
+        assert simulation.get_load(cluster.other).free["cpu"] < 500
+        assert not simulation.get_load(cluster.stays).is_schedulable
+
+
+@BOTH_MODES
+@in_virtual_time
+async def test_if_another_pod_takes_the_room_it_is_cancelled_and_not_repeated(is_beside):
+    async with room_cluster(is_beside=is_beside) as cluster:
+        assert len(list_movable_pods(cluster)) == 2
+        await cluster.start(until="tainted_at")
+        cluster.deploy("late", "1", nodeName=cluster.stays)
+
+        await cluster.expect("Cancelled", "its pods would need 1 new node")
+        assert cluster.evicted == ["web", "api"]
+        assert cluster.command.status.partial_drain.pods_moved == 2
+        cluster.scale("web", 4)
+        await cluster.run_for(5)
+        assert list_movable_pods(cluster) == []
+
+
+@in_virtual_time
+async def test_a_pdb_is_waited_for():
+    async with room_cluster() as cluster:
+        await cluster.start(until="tainted_at")
+        pdb, body = fixtures.pdb("api", "default", "api", maxUnavailable=0)
+        cluster.server.create(pdb, body)
+        await cluster.run_for(10)
+        assert cluster.evicted == []
+        assert "its PDB allows no eviction" in cluster.events("DeprovisioningWaiting")[-1]
+
+        cluster.server.patch(pdb, {"spec": {"maxUnavailable": 1}})
+        await cluster.expect("Succeeded")
+
+
+@in_virtual_time
+async def test_the_last_ready_replica_stays_and_the_command_waits_for_recovery():
+    async with room_cluster() as cluster:
+        await cluster.start(until="tainted_at")
+        cluster.restart_other_replica(start_s=40)
+        await cluster.run_for(35)
+        assert cluster.evicted == []
+
+        await cluster.expect("Succeeded")
+        assert [pod.is_ready for pod in cluster.pods("web")] == [True, True]
+
+
+@pytest.mark.slow
+@in_virtual_time
+async def test_a_pod_that_is_not_created_again_ends_it_after_one_eviction():
+    async with room_cluster() as cluster:
+        await cluster.start(until="tainted_at")
+        cluster.annotate(WEB, REFUSE_PODS, "denied by a policy")
+
+        await cluster.expect("Cancelled", "within 300s: a new pod of ReplicaSet default/web-")
+        assert cluster.evicted == ["web"]
+        await cluster.until(lambda: cluster.command.status.outcome == "NotRecovered", 30)
+
+
+@pytest.mark.parametrize(("limit", "phase"), [("12", "Cancelled"), ("100", "Succeeded")])
+@in_virtual_time
+async def test_a_pod_whose_room_was_taken_gets_a_new_node_or_an_old_one(limit, phase):
+    async with room_cluster() as cluster:
+        cluster.server.patch(POOL, {"spec": {"limits": {"cpu": limit}}})
+        await cluster.start(until="tainted_at")
+        cluster.deploy("late", "1300m", nodeName=cluster.other)
+
+        await cluster.expect(phase)
+        await cluster.until(lambda: all(pod.is_ready for pod in cluster.pods("web", "api")), 20)
+
+
+class TaintIsRejected(Interceptor):
+    def wrap_api(self, api):
+        def reject(call):
+            if call.ref.kind == "Node" and names.MAKING_ROOM in str(call.body):
+                raise ApiError(403, "Forbidden", "denied by a policy")
+
+        return ApiGate(api, before=reject)
+
+
+@in_virtual_time
+async def test_a_rejected_taint_cancels_it():
+    async with room_cluster(fault=TaintIsRejected()) as cluster:
+        await cluster.start()
+
+        await cluster.expect("Cancelled", f"within 60s: node {cluster.stays} is not tainted yet")
+        assert "denied by a policy" in cluster.events("FailedDraining")[0]
+        assert cluster.evicted == []
+
+
+@in_virtual_time
+async def test_an_outdated_crd_turns_partial_drains_off():
+    async with room_cluster() as cluster:
+        ref, body = cluster.build_command(launches=True)
+        del body["spec"]["partialDrains"]
+        cluster.writes.clear()
+        await cluster.env.api.create(ref, body)
+
+        await cluster.expect("Cancelled", "the Disruption CRD is outdated")
+        assert {call.ref.kind for call in cluster.writes} <= {"Disruption", "Event"}
+        assert list_movable_pods(cluster) == []
+
+
+@in_virtual_time
+async def test_an_observed_command_changes_nothing():
+    settings = {"unmoor__observe": "consolidation", "unmoor__applyOnly": "false"}
+    async with room_cluster(is_beside=False, **settings) as cluster:
+        cluster.writes.clear()
+        await cluster.start()
+        await cluster.run_for(25)
+
+        assert cluster.command.is_observed
+        assert cluster.command.spec.partial_drains
+        assert not [call for call in cluster.writes if call.ref.kind in {"Node", "Pod"}]

@@ -20,16 +20,16 @@ from unmoor.model.requirement import NodeSelectorRequirement, Requirements
 from unmoor.policy.disruption.types import Command
 from unmoor.policy.verdict import Method
 from unmoor.runtime.operator import OperatorOptions
-from unmoor.runtime.reconcile.registry import BESIDE_RECONCILERS, RECONCILERS, RECORD
+from unmoor.runtime.reconcile.registry import BESIDE_RECONCILERS, RECONCILERS
 from unmoor.sim import fixtures
 from unmoor.sim.apiserver.options import ServerFeatures
 from unmoor.sim.environment import ControllerProcess, Environment
-from unmoor.sim.faults.crash_points import CrashPoint
 from unmoor.sim.invariants.audit import AuditLog
 from unmoor.sim.invariants.ground_truth import GroundTruth, InvariantTolerances, list_marks
 from unmoor.sim.invariants.handover import BesideInvariantChecker
 from unmoor.sim.invariants.safety import InvariantChecker
 from unmoor.sim.karpenter.process import SimKarpenter
+from unmoor.sim.node.pod_start import START_SECONDS
 from unmoor.sim.swarm import versions
 from unmoor.sim.swarm.chaos import Interceptor
 from unmoor.snapshot.instance_types import PriceSource
@@ -37,6 +37,7 @@ from unmoor.snapshot.instance_types import PriceSource
 LARGE, SMALL = "m5.xlarge", "m5.large"
 TYPES = {it.name: it for it in ec2_types() if it.name in {LARGE, SMALL}}
 POOL = kinds.NODE_POOLS.ref("shop")
+WEB = kinds.DEPLOYMENTS.ref("web", "default")
 TICK_S = 0.25
 
 
@@ -45,7 +46,7 @@ def make_cloud(api):
 
 
 class RoomCluster:
-    def __init__(self, *, is_beside, bug):
+    def __init__(self, *, is_beside, interceptor):
         env = self.env = Environment(
             0,
             cloud=make_cloud,
@@ -54,7 +55,7 @@ class RoomCluster:
             features=ServerFeatures(karpenter_api="v1"),
         )
         self.server, self.run_for = env.server, env.clock.sleep
-        self.crash_point, self.writes, self.crashes = CrashPoint(), [], []
+        self.writes, self.crashes = [], []
         audit_log = AuditLog(self.now_s)
         audit_log.add_listener(lambda write: self.writes.append(write.call))
         self.truth = GroundTruth(
@@ -68,10 +69,10 @@ class RoomCluster:
         self.process = ControllerProcess(
             env,
             OperatorOptions(namespace=NAMESPACE, is_beside=is_beside, lease=None),
-            api=bug.wrap_api(audit_log.audited_api("unmoor", env.api, self.crash_point)),
+            api=interceptor.wrap_api(audit_log.audited_api("unmoor", env.api)),
             cloud=catalog if is_beside else None,
             observers=(lambda record: record.crash and self.crashes.append(record.crash),),
-            reconcilers=bug.wrap_reconcilers((*reconcilers, RECORD)),
+            reconcilers=interceptor.wrap_reconcilers(reconcilers),
         )
         self.karpenter = SimKarpenter(env)
 
@@ -126,6 +127,15 @@ class RoomCluster:
 
     def patch_node(self, name, **body):
         self.server.patch(kinds.NODES.ref(name), body)
+
+    def restart_other_replica(self, start_s):
+        """Leave the listed pod of "web" as its only ready one for this long."""
+        self.annotate(WEB, START_SECONDS, str(start_s))
+        self.server.delete(kinds.object_ref(self.pods("web", on=self.other)[0]))
+
+    def make_single_replica(self):
+        self.restart_other_replica(start_s=40)
+        self.scale("web", 1)
 
     def set_budget(self, nodes):
         budgets = [{"nodes": nodes}] + [handover.ZERO_BUDGET] * self.truth.is_beside
@@ -208,15 +218,15 @@ class RoomCluster:
         """Wait until the command has ended in this way, and has left nothing behind."""
         await self.until(lambda: self.command.is_finished)
         assert self.command.phase == phase, self.command.status.message
-        assert message in self.command.status.message
+        assert message in self.command.status.message, self.command.status.message
         await self.until(lambda: not self.marks(), 10)
         assert bool(self.get("Node", self.goes)) is (phase == "Cancelled")
 
 
 @asynccontextmanager
-async def room_cluster(*, is_beside=True, bug=None, **settings):
-    """Yield the cluster. Without a ``bug``, no invariant may be violated."""
-    cluster = RoomCluster(is_beside=is_beside, bug=bug or Interceptor())
+async def room_cluster(*, is_beside=True, bug=None, fault=None, **settings):
+    """Yield the cluster. A ``bug`` may violate invariants, but a ``fault`` must not."""
+    cluster = RoomCluster(is_beside=is_beside, interceptor=bug or fault or Interceptor())
     async with cluster.env:
         try:
             await cluster.set_up(settings)

@@ -47,6 +47,7 @@ from unmoor.model.moment import MAX_TIME, MIN_TIME, Moment, add_seconds, rfc3339
 from unmoor.model.state.observations import QueryKind
 from unmoor.model.state.snapshot import View
 from unmoor.policy import observe_mode
+from unmoor.policy.disruption import displaced_pods
 from unmoor.policy.disruption.capacity.simulation import SimulationCache
 from unmoor.policy.disruption.context import DisruptionContext
 from unmoor.policy.disruption.types import Candidate, Command
@@ -263,6 +264,10 @@ def _revalidate(
         if result.candidate is None:
             return result.verdict.message
         candidates.append(result.candidate)
+    partly_drained = displaced_pods.list_nodes(view, command.partial_drains)
+    for result in methods_registry.revalidate_nodes(view, command, partly_drained, moment):
+        if result.candidate is None:
+            return result.verdict.message
     excluded = exclusions.find_exclusions(view, {}, moment)
     ctx = DisruptionContext(view, moment, simulator, excluded, observed_removals=earlier_nodes)
     if validation.can_skip_simulation(view, command, candidates) or ctx.simulation is None:

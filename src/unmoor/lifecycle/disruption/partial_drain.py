@@ -128,7 +128,8 @@ def _record(command: Disruption, **fields: Any) -> Step[Memory]:
 
 def _set_taints(view: View, nodes: tuple[Node, ...], command_name: str) -> Step[Memory]:
     """Taint the nodes for this command, or remove their taints if the name is empty."""
-    rejected = (v for node in nodes for v in check_rejected_write(view, node, Method.LIFECYCLE))
+    result = f"the taint {names.MAKING_ROOM} cannot be {'set' if command_name else 'removed'}"
+    rejected = (v for n in nodes for v in check_rejected_write(view, n, Method.LIFECYCLE, result))
     patches = tuple(build_taint_patch(node, command_name) for node in nodes)
     return join(Step(effects=patches), report_step(*rejected))
 

@@ -35,6 +35,7 @@ from unmoor.model.moment import Moment
 from unmoor.model.requirement import Requirements
 from unmoor.model.state.snapshot import View
 from unmoor.policy import observe_mode
+from unmoor.policy.disruption import displaced_pods
 from unmoor.policy.disruption.health import rollout, workload_recovery
 from unmoor.policy.disruption.schedules import domains
 from unmoor.policy.disruption.schedules.rounds import allows_concurrency
@@ -117,6 +118,8 @@ def _group_by_pool(view: View, command: Command) -> dict[str, PoolShare]:
     by_pool: dict[str, list[Node]] = {}
     for node in filter(None, (view.node(recorded.name) for recorded in command.nodes)):
         by_pool.setdefault(node.node_pool_name, []).append(node)
+    for node in displaced_pods.list_nodes(view, command.partial_drains):
+        by_pool.setdefault(node.node_pool_name, [])
     pricer = NodePricer(view)
     return {
         pool: PoolShare(

@@ -20,7 +20,8 @@ def list_present(view: View, drains: Iterable[PartialDrain]) -> list[Pod]:
     return [
         pod
         for drain in drains
-        for pod in view.pods_on(drain.node.name)
+        for node in list_nodes(view, [drain])
+        for pod in view.pods_on(node.name)
         if pod.uid in drain.pods.values() and not pod.is_terminal
     ]
 

@@ -35,9 +35,10 @@ OUTDATED_CRD = (
 
 
 def build_status(view: View, command: Disruption, moment: Moment) -> PartialDrainStatus | None:
-    """Return the record that starts the partial drain, or None if it has no pod to evict."""
-    if not (pods := displaced_pods.list_to_evict(view, command.partial_drains)):
+    """Return the record that starts the partial drain, or None if its pods are gone already."""
+    if not displaced_pods.list_present(view, command.partial_drains):
         return None
+    pods = displaced_pods.list_to_evict(view, command.partial_drains)
     owners = {
         ref.uid: MovedOwner(ref.qualified_kind, pod.namespace, ref.name, ref.uid)
         for pod in pods
@@ -126,7 +127,9 @@ def _describe_kept(view: View, command: Disruption, pod: Pod, moment: Moment) ->
 def _list_unscheduled(view: View, command: Disruption) -> Iterator[MovedOwner]:
     """Yield the owners of evicted pods whose replacement pods are not all bound yet."""
     progress = command.status.partial_drain
-    for owner in () if progress.scheduled_at else progress.owners:
+    if progress.scheduled_at:
+        return
+    for owner in progress.owners:
         unbound = (p for p in view.pods_owned_by(owner.uid) if is_unbound_replacement(command, p))
         is_short = _count_bound(view, owner) < workload_recovery.get_desired_ready(view, owner)
         if is_short or any(not pod.is_unschedulable for pod in unbound):

@@ -105,7 +105,7 @@ class LastReplicaInvariant:
         """Return whether a command drains the pod's node, and no exemption applies."""
         truth, tolerances = self._truth, self._history.tolerances
         if (found := self._history.voluntary_drain(pod, writer)) is None:
-            return False
+            return self._history.partial_drain(pod) is not None
         node, command = found
         draining_s = truth.time_s() - self._history.validated_at[uid_of(command)]
         evictions = truth.eviction_counts[name_of(node), owner_uid(pod)]
@@ -126,7 +126,7 @@ class ConsolidationReplicaInvariant(LastReplicaInvariant):
 
     def _must_wait(self, pod: JSON, writer: str) -> bool:
         if (found := self._history.voluntary_drain(pod, writer)) is None:
-            return False
+            return self._history.partial_drain(pod) is not None
         node, command = found
         is_cut_off = is_deleting(node) and is_deadline_near(self._history, node, pod)
         return is_cost_driven(command) and not is_cut_off

@@ -22,16 +22,20 @@ from unmoor.sim.invariants.ground_truth import (
     get_annotations,
     get_status,
     has_condition,
+    is_active,
     is_deleting,
     is_terminating,
     is_workload,
     kind_of,
     list_budgets,
+    list_drained,
+    list_partly_drained,
     name_of,
     pool_name,
     uid_of,
 )
 from unmoor.sim.invariants.methods import METHODS, command_method
+from unmoor.sim.invariants.rollout_controls import get_evicted_pod
 from unmoor.sim.invariants.tally import Check
 
 HOUR_S = 3600.0
@@ -62,6 +66,8 @@ class BudgetInvariant:
         """By UID: since when a node has continuously counted against the budget."""
         self._leaving_since: dict[str, float] = {}
         """The same, for the nodes that are deleted or in a command."""
+        self._partly_drained: dict[str, tuple[set[str], float]] = {}
+        """By command UID: the UIDs of the nodes on which it is to make room, and since when."""
         self._unready: dict[str, tuple[float, float]] = {}
         """By UID: when a node last became NotReady, and when it was Ready again."""
         self._deleted_nodes: dict[str, tuple[str, float]] = {}
@@ -78,7 +84,7 @@ class BudgetInvariant:
         requested: dict[str, Counter[str]] = {}
         may_serve: set[str] = set()
         cutoff_s = self._get_cutoff_s()
-        for candidate in command["spec"].get("nodes") or ():
+        for candidate in list_drained(command):
             node = self._truth.get("Node", candidate["name"])
             if node is None or uid_of(node) != candidate["uid"]:
                 continue
@@ -123,18 +129,19 @@ class BudgetInvariant:
         may_serve: bool,
     ) -> Iterator[str]:
         cutoff_s = self._get_cutoff_s()
-        excluded = {node["uid"] for node in command["spec"]["nodes"]}
+        excluded = {node["uid"] for node in list_drained(command)}
         excluded -= {
             uid for uid, (start, end) in self._unready.items() if start < cutoff_s and end == inf
         }
         for other in self._truth.all("Disruption"):
             if self._truth.is_unseen_command(other, writer, self._history.tolerances.staleness_s):
-                excluded |= {node["uid"] for node in other["spec"].get("nodes") or ()}
+                excluded |= {node["uid"] for node in list_drained(other)}
         owned, size = self._list_owned(node_pool)
         for reason, count in requested.items():
             since = self._leaving_since if reason == "Unhealthy" else self._disrupting_since
             disrupting = sum(
-                uid_of(node) not in excluded and since.get(uid_of(node), cutoff_s) < cutoff_s
+                uid_of(node) not in excluded
+                and (since.get(uid_of(node), cutoff_s) < cutoff_s or self._is_partly_drained(node))
                 for node in owned
             )
             allowed = self._max_allowed(node_pool, reason, size)
@@ -144,6 +151,20 @@ class BudgetInvariant:
                     f"the command disrupts {count} nodes of {node_pool} for {reason} with "
                     f"{disrupting} already disrupting, but the budget allows {allowed}"
                 )
+
+    def _is_partly_drained(self, node: JSON) -> bool:
+        known = (
+            uids for uids, at_s in self._partly_drained.values() if at_s < self._get_cutoff_s()
+        )
+        return any(uid_of(node) in uids for uids in known)
+
+    def _record_partial_drains(self, entry: WriteRecord) -> None:
+        command = entry.obj
+        _, since_s = self._partly_drained.pop(uid_of(command), (None, self._truth.time_s()))
+        is_launching = command_history.command_phase(command) == "Launching"
+        if is_launching and entry.type != "DELETED" and is_active(command):
+            uids = {node["uid"] for node in list_partly_drained(command)}
+            self._partly_drained[uid_of(command)] = (uids, since_s)
 
     def _get_cutoff_s(self) -> float:
         """Return the time after which a change may be unknown to unmoor."""
@@ -199,6 +220,8 @@ class BudgetInvariant:
         del writer
         obj = entry.obj
         match kind_of(obj):
+            case "Disruption":
+                self._record_partial_drains(entry)
             case "NodePool":
                 self._record_budgets(name_of(obj), json.dumps(list_budgets(obj)))
             case "Node" if entry.type == "DELETED":
@@ -258,7 +281,7 @@ class DrainBudgetInvariant(BudgetInvariant):
     The node itself counts, as does each other node that is being drained, is deleted or, except
     against a repair, is NotReady. A node that has been NotReady for five minutes, or is NotReady
     and empty, needs only a budget above zero. If it recovers before it is deleted, it counts again:
-    the next step of its drain is a new start.
+    the next step of its drain is a new start. So is each eviction of a partial drain.
     """
 
     name = "no-drain-starts-beyond-its-budget"
@@ -271,7 +294,10 @@ class DrainBudgetInvariant(BudgetInvariant):
         """By provider ID: when the deletion of the node or its NodeClaim began."""
 
     def check(self, entry: WriteRecord, writer: str) -> Iterator[str]:
-        for node, command in self._list_starts(entry, writer):
+        starts = [*self._list_starts(entry, writer)]
+        if (pod := get_evicted_pod(entry)) and (found := self._history.partial_drain(pod)):
+            starts.append(found)
+        for node, command in starts:
             yield Check.APPLIES
             pool, reason = _budget_node_pool(node), self._get_reason_now(command, node)
             owned, size = self._list_owned(pool)
@@ -335,7 +361,8 @@ class DrainBudgetInvariant(BudgetInvariant):
         """Return whether the writer must know that the node uses the budget."""
         cutoff_s = self._get_cutoff_s()
         command, drainer, drained_s = self._drains.get(uid_of(node), ("", "", inf))
-        if command and (drainer == writer or drained_s < cutoff_s):
+        is_drained = command and (drainer == writer or drained_s < cutoff_s)
+        if is_drained or self._is_partly_drained(node):
             return True
         start_s, end_s = self._unready.get(uid_of(node), (-inf, -inf))
         is_unready = reason != "Unhealthy" and start_s < cutoff_s and end_s == inf

@@ -28,6 +28,7 @@ from unmoor.sim.invariants.ground_truth import (
     is_workload,
     list_marks,
     name_of,
+    starts_partial_drain,
     uid_of,
 )
 from unmoor.sim.invariants.methods import is_eventual
@@ -183,6 +184,13 @@ class CommandHistory:
         is_known = is_own or draining_s > self.tolerances.staleness_s
         return (node, command) if is_known and not is_interrupted else None
 
+    def partial_drain(self, pod: JSON) -> tuple[JSON, JSON] | None:
+        """Return the pod's node and the command that evicts the pod to make room there, if any."""
+        if (command := self.truth.displaced_by.get(uid_of(pod))) is None:
+            return None
+        node = self.truth.get("Node", pod["spec"].get("nodeName", ""))
+        return (node, command) if node and name_of(node) not in self.truth.deleted_nodes else None
+
     def recent_node(self, name: str) -> JSON | None:
         """Return the named node, or its last state if it was deleted too recently for unmoor to
         know.
@@ -212,6 +220,8 @@ class CommandHistory:
         obj = entry.obj
         if obj.get("kind") == "Disruption" and entry.type != "DELETED" and not is_observed(obj):
             self._record_phase(entry.old, obj)
+            if starts_partial_drain(entry, "taintedAt"):
+                self.coverage["commands with a partial drain"] += 1
             if command_phase(obj) == "Deleting":
                 self._validated_by.setdefault(uid_of(obj), writer)
         if obj.get("kind") == "NodeClaim" and (period := obj["spec"].get("terminationGracePeriod")):

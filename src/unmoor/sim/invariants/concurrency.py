@@ -18,6 +18,8 @@ from unmoor.sim.invariants.ground_truth import (
     get_status,
     is_active,
     is_deleting,
+    list_drained,
+    list_partly_drained,
     name_of,
     owner_uid,
     uid_of,
@@ -101,8 +103,11 @@ class ReservationInvariant(_ConcurrencyInvariant):
                     yield f"another command is still moving {owner['kind']} {owner['name']}"
         launching = [other for other in others if command_phase(other) == "Launching"]
         targets = {target for other in launching for target in other["spec"].get("moves") or ()}
-        for node in command["spec"]["nodes"]:
-            if f"node/{node['name']}" in targets:
+        partly_drained = {
+            node["name"] for other in launching for node in list_partly_drained(other)
+        }
+        for node in list_drained(command):
+            if f"node/{node['name']}" in targets or node["name"] in partly_drained:
                 yield f"another command is about to move pods to node {node['name']}"
         for target in sorted(targets.intersection(command["spec"].get("moves") or ())):
             node = self._truth.get("Node", target.removeprefix("node/"))
@@ -140,7 +145,7 @@ class ReservationInvariant(_ConcurrencyInvariant):
 
     def _list_planned(self, command: JSON, target: JSON) -> Iterator[JSON]:
         left_out = get_status(command).get("leftOut") or {}
-        sources = {node["name"] for node in command["spec"]["nodes"]}.difference(left_out)
+        sources = {node["name"] for node in list_drained(command)}.difference(left_out)
         for key in (command["spec"].get("moves") or {}).get(f"node/{name_of(target)}", ()):
             namespace, _, name = key.partition("/")
             pod = self._truth.get("Pod", name, namespace)

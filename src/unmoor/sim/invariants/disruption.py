@@ -12,7 +12,7 @@ from typing import Protocol
 from unmoor.model import names
 from unmoor.model.core.meta import JSON
 from unmoor.sim.apiserver.storage import WriteRecord
-from unmoor.sim.invariants import command_history, concurrency, repair, surge
+from unmoor.sim.invariants import command_history, concurrency, partial_drains, repair, surge
 from unmoor.sim.invariants.availability import (
     ConsolidationReplicaInvariant,
     LastReplicaInvariant,
@@ -195,7 +195,7 @@ class ProtectionInvariant:
             case "Disruption":
                 self._track(self._ended_at, obj, holds=not (exists and is_active(obj)))
             case "Pod":
-                if writer and (command := command_history.evicting_command(self._truth, obj)):
+                if writer and (command := _find_evicting(self._history, obj)):
                     for pdb in self._truth.all("PodDisruptionBudget"):
                         if pdb_selects(pdb, obj):
                             self._pdb_users.setdefault(uid_of(pdb), set()).add(uid_of(command))
@@ -266,7 +266,7 @@ class CooldownInvariant:
             return
         if new.get("kind") != "Pod" or not writer or old is None or is_deleting(old):
             return
-        command = command_history.evicting_command(self._truth, old)
+        command = _find_evicting(self._history, old)
         if command is None:
             return
         # Skip a pod that arrived after validation by tolerating the cordon: the command could not
@@ -274,7 +274,9 @@ class CooldownInvariant:
         if created_at(old) > created_at(command) and not _is_in_moved_status(old, command):
             return
         # A command deletes nothing before validation, so this drain follows a user's deletion.
-        if uid_of(command) not in self._history.validated_at:
+        if uid_of(command) not in self._history.validated_at and not self._history.partial_drain(
+            old
+        ):
             return
         if owner_uid(old):
             by_command = self._moved.setdefault(owner_uid(old), {})
@@ -333,6 +335,11 @@ class OscillationInvariant:
             self._stranded.setdefault(uid_of(command), (now_s, owners))
 
 
+def _find_evicting(history: CommandHistory, pod: JSON) -> JSON | None:
+    found = history.partial_drain(pod)
+    return found[1] if found else command_history.evicting_command(history.truth, pod)
+
+
 def _is_in_moved_status(pod: JSON, command: JSON) -> bool:
     """Return whether validation recorded the pod's owner in ``status.moved``."""
     moved = get_status(command).get("moved") or ()
@@ -374,4 +381,8 @@ def disruption_invariants(history: CommandHistory) -> tuple[DisruptionInvariant,
         SurgeUndoInvariant(history),
         DeviceInvariant(history),
         SoftTaintInvariant(history),
+        partial_drains.SpareReplicaInvariant(history),
+        partial_drains.HoldInvariant(history),
+        partial_drains.TaintInvariant(history),
+        partial_drains.RecordInvariant(history),
     )

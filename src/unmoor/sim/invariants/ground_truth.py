@@ -425,6 +425,8 @@ class GroundTruth(msgspec.Struct, eq=False):
         )
         if is_announced and writer and self.is_managed_node(node):
             self.announced_nodes.add(name_of(node))
+            for pod in self.pods_on(name_of(node)):
+                self.displaced_by.pop(uid_of(pod), None)
 
     def record_eviction(self, pod: JSON) -> None:
         if uid_of(pod) in self.evicted:
@@ -570,8 +572,24 @@ def list_partial_drains(command: JSON) -> list[JSON]:
     return [drain for drain in drains if drain["node"]["name"] not in left_out]
 
 
-def starts_partial_drain(entry: WriteRecord) -> bool:
-    return "partialDrain" in get_status(entry.obj) and "partialDrain" not in get_status(entry.old)
+def starts_partial_drain(entry: WriteRecord, step: str = "startedAt") -> bool:
+    """Return whether the write records this step of a command's partial drain."""
+    old, new = (get_status(obj).get("partialDrain") or {} for obj in (entry.old, entry.obj))
+    return step in new and step not in old
+
+
+def list_partly_drained(command: JSON) -> list[JSON]:
+    """Return the name and UID of each node on which the command has yet to make room."""
+    status = get_status(command)
+    is_done = "finishedAt" in (status.get("partialDrain") or {})
+    if is_done or status.get("phase", "Pending") not in {"Pending", "Launching"}:
+        return []
+    return [drain["node"] for drain in list_partial_drains(command)]
+
+
+def list_drained(command: JSON) -> list[JSON]:
+    """Return those, and the nodes that the command was created to remove."""
+    return [*(command["spec"].get("nodes") or ()), *list_partly_drained(command)]
 
 
 def is_observed(disruption: JSON) -> bool:

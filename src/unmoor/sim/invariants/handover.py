@@ -19,6 +19,7 @@ from unmoor.sim.invariants.ground_truth import (
     get_status,
     is_adopted,
     is_observed,
+    list_drained,
     list_marks,
     name_of,
     pool_name,
@@ -122,7 +123,7 @@ def _list_disrupted(
     truth, obj = checker.truth, entry.obj
     match obj["kind"], entry.old:
         case "Disruption", None:
-            yield from (truth.get("Node", node["name"]) for node in obj["spec"]["nodes"])
+            yield from (truth.get("Node", node["name"]) for node in list_drained(obj))
         case "NodeClaim", None:
             yield obj
         case "NodeClaim", _:

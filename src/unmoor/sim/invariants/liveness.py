@@ -181,7 +181,7 @@ def _node_claims_are_up_or_gone(truth: GroundTruth) -> Iterator[LivenessGap]:
 
 
 def _nodes_are_released(truth: GroundTruth) -> Iterator[LivenessGap]:
-    """A node outside any active command keeps no annotation or cordon from unmoor."""
+    """A node outside any active command keeps no annotation, taint or cordon from unmoor."""
     active = {name_of(c) for c in truth.all("Disruption") if is_active(c)}
     for node in truth.all("Node"):
         node_annotations = get_annotations(node)
@@ -189,6 +189,9 @@ def _nodes_are_released(truth: GroundTruth) -> Iterator[LivenessGap]:
             continue
         if names.DISRUPTION in node_annotations:
             yield f"node {name_of(node)} still has a disruption annotation", _ref(node)
+        for taint in node["spec"].get("taints") or ():
+            if taint["key"] == names.MAKING_ROOM and taint.get("value") not in active:
+                yield f"node {name_of(node)} still has the taint {taint['key']}", _ref(node)
         writer = truth.cordoned_by.get(uid_of(node), USER)
         if node["spec"].get("unschedulable") and writer != USER:
             yield f"node {name_of(node)} is still cordoned by {writer}", _ref(node)

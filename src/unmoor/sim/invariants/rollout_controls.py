@@ -27,6 +27,7 @@ from unmoor.sim.invariants.ground_truth import (
     is_workload,
     name_of,
     pool_name,
+    starts_partial_drain,
     uid_of,
 )
 from unmoor.sim.invariants.holds import REPORT_INTERVAL_S
@@ -65,7 +66,9 @@ class _DrainInvariant:
             return
         since_s = self._truth.time_s() - self._history.tolerances.staleness_s
         known = (d for d in self._drains.values() if d.writer == writer or d.written_s < since_s)
-        yield from self._compare(drain, [*known])
+        yield from self._compare(
+            drain, [d for d in known if uid_of(d.command) != uid_of(entry.obj)]
+        )
 
     def _compare(self, drain: _Drain, earlier: list[_Drain]) -> Iterator[str]:
         raise NotImplementedError
@@ -85,7 +88,8 @@ class _DrainInvariant:
         command = entry.obj
         if command.get("kind") != "Disruption" or not _get_eviction_reason(command):
             return None
-        if not command_phase(command) == "Deleting" != command_phase(entry.old or {}):
+        is_validated = command_phase(command) == "Deleting" != command_phase(entry.old or {})
+        if not (is_validated or starts_partial_drain(entry, "taintedAt")):
             return None
         drain = _Drain(command, {}, {})
         for node in list_live_nodes(self._truth, command):
@@ -110,7 +114,7 @@ class DomainInvariant(_DrainInvariant):
 
     def check(self, entry: WriteRecord, writer: str) -> Iterator[str]:
         yield from super().check(entry, writer)
-        pod = _get_evicted_pod(entry) if self._drains else None
+        pod = get_evicted_pod(entry) if self._drains else None
         if pod is None or not (found := self._history.voluntary_drain(pod, writer)):
             return
         node, command = found
@@ -193,12 +197,15 @@ class PodWindowInvariant:
         self._history, self._truth = history, history.truth
 
     def check(self, entry: WriteRecord, writer: str) -> Iterator[str]:
-        pod, history = _get_evicted_pod(entry), self._history
+        pod, history = get_evicted_pod(entry), self._history
         if pod is None:
             return
         namespace = self._truth.get("Namespace", pod["metadata"]["namespace"]) or {"metadata": {}}
         text = (get_annotations(namespace) | get_annotations(pod)).get(names.MAINTENANCE_WINDOWS)
-        if not (text and (found := history.voluntary_drain(pod, writer))):
+        found = (
+            (history.voluntary_drain(pod, writer) or history.partial_drain(pod)) if text else None
+        )
+        if not (text and found):
             return
         node, command = found
         if not (reason := _get_eviction_reason(command)):
@@ -273,7 +280,7 @@ def _get_stall_time(command: JSON) -> str:
     return str((get_status(command).get("stalled") or {}).get("since", ""))
 
 
-def _get_evicted_pod(entry: WriteRecord) -> JSON | None:
+def get_evicted_pod(entry: WriteRecord) -> JSON | None:
     pod = entry.old
     if pod is None or pod.get("kind") != "Pod" or is_deleting(pod) or not is_workload(pod):
         return None

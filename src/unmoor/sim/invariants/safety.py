@@ -45,6 +45,7 @@ from unmoor.sim.invariants.ground_truth import (
     is_terminating,
     is_workload,
     kind_of,
+    list_drained,
     name_of,
     owner_uid,
     pool_name,
@@ -564,7 +565,7 @@ def _method_is_enabled(
     if contract is None:
         yield f'unknown method "{method}": add it to METHODS in sim/invariants/methods.py'
         return
-    for candidate in entry.obj["spec"].get("nodes") or ():
+    for candidate in list_drained(entry.obj):
         node = checker.truth.get("Node", candidate["name"])
         if node is None or uid_of(node) != candidate["uid"]:
             continue

@@ -20,6 +20,8 @@ from unmoor.sim.invariants.ground_truth import (
     get_annotations,
     get_status,
     is_deleting,
+    list_drained,
+    starts_partial_drain,
     uid_of,
 )
 from unmoor.sim.invariants.methods import METHODS, command_method
@@ -44,6 +46,7 @@ class WindowInvariant:
         if command.get("kind") != "Disruption" or command["spec"].get("observed"):
             return
         starts_drain = command_phase(command) == "Deleting" != command_phase(entry.old or {})
+        starts_drain = starts_drain or starts_partial_drain(entry)
         if entry.type != "ADDED" and not starts_drain:
             return
         for node in list_live_nodes(self._truth, command):
@@ -73,7 +76,7 @@ class WindowInvariant:
 def list_live_nodes(truth: GroundTruth, command: JSON) -> Iterator[JSON]:
     """Yield the command's nodes, except those that are being deleted anyway."""
     left_out = get_status(command).get("leftOut") or {}
-    for listed in command["spec"].get("nodes") or ():
+    for listed in list_drained(command):
         node = truth.get("Node", listed["name"])
         if node is not None and uid_of(node) == listed["uid"] and listed["name"] not in left_out:
             claims = truth.node_claims_for(node["spec"].get("providerID", ""))

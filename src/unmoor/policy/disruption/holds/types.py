@@ -222,7 +222,7 @@ class HoldContext:
 
     def get_partial_drain(self, node: Node) -> PartialDrain | None:
         drains = self.command.partial_drains if self.command else ()
-        return next((d for d in drains if d.node.uid == node.uid), None) if drains else None
+        return next((d for d in drains if d.node.name == node.name), None) if drains else None
 
     def filter_leaving(self, node: Node, node_pods: tuple[Pod, ...]) -> tuple[Pod, ...]:
         """Leave out the pods that stay on a partly drained node."""

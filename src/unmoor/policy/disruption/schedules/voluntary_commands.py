@@ -54,7 +54,8 @@ def get_reasons(command: Disruption, pool: str) -> set[str]:
         return set() if drained == [] else {reason}
     if drained is None:
         return {budgets.UNDERUTILIZED if command.spec.moved_pods else budgets.EMPTY}
-    return {budgets.UNDERUTILIZED if node.pods else budgets.EMPTY for node in drained}
+    reasons = {budgets.UNDERUTILIZED if node.pods else budgets.EMPTY for node in drained}
+    return reasons | {budgets.UNDERUTILIZED} if command.has_displaced_pods else reasons
 
 
 def get_eviction_reason(command: Disruption) -> str:

@@ -1,0 +1,199 @@
+"""Invariants for the evictions that only make room on a node that stays.
+
+Those of budgets, windows, paces, domains and last replicas cover these evictions too. They all read
+raw objects and share no code with the policy that they check.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from math import inf
+
+from unmoor.model import names
+from unmoor.model.core.meta import JSON
+from unmoor.sim.apiserver.storage import WriteRecord
+from unmoor.sim.invariants.command_history import CommandHistory, command_phase
+from unmoor.sim.invariants.ground_truth import (
+    get_annotations,
+    get_status,
+    is_active,
+    is_deleting,
+    is_workload,
+    list_marks,
+    list_partial_drains,
+    name_of,
+    owner_uid,
+    uid_of,
+)
+from unmoor.sim.invariants.replacements import check_replacements_initialized
+from unmoor.sim.invariants.rollout_controls import get_evicted_pod
+from unmoor.sim.invariants.tally import Check
+
+MIN_BACKOFF_S = 3600.0
+_STATELESS_VOLUME_FIELDS = {"name", "configMap", "secret", "projected", "downwardAPI"}
+
+
+class _EvictionInvariant:
+    """Checks each eviction of a partial drain, given the objects whose state forbids one."""
+
+    def __init__(self, history: CommandHistory) -> None:
+        self._history, self._truth = history, history.truth
+        self._forbids_since: dict[str, float] = {}
+        """By UID: since when an object has continuously been in such a state."""
+
+    def check(self, entry: WriteRecord, writer: str) -> Iterator[str]:
+        del writer
+        if (pod := get_evicted_pod(entry)) and (found := self._history.partial_drain(pod)):
+            yield Check.APPLIES
+            yield from self._check_eviction(pod, *found)
+
+    def record(self, entry: WriteRecord, writer: str) -> None:
+        del writer
+        if self._forbids(entry):
+            self._forbids_since.setdefault(uid_of(entry.obj), self._truth.time_s())
+        else:
+            self._forbids_since.pop(uid_of(entry.obj), None)
+
+    def _is_known_to_forbid(self, uid: str) -> bool:
+        cutoff_s = self._truth.time_s() - self._history.tolerances.staleness_s
+        return self._forbids_since.get(uid, inf) < cutoff_s
+
+    def _forbids(self, entry: WriteRecord) -> bool:
+        raise NotImplementedError
+
+    def _check_eviction(self, pod: JSON, node: JSON, command: JSON) -> Iterator[str]:
+        raise NotImplementedError
+
+
+class SpareReplicaInvariant(_EvictionInvariant):
+    """No single replica, running work or pod with a volume is evicted to make room."""
+
+    name = "only-spare-replicas-make-room"
+
+    def _forbids(self, entry: WriteRecord) -> bool:
+        obj = entry.obj
+        return obj.get("kind") == "ReplicaSet" and obj["spec"].get("replicas", 1) <= 1
+
+    def _check_eviction(self, pod: JSON, node: JSON, command: JSON) -> Iterator[str]:
+        del node, command
+        parents = {uid_of(rs): owner_uid(rs) for rs in self._truth.all("ReplicaSet")}
+        parent = parents.get(owner_uid(pod))
+        has_revisions = bool(parent) and [*parents.values()].count(parent or "") > 1
+        if not owner_uid(pod) or (self._is_known_to_forbid(owner_uid(pod)) and not has_revisions):
+            yield "it is a single replica"
+        if pod["spec"].get("restartPolicy", "Always") != "Always":
+            yield "it runs to completion"
+        for volume in pod["spec"].get("volumes") or ():
+            if volume.keys() - _STATELESS_VOLUME_FIELDS:
+                yield f"it has the volume {volume['name']}"
+
+
+class HoldInvariant(_EvictionInvariant):
+    """A partial drain waits for its replacements, and stops with its command or for a hold."""
+
+    name = "a-partial-drain-respects-holds"
+
+    def _forbids(self, entry: WriteRecord) -> bool:
+        if entry.obj.get("kind") == "Disruption":
+            return entry.type == "DELETED" or not is_active(entry.obj)
+        keys = (names.DO_NOT_DISRUPT, names.DO_NOT_EVICT, names.PAUSED)
+        return names.TRUE in map(get_annotations(entry.obj).get, keys)
+
+    def _check_eviction(self, pod: JSON, node: JSON, command: JSON) -> Iterator[str]:
+        yield from check_replacements_initialized(self._truth, command)
+        if self._is_known_to_forbid(uid_of(command)):
+            yield f"{name_of(command)} has ended"
+        for obj in filter(None, (pod, node, self._truth.node_pool_for(node))):
+            if self._is_known_to_forbid(uid_of(obj)):
+                yield f"an annotation protects {obj['kind']} {name_of(obj)}"
+
+
+class TaintInvariant(_EvictionInvariant):
+    """The node is tainted while its pods leave, and is otherwise left in service.
+
+    The taint and those pods are gone before the command drains the nodes that it removes.
+    """
+
+    name = "a-partly-drained-node-is-only-tainted"
+
+    def _forbids(self, entry: WriteRecord) -> bool:
+        return entry.obj.get("kind") == "Node" and not _get_taint_value(entry.obj)
+
+    def _check_eviction(self, pod: JSON, node: JSON, command: JSON) -> Iterator[str]:
+        del pod, command
+        if self._is_known_to_forbid(uid_of(node)):
+            yield f"node {name_of(node)} is not tainted, so its replacement pod may return there"
+
+    def check(self, entry: WriteRecord, writer: str) -> Iterator[str]:
+        yield from super().check(entry, writer)
+        if entry.old and entry.obj.get("kind") == "Node":
+            yield from self._check_marks(entry.old, entry.obj)
+        for _, command in self._history.drains_by_command(entry):
+            for drain in list_partial_drains(command):
+                yield Check.APPLIES
+                yield from self._check_room(command, drain)
+
+    def _check_marks(self, old: JSON, new: JSON) -> Iterator[str]:
+        """A node that is deleted, or that a later command removes, is drained as usual."""
+        is_removed = name_of(new) in self._truth.deleted_nodes
+        if not _get_taint_value(new) or is_removed or self._history.commands_for_node(new):
+            return
+        yield Check.APPLIES
+        if new["spec"].get("unschedulable") and not old["spec"].get("unschedulable"):
+            yield "the node is cordoned although it stays"
+        added = set(list_marks(new)).difference(list_marks(old))
+        for mark in sorted(added & {names.EXCLUDE_FROM_LOAD_BALANCERS, names.TO_BE_DELETED}):
+            yield f"{mark} takes the node out of its load balancers although it stays"
+
+    def _check_room(self, command: JSON, drain: JSON) -> Iterator[str]:
+        node = self._truth.get("Node", drain["node"]["name"])
+        if node is None:
+            return
+        if _get_taint_value(node) == name_of(command):
+            yield f"node {name_of(node)} still has the taint {names.MAKING_ROOM}"
+        for pod in filter(is_workload, self._truth.pods_on(name_of(node))):
+            if uid_of(pod) in drain["pods"].values():
+                yield f"pod {name_of(pod)} still takes up the room on node {name_of(node)}"
+
+
+class RecordInvariant(_EvictionInvariant):
+    """A command waits for the workloads that it displaces, and a cancelled one is not repeated.
+
+    A user who deletes the cancelled Disruption allows another attempt.
+    """
+
+    name = "a-partial-drain-is-remembered"
+
+    def __init__(self, history: CommandHistory) -> None:
+        super().__init__(history)
+        self._owners: dict[str, set[str]] = {}
+        """By command UID: the owners whose pods it has evicted to make room."""
+
+    def _forbids(self, entry: WriteRecord) -> bool:
+        return entry.obj.get("kind") == "Disruption" and command_phase(entry.obj) == "Cancelled"
+
+    def record(self, entry: WriteRecord, writer: str) -> None:
+        super().record(entry, writer)
+        pod = get_evicted_pod(entry) if writer else None
+        if pod and (found := self._history.partial_drain(pod)):
+            self._owners.setdefault(uid_of(found[1]), set()).add(owner_uid(pod))
+        elif not writer and (entry.type == "DELETED" or is_deleting(entry.obj)):
+            self._owners.pop(uid_of(entry.obj), None)
+
+    def _check_eviction(self, pod: JSON, node: JSON, command: JSON) -> Iterator[str]:
+        del node
+        moved = (*command["spec"].get("moved", ()), *get_status(command).get("moved", ()))
+        if all(owner["uid"] != owner_uid(pod) for owner in moved):
+            yield f"{name_of(command)} would not wait for its workload to recover"
+        tolerances = self._history.tolerances
+        _, created_s = self._truth.command_starts[uid_of(command)]
+        for uid, owners in self._owners.items():
+            gap_s = created_s - self._forbids_since.get(uid, inf)
+            is_early = tolerances.staleness_s < gap_s < MIN_BACKOFF_S - 2 * tolerances.skew_s
+            if is_early and owner_uid(pod) in owners:
+                yield f"a command that was cancelled {gap_s:.0f}s earlier evicted its workload too"
+
+
+def _get_taint_value(node: JSON) -> str:
+    taints = node["spec"].get("taints") or ()
+    return next((str(t.get("value", "")) for t in taints if t["key"] == names.MAKING_ROOM), "")

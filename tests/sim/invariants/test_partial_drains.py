@@ -1,0 +1,158 @@
+"""Each invariant of partial drains finds a planted bug in a small scenario.
+
+``tests/lifecycle/disruption/test_partial_drain.py`` runs such scenarios without the bugs.
+"""
+
+import json
+
+import pytest
+
+from tests.support.sim.cluster import in_virtual_time
+from tests.support.sim.partial_drains import room_cluster
+from tests.support.sim.planted_bugs import PatchedView, ReconcilerBug
+from unmoor.lifecycle.effects import Evict
+from unmoor.lifecycle.step import Step
+from unmoor.model import kinds, names
+from unmoor.sim.faults.crash_points import ApiGate
+from unmoor.sim.invariants.liveness import check_liveness
+from unmoor.sim.swarm.chaos import Interceptor
+
+
+class ChecksSkipped(ReconcilerBug):
+    """Two seconds after the taint, evicts the pods of an app without checking anything again."""
+
+    reconciler_names = ("partial-drain", "deprovisioning")
+
+    def __init__(self, app="web"):
+        super().__init__()
+        self.app = app
+
+    def step(self, step, view, key, memory, moment):
+        for command in view.disruptions_with_partial_drains():
+            if since := command.status.partial_drain.tainted_at:
+                pods = view.pods_on(command.partial_drains[0].node.name)
+                due = (p for p in pods if p.name.startswith(self.app) and not p.is_deleting)
+                evictions = tuple(Evict(ref=kinds.object_ref(pod)) for pod in due)
+                return Step(evictions * (moment.since_s(since) >= 2), wake_at=moment.after(1))
+        return step(view, key, memory, moment)
+
+
+class TaintForgotten(ReconcilerBug):
+    """Never removes the taint."""
+
+    reconciler_names = ("partial-drain",)
+
+    def step(self, step, view, key, memory, moment):
+        return step(PatchedView(view, nodes_partly_drained_by=lambda _: ()), key, memory, moment)
+
+
+class TakenOutOfService(Interceptor):
+    """Cordons the node together with the taint, and takes it out of its load balancers."""
+
+    def wrap_api(self, api):
+        def extend(call):
+            if call.ref.kind == "Node" and names.MAKING_ROOM in str(call.body):
+                call.body["spec"]["unschedulable"] = True
+                call.body["metadata"]["labels"] = {names.EXCLUDE_FROM_LOAD_BALANCERS: "true"}
+
+        return ApiGate(api, before=extend)
+
+
+def list_violations(cluster, invariant):
+    return [v.message for v in cluster.checker.violations if v.invariant == invariant]
+
+
+def close_window(cluster):
+    hour = (cluster.truth.now().hour + 6) % 24
+    windows = json.dumps([{"start": f"{hour:02}:00", "end": f"{hour:02}:30"}])
+    cluster.annotate(kinds.NAMESPACES.ref("default"), names.MAINTENANCE_WINDOWS, windows)
+
+
+ONLY_TAINTED = "a-partly-drained-node-is-only-tainted"
+REMEMBERED = "a-partial-drain-is-remembered"
+CHANGES = {
+    "only-spare-replicas-make-room": lambda c: c.make_single_replica(),
+    "a-partial-drain-respects-holds": lambda c: c.annotate(kinds.NODES.ref(c.stays), names.PAUSED),
+    ONLY_TAINTED: lambda c: c.patch_node(c.stays, spec={"taints": None}),
+    "no-drain-starts-beyond-its-budget": lambda c: c.set_budget("0"),
+    "consolidation-keeps-a-replica": lambda c: c.restart_other_replica(start_s=40),
+    "pods-stay-outside-their-windows": close_window,
+}
+
+
+@pytest.mark.parametrize("invariant", CHANGES)
+@in_virtual_time
+async def test_an_eviction_that_ignores_a_change_is_found(invariant):
+    async with room_cluster(bug=ChecksSkipped()) as cluster:
+        await cluster.start(until="tainted_at")
+        CHANGES[invariant](cluster)
+
+        await cluster.until(lambda: list_violations(cluster, invariant), 5)
+
+
+@in_virtual_time
+async def test_the_eviction_of_a_pod_that_is_not_listed_is_found():
+    async with room_cluster(bug=ChecksSkipped("db")) as cluster:
+        await cluster.start(until="tainted_at")
+
+        await cluster.until(lambda: list_violations(cluster, "nothing-that-is-not-ours"), 5)
+
+
+@in_virtual_time
+async def test_a_cordon_and_a_load_balancer_label_are_found():
+    async with room_cluster(bug=TakenOutOfService()) as cluster:
+        await cluster.start(until="started_at")
+
+        await cluster.until(lambda: len(list_violations(cluster, ONLY_TAINTED)) == 2, 5)
+
+
+@in_virtual_time
+async def test_a_taint_that_is_left_behind_is_found():
+    async with room_cluster(is_beside=False, bug=TaintForgotten()) as cluster:
+        await cluster.start(until="tainted_at")
+        for app in ("cache", "web"):  # The drain then passes validation despite the taint.
+            cluster.scale(app, 0)
+        await cluster.until(lambda: cluster.command.is_finished)
+
+        message = f"node {cluster.stays} still has the taint {names.MAKING_ROOM}"
+        assert message in list_violations(cluster, ONLY_TAINTED)[0]
+        assert message in [gap[1] for gap in check_liveness(cluster.truth)]
+
+
+@in_virtual_time
+async def test_a_proposal_that_does_not_count_the_node_against_the_budget_is_found():
+    async with room_cluster(bug=Interceptor()) as cluster:
+        cluster.set_budget("1")
+        await cluster.run_for(2)
+
+        await cluster.process.controller.ports.api.create(*cluster.build_command())
+
+        assert "disrupts 2 nodes" in list_violations(cluster, "budgets-of-nodes-hold")[0]
+
+
+@in_virtual_time
+async def test_a_proposal_that_forgets_the_workloads_is_found():
+    async with room_cluster(bug=Interceptor()) as cluster:
+        ref, body = cluster.build_command()
+        del body["spec"]["moved"]
+        await cluster.env.api.create(ref, body)
+
+        await cluster.until(lambda: list_violations(cluster, REMEMBERED), 30)
+
+
+@in_virtual_time
+async def test_a_proposal_that_repeats_a_cancelled_one_is_found():
+    async with room_cluster(bug=ChecksSkipped()) as cluster:
+        await cluster.start(until="tainted_at")
+        cluster.patch_node(cluster.other, spec={"unschedulable": True})
+        await cluster.until(lambda: cluster.evicted)
+        cluster.patch_node(cluster.stays, spec={"taints": None})
+        await cluster.until(lambda: cluster.pods("web", on=cluster.stays))
+        cluster.server.patch(cluster.ref, {"status": {"phase": "Cancelled"}}, subresource="status")
+        cluster.patch_node(cluster.other, spec={"unschedulable": None})
+        await cluster.run_for(5)
+        assert not list_violations(cluster, REMEMBERED)
+
+        await cluster.start()
+
+        await cluster.until(lambda: list_violations(cluster, REMEMBERED), 30)
