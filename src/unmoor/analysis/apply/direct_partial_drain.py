@@ -26,7 +26,7 @@ from unmoor.model.disruption import (
 )
 from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
-from unmoor.policy.disruption import displaced_pods
+from unmoor.policy import displaced_pods
 from unmoor.policy.disruption.health import stall
 from unmoor.policy.disruption.types import Command
 from unmoor.policy.orchestration import partial_drains

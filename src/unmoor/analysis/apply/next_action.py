@@ -26,8 +26,9 @@ from unmoor.model.karpenter.api import Origin
 from unmoor.model.kinds import NODE_CLAIMS, NODE_POOLS, NODES
 from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
+from unmoor.policy import displaced_pods
 from unmoor.policy.beside import permission
-from unmoor.policy.disruption import concurrency, displaced_pods
+from unmoor.policy.disruption import concurrency
 from unmoor.policy.disruption.context import DisruptionContext
 from unmoor.policy.disruption.health import workload_recovery
 from unmoor.policy.disruption.types import Candidate

@@ -34,8 +34,8 @@ from unmoor.model.kinds import DISRUPTIONS
 from unmoor.model.moment import Moment
 from unmoor.model.requirement import Requirements
 from unmoor.model.state.snapshot import View
+from unmoor.policy import displaced_pods
 from unmoor.policy.consolidation import partial_drains, repack
-from unmoor.policy.disruption import displaced_pods
 from unmoor.policy.disruption.capacity.simulation import SchedulingSimulation, diagnose
 from unmoor.policy.disruption.context import DisruptionContext
 from unmoor.policy.disruption.holds import local_data, table

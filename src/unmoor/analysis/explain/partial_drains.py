@@ -15,7 +15,7 @@ from unmoor.model.core.pod import Pod
 from unmoor.model.disruption import Disruption, PartialDrain
 from unmoor.model.formatting import format_cost, format_names, parse_usd
 from unmoor.model.state.snapshot import View
-from unmoor.policy.disruption import displaced_pods
+from unmoor.policy import displaced_pods
 from unmoor.policy.orchestration.placement_accuracy import resolve_node_name
 
 GATE = "partial drain"

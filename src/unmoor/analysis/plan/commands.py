@@ -29,9 +29,9 @@ from unmoor.model.requirement import Requirements
 from unmoor.model.resources import Resources
 from unmoor.model.state.snapshot import View
 from unmoor.policy import pods, workload_health
+from unmoor.policy.displaced_pods import list_to_evict
 from unmoor.policy.disruption.bill import Bill, read_bill
 from unmoor.policy.disruption.context import DisruptionContext
-from unmoor.policy.disruption.displaced_pods import list_to_evict
 from unmoor.policy.disruption.health import rollout
 from unmoor.policy.disruption.holds import budget_accounting
 from unmoor.policy.disruption.schedules.rounds import LAUNCH_S

@@ -58,8 +58,7 @@ from unmoor.model.quantity import QuantityError
 from unmoor.model.requirement import Requirements
 from unmoor.model.state.expected_devices import get_pool_devices
 from unmoor.model.state.snapshot import View
-from unmoor.policy import workload_health
-from unmoor.policy.disruption import displaced_pods
+from unmoor.policy import displaced_pods, workload_health
 from unmoor.policy.disruption.capacity.simulation import SimulationCache
 from unmoor.policy.disruption.health import alerts, rollout
 from unmoor.policy.disruption.types import Command

@@ -27,7 +27,7 @@ from unmoor.model.formatting import format_names
 from unmoor.model.karpenter.node_claim import NodeClaim
 from unmoor.model.kinds import NODES, PODS, object_ref
 from unmoor.model.state.snapshot import View
-from unmoor.policy.disruption import displaced_pods
+from unmoor.policy import displaced_pods
 from unmoor.policy.disruption.health import workload_recovery
 from unmoor.policy.termination import surge
 from unmoor.runtime.ports import ApiError, DeleteOptions, PortError, Query

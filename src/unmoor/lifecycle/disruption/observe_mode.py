@@ -46,8 +46,7 @@ from unmoor.model.kinds import DISRUPTIONS, LEASES, NODE_CLAIMS, NODES, stored_k
 from unmoor.model.moment import MAX_TIME, MIN_TIME, Moment, add_seconds, rfc3339
 from unmoor.model.state.observations import QueryKind
 from unmoor.model.state.snapshot import View
-from unmoor.policy import observe_mode
-from unmoor.policy.disruption import displaced_pods
+from unmoor.policy import displaced_pods, observe_mode
 from unmoor.policy.disruption.capacity.simulation import SimulationCache
 from unmoor.policy.disruption.context import DisruptionContext
 from unmoor.policy.disruption.types import Candidate, Command

@@ -27,7 +27,7 @@ from unmoor.model.core.taint import NO_SCHEDULE, Taint
 from unmoor.model.disruption import Disruption
 from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
-from unmoor.policy.disruption import displaced_pods
+from unmoor.policy import displaced_pods
 from unmoor.policy.disruption.health import stall
 from unmoor.policy.modes import get_mode
 from unmoor.policy.orchestration import partial_drains

@@ -47,8 +47,7 @@ from unmoor.model.karpenter.node_claim import NodeClaim
 from unmoor.model.moment import Moment
 from unmoor.model.state.observations import QueryKind
 from unmoor.model.state.snapshot import View
-from unmoor.policy import ownership
-from unmoor.policy.disruption import displaced_pods
+from unmoor.policy import displaced_pods, ownership
 from unmoor.policy.disruption.capacity.simulation import SimulationCache
 from unmoor.policy.disruption.context import DisruptionContext
 from unmoor.policy.disruption.health import rollout, stall, workload_recovery

@@ -34,8 +34,7 @@ from unmoor.model.kinds import DISRUPTIONS
 from unmoor.model.moment import Moment
 from unmoor.model.requirement import Requirements
 from unmoor.model.state.snapshot import View
-from unmoor.policy import observe_mode
-from unmoor.policy.disruption import displaced_pods
+from unmoor.policy import displaced_pods, observe_mode
 from unmoor.policy.disruption.health import rollout, workload_recovery
 from unmoor.policy.disruption.schedules import domains
 from unmoor.policy.disruption.schedules.rounds import allows_concurrency

@@ -15,8 +15,8 @@ from unmoor.model.core.pod import Pod
 from unmoor.model.disruption import PartialDrain
 from unmoor.model.state.snapshot import View
 from unmoor.policy.consolidation import repack
+from unmoor.policy.displaced_pods import list_present
 from unmoor.policy.disruption.context import DisruptionContext
-from unmoor.policy.disruption.displaced_pods import list_present
 from unmoor.policy.disruption.types import Candidate, RemovalRejection
 from unmoor.policy.disruption.workloads import pdb_deadlock
 from unmoor.policy.disruption.workloads.movable_pods import PartialDrainBackoff, find_obstacle

@@ -13,8 +13,8 @@ from unmoor.policy.consolidation import partial_drains, repack
 from unmoor.policy.consolidation.evaluation import NodeSet, evaluate
 from unmoor.policy.consolidation.node_sets import has_fixed_order
 from unmoor.policy.consolidation.verdicts import to_event_verdict
+from unmoor.policy.displaced_pods import list_present
 from unmoor.policy.disruption.context import DisruptionContext
-from unmoor.policy.disruption.displaced_pods import list_present
 from unmoor.policy.disruption.types import Candidate, RemovalRejection
 from unmoor.policy.disruption.worth import committed_capacity, estimated_prices
 from unmoor.policy.disruption.worth.removal import Removal, get_total_price

@@ -27,7 +27,8 @@ from unmoor.model.karpenter.node_pool import NodePool
 from unmoor.model.kinds import DISRUPTIONS, NODE_POOLS
 from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
-from unmoor.policy.disruption import displaced_pods, pod_constraints
+from unmoor.policy import displaced_pods
+from unmoor.policy.disruption import pod_constraints
 from unmoor.policy.disruption.health import stall, workload_recovery
 from unmoor.policy.disruption.schedules.rounds import allows_concurrency
 from unmoor.policy.disruption.types import Candidate

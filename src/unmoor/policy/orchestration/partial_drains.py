@@ -15,8 +15,7 @@ from unmoor.model.core.pod import Pod
 from unmoor.model.disruption import Disruption, MovedOwner, PartialDrainStatus
 from unmoor.model.moment import MINUTE, Moment
 from unmoor.model.state.snapshot import View
-from unmoor.policy import ownership
-from unmoor.policy.disruption import displaced_pods
+from unmoor.policy import displaced_pods, ownership
 from unmoor.policy.disruption.health import stall, workload_recovery
 from unmoor.policy.disruption.holds.find import find_holds
 from unmoor.policy.disruption.holds.types import HoldContext, Stage

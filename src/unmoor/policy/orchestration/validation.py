@@ -26,9 +26,9 @@ from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
 from unmoor.policy.consolidation.fit import Fit, simulate_fit
 from unmoor.policy.consolidation.validation import NOT_STARTED, check_repack
+from unmoor.policy.displaced_pods import list_present
 from unmoor.policy.disruption.capacity.simulation import diagnose, is_reschedulable
 from unmoor.policy.disruption.context import DisruptionContext
-from unmoor.policy.disruption.displaced_pods import list_present
 from unmoor.policy.disruption.holds import zonal_shift
 from unmoor.policy.disruption.types import Candidate, reject_candidate
 from unmoor.policy.disruption.workloads import pdb_deadlock, unready_pods

@@ -34,7 +34,7 @@ from unmoor.model.kinds import DISRUPTIONS, NODES, PODS
 from unmoor.model.moment import Moment
 from unmoor.model.resources import Resources
 from unmoor.model.state.snapshot import View
-from unmoor.policy.disruption import displaced_pods
+from unmoor.policy import displaced_pods
 from unmoor.policy.pods import has_ephemeral_volume
 from unmoor.policy.provisioning import offerings, pool_rules
 from unmoor.policy.provisioning.pending_pods import PendingPods, build_skipped_verdict

@@ -29,8 +29,7 @@ from unmoor.model.disruption import (
 from unmoor.model.kinds import DISRUPTIONS, JOBS, KINDS, NODE_CLAIMS, REPLICA_SETS, STATEFUL_SETS
 from unmoor.model.moment import Moment, add_seconds
 from unmoor.model.state.snapshot import View
-from unmoor.policy import pods, workload_health
-from unmoor.policy.disruption import displaced_pods
+from unmoor.policy import displaced_pods, pods, workload_health
 from unmoor.policy.workload_health import count_ready
 
 CLOCK_MARGIN_S = 5.0

@@ -20,8 +20,7 @@ from unmoor.model.karpenter.node_pool import NodePool, with_disruption
 from unmoor.model.kinds import AnyResource
 from unmoor.model.moment import Moment, rfc3339
 from unmoor.model.state.snapshot import View
-from unmoor.policy import ownership, pods
-from unmoor.policy.disruption import displaced_pods
+from unmoor.policy import displaced_pods, ownership, pods
 from unmoor.policy.disruption.candidate_cache import CandidateCache
 from unmoor.policy.disruption.context import DisruptionContext
 from unmoor.policy.disruption.health import stall
