@@ -13,6 +13,7 @@ from unmoor.model.config.settings import CONFIG_MAP_NAME, NAMESPACE
 from unmoor.model.core.meta import JSON
 from unmoor.sim.apiserver.storage import WriteRecord
 from unmoor.sim.invariants.command_history import CommandHistory
+from unmoor.sim.invariants.expiry_turns import get_max_wait_s
 from unmoor.sim.invariants.ground_truth import (
     GroundTruth,
     created_at,
@@ -62,7 +63,7 @@ def is_due(truth: GroundTruth, node: JSON) -> bool:
 def _is_leaving(truth: GroundTruth, node: JSON, skew_s: float = 0.0) -> bool:
     """Beside Karpenter, no condition marks an expiry. It is due in the last quarter of the
     lifetime, or earlier if the pool or a pod has maintenance windows. A node that may have to wait
-    for its turn can be due once it is both 30 minutes old and past its first quarter.
+    for its turn can be due that much earlier, once it is 30 minutes old and past its first quarter.
     """
     claims = truth.node_claims_for(node["spec"].get("providerID", "")) if truth.is_beside else []
     pool = truth.node_pool_for(node) or {"metadata": {}}
@@ -73,15 +74,10 @@ def _is_leaving(truth: GroundTruth, node: JSON, skew_s: float = 0.0) -> bool:
         if (ttl_s := parse_seconds(claim["spec"]["expireAfter"])) is None:
             continue
         age_s = (truth.now() - created_at(claim)).total_seconds() + skew_s + 1
-        if age_s >= share * ttl_s or (age_s >= max(ttl_s / 4, 1800) and _may_wait(truth, pool)):
+        wait_s = get_max_wait_s(truth, pool, node) if age_s >= max(ttl_s / 4, 1800) else 0.0
+        if age_s + wait_s >= share * ttl_s:
             return True
     return is_due(truth, node)
-
-
-def _may_wait(truth: GroundTruth, pool: JSON) -> bool:
-    budgets = pool.get("spec", {}).get("disruption", {}).get("budgets") or ()
-    is_timed = names.PACE in get_annotations(pool) or any("schedule" in b for b in budgets)
-    return is_timed or len([*truth.all("Node")]) > 1
 
 
 def explain_needless(truth: GroundTruth, node: JSON) -> str:
