@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
+from datetime import datetime
 from math import inf
 
 from unmoor.model import names
@@ -11,6 +12,7 @@ from unmoor.sim.apiserver.storage import WriteRecord
 from unmoor.sim.invariants.command_history import CommandHistory, evicting_command
 from unmoor.sim.invariants.ground_truth import (
     GroundTruth,
+    created_at,
     get_annotations,
     get_status,
     has_condition,
@@ -104,6 +106,39 @@ class ReadyBeforeRelease:
             )
 
 
+class TemplateResults:
+    """A healthy command proves a template, which is a pool and a revision, until a newer one fails.
+
+    A failure counts once unmoor must know of it, and for as long as its command is stored.
+    """
+
+    def __init__(self, history: CommandHistory) -> None:
+        self._history, self._truth = history, history.truth
+        self._proven_at: dict[tuple[str, str], datetime] = {}
+        """By template: when its newest healthy command was created."""
+        self._failed_since: dict[tuple[str, tuple[str, str]], float] = {}
+        """By command UID and template."""
+
+    def may_seem_proven(self, template: tuple[str, str]) -> bool:
+        known_until_s = self._truth.time_s() - self._history.tolerances.staleness_s
+        return template in self._proven_at and not any(
+            self._failed_since.get((uid_of(command), template), inf) < known_until_s
+            for command in self._truth.all("Disruption")
+            if created_at(command) > self._proven_at[template]
+        )
+
+    def record(self, command: JSON) -> None:
+        for pool, health in (get_status(command).get("health") or {}).items():
+            template = pool, (command["spec"].get("revisions") or {}).get(pool, "")
+            if health["result"] == "Healthy":
+                created = created_at(command)
+                self._proven_at[template] = max(created, self._proven_at.get(template, created))
+            if health["result"] in {"Healthy", "Inconclusive"}:
+                self._failed_since.pop((uid_of(command), template), None)
+            else:
+                self._failed_since.setdefault((uid_of(command), template), self._truth.time_s())
+
+
 class SurgeInvariant:
     """A released pod is evicted only while its Deployment has as many ready pods without it as it
     had before, or all its replicas.
@@ -132,10 +167,9 @@ class SurgeInvariant:
         """By UID: when a pod was released, and from which ReplicaSet."""
         self._kept_nodes: set[str] = set()
         """The names of the nodes that a failed surge has kept."""
-        self._proven: set[tuple[str, str]] = set()
-        """The pools and revisions with which a command was healthy."""
+        self._templates = TemplateResults(history)
         self._halted: set[tuple[str, str]] = set()
-        """Those with which the pods of a command failed."""
+        """The pools and revisions with which the pods of a command failed."""
         self._tried: set[tuple[str, str | None]] = set()
         """The names of the kept nodes, each with the revisions of its failed surges."""
         self._failing_since: dict[str, float] = {}
@@ -178,7 +212,7 @@ class SurgeInvariant:
         if self._is_default(node) and was_tried and self._halted.isdisjoint(revisions.items()):
             return True
         if revisions:
-            return self._proven.issuperset(revisions.items())
+            return all(map(self._templates.may_seem_proven, revisions.items()))
         return bool(command["spec"]["method"] != "drift")
 
     def _is_default(self, node: JSON) -> bool:
@@ -223,9 +257,7 @@ class SurgeInvariant:
                 self._kept_nodes.add(name)
                 self._tried.update((name, revision) for revision in (*revisions.values(), None))
         for pool, health in (status.get("health") or {}).items():
-            if health["result"] == "Healthy":
-                self._proven.add((pool, revisions.get(pool, "")))
-            elif health["result"] == "PodNotReady":
+            if health["result"] == "PodNotReady":
                 self._halted.add((pool, revisions.get(pool, "")))
 
     def _counts(self, other: JSON, evicted: JSON, replica_sets: set[str], since_s: float) -> bool:
@@ -245,6 +277,7 @@ class SurgeInvariant:
             self._record_start(obj)
         if obj.get("kind") == "Disruption":
             self._record_command(obj)
+            self._templates.record(obj)
         elif obj.get("kind") == "Deployment" and old["spec"] != obj["spec"]:
             self._disturbed_at[uid_of(obj)] = now_s
         elif obj.get("kind") == "Pod" and is_serving(old) and stops_serving(entry):
