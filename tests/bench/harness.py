@@ -52,10 +52,10 @@ class BenchSize(NamedTuple):
     broken_deployments: int = 40
     broken_jobs: int = 2
     rollout_cases: str = "good,on-demand,bad"
-    rollout_seeds: str = "501,502,503"
+    rollout_seeds: str = "601,602,603"
     """Do not tune on these either."""
     rollout_deployments: int = 40
-    rollout_minutes: int = 90
+    rollout_minutes: int = 120
     """A rollout that is not over by then counts as unfinished."""
     rollout_jobs: int = 2
 

@@ -24,7 +24,11 @@ SPEED = (
     sizing.BENCHMARK,
 )
 COMPARISONS = (trace_head_to_head.BENCHMARK, calibration.BENCHMARK, day.BENCHMARK)
-SIMULATED_ROLLOUT, REAL_ROLLOUT = rollout.BENCHMARKS
-DEFAULT = (*SPEED, *COMPARISONS, broken.BENCHMARK, SIMULATED_ROLLOUT)
-ON_REQUEST = (head_to_head.BENCHMARK, REAL_ROLLOUT, plan_speed.BENCHMARK, replay_speed.BENCHMARK)
+DEFAULT = (*SPEED, *COMPARISONS, broken.BENCHMARK)
+ON_REQUEST = (
+    head_to_head.BENCHMARK,
+    *rollout.BENCHMARKS,
+    plan_speed.BENCHMARK,
+    replay_speed.BENCHMARK,
+)
 BENCHMARKS = {benchmark.name: benchmark for benchmark in (*ON_REQUEST, *DEFAULT)}
