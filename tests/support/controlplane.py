@@ -268,7 +268,9 @@ class ControlPlane:
         command = ("get", "crds", "--no-headers", f"--output=custom-columns=STATUS:{status}")
 
         def are_established() -> bool:
-            return set(self.kubectl(*command, check=False).stdout.split()) == {"True"}
+            # kubectl fails at such a CRD, but only after it has printed those before it.
+            result = self.kubectl(*command, check=False)
+            return result.returncode == 0 and set(result.stdout.split()) == {"True"}
 
         eventually("established CRDs", are_established)
 

@@ -51,7 +51,6 @@ T = TypeVar("T")
 Backend: TypeAlias = Callable[[], Opened[Api]]
 
 BACKENDS = ["direct", "http", pytest.param("real", marks=pytest.mark.e2e)]
-"""Timeout for asynchronous work on a real server."""
 
 
 TEMPLATE: JSON = {
