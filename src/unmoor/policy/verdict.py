@@ -382,6 +382,8 @@ class Hold(msgspec.Struct, frozen=True, gc=False):
     is_warning: bool = False
     may_wait: bool = True
     """Whether a running command waits for the end of the hold, instead of releasing the node."""
+    yields_to_max_wait: bool = False
+    """Set if the user has not asked for this hold, unlike for the others of its rule."""
     scope: Scope | None = None
     """``find_holds`` sets it to that of the rule, unless the check has chosen one."""
     rule: str = ""

@@ -93,7 +93,6 @@ RESCUE_MODE_KINDS: tuple[Resource[Any], ...] = (
     kinds.LEASES,
 )
 """The kinds that rescue mode watches. None of them needs a CRD."""
-"""A Deployment's annotations are copied to its ReplicaSet."""
 
 
 OnLeadership = Callable[[bool], None]

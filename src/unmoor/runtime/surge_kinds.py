@@ -24,6 +24,7 @@ from unmoor.runtime.cache.store import Store
 
 MAX_WAIT_S = 20.0
 _ANNOTATED_KINDS = {kinds.PODS.kind, kinds.REPLICA_SETS.kind, kinds.NAMESPACES.kind}
+"""A Deployment's annotations are copied to its ReplicaSet."""
 _DEFAULT_KINDS = {kinds.NODE_POOLS.kind, kinds.CONFIG_MAPS.kind}
 
 

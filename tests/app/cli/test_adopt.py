@@ -24,6 +24,7 @@ from unmoor.model.handover import ZERO_BUDGET
 from unmoor.model.moment import rfc3339_micro
 from unmoor.runtime.clock import SystemClock
 from unmoor.runtime.ports import ApiError
+from unmoor.sim import fixtures
 from unmoor.sim.apiserver.json_patch import merge
 from unmoor.snapshot.loader import SnapshotOptions
 
@@ -132,6 +133,8 @@ async def add_single_replica(cluster, name, **deployment_spec):
 async def test_adopt_lists_the_deployments_that_will_surge_and_the_risks(cluster):
     await add_single_replica(cluster, "admin")
     await add_single_replica(cluster, "ledger", strategy={"type": "Recreate"})
+    await add_single_replica(cluster, "checkout")
+    await cluster.api.create(*fixtures.pdb("checkout", "default", "checkout", minAvailable=1))
 
     text = await cluster.run("adopt", "web", "--dry-run")
     declined = await cluster.run("adopt", "web", "--dry-run", "--no-surge")

@@ -25,6 +25,7 @@ from unmoor.model.disruption import Disruption
 from unmoor.model.kinds import object_ref
 from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
+from unmoor.policy.disruption.schedules import max_wait
 from unmoor.policy.disruption.workloads.do_not_disrupt import get_pod_protection
 from unmoor.policy.orchestration import surge_undo
 from unmoor.policy.termination import (
@@ -37,7 +38,7 @@ from unmoor.policy.termination import (
 )
 from unmoor.policy.termination.drain import DrainPlan
 from unmoor.policy.termination.surge_eligibility import is_denial
-from unmoor.policy.verdict import Method, Reason, Verdict
+from unmoor.policy.verdict import EVENTUAL_METHODS, Method, Reason, Verdict
 
 MAX_DRY_RUNS_PER_STEP = 1_000
 
@@ -157,7 +158,11 @@ def _decide(
         or surge.is_given_up(view, node, pod)
     ):
         return _Action.EVICT, None
-    if decision and decision.obstacle and not (decision.keeps_node or decision.is_rollout):
+    is_overdue = voluntary.purpose in EVENTUAL_METHODS and max_wait.is_over(view, node, moment.wall)
+    if decision and (
+        (decision.obstacle and not (decision.keeps_node or decision.is_rollout))
+        or (decision.yields_to_max_wait and is_overdue)
+    ):
         skipped = build_skip_verdict(node, pod, method, decision.obstacle)
         is_expected = decision.is_default or (decision.is_annotated and pod.is_ready)
         return _Action.EVICT, skipped if is_expected else None

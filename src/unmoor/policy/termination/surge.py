@@ -432,13 +432,18 @@ def delays_deletion(view: View, command: Disruption, node: Node) -> bool:
     return any(d.keeps_node or d.is_rollout or not d.obstacle for d in decisions)
 
 
-def check_node(view: View, command: Disruption, node: Node, moment: Moment) -> Verdict | None:
+def check_node(
+    view: View, command: Disruption, node: Node, moment: Moment, *, is_overdue: bool = False
+) -> Verdict | None:
     """Return why a command that drains the node must keep it for the sake of a surge, or None."""
     if not surge_eligibility.is_possible(view) or _must_go(view, node):
         return None
     if last_replica.get_draining_command(view, node) is None or _is_starting(view, command, moment):
         return None
     for pod in view.pods_on(node.name):
+        decision = surge_eligibility.decide(view, pod) if is_overdue else None
+        if decision and decision.yields_to_max_wait:
+            continue
         cause = (
             "" if pod.is_deleting else find_failure(view, pod, moment, command.status.phase_since)
         )

@@ -54,6 +54,11 @@ class SurgeDecision(NamedTuple):
     is_rollout: bool = False
     is_default: bool = False
 
+    @property
+    def yields_to_max_wait(self) -> bool:
+        """A stuck rollout must not keep a node for ever if no owner has asked for the surge."""
+        return self.is_default and self.is_rollout
+
 
 def is_possible(view: View) -> bool:
     """Return False if no pod can surge. The controller lists Deployments only once one may."""
@@ -159,13 +164,14 @@ def is_denied_default(view: View, pod: Pod) -> bool:
 
 
 def list_surging_by_default(view: View, pool: str) -> Iterator[Pod]:
-    """Yield the pods that surge only because of this pool's mark."""
+    """Yield the pods that surge only because of this pool's mark, and that a PDB can let go."""
     singles = (d for d in view.all(kinds.DEPLOYMENTS).values() if d.spec.desired == 1)
     for replica_set in (rs for d in singles for rs in view.replica_sets_owned_by(d.uid)):
         for pod in view.pods_owned_by(replica_set.uid):
             node = view.node(pod.node_name)
             decision = decide(view, pod) if node and node.node_pool_name == pool else None
-            if decision and decision.is_default:
+            pdbs = drain.get_pdbs(view, pod) if decision else ()
+            if decision and decision.is_default and not any(pdb.needs_all_pods for pdb in pdbs):
                 yield pod
 
 

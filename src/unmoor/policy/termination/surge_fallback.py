@@ -16,8 +16,10 @@ from collections.abc import Iterator, Mapping
 
 from unmoor.engine.pods.affinity_terms import build_spread_selector
 from unmoor.engine.pods.pod_info import required_anti_affinity
+from unmoor.engine.reasons import Constraint
 from unmoor.model import names
 from unmoor.model.config.settings import DEFAULT_MAX_WAIT_S
+from unmoor.model.core.meta import find_condition
 from unmoor.model.core.node import Node
 from unmoor.model.core.pod import Pod
 from unmoor.model.core.workload import ReplicaSet
@@ -122,14 +124,26 @@ def is_in_the_way(view: View, pod: Pod, replica_set: ReplicaSet, moment: Moment)
     """
     if not (replicas := workload_health.list_replicas(view, replica_set.uid)):
         return workload_health.frees_quota(view, replica_set, pod, moment)
-    is_repelled = all(r.is_unschedulable and _avoids(view, r, pod) for r in replicas)
-    if is_repelled and surge_default.applies_to(view, pod.node_name):
+    is_kept_out = all(_is_pending_for_topology(r) and _avoids(view, r, pod) for r in replicas)
+    if is_kept_out and surge_default.applies_to(view, pod.node_name):
         return True
     return all(
         replica.status.phase == "Running"
         and not workload_health.get_start_error(replica)
         and not any(status.restart_count for status in replica.status.container_statuses)
         for replica in replicas
+    )
+
+
+def _is_pending_for_topology(replica: Pod) -> bool:
+    """kube-scheduler names these constraints only for a node whose taints and room suit the pod."""
+    condition = find_condition(replica.status.conditions, "PodScheduled")
+    message = condition.message if condition and replica.is_unschedulable else ""
+    # Without the punctuation, a node that lacks the topology label would match too.
+    return any(
+        constraint.scheduler_message + end in message
+        for constraint in (Constraint.SPREAD, Constraint.POD_ANTI_AFFINITY)
+        for end in ",."
     )
 
 

@@ -154,7 +154,7 @@ class SurgeInvariant:
 
     In a pool whose single replicas surge by default, a template also counts as proven once a surge
     has failed on it, unless pods have halted its rollout. The replacement may then be unscheduled
-    if it has a required anti-affinity or a topology spread constraint.
+    if it has a required anti-affinity or topology spread over another key than the hostname.
     """
 
     name = "a-surge-keeps-its-replicas-ready"
@@ -190,7 +190,7 @@ class SurgeInvariant:
                 continue
             uids = {uid_of(rs) for rs in truth.all("ReplicaSet") if owner_uid(rs) in owners}
             if self._may_fall_back(pod, deployment, *found) and (
-                self._is_in_the_way(pod, uids) or self._repels_replacement(found[0], uids)
+                self._is_in_the_way(pod, uids) or self._keeps_replacement_out(found[0], uids)
             ):
                 continue
             known_until = truth.time_s() - self._history.tolerances.staleness_s
@@ -217,15 +217,19 @@ class SurgeInvariant:
 
     def _is_default(self, node: JSON) -> bool:
         pool = self._truth.get("NodePool", pool_name(node))
-        return pool is not None and names.SURGE_SINGLE_REPLICAS in get_annotations(pool)
+        return pool is not None and get_annotations(pool).get(names.SURGE_SINGLE_REPLICAS) == "true"
 
-    def _repels_replacement(self, node: JSON, replica_sets: set[str]) -> bool:
+    def _keeps_replacement_out(self, node: JSON, replica_sets: set[str]) -> bool:
         specs = (p["spec"] for p in self._truth.all("Pod") if owner_uid(p) in replica_sets)
         return self._is_default(node) and any(
-            spec.get("topologySpreadConstraints")
-            or _REQUIRED in spec.get("affinity", {}).get("podAntiAffinity", {})
+            term["topologyKey"] != names.HOSTNAME
             for spec in specs
             if not spec.get("nodeName")
+            for term in (
+                *spec.get("topologySpreadConstraints", ()),
+                *spec.get("affinity", {}).get("podAntiAffinity", {}).get(_REQUIRED, ()),
+            )
+            if term.get("whenUnsatisfiable") != "ScheduleAnyway"
         )
 
     def _is_in_the_way(self, released: JSON, replica_sets: set[str]) -> bool:

@@ -145,7 +145,7 @@ def _apply_deadline(
     if rule.yields_to is Deadline.GRACE_PERIOD and _is_forced(ctx, node):
         ctx.overridden.setdefault(node.name, holds[0])
         return ()
-    if rule.yields_to is Deadline.MAX_WAIT:
+    if rule.yields_to is Deadline.MAX_WAIT or all(hold.yields_to_max_wait for hold in holds):
         return max_wait.limit(view, node, holds, now)
     return holds
 

@@ -53,10 +53,20 @@ def check_schedulers(ctx: HoldContext, candidate: Candidate) -> Iterator[Hold]:
 def check_surges(ctx: HoldContext, candidate: Candidate) -> Iterator[Hold]:
     if not surge_eligibility.is_possible(ctx.view):
         return
-    for pod in filter(ctx.cache.may_surge_keep_node, ctx.list_evictable(candidate)):
-        if (decision := surge_eligibility.decide(ctx.view, pod)) and decision.keeps_node:
-            cause = surge_eligibility.describe_obstacle(pod, decision.obstacle)
-            yield Hold(Reason.SURGE_BLOCKED, cause, "", Ends.WITH_CAUSE, pods=(pod.key,))
+    holds = (
+        Hold(
+            Reason.SURGE_BLOCKED,
+            surge_eligibility.describe_obstacle(pod, decision.obstacle),
+            "",
+            Ends.WITH_CAUSE,
+            pods=(pod.key,),
+            yields_to_max_wait=decision.yields_to_max_wait,
+        )
+        for pod in filter(ctx.cache.may_surge_keep_node, ctx.list_evictable(candidate))
+        if (decision := surge_eligibility.decide(ctx.view, pod)) and decision.keeps_node
+    )
+    # Only the first few holds are read, and one without a deadline must be among them.
+    yield from sorted(holds, key=lambda hold: hold.yields_to_max_wait)
 
 
 def check_work(ctx: HoldContext, candidate: Candidate) -> Iterator[Hold]:
