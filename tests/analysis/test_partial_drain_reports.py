@@ -65,6 +65,36 @@ def test_a_plan_lists_only_the_node_that_goes_and_moves_the_small_pod_first(docu
     assert list_violations(build_cluster(), document) == set()
 
 
+def test_a_plan_launches_a_replacement_for_the_small_pod():
+    items = build_cluster(needs_replacement=True)
+
+    document = plan(items)
+
+    [command] = document["commands"]
+    assert [move["to"] for move in command["moves"]] == ["replacement-0", "b"]
+    assert list_violations(items, document) == set()
+
+
+def test_explain_allows_for_a_partial_drain_that_it_does_not_simulate():
+    report = read_report(build_cluster(), "explain", "node/a")
+
+    assert "or making room elsewhere can remove it" in report
+
+
+@pytest.mark.parametrize("pool", ["main", "another"])
+def test_an_observed_command_counts_the_small_pod_in_the_pool_that_shrinks(pool):
+    label = {"metadata": {"labels": {names.NODE_POOL: pool}}}
+    items = [*edit(edit(build_cluster(), "b", label), "claim-b", label), node_pool("another")]
+    snapshot = load_snapshot(*items)
+    create = record.build_create_effect(snapshot.store, propose(snapshot).command, snapshot.moment)
+    observed = {"metadata": {"uid": NAME, "creationTimestamp": NOW}, "spec": {"observed": True}}
+    command = merge(json.loads(json.dumps(create.body)), observed)
+
+    pools = json.loads(run([*items, command], "history", "-o", "json"))["pools"]
+
+    assert {entry["pool"]: entry["openPods"] for entry in pools["observed"]}["main"] == 2
+
+
 def test_the_lower_bound_allows_for_partial_drains():
     """Spot nodes are never replaced, so without a partial drain none of these can go."""
     spot = {"metadata": {"labels": {names.CAPACITY_TYPE: names.SPOT}}}

@@ -174,8 +174,9 @@ def _is_still_observed(view: View, name: str) -> bool:
 
 
 def _count_displaced(view: View, command: Disruption, pool: str) -> int:
-    """Count the pods that would make room. A command of several pools counts them in the first."""
-    is_first = pool == min(command.spec.node_pools, default=pool)
+    """Count the pods that would make room, in the first of the pools that would lose a node."""
+    shrinking = (name for name, share in command.spec.node_pools.items() if share.nodes)
+    is_first = pool == min(shrinking, default=pool)
     return len(displaced_pods.list_to_evict(view, command.partial_drains)) if is_first else 0
 
 

@@ -12,6 +12,9 @@ from unmoor.model.disruption import CHOSEN_BY_KARPENTER
 from unmoor.model.requirement import Requirements
 from unmoor.model.resources import Resources
 
+REPACK_HEADROOM = 0.01
+"""The share of a replacement's CPU and memory that a repack leaves free."""
+
 
 def placeholder_name(number: int) -> str:
     """Return a name for a planned NodeClaim that no real node or hostname can have."""

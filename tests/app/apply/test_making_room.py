@@ -13,14 +13,14 @@ NODE, POD = kinds.NODES.ref("b"), kinds.PODS.ref("web-0", "shop")
 PROTECTED = {"metadata": {"annotations": {names.DO_NOT_DISRUPT: "true"}}}
 
 
-def run(directory, scenario, mode=None):
+def run(directory, scenario, mode=None, **cluster):
     async def with_plan(harness):
         [command] = harness.plan.commands
         assert command.partial_drains
         await scenario(harness)
         assert not harness.view.node("b").spec.taints
 
-    run_scenario(directory, mode, with_plan, tuple(build_cluster()))
+    run_scenario(directory, mode, with_plan, tuple(build_cluster(**cluster)))
 
 
 def list_apps(harness):
@@ -42,6 +42,17 @@ def test_the_large_pod_takes_the_place_of_the_small_one(tmp_path, mode):
         assert await harness.states() == ["already-done"]
 
     run(tmp_path, scenario, mode)
+
+
+def test_the_small_pod_moves_to_a_replacement(tmp_path):
+    async def scenario(harness):
+        assert await harness.states() == ["done"]
+
+        [new] = [node for node in harness.view.sorted(kinds.NODES) if node.name not in "bcd"]
+        assert [pod.metadata.labels["app"] for pod in harness.view.pods_on(new.name)] == ["web"]
+        assert list_apps(harness) == ["", "api db", "search"]
+
+    run(tmp_path, scenario, ApplyMode.CONTROLLER, needs_replacement=True)
 
 
 @pytest.mark.parametrize(

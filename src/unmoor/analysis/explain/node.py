@@ -431,9 +431,10 @@ def _explain_blocked(
         for gate in section.gates
     ):
         cause = gates.summarize(method_failures[-1]) if method_failures else blockers
+        making_room = " or making room elsewhere" if ctx.view.settings.partial_drains else ""
         answer = (
-            f"Node {node.name} stays, unless multi-node consolidation can remove it (unmoor plan "
-            f"checks that). By itself it is blocked: {cause}."
+            f"Node {node.name} stays, unless multi-node consolidation{making_room} can remove it "
+            f"(unmoor plan checks that). By itself it is blocked: {cause}."
         )
         report = replace(
             report, outcome="stays-alone", answer=report.answer if blocking else answer

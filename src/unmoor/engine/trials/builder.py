@@ -14,7 +14,7 @@ from unmoor.engine.binpacking.interning import Interner
 from unmoor.engine.binpacking.scheduler import BinPacker
 from unmoor.engine.cluster_state import NodeClaimTemplate
 from unmoor.engine.pods.size_class import size_class
-from unmoor.engine.results import NewNodeClaim
+from unmoor.engine.results import REPACK_HEADROOM, NewNodeClaim
 from unmoor.engine.trials.problem import Capacities, Removable, Replicas, TrialPod, TrialProblem
 from unmoor.engine.trials.values import find_unit_prices
 from unmoor.model import names, resources
@@ -24,8 +24,6 @@ from unmoor.model.state.scoring import get_scoring
 
 MAX_OTHER_NODES = 100
 """Of the nodes that are not removable, the trials see this many with the most free CPU."""
-HEADROOM = 0.01
-"""The share of a replacement's CPU and memory that a plan leaves free."""
 
 
 def build_problem(
@@ -101,7 +99,7 @@ class _Arrays:
         overhead = to_array([t.daemon_overhead for t in packer.templates], packer.columns)
         allocatable = self._to_rows(types.allocatable[rows])
         free = allocatable - self._to_rows(overhead[templates])
-        free[:2] -= HEADROOM * allocatable[:2]
+        free[:2] -= REPACK_HEADROOM * allocatable[:2]
         zones = [self._zones.intern(types.offering_keys[key][0]) for key in keys]
         is_spot = np.array([types.offering_keys[key][1] == names.SPOT for key in keys], dtype=bool)
         prices = types.prices_usd_per_h[rows, keys]

@@ -11,7 +11,6 @@ from math import inf
 import msgspec
 from msgspec.structs import replace
 
-from unmoor.engine.results import NewNodeClaim
 from unmoor.model.core.meta import Key
 from unmoor.model.core.pod import Pod
 from unmoor.model.formatting import format_names
@@ -77,18 +76,13 @@ class NodeSet(msgspec.Struct, frozen=True):
 
 
 def evaluate(
-    ctx: DisruptionContext,
-    node_set: NodeSet,
-    replacements: Sequence[NewNodeClaim] = (),
-    worth_to_beat: float = 0.0,
+    ctx: DisruptionContext, node_set: NodeSet, worth_to_beat: float = 0.0
 ) -> Removal | RemovalRejection:
     """Return the best removal of these nodes: a deletion, one replacement, or a repack.
 
-    ``replacements`` are those of a repack that is already planned. A new repack takes many
-    simulations, so it is planned only if it can be worth more than ``worth_to_beat``.
+    A repack takes many simulations, so it is planned only if it can be worth more than
+    ``worth_to_beat``.
     """
-    if replacements:
-        return repack.check_planned(ctx, node_set.nodes, replacements)
     result, draft = evaluate_with_draft(ctx, node_set, worth_to_beat)
     if draft is None:
         return result

@@ -16,7 +16,7 @@ from typing import NamedTuple
 from msgspec.structs import replace
 
 from unmoor.engine.cluster_state import StateNode
-from unmoor.engine.results import NewNodeClaim, SchedulingResult
+from unmoor.engine.results import REPACK_HEADROOM, NewNodeClaim, SchedulingResult
 from unmoor.model import resources
 from unmoor.model.core.meta import Key
 from unmoor.model.formatting import format_names, format_usd_per_h
@@ -48,8 +48,6 @@ from unmoor.policy.verdict import Reason
 
 MIN_NODE_CLAIMS_FOR_COPIES = 50
 TRIM_SHARE = 0.03
-HEADROOM = 0.01
-"""The share of a replacement's CPU and memory that the plan leaves free."""
 
 
 def check_allowed(
@@ -333,7 +331,7 @@ def _enlarge(simulation: SchedulingSimulation, node_claim: NewNodeClaim) -> NewN
 
 def _with_headroom(node: StateNode) -> StateNode:
     reserved = {
-        name: int(HEADROOM * node.allocatable.get(name, 0))
+        name: int(REPACK_HEADROOM * node.allocatable.get(name, 0))
         for name in (resources.CPU, resources.MEMORY)
     }
     return replace(node, allocatable=resources.subtract(node.allocatable, reserved))

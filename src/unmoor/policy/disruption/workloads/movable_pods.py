@@ -59,7 +59,7 @@ def _list_own_obstacles(pod: Pod, moment: Moment) -> Iterator[str]:
         yield "it is terminating"
     if running_work.is_relevant(pod):
         yield "it has work to lose, or belongs to a gang"
-    # The sources that hold no data, such as ConfigMaps and Secrets, are not decoded.
+    # Sources with no local data and no disk, such as ConfigMaps or inline NFS, are not decoded.
     if any(volume != Volume(name=volume.name) for volume in pod.spec.volumes):
         yield "it has a volume"
     if pod.spec.resource_claims:
