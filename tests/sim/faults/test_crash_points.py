@@ -141,6 +141,10 @@ async def surge(harness: CrashHarness, *, is_failing: bool = False) -> None:
     cluster = await prepare_standalone(harness)
     if is_failing:
         cluster.keep_new_pods_unready()
+        # The failed pod outlasts a restart. Otherwise a race would decide whether its node is
+        # rolled back as an unused replacement, or removed by a second command.
+        grace = {"terminationGracePeriodSeconds": 6}
+        cluster.edit_template({"metadata": {"annotations": SLOW}, "spec": grace})
         cluster.configure({"timing.surgeTimeout": "8s"})
     harness.arm()
     cluster.expire()
