@@ -55,6 +55,13 @@ def test_a_small_pod_leaves_a_node_that_stays_so_that_a_large_one_fits():
     assert search() == proposal
 
 
+def test_a_node_that_cannot_be_removed_can_still_make_room():
+    pinned = patch(ready("agent-1", "b", "0"), spec={"nodeSelector": {"disk": "fast"}})
+    nodes = (*node("a", TWO), *node("b", FOUR, labels={"disk": "fast"}), *node("c", FOUR))
+
+    assert list_displaced(search(pinned, nodes=nodes)) == ["shop/web-0"]
+
+
 @pytest.mark.parametrize(("small_pods", "displaced"), [(3, 3), (4, 0)])
 def test_at_most_three_pods_leave_a_node(small_pods, displaced):
     assert len(list_displaced(search(small_pods=small_pods))) == displaced

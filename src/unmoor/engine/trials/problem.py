@@ -20,7 +20,7 @@ class Move(NamedTuple):
 
 
 class Removable(NamedTuple):
-    """A node that a trial may remove or partly drain.
+    """A node that a trial may partly drain, or remove if it has a ``price``.
 
     ``budget`` is the number of its pool's nodes that one command may take. ``overlap`` is the share
     of a replacement's price that is lost while both nodes run. With ``may_displace``, other pods

@@ -65,6 +65,8 @@ class TrialSearch:
         return [trial for _, trial in self._found]
 
     def _try(self, removed: Sequence[int], *, makes_room: bool) -> None:
+        if not (removed := [index for index in removed if self._problem.removable[index].price]):
+            return
         makes_room = makes_room and all(self._problem.removable[i].may_displace for i in removed)
         movable = self._movable if makes_room else None
         trial = Packing(self._problem, movable, removed, self._rng).run(self._room)

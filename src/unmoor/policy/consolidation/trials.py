@@ -43,12 +43,8 @@ def find_removal(ctx: DisruptionContext, candidates: Sequence[Candidate]) -> Rem
 
 
 def _select_nodes(ctx: DisruptionContext, candidates: Sequence[Candidate]) -> list[Candidate]:
-    unremovable, estimate = (
-        ctx.get_cached(Bounds).unremovable,
-        ctx.required_simulation.estimate_pod_cost,
-    )
-    nodes = [c for c in candidates if c.pods and c.node.name not in unremovable]
-    nodes = cooldown.filter_deletable(ctx, nodes)
+    estimate = ctx.required_simulation.estimate_pod_cost
+    nodes = cooldown.filter_deletable(ctx, (c for c in candidates if c.pods))
     if len(nodes) > MAX_NODES:
         nodes.sort(key=lambda c: estimate(c.node.name) - (get_billed_price(ctx, [c]) or 0.0))
     return sorted(nodes[:MAX_NODES], key=lambda candidate: candidate.tie_breaker)
@@ -68,11 +64,12 @@ def _describe(ctx: DisruptionContext, nodes: Sequence[Candidate]) -> Iterator[Re
         hours = objective.get_horizon_h([candidate])
         movable = {pod.uid for pod in partial_drains.list_movable(ctx, candidate)}
         is_replaceable = bool(cooldown.filter_replaceable(ctx, [candidate]))
+        must_stay = candidate.node.name in ctx.get_cached(Bounds).unremovable
         yield Removable(
             name=candidate.node.name,
             pool=candidate.node_pool.name,
             budget=len(allowed[candidate.node_pool.name]),
-            price=get_billed_price(ctx, [candidate]) or 0.0,
+            price=0.0 if must_stay else get_billed_price(ctx, [candidate]) or 0.0,
             overlap=OVERLAP_H / hours,
             is_replaceable=is_replaceable and not repack.check_allowed(ctx, [candidate]),
             may_displace=partial_drains.may_make_room_for(ctx, candidate),
