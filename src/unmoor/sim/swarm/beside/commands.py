@@ -14,15 +14,14 @@ from unmoor.snapshot.types import Inventory
 
 
 async def adopt(user: UserClient, pools: Sequence[str]) -> Collection[str]:
-    """Run ``unmoor adopt --force``, and return the nodes that its output says may stay."""
+    """Run ``unmoor adopt --force``, and return the nodes that its unsafe differences name."""
     api, options = user.api, ChangeOptions(force=True, surge=has_new_defaults(user.scenario.seed))
     selected = await select_pools(api, "adopt", pools)
     report = await check_pools(api, user.clock, Inventory(), selected, surge=options.surge)
     changes = change_pools(api, "adopt", selected, report.differences, options)
     differences = [found async for change in changes for found in change.differences]
     keeping = (found for found in differences if found.unsafe or found.rule == SURGE_RULE)
-    surging = (pod for own in report.surging.values() for pods in own.values() for pod in pods)
-    return {node for found in keeping for node in found.nodes} | {p.node_name for p in surging}
+    return {node for found in keeping for node in found.nodes}
 
 
 async def release(api: Api, pools: Sequence[str]) -> None:
