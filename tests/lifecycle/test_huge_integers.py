@@ -47,6 +47,7 @@ FIRST = EvictionPriority(kind="ReplicaSet", namespace="shop", name="web", uid="u
 MOVED = MovedOwner(kind="ReplicaSet", namespace="shop", name="web", uid="u-web")
 ACTUAL = ActualCosts(nodes=(PricedNode(name="a"),), replacements=(PricedNode(name="b"),))
 REQUIRED_FIELDS = {
+    "owners": msgspec.to_builtins(MOVED),
     "conditions": {"type": "Ready", "status": "True"},
     "requirements": {"key": names.INSTANCE_TYPE, "operator": "Exists"},
     "stalled": {"reason": "Pod"},
