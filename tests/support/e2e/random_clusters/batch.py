@@ -65,6 +65,10 @@ def run_beside(cases, directory: Path) -> None:
         _save(directory, "adopt", named)
         beside.start("--no-leader-election")
         try:
+            # A cluster would otherwise seem to be at rest while the controller is starting.
+            beside.until(
+                "the first read", lambda: "read the cluster" in beside.log_file.read_text()
+            )
             own = asyncio.run(real_runs.run_unmoor(beside, cases))
         finally:
             beside.kill()
