@@ -106,9 +106,9 @@ class ReservationInvariant(_ConcurrencyInvariant):
         partly_drained = {
             node["name"] for other in launching for node in list_partly_drained(other)
         }
-        for node in list_drained(command):
-            if f"node/{node['name']}" in targets or node["name"] in partly_drained:
-                yield f"another command is about to move pods to node {node['name']}"
+        for ref in list_drained(command):
+            if f"node/{ref['name']}" in targets or ref["name"] in partly_drained:
+                yield f"another command is about to move pods to node {ref['name']}"
         for target in sorted(targets.intersection(command["spec"].get("moves") or ())):
             node = self._truth.get("Node", target.removeprefix("node/"))
             if node is not None:
