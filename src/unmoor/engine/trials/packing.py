@@ -57,6 +57,10 @@ class Packing:
         self._incoming: dict[int, list[TrialPod]] = {}
         self._enqueue([pod for index in removed for pod in problem.pods[index]])
 
+    def lift_limits(self) -> None:
+        """Launch as many nodes as the pods need, at any price, because their nodes must go."""
+        self._max_launches, self._margin = len(self._queue), np.inf
+
     def run(self, room: RoomValues) -> Trial | None:
         layout = self._layout
         while self._queue and self._margin > 0:

@@ -199,7 +199,7 @@ class Repack:
         simulation, pods = self._simulation, self._ctx.view.all(PODS)
         used = []
         for node_claim, node in zip(
-            _assign_pods(plan, node_claims).node_claims, expected, strict=True
+            assign_pods(plan, node_claims).node_claims, expected, strict=True
         ):
             requests = [simulation.get_requests(pods[key]) for key in node_claim.pods]
             requests += simulation.list_virtual_requests(plan, node.name)
@@ -212,7 +212,7 @@ class Repack:
         if (listed := self._select_types(used) if used else used) is None:
             message = "no cheaper instance types satisfy the limits, minValues and the spot rule"
             return RemovalRejection(Reason.NOT_CHEAPER, message)
-        plan = _assign_pods(plan, listed)
+        plan = assign_pods(plan, listed)
         saving = self._price - ((plan.price_usd_per_h or inf) if listed else 0.0)
         removal = Removal(
             tuple(self._nodes),
@@ -272,7 +272,7 @@ def check_planned(
     node_names = [candidate.node.name for candidate in nodes]
     fit = simulate_fit(launched, node_names, is_repack=True, moved_first=moved_first)
     rejection = pool_limits.check_launch_limits(ctx, nodes, node_claims) or _explain_misfit(fit)
-    plan = _assign_pods(fit.plan, node_claims)
+    plan = assign_pods(fit.plan, node_claims)
     return rejection or Removal(
         tuple(nodes),
         plan,
@@ -295,7 +295,7 @@ def _reject(message: str) -> RemovalRejection:
     return RemovalRejection(Reason.VALIDATION_FAILED, message)
 
 
-def _assign_pods(plan: SchedulingResult, node_claims: Sequence[NewNodeClaim]) -> SchedulingResult:
+def assign_pods(plan: SchedulingResult, node_claims: Sequence[NewNodeClaim]) -> SchedulingResult:
     """Return the plan with these NodeClaims in place of the nodes that stood for them."""
     renamed = {get_expected_name(node_claim): node_claim.name for node_claim in node_claims}
     placements = {key: renamed.get(to, to) for key, to in plan.placements.items()}

@@ -168,7 +168,7 @@ class Availability:
                 zones[name].add(other.requirements.get(ZONE).only_value or other.name)
         return Counter(min(used, default="") for used in zones.values() if len(used) <= 1)
 
-    def _may_change_plan(self) -> bool:
+    def may_change_plan(self) -> bool:
         """A retry gets the plain plan, so that a preference never keeps a node."""
         commands = self._ctx.view.all(DISRUPTIONS).values()
         cancelled = (
@@ -188,7 +188,7 @@ class Availability:
             if exposed[""] and claim is not plan.node_claims[-1]:
                 best = best[:1]  # The next replacement can only avoid a zone that is known.
             claims.append(claim if best == zones else self._restrict(claim, best))
-        return replace(plan, node_claims=tuple(claims)) if self._may_change_plan() else plan
+        return replace(plan, node_claims=tuple(claims)) if self.may_change_plan() else plan
 
     def _list_cheap_zones(self, claim: NewNodeClaim) -> list[str]:
         """Return zones that have Ready nodes, which proves that they work, the best first."""
@@ -225,7 +225,7 @@ class Availability:
             halves = [*self._halve(claim)] if claim.name in concentrated else []
             price = sum(half.price_usd_per_h or inf for half in halves) or inf
             claims += halves if price <= MAX_MARKUP * (claim.price_usd_per_h or 0.0) else [claim]
-        if len(claims) == len(plan.node_claims) or not self._may_change_plan():
+        if len(claims) == len(plan.node_claims) or not self.may_change_plan():
             return None
         named = tuple(replace(m, name=placeholder_name(index)) for index, m in enumerate(claims))
         placements = plan.placements | {pod: m.name for m in named for pod in m.pods}
