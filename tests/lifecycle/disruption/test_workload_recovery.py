@@ -151,6 +151,20 @@ def test_recovery_wait_times_out_after_ten_minutes() -> None:
     assert env.events("DeprovisioningUnsettled")[0].is_warning
 
 
+def test_an_unschedulable_pod_of_a_scale_up_does_not_end_the_wait():
+    unschedulable = (condition("PodScheduled", "False", reason="Unschedulable"),)
+    moved = pod("web-2", is_ready=False, created_at=at(0))
+    added = pod("web-3", on="", phase="Pending", conditions=unschedulable, created_at=at(0))
+    env = recovering_env(2, pod("web-1"), moved, added)
+    env.run(DISRUPTION, for_s=60)
+    assert only_command(env).phase is DisruptionPhase.WORKLOAD_RECOVERY
+
+    env.put(pod("web-2", created_at=at(0)))
+    env.settle(DISRUPTION)
+    status = only_command(env).status
+    assert (status.phase, status.message, status.unschedulable) == ("Succeeded", "", {})
+
+
 def test_unschedulable_pod_ends_the_wait_after_scheduler_retry() -> None:
     """Covers R3."""
     unschedulable = (condition("PodScheduled", "False", reason="Unschedulable"),)

@@ -127,11 +127,8 @@ def find_unrecovered(
     for owner in moved:
         ready, desired = count_ready(view, owner.uid), get_desired_ready(view, owner)
         if ready < desired and not _has_opted_out(view, owner):
-            unrecovered.append(
-                UnrecoveredWorkload(
-                    owner, ready, desired, _find_unschedulable_pod(view, owner, since)
-                )
-            )
+            pod = _find_unschedulable_pod(view, owner, desired - ready, since)
+            unrecovered.append(UnrecoveredWorkload(owner, ready, desired, pod))
     return tuple(unrecovered)
 
 
@@ -386,9 +383,16 @@ def _is_finished(view: View, owner: MovedOwner) -> bool:
     return job is not None and job.is_finished
 
 
-def _find_unschedulable_pod(view: View, owner: MovedOwner, since: datetime | None) -> str:
-    for pod in view.pods_owned_by(owner.uid):
-        is_old = since is not None and (pod.metadata.creation_timestamp or since) < since
-        if pod.is_unschedulable and not (pod.node_name or pod.is_deleting or is_old):
-            return f"{pod.namespace}/{pod.name}"
-    return ""
+def _find_unschedulable_pod(
+    view: View, owner: MovedOwner, missing: int, since: datetime | None
+) -> str:
+    """If enough new pods are starting, an unschedulable one belongs to a scale-up."""
+    new = [
+        pod
+        for pod in view.unready_pods_owned_by(owner.uid)
+        if not (pod.is_deleting or pod.is_terminal)
+        if since is None or (pod.metadata.creation_timestamp or since) >= since
+    ]
+    if since is not None and sum(bool(pod.node_name) for pod in new) >= missing:
+        return ""
+    return next(("/".join(p.key) for p in new if p.is_unschedulable and not p.node_name), "")
