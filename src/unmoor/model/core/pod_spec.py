@@ -357,8 +357,15 @@ class HostPathSource(Struct):
         return "" if "/" in name else name
 
 
+class OtherSource(Struct):
+    """A volume source of which only the presence is read, so a dump has no server or path."""
+
+
 class Volume(Struct):
-    """API reference: v1.Volume. A drain waits only for volumes with a PVC to detach."""
+    """API reference: v1.Volume. A drain waits only for volumes with a PVC to detach.
+
+    Every source is decoded except configMap, secret, projected and downwardAPI.
+    """
 
     name: str = ""
     persistent_volume_claim: ClaimSource | None = None
@@ -373,3 +380,17 @@ class Volume(Struct):
     iscsi: ISCSIDisk | None = None
     rbd: RBDDisk | None = None
     host_path: HostPathSource | None = None
+    azure_file: OtherSource | None = None
+    cephfs: OtherSource | None = None
+    fc: OtherSource | None = None
+    flex_volume: OtherSource | None = None
+    flocker: OtherSource | None = None
+    git_repo: OtherSource | None = None
+    glusterfs: OtherSource | None = None
+    image: OtherSource | None = None
+    nfs: OtherSource | None = None
+    photon_persistent_disk: OtherSource | None = None
+    quobyte: OtherSource | None = None
+    scale_io: OtherSource | None = field(default=None, name="scaleIO")
+    storageos: OtherSource | None = None
+    vsphere_volume: OtherSource | None = None

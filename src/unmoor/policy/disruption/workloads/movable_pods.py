@@ -59,7 +59,7 @@ def _list_own_obstacles(pod: Pod, moment: Moment) -> Iterator[str]:
         yield "it is terminating"
     if running_work.is_relevant(pod):
         yield "it has work to lose, or belongs to a gang"
-    # Sources with no local data and no disk, such as ConfigMaps or inline NFS, are not decoded.
+    # Only the name is decoded of a ConfigMap, Secret, projected or downwardAPI volume.
     if any(volume != Volume(name=volume.name) for volume in pod.spec.volumes):
         yield "it has a volume"
     if pod.spec.resource_claims:
