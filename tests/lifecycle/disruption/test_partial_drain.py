@@ -110,6 +110,7 @@ STOPS = {
     "a user uncordoned": lambda c: c.patch_node(c.goes, spec={"taints": None}),
     "no longer accepts pods": lambda c: c.patch_node(c.stays, spec={"unschedulable": True}),
     "the only replica": lambda c: c.make_single_replica(),
+    "repack is off": lambda c: c.server.patch(c.settings, {"data": {"unmoor.repack": "false"}}),
 }
 
 
@@ -123,6 +124,21 @@ async def test_it_is_cancelled_before_the_next_eviction(message):
         await cluster.expect("Cancelled", message)
         assert cluster.evicted == []
         assert cluster.command.status.partial_drain.pods_moved == 0
+
+
+@BOTH_MODES
+@in_virtual_time
+async def test_turning_repacks_off_cancels_a_command_that_has_launched(is_beside):
+    async with room_cluster(is_beside=is_beside) as cluster:
+        cluster.deploy("filler", "1300m", nodeName=cluster.other)
+        await cluster.start(launches=True)
+        await cluster.until(lambda: len([*cluster.truth.all("NodeClaim")]) == 4)
+        assert cluster.command.status.partial_drain.started_at is None
+        STOPS["repack is off"](cluster)
+
+        await cluster.expect("Cancelled", "unmoor.repack is off")
+        assert cluster.evicted == []
+        assert cluster.command.status.partial_drain.tainted_at is None
 
 
 @pytest.mark.parametrize("message", ["has the annotation", "budget"])

@@ -83,6 +83,8 @@ def find_obstacle(view: View, command: Disruption, moment: Moment) -> Hold | Non
 def _list_failures(
     view: View, command: Disruption, pods: Sequence[Pod], moment: Moment
 ) -> Iterator[str]:
+    if pods and view.settings.repack is False:
+        yield "unmoor.repack is off, so no pod is evicted to make room"
     mode = get_mode(view.identity)
     for pod in pods:
         node, name = view.node(pod.node_name), "/".join(pod.key)
