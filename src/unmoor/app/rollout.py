@@ -14,6 +14,8 @@ from msgspec.structs import replace
 from unmoor.analysis.plan.schema import ReportStruct
 from unmoor.analysis.rollout import status, unmarked_drift
 from unmoor.analysis.rollout.schema import PoolRollout, RolloutReport, RolloutState, build_report
+from unmoor.analysis.status.schema import ControllerState
+from unmoor.analysis.status.setup import judge_controller
 from unmoor.app.handover import require_pools
 from unmoor.errors import Failure
 from unmoor.kube.client import KubeApi
@@ -113,7 +115,7 @@ def read_status(
     """Without the node classes, nodes can be shown to be old, but not to be current."""
     view, moment = snapshot.store, snapshot.moment
     gaps = [gap.why for gap in snapshot.unread if gap.kind == kinds.NODE_CLASSES.kind]
-    statuses = []
+    controller, statuses = judge_controller(snapshot.installation, moment.wall), []
     for pool in select_pools(snapshot, request.pool_names, needs_classes=needs_classes):
         replacer = _get_replacer(snapshot, pool)
         found = status.get_status(view, moment, pool, replaced_by=replacer, image=request.image)
@@ -126,6 +128,9 @@ def read_status(
         is_unserved = snapshot.has_controller is False and permission.is_handed_over(pool)
         if is_unserved and found.state is RolloutState.PROGRESSING:
             found = status.mark_missing_controller(found)
+        is_open = found.state in {RolloutState.PROGRESSING, RolloutState.HALTED}
+        if is_open and replacer == status.UNMOOR and controller.state is ControllerState.STOPPED:
+            found = status.mark_stopped_controller(view, found, controller.message)
         statuses.append(found)
     return build_report(statuses)
 

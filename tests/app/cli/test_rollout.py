@@ -1,17 +1,27 @@
 """``unmoor rollout``: its output, its exit codes and its one write."""
 
 import json
-from datetime import timedelta
+from datetime import datetime, timedelta
 
+import msgspec
 import pytest
 from click.testing import CliRunner
 
+from tests.support.app.kubectl_dumps import CREATED_AT, NOW
 from tests.support.app.loopback_cluster import LoopbackCluster
-from tests.support.app.rollouts import busy_node, drift_command, halt, node_class, rolled_pool
+from tests.support.app.rollouts import (
+    annotated,
+    busy_node,
+    drift_command,
+    halt,
+    node_class,
+    rolled_pool,
+)
 from tests.support.app.v1_dumps import read_report, run
 from tests.support.model.v1_manifests import hashed_node_pool
 from unmoor.app.cli import main
 from unmoor.model import handover, kinds, names
+from unmoor.model.installation import Installation, Leader
 from unmoor.model.moment import rfc3339_micro
 
 POOL = kinds.NODE_POOLS.ref("main")
@@ -156,3 +166,24 @@ async def test_a_missing_controller_is_reported_if_leases_can_be_read(cluster, l
     assert (code, waited.exit_code, report["pools"][0]["lacksController"]) == (0, 4, is_missing)
     assert ("no unmoor controller holds a Lease" in waited.stderr) is is_missing
     assert ("the rollout continues" in waited.stderr) is not is_missing
+
+
+@pytest.mark.parametrize(("renewed", "is_stopped"), [(NOW, False), (CREATED_AT, True)])
+def test_a_node_drains_only_while_the_controller_runs(renewed, is_stopped):
+    node, *others = busy_node("old", "Drifted")
+    items = [rolled_pool(), node_class(), annotated(node, {names.DISRUPTION: "c"}), *others]
+    items.append(drift_command("c", "old", phase="Deleting"))
+    at = datetime.fromisoformat(renewed)
+    leader = Leader(
+        namespace="karpenter", name="unmoor", holder="a", renewed_at=at, duration_seconds=15
+    )
+    header = {"takenAt": NOW, "installation": msgspec.to_builtins(Installation(leaders=(leader,)))}
+    dump = json.dumps({"apiVersion": "v1", "kind": "List", "unmoor": header, "items": items})
+
+    text = read_report(dump, "rollout", "status")
+
+    status = json.loads(run(dump, "status", "-o", "json"))
+    assert "is in progress" in text
+    assert ("is draining" in text) is not is_stopped
+    assert status["commands"][0]["message"].removeprefix("it") in text
+    assert (status["controller"]["message"] in text) is is_stopped

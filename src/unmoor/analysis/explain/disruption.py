@@ -94,6 +94,10 @@ def describe_state(command: Disruption) -> str:
     return "has succeeded" if command.phase is DisruptionPhase.SUCCEEDED else "was cancelled"
 
 
+def describe_without_controller(command: Disruption) -> str:
+    return f"stays in phase {command.phase} until a controller runs"
+
+
 def _describe_phase(command: Disruption, phase: DisruptionPhase) -> str:
     if phase is DisruptionPhase.LAUNCHING and (drains := list_recorded(command)):
         making_room = f"making room on {format_names([drain.node for drain in drains])}"

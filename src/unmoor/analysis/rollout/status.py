@@ -14,7 +14,7 @@ from msgspec.structs import replace
 
 from unmoor.analysis.check.adoption import NO_CONTROLLER, START_CONTROLLER
 from unmoor.analysis.explain import gates
-from unmoor.analysis.explain.disruption import describe_state
+from unmoor.analysis.explain.disruption import describe_state, describe_without_controller
 from unmoor.analysis.explain.focus import FocusedContext
 from unmoor.analysis.node_holds import may_last
 from unmoor.analysis.rollout import holds, unmarked_drift
@@ -100,13 +100,33 @@ def mark_missing_controller(found: PoolRollout) -> PoolRollout:
         f"{NO_CONTROLLER}: unless one is restarting or runs with --no-leader-election, "
         f"{START_CONTROLLER}, or run `unmoor release {found.object}`"
     )
+    return replace(_await_controller(found), waits_for=(message, *found.waits_for))
+
+
+def mark_stopped_controller(view: View, found: PoolRollout, message: str) -> PoolRollout:
+    """Describe the commands as ``unmoor status`` does. ``message`` is the controller's state."""
+    if found.state is RolloutState.PROGRESSING:
+        found = _await_controller(found)
+
+    def describe(listed: RolloutNode) -> RolloutNode:
+        node = view.node(listed.name)
+        command = view.disruption(node.disruption) if node else None
+        if command is None or not command.is_running:
+            return listed
+        state = f"disruption {command.name} {describe_without_controller(command)}"
+        return replace(listed, holds=(RolloutHold(state, Reason.IN_DISRUPTION),))
+
+    waits_for = (*found.waits_for, f"the controller is {message}")
+    return replace(found, nodes=tuple(map(describe, found.nodes)), waits_for=waits_for)
+
+
+def _await_controller(found: PoolRollout) -> PoolRollout:
     held = (RolloutHold("it is waiting for a controller"),)
     return replace(
         found,
         nodes=tuple(
             replace(n, holds=held) if n.holds == _AWAITING_TURN else n for n in found.nodes
         ),
-        waits_for=(message, *found.waits_for),
         estimated_end=None,
         estimate="unknown, because no controller was found",
         lacks_controller=True,

@@ -8,7 +8,7 @@ from math import inf
 
 from msgspec import UNSET
 
-from unmoor.analysis.explain.disruption import describe_state
+from unmoor.analysis.explain.disruption import describe_state, describe_without_controller
 from unmoor.analysis.explain.focus import FocusedContext
 from unmoor.analysis.node_holds import NodeHolds
 from unmoor.analysis.partial_drains import list_recorded
@@ -106,7 +106,7 @@ def _list_commands(view: View, controller: ControllerState) -> Iterator[CommandS
     for command in sorted(running, key=lambda c: (not c.stall, c.sort_key)):
         state = describe_state(command)
         if controller is ControllerState.STOPPED:
-            state = f"stays in phase {command.phase} until a controller runs"
+            state = describe_without_controller(command)
         yield CommandStatus(
             name=command.name,
             action=command.action,
