@@ -1,11 +1,14 @@
 """A pod whose surge has failed twice may be evicted only while the new template is proven."""
 
+from datetime import timedelta
+
 import pytest
 
 from tests.support.sim.commands import create_ready_node
 from tests.support.sim.invariant_harness import InvariantHarness
 from tests.support.sim.nomination_harness import STALENESS_S
 from unmoor.model import kinds, names
+from unmoor.model.moment import rfc3339
 from unmoor.runtime.middleware import ApiCall
 from unmoor.sim import fixtures
 from unmoor.sim.invariants.surge import SurgeInvariant
@@ -96,3 +99,77 @@ def test_a_failure_of_another_revision_does_not_count():
     add_result(harness, "PodNotReady", revision="1")
 
     assert not is_eviction_reported(harness)
+
+
+def set_condition(harness, ref, kind, status="True", **fields):
+    conditions = [{"type": kind, "status": status, **fields}]
+    harness.server.patch(ref, {"status": {"conditions": conditions}}, subresource="status")
+
+
+def start_default_surge(*results, drifted_h=1):
+    harness = start_second_surge(*results)
+    harness.node_pool()
+    mark = {"metadata": {"annotations": {names.SURGE_SINGLE_REPLICAS: "true"}}}
+    harness.server.patch(kinds.PROVISIONERS.ref("default"), mark)
+    for name in "bc":
+        create_ready_node(harness, name)
+    since = rfc3339(harness.truth.now() - timedelta(hours=drifted_h))
+    set_condition(harness, kinds.MACHINES.ref("a"), "MachineDrifted", lastTransitionTime=since)
+    return harness
+
+
+def add_ready_pod(harness, node):
+    harness.pod("api", on=node)
+    set_condition(harness, ref := kinds.PODS.ref("api", "default"), "Ready")
+    return ref
+
+
+@pytest.mark.parametrize(
+    ("node", "drifted_h", "is_reported"),
+    [("a", 71, True), ("a", 73, False), ("b", 1, False), ("c", 1, False)],
+)
+def test_without_a_canary_another_workload_must_prove_the_template(node, drifted_h, is_reported):
+    harness = start_default_surge(drifted_h=drifted_h)
+    add_ready_pod(harness, node)
+
+    assert is_eviction_reported(harness) == is_reported
+
+
+@pytest.mark.parametrize("after_s", [STALENESS_S - 1, STALENESS_S + 1])
+def test_a_workload_is_proof_until_its_failure_must_be_known(after_s):
+    harness = start_default_surge()
+    ref = add_ready_pod(harness, "b")
+    harness.time_s += 2 * STALENESS_S
+    set_condition(harness, ref, "Ready", "False")
+
+    assert is_eviction_reported(harness, after_s) == (after_s > STALENESS_S)
+
+
+SPREAD = "1 node(s) didn't match pod topology spread constraints"
+
+
+@pytest.mark.parametrize(
+    ("messages", "app", "is_reported"),
+    [
+        ([SPREAD], "web", False),
+        ([SPREAD], "api", True),
+        ([f"{SPREAD} (missing required label)"], "web", True),
+        ([SPREAD, "1 Insufficient cpu"], "web", False),
+        ([SPREAD, "1 Insufficient cpu", "2 Insufficient cpu"], "web", True),
+    ],
+    ids=["named", "counts others", "missing label", "just changed", "changed earlier"],
+)
+def test_the_scheduler_must_name_a_constraint_that_counts_the_pod(messages, app, is_reported):
+    harness, ref = start_default_surge("Healthy"), kinds.PODS.ref("pending", "default")
+    owner = harness.server.get(kinds.REPLICA_SETS.ref("web", "default"))
+    harness.server.patch(NEW, {"status": {"phase": "Failed"}}, subresource="status")
+    term = {"topologyKey": names.ZONE, "labelSelector": {"matchLabels": {"app": app}}}
+    spread = term | {"maxSkew": 1, "whenUnsatisfiable": "DoNotSchedule"}
+    harness.pod(ref.name, app="web", topologySpreadConstraints=[spread])
+    harness.server.patch(ref, {"metadata": owned_by(owner)})
+    for message in messages:
+        harness.time_s += 2 * STALENESS_S
+        fields = {"reason": "Unschedulable", "message": f"{message}."}
+        set_condition(harness, ref, "PodScheduled", "False", **fields)
+
+    assert is_eviction_reported(harness, after_s=1) == is_reported

@@ -24,9 +24,8 @@ from unmoor.sim.invariants.ground_truth import (
     uid_of,
 )
 from unmoor.sim.invariants.methods import is_cost_driven
+from unmoor.sim.invariants.surge_evidence import FallbackEvidence
 from unmoor.sim.invariants.tally import Check
-
-_REQUIRED = "requiredDuringSchedulingIgnoredDuringExecution"
 
 
 def is_released(pod: JSON) -> bool:
@@ -153,8 +152,9 @@ class SurgeInvariant:
     its ReplicaSet may be known to be Pending or to have restarted.
 
     In a pool whose single replicas surge by default, a template also counts as proven once a surge
-    has failed on it, unless pods have halted its rollout. The replacement may then be unscheduled
-    if it has a required anti-affinity or topology spread over another key than the hostname.
+    has failed on it, unless pods have halted its rollout. Another workload must be ready on it,
+    or the node must have been drifted for ``unmoor.maxWait``. In such a pool, the replacement may
+    also be unschedulable because of an anti-affinity or topology spread that counts the old pod.
     """
 
     name = "a-surge-keeps-its-replicas-ready"
@@ -175,6 +175,7 @@ class SurgeInvariant:
         self._failing_since: dict[str, float] = {}
         """By UID: since when a pod has been Pending, or has had a restart."""
         self._before = ReadyBeforeRelease(history)
+        self._evidence = FallbackEvidence(history)
 
     def check(self, entry: WriteRecord, writer: str) -> Iterator[str]:
         pod, truth = entry.old, self._truth
@@ -189,8 +190,8 @@ class SurgeInvariant:
             if get_annotations(deployment).get(names.SURGE) == "best-effort":
                 continue
             uids = {uid_of(rs) for rs in truth.all("ReplicaSet") if owner_uid(rs) in owners}
-            if self._may_fall_back(pod, deployment, *found) and (
-                self._is_in_the_way(pod, uids) or self._keeps_replacement_out(found[0], uids)
+            if self._may_fall_back(pod, deployment, uids, *found) and (
+                self._is_in_the_way(pod, uids) or self._keeps_replacement_out(pod, found[0], uids)
             ):
                 continue
             known_until = truth.time_s() - self._history.tolerances.staleness_s
@@ -201,7 +202,9 @@ class SurgeInvariant:
             if ready < desired and changed_at < known_until:
                 yield f"Deployment {name_of(deployment)} has {ready} of {desired} pods ready"
 
-    def _may_fall_back(self, pod: JSON, deployment: JSON, node: JSON, command: JSON) -> bool:
+    def _may_fall_back(
+        self, pod: JSON, deployment: JSON, replica_sets: set[str], node: JSON, command: JSON
+    ) -> bool:
         namespace = self._truth.get("Namespace", pod["metadata"]["namespace"])
         if any(obj and names.SURGE in get_annotations(obj) for obj in (pod, deployment, namespace)):
             return False
@@ -209,7 +212,15 @@ class SurgeInvariant:
             return False
         revisions = command["spec"].get("revisions") or {}
         was_tried = (name_of(node), revisions.get(pool_name(node))) in self._tried
-        if self._is_default(node) and was_tried and self._halted.isdisjoint(revisions.items()):
+        needs_no_canary = self._is_default(node) and self._halted.isdisjoint(revisions.items())
+        if (
+            needs_no_canary
+            and was_tried
+            and (
+                self._evidence.is_overdue(node, command)
+                or self._evidence.do_templates_work(replica_sets)
+            )
+        ):
             return True
         if revisions:
             return all(map(self._templates.may_seem_proven, revisions.items()))
@@ -219,18 +230,10 @@ class SurgeInvariant:
         pool = self._truth.get("NodePool", pool_name(node))
         return pool is not None and get_annotations(pool).get(names.SURGE_SINGLE_REPLICAS) == "true"
 
-    def _keeps_replacement_out(self, node: JSON, replica_sets: set[str]) -> bool:
-        specs = (p["spec"] for p in self._truth.all("Pod") if owner_uid(p) in replica_sets)
-        return self._is_default(node) and any(
-            term["topologyKey"] != names.HOSTNAME
-            for spec in specs
-            if not spec.get("nodeName")
-            for term in (
-                *spec.get("topologySpreadConstraints", ()),
-                *spec.get("affinity", {}).get("podAntiAffinity", {}).get(_REQUIRED, ()),
-            )
-            if term.get("whenUnsatisfiable") != "ScheduleAnyway"
-        )
+    def _keeps_replacement_out(self, released: JSON, node: JSON, replica_sets: set[str]) -> bool:
+        _, own = self._releases.get(uid_of(released), (-inf, ""))
+        owners = {own} if own else replica_sets
+        return self._is_default(node) and self._evidence.is_kept_out(released, owners)
 
     def _is_in_the_way(self, released: JSON, replica_sets: set[str]) -> bool:
         pods = [p for p in self._truth.all("Pod") if owner_uid(p) in replica_sets]
@@ -274,6 +277,7 @@ class SurgeInvariant:
     def record(self, entry: WriteRecord, writer: str) -> None:
         del writer
         self._before.record(entry)
+        self._evidence.record(entry)
         obj, old, now_s = entry.obj, entry.old, self._truth.time_s()
         if old is None:
             return
