@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterator
 from functools import partial
 
 import pytest
@@ -136,16 +137,18 @@ def is_replaced(harness: CrashHarness) -> bool:
     return is_done and has_node_count(harness, 1) and len(harness.running()) == 1
 
 
-async def surge(harness: CrashHarness, *, is_failing: bool = False) -> None:
+async def surge(
+    harness: CrashHarness, *, is_failing: bool = False, stops_slowly: bool = False
+) -> None:
     """Replace the node of a single replica whose PDB allows nothing."""
     cluster = await prepare_standalone(harness)
     if is_failing:
         cluster.keep_new_pods_unready()
-        # The failed pod outlasts a restart. Otherwise a race would decide whether its node is
-        # rolled back as an unused replacement, or removed by a second command.
+        cluster.configure({"timing.surgeTimeout": "8s"})
+    if stops_slowly:
+        # The failed pod outlasts a restart, so a second command always removes its node.
         grace = {"terminationGracePeriodSeconds": 6}
         cluster.edit_template({"metadata": {"annotations": SLOW}, "spec": grace})
-        cluster.configure({"timing.surgeTimeout": "8s"})
     harness.arm()
     cluster.expire()
     await cluster.until(lambda: cluster.most_released and not cluster.released())
@@ -303,7 +306,9 @@ SCENARIOS: dict[str, CrashScenario] = {
     "deadline": CrashScenario(deadline, lambda harness: has_node_count(harness, 0), 17),
     "volume": CrashScenario(volume, lambda harness: has_node_count(harness, 0), 10),
     "surge": CrashScenario(surge, is_replaced, 25),
-    "failed surge": CrashScenario(partial(surge, is_failing=True), is_surge_undone, 25),
+    "failed surge": CrashScenario(
+        partial(surge, is_failing=True, stops_slowly=True), is_surge_undone, 25
+    ),
     "tiers": CrashScenario(tiers, lambda harness: has_node_count(harness, 0), 13),
     "returning": CrashScenario(returning, is_gone_with_its_pods, 13),
 }
@@ -322,15 +327,36 @@ E2E_ONLY = frozenset({"expiration", "drift", "steering", "observing", "failed su
     ],
 )
 def test_crash_at_any_write_reaches_the_same_state(name: str) -> None:
-    scenario = SCENARIOS[name]
+    runs = run_with_each_crash(SCENARIOS[name])
+    _, expected = next(runs)
+
+    for label, state in runs:
+        assert state == expected, label
+
+
+@pytest.mark.slow
+def test_the_spare_node_of_a_failed_surge_goes_after_any_crash() -> None:
+    """The node is rolled back if its pod is gone in time. Otherwise a second command removes it."""
+    scenario = CrashScenario(partial(surge, is_failing=True), is_surge_undone, 25)
+
+    states = dict(run_with_each_crash(scenario))
+
+    phases = {tuple(state.pop("disruptions")) for state in states.values()}
+    assert phases - {("Cancelled", "Succeeded")} == {("Cancelled",)}
+    assert states == dict.fromkeys(states, states["no crash"])
+
+
+def run_with_each_crash(scenario: CrashScenario) -> Iterator[tuple[str, dict]]:
+    """Yield the label and the final state of each run. The first one has no crash."""
     expected = run_scenario(scenario)
     assert expected.problems == []
     assert len(expected.crash_points) >= scenario.min_crash_points
+    yield "no crash", expected.state
 
     for number in expected.crash_points:
         for timing in CrashTiming:
             actual = run_scenario(scenario, (number, timing))
 
-            label = f"{name}: stopped {timing.value} write {number} of {expected.crash_points[-1]}"
-            assert actual.has_crashed, label
-            assert (actual.problems, actual.state) == ([], expected.state), label
+            label = f"stopped {timing.value} write {number} of {expected.crash_points[-1]}"
+            assert (actual.has_crashed, actual.problems) == (True, []), label
+            yield label, actual.state
