@@ -4,7 +4,7 @@ from collections.abc import Iterator
 
 from hack.docs.markup import code, table
 from unmoor.policy.disruption.holds import table as holds
-from unmoor.policy.disruption.holds.types import Action, Enforced, Rule
+from unmoor.policy.disruption.holds.types import Action, Deadline, Enforced, Rule
 from unmoor.policy.verdict import Method
 
 _STAGES = ("pending", "launching", "before a drain", "during a drain")
@@ -31,6 +31,8 @@ def render_lines() -> Iterator[str]:
 def _describe_rule(rule: Rule) -> tuple[str, ...]:
     exempt = (method for method in Method if method in holds.ALL_METHODS - rule.methods)
     deadline = code(rule.yields_to) if rule.yields_to else ""
+    if rule.max_wait_case:
+        deadline += f", or {code(Deadline.MAX_WAIT)} if {rule.max_wait_case}"
     reasons = ", ".join(map(code, rule.reasons))
     return code(rule.name), rule.summary, rule.scope, ", ".join(exempt), deadline, reasons
 

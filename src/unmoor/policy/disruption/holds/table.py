@@ -262,6 +262,7 @@ PROTECTIONS = (
         _until_drain(Enforced("the drain keeps the pod until it has surged"), launching=WAIT),
         node=protected_pods.check_surges,
         yields_to=Deadline.GRACE_PERIOD,
+        max_wait_case="a stuck Deployment rollout blocks a default surge",
         is_reused=True,
     ),
     Rule(

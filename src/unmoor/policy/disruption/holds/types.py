@@ -120,6 +120,8 @@ class Rule(msgspec.Struct, frozen=True, eq=False):
     node: Callable[[HoldContext, Candidate], Iterable[Hold]] | None = None
     methods: frozenset[Method] = DISRUPTION_METHODS
     yields_to: Deadline | None = None
+    max_wait_case: str = ""
+    """A clause for the manual that says when the check sets ``Hold.yields_to_max_wait``."""
     reads: tuple[AnyResource, ...] = ()
     """What the check reads during a drain, besides nodes and pods. Direct ``apply`` watches it."""
     is_reused: bool = False
