@@ -61,7 +61,8 @@ def removal(hours, **fields):
     done = disruption(
         f"removal-{hours}", phase=DisruptionPhase.SUCCEEDED, finished_at=at(60 - hours * HOUR)
     )
-    defaults = {"spec__saving_per_hour": "0.2", "spec__node_pools": {"default": PoolShare()}}
+    shares = {"default": PoolShare(nodes=("gone",))}
+    defaults = {"spec__saving_per_hour": "0.2", "spec__node_pools": shares}
     return replace_fields(aged(done, hours), **defaults | fields)
 
 
@@ -127,6 +128,12 @@ def test_the_sooner_the_pool_launched_again_the_shorter_the_estimate():
 )
 def test_other_launches_do_not_shorten_the_estimate(history):
     assert estimate(web(8), *history) == 8
+
+
+def test_a_pool_that_was_only_partly_drained_has_no_saving_to_undo():
+    shares = {"default": PoolShare(), "other": PoolShare(nodes=("gone",))}
+
+    assert estimate(web(8), removal(1, spec__node_pools=shares), launch(0.9)) == 8
 
 
 def test_a_launch_still_counts_after_its_node_was_removed():

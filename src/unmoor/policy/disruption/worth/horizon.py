@@ -136,7 +136,9 @@ class HorizonEstimator:
         launches = sorted(self._list_launches(pool, commands))
         times, totals = [at for at, _ in launches], [0.0, *accumulate(usd for _, usd in launches)]
         for command in commands:
-            if (saving := parse_usd(command.spec.saving_per_hour) or 0.0) > 0:
+            saving = parse_usd(command.spec.saving_per_hour) or 0.0
+            # A pool that was only partly drained has lost no node, and so has saved nothing.
+            if saving > 0 and command.spec.node_pools[pool].nodes:
                 first = bisect_right(times, command.created_at)
                 # A saving ends with the launch that brings the later launches to half of it.
                 last = bisect_left(totals, totals[first] + saving / 2, first + 1) - 1
