@@ -54,6 +54,7 @@ SPEED_ROWS = {
         "whole `unmoor plan` on the recorded cluster": "A plan of 103 recorded nodes (CPU)",
         "whole `unmoor plan` at 300 nodes": "A plan of 300 generated nodes (CPU)",
         "whole `unmoor plan` on `topology-n150`": "A plan of 150 nodes with topology rules (CPU)",
+        "whole `unmoor status` at 100 nodes": "`unmoor status` of 100 generated nodes (CPU)",
     },
     "redfish": {
         "NotReady to taint, one node": "From NotReady to the out-of-service taint on bare metal",

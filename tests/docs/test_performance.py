@@ -180,6 +180,14 @@ def test_a_record_that_differs_from_the_real_run_is_an_error(saved, recorded_usd
     assert "wrong evictions" not in text
 
 
+@pytest.mark.parametrize("status", [{}, {"status_s": 2}])
+def test_the_speed_of_status_has_a_row_once_it_is_measured(saved, status) -> None:
+    plans = dict.fromkeys(("small_s", "recorded_s", "first_lines_s", "topology_s"), 1)
+    saved["small-plans"] = saved["day"] | {"raw": plans | status}
+
+    assert ("| `unmoor status` of 100" in page.render_results(saved)[page.PAGE]) == bool(status)
+
+
 def test_page_reports_errors(saved: dict) -> None:
     assert "had errors" not in page.render_results(saved)[page.PAGE]
     saved[trace_head_to_head.NAME]["raw"]["failed"] = ["seed 3 timed out"]
