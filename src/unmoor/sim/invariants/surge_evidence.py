@@ -26,6 +26,8 @@ from unmoor.sim.invariants.ground_truth import (
     uid_of,
 )
 
+EXTRA_HISTORY_S = 3600.0
+"""A stalled watch widens the margin only at the next write, so older versions may be needed."""
 _REQUIRED = "requiredDuringSchedulingIgnoredDuringExecution"
 _TOPOLOGY_CAUSE = re.compile(r"match pod (topology spread constraints|anti-affinity rules)[,.]")
 
@@ -40,7 +42,7 @@ class FallbackEvidence:
     def record(self, entry: WriteRecord) -> None:
         if kind_of(entry.obj) in {"Pod", "Node", "NodeClaim"}:
             self._writes.append((self._truth.time_s(), entry))
-            while self._is_known(self._writes[0][0]):
+            while self._is_known(self._writes[0][0] + EXTRA_HISTORY_S):
                 self._writes.popleft()
 
     def is_overdue(self, node: JSON, command: JSON) -> bool:
