@@ -12,6 +12,7 @@ from pathlib import Path
 import msgspec
 import pytest
 
+from hack.data import halted_rollout
 from hack.docs import holds as holds_page
 from tests.support.app.kubectl_dumps import NOW, load_snapshot, obj
 from tests.support.app.kubectl_dumps import pod as running_pod
@@ -25,6 +26,7 @@ from unmoor.app.ui.status_cache import build_overview
 from unmoor.model import names
 from unmoor.policy.disruption.context import DisruptionContext
 from unmoor.reports.render.status_text import format_status
+from unmoor.sim import virtual_time
 from unmoor.sim.apiserver.json_patch import merge
 
 POOL, OLD = rolled_pool(), busy_node("old", "Drifted")
@@ -320,6 +322,15 @@ def test_the_cause_of_a_halt_is_a_problem():
     problems = json.loads(run(text, "status", "-o", "json"))["problems"]
 
     assert ["ImagePullBackOff" in p["cause"] for p in problems if p["kind"] == "rollout"] == [True]
+
+
+@pytest.mark.slow
+def test_the_example_of_a_halt_can_be_generated_again():
+    text = virtual_time.run(halted_rollout.dump()).decode()
+
+    [pool] = json.loads(run(text, "rollout", "status", "-o", "json"))["pools"]
+
+    assert (pool["state"], "ImagePullBackOff" in pool["cause"]) == ("halted", True)
 
 
 @pytest.mark.slow

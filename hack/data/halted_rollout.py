@@ -1,0 +1,48 @@
+"""Writes the manual's dump of a rollout that halted because its new nodes cannot pull images.
+
+python -m hack.data.halted_rollout
+
+Run ``make docs`` afterwards. That does not write the dump itself, because any change in the
+controller's timing would change its names and times.
+"""
+
+import argparse
+import gzip
+from pathlib import Path
+
+from tests.support.model.v1_manifests import node_pool
+from tests.support.scenarios import objects
+from tests.support.scenarios.standalone import standalone_cluster
+from tests.support.scenarios.virtual_cluster import NAMESPACE
+from unmoor.model import kinds
+from unmoor.model.moment import MINUTE
+from unmoor.reports.dump.writer import encode_dump
+from unmoor.sim import fixtures, virtual_time
+from unmoor.sim.node.pod_start import STUCK
+from unmoor.snapshot.loader import SnapshotOptions
+from unmoor.snapshot.sources import live
+
+PATH = Path(__file__).resolve().parents[2] / "examples/halted-rollout.json.gz"
+NODES = 5
+
+
+async def dump() -> bytes:
+    settings = objects.settings(NAMESPACE, aws__clusterName="demo")
+    async with standalone_cluster(settings, fixtures.node_class("demo")) as cluster:
+        cluster.create(node_pool("shop", disruption={"consolidateAfter": "Never"}))
+        cluster.deploy("web", 0, cpu="1500m")
+        for replicas in range(1, NODES + 1):
+            cluster.scale("web", replicas)
+            await cluster.run_for(20)
+        bad = {"metadata": {"labels": {STUCK: "ImagePullBackOff"}}}
+        cluster.server.patch(kinds.NODE_POOLS.ref("shop"), {"spec": {"template": bad}})
+        await cluster.run_for(12 * MINUTE)
+        inventory = SnapshotOptions(keeps_raw=True).inventory(lambda _: None)
+        await live.read_cluster(cluster.api, cluster.env.clock, inventory)
+    return encode_dump(inventory)
+
+
+if __name__ == "__main__":
+    argparse.ArgumentParser(description=__doc__).parse_args()
+    PATH.write_bytes(gzip.compress(virtual_time.run(dump()), mtime=0))
+    print(f"wrote examples/{PATH.name}")
