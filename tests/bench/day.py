@@ -3,13 +3,17 @@
 make bench BENCH=day
 make bench BENCH="day --day-traces quiet"
 make bench BENCH="day --day-traces services-packing,openb-packing"
+make bench BENCH="day --day-traces wide,wide-on-demand,quiet-balanced --day-baselines tuning"
 
 Karpenter runs with its default policy and with Balanced, and the better one counts in each measure.
 With ``-packing``, the scheduler scores by MostAllocated under both controllers. With ``-ranking``,
 unmoor has the optional ranking by price, and Karpenter's replays are those of the plain trace.
+With ``-balanced``, the pool has the policy Balanced under both controllers.
 
 Each replay is saved in ``.benchmarks/day`` as soon as it is done. A trace that ``--day-traces``
 leaves out is read from there if ``src/`` is the same, so a run can be continued or extended.
+Runs with the same ``--day-baselines NAME`` share Karpenter's replays even if ``src/`` has changed.
+Choose another name after a change to the simulator or to the engine, which the model uses too.
 """
 
 from __future__ import annotations
@@ -26,7 +30,7 @@ from typing import Any
 
 import msgspec
 
-from tests.bench import policies, results
+from tests.bench import policies, results, scheduling_meter
 from tests.bench.harness import GIB, ROOT, Benchmark, BenchSize, Figure, run_client
 from tests.bench.instruments import memory_mb
 from unmoor.model.config.settings import MOST_ALLOCATED
@@ -36,7 +40,7 @@ from unmoor.sim import virtual_time
 from unmoor.sim.replay import trace_cluster
 from unmoor.sim.replay.report import ReplayScenario
 from unmoor.sim.replay.run import replay
-from unmoor.sim.traces.generator import PROFILES
+from unmoor.sim.traces.generator import PROFILES, VERSION
 from unmoor.snapshot.instance_types import PriceSource
 
 NAME = "day"
@@ -44,11 +48,12 @@ DIRECTORY = ROOT / ".benchmarks" / NAME
 LIMIT_S, PROGRESS_S = 6 * 3600, 60
 MODES = {"Karpenter": "karpenter", "unmoor": "beside"}
 CONTROLLERS = (*policies.BASELINES, "unmoor")
-RANKING, PACKING = "-ranking", "-packing"
+RANKING, PACKING, BOTH_BALANCED = "-ranking", "-packing", "-balanced"
 VARIANTS = {
     "": {},
     RANKING: {"unmoor.softTaints": "true"},
     PACKING: {scoring.SETTING: MOST_ALLOCATED},
+    BOTH_BALANCED: {},
 }
 """The settings for each suffix of a trace's name."""
 RUNS = {trace + suffix: (trace, suffix) for suffix in VARIANTS for trace in PROFILES}
@@ -61,6 +66,7 @@ MEASURES = {
     "singleNodePercent": ("replicated workloads on one node, on average", "%"),
     "singleZonePercent": ("replicated workloads in one zone, on average", "%"),
     "rankingWritesPerNodeHour": ("ranking writes per node and hour", ""),
+    **scheduling_meter.MEASURES,
 }
 """The name and unit of each figure of a half."""
 ERRORS = {"crashes": "crashes", "unpricedNodes": "nodes without a price", "lostPods": "lost pods"}
@@ -72,7 +78,7 @@ def measure(trace: str, name: str, seed: int, hours: float, deployments: int) ->
     scenario = ReplayScenario(
         trace=profile,
         mode="karpenter" if name == BALANCED else MODES[name],
-        policy=BALANCED if name == BALANCED else "",
+        policy=BALANCED if name == BALANCED or suffix == BOTH_BALANCED else "",
         seed=seed,
         hours=hours,
         deployments=deployments,
@@ -88,9 +94,19 @@ def measure(trace: str, name: str, seed: int, hours: float, deployments: int) ->
             printed_at = time.monotonic()
             print(f"{trace}, {name}, seed {seed}: {line}", file=sys.stderr)
 
-    report = virtual_time.run(replay(snapshot, scenario, print_progress))
+    async def run_replay():
+        meters = []
+
+        def start_meter(env) -> None:
+            meters.append(scheduling_meter.SchedulingMeter(env.ctx.store, env.clock))
+
+        report = await replay(snapshot, scenario, print_progress, on_start=start_meter)
+        return report, meters[0].get_totals()
+
+    report, scheduling = virtual_time.run(run_replay())
     sys.stderr.writelines(report.crashes)
     return msgspec.to_builtins(report.stats) | {
+        **scheduling,
         "singleNodePercent": 100 * (report.stats.mean_single_node_workload_share or 0),
         "singleZonePercent": 100 * (report.stats.mean_single_zone_workload_share or 0),
         policies.EVICTION_TOTALS: [(s.at_seconds, s.evictions) for s in report.price_series],
@@ -101,13 +117,24 @@ def measure(trace: str, name: str, seed: int, hours: float, deployments: int) ->
 
 
 def get_half(trace: str, name: str) -> tuple[str, str]:
-    """Karpenter has no ranking, so it needs no separate replay for that."""
-    return trace if name == "unmoor" else trace.removesuffix(RANKING), name
+    """Karpenter needs no separate replay for a variant that changes only unmoor's half."""
+    return trace if name == "unmoor" else trace.removesuffix(RANKING).removesuffix(
+        BOTH_BALANCED
+    ), name
+
+
+def list_controllers(trace: str) -> tuple[str, ...]:
+    return (BALANCED, "unmoor") if trace.endswith(BOTH_BALANCED) else CONTROLLERS
 
 
 def list_halves(traces: list[str]) -> list[tuple[str, str]]:
     """Return each trace with each controller, longest first, so that the cores finish together."""
-    halves = [get_half(t, name) for name in reversed(CONTROLLERS) for t in RUNS if t in traces]
+    halves = [
+        get_half(t, name)
+        for name in reversed(CONTROLLERS)
+        for t in RUNS
+        if t in traces and name in list_controllers(t)
+    ]
     return sorted(dict.fromkeys(halves), key=lambda half: half[0].startswith("quiet"))
 
 
@@ -119,13 +146,17 @@ def run(size: BenchSize, directory: Path = DIRECTORY) -> dict[str, Any]:
     seeds = [*dict.fromkeys(str(int(seed)) for seed in size.day_seeds.split(","))]
     sizes = {"hours": size.day_hours, "deployments": size.day_deployments}
     args = [*map(str, sizes.values())]
+    baselines = directory / "-".join(("baselines", size.day_baselines, f"v{VERSION}", *args))
     directory /= "-".join((results.get_revision("HEAD:src"), *args))
 
     def get_file(trace: str, name: str, seed: str) -> Path:
-        return directory / f"{'-'.join(get_half(trace, name))}-{seed}.json"
+        parent = baselines if size.day_baselines and name != "unmoor" else directory
+        return parent / f"{'-'.join(get_half(trace, name))}-{seed}.json"
 
     def save(trace: str, name: str, seed: str) -> None:
         label, file = f"{trace}, {name}, seed {seed}", get_file(trace, name, seed)
+        if file.parent == baselines and file.exists():
+            return
         print(f"{label}: started", file=sys.stderr)
         results.write_json(file, run_client(__name__, trace, name, seed, *args, limit_s=LIMIT_S))
         print(f"{label}: saved {file}", file=sys.stderr)
@@ -138,10 +169,14 @@ def run(size: BenchSize, directory: Path = DIRECTORY) -> dict[str, Any]:
     traces = {
         trace: {
             name: [json.loads(get_file(trace, name, seed).read_text()) for seed in seeds]
-            for name in CONTROLLERS
+            for name in list_controllers(trace)
         }
         for trace in RUNS
-        if all(get_file(trace, name, seed).exists() for name in CONTROLLERS for seed in seeds)
+        if all(
+            get_file(trace, name, seed).exists()
+            for name in list_controllers(trace)
+            for seed in seeds
+        )
     }
     return sizes | {"seeds": seeds, "traces": traces}
 

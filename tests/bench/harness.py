@@ -42,6 +42,8 @@ class BenchSize(NamedTuple):
     day_hours: float = 3.0
     """Each seed starts at another time of day."""
     day_deployments: int = 60
+    day_baselines: str = ""
+    """A name under which the replays of Karpenter are kept for later runs."""
     day_jobs: int = 2
     """How many replays run at the same time."""
     baseline: str = "0bffa424"

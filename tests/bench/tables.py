@@ -19,7 +19,11 @@ ROLLOUT_HEADLINES = {
 COST_HEADLINES = ("spend", "evictions")
 MODEL, REAL = "model of Karpenter", "Karpenter 1.15"
 ONLY_UNMOOR = "ranking writes per node and hour"
-VARIANT_TITLES = {day.RANKING: " with the ranking", day.PACKING: " with MostAllocated"}
+VARIANT_TITLES = {
+    day.RANKING: " with the ranking",
+    day.PACKING: " with MostAllocated",
+    day.BOTH_BALANCED: " with `Balanced` under both",
+}
 SPEED_ROWS = {
     "sync": {
         "time to sync": "Listing 5,000 nodes and 150,000 pods at startup",

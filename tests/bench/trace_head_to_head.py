@@ -23,7 +23,7 @@ from pathlib import Path
 from statistics import mean
 from typing import Any
 
-from tests.bench import head_to_head, policies
+from tests.bench import head_to_head, policies, scheduling_meter
 from tests.bench.harness import ROOT, Benchmark, BenchSize, Figure, run_client
 from tests.bench.head_to_head import ALONE, BESIDE
 from tests.bench.projected_cluster import get_node_price
@@ -61,6 +61,7 @@ TOTALS = {
     "single_node_percent": ("replicated workloads on one node, on average", "%"),
     "single_zone_percent": ("replicated workloads in one zone, on average", "%"),
     "ranking_writes": ("ranking writes per node and hour", ""),
+    **scheduling_meter.MEASURES,
 }
 """The name and unit of each total."""
 RECORDED = ("spend", "evictions")
@@ -95,6 +96,7 @@ class Recorder:
         self._karpenter, self._store, self._clock = karpenter, store, SystemClock()
         self._types = {instance_type.name: instance_type for instance_type in karpenter.catalog}
         self._costs, self.meter = CostTracker(), WorkloadMeter(store, self._clock)
+        self._scheduling = scheduling_meter.SchedulingMeter(store, self._clock)
         self._started_at = self._clock.now().mono
         self._prices: list[tuple[float, float]] = []
         self._evictions: list[tuple[float, int]] = []
@@ -158,6 +160,7 @@ class Recorder:
             "single_node_percent": 100 * (get_share(names.HOSTNAME) or 0),
             "single_zone_percent": 100 * (get_share(names.ZONE) or 0),
             "ranking_writes": _divide(self._ranking_writes, node_hours),
+            **self._scheduling.get_totals(),
         }
 
     def get_result(self) -> dict[str, Any]:

@@ -6,8 +6,10 @@ import json
 import subprocess
 import sys
 from pathlib import Path
+from types import SimpleNamespace
 from xml.etree import ElementTree as ET
 
+import msgspec
 import pytest
 import yaml
 
@@ -23,7 +25,11 @@ from tests.bench import (
     trace_head_to_head,
 )
 from tests.bench.harness import ROOT, Benchmark, BenchSize, Figure
-from unmoor.model import quantity
+from tests.bench.scheduling_meter import SchedulingMeter
+from tests.support import builders
+from unmoor.model import kinds, names, quantity
+from unmoor.model.core.meta import with_meta
+from unmoor.runtime.cache.store import Store
 from unmoor.sim.traces import generator
 
 TINY = BenchSize(nodes=60, pods=900, placed_pods=100)
@@ -297,3 +303,38 @@ def test_day_is_continued_trace_by_trace(saved: dict, tmp_path: Path) -> None:
     assert "| 0.02 h of `quiet` with the ranking |" in text
     assert " of `services` |" not in text
     assert "had errors" not in text
+
+
+@pytest.mark.slow
+def test_balanced_under_both_controllers_reuses_a_named_baseline(saved, tmp_path) -> None:
+    size = BenchSize(day_seeds="1", day_hours=0.02, day_deployments=3, day_jobs=1)
+    size = size._replace(day_traces="quiet-balanced", day_baselines="tuning")
+    day.run(size, tmp_path)
+    [file] = tmp_path.glob("baselines-tuning-*/*")
+    results.write_json(file, json.loads(file.read_text()) | {"pendingSeconds": 777})
+
+    saved["day"]["raw"] = day.run(size, tmp_path)
+
+    text = page.render_results(saved)[page.PAGE]
+    assert "`quiet` with `Balanced` under both | with `Balanced` | with unmoor |" in text
+    assert "Pending without a node | 777 s |" in text
+
+
+def test_pending_time_and_broken_preferences_are_measured() -> None:
+    own = {"labelSelector": {"matchLabels": {"app": "web"}}, "topologyKey": names.HOSTNAME}
+    terms = [{"weight": 1, "podAffinityTerm": own}]
+    affinity = {"podAntiAffinity": {"preferredDuringSchedulingIgnoredDuringExecution": terms}}
+    spread = own | {"topologyKey": names.ZONE, "maxSkew": 1, "whenUnsatisfiable": "ScheduleAnyway"}
+    store, moment = Store(), SimpleNamespace(mono=0)
+    for name in "ab":
+        store.put(kinds.NODES, with_meta(builders.node(name), labels={names.ZONE: name}))
+    for index, node in enumerate([*"aaab", ""]):
+        spec = {"nodeName": node, "affinity": affinity, "topologySpreadConstraints": [spread]}
+        meta = {"name": str(index), "uid": str(index), "labels": {"app": "web"}}
+        store.put(kinds.PODS, msgspec.convert({"metadata": meta, "spec": spec}, kinds.PODS.type))
+    meter = SchedulingMeter(store, SimpleNamespace(now=lambda: moment))
+
+    moment.mono = 90
+
+    expected = {"pendingSeconds": 90, "antiAffinityPercent": 75, "zoneSkewPercent": 100}
+    assert meter.get_totals() == pytest.approx(expected)

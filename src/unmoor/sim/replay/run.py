@@ -40,10 +40,12 @@ async def replay(
     progress: Callable[[str], None] = lambda _: None,
     *,
     delays: SimDelays = SimDelays(),
+    on_start: Callable[[Restored], None] = lambda _: None,
 ) -> ReplayReport:
     """Run a replay; requires virtual time. The same arguments give the same report.
 
     For a trace, ``snapshot`` is the cluster that ``trace_cluster.build_snapshot`` built.
+    ``on_start`` receives the cluster before the controllers start, for further measurements.
     """
     mode = _choose_mode(snapshot, scenario)
     scenario = msgspec.structs.replace(scenario, mode=mode)
@@ -59,6 +61,7 @@ async def replay(
     )
     configure(env, scenario)
     async with env:
+        on_start(env)
         recorder, churn = ReplayRecorder(env, scenario.settings), Churn(env, scenario.seed)
         player = DemandPlayer(env, scenario.demand) if scenario.demand else None
         rollout = recorder.build_rollout_player() if scenario.rollout else None
