@@ -49,6 +49,7 @@ ADMIN_TOKEN: Final = "admin-token"
 UNPRIVILEGED_TOKEN: Final = "unprivileged-token"
 
 POLL_S: Final = 0.05
+KUBECTL_POLL_S: Final = 0.5  # Each of these probes starts a process.
 TERMINATE_S: Final = 10.0  # then a component is killed
 LOG_TAIL_LINES: Final = 15
 GO_GC_ENV: Final = {"GOGC": "400"}  # The heaps are small, and several control planes share the CPU.
@@ -272,12 +273,16 @@ class ControlPlane:
             result = self.kubectl(*command, check=False)
             return result.returncode == 0 and set(result.stdout.split()) == {"True"}
 
-        eventually("established CRDs", are_established)
+        eventually("established CRDs", are_established, poll_s=KUBECTL_POLL_S)
 
     def wait_for_service_account(self, namespace: str = "default", name: str = "default") -> None:
         """Wait for the ServiceAccount, without which no pod can be created."""
         command = ("get", "serviceaccount", name, f"--namespace={namespace}", "--ignore-not-found")
-        eventually(f"service account {namespace}/{name}", lambda: self.kubectl(*command).stdout)
+        eventually(
+            f"service account {namespace}/{name}",
+            lambda: self.kubectl(*command).stdout,
+            poll_s=KUBECTL_POLL_S,
+        )
 
     # Internals
 

@@ -40,9 +40,10 @@ def main() -> int:
     parser.add_argument("--seeds", type=parse_seeds, required=True, help="a seed, or FIRST-LAST")
     parser.add_argument("--jobs", type=int, default=3, help="batches at a time, of 2 GB each")
     parser.add_argument("--directory", type=Path, default=Path(".benchmarks/random-clusters"))
+    parser.add_argument("--surge", action="store_true", help="adopt without --no-surge")
     args = parser.parse_args()
     directory = args.directory.resolve()
-    failed, runs = run_seeds(args.seeds, directory, args.jobs)
+    failed, runs = run_seeds(args.seeds, directory, args.jobs, surges=args.surge)
     own, real = sum(r.unmoor.usd_per_h for r in runs), sum(r.karpenter.usd_per_h for r in runs)
     print(f"in total, unmoor ends at {own:.3f} USD/h, and Karpenter at {real:.3f}")
     misses = sum(costs_more(run.unmoor, run.karpenter) for run in runs)
@@ -52,7 +53,9 @@ def main() -> int:
     )
     if failed:
         print("Karpenter and kube-scheduler break ties at random, so these clusters run once more")
-        again, _ = run_seeds(sorted({seed for seed, _ in failed}), directory / "again", args.jobs)
+        again, _ = run_seeds(
+            sorted({seed for seed, _ in failed}), directory / "again", args.jobs, surges=args.surge
+        )
         # A cluster that did not finish one of its runs is judged by the other.
         unfinished = {seed for seed, kind in failed | again if kind == UNFINISHED}
         alone = {(s, kind) for s, kind in failed | again if s in unfinished and kind != UNFINISHED}
@@ -66,7 +69,9 @@ def main() -> int:
     return 1 if failed or is_costly else 0
 
 
-def run_seeds(all_seeds, directory: Path, jobs: int) -> tuple[set[tuple[int, str]], list[Runs]]:
+def run_seeds(
+    all_seeds, directory: Path, jobs: int, *, surges: bool
+) -> tuple[set[tuple[int, str]], list[Runs]]:
     """Return the seed and kind of each difference without a named cause, and all results."""
     batches = split_into_batches(all_seeds)
     for seeds in batches:
@@ -74,7 +79,9 @@ def run_seeds(all_seeds, directory: Path, jobs: int) -> tuple[set[tuple[int, str
     print(f"{len(all_seeds)} clusters in {len(batches)} batches; files are in {directory}")
     totals, failed, runs = Counter(), set(), []
     with ProcessPoolExecutor(jobs) as pool:
-        running = {pool.submit(run_batch, seeds, directory): seeds for seeds in batches}
+        running = {
+            pool.submit(run_batch, seeds, directory, surges=surges): seeds for seeds in batches
+        }
         for done, job in enumerate(as_completed(running), 1):
             if error := job.exception():
                 print(f"seeds {running[job]} did not finish: {error!r}")

@@ -31,12 +31,12 @@ def split_into_batches(seeds) -> list[list[int]]:
     return batches
 
 
-def run_batch(seeds, directory: Path) -> dict[int, list[Difference]]:
+def run_batch(seeds, directory: Path, *, surges: bool = False) -> dict[int, list[Difference]]:
     """Return the differences by seed. The seeds must agree in ``spot_to_spot``."""
     cases = [draw_case(seed) for seed in seeds]
     run_alone(cases, directory)
-    run_beside(cases, directory)
-    return {case.seed: compare(case, directory / str(case.seed)) for case in cases}
+    run_beside(cases, directory, surges=surges)
+    return {case.seed: compare(case, directory / str(case.seed), surges=surges) for case in cases}
 
 
 def run_alone(cases, directory: Path) -> None:
@@ -46,12 +46,12 @@ def run_alone(cases, directory: Path) -> None:
         _save(directory, "start", asyncio.run(real_runs.provision(karpenter, cases)))
         dump = json.loads(real_runs.dump(karpenter))
         _save(directory, "dump", {case.seed: select_case(dump, case) for case in cases})
-        _save(directory, "prices", {case.seed: list_spot_prices() for case in cases})
+        _save(directory, "prices", dict.fromkeys((c.seed for c in cases), list_spot_prices()))
         real_runs.copy_database(karpenter, logs / "database")
         _save(directory, "karpenter", asyncio.run(real_runs.run_karpenter(karpenter, cases)))
 
 
-def run_beside(cases, directory: Path) -> None:
+def run_beside(cases, directory: Path, *, surges: bool) -> None:
     """Adopt the pools in a copy of the database, and run unmoor on them.
 
     Karpenter gets back the cases in which unmoor costs more, to show whether a move was missed.
@@ -60,7 +60,7 @@ def run_beside(cases, directory: Path) -> None:
     with real_runs.run_cluster(logs / "unmoor", cases, logs / "database") as karpenter:
         beside = Beside(karpenter)
         beside.configure({"unmoor.requireKarpenterLease": "false"})
-        found = real_runs.adopt(beside)
+        found = real_runs.adopt(beside, surges=surges)
         named = {case.seed: [d for pool in case.pools for d in found[pool]] for case in cases}
         _save(directory, "adopt", named)
         beside.start("--no-leader-election")
@@ -109,9 +109,9 @@ def load_runs(directory: Path) -> Runs:
     return msgspec.convert({name: json.loads(f.read_text()) for name, f in files.items()}, Runs)
 
 
-def compare(case: Case, directory: Path) -> list[Difference]:
+def compare(case: Case, directory: Path, *, surges: bool) -> list[Difference]:
     runs = load_runs(directory)
-    plan = partial(comparison.run_plan, directory / DUMP, directory / PRICES)
+    plan = partial(comparison.run_plan, directory / DUMP, directory / PRICES, surges=surges)
     return [
         *comparison.compare_unmoor(runs, plan),
         *comparison.compare_model(case, directory / DUMP, runs.karpenter),

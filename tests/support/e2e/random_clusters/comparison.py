@@ -71,6 +71,8 @@ async def run_model(case: Case, dump: Path, seed: int) -> Outcome:
     # A dump from kwok has no subnets, so it shows only the zones that have a node.
     snapshot = msgspec.structs.replace(snapshot, types=ec2_types())
     async with Restored(snapshot, seed=seed, delays=KWOK_DELAYS, mode="karpenter") as env:
+        # As in a replay, the Leases of nodes are written only as often as necessary.
+        env.kubelets.max_lease_age_s = snapshot.store.settings.timing.heartbeat_timeout_s
         watcher, karpenter = CaseWatcher(env.ctx.store, case), env.karpenter()
         await karpenter.start()
         await asyncio.sleep(MODEL_S)
@@ -154,10 +156,11 @@ def _explain_price(runs: Runs, plan: Prediction) -> str:
     return _join_rules(causes) if excess <= excused else ""
 
 
-def run_plan(dump: Path, prices: Path) -> Prediction:
+def run_plan(dump: Path, prices: Path, *, surges: bool) -> Prediction:
     """Protections count as causes only if the plan says that they cost more than Karpenter."""
     command = [UNMOOR, "plan", f"--from={dump}", f"--prices={prices}", "--keep-rest", "-o", "json"]
-    command.append("--set=settings.unmoor.surge=annotated")  # The adoption declines surges too.
+    if not surges:
+        command.append("--set=settings.unmoor.surge=annotated")
     output = subprocess.run(command, capture_output=True, check=True).stdout
     plan = msgspec.convert(json.loads(output), PlanDocument)
     nodes = plan.nodes if "unmoor keeps " in compare_with_karpenter(plan) else ()

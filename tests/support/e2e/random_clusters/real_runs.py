@@ -37,9 +37,9 @@ MAX_ROUNDS = 5
 MAX_REMOVED_NODES = 25
 """A controller that removes more nodes of a small case is going round in circles."""
 _PASS_METRIC = re.compile(
-    r"^karpenter_voluntary_disruption_(decision_evaluation_duration_seconds_count|decisions_total)"
+    # A literal prefix is found much faster in the long page than the start of a line.
+    r"\nkarpenter_voluntary_disruption_(decision_evaluation_duration_seconds_count|decisions_total)"
     r'\{[^}]*consolidation_type="single"[^}]*\} (\d+)',
-    re.MULTILINE,
 )
 
 
@@ -243,10 +243,11 @@ async def wait_for_empty_pass(karpenter: Karpenter, gives_up) -> bool:
     return False
 
 
-def adopt(beside: Beside) -> dict[str, list[dict]]:
+def adopt(beside: Beside, *, surges: bool) -> dict[str, list[dict]]:
     """Adopt every pool, and return the differences that this names for each."""
     # Karpenter never surges, and a pod that does cannot always take the cheapest place.
-    pools = json.loads(beside.cli("adopt", "--all", "--force", "--no-surge", "-ojson"))["nodepools"]
+    flags = () if surges else ("--no-surge",)
+    pools = json.loads(beside.cli("adopt", "--all", "--force", *flags, "-ojson"))["nodepools"]
     return {pool["name"]: pool["differences"] for pool in pools}
 
 
