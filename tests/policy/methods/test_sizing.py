@@ -1,4 +1,4 @@
-"""The last command of a rollout launches the cheapest nodes for its pods, not the fewest."""
+"""Without repacks, the last command of a rollout still launches the cheapest nodes for its pods."""
 
 import msgspec
 import pytest
@@ -19,7 +19,7 @@ from unmoor.policy.rescheduling.prediction import Drain, predict_drain
 from unmoor.policy.verdict import Method
 
 POOL = consolidating_pool()
-SETTINGS = Settings(drift_enabled=True, drift_canary=False)
+SETTINGS = Settings(drift_enabled=True, drift_canary=False, repack=False)
 SMALL, MEDIUM, LARGE = TYPES = tuple(
     instance_type(
         name, cpu=cpu, memory_gib=32, pods=100, price=cpu / 10, capacity_types=(names.ON_DEMAND,)

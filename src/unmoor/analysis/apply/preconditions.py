@@ -226,9 +226,9 @@ def validate_command(
     ctx = DisruptionContext(view, moment, exclusions=exclusions.find_exclusions(view, {}, moment))
     spec = get_method_spec(draft)
     assert spec is not None, "revalidate_nodes rejects unknown methods"
-    is_repack = spec.is_cost_driven and (planned.is_repack or len(planned.replacements) > 1)
+    is_repack = planned.is_repack or (spec.is_cost_driven and len(planned.replacements) > 1)
     if is_repack:
-        removal = _simulate_repack(ctx, candidates, planned.replacements, drains)
+        removal = _simulate_repack(ctx, spec, candidates, planned.replacements, drains)
     else:
         placement = _simulate_placement(ctx, spec, candidates, planned.replacements)
         removal = Removal(candidates, placement, None, None)
@@ -379,6 +379,7 @@ def _simulate_placement(
 
 def _simulate_repack(
     ctx: DisruptionContext,
+    spec: MethodSpec,
     candidates: Sequence[Candidate],
     planned: Sequence[PlanReplacement],
     drains: Sequence[PartialDrain],
@@ -405,7 +406,10 @@ def _simulate_repack(
             )
         )
     staying = partial_drains.to_candidates(ctx.view, drains)
-    result = repack.check_planned(ctx, candidates, claims, staying)
+    if spec.is_cost_driven:
+        result = repack.check_planned(ctx, candidates, claims, staying)
+    else:
+        result, staying = repack.check_at_any_price(ctx, candidates, claims), ()
     if isinstance(result, RemovalRejection):
         raise PreconditionError(result.message)
     # If the pods now go elsewhere, none is evicted for room that would stay unused.

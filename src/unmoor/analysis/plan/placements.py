@@ -121,7 +121,8 @@ class PlacementPredictor:
         if command.method is Method.TERMINATION:
             self.deadlock = predict_drain(ctx, Drain(node_names, command.plan)).deadlock
         elif not any(spec.is_cost_driven for spec in select_methods({command.method})):
-            rolling = predict_drain(ctx, Drain(node_names, command.plan))
+            request = Drain(node_names, command.plan, is_repack=command.is_repack)
+            rolling = predict_drain(ctx, request)
             self.deadlock = rolling.outage
             if (
                 are_all_forced(ctx.view, node_names, command.method, ctx.moment.wall)

@@ -345,8 +345,8 @@ class Settings(msgspec.Struct, frozen=True, kw_only=True):
         bool | None,
         "unmoor.repack",
         parsers.or_auto(parsers.parse_bool),
-        "let consolidation replace nodes with several cheaper ones; auto: for NodePools, but not "
-        "for Provisioners",
+        "let consolidation, drift and expiration replace nodes with several cheaper ones; auto: "
+        "for NodePools, but not for Provisioners",
     ] = None
     partial_drains: Annotated[
         bool,

@@ -248,13 +248,8 @@ def check_planned(
         return rejection
     if rejection := estimated_prices.check_replacement(ctx, nodes, node_claims):
         return rejection
-    selector = repack_types.TypeSelector(ctx, nodes, moved_first)
-    for node_claim in node_claims:
-        suitable = selector.list_substitutes(node_claim)
-        for name in (name for name in node_claim.instance_types or ("",) if name not in suitable):
-            return _reject(
-                f'replacement {node_claim.name} can no longer use instance type "{name}"'
-            )
+    if rejection := _check_types(repack_types.TypeSelector(ctx, nodes, moved_first), node_claims):
+        return rejection
     price, worst = (
         get_billed_price(ctx, nodes),
         repack_types.get_worst_price(simulation, node_claims),
@@ -267,6 +262,42 @@ def check_planned(
             f"its replacements may now cost {format_usd_per_h(worst)}, which saves too little of "
             f"the {format_usd_per_h(price)} that its nodes cost"
         )
+    result = _check_fit(ctx, nodes, node_claims, partly_drained)
+    if isinstance(result, RemovalRejection):
+        return result
+    return replace(result, price_usd_per_h=price, saving_usd_per_h=price - worst)
+
+
+def check_at_any_price(
+    ctx: DisruptionContext, nodes: Sequence[Candidate], node_claims: Sequence[NewNodeClaim]
+) -> Removal | RemovalRejection:
+    """Like ``check_planned``, for the nodes of a rollout, which need not save anything."""
+    if not any(candidate.pods for candidate in nodes):
+        return _reject("its nodes no longer have pods that need its replacements")
+    rejection = _check_types(repack_types.TypeSelector(ctx, nodes), node_claims)
+    return rejection or _check_fit(ctx, nodes, node_claims, ())
+
+
+def _check_types(
+    selector: repack_types.TypeSelector, node_claims: Sequence[NewNodeClaim]
+) -> RemovalRejection | None:
+    for node_claim in node_claims:
+        suitable = selector.list_substitutes(node_claim)
+        for name in (name for name in node_claim.instance_types or ("",) if name not in suitable):
+            return _reject(
+                f'replacement {node_claim.name} can no longer use instance type "{name}"'
+            )
+    return None
+
+
+def _check_fit(
+    ctx: DisruptionContext,
+    nodes: Sequence[Candidate],
+    node_claims: Sequence[NewNodeClaim],
+    partly_drained: Sequence[Candidate],
+) -> Removal | RemovalRejection:
+    simulation = ctx.required_simulation
+    moved_first = [pod for candidate in partly_drained for pod in candidate.pods]
     expected = (build_expected_node(simulation, node_claim) for node_claim in node_claims)
     launched = simulation.with_nodes((*simulation.state.nodes, *expected))
     node_names = [candidate.node.name for candidate in nodes]
@@ -276,8 +307,8 @@ def check_planned(
     return rejection or Removal(
         tuple(nodes),
         plan,
-        price,
-        price - worst,
+        None,
+        None,
         is_repack=True,
         partly_drained=tuple(partly_drained),
     )

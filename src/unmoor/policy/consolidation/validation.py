@@ -19,7 +19,7 @@ from unmoor.policy.disruption.types import Candidate, RemovalRejection
 from unmoor.policy.disruption.worth import committed_capacity, estimated_prices
 from unmoor.policy.disruption.worth.removal import Removal, get_total_price
 from unmoor.policy.provisioning import reservations
-from unmoor.policy.verdict import Reason, Verdict
+from unmoor.policy.verdict import Method, Reason, Verdict
 
 NOT_STARTED = frozenset({DisruptionPhase.PENDING, DisruptionPhase.OBSERVED})
 """The phases in which a command has launched nothing."""
@@ -31,10 +31,13 @@ def check_repack(ctx: DisruptionContext, command: Disruption, nodes: Sequence[Ca
         replacements = [_to_node_claim(spec) for spec in command.replacements]
     except RequirementError as error:
         return f"a replacement has invalid requirements: {error}"
-    partly_drained = partial_drains.to_candidates(ctx.view, command.partial_drains)
-    result = _check_room_needed(ctx, command, nodes) or repack.check_planned(
-        ctx, nodes, replacements, partly_drained
-    )
+    if command.spec.method == Method.CONSOLIDATION:
+        partly_drained = partial_drains.to_candidates(ctx.view, command.partial_drains)
+        result = _check_room_needed(ctx, command, nodes) or repack.check_planned(
+            ctx, nodes, replacements, partly_drained
+        )
+    else:
+        result = repack.check_at_any_price(ctx, nodes, replacements)
     return "" if isinstance(result, Removal) else result.message
 
 

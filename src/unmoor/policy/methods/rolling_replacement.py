@@ -4,7 +4,8 @@ Empty nodes that no CapacityBuffer needs are deleted in one command. Otherwise t
 waited longest is replaced, with as many NodeClaims as its pods need, even if they cost more. A node
 whose pods would be unschedulable gets a verdict, and the next one is tried. If its pool allows
 concurrent commands and has a budget, further nodes join the command, as many as that budget allows.
-The nodes of a static pool are replaced one for one, even if they are empty.
+The nodes of a static pool are replaced one for one, even if they are empty. Once a plan works,
+``rollout_repack`` looks for cheaper replacements.
 
 Where possible, pods are not planned onto nodes that the same method will replace later, since they
 would have to move again. A PreferNoSchedule (soft) taint steers kube-scheduler the same way, while
@@ -15,6 +16,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Mapping, Sequence
 from itertools import islice
+from typing import NamedTuple
 
 import msgspec
 
@@ -83,6 +85,14 @@ class RollingMethod(msgspec.Struct, frozen=True):
     budget_reason: str
     is_oldest_first: bool = False
     is_serial: bool = False
+
+
+class _Choice(NamedTuple):
+    """The nodes of a command, and where their pods go."""
+
+    nodes: Sequence[Candidate]
+    plan: SchedulingResult
+    is_repack: bool = False
 
 
 def find_due_nodes(ctx: DisruptionContext, spec: RollingMethod) -> list[Node]:
@@ -240,11 +250,39 @@ def propose(
             rejections[candidate.node.uid] = _block(ctx, spec, candidate, batch)
             continue
         batch = local_data.filter_one_per_workload(ctx.view, batch)
-        batch, chosen = _plan_batch(ctx, spec, batch) or ([candidate], chosen)
-        reason = format_reason(reasons[candidate.node.uid], _describe_work(batch, chosen))
-        plan = _prefer_prepaid(ctx, batch, chosen)
-        return build_proposal(scan.with_verdicts(rejections), batch, reason, plan)
+        choice = _plan_batch(ctx, spec, batch) or _repack(ctx, spec, [candidate], chosen)
+        return _to_proposal(
+            ctx, scan.with_verdicts(rejections), choice, reasons[candidate.node.uid]
+        )
     return build_proposal(scan.with_verdicts(rejections), (), "")
+
+
+def _to_proposal(
+    ctx: DisruptionContext, scan: CandidateScan, choice: _Choice, cause: str
+) -> Proposal:
+    batch, plan, is_repack = choice
+    reason = format_reason(cause, _describe_work(batch, plan))
+    proposal = build_proposal(scan, batch, reason, _prefer_prepaid(ctx, batch, plan))
+    command = proposal.command and msgspec.structs.replace(proposal.command, is_repack=is_repack)
+    return msgspec.structs.replace(proposal, command=command)
+
+
+def _repack(
+    ctx: DisruptionContext, spec: RollingMethod, batch: Sequence[Candidate], plain: SchedulingResult
+) -> _Choice:
+    """Return cheaper replacements that nothing blocks, or else the plain ones.
+
+    A repair is too urgent for evictions that wait for each other.
+    """
+    from unmoor.policy.methods import rollout_repack  # noqa: PLC0415 - numpy takes a tenth of a second
+
+    if not spec.is_serial and rollout_repack.is_allowed(ctx, batch, plain):
+        is_last = _is_last_command(ctx, spec, [c.node.name for c in batch], plain)
+        avoided = _find_avoided_nodes(ctx, spec)
+        plan = rollout_repack.RolloutRepack(ctx, batch, plain, avoided, is_last=is_last).find()
+        if plan and not _check_blocked(ctx, spec, batch, plan, is_repack=True):
+            return _Choice(batch, plan, is_repack=True)
+    return _Choice(batch, plain)
 
 
 def _prefer_prepaid(
@@ -402,7 +440,7 @@ def _select_batch(
 
 def _plan_batch(
     ctx: DisruptionContext, spec: RollingMethod, batch: Sequence[Candidate]
-) -> tuple[Sequence[Candidate], SchedulingResult] | None:
+) -> _Choice | None:
     """Halve the batch until it can be drained without moving a pod to a node that is due too.
 
     It must also not cost much more than replacing its nodes one by one. A gang is not split for
@@ -416,9 +454,11 @@ def _plan_batch(
         default = planning.required_simulation.simulate_removal(nodes)
         for option in rank_outcomes(planning, spec, nodes, default):
             is_final = due.isdisjoint(option.placements.values())
-            is_good = is_gang or (is_final and not sizing.costs_more_together(ctx, batch, option))
-            if is_good and not _check_blocked(planning, spec, batch, option):
-                return batch, option
+            if not (is_gang or is_final) or _check_blocked(planning, spec, batch, option):
+                continue
+            choice = _repack(ctx, spec, batch, option)
+            if is_gang or not sizing.costs_more_together(ctx, batch, choice.plan):
+                return choice
         batch = batch[: len(batch) // 2]
     return None
 
@@ -430,11 +470,13 @@ def _check_blocked(
     outcome: SchedulingResult,
     *,
     is_forced: bool = False,
+    is_repack: bool = False,
 ) -> RemovalRejection | None:
     if violation := pool_limits.check_launch_limits(ctx, batch, outcome.node_claims):
         return violation
     removal = Removal(tuple(batch), outcome, None, None)
-    request = Drain([candidate.node.name for candidate in batch], outcome, is_forced=is_forced)
+    node_names = [candidate.node.name for candidate in batch]
+    request = Drain(node_names, outcome, is_forced=is_forced, is_repack=is_repack)
     if backoff := check_backoff(ctx, removal, spec.method):
         return backoff
     if ctx.overdue_nodes.issuperset(request.node_names):

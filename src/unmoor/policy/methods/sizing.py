@@ -1,4 +1,4 @@
-"""Keeps the replacements of a rollout from costing more than they need to.
+"""Limits the price of a rollout's plain replacements, which it launches if it cannot repack.
 
 Bin packing fills one NodeClaim after the other, so a few pods too many can double a node's size.
 Earlier commands lose nothing by that, since later ones fill the spare room. After the last one,

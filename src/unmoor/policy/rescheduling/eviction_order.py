@@ -13,8 +13,8 @@ wait for theirs even while a PDB blocks them, but not once one of them is unsche
 A repack fills that list with ``order_workloads``. Pods that could run on cheap capacity, such as
 spot, would take expensive capacity that was launched for others, and small pods would fragment it.
 So the workloads that need the most expensive capacity go first, and among equals the largest.
-A rollout that drains several nodes at once orders its workloads by price alone, unless one of them
-is a gang.
+Without a repack, a rollout that drains several nodes at once orders its workloads by price alone,
+unless one of them is a gang.
 
 Once a PDB has refused evictions, they are retried node by node, so that nodes are emptied in turn.
 
