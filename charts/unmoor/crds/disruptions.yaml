@@ -335,6 +335,64 @@ spec:
                       type: object
                     type: array
                 type: object
+              added:
+                description: Set if the command launched further nodes, because other
+                  pods had taken its room.
+                properties:
+                  moves:
+                    additionalProperties:
+                      items:
+                        type: string
+                      type: array
+                    description: Expected placements, in place of spec.moves.
+                    type: object
+                  replacements:
+                    description: The added replacements.
+                    items:
+                      properties:
+                        instanceTypes:
+                          items:
+                            type: string
+                          type: array
+                        name:
+                          description: Name of the Machine.
+                          type: string
+                        priceBook:
+                          description: Name of the price book.
+                          type: string
+                        priceUSDPerHour:
+                          description: Expected hourly price; empty if unknown.
+                          type: string
+                        provisioner:
+                          type: string
+                        requests:
+                          additionalProperties:
+                            anyOf:
+                            - type: integer
+                            - type: string
+                            x-kubernetes-int-or-string: true
+                          type: object
+                        requirements:
+                          items:
+                            properties:
+                              key:
+                                type: string
+                              operator:
+                                type: string
+                              values:
+                                items:
+                                  type: string
+                                type: array
+                            required:
+                            - key
+                            - operator
+                            type: object
+                          type: array
+                      required:
+                      - name
+                      type: object
+                    type: array
+                type: object
               drainedAt:
                 description: When its last node was gone.
                 format: date-time

@@ -40,7 +40,7 @@ def list_scale_up_nodes(view: View) -> list[ScaleUpNode]:
     commands = [
         c for c in view.sorted(DISRUPTIONS) if c.is_running or c.phase is DisruptionPhase.SUCCEEDED
     ]
-    replacements = {new.name for command in commands for new in command.spec.replacements}
+    replacements = {new.name for command in commands for new in command.replacements}
     pricer, by_uid = NodePricer(view), {}
     for node in view.present_nodes():
         claim, created_at = view.node_claim_for_node(node), node.metadata.creation_timestamp

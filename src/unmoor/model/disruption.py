@@ -327,6 +327,16 @@ class PartialDrainStatus(Struct):
     pods_moved: int | None = None
 
 
+class AddedReplacements(Struct):
+    """The replacements that a command added because other pods had taken its room.
+
+    ``moves`` has the placements of all its pods with them, and supersedes ``spec.moves``.
+    """
+
+    replacements: tuple[ReplacementSpec, ...] = ()
+    moves: dict[str, tuple[str, ...]] = {}
+
+
 class DisruptionStatus(Struct):
     """The progress of a Disruption.
 
@@ -369,6 +379,7 @@ class DisruptionStatus(Struct):
     outcome: str = ""
     matched_nodes: tuple[str, ...] = ()
     scoring: ScoringEvidence | None = None
+    added: AddedReplacements = AddedReplacements()
 
 
 class Disruption(Object):
@@ -508,8 +519,14 @@ class Disruption(Object):
 
     @property
     def replacements(self) -> tuple[ReplacementSpec, ...]:
-        """The replacements that have not been skipped."""
-        return tuple(r for r in self.spec.replacements if r.name not in self.status.skipped)
+        """The replacements that have not been skipped, followed by those that were added."""
+        planned = (r for r in self.spec.replacements if r.name not in self.status.skipped)
+        return (*planned, *self.status.added.replacements)
+
+    @property
+    def moves(self) -> dict[str, tuple[str, ...]]:
+        """The pods that are now expected on each ``node/NAME`` or ``machine/NAME``."""
+        return self.status.added.moves or self.spec.moves
 
     @property
     def moved(self) -> tuple[MovedOwner, ...]:

@@ -180,9 +180,10 @@ def test_a_protected_pod_taints_its_node_only_if_it_should_end(protected, max_wa
 
 
 @pytest.mark.parametrize("has_taint", [False, True])
-def test_a_drifted_node_that_is_protected_for_good_takes_the_pods_of_others(has_taint):
+def test_a_drifted_node_that_is_protected_for_good_takes_the_pods_of_other_pools(has_taint):
     kept = waiting(member("a", "Drifted"), days=-9) if has_taint else member("a", "Drifted")
-    others = [*member("b"), pod("web", "b"), *member("c"), pod("api", "c")]
+    others = [pool(name="other"), *member("b", pool_name="other"), *member("c", pool_name="other")]
+    others += [pod("web", "b"), pod("api", "c")]
 
     planned = commands([pool(), *kept, pod("db", "a", PROTECTED), *others], "--wait=1h")
 

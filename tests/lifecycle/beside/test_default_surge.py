@@ -15,6 +15,8 @@ from tests.support.sim.beside import POOL, in_virtual_time
 from unmoor.model import handover, names
 from unmoor.model.kinds import DEPLOYMENTS, NODE_CLAIMS, NODES, PODS, REPLICA_SETS, SURGE_RESOURCES
 from unmoor.model.moment import MINUTE
+from unmoor.policy.disruption.concurrency import list_running
+from unmoor.policy.provisioning.reservations import find_pending_moves
 from unmoor.policy.termination.surge_eligibility import will_surge
 from unmoor.policy.termination.surge_fallback import is_in_the_way
 from unmoor.runtime.middleware import ApiMiddleware
@@ -296,6 +298,30 @@ async def test_the_controller_is_killed_during_a_surge(cluster, down_s):
 
     await expect_done(cluster)
     assert min(counts) == 2
+
+
+@in_virtual_time
+async def test_a_rollout_ends_under_a_full_quota(cluster):
+    await add_nodes(cluster, "ab")
+    annotate(cluster, "a0", {REFUSE_PODS: FULL_QUOTA})
+
+    await roll(cluster)
+
+    await expect_done(cluster)
+    assert "exceeded quota" in cluster.events("SurgeFailed")
+
+
+@in_virtual_time
+async def test_no_room_is_reserved_for_a_pod_whose_successor_has_a_node(cluster):
+    await add_nodes(cluster, "a")
+    await roll(cluster, "false")
+    await cluster.until(lambda: has_released_pod(cluster))
+    await cluster.run_for(5)
+
+    view = cluster.process.controller.store.freeze()
+    moves = find_pending_moves(view, list_running(view))
+
+    assert (moves.sources, moves.pods) == ({"a"}, ())
 
 
 @in_virtual_time

@@ -40,6 +40,25 @@ async def test_a_fix_repairs_the_canary_at_once(cluster, replicas, fix):
     await cluster.until(lambda: count_ready(cluster) == total, 5)
 
 
+@pytest.mark.parametrize("replicas", [(1,), (1, 1)])
+@in_virtual_time
+async def test_a_second_bad_node_does_not_wait_for_the_next_canary(cluster, replicas):
+    await add_nodes(cluster, "ab", replicas)
+    total = count_ready(cluster)
+    edit_template(cluster, "false")
+    await cluster.start()
+    await cluster.until(lambda: count_ready(cluster) < total)
+    cluster.add_node("second")
+    cluster.server.patch(DEPLOYMENTS.ref("a0", "default"), {"spec": {"replicas": 2}})
+    await cluster.run_for(2 * MINUTE)
+
+    edit_template(cluster, "true")
+
+    await cluster.until(lambda: count_ready(cluster) == total + 1, MINUTE)
+    await cluster.run_for(MINUTE)
+    assert list_old(cluster) == "b", "a node that works still waits for the bake time"
+
+
 @pytest.mark.parametrize(("broken", "left"), [("b", ""), ("bcde", "de"), ("a", "bcde")])
 @in_virtual_time
 async def test_one_broken_workload_does_not_halt_a_proven_template(cluster, broken, left):

@@ -53,6 +53,24 @@ def test_drifted_node_is_deleted_after_replacement_is_ready() -> None:
     assert deleted_nodes(env) == ["a"]
 
 
+def test_command_adds_a_replacement_if_another_pod_takes_its_room() -> None:
+    old = (*due_node("a", Method.DRIFT), pod("web-1", "a", "1500m"))
+    env = FakeEnvironment(node_pool("default"), *old, instances=[instance("a")])
+    env.types = TYPES
+    env.run(*RECONCILERS, for_s=VALIDATION_S + 5)
+    register_replacement_node(env)
+    env.put(pod("other-1", "new", env.view.node("new").status.allocatable["cpu"]))
+
+    env.run(*RECONCILERS, for_s=20)
+
+    [added] = first_command(env).status.added.replacements
+    assert (len(created_bodies(env, "NodeClaim")), deleted_nodes(env)) == (2, [])
+    provider_id = env.view.node_claim(added.name).provider_id
+    env.put(builders.node("added", provider_id=provider_id, is_joined=False))
+    env.run(*RECONCILERS, for_s=20)
+    assert deleted_nodes(env) == ["a"]
+
+
 def test_drifted_node_is_uncordoned_when_replacement_times_out() -> None:
     env = FakeEnvironment(
         node_pool("default"),

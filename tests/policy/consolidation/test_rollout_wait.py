@@ -138,3 +138,16 @@ def test_pods_do_not_return_to_a_drifted_node_of_their_pool(
 
     assert (proposal.command is None) is is_kept
     assert (get_verdict(proposal, "new").reason is Reason.DRIFTED_TARGET) is is_kept
+
+
+def test_no_saving_depends_on_a_drifted_node_that_is_protected():
+    old, claim = due_node("old", Method.DRIFT)
+    annotations = old.metadata.annotations | {names.DO_NOT_DISRUPT: "true"}
+
+    proposal = consolidate(
+        (node_pool("default"), with_meta(old, annotations=annotations), claim),
+        (*node("new", SMALL), pod("web-1", "new", "1")),
+    )
+
+    assert proposal.command is None
+    assert get_verdict(proposal, "new").reason is Reason.DRIFTED_TARGET

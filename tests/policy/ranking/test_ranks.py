@@ -19,6 +19,7 @@ from unmoor.model import names
 from unmoor.model.config.settings import Settings
 from unmoor.model.config.timing import Timing
 from unmoor.model.core.taint import LESS_PREFERRED, SOFT_TAINT, WAITING, Taint
+from unmoor.policy.disruption.health.rollout import Rollout, Stage
 from unmoor.policy.ranking.ranks import add_waves, rank_nodes
 from unmoor.policy.verdict import Method
 
@@ -87,6 +88,20 @@ def test_a_leaving_node_is_tainted_only_while_two_zones_have_room(method, second
     ranking = rank(EXPIRING_POOL, first, other, full, *small, old_node(method), settings=Settings())
 
     assert ranking.ranks == ({"old": 2} if is_tainted else {})
+
+
+@pytest.mark.parametrize(
+    ("stage", "is_running", "expected"),
+    [(Stage.WAVE, True, ["emptier", "full"]), (Stage.WAVE, False, []), (Stage.CANARY, True, [])],
+)
+def test_only_the_fullest_drifted_node_with_room_stays_open_in_a_wave(stage, is_running, expected):
+    loads = {"emptier": "100m", "full": "2", "fuller": "1"}
+    old = [(*due_node(n, Method.DRIFT, of=SMALL), pod(n, n, cpu)) for n, cpu in loads.items()]
+    ctx = make_context(*old, used_node("new", zone=2, cpu="100m"), pod("small", "new", "100m"))
+    ctx.rollouts = {"default": Rollout(stage)}
+    commands = [builders.disruption(nodes=("gone",), method="drift")] if is_running else []
+
+    assert sorted(rank_nodes(ctx, commands, None).ranks) == expected
 
 
 def test_by_default_neither_a_wave_nor_an_earlier_ranking_keeps_a_node_tainted():

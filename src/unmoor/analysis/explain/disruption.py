@@ -65,7 +65,7 @@ def explain_disruption(view: View, moment: Moment, command: Disruption) -> Expla
         sections=sections,
         moves={
             pod: to.replace(NODE_CLAIM_PREFIX, f"{view.identity.api.terms.claim_kind.lower()}/")
-            for to, keys in sorted(command.spec.moves.items())
+            for to, keys in sorted(command.moves.items())
             for pod in keys
         },
     )

@@ -279,13 +279,21 @@ def estimate_replacement_s(view: View, moment: Moment, nodes: Sequence[Candidate
     grace_s = [_get_effective_grace_s(view, moment, c.node, pod) for c in nodes for pod in c.pods]
     drain_s = _estimate_drain_s(view, Method.DRIFT, grace_s, _get_pdb_use(view, evicted), evicted)
     node_names = [member.node.name for member in nodes]
-    return LAUNCH_S + drain_s + _estimate_replica_wait_s(view, moment, node_names, evicted)
+    launch_s = _estimate_launch_s(view, Method.DRIFT)
+    return launch_s + drain_s + _estimate_replica_wait_s(view, moment, node_names, evicted)
 
 
 def _estimate_preparation_s(view: View, command: Command) -> int:
     """Estimate how long the replacements need to start, and the pods that make room to stop."""
     stop_s = max((pod.grace_s for pod in list_to_evict(view, command.partial_drains)), default=0)
-    return (LAUNCH_S if command.replacements else 0) + ceil(stop_s)
+    return (_estimate_launch_s(view, command.method) if command.replacements else 0) + ceil(stop_s)
+
+
+def _estimate_launch_s(view: View, method: Method) -> int:
+    """Estimate how much time a launch adds to the validation delay, which it may overlap."""
+    overlapping = (spec for spec in select_methods({method}) if spec.launches_at_once(view))
+    delay_s = sum(spec.validation_delay_s(view.settings.timing) for spec in overlapping)
+    return max(ceil(LAUNCH_S - delay_s), 0)
 
 
 def _estimate_drain_s(

@@ -82,9 +82,7 @@ def _list_failing_nodes(
     # A workload that was broken before it moved says nothing about the template.
     lost = workload_recovery.find_unrecovered(view, command.moved)
     moved = {pod.key for w in lost for pod in workload_health.list_replicas(view, w.owner.uid)}
-    claims = (
-        view.node_claim(r.name) for r in command.spec.replacements if r.node_pool == pool.name
-    )
+    claims = (view.node_claim(r.name) for r in command.replacements if r.node_pool == pool.name)
     for node in (
         n for claim in claims if claim for n in view.nodes_by_provider_id(claim.provider_id)
     ):

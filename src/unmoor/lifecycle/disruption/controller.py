@@ -31,7 +31,7 @@ from unmoor.lifecycle.disruption import (
 from unmoor.lifecycle.disruption.ranking import rank_if_due
 from unmoor.lifecycle.effects import MetricSample
 from unmoor.lifecycle.step import MAX_EFFECTS, Step, join, report_step
-from unmoor.model.disruption import Disruption, StallReason
+from unmoor.model.disruption import Disruption, DisruptionPhase, StallReason
 from unmoor.model.kinds import CONFIG_MAPS, NODE_POOLS, NODES, object_ref
 from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
@@ -52,13 +52,14 @@ class Memory(msgspec.Struct, frozen=True):
     """The state of the proposer, and of each command's orchestrator by the command's UID.
 
     While commands run, the proposer searches at the monotonic time ``search_at``, or as soon as the
-    commands that run and are not stalled differ from ``active``.
+    commands that run and are not stalled differ from ``active``. That also says of each whether it
+    has returned its budget to a rollout.
     """
 
     simulator: SimulationCache = msgspec.field(default_factory=SimulationCache)
     search: proposer.Memory | None = None
     commands: Mapping[str, phases.Memory] = {}
-    active: tuple[str, ...] = ()
+    active: tuple[tuple[str, bool], ...] = ()
     search_at: float = 0.0
     ranking: Ranking | None = None
     forecast_at: float = -inf
@@ -194,11 +195,18 @@ def _orchestrate(
     return orchestration.reconcile(view, command, memory, moment)
 
 
+def _has_returned_budget(command: Disruption) -> bool:
+    """A rollout may use the budget of a command's nodes as soon as they are gone."""
+    spec = methods_registry.get_method_spec(command)
+    is_settling = command.phase is DisruptionPhase.WORKLOAD_RECOVERY
+    return is_settling and spec is not None and spec.is_rolling
+
+
 def _propose_if_due(
     view: View, commands: Sequence[Disruption], memory: Memory, moment: Moment
 ) -> Step[Memory]:
     """Search for the next command. Running ones reconcile too often to search every time."""
-    active = tuple(command.uid for command in commands if not command.stall)
+    active = tuple((c.uid, _has_returned_budget(c)) for c in commands if not c.stall)
     if commands and active == memory.active and moment.mono < memory.search_at:
         return Step(memory=memory, wake_at=memory.search_at)
     previous = memory.search or proposer.Memory(simulator=memory.simulator)

@@ -21,9 +21,10 @@ from typing import Any, assert_never
 
 import msgspec
 
-from unmoor.lifecycle.disruption import events, kept_nodes, replacements, stall_marking
+from unmoor.lifecycle.disruption import events, kept_nodes, record, replacements, stall_marking
 from unmoor.lifecycle.disruption.drivers import get_driver
 from unmoor.lifecycle.disruption.phases import (
+    AddingReplacements,
     AwaitingProvisioning,
     AwaitingRecovery,
     AwaitingValidation,
@@ -72,7 +73,7 @@ from unmoor.model.disruption import (
     MovedOwner,
     NodeExclusion,
 )
-from unmoor.model.formatting import parse_usd
+from unmoor.model.formatting import parse_usd, pluralize
 from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
 from unmoor.policy.disruption.health import workload_recovery
@@ -92,6 +93,7 @@ _STATUS_FIELDS = {
     "excluded": "leftOut",
     "launched": "launched",
     "skipped": "skipped",
+    "added": "added",
     "insufficient_capacity": "insufficientCapacity",
     "unschedulable": "homeless",
     "moved": "moved",
@@ -154,9 +156,10 @@ def _reconcile_situation(
             | RecordingReplacements()
             | AwaitingReplacements()
             | ReplacementsFailed()
+            | AddingReplacements()
             | TemporarilyBlocked()
         ):
-            return _reconcile_replacements(view, command, situation, moment)
+            return _reconcile_replacements(view, command, situation, memory, moment)
         case Transitioning() | NoCandidatesLeft() | NodesDeleted() | CommandFinished():
             return _transition(view, command, situation, moment)
         case NodesUncordoned() | ExcludingNodes() | ValidationFailed() | Completing():
@@ -182,7 +185,8 @@ def _reconcile_situation(
 def _reconcile_replacements(
     view: View,
     command: Disruption,
-    situation: ReplacementSituation | TemporarilyBlocked,
+    situation: ReplacementSituation | AddingReplacements | TemporarilyBlocked,
+    memory: Memory,
     moment: Moment,
 ) -> Step[Memory]:
     requeue_at = moment.after(replacements.poll_interval_s(view, command, moment))
@@ -203,10 +207,25 @@ def _reconcile_replacements(
             cause = verdicts[0].cause or verdicts[0].message
             progress = events.progress_verdict(command, f"{state}, but blocked: {cause}")
             return report_step(progress, wake_at=requeue_at)
+        case AddingReplacements():
+            return _add_replacements(view, command, situation, memory, moment)
         case ReplacementsFailed():
             return _fail(view, command, situation, moment)
         case never:
             assert_never(never)
+
+
+def _add_replacements(
+    view: View, command: Disruption, situation: AddingReplacements, memory: Memory, moment: Moment
+) -> Step[Memory]:
+    """Store the replacements. A later step creates them, like those of the spec."""
+    added = record.build_added_status(view, command, situation.plan)
+    patch = _patch_status(command, command.phase, moment, added=added)
+    count = pluralize(len(situation.plan.node_claims), "replacement")
+    verdict = events.progress_verdict(command, f"adding {count}, since its pods no longer fit")
+    state = msgspec.structs.replace(memory, ready_at=None, add_attempts=memory.add_attempts + 1)
+    requeue_at = moment.after(view.settings.timing.replacement_poll_interval_s)
+    return join(report_step(verdict, wake_at=requeue_at), Step(effects=(patch,), memory=state))
 
 
 def _transition(
@@ -323,7 +342,7 @@ def _fail(
     verdict = events.replacement_failed_verdict(command, errors)
     health = {
         r.node_pool: Health(HealthResult.NODE_NOT_READY, f"{r.name} was {errors[r.name]}")
-        for r in command.spec.replacements
+        for r in command.replacements
         if failed.never_ready and r.name in errors and r.node_pool in command.spec.revisions
     }
     patch = _patch_status(

@@ -5,7 +5,8 @@ stored ``status.phase``:
 
 * Pending: cordon the nodes, wait, then validate on fresh state.
 * Launching: create the replacements, wait for them, then validate again. If the command has partial
-  drains, wait until ``partial_drain`` has run them, and validate once more.
+  drains, wait until ``partial_drain`` has run them, and validate once more. A rolling command
+  whose pods no longer fit adds replacements, and waits for those too.
 * Deleting: check the holds of each node, delete it, and wait until all are gone.
 * Settling: wait for the evicted workloads to recover.
 
@@ -23,6 +24,7 @@ from typing import Any, NamedTuple, TypeAlias, assert_never
 
 import msgspec
 
+from unmoor.engine.results import SchedulingResult
 from unmoor.lifecycle import live_reads
 from unmoor.lifecycle.disruption import events, replacements
 from unmoor.lifecycle.disruption.drivers import get_driver
@@ -48,6 +50,7 @@ from unmoor.model.moment import Moment
 from unmoor.model.state.observations import QueryKind
 from unmoor.model.state.snapshot import View
 from unmoor.policy import displaced_pods, ownership
+from unmoor.policy.disruption import concurrency
 from unmoor.policy.disruption.capacity.simulation import SimulationCache
 from unmoor.policy.disruption.context import DisruptionContext
 from unmoor.policy.disruption.health import rollout, stall, workload_recovery
@@ -58,13 +61,25 @@ from unmoor.policy.methods.registry import (
     get_method,
     get_method_spec,
     get_validation_delay_s,
+    launches_at_once,
     revalidate_nodes,
 )
 from unmoor.policy.modes import get_mode
-from unmoor.policy.orchestration import held_nodes, partial_drains, terminating_nodes, validation
+from unmoor.policy.orchestration import (
+    added_replacements,
+    held_nodes,
+    partial_drains,
+    terminating_nodes,
+    validation,
+)
 from unmoor.policy.provisioning import offerings
 from unmoor.policy.rescheduling.prediction import Drain, predict_drain
 from unmoor.policy.verdict import Reason, Verdict
+
+MAX_ADD_ATTEMPTS = 4
+"""Bounds the patches of ``status.added``, which an outdated CRD drops without an error."""
+ADD_TIMEOUT_SHARE = 0.4
+"""No replacement is added later in the phase, since its timeout would be blamed on the template."""
 
 
 class Memory(msgspec.Struct, frozen=True):
@@ -91,6 +106,7 @@ class Memory(msgspec.Struct, frozen=True):
     held_since: dict[str, float] = {}
     simulator: SimulationCache = msgspec.field(default_factory=SimulationCache)
     partial_drain_at: datetime | None = None
+    add_attempts: int = 0
 
 
 class NodesUncordoned(msgspec.Struct, frozen=True):
@@ -135,6 +151,12 @@ class ValidationFailed(msgspec.Struct, frozen=True):
     """The command as a whole is no longer valid."""
 
     verdict: Verdict
+
+
+class AddingReplacements(msgspec.Struct, frozen=True):
+    """The pods fit only with the plan's NodeClaims, in addition to the ready replacements."""
+
+    plan: SchedulingResult
 
 
 class Transitioning(msgspec.Struct, frozen=True):
@@ -202,6 +224,7 @@ Situation: TypeAlias = (
     | AwaitingProvisioning
     | ValidationFailed
     | ReplacementSituation
+    | AddingReplacements
     | Transitioning
     | MakingRoom
     | NoCandidatesLeft
@@ -298,10 +321,11 @@ def _while_pending(view: View, command: Disruption, memory: Memory, moment: Mome
     if trial := surge.dry_run(
         view, remaining, get_method(command), memory.phase_started_at, moment
     ):
-        since = moment.mono if memory.ready_at is None else memory.ready_at
+        since = _get_ready_time(memory, moment)
         waiting = AwaitingValidation(since, trial, "trying the patches of its surges")
         return ExcludingNodes(trial.verdicts) if trial.verdicts else waiting
-    wait = _ValidationWait(get_validation_delay_s(view, command), "nodes are cordoned")
+    delay_s = 0.0 if launches_at_once(view, command) else get_validation_delay_s(view, command)
+    wait = _ValidationWait(delay_s, "nodes are cordoned")
     failure = _validate(view, command, memory, _candidates(results), wait, moment)
     if failure is not None:
         return failure
@@ -343,6 +367,8 @@ def _prepare_drain(
     if unmarked := _unmarked(remaining, command):
         return _exclude_unwritable(view, command, memory, MarkingNodes(unmarked), moment)
     state = replacements.determine_state(view, command, memory.claims, moment)
+    if isinstance(state, CreatingReplacements) and not has_timed_out:
+        return _wait_for_other_launches(view, command, memory, moment) or state
     if isinstance(state, CreatingReplacements | RecordingReplacements | AwaitingReplacements):
         return replacements.fail_on_timeout(view, state, limit_s) if has_timed_out else state
     if isinstance(state, ReplacementsFailed):
@@ -351,9 +377,32 @@ def _prepare_drain(
         return TemporarilyBlocked(blocked)
     if held := held_nodes.check_transition(view, command, _candidates(all_results), moment):
         return _wait_or_exclude(view, command, memory, held, moment)
-    wait = _ValidationWait(0.0, "replacements are ready")
+    delay_s = get_validation_delay_s(view, command) if launches_at_once(view, command) else 0.0
+    launch_s = _get_ready_time(memory, moment) - memory.phase_started_at
+    wait = _ValidationWait(min(max(delay_s - launch_s, 0.0), delay_s), "replacements are ready")
     failure = _validate(view, command, memory, _candidates(results), wait, moment)
     return failure or _start_deleting(view, command, memory, remaining, moment)
+
+
+def _get_ready_time(memory: Memory, moment: Moment) -> float:
+    return moment.mono if memory.ready_at is None else memory.ready_at
+
+
+def _wait_for_other_launches(
+    view: View, command: Disruption, memory: Memory, moment: Moment
+) -> AwaitingValidation | None:
+    """Keep an added replacement from using the same part of a pool's limits as another launch.
+
+    A provisioning pass gets as long to see it as it gets to see those of a new command.
+    """
+    if not command.status.added.replacements:
+        return None
+    since = _get_ready_time(memory, moment)
+    delay_s = 0.0 if launches_at_once(view, command) else get_validation_delay_s(view, command)
+    if moment.mono >= since + delay_s and concurrency.is_next_to_launch(view, command):
+        return None
+    poll_at = moment.after(view.settings.timing.drain_poll_interval_s)
+    return AwaitingValidation(since, Step(wake_at=poll_at), "waiting to launch a further node")
 
 
 def _while_making_room(
@@ -410,10 +459,10 @@ def _validate(
     nodes: Sequence[Candidate],
     wait: _ValidationWait,
     moment: Moment,
-) -> AwaitingValidation | ExcludingNodes | ValidationFailed | None:
+) -> AwaitingValidation | AddingReplacements | ExcludingNodes | ValidationFailed | None:
     """List the pods with a live read, then validate the whole command. None means valid."""
     delay_s, message = wait
-    since = moment.mono if memory.ready_at is None else memory.ready_at
+    since = _get_ready_time(memory, moment)
     is_drain_next = command.phase is DisruptionPhase.LAUNCHING or not command.spec.replacements
     if is_drain_next and moment.mono < since + terminating_nodes.MAX_WAIT_S:
         pods = (pod for candidate in nodes for pod in candidate.pods)
@@ -449,8 +498,18 @@ def _validate(
     failure = validation.validate_command(ctx, command, nodes)
     if failure is None:
         return None
+    if _may_add(view, command, memory, moment) and (
+        plan := added_replacements.plan(ctx, command, nodes)
+    ):
+        return AddingReplacements(plan)
     surplus = validation.find_nodes_to_exclude(ctx, command, nodes)
     return ExcludingNodes(surplus) if surplus else ValidationFailed(failure)
+
+
+def _may_add(view: View, command: Disruption, memory: Memory, moment: Moment) -> bool:
+    until = memory.phase_started_at + ADD_TIMEOUT_SHARE * _get_timeout_s(view, command)
+    is_launching = command.phase is DisruptionPhase.LAUNCHING
+    return is_launching and moment.mono < until and memory.add_attempts < MAX_ADD_ATTEMPTS
 
 
 def _should_wait_for_cloud(view: View, command: Disruption, memory: Memory, moment: Moment) -> bool:

@@ -107,6 +107,19 @@ def build_create_effect(view: View, command: Command, moment: Moment) -> Create:
     )
 
 
+def build_added_status(view: View, command: Disruption, plan: SchedulingResult) -> dict[str, Any]:
+    """Return the merge patch of ``status.added`` that gives a command the plan's NodeClaims."""
+    added = command.status.added
+    new = replacement_names(view, f"{command.name}/{len(command.replacements)}", plan.node_claims)
+    claims = filter(None, (view.node_claim(spec.name) for spec in command.replacements))
+    ready = {node.name: c.name for c in claims for node in view.nodes_by_provider_id(c.provider_id)}
+    specs = (_to_replacement(claim, new[claim.name]) for claim in plan.node_claims)
+    return {
+        "replacements": (*added.replacements, *specs),
+        "moves": {**dict.fromkeys(added.moves), **_moves(view, plan, ready | new)},
+    }
+
+
 def _list_moved(view: View, command: Command, moment: Moment) -> tuple[MovedOwner, ...]:
     drains = command.partial_drains
     owners = workload_recovery.record_baseline(view, command.nodes, moment, partial_drains=drains)
@@ -183,7 +196,7 @@ def to_new_node_claim(command: Disruption, replacement: ReplacementSpec) -> NewN
     Raises RequirementError or QuantityError if the spec is malformed.
     """
     price = replacement.price_usd_per_hour
-    pods = command.spec.moves.get(f"{NODE_CLAIM_PREFIX}{replacement.name}", ())
+    pods = command.moves.get(f"{NODE_CLAIM_PREFIX}{replacement.name}", ())
     return NewNodeClaim(
         name=replacement.name,
         node_pool=replacement.node_pool,

@@ -1,6 +1,6 @@
 """Creates a command's replacement NodeClaims and tracks their progress.
 
-Each is created once, under the name in the Disruption's spec, and its UID is recorded when it first
+Each is created once, under the name in the Disruption, and its UID is recorded when it first
 appears. If it disappears after its creation, it has failed and is not recreated. It has also failed
 if the API server rejects it or its NodePool cannot launch. A capacity error ends the command too,
 but says nothing about the pool: its offerings are skipped for a while, and no circuit breaker

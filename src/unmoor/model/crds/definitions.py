@@ -205,8 +205,8 @@ def _partial_drain_status_schema() -> JSON:
     )
 
 
-def _disruption_spec() -> JSON:
-    replacement = schema.object_type(
+def _replacement_schema() -> JSON:
+    return schema.object_type(
         required=("name",),
         name=schema.string("Name of the Machine."),
         provisioner=schema.string(),
@@ -216,6 +216,19 @@ def _disruption_spec() -> JSON:
         priceUSDPerHour=schema.string("Expected hourly price; empty if unknown."),
         priceBook=schema.string("Name of the price book."),
     )
+
+
+def _added_replacements_schema() -> JSON:
+    return schema.object_type(
+        "Set if the command launched further nodes, because other pods had taken its room.",
+        replacements=schema.array_type(_replacement_schema(), "The added replacements."),
+        moves=schema.map_type(
+            schema.array_type(schema.string()), "Expected placements, in place of spec.moves."
+        ),
+    )
+
+
+def _disruption_spec() -> JSON:
     share = schema.object_type(
         nodes=schema.array_type(schema.string(), "Names of the nodes."),
         priceUSDPerHour=schema.string("Their total hourly price; empty if unknown."),
@@ -236,7 +249,7 @@ def _disruption_spec() -> JSON:
         partialDrains=_partial_drains_schema(),
         replacementSummary=schema.string("Abbreviated list of the replacements, for display."),
         replacements=schema.array_type(
-            replacement, "Machines that must be initialized before a node is removed."
+            _replacement_schema(), "Machines that must be initialized before a node is removed."
         ),
         savingPerHour=schema.string("Expected savings in USD per hour; empty if unknown."),
         movedPods=schema.integer("Number of pods to evict."),
@@ -310,6 +323,7 @@ def _disruption_status() -> JSON:
         skipped=schema.array_type(
             schema.string(), "Replacements that were not launched, since nodes were dropped."
         ),
+        added=_added_replacements_schema(),
         insufficientCapacity=schema.boolean("Whether a replacement found no capacity."),
         moved=schema.array_type(
             _moved_owner_schema(),

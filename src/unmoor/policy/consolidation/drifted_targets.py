@@ -5,8 +5,8 @@ more. So no saving may depend on the room of such a node. If the node's wait has
 may be expected there at all. That would be too strict for a wait without an end, since
 kube-scheduler prefers the node for as long as it has the most room.
 
-A node that the user protects for good is ordinary room. So is one that nothing holds during
-consolidation's turn in a long rollout, where ``rollout_wait`` keeps the new replacements.
+A node that nothing holds is ordinary room during consolidation's turn in a long rollout, where
+``rollout_wait`` keeps the new replacements.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ from unmoor.policy.disruption.context import DisruptionContext
 from unmoor.policy.disruption.schedules import budgets, max_wait
 from unmoor.policy.disruption.types import RemovalRejection
 from unmoor.policy.disruption.worth.removal import Removal
-from unmoor.policy.verdict import Ends, Reason
+from unmoor.policy.verdict import Reason
 
 
 def check(ctx: DisruptionContext, removal: Removal) -> RemovalRejection | None:
@@ -64,12 +64,10 @@ def _list_drifted(ctx: DisruptionContext, pool: NodePool) -> list[Node]:
 
 
 def _is_ordinary_room(ctx: DisruptionContext, node: Node) -> bool:
-    result = rollout_wait.evaluate_drifted(ctx, node)
-    if result.candidate:
-        turn = ctx.get_cached(long_rollouts.find_turn)
-        return turn is not None and node.node_pool_name in turn.pools
-    holds = (verdict.hold for verdict in result.verdicts if verdict.hold)
-    return any(hold.ends is Ends.BY_USER and hold.until is None for hold in holds)
+    turn = ctx.get_cached(long_rollouts.find_turn)
+    if turn is None or node.node_pool_name not in turn.pools:
+        return False
+    return rollout_wait.evaluate_drifted(ctx, node).candidate is not None
 
 
 def _saves_without(ctx: DisruptionContext, removal: Removal, closed: frozenset[str]) -> bool:

@@ -29,7 +29,7 @@ from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
 from unmoor.policy import displaced_pods
 from unmoor.policy.disruption import pod_constraints
-from unmoor.policy.disruption.health import stall, workload_recovery
+from unmoor.policy.disruption.health import rollout, stall, workload_recovery
 from unmoor.policy.disruption.schedules.rounds import allows_concurrency
 from unmoor.policy.disruption.types import Candidate
 from unmoor.policy.pods import tolerates_cordon
@@ -83,6 +83,14 @@ def find_start_blockers(view: View, waiting: Disruption | None = None) -> dict[s
         if command.name not in blockers and (cause := _explain_unknown_usage(command)):
             blockers[command.name] = f"disruption {command.name} {cause}"
     return blockers | dict(_find_repeated_stalls(view, running))
+
+
+def is_next_to_launch(view: View, command: Disruption) -> bool:
+    """Return whether no other command creates NodeClaims first. Added replacements come last."""
+    launching = (c for c in list_running(view) if c.phase is DisruptionPhase.LAUNCHING)
+    due = filter(_explain_unknown_usage, launching)
+    first = min(due, key=lambda c: bool(c.status.added.replacements), default=command)
+    return first.name == command.name
 
 
 def _filter_serial(commands: Iterable[Disruption]) -> list[Disruption]:
@@ -232,7 +240,11 @@ class CommandLocks:
             for command in self._shared.get((kind, name), ()):
                 if not may_share or _could_deadlock(view, pod):
                     yield command, cause
-                elif kind == "Owner" and (risk := self._find_risk(command, name, node)):
+                elif (
+                    kind == "Owner"
+                    and (risk := self._find_risk(command, name, node))
+                    and (pod.is_ready or not rollout.is_bad_node(view, node))
+                ):
                     yield command, f"{cause}, {risk}"
         own = pod_constraints.list_selectors(view, pod)
         for command, pods, selectors in self._moving:

@@ -42,6 +42,7 @@ from unmoor.policy.disruption.types import (
 from unmoor.policy.disruption.worth import pool_limits, savings
 from unmoor.policy.methods import drift, emptiness, expiration, repair
 from unmoor.policy.methods.rolling_replacement import RollingMethod, find_due_nodes
+from unmoor.policy.modes import get_mode
 from unmoor.policy.rescheduling.prediction import Drain, predict_drain
 from unmoor.policy.verdict import Method, Reason, Verdict
 
@@ -88,6 +89,14 @@ class MethodSpec(msgspec.Struct, frozen=True):
         """Return the minimum time from cordon to validation."""
         own_s = timing.consolidation_validation_delay_s if self.is_cost_driven else 0.0
         return max(timing.cordon_propagation_delay_s, own_s)
+
+    def launches_at_once(self, view: View) -> bool:
+        """Return whether the validation delay runs during the launch instead of before it.
+
+        The nodes of a rolling method must go whichever pods arrive meanwhile. If unmoor provisions
+        too, a running pass needs the delay to count the replacements against its limits.
+        """
+        return self.is_rolling and get_mode(view.identity).karpenter_launches
 
 
 def _build_rolling_spec(
@@ -278,6 +287,11 @@ def get_validation_delay_s(view: View, disruption: Disruption) -> float:
     """Return how long a command's nodes stay cordoned before validation."""
     spec, timing = get_method_spec(disruption), view.settings.timing
     return timing.cordon_propagation_delay_s if spec is None else spec.validation_delay_s(timing)
+
+
+def launches_at_once(view: View, disruption: Disruption) -> bool:
+    spec = get_method_spec(disruption)
+    return bool(spec and disruption.spec.replacements and spec.launches_at_once(view))
 
 
 def get_method(disruption: Disruption) -> Method:

@@ -39,7 +39,7 @@ from unmoor.policy.disruption.schedules.rounds import allows_concurrency
 from unmoor.policy.disruption.selection import batches, causes, eligibility
 from unmoor.policy.disruption.selection.availability import Availability
 from unmoor.policy.disruption.selection.backoff import check_backoff
-from unmoor.policy.disruption.selection.open_nodes import find_pools_without_room
+from unmoor.policy.disruption.selection.open_nodes import find_kept_open
 from unmoor.policy.disruption.types import (
     MAX_BATCH_NODES,
     Candidate,
@@ -120,10 +120,8 @@ def _find_avoided_nodes(ctx: DisruptionContext, spec: RollingMethod) -> dict[str
         if (pool := view.node_pool(node.node_pool_name)) and uses_soft_taints(view, pool)
     }
     unranked = (pool.name for pool in pools.values() if not is_ranked(view, pool))
-    without_room = find_pools_without_room(ctx, unranked, pools)
-    return {
-        n: Rank.PREFERRED if p.name in without_room else Rank.GOING_SOON for n, p in pools.items()
-    }
+    kept_open = find_kept_open(ctx, unranked, pools, is_rolling=True)
+    return {n: Rank.PREFERRED if n in kept_open else Rank.GOING_SOON for n in pools}
 
 
 def rank_outcomes(

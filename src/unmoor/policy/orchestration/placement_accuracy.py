@@ -45,7 +45,7 @@ class ExpectedPlacements(msgspec.Struct, frozen=True):
 def record_expected(view: View, command: Disruption) -> ExpectedPlacements:
     """Record the planned placements while the pods to be moved still exist."""
     targets: dict[str, Counter[str]] = {}
-    for target, pods in sorted(command.spec.moves.items()):
+    for target, pods in sorted(command.moves.items()):
         for pod_name in pods:
             namespace, _, name = pod_name.partition("/")
             pod = view.get(PODS, name, namespace)

@@ -3,8 +3,8 @@
 Other scheduling simulations must leave that capacity to those pods, and launch nothing for them.
 
 Reservations are derived from the Disruptions in each pass, and kube-scheduler does not know them.
-If the pods of one command take the capacity of another, that one fails validation, and keeps the
-nodes whose pods no longer fit.
+If the pods of one command take the capacity of another, that one adds a replacement if its nodes
+must go. Otherwise it fails validation, and keeps the nodes whose pods no longer fit.
 """
 
 from __future__ import annotations
@@ -305,7 +305,7 @@ def find_pending_moves(view: View, commands: Sequence[Disruption]) -> PendingMov
         targets={
             key: target
             for command in commands
-            for target, moved in command.spec.moves.items()
+            for target, moved in command.moves.items()
             for key in map(parse_key, moved)
             if key in pods
         },
@@ -330,10 +330,11 @@ def _list_unplaced_pods(view: View, command: Disruption) -> Iterator[Pod]:
     staying = {
         parse_key(name)
         for spec in _list_uncreated(view, command)
-        for name in command.spec.moves.get(f"{NODE_CLAIM_PREFIX}{spec.name}", ())
+        for name in command.moves.get(f"{NODE_CLAIM_PREFIX}{spec.name}", ())
     }
     pods = (pod for name in sorted(sources) for pod in view.pods_on(name) if pod.key not in staying)
-    for pod in pods:
+    # A released pod has a successor already, so its room would be reserved twice.
+    for pod in (pod for pod in pods if not pod.is_released):
         if not (pod.is_daemon_or_static or pod.is_terminal or pod.is_deleting or pod.is_unmanaged):
             yield pod
     if sources:
@@ -370,7 +371,7 @@ def _list_moves(view: View, command: Disruption) -> Iterator[tuple[Key, str]]:
         if (node := view.node(ref.name)) and node.uid == ref.uid and not node.is_deleting
     }
     for replacement in command.replacements:
-        for name in command.spec.moves.get(f"{NODE_CLAIM_PREFIX}{replacement.name}", ()):
+        for name in command.moves.get(f"{NODE_CLAIM_PREFIX}{replacement.name}", ()):
             pod = view.all(PODS).get(parse_key(name))
             if pod is None or pod.is_deleting or pod.is_terminal or pod.is_released:
                 continue
@@ -398,7 +399,7 @@ def is_blocked_by_pods(failures: Iterable[FilterFailure]) -> bool:
 def get_recorded_placements(view: View, command: Disruption) -> dict[Key, str]:
     """Return each pod's planned node from a command, where that node exists."""
     nodes, placements = {name for _, name in view.all(NODES)}, dict[Key, str]()
-    for target, pods in command.spec.moves.items():
+    for target, pods in command.moves.items():
         name = target.partition("/")[2]
         node = _get_node_name(view, name, nodes) if target.startswith(NODE_CLAIM_PREFIX) else name
         if node in nodes:

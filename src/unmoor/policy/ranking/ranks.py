@@ -33,7 +33,7 @@ from unmoor.policy.disruption.schedules import budgets
 from unmoor.policy.disruption.selection import eligibility
 from unmoor.policy.disruption.selection.open_nodes import (
     OpenNodes,
-    find_pools_without_room,
+    find_kept_open,
     get_open_nodes,
 )
 from unmoor.policy.disruption.types import Candidate, CandidateScan
@@ -156,7 +156,7 @@ def rank_nodes(
     }
     held = {name: until for name, until in previous.held_until.items() if moment.mono < until}
     # A command was predicted with the taints that its destinations had, so they get no new ones.
-    destinations = {resolve_node_name(view, to) for c in commands for to in c.spec.moves}
+    destinations = {resolve_node_name(view, to) for c in commands for to in c.moves}
     # A single estimate does not justify a write, so a node with pods must be found twice.
     known = previous.surplus.union(previous.held_until, previous.wave_until)
     confirmed = {n for n in surplus if n in known or not ctx.candidate_cache.get_counted_pods(n)}
@@ -171,9 +171,10 @@ def rank_nodes(
     staying = [candidate for name, candidate in in_ranked.items() if name not in leaving]
     ranks = dict.fromkeys(_find_expensive(ctx, staying, ranked), Rank.LESS_PREFERRED)
     ranks |= {name: Rank.GOING_SOON for name in nodes if name in leaving}
-    lifted = set(_find_lifted(ctx, {name: nodes[name] for name in ranks}, ranks, ranked))
-    tainted = {name: rank for name, rank in ranks.items() if name not in lifted}
     rollout_until = hold_until if any(map(_is_rolling, commands)) else previous.rollout_until
+    members, is_rolling = {name: nodes[name] for name in ranks}, moment.mono < rollout_until
+    lifted = set(_find_lifted(ctx, members, ranks, ranked, is_rolling=is_rolling))
+    tainted = {name: rank for name, rank in ranks.items() if name not in lifted}
     estimated = previous.surplus if commands else frozenset(surplus)
     return Ranking(tainted, expires_at, waves, held, rollout_until, estimated)
 
@@ -183,16 +184,18 @@ def _find_lifted(
     nodes: Mapping[str, Candidate],
     ranks: Mapping[str, Rank],
     ranked: set[str],
+    *,
+    is_rolling: bool,
 ) -> Iterator[str]:
     """Yield the ``nodes`` that must stay untainted despite their ``ranks``."""
     pools = {candidate.node_pool.name for candidate in nodes.values()}
-    without_room = find_pools_without_room(ctx, pools - ranked, ranks)
+    kept_open = find_kept_open(ctx, pools - ranked, ranks, is_rolling=is_rolling)
     are_taints_hard = get_mode(ctx.view.identity).provisioner_avoids_soft_taints
     for name, candidate in nodes.items():
         # Karpenter would not count these pods, and might launch a node in the wrong domain.
         spreads = (c for pod in candidate.pods for c in pod.spec.topology_spread_constraints)
         is_counted = are_taints_hard and any(c.node_taints_policy == "Honor" for c in spreads)
-        if (is_counted or candidate.node_pool.name in without_room) and name not in ctx.stuck_nodes:
+        if (is_counted or name in kept_open) and name not in ctx.stuck_nodes:
             yield name
     for name in sorted(pools & ranked):
         yield from _widen_first_rank(get_open_nodes(ctx, name), ranks)

@@ -13,6 +13,7 @@ from unmoor.sim.apiserver.storage import WriteRecord
 from unmoor.sim.invariants.command_history import CommandHistory, command_phase
 from unmoor.sim.invariants.ground_truth import GroundTruth, get_status, is_deleting, name_of, uid_of
 from unmoor.sim.invariants.methods import is_cost_driven
+from unmoor.sim.invariants.replacements import list_replacements
 from unmoor.sim.invariants.tally import Check
 
 SETTING = "unmoor.commitments"
@@ -111,7 +112,7 @@ class BillInvariant:
             (spec["name"], name)
             for other in others
             if command_phase(other) in {"Pending", "Launching"}
-            for spec in other["spec"].get("replacements") or ()
+            for spec in list_replacements(other)
             for name in spec.get("instanceTypes", ())[:1]
         }
         possible += unregistered

@@ -24,6 +24,7 @@ from unmoor.sim.invariants.ground_truth import (
     owner_uid,
     uid_of,
 )
+from unmoor.sim.invariants.replacements import get_moves
 from unmoor.sim.invariants.tally import Check
 
 
@@ -102,14 +103,14 @@ class ReservationInvariant(_ConcurrencyInvariant):
                 if not self._may_share(command, owner["uid"]):
                     yield f"another command is still moving {owner['kind']} {owner['name']}"
         launching = [other for other in others if command_phase(other) == "Launching"]
-        targets = {target for other in launching for target in other["spec"].get("moves") or ()}
+        targets = {target for other in launching for target in get_moves(other)}
         partly_drained = {
             node["name"] for other in launching for node in list_partly_drained(other)
         }
         for ref in list_drained(command):
             if f"node/{ref['name']}" in targets or ref["name"] in partly_drained:
                 yield f"another command is about to move pods to node {ref['name']}"
-        for target in sorted(targets.intersection(command["spec"].get("moves") or ())):
+        for target in sorted(targets.intersection(get_moves(command))):
             node = self._truth.get("Node", target.removeprefix("node/"))
             if node is not None:
                 yield from self._check_node(node, command, launching)
@@ -146,7 +147,7 @@ class ReservationInvariant(_ConcurrencyInvariant):
     def _list_planned(self, command: JSON, target: JSON) -> Iterator[JSON]:
         left_out = get_status(command).get("leftOut") or {}
         sources = {node["name"] for node in list_drained(command)}.difference(left_out)
-        for key in (command["spec"].get("moves") or {}).get(f"node/{name_of(target)}", ()):
+        for key in get_moves(command).get(f"node/{name_of(target)}", ()):
             namespace, _, name = key.partition("/")
             pod = self._truth.get("Pod", name, namespace)
             if pod is not None and pod["spec"].get("nodeName") in sources and not is_deleting(pod):

@@ -41,6 +41,7 @@ from unmoor.sim.invariants.ground_truth import (
 )
 from unmoor.sim.invariants.methods import EMPTY_REMOVAL_SLACK_S, METHODS
 from unmoor.sim.invariants.repair import is_unhealthy_or_requested
+from unmoor.sim.invariants.replacements import list_replacements
 
 
 def find_partial_commands(history: CommandHistory) -> Iterator[tuple[str, JSON]]:
@@ -79,7 +80,7 @@ def find_partial_commands(history: CommandHistory) -> Iterator[tuple[str, JSON]]
 
 def _in_flight_replacements(truth: GroundTruth, command: JSON) -> Iterator[str]:
     """Yield the command's NodeClaims that were never initialized."""
-    replacement_names = {r["name"] for r in command["spec"].get("replacements") or ()}
+    replacement_names = {r["name"] for r in list_replacements(command)}
     for node_claim in truth.all("NodeClaim"):
         is_replacement = (
             name_of(node_claim) in replacement_names

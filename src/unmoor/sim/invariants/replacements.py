@@ -16,6 +16,7 @@ from unmoor.sim.invariants.ground_truth import (
     name_of,
     uid_of,
 )
+from unmoor.sim.invariants.methods import is_cost_driven
 
 
 def replacement_for(node_claim: JSON) -> str:
@@ -70,8 +71,22 @@ def _list_needed(command: JSON) -> list[str]:
     """Name the replacements to launch. Only a command that has dropped nodes may skip some."""
     status = get_status(command)
     skipped = status.get("skipped") or () if status.get("leftOut") else ()
-    specs = command["spec"].get("replacements") or ()
-    return [spec["name"] for spec in specs if spec["name"] not in skipped]
+    return [spec["name"] for spec in list_replacements(command) if spec["name"] not in skipped]
+
+
+def list_replacements(command: JSON) -> list[JSON]:
+    """Return the planned replacements, and those that the command may have added.
+
+    Consolidation may add none, and other methods as many as they planned, or two.
+    """
+    planned = command["spec"].get("replacements") or []
+    added = (get_status(command).get("added") or {}).get("replacements") or []
+    return [*planned, *added[: 0 if is_cost_driven(command) else max(len(planned), 2)]]
+
+
+def get_moves(command: JSON) -> JSON:
+    """Return the pods by their expected target, which adding a replacement changes."""
+    return (get_status(command).get("added") or command["spec"]).get("moves") or {}
 
 
 def is_abandoned(truth: GroundTruth, node_claim: JSON) -> bool:

@@ -57,6 +57,9 @@ class NodeFit:
         return self._groups[labels]
 
     def has_room(self, node: Node, pod: Pod) -> bool:
+        return not resources.shortfall(self.usage.for_pod(pod), self.get_free(node))
+
+    def get_free(self, node: Node) -> Resources:
         if node.name not in self._free:
             try:
                 allocatable = resources.parse_resources(node.status.allocatable)
@@ -65,4 +68,4 @@ class NodeFit:
             pods = (p for p in self._view.pods_on(node.name) if not p.is_terminal)
             used = resources.total(map(self.usage.for_pod, pods))
             self._free[node.name] = resources.subtract(allocatable, used)
-        return not resources.shortfall(self.usage.for_pod(pod), self._free[node.name])
+        return self._free[node.name]

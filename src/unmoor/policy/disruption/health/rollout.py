@@ -13,7 +13,8 @@ starts after a delay that doubles with each failure, provided that the moved pod
 - Once the template is proven, one failing workload holds only its own nodes, and a second one
   halts the rollout. A failed surge takes nothing down, so it does not count.
 - Before that, the failed surge of one workload leads to a canary on another node.
-- After an edit of the template, a command whose pods are late on its new nodes fails at once.
+- After an edit of the template, a command whose pods are late on its new nodes fails at once. Such
+  nodes do not wait for the canary of the edited template.
 - An unready pod counts only against the command that moved it, and only if its workload has fewer
   ready pods than before.
 - If the pod that halted a rollout becomes ready and stays so for the bake time, its command counts
@@ -43,6 +44,7 @@ from itertools import takewhile
 from typing import NamedTuple
 
 from unmoor.model import names
+from unmoor.model.core.node import Node
 from unmoor.model.disruption import Disruption, Health, HealthResult
 from unmoor.model.karpenter.discovery import get_selectors
 from unmoor.model.karpenter.hash import node_class_hash, node_pool_hash
@@ -64,7 +66,7 @@ from unmoor.policy.disruption.health.workload_recovery import get_timeout_s
 from unmoor.policy.disruption.types import Candidate, Command, RemovalRejection
 from unmoor.policy.drift.static import get_node_class
 from unmoor.policy.modes import get_mode
-from unmoor.policy.verdict import Method, Reason
+from unmoor.policy.verdict import EVENTUAL_METHODS, Method, Reason
 
 REVISION_CHARS = 16
 KEPT_FAILURES = 5
@@ -227,6 +229,16 @@ def passes_halt(method: Method, candidate: Candidate) -> bool:
     return method is Method.REPAIR and not candidate.node_claim.has(CLAIM_DRIFTED)
 
 
+def passes_wait(view: View, method: Method, node: Node, state: Rollout) -> bool:
+    """Return whether the node is replaced while the rollout waits for the result of a command.
+
+    Even a bad node waits until Karpenter has read an edit, or it would get the bad image again.
+    """
+    evidence = state.rejection.evidence if state.rejection else {}
+    awaits_command = state.stage is Stage.WAITING and "disruption" in evidence
+    return awaits_command and method in EVENTUAL_METHODS and is_bad_node(view, node)
+
+
 def get_rollout(view: View, pool: NodePool, moment: Moment) -> Rollout | None:
     """Return the pool's rollout, or None if it has none or does not use canaries."""
     if halt := find_halt(view, pool, moment):
@@ -378,6 +390,23 @@ def get_bad_template_time(view: View, pool: NodePool) -> datetime | None:
     """Return when the latest failed rollout began. Newer drifted nodes have its template."""
     first = _find_bad_start(list_history(view, pool), pool)
     return first.metadata.creation_timestamp if first else None
+
+
+def is_bad_node(view: View, node: Node) -> bool:
+    """Return whether pods are down on the node, and its template has failed and been edited since.
+
+    The age of a node is weak evidence of its template, so it counts only if no pod is ready.
+    """
+    pool, claim = view.node_pool(node.node_pool_name), view.node_claim_for_node(node)
+    pods = (pod for pod in view.pods_on(node.name) if not pod.is_daemon_or_static)
+    ready = [pod.is_ready for pod in pods if not (pod.is_terminal or pod.is_deleting)]
+    if not (pool and claim and claim.has(CLAIM_DRIFTED)) or all(ready):
+        return False
+    failures = _list_failures(list_history(view, pool), pool)
+    if any(new.name == claim.name for command in failures for new in command.replacements):
+        return True
+    since = get_bad_template_time(view, pool)
+    return since is not None and claim.created_at >= since and not any(ready)
 
 
 def find_needed_history(view: View) -> Iterator[str]:

@@ -234,7 +234,7 @@ def has_unready_pods(view: View, command: Disruption, pool: str, moment: Moment)
 
 
 def _list_new_nodes(view: View, command: Disruption, pool: str) -> list[Node]:
-    claims = (view.node_claim(r.name) for r in command.spec.replacements if r.node_pool == pool)
+    claims = (view.node_claim(r.name) for r in command.replacements if r.node_pool == pool)
     ids = (claim.provider_id for claim in claims if claim and not claim.is_deleting)
     return [node for id_ in ids for node in view.nodes_by_provider_id(id_) if not node.is_deleting]
 
@@ -336,7 +336,7 @@ def _list_owners(view: View, command: Disruption) -> Iterator[MovedOwner]:
     yield from command.moved
     removed = {node.node_claim for node in command.nodes}
     for earlier in view.sorted(DISRUPTIONS):
-        if earlier.has_failed_health and any(r.name in removed for r in earlier.spec.replacements):
+        if earlier.has_failed_health and any(r.name in removed for r in earlier.replacements):
             yield from earlier.moved
 
 

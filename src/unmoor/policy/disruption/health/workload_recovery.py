@@ -356,7 +356,7 @@ def has_stopped_waiting(command: Disruption) -> bool:
 
 
 def _is_failed_replacement(command: Disruption, node_claim: str) -> bool:
-    is_replacement = any(r.name == node_claim for r in command.spec.replacements)
+    is_replacement = any(r.name == node_claim for r in command.replacements)
     return is_replacement and command.has_failed_health
 
 

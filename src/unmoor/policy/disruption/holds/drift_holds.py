@@ -79,7 +79,7 @@ def _find_repeated(ctx: HoldContext, pool: NodePool) -> dict[str, Hold]:
         node.name: (node, command)
         for command in view.sorted(DISRUPTIONS)
         if command.spec.method == Method.DRIFT
-        for replacement in command.spec.replacements
+        for replacement in command.replacements
         if (stored := view.node_claim(replacement.name)) and not stored.is_deleting
         for node in view.nodes_by_provider_id(stored.provider_id)
         if node.node_pool_name == pool.name and node.is_initialized

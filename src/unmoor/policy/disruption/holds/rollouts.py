@@ -30,6 +30,12 @@ def check_node(ctx: HoldContext, candidate: Candidate) -> Iterator[Hold]:
     pool = candidate.node_pool
     if candidate.pods or (pool.is_static and ctx.command is None):
         for hold in ctx.get_cached((check_pool, pool.name), lambda: [*check_pool(ctx, pool)]):
-            is_halt = hold.reason is Reason.ROLLOUT_HALTED
-            if not (is_halt and rollout.passes_halt(ctx.method, candidate)):
+            if not _passes(ctx, candidate, hold):
                 yield hold
+
+
+def _passes(ctx: HoldContext, candidate: Candidate, hold: Hold) -> bool:
+    if hold.reason is Reason.ROLLOUT_HALTED:
+        return rollout.passes_halt(ctx.method, candidate)
+    state = ctx.state.rollouts[candidate.node_pool.name]
+    return rollout.passes_wait(ctx.view, ctx.method, candidate.node, state)

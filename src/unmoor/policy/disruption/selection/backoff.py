@@ -19,6 +19,7 @@ from unmoor.policy.disruption.health.pool_breaker import (
     PoolBreaker,
     is_recent_failure,
 )
+from unmoor.policy.disruption.health.rollout import passes_wait
 from unmoor.policy.disruption.types import RemovalRejection
 from unmoor.policy.disruption.worth.removal import Removal
 from unmoor.policy.verdict import Method, Reason
@@ -76,15 +77,25 @@ def check_backoff(
     ctx: DisruptionContext, removal: Removal, method: Method
 ) -> RemovalRejection | None:
     return (
-        _check_rollouts(ctx, removal)
+        _check_rollouts(ctx, removal, method)
         or check_launch_backoff(ctx, removal)
         or check_validation_backoff(ctx, removal, method)
     )
 
 
-def _check_rollouts(ctx: DisruptionContext, removal: Removal) -> RemovalRejection | None:
+def _check_rollouts(
+    ctx: DisruptionContext, removal: Removal, method: Method
+) -> RemovalRejection | None:
     """Reject a removal that moves pods to a template whose rollout waits or is halted."""
-    held = {name: state.rejection for name, state in ctx.rollouts.items() if state.rejection}
+    held = {
+        name: state.rejection
+        for name, state in ctx.rollouts.items()
+        if state.rejection
+        if not all(
+            c.node_pool.name == name and passes_wait(ctx.view, method, c.node, state)
+            for c in removal.nodes
+        )
+    }
     if not held:
         return None
     nodes = filter(None, map(ctx.view.node, removal.plan.placements.values()))

@@ -17,6 +17,7 @@ from unmoor.model.kinds import NODES
 from unmoor.policy import ownership
 from unmoor.policy.disruption.capacity.node_fit import NodeFit
 from unmoor.policy.disruption.context import DisruptionContext
+from unmoor.policy.disruption.health.rollout import Stage
 
 MIN_OPEN = 2
 """The number of nodes, and of zones if the pool has them, that must be open to new pods."""
@@ -47,9 +48,22 @@ class OpenNodes:
         """Return how many more nodes are needed to reach ``MIN_OPEN`` nodes and zones."""
         return max(MIN_OPEN - len(nodes), self._zones - len({_get_zone(n) for n in nodes}), 0)
 
-    def allows_tainting(self, tainted: Container[str]) -> bool:
-        untainted = (node for node in self.usable if node.name not in tainted)
-        return not self.count_missing([node for node in untainted if self.has_room(node)])
+    def select_to_open(self, tainted: Container[str]) -> list[Node] | None:
+        """Return the fewest ``tainted`` nodes that must stay open, or None if all are too few.
+
+        Nodes that are open now come first, which saves writes. Then come the fullest, on which
+        the fewest pods can land.
+        """
+        with_room = [n for n in self.usable if n.name not in tainted and self.has_room(n)]
+        if not self.count_missing(with_room):
+            return []
+        others = [node for node in self.usable if node.name in tainted and self.has_room(node)]
+        others.sort(key=lambda node: (node.rank, self._fit.get_free(node).get(resources.CPU, 0)))
+        for node in others:
+            if self.count_missing([*with_room, node]) < self.count_missing(with_room):
+                with_room.append(node)
+        opened = [node for node in with_room if node.name in tainted]
+        return None if self.count_missing(with_room) else opened
 
 
 def get_open_nodes(ctx: DisruptionContext, pool: str) -> OpenNodes:
@@ -59,11 +73,25 @@ def get_open_nodes(ctx: DisruptionContext, pool: str) -> OpenNodes:
     return known[pool]
 
 
-def find_pools_without_room(
-    ctx: DisruptionContext, pools: Iterable[str], tainted: Container[str]
+def find_kept_open(
+    ctx: DisruptionContext, pools: Iterable[str], tainted: Container[str], *, is_rolling: bool
 ) -> set[str]:
-    """Return the pools in which these soft taints would leave too few nodes with room."""
-    return {pool for pool in set(pools) if not get_open_nodes(ctx, pool).allows_tainting(tainted)}
+    """Return the ``tainted`` nodes of these pools that go without a taint, for lack of other room.
+
+    Usually that is all of a pool's nodes or none. While commands roll out a proven template, it is
+    only as many as are needed, since every pod that lands on one must soon move again.
+    """
+    kept: set[str] = set()
+    for pool in sorted(set(pools)):
+        nodes = get_open_nodes(ctx, pool).select_to_open(tainted)
+        if nodes is None or (nodes and not (is_rolling and _is_proven(ctx, pool))):
+            nodes = ctx.get_cached(_group_by_pool)[pool]
+        kept.update(node.name for node in nodes if node.name in tainted)
+    return kept
+
+
+def _is_proven(ctx: DisruptionContext, pool: str) -> bool:
+    return (state := ctx.rollouts.get(pool)) is not None and state.stage is Stage.WAVE
 
 
 def _new_cache(_: DisruptionContext) -> dict[str, OpenNodes]:
