@@ -60,7 +60,7 @@ def test_the_small_pod_moves_to_a_replacement(tmp_path):
     [
         (lambda h: h.server.patch(NODE, PROTECTED), "node b"),
         (lambda h: h.server.patch(POD, PROTECTED), "web-0"),
-        (lambda h: h.set_setting("unmoor.partialDrains", "false"), "unmoor.partialDrains"),
+        (lambda h: h.set_setting("unmoor.repack", "false"), "unmoor.repack"),
         (lambda h: h.cordon("c"), "web-0 would no longer fit"),
     ],
 )

@@ -13,7 +13,7 @@ from unmoor.model import names
 pytestmark = pytest.mark.timeout(900)
 
 TYPE = "m5.xlarge"
-SETTINGS = {"unmoor.partialDrains": "true", "timing.karpenterNominationTTL": "1ms"}
+SETTINGS = {"timing.karpenterNominationTTL": "1ms"}
 
 
 def create_fleet(beside, pool):

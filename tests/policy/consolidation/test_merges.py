@@ -16,7 +16,7 @@ from unmoor.analysis.plan.projection import Projection
 from unmoor.model import names
 from unmoor.model.config.settings import Settings
 from unmoor.model.karpenter.node_pool import Budget, with_disruption
-from unmoor.policy.consolidation.merges import MAX_PAIRED_NODES, try_merges
+from unmoor.policy.consolidation import method
 from unmoor.policy.consolidation.method import should_disrupt
 from unmoor.policy.disruption.context import DisruptionContext
 from unmoor.policy.disruption.selection.eligibility import scan_pass
@@ -102,14 +102,12 @@ def test_nodes_are_merged_although_those_of_a_dedicated_pool_waste_more():
 
     other = consolidating_pool("other", taints=[{"key": "dedicated", "effect": "NoSchedule"}])
     nodes = in_zone("a", 0), in_zone("b", 1), in_zone("c", 2), in_zone("d", 0)
-    wasteful = (dedicated(f"x{index}") for index in range(MAX_PAIRED_NODES))
+    wasteful = (dedicated(f"x{index}") for index in range(8))
     ctx = make_context(
         POOL, other, *nodes, *wasteful, types=(HALF, WHOLE), settings=Settings(eviction_cost_s=0.0)
     )
 
-    removal = try_merges(ctx, scan_pass(ctx, Method.CONSOLIDATION, should_disrupt).candidates)
-
-    assert sorted(candidate.node.name for candidate in removal.nodes) == ["a", "d"]
+    assert {"a", "d"} <= set(disrupted_nodes(method.propose(ctx)))
 
 
 def test_only_karpenter_replaces_a_spot_node_from_a_cheaper_on_demand_pool():

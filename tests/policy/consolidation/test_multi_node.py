@@ -193,7 +193,7 @@ def test_node_count_is_maximized_without_prices() -> None:
 def test_set_must_fit_with_default_scoring(pool_kind) -> None:
     """All three fit if the largest goes first, but it is in the same size bucket.
 
-    A NodePool's search looks ahead, and starts with the largest so that the others can follow.
+    A NodePool's search includes the largest, so that the third can follow.
     """
     receivers = [node(name, SMALL, annotations={names.DO_NOT_CONSOLIDATE: "true"}) for name in "cd"]
     existing = [pod(f"old{name}-1", name, "700m") for name in "cd"]
@@ -210,7 +210,7 @@ def test_set_must_fit_with_default_scoring(pool_kind) -> None:
     result = consolidation_method.propose(ctx).command
 
     assert result is not None
-    expected = ["e"] if pool_kind.defaults.weighs_evictions else ["a", "b"]
+    expected = ["a", "e"] if pool_kind.defaults.weighs_evictions else ["a", "b"]
     assert [ref.name for ref in result.nodes] == expected
     assert not ctx.simulation.simulate_spread_removal(
         [ref.name for ref in result.nodes]

@@ -21,7 +21,11 @@ from unmoor.policy.consolidation.evaluation import check_drain, get_worth
 from unmoor.policy.consolidation.partial_drains import list_movable, to_records, verify
 from unmoor.policy.disruption.selection.availability import Availability, get_worth_factor
 from unmoor.policy.disruption.types import Candidate, Command
-from unmoor.policy.disruption.workloads.movable_pods import BACKOFF_S, find_obstacle
+from unmoor.policy.disruption.workloads.movable_pods import (
+    BACKOFF_S,
+    EVICTION_BACKOFF_S,
+    find_obstacle,
+)
 from unmoor.policy.disruption.worth.balanced import check_balance
 from unmoor.policy.disruption.worth.horizon import MAX_H, MIN_H
 from unmoor.policy.disruption.worth.objective import Objective
@@ -30,7 +34,7 @@ from unmoor.policy.orchestration.validation import validate_command
 from unmoor.policy.rescheduling.prediction import Drain, predict_drain
 from unmoor.policy.verdict import Method, Reason
 
-ON = Settings(partial_drains=True)
+ON = Settings()
 FOUR = instance_type("four", cpu=4, memory_gib=16, pods=100, price=0.4)
 TWO = instance_type("two", cpu=2, memory_gib=8, pods=100, price=0.1)
 OTHER_TWO = instance_type("other-two", cpu=2, memory_gib=8, pods=100, price=0.11)
@@ -216,7 +220,7 @@ def test_only_a_stateless_replica_is_movable(part, fields, cause):
         {"sibling": ()},
         {"sibling": ready("web-2", "b")},
         {"budget": pdb("web", namespace="shop", allowed=0, selector={"app": "web"})},
-        {"settings": replace(ON, partial_drains=False)},
+        {"settings": replace(ON, consolidation_order="fewest-pods")},
         {"settings": replace(ON, repack=False)},
     ],
 )
@@ -232,15 +236,16 @@ def test_a_command_that_removed_no_node_is_not_repeated_during_the_backoff():
     early = store(ctx, make_room(ctx), DisruptionPhase.CANCELLED, finished_at=moment().wall)
     begun = build_status(ctx.view, early, ctx.moment)
     failed = replace(early, status=replace(early.status, partial_drain=begun))
-    during, after = (
-        cluster(failed, ready("db-2", "c", "0"), settings=settings, after_s=BACKOFF_S + offset_s)
-        for offset_s in (-1, 1)
+    during, later, after = (
+        cluster(failed, ready("db-2", "c", "0"), settings=settings, after_s=after_s)
+        for after_s in (EVICTION_BACKOFF_S - 1, BACKOFF_S - 1, BACKOFF_S + 1)
     )
 
     assert movable(cluster(early)) == ["web-1"]
     assert (movable(during, "b"), movable(during, "c")) == ([], ["db-2"])
-    assert make_room(during).reason is Reason.VALIDATION_BACKOFF
-    assert not find_prunable(during.view, during.moment)
+    assert "web-1" in movable(later)
+    assert make_room(later).reason is Reason.VALIDATION_BACKOFF
+    assert not find_prunable(later.view, later.moment)
     assert make_room(after).partly_drained
     assert find_prunable(after.view, after.moment)
 
@@ -259,15 +264,17 @@ def test_validation_counts_the_listed_pods_that_are_still_on_their_node(phase):
     assert "no longer have to move" in validate(cluster(big=ready("new-1", "a")), command).message
 
 
-@pytest.mark.parametrize(("is_on", "factor", "hours"), [(True, 2, MIN_H), (False, 1, MAX_H)])
-def test_single_replicas_and_balanced_pools_pay_more_for_a_move(is_on, factor, hours):
+@pytest.mark.parametrize(
+    ("policy", "hours"), [("Balanced", MIN_H), ("WhenEmptyOrUnderutilized", MAX_H)]
+)
+def test_a_balanced_pool_pays_the_busy_price_for_a_move(policy, hours):
     pool = consolidating_pool()
-    disruption = replace(pool.spec.disruption, consolidation_policy="Balanced")
+    disruption = replace(pool.spec.disruption, consolidation_policy=policy)
     pool = replace(pool, spec=replace(pool.spec, disruption=disruption))
-    ctx = cluster(pool, settings=Settings(partial_drains=is_on))
+    ctx = cluster(pool)
     objective, source = Objective(ctx), candidate(ctx, "b")
     costs = {p.name: objective.get_pod_move_cost(source, p) for p in source.pods}
 
-    assert costs["db-1"] == factor * costs["web-1"] > 0
+    assert costs["db-1"] == costs["web-1"] > 0
     assert sum(costs.values()) == pytest.approx(objective.get_move_cost([source], is_repack=True))
     assert objective.get_horizon_h([source]) == pytest.approx(hours)

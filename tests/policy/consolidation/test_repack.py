@@ -27,8 +27,6 @@ from unmoor.model.disruption import Disruption
 from unmoor.model.karpenter.api import Origin
 from unmoor.model.kinds import KINDS
 from unmoor.policy.consolidation import method
-from unmoor.policy.consolidation.evaluation import NodeSet, evaluate
-from unmoor.policy.consolidation.search import Search
 from unmoor.policy.disruption.selection import eligibility
 from unmoor.policy.disruption.worth import objective
 from unmoor.policy.orchestration.validation import validate_command
@@ -72,29 +70,6 @@ def test_replaces_nodes_with_several_cheaper_node_claims_in_several_zones():
     assert command.saving_usd_per_h == pytest.approx(3.0 - 6 * 0.3)
 
 
-def test_a_repack_that_a_deletion_beats_is_drafted_but_not_verified():
-    spare = (*node("roomy", OLD), pod("roomy-1", "roomy", "1"))
-    unneeded = (*node("unneeded", NEW), pod("unneeded-1", "unneeded", "1"))
-    # Each pod needs a new node of its own, so the repack saves less than its bound promises.
-    pods = (pod(f"{name}{i}-1", name, "2500m") for name in "ab" for i in range(3))
-    ctx = make_context(
-        node("a", OLD), node("b", OLD), *pods, spare, unneeded, types=TYPES, settings=ON
-    )
-    nodes = {candidate.node.name: candidate for candidate in select_all(ctx).nodes}
-    repacked = NodeSet([nodes["a"], nodes["b"]], closed=frozenset({"roomy", "unneeded"}))
-    before = ctx.work.search_left
-
-    removal = Search(ctx).run([[repacked, NodeSet([nodes["unneeded"]])]])
-
-    assert [candidate.node.name for candidate in removal.nodes] == ["unneeded"]
-    # The six pods are bin packed and drafted. The other pod is bin packed and spread.
-    assert before - ctx.work.search_left == 2 * 6 + 2 * 1
-
-
-def select_all(ctx):
-    return NodeSet(eligibility.scan_pass(ctx, method.METHOD, method.should_disrupt).candidates)
-
-
 def isolated_pool(name, types, **fields):
     only = {"key": names.INSTANCE_TYPE, "operator": "In", "values": [it.name for it in types]}
     return consolidating_pool(name, requirements=[only], **fields)
@@ -126,14 +101,12 @@ def test_nodes_whose_removal_adds_no_saving_are_left_out(pool_kind, current, all
     # Without a weight, the first Provisioner by name is preferred, but the last NodePool.
     pools = (isolated_pool("default", TYPES, weight=1), isolated_pool("fixed", allowed))
     ctx = make_context(*pools, *full_nodes(), *fixed, types=(*TYPES, SAME, HALF), settings=ON)
-    everything = select_all(ctx)
-    assert len(evaluate(ctx, everything).nodes) == 3 + len(cpus)
 
-    removal = Search(ctx).run([[everything]])
+    command = method.propose(ctx).command
 
-    assert sorted(candidate.node.name for candidate in removal.nodes) == ["a", "b", "c"]
-    assert [m.instance_types for m in removal.plan.node_claims] == [("new",)] * 6
-    assert removal.saving_usd_per_h == pytest.approx(3.0 - 6 * 0.3)
+    assert sorted(ref.name for ref in command.nodes) == ["a", "b", "c"]
+    assert [m.instance_types for m in command.replacements] == [("new",)] * 6
+    assert command.saving_usd_per_h == pytest.approx(3.0 - 6 * 0.3)
 
 
 def test_a_node_of_the_cheapest_type_is_left_out_of_the_repack_of_its_own_pool():
@@ -141,10 +114,10 @@ def test_a_node_of_the_cheapest_type_is_left_out_of_the_repack_of_its_own_pool()
         *full_nodes("ab"), *node("x", NEW), pod("x-1", "x", "3500m"), types=TYPES, settings=ON
     )
 
-    removal = Search(ctx).run([[select_all(ctx)]])
+    command = method.propose(ctx).command
 
-    assert sorted(candidate.node.name for candidate in removal.nodes) == ["a", "b"]
-    assert len(removal.plan.node_claims) == 4
+    assert sorted(ref.name for ref in command.nodes) == ["a", "b"]
+    assert len(command.replacements) == 4
 
 
 def test_a_repack_keeps_the_room_of_a_capacity_buffer():

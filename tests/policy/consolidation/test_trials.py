@@ -19,7 +19,7 @@ from unmoor.model import names
 from unmoor.model.config.settings import Settings
 from unmoor.policy.verdict import Reason
 
-ON = Settings(partial_drains=True, eviction_cost_s=60)
+ON = Settings(eviction_cost_s=60)
 TWO, FOUR = (
     instance_type(f"c{cpu}", cpu=cpu, pods=100, price=cpu / 10, capacity_types=(names.ON_DEMAND,))
     for cpu in (2, 4)
@@ -70,14 +70,13 @@ def test_at_most_three_pods_leave_a_node(small_pods, displaced):
 @pytest.mark.parametrize(
     "changes",
     [
-        {"settings": replace(ON, partial_drains=False)},
         {"settings": replace(ON, repack=False)},
         {"settings": replace(ON, consolidation_order="fewest-pods")},
         {"settings": replace(ON, repack=True), "pool": consolidating_provisioner()},
         {"pool": with_budgets(consolidating_pool(), "1")},
         {"sibling": ready("other-1", "c", "100m")},
     ],
-    ids=["off", "no repack", "fixed order", "Provisioner", "budget of one", "single replica"],
+    ids=["no repack", "fixed order", "Provisioner", "budget of one", "single replica"],
 )
 def test_no_room_is_made(changes):
     assert list_displaced(search(**changes)) == []

@@ -91,7 +91,7 @@ def test_anti_affine_pods_only_move_to_cheaper_node_claim(
     nodes = [node(name, node_type) for name in "abc"]
     pods = [pod(f"web-{name}", name, "100m", spec={"affinity": ANTI_AFFINITY}) for name in "abc"]
 
-    proposal = consolidate(*nodes, *pods)
+    proposal = consolidate(*nodes, *pods, settings=Settings(repack=False))
 
     assert len(disrupted_nodes(proposal)) == is_disrupted
     if is_disrupted:

@@ -31,11 +31,11 @@ def twenty_nodes() -> DisruptionContext:
     return make_context(*(node(name, SMALL) for name in names), *pods)
 
 
-@pytest.mark.parametrize("work", [0, 50, 1000])
+@pytest.mark.parametrize("work", [0, 40, 1000])
 def test_search_returns_best_result_within_budget(pool_kind, work: int) -> None:
     """A NodePool's nodes go in waves of limited size, and a Provisioner's at once. Covers T033."""
     most = MIN_WAVE_LIMIT if pool_kind.defaults.weighs_evictions else 19
-    removed = {0: [1], 50: range(2, most), 1000: [most]}[work]
+    removed = {0: [1], 40: range(2, most), 1000: [most]}[work]
     ctx = twenty_nodes()
     ctx.work = WorkBudget(20, search=work)
 

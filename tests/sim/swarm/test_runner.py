@@ -106,14 +106,6 @@ def test_half_of_the_seeds_on_v1_run_beside_karpenter() -> None:
     assert len(beside) / len(on_v1) == pytest.approx(0.5, abs=0.05)
 
 
-def test_only_later_seeds_on_v1_allow_partial_drains() -> None:
-    drawn = {seed: generate_scenario(seed, ["m5.large"]).settings for seed in range(960, 1040)}
-    allowing = {seed for seed, settings in drawn.items() if "unmoor.partialDrains" in settings}
-
-    assert allowing
-    assert allowing < {seed for seed in range(1000, 1040) if draw_api(seed) is KarpenterApi.V1}
-
-
 @pytest.mark.parametrize("mode_is_beside", [False, True])
 def test_every_bad_day_is_drawn_in_both_modes(*, mode_is_beside: bool) -> None:
     seeds = (seed for seed in range(1, 201) if is_beside(seed) == mode_is_beside)

@@ -6,7 +6,6 @@ from unmoor.model import names
 from unmoor.model.config.settings import CONFIG_MAP_NAME, NAMESPACE
 from unmoor.sim.apiserver.json_patch import merge
 
-SETTINGS = {"unmoor.partialDrains": "true"}
 LOCATION = {names.REGION: "us-east-1", names.ZONE: "us-east-1a"}
 PDB = {"maxUnavailable": 1, "selector": {"matchLabels": {"app": "web"}}}
 
@@ -31,7 +30,7 @@ def build_cluster(*, needs_replacement=False):
     """
     small, claim = member("a", labels=LOCATION | {names.INSTANCE_TYPE: "m5.xlarge"})
     return [
-        obj("ConfigMap", CONFIG_MAP_NAME, {"namespace": NAMESPACE}, data=SETTINGS),
+        obj("ConfigMap", CONFIG_MAP_NAME, {"namespace": NAMESPACE}, data={}),
         node_pool(requirements=[ON_DEMAND, SIZES, requirement(names.ZONE, LOCATION[names.ZONE])]),
         obj("PodDisruptionBudget", "web", spec=PDB, status={"disruptionsAllowed": 1}),
         merge(small, {"status": {"capacity": {"cpu": "4"}, "allocatable": {"cpu": "4"}}}),

@@ -14,7 +14,7 @@ def describe_horizon(ctx: DisruptionContext, candidate: Candidate) -> str:
     pool = candidate.node_pool
     if not (candidate.pods and ctx.simulation and objective.applies_to(ctx.view, pool)):
         return ""
-    if objective.has_min_horizon(ctx.view, pool):
+    if objective.has_min_horizon(pool):
         return (
             f"a saving must repay its evictions within {format_hours(horizon.MIN_H)}, because "
             f"{pool.display_name} has the consolidationPolicy Balanced"

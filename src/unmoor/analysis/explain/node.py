@@ -49,6 +49,7 @@ from unmoor.policy.disruption.types import (
     accept_candidate,
     to_verdict,
 )
+from unmoor.policy.disruption.worth.objective import allows_partial_drains
 from unmoor.policy.disruption.worth.savings import NodePricer
 from unmoor.policy.methods import registry as methods_registry
 from unmoor.policy.methods import repair, unknown_types, waiting
@@ -431,7 +432,9 @@ def _explain_blocked(
         for gate in section.gates
     ):
         cause = gates.summarize(method_failures[-1]) if method_failures else blockers
-        making_room = " or making room elsewhere" if ctx.view.settings.partial_drains else ""
+        pool = ctx.view.node_pool(node.node_pool_name)
+        may_make_room = pool and allows_partial_drains(ctx.view, pool)
+        making_room = " or making room elsewhere" if may_make_room else ""
         answer = (
             f"Node {node.name} stays, unless multi-node consolidation{making_room} can remove it "
             f"(unmoor plan checks that). By itself it is blocked: {cause}."

@@ -34,7 +34,8 @@ from unmoor.policy.consolidation.method import METHOD, should_disrupt
 from unmoor.policy.disruption.capacity.simulation import is_reschedulable
 from unmoor.policy.disruption.context import DisruptionContext
 from unmoor.policy.disruption.selection import eligibility
-from unmoor.policy.disruption.worth.objective import allows_repack
+from unmoor.policy.disruption.workloads.movable_pods import is_replica_of_several
+from unmoor.policy.disruption.worth.objective import allows_partial_drains
 from unmoor.policy.provisioning import offerings
 from unmoor.policy.verdict import Ends, Hold, Reason
 
@@ -153,11 +154,12 @@ def _classify_node(
     price = prices.get(labels) or 0.0
     is_spot = capacity_type == names.SPOT
     pool = ctx.view.node_pool(node.node_pool_name) if node else None
-    may_repack = pool is not None and allows_repack(ctx.view, pool)
+    may_make_room = pool is not None and allows_partial_drains(ctx.view, pool)
+    replicas = (pod for pod in state_node.pods if is_replica_of_several(ctx.view, pod))
     return NodeOptions(
         price_usd_per_h=price,
         is_removable=not state_node.is_node or state_node.name not in unremovable,
         is_replaceable=price > 0 and (ctx.view.settings.allows_spot_to_spot or not is_spot),
         can_uncordon=node is not None and bool(node.disruption),
-        may_drain_partly=may_repack and ctx.view.settings.partial_drains,
+        may_drain_partly=may_make_room and any(replicas),
     )

@@ -9,6 +9,6 @@ that the caller must verify with the whole engine.
   and free room a price.
 - ``layout`` tracks where the pods are during a trial, and predicts kube-scheduler's choices.
 - ``packing`` runs one trial, for which ``displacement`` makes room.
-- ``search`` chooses the nodes of each trial, and ranks the results.
+- ``search`` chooses the nodes of each trial, and joins those with the highest ``worth``.
 - ``replacements`` runs trials for the nodes of a rollout, which go at any price.
 """

@@ -70,6 +70,11 @@ class _Arrays:
         self._node_zones = np.array(
             [self._zones.intern(node.labels.get(names.ZONE, "")) for node in state_nodes]
         )
+        self._movers: dict[str, list[int]] = {}
+        """The node of each moved pod by owner, since the view has no bare or virtual siblings."""
+        for source in removable:
+            for move in source.moves:
+                self._movers.setdefault(_get_owner(move.pod), []).append(self._by_name[source.name])
         self._indices = self._select_nodes(removable)
         nodes = [state_nodes[index] for index in self._indices]
         self.nodes = Capacities(
@@ -171,7 +176,7 @@ class _Arrays:
         existing, info, owner = self._packer.existing, pod_class.pod_info, _get_owner(pod)
         siblings = (p for p in self._packer.state.view.pods_owned_by(owner) if not p.is_deleting)
         located = [self._by_name[p.node_name] for p in siblings if p.node_name in self._by_name]
-        located = located or [self._by_name[pod.node_name]]
+        located = located or self._movers[owner]
         nodes = (existing.filter_nodes(pod_class) & existing.is_usable)[self._indices]
         zones = np.zeros(len(self._zones.ids), dtype=bool)
         zones[self.nodes.zones[nodes]] = zones[self.offerings.zones[offered]] = True

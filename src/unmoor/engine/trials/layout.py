@@ -64,7 +64,9 @@ class Layout:
         allowed = replicas.nodes
         if self.launched:
             allowed = np.concatenate((allowed, replicas.offerings[self.launched]))
-        allowed = allowed & self.is_open & zones[self.zones]
+        allowed = allowed & self.is_open
+        if zones is not replicas.zones:
+            allowed &= zones[self.zones]
         if replicas.max_per_node < inf:
             allowed &= by_node < replicas.max_per_node
         return allowed

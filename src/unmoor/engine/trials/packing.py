@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Sequence
+from collections.abc import Hashable, Sequence
+from itertools import groupby
 from typing import NamedTuple
 
 import numpy as np
@@ -12,11 +13,11 @@ from unmoor.engine.binpacking.instance_types import Costs, Counts, Flags
 from unmoor.engine.trials.displacement import MovablePods
 from unmoor.engine.trials.layout import Layout, filter_zones
 from unmoor.engine.trials.problem import Replicas, TrialPod, TrialProblem
-from unmoor.engine.trials.values import TINY, RoomValues
+from unmoor.engine.trials.values import TINY, RoomValues, count_copies
 
 SPOT_ONLY_SHARE = 0.3
 """This share of the trials keeps pods that may use spot off on-demand nodes."""
-MAX_LAUNCHES = 4
+MAX_LAUNCHES_PER_NODE = 8
 ROOM_WEIGHT = 0.5
 """Free room counts for this share of its value, because only some of it will ever be used."""
 ON_DEMAND_PENALTY, NODE_NOISE, OFFERING_NOISE = 2.0, 0.5, 0.3
@@ -31,6 +32,16 @@ class Trial(NamedTuple):
     launched: Sequence[int]
     displaced: Sequence[TrialPod]
 
+    @property
+    def key(self) -> Hashable:
+        displaced = frozenset(pod.move.pod.key for pod in self.displaced)
+        return frozenset(self.removed), tuple(sorted(self.launched)), displaced
+
+    @property
+    def nodes(self) -> set[int]:
+        """The removed and the partly drained nodes."""
+        return {*self.removed, *(pod.node for pod in self.displaced)}
+
 
 class Packing:
     """The state of one trial, which makes room only if it is given ``movable`` pods."""
@@ -43,13 +54,16 @@ class Packing:
         rng: np.random.Generator,
     ) -> None:
         self._problem, self._removed, self._rng = problem, removed, rng
-        self._layout, self._movable = Layout(problem, removed), movable
+        self.layout, self._movable = Layout(problem, removed), movable
         nodes = [problem.removable[index] for index in removed]
         self._is_spot_only = rng.random() < SPOT_ONLY_SHARE
-        self._max_launches = MAX_LAUNCHES if all(node.is_replaceable for node in nodes) else 0
+        launches = MAX_LAUNCHES_PER_NODE * len(nodes) if all(n.may_repack for n in nodes) else 1
+        self._max_launches = launches if all(node.is_replaceable for node in nodes) else 0
         self._taken = Counter(node.pool for node in nodes)
         self._margin = sum(node.price for node in nodes)
         """What the trial can still save at best."""
+        self._unfilled: dict[int, float] = {}
+        """By how much the lowest price of each new node exceeds the value of its pods so far."""
         self._queue: list[TrialPod] = []
         self._displaced: list[TrialPod] = []
         self._receivers: set[int] = set()
@@ -62,7 +76,7 @@ class Packing:
         self._max_launches, self._margin = len(self._queue), np.inf
 
     def run(self, room: RoomValues) -> Trial | None:
-        layout = self._layout
+        layout = self.layout
         while self._queue and self._margin > 0:
             if (node := self._place(pod := self._queue.pop())) is None:
                 return None
@@ -71,7 +85,8 @@ class Packing:
                 self._receivers.add(node)
             if node >= layout.existing:
                 self._incoming.setdefault(node, []).append(pod)
-                self._margin -= pod.replicas.value
+                self._margin -= max(pod.replicas.value - self._unfilled[node], 0.0)
+                self._unfilled[node] = max(self._unfilled[node] - pod.replicas.value, 0.0)
         if self._margin <= 0:
             return None
         new = range(layout.existing, len(layout.zones))
@@ -79,13 +94,15 @@ class Packing:
 
     def _enqueue(self, pods: Sequence[TrialPod]) -> None:
         """The last pod is placed first: one that needs on-demand, and then the most valuable."""
-        self._layout.evict(pods)
+        self.layout.evict(pods)
         self._margin -= sum(pod.move.cost for pod in pods)
         self._queue += pods
-        self._queue.sort(key=lambda pod: (not pod.replicas.may_use_spot, pod.replicas.value))
+        self._queue.sort(
+            key=lambda p: (not p.replicas.may_use_spot, p.replicas.value, p.replicas.owner)
+        )
 
     def _place(self, pod: TrialPod) -> int | None:
-        layout, replicas, is_displaced = self._layout, pod.replicas, pod.node not in self._removed
+        layout, replicas, is_displaced = self.layout, pod.replicas, pod.node not in self._removed
         by_node, by_zone = layout.count_siblings(replicas)
         allowed = layout.filter_nodes(replicas, by_node, zones := filter_zones(replicas, by_zone))
         if self._is_spot_only and replicas.may_use_spot:
@@ -103,7 +120,7 @@ class Packing:
         """Prefer an existing node of the pod's cheapest capacity type, away from its siblings."""
         if len(nodes) == 1:
             return nodes.item(0)
-        layout = self._layout
+        layout = self.layout
         scores = (pod.requests[:2, None] / (layout.free[:2, nodes] + TINY)).max(axis=0)
         scores -= by_node[nodes] + (nodes >= layout.existing)
         scores -= by_zone[layout.zones[nodes]] / max(sum(by_zone.tolist()), 1)
@@ -116,7 +133,7 @@ class Packing:
         """Displace the cheapest pods that free enough room on one node, and return that node."""
         if self._movable is None:
             return None
-        layout, removable, taken = self._layout, self._problem.removable, self._taken
+        layout, removable, taken = self.layout, self._problem.removable, self._taken
         drained = {other.node for other in self._displaced}
         suitable = (allowed & (layout.is_spot == pod.may_use_spot))[: len(removable)]
         nodes = [
@@ -137,30 +154,36 @@ class Packing:
 
     def _launch(self, pod: Replicas, zones: Flags) -> int | None:
         """Add the node that the queue would fill with the most value for its price."""
-        if len(self._layout.launched) == self._max_launches:
+        if len(self.layout.launched) == self._max_launches:
             return None
         offerings = self._problem.offerings
         left = offerings.free - pod.requests[:, None]
         allowed = pod.offerings & zones[offerings.zones] & (left >= 0).all(axis=0)
         if not len(options := (allowed & (offerings.is_spot == pod.may_use_spot)).nonzero()[0]):
             return None
+        self._unfilled[len(self.layout.zones)] = lowest = float(offerings.prices[options].min())
+        self._margin -= lowest
+        if self._margin <= 0:
+            return None
         left, values = left[:, options], np.full(len(options), pod.value + TINY)
-        counts = Counter([pod.owner])
-        for _, other, _ in reversed(self._queue):
-            counts[other.owner] += 1
-            if counts[other.owner] <= other.max_per_node:
-                fits = (left >= other.requests[:, None]).all(axis=0) & other.offerings[options]
-                left -= other.requests[:, None] * fits
-                values += other.value * fits
+        for _, equal in groupby((queued.replicas for queued in reversed(self._queue)), key=id):
+            other, *rest = equal
+            count = min(1 + len(rest), other.max_per_node - (other.owner == pod.owner))
+            requests = other.requests[:, None]
+            copies = np.minimum(count_copies(left, requests), count) * other.offerings[options]
+            left -= requests * copies
+            values += other.value * copies
         values *= 1 + OFFERING_NOISE * self._rng.random(len(options))
-        return self._layout.launch(options.item((values / offerings.prices[options]).argmax()))
+        return self.layout.launch(options.item((values / offerings.prices[options]).argmax()))
 
     def _resize(self, node: int, room: RoomValues) -> int:
         """Return the best offering for the pods of a new node, in its zone and capacity type."""
-        offerings, layout, pods = self._problem.offerings, self._layout, self._incoming[node]
+        offerings, layout, pods = self._problem.offerings, self.layout, self._incoming[node]
         left: Costs = offerings.free - sum(pod.replicas.requests[:, None] for pod in pods)
         allowed = np.all([pod.replicas.offerings for pod in pods], axis=0) & (left > -1).all(axis=0)
         allowed &= offerings.zones == layout.zones[node]
         options = (allowed & (offerings.is_spot == layout.is_spot[node])).nonzero()[0]
         spare = room.estimate(left[:, options], offerings.is_spot[options])
-        return int(options[(offerings.prices[options] - ROOM_WEIGHT * spare).argmin()])
+        best = int(options[(offerings.prices[options] - ROOM_WEIGHT * spare).argmin()])
+        layout.free[:, node] = left[:, best]
+        return best

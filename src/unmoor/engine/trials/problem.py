@@ -17,6 +17,7 @@ class Move(NamedTuple):
     cost: float
     batch: float
     may_make_room: bool
+    is_single_replica: bool = False
 
 
 class Removable(NamedTuple):
@@ -24,7 +25,8 @@ class Removable(NamedTuple):
 
     ``budget`` is the number of its pool's nodes that one command may take. ``overlap`` is the share
     of a replacement's price that is lost while both nodes run. With ``may_displace``, other pods
-    may be moved to make room for the node's own.
+    may be moved to make room for the node's own. Without ``may_repack``, it gets at most one
+    replacement.
     """
 
     name: str
@@ -35,6 +37,7 @@ class Removable(NamedTuple):
     is_replaceable: bool
     may_displace: bool
     moves: Sequence[Move]
+    may_repack: bool = True
 
 
 class Replicas(NamedTuple):

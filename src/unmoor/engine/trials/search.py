@@ -1,77 +1,146 @@
-"""Chooses the nodes of each trial, and ranks the trials that succeed.
+"""Chooses the nodes of each trial, and then joins the best trial with further ones.
 
-A trial's *worth* is the price of its nodes, less that of its replacements, their overlap and its
-moves, plus a share of the change in usable room. The best trial has the highest worth divided by
-the square root of its moves and overlap. Worth alone would favour large commands that contain poor
-moves, and dividing by the whole cost would favour tiny ones.
+The next command has to wait until the pods of this one have moved, which takes minutes. So a
+command takes as much as is worth taking, as far as the budgets allow.
 """
 
 from __future__ import annotations
 
 from bisect import insort
 from collections import Counter
-from collections.abc import Hashable, Iterable, Sequence
-from math import sqrt
+from collections.abc import Callable, Hashable, Iterable, Iterator, Sequence
+from itertools import combinations, islice
 from zlib import crc32
 
 import numpy as np
 
 from unmoor.engine.trials.displacement import MovablePods
-from unmoor.engine.trials.layout import Layout
-from unmoor.engine.trials.packing import ROOM_WEIGHT, Packing, Trial
+from unmoor.engine.trials.packing import Packing, Trial
 from unmoor.engine.trials.problem import TrialProblem
-from unmoor.engine.trials.values import TINY, RoomValues
+from unmoor.engine.trials.values import TINY
+from unmoor.engine.trials.worth import RatedTrial, TrialRater
 
 MAX_TRIED_ALONE = 16
 """The nodes that waste the most are tried alone first, so that luck does not decide about them."""
-MAX_TRIALS, MAX_FAILED_TRIALS = 100, 50
+MAX_PAIRED, MAX_PAIRS = 5, 30
+"""If nothing else succeeds, the pairs of each pool's most wasteful nodes are tried too."""
+MAX_TRIALS, MAX_FAILED_TRIALS = 80, 30
 """The limits on random trials. The second one applies as long as none has succeeded."""
+MAX_PLACED = 800
+"""Where most trials succeed, the search ends once they have placed this many pods."""
 MAKE_ROOM_SHARE = 0.6
-MAX_TRIALS_PER_NODE = 8
+MAX_TRIALS_PER_NODE = 5
 VARIATION_SHARE = 0.5
 """This share of the trials adds, drops or swaps one node of the best trial so far."""
 SET_SIZES = (1, 1, 1, 1, 2, 2, 2, 3, 3, 4, 5, 6)
 MIN_WEIGHT_SHARE = 0.1
 """A node that wastes nothing is drawn as if it wasted this share of its price."""
+MAX_FAILED_JOINS = 6
 
 
 class TrialSearch:
     """A search whose seed comes from the problem, so that an equal cluster gives equal trials."""
 
-    def __init__(self, problem: TrialProblem) -> None:
-        self._problem, nodes = problem, problem.nodes
+    def __init__(self, problem: TrialProblem, max_nodes: int) -> None:
+        self._problem, self._max_nodes, nodes = problem, max_nodes, problem.nodes
         self._rng = np.random.default_rng(crc32(nodes.free.tobytes()))
-        self._room = RoomValues(pod.replicas for pods in problem.pods for pod in pods)
-        self._room_before = self._room.estimate(nodes.free, nodes.is_spot).sum()
-        self._move_costs = [sum(pod.move.cost for pod in pods) for pods in problem.pods]
+        self._rater, self._movable = TrialRater(problem), MovablePods(problem)
+        move_costs = [sum(pod.move.cost for pod in pods) for pods in problem.pods]
         values = np.array([sum(pod.replicas.value for pod in pods) for pods in problem.pods])
-        net = np.maximum(nodes.prices - self._move_costs, TINY)
+        net = np.maximum(nodes.prices - move_costs, TINY)
         self._weights = np.maximum(net - values, 0.0) + MIN_WEIGHT_SHARE * net
-        self._movable = MovablePods(problem)
-        self._found: list[tuple[float, Trial]] = []
+        self._by_weight: list[int] = np.argsort(-self._weights, kind="stable").tolist()
+        self._found: list[RatedTrial] = []
         self._seen: set[Hashable] = set()
+        self._placed = 0
 
-    def run(self) -> list[Trial]:
-        """Return trials that are worth something, the best first."""
-        for node in np.argsort(-self._weights, kind="stable")[:MAX_TRIED_ALONE].tolist():
+    def run(self) -> Iterator[Trial]:
+        """Yield trials that are worth something, the best first."""
+        for node in self._by_weight[: max(MAX_TRIED_ALONE, self._max_nodes)]:
             self._try([node], makes_room=True)
         most = MAX_TRIALS_PER_NODE * len(self._problem.removable)
         for number in range(min(MAX_TRIALS, most)):
-            if number == MAX_FAILED_TRIALS and not self._found:
+            if self._placed > MAX_PLACED if self._found else number == MAX_FAILED_TRIALS:
                 break
             varies = self._found and self._rng.random() < VARIATION_SHARE
-            removed = self._vary(self._found[0][1].removed) if varies else self._draw()
+            removed = self._vary(self._found[0].trial.removed) if varies else self._draw()
             self._try(removed, makes_room=self._rng.random() < MAKE_ROOM_SHARE)
-        return [trial for _, trial in self._found]
+        for pair in () if self._found else islice(self._list_pairs(), MAX_PAIRS):
+            self._try(sorted(pair), makes_room=True)
+        joined = [*self._grow(self._found[0])] if self._found else []
+        while joined:
+            yield joined[-1]
+            del joined[len(joined) // 2 :]
+        yield from (rated.trial for rated in self._found if self._rater.rate(rated.trial))
 
     def _try(self, removed: Sequence[int], *, makes_room: bool) -> None:
+        best = self._found[0].rating if self._found else 0.0
+        rated = self._pack(removed, lambda found: found.rating > best - TINY, makes_room=makes_room)
+        if rated and rated.trial.key not in self._seen:
+            self._seen.add(rated.trial.key)
+            insort(self._found, rated, key=lambda r: (-round(r.rating, 9), r.trial.removed))
+
+    def _pack(
+        self, removed: Sequence[int], may_win: Callable[[RatedTrial], bool], *, makes_room: bool
+    ) -> RatedTrial | None:
+        """Predicting kube-scheduler is slow, so a trial that cannot win is only estimated."""
         if not (removed := [index for index in removed if self._problem.removable[index].price]):
-            return
+            return None
         makes_room = makes_room and all(self._problem.removable[i].may_displace for i in removed)
-        movable = self._movable if makes_room else None
-        trial = Packing(self._problem, movable, removed, self._rng).run(self._room)
-        if trial and self._is_new(trial) and (rating := self._rate(trial)) > 0:
-            insort(self._found, (rating, trial), key=lambda pair: -pair[0])
+        packing = Packing(self._problem, self._movable if makes_room else None, removed, self._rng)
+        if (trial := packing.run(self._rater.room)) is None:
+            return None
+        self._placed += sum(len(self._problem.pods[index]) for index in removed)
+        estimate = self._rater.estimate(trial, packing.layout)
+        return self._rater.rate(trial) if estimate and may_win(estimate) else estimate
+
+    def _grow(self, best: RatedTrial) -> Iterator[Trial]:
+        """Yield ever larger trials. The other results are added first, and then single nodes."""
+        alone = (Trial([i], (), ()) for i in self._by_weight if self._problem.removable[i].price)
+        failed = set[frozenset[int]]()
+        for other in (*(rated.trial for rated in self._found), *alone):
+            added = frozenset(other.removed).difference(best.trial.removed)
+            if not added or added in failed or not self._is_allowed(_join(best.trial, other)):
+                continue
+            options = filter(None, self._list_unions(best, other))
+            union = max(options, key=lambda rated: rated.worth, default=best)
+            if union.worth > best.worth + TINY:
+                yield (best := union).trial
+            elif len(failed := failed | {added}) == MAX_FAILED_JOINS:
+                return
+
+    def _list_unions(self, best: RatedTrial, second: Trial) -> Iterator[RatedTrial | None]:
+        """Run both as they are, or else pack their pods anew, so that they can share new nodes."""
+        first = best.trial
+        both, as_they_are = _join(first, second), None
+        if set(first.removed) <= set(second.removed):
+            yield self._rater.rate(second)
+        elif first.nodes.isdisjoint(second.nodes):
+            yield (as_they_are := self._rater.rate(both))
+        if not as_they_are or (second.launched and len(both.removed) <= max(SET_SIZES)):
+            yield self._pack(
+                both.removed,
+                lambda union: union.worth > best.worth,
+                makes_room=bool(both.displaced),
+            )
+
+    def _is_allowed(self, trial: Trial) -> bool:
+        removable = self._problem.removable
+        taken = Counter((removable[i].pool, removable[i].budget) for i in trial.nodes)
+        return (
+            len(trial.removed) <= self._max_nodes
+            and all(count <= budget for (_, budget), count in taken.items())
+            and all(removable[i].is_replaceable for i in trial.removed if trial.launched)
+            and all(removable[i].may_repack for i in trial.removed if len(trial.launched) > 1)
+            and all(removable[i].may_displace for i in trial.removed if trial.displaced)
+        )
+
+    def _list_pairs(self) -> Iterator[tuple[int, int]]:
+        pools: dict[str, list[int]] = {}
+        for index in self._by_weight:
+            if (node := self._problem.removable[index]).is_replaceable and node.budget > 1:
+                pools.setdefault(node.pool, []).append(index)
+        return (pair for nodes in pools.values() for pair in combinations(nodes[:MAX_PAIRED], 2))
 
     def _draw(self) -> list[int]:
         return self._extend([], SET_SIZES[self._rng.integers(len(SET_SIZES))])
@@ -96,33 +165,10 @@ class TrialSearch:
                 break
         return sorted(nodes)
 
-    def _is_new(self, trial: Trial) -> bool:
-        displaced = frozenset(pod.move.pod.key for pod in trial.displaced)
-        key = (tuple(trial.removed), tuple(sorted(trial.launched)), displaced)
-        is_new = key not in self._seen
-        self._seen.add(key)
-        return is_new
 
-    def _rate(self, trial: Trial) -> float:
-        problem, nodes = self._problem, [self._problem.removable[i] for i in trial.removed]
-        price = sum(problem.offerings.prices.item(offering) for offering in trial.launched)
-        cost = price * max(node.overlap for node in nodes)
-        cost += sum(self._move_costs[index] for index in trial.removed)
-        cost += sum(pod.move.cost for pod in trial.displaced)
-        worth = sum(node.price for node in nodes) - price - cost
-        if worth <= TINY or (layout := self._schedule(trial)) is None:
-            return 0.0
-        room = self._room.estimate(layout.free, layout.is_spot)[layout.is_open].sum()
-        return float(worth + ROOM_WEIGHT * (room - self._room_before)) / sqrt(cost + TINY)
-
-    def _schedule(self, trial: Trial) -> Layout | None:
-        """Pods land where kube-scheduler puts them, which may not be where the trial did."""
-        layout, drained = Layout(self._problem, trial.removed), [p.node for p in trial.displaced]
-        for offering in trial.launched:
-            layout.launch(offering)
-        layout.is_open[drained] = False
-        if not layout.schedule(trial.displaced):
-            return None
-        layout.is_open[drained] = True
-        pods = [pod for index in trial.removed for pod in self._problem.pods[index]]
-        return layout if layout.schedule(pods) else None
+def _join(first: Trial, second: Trial) -> Trial:
+    return Trial(
+        sorted({*first.removed, *second.removed}),
+        [*first.launched, *second.launched],
+        [*first.displaced, *second.displaced],
+    )

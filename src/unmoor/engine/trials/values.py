@@ -38,6 +38,12 @@ def find_unit_prices(group: Sequence[Replicas], offerings: Capacities) -> Costs:
     return prices
 
 
+def count_copies(free: Costs, requests: Costs) -> Costs:
+    """The half keeps a resource that is neither free nor requested from limiting the copies."""
+    copies: Costs = np.floor(((free + 0.5) / (requests + TINY)).min(axis=0))
+    return copies
+
+
 class RoomValues:
     """Values free room by the copies of a typical pod that would still fit into it."""
 
@@ -46,7 +52,7 @@ class RoomValues:
         sizes = sorted(counts, key=lambda size: -size[0] * counts[size])[:MAX_SIZES]
         table = np.array(sizes)
         values, may_use_spot = table[:, 0], table[:, 1] > 0
-        self._requests = np.maximum(table[:, 2:].T[:, :, None], TINY)
+        self._requests = table[:, 2:].T[:, :, None]
         totals = values * [counts[size] for size in sizes]
         on_demand = totals if may_use_spot.all() else totals * ~may_use_spot
         self._on_demand, self._spot = (
@@ -55,7 +61,6 @@ class RoomValues:
         )
 
     def estimate(self, free: Costs, is_spot: Flags) -> Costs:
-        # The half keeps a resource that is neither free nor requested from limiting the copies.
-        copies = np.floor(((np.maximum(free, 0.0)[:, None] + 0.5) / self._requests).min(axis=0))
+        copies = count_copies(np.maximum(free, 0.0)[:, None], self._requests)
         values: Costs = np.where(is_spot, self._spot @ copies, self._on_demand @ copies)
         return values

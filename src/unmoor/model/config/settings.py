@@ -348,12 +348,6 @@ class Settings(msgspec.Struct, frozen=True, kw_only=True):
         "let consolidation, drift and expiration replace nodes with several cheaper ones; auto: "
         "for NodePools, but not for Provisioners",
     ] = None
-    partial_drains: Annotated[
-        bool,
-        "unmoor.partialDrains",
-        parsers.parse_bool,
-        "whether a repack may also evict a few small pods from a node that stays, to make room",
-    ] = False
     repack_min_saving_per_pod: Annotated[
         float | None,
         "unmoor.repackMinSavingPerPod",

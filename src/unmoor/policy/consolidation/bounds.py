@@ -6,7 +6,8 @@ cheapest capacity to the brim.
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable, Sequence
+from collections.abc import Iterable
+from functools import cached_property
 from math import inf
 from typing import TYPE_CHECKING
 
@@ -30,7 +31,6 @@ class Bounds:
 
     def __init__(self, ctx: DisruptionContext) -> None:
         self._ctx, self._simulation = ctx, ctx.required_simulation
-        self._rooms: dict[frozenset[str], Resources] = {}
         self.unremovable: dict[str, BlockingPod] = {}
         self.stranded: dict[str, float] = {}
         """The nodes that cannot go without a launch, each with the least that it would cost."""
@@ -53,11 +53,7 @@ class Bounds:
         nodes = tuple(node_set.nodes)
         price = get_billed_price(self._ctx, nodes)
         saving = None if price is None else price - self._get_min_launch_price(node_set)
-        # A setting can give the evictions of a repack a lower cost.
-        return max(
-            get_worth(self._ctx, Removal(nodes, SchedulingResult(), price, saving, is_repack))
-            for is_repack in (False, True)
-        )
+        return get_worth(self._ctx, Removal(nodes, SchedulingResult(), price, saving))
 
     def reject(self, candidate: Candidate) -> RemovalRejection:
         """Return the reason against a node whose bound is negative."""
@@ -67,26 +63,24 @@ class Bounds:
         message = f"removing it would not repay its evictions; lower {SETTING} to accept less"
         return RemovalRejection(Reason.LOW_SAVINGS_OR_COOLDOWN, message, {"setting": SETTING})
 
-    def select_deletable(
-        self, nodes: Iterable[Candidate], closed: frozenset[str]
-    ) -> list[Candidate]:
+    def select_deletable(self, nodes: Iterable[Candidate]) -> list[Candidate]:
         """Select, in order, nodes whose pods the remaining nodes have room for in total."""
-        room, selected = self._get_room(closed), []
+        room, selected = self._room, []
         for candidate in nodes:
             used = self._simulation.get_load(name := candidate.node.name).used
-            left = resources.subtract(room, self._sum_free([name], closed))
+            left = resources.subtract(room, self._sum_free([name]))
             if resources.fits(used, left):
                 room = resources.subtract(left, used)
                 selected.append(candidate)
         return selected
 
     def _get_min_launch_price(self, node_set: NodeSet) -> float:
-        simulation, node_names, closed = self._simulation, node_set.names, node_set.closed
+        simulation, node_names = self._simulation, node_set.names
         if self._may_launch_free or not node_set.may_launch:
             return 0.0
-        if len(node_names) == 1 and not closed:
+        if len(node_names) == 1:
             return self.stranded.get(node_names[0], 0.0)
-        room = resources.subtract(self._get_room(closed), self._sum_free(node_names, closed))
+        room = resources.subtract(self._room, self._sum_free(node_names))
         used = resources.total(simulation.get_load(name).used for name in node_names)
         # The share of the pods that exceeds the room elsewhere must go to new nodes.
         shares = (1 - room.get(r, 0) / used[r] for r in SIZE_RESOURCES if used.get(r))
@@ -96,14 +90,12 @@ class Bounds:
         usd_per_h = sum(group.usd_per_h * lowest / group.core_price for group in groups)
         return max([0.0, *shares]) * usd_per_h
 
-    def _get_room(self, closed: frozenset[str]) -> Resources:
-        if closed not in self._rooms:
-            node_names = [node.name for node in self._simulation.state.nodes]
-            self._rooms[closed] = self._sum_free(node_names, closed)
-        return self._rooms[closed]
+    @cached_property
+    def _room(self) -> Resources:
+        return self._sum_free(node.name for node in self._simulation.state.nodes)
 
-    def _sum_free(self, node_names: Sequence[str], closed: Collection[str]) -> Resources:
-        loads = (self._simulation.get_load(name) for name in node_names if name not in closed)
+    def _sum_free(self, node_names: Iterable[str]) -> Resources:
+        loads = map(self._simulation.get_load, node_names)
         return resources.total(
             load.free for load in loads if load.is_schedulable and resources.fits({}, load.free)
         )

@@ -1,4 +1,4 @@
-"""Decides whether a set of nodes can be removed, and with which replacements.
+"""Decides whether a set of nodes can be removed, with at most one replacement.
 
 The search, the validation of a command, ``apply`` and ``explain`` all ask ``evaluate``.
 """
@@ -6,7 +6,6 @@ The search, the validation of a command, ``apply`` and ``explain`` all ask ``eva
 from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
-from math import inf
 
 import msgspec
 from msgspec.structs import replace
@@ -44,8 +43,6 @@ class NodeSet(msgspec.Struct, frozen=True):
     may_launch: bool = True
     closed: frozenset[str] = frozenset()
     """No pod may move to these nodes."""
-    leaving: Sequence[str] = ()
-    """If the set is a wave, all the nodes that this wave and the later ones should remove."""
     is_chosen: bool = False
     """Whether a command has the nodes already. It is enough then that a placement exists."""
     is_launched: bool = False
@@ -75,42 +72,7 @@ class NodeSet(msgspec.Struct, frozen=True):
         return len(self.nodes) == 1 and self.may_launch and not self.closed
 
 
-def evaluate(
-    ctx: DisruptionContext, node_set: NodeSet, worth_to_beat: float = 0.0
-) -> Removal | RemovalRejection:
-    """Return the best removal of these nodes: a deletion, one replacement, or a repack.
-
-    A repack takes many simulations, so it is planned only if it can be worth more than
-    ``worth_to_beat``.
-    """
-    result, draft = evaluate_with_draft(ctx, node_set, worth_to_beat)
-    if draft is None:
-        return result
-    if isinstance(result, Removal):
-        worth_to_beat = max(worth_to_beat, get_worth(ctx, result))
-    return draft.verify(worth_to_beat) or result
-
-
-def evaluate_with_draft(
-    ctx: DisruptionContext, node_set: NodeSet, worth_to_beat: float
-) -> tuple[Removal | RemovalRejection, repack.Draft | None]:
-    """Do the quick part of ``evaluate``: return its result without a repack, and the draft of a
-    repack that may be worth more.
-    """
-    nodes, result = node_set.nodes, _evaluate_ordinary(ctx, node_set)
-    may_plan = node_set.may_launch and node_set.pod_count and worth_to_beat < inf
-    if not (may_plan and ctx.work.can_search) or repack.check_allowed(ctx, nodes):
-        return result, None
-    ordinary = None
-    if isinstance(result, Removal):
-        if not result.is_replacement:
-            return result, None
-        [ordinary] = result.plan.node_claims
-        worth_to_beat = max(worth_to_beat, get_worth(ctx, result))
-    return result, repack.Repack(ctx, nodes, node_set.closed).draft(ordinary, worth_to_beat)
-
-
-def _evaluate_ordinary(ctx: DisruptionContext, node_set: NodeSet) -> Removal | RemovalRejection:
+def evaluate(ctx: DisruptionContext, node_set: NodeSet) -> Removal | RemovalRejection:
     """Evaluate a deletion, or a replacement by one node of the cloud's choice."""
     simulation, nodes = ctx.required_simulation, tuple(node_set.nodes)
     ctx.work.charge_placements(node_set.pod_count)

@@ -1,6 +1,6 @@
 """Keeps a removal from using up the room that later removals would make more of.
 
-The target treats free room as divisible, which is accurate enough for many nodes. Among a few, one
+The trials give free room an average value, which is enough for many nodes. Among a few, one
 pod that does not fit decides over several percent of the price. So if it takes little work, the
 winner of the search is compared with other removals, each together with the removals of single
 nodes that could follow it.
@@ -8,15 +8,15 @@ nodes that could follow it.
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from math import inf
 
 from msgspec.structs import replace
 
 from unmoor.policy.consolidation.bounds import Bounds
-from unmoor.policy.consolidation.evaluation import check_drain, evaluate, get_worth
+from unmoor.policy.consolidation.evaluation import NodeSet, check_drain, evaluate, get_worth
 from unmoor.policy.consolidation.karpenter_rules import sort_candidates
-from unmoor.policy.consolidation.node_sets import has_fixed_order, list_alternatives
+from unmoor.policy.consolidation.node_sets import filter_drainable, get_wave_limit, has_fixed_order
 from unmoor.policy.disruption.capacity.simulation import SchedulingSimulation
 from unmoor.policy.disruption.context import DisruptionContext
 from unmoor.policy.disruption.selection.availability import get_worth_factor
@@ -39,28 +39,60 @@ def reconsider(ctx: DisruptionContext, winner: Removal, nodes: Sequence[Candidat
         not ctx.work.can_look_ahead(len(ctx.required_simulation.state.nodes), pods)
         or ctx.bill is not None  # With commitments, the savings of removals do not add up.
         or ctx.assumed_removed
+        or winner.partly_drained
         or not winner.plan.placements
         # A wave may leave room for nodes that cannot be evaluated yet.
         or set(winner.next_nodes).difference(candidate.node.name for candidate in nodes)
         or any(has_fixed_order(ctx, candidate) for candidate in nodes)
     ):
         return winner
-    node_sets = list_alternatives(ctx, winner, sort_candidates(ctx, nodes))
-    promising = (s for s in node_sets if ctx.get_cached(Bounds).get_max_worth(s) >= 0)
-    results = (evaluate(ctx, node_set, worth_to_beat=inf) for node_set in promising)
+    ordered = sort_candidates(ctx, nodes)
+    first = filter_drainable(ctx, ordered[: get_wave_limit(ctx)])
+    prefixes = (first[:size] for size in range(2, len(first) + 1))
+    groups = (*([candidate] for candidate in ordered), *prefixes, winner.nodes)
+    node_sets = {frozenset(s.names): s for s in map(NodeSet, groups)}
+    promising = (s for s in node_sets.values() if ctx.get_cached(Bounds).get_max_worth(s) >= 0)
+    results = (evaluate(ctx, node_set) for node_set in promising)
     removals = [result for result in results if isinstance(result, Removal)]
     removals.sort(key=lambda removal: -get_worth(ctx, removal))
     singles = [removal for removal in removals if len(removal.nodes) == 1]
     sets = [removal for removal in removals if len(removal.nodes) > 1]
     later = [removal.nodes[0] for removal in singles]
     rivals = [removal for removal in (*sets[:RIVALS], *singles[:RIVALS]) if removal != winner]
-    to_beat = MIN_ADVANTAGE * get_total_worth(ctx, winner, later) if rivals else inf
-    totals = [(get_total_worth(ctx, rival, later), rival) for rival in rivals]
+    for larger, other in _list_enlarged(ctx, winner, ordered):
+        rivals.append(larger)
+        later.append(other)
+    to_beat = MIN_ADVANTAGE * _get_total_worth(ctx, winner, later) if rivals else inf
+    totals = [(_get_total_worth(ctx, rival, later), rival) for rival in rivals]
     totals.sort(key=lambda pair: -round(pair[0], 9))
     return next((r for total, r in totals if total > to_beat and not check_drain(ctx, r)), winner)
 
 
-def get_total_worth(ctx: DisruptionContext, first: Removal, nodes: Sequence[Candidate]) -> float:
+def _list_enlarged(
+    ctx: DisruptionContext, winner: Removal, nodes: Sequence[Candidate]
+) -> Iterator[tuple[Removal, Candidate]]:
+    """Yield the winner with a replacement that also has room for another node, and that node.
+
+    A small pool's budget is often one node, so no trial can merge the two.
+    """
+    own = evaluate(ctx, NodeSet(winner.nodes, may_repeat_type=True))
+    if not (isinstance(own, Removal) and own.is_replacement):
+        return
+    [claim], simulation = own.plan.node_claims, ctx.required_simulation
+    others = [candidate for candidate in nodes if candidate not in own.nodes]
+    results = (evaluate(ctx, NodeSet((*own.nodes, c), may_repeat_type=True)) for c in others)
+    merges = [r for r in results if isinstance(r, Removal) and r.is_replacement]
+    for merge in sorted(merges, key=lambda removal: -get_worth(ctx, removal))[:RIVALS]:
+        [wanted] = merge.plan.node_claims
+        types = tuple(name for name in wanted.instance_types if name in claim.instance_types)
+        if types and claim.node_pool == wanted.node_pool:
+            plan = replace(own.plan, node_claims=(replace(claim, instance_types=types),))
+            larger = evaluate_outcome(ctx, simulation, own.nodes, plan, may_repeat_type=True)
+            if isinstance(larger, Removal):
+                yield larger, merge.nodes[-1]
+
+
+def _get_total_worth(ctx: DisruptionContext, first: Removal, nodes: Sequence[Candidate]) -> float:
     """Return the worth of a removal, and of then removing in turn each node that still can go."""
     if (simulation := _apply(ctx.required_simulation, first)) is None:
         return get_worth(ctx, first)

@@ -13,9 +13,9 @@ from unmoor.model.config.settings import FEWEST_PODS
 from unmoor.model.formatting import format_usd_per_h, pluralize
 from unmoor.model.moment import Moment
 from unmoor.policy.consolidation.bounds import Bounds
-from unmoor.policy.consolidation.evaluation import NodeSet
+from unmoor.policy.consolidation.evaluation import get_worth
 from unmoor.policy.consolidation.lookahead import reconsider
-from unmoor.policy.consolidation.merges import share_replacement, try_merges
+from unmoor.policy.consolidation.merges import try_merges
 from unmoor.policy.consolidation.node_sets import (
     generate_empty_rounds,
     generate_rounds,
@@ -49,7 +49,6 @@ from unmoor.policy.disruption.workloads import do_not_disrupt
 from unmoor.policy.disruption.worth import buffer_room, cost, estimated_prices
 from unmoor.policy.disruption.worth.objective import allows_repack
 from unmoor.policy.disruption.worth.removal import Removal
-from unmoor.policy.modes import is_ranked
 from unmoor.policy.verdict import Method, Reason, Verdict
 
 METHOD = Method.CONSOLIDATION
@@ -102,7 +101,7 @@ def propose(ctx: DisruptionContext) -> Proposal:
         return build_proposal(scan, (), "")
     found = _find_removal(ctx, allowed, target)
     if isinstance(found, Removal):
-        return _propose_removal(ctx, scan, found)
+        return _propose_removal(ctx, scan, split_replacements(ctx, found))
     if target.awaited:
         wave, cause = target.awaited
         message = f"it waits for the running disruption {wave.name}, {cause}"
@@ -121,61 +120,52 @@ def _find_removal(
     """Return the best removal of some of these nodes, or else why each one stays, by name."""
     ctx.get_cached(Bounds).screen(nodes)
 
-    # 1. A settled cluster is searched again only if a node that has changed can go alone.
-    memory, single = SearchMemory(ctx, nodes), None
-    if memory.is_settled and (single := memory.try_changed_nodes()) is None:
+    # A settled cluster is searched again only if a node that has changed can go alone.
+    memory, changed = SearchMemory(ctx, nodes), None
+    if memory.is_settled and (changed := memory.try_changed_nodes()) is None:
         return memory.keep()
 
-    # 2. The search runs trials, or tries sets of nodes, the most promising first.
-    search, tried = Search(ctx), [c for c in nodes if not target.is_waiting(c)]
-    if uses_trials := _may_make_room(ctx, nodes):
-        removal = _search_with_trials(ctx, search, tried) or single
-    else:
-        removal = search.run(generate_rounds(ctx, nodes, target)) or single
-
-    if removal is None:
-        # 3. If it finds nothing, the merges that it does not propose are tried.
-        merge = try_merges(ctx, tried)
-        if not isinstance(merge, Removal):
-            causes = find_causes(ctx, tried, search.rejections, merge)
-            memory.record(causes)
-            return causes
-        removal = merge
-    elif removal.partly_drained:
+    search, due = Search(ctx), [c for c in nodes if not target.is_waiting(c)]
+    if removal := search.run(generate_empty_rounds(ctx, due)):
         return removal
-    elif not (uses_trials or target.running_wave):
-        # 4. Its winner yields to a removal that leaves better room for later ones.
-        removal = reconsider(ctx, removal, nodes)
+    unordered = [c for c in due if not has_fixed_order(ctx, c)]
+    if removal := _find_ranked_wave(ctx, nodes, target) or _run_trials(ctx, unordered):
+        return reconsider(ctx, removal, due)
 
-    # 5. Further nodes share its replacement, so that no later command has to merge them with it.
-    removal = share_replacement(ctx, removal, tried)
-
-    # 6. The replacements are split if that keeps replicas apart at about the same price.
-    return split_replacements(ctx, removal)
-
-
-def _may_make_room(ctx: DisruptionContext, nodes: Sequence[Candidate]) -> bool:
-    """A fixed order and the ranking both decide which nodes go next, so trials cannot."""
-    view = ctx.view
-    return view.settings.partial_drains and all(
-        c.node_pool.origin.defaults.weighs_evictions
-        and allows_repack(view, c.node_pool)
-        and not (has_fixed_order(ctx, c) or is_ranked(view, c.node_pool))
-        for c in nodes
-    )
+    merge = try_merges(ctx, due)
+    found = (search.run(generate_rounds(ctx, due, target)) or changed, merge)
+    if removals := [result for result in found if isinstance(result, Removal)]:
+        return reconsider(ctx, max(removals, key=lambda result: get_worth(ctx, result)), due)
+    # Only trials plan a repack, so nodes with a fixed order get them once that order is exhausted.
+    ordered = [c for c in due if has_fixed_order(ctx, c) and allows_repack(ctx.view, c.node_pool)]
+    if removal := _run_trials(ctx, ordered):
+        return removal
+    assert not isinstance(merge, Removal)
+    memory.record(causes := find_causes(ctx, due, search.rejections, merge))
+    return causes
 
 
-def _search_with_trials(
-    ctx: DisruptionContext, search: Search, nodes: Sequence[Candidate]
+def _find_ranked_wave(
+    ctx: DisruptionContext, nodes: Sequence[Candidate], target: Target
 ) -> Removal | None:
-    """Each node is also tried alone, since the arrays of the trials cannot describe every pod."""
+    """Where soft taints steer pods, those of surplus nodes move only to nodes that stay."""
+    leaving = [candidate.node.name for candidate in target.leaving]
+    closed = frozenset(leaving)
+    surplus = [c for c in nodes if c.node.name in closed and not has_fixed_order(ctx, c)]
+    if (wave := _run_trials(ctx, surplus, closed)) is None:
+        return None
+    removed = {candidate.node.name for candidate in wave.nodes}
+    return replace(wave, next_nodes=tuple(name for name in leaving if name not in removed))
+
+
+def _run_trials(
+    ctx: DisruptionContext, nodes: Sequence[Candidate], closed: frozenset[str] = frozenset()
+) -> Removal | None:
+    if not nodes:
+        return None
     from unmoor.policy.consolidation import trials  # noqa: PLC0415 - numpy takes a tenth of a second
 
-    return (
-        search.run(generate_empty_rounds(ctx, nodes))
-        or trials.find_removal(ctx, nodes)
-        or search.run([[NodeSet([candidate]) for candidate in nodes]])
-    )
+    return trials.find_removal(ctx, nodes, closed)
 
 
 def _propose_removal(ctx: DisruptionContext, scan: CandidateScan, removal: Removal) -> Proposal:

@@ -1,12 +1,11 @@
-"""Proposes the sets of nodes that the search tries, in rounds.
+"""Lists the sets of nodes that are tried whatever the trials draw, in rounds.
 
 1. The empty nodes go together, or else one by one.
-2. Where soft taints can steer pods, a *wave* moves those of surplus nodes only to nodes that stay.
-3. Pods may move anywhere. The sets start with the nodes that have the largest gain, are least worth
-   keeping, or come first in a fixed order. They compete with each node alone.
-4. Rounds 2 and 3 are repeated with the following nodes, for as long as the pass has work left.
-5. Nodes that have a fixed order, such as those of a Provisioner, are tried alone in that order.
-6. Empty prepaid nodes go last, since they can take the pods of nodes that cost money.
+2. Of the nodes with a fixed order, such as those of a Provisioner, the first ones go together, or
+   those of the ``target``. They compete with each other node alone. Further rounds have the
+   following nodes.
+3. The nodes with a fixed order are tried alone, in that order.
+4. Empty prepaid nodes go last, since they can take the pods of nodes that cost money.
 """
 
 from __future__ import annotations
@@ -16,8 +15,6 @@ from collections.abc import Iterable, Iterator, Sequence
 from itertools import accumulate, chain, zip_longest
 from math import ceil
 from typing import TypeAlias
-
-from msgspec.structs import replace
 
 from unmoor.policy.consolidation import repack
 from unmoor.policy.consolidation.bounds import Bounds
@@ -29,7 +26,6 @@ from unmoor.policy.disruption.selection import batches
 from unmoor.policy.disruption.types import MAX_COMMAND_NODES, Candidate, CandidateScan
 from unmoor.policy.disruption.workloads import pdb_deadlock
 from unmoor.policy.disruption.worth import buffer_room, cooldown, objective
-from unmoor.policy.disruption.worth.removal import Removal
 from unmoor.policy.verdict import Method
 
 Round: TypeAlias = list[NodeSet]
@@ -41,48 +37,39 @@ by several waves, each of at most this share of the cluster.
 """
 
 
+def generate_empty_rounds(ctx: DisruptionContext, nodes: Sequence[Candidate]) -> Iterator[Round]:
+    return _list_empty(ctx, _filter_billed_empty(ctx, nodes))
+
+
 def generate_rounds(
     ctx: DisruptionContext, ordered: Sequence[Candidate], target: Target
 ) -> Iterator[Round]:
-    """``ordered`` has the nodes that budgets allow alone, in ``unmoor.consolidationOrder``."""
-    empty = [c for c in ordered if not c.pods]
-    billed = [c for c in empty if not ctx.is_prepaid(c.node)]
-    yield from _list_empty(ctx, billed)
-
-    allowed = {c.node.name for c in ordered if c.pods} - ctx.get_cached(Bounds).unremovable.keys()
-    due = allowed - {c.node.name for c in ordered if target.is_waiting(c)}
-    ranked = [c for c in target.ranked if c.node.name in due] if due else []
-    surplus = [c for c in target.surplus if c.node.name in due] if due else []
-    fixed = [c for c in ordered if c.node.name in due and has_fixed_order(ctx, c)]
-    singles = [c for c in ranked if not has_fixed_order(ctx, c)]
+    """Yield the rounds after the first. ``ordered`` follows ``unmoor.consolidationOrder``."""
+    unremovable = ctx.get_cached(Bounds).unremovable
+    in_use = [c for c in ordered if c.pods and c.node.name not in unremovable]
+    fixed = [c for c in in_use if has_fixed_order(ctx, c)]
+    fixed_names = {candidate.node.name for candidate in fixed}
+    surplus = [c for c in target.surplus if c.node.name in fixed_names] if fixed else []
+    singles = [NodeSet([c]) for c in in_use if not has_fixed_order(ctx, c)]
     # Pending pods need the empty nodes that are left, but a shared replacement may be cheaper.
-    needed = [c for c in select_empty(ctx, billed) if repack.check_allowed(ctx, [c])]
+    empty = select_empty(ctx, _filter_billed_empty(ctx, ordered))
+    needed = [c for c in empty if repack.check_allowed(ctx, [c])]
     # No node is launched to save less than deleting the first node of a fixed order would.
     deletions = [NodeSet([c], may_launch=False) for c in fixed[:1]]
 
-    sets = (_list_sets(ctx, order) for order in ([*needed, *fixed], surplus, ranked))
-    others = _merge([*sets, [deletions + [NodeSet([c]) for c in singles]]])
-    waves = _list_waves(ctx, target.leaving, allowed)
-    yield from chain.from_iterable(zip_longest(waves, others, fillvalue=Round()))
-
+    sets = (_list_sets(ctx, order) for order in ([*needed, *fixed], surplus))
+    yield from _merge([*sets, [deletions + singles]])
     yield from ([NodeSet([candidate])] for candidate in fixed)
-    yield from _list_empty(ctx, empty)
+    yield from _list_empty(ctx, [c for c in ordered if not c.pods])
 
 
-def generate_empty_rounds(ctx: DisruptionContext, nodes: Sequence[Candidate]) -> Iterator[Round]:
-    """Yield the first round of ``generate_rounds``."""
-    return _list_empty(ctx, [c for c in nodes if not (c.pods or ctx.is_prepaid(c.node))])
+def _filter_billed_empty(ctx: DisruptionContext, nodes: Iterable[Candidate]) -> list[Candidate]:
+    return [c for c in nodes if not (c.pods or ctx.is_prepaid(c.node))]
 
 
-def list_alternatives(
-    ctx: DisruptionContext, winner: Removal, ordered: Sequence[Candidate]
-) -> Round:
-    """Return each node alone, each prefix of the order, and the winner without a repack."""
-    first = next(_split(ctx, ordered), ())
-    sets = [*([c] for c in ordered), *(first[:size] for size in range(2, len(first) + 1))]
-    if len(winner.nodes) > 1:
-        sets.append(winner.nodes)
-    return [NodeSet(nodes) for nodes in sets]
+def get_wave_limit(ctx: DisruptionContext) -> int:
+    share = ceil(MAX_WAVE_SHARE * len(ctx.required_simulation.state.nodes))
+    return min(max(MIN_WAVE_LIMIT, share), MAX_COMMAND_NODES)
 
 
 def has_fixed_order(ctx: DisruptionContext, candidate: Candidate) -> bool:
@@ -102,31 +89,14 @@ def _list_empty(ctx: DisruptionContext, nodes: Sequence[Candidate]) -> Iterator[
     yield from ([NodeSet([candidate])] for candidate in nodes)
 
 
-def _list_waves(
-    ctx: DisruptionContext, leaving: Sequence[Candidate], allowed: set[str]
-) -> Iterator[Round]:
-    """No node that should stay competes with a wave, since later waves need its room."""
-    node_names = [candidate.node.name for candidate in leaving]
-    nodes = [candidate for candidate in leaving if candidate.node.name in allowed]
-    if not (first := next(_split(ctx, nodes), ())):
-        return
-    # The last wave may keep one of its nodes for the other pods, instead of launching one.
-    closed = frozenset(node_names if len(first) < len(leaving) else ())
-    singles = [NodeSet([candidate], closed=closed) for candidate in first]
-    for node_sets in _merge([_list_sets(ctx, nodes, closed), [singles]]):
-        yield [replace(node_set, leaving=node_names) for node_set in node_sets]
-
-
-def _list_sets(
-    ctx: DisruptionContext, nodes: Sequence[Candidate], closed: frozenset[str] = frozenset()
-) -> Iterator[Round]:
+def _list_sets(ctx: DisruptionContext, nodes: Sequence[Candidate]) -> Iterator[Round]:
     """Yield sets of the first nodes that could be deleted or replaced, then of the next ones."""
     bounds = ctx.get_cached(Bounds)
 
     def list_prefixes(kind: Sequence[Candidate], *, may_launch: bool) -> Iterator[Round]:
         for group in _split(ctx, kind):
-            longest = group if may_launch else bounds.select_deletable(group, closed)
-            yield [NodeSet(prefix, may_launch, closed) for prefix in _halve(longest)]
+            longest = group if may_launch else bounds.select_deletable(group)
+            yield [NodeSet(prefix, may_launch) for prefix in _halve(longest)]
 
     deletable = [
         c for c in cooldown.filter_deletable(ctx, nodes) if c.node.name not in bounds.stranded
@@ -145,7 +115,7 @@ def _split(ctx: DisruptionContext, nodes: Sequence[Candidate]) -> Iterator[Seque
     """Yield the first nodes that one command may remove together, and then the next ones."""
     size, max_nodes = len(ctx.required_simulation.state.nodes), MAX_COMMAND_NODES
     if any(objective.applies_to(ctx.view, candidate.node_pool) for candidate in nodes):
-        max_nodes = min(max(MIN_WAVE_LIMIT, ceil(MAX_WAVE_SHARE * size)), max_nodes)
+        max_nodes = get_wave_limit(ctx)
     while nodes and ctx.work.can_search:
         pod_counts = list(accumulate(len(candidate.pods) for candidate in nodes[:max_nodes]))
         first = nodes[: max(bisect_right(pod_counts, ctx.work.max_set_pods), 1)]
@@ -154,11 +124,6 @@ def _split(ctx: DisruptionContext, nodes: Sequence[Candidate]) -> Iterator[Seque
         yield pdb_deadlock.filter_drainable(group, ctx.candidate_cache.get_pdbs)
         taken = {candidate.node.name for candidate in (group if len(group) > 1 else first)}
         nodes = [candidate for candidate in nodes if candidate.node.name not in taken]
-
-
-def fits_one_command(ctx: DisruptionContext, nodes: Sequence[Candidate]) -> bool:
-    """Return whether budgets, PDBs and the size of a wave allow these nodes to go together."""
-    return len(next(_split(ctx, nodes), ())) == len(nodes)
 
 
 def filter_drainable(ctx: DisruptionContext, ordered: Sequence[Candidate]) -> Sequence[Candidate]:

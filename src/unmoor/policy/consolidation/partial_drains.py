@@ -46,8 +46,8 @@ def _read_backoff(ctx: DisruptionContext) -> PartialDrainBackoff:
 def _find_rule(ctx: DisruptionContext, candidate: Candidate, pod: Pod) -> str:
     """Return the setting or the earlier command because of which the pod stays, or ""."""
     view, backoff = ctx.view, ctx.get_cached(_read_backoff)
-    if not (view.settings.partial_drains and objective.allows_repack(view, candidate.node_pool)):
-        return "unmoor.partialDrains or unmoor.repack is off"
+    if not objective.allows_partial_drains(view, candidate.node_pool):
+        return "unmoor.repack is off, or unmoor.consolidationOrder is set"
     if backoff.is_crd_outdated:
         return "the Disruption CRD is outdated, and cannot store a partial drain"
     if candidate.node.uid in backoff.partly_drained_uids or backoff.covers(pod):
@@ -62,6 +62,7 @@ def verify(
     nodes: Sequence[Candidate],
     partly_drained: Sequence[Candidate],
     node_claims: Sequence[NewNodeClaim],
+    closed: frozenset[str] = frozenset(),
 ) -> Removal | RemovalRejection:
     """Return the repack of these nodes, without the partial drains and replacements it leaves idle.
 
@@ -72,14 +73,14 @@ def verify(
         return rejection
     if partly_drained and (rejection := check_evictions(ctx, nodes, partly_drained)):
         return rejection
-    result = repack.Repack(ctx, nodes, frozenset(), partly_drained).evaluate(node_claims)
+    result = repack.Repack(ctx, nodes, closed, partly_drained).evaluate(node_claims)
     if isinstance(result, RemovalRejection):
         return result
     targets = set(result.plan.placements.values())
     used = [candidate for candidate in partly_drained if candidate.node.name in targets]
     if len(used) == len(partly_drained):
         return result
-    smaller = verify(ctx, nodes, used, node_claims)
+    smaller = verify(ctx, nodes, used, node_claims, closed)
     return smaller if isinstance(smaller, Removal) else result
 
 

@@ -1,17 +1,13 @@
-"""Plans a repack: any number of replacements, sized for pods that are evicted in a set order.
+"""Verifies a repack: any number of replacements, for pods that are evicted in a set order.
 
-A draft fills the other nodes first, and then NodeClaims of the most efficient types. It is verified
-with its NodeClaims as ready nodes, over which kube-scheduler's scoring spreads the pods. NodeClaims
-are added until every pod fits in each of several eviction orders, and surplus ones are dropped.
+Its NodeClaims are taken as ready nodes, over which kube-scheduler's scoring spreads the pods. Every
+pod must fit in each of several eviction orders, and NodeClaims that get no pod are dropped.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
-from functools import partial
-from math import ceil, inf
-from operator import attrgetter
-from typing import NamedTuple
+from collections.abc import Sequence
+from math import inf
 
 from msgspec.structs import replace
 
@@ -25,7 +21,6 @@ from unmoor.policy.consolidation import repack_types
 from unmoor.policy.consolidation.fit import EVICTION_ORDERS, Fit, simulate_fit
 from unmoor.policy.disruption.capacity.simulation import SchedulingSimulation
 from unmoor.policy.disruption.context import DisruptionContext
-from unmoor.policy.disruption.selection.availability import Availability
 from unmoor.policy.disruption.selection.causes import list_stranded_pods
 from unmoor.policy.disruption.types import Candidate, RemovalRejection
 from unmoor.policy.disruption.worth import (
@@ -45,9 +40,6 @@ from unmoor.policy.rescheduling.eviction_order import order_workloads
 from unmoor.policy.rescheduling.making_room import RoomSimulation
 from unmoor.policy.rescheduling.prediction import build_expected_node, get_expected_name
 from unmoor.policy.verdict import Reason
-
-MIN_NODE_CLAIMS_FOR_COPIES = 50
-TRIM_SHARE = 0.03
 
 
 def check_allowed(
@@ -69,18 +61,8 @@ def check_allowed(
     return cooldown.check_workload_cooldown(ctx, nodes, is_deletion=is_deletion)
 
 
-class Draft(NamedTuple):
-    """A repack after one simulation, and what it is worth if no NodeClaim has to be added.
-
-    ``verify`` takes many more, and gives up if the repack cannot beat the worth that it is passed.
-    """
-
-    worth: float
-    verify: Callable[[float], Removal | None]
-
-
 class Repack:
-    """Finds replacements for some nodes, whose pods do not move to the ``closed`` ones."""
+    """Verifies replacements for some nodes, whose pods do not move to the ``closed`` ones."""
 
     def __init__(
         self,
@@ -95,50 +77,9 @@ class Repack:
         self._names = [candidate.node.name for candidate in nodes]
         self._order = order_workloads(self._simulation, self._names)
         self._price = get_billed_price(ctx, nodes) or 0.0
-        self._objective = ctx.get_cached(objective.Objective)
-        self._get_max_price = partial(self._objective.get_max_repack_price, nodes, self._price)
-        self._max_price = self._get_max_price(self._objective.get_room_cost(partly_drained))
-        self._availability = Availability(ctx, self._names)
-
-    def draft(self, ordinary: NewNodeClaim | None, worth_to_beat: float) -> Draft | None:
-        """Return a draft, unless it costs too much or ``ordinary`` can launch the same."""
-        base = self._simulation
-        plan = self._simulate(RoomSimulation(base, self._names, self._moved_first))
-        node_claims = repack_types.add_pinned(base, (), plan.node_claims, self._availability)
-        if not (node_claims and plan.is_feasible) or (ordinary and includes(ordinary, node_claims)):
-            return None
-        price = repack_types.get_worst_price(base, node_claims)
-        if price > self._get_max_price(worth_to_beat):
-            return None
-        worth = self._objective.get_worth(self._nodes, self._price, price, is_repack=True)
-        return Draft(worth, partial(self._verify, node_claims))
-
-    def _verify(self, draft: Sequence[NewNodeClaim], worth_to_beat: float) -> Removal | None:
-        base, price_to_beat = self._simulation, self._get_max_price(worth_to_beat)
-        node_claims: Sequence[NewNodeClaim] | None = draft
-        attempt = 0
-        while node_claims and self._ctx.work.can_search:
-            if repack_types.get_worst_price(base, node_claims) > price_to_beat:
-                break
-            expected = [_with_headroom(build_expected_node(base, m)) for m in node_claims]
-            simulation = base.with_nodes((*base.state.nodes, *expected))
-            if (plan := self._spread(simulation)).fits_existing_nodes:
-                plan = self._trim(simulation, node_claims, plan)
-                result = self._build_removal(node_claims, expected, plan)
-                return _filter_replacement(result)
-            if not plan.is_feasible:
-                break
-            # Spreading puts other pods on an added NodeClaim too, so more is added than is missing.
-            # Every second attempt adds one more copy, so that a large repack needs few attempts.
-            copies = 1 + attempt // 2 if len(node_claims) >= MIN_NODE_CLAIMS_FOR_COPIES else 1
-            added = [_enlarge(base, node_claim) for node_claim in plan.node_claims] * copies
-            node_claims = repack_types.add_pinned(base, node_claims, added, self._availability)
-            attempt += 1
-        return None
-
-    def plan_with(self, node_claims: Sequence[NewNodeClaim]) -> Removal | None:
-        """Return the repack with at most these replacements, if they are enough."""
-        return _filter_replacement(self.evaluate(node_claims))
+        costs = ctx.get_cached(objective.Objective)
+        room_cost = costs.get_room_cost(partly_drained)
+        self._max_price = costs.get_max_repack_price(nodes, self._price, room_cost)
 
     def evaluate(self, node_claims: Sequence[NewNodeClaim]) -> Removal | RemovalRejection:
         """Return the repack with those of these replacements that get pods, which may be none."""
@@ -155,40 +96,13 @@ class Repack:
         self._ctx.work.charge_placements(len(room.pods) + sum(len(c.pods) for c in self._nodes))
         return room.run(self._order, seed)
 
-    def _spread(
-        self, simulation: SchedulingSimulation, unused: Sequence[NewNodeClaim] = ()
-    ) -> SchedulingResult:
+    def _spread(self, simulation: SchedulingSimulation) -> SchedulingResult:
         """Return the result of the first eviction order that leaves pods over, or of order 0."""
-        removed = [*self._names, *map(get_expected_name, unused)]
-        room = RoomSimulation(simulation, removed, self._moved_first)
+        room = RoomSimulation(simulation, self._names, self._moved_first)
         for seed in range(1, EVICTION_ORDERS):
             if not (plan := self._simulate(room, seed)).fits_existing_nodes:
                 return plan
         return self._simulate(room)
-
-    def _trim(
-        self,
-        simulation: SchedulingSimulation,
-        node_claims: Sequence[NewNodeClaim],
-        plan: SchedulingResult,
-    ) -> SchedulingResult:
-        """Return a plan that leaves surplus NodeClaims empty, or else later commands delete them.
-
-        Spot NodeClaims are tried first, since their pods can usually run on the others too.
-        """
-        spare, unused = sorted(node_claims, key=repack_types.is_spot), list[NewNodeClaim]()
-        count = ceil(len(node_claims) * TRIM_SHARE)
-        while len(spare) > count and self._ctx.work.has_spare:
-            smaller = self._spread(simulation, [*unused, *spare[-count:]])
-            if smaller.fits_existing_nodes:
-                plan, unused, spare = smaller, [*unused, *spare[-count:]], spare[:-count]
-            elif count == 1:
-                needed = spare.pop()
-                # The pods would not fit without an equal NodeClaim either.
-                spare = [other for other in spare if not _is_same_offering(other, needed)]
-            else:
-                count //= 2
-        return plan
 
     def _build_removal(
         self,
@@ -227,10 +141,6 @@ class Repack:
     def _select_types(self, node_claims: Sequence[NewNodeClaim]) -> list[NewNodeClaim] | None:
         selector = repack_types.TypeSelector(self._ctx, self._nodes, self._moved_first)
         return selector.select(node_claims, self._max_price)
-
-
-def _filter_replacement(result: Removal | RemovalRejection) -> Removal | None:
-    return result if isinstance(result, Removal) and result.is_replacement else None
 
 
 def check_planned(
@@ -335,29 +245,6 @@ def assign_pods(plan: SchedulingResult, node_claims: Sequence[NewNodeClaim]) -> 
         incoming.setdefault(to, []).append(key)
     filled = tuple(replace(m, pods=tuple(incoming.get(m.name, ()))) for m in node_claims)
     return replace(plan, placements=placements, node_claims=filled, unschedulable={})
-
-
-def includes(ordinary: NewNodeClaim, draft: Sequence[NewNodeClaim]) -> bool:
-    """Such a draft seems to save more only because it is priced in its one zone."""
-    return (
-        len(draft) == 1
-        and draft[0].node_pool == ordinary.node_pool
-        and draft[0].instance_types[0] in ordinary.instance_types
-        and ordinary.requirements.has_intersection(draft[0].requirements)
-    )
-
-
-def _is_same_offering(first: NewNodeClaim, second: NewNodeClaim) -> bool:
-    get_offering = attrgetter("node_pool", "instance_types", "requirements")
-    return bool(get_offering(first) == get_offering(second))
-
-
-def _enlarge(simulation: SchedulingSimulation, node_claim: NewNodeClaim) -> NewNodeClaim:
-    """Prefer the types that fit the NodeClaim's pods twice."""
-    types = simulation.get_instance_types(node_claim.node_pool)
-    wanted = resources.add(node_claim.requests, node_claim.requests)
-    roomy = [n for n in node_claim.instance_types if resources.fits(wanted, types[n].allocatable)]
-    return replace(node_claim, instance_types=tuple(roomy) or node_claim.instance_types)
 
 
 def _with_headroom(node: StateNode) -> StateNode:

@@ -17,7 +17,7 @@ from unmoor.policy.disruption.worth.removal import Removal, check_limits_and_bal
 def split_replacements(ctx: DisruptionContext, removal: Removal) -> Removal:
     """Return a removal of the same nodes that costs about the same, or else ``removal``."""
     nodes, price, saving = removal.nodes, removal.price_usd_per_h, removal.saving_usd_per_h
-    if not (removal.is_replacement and price and saving):
+    if removal.partly_drained or not (removal.is_replacement and price and saving):
         return removal
     availability = Availability(ctx, (candidate.node.name for candidate in nodes))
     if (plan := availability.split(removal.plan)) is None:

@@ -5,11 +5,11 @@ from __future__ import annotations
 from collections.abc import Sequence
 from functools import cached_property
 
-from unmoor.model.disruption import Disruption
+from unmoor.model.disruption import Disruption, DisruptionPhase
 from unmoor.model.karpenter.node_pool import NodePool
 from unmoor.model.kinds import NODE_POOLS
 from unmoor.policy import observe_mode, pause
-from unmoor.policy.consolidation.estimate import rank_nodes
+from unmoor.policy.consolidation.estimate import find_surplus
 from unmoor.policy.disruption.context import DisruptionContext
 from unmoor.policy.disruption.health import workload_recovery
 from unmoor.policy.disruption.schedules import budgets
@@ -22,10 +22,14 @@ from unmoor.policy.verdict import Method, Reason, Verdict
 
 BRIEF_S = 600.0
 """A node that has to wait longer for ``consolidateAfter`` stays for now, so its room is used."""
+SLOW_DRAIN_S = 90.0
+"""A longer drain waits for a PDB or a surge. One workload must not hold all other savings, so the
+next command starts, and keeps room for the pods that are left.
+"""
 
 
 class Target:
-    """The target of one pass. It is estimated on first use, which empty nodes never get to."""
+    """The target of one pass. It is estimated only for ranked pools and for a fixed order."""
 
     def __init__(
         self, ctx: DisruptionContext, scan: CandidateScan, ordered: Sequence[Candidate]
@@ -33,8 +37,11 @@ class Target:
         self._ctx, self._scan, self._nodes = ctx, scan, [c for c in ordered if c.pods]
 
     @cached_property
-    def _estimate(self) -> tuple[list[Candidate], list[Candidate]]:
-        """A node that is blocked only briefly takes part too, so that pods avoid it."""
+    def surplus(self) -> list[Candidate]:
+        """The nodes that a cheap cluster would not have, the largest gain first.
+
+        A node that is blocked only briefly takes part too, so that pods avoid it.
+        """
         ctx = self._ctx
         soon = [
             candidate
@@ -44,21 +51,11 @@ class Target:
             and candidate.pods
             and not _is_protected(ctx, candidate)
         ]
-        ranked, leaving = rank_nodes(ctx, [*self._nodes, *soon])
+        leaving = find_surplus(ctx, [*self._nodes, *soon])
         if ctx.view.settings.consolidation_order:
             ranks = {candidate.node.name: rank for rank, candidate in enumerate(self._nodes)}
-            return self._nodes, sorted(leaving, key=lambda c: ranks.get(c.node.name, len(ranks)))
-        return ranked, leaving
-
-    @property
-    def ranked(self) -> list[Candidate]:
-        """The nodes with pods, the least worth keeping first."""
-        return self._estimate[0]
-
-    @property
-    def surplus(self) -> list[Candidate]:
-        """The nodes that a cheap cluster would not have, the largest gain first."""
-        return self._estimate[1]
+            return sorted(leaving, key=lambda c: ranks.get(c.node.name, len(ranks)))
+        return leaving
 
     @cached_property
     def leaving(self) -> list[Candidate]:
@@ -86,7 +83,12 @@ class Target:
         if is_steered or view.settings.max_concurrent_commands:
             return next((c for c in running if c.spec.next_nodes and self.leaving), None)
         waves = (c for c in running if c.spec.method == Method.CONSOLIDATION)
-        return next((c for c in waves if find_pending_moves(view, [c]).pods), None)
+        moving = (c for c in waves if not self._is_slow(c) and find_pending_moves(view, [c]).pods)
+        return next(moving, None)
+
+    def _is_slow(self, wave: Disruption) -> bool:
+        since = wave.status.phase_since if wave.phase is DisruptionPhase.DELETING else None
+        return since is not None and self._ctx.moment.since_s(since) > SLOW_DRAIN_S
 
     @cached_property
     def awaited(self) -> tuple[Disruption, str] | None:

@@ -2,25 +2,33 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
-from math import inf
+from collections.abc import Iterator, Mapping, Sequence
+from itertools import combinations, islice
+from math import inf, isclose
 
 from msgspec.structs import replace
 
-from unmoor.engine.results import placeholder_name
+from unmoor.engine.results import NewNodeClaim, placeholder_name
 from unmoor.engine.trials.packing import Trial
 from unmoor.engine.trials.problem import Move, Removable, TrialProblem
 from unmoor.engine.trials.search import TrialSearch
+from unmoor.model import names
 from unmoor.model.core.pod import Pod
 from unmoor.policy.consolidation import partial_drains, repack
 from unmoor.policy.consolidation.bounds import Bounds
-from unmoor.policy.consolidation.evaluation import NodeSet, check_drain, evaluate
-from unmoor.policy.consolidation.node_sets import filter_drainable, filter_within_budgets
+from unmoor.policy.consolidation.evaluation import NodeSet, check_drain, evaluate, get_worth
+from unmoor.policy.consolidation.node_sets import (
+    filter_drainable,
+    filter_within_budgets,
+    get_wave_limit,
+)
+from unmoor.policy.disruption.capacity.simulation import is_reschedulable
 from unmoor.policy.disruption.context import DisruptionContext
 from unmoor.policy.disruption.schedules import budgets
 from unmoor.policy.disruption.types import Candidate
+from unmoor.policy.disruption.workloads.movable_pods import is_single_replica
 from unmoor.policy.disruption.worth import cooldown
-from unmoor.policy.disruption.worth.objective import OVERLAP_H, Objective
+from unmoor.policy.disruption.worth.objective import OVERLAP_H, Objective, allows_partial_drains
 from unmoor.policy.disruption.worth.removal import Removal, get_billed_price
 from unmoor.policy.rescheduling.eviction_order import order_workloads
 
@@ -29,22 +37,29 @@ MAX_NODES = 150
 MAX_VERIFIED = 8
 
 
-def find_removal(ctx: DisruptionContext, candidates: Sequence[Candidate]) -> Removal | None:
-    """Return the best trial that holds with every constraint."""
-    if not (nodes := _select_nodes(ctx, candidates)):
+def find_removal(
+    ctx: DisruptionContext, candidates: Sequence[Candidate], closed: frozenset[str]
+) -> Removal | None:
+    """Return the best trial that holds with every constraint, and uses no ``closed`` node."""
+    if not (ctx.work.can_search and (nodes := _select_nodes(ctx, candidates))):
         return None
-    problem = ctx.required_simulation.build_trial_problem(
-        [*_describe(ctx, nodes)], ctx.unready_zones
-    )
-    for trial in TrialSearch(problem).run()[:MAX_VERIFIED]:
-        if ctx.work.can_search and (removal := _verify(ctx, nodes, problem, trial)):
-            return removal
+    removable = [*_describe(ctx, nodes)]
+    problem = ctx.get_simulation(closed).build_trial_problem(removable, ctx.unready_zones)
+    trials = TrialSearch(problem, get_wave_limit(ctx)).run()
+    for trial in islice((t for t in trials if _is_possible(ctx, nodes, t)), MAX_VERIFIED):
+        for removal in _verify(ctx, nodes, problem, trial, closed):
+            if not check_drain(ctx, removal):
+                return removal
+        if not ctx.work.can_search:
+            break
     return None
 
 
 def _select_nodes(ctx: DisruptionContext, candidates: Sequence[Candidate]) -> list[Candidate]:
     estimate = ctx.required_simulation.estimate_pod_cost
-    nodes = cooldown.filter_deletable(ctx, (c for c in candidates if c.pods))
+    nodes = cooldown.filter_deletable(
+        ctx, (c for c in candidates if any(map(is_reschedulable, c.pods)))
+    )
     if len(nodes) > MAX_NODES:
         nodes.sort(key=lambda c: estimate(c.node.name) - (get_billed_price(ctx, [c]) or 0.0))
     return sorted(nodes[:MAX_NODES], key=lambda candidate: candidate.tie_breaker)
@@ -61,50 +76,96 @@ def _describe(ctx: DisruptionContext, nodes: Sequence[Candidate]) -> Iterator[Re
         n: filter_within_budgets(ctx, own, budgets.UNDERUTILIZED) for n, own in pools.items()
     }
     for candidate in nodes:
-        hours = objective.get_horizon_h([candidate])
-        movable = {pod.uid for pod in partial_drains.list_movable(ctx, candidate)}
-        is_replaceable = bool(cooldown.filter_replaceable(ctx, [candidate]))
         must_stay = candidate.node.name in ctx.get_cached(Bounds).unremovable
         yield Removable(
             name=candidate.node.name,
             pool=candidate.node_pool.name,
             budget=len(allowed[candidate.node_pool.name]),
             price=0.0 if must_stay else get_billed_price(ctx, [candidate]) or 0.0,
-            overlap=OVERLAP_H / hours,
-            is_replaceable=is_replaceable and not repack.check_allowed(ctx, [candidate]),
-            may_displace=partial_drains.may_make_room_for(ctx, candidate),
-            moves=[
-                Move(
-                    pod,
-                    cost=objective.get_pod_move_cost(candidate, pod) / hours,
-                    batch=batches.get((pod.metadata.controller or pod).uid, inf),
-                    may_make_room=pod.uid in movable,
-                )
-                for pod in candidate.pods
-            ],
+            overlap=OVERLAP_H / objective.get_horizon_h([candidate]),
+            is_replaceable=bool(cooldown.filter_replaceable(ctx, [candidate])),
+            may_repack=not repack.check_allowed(ctx, [candidate]),
+            may_displace=allows_partial_drains(ctx.view, candidate.node_pool)
+            and partial_drains.may_make_room_for(ctx, candidate),
+            moves=[*_list_moves(ctx, candidate, batches)],
         )
 
 
-def _verify(
-    ctx: DisruptionContext, nodes: Sequence[Candidate], problem: TrialProblem, trial: Trial
-) -> Removal | None:
+def _list_moves(
+    ctx: DisruptionContext, candidate: Candidate, batches: Mapping[str, int]
+) -> Iterator[Move]:
+    objective = ctx.get_cached(Objective)
+    hours = objective.get_horizon_h([candidate])
+    movable = {pod.uid for pod in partial_drains.list_movable(ctx, candidate)}
+    for pod in filter(is_reschedulable, candidate.pods):
+        yield Move(
+            pod,
+            cost=objective.get_pod_move_cost(candidate, pod) / hours,
+            batch=batches.get((pod.metadata.controller or pod).uid, inf),
+            may_make_room=pod.uid in movable,
+            is_single_replica=pod.uid not in movable and is_single_replica(ctx.view, pod),
+        )
+    # The room of a CapacityBuffer has to be found again, but moving it costs nothing.
+    for pod in ctx.required_simulation.virtual_pods.get(candidate.node.name, ()):
+        yield Move(pod, cost=0.0, batch=inf, may_make_room=False)
+
+
+def _get_candidates(
+    nodes: Sequence[Candidate], trial: Trial
+) -> tuple[list[Candidate], list[Candidate]]:
+    """Return the nodes that go, and the partly drained ones with only the pods that leave."""
     displaced: dict[int, list[Pod]] = {}
     for pod in trial.displaced:
         displaced.setdefault(pod.node, []).append(pod.move.pod)
-    removed = [nodes[index] for index in trial.removed]
     drained = [replace(nodes[index], pods=tuple(pods)) for index, pods in displaced.items()]
-    if len(filter_drainable(ctx, removed + drained)) < len(removed + drained):
-        return None
+    return [nodes[index] for index in trial.removed], drained
+
+
+def _is_possible(ctx: DisruptionContext, nodes: Sequence[Candidate], trial: Trial) -> bool:
+    """Check the rules for a set of nodes that need no simulation."""
+    removed, drained = _get_candidates(nodes, trial)
+    if ctx.work.is_too_large(sum(len(candidate.pods) for candidate in removed)):
+        return False
+    if ctx.bill is not None:  # Nodes save money only until commitments cover the rest.
+        price = get_billed_price(ctx, removed) or 0.0
+        subsets = combinations(removed, len(removed) - 1)
+        if any(isclose(get_billed_price(ctx, others) or 0.0, price) for others in subsets):
+            return False
+    return len(filter_drainable(ctx, removed + drained)) == len(removed + drained)
+
+
+def _verify(
+    ctx: DisruptionContext,
+    nodes: Sequence[Candidate],
+    problem: TrialProblem,
+    trial: Trial,
+    closed: frozenset[str],
+) -> Iterator[Removal]:
+    """Yield the trial as a repack and as an ordinary removal, the better one first."""
+    removed, drained = _get_candidates(nodes, trial)
     node_claims = [
         replace(problem.node_claims[offering], name=placeholder_name(number))
         for number, offering in enumerate(trial.launched)
     ]
-    results = [partial_drains.verify(ctx, removed, drained, node_claims)]
-    if not drained and len(node_claims) <= 1:
-        # An ordinary removal has fewer rules, for example when it merges spot nodes. Its
-        # replacement also leaves the cloud more zones and types, so it wins if it is as good.
-        ordinary = evaluate(ctx, NodeSet(removed, bool(node_claims)), worth_to_beat=inf)
-        claims = ordinary.plan.node_claims if isinstance(ordinary, Removal) else ()
-        is_equal = any(repack.includes(claim, node_claims) for claim in claims)
-        results.insert(0 if is_equal else 1, ordinary)
-    return next((r for r in results if isinstance(r, Removal) and not check_drain(ctx, r)), None)
+    types = {candidate.node.metadata.labels.get(names.INSTANCE_TYPE) for candidate in removed}
+    repeats = any(claim.instance_types[0] in types for claim in node_claims)
+    # An ordinary removal has fewer rules, for example when it merges spot nodes, and can use
+    # prepaid capacity. It also leaves the cloud more zones and types, so it wins if it is as good.
+    result = evaluate(ctx, NodeSet(removed, bool(node_claims), closed, may_repeat_type=repeats))
+    ordinary = [result] if isinstance(result, Removal) else []
+    if ordinary and _is_as_cheap(ordinary[0], node_claims):
+        yield ordinary.pop()
+    result = partial_drains.verify(ctx, removed, drained, node_claims, closed)
+    repacks = [result] if isinstance(result, Removal) else []
+    yield from sorted(ordinary + repacks, key=lambda removal: -get_worth(ctx, removal))
+
+
+def _is_as_cheap(ordinary: Removal, pinned: Sequence[NewNodeClaim]) -> bool:
+    """A replacement of the same type seems cheaper only because it is priced in its one zone."""
+    return all(
+        len(pinned) == 1
+        and pinned[0].node_pool == own.node_pool
+        and pinned[0].instance_types[0] in own.instance_types
+        and own.requirements.has_intersection(pinned[0].requirements)
+        for own in ordinary.plan.node_claims
+    )

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from math import inf
 
 from unmoor.engine.results import NewNodeClaim
 from unmoor.model.disruption import Disruption, DisruptionPhase, ReplacementSpec
@@ -89,7 +88,7 @@ def validate(
         is_chosen=True,
         may_repeat_type=not any(has_fixed_order(ctx, candidate) for candidate in nodes),
     )
-    removal = evaluate(estimated_prices.restrict(ctx), node_set, worth_to_beat=inf)
+    removal = evaluate(estimated_prices.restrict(ctx), node_set)
     if not isinstance(removal, Removal):
         return to_event_verdict(nodes[0], removal)
     if (needed := len(removal.plan.node_claims)) != len(command.spec.replacements):

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
-from math import inf
 
 from msgspec.structs import replace
 
@@ -101,7 +100,7 @@ def _find_cause(
     if not (outcome := ctx.required_simulation.simulate_removal([name])).is_feasible:
         rejection = reject_infeasible(ctx, [candidate], outcome)
     elif rejection is None:
-        result = evaluate(ctx, NodeSet([candidate]), worth_to_beat=inf)
+        result = evaluate(ctx, NodeSet([candidate]))
         rejection = bounds.reject(candidate) if isinstance(result, Removal) else result
     if against_merge and rejection.reason in {Reason.NOT_CHEAPER, Reason.TOO_MANY_REPLACEMENTS}:
         rejection = against_merge

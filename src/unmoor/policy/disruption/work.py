@@ -14,7 +14,6 @@ RESERVE_BUDGET = 60_000.0
 """For trying nodes alone once the search has spent its share."""
 MAX_STEP_SHARE = 0.25
 """One simulation may take this much of a share."""
-POSTPONING_SHARE = 0.85
 LOOKAHEAD_SHARE = 0.03
 """The search looks ahead only if that takes at most this share of the work that it has left."""
 
@@ -63,11 +62,6 @@ class WorkBudget:
     def has_spare(self) -> bool:
         """Whether optional steps may run. They leave half of the search's share to the others."""
         return self._search > SEARCH_BUDGET / 2
-
-    @property
-    def may_postpone(self) -> bool:
-        """Whether so little is spent that a costly step can wait, and still has room later."""
-        return self._search > POSTPONING_SHARE * SEARCH_BUDGET
 
     @property
     def max_set_pods(self) -> int:

@@ -22,7 +22,6 @@ from unmoor.sim import fixtures
 from unmoor.sim.faults.injectors import ALWAYS, ApiFaults, CloudFaults, Ratio
 from unmoor.sim.fixtures import Manifest
 from unmoor.sim.node.kubelet import RUN_SECONDS, STOP_SECONDS
-from unmoor.sim.swarm import versions
 from unmoor.sim.swarm.provisioning_scenario import (
     ProvisioningScenario,
     generate_provisioning_scenario,
@@ -191,14 +190,6 @@ def _draw_repack_settings(seed: int) -> dict[str, str]:
     return {} if rng.randrange(2) else settings
 
 
-def _draw_partial_drain_setting(seed: int) -> dict[str, str]:
-    """Half of the later scenarios on NodePools may make room with partial drains."""
-    if seed < FIRST_PARTIAL_DRAIN_SEED or versions.draw_api(seed) is not KarpenterApi.V1:
-        return {}
-    is_on = Random(f"swarm/partial drains/{seed}").randrange(2)
-    return {"unmoor.partialDrains": "true"} if is_on else {}
-
-
 def _draw_commitments(seed: int, types: Sequence[str]) -> dict[str, str]:
     """A fifth of the scenarios have commitments, which cover a few of their nodes or all."""
     rng = Random(f"swarm/savings/{seed}")
@@ -254,8 +245,6 @@ FOREIGN_CLUSTER = "elsewhere"
 """Another cluster with instances in the same cloud."""
 FIRST_SEED_WITH_NEW_DEFAULTS = 1000
 APPS_NAMESPACE = "apps"
-FIRST_PARTIAL_DRAIN_SEED = 1_000
-"""Lower seeds keep their settings, because tests rely on the bugs that they find."""
 SWARM_INSTANCE_TYPES = frozenset(
     f"{family}.{size}"
     for families, sizes in (
@@ -434,7 +423,6 @@ def generate_scenario(seed: int, types: Sequence[str]) -> SwarmScenario:
         | draw_cooldown_setting(seed)
         | _draw_concurrency_setting(seed)
         | _draw_repack_settings(seed)
-        | _draw_partial_drain_setting(seed)
         | _draw_soft_taint_setting(seed)
         | _draw_commitments(seed, types),
         faults=(*faults, *(CONSISTENCY_FAULTS if consistency else ())),

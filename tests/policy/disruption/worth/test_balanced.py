@@ -84,7 +84,8 @@ def test_only_the_policy_counts_a_node_as_one_more_pod(replicas, factor, expecte
     """With five pods, ``a`` scores 0.55 under the policy and 0.46 under the setting."""
     pool = with_disruption(consolidating_pool(), consolidation_policy=BALANCED)
 
-    proposal = consolidate_shop(pool, replicas=replicas, settings=Settings(balanced_factor=factor))
+    settings = Settings(balanced_factor=factor, eviction_cost_s=0.0)
+    proposal = consolidate_shop(pool, replicas=replicas, settings=settings)
 
     assert disrupted_nodes(proposal) == expected
 

@@ -23,6 +23,9 @@ from unmoor.policy.termination import drain, last_replica, surge_eligibility
 MAX_GRACE_S = 120
 """The rest of the command waits until the pod is gone, while its replacements are paid for."""
 BACKOFF_S = 6 * HOUR
+"""No room is made for this long for a node that a failed command was to remove."""
+EVICTION_BACKOFF_S = HOUR
+"""The workloads that it evicted and their nodes rest for less, or a busy pool would run out."""
 
 
 def find_obstacle(view: View, pod: Pod, moment: Moment, leaving: Container[str] = ()) -> str:
@@ -74,6 +77,10 @@ def _list_own_obstacles(pod: Pod, moment: Moment) -> Iterator[str]:
         yield "an annotation protects it"
 
 
+def is_replica_of_several(view: View, pod: Pod) -> bool:
+    return workload_health.get_workload(view, pod) is not None and not is_single_replica(view, pod)
+
+
 def is_single_replica(view: View, pod: Pod) -> bool:
     """Return whether the pod's workload should have one pod, not counting a rollout's extra one."""
     if (workload := workload_health.get_workload(view, pod)) is None:
@@ -101,12 +108,13 @@ class PartialDrainBackoff:
 
     def __init__(self, view: View, moment: Moment) -> None:
         failed = [c for c in view.all(DISRUPTIONS).values() if causes_backoff(c, moment)]
-        records = [record for command in failed for record in command.spec.partial_drains]
+        recent = [c for c in failed if moment.is_recent(c.status.finished_at, EVICTION_BACKOFF_S)]
+        records = [record for command in recent for record in command.spec.partial_drains]
         self.partly_drained_uids = {record.node.uid for record in records}
         self.kept_uids = {node.uid for command in failed for node in command.spec.nodes}
         """The nodes that those commands were to remove."""
         self.is_crd_outdated = any(command.has_lost_partial_drains for command in failed)
-        self._owner_uids = {owner.uid for c in failed for owner in c.status.partial_drain.owners}
+        self._owner_uids = {owner.uid for c in recent for owner in c.status.partial_drain.owners}
 
     def covers(self, pod: Pod) -> bool:
         return (pod.metadata.controller or pod).uid in self._owner_uids

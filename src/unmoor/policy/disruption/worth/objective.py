@@ -26,7 +26,6 @@ from unmoor.model.moment import HOUR
 from unmoor.model.state.snapshot import View
 from unmoor.policy.disruption.context import DisruptionContext
 from unmoor.policy.disruption.types import Candidate, RemovalRejection
-from unmoor.policy.disruption.workloads.movable_pods import is_single_replica
 from unmoor.policy.disruption.worth import cooldown, cost, restart_cost
 from unmoor.policy.disruption.worth.horizon import DEFAULT_H, MIN_H, HorizonEstimator
 from unmoor.policy.verdict import Reason
@@ -37,8 +36,6 @@ OVERLAP_H = 0.05
 """A replacement is paid for about this long before the nodes that it replaces are gone."""
 RECENT_MOVE_FACTOR = 3.0
 """Moving a pod costs this many times as much if a recent command has already moved it."""
-SINGLE_REPLICA_FACTOR = 2.0
-"""Moving a single replica costs this many times as much, since its workload is down meanwhile."""
 SECOND_MOVE_REPAYMENT_H = 2.0
 """Moving a pod again must be repaid within this time plus the time since its last move. Otherwise a
 quiet pool would move the same pods several times in a row for ever smaller savings.
@@ -61,9 +58,15 @@ def allows_repack(view: View, pool: NodePool) -> bool:
     return pool.origin.defaults.allows_repack if override is None else override
 
 
-def has_min_horizon(view: View, pool: NodePool) -> bool:
+def allows_partial_drains(view: View, pool: NodePool) -> bool:
+    """Provisioners and a fixed order both promise that pods move only with their whole node."""
+    is_ordered = view.settings.consolidation_order or not pool.origin.defaults.weighs_evictions
+    return allows_repack(view, pool) and not is_ordered
+
+
+def has_min_horizon(pool: NodePool) -> bool:
     """Return whether the pool has asked for few evictions, and so is always treated as busy."""
-    return view.settings.partial_drains and pool.spec.disruption.consolidation_policy == BALANCED
+    return pool.spec.disruption.consolidation_policy == BALANCED
 
 
 def get_min_savings_ratio(view: View, nodes: Sequence[Candidate]) -> float:
@@ -79,7 +82,6 @@ class Objective:
         self._ctx, self._simulation = ctx, ctx.required_simulation
         self._move_costs: dict[tuple[str, bool], float] = {}
         self._horizons: dict[str, tuple[float, float]] = {}
-        self._is_single: dict[str, bool] = {}
         self._estimator = ctx.get_cached(HorizonEstimator)
 
     @cached_property
@@ -103,7 +105,7 @@ class Objective:
         for candidate in nodes:
             if (name := candidate.node.name) not in self._horizons:
                 pool = candidate.node_pool
-                is_min = has_min_horizon(self._ctx.view, pool)
+                is_min = has_min_horizon(pool)
                 self._horizons[name] = (
                     MIN_H if is_min else self._estimator.estimate(name, pool.name).hours,
                     self._simulation.get_price(candidate.node.metadata.labels) or 0.0,
@@ -153,16 +155,7 @@ class Objective:
         if moved_at and cooldown.get_workload_cooldown_s(self._ctx.view.settings):
             within_h = SECOND_MOVE_REPAYMENT_H + self._ctx.moment.since_s(moved_at) / HOUR
             factor = max(horizon_h / within_h, RECENT_MOVE_FACTOR if self._was_moved(pod) else 1.0)
-        weight = max(factor, min_factor) * max(cost.get_eviction_cost(pod), 0.0)
-        return weight * self._get_replica_factor(pod)
-
-    def _get_replica_factor(self, pod: Pod) -> float:
-        view = self._ctx.view
-        if not view.settings.partial_drains or (owner := pod.metadata.controller) is None:
-            return 1.0
-        if owner.uid not in self._is_single:
-            self._is_single[owner.uid] = is_single_replica(view, pod)
-        return SINGLE_REPLICA_FACTOR if self._is_single[owner.uid] else 1.0
+        return max(factor, min_factor) * max(cost.get_eviction_cost(pod), 0.0)
 
     def _was_moved(self, pod: Pod) -> bool:
         if (end := self._estimator.get_move_end(pod)) is None:
@@ -188,13 +181,13 @@ class Objective:
         return 0.0 if is_repack and is_set else OVERLAP_H
 
     def get_max_repack_price(
-        self, nodes: Sequence[Candidate], price_usd_per_h: float, worth_to_beat: float = 0.0
+        self, nodes: Sequence[Candidate], price_usd_per_h: float, room_cost_usd: float = 0.0
     ) -> float:
         """Return the most that replacements may cost per hour for a repack to be worth running."""
         spare_usd = self.get_worth(nodes, price_usd_per_h, 0.0, is_repack=True) - MIN_WORTH_USD
         by_ratio = price_usd_per_h * (1.0 - get_min_savings_ratio(self._ctx.view, nodes))
         paid_h = self.get_horizon_h(nodes) + self._get_overlap_h(is_repack=True)
-        return min((spare_usd - worth_to_beat) / paid_h, by_ratio)
+        return min((spare_usd - room_cost_usd) / paid_h, by_ratio)
 
     def check(
         self, nodes: Sequence[Candidate], price_usd_per_h: float, saving_usd_per_h: float

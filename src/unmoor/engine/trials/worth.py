@@ -1,0 +1,74 @@
+"""Says what a trial is worth, in USD per hour.
+
+That is the price of its nodes, less that of its replacements, their overlap and its moves, plus a
+share of the change in usable room.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Hashable
+from math import sqrt
+from typing import NamedTuple
+
+from unmoor.engine.trials.layout import Layout
+from unmoor.engine.trials.packing import ROOM_WEIGHT, Trial
+from unmoor.engine.trials.problem import TrialProblem
+from unmoor.engine.trials.values import TINY, RoomValues
+
+
+class RatedTrial(NamedTuple):
+    """``disruption`` is the cost of overlap and moves, in which single replicas count twice."""
+
+    trial: Trial
+    worth: float
+    disruption: float
+
+    @property
+    def rating(self) -> float:
+        """Worth alone would favour large trials that contain poor moves, and dividing it by the
+        whole disruption would favour tiny ones.
+        """
+        return self.worth / sqrt(self.disruption + TINY)
+
+
+class TrialRater:
+    """Rates the trials of one problem."""
+
+    def __init__(self, problem: TrialProblem) -> None:
+        self._problem, nodes = problem, problem.nodes
+        self.room = RoomValues(pod.replicas for pods in problem.pods for pod in pods)
+        self._room_before = self.room.estimate(nodes.free, nodes.is_spot).sum()
+        self._rated: dict[Hashable, RatedTrial | None] = {}
+
+    def rate(self, trial: Trial) -> RatedTrial | None:
+        """Return None if the trial is worth nothing."""
+        if (key := trial.key) not in self._rated:
+            layout = self._schedule(trial)
+            self._rated[key] = self.estimate(trial, layout) if layout else None
+        return self._rated[key]
+
+    def estimate(self, trial: Trial, layout: Layout) -> RatedTrial | None:
+        """Rate the trial as if its pods landed as in this layout."""
+        problem, nodes = self._problem, [self._problem.removable[i] for i in trial.removed]
+        moves = [move for node in nodes for move in node.moves] + [p.move for p in trial.displaced]
+        price = sum(problem.offerings.prices.item(offering) for offering in trial.launched)
+        cost = price * max(node.overlap for node in nodes) + sum(move.cost for move in moves)
+        worth = sum(node.price for node in nodes) - price - cost
+        if worth <= TINY:
+            return None
+        room = self.room.estimate(layout.free, layout.is_spot)[layout.is_open].sum()
+        worth += ROOM_WEIGHT * float(room - self._room_before)
+        cost += sum(move.cost for move in moves if move.is_single_replica)
+        return RatedTrial(trial, worth, cost) if worth > TINY else None
+
+    def _schedule(self, trial: Trial) -> Layout | None:
+        """Pods land where kube-scheduler puts them, which may not be where the trial did."""
+        layout, drained = Layout(self._problem, trial.removed), [p.node for p in trial.displaced]
+        for offering in trial.launched:
+            layout.launch(offering)
+        layout.is_open[drained] = False
+        if not layout.schedule(trial.displaced):
+            return None
+        layout.is_open[drained] = True
+        pods = [pod for index in trial.removed for pod in self._problem.pods[index]]
+        return layout if layout.schedule(pods) else None
