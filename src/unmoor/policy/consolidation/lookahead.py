@@ -29,6 +29,8 @@ RIVALS = 3
 """The winner is compared with this many sets, and as many single nodes."""
 MIN_ADVANTAGE = 1.01
 """Later removals are uncertain, so the winner yields only to this multiple of its total worth."""
+FIRST_BONUS = 0.05
+"""Among rivals with similar totals, the one that saves the most at once is preferred."""
 
 
 def reconsider(ctx: DisruptionContext, winner: Removal, nodes: Sequence[Candidate]) -> Removal:
@@ -64,7 +66,7 @@ def reconsider(ctx: DisruptionContext, winner: Removal, nodes: Sequence[Candidat
         later.append(other)
     to_beat = MIN_ADVANTAGE * _get_total_worth(ctx, winner, later) if rivals else inf
     totals = [(_get_total_worth(ctx, rival, later), rival) for rival in rivals]
-    totals.sort(key=lambda pair: -round(pair[0], 9))
+    totals.sort(key=lambda pair: -round(pair[0] + FIRST_BONUS * get_worth(ctx, pair[1]), 9))
     return next((r for total, r in totals if total > to_beat and not check_drain(ctx, r)), winner)
 
 
