@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping, Sequence
-from itertools import combinations, islice
+from itertools import combinations, islice, takewhile
 from math import inf, isclose
 
 from msgspec.structs import replace
@@ -45,13 +45,12 @@ def find_removal(
         return None
     removable = [*_describe(ctx, nodes)]
     problem = ctx.get_simulation(closed).build_trial_problem(removable, ctx.unready_zones)
-    trials = TrialSearch(problem, get_wave_limit(ctx)).run()
+    search = TrialSearch(problem, get_wave_limit(ctx))
+    trials = takewhile(lambda _: ctx.work.can_search, search.run())
     for trial in islice((t for t in trials if _is_possible(ctx, nodes, t)), MAX_VERIFIED):
         for removal in _verify(ctx, nodes, problem, trial, closed):
             if not check_drain(ctx, removal):
                 return removal
-        if not ctx.work.can_search:
-            break
     return None
 
 

@@ -186,6 +186,7 @@ class RolloutRepack:
         base = self._simulation
         expected = (build_expected_node(base, claim) for claim in claims)
         simulation = base.with_nodes((*base.state.nodes, *expected))
+        plan = self._plain
         for seed in range(EVICTION_ORDERS):
             self._ctx.work.charge_placements(len(self._plain.placements))
             plan = simulation.simulate_ordered_removal(self._names, self._order, seed)
