@@ -149,7 +149,7 @@ def test_new_pod_excludes_only_its_own_node() -> None:
     assert len(first) == 3
 
     env.put(pod("new-1", first[0], "1500m"))
-    for name in "de":
+    for name in sorted(set("abcde") - set(first)):
         env.put(pod(f"api{name}-1", name, "200m"))
     env.run(*RECONCILERS, for_s=30)
 

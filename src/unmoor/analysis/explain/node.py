@@ -432,13 +432,7 @@ def _explain_blocked(
         for gate in section.gates
     ):
         cause = gates.summarize(method_failures[-1]) if method_failures else blockers
-        pool = ctx.view.node_pool(node.node_pool_name)
-        may_make_room = pool and allows_partial_drains(ctx.view, pool)
-        making_room = " or making room elsewhere" if may_make_room else ""
-        answer = (
-            f"Node {node.name} stays, unless multi-node consolidation{making_room} can remove it "
-            f"(unmoor plan checks that). By itself it is blocked: {cause}."
-        )
+        answer = _describe_staying_alone(ctx, node, cause)
         report = replace(
             report, outcome="stays-alone", answer=report.answer if blocking else answer
         )
@@ -453,6 +447,16 @@ def _explain_blocked(
     others = (UnschedulablePod("/".join(key)) for key in islice(plan.unschedulable, limit, None))
     return replace(
         report, moves=placement.describe_moves(ctx.view, plan), unplaced=(*detailed, *others)
+    )
+
+
+def _describe_staying_alone(ctx: DisruptionContext, node: Node, cause: str) -> str:
+    pool = ctx.view.node_pool(node.node_pool_name)
+    may_make_room = pool and allows_partial_drains(ctx.view, pool)
+    making_room = " or making room elsewhere" if may_make_room else ""
+    return (
+        f"Node {node.name} stays, unless multi-node consolidation{making_room} can remove it "
+        f"(unmoor plan checks that). By itself it is blocked: {cause}."
     )
 
 

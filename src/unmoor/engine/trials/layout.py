@@ -104,6 +104,6 @@ def filter_zones(replicas: Replicas, by_zone: Counts) -> Flags:
     zones, counts, before = replicas.zones, by_zone.tolist(), replicas.by_zone.tolist()
     if replicas.max_skew < inf:
         zones = zones & (by_zone < by_zone[zones].min(initial=max(counts)) + replicas.max_skew)
-    if max(before) <= max(counts) == sum(before) - 1:
-        zones = zones & (by_zone == 0)
+    if max(before) <= max(counts) == sum(before) - 1 and (others := zones & (by_zone == 0)).any():
+        return others
     return zones

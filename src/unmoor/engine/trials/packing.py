@@ -173,8 +173,17 @@ class Packing:
             copies = np.minimum(count_copies(left, requests), count) * other.offerings[options]
             left -= requests * copies
             values += other.value * copies
-        values *= 1 + OFFERING_NOISE * self._rng.random(len(options))
-        return self.layout.launch(options.item((values / offerings.prices[options]).argmax()))
+        prices = offerings.prices[options]
+        best = (values / prices * (1 + OFFERING_NOISE * self._rng.random(len(options)))).argmax()
+        as_good = options[(values >= values[best]) & (prices <= prices[best])]
+        return self.layout.launch(self._select_zone(as_good))
+
+    def _select_zone(self, options: Counts) -> int:
+        """Return the offering whose zone has the fewest nodes of its capacity type."""
+        offerings, layout = self._problem.offerings, self.layout
+        zones = layout.zones[layout.is_open & (layout.is_spot == offerings.is_spot[options[0]])]
+        counts = (offerings.zones[options, None] == zones).sum(axis=1)
+        return options.item(np.lexsort((offerings.prices[options], counts))[0])
 
     def _resize(self, node: int, room: RoomValues) -> int:
         """Return the best offering for the pods of a new node, in its zone and capacity type."""

@@ -65,8 +65,13 @@ class TrialSearch:
             varies = self._found and self._rng.random() < VARIATION_SHARE
             removed = self._vary(self._found[0].trial.removed) if varies else self._draw()
             self._try(removed, makes_room=self._rng.random() < MAKE_ROOM_SHARE)
-        for pair in () if self._found else islice(self._list_pairs(), MAX_PAIRS):
-            self._try(sorted(pair), makes_room=True)
+        if self._found:  # The other nodes of the best trial may hide that one adds nothing.
+            best = self._found[0].trial
+            for fewer in combinations(best.removed, len(best.removed) - 1):
+                self._try(fewer, makes_room=bool(best.displaced))
+        else:
+            for pair in islice(self._list_pairs(), MAX_PAIRS):
+                self._try(sorted(pair), makes_room=True)
         joined = [*self._grow(self._found[0])] if self._found else []
         while joined:
             yield joined[-1]
@@ -98,7 +103,9 @@ class TrialSearch:
         """Yield ever larger trials. The other results are added first, and then single nodes."""
         alone = (Trial([i], (), ()) for i in self._by_weight if self._problem.removable[i].price)
         failed = set[frozenset[int]]()
-        for other in (*(rated.trial for rated in self._found), *alone):
+        # In this order, a set with a useless node comes after its useful parts.
+        found = sorted(self._found, key=lambda rated: -rated.worth / len(rated.trial.nodes))
+        for other in (*(rated.trial for rated in found), *alone):
             added = frozenset(other.removed).difference(best.trial.removed)
             if not added or added in failed or not self._is_allowed(_join(best.trial, other)):
                 continue

@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping, Sequence
-from itertools import combinations, islice, takewhile
-from math import inf, isclose
+from itertools import islice, takewhile
+from math import inf
 
 from msgspec.structs import replace
 
@@ -12,6 +12,7 @@ from unmoor.engine.results import NewNodeClaim, placeholder_name
 from unmoor.engine.trials.packing import Trial
 from unmoor.engine.trials.problem import Move, Removable, TrialProblem
 from unmoor.engine.trials.search import TrialSearch
+from unmoor.engine.trials.values import TINY
 from unmoor.model import names
 from unmoor.model.core.pod import Pod
 from unmoor.policy.consolidation import partial_drains, repack
@@ -126,9 +127,8 @@ def _is_possible(ctx: DisruptionContext, nodes: Sequence[Candidate], trial: Tria
     if ctx.work.is_too_large(sum(len(candidate.pods) for candidate in removed)):
         return False
     if ctx.bill is not None:  # Nodes save money only until commitments cover the rest.
-        price = get_billed_price(ctx, removed) or 0.0
-        subsets = combinations(removed, len(removed) - 1)
-        if any(isclose(get_billed_price(ctx, others) or 0.0, price) for others in subsets):
+        assumed = sum(get_billed_price(ctx, [candidate]) or 0.0 for candidate in removed)
+        if (get_billed_price(ctx, removed) or 0.0) < assumed - TINY:
             return False
     return len(filter_drainable(ctx, removed + drained)) == len(removed + drained)
 
