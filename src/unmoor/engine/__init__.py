@@ -11,7 +11,7 @@ what price.
 - ``scheduling`` has the filters and the reference scheduler, which specifies the results.
 - ``binpacking`` computes the same results with numpy, fast enough for whole clusters.
 - ``removal`` uses the bin packer to simulate the removal of nodes for the disruption methods.
-- ``trials`` looks for nodes to remove, and makes room for their pods.
+- ``trials`` looks for nodes to remove, makes room for their pods, and suggests replacements.
 - ``kube_scheduler`` predicts the node that the real scheduler would choose.
 - ``lower_bound`` computes a cost below which no packing can go.
 

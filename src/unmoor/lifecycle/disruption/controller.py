@@ -52,8 +52,8 @@ class Memory(msgspec.Struct, frozen=True):
     """The state of the proposer, and of each command's orchestrator by the command's UID.
 
     While commands run, the proposer searches at the monotonic time ``search_at``, or as soon as the
-    commands that run and are not stalled differ from ``active``. That also says of each whether it
-    has returned its budget to a rollout.
+    commands that run and are not stalled differ from ``active``. That has each one's UID, and
+    whether it has returned its budget to a rollout.
     """
 
     simulator: SimulationCache = msgspec.field(default_factory=SimulationCache)

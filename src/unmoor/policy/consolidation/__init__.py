@@ -16,8 +16,8 @@ these stages:
    with the nodes that ``target`` and ``estimate`` would not keep. In a small cluster, ``lookahead``
    may prefer a removal that leaves better room.
 4. Trials are random, and cannot describe every pod. So ``search`` tries each node alone, and
-   ``merges`` the set that Karpenter would. Provisioners get no trials, but the ``node_sets`` of
-   their fixed order, as far as the ``bounds`` allow.
+   ``merges`` the set that Karpenter would. Nodes with a fixed order, such as a Provisioner's, are
+   tried in ``node_sets`` as far as the ``bounds`` allow, and then in trials if they may repack.
 5. ``splitting`` divides a replacement if that keeps replicas apart.
 
 ``evaluation`` judges a deletion or a single replacement, and places its pods with ``fit``.

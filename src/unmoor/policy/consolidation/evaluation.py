@@ -1,6 +1,7 @@
 """Decides whether a set of nodes can be removed, with at most one replacement.
 
-The search, the validation of a command, ``apply`` and ``explain`` all ask ``evaluate``.
+The search, the validation of a command, ``apply`` and ``explain`` all ask ``evaluate``. A repack
+that has not launched yet is judged by ``repack`` instead.
 """
 
 from __future__ import annotations

@@ -1,8 +1,9 @@
 """Decides what each replacement of a repack may launch as.
 
 The moved pods are simulated on one offering per NodeClaim, so its zone and capacity type are fixed.
-Further instance types are listed only if they can take the place of that one, and only as far as
-the command still saves money when every NodeClaim launches as its most expensive type.
+Further instance types are listed only if they can take the place of that one. Consolidation lists
+them only as far as it still saves money when every NodeClaim launches as its most expensive type.
+A rollout has no such limit, and lets a spot replacement fall back to on-demand.
 """
 
 from __future__ import annotations

@@ -22,8 +22,8 @@ def split_replacements(ctx: DisruptionContext, removal: Removal) -> Removal:
     availability = Availability(ctx, (candidate.node.name for candidate in nodes))
     if (plan := availability.split(removal.plan)) is None:
         return removal
-    drafts = [_unpin_zone(ctx, m) if removal.is_repack else m for m in plan.node_claims]
-    pinned = repack_types.add_pinned(ctx.required_simulation, (), drafts, availability)
+    planned = [_unpin_zone(ctx, m) if removal.is_repack else m for m in plan.node_claims]
+    pinned = repack_types.add_pinned(ctx.required_simulation, (), planned, availability)
     max_price = MAX_MARKUP * (price - saving)
     claims = pinned and repack_types.TypeSelector(ctx, nodes).select(pinned, max_price)
     if not claims or not isinstance(split := repack.check_planned(ctx, nodes, claims), Removal):

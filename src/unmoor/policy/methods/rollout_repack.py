@@ -5,8 +5,8 @@ whole node on-demand. The engine's trials instead launch each pod's cheapest cap
 sizes that the pods fill best. Their suggestions are verified with every constraint and with
 kube-scheduler's scoring, in the eviction order of a repack.
 
-A saving never holds a rollout. The caller has a plain plan that works, and keeps it if no
-suggestion is better, or if an earlier command for one of the nodes was cancelled.
+A saving never holds a rollout. The caller has the bin packer's result, which is the *plain plan*.
+It keeps that if no suggestion is better, or if a command for one of the nodes was cancelled before.
 """
 
 from __future__ import annotations
@@ -80,7 +80,7 @@ def is_allowed(ctx: DisruptionContext, nodes: Sequence[Candidate], plain: Schedu
 def _may_be_prepaid(
     ctx: DisruptionContext, nodes: Sequence[Candidate], plain: SchedulingResult
 ) -> bool:
-    """The trials know only list prices, so commitments and reservations are filled plainly."""
+    """The trials know only list prices, so the plain plan is kept for prepaid capacity."""
     if (bill := ctx.bill) and (bill.problem or any(bill.without(c.node for c in nodes).unused)):
         return True
     get_types = ctx.required_simulation.get_instance_types

@@ -25,7 +25,9 @@ MAX_GRACE_S = 120
 BACKOFF_S = 6 * HOUR
 """No room is made for this long for a node that a failed command was to remove."""
 EVICTION_BACKOFF_S = HOUR
-"""The workloads that it evicted and their nodes rest for less, or a busy pool would run out."""
+"""Its evicted workloads and partly drained nodes are left alone for a shorter time, or a busy pool
+would soon have no pods left that may make room.
+"""
 
 
 def find_obstacle(view: View, pod: Pod, moment: Moment, leaving: Container[str] = ()) -> str:
