@@ -36,6 +36,7 @@ SET_SIZES = (1, 1, 1, 1, 2, 2, 2, 3, 3, 4, 5, 6)
 MIN_WEIGHT_SHARE = 0.1
 """A node that wastes nothing is drawn as if it wasted this share of its price."""
 MAX_FAILED_JOINS = 6
+MIN_BATCHED_NODES = 16
 
 
 class TrialSearch:
@@ -105,16 +106,30 @@ class TrialSearch:
         failed = set[frozenset[int]]()
         # In this order, a set with a useless node comes after its useful parts.
         found = sorted(self._found, key=lambda rated: -rated.worth / len(rated.trial.nodes))
-        for other in (*(rated.trial for rated in found), *alone):
+        queue = [*(rated.trial for rated in found), *alone]
+        while queue:
+            other = queue.pop(0)
             added = frozenset(other.removed).difference(best.trial.removed)
             if not added or added in failed or not self._is_allowed(_join(best.trial, other)):
                 continue
+            other = self._take_batch(best.trial, other, queue)
             options = filter(None, self._list_unions(best, other))
             union = max(options, key=lambda rated: rated.worth, default=best)
             if union.worth > best.worth + TINY:
                 yield (best := union).trial
             elif len(failed := failed | {added}) == MAX_FAILED_JOINS:
                 return
+
+    def _take_batch(self, best: Trial, batch: Trial, queue: list[Trial]) -> Trial:
+        """Each join places all pods again, so a large trial grows by a share of its size."""
+        if len(best.removed) < MIN_BATCHED_NODES:
+            return batch
+        while queue and len(batch.removed) < len(best.removed) / 2:
+            other, both = queue.pop(0), _join(best, batch)
+            is_new = other.key in self._seen and both.nodes.isdisjoint(other.nodes)
+            if is_new and self._is_allowed(_join(both, other)):
+                batch = _join(batch, other)
+        return batch
 
     def _list_unions(self, best: RatedTrial, second: Trial) -> Iterator[RatedTrial | None]:
         """Run both as they are, or else pack their pods anew, so that they can share new nodes."""

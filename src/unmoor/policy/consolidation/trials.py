@@ -46,7 +46,8 @@ def find_removal(
         return None
     removable = [*_describe(ctx, nodes)]
     problem = ctx.get_simulation(closed).build_trial_problem(removable, ctx.unready_zones)
-    search = TrialSearch(problem, get_wave_limit(ctx))
+    affordable = ctx.work.max_set_pods * len(nodes) // sum(len(c.pods) for c in nodes)
+    search = TrialSearch(problem, min(get_wave_limit(ctx), affordable))
     trials = takewhile(lambda _: ctx.work.can_search, search.run())
     for trial in islice((t for t in trials if _is_possible(ctx, nodes, t)), MAX_VERIFIED):
         for removal in _verify(ctx, nodes, problem, trial, closed):
