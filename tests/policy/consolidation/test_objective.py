@@ -97,6 +97,22 @@ def test_without_the_ranking_a_wave_waits_for_the_pods_of_the_previous_one(
     assert (get_verdict(proposal, "b").reason is Reason.COMMAND_RUNNING) == waits
 
 
+@pytest.mark.parametrize(
+    ("draining_s", "balancer_s", "waits"), [(60, 0, True), (120, 0, False), (120, 60, True)]
+)
+def test_a_slow_drain_does_not_hold_the_next_wave(draining_s, balancer_s, waits):
+    first = disruption("first", method="consolidation", phase=DisruptionPhase.DELETING)
+    proposal = consolidate(
+        with_disruption(POOL, budgets=(Budget(nodes="100%"),)),
+        replace_fields(first, status__phase_since=at(-draining_s)),
+        (*node("a", MEDIUM, disruption="first"), *node("b", MEDIUM), *node("c", MEDIUM)),
+        (pod("web-1", "b"), pod("api-1", "a"), pod("db-1", "c")),
+        settings=Settings(load_balancer_wait_s=balancer_s),
+    )
+
+    assert (proposal.command is None) == waits
+
+
 def test_a_workload_that_found_no_room_is_left_alone():
     stranded = replace_fields(MOVE, status__unschedulable={WEB.uid: "shop/web-7"})
 

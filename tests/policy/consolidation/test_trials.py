@@ -7,6 +7,7 @@ from tests.support.builders import with_budgets
 from tests.support.engine.states import instance_type
 from tests.support.policy.priced_cluster import (
     consolidate,
+    consolidate_two_nodes,
     consolidating_pool,
     consolidating_provisioner,
     disrupted_nodes,
@@ -112,3 +113,18 @@ def test_pods_that_may_use_spot_get_a_spot_node_of_their_own():
     proposal = consolidate(pool, node("a", FOUR), *pods, types=(TWO, FOUR, spot), settings=ON)
 
     assert replacement_types(proposal) == [("c2",), ("spot",)]
+
+
+def test_the_minimum_saving_of_a_repack_does_not_make_a_deletion_cheaper():
+    settings = Settings(repack_min_saving_per_pod=0.0)
+
+    assert consolidate_two_nodes(settings=settings).command
+    assert not consolidate_two_nodes(settings=replace(settings, eviction_cost_s=3.6e6)).command
+
+
+@pytest.mark.parametrize(("budget", "removed"), [("100%", 24), ("9", 9)])
+def test_trials_are_joined_up_to_the_budget_and_the_size_of_a_wave(budget, removed):
+    nodes = [(*node(f"n{i}", FOUR), ready(f"app{i}-1", f"n{i}", "500m")) for i in range(160)]
+    pool = with_budgets(consolidating_pool(), budget)
+
+    assert len(disrupted_nodes(consolidate(pool, *nodes, types=(FOUR,)))) == removed

@@ -75,9 +75,16 @@ class TrialSearch:
                 self._try(sorted(pair), makes_room=True)
         joined = [*self._grow(self._found[0])] if self._found else []
         while joined:
-            yield joined[-1]
-            del joined[len(joined) // 2 :]
+            yield (largest := joined[-1])
+            joined = [trial for trial in joined if 2 * len(trial.removed) <= len(largest.removed)]
         yield from (rated.trial for rated in self._found if self._rater.rate(rated.trial))
+
+    def shrink(self, trial: Trial, removed: Sequence[int]) -> Trial | None:
+        """Return a trial for only some of a trial's nodes."""
+        if not (trial.launched or trial.displaced):
+            return Trial(removed, (), ())
+        rated = self._pack(removed, lambda _: False, makes_room=False)
+        return rated.trial if rated else None
 
     def _try(self, removed: Sequence[int], *, makes_room: bool) -> None:
         best = self._found[0].rating if self._found else 0.0

@@ -77,9 +77,9 @@ class Repack:
         self._names = [candidate.node.name for candidate in nodes]
         self._order = order_workloads(self._simulation, self._names)
         self._price = get_billed_price(ctx, nodes) or 0.0
-        costs = ctx.get_cached(objective.Objective)
-        room_cost = costs.get_room_cost(partly_drained)
-        self._max_price = costs.get_max_repack_price(nodes, self._price, room_cost)
+        self._objective = ctx.get_cached(objective.Objective)
+        room_cost = self._objective.get_room_cost(partly_drained)
+        self._max_price = self._objective.get_max_repack_price(nodes, self._price, room_cost)
 
     def evaluate(self, node_claims: Sequence[NewNodeClaim]) -> Removal | RemovalRejection:
         """Return the repack with those of these replacements that get pods, which may be none."""
@@ -136,6 +136,11 @@ class Repack:
             is_repack=True,
             partly_drained=self._partly_drained,
         )
+        # A plain deletion has the usual cost of evictions, whatever a user has set for repacks.
+        if not (listed or self._partly_drained) and (
+            rejection := self._objective.check(self._nodes, self._price, saving)
+        ):
+            return rejection
         return check_limits_and_balance(self._ctx, removal) or removal
 
     def _select_types(self, node_claims: Sequence[NewNodeClaim]) -> list[NewNodeClaim] | None:

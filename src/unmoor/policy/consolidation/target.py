@@ -88,7 +88,8 @@ class Target:
 
     def _is_slow(self, wave: Disruption) -> bool:
         since = wave.status.phase_since if wave.phase is DisruptionPhase.DELETING else None
-        return since is not None and self._ctx.moment.since_s(since) > SLOW_DRAIN_S
+        limit_s = self._ctx.view.settings.load_balancer_wait_s + SLOW_DRAIN_S
+        return since is not None and self._ctx.moment.since_s(since) > limit_s
 
     @cached_property
     def awaited(self) -> tuple[Disruption, str] | None:

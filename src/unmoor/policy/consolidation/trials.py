@@ -2,8 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping, Sequence
-from itertools import islice, takewhile
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from math import inf
 
 from msgspec.structs import replace
@@ -35,25 +34,43 @@ from unmoor.policy.rescheduling.eviction_order import order_workloads
 
 MAX_NODES = 150
 """In a larger cluster, the trials use the candidates that waste the most money."""
-MAX_VERIFIED = 8
+MAX_VERIFIED = 10
 
 
 def find_removal(
     ctx: DisruptionContext, candidates: Sequence[Candidate], closed: frozenset[str]
 ) -> Removal | None:
     """Return the best trial that holds with every constraint, and uses no ``closed`` node."""
-    if not (ctx.work.can_search and (nodes := _select_nodes(ctx, candidates))):
+    if not (nodes := _select_nodes(ctx, candidates)):
         return None
     removable = [*_describe(ctx, nodes)]
     problem = ctx.get_simulation(closed).build_trial_problem(removable, ctx.unready_zones)
     affordable = ctx.work.max_set_pods * len(nodes) // sum(len(c.pods) for c in nodes)
     search = TrialSearch(problem, min(get_wave_limit(ctx), affordable))
-    trials = takewhile(lambda _: ctx.work.can_search, search.run())
-    for trial in islice((t for t in trials if _is_possible(ctx, nodes, t)), MAX_VERIFIED):
-        for removal in _verify(ctx, nodes, problem, trial, closed):
-            if not check_drain(ctx, removal):
-                return removal
+    trials = (trial for trial in search.run() if _is_possible(ctx, nodes, trial))
+    smaller: Trial | None = None
+    for _ in range(MAX_VERIFIED):
+        if (trial := smaller or next(trials, None)) is None or not ctx.work.can_search:
+            break
+        found = _select_drainable(ctx, _verify(ctx, nodes, problem, trial, closed))
+        if isinstance(found, Removal):
+            return found
+        # A few nodes that cannot be drained now must not keep the rest of a large wave.
+        rest = [index for index in trial.removed if nodes[index].node.name not in found]
+        smaller = search.shrink(trial, rest) if 0 < len(rest) < len(trial.removed) else None
     return None
+
+
+def _select_drainable(
+    ctx: DisruptionContext, removals: Iterable[Removal]
+) -> Removal | frozenset[str]:
+    """Return the first removal that may begin, or else the nodes that are known to prevent that."""
+    for removal in removals:
+        if (rejection := check_drain(ctx, removal)) is None:
+            return removal
+        if rejection.nodes:
+            return rejection.nodes
+    return frozenset()
 
 
 def _select_nodes(ctx: DisruptionContext, candidates: Sequence[Candidate]) -> list[Candidate]:

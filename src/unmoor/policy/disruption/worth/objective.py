@@ -131,14 +131,15 @@ class Objective:
         return sum(self._move_costs[candidate.node.name, is_repack] for candidate in nodes)
 
     def get_pod_move_cost(self, candidate: Candidate, pod: Pod) -> float:
-        """Return one pod's part of what it costs a repack to move the pods of its node, in USD."""
+        """Return one pod's part of the cost of moving its node's pods, in a repack if allowed."""
         ctx, hours = self._ctx, self.get_horizon_h([candidate])
         restart_usd = restart_cost.get_cost_usd(ctx, candidate, pod) * max(hours, 1.0)
-        if (per_pod := ctx.view.settings.repack_min_saving_per_pod) is not None:
+        is_repack = allows_repack(ctx.view, candidate.node_pool)
+        if is_repack and (per_pod := ctx.view.settings.repack_min_saving_per_pod) is not None:
             return per_pod * hours + restart_usd
         if not applies_to(ctx.view, candidate.node_pool):
             return 0.0
-        weight = self._get_weight(pod, hours, max(hours / REPACK_REPAYMENT_H, 1.0))
+        weight = self._get_weight(pod, hours, hours / REPACK_REPAYMENT_H if is_repack else 1.0)
         return self.usd_per_move.get(candidate.node_pool.name, 0.0) * weight + restart_usd
 
     def get_room_cost(self, partly_drained: Sequence[Candidate]) -> float:
