@@ -80,10 +80,11 @@ def describe_command(
         ("price", _describe_price(plan, command)),
         ("time", f"starts {_describe_start(command)}, takes {duration}{_describe_bake(command)}"),
     ]
+    order = "evicts next" if command.partial_drains else "evicts first"
     lists = {
         "launches": [_describe_replacement(new) for new in command.replacements],
         "makes room": [*describe_partial_drains(command)],
-        "evicts first": [f"{o.kind} {o.namespace}/{o.name}" for o in command.evict_first],
+        order: [f"{o.kind} {o.namespace}/{o.name}" for o in command.evict_first],
         "risks": [
             f"{RISK_PHRASES[risk.kind]} ({risk.pod}): {risk.message}" for risk in command.risks
         ],

@@ -317,8 +317,10 @@ def _describe_commands(plan: PlanDocument) -> Iterator[str]:
         wait = (
             f", after waiting {format_approx_duration(start_s)}" if start_s >= LONG_WAIT_S else ""
         )
+        by_karpenter = {DELETED_BY_KARPENTER, EXPIRED_BY_KARPENTER}
+        subject = "This plan" if any(c.reason in by_karpenter for c in commands) else "unmoor"
         yield (
-            f"unmoor removes {removed}{f' and launches {launched:,}' if launched else ''}, in "
+            f"{subject} removes {removed}{f' and launches {launched:,}' if launched else ''}, in "
             f"{pluralize(len(commands), 'command')} over {_format_span(commands)}{wait}."
         )
         moves = Counter(move.pod for command in commands for move in command.moves)

@@ -199,7 +199,9 @@ def test_check_and_the_plan_name_the_nodes_that_karpenter_deletes():
     assert finding.nodes == ("default002", "default003")
     assert deletions[0].start_seconds == 1.5 * HOUR + 2
     assert "at 2024-05-01T13:30:02Z, because its budgets and its pace of 1h" in finding.why
-    assert "Karpenter deletes default002" in render_page(document)
+    page = render_page(document)
+    assert "Karpenter deletes default002" in page
+    assert "This plan removes 4 nodes" in page
 
 
 @pytest.mark.parametrize(("owner", "count"), [("unmoor", 1), ("karpenter", 0)])

@@ -212,7 +212,7 @@ def find_halt(view: View, pool: NodePool, moment: Moment) -> Halt | None:
     failed = failures[0]
     health = failed.status.health[pool.name]
     cause = f"the rollout of {pool.display_name} is halted after {failed.name}: {health.message}"
-    when = rfc3339(retry_at.replace(microsecond=0)) if retry_at else "its drain has ended"
+    when = rfc3339(retry_at.replace(microsecond=0)) if retry_at else "this drain and a backoff"
     remedy = (
         f"fix the template, or wait: a new canary starts after {when}, once all moved pods are "
         f"ready; to try again now, run unmoor rollout resume {pool.display_ref}, or kubectl "
