@@ -6,7 +6,13 @@ import pytest
 
 from tests.support.app import kubectl_dumps, rollouts
 from tests.support.builders import at, condition, disruption, replace_fields
-from tests.support.policy.priced_cluster import consolidating_pool, make_context, node, pod
+from tests.support.policy.priced_cluster import (
+    consolidating_pool,
+    disrupted_nodes,
+    make_context,
+    node,
+    pod,
+)
 from tests.support.policy.rolling_replacement import due_node
 from tests.support.pool_kinds import PROVISIONER_ONLY
 from unmoor.lifecycle.disruption import cleanup
@@ -314,3 +320,46 @@ def test_an_overdue_workload_holds_only_its_own_nodes():
 def test_after_an_edit_a_late_pod_fails_its_command_at_once(moved, fields, result):
     objects = (due_node("new", Method.DRIFT), moved, command(revision="x", **fields))
     assert judge(make_context(POOL, *objects, settings=ON)).get("c") == result
+
+
+MONTH_S = 30 * 86_400
+OLD_FAILURE = command(
+    "a", MONTH_S, FAILED, "x", spec__replacements=(ReplacementSpec("m-x", "default"),)
+)
+
+
+@pytest.mark.parametrize(
+    ("passed_on", "down_s", "has_ready_pod", "is_replaced"),
+    [
+        (None, MONTH_S, True, True),
+        (None, 5, False, True),
+        (None, 5, True, False),
+        ("x", 5, True, False),
+        ("x", MONTH_S, True, False),
+        ("y", 5, False, False),
+    ],
+)
+def test_only_a_failure_that_lasts_exempts_a_node_from_the_canary(
+    passed_on, down_s, has_ready_pod, is_replaced
+):
+    down = with_meta(pod("job-1", "x"), creation_timestamp=at(-down_s))
+    objects = [OLD_FAILURE, due_node("x", Method.DRIFT), down, command(), web()]
+    objects += [command("b", MONTH_S - 9000, PASSED, passed_on)] if passed_on else []
+    objects += [replace_fields(pod("db-1", "x"), status=web().status)] if has_ready_pod else []
+    ctx = make_context(POOL, node("new"), *objects, settings=ON)
+
+    assert ctx.rollouts["default"].stage is Stage.WAITING
+    assert disrupted_nodes(registry.propose(ctx, ["drift"])) == ["x"] * is_replaced
+
+
+def test_the_command_that_ended_a_failure_is_kept_with_it():
+    later = (command(n, ended_s, PASSED, "x") for n, ended_s in (("b", 99), ("c", 98), ("d", 97)))
+
+    assert set(rollout.find_needed_history(context(OLD_FAILURE, *later).view)) == {"a", "b", "d"}
+
+
+@pytest.mark.parametrize("revision", ["x", "reverted"])
+def test_the_age_of_a_node_counts_only_if_no_other_template_came_in_between(revision):
+    view = context(OLD_FAILURE, command("b", 9000, HealthResult.INCONCLUSIVE, revision)).view
+
+    assert rollout.is_bad_node(view, view.node("old")) is (revision == "x")

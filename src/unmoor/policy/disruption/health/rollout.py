@@ -51,7 +51,14 @@ from unmoor.model.karpenter.hash import node_class_hash, node_pool_hash
 from unmoor.model.karpenter.node_claim import CLAIM_DRIFTED
 from unmoor.model.karpenter.node_pool import NodePool
 from unmoor.model.kinds import DISRUPTIONS, NODE_POOLS
-from unmoor.model.moment import MIN_TIME, Moment, add_seconds, exponential_delay_s, rfc3339
+from unmoor.model.moment import (
+    MAX_TIME,
+    MIN_TIME,
+    Moment,
+    add_seconds,
+    exponential_delay_s,
+    rfc3339,
+)
 from unmoor.model.state.snapshot import View
 from unmoor.policy.disruption.health.rollout_health import (
     Undecided,
@@ -395,18 +402,35 @@ def get_bad_template_time(view: View, pool: NodePool) -> datetime | None:
 def is_bad_node(view: View, node: Node) -> bool:
     """Return whether pods are down on the node, and its template has failed and been edited since.
 
-    The age of a node is weak evidence of its template, so it counts only if no pod is ready.
+    A failure is over once a later command has been healthy, unless that was on the current
+    template, whose rollout is still replacing the bad nodes. A node that has a ready pod counts
+    only if a failed command launched it, and another pod has been down ever since. The age of a
+    node is weak evidence of its template, so it counts only if no pod is ready.
     """
     pool, claim = view.node_pool(node.node_pool_name), view.node_claim_for_node(node)
-    pods = (pod for pod in view.pods_on(node.name) if not pod.is_daemon_or_static)
-    ready = [pod.is_ready for pod in pods if not (pod.is_terminal or pod.is_deleting)]
-    if not (pool and claim and claim.has(CLAIM_DRIFTED)) or all(ready):
+    live = (pod for pod in view.pods_on(node.name) if not (pod.is_terminal or pod.is_deleting))
+    pods = [pod for pod in live if not pod.is_daemon_or_static]
+    down_since = [pod.ready_changed_at or pod.created_at for pod in pods if not pod.is_ready]
+    if not (pool and claim and claim.has(CLAIM_DRIFTED) and down_since):
         return False
-    failures = _list_failures(list_history(view, pool), pool)
-    if any(new.name == claim.name for command in failures for new in command.replacements):
-        return True
-    since = get_bad_template_time(view, pool)
-    return since is not None and claim.created_at >= since and not any(ready)
+    revision, history = get_revision(view, pool), list_history(view, pool)
+    outdated = [c for c in history if c.spec.revisions[pool.name] != revision]
+    failures = _list_failures(takewhile(lambda c: not _is_proven([c], pool), outdated), pool)
+    is_all_down = len(down_since) == len(pods)
+    for command in failures:
+        if any(new.name == claim.name for new in command.replacements):
+            return is_all_down or min(down_since) <= (_get_retry_time(view, [command]) or MAX_TIME)
+    first = _find_bad_start(outdated, pool) if failures else None
+    if first is None or first.spec.revisions[pool.name] != outdated[0].spec.revisions[pool.name]:
+        return False  # A newer node may have a template that came after the failed one.
+    return is_all_down and claim.created_at >= first.created_at
+
+
+def _find_recovery(history: list[Disruption], pool: NodePool) -> Disruption | None:
+    """Return the first healthy command after the latest failure."""
+    failures = _list_failures(history, pool)
+    later = history[: history.index(failures[0])] if failures else []
+    return next((c for c in reversed(later) if _is_proven([c], pool)), None)
 
 
 def find_needed_history(view: View) -> Iterator[str]:
@@ -427,5 +451,6 @@ def find_needed_history(view: View) -> Iterator[str]:
             *_list_tolerated(current, pool)[:KEPT_FAILURES],
             *_list_failures(history, pool)[:1],
             _find_bad_start(history, pool),
+            _find_recovery(history, pool),
         )
         yield from (command.name for command in needed if command)
