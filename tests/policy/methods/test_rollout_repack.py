@@ -7,7 +7,7 @@ import msgspec
 import pytest
 from msgspec.structs import replace
 
-from tests.support.builders import replace_fields
+from tests.support.builders import at, disruption, replace_fields
 from tests.support.engine.states import instance_type
 from tests.support.lifecycle.pending_pods import node_pool, provisioner
 from tests.support.policy.priced_cluster import make_context, pod
@@ -15,9 +15,16 @@ from tests.support.policy.rolling_replacement import EACH_METHOD, PROPOSE, due_n
 from unmoor.lifecycle.disruption.record import build_create_effect
 from unmoor.model import names
 from unmoor.model.config.settings import Settings
-from unmoor.model.disruption import Disruption, DisruptionPhase
+from unmoor.model.disruption import (
+    Disruption,
+    DisruptionPhase,
+    Health,
+    HealthResult,
+    ReplacementSpec,
+)
 from unmoor.model.karpenter.node_pool import Budget, with_disruption
 from unmoor.model.names import ON_DEMAND, SPOT
+from unmoor.policy.disruption.health.rollout import Stage, get_revision
 from unmoor.policy.disruption.selection.eligibility import scan_pass
 from unmoor.policy.methods import drift
 from unmoor.policy.orchestration.validation import validate_command
@@ -174,3 +181,32 @@ def test_validation_checks_the_planned_replacements(arrived, types, message):
 
     assert command.is_repack
     assert message in verdict.message if message else verdict is None
+
+
+@pytest.mark.parametrize(("stage", "expected"), [(Stage.WAITING, PLAIN), (Stage.WAVE, REPACKED)])
+def test_a_bad_node_is_repacked_only_once_the_canary_has_passed(stage, expected):
+    failed = replace_fields(
+        disruption("failed", nodes=(), phase=DisruptionPhase.SUCCEEDED, created_at=at(-9000)),
+        spec__revisions={"default": "earlier"},
+        spec__replacements=(ReplacementSpec("m-a", "default"),),
+        status__health={"default": Health(HealthResult.POD_NOT_READY, "")},
+    )
+    canary = replace_fields(
+        disruption("canary", nodes=(), phase=DisruptionPhase.WORKLOAD_RECOVERY),
+        spec__revisions={"default": get_revision(build_context(pool()).view, pool())},
+        status__health={"default": Health(HealthResult.HEALTHY, "")} if stage is Stage.WAVE else {},
+    )
+    ctx = build_context(pool(), mixed(), mixed("b"), failed, canary, drift_canary=True)
+
+    assert ctx.rollouts["default"].stage is stage
+    assert list_launches(ctx) == expected
+
+
+@pytest.mark.parametrize("has_canary", [False, True])
+def test_no_repack_launches_into_another_pool_whose_template_is_unproven(has_canary):
+    pools = pool(ttlSecondsUntilExpired=30), pool("other", weight=90)
+    drifted = due_node("c", Method.DRIFT, of=TYPES[0], node_pool="other"), pod("full-1", "c", "2")
+    expired = (mixed(name, Method.EXPIRATION) for name in "ab")
+    ctx = build_context(pools, *drifted, *expired, drift_canary=has_canary)
+
+    assert PROPOSE[Method.EXPIRATION](ctx).command.is_repack is not has_canary

@@ -35,7 +35,8 @@ from unmoor.policy.disruption.context import DisruptionContext
 from unmoor.policy.disruption.health.rollout import Stage
 from unmoor.policy.disruption.selection.availability import Availability
 from unmoor.policy.disruption.types import Candidate
-from unmoor.policy.disruption.worth import objective, pool_limits
+from unmoor.policy.disruption.worth import pool_limits
+from unmoor.policy.disruption.worth.objective import allows_repack
 from unmoor.policy.modes import get_mode
 from unmoor.policy.provisioning.reservations import find_over_limits
 from unmoor.policy.rescheduling.eviction_order import order_workloads
@@ -66,15 +67,18 @@ def is_allowed(ctx: DisruptionContext, nodes: Sequence[Candidate], plain: Schedu
     if not plain.price_usd_per_h or plain.has_unknown_types or ctx.assumed_removed:
         return False
     for pool in (candidate.node_pool for candidate in nodes):
-        # A canary should expose its pods to as few untested nodes as possible.
-        is_canary = (state := ctx.rollouts.get(pool.name)) and state.stage is Stage.CANARY
-        if is_canary or pool.is_static or not objective.allows_repack(ctx.view, pool):
+        if pool.is_static or _is_unproven(ctx, pool.name) or not allows_repack(ctx.view, pool):
             return False
     # A gang starts only as a whole, so its pods cannot be evicted in batches.
     if any(pod_groups.get_gang(ctx.view, pod) for c in nodes for pod in c.pods):
         return False
     is_first_attempt = Availability(ctx, (c.node.name for c in nodes)).may_change_plan()
     return is_first_attempt and not _may_be_prepaid(ctx, nodes, plain)
+
+
+def _is_unproven(ctx: DisruptionContext, pool: str) -> bool:
+    """Pods should be exposed to as few nodes of an untested template as possible."""
+    return (state := ctx.rollouts.get(pool)) is not None and state.stage is not Stage.WAVE
 
 
 def _may_be_prepaid(
@@ -223,6 +227,8 @@ class RolloutRepack:
         templates = (self._simulation.get_template(c.node_pool) for c in plan.node_claims)
         if any(template is None or template.hold for template in templates):
             return None  # Such a pool may launch only one node, to find out whether it works again.
+        if any(_is_unproven(ctx, claim.node_pool) for claim in plan.node_claims):
+            return None
         keys = repack_types.get_label_keys(ctx, (pod for c in self._nodes for pod in c.pods))
         flexible = [*map(self._allow_on_demand, plan.node_claims)]
         options = [repack_types.list_substitutes(ctx, claim, keys) for claim in flexible]
