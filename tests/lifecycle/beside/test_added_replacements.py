@@ -2,11 +2,19 @@
 
 import pytest
 
-from tests.support.lifecycle.rollout_pool import add_nodes, count_ready, edit_template, list_old
+from tests.support.lifecycle.rollout_pool import (
+    add_nodes,
+    annotate,
+    count_ready,
+    edit_template,
+    list_old,
+)
 from tests.support.sim.beside import POOL, in_virtual_time
 from unmoor.model import names
+from unmoor.model.config.commitments import HEADER
 from unmoor.model.kinds import DISRUPTIONS, NODE_CLAIMS, NODES, PODS
 from unmoor.runtime.middleware import ApiMiddleware
+from unmoor.sim.node.pod_start import START_SECONDS
 
 
 class OutdatedCrd(ApiMiddleware):
@@ -110,3 +118,77 @@ async def test_no_node_is_added(cluster, obstacle):
 
     await cluster.until(lambda: cluster.phases() == ["Cancelled"], 60)
     assert (len(cluster.created), list_old(cluster)) == (1, "a")
+
+
+def list_required(cluster, key):
+    """Return the values that each of unmoor's NodeClaims allows for a label."""
+    claims = (claim["spec"]["requirements"] for claim in cluster.created)
+    return [[v for r in claim if r["key"] == key for v in r["values"]] for claim in claims]
+
+
+@in_virtual_time
+async def test_an_added_node_avoids_the_zone_of_the_other_replica(cluster):
+    cluster.offer_zones("zone-a", "zone-b")
+    cluster.add_pool(disruption={"consolidateAfter": "Never"})
+    for name in "ab":
+        cluster.launch_labels = {names.ZONE: f"zone-{name}"}
+        cluster.add_node(name)
+    cluster.launch_labels = {}
+    cluster.deploy(replicas=2, cpu="7")
+    await cluster.run_for(60)
+    cluster.set_conditions(NODE_CLAIMS.ref("b"), "Drifted")
+    await cluster.start(timing__cordonPropagationDelay="20s")
+    await cluster.until(lambda: len(cluster.get_all(NODES)) == 3)
+
+    cluster.deploy("other", cpu="7")
+
+    await cluster.until(lambda: len(cluster.created) == 2)
+    assert list_required(cluster, names.ZONE) == [["zone-b"], ["zone-b"]]
+
+
+@pytest.mark.parametrize("count", [1, 2])
+@in_virtual_time
+async def test_an_added_node_uses_a_commitment_that_the_first_has_left(cluster, count):
+    await add_nodes(cluster, "a")
+    either = {"key": names.CAPACITY_TYPE, "operator": "In", "values": [names.ON_DEMAND, names.SPOT]}
+    cluster.server.patch(POOL, {"spec": {"template": {"spec": {"requirements": [either]}}}})
+    edit_template(cluster, "true")
+    plans = f"{HEADER}\ncompute,,,,{0.4 * count},0.5,"
+    await cluster.start(timing__cordonPropagationDelay="20s", unmoor__commitments=plans)
+    await cluster.until(lambda: len(cluster.get_all(NODES)) == 2)
+
+    await take_room(cluster)
+
+    await cluster.until(lambda: len(cluster.created) == 2)
+    assert list_required(cluster, names.CAPACITY_TYPE).count([names.ON_DEMAND]) == count
+
+
+@in_virtual_time
+async def test_concurrent_commands_in_a_quiet_pool_are_not_cancelled(cluster):
+    """kube-scheduler spreads the two pods of "a" over the replacements of both commands."""
+    await add_nodes(cluster, "a", (1, 1), budget="100%")
+    cluster.add_node("b")
+    cluster.deploy("large", cpu="7")
+    await cluster.start(timing__cordonPropagationDelay="20s", unmoor__driftCanary="false")
+    await cluster.run_for(60)
+
+    for name in "ab":
+        cluster.set_conditions(NODE_CLAIMS.ref(name), "Drifted")
+        await cluster.until(lambda name=name: name in cluster.tainted())
+    await cluster.until(lambda: set(cluster.phases()) <= {"Succeeded", "Cancelled"})
+
+    assert cluster.phases() == ["Succeeded", "Succeeded"]
+    assert (list_old(cluster), count_ready(cluster), len(cluster.created)) == ("", 3, 3)
+
+
+@in_virtual_time
+async def test_the_next_command_starts_as_soon_as_a_node_has_gone(cluster):
+    await add_nodes(cluster, "ab")
+    annotate(cluster, "a0", {START_SECONDS: "50"})
+    edit_template(cluster, "true")
+    await cluster.start(timing__disruptionInterval="1m", unmoor__driftCanary="false")
+
+    await cluster.until(lambda: list_old(cluster) == "b")
+
+    await cluster.until(lambda: "b" in cluster.tainted(), 3)
+    assert "Settling" in cluster.phases()

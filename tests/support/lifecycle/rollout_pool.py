@@ -28,9 +28,9 @@ def annotate(cluster, workload, annotations):
     cluster.server.patch(DEPLOYMENTS.ref(workload, "default"), body)
 
 
-async def add_nodes(cluster, nodes, replicas=(1,)):
+async def add_nodes(cluster, nodes, replicas=(1,), budget="1"):
     """Fill each node with workloads of these sizes. Those of node a are a0, a1 and so on."""
-    cluster.add_pool(disruption={"consolidateAfter": "Never", "budgets": [{"nodes": "1"}]})
+    cluster.add_pool(disruption={"consolidateAfter": "Never", "budgets": [{"nodes": budget}]})
     for count, name in enumerate(nodes, 1):
         cluster.add_node(name)
         for index, size in enumerate(replicas):

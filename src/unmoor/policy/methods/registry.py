@@ -14,6 +14,7 @@ from typing import TypeAlias
 import msgspec
 from msgspec.structs import replace
 
+from unmoor.engine.results import SchedulingResult
 from unmoor.model.config.timing import Timing
 from unmoor.model.core.node import Node
 from unmoor.model.disruption import Disruption, DisruptionPhase
@@ -204,7 +205,10 @@ def _awaits_domain(verdicts: Iterable[Verdict]) -> bool:
 
 
 def _complete(ctx: DisruptionContext, spec: MethodSpec, command: Command) -> Command:
-    command = _restrict_zones(ctx, spec, command)
+    if command.replacements and not command.is_repack:
+        drain = Drain([node.name for node in command.nodes], command.plan, spec.is_cost_driven)
+        nodes = [ctx.candidate_cache.candidates[name] for name in drain.node_names]
+        command = replace(command, plan=restrict_zones(ctx, spec, nodes, drain))
     if command.saving_usd_per_h is not None:
         return command
     saving = savings.compute_saving_usd_per_h(ctx.view, command, ctx.bill)
@@ -216,22 +220,23 @@ def _lacks_room(proposal: Proposal) -> bool:
     return proposal.command is None and Reason.PODS_UNSCHEDULABLE in reasons
 
 
-def _restrict_zones(ctx: DisruptionContext, spec: MethodSpec, command: Command) -> Command:
-    if command.is_repack or not command.replacements or command.plan.has_unknown_types:
-        return command
-    node_names = [node.name for node in command.nodes]
+def restrict_zones(
+    ctx: DisruptionContext, spec: MethodSpec, nodes: Sequence[Candidate], drain: Drain
+) -> SchedulingResult:
+    """Return the drain's plan, with replacements in zones that keep replicas apart if possible."""
+    if drain.plan.has_unknown_types:
+        return drain.plan
     # Replicas on nodes that the rollout replaces next do not stay in their zone.
     due = find_due_nodes(ctx, spec.rolling_method) if spec.rolling_method else ()
     leaving = (node.name for node in due)
-    plan = Availability(ctx, node_names, leaving).restrict_zones(command.plan)
-    nodes = [ctx.candidate_cache.candidates[name] for name in node_names]
+    plan = Availability(ctx, drain.node_names, leaving).restrict_zones(drain.plan)
     if (
-        plan.node_claims == command.replacements
+        plan.node_claims == drain.plan.node_claims
         or pool_limits.check_launch_limits(ctx, nodes, plan.node_claims)
-        or predict_drain(ctx, Drain(node_names, plan, spec.is_cost_driven)).rejection
+        or predict_drain(ctx, replace(drain, plan=plan)).rejection
     ):
-        return command
-    return replace(command, plan=plan)
+        return drain.plan
+    return plan
 
 
 def get_method_spec(disruption: Disruption) -> MethodSpec | None:

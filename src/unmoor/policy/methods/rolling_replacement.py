@@ -260,7 +260,7 @@ def _to_proposal(
 ) -> Proposal:
     batch, plan, is_repack = choice
     reason = format_reason(cause, _describe_work(batch, plan))
-    proposal = build_proposal(scan, batch, reason, _prefer_prepaid(ctx, batch, plan))
+    proposal = build_proposal(scan, batch, reason, prefer_prepaid(ctx, batch, plan))
     command = proposal.command and msgspec.structs.replace(proposal.command, is_repack=is_repack)
     return msgspec.structs.replace(proposal, command=command)
 
@@ -283,13 +283,17 @@ def _repack(
     return _Choice(batch, plain)
 
 
-def _prefer_prepaid(
-    ctx: DisruptionContext, batch: Sequence[Candidate], plan: SchedulingResult
+def prefer_prepaid(
+    ctx: DisruptionContext,
+    batch: Sequence[Candidate],
+    plan: SchedulingResult,
+    launched: Sequence[NodeClaim] = (),
 ) -> SchedulingResult:
+    """Use reservations and commitments. ``launched`` are the command's earlier replacements."""
     if plan.has_unknown_types:
         return plan
     plan = capacity_reservations.list_reserved_types(ctx.required_simulation, plan)
-    return committed_capacity.prefer_committed(ctx, batch, plan)
+    return committed_capacity.prefer_committed(ctx, batch, plan, launched)
 
 
 def _block(

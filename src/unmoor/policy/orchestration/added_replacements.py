@@ -11,6 +11,8 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
+from msgspec.structs import replace
+
 from unmoor.engine.results import SchedulingResult
 from unmoor.model import names
 from unmoor.model.disruption import Disruption
@@ -19,7 +21,7 @@ from unmoor.policy.disruption.context import DisruptionContext
 from unmoor.policy.disruption.types import Candidate
 from unmoor.policy.disruption.worth import pool_limits
 from unmoor.policy.methods import rolling_replacement
-from unmoor.policy.methods.registry import get_method_spec
+from unmoor.policy.methods.registry import get_method_spec, restrict_zones
 from unmoor.policy.provisioning import reservations
 from unmoor.policy.rescheduling.prediction import Drain, predict_drain
 
@@ -49,7 +51,9 @@ def plan(
             and not pool_limits.check_launch_limits(ctx, nodes, outcome.node_claims)
             and not predict_drain(ctx, request).deadlock
         ):
-            return outcome
+            launched = [*filter(None, (ctx.view.node_claim(r.name) for r in command.replacements))]
+            prepaid = rolling_replacement.prefer_prepaid(ctx, nodes, outcome, launched)
+            return restrict_zones(ctx, spec, nodes, replace(request, plan=prepaid))
     return None
 
 

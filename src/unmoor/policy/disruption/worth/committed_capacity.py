@@ -21,6 +21,7 @@ from unmoor.model import names
 from unmoor.model.config.commitments import MIN_USD_PER_H, SETTING, Charge
 from unmoor.model.disruption import Disruption
 from unmoor.model.formatting import format_usd_per_h
+from unmoor.model.karpenter.node_claim import NodeClaim
 from unmoor.model.kinds import DISRUPTIONS
 from unmoor.model.requirement import IN, Requirement, Requirements
 from unmoor.policy.disruption.bill import (
@@ -127,6 +128,9 @@ class CommittedCapacity:
         expected = replace(planned, instance_types=planned.instance_types[:1])
         return max(map(self._coverage.get_cost, self._list_charges(expected)), default=inf)
 
+    def take(self, launched: NodeClaim) -> None:
+        self._coverage.add(self._bill.get_charge(launched))
+
     def take_cheapest(self, planned: NewNodeClaim) -> NewNodeClaim:
         """Return the claim, pinned if that costs less, and count it against the commitments."""
         usual = predict_charge(self._list_charges(planned))
@@ -137,11 +141,15 @@ class CommittedCapacity:
 
 
 def prefer_committed(
-    ctx: DisruptionContext, nodes: Sequence[Candidate], plan: SchedulingResult
+    ctx: DisruptionContext,
+    nodes: Sequence[Candidate],
+    plan: SchedulingResult,
+    launched: Sequence[NodeClaim],
 ) -> SchedulingResult:
     """Put replacements that are due at any price on covered capacity, where that costs less.
 
-    If a replacement of these nodes has failed before, the cloud keeps its full choice.
+    If a replacement of these nodes has failed before, the cloud keeps its full choice. ``launched``
+    are the earlier replacements of the same command, which its bill leaves out.
     """
     if not plan.node_claims or ctx.bill is None:
         return plan
@@ -149,6 +157,8 @@ def prefer_committed(
     if any(candidate.node.uid in failed for candidate in nodes):
         return plan
     capacity = CommittedCapacity(ctx, ctx.bill, nodes)
+    for claim in launched:
+        capacity.take(claim)
     node_claims = tuple(map(capacity.take_cheapest, plan.node_claims))
     is_allowed = not pool_limits.check_launch_limits(ctx, nodes, node_claims)
     return replace(plan, node_claims=node_claims) if is_allowed else plan
