@@ -3,6 +3,7 @@
 from datetime import datetime, timedelta
 
 import pytest
+from msgspec import to_builtins
 
 from tests.support.app.kubectl_dumps import NOW, first_command, load_snapshot, obj
 from tests.support.app.rollouts import (
@@ -19,6 +20,7 @@ from tests.support.kube.fake_server import FakeServer, respond
 from unmoor.app.rollout import StatusRequest, read_status, with_server_version
 from unmoor.errors import Failure
 from unmoor.model import names
+from unmoor.model.disruption import ReplacementSpec
 from unmoor.sim.apiserver.json_patch import merge
 
 POOL, CLASS, CURRENT = rolled_pool(), node_class(), busy_node("new")
@@ -395,3 +397,19 @@ def test_a_selector_that_can_change_by_itself_gets_a_warning(term, flags, is_war
     report = read_report(items, "rollout", "status", "nodepool/main", *flags)
 
     assert ("pass --image to wait" in report) is is_warned
+
+
+@pytest.mark.parametrize("is_reverted", [True, False])
+def test_a_replacement_has_not_drifted_in_the_same_way_after_a_revert(is_reverted):
+    node, claim, web = busy_node("bad", "Drifted", claim={"metadata": {"creationTimestamp": NOW}})
+    [drifted] = (c for c in claim["status"]["conditions"] if c["type"] == "Drifted")
+    drifted.update(reason="NodePoolDrifted", message="NodePoolDrifted")
+    spec = {
+        "reason": "NodePoolDrifted; launching 1 replacement, then evicting 1 pod",
+        "replacements": [to_builtins(ReplacementSpec(claim["metadata"]["name"], "main"))],
+    }
+    canary = drift_command("canary", revision="bad" if is_reverted else REVISION)
+
+    status = read(POOL, CLASS, node, claim, web, merge(canary, {"spec": spec}))
+
+    assert ("drifted in the same way" in describe(status, "bad")[1]) is not is_reverted
