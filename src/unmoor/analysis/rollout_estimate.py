@@ -14,12 +14,9 @@ from collections import Counter, defaultdict
 from collections.abc import Container, Iterable, Mapping, Sequence
 from datetime import datetime
 from enum import StrEnum
-from math import ceil
-from statistics import mean, median
 from typing import NamedTuple
 
 from unmoor.analysis.node_holds import list_node_holds, may_last
-from unmoor.analysis.plan import commands
 from unmoor.model.duration import format_duration, format_rounded
 from unmoor.model.formatting import pluralize
 from unmoor.model.karpenter.node_claim import CLAIM_DRIFTED
@@ -37,12 +34,11 @@ from unmoor.policy.disruption.schedules import (
     pod_windows,
     windows,
 )
-from unmoor.policy.disruption.schedules.rounds import LAUNCH_S, list_past_lengths_s, read_limits
+from unmoor.policy.disruption.schedules.durations import estimate_round_s, measure_replacements
+from unmoor.policy.disruption.schedules.rounds import read_limits
 from unmoor.policy.disruption.types import Candidate
 from unmoor.policy.verdict import Hold, Method, Reason, Scope
 
-MAX_SAMPLED_ROUNDS = 20
-"""The length of a round is the mean of at most this many, spread over the pool."""
 MAX_LENGTH_S = 20 * 365 * 24 * HOUR
 """A longer rollout counts as one that does not end."""
 
@@ -96,28 +92,6 @@ class RolloutEstimate(NamedTuple):
         length = format_rounded((self.ends_at - now).total_seconds())
         end = rfc3339(self.ends_at.replace(microsecond=0))
         return f"takes about {length}, until {end}, mostly because of {self.cause}"
-
-
-def measure_replacements(view: View) -> tuple[float | None, str]:
-    """Return the median duration of past replacements, if any, and the basis of an estimate."""
-    if past := list_past_lengths_s(view):
-        return median(past), f"based on the median of {pluralize(len(past), 'past replacement')}"
-    launch = format_duration(LAUNCH_S)
-    return None, f"assuming {launch} for a launch, plus the grace periods and start times of pods"
-
-
-def estimate_round_s(
-    ctx: DisruptionContext, nodes: Sequence[Candidate], at_once: int, measured_s: float | None
-) -> float:
-    """Return how long it takes to replace ``at_once`` of these nodes, as a plan would count it."""
-    nodes = [node for node in nodes if node.pods] or nodes
-    step = at_once * ceil(len(nodes) / at_once / MAX_SAMPLED_ROUNDS)
-    rounds = [nodes[index : index + at_once] for index in range(0, len(nodes), step)]
-    if measured_s is None:
-        return mean(commands.estimate_replacement_s(ctx.view, ctx.moment, r) for r in rounds)
-    # Past commands may have moved only pods that start faster than these.
-    starts_s = (commands.estimate_start_s(ctx.view, (p for c in r for p in c.pods)) for r in rounds)
-    return max(measured_s, mean(starts_s))
 
 
 def count_at_once(
@@ -220,8 +194,8 @@ class _PoolRounds:
         self.pool = pool = members[0].node_pool
         self._pool_size = max(get_budget_counts(ctx, pool.name)[0], 1)
         at_once, control = count_at_once(view, pool, self._pool_size, reason, now)
-        self._round_s = estimate_round_s(ctx, members, at_once, measured_s)
-        self._canary_s = estimate_round_s(ctx, members, 1, measured_s)
+        self._round_s = estimate_round_s(view, ctx.moment, members, at_once, measured_s)
+        self._canary_s = estimate_round_s(view, ctx.moment, members, 1, measured_s)
         self._gives_up_at = add_seconds(now, MAX_LENGTH_S)
         self.free_at = self.ends_at = now
         self._spent_s = Counter[Control]()

@@ -24,7 +24,7 @@ import msgspec
 from unmoor.model.core import taint
 from unmoor.model.core.meta import Key
 from unmoor.model.core.pod import Pod
-from unmoor.model.kinds import KINDS, PODS
+from unmoor.model.kinds import KINDS, PODS, STATEFUL_SETS
 from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
 
@@ -127,6 +127,14 @@ def filter_stuck(
 def has_ephemeral_volume(pod: Pod) -> bool:
     """Return whether each replacement pod needs a new PVC before it can be bound."""
     return any(volume.ephemeral for volume in pod.spec.volumes)
+
+
+def is_stateful(pod: Pod) -> bool:
+    """Return whether a StatefulSet owns the pod, and so recreates it only after the old one is
+    gone.
+    """
+    owner = pod.metadata.controller
+    return owner is not None and owner.qualified_kind == STATEFUL_SETS.kind
 
 
 def tolerates_cordon(pod: Pod) -> bool:

@@ -9,11 +9,7 @@ from math import ceil
 
 from unmoor.analysis.check.adoption import HandoverFacts
 from unmoor.analysis.check.finding import CheckContext, Finding
-from unmoor.analysis.rollout_estimate import (
-    count_at_once,
-    estimate_round_s,
-    measure_replacements,
-)
+from unmoor.analysis.rollout_estimate import count_at_once
 from unmoor.model import names
 from unmoor.model.duration import format_duration
 from unmoor.model.formatting import pluralize
@@ -32,6 +28,7 @@ from unmoor.policy.disruption.schedules import (
     pod_windows,
     windows,
 )
+from unmoor.policy.disruption.schedules.durations import estimate_round_s, measure_replacements
 from unmoor.policy.disruption.types import Candidate
 
 
@@ -76,7 +73,7 @@ def _estimate_backlog(
     settings, pool = cluster.view.settings, due[0].node_pool
     at_once, _ = count_at_once(cluster.view, pool, len(cluster.managed[pool.name]), reason, at)
     measured_s, basis = measure_replacements(cluster.view)
-    mean_s = estimate_round_s(cluster.ctx, due, at_once, measured_s)
+    mean_s = estimate_round_s(cluster.view, cluster.moment, due, at_once, measured_s)
     canaries = int(
         reason == budgets.DRIFTED and len(due) > 1 and rollout.has_canary(cluster.view, pool)
     )

@@ -9,7 +9,6 @@ from unmoor.analysis.check.finding import CheckContext, Finding
 from unmoor.analysis.explain.gates import describe_initialization
 from unmoor.analysis.explain.node_pool import build_limits_gate
 from unmoor.analysis.explain.schema import GateResult
-from unmoor.analysis.rollout_estimate import estimate_round_s, measure_replacements
 from unmoor.engine.cluster_state import NodeClaimTemplate
 from unmoor.engine.scheduling.diagnosis import is_offered
 from unmoor.model import names, resources
@@ -24,6 +23,7 @@ from unmoor.policy import lifetime
 from unmoor.policy.disruption.health import node_health, rollout
 from unmoor.policy.disruption.holds import budget_accounting
 from unmoor.policy.disruption.schedules import budgets, windows
+from unmoor.policy.disruption.schedules.durations import estimate_round_s, measure_replacements
 from unmoor.policy.disruption.types import Candidate
 from unmoor.policy.methods import unknown_types
 from unmoor.policy.ownership import is_managed_node_claim
@@ -282,7 +282,7 @@ def _estimate_replacements(
 
     Empty nodes are skipped, because they are all deleted in one batch.
     """
-    length_s = estimate_round_s(cluster.ctx, nodes, 1, measured_s)
+    length_s = estimate_round_s(cluster.view, cluster.moment, nodes, 1, measured_s)
     jitter = cluster.view.settings.expiration_jitter
     for node in nodes:
         if node.pods and (ttl_s := lifetime.get_ttl_s(node.node_claim, node.node_pool)) is not None:

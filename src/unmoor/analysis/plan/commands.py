@@ -24,7 +24,6 @@ from unmoor.model.core.node import Node
 from unmoor.model.core.pod import Pod
 from unmoor.model.duration import format_duration
 from unmoor.model.formatting import HOURS_PER_MONTH
-from unmoor.model.moment import Moment
 from unmoor.model.requirement import Requirements
 from unmoor.model.resources import Resources
 from unmoor.model.state.snapshot import View
@@ -34,7 +33,13 @@ from unmoor.policy.disruption.bill import Bill, read_bill
 from unmoor.policy.disruption.context import DisruptionContext
 from unmoor.policy.disruption.health import rollout
 from unmoor.policy.disruption.holds import budget_accounting
-from unmoor.policy.disruption.schedules.rounds import LAUNCH_S
+from unmoor.policy.disruption.schedules.durations import (
+    add_launch_s,
+    count_pdb_use,
+    estimate_drain_s,
+    estimate_replica_wait_s,
+    get_effective_grace_s,
+)
 from unmoor.policy.disruption.types import Candidate, Command
 from unmoor.policy.disruption.workloads import (
     job_failure,
@@ -46,14 +51,9 @@ from unmoor.policy.disruption.workloads import (
 from unmoor.policy.disruption.worth.cost import get_disruption_cost
 from unmoor.policy.disruption.worth.savings import compute_saving_usd_per_h, sum_usd
 from unmoor.policy.methods.registry import select_methods
-from unmoor.policy.rescheduling.eviction_order import is_stateful
 from unmoor.policy.termination import drain, last_replica, surge_eligibility
 from unmoor.policy.verdict import EVENTUAL_METHODS, Method
 
-POD_START_S = 10
-"""The least time that is assumed from a pod's termination until its replacement is ready."""
-NODE_DELETE_S = 2
-"""Assumed time from the end of a drain until the node is gone."""
 MONEY_DIGITS = 6
 
 
@@ -92,11 +92,12 @@ def execute_and_describe(
     risks = (*(pod.risk for pod in held if pod.risk), *_list_risks(projection, command, evictions))
     cost = sum(get_disruption_cost(candidate, projection.moment) for candidate in candidates)
     drained = [(node, pod) for node, pod in evictions if node.name in pods_by_node]
-    grace_s = [_get_effective_grace_s(projection, moment, node, pod) for node, pod in drained]
+    grace_s = [get_effective_grace_s(projection, moment, node, pod) for node, pod in drained]
     grace_s += (pod.wait_s for pod in held)
-    duration_s = _estimate_drain_s(projection, command.method, grace_s, budgets, evicted.values())
+    uses = ((budget.used, budget.allowed) for budget in budgets)
+    duration_s = estimate_drain_s(projection, grace_s, uses, evicted.values())
     duration_s += _estimate_preparation_s(projection, command)
-    duration_s += _estimate_replica_wait_s(projection, moment, [*pods_by_node], evicted.values())
+    duration_s += estimate_replica_wait_s(projection, moment, [*pods_by_node], evicted.values())
     bill = read_bill(projection, projection.moment.wall)
     worst_case_saving = compute_saving_usd_per_h(projection, command, bill)
     stage, bake_s = _get_stage(projection, command)
@@ -267,90 +268,19 @@ def _get_node_budget_use(
 
 
 def _get_pdb_use(view: View, evicted: Iterable[Pod]) -> Iterator[BudgetUse]:
-    used = Counter(pdb.key for pod in evicted for pdb in drain.get_consumed_pdbs(view, pod))
-    for key, times in sorted(used.items()):
-        allowed = view.all(kinds.PDBS)[key].status.disruptions_allowed
-        yield BudgetUse(kinds.PDBS.kind, "/".join(key), times, allowed)
-
-
-def estimate_replacement_s(view: View, moment: Moment, nodes: Sequence[Candidate]) -> int:
-    """Estimate how long one command of a rollout takes to replace these nodes."""
-    evicted = [pod for member in nodes for pod in member.pods]
-    grace_s = [_get_effective_grace_s(view, moment, c.node, pod) for c in nodes for pod in c.pods]
-    drain_s = _estimate_drain_s(view, Method.DRIFT, grace_s, _get_pdb_use(view, evicted), evicted)
-    node_names = [member.node.name for member in nodes]
-    launch_s = _estimate_launch_s(view, Method.DRIFT)
-    return launch_s + drain_s + _estimate_replica_wait_s(view, moment, node_names, evicted)
+    for pdb, used in count_pdb_use(view, evicted):
+        yield BudgetUse(kinds.PDBS.kind, "/".join(pdb.key), used, pdb.status.disruptions_allowed)
 
 
 def _estimate_preparation_s(view: View, command: Command) -> int:
-    """Estimate how long the replacements need to start, and the pods that make room to stop."""
+    """Estimate the time for validation, for the launch, and for the pods that make room to stop."""
+    specs = select_methods({command.method})
+    delay_s = sum(spec.validation_delay_s(view.settings.timing) for spec in specs)
+    if command.replacements:
+        is_at_once = any(spec.launches_at_once(view) for spec in specs)
+        delay_s = add_launch_s(delay_s, is_at_once=is_at_once)
     stop_s = max((pod.grace_s for pod in list_to_evict(view, command.partial_drains)), default=0)
-    return (_estimate_launch_s(view, command.method) if command.replacements else 0) + ceil(stop_s)
-
-
-def _estimate_launch_s(view: View, method: Method) -> int:
-    """Estimate how much time a launch adds to the validation delay, which it may overlap."""
-    overlapping = (spec for spec in select_methods({method}) if spec.launches_at_once(view))
-    delay_s = sum(spec.validation_delay_s(view.settings.timing) for spec in overlapping)
-    return max(ceil(LAUNCH_S - delay_s), 0)
-
-
-def _estimate_drain_s(
-    view: View,
-    method: Method,
-    grace_s: Sequence[float],
-    budgets: Iterable[BudgetUse],
-    evicted: Iterable[Pod],
-) -> int:
-    """Estimate how long a command takes, without the launch of replacements.
-
-    Pods are assumed to use their full grace period. If a PDB makes the drain evict in batches, each
-    batch adds the time for a pod to start.
-    """
-    delay_s = sum(
-        spec.validation_delay_s(view.settings.timing) for spec in select_methods({method})
-    )
-    batches = max((ceil(budget.used / max(budget.allowed, 1)) for budget in budgets), default=1)
-    drain_s = max(grace_s) + batches * estimate_start_s(view, evicted) if grace_s else 0
-    drain_s = max(drain_s, view.settings.timing.cordon_propagation_delay_s) + NODE_DELETE_S
-    return ceil(delay_s + view.settings.load_balancer_wait_s + drain_s)
-
-
-def _estimate_replica_wait_s(
-    view: View, moment: Moment, nodes: Sequence[str], evicted: Iterable[Pod]
-) -> int:
-    """Estimate how long the last ready replica of a workload delays the drain.
-
-    It waits for the replacement of another replica, which a StatefulSet creates only once the old
-    pod is gone. If no other replica is ready now, the wait is assumed to time out.
-    """
-    by_uid, waits_s = {pod.uid: pod for pod in evicted}, [0.0]
-    for uid in sorted(
-        last_replica.predict_kept_pods(view, nodes, by_uid.values(), moment) & by_uid.keys()
-    ):
-        pod = by_uid[uid]
-        workload = last_replica.get_protected_workload(view, pod)
-        start = workload_health.get_start_time(view, pod)
-        wait_s = workload_health.get_timeout_s(view, last_replica.SETTING, start.limit_s)
-        if workload and any(other.uid != uid for other in workload.list_serving(view)):
-            stop_s = pod.grace_s if is_stateful(pod) else 0
-            wait_s = min(wait_s, max(start.usual_s, POD_START_S) + stop_s)
-        waits_s.append(wait_s)
-    return ceil(max(waits_s))
-
-
-def estimate_start_s(view: View, evicted: Iterable[Pod]) -> float:
-    """Estimate how long the slowest of these pods needs until its successor is ready."""
-    by_owner = {owner.uid: pod for pod in evicted if (owner := pod.metadata.controller)}
-    starts = (workload_health.get_start_time(view, pod).usual_s for pod in by_owner.values())
-    return max([POD_START_S, *starts])
-
-
-def _get_effective_grace_s(view: View, moment: Moment, node: Node, pod: Pod) -> float:
-    """Return the pod's grace period, capped by the deadline of a drain that begins now."""
-    deadline_s = drain.get_allowed_duration_s(view, node, moment)
-    return pod.grace_s if deadline_s is None else min(pod.grace_s, max(deadline_s, 0))
+    return ceil(delay_s + stop_s)
 
 
 def _list_risks(
@@ -411,7 +341,7 @@ def _find_risks(
     yield from _find_outage(view, command, pod, owner_evictions)
     yield from ((RiskKind.NOT_SIMULATED, gap) for gap in unsimulated.list_gaps(view, pod))
     stays = any(drained.node.name == node.name for drained in command.partial_drains)
-    grace_s = pod.grace_s if stays else _get_effective_grace_s(view, view.moment, node, pod)
+    grace_s = pod.grace_s if stays else get_effective_grace_s(view, view.moment, node, pod)
     if grace_s < pod.grace_s:
         requested, available = format_duration(pod.grace_s), format_duration(grace_s)
         message = f"its grace period is {requested}, but the drain deadline leaves {available}"

@@ -44,10 +44,9 @@ from unmoor.policy.disruption.capacity.simulation import SchedulingSimulation
 from unmoor.policy.disruption.context import DisruptionContext
 from unmoor.policy.disruption.work import PREDICTION_BUDGET, SCORE_COST
 from unmoor.policy.modes import get_mode
-from unmoor.policy.pods import tolerates_cordon
+from unmoor.policy.pods import is_stateful, tolerates_cordon
 from unmoor.policy.rescheduling.eviction_order import (
     build_eviction_waves,
-    is_stateful,
     make_batch_key,
 )
 from unmoor.policy.termination import drain

@@ -45,7 +45,7 @@ from unmoor.model.state.snapshot import View
 from unmoor.policy.disruption.capacity.simulation import SchedulingSimulation
 from unmoor.policy.disruption.context import DisruptionContext
 from unmoor.policy.disruption.health import workload_recovery
-from unmoor.policy.pods import has_ephemeral_volume, tolerates_cordon
+from unmoor.policy.pods import has_ephemeral_volume, is_stateful, tolerates_cordon
 from unmoor.policy.rescheduling.remaining_pods import (
     RemainingPods,
     get_pod_size,
@@ -169,14 +169,6 @@ def make_batch_key(
 def _get_creation_delay(pod: Pod) -> int:
     """Among pods evicted together, those with a lower value are rescheduled first."""
     return 2 if is_stateful(pod) else int(has_ephemeral_volume(pod))
-
-
-def is_stateful(pod: Pod) -> bool:
-    """Return whether a StatefulSet owns the pod, and so recreates it only after the old one is
-    gone.
-    """
-    owner = pod.metadata.controller
-    return owner is not None and owner.qualified_kind == kinds.STATEFUL_SETS.kind
 
 
 def apply_eviction_order(

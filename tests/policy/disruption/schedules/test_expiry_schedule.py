@@ -5,14 +5,16 @@ A plan takes its commands from the controller's methods, and skips the time betw
 
 import pytest
 
-from tests.support.builders import IDENTITY, NOW, at, moment, replace_fields, with_budgets
+from tests.support.builders import IDENTITY, NOW, at, moment, pdb, replace_fields, with_budgets
 from tests.support.policy.priced_cluster import SMALL, consolidating_pool, make_context, node, pod
+from tests.support.policy.ready_pods import patch, ready
 from tests.support.policy.rollout_controls import BY_ZONE, command, namespace, window
 from unmoor.analysis.check.runner import run_checks
 from unmoor.analysis.plan.build import build_plan
 from unmoor.analysis.plan.expired_nodes import EXPIRED_BY_KARPENTER
 from unmoor.analysis.plan.planner import Planner, PlanScope
 from unmoor.analysis.plan.projection import Projection
+from unmoor.analysis.rollout_estimate import estimate_rounds
 from unmoor.analysis.status.report import build_status
 from unmoor.analysis.status.schema import ControllerState, ControllerStatus
 from unmoor.analysis.status.setup import Setup
@@ -21,8 +23,11 @@ from unmoor.model.config.settings import Settings
 from unmoor.model.core.meta import with_meta
 from unmoor.model.moment import HOUR
 from unmoor.policy.beside.conditions import with_derived_conditions
+from unmoor.policy.disruption.context import DisruptionContext
 from unmoor.policy.disruption.schedules.expiry import get_expiry
 from unmoor.policy.disruption.schedules.expiry_forecast import find_missed
+from unmoor.policy.disruption.schedules.expiry_schedule import get_schedule
+from unmoor.policy.disruption.types import Candidate
 from unmoor.reports.render.page import render_page
 
 HOURLY = {names.PACE: '[{"interval": "1h", "reasons": ["Drifted", "Expired"]}]'}
@@ -221,3 +226,38 @@ def test_a_protected_pod_holds_up_the_drain_after_karpenters_deletion():
 
     assert list(planner) == []
     assert planner.projection.node(own.name).is_deleting
+
+
+def with_replicas(count, budget, replicas):
+    """Return a cohort whose first nodes run a workload that needs five minutes to start."""
+    objects = [obj for obj in cohort(count, 100, budget) if "-1" not in obj.name]
+    slow = {"containers": [{"name": "main", "readinessProbe": {"initialDelaySeconds": 300}}]}
+    pods = (ready(f"web-{n}", f"default{n % count:03}") for n in range(replicas))
+    return (*objects, *(patch(replica, spec=slow) for replica in pods))
+
+
+@pytest.mark.parametrize(
+    ("count", "budget", "replicas", "has_pdb", "starts"),
+    [
+        (2, "1", 8, False, 1),
+        (2, "1", 8, True, 4),
+        (1, "1", 2, False, 2),
+        (20, "50%", 20, True, 10),
+        (20, "50%", 3, True, 4),
+    ],
+    ids=["no wait", "pdb", "last replica", "more nodes than the sample", "small workload"],
+)
+def test_a_round_is_as_long_as_in_the_estimate(count, budget, replicas, has_pdb, starts):
+    pdbs = [pdb(allowed=1, healthy=replicas)] * has_pdb
+    view = beside(with_replicas(count, budget, replicas), *pdbs)
+    pool = view.node_pool("default")
+    nodes = [
+        Candidate(own, view.node_claim_for_node(own), pool, tuple(view.pods_on(own.name)))
+        for own in view.sorted(kinds.NODES)
+    ]
+
+    [scheduled] = get_schedule(view, pool).pools
+    estimate = estimate_rounds(DisruptionContext(view, moment()), nodes, "Expired")["default"]
+
+    assert scheduled.round_s // 300 == starts
+    assert estimate.ends_at == at(scheduled.round_s * (2 if replicas > 3 else 1))

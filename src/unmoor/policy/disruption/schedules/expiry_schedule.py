@@ -15,24 +15,27 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping, Sequence
 from datetime import UTC, datetime
 from functools import cached_property, lru_cache
+from itertools import islice
 from math import ceil, inf
-from statistics import mean, median
 from typing import NamedTuple
 
 from unmoor.model.karpenter.node_pool import NodePool
 from unmoor.model.kinds import NODE_POOLS
-from unmoor.model.moment import HOUR, MINUTE
+from unmoor.model.moment import HOUR, MINUTE, Moment
 from unmoor.model.state.snapshot import View
-from unmoor.policy import lifetime, workload_health
+from unmoor.policy import lifetime
 from unmoor.policy.disruption import pod_groups
 from unmoor.policy.disruption.schedules import budgets, domains, pod_windows, rounds, windows
+from unmoor.policy.disruption.schedules.durations import estimate_round_s, measure_replacements
 from unmoor.policy.disruption.schedules.round_assignment import (
     Calendar,
     Request,
     assign_latest,
     shorten_periods,
 )
+from unmoor.policy.disruption.types import Candidate
 from unmoor.policy.modes import get_mode
+from unmoor.policy.pods import filter_counted, get_stuck_timeouts
 
 ROUND_STEP_S = 5 * MINUTE
 """A round's length is rounded up to a multiple of this, so that few changes move the schedule."""
@@ -187,20 +190,28 @@ def _read_pool(view: View, pool: NodePool) -> ExpiringPool:
         nodes.append(ExpiringNode(expires_at, node.name, ttl_s, lead_s, value, (*texts, *own)))
     nodes.sort()
     limits = rounds.read_limits(view, pool, max(size, 1), budgets.EXPIRED)
-    return ExpiringPool(pool.name, limits, _estimate_round_s(view, nodes), tuple(nodes))
+    round_s = _sample_round_s(view, pool, nodes, limits) if nodes else rounds.LAUNCH_S
+    return ExpiringPool(pool.name, limits, round_s, tuple(nodes))
 
 
-def _estimate_round_s(view: View, nodes: Sequence[ExpiringNode]) -> float:
-    """Use past commands, unless the pods on the oldest nodes need longer to start."""
-    past_s, drains_s = rounds.list_past_lengths_s(view), list[float]()
-    for node in nodes[:MAX_SAMPLED_NODES]:
-        pods = (pod for pod in view.pods_on(node.name) if not pod.is_daemon_or_static)
-        times_s = (
-            workload_health.get_start_time(view, pod).usual_s + (0 if past_s else pod.grace_s)
-            for pod in {pod.metadata.controller: pod for pod in pods}.values()
-        )
-        drains_s.append(max([0.0, *times_s]))
-    return max(median(past_s or [0.0]), rounds.LAUNCH_S + mean(drains_s or [0.0]))
+def _sample_round_s(
+    view: View, pool: NodePool, nodes: Sequence[ExpiringNode], limits: rounds.RoundLimits
+) -> float:
+    """Estimate a round from the oldest nodes with pods, since every pass reads the schedule."""
+    # The schedule does not depend on the present time, so pods are judged as of the first expiry.
+    moment = Moment(datetime.fromtimestamp(nodes[0].expires_at, UTC), 0.0)
+    timeouts = get_stuck_timeouts(view)
+    with_pods = (
+        Candidate(node, claim, pool, pods)
+        for node in filter(None, (view.node(expiring.name) for expiring in nodes))
+        if (pods := filter_counted(view.pods_on(node.name), moment, timeouts))
+        if (claim := view.node_claim_for_node(node))
+    )
+    measured_s, _ = measure_replacements(view)
+    if not (sample := [*islice(with_pods, MAX_SAMPLED_NODES)]):
+        return measured_s or rounds.LAUNCH_S
+    at_once = limits.count_largest_round()
+    return estimate_round_s(view, moment, sample, at_once, measured_s, sample_of=len(nodes))
 
 
 @lru_cache(maxsize=64)  # Every pass has a new view, but nodes rarely come and go.

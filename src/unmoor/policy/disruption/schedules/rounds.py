@@ -12,9 +12,7 @@ from itertools import pairwise
 from math import inf
 from typing import NamedTuple
 
-from unmoor.model.disruption import DisruptionPhase
 from unmoor.model.karpenter.node_pool import Budget, NodePool
-from unmoor.model.kinds import DISRUPTIONS
 from unmoor.model.moment import HOUR
 from unmoor.model.state.snapshot import View
 from unmoor.policy.disruption.schedules import budgets, pace, windows
@@ -46,6 +44,12 @@ class RoundLimits(NamedTuple):
         """Return the size of a round under this budget. Without one, nodes go one at a time."""
         return int(min(budget or 1, self.max_nodes))
 
+    def count_largest_round(self) -> int:
+        """Return the most nodes that a round may take at any time."""
+        limits = {budget: budgets.get_node_limit(budget, self.size) for budget in self.pool_budgets}
+        permanent = (limit for budget, limit in limits.items() if not budget.schedule)
+        return self.count_at_once(min(permanent, default=max(limits.values(), default=1)))
+
 
 def allows_concurrency(view: View, pool: NodePool) -> bool:
     """Return whether several commands may disrupt the pool's nodes at once."""
@@ -69,17 +73,6 @@ def read_limits(view: View, pool: NodePool, size: int, reason: str) -> RoundLimi
         parsed = (Budget(nodes="0"),)
     own = tuple(budget for budget in parsed if budgets.applies_to(budget, reason))
     return RoundLimits(reason, size, own, max_nodes, interval_s or 0.0)
-
-
-def list_past_lengths_s(view: View) -> list[float]:
-    """Return how long each successful command with a replacement took."""
-    lengths_s = []
-    for command in view.all(DISRUPTIONS).values():
-        has_succeeded = command.phase is DisruptionPhase.SUCCEEDED and not command.is_observed
-        if has_succeeded and command.spec.replacements and (end := command.status.finished_at):
-            starts = filter(None, (command.metadata.creation_timestamp, command.status.started_at))
-            lengths_s.append((end - min(starts, default=end)).total_seconds())
-    return [length_s for length_s in lengths_s if length_s > 0]
 
 
 def list_periods(

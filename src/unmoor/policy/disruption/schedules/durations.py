@@ -1,0 +1,156 @@
+"""Estimates how long it takes to replace nodes.
+
+Plans, the estimate of a rollout and the schedule of expiration all take their times from here.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Iterable, Sequence
+from math import ceil
+from statistics import mean, median
+
+from unmoor.model.core.node import Node
+from unmoor.model.core.pdb import PodDisruptionBudget
+from unmoor.model.core.pod import Pod
+from unmoor.model.disruption import DisruptionPhase
+from unmoor.model.duration import format_duration
+from unmoor.model.formatting import pluralize
+from unmoor.model.kinds import DISRUPTIONS, PDBS
+from unmoor.model.moment import Moment
+from unmoor.model.state.snapshot import View
+from unmoor.policy import workload_health
+from unmoor.policy.disruption.schedules.rounds import LAUNCH_S
+from unmoor.policy.disruption.types import Candidate
+from unmoor.policy.modes import get_mode
+from unmoor.policy.pods import is_stateful
+from unmoor.policy.termination import drain, last_replica
+
+POD_START_S = 10
+"""The least time that is assumed from a pod's termination until its replacement is ready."""
+NODE_DELETE_S = 2
+"""Assumed time from the end of a drain until the node is gone."""
+MAX_SAMPLED_ROUNDS = 20
+"""The length of a round is the mean of at most this many, spread over the pool."""
+
+
+def measure_replacements(view: View) -> tuple[float | None, str]:
+    """Return the median duration of past replacements, if any, and the basis of an estimate."""
+    if past := _list_past_lengths_s(view):
+        return median(past), f"based on the median of {pluralize(len(past), 'past replacement')}"
+    launch = format_duration(LAUNCH_S)
+    return None, f"assuming {launch} for a launch, plus the grace periods and start times of pods"
+
+
+def _list_past_lengths_s(view: View) -> list[float]:
+    """Return how long each successful command with a replacement took."""
+    lengths_s = []
+    for command in view.all(DISRUPTIONS).values():
+        has_succeeded = command.phase is DisruptionPhase.SUCCEEDED and not command.is_observed
+        if has_succeeded and command.spec.replacements and (end := command.status.finished_at):
+            starts = filter(None, (command.metadata.creation_timestamp, command.status.started_at))
+            lengths_s.append((end - min(starts, default=end)).total_seconds())
+    return [length_s for length_s in lengths_s if length_s > 0]
+
+
+def estimate_round_s(
+    view: View,
+    moment: Moment,
+    nodes: Sequence[Candidate],
+    at_once: int,
+    measured_s: float | None,
+    *,
+    sample_of: int = 0,
+) -> float:
+    """Return how long it takes to replace ``at_once`` of these nodes, as a plan would count it.
+
+    With ``sample_of``, they stand for that many nodes, and may be fewer than one round.
+    """
+    nodes = [node for node in nodes if node.pods] or nodes
+    step = at_once * ceil(len(nodes) / at_once / MAX_SAMPLED_ROUNDS)
+    rounds = [nodes[index : index + at_once] for index in range(0, len(nodes), step)]
+    if measured_s is None:
+        return mean(_estimate_replacement_s(view, moment, r, at_once, sample_of) for r in rounds)
+    # Past commands may have moved only pods that start faster than these.
+    starts_s = (_estimate_start_s(view, (p for c in r for p in c.pods)) for r in rounds)
+    return max(measured_s, mean(starts_s))
+
+
+def _estimate_replacement_s(
+    view: View, moment: Moment, nodes: Sequence[Candidate], at_once: int, sample_of: int
+) -> int:
+    evicted = [pod for member in nodes for pod in member.pods]
+    grace_s = [get_effective_grace_s(view, moment, c.node, pod) for c in nodes for pod in c.pods]
+    uses = list[tuple[int, int]]()
+    for pdb, used in count_pdb_use(view, evicted):
+        # A sample alone would overrate a small workload, and the PDB one that spans several pools.
+        per_node = min(used / len(nodes), pdb.status.current_healthy / max(sample_of, 1))
+        in_round = round(per_node * min(at_once, sample_of))
+        uses.append((max(used, in_round), pdb.status.disruptions_allowed))
+    delay_s = view.settings.timing.cordon_propagation_delay_s
+    return (
+        ceil(add_launch_s(delay_s, is_at_once=get_mode(view.identity).karpenter_launches))
+        + estimate_drain_s(view, grace_s, uses, evicted)
+        + estimate_replica_wait_s(view, moment, [member.node.name for member in nodes], evicted)
+    )
+
+
+def add_launch_s(validation_delay_s: float, *, is_at_once: bool) -> float:
+    """Return the time from the cordon until the drain. A launch at once overlaps the delay."""
+    return max(validation_delay_s, LAUNCH_S) if is_at_once else validation_delay_s + LAUNCH_S
+
+
+def count_pdb_use(view: View, evicted: Iterable[Pod]) -> list[tuple[PodDisruptionBudget, int]]:
+    """Return each PDB with the number of disruptions that these evictions take from it."""
+    used = Counter(pdb.key for pod in evicted for pdb in drain.get_consumed_pdbs(view, pod))
+    return [(view.all(PDBS)[key], times) for key, times in sorted(used.items())]
+
+
+def estimate_drain_s(
+    view: View, grace_s: Sequence[float], uses: Iterable[tuple[int, int]], evicted: Iterable[Pod]
+) -> int:
+    """Estimate how long a drain takes. ``uses`` has what it takes of each budget, and its limit.
+
+    Pods are assumed to use their full grace period. If a PDB makes the drain evict in batches, each
+    batch adds the time for a pod to start.
+    """
+    batches = max((ceil(used / max(allowed, 1)) for used, allowed in uses), default=1)
+    drain_s = max(grace_s) + batches * _estimate_start_s(view, evicted) if grace_s else 0
+    drain_s = max(drain_s, view.settings.timing.cordon_propagation_delay_s) + NODE_DELETE_S
+    return ceil(view.settings.load_balancer_wait_s + drain_s)
+
+
+def estimate_replica_wait_s(
+    view: View, moment: Moment, nodes: Sequence[str], evicted: Iterable[Pod]
+) -> int:
+    """Estimate how long the last ready replica of a workload delays the drain.
+
+    It waits for the replacement of another replica, which a StatefulSet creates only once the old
+    pod is gone. If no other replica is ready now, the wait is assumed to time out.
+    """
+    by_uid, waits_s = {pod.uid: pod for pod in evicted}, [0.0]
+    for uid in sorted(
+        last_replica.predict_kept_pods(view, nodes, by_uid.values(), moment) & by_uid.keys()
+    ):
+        pod = by_uid[uid]
+        workload = last_replica.get_protected_workload(view, pod)
+        start = workload_health.get_start_time(view, pod)
+        wait_s = workload_health.get_timeout_s(view, last_replica.SETTING, start.limit_s)
+        if workload and any(other.uid != uid for other in workload.list_serving(view)):
+            stop_s = pod.grace_s if is_stateful(pod) else 0
+            wait_s = min(wait_s, max(start.usual_s, POD_START_S) + stop_s)
+        waits_s.append(wait_s)
+    return ceil(max(waits_s))
+
+
+def _estimate_start_s(view: View, evicted: Iterable[Pod]) -> float:
+    """Estimate how long the slowest of these pods needs until its successor is ready."""
+    by_owner = {owner.uid: pod for pod in evicted if (owner := pod.metadata.controller)}
+    starts = (workload_health.get_start_time(view, pod).usual_s for pod in by_owner.values())
+    return max([POD_START_S, *starts])
+
+
+def get_effective_grace_s(view: View, moment: Moment, node: Node, pod: Pod) -> float:
+    """Return the pod's grace period, capped by the deadline of a drain that begins now."""
+    deadline_s = drain.get_allowed_duration_s(view, node, moment)
+    return pod.grace_s if deadline_s is None else min(pod.grace_s, max(deadline_s, 0))
