@@ -25,9 +25,9 @@ def test_the_only_option_is_the_plan_itself():
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize(("soft_taints", "max_price"), [("true", 21.9), ("auto", 1.03 * 22.32)])
-def test_repack_of_the_recorded_cluster_is_valid_and_near_karpenters_price(soft_taints, max_price):
-    """Karpenter reached 22.32 USD/h. The ranking beats that, and the default is within 3 %."""
+@pytest.mark.parametrize("soft_taints", ["true", "auto"])
+def test_repack_of_the_recorded_cluster_is_valid_and_below_karpenters_price(soft_taints):
+    """Karpenter reached 22.32 USD/h."""
     items = read_json(karpenter_dump.DUMP)["items"]
     [pool] = [item for item in items if item["kind"] == "NodePool"]
     policy = {"consolidationPolicy": "WhenEmptyOrUnderutilized", "consolidateAfter": "0s"}
@@ -39,6 +39,6 @@ def test_repack_of_the_recorded_cluster_is_valid_and_near_karpenters_price(soft_
         karpenter_dump.DUMP, f"--prices={karpenter_dump.TYPES}", "--mode=standalone", *edits
     )
 
-    assert plan["after"]["pricePerHour"] <= max_price
+    assert plan["after"]["pricePerHour"] <= 21.9
     assert sum(len(command["moves"]) for command in plan["commands"]) <= 600
     assert validate_plan(items, plan, read_json(karpenter_dump.TYPES)) == []

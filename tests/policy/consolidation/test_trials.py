@@ -117,9 +117,11 @@ def test_pods_that_may_use_spot_get_a_spot_node_of_their_own():
 
 def test_the_minimum_saving_of_a_repack_does_not_make_a_deletion_cheaper():
     settings = Settings(repack_min_saving_per_pod=0.0)
+    costly = replace(settings, eviction_cost_s=3.6e6)
+    pool = with_budgets(consolidating_pool(), "1")
 
-    assert consolidate_two_nodes(settings=settings).command
-    assert not consolidate_two_nodes(settings=replace(settings, eviction_cost_s=3.6e6)).command
+    assert consolidate_two_nodes(pool, settings=settings).command
+    assert not consolidate_two_nodes(pool, settings=costly).command
 
 
 @pytest.mark.parametrize(("budget", "removed"), [("100%", 24), ("9", 9)])

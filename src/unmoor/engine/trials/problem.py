@@ -18,6 +18,8 @@ class Move(NamedTuple):
     batch: float
     may_make_room: bool
     is_single_replica: bool = False
+    pdb_share: float = 0.0
+    """The share of its PDB's allowed disruptions that the eviction takes."""
 
 
 class Removable(NamedTuple):

@@ -6,14 +6,20 @@ share of the change in usable room.
 
 from __future__ import annotations
 
-from collections.abc import Hashable
-from math import sqrt
+from collections import defaultdict
+from collections.abc import Hashable, Iterable
+from math import ceil, sqrt
 from typing import NamedTuple
 
 from unmoor.engine.trials.layout import Layout
 from unmoor.engine.trials.packing import ROOM_WEIGHT, Trial
-from unmoor.engine.trials.problem import TrialProblem
+from unmoor.engine.trials.problem import TrialPod, TrialProblem
 from unmoor.engine.trials.values import TINY, RoomValues
+
+PDB_WAIT_DISCOUNT = 0.2
+"""While a drain waits for a PDB, all its nodes hold the budget and are paid for. The discount for
+each wait lets quick trials go first, and keeps them from being joined with a slow one.
+"""
 
 
 class RatedTrial(NamedTuple):
@@ -50,14 +56,16 @@ class TrialRater:
     def estimate(self, trial: Trial, layout: Layout) -> RatedTrial | None:
         """Rate the trial as if its pods landed as in this layout."""
         problem, nodes = self._problem, [self._problem.removable[i] for i in trial.removed]
-        moves = [move for node in nodes for move in node.moves] + [p.move for p in trial.displaced]
+        pods = [*(pod for i in trial.removed for pod in problem.pods[i]), *trial.displaced]
+        moves = [pod.move for pod in pods]
         price = sum(problem.offerings.prices.item(offering) for offering in trial.launched)
         cost = price * max(node.overlap for node in nodes) + sum(move.cost for move in moves)
         worth = sum(node.price for node in nodes) - price - cost
-        if worth <= TINY:
+        if worth <= TINY or _count_pdb_waits(trial.displaced):
             return None
         room = self.room.estimate(layout.free, layout.is_spot)[layout.is_open].sum()
         worth += ROOM_WEIGHT * float(room - self._room_before)
+        worth /= 1 + PDB_WAIT_DISCOUNT * _count_pdb_waits(pods)
         cost += sum(move.cost for move in moves if move.is_single_replica)
         return RatedTrial(trial, worth, cost) if worth > TINY else None
 
@@ -72,3 +80,11 @@ class TrialRater:
         layout.is_open[drained] = True
         pods = [pod for index in trial.removed for pod in self._problem.pods[index]]
         return layout if layout.schedule(pods) else None
+
+
+def _count_pdb_waits(pods: Iterable[TrialPod]) -> int:
+    """Return how often the slowest workload has to recover before its next pod may be evicted."""
+    rounds = defaultdict[str, float](float)
+    for pod in pods:
+        rounds[pod.replicas.owner] += pod.move.pdb_share
+    return ceil(max([1.0, *rounds.values()]) - TINY) - 1

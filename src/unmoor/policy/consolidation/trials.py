@@ -116,12 +116,14 @@ def _list_moves(
     hours = objective.get_horizon_h([candidate])
     movable = {pod.uid for pod in partial_drains.list_movable(ctx, candidate)}
     for pod in filter(is_reschedulable, candidate.pods):
+        allowed = (pdb.status.disruptions_allowed for pdb in ctx.candidate_cache.get_pdbs(pod))
         yield Move(
             pod,
             cost=objective.get_pod_move_cost(candidate, pod) / hours,
             batch=batches.get((pod.metadata.controller or pod).uid, inf),
             may_make_room=pod.uid in movable,
             is_single_replica=pod.uid not in movable and is_single_replica(ctx.view, pod),
+            pdb_share=1 / max(min(allowed, default=inf), 1),
         )
     # The room of a CapacityBuffer has to be found again, but moving it costs nothing.
     for pod in ctx.required_simulation.virtual_pods.get(candidate.node.name, ()):
