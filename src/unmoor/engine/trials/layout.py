@@ -105,5 +105,5 @@ def filter_zones(replicas: Replicas, by_zone: Counts) -> Flags:
     if replicas.max_skew < inf:
         zones = zones & (by_zone < by_zone[zones].min(initial=max(counts)) + replicas.max_skew)
     if max(before) <= max(counts) == sum(before) - 1 and (others := zones & (by_zone == 0)).any():
-        return others
+        zones = others
     return zones
