@@ -507,3 +507,21 @@ def test_reserved_enis_are_derived_from_the_pod_limits_of_nodes(limit, kubelet, 
 
     assert own.allocatable["pods"] == kubelet.get("maxPods", expected)
     assert other.allocatable["pods"] == expected
+
+
+@pytest.mark.parametrize("terms", [TAGS, [{"id": "subnet-b"}, {"id": "subnet-c"}]])
+def test_a_replay_keeps_the_status_of_a_node_class(terms):
+    """Another status would be another revision, which discards a rollout's canary."""
+    status = {"subnets": SUBNETS, "amis": [{"id": "ami-1"}], "securityGroups": [{"id": "sg-1"}]}
+    classes = node_class(status=status, subnetSelectorTerms=terms)
+    snapshot = load_snapshot(pool(TWO_FAMILIES), classes, *node_with_claim("a"))
+
+    async def read_status():
+        async with Restored(snapshot, mode="karpenter") as env:
+            await env.karpenter().start()
+            await env.clock.sleep(90)
+            return (await env.api.list(kinds.NODE_CLASSES)).items[0].status
+
+    found = virtual_time.run(read_status())
+    resources = (*found.subnets, *found.amis, *found.security_groups)
+    assert [resource.id for resource in resources] == ["subnet-b", "subnet-c", "ami-1", "sg-1"]

@@ -247,7 +247,7 @@ def _read_objects(
 
 def _load_catalog(dump: ManifestList, prices: str, *, keep_rest: bool) -> PricedCatalog:
     """Return the bundled catalog, adapted to the zones and nodes of ``dump`` if there is one."""
-    from unmoor.sim.sandbox.recorded_cloud import build_catalog  # noqa: PLC0415
+    from unmoor.sim.manifests.recorded_cloud import build_catalog  # noqa: PLC0415
     from unmoor.snapshot import pricing  # noqa: PLC0415 - heavy
     from unmoor.snapshot.instance_types import PriceSource  # noqa: PLC0415
 

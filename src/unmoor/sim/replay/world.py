@@ -22,7 +22,6 @@ from typing import Literal, Self, TypeAlias
 from msgspec.structs import replace
 
 from unmoor.app.operator.beside import BesideOptions, KarpenterCatalog
-from unmoor.cloud.simulated.provider import SimulatedCloud
 from unmoor.model import kinds
 from unmoor.model.cloudprovider import capacity_reservations
 from unmoor.model.cloudprovider.types import InstanceType, LaunchRequest, OfferingName
@@ -47,6 +46,8 @@ from unmoor.sim.controllers.volume_provisioner import VolumeProvisioner
 from unmoor.sim.environment import ControllerProcess, Environment, SimDelays
 from unmoor.sim.karpenter.process import SimKarpenter
 from unmoor.sim.manifests.export import choose_api
+from unmoor.sim.manifests.reader import ManifestList
+from unmoor.sim.manifests.recorded_cloud import RecordedCloud
 from unmoor.sim.replay import karpenter_objects
 from unmoor.sim.replay.objects import PLACEHOLDER_LABEL, get_replay_scoring, prepare_objects
 from unmoor.snapshot.instance_types import PriceSource
@@ -59,16 +60,20 @@ SYNC_S = 1e-3
 """Virtual time advances only when all tasks are idle, so any sleep lets the caches sync."""
 
 
-class _PermissiveCloud(SimulatedCloud):
-    """A simulated cloud that also accepts selectors by ID, since a dump lacks the real account.
+class _PermissiveCloud(RecordedCloud):
+    """A recorded cloud that also accepts selectors by ID, since a dump lacks the real account.
 
     It launches into a capacity reservation only while the reservation has room.
     """
 
     def __init__(
-        self, api: Api, types: tuple[InstanceType, ...], get_view: Callable[[], View]
+        self,
+        api: Api,
+        types: tuple[InstanceType, ...],
+        objects: ManifestList,
+        get_view: Callable[[], View],
     ) -> None:
-        super().__init__(api, types)
+        super().__init__(api, types, objects)
         self._get_view = get_view
 
     def _resolve(
@@ -83,14 +88,14 @@ class _PermissiveCloud(SimulatedCloud):
         sizes = request.node_class.imported.reservations
         return capacity_reservations.limit(super()._resolve(request, settings), sizes, used)
 
-    def _discover(self, terms: SelectorTerms, settings: dict[str, str]) -> Selection:
+    def _discover_in_account(self, terms: SelectorTerms, settings: dict[str, str]) -> Selection:
         def as_tags(selector: dict[str, str]) -> dict[str, str]:
             return {"id" if key in ID_FILTERS else key: value for key, value in selector.items()}
 
         # The first selector is enough: the default resources match any tag.
         fields = ("images", "subnets", "security_groups")
         by_tags = {field: as_tags(getattr(terms, field)) for field in fields}
-        return super()._discover(replace(terms, **by_tags), settings)
+        return super()._discover_in_account(replace(terms, **by_tags), settings)
 
 
 class _SnapshotCatalog(KarpenterCatalog):
@@ -128,9 +133,10 @@ class Restored(Environment):
         Every NodePool is adopted in the mode "beside", and released in the mode "karpenter".
         ``policy`` replaces the ``consolidationPolicy`` of those that consolidate.
         """
+        objects = prepare_objects(survey, settings)
         super().__init__(
             seed,
-            cloud=lambda api: _PermissiveCloud(api, survey.types, lambda: self.ctx.store),
+            cloud=lambda api: _PermissiveCloud(api, survey.types, objects, lambda: self.ctx.store),
             types={instance_type.name: instance_type for instance_type in survey.types},
             delays=delays,
             features=ServerFeatures(karpenter_api=choose_api(survey), holds_core_objects=True),
@@ -146,7 +152,7 @@ class Restored(Environment):
             self.notes.append(f"the simulated scheduler scores nodes by {scoring}")
         self.rejected: list[str] = []
         self._compacted_at_version = 0
-        self._load(settings, policy)
+        self._load(objects, policy)
         self.kubelets.mounts.is_enabled = False
         self.kubelets.label_aliases = survey.store.label_aliases
         self.ctx.options = ControllerManagerOptions(terminated_pod_gc_threshold=0)
@@ -159,9 +165,8 @@ class Restored(Environment):
             if (node.is_initialized or is_stuck) and not node.is_ready:
                 self.kubelets.crash(node.name, FOREVER_S)
 
-    def _load(self, settings: Mapping[str, str], policy: str) -> None:
+    def _load(self, objects: ManifestList, policy: str) -> None:
         survey, mode = self.survey, self.mode
-        objects = prepare_objects(survey, settings)
         if policy:
             karpenter_objects.set_policy(survey.store, objects, policy)
         if mode != "standalone":

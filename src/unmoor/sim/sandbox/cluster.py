@@ -40,9 +40,9 @@ from unmoor.sim.http.server import ServingOptions
 from unmoor.sim.karpenter.process import SimKarpenter
 from unmoor.sim.manifests import seed
 from unmoor.sim.manifests.reader import ManifestList, ManifestReport
+from unmoor.sim.manifests.recorded_cloud import RecordedCloud
 from unmoor.sim.sandbox import karpenter_dump
 from unmoor.sim.sandbox.kubeconfig import KubeconfigFile
-from unmoor.sim.sandbox.recorded_cloud import RecordedCloud
 from unmoor.snapshot.pricing import PricedCatalog
 
 WARMUP_S = 120.0

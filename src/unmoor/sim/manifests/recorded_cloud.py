@@ -63,7 +63,10 @@ class RecordedCloud(SimulatedCloud):
             and not settings.get(key)
             and _split_terms(loaded_terms)[field] == _split_terms(terms)[field]
         }
-        return replace(super()._discover(terms, settings), **recorded)
+        return replace(self._discover_in_account(terms, settings), **recorded)
+
+    def _discover_in_account(self, terms: SelectorTerms, settings: dict[str, str]) -> Selection:
+        return super()._discover(terms, settings)
 
 
 def _split_terms(terms: SelectorTerms) -> dict[str, object]:
