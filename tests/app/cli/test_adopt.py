@@ -108,7 +108,7 @@ async def test_adopt_and_release_show_the_change_and_can_be_repeated(cluster):
     assert (await get_pool(cluster, "web"))["spec"] == before["spec"]
 
 
-async def add_single_replica(cluster, name, **deployment_spec):
+async def add_single_replica(cluster, name, ready="True", pod_spec=None, **deployment_spec):
     """Add a Deployment whose pod is ready on a node of its own in the pool "web"."""
     pool_labels = kubectl_dumps.POOL_LABELS | {names.NODE_POOL: "web"}
     await cluster.api.create(Ref("Node", name), kubectl_dumps.node(name, pool_labels))
@@ -119,15 +119,27 @@ async def add_single_replica(cluster, name, **deployment_spec):
     for kind, own_name, own_spec in (
         ("Deployment", name, spec | deployment_spec),
         ("ReplicaSet", f"{name}-1", spec),
-        ("Pod", f"{name}-1-a", pod["spec"]),
+        ("Pod", f"{name}-1-a", pod["spec"] | (pod_spec or {})),
     ):
         ref = Ref(kind, own_name, namespace="default")
         meta = {"name": own_name, "labels": labels, "ownerReferences": owners}
         created = await cluster.api.create(ref, {"metadata": meta, "spec": own_spec})
         owner = {"kind": kind, "name": own_name, "uid": created["metadata"]["uid"]}
         owners = [owner | {"apiVersion": "apps/v1", "controller": True}]
-    status = {"phase": "Running", "conditions": [{"type": "Ready", "status": "True"}]}
+    status = {"phase": "Running", "conditions": [{"type": "Ready", "status": ready}]}
     await cluster.api.patch(ref, {"status": status}, subresource="status")
+
+
+async def test_adopt_lists_single_replicas_that_are_not_ready_or_not_bound(cluster):
+    unbound = {"nodeName": "", "nodeSelector": {names.NODE_POOL: "batch"}}
+    await add_single_replica(cluster, "starting", "False")
+    await add_single_replica(cluster, "pending", "False", unbound)
+    await add_single_replica(cluster, "ledger", "False", strategy={"type": "Recreate"})
+
+    result = await cluster.run("adopt", "web", "batch", "--dry-run", "-o", "json")
+
+    listed = [pool["surging_deployments"] for pool in json.loads(result.stdout)["nodepools"]]
+    assert listed == [["deployment/default/starting"], ["deployment/default/pending"]]
 
 
 async def test_adopt_lists_the_deployments_that_will_surge_and_the_risks(cluster):

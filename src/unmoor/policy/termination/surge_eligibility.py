@@ -9,10 +9,12 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import NamedTuple
 
+from unmoor.engine.pods.pod_info import build_required_pod_info
 from unmoor.engine.pods.replacement import get_owner
 from unmoor.model import kinds, names, spelling
 from unmoor.model.config.parsers import ALL
 from unmoor.model.config.settings import ANNOTATED
+from unmoor.model.core import taint
 from unmoor.model.core.label_selector import LabelSelector, check_selector
 from unmoor.model.core.network import NetworkPolicy
 from unmoor.model.core.node import Node
@@ -21,6 +23,8 @@ from unmoor.model.core.pod import Pod
 from unmoor.model.core.pod_spec import Volume
 from unmoor.model.core.workload import Deployment, ReplicaSet
 from unmoor.model.disruption import Disruption
+from unmoor.model.karpenter.node_pool import NodePool, node_requirements
+from unmoor.model.requirement import RequirementError
 from unmoor.model.state.observations import Problem, ProblemKind, QueryKind
 from unmoor.model.state.snapshot import View
 from unmoor.model.validation import truncate_text
@@ -37,6 +41,7 @@ NOT_PERMITTED = (
     "unmoor lacks the permission for surges, so it evicts single replicas before their "
     f"replacements start; {PERMISSION_REMEDY}"
 )
+_NOT_READY = "it is not ready"
 _REQUESTING_VALUES = frozenset({None, names.TRUE, BEST_EFFORT})
 _SHARED_ACCESS_MODES = frozenset({"ReadWriteMany", "ReadOnlyMany"})
 
@@ -163,16 +168,45 @@ def is_denied_default(view: View, pod: Pod) -> bool:
     return bool(decision and decision.is_default and decision.obstacle and not decision.keeps_node)
 
 
-def list_surging_by_default(view: View, pool: str) -> Iterator[Pod]:
-    """Yield the pods that surge only because of this pool's mark, and that a PDB can let go."""
+def list_surging_by_default(view: View, pool_name: str) -> Iterator[Pod]:
+    """Yield the pods that surge only because of this pool's mark, and that a PDB can let go.
+
+    The mark outlasts this moment, so pods count that are not ready or not bound yet.
+    """
+    pool = view.node_pool(pool_name)
+    if pool is None or view.identity.is_surge_forbidden or view.settings.surge == ALL:
+        return
+    if not surge_default.is_wanted(view, pool):
+        return
     singles = (d for d in view.all(kinds.DEPLOYMENTS).values() if d.spec.desired == 1)
     for replica_set in (rs for d in singles for rs in view.replica_sets_owned_by(d.uid)):
         for pod in view.pods_owned_by(replica_set.uid):
-            node = view.node(pod.node_name)
-            decision = decide(view, pod) if node and node.node_pool_name == pool else None
-            pdbs = drain.get_pdbs(view, pod) if decision else ()
-            if decision and decision.is_default and not any(pdb.needs_all_pods for pdb in pdbs):
+            if _may_run_in(view, pod, pool) and _surges_by_default_once_ready(view, pod):
                 yield pod
+
+
+def _may_run_in(view: View, pod: Pod, pool: NodePool) -> bool:
+    if (node := view.node(pod.node_name)) is not None:
+        return node.node_pool_name == pool.name
+    try:
+        offered = node_requirements(pool)
+    except RequirementError:
+        return False
+    info = build_required_pod_info(pod, view)
+    return taint.tolerates_all(info.tolerations, pool.spec.template.spec.taints) and any(
+        offered.is_compatible(required, undefined=names.PROVIDER_LABELS)
+        for required in info.alternatives
+    )
+
+
+def _surges_by_default_once_ready(view: View, pod: Pod) -> bool:
+    return not (
+        pod.is_terminal
+        or get_annotation(view, pod)
+        or workload_health.is_opted_out(view, pod)
+        or any(refusal not in {"", _NOT_READY} for refusal in _list_refusals(view, pod))
+        or any(pdb.needs_all_pods for pdb in drain.get_pdbs(view, pod))
+    )
 
 
 def list_failures(view: View, node: Node) -> list[Disruption]:
@@ -249,7 +283,7 @@ def _list_refusals(view: View, pod: Pod) -> Iterator[str]:
     if names.POD_TEMPLATE_HASH not in pod.metadata.labels:
         yield f"it lacks the label {names.POD_TEMPLATE_HASH}, by which a surge releases it"
     if not pod.is_ready:
-        yield "it is not ready"
+        yield _NOT_READY
     if pods.tolerates_cordon(pod):
         yield "it tolerates the cordon, so its replacement may start on the same node"
     yield from (_explain_volume(view, pod, volume) for volume in pod.spec.volumes)
