@@ -1,6 +1,7 @@
 """Paces, topology keys and the windows of pods in reports on a dump, replays and apply."""
 
 import json
+import re
 from datetime import datetime, timedelta
 
 import msgspec
@@ -56,6 +57,24 @@ def test_the_end_of_a_rollout_comes_first_and_a_wait_for_a_window_is_not_a_block
 
     assert "ROLLOUT The whole rollout of NodePool main (2 nodes, without 1 blocked node)" in rollout
     assert "Drift is blocked on 1 node, c," in events
+
+
+def two_pools():
+    other = merge(drift_pool(), {"metadata": {"name": "batch", "uid": "batch"}})
+    return [*cluster({}), other, *member("d", "Drifted", pool_name="batch"), pod("d-1", "d")]
+
+
+@pytest.mark.parametrize("flags", [("--wait", "1h"), ("--steps", "1")])
+def test_only_the_estimates_give_a_duration_and_the_longest_comes_first(flags):
+    report = read_report(two_pools(), "plan", "--method", "drift", *flags)
+
+    assert "ROLLOUT The whole rollout of NodePool main (3 nodes) takes" in report
+    assert re.search(r"in \d commands?\. .* Drift removes [\w ]+ nodes?, starting with", report)
+    assert "roughly" not in report
+
+
+def test_a_plan_without_estimates_says_that_pools_roll_at_once():
+    assert "works on several pools at once" in read_report(two_pools(), "plan", "-v")
 
 
 def test_the_controls_survive_an_anonymized_dump():

@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from datetime import datetime
 from math import ceil
-from statistics import mean
 from typing import NamedTuple
 
 from msgspec import UNSET, UnsetType
@@ -38,7 +37,7 @@ from unmoor.policy.methods.registry import select_methods
 from unmoor.policy.modes import get_mode
 from unmoor.policy.pods import get_workload
 from unmoor.policy.provisioning import offerings, pending_pods
-from unmoor.policy.verdict import Reason
+from unmoor.policy.verdict import Method, Reason
 
 
 class PlanDraft(NamedTuple):
@@ -85,6 +84,7 @@ def draft_plan(
             f"{pluralize(len(command.nodes), 'node')}"
         )
     before, after = build_totals(initial), build_totals(planner.projection)
+    rollouts = tuple(estimate_rollouts(initial, planner, commands))
     document = schema.PlanDocument(
         at=moment.wall,
         commands=tuple(commands),
@@ -94,11 +94,11 @@ def draft_plan(
         blockers=(),
         nodes=tuple(_build_nodes(initial, planner, commands)),
         is_complete=planner.is_complete,
-        end=planner.end_reason + _describe_remaining_rollout(planner, commands),
+        end=planner.end_reason + _describe_remaining_rollout(planner, commands, rollouts),
         scale_ups=tuple(planner.scale_up.scale_ups),
         mode=get_mode(view.identity).name,
         repack=(repack and repack.describe(commands, after)) or UNSET,
-        rollouts=tuple(estimate_rollouts(initial, planner, commands)) or UNSET,
+        rollouts=rollouts or UNSET,
         saving_at_estimates_per_hour=_sum_estimated_savings(initial, planner.projection, commands),
         warnings=tuple(_build_warnings(initial, planner.projection, commands)),
     )
@@ -185,16 +185,23 @@ def build_bound(draft: PlanDraft) -> schema.PlanLowerBound | None:
     )
 
 
-def _describe_remaining_rollout(planner: Planner, commands: list[schema.PlanCommand]) -> str:
-    """Estimate how long a rolling replacement continues after the plan is cut short."""
+def _describe_remaining_rollout(
+    planner: Planner, commands: list[schema.PlanCommand], rollouts: Sequence[schema.PlanRollout]
+) -> str:
+    """Say what a plan that is cut short has left to replace, with a time if no estimate has one."""
     if planner.is_complete or not commands or _is_cost_driven(commands[-1]):
         return ""
     method = commands[-1].method
     remaining = sum(v.method == method and not v.is_blocking for v in planner.verdicts)
-    each_s = mean(command.duration_seconds for command in commands if command.method == method)
+    if not remaining:
+        return ""
     message = f"{method} would replace {pluralize(remaining, 'more node')}"
-    minutes = ceil(remaining * each_s / 60)
-    return f" ({message}, roughly {format_duration(minutes * 60)})" if remaining else ""
+    if method == Method.DRIFT and rollouts:
+        return f" ({message})"
+    own = [command for command in commands if command.method == method]
+    per_node_s = sum(c.duration_seconds for c in own) / sum(len(c.nodes) for c in own)
+    minutes = ceil(remaining * per_node_s / 60)
+    return f" ({message}, roughly {format_duration(minutes * 60)} at this rate)"
 
 
 def _build_nodes(

@@ -34,6 +34,7 @@ from unmoor.model.formatting import (
     format_price_book,
     pluralize,
 )
+from unmoor.model.moment import MAX_TIME
 from unmoor.policy.disruption.health.node_health import DELETED_BY_KARPENTER
 from unmoor.policy.disruption.holds import table
 from unmoor.policy.disruption.worth.savings import sum_usd
@@ -139,9 +140,11 @@ def summarize(plan: PlanDocument, limit: int | None = None, max_fixes: int = MAX
         _describe_deadlines(plan),
         _describe_end(plan),
     )
+    # A shortened summary keeps only the first estimates, so the longest one leads.
+    estimates = sorted(plan.rollouts or (), key=lambda e: e.ends_at or MAX_TIME, reverse=True)
     sections = (
         Section("What if", describe_what_if(plan, limit)),
-        Section("Rollout", " ".join(map(_describe_estimate, plan.rollouts or ()))),
+        Section("Rollout", " ".join(map(_describe_estimate, estimates))),
         Section("What happens", " ".join(filter(None, events))),
         Section("Commitments", _describe_commitments(plan)),
         _build_outages(plan, limit),
@@ -321,7 +324,7 @@ def _describe_commands(plan: PlanDocument) -> Iterator[str]:
         subject = "This plan" if any(c.reason in by_karpenter for c in commands) else "unmoor"
         yield (
             f"{subject} removes {removed}{f' and launches {launched:,}' if launched else ''}, in "
-            f"{pluralize(len(commands), 'command')} over {_format_span(commands)}{wait}."
+            f"{pluralize(len(commands), 'command')}{_describe_span(plan, commands, 'over')}{wait}."
         )
         moves = Counter(move.pod for command in commands for move in command.moves)
         total = sum(not pod.is_fixed for node in plan.nodes for pod in node.pods)
@@ -379,9 +382,12 @@ def _describe_rollouts(plan: PlanDocument) -> Iterator[str]:
         is_partial = not plan.is_complete and commands[-1] is plan.commands[-1]
         yield (
             f"{method.capitalize()} removes {'the first ' if is_partial else ''}"
-            f"{pluralize(len(nodes), 'node')} in {_format_span(commands)}, starting with "
+            f"{pluralize(len(nodes), 'node')}{_describe_span(plan, commands, 'in')}, starting with "
             f"{nodes[0]}."
         )
+    replaced = {name for commands in rollouts.values() for c in commands for name in c.nodes}
+    if not plan.rollouts and len({n.node_pool for n in plan.nodes if n.name in replaced}) > 1:
+        yield "The controller works on several pools at once, so it may be faster."
     if not rollouts and any(flag.startswith("--image") for flag in plan.what_if):
         yield "The new image replaces no node in this plan."
     # The estimated end of a rollout includes the holds that end by themselves.
@@ -434,9 +440,16 @@ def _describe_end(plan: PlanDocument) -> str:
     return f"{'After that there' if plan.commands else 'There'} are {end}."
 
 
-def _format_span(commands: Sequence[PlanCommand]) -> str:
+def _describe_span(plan: PlanDocument, commands: Sequence[PlanCommand], preposition: str) -> str:
+    """Say how long the commands take, or return "" if the estimates of the rollouts say so.
+
+    A plan runs one command at a time, while the controller works on several pools at once.
+    """
+    if plan.rollouts and any(command.method == Method.DRIFT for command in commands):
+        return ""
     end_s = max(command.start_seconds + command.duration_seconds for command in commands)
-    return format_approx_duration(end_s - min(command.start_seconds for command in commands))
+    start_s = min(command.start_seconds for command in commands)
+    return f" {preposition} {format_approx_duration(end_s - start_s)}"
 
 
 def _build_outages(plan: PlanDocument, limit: int | None) -> Section:
