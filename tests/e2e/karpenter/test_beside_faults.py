@@ -23,10 +23,6 @@ def pool(request, karpenter, beside):
     beside.patch("nodepool", name, {"spec": {"disruption": {"budgets": [{"nodes": "0"}]}}})
 
 
-def edit_pool(beside, pool, _claim):
-    beside.edit_template(pool, expireAfter="500h")
-
-
 def delete_claim(beside, _pool, claim):
     beside.plane.kubectl("delete", "nodeclaim", claim, "--wait=false")
 
@@ -38,7 +34,6 @@ def stop_karpenter(beside, _pool, _claim):
 @pytest.mark.parametrize(
     ("fault", "reason", "message"),
     [
-        pytest.param(edit_pool, "ReplacementFailed", "it drifted before it was ready", id="edit"),
         pytest.param(delete_claim, "ReplacementFailed", "deleted", id="delete"),
         pytest.param(stop_karpenter, "DeprovisioningCancelled", "Karpenter's Lease", id="stop"),
     ],
@@ -57,6 +52,20 @@ def test_a_fault_while_the_replacement_starts(beside, pool, fault, reason, messa
         beside.patch("nodepool", pool, {"spec": {"disruption": {"budgets": [{"nodes": "0"}]}}})
         karpenter.start()
     expect_unchanged(beside, pool, old)
+
+
+@pytest.mark.parametrize("expire_after", [pytest.param("500h", id="edit")])
+def test_a_second_edit_restarts_the_replacement_without_a_backoff(beside, pool, expire_after):
+    old = beside.karpenter.claims(pool)
+    beside.hold_replacement(pool)
+    beside.wait_for_phase(old, "Launching")
+
+    beside.edit_template(pool, startupTaints=None, expireAfter=expire_after)
+
+    assert "has changed again" in beside.wait_for_phase(old, "Cancelled")["status"]["message"]
+    beside.wait_for_phase(old, "Succeeded")
+    beside.wait_until_clean(pool)
+    assert len(beside.karpenter.claims(pool)) == beside.count_karpenters_claims(pool) == 1
 
 
 @pytest.mark.parametrize("instance_type", [pytest.param("c5.large", id="unknown")])

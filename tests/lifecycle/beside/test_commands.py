@@ -198,6 +198,26 @@ async def test_an_edit_of_the_pool_drifts_the_replacement(cluster):
     await expect_cancelled(cluster, "ReplacementFailed", "it drifted before it was ready")
 
 
+@pytest.mark.parametrize("is_edited", [True, False])
+@in_virtual_time
+async def test_a_second_edit_during_a_launch_is_not_a_failure(cluster, is_edited):
+    add_oversized(cluster, disruption={"consolidateAfter": "Never"})
+    cluster.set_conditions(OLD, "Drifted")
+    cluster.launches = False
+    await cluster.start(timing__replacementBackoff="30m")
+    await cluster.until(lambda: cluster.created)
+
+    if is_edited:
+        cluster.server.patch(POOL, {"spec": {"template": {"metadata": {"labels": {"v": "3"}}}}})
+    cluster.set_conditions(NODE_CLAIMS.ref(cluster.created[0]["metadata"]["name"]), "Drifted")
+    await cluster.run_for(25)
+
+    assert len(cluster.created) == 1 + is_edited
+    assert bool(cluster.events("ReplacementFailed")) != is_edited
+    messages = [command["status"].get("message", "") for command in cluster.get_all(DISRUPTIONS)]
+    assert any("has changed again" in message for message in messages) == is_edited
+
+
 @pytest.mark.parametrize("has_canary", ["true", "false"])
 @pytest.mark.parametrize("is_edited", [True, False])
 @in_virtual_time

@@ -366,6 +366,10 @@ def _prepare_drain(
         return ExcludingNodes(permanent)
     if unmarked := _unmarked(remaining, command):
         return _exclude_unwritable(view, command, memory, MarkingNodes(unmarked), moment)
+    if cause := replacements.describe_outdated(view, command):
+        reason = Reason.VALIDATION_FAILED
+        verdicts = (events.replacement_lost_verdict(command, n, cause, reason) for n in remaining)
+        return ExcludingNodes(tuple(verdicts))
     state = replacements.determine_state(view, command, memory.claims, moment)
     if isinstance(state, CreatingReplacements) and not has_timed_out:
         return _wait_for_other_launches(view, command, memory, moment) or state

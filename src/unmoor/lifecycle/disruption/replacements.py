@@ -37,6 +37,7 @@ from unmoor.model.requirement import RequirementError
 from unmoor.model.state import extended_resources
 from unmoor.model.state.observations import Problem, QueryKind
 from unmoor.model.state.snapshot import View
+from unmoor.policy.disruption.health import rollout
 from unmoor.policy.methods.registry import get_method_spec
 from unmoor.policy.provisioning import offerings
 
@@ -192,6 +193,24 @@ def _failure_cause(
         # Otherwise the drifted replacement would itself be replaced, in an endless loop.
         return f"it drifted before it was ready: {drifted.reason}: {drifted.message}"
     return get_driver(view).check_launch(view, command, node_claim, moment)
+
+
+def describe_outdated(view: View, command: Disruption) -> str:
+    """Describe a replacement that a further edit during a rollout has drifted, or return "".
+
+    That is no failure, and needs no backoff: the next command records the new revision, so it
+    fails as usual if its replacement drifts without another edit.
+    """
+    for replacement in command.replacements:
+        claim, pool = view.node_claim(replacement.name), view.node_pool(replacement.node_pool)
+        if claim is None or pool is None or not claim.has(CLAIM_DRIFTED):
+            continue
+        if command.spec.revisions.get(pool.name) not in {None, rollout.get_revision(view, pool)}:
+            return (
+                f"the template of {pool.display_name} has changed again, so replacement "
+                f"{claim.name} is outdated"
+            )
+    return ""
 
 
 def describe_lost(view: View, command: Disruption) -> str:
