@@ -169,6 +169,14 @@ def test_cheaper_type_is_suggested_only_if_the_pod_fits_it():
     assert [gate.remedy for gate in explain(*cluster, pod("web-1", "a", "3")).because] == [""]
 
 
+def test_the_remedy_for_a_restart_cost_names_the_annotation():
+    costly = pod("web-1", "a", "500m", annotations={names.RESTART_COST: "500"})
+
+    gate = explain(A, B, costly, other()).because[0]
+
+    assert gate.remedy == f"lower that pod's annotation {names.RESTART_COST}"
+
+
 def test_setting_is_suggested_only_if_it_allows_the_replacement():
     strict = Settings(min_savings_ratio=0.9)
     gate, horizon = explain(node("a", MEDIUM), web(), settings=strict).because

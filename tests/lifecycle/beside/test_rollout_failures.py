@@ -16,6 +16,7 @@ from unmoor.analysis.rollout.status import get_status
 from unmoor.model import names
 from unmoor.model.kinds import DEPLOYMENTS, DISRUPTIONS, PODS
 from unmoor.model.moment import MINUTE
+from unmoor.policy.disruption.workloads.serving_pods import ServingPods
 from unmoor.sim.apiserver.pod_admission import REFUSE_PODS
 from unmoor.sim.node.pod_start import START_SECONDS, STUCK
 
@@ -116,6 +117,43 @@ async def test_the_failed_surges_of_two_workloads_halt_a_bad_template(cluster, r
     await cluster.until(lambda: cluster.events("RolloutHalted"), 8 * MINUTE / len(replicas))
 
     assert (list_old(cluster), count_ready(cluster)) == ("abc", 3 * len(replicas))
+
+
+@in_virtual_time
+async def test_a_failing_surge_is_not_reported_as_an_eviction(cluster):
+    await add_nodes(cluster, "a")
+    annotate(cluster, "a0", {STUCK: "ImagePullBackOff"})
+    edit_template(cluster, "true")
+    await cluster.start(unmoor__surge="all")
+
+    await cluster.until(lambda: cluster.events("WorkloadNotRecovered"), 5 * MINUTE)
+
+    message = cluster.events("WorkloadNotRecovered")
+    assert "started a surge whose new pods are not ready" in message
+    assert "keep serving; pod default/a0" in message
+    assert count_ready(cluster) == 1
+
+
+@in_virtual_time
+async def test_a_hold_for_a_failed_pull_names_the_halted_pool(cluster):
+    await add_nodes(cluster, "a")
+    cluster.deploy("other", replicas=1, containers=[{"name": "main", "image": "a0"}])
+    await cluster.until(lambda: count_ready(cluster) == 2)
+    annotate(cluster, "other", {names.SURGE: "true"})
+    cluster.server.patch(
+        POOL, {"spec": {"template": {"metadata": {"labels": {STUCK: "ImagePullBackOff"}}}}}
+    )
+    edit_template(cluster, "true")
+    await cluster.start(**SHORT)
+
+    await cluster.until(lambda: cluster.events("RolloutHalted"), 8 * MINUTE)
+    await cluster.run_for(MINUTE)
+
+    view = cluster.process.controller.store.freeze()
+    [serving] = view.pods_on("a")
+    failure = ServingPods(view, cluster.env.clock.now()).get_failure(serving)
+    assert failure.cause.endswith(f"of NodePool {POOL.name}, whose rollout is halted")
+    assert failure.remedy.startswith(f"fix the template of nodepool/{POOL.name} if")
 
 
 @in_virtual_time

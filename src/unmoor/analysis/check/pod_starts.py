@@ -24,7 +24,7 @@ def check_workloads(cluster: CheckContext) -> Iterator[Finding]:
         failures |= {kept.pod.key: kept.failure for kept in sharing if kept.failure}
     groups = cluster.group_by_workload(pod for pod in cluster.evictable if pod.key in failures)
     for name, members in groups.items():
-        cause, remedy = failures[members[0].key]
+        cause, remedy, _ = failures[members[0].key]
         message = f"its pods would not come back after an eviction: {cause}"
         remedy = remedy or "make its new pods start, scale it down"
         fix = f"{remedy}, or {workload_health.describe_opt_out(members[0])}"

@@ -29,6 +29,7 @@ from unmoor.policy.disruption.holds import budget_accounting, table
 from unmoor.policy.disruption.holds.find import find_holds
 from unmoor.policy.disruption.holds.types import Gate, HoldContext, Rule
 from unmoor.policy.disruption.schedules import budgets, windows
+from unmoor.policy.disruption.worth import objective
 from unmoor.policy.disruption.worth.removal import MIN_SAVINGS_SETTING
 from unmoor.policy.termination import drain, pdb_advice, surge_eligibility
 from unmoor.policy.verdict import Hold, Reason, Verdict
@@ -88,6 +89,13 @@ REMEDIES: Mapping[Reason, str] = {
     Reason.PRICE_UNKNOWN: "provide its price with --prices",
 }
 """Remedies for verdicts from outside the table. See ``remedies`` for those that depend on pods."""
+_SAVING_REMEDIES = {
+    names.RESTART_COST: f"lower that pod's annotation {names.RESTART_COST}",
+    objective.SETTING: f"lower {objective.SETTING}",
+    "unmoor.balanced": "raise unmoor.balanced",
+    "consolidationPolicy": "choose another consolidationPolicy",
+}
+"""The remedy for a low saving, by what its message names. Other causes have none."""
 
 
 def _list_gates(rules: Iterable[Rule], without: Iterable[Gate] = ()) -> list[Gate]:
@@ -144,7 +152,8 @@ def _get_verdict_remedy(ctx: DisruptionContext, node: Node, verdict: Verdict) ->
         return hold.remedy if hold.omits_remedy else ""
     if verdict.reason is Reason.LOW_SAVINGS_OR_COOLDOWN:
         if not (setting := verdict.evidence.get("setting")):
-            return "relax that setting"
+            named = (fix for name, fix in _SAVING_REMEDIES.items() if name in verdict.message)
+            return next(named, "")
         return "" if setting == MIN_SAVINGS_SETTING else f"lower {setting}"
     return REMEDIES.get(verdict.reason, "").format(terms=get_node_terms(ctx, node))
 

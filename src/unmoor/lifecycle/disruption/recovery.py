@@ -33,7 +33,7 @@ def reconcile(view: View, moment: Moment) -> Step[Any]:
     )
     if view.identity.is_observing:
         return Step(metrics=gauges)
-    verdicts = [*map(_report_workload, failed[:MAX_EVENTS_PER_STEP])]
+    verdicts = [_report_workload(view, found) for found in failed[:MAX_EVENTS_PER_STEP]]
     verdicts += (_report_node(view, *item) for item in [*stuck.items()][:MAX_EVENTS_PER_STEP])
     patches = tuple(_record_outcomes(view, failed))
     return join(Step(effects=patches, metrics=gauges), report_step(*verdicts))
@@ -58,14 +58,20 @@ def _patch_outcome(command: Disruption, outcome: str) -> Patch:
     return patch_if_unchanged(command, body, subresource="status", cause=f"outcome {outcome}")
 
 
-def _report_workload(found: FailedWorkload) -> Verdict:
+def _report_workload(view: View, found: FailedWorkload) -> Verdict:
     command, owner = found.command, found.workload.owner
-    cause = f"{found}; see kubectl describe -n {owner.namespace} {owner.kind}/{owner.name}"
+    action, state = "evicted pods whose replacements are not ready", str(found)
+    released = workload_recovery.count_released(view, owner)
+    if found.workload.ready + released >= found.workload.desired:
+        action = "started a surge whose new pods are not ready"
+        serving = f"the old pods of {owner.kind} {owner.namespace}/{owner.name} keep serving"
+        state = "; ".join(filter(None, (serving, found.cause)))
+    cause = f"{state}; see kubectl describe -n {owner.namespace} {owner.kind}/{owner.name}"
     return Verdict(
         subject=object_ref(command),
         method=get_method(command),
         reason=Reason.REPLICAS_LOST,
-        message=f"{command.name} evicted pods whose replacements are not ready: {cause}",
+        message=f"{command.name} {action}: {cause}",
         cause=cause,
         evidence={"disruption": command.name},
         event="WorkloadNotRecovered",

@@ -35,10 +35,14 @@ from unmoor.policy.workload_health.stuck_nodes import StuckNodes
 
 
 class StartFailure(NamedTuple):
-    """Why a pod's successor would not start. Without a ``remedy``, the workload is at fault."""
+    """Why a pod's successor would not start. Without a ``remedy``, the workload is at fault.
+
+    ``pull_node`` names the node on which another pod cannot pull the same image.
+    """
 
     cause: str
     remedy: str = ""
+    pull_node: str = ""
 
 
 def is_starting(view: View, pod: Pod, moment: Moment) -> bool:
@@ -94,6 +98,7 @@ class StartFailures:
             return StartFailure(
                 f"pod {name} is in {get_start_error(failed)} for the same image",
                 "restore the image or that pod's access to it",
+                failed.node_name,
             )
         return None
 

@@ -20,6 +20,7 @@ from unmoor.model.config.settings import LAST_REPLICA_WAIT
 from unmoor.model.core.node import Node
 from unmoor.model.core.pod import Pod
 from unmoor.model.disruption import Disruption, MovedOwner
+from unmoor.model.karpenter.node_claim import CLAIM_DRIFTED
 from unmoor.model.kinds import DISRUPTIONS
 from unmoor.model.moment import HOUR, Moment
 from unmoor.model.state.snapshot import View
@@ -125,8 +126,30 @@ class ServingPods:
         is_crashing = workload_health.keeps_crashing(pod, self._moment)
         key = (owner.uid, ordinal, arch, is_crashing, only_lasting)
         if key not in self._failures:
-            self._failures[key] = self._start_failures.find(pod, only_lasting=only_lasting)
+            failure = self._start_failures.find(pod, only_lasting=only_lasting)
+            self._failures[key] = self._name_halted_pool(failure) if failure else None
         return self._failures[key]
+
+    def _name_halted_pool(self, failure: StartFailure) -> StartFailure:
+        """Point to the template if an image cannot be pulled on a new node of a halted rollout.
+
+        The pod is kept all the same. An image that has left its registry also fails only on new
+        nodes, and halts a rollout in the same way.
+        """
+        view = self._view
+        node = view.node(failure.pull_node)
+        claim = view.node_claim_for_node(node) if node else None
+        if claim is None or claim.has(CLAIM_DRIFTED):
+            return failure
+        pool = view.node_pool(claim.node_pool_name)
+        if pool is None or not rollout.find_halt(view, pool, self._moment):
+            return failure
+        return failure._replace(
+            cause=f"{failure.cause} on the new node {failure.pull_node} of {pool.display_name}, "
+            "whose rollout is halted",
+            remedy=f"fix the template of {pool.display_ref} if its new nodes cannot pull images; "
+            f"otherwise {failure.remedy}",
+        )
 
     def find_sharing_volumes(self, node: Node, method: str = "") -> Iterator[KeptPod]:
         """Yield the pods that a move could separate from their volume.
