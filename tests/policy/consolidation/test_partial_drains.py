@@ -117,7 +117,7 @@ def test_the_evicted_pod_cannot_use_a_node_of_the_command():
     assert "web-1 would stay Pending" in check_drain(cluster(FILLER), make_room(cluster())).message
 
 
-def test_the_closed_nodes_still_count_for_the_spread_of_the_evicted_pod():
+def test_a_pod_with_a_required_spread_makes_no_room():
     spread = {
         "maxSkew": 1,
         "topologyKey": names.ZONE,
@@ -127,7 +127,7 @@ def test_the_closed_nodes_still_count_for_the_spread_of_the_evicted_pod():
     web = patch(ready("web-1", "b"), spec={"topologySpreadConstraints": [spread]})
     ctx = cluster(web=web, c=node("c", FOUR, labels={names.ZONE: "test-zone-2"}))
 
-    assert make_room(ctx).reason is Reason.PODS_UNSCHEDULABLE
+    assert "it has a required pod affinity or topology spread" in make_room(ctx).message
 
 
 def test_the_evicted_pod_may_move_to_a_replacement_with_a_choice_of_types():

@@ -16,6 +16,7 @@ from unmoor.model.kinds import DISRUPTIONS, REPLICA_SETS
 from unmoor.model.moment import HOUR, Moment
 from unmoor.model.state.snapshot import View
 from unmoor.policy import workload_health
+from unmoor.policy.disruption.pod_constraints import get_required_affinity
 from unmoor.policy.disruption.workloads import do_not_disrupt, running_work
 from unmoor.policy.pods import tolerates_cordon
 from unmoor.policy.termination import drain, last_replica, surge_eligibility
@@ -37,6 +38,10 @@ def find_obstacle(view: View, pod: Pod, moment: Moment, leaving: Container[str] 
     """
     if obstacle := next(_list_own_obstacles(pod, moment), ""):
         return obstacle
+    # The pods that such a constraint counts may move later in the same command.
+    spreads = pod.spec.topology_spread_constraints
+    if get_required_affinity(pod) or any(spread.is_hard for spread in spreads):
+        return "it has a required pod affinity or topology spread"
     if not workload_health.is_reliable(view, pod, moment):
         return "it is not ready, or keeps crashing"
     workload = workload_health.get_workload(view, pod)
