@@ -89,7 +89,7 @@ def test_the_engine_rejects_a_trial_that_breaks_a_constraint_which_the_arrays_la
         container = {"name": "main", "ports": ports, "resources": {"requests": {"cpu": "100m"}}}
         return patch(pod, spec={"containers": [container]})
 
-    proposal = search(web=with_port(ready("web-0", "b")), sibling=with_port(ready("web-9", "c")))
+    proposal = search(with_port(ready("proxy-1", "c")), web=with_port(ready("web-0", "b")))
 
     assert proposal.command is None
     assert get_verdict(proposal, "a").reason is Reason.NOT_CHEAPER

@@ -182,6 +182,8 @@ class _Arrays:
         zones[self.nodes.zones[nodes]] = zones[self.offerings.zones[offered]] = True
         limits = {s.key: s.max_skew for s in info.spreads if s.counts(pod)}
         limits |= {t.key: 1 for t in info.pod_anti_affinity if t.pod_selector.matches_pod(pod)}
+        if any(resource.conflicts_with(resource) for resource in info.exclusive_resources):
+            limits[names.HOSTNAME] = 1
         return Replicas(
             owner=owner,
             requests=pod_class.requests[self._columns].astype(np.float64),
