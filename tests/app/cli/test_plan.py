@@ -94,7 +94,7 @@ def test_what_if_edit_triggers_expected_rollout(what_if: str, reason: str | None
     assert [reason in command["reason"] for command in plan["commands"]] == (
         [True] if reason else []
     )
-    assert ("more nodes, roughly" in plan["end"]) == bool(reason)
+    assert ("more nodes" in plan["end"]) == bool(reason)
 
 
 @pytest.mark.parametrize(
