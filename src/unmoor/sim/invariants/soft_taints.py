@@ -6,6 +6,7 @@ It reads raw objects and shares no code with the policy that it checks.
 from __future__ import annotations
 
 from collections.abc import Iterator
+from datetime import datetime
 from math import inf
 
 from unmoor.model import names, quantity
@@ -38,6 +39,8 @@ SETTING = "unmoor.softTaints"
 DECISION_AGE_S = 180.0
 """A write may rest on a decision of this age, on top of the staleness of the cache."""
 MIN_UNREADY_S = 300.0
+MAX_CRASH_AGE_S = 900.0
+"""The kubelet restarts a container within five minutes, and forgets its crashes ten later."""
 
 
 def list_soft_taints(node: JSON) -> list[JSON]:
@@ -105,8 +108,11 @@ def _may_be_stuck(truth: GroundTruth, node: JSON, skew_s: float = 0.0) -> bool:
 
 
 def _has_not_started(truth: GroundTruth, pod: JSON, skew_s: float) -> bool:
-    """A running pod counts only if it stays unready while a sibling is ready on another node."""
-    if (phase := get_status(pod).get("phase")) != "Running" or has_condition(pod, "Ready"):
+    """A running pod counts only if it stays unready or keeps crashing, while a sibling is ready
+    on another node.
+    """
+    is_working = has_condition(pod, "Ready") and not _has_just_crashed(truth, pod, skew_s)
+    if (phase := get_status(pod).get("phase")) != "Running" or is_working:
         return phase == "Pending"
     age_s = (truth.now() - created_at(pod)).total_seconds() + skew_s
     return age_s >= MIN_UNREADY_S and any(
@@ -114,6 +120,15 @@ def _has_not_started(truth: GroundTruth, pod: JSON, skew_s: float) -> bool:
         for other in truth.all("Pod")
         if owner_uid(other) == owner_uid(pod)
     )
+
+
+def _has_just_crashed(truth: GroundTruth, pod: JSON, skew_s: float) -> bool:
+    for status in get_status(pod).get("containerStatuses") or ():
+        ended = ((status.get("lastState") or {}).get("terminated") or {}).get("finishedAt")
+        since_s = (truth.now() - datetime.fromisoformat(ended)).total_seconds() if ended else inf
+        if status.get("restartCount", 0) > 1 and since_s < MAX_CRASH_AGE_S + skew_s:
+            return True
+    return False
 
 
 def _is_usable(node: JSON) -> bool:
