@@ -71,7 +71,7 @@ class _Arrays:
             [self._zones.intern(node.labels.get(names.ZONE, "")) for node in state_nodes]
         )
         self._movers: dict[str, list[int]] = {}
-        """The node of each moved pod by owner, since the view has no bare or virtual siblings."""
+        """The nodes of the moved pods by owner. The view's index lacks bare and virtual pods."""
         for source in removable:
             for move in source.moves:
                 self._movers.setdefault(_get_owner(move.pod), []).append(self._by_name[source.name])

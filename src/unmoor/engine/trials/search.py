@@ -66,7 +66,7 @@ class TrialSearch:
             varies = self._found and self._rng.random() < VARIATION_SHARE
             removed = self._vary(self._found[0].trial.removed) if varies else self._draw()
             self._try(removed, makes_room=self._rng.random() < MAKE_ROOM_SHARE)
-        if self._found:  # The other nodes of the best trial may hide that one adds nothing.
+        if self._found:  # The best trial may include a node that saves nothing.
             best = self._found[0].trial
             for fewer in combinations(best.removed, len(best.removed) - 1):
                 self._try(fewer, makes_room=bool(best.displaced))
@@ -139,7 +139,7 @@ class TrialSearch:
         return batch
 
     def _list_unions(self, best: RatedTrial, second: Trial) -> Iterator[RatedTrial | None]:
-        """Run both as they are, or else pack their pods anew, so that they can share new nodes."""
+        """Combine two trials unchanged, or pack their pods again so that they share new nodes."""
         first = best.trial
         both, as_they_are = _join(first, second), None
         if set(first.removed) <= set(second.removed):

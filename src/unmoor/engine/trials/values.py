@@ -39,7 +39,7 @@ def find_unit_prices(group: Sequence[Replicas], offerings: Capacities) -> Costs:
 
 
 def count_copies(free: Costs, requests: Costs) -> Costs:
-    """The half keeps a resource that is neither free nor requested from limiting the copies."""
+    """Return how many such pods fit. Adding 0.5 makes it ignore a resource that both lack."""
     copies: Costs = np.floor(((free + 0.5) / (requests + TINY)).min(axis=0))
     return copies
 

@@ -1,4 +1,4 @@
-"""Tries the merge that Karpenter would make, so that no pool rests where Karpenter would go on.
+"""Tries the merge that Karpenter would make, so that unmoor does not miss that saving.
 
 The trials may miss it, since their arrays cannot describe every pod. If a rule keeps those nodes,
 they get a verdict that names the rule. The merge is tried among all nodes, and then among those of

@@ -1,4 +1,4 @@
-"""Lists the sets of nodes that are tried whatever the trials draw, in rounds.
+"""Lists the sets of nodes that are tried in addition to the random trials, in rounds.
 
 1. The empty nodes go together, or else one by one.
 2. Of the nodes with a fixed order, such as those of a Provisioner, the first ones go together, or
