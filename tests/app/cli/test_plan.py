@@ -95,6 +95,8 @@ def test_what_if_edit_triggers_expected_rollout(what_if: str, reason: str | None
         [True] if reason else []
     )
     assert ("more nodes" in plan["end"]) == bool(reason)
+    is_expiration = any(command["method"] == "expiration" for command in plan["commands"])
+    assert ("more nodes, roughly" in plan["end"]) == is_expiration
 
 
 @pytest.mark.parametrize(

@@ -107,7 +107,7 @@ def test_nodes_are_merged_although_those_of_a_dedicated_pool_waste_more():
         POOL, other, *nodes, *wasteful, types=(HALF, WHOLE), settings=Settings(eviction_cost_s=0.0)
     )
 
-    assert {"a", "d"} <= set(disrupted_nodes(method.propose(ctx)))
+    assert sorted(disrupted_nodes(method.propose(ctx))) == ["a", "d"]
 
 
 def test_only_karpenter_replaces_a_spot_node_from_a_cheaper_on_demand_pool():
