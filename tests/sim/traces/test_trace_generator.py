@@ -46,7 +46,7 @@ def test_a_wide_trace_has_the_demand_of_services_in_another_pool(name, has_spot)
     types = set(wide.profile.instance_types)
 
     assert (wide.workloads, list(wide.events)) == (services.workloads, list(services.events))
-    assert types > {"c6a.large", "m7i-flex.xlarge", "r8i.48xlarge"}
+    assert types > {"c6a.large", "m7i.xlarge", "r7a.48xlarge"}
     assert not types & {"m5.large", "c7g.large", "t3.large", "g6.xlarge"}
     assert bool(wide.interruptions) == has_spot
 

@@ -98,7 +98,7 @@ def _list_types(pattern: str) -> tuple[str, ...]:
 
 _SERVICES = TraceProfile(False, PodSize(4_000, 16_384), 4_000, r"(c6a|m5|r6a)\.(large|[24]?xlarge)")
 _WIDE = _SERVICES._replace(
-    type_pattern=r"[cmr][678]\D.*",
+    type_pattern=r"[cmr][67][ai]\..*",
     daemon_sets=(
         *_SERVICES.daemon_sets,
         ("logs", PodSize(200, 256)),
