@@ -30,7 +30,7 @@ from typing import Any
 
 import msgspec
 
-from tests.bench import policies, results, scheduling_meter
+from tests.bench import command_meter, policies, results, scheduling_meter
 from tests.bench.harness import GIB, ROOT, Benchmark, BenchSize, Figure, run_client
 from tests.bench.instruments import memory_mb
 from unmoor.model.config.settings import MOST_ALLOCATED
@@ -67,6 +67,7 @@ MEASURES = {
     "singleZonePercent": ("replicated workloads in one zone, on average", "%"),
     "rankingWritesPerNodeHour": ("ranking writes per node and hour", ""),
     **scheduling_meter.MEASURES,
+    command_meter.KEY: (command_meter.LABEL, ""),
 }
 """The name and unit of each figure of a half."""
 ERRORS = {"crashes": "crashes", "unpricedNodes": "nodes without a price", "lostPods": "lost pods"}
@@ -99,14 +100,15 @@ def measure(trace: str, name: str, seed: int, hours: float, deployments: int) ->
 
         def start_meter(env) -> None:
             meters.append(scheduling_meter.SchedulingMeter(env.ctx.store, env.clock))
+            meters.append(command_meter.CommandMeter(env.ctx.store))
 
         report = await replay(snapshot, scenario, print_progress, on_start=start_meter)
-        return report, meters[0].get_totals()
+        return report, {key: n for meter in meters for key, n in meter.get_totals().items()}
 
-    report, scheduling = virtual_time.run(run_replay())
+    report, metered = virtual_time.run(run_replay())
     sys.stderr.writelines(report.crashes)
     return msgspec.to_builtins(report.stats) | {
-        **scheduling,
+        **metered,
         "singleNodePercent": 100 * (report.stats.mean_single_node_workload_share or 0),
         "singleZonePercent": 100 * (report.stats.mean_single_zone_workload_share or 0),
         policies.EVICTION_TOTALS: [(s.at_seconds, s.evictions) for s in report.price_series],

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import NamedTuple, TypeAlias
 
-from tests.bench import broken, day, policies, rollout
+from tests.bench import broken, command_meter, day, policies, rollout
 from tests.bench.harness import Figure
 from tests.bench.trace_head_to_head import RECORDED
 from unmoor.sim.traces.generator import PROFILES
@@ -18,7 +18,7 @@ ROLLOUT_HEADLINES = {
 }
 COST_HEADLINES = ("spend", "evictions")
 MODEL, REAL = "model of Karpenter", "Karpenter 1.15"
-ONLY_UNMOOR = "ranking writes per node and hour"
+ONLY_UNMOOR = ("ranking writes per node and hour", command_meter.LABEL)
 VARIANT_TITLES = {
     day.RANKING: " with the ranking",
     day.PACKING: " with MostAllocated",
@@ -115,7 +115,7 @@ class Comparison(NamedTuple):
         """Yield the measures in which Karpenter is better. Lower is better in all of them."""
         for label in self.list_labels():
             theirs, ours = self.get_pair(label)
-            if label != ONLY_UNMOOR and theirs.value < ours.value:
+            if label not in ONLY_UNMOOR and theirs.value < ours.value:
                 yield label.removesuffix(", on average")
 
     def render(self) -> str:
