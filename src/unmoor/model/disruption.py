@@ -524,6 +524,11 @@ class Disruption(Object):
         return (*planned, *self.status.added.replacements)
 
     @property
+    def replacement_pools(self) -> set[str]:
+        """The pools of the planned and the added replacements."""
+        return {r.node_pool for r in (*self.spec.replacements, *self.status.added.replacements)}
+
+    @property
     def moves(self) -> dict[str, tuple[str, ...]]:
         """The pods that are now expected on each ``node/NAME`` or ``machine/NAME``."""
         return self.status.added.moves or self.spec.moves

@@ -1,7 +1,9 @@
 """A command of a rollout launches at once, and adds a node if other pods take its room."""
 
+import msgspec
 import pytest
 
+from tests.support.builders import make_view
 from tests.support.lifecycle.rollout_pool import (
     add_nodes,
     annotate,
@@ -12,7 +14,9 @@ from tests.support.lifecycle.rollout_pool import (
 from tests.support.sim.beside import POOL, in_virtual_time
 from unmoor.model import names
 from unmoor.model.config.commitments import HEADER
+from unmoor.model.disruption import Disruption
 from unmoor.model.kinds import DISRUPTIONS, NODE_CLAIMS, NODES, PODS
+from unmoor.policy.disruption.health.pool_breaker import list_launching_commands
 from unmoor.runtime.middleware import ApiMiddleware
 from unmoor.sim.node.pod_start import START_SECONDS
 
@@ -118,6 +122,77 @@ async def test_no_node_is_added(cluster, obstacle):
 
     await cluster.until(lambda: cluster.phases() == ["Cancelled"], 60)
     assert (len(cluster.created), list_old(cluster)) == (1, "a")
+
+
+async def start_deletion(cluster):
+    """Run until a command has cordoned "a", whose pod is to move to the existing node "spare"."""
+    await add_nodes(cluster, "a")
+    edit_template(cluster, "true")
+    cluster.add_node("spare")
+    await cluster.start(timing__cordonPropagationDelay="20s")
+    await cluster.until(cluster.tainted)
+    assert get_command(cluster)["spec"]["action"] == "delete"
+
+
+@in_virtual_time
+async def test_a_command_without_a_replacement_adds_one(cluster):
+    await start_deletion(cluster)
+
+    await take_room(cluster)
+
+    await cluster.until(lambda: cluster.phases() == ["Succeeded"])
+    assert (list_old(cluster), count_ready(cluster), len(cluster.created)) == ("", 2, 1)
+
+
+@in_virtual_time
+async def test_the_failure_of_that_replacement_counts_against_its_pool(cluster):
+    await start_deletion(cluster)
+    cluster.launches = False
+    await take_room(cluster)
+    await cluster.until(lambda: get_command(cluster).get("status", {}).get("launched"))
+
+    cluster.server.delete(NODE_CLAIMS.ref(*get_command(cluster)["status"]["launched"]))
+
+    await cluster.until(lambda: cluster.phases() == ["Cancelled"])
+    command = msgspec.convert(get_command(cluster), Disruption)
+    assert command.has_failed
+    assert list_launching_commands(make_view(command), POOL.name) == [command]
+
+
+@in_virtual_time
+async def test_no_node_is_added_from_a_template_that_the_command_has_not_recorded(cluster):
+    await start_deletion(cluster)
+    await take_room(cluster)
+
+    edit_template(cluster, "false")
+
+    await cluster.until(lambda: "Cancelled" in cluster.phases(), 30)
+    assert not any("added" in c.get("status", {}) for c in cluster.get_all(DISRUPTIONS))
+
+
+@in_virtual_time
+async def test_a_command_that_loses_room_before_its_launch_goes_on(cluster):
+    class TakingRoom(ApiMiddleware):
+        async def create(self, kind, body, **options):
+            if body["kind"] == DISRUPTIONS.kind and not cluster.phases():
+                cluster.deploy("other", cpu="1500m", nodeName="spare")
+                await cluster.until(lambda: count_ready(cluster) == 3)
+            return await super().create(kind, body, **options)
+
+    cluster.add_pool(disruption={"consolidateAfter": "Never"})
+    cluster.add_node("a")
+    cluster.deploy(replicas=2, cpu="1500m")
+    await cluster.run_for(60)
+    edit_template(cluster, "true")
+    cluster.add_node("spare", "small")
+    cluster.api = TakingRoom(cluster.env.api)
+
+    await cluster.start()
+
+    await cluster.until(lambda: {"Succeeded", "Cancelled"} & {*cluster.phases()})
+    assert cluster.phases() == ["Succeeded"]
+    assert "node/spare" in get_command(cluster)["spec"]["moves"]
+    assert (list_old(cluster), count_ready(cluster), len(cluster.created)) == ("", 3, 2)
 
 
 def list_required(cluster, key):

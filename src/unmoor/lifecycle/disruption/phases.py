@@ -3,7 +3,8 @@
 The result is a ``Situation``, which is derived on each step and never stored. It depends on the
 stored ``status.phase``:
 
-* Pending: cordon the nodes, wait, then validate on fresh state.
+* Pending: cordon the nodes, wait, then validate on fresh state. A rolling command that has lost
+  room goes on to Launching, even if it has planned no replacement.
 * Launching: create the replacements, wait for them, then validate again. If the command has partial
   drains, wait until ``partial_drain`` has run them, and validate once more. A rolling command
   whose pods no longer fit adds replacements, and waits for those too.
@@ -327,11 +328,12 @@ def _while_pending(view: View, command: Disruption, memory: Memory, moment: Mome
     delay_s = 0.0 if launches_at_once(view, command) else get_validation_delay_s(view, command)
     wait = _ValidationWait(delay_s, "nodes are cordoned")
     failure = _validate(view, command, memory, _candidates(results), wait, moment)
-    if failure is not None:
+    lacks_room = isinstance(failure, AddingReplacements)
+    if failure is not None and not lacks_room:
         return failure
     if held := held_nodes.check_transition(view, command, _candidates(all_results), moment):
         return _wait_or_exclude(view, command, memory, held, moment)
-    if command.spec.replacements and remaining:
+    if (command.spec.replacements or lacks_room) and remaining:
         ctx = _build_context(view, command, memory, moment)
         skipped = validation.find_surplus_replacements(ctx, command, _candidates(results))
         return Transitioning(DisruptionPhase.LAUNCHING, skipped=skipped)
@@ -512,8 +514,7 @@ def _validate(
 
 def _may_add(view: View, command: Disruption, memory: Memory, moment: Moment) -> bool:
     until = memory.phase_started_at + ADD_TIMEOUT_SHARE * _get_timeout_s(view, command)
-    is_launching = command.phase is DisruptionPhase.LAUNCHING
-    return is_launching and moment.mono < until and memory.add_attempts < MAX_ADD_ATTEMPTS
+    return moment.mono < until and memory.add_attempts < MAX_ADD_ATTEMPTS
 
 
 def _should_wait_for_cloud(view: View, command: Disruption, memory: Memory, moment: Moment) -> bool:

@@ -197,7 +197,7 @@ class DisruptionContext:
         """
         causes = {name: b.message for name, b in self.pool_breakers.items() if b.is_waiting}
         # A backoff only delays new commands, so a running one is validated with its own pools.
-        own = {r.node_pool for r in self._command.spec.replacements} if self._command else set()
+        own = self._command.replacement_pools if self._command else set()
         causes |= {name: b.message for name, b in self.pool_backoffs.items() if name not in own}
         for name, state in self.rollouts.items():
             if state.stage is rollout.Stage.HALTED and state.rejection:

@@ -296,7 +296,7 @@ def get_validation_delay_s(view: View, disruption: Disruption) -> float:
 
 def launches_at_once(view: View, disruption: Disruption) -> bool:
     spec = get_method_spec(disruption)
-    return bool(spec and disruption.spec.replacements and spec.launches_at_once(view))
+    return bool(spec and disruption.replacements and spec.launches_at_once(view))
 
 
 def get_method(disruption: Disruption) -> Method:

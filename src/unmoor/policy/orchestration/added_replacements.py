@@ -1,10 +1,13 @@
-"""Plans further replacements for a rolling command whose pods no longer fit after its launch.
+"""Plans further replacements for a rolling command whose pods no longer fit.
 
 kube-scheduler does not know which room a command has reserved, and prefers its empty replacements
-for any pod. The command's nodes must go anyway, so a cancellation would only waste the launch.
+for any pod. The command's nodes must go anyway, so a cancellation would only waste time.
 
-The new nodes stay in the pools of the first ones, because rollouts and circuit breakers have
-admitted the command for those pools only. The command of a reviewed plan gets none.
+A command that loses room before its launch first launches what it has planned. That is often
+enough, because a pod of another command that took the room has left its own unused.
+
+The command of a reviewed plan gets no further node. Nor does one for empty nodes, which has not
+passed the rules for moving pods.
 """
 
 from __future__ import annotations
@@ -15,9 +18,11 @@ from msgspec.structs import replace
 
 from unmoor.engine.results import SchedulingResult
 from unmoor.model import names
-from unmoor.model.disruption import Disruption
+from unmoor.model.disruption import Disruption, DisruptionPhase
 from unmoor.policy.consolidation.fit import simulate_fit
 from unmoor.policy.disruption.context import DisruptionContext
+from unmoor.policy.disruption.health import rollout
+from unmoor.policy.disruption.holds import zonal_shift
 from unmoor.policy.disruption.types import Candidate
 from unmoor.policy.disruption.worth import pool_limits
 from unmoor.policy.methods import rolling_replacement
@@ -32,22 +37,29 @@ MIN_LIMIT = 2
 def plan(
     ctx: DisruptionContext, command: Disruption, nodes: Sequence[Candidate]
 ) -> SchedulingResult | None:
-    """Return new placements for all pods, with the NodeClaims to add, or None if none help."""
+    """Return new placements for all pods, with the NodeClaims to add, or None if none help.
+
+    For a Pending command, they also stand in for its planned replacements, so the result shows only
+    that it can go on.
+    """
     spec, node_names = get_method_spec(command), [candidate.node.name for candidate in nodes]
     if spec is None or spec.rolling_method is None or names.PLAN in command.metadata.annotations:
         return None
-    if any(candidate.node_pool.is_static for candidate in nodes):
+    is_for_empty_nodes = not (command.spec.moved_pods or command.replacements)
+    if is_for_empty_nodes or any(candidate.node_pool.is_static for candidate in nodes):
+        return None
+    unlaunched = len(command.replacements) if command.phase is DisruptionPhase.PENDING else 0
+    if unlaunched and not _should_launch_anyway(ctx, command, node_names):
         return None
     default = simulate_fit(ctx.required_simulation, node_names, is_repack=command.is_repack).plan
     if not default.is_feasible or _has_unsuitable_replacement(ctx, command, default):
         return None
-    pools = {replacement.node_pool for replacement in command.replacements}
     limit = max(len(command.spec.replacements), MIN_LIMIT) - len(command.status.added.replacements)
     for outcome in rolling_replacement.rank_outcomes(ctx, spec.rolling_method, node_names, default):
         request = Drain(node_names, outcome, is_repack=command.is_repack)
         if (
-            0 < len(outcome.node_claims) <= limit
-            and pools.issuperset(claim.node_pool for claim in outcome.node_claims)
+            0 < len(outcome.node_claims) <= limit + unlaunched
+            and all(_may_launch_in(ctx, command, claim.node_pool) for claim in outcome.node_claims)
             and not pool_limits.check_launch_limits(ctx, nodes, outcome.node_claims)
             and not predict_drain(ctx, request).deadlock
         ):
@@ -55,6 +67,31 @@ def plan(
             prepaid = rolling_replacement.prefer_prepaid(ctx, nodes, outcome, launched)
             return restrict_zones(ctx, spec, nodes, replace(request, plan=prepaid))
     return None
+
+
+def _should_launch_anyway(
+    ctx: DisruptionContext, command: Disruption, node_names: Sequence[str]
+) -> bool:
+    """Return whether room on an existing node was taken. Other changes call for a new command."""
+    recorded = reservations.get_recorded_placements(ctx.view, command)
+    if not recorded or zonal_shift.check_replacements(ctx.view, command):
+        return False
+    outcome = ctx.required_simulation.with_nominations(recorded).simulate_removal(node_names)
+    return any(outcome.placements.get(pod, node) != node for pod, node in recorded.items())
+
+
+def _may_launch_in(ctx: DisruptionContext, command: Disruption, pool_name: str) -> bool:
+    """Rollouts and circuit breakers have admitted the command only for its replacements' pools."""
+    if pool_name in command.replacement_pools:
+        return True
+    pool = ctx.view.node_pool(pool_name)
+    if pool is None or pool_name in ctx.pool_breakers or pool_name in ctx.pool_backoffs:
+        return False
+    if (state := ctx.rollouts.get(pool_name)) is None:
+        return True
+    # A rollout judges only the commands that have recorded its template.
+    is_judged = command.spec.revisions.get(pool_name) == rollout.get_revision(ctx.view, pool)
+    return is_judged and state.stage is not rollout.Stage.HALTED
 
 
 def _has_unsuitable_replacement(

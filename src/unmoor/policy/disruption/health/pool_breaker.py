@@ -57,8 +57,7 @@ def list_launching_commands(view: View, node_pool: str) -> list[Disruption]:
     commands = (
         command
         for command in view.sorted(DISRUPTIONS)
-        if not command.spec.is_observed
-        and any(replacement.node_pool == node_pool for replacement in command.spec.replacements)
+        if not command.spec.is_observed and node_pool in command.replacement_pools
     )
     return sorted(commands, key=lambda command: command.sort_key)
 

@@ -56,8 +56,7 @@ def _check_breaker(
         evidence = {"disruption": breaker.failures[-1].name, "until": rfc3339(retry_at)}
         return RemovalRejection(Reason.REPLACEMENT_FAILED, breaker.message, evidence)
     for command in ctx.other_commands:
-        pools = {replacement.node_pool for replacement in command.spec.replacements}
-        if breaker.pool.name in pools and not command.stall:
+        if breaker.pool.name in command.replacement_pools and not command.stall:
             message = f"{breaker.message}; waiting for the result of {command.name}"
             return RemovalRejection(
                 Reason.REPLACEMENT_FAILED, message, {"disruption": command.name}
