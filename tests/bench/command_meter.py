@@ -9,22 +9,30 @@ KEY, LABEL = "wastedEvictions", "evictions for commands that removed no node"
 
 
 class CommandMeter:
-    def __init__(self, store) -> None:
-        self._store, self._evicted = store, set()
+    def __init__(self, env) -> None:
+        self._store, self._evicted = env.ctx.store, set()
         self._evictions, self._without_removal = Counter(), set()
-        store.subscribe(self._on_change)
+        self._store.subscribe(self._on_change)
+        env.server.observers.append(self._on_write)  # That store has no Disruptions.
 
     def get_totals(self) -> dict[str, int]:
         return {KEY: sum(self._evictions[name] for name in self._without_removal)}
 
-    def _on_change(self, kind: str, old, new) -> None:
+    def _on_change(self, kind: str, _old, new) -> None:
         if kind == kinds.PODS.kind and new and new.uid not in self._evicted:
             target = find_condition(new.status.conditions, "DisruptionTarget")
             node = self._store.node(new.node_name)
             if node and target and target.reason == "EvictionByEvictionAPI":
                 self._evicted.add(new.uid)
                 self._evictions[node.partial_drain or node.disruption] += 1
-        elif kind == kinds.DISRUPTIONS.kind and old and new and new.is_finished != old.is_finished:
-            nodes = (self._store.node(node.name) for node in new.spec.nodes)
+
+    def _on_write(self, resource, entry) -> None:
+        is_update = resource.kind == kinds.DISRUPTIONS.kind and entry.old
+        if is_update and _is_finished(entry.obj) and not _is_finished(entry.old):
+            nodes = (self._store.node(node["name"]) for node in entry.obj["spec"]["nodes"])
             if all(node and not node.is_deleting for node in nodes):
-                self._without_removal.add(new.name)
+                self._without_removal.add(entry.obj["metadata"]["name"])
+
+
+def _is_finished(command) -> bool:
+    return bool(command.get("status", {}).get("finishedAt"))

@@ -100,7 +100,7 @@ def measure(trace: str, name: str, seed: int, hours: float, deployments: int) ->
 
         def start_meter(env) -> None:
             meters.append(scheduling_meter.SchedulingMeter(env.ctx.store, env.clock))
-            meters.append(command_meter.CommandMeter(env.ctx.store))
+            meters.append(command_meter.CommandMeter(env))
 
         report = await replay(snapshot, scenario, print_progress, on_start=start_meter)
         return report, {key: n for meter in meters for key, n in meter.get_totals().items()}
