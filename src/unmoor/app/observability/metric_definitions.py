@@ -288,7 +288,7 @@ UNMOOR_METRICS = (
     _gauge(
         "nodes_expiring_unreplaced",
         "Nodes that Karpenter will delete at `expireAfter` within 14 days, because the limits "
-        "of their pool leave too little time to replace them.",
+        "of their pool or the lead time leave too little time to replace them.",
         "provisioner",
     ),
     _gauge("zone_down", "1 for each zone that is down, which holds consolidation.", "zone"),

@@ -193,6 +193,24 @@ def test_the_forecast_counts_the_interval_after_the_last_drain():
     assert list(find_missed(beside(objects, command(-60)), NOW))
 
 
+@pytest.mark.parametrize(
+    ("lead_s", "ttl_h", "remedies"),
+    [
+        (1800, 720, ["raise unmoor.expirationLeadTime above 51m12s"]),
+        (7200, 2, ["raise expireAfter above 3h24m48s"]),
+        (3072, 720, []),
+    ],
+)
+def test_a_round_that_outlasts_the_lead_time_is_reported(lead_s, ttl_h, remedies):
+    *objects, web = cohort(1, 2, "1", ttl_h=ttl_h)
+    slow = replace_fields(web, spec__termination_grace_period_seconds=3000)
+
+    found = list(find_missed(beside(*objects, slow, expiration_lead_time_s=lead_s), NOW))
+
+    assert [missed.remedy for missed in found] == remedies
+    assert all(m.cause.endswith("may take 51m12s, but the lead time is only 30m") for m in found)
+
+
 def test_check_and_the_plan_name_the_nodes_that_karpenter_deletes():
     view = beside(cohort(4, 1.5, "1", annotations=HOURLY))
 

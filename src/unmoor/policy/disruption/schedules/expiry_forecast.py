@@ -1,4 +1,4 @@
-"""Predicts which nodes Karpenter deletes in the next two weeks before unmoor may replace them.
+"""Predicts which nodes Karpenter deletes in the next two weeks before unmoor has replaced them.
 
 It runs the rounds of the schedule forwards, from the time at which each node is due. It assumes
 that every replacement succeeds, and that only budgets, windows, paces and topology keys hold nodes.
@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from datetime import UTC, datetime
 from functools import cache
+from math import ceil, inf
 from typing import NamedTuple
 
 from unmoor.model import names
@@ -18,6 +19,7 @@ from unmoor.model.karpenter.node_pool import NodePool
 from unmoor.model.kinds import NODE_POOLS
 from unmoor.model.moment import rfc3339
 from unmoor.model.state.snapshot import View
+from unmoor.policy import lifetime
 from unmoor.policy.disruption.schedules import budgets, domains, max_wait, pace, rounds, windows
 from unmoor.policy.disruption.schedules.expiry import get_expiry
 from unmoor.policy.disruption.schedules.expiry_schedule import (
@@ -35,7 +37,7 @@ from unmoor.policy.disruption.types import MAX_BATCH_NODES
 
 
 class MissedExpiry(NamedTuple):
-    """The nodes of a pool that expire before their turn, in the order of their expiry."""
+    """The nodes of a pool that expire before their round ends, in the order of their expiry."""
 
     pool: NodePool
     nodes: tuple[str, ...]
@@ -47,10 +49,15 @@ def find_missed(view: View, now: datetime) -> Iterator[MissedExpiry]:
     pools = {pool.name: pool for pool in view.sorted(NODE_POOLS)}
     for schedule in filter(None, dict.fromkeys(get_schedule(view, p) for p in pools.values())):
         requests = [r for p in schedule.pools for r in _list_requests(view, pools[p.name], p, now)]
-        missed = {request.name for request in requests} - assign_earliest(requests).keys()
-        for expiring in schedule.pools:
-            if nodes := [node for node in expiring.nodes if node.name in missed]:
-                yield _describe(view, pools[expiring.name], nodes)
+        starts = assign_earliest(requests)
+        ends = {r.name: starts.get(r.name, inf) + r.calendar.round_s for r in requests}
+        for name, _, round_s, members in schedule.pools:
+            if not (nodes := [n for n in members if ends.get(n.name, -inf) > n.expires_at]):
+                continue
+            if all(node.name in starts and node.lead_s < round_s for node in nodes):
+                yield _describe_short_lead(view, pools[name], nodes, round_s)
+            else:
+                yield _describe_limits(view, pools[name], nodes)
 
 
 def _list_requests(
@@ -80,7 +87,20 @@ def _list_requests(
         yield Request(name, earliest, expires_at - 1, domain, calendar)
 
 
-def _describe(view: View, pool: NodePool, nodes: list[ExpiringNode]) -> MissedExpiry:
+def _describe_short_lead(
+    view: View, pool: NodePool, nodes: list[ExpiringNode], round_s: float
+) -> MissedExpiry:
+    needed, remedies = format_duration(ceil(round_s)), list[str]()
+    if (view.settings.expiration_lead_time_s or 0.0) < round_s:
+        remedies.append(f"unmoor.expirationLeadTime above {needed}")
+    if nodes[0].ttl_s < (min_ttl_s := ceil(round_s / lifetime.MAX_LEAD_FRACTION)):
+        remedies.append(f"{pool.terms.expiry} above {format_duration(min_ttl_s)}")
+    lead = format_duration(int(nodes[0].lead_s))
+    why = f"a replacement may take {needed}, but the lead time is only {lead}"
+    return _build_missed(pool, nodes, why, f"raise {' and '.join(remedies)}")
+
+
+def _describe_limits(view: View, pool: NodePool, nodes: list[ExpiringNode]) -> MissedExpiry:
     limits, remedies = ["its budgets"], [f"raise {pool.terms.budgets}"]
     if errors := pace.parse_paces(pool)[1]:
         limits.append("its invalid pace")
@@ -96,11 +116,15 @@ def _describe(view: View, pool: NodePool, nodes: list[ExpiringNode]) -> MissedEx
     if rounds.read_limits(view, pool, 1, budgets.EXPIRED).max_nodes < MAX_BATCH_NODES:
         limits.append("the settings that limit concurrent disruptions")
         remedies.append("raise those settings")
-    first_at = rfc3339(datetime.fromtimestamp(nodes[0].expires_at, UTC))
     listed = " and ".join(filter(None, (", ".join(limits[:-1]), limits[-1])))
+    why = f"{listed} leave too little time for a replacement"
+    return _build_missed(pool, nodes, why, ", or ".join(remedies))
+
+
+def _build_missed(pool: NodePool, nodes: list[ExpiringNode], why: str, remedy: str) -> MissedExpiry:
+    first_at = rfc3339(datetime.fromtimestamp(nodes[0].expires_at, UTC))
     cause = (
         f"Karpenter will delete {pluralize(len(nodes), 'node')} of {pool.display_name} at "
-        f"{pool.terms.expiry}, first {nodes[0].name} at {first_at}, because {listed} leave too "
-        "little time for a replacement"
+        f"{pool.terms.expiry}, first {nodes[0].name} at {first_at}, because {why}"
     )
-    return MissedExpiry(pool, tuple(node.name for node in nodes), cause, ", or ".join(remedies))
+    return MissedExpiry(pool, tuple(node.name for node in nodes), cause, remedy)
