@@ -11,10 +11,13 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Iterator
 
+import msgspec
+
 from unmoor.errors import Failure
 from unmoor.model import kinds, names
 from unmoor.model.config.settings import CONFIG_MAP_NAME, NAMESPACE
 from unmoor.model.core.meta import JSON, Ref
+from unmoor.model.core.pod import PodStatus
 from unmoor.runtime.ports import ApiError
 from unmoor.sim import pod_behavior
 from unmoor.sim.apiserver import ApiServer
@@ -52,6 +55,7 @@ async def seed_cluster(
     instance_names = {ref.name for ref, _ in objects if ref.kind == kinds.INSTANCES.kind}
     restored = {ref: body for ref, body in objects if body["metadata"].get("uid")}
     pod_behavior.annotate(restored, server.store.wall())
+    restored |= {r: _with_ready_containers(b) for r, b in restored.items() if r.kind == "Pod"}
     all_objects = [*missing_namespaces(objects), *((r, restored.get(r, b)) for r, b in objects)]
     for index, (ref, body) in enumerate(
         sorted(all_objects, key=lambda item: item[0].kind not in INFRASTRUCTURE_KINDS)
@@ -87,6 +91,27 @@ def _store_object(server: ApiServer, ref: Ref, body: JSON, report: reader.Manife
         already_exists = error.code == CONFLICT and ref.kind in {"Namespace", CRD_KIND}
         if not already_exists:
             raise Failure(f"{report.describe(ref)} cannot be loaded: {error.message}") from None
+
+
+def _with_ready_containers(pod: JSON) -> JSON:
+    """Restore what ``unmoor dump`` omits of a ready pod's containers, which kubectl counts."""
+    try:
+        conditions = msgspec.convert(pod.get("status"), PodStatus).conditions
+    except msgspec.ValidationError:
+        return pod  # The objects of a dump have not been validated.
+    if not any(c.type == "Ready" and c.status == "True" for c in conditions):
+        return pod
+    status = dict(pod["status"])
+    for field in ("containerStatuses", "initContainerStatuses"):
+        if containers := status.get(field):
+            status[field] = [*map(_mark_ready, containers)]
+    return pod | {"status": status}
+
+
+def _mark_ready(container: JSON) -> JSON:
+    state = container.get("state") or {"running": {}}
+    defaults = {"ready": True, "started": True} if "running" in state else {}
+    return {**defaults, **container, "state": state}
 
 
 def _label_hollow(body: JSON) -> JSON:
