@@ -25,6 +25,7 @@ from unmoor.model.cluster import Lease
 from unmoor.model.core.meta import JSON, with_meta
 from unmoor.model.core.pod import Pod
 from unmoor.model.kinds import LEASES, NODE_CLAIMS, NODE_POOLS, NODES
+from unmoor.policy.disruption.health.rollout import find_halt
 from unmoor.policy.karpenter_lease import judge_leases
 from unmoor.policy.termination.surge_eligibility import list_surging_by_default
 from unmoor.runtime.leader_election import LEASE_NAME, OBSERVER_LEASE_NAME
@@ -49,19 +50,21 @@ _NEEDED_FOR = {
 class AdoptionReport(NamedTuple):
     """The differences by NodePool, and a message for each thing that could not be checked.
 
-    ``surging`` has, by NodePool and Deployment, the pods that surge by default.
+    ``surging`` has, by NodePool and Deployment, the pods that surge by default. ``halts`` has a
+    message for each pool whose rollout is halted, since a halt outlasts a release.
     """
 
     differences: Mapping[str, tuple[Difference, ...]] = {}
     unchecked: tuple[str, ...] = ()
     mistakes: tuple[str, ...] = ()
     surging: Mapping[str, Mapping[str, Sequence[Pod]]] = {}
+    halts: tuple[str, ...] = ()
 
     def list_warnings(self, rules: Collection[str]) -> list[str]:
-        """Return what was not checked, the mistakes, and each difference of these rules once."""
+        """Return what was not checked, mistakes, halts, and each difference of these rules once."""
         found = (d for own in self.differences.values() for d in own if d.rule in rules)
         messages = (f"[{d.rule}] {d.cause}: {d.remedy}" for d in found)
-        return [*self.unchecked, *self.mistakes, *dict.fromkeys(messages)]
+        return [*self.unchecked, *self.mistakes, *self.halts, *dict.fromkeys(messages)]
 
 
 async def check_pools(
@@ -92,8 +95,14 @@ async def check_pools(
             )
     unchecked = tuple(_list_unchecked(inventory, facts))
     surging = {n: cluster.group_by_workload(list_surging_by_default(store, n)) for n in checked}
+    halts = tuple(
+        f"{halt.cause}. unmoor replaces and consolidates none of its nodes with pods until that "
+        f"ends; {halt.remedy}"
+        for pool in filter(None, map(store.node_pool, checked))
+        if (halt := find_halt(store, pool, snapshot.moment))
+    )
     return AdoptionReport(
-        differences, unchecked, describe_mistakes(store), surging if surge else {}
+        differences, unchecked, describe_mistakes(store), surging if surge else {}, halts
     )
 
 

@@ -1,4 +1,4 @@
-"""What ``release`` and ``uninstall`` say about halts, pauses and incomplete handovers."""
+"""What ``release``, ``uninstall`` and ``adopt`` say of halts, pauses and incomplete handovers."""
 
 import asyncio
 import json
@@ -78,6 +78,18 @@ async def test_a_script_succeeds_and_is_warned_of_a_halt(cluster, command):
     assert "nodepool/main is halted: the new node is not Ready" in warning
     assert warning in result.stderr
     assert (result.exit_code, is_adopted(cluster)) == (0, "--dry-run" in command)
+
+
+@pytest.mark.parametrize(("ref", "count"), [(POOL, 1), (OTHER, 0)])
+async def test_adopt_names_a_halt_from_before_the_release(cluster, ref, count):
+    await halt(cluster)
+    cluster.server.patch(ref, handover.release_patch(cluster.server.get(ref)))
+
+    result = await cluster.run("adopt", ref.name, "--force", "-o", "json")
+
+    halts = [text for text in json.loads(result.stdout)["warnings"] if "is halted" in text]
+    assert len(halts) == result.stderr.count("unmoor rollout resume nodepool/main") == count
+    assert (result.exit_code, is_adopted(cluster, ref)) == (0, True)
 
 
 @pytest.mark.parametrize("command", COMMANDS[:2])
