@@ -110,16 +110,7 @@ class Repack:
         expected: Sequence[StateNode],
         plan: SchedulingResult,
     ) -> Removal | RemovalRejection:
-        simulation, pods = self._simulation, self._ctx.view.all(PODS)
-        used = []
-        for node_claim, node in zip(
-            assign_pods(plan, node_claims).node_claims, expected, strict=True
-        ):
-            requests = [simulation.get_requests(pods[key]) for key in node_claim.pods]
-            requests += simulation.list_virtual_requests(plan, node.name)
-            if requests:
-                total = resources.total((node.daemon_reserved, *requests))
-                used.append(replace(node_claim, requests=total))
+        used = list_used(self._ctx, self._simulation, plan, node_claims, expected)
         if sum(node_claim.price_usd_per_h or 0.0 for node_claim in used) > self._max_price:
             message = f"the saving would not repay the evictions ({objective.SETTING})"
             return RemovalRejection(Reason.LOW_SAVINGS_OR_COOLDOWN, message)
@@ -250,6 +241,24 @@ def assign_pods(plan: SchedulingResult, node_claims: Sequence[NewNodeClaim]) -> 
         incoming.setdefault(to, []).append(key)
     filled = tuple(replace(m, pods=tuple(incoming.get(m.name, ()))) for m in node_claims)
     return replace(plan, placements=placements, node_claims=filled, unschedulable={})
+
+
+def list_used(
+    ctx: DisruptionContext,
+    simulation: SchedulingSimulation,
+    plan: SchedulingResult,
+    node_claims: Sequence[NewNodeClaim],
+    expected: Sequence[StateNode],
+) -> list[NewNodeClaim]:
+    """Return the NodeClaims whose ``expected`` nodes get pods in the plan, with their requests."""
+    pods, used = ctx.view.all(PODS), []
+    for node_claim, node in zip(assign_pods(plan, node_claims).node_claims, expected, strict=True):
+        requests = [simulation.get_requests(pods[key]) for key in node_claim.pods]
+        requests += simulation.list_virtual_requests(plan, node.name)
+        if requests:
+            total = resources.total((node.daemon_reserved, *requests))
+            used.append(replace(node_claim, requests=total))
+    return used
 
 
 def _with_headroom(node: StateNode) -> StateNode:

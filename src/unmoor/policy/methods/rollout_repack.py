@@ -17,7 +17,7 @@ from math import inf
 
 from msgspec.structs import replace
 
-from unmoor.engine.cluster_state import NodeClaimTemplate
+from unmoor.engine.cluster_state import NodeClaimTemplate, StateNode
 from unmoor.engine.limits import get_usage
 from unmoor.engine.results import NewNodeClaim, SchedulingResult, placeholder_name
 from unmoor.engine.trials.problem import Move, Removable
@@ -29,7 +29,7 @@ from unmoor.model.kinds import PODS
 from unmoor.model.requirement import Requirements
 from unmoor.policy.consolidation import repack_types
 from unmoor.policy.consolidation.fit import EVICTION_ORDERS
-from unmoor.policy.consolidation.repack import assign_pods
+from unmoor.policy.consolidation.repack import assign_pods, list_used
 from unmoor.policy.disruption import pod_groups
 from unmoor.policy.disruption.context import DisruptionContext
 from unmoor.policy.disruption.health.rollout import Stage
@@ -40,12 +40,7 @@ from unmoor.policy.disruption.worth.objective import allows_repack
 from unmoor.policy.modes import get_mode
 from unmoor.policy.provisioning.reservations import find_over_limits
 from unmoor.policy.rescheduling.eviction_order import order_workloads
-from unmoor.policy.rescheduling.prediction import (
-    Drain,
-    build_expected_node,
-    get_expected_name,
-    predict_drain,
-)
+from unmoor.policy.rescheduling.prediction import Drain, build_expected_node, predict_drain
 
 MAX_TRIALS, MAX_TRIAL_PODS = 24, 1_500
 """A command gets fewer trials if they would place more pods than this in all."""
@@ -175,8 +170,10 @@ class RolloutRepack:
         for _ in range(MAX_ADDITIONS + 1):
             if self._get_price(claims) >= price_to_beat or not self._ctx.work.has_spare:
                 break
-            if (plan := self._simulate(claims)).fits_existing_nodes:
-                return self._fill(plan, claims)
+            expected = [build_expected_node(self._simulation, claim) for claim in claims]
+            if (plan := self._simulate(expected)).fits_existing_nodes:
+                used = list_used(self._ctx, self._simulation, plan, claims, expected)
+                return assign_pods(plan, used)
             more = plan.is_feasible and repack_types.add_pinned(
                 self._simulation, claims, plan.node_claims, self._availability
             )
@@ -185,10 +182,9 @@ class RolloutRepack:
             claims = more
         return None
 
-    def _simulate(self, claims: Sequence[NewNodeClaim]) -> SchedulingResult:
+    def _simulate(self, expected: Sequence[StateNode]) -> SchedulingResult:
         """Return the result of the first eviction order that leaves pods over, or of the last."""
         base = self._simulation
-        expected = (build_expected_node(base, claim) for claim in claims)
         simulation = base.with_nodes((*base.state.nodes, *expected))
         plan = self._plain
         for seed in range(EVICTION_ORDERS):
@@ -197,17 +193,6 @@ class RolloutRepack:
             if not plan.fits_existing_nodes:
                 break
         return plan
-
-    def _fill(self, plan: SchedulingResult, claims: Sequence[NewNodeClaim]) -> SchedulingResult:
-        """Return the plan with those NodeClaims that have pods, and with their requests."""
-        simulation, pods, used = self._simulation, self._ctx.view.all(PODS), []
-        for claim in assign_pods(plan, claims).node_claims:
-            requests = [simulation.get_requests(pods[key]) for key in claim.pods]
-            requests += simulation.list_virtual_requests(plan, get_expected_name(claim))
-            if requests:
-                overhead = build_expected_node(simulation, claim).daemon_reserved
-                used.append(replace(claim, requests=resources.total((overhead, *requests))))
-        return assign_pods(plan, used)
 
     def _is_as_safe(self, plan: SchedulingResult) -> bool:
         """Return whether preferences and the spread of replicas hold as in the plain plan, and no
