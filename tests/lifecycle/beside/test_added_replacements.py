@@ -257,6 +257,20 @@ async def test_concurrent_commands_in_a_quiet_pool_are_not_cancelled(cluster):
 
 
 @in_virtual_time
+async def test_a_quiet_rollout_moves_each_pod_once(cluster):
+    await add_nodes(cluster, "abcd", (1, 2), budget="2")
+    store, uids = cluster.env.ctx.store, set()
+    store.subscribe(lambda *_: uids.update(pod.uid for pod in store.all(PODS).values()))
+    edit_template(cluster, "true")
+
+    await cluster.start(unmoor__driftBakeTime="10s")
+
+    await cluster.until(lambda: not list_old(cluster) and count_ready(cluster) == 12)
+    assert "Cancelled" not in cluster.phases()
+    assert len(uids) == 2 * 12
+
+
+@in_virtual_time
 async def test_the_next_command_starts_as_soon_as_a_node_has_gone(cluster):
     await add_nodes(cluster, "ab")
     annotate(cluster, "a0", {START_SECONDS: "50"})

@@ -14,7 +14,7 @@ from tests.support.lifecycle.rollout_pool import (
 from tests.support.sim.beside import POOL, in_virtual_time
 from unmoor.analysis.rollout.status import get_status
 from unmoor.model import names
-from unmoor.model.kinds import DEPLOYMENTS, DISRUPTIONS, PODS
+from unmoor.model.kinds import DEPLOYMENTS, DISRUPTIONS, NODE_CLAIMS, PODS
 from unmoor.model.moment import MINUTE
 from unmoor.policy.disruption.workloads.serving_pods import ServingPods
 from unmoor.sim.apiserver.pod_admission import REFUSE_PODS
@@ -168,6 +168,29 @@ async def test_a_surge_under_a_full_quota_is_undone_at_once(cluster):
 
     await cluster.until(lambda: list_old(cluster) == "a", MINUTE)
     assert count_ready(cluster) == 2
+
+
+@in_virtual_time
+async def test_a_refused_surge_does_not_hold_another_pool(cluster):
+    await add_nodes(cluster, "a")
+    annotate(cluster, "a0", {REFUSE_PODS: "the webhook is down"})
+    edit_template(cluster, "true")
+    cluster.add_pool("other", disruption={"consolidateAfter": "Never"})
+    cluster.add_node("b", pool="other")
+    cluster.deploy(cpu="7")
+    selector = {"nodeSelector": {names.NODE_POOL: "other"}}
+    cluster.server.patch(
+        DEPLOYMENTS.ref("web", "default"), {"spec": {"template": {"spec": selector}}}
+    )
+    await cluster.run_for(MINUTE)
+    await cluster.start(unmoor__surge="all")
+    await cluster.until(lambda: cluster.events("Surging"))
+    await cluster.run_for(5)
+
+    cluster.set_conditions(NODE_CLAIMS.ref("b"), "Drifted")
+
+    await cluster.until(lambda: "b" in cluster.tainted(), 15)
+    assert "a" in cluster.tainted()
 
 
 @in_virtual_time
