@@ -2,8 +2,8 @@
 
 make performance
 
-Saved results replace all published ones, so that the page never mixes in an older run. Without
-any, the pages are written again from ``performance.json``.
+A saved result replaces the published one of that benchmark, so the benchmarks can run in several
+parts. The page names the date, the commit and the machine of each.
 """
 
 from __future__ import annotations
@@ -12,11 +12,11 @@ import argparse
 import json
 import re
 import sys
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
-from tests.bench import broken, day, registry, results, rollout, tables, trace_head_to_head
+from tests.bench import broken, day, registry, results, tables, trace_head_to_head
 from tests.bench.harness import ROOT, Figure
 from tests.bench.price_chart import render_chart
 from unmoor.sim.traces import generator
@@ -28,8 +28,6 @@ PAGE, DATA, CHART = (
     "docs/evaluate/price-over-time.svg",
 )
 BEGIN, END = "<!-- `make performance` writes this block. -->", "<!-- End of the block. -->"
-REQUIRED = (*(benchmark.name for benchmark in registry.COMPARISONS), "sizing")
-"""The text of the pages refers to these. Any other benchmark only adds rows."""
 
 
 def load_figures(record: dict[str, Any]) -> dict[str, Figure]:
@@ -37,27 +35,14 @@ def load_figures(record: dict[str, Any]) -> dict[str, Figure]:
     return {entry["name"]: Figure(**entry) for entry in record["figures"]}
 
 
-def describe_run(published: dict[str, Any]) -> str:
-    """Return when and where the benchmarks ran. Exit if it was on several machines."""
-    published, machines = dict(published), dict[str, list[str]]()
-    virtual = published.pop(rollout.SIMULATED, None)  # None of its figures depends on the machine.
+def render_runs(published: dict[str, Any]) -> str:
+    """Return a list of when and where the benchmarks ran."""
+    runs: dict[str, list[str]] = {}
     for name, record in published.items():
         machine = "{processor}, {memory}, {system}, {python}".format(**record["machine"])
-        machines.setdefault(machine, []).append(name)
-    if len(machines) > 1:
-        found = "; ".join(f"{', '.join(names)} on {key}" for key, names in machines.items())
-        sys.exit(f"the results are from several machines ({found}): run them again on one")
-    text = f"{describe_time(published.values())}, on one machine ({next(iter(machines))})"
-    if virtual:
-        text += f".\nThe simulated rollouts ran in virtual time, {describe_time([virtual])}"
-    return text
-
-
-def describe_time(records: Iterable[dict[str, Any]]) -> str:
-    ordered = sorted(records, key=lambda record: record["when"])
-    dates = " and ".join(dict.fromkeys(record["when"][:10] for record in ordered))
-    commits = " and ".join(dict.fromkeys(f"`{record['commit']}`" for record in ordered))
-    return f"on {dates} at commit {commits}"
+        run = f"on {record['when'][:10]} at commit `{record['commit']}` ({machine})"
+        runs.setdefault(run, []).append(f"`{name}`")
+    return "\n".join(f"- {', '.join(names)} ran {run}." for run, names in runs.items())
 
 
 def replace_block(file: Path, content: str) -> str:
@@ -74,17 +59,14 @@ def list_warnings(published: dict[str, Any]) -> Iterator[str]:
             if figure.counts_errors and figure.value:
                 found = f"{figure.name}: {figure}"
                 yield f"- **`{name}` had errors, so its figures may be wrong** ({found})."
-    if any(record["traces"] != generator.VERSION for record in published.values()):
-        yield "- **The traces have changed since this run**, so a replay gives other results."
+    untraced = {benchmark.name for benchmark in registry.SPEED}
+    older = (name for name, record in published.items() if record["traces"] != generator.VERSION)
+    if names := ", ".join(f"`{name}`" for name in older if name not in untraced):
+        yield f"- **The traces have changed since {names} ran**, so a replay gives other results."
 
 
 def render_pages(published: dict[str, Any]) -> dict[str, str]:
     """Return the text of each file that has measured figures."""
-    if missing := " ".join(name for name in REQUIRED if name not in published):
-        sys.exit(
-            f'results are missing: run make bench BENCH="{missing}", '
-            f"or remove {results.DIRECTORY} to keep the published figures"
-        )
     figures = {name: load_figures(record) for name, record in published.items()}
     days, traced = list(tables.list_days(figures[day.NAME])), figures[trace_head_to_head.NAME]
     real = tables.Comparison(f"{traced['duration']} on a real control plane", tables.REAL, traced)
@@ -93,7 +75,7 @@ def render_pages(published: dict[str, Any]) -> dict[str, str]:
         title = f"{found['duration']} of a static cluster of {found['nodes before']} nodes"
         static.append(tables.Comparison(title, real.baseline, found))
     page = TEMPLATE.read_text().format(
-        run=describe_run(published),
+        runs=render_runs(published),
         warnings="\n".join(list_warnings(published)),
         losses=tables.render_losses((*days, real, *static)),
         day=figures[day.NAME],
@@ -116,9 +98,9 @@ def render_pages(published: dict[str, Any]) -> dict[str, str]:
     return pages | {PAGE: re.sub(r"\n{3,}", "\n\n", page)}
 
 
-def render_results(saved: dict[str, Any]) -> dict[str, str]:
-    """Return the pages, the chart and the data file for these raw results."""
-    published = {
+def render_results(saved: dict[str, Any], earlier: dict[str, Any] | None = None) -> dict[str, str]:
+    """Return the pages, the chart and the data file for raw results and published ones."""
+    published = (earlier or {}) | {
         name: {key: value for key, value in saved[name].items() if key != "raw"}
         | {"figures": [figure._asdict() for figure in benchmark.read(saved[name]["raw"])]}
         for name, benchmark in registry.BENCHMARKS.items()
@@ -126,7 +108,9 @@ def render_results(saved: dict[str, Any]) -> dict[str, str]:
     }
     rows = (f"{json.dumps(name)}: {json.dumps(record)}" for name, record in published.items())
     files = render_pages(published) | {DATA: "{\n" + ",\n".join(rows) + "\n}\n"}
-    return files | {CHART: render_chart(saved[trace_head_to_head.NAME]["raw"]["seeds"])}
+    if traced := saved.get(trace_head_to_head.NAME):
+        files[CHART] = render_chart(traced["raw"]["seeds"])
+    return files
 
 
 def main() -> None:
@@ -135,12 +119,11 @@ def main() -> None:
         description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
     ).parse_args()
     saved, published = results.load_results(), json.loads((ROOT / DATA).read_text())
-    files = render_results(saved) if saved else render_pages(published)
-    for name, text in files.items():
+    for name, text in render_results(saved, published).items():
         (ROOT / name).write_text(text)
         print(f"performance: wrote {name}")
     for benchmark in registry.DEFAULT:
-        if benchmark.name not in (saved or published):
+        if benchmark.name not in saved | published:
             print(f"performance: {benchmark.name} has no result, so its rows are left out")
 
 

@@ -15,6 +15,7 @@ import yaml
 
 from tests.bench import (
     broken,
+    command_meter,
     day,
     head_to_head,
     page,
@@ -96,7 +97,7 @@ def saved() -> dict:
     return {name: PUBLISHED["day"] | {"raw": measured} for name, measured in raw.items()}
 
 
-def test_new_results_replace_all_published_ones(saved: dict) -> None:
+def test_new_results_are_published(saved: dict) -> None:
     files = page.render_results(saved)
 
     assert json.loads(files[page.DATA]).keys() == saved.keys()
@@ -201,11 +202,15 @@ def test_page_reports_errors(saved: dict) -> None:
     assert "(seeds that failed: 1)" in page.render_results(saved)[page.PAGE]
 
 
-def test_results_of_two_machines_are_refused(saved: dict) -> None:
-    saved["day"]["machine"] = saved["day"]["machine"] | {"processor": "8 x other"}
+def test_a_result_replaces_only_its_own_benchmark_and_names_its_run(saved: dict) -> None:
+    machine = saved["sizing"]["machine"] | {"processor": "8 x other"}
+    new = saved["sizing"] | {"machine": machine, "commit": "abc", "when": "2030-01-02 03:04 UTC"}
 
-    with pytest.raises(SystemExit, match="day on 8 x other"):
-        page.render_results(saved)
+    files = page.render_results({"sizing": new}, PUBLISHED)
+
+    assert "- `sizing` ran on 2030-01-02 at commit `abc` (8 x other," in files[page.PAGE]
+    assert "| 7 nodes | 0.1 cores |" in files["docs/adopt/install.md"]
+    assert json.loads(files[page.DATA])["day"] == PUBLISHED["day"]
 
 
 @pytest.mark.parametrize(
@@ -240,13 +245,6 @@ def test_the_readme_prefers_a_real_rollout_and_marks_where_karpenter_wins(saved)
 
     assert "on 9 nodes: time until done | **600 s** | 900 s | real |" in files["README.md"]
     assert "| time without the bake time | 600 s | 520 s |" in files[page.PAGE]
-
-
-def test_a_missing_comparison_is_refused(saved: dict) -> None:
-    del saved["day"]
-
-    with pytest.raises(SystemExit, match='BENCH="day"'):
-        page.render_results(saved)
 
 
 @pytest.mark.slow
@@ -338,3 +336,25 @@ def test_pending_time_and_broken_preferences_are_measured() -> None:
 
     expected = {"pendingSeconds": 90, "antiAffinityPercent": 75, "zoneSkewPercent": 100}
     assert meter.get_totals() == pytest.approx(expected)
+
+
+@pytest.mark.parametrize(("removed", "wasted"), [("stays", 1), ("gone", 0)])
+def test_an_eviction_is_wasted_if_its_command_removes_no_node(removed, wasted) -> None:
+    store, server = Store(), SimpleNamespace(observers=[])
+    meter = command_meter.CommandMeter(
+        SimpleNamespace(ctx=SimpleNamespace(store=store), server=server)
+    )
+    store.put(kinds.NODES, with_meta(builders.node("stays"), annotations={names.DISRUPTION: "c"}))
+    target = {"type": "DisruptionTarget", "status": "True", "reason": "EvictionByEvictionAPI"}
+    pod = {
+        "metadata": {"name": "p"},
+        "spec": {"nodeName": "stays"},
+        "status": {"conditions": [target]},
+    }
+    store.put(kinds.PODS, msgspec.convert(pod, kinds.PODS.type))
+    running = {"metadata": {"name": "c"}, "spec": {"nodes": [{"name": removed}]}}
+    finished = running | {"status": {"finishedAt": "2030-01-01T00:00:00Z"}}
+
+    server.observers[0](kinds.DISRUPTIONS, SimpleNamespace(old=running, obj=finished))
+
+    assert meter.get_totals() == {command_meter.KEY: wasted}
