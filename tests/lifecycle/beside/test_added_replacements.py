@@ -281,3 +281,20 @@ async def test_the_next_command_starts_as_soon_as_a_node_has_gone(cluster):
 
     await cluster.until(lambda: "b" in cluster.tainted(), 3)
     assert "Settling" in cluster.phases()
+
+
+@pytest.mark.parametrize(("grace_s", "canary"), [(60, "a"), (300, "b")])
+@in_virtual_time
+async def test_a_node_whose_pod_stops_slowly_is_not_the_canary(cluster, grace_s, canary):
+    await add_nodes(cluster, "ab")
+    cluster.server.patch(NODES.ref("b"), {"spec": {"unschedulable": True}})
+    cluster.deploy("slow", cpu="1m", terminationGracePeriodSeconds=grace_s)
+    await cluster.until(lambda: count_ready(cluster) == 3)
+    cluster.server.patch(NODES.ref("b"), {"spec": {"unschedulable": None}})
+    await cluster.run_for(60)
+    edit_template(cluster, "true")
+
+    await cluster.start()
+
+    await cluster.until(cluster.tainted)
+    assert cluster.tainted() == [canary]

@@ -66,6 +66,8 @@ from unmoor.policy.rescheduling.prediction import HELD_NODE, Drain, predict_drai
 from unmoor.policy.termination import forced_drain, surge_eligibility
 from unmoor.policy.verdict import Ends, Method, Reason, Verdict
 
+SLOW_STOP_S = 60
+"""A pod with a longer grace period makes its node a slow canary."""
 _PREDICTED = "predicted"
 """The evidence key of a rejection that only the drain's prediction gives: all pods would fit."""
 
@@ -339,6 +341,12 @@ def _sort_candidates(
         created_at = candidate.node_claim.metadata.creation_timestamp
         return bool(since and created_at and created_at >= since)
 
+    def is_slow_canary(candidate: Candidate) -> bool:
+        # The whole pool waits for the canary, whose bake time begins when its pods have stopped.
+        state = ctx.rollouts.get(candidate.node_pool.name) if spec.method is Method.DRIFT else None
+        is_canary = state is not None and state.stage is rollout.Stage.CANARY
+        return is_canary and any(pod.grace_s > SLOW_STOP_S for pod in candidate.pods)
+
     return sorted(
         unsorted,
         key=lambda c: (
@@ -348,6 +356,7 @@ def _sort_candidates(
             c.node.name in held,
             not c.node.is_waiting,
             bool(gangs.list_linked_nodes(ctx, c)),
+            is_slow_canary(c),
             get_sort_key(c.node, c.node_claim, spec),
         ),
     )
