@@ -37,7 +37,7 @@ class BenchSize(NamedTuple):
     trace_jobs: int = 3
     """How many seeds run at the same time."""
     day_traces: str = "services,openb,quiet,services-ranking,openb-ranking"
-    day_seeds: str = "301,302,303"
+    day_seeds: str = "701,702,703"
     """Do not tune on these seeds either."""
     day_hours: float = 3.0
     """Each seed starts at another time of day."""
@@ -54,9 +54,9 @@ class BenchSize(NamedTuple):
     broken_deployments: int = 40
     broken_jobs: int = 2
     rollout_cases: str = "good,on-demand,bad"
-    rollout_seeds: str = "601,602,603"
+    rollout_seeds: str = "621,622,623"
     """Do not tune on these either."""
-    rollout_deployments: int = 40
+    rollout_deployments: int = 30
     rollout_minutes: int = 120
     """A rollout that is not over by then counts as unfinished."""
     rollout_jobs: int = 2

@@ -14,6 +14,7 @@ import asyncio
 import json
 import shutil
 import sys
+import time
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import AsyncExitStack
@@ -49,6 +50,8 @@ CASES = {
 }
 """The trace, the template and the title of each case."""
 SAMPLE_S = 2
+START_INTERVAL_S = 90
+"""Control planes that start together on a small machine are not ready in time."""
 _SHARED = {
     "workloadsDown": ("workloads that went down", ""),
     "singleReplicaDowntimeSeconds": ("single-replica downtime", "s"),
@@ -104,7 +107,9 @@ def measure_real(scenario: ReplayScenario) -> dict[str, Any]:
         return await asyncio.gather(*(_play(name, clusters[name], scenario) for name in clusters))
 
     with head_to_head.run_copies(database, trace, CONTROLLERS) as (clusters, _):
-        return dict(zip(clusters, asyncio.run(play_all()), strict=True))
+        result = dict(zip(clusters, asyncio.run(play_all()), strict=True))
+    (directory / "result.json").write_text(json.dumps(result))
+    return result
 
 
 async def _play(name: str, karpenter: Karpenter, scenario: ReplayScenario) -> dict[str, Any]:
@@ -136,13 +141,11 @@ def run(name: str, size: BenchSize) -> dict[str, Any]:
     """Measure each case and seed in a process of its own. One that fails is counted."""
     sizes = (str(size.rollout_deployments), str(size.rollout_minutes))
     limit_s = trace_head_to_head.SETUP_LIMIT_S + size.rollout_minutes * 60
+    jobs = {}
     with ThreadPoolExecutor(size.rollout_jobs) as pool:
-        jobs = {
-            (case, seed): pool.submit(
-                run_client, __name__, name, case, seed, *sizes, limit_s=limit_s
-            )
-            for case, seed in product(size.rollout_cases.split(","), size.rollout_seeds.split(","))
-        }
+        for key in product(size.rollout_cases.split(","), size.rollout_seeds.split(",")):
+            jobs[key] = pool.submit(run_client, __name__, name, *key, *sizes, limit_s=limit_s)
+            time.sleep(START_INTERVAL_S if name == REAL else 0)
     cases: dict[str, Any] = {}
     for (case, seed), job in jobs.items():
         if not job.exception():
