@@ -3,22 +3,27 @@
 import pytest
 from msgspec.structs import replace
 
-from tests.support.builders import with_budgets
+from tests.support.builders import pdb, with_budgets
 from tests.support.engine.states import instance_type
 from tests.support.policy.priced_cluster import (
+    LARGE,
     consolidate,
     consolidate_two_nodes,
     consolidating_pool,
     consolidating_provisioner,
     disrupted_nodes,
     get_verdict,
+    make_context,
     node,
     replacement_types,
 )
 from tests.support.policy.ready_pods import patch, ready
+from tests.support.policy.rolling_replacement import due_node
 from unmoor.model import names
 from unmoor.model.config.settings import Settings
-from unmoor.policy.verdict import Reason
+from unmoor.policy.consolidation.trials import find_removal
+from unmoor.policy.disruption.holds.types import HoldContext
+from unmoor.policy.verdict import Method, Reason
 
 ON = Settings(eviction_cost_s=60)
 TWO, FOUR = (
@@ -27,7 +32,7 @@ TWO, FOUR = (
 )
 
 
-def search(*extra, settings=ON, small_pods=1, **changes):
+def search(*extra, settings=ON, small_pods=1, types=(TWO, FOUR), **changes):
     """Only node a can go, and only if the pods of "web" move from b to c first."""
     objects = {
         "nodes": (*node("a", TWO), *node("b", FOUR), *node("c", FOUR)),
@@ -39,7 +44,7 @@ def search(*extra, settings=ON, small_pods=1, **changes):
         "web": tuple(ready(f"web-{n}", "b", "100m") for n in range(small_pods)),
         "sibling": ready("web-9", "c", "100m"),
     }
-    return consolidate(*(objects | changes).values(), *extra, types=(TWO, FOUR), settings=settings)
+    return consolidate(*(objects | changes).values(), *extra, types=types, settings=settings)
 
 
 def list_displaced(proposal):
@@ -130,3 +135,77 @@ def test_trials_are_joined_up_to_the_budget_and_the_size_of_a_wave(budget, remov
     pool = with_budgets(consolidating_pool(), budget)
 
     assert len(disrupted_nodes(consolidate(pool, *nodes, types=(FOUR,)))) == removed
+
+
+def selecting(pod, key, value):
+    return patch(pod, spec={"nodeSelector": {key: value}})
+
+
+def with_types(name, *types, **fields):
+    allowed = {"key": names.INSTANCE_TYPE, "operator": "In", "values": [it.name for it in types]}
+    return consolidating_pool(name, requirements=[allowed], **fields)
+
+
+def test_the_cheap_types_of_another_pool_do_not_keep_a_pod_from_getting_room():
+    cheap = instance_type("cheap", cpu=2, pods=100, price=0.001, capacity_types=(names.ON_DEMAND,))
+    taint = {"key": "batch", "effect": "NoSchedule"}
+    pools = with_types("default", TWO, FOUR), with_types("batch", cheap, taints=[taint])
+    worker = patch(ready("worker-1", "d", "1500m"), spec={"tolerations": [taint]})
+    batch = (*node("d", cheap, node_pool="batch"), selecting(worker, names.NODE_POOL, "batch"))
+
+    assert list_displaced(search(pools, batch, types=(TWO, FOUR, cheap))) == ["shop/web-0"]
+
+
+def run_trials(node_names, *objects, types):
+    """Return the removal of the trials alone, which the lookahead might otherwise replace."""
+    ctx = make_context(*objects, types=types, settings=ON)
+    holds = HoldContext(ctx.view, ctx.moment)
+    candidates = [holds.to_candidate(ctx.view.node(name)) for name in node_names]
+    return find_removal(ctx, candidates, frozenset())
+
+
+def choose_node(*extra):
+    """Run the trials on the nodes a and b, of which the budget lets only one go."""
+    nodes = [node(name, FOUR) for name in "ab"]
+    kept = node("c", FOUR, annotations={names.DO_NOT_DISRUPT: "true"})
+    pool = with_budgets(consolidating_pool(), "1")
+    return [c.node.name for c in run_trials("ab", pool, *nodes, kept, *extra, types=(FOUR,)).nodes]
+
+
+@pytest.mark.parametrize(("replicated", "removed"), [(3, "b"), (5, "a")])
+def test_a_single_replica_counts_twice_in_the_ranking(replicated, removed):
+    singles = [ready(f"{app}-1", "a", "100m") for app in ("db", "cache")]
+    replicas = [ready(f"app{n}-{on}", on, "100m") for n in range(replicated) for on in "bc"]
+
+    assert choose_node(*singles, *replicas) == [removed]
+
+
+@pytest.mark.parametrize(("slow", "quick"), ["ab", "ba"])
+def test_a_node_whose_drain_would_wait_for_a_pdb_goes_after_one_that_would_not(slow, quick):
+    pods = [ready(f"{app}-{n}", on, "100m") for app in "ab" for n, on in enumerate((app, app, "c"))]
+    pdbs = [pdb(app, allowed=n, selector={"app": app}) for app, n in ((slow, 1), (quick, 2))]
+
+    assert choose_node(*pods, *pdbs) == [quick]
+
+
+@pytest.mark.parametrize("launches", [False, True])
+def test_a_joined_trial_goes_ahead_without_the_node_that_fails_verification(launches):
+    """The pod of the best node could only return to a drifted one, which the trials do not know."""
+    old, claim = due_node("old", Method.DRIFT)
+    old = patch(old, metadata={"labels": old.metadata.labels | {"disk": "fast"}})
+    held = (old, claim, patch(ready("api-1", "old", "100m"), spec={"schedulerName": "custom"}))
+    costly = instance_type("costly", cpu=2, pods=100, price=2.0)
+    best = (*node("best", costly), selecting(ready("db-1", "best", "100m"), "disk", "fast"))
+    rest = [f"n{index}" for index in range(8)]
+    pods = [selecting(ready(f"{on}-1", on, "1500m"), names.INSTANCE_TYPE, TWO.name) for on in rest]
+    protected = {names.DO_NOT_DISRUPT: "true"}
+    spare = [] if launches else [node(f"spare-{on}", TWO, annotations=protected) for on in rest]
+    nodes = [node(name, FOUR) for name in rest]
+    pool = with_budgets(consolidating_pool(), "100%")
+
+    removal = run_trials(
+        ["best", *rest], pool, held, best, *nodes, *pods, *spare, types=(TWO, FOUR, LARGE, costly)
+    )
+
+    assert sorted(candidate.node.name for candidate in removal.nodes) == rest
+    assert len(removal.plan.node_claims) == len(rest) * launches

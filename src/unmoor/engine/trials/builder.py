@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Collection, Hashable, Iterator, Sequence
 from functools import cache
+from itertools import groupby
 from math import inf
 
 import numpy as np
@@ -160,9 +161,16 @@ class _Arrays:
                 rows, abilities = rows[is_better], abilities[is_better]
 
     def list_replicas(self) -> list[Replicas]:
-        """Pods that need the same capacity type and devices are valued at the same unit prices."""
+        """Pods are valued at the same unit prices if they need the same capacity type and devices,
+        and their pools offer the same instance types.
+
+        At the prices of a cheaper pool, a large pod would not seem worth making room for.
+        """
         replicas = [*map(self._describe, self._samples, self._classes, self._offered)]
-        keys = [(r.may_use_spot, (r.requests[2:] > 0).tobytes()) for r in replicas]
+        keys = [
+            (r.may_use_spot, (r.requests[2:] > 0).tobytes(), types)
+            for r, types in zip(replicas, self._list_pool_types(), strict=True)
+        ]
         groups: dict[Hashable, list[Replicas]] = {}
         for key, member in zip(keys, replicas, strict=True):
             groups.setdefault(key, []).append(member)
@@ -171,6 +179,16 @@ class _Arrays:
             r._replace(value=round(float(prices[key] @ r.requests), 9))
             for key, r in zip(keys, replicas, strict=True)
         ]
+
+    def _list_pool_types(self) -> list[frozenset[str]]:
+        """Return the types of each sample's pool, or of the first pool if none launches for it."""
+        if not (claims := self.node_claims):
+            return [frozenset()] * len(self._samples)
+        by_pool = {
+            pool: frozenset(claim.instance_types[0] for claim in own)
+            for pool, own in groupby(claims, key=lambda claim: claim.node_pool)
+        }
+        return [by_pool[claims[first].node_pool] for first in self._offered.argmax(axis=1).tolist()]
 
     def _describe(self, pod: Pod, pod_class: EquivalenceClass, offered: Flags) -> Replicas:
         existing, info, owner = self._packer.existing, pod_class.pod_info, _get_owner(pod)
