@@ -8,13 +8,16 @@ import json
 import pytest
 
 from tests.support.sim.cluster import in_virtual_time
-from tests.support.sim.partial_drains import room_cluster
-from tests.support.sim.planted_bugs import PatchedView, ReconcilerBug
-from unmoor.lifecycle.effects import Evict
+from tests.support.sim.partial_drains import POOL, WEB, room_cluster
+from tests.support.sim.planted_bugs import DeleteInsteadOfEvict, PatchedView, ReconcilerBug
+from unmoor.lifecycle.effects import Evict, patch_if_unchanged
 from unmoor.lifecycle.step import Step
-from unmoor.model import kinds, names
+from unmoor.model import handover, kinds, names
+from unmoor.model.moment import rfc3339
+from unmoor.sim import fixtures
 from unmoor.sim.faults.crash_points import ApiGate
 from unmoor.sim.invariants.liveness import check_liveness
+from unmoor.sim.node.pod_start import START_SECONDS
 from unmoor.sim.swarm.chaos import Interceptor
 
 
@@ -35,6 +38,15 @@ class ChecksSkipped(ReconcilerBug):
                 evictions = tuple(Evict(ref=kinds.object_ref(pod)) for pod in due)
                 return Step(evictions * (moment.since_s(since) >= 2), wake_at=moment.after(1))
         return step(view, key, memory, moment)
+
+
+class EndIgnored(ChecksSkipped):
+    """Does so even if the command has ended."""
+
+    def step(self, step, view, key, memory, moment):
+        commands = view.sorted(kinds.DISRUPTIONS)
+        patched = PatchedView(view, disruptions_with_partial_drains=lambda: commands)
+        return super().step(step, patched, key, memory, moment)
 
 
 class TaintForgotten(ReconcilerBug):
@@ -58,6 +70,33 @@ class TakenOutOfService(Interceptor):
         return ApiGate(api, before=extend)
 
 
+class RecoverySkipped(ReconcilerBug):
+    """Takes all pods for ready once the drain has begun."""
+
+    reconciler_names = ("deprovisioning",)
+
+    def step(self, step, view, key, memory, moment):
+        if any(c.phase in {"Deleting", "Settling"} for c in view.sorted(kinds.DISRUPTIONS)):
+            view = PatchedView(view, count_unready_pods=lambda _: 0)
+        return step(view, key, memory, moment)
+
+
+class ChecksSkippedFromTheStart(ChecksSkipped):
+    """Also starts the partial drain without looking at its pods."""
+
+    def step(self, step, view, key, memory, moment):
+        for command in view.disruptions_with_partial_drains():
+            if not command.has_displaced_pods:
+                progress = dict.fromkeys(("startedAt", "taintedAt"), rfc3339(moment.wall))
+                body = {"status": {"phase": "Launching", "partialDrain": progress}}
+                return Step((patch_if_unchanged(command, body, subresource="status", cause=""),))
+        return super().step(step, view, key, memory, moment)
+
+
+def release(cluster):
+    cluster.server.patch(POOL, handover.release_patch(cluster.server.get(POOL)))
+
+
 def list_violations(cluster, invariant):
     return [v.message for v in cluster.checker.violations if v.invariant == invariant]
 
@@ -77,6 +116,7 @@ CHANGES = {
     "no-drain-starts-beyond-its-budget": lambda c: c.set_budget("0"),
     "consolidation-keeps-a-replica": lambda c: c.restart_other_replica(start_s=40),
     "pods-stay-outside-their-windows": close_window,
+    "only-adopted-pools-are-disrupted": release,
 }
 
 
@@ -88,6 +128,87 @@ async def test_an_eviction_that_ignores_a_change_is_found(invariant):
         CHANGES[invariant](cluster)
 
         await cluster.until(lambda: list_violations(cluster, invariant), 5)
+
+
+HOLDS = {
+    "protects NodePool": lambda c: c.annotate(POOL, names.PAUSED),
+    "repack is off": lambda c: c.server.patch(c.settings, {"data": {"unmoor.repack": "false"}}),
+    "has ended": lambda c: c.server.patch(
+        c.ref, {"status": {"phase": "Cancelled"}}, subresource="status"
+    ),
+}
+
+
+@pytest.mark.parametrize("message", HOLDS)
+@in_virtual_time
+async def test_an_eviction_after_the_command_had_to_stop_is_found(message):
+    async with room_cluster(bug=EndIgnored()) as cluster:
+        await cluster.start(until="tainted_at")
+        HOLDS[message](cluster)
+        await cluster.until(lambda: cluster.evicted, 5)
+
+        assert message in list_violations(cluster, "a-partial-drain-respects-holds")[0]
+
+
+@pytest.mark.parametrize("message", ["runs to completion", "has the volume data"])
+@in_virtual_time
+async def test_the_eviction_of_running_work_or_of_a_pod_with_a_volume_is_found(message):
+    async with room_cluster(bug=ChecksSkippedFromTheStart("extra")) as cluster:
+        if "volume" in message:
+            volumes = [{"name": "data", "emptyDir": {}}]
+            cluster.deploy("extra", "100m", nodeName=cluster.stays, volumes=volumes)
+            cluster.scale("extra", 2)
+        else:
+            pod = fixtures.pod_template("extra", {}, nodeName=cluster.stays)
+            cluster.server.create(*fixtures.job("extra", "default", pod, 2))
+        await cluster.run_for(2)
+        ref, body = cluster.build_command()
+        [drain] = body["spec"]["partialDrains"]
+        drain["pods"] = {"/".join(pod.key): pod.uid for pod in cluster.pods("extra")}
+        await cluster.env.api.create(ref, body)
+        await cluster.until(lambda: cluster.evicted, 10)
+
+        assert message in list_violations(cluster, "only-spare-replicas-make-room")[0]
+
+
+@in_virtual_time
+async def test_a_deletion_that_would_bypass_the_pdbs_is_found():
+    async with room_cluster(bug=DeleteInsteadOfEvict()) as cluster:
+        await cluster.start(until="scheduled_at")
+
+        assert "web-" in list_violations(cluster, "a-pod-leaves-by-eviction")[0]
+
+
+@pytest.mark.parametrize("bug", [RecoverySkipped, Interceptor])
+@in_virtual_time
+async def test_a_command_that_does_not_wait_for_a_displaced_pod_is_found(bug):
+    async with room_cluster(bug=bug()) as cluster:
+        await cluster.start(until="tainted_at")
+        cluster.annotate(WEB, START_SECONDS, "40")
+        await cluster.expect("Succeeded")
+
+        violated = [violation.invariant for violation in cluster.checker.violations]
+        assert violated == ["a-displaced-workload-is-awaited"] * (bug is RecoverySkipped)
+
+
+@pytest.mark.parametrize("end", ["release", "cancellation", "restart"])
+@in_virtual_time
+async def test_a_taint_that_outlasts_an_interrupted_command_is_found(end):
+    async with room_cluster(bug=TaintForgotten()) as cluster:
+        await cluster.start(until="tainted_at")
+        if end == "release":
+            release(cluster)
+        elif end == "cancellation":
+            cluster.annotate(POOL, names.PAUSED)
+        else:
+            await cluster.process.kill()
+            cluster.server.delete(cluster.ref)
+            await cluster.process.start()
+        await cluster.until(lambda: cluster.marks() == [names.MAKING_ROOM], 30)
+        await cluster.run_for(10)
+
+        message = f"node {cluster.stays} still has the taint {names.MAKING_ROOM}"
+        assert message in [gap[1] for gap in check_liveness(cluster.truth)]
 
 
 @in_virtual_time

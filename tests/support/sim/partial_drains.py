@@ -82,7 +82,7 @@ class RoomCluster:
     async def set_up(self, settings):
         types = [{"key": names.INSTANCE_TYPE, "operator": "In", "values": list(TYPES)}]
         pool = fixtures.provisioner(POOL.name, requirements=types, consolidation={"enabled": True})
-        defaults = {"unmoor__applyOnly": "true", "unmoor__partialDrains": "true"}
+        defaults = {"unmoor__applyOnly": "true"}
         self.settings, config = objects.settings(NAMESPACE, **defaults | settings)
         self.server.create(*objects.namespace(NAMESPACE))
         for manifest in ((self.settings, config), versions.NODE_CLASS, versions.translate(pool)):

@@ -385,4 +385,5 @@ def disruption_invariants(history: CommandHistory) -> tuple[DisruptionInvariant,
         partial_drains.HoldInvariant(history),
         partial_drains.TaintInvariant(history),
         partial_drains.RecordInvariant(history),
+        partial_drains.RecoveryInvariant(history),
     )

@@ -27,8 +27,10 @@ from unmoor.sim.invariants.ground_truth import (
 )
 from unmoor.sim.invariants.replacements import check_replacements_initialized
 from unmoor.sim.invariants.rollout_controls import get_evicted_pod
+from unmoor.sim.invariants.surge import is_serving
 from unmoor.sim.invariants.tally import Check
 
+REPACK_SETTING = "unmoor.repack"
 MIN_BACKOFF_S = 3600.0
 _STATELESS_VOLUME_FIELDS = {"name", "configMap", "secret", "projected", "downwardAPI"}
 
@@ -89,13 +91,17 @@ class SpareReplicaInvariant(_EvictionInvariant):
 
 
 class HoldInvariant(_EvictionInvariant):
-    """A partial drain waits for its replacements, and stops with its command or for a hold."""
+    """A partial drain waits for its replacements, and stops with its command, for a hold, or when
+    ``unmoor.repack`` is turned off.
+    """
 
     name = "a-partial-drain-respects-holds"
 
     def _forbids(self, entry: WriteRecord) -> bool:
         if entry.obj.get("kind") == "Disruption":
             return entry.type == "DELETED" or not is_active(entry.obj)
+        if entry.obj.get("kind") == "ConfigMap":
+            return bool((entry.obj.get("data") or {}).get(REPACK_SETTING) == names.FALSE)
         keys = (names.DO_NOT_DISRUPT, names.DO_NOT_EVICT, names.PAUSED)
         return names.TRUE in map(get_annotations(entry.obj).get, keys)
 
@@ -103,6 +109,8 @@ class HoldInvariant(_EvictionInvariant):
         yield from check_replacements_initialized(self._truth, command)
         if self._is_known_to_forbid(uid_of(command)):
             yield f"{name_of(command)} has ended"
+        if any(self._is_known_to_forbid(uid_of(config)) for config in self._truth.all("ConfigMap")):
+            yield f"{REPACK_SETTING} is off"
         for obj in filter(None, (pod, node, self._truth.node_pool_for(node))):
             if self._is_known_to_forbid(uid_of(obj)):
                 yield f"an annotation protects {obj['kind']} {name_of(obj)}"
@@ -192,6 +200,55 @@ class RecordInvariant(_EvictionInvariant):
             is_early = tolerances.staleness_s < gap_s < MIN_BACKOFF_S - 2 * tolerances.skew_s
             if is_early and owner_uid(pod) in owners:
                 yield f"a command that was cancelled {gap_s:.0f}s earlier evicted its workload too"
+
+
+class RecoveryInvariant:
+    """A command succeeds only once a displaced workload has a new ready pod, or says that it has
+    stopped waiting.
+
+    A workload is exempt once it is scaled or loses an unready pod, since the pod that it lacks may
+    then be missing for another reason.
+    """
+
+    name = "a-displaced-workload-is-awaited"
+
+    def __init__(self, history: CommandHistory) -> None:
+        self._history, self._truth = history, history.truth
+        self._awaited: dict[str, tuple[str, str, float]] = {}
+        """By owner UID: the UID of the command, the name of the evicted pod, and the time."""
+
+    def check(self, entry: WriteRecord, writer: str) -> Iterator[str]:
+        del writer
+        command = entry.obj
+        if command.get("kind") != "Disruption" or not list_partial_drains(command):
+            return
+        if command_phase(command) == "Succeeded" != command_phase(entry.old or {}):
+            yield Check.APPLIES
+            cutoff_s = self._truth.time_s() - self._history.tolerances.staleness_s
+            has_given_up = get_status(command).get("outcome") == "NotRecovered"
+            for uid, name, at_s in self._awaited.values():
+                if uid == uid_of(command) and at_s < cutoff_s and not has_given_up:
+                    yield f"no pod has become ready in place of {name}"
+
+    def record(self, entry: WriteRecord, writer: str) -> None:
+        obj, old, pod = entry.obj, entry.old, get_evicted_pod(entry)
+        if writer and pod and (found := self._history.partial_drain(pod)):
+            if self._leaves_too_few(pod, found[1]):
+                eviction = (uid_of(found[1]), name_of(pod), self._truth.time_s())
+                self._awaited[owner_uid(pod)] = eviction
+        elif old and obj.get("kind") == "ReplicaSet":
+            if entry.type == "DELETED" or old["spec"] != obj["spec"]:
+                self._awaited.pop(uid_of(obj), None)
+        elif old and obj.get("kind") == "Pod" and not is_serving(old) and (pod or is_serving(obj)):
+            self._awaited.pop(owner_uid(obj), None)
+
+    def _leaves_too_few(self, pod: JSON, command: JSON) -> bool:
+        uid = owner_uid(pod)
+        others = (p for p in self._truth.all("Pod") if uid_of(p) != uid_of(pod))
+        serving = sum(owner_uid(other) == uid and is_serving(other) for other in others)
+        before = (o.get("ready", 0) for o in command["spec"].get("moved", ()) if o["uid"] == uid)
+        owners = (rs for rs in self._truth.all("ReplicaSet") if uid_of(rs) == uid)
+        return bool(serving < min(sum(before), sum(rs["spec"].get("replicas", 1) for rs in owners)))
 
 
 def _get_taint_value(node: JSON) -> str:
