@@ -137,6 +137,7 @@ def test_a_bug_planted_in_the_engine_is_found(
 def _plant(bug: Interceptor) -> Interceptor:
     bug.allows_bad_days = type(bug) in BAD_DAY_BUGS
     bug.allows_rollout_controls = False
+    bug.allows_partial_drains = False
     bug.settings = RANKED
     return bug
 

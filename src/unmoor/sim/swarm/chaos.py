@@ -95,6 +95,8 @@ class Interceptor:
     """Without them, a seed that is known to find a rare bug does not depend on their draws."""
     allows_rollout_controls = True
     """Likewise for topology keys, paces and the windows of pods."""
+    allows_partial_drains = True
+    """Likewise for the pool in which partial drains happen."""
     settings: Mapping[str, str] = {}
     """These replace the drawn settings, for the same reason."""
 

@@ -10,7 +10,17 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping
 
 from unmoor.sim.invariants.methods import METHODS
-from unmoor.sim.swarm import bad_days, claims, interruptions, rollouts, spread, stalls, surges, work
+from unmoor.sim.swarm import (
+    bad_days,
+    claims,
+    interruptions,
+    partial_drains,
+    rollouts,
+    spread,
+    stalls,
+    surges,
+    work,
+)
 from unmoor.sim.swarm.beside import handovers, processes
 from unmoor.sim.swarm.scenario import CONSISTENCY_FAULTS, FAULT_KINDS
 from unmoor.sim.swarm.shutdown.scenario import OUTAGES, OUTCOMES
@@ -38,12 +48,14 @@ def expected_points(*, shutdowns: bool = False) -> list[str]:
         work.COVERAGE_POINT,
         work.ENDLESS_COVERAGE_POINT,
         *surges.COVERAGE_POINTS,
+        *partial_drains.COVERAGE_POINTS,
         claims.COVERAGE_POINT,
         *handovers.COVERAGE_POINTS,
         *processes.COVERAGE_POINTS,
         "commands concurrent",
         "commands repack",
         "commands with a grace period",
+        "commands with a partial drain",
         *FAULTS,
         *bad_days.FAULTS,
     ]

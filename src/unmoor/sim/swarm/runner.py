@@ -39,6 +39,7 @@ from unmoor.sim.swarm import (
     bad_days,
     claims,
     interruptions,
+    partial_drains,
     rollouts,
     spread,
     stalls,
@@ -218,6 +219,10 @@ class SwarmRun:
             self._disturber = surges.SurgeDisturber(self._user, self._truth, scenario.seed)
             for replica in self._chaos.replicas:
                 replica.api.admit = self._disturber.admit
+        self._partial_drains: partial_drains.PartialDrainDisturber | None = None
+        is_allowed = self._may_stall and self._user.is_v1 and interceptor.allows_partial_drains
+        if is_allowed and partial_drains.has_partial_drains(scenario.seed):
+            self._partial_drains = partial_drains.PartialDrainDisturber(self._user, self._chaos)
         faults = bad_days.draw_faults(scenario.seed)
         faults = faults if self._may_stall and interceptor.allows_bad_days else ()
         self._bad_days = bad_days.BadDayInjector(
@@ -268,6 +273,7 @@ class SwarmRun:
             **({"rollouts": self._controls.run(self._user)} if self._controls else {}),
             **({"claims": self._claims.run()} if self._claims else {}),
             **({"bad days": self._bad_days.run()} if self._bad_days.faults else {}),
+            **({"partial drains": self._partial_drains.run()} if self._partial_drains else {}),
         }
 
     async def _recover(self) -> None:
@@ -299,6 +305,7 @@ class SwarmRun:
             **({work.COVERAGE_POINT: self._work.submitted} if self._work else {}),
             **({rollouts.COVERAGE_POINT: self._controls.rollouts} if self._controls else {}),
             **(+self._disturber.counts if self._disturber else {}),
+            **(self._partial_drains.counts if self._partial_drains else {}),
             **{f"interruptions {key}": count for key, count in counts if count},
             **{
                 f"stalls {key}": n
@@ -334,6 +341,8 @@ class SwarmRun:
             ),
             *scenario.apps[::2],
         )
+        if self._partial_drains is not None:
+            await self._partial_drains.set_up()
         for index in range(scenario.foreign_nodes):
             await self._launch_foreign_instance(index)
         await self._chaos.start()

@@ -63,6 +63,7 @@ class _WithCatalog(Interceptor):
         self._inner, self._build_catalog = inner, build_catalog
         self.allows_bad_days = inner.allows_bad_days
         self.allows_rollout_controls = inner.allows_rollout_controls
+        self.allows_partial_drains = inner.allows_partial_drains
 
     def wrap_api(self, api: Api) -> Api:
         return self._inner.wrap_api(api)
