@@ -209,3 +209,25 @@ def test_a_joined_trial_goes_ahead_without_the_node_that_fails_verification(laun
 
     assert sorted(candidate.node.name for candidate in removal.nodes) == rest
     assert len(removal.plan.node_claims) == len(rest) * launches
+
+
+def test_a_pod_that_can_run_nowhere_else_does_not_hide_one_that_can_make_room():
+    pinned = [selecting(ready(f"pinned-{on}", on, "50m"), names.HOSTNAME, on) for on in "bc"]
+    large = (ready("big-1", "a", "1900m"), ready("db-1", "b", "1900m"), ready("cache-1", "c", "3"))
+
+    assert list_displaced(search(*pinned, large=large)) == ["shop/web-0"]
+
+
+def test_a_costly_node_that_fails_every_verification_leaves_attempts_for_the_others():
+    """The trials do not know that the other pods keep its pod off their nodes."""
+    term = {"labelSelector": {"matchLabels": {"app": "db"}}, "topologyKey": names.HOSTNAME}
+    rule = {"podAntiAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": [term]}}
+    costly, rest = instance_type("costly", cpu=2, pods=100, price=20.0), [*"abcdefghijkl"]
+    db = selecting(ready("db-1", "best", "100m"), names.INSTANCE_TYPE, FOUR.name)
+    pods = [patch(ready(f"{on}-1", on, "100m"), spec={"affinity": rule}) for on in rest]
+    nodes = [node("best", costly), *(node(name, FOUR) for name in rest)]
+    pool = with_budgets(with_types("default", costly), "3")
+
+    removal = run_trials(["best", *rest], pool, *nodes, db, *pods, types=(FOUR, costly))
+
+    assert "best" not in [candidate.node.name for candidate in removal.nodes]

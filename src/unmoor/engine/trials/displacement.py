@@ -17,11 +17,20 @@ MAX_COST = 1.5
 """Their value and their moves must stay below this multiple of the pod that takes their place."""
 
 
+def _can_leave(problem: TrialProblem, pod: TrialPod) -> bool:
+    """A cheap pod with nowhere to go would be chosen in every trial, and fail them all."""
+    replicas = pod.replicas
+    if not pod.move.may_make_room or replicas.offerings.any():
+        return pod.move.may_make_room
+    fits = replicas.nodes & (problem.nodes.free >= replicas.requests[:, None]).all(axis=0)
+    return bool(np.delete(fits, pod.node).any())
+
+
 class MovablePods:
     """The pods that may make room, as tables with a row for each removable node."""
 
     def __init__(self, problem: TrialProblem) -> None:
-        self._pods = [[pod for pod in pods if pod.move.may_make_room] for pods in problem.pods]
+        self._pods = [[pod for pod in pods if _can_leave(problem, pod)] for pods in problem.pods]
         shape = len(self._pods), max(1, *map(len, self._pods))
         self._requests = np.zeros((len(problem.nodes.free), *shape))
         self._values, self._costs = np.full(shape, inf), np.full(shape, inf)

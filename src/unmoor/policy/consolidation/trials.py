@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from math import inf
 
@@ -34,7 +35,7 @@ from unmoor.policy.rescheduling.eviction_order import order_workloads
 
 MAX_NODES = 150
 """In a larger cluster, the trials use the candidates that waste the most money."""
-MAX_VERIFIED = 10
+MAX_VERIFIED, MAX_FAILURES_PER_NODE = 10, 6
 
 
 def find_removal(
@@ -47,7 +48,7 @@ def find_removal(
     problem = ctx.get_simulation(closed).build_trial_problem(removable, ctx.unready_zones)
     affordable = ctx.work.max_set_pods * len(nodes) // sum(len(c.pods) for c in nodes)
     search = TrialSearch(problem, min(get_wave_limit(ctx), affordable))
-    trials = (trial for trial in search.run() if _is_possible(ctx, nodes, trial))
+    trials = _defer_failing(trial for trial in search.run() if _is_possible(ctx, nodes, trial))
     smaller: Trial | None = None
     for _ in range(MAX_VERIFIED):
         if (trial := smaller or next(trials, None)) is None or not ctx.work.can_search:
@@ -59,6 +60,21 @@ def find_removal(
         rest = [index for index in trial.removed if nodes[index].node.name not in found]
         smaller = search.shrink(trial, rest) if 0 < len(rest) < len(trial.removed) else None
     return None
+
+
+def _defer_failing(trials: Iterable[Trial]) -> Iterator[Trial]:
+    """A costly node that cannot go is in all the best trials, and must not use up the attempts.
+
+    The caller asks for the next trial only if the last one has failed.
+    """
+    failures, deferred = Counter[int](), list[Trial]()
+    for trial in trials:
+        if any(failures[index] >= MAX_FAILURES_PER_NODE for index in trial.removed):
+            deferred.append(trial)
+        else:
+            yield trial
+            failures.update(trial.removed)
+    yield from deferred
 
 
 def _select_drainable(
