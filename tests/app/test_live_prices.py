@@ -161,3 +161,15 @@ async def test_the_catalogs_prices_are_real_beside_the_simulated_karpenter():
 
     assert (status.has_estimates, status.problem) == (False, "")
     assert lines[0]["prices"].endswith(", spot real in this simulated cluster")
+
+
+async def test_a_controller_without_any_price_does_not_say_that_it_has_real_ones():
+    async with FakeServer(respond(503, b"")) as server:
+        controller = Controller(metrics=f"{server.url}/metrics")
+        controller.store.put(kinds.NODES, Node(metadata=ObjectMeta(name="system", uid="system")))
+
+        await controller.catalog.refresh()
+
+    annotations = controller.catalog.get_lease_annotations()
+    assert annotations[names.PRICE_SOURCE] == "unknown"
+    assert annotations[names.SPOT_PRICES].startswith("estimated: ")
