@@ -96,8 +96,8 @@ async def check_pools(
     unchecked = tuple(_list_unchecked(inventory, facts))
     surging = {n: cluster.group_by_workload(list_surging_by_default(store, n)) for n in checked}
     halts = tuple(
-        f"{halt.cause}. unmoor replaces and consolidates none of its nodes with pods until that "
-        f"ends; {halt.remedy}"
+        f"{halt.cause}. Until the halt ends, unmoor does not replace or consolidate the pool's "
+        f"nodes that have pods; {halt.remedy}"
         for pool in filter(None, map(store.node_pool, checked))
         if (halt := find_halt(store, pool, snapshot.moment))
     )

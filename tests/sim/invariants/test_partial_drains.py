@@ -41,7 +41,7 @@ class ChecksSkipped(ReconcilerBug):
 
 
 class EndIgnored(ChecksSkipped):
-    """Does so even if the command has ended."""
+    """Evicts without checks even if the command has ended."""
 
     def step(self, step, view, key, memory, moment):
         commands = view.sorted(kinds.DISRUPTIONS)
@@ -71,7 +71,7 @@ class TakenOutOfService(Interceptor):
 
 
 class RecoverySkipped(ReconcilerBug):
-    """Takes all pods for ready once the drain has begun."""
+    """Treats all pods as ready once the drain has begun."""
 
     reconciler_names = ("deprovisioning",)
 

@@ -184,8 +184,8 @@ class LiveCatalog(KarpenterCatalog):
         failing = next((feed for feed in self._list_feeds() if feed.problem), None)
         has_estimates = any(o.is_estimate for it in catalog.types for o in it.offerings)
         lacks_spot = self._book.value is None and self._without_spot is not None
-        # Before the first pool exists there are no types, which must not read as real prices.
-        lacks_spot |= not catalog.types and failing is not None and failing.value is None
+        # Before the first pool exists there are no types, so no offering is marked as an estimate.
+        has_estimates |= not catalog.types and failing is not None and failing.value is None
         self._status = PriceStatus(
             source=catalog.prices,
             has_estimates=(has_estimates or lacks_spot) and not self._is_simulated(),

@@ -18,7 +18,10 @@ MAX_COST = 1.5
 
 
 def _can_leave(problem: TrialProblem, pod: TrialPod) -> bool:
-    """A cheap pod with nowhere to go would be chosen in every trial, and fail them all."""
+    """Return whether the pod may make room, and fits on another node or a new one.
+
+    A cheap pod with nowhere to go would be chosen in every trial, and make them all fail.
+    """
     replicas = pod.replicas
     if not pod.move.may_make_room or replicas.offerings.any():
         return pod.move.may_make_room

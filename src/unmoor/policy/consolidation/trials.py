@@ -35,7 +35,8 @@ from unmoor.policy.rescheduling.eviction_order import order_workloads
 
 MAX_NODES = 150
 """In a larger cluster, the trials use the candidates that waste the most money."""
-MAX_VERIFIED, MAX_FAILURES_PER_NODE = 10, 6
+MAX_VERIFIED = 10
+MAX_FAILURES_PER_NODE = 6
 
 
 def find_removal(
@@ -63,8 +64,9 @@ def find_removal(
 
 
 def _defer_failing(trials: Iterable[Trial]) -> Iterator[Trial]:
-    """A costly node that cannot go is in all the best trials, and must not use up the attempts.
+    """Yield the trials in order, but put off those with a node that keeps failing verification.
 
+    A costly node that cannot go is in all the best trials, and must not use up the attempts.
     The caller asks for the next trial only if the last one has failed.
     """
     failures, deferred = Counter[int](), list[Trial]()

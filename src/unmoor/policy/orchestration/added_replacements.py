@@ -39,8 +39,8 @@ def plan(
 ) -> SchedulingResult | None:
     """Return new placements for all pods, with the NodeClaims to add, or None if none help.
 
-    For a Pending command, they also stand in for its planned replacements, so the result shows only
-    that it can go on.
+    A Pending command has launched nothing, so its NodeClaims also cover the pods of the planned
+    replacements. That result only shows that the command can go on, and must not be stored.
     """
     spec, node_names = get_method_spec(command), [candidate.node.name for candidate in nodes]
     if spec is None or spec.rolling_method is None or names.PLAN in command.metadata.annotations:
@@ -81,7 +81,10 @@ def _should_launch_anyway(
 
 
 def _may_launch_in(ctx: DisruptionContext, command: Disruption, pool_name: str) -> bool:
-    """Rollouts and circuit breakers have admitted the command only for its replacements' pools."""
+    """Return whether the command may add a node to the pool.
+
+    Rollouts and circuit breakers have so far admitted it only for the pools of its replacements.
+    """
     if pool_name in command.replacement_pools:
         return True
     pool = ctx.view.node_pool(pool_name)

@@ -108,7 +108,7 @@ class _Deployment(NamedTuple):
 
 PINNED = _Deployment(f"{NAME}-pinned", 2, "500m", "m5.xlarge")
 PLACEHOLDER = _Deployment(f"{NAME}-placeholder", 1, "3400m", "c6i.xlarge")
-"""It launches the large pod's node, and keeps the small replicas off that."""
+"""It launches the large pod's node, and keeps the small replicas off that node."""
 TYPES = (PINNED.instance_type, PLACEHOLDER.instance_type, "c6i.large")
 LAYOUTS = ((2, "1200m", "2500m"), (4, "600m", "2900m"), (2, "1750m", "2500m"))
 """The number of small replicas, their request, and that of the large pod. One pod makes the room,
