@@ -2,15 +2,22 @@
 
 from __future__ import annotations
 
+import msgspec
 import pytest
 
 from tests.support import builders
 from tests.support.builders import at, condition, pod
-from unmoor.model.core.meta import ObjectMeta
-from unmoor.model.core.workload import Job, JobStatus
-from unmoor.model.disruption import DisruptedNode
+from unmoor.model.core.meta import ObjectMeta, with_meta
+from unmoor.model.core.workload import Job, JobStatus, ReplicaSet
+from unmoor.model.disruption import (
+    DisruptedNode,
+    Disruption,
+    DisruptionPhase,
+    DisruptionSpec,
+    DisruptionStatus,
+)
 from unmoor.model.state.snapshot import View
-from unmoor.policy.disruption.health import workload_recovery
+from unmoor.policy.disruption.health import failed_workloads, workload_recovery
 
 ON_A = (DisruptedNode(name="a", uid="uid-node-a"),)
 NOW = builders.moment()
@@ -80,3 +87,23 @@ def test_finished_job_and_unknown_owner_kind_are_not_awaited(kind: str) -> None:
 
     after = View.from_objects(done) if kind == "Job" else View.from_objects()
     assert workload_recovery.find_unrecovered(after, moved) == ()
+
+
+@pytest.mark.parametrize(
+    ("ago_s", "ready", "has_failed"), [(1, 2, False), (1, 1, True), (40, 2, True)]
+)
+def test_a_command_is_not_blamed_for_a_pod_that_has_just_been_evicted(ago_s, ready, has_failed):
+    pods = [pod(f"web-{number}") for number in range(3)]
+    [owner] = workload_recovery.record_baseline(View.from_objects(*pods), ON_A, NOW)
+    meta = {"name": owner.name, "namespace": owner.namespace, "uid": owner.uid}
+    replica_set = msgspec.convert({"metadata": meta, "spec": {"replicas": 3}}, ReplicaSet)
+    evicted = with_meta(
+        pods[2], deletion_timestamp=at(60 - ago_s), deletion_grace_period_seconds=60
+    )
+    status = DisruptionStatus(phase=DisruptionPhase.WORKLOAD_RECOVERY, phase_since=at(-90))
+    command = Disruption(
+        metadata=ObjectMeta(name="drift"), spec=DisruptionSpec(moved=(owner,)), status=status
+    )
+    view = View.from_objects(replica_set, *pods[:ready], evicted, command)
+
+    assert bool(failed_workloads.list_failed(view, NOW)) is has_failed

@@ -11,6 +11,8 @@ from collections.abc import Iterator, Sequence
 from datetime import datetime
 from typing import NamedTuple
 
+from msgspec.structs import replace
+
 from unmoor.model.disruption import NOT_RECOVERED, Disruption, DisruptionPhase
 from unmoor.model.formatting import format_names
 from unmoor.model.kinds import DISRUPTIONS, PODS, REPLICA_SETS, STATEFUL_SETS
@@ -114,7 +116,8 @@ def _describe_failure(
         if refusal and not (quota and quota.fits_after({})):
             return refusal
         is_drained = command.phase not in {DisruptionPhase.LAUNCHING, DisruptionPhase.DELETING}
-        if is_drained and moment.since_s(command.status.phase_since) >= CREATION_TIMEOUT_S:
+        is_late = is_drained and moment.since_s(command.status.phase_since) >= CREATION_TIMEOUT_S
+        if is_late and _lacked_pods_before(view, workload, moment):
             return refusal or "its new pods have not been created"
     unready = (
         p for p in view.unready_pods_owned_by(owner.uid) if not (p.is_deleting or p.is_terminal)
@@ -126,6 +129,17 @@ def _describe_failure(
     settled = (pod for pod in new if not workload_health.has_new_error(pod, moment))
     failures = (workload_health.describe_failure(pod, limit_s, moment) for pod in settled)
     return next(filter(None, failures), "")
+
+
+def _lacked_pods_before(view: View, workload: UnrecoveredWorkload, moment: Moment) -> bool:
+    """Another command may just have evicted a pod, which its owner has had no time to replace."""
+    deleted_at = (
+        add_seconds(pod.gone_by, -(pod.metadata.deletion_grace_period_seconds or 0))
+        for pod in view.pods_owned_by(workload.owner.uid)
+        if pod.gone_by
+    )
+    recent = sum(moment.is_recent(time, CREATION_TIMEOUT_S) for time in deleted_at)
+    return workload_recovery.lacks_pods(view, replace(workload, desired=workload.desired - recent))
 
 
 class RecoveryBreaker(NamedTuple):
