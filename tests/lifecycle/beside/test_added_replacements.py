@@ -145,6 +145,17 @@ async def test_a_command_without_a_replacement_adds_one(cluster):
 
 
 @in_virtual_time
+async def test_a_command_that_could_not_add_its_first_node_starts_no_cooldown(cluster):
+    cluster.api = OutdatedCrd(cluster.env.api)
+    await start_deletion(cluster)
+
+    await take_room(cluster)
+
+    await cluster.until(lambda: "Cancelled" in cluster.phases(), 60)
+    assert not any(c.get("status", {}).get("leftOut") for c in cluster.get_all(DISRUPTIONS))
+
+
+@in_virtual_time
 async def test_the_failure_of_that_replacement_counts_against_its_pool(cluster):
     await start_deletion(cluster)
     cluster.launches = False

@@ -311,7 +311,7 @@ def _finish_or_exclude(
         case ValidationFailed(verdict):
             # If replacements were launched, exclude the nodes, which starts a cooldown before the
             # same command is tried again. A partial drain has a backoff of its own.
-            has_launched = _awaits_replacements(command)
+            has_launched = _awaits_replacements(command) and bool(command.replacements)
             patch = _patch_status(
                 command,
                 DisruptionPhase.CANCELLED,
