@@ -76,8 +76,8 @@ class Account:
 
     def grant(self) -> None:
         items = [item for item in self.manifests if item["kind"] in RBAC_KINDS]
-        body = {"apiVersion": "v1", "kind": "List", "items": items}
-        self.plane.kubectl("apply", "--filename=-", input=json.dumps(body))
+        # For a List, kubectl would fetch the whole OpenAPI schema, which times out under load.
+        self.plane.kubectl("apply", "--filename=-", input="\n".join(map(json.dumps, items)))
 
     def _read_events(self):
         return [e for e in read_audit_log(self.plane) if e["user"].get("username") == self.user]
