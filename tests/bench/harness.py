@@ -57,8 +57,8 @@ class BenchSize(NamedTuple):
     rollout_seeds: str = "621,622,623"
     """Do not tune on these either."""
     rollout_deployments: int = 30
-    rollout_minutes: int = 120
-    """A rollout that is not over by then counts as unfinished."""
+    rollout_minutes: int = 50
+    """A rollout that is not over by then counts as unfinished. A bad image gets half of that."""
     rollout_jobs: int = 2
 
 

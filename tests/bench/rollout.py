@@ -72,7 +72,10 @@ MEASURES = {
         "pricePerHourWhenDone": ("price when done", "USD/h"),
         "pricePerHourAfter": ("price ten minutes later", "USD/h"),
     }
-    | {k: (f"a node waits for {name}", "s") for k, name in zip(STAGES, _STAGE_NAMES, strict=True)},
+    | {
+        f"stage {k}": (f"a node waits for {name}", "s")
+        for k, name in zip(STAGES, _STAGE_NAMES, strict=True)
+    },
     "bad": _SHARED | {"recoverySeconds": ("time from the revert until all serve", "s")},
 }
 """The name and unit of each figure, by template."""
@@ -133,7 +136,8 @@ async def _play(name: str, karpenter: Karpenter, scenario: ReplayScenario) -> di
 
 def build_scenario(case: str, seed: int, deployments: int, minutes: int) -> ReplayScenario:
     trace, template, _ = CASES[case]
-    size = {"seed": seed, "deployments": deployments, "hours": minutes / 60}
+    hours = minutes / 60 / (2 if template == "bad" else 1)
+    size = {"seed": seed, "deployments": deployments, "hours": hours}
     return ReplayScenario(trace=trace, rollout=template, mode="beside", churn=0, **size)
 
 
@@ -152,7 +156,8 @@ def run(name: str, size: BenchSize) -> dict[str, Any]:
             cases.setdefault(case, {})[seed] = job.result()
     failed = [str(job.exception()) for job in jobs.values() if job.exception()]
     assert cases, failed
-    return {"cases": cases, "failed": failed, "bake_s": Settings().drift_bake_time_s}
+    times = {"bake_s": Settings().drift_bake_time_s, "limit_s": size.rollout_minutes * 60}
+    return {"cases": cases, "failed": failed} | times
 
 
 def read(raw: dict[str, Any]) -> Iterator[Figure]:
@@ -163,7 +168,7 @@ def read(raw: dict[str, Any]) -> Iterator[Figure]:
         nodes = fmean(seed[BESIDE]["nodesBefore"] for seed in seeds.values())
         yield Figure(f"{case}: nodes before", nodes, "")
         for name, bake_s in zip(CONTROLLERS, (0, raw["bake_s"]), strict=True):
-            runs = [_flatten(seed[name], bake_s) for seed in seeds.values()]
+            runs = [_flatten(seed[name], bake_s, raw["limit_s"]) for seed in seeds.values()]
             for key, (label, unit) in MEASURES[CASES[case][1]].items():
                 if None not in (values := [run[key] for run in runs]):
                     yield Figure(f"{case}, {name}: {label}", fmean(values), unit)
@@ -171,9 +176,12 @@ def read(raw: dict[str, Any]) -> Iterator[Figure]:
             yield Figure(f"{case}, {name}: runs that did not finish", unfinished, "")
 
 
-def _flatten(result: dict[str, Any], bake_s: float) -> dict[str, Any]:
+def _flatten(result: dict[str, Any], bake_s: float, limit_s: float) -> dict[str, Any]:
+    if result["driftedNodesAfter"]:  # Its own time ends at the last node that did go.
+        result, bake_s = result | {"rolloutSeconds": limit_s}, 0
     without_bake = {"secondsWithoutBake": max(result["rolloutSeconds"] - bake_s, 0)}
-    return result | result["secondsPerNode"] | without_bake
+    stages = {f"stage {name}": seconds for name, seconds in result["secondsPerNode"].items()}
+    return result | stages | without_bake
 
 
 BENCHMARKS = tuple(Benchmark(name, partial(run, name), read) for name in (SIMULATED, REAL))

@@ -232,19 +232,23 @@ def test_the_page_says_what_broken_workloads_cost(saved, spent, outcome) -> None
 
 def test_the_readme_prefers_a_real_rollout_and_marks_where_karpenter_wins(saved) -> None:
     def make_result(seconds):
-        others = {"nodesBefore": 9, "isFinished": True, "secondsPerNode": {}}
+        others = {"nodesBefore": 9, "isFinished": True, "secondsPerNode": {"evictions": 7}}
         return dict.fromkeys(rollout.MEASURES["good"], 0) | others | {"rolloutSeconds": seconds}
 
     for name, seconds in ((rollout.SIMULATED, 700), (rollout.REAL, 900)):
         seeds = {"1": {"Balanced": make_result(600), "unmoor": make_result(seconds)}}
         saved[name] = saved["day"] | {
-            "raw": {"cases": {"good": seeds}, "failed": [], "bake_s": 180}
+            "raw": {"cases": {"good": seeds}, "failed": [], "bake_s": 180, "limit_s": 3000}
         }
 
     files = page.render_results(saved)
 
     assert "on 9 nodes: time until done | **600 s** | 900 s | real |" in files["README.md"]
     assert "| time without the bake time | 600 s | 520 s |" in files[page.PAGE]
+    assert "| evictions | 0 | 0 |" in files[page.PAGE]
+    assert "| a node waits for evictions | 7 s | 7 s |" in files[page.PAGE]
+    seeds["1"]["Balanced"]["driftedNodesAfter"] = 1
+    assert "time until done | 3,000 s | 900 s |" in page.render_results(saved)["README.md"]
 
 
 @pytest.mark.slow
