@@ -41,8 +41,8 @@ def render_runs(published: dict[str, Any]) -> str:
     for name, record in published.items():
         machine = "{processor}, {memory}, {system}, {python}".format(**record["machine"])
         run = f"on {record['when'][:10]} at commit `{record['commit']}` ({machine})"
-        runs.setdefault(run, []).append(f"`{name}`")
-    return "\n".join(f"- {', '.join(names)} ran {run}." for run, names in runs.items())
+        runs.setdefault(run, []).append(name)
+    return "\n".join(f'- `BENCH="{" ".join(names)}"` ran {run}.' for run, names in runs.items())
 
 
 def replace_block(file: Path, content: str) -> str:
@@ -61,8 +61,8 @@ def list_warnings(published: dict[str, Any]) -> Iterator[str]:
                 yield f"- **`{name}` had errors, so its figures may be wrong** ({found})."
     untraced = {benchmark.name for benchmark in registry.SPEED}
     older = (name for name, record in published.items() if record["traces"] != generator.VERSION)
-    if names := ", ".join(f"`{name}`" for name in older if name not in untraced):
-        yield f"- **The traces have changed since {names} ran**, so a replay gives other results."
+    if names := " ".join(name for name in older if name not in untraced):
+        yield f'- **The traces have changed** since `BENCH="{names}"` ran, so new results differ.'
 
 
 def render_pages(published: dict[str, Any]) -> dict[str, str]:

@@ -208,7 +208,7 @@ def test_a_result_replaces_only_its_own_benchmark_and_names_its_run(saved: dict)
 
     files = page.render_results({"sizing": new}, PUBLISHED)
 
-    assert "- `sizing` ran on 2030-01-02 at commit `abc` (8 x other," in files[page.PAGE]
+    assert '`BENCH="sizing"` ran on 2030-01-02 at commit `abc` (8 x other,' in files[page.PAGE]
     assert "| 7 nodes | 0.1 cores |" in files["docs/adopt/install.md"]
     assert json.loads(files[page.DATA])["day"] == PUBLISHED["day"]
 
