@@ -177,7 +177,7 @@ def read(raw: dict[str, Any]) -> Iterator[Figure]:
 
 
 def _flatten(result: dict[str, Any], bake_s: float, limit_s: float) -> dict[str, Any]:
-    if result["driftedNodesAfter"]:  # Its own time ends at the last node that did go.
+    if result["driftedNodesAfter"]:  # The recorded time would end at the last removal.
         result, bake_s = result | {"rolloutSeconds": limit_s}, 0
     without_bake = {"secondsWithoutBake": max(result["rolloutSeconds"] - bake_s, 0)}
     stages = {f"stage {name}": seconds for name, seconds in result["secondsPerNode"].items()}

@@ -4,7 +4,7 @@ kube-scheduler does not know which room a command has reserved, and prefers its 
 for any pod. The command's nodes must go anyway, so a cancellation would only waste time.
 
 A command that loses room before its launch first launches what it has planned. That is often
-enough, because a pod of another command that took the room has left its own unused.
+enough, because another command's pod that took this room leaves its own planned room free.
 
 The command of a reviewed plan gets no further node. Nor does one for empty nodes, which has not
 passed the rules for moving pods.

@@ -132,7 +132,10 @@ def _describe_failure(
 
 
 def _lacked_pods_before(view: View, workload: UnrecoveredWorkload, moment: Moment) -> bool:
-    """Another command may just have evicted a pod, which its owner has had no time to replace."""
+    """Return whether the owner lacks more pods than were deleted within the creation timeout.
+
+    Another command may just have evicted a pod, which its owner has had no time to replace.
+    """
     deleted_at = (
         add_seconds(pod.gone_by, -(pod.metadata.deletion_grace_period_seconds or 0))
         for pod in view.pods_owned_by(workload.owner.uid)
