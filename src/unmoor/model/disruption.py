@@ -548,7 +548,7 @@ class Disruption(Object):
     @property
     def action(self) -> str:
         """``<method>/delete`` or ``<method>/replace``, as used in metrics and reasons."""
-        return f"{self.spec.method}/{'replace' if self.spec.replacements else 'delete'}"
+        return f"{self.spec.method}/{'replace' if self.replacements else 'delete'}"
 
     @property
     def uncordoned_uids(self) -> tuple[str, ...]:

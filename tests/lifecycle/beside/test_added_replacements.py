@@ -142,6 +142,7 @@ async def test_a_command_without_a_replacement_adds_one(cluster):
 
     await cluster.until(lambda: cluster.phases() == ["Succeeded"])
     assert (list_old(cluster), count_ready(cluster), len(cluster.created)) == ("", 2, 1)
+    assert msgspec.convert(get_command(cluster), Disruption).action == "drift/replace"
 
 
 @in_virtual_time
