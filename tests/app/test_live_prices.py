@@ -154,6 +154,8 @@ async def test_the_catalogs_prices_are_real_beside_the_simulated_karpenter():
     meta = ObjectMeta(name=LEASE_NAME, namespace="karpenter", uid="1", resource_version="1")
     spec = LeaseSpec(holder_identity=f"{SIMULATED_POD}_1")
     controller.store.put(kinds.LEASES, Lease(metadata=meta, spec=spec))
+    observer = ObjectMeta(name=names.OBSERVER_LEASE, uid="2", resource_version="2")
+    controller.store.put(kinds.LEASES, Lease(metadata=observer, spec=LeaseSpec()))
     structlog.reset_defaults()  # An earlier command may have raised the log level.
 
     with capture_logs() as lines:

@@ -29,7 +29,7 @@ from unmoor.model.kinds import LEASES, NODES
 from unmoor.model.moment import HOUR, Moment, add_seconds
 from unmoor.model.state.observations import Observation, QueryKind
 from unmoor.policy.disruption.worth import estimated_prices
-from unmoor.policy.karpenter_lease import SIMULATED_POD
+from unmoor.policy.karpenter_lease import LEASE_NAME, SIMULATED_POD
 from unmoor.runtime.ports import Api, Clock, Cloud, PortError
 from unmoor.runtime.reconcile.reconciler import SINGLETON_KEY
 from unmoor.snapshot.instance_types import ClusterCatalog
@@ -140,7 +140,8 @@ class LiveCatalog(KarpenterCatalog):
 
     def _is_simulated(self) -> bool:
         """In the cluster of ``unmoor sim up``, the catalog's spot prices are the real ones."""
-        holders = (lease.spec.holder_identity or "" for lease in self._store.all(LEASES).values())
+        leases = (lease for lease in self._store.all(LEASES).values() if lease.name == LEASE_NAME)
+        holders = (lease.spec.holder_identity or "" for lease in leases)
         return {holder.partition("_")[0] for holder in holders} == {SIMULATED_POD}
 
     async def _read_metrics(self) -> PriceBook:
