@@ -10,6 +10,7 @@ from click.testing import CliRunner
 from tests.support.app.loopback_cluster import UNMOOR
 from tests.support.model.v1_manifests import ec2_node_class, hashed_node_pool, node_claim
 from unmoor.app.cli import main
+from unmoor.app.cli.uninstall import _print, _Result
 from unmoor.model import names
 from unmoor.model.core.meta import Ref
 from unmoor.model.kinds import LEASES
@@ -283,3 +284,12 @@ def test_needs_a_terminal_or_yes():
     result = CliRunner().invoke(main, ["uninstall"])
 
     assert (result.exit_code, "use --yes or --dry-run" in result.stderr) == (2, True)
+
+
+def test_the_output_is_wrapped_in_a_terminal(capsys, monkeypatch):
+    monkeypatch.setenv("COLUMNS", "40")
+    monkeypatch.setattr("sys.stdout.isatty", lambda: True)
+
+    _print(_Result([], [], [], []), "text", dry_run=True)
+
+    assert max(map(len, capsys.readouterr().out.splitlines())) <= 40

@@ -78,7 +78,7 @@ def uninstall(*, dry_run: bool, yes: bool, output: str, **kwargs: Any) -> None:
         preview = _Result([], [], [], [])
         _run(options, preview, dry_run=True, refuses=True)
         if preview.changed:
-            terminal.echo(_format(preview, dry_run=True), err=True)
+            terminal.echo_wrapped(_format(preview, dry_run=True), err=True)
             print_warnings(preview.warnings)
             click.confirm("Make these changes?", abort=True, err=True)
         else:
@@ -144,7 +144,7 @@ def _print(result: _Result, output: str, *, dry_run: bool) -> None:
             }
         )
     else:
-        terminal.echo(_format(result, dry_run=dry_run))
+        terminal.echo_wrapped(_format(result, dry_run=dry_run))
     print_warnings(result.warnings)
 
 
