@@ -5,6 +5,9 @@ import pytest
 from tests.support.scenarios.fleet import POOL, running_fleet
 from unmoor.analysis.rollout.schema import build_report
 from unmoor.analysis.rollout.status import get_status
+from unmoor.analysis.status.report import build_status
+from unmoor.analysis.status.schema import ControllerState, ControllerStatus
+from unmoor.analysis.status.setup import UNMOOR, Setup
 from unmoor.reports.render.rollout_text import format_report
 from unmoor.sim.virtual_time import run
 
@@ -42,3 +45,23 @@ def test_a_good_rollout_is_never_called_failing_or_blocked():
     texts = run(follow({}, "complete"))
 
     assert all("is in progress." in text for text in texts[:-1])
+
+
+def test_the_cluster_status_advises_the_revert_instead_of_lifting_a_protection():
+    setup = Setup(ControllerStatus(ControllerState.RUNNING, ""), UNMOOR)
+
+    async def wait_for_failure():
+        async with running_fleet() as fleet:
+            await fleet.edit("2", {"sim.unmoor.dev/stuck": "ImagePullBackOff"})
+            for _ in range(30):
+                await fleet.idle(20)
+                status = build_status(fleet.store.freeze(), fleet.env.clock.now(), setup)
+                if any(problem.kind == "rollout" for problem in status.problems):
+                    break
+            return status
+
+    status = run(wait_for_failure())
+
+    assert status.answer.startswith(f"The rollout of pool {POOL} is failing.")
+    [hold] = (hold for hold in status.holds if hold.rule == "replicas")
+    assert "revert it" in hold.remedy

@@ -5,6 +5,8 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping, Sequence
 from typing import NamedTuple
 
+from msgspec.structs import replace
+
 from unmoor.model.core.meta import parse_key
 from unmoor.model.disruption import Disruption, Health
 from unmoor.model.karpenter.node_pool import NodePool
@@ -36,12 +38,21 @@ class RolloutFailure(NamedTuple):
 
         Their own remedies, such as relaxing a PDB, would move more pods to the failing nodes.
         """
-        others = [h for h in holds if h.rule not in _SYMPTOM_RULES or h.ends is Ends.BY_USER]
+        others = [h for h in holds if not _is_symptom(h)]
         if len(others) == len(holds):
             return others
         reason = Reason.ROLLOUT_HALTED if self.halt else Reason.ROLLOUT_WAITING
         cause = f"it stays while the rollout is {self.state}"
         return [Hold(reason, cause, self.remedy, Ends.WITH_CAUSE), *others]
+
+
+def correct_remedy(hold: Hold) -> Hold:
+    """Advise a revert for a hold that follows from a failing rollout, instead of lifting it."""
+    return replace(hold, remedy=REVERT) if hold.rule != "rollout" and _is_symptom(hold) else hold
+
+
+def _is_symptom(hold: Hold) -> bool:
+    return hold.rule in _SYMPTOM_RULES and hold.ends is not Ends.BY_USER
 
 
 def find_failure(view: View, moment: Moment, pool: NodePool) -> RolloutFailure | None:

@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Container, Iterator, Sequence
 from math import inf
 from typing import NamedTuple
 
 from unmoor.analysis.node_holds import NodeHolds, list_node_holds, may_last
+from unmoor.analysis.rollout.failure import correct_remedy
 from unmoor.analysis.status import limits
 from unmoor.analysis.status.schema import HoldGroup
 from unmoor.model.karpenter.node_pool import NodePool
@@ -55,8 +56,12 @@ class HoldSummary(NamedTuple):
 
 
 def summarize_holds(
-    ctx: DisruptionContext, pools: Sequence[NodePool], started_at: float = -inf
+    ctx: DisruptionContext,
+    pools: Sequence[NodePool],
+    started_at: float = -inf,
+    failing: Container[str] = (),
 ) -> HoldSummary:
+    """``failing`` names the pools whose rollouts are failing or halted."""
     names = {pool.name for pool in pools}
     nodes = [
         limits.add_hold(ctx, found)
@@ -71,8 +76,9 @@ def summarize_holds(
     ]
     grouped: dict[tuple[object, ...], list[_Entry]] = {}
     for entry in (*entries, *_list_pool_entries(ctx, pools, started_at)):
-        hold = entry.hold
-        grouped.setdefault((hold.rule, hold.reason, hold.scope, hold.ends), []).append(entry)
+        hold = correct_remedy(entry.hold) if entry.pool in failing else entry.hold
+        key = hold.rule, hold.reason, hold.scope, hold.ends
+        grouped.setdefault(key, []).append(entry._replace(hold=hold))
     return HoldSummary(nodes, tuple(map(_build_group, sorted(grouped.values(), key=_rank))))
 
 

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from math import inf
 
 from msgspec import UNSET
@@ -12,7 +12,7 @@ from unmoor.analysis.explain.disruption import describe_state, describe_without_
 from unmoor.analysis.explain.focus import FocusedContext
 from unmoor.analysis.node_holds import NodeHolds
 from unmoor.analysis.partial_drains import list_recorded
-from unmoor.analysis.rollout.failure import find_failure
+from unmoor.analysis.rollout.failure import RolloutFailure, find_failure
 from unmoor.analysis.status.groups import HoldSummary, describe_cause, summarize_holds
 from unmoor.analysis.status.schema import (
     Activity,
@@ -49,10 +49,11 @@ def build_status(view: View, moment: Moment, setup: Setup) -> StatusReport:
     )
     since = setup.controller.leader_since
     started_at = moment.mono - moment.since_s(since) if since else -inf
-    summary = summarize_holds(ctx, [*evaluated.values()], started_at)
+    failures = dict(_find_rollout_failures(ctx, owned))
+    summary = summarize_holds(ctx, [*evaluated.values()], started_at, failures)
     commands = tuple(_list_commands(view, setup.controller.state))
     problems = list_problems(view, moment.wall, setup)
-    problems += _list_node_problems(ctx, owned)
+    problems += _list_node_problems(ctx, owned, failures)
     statuses = sorted(
         _list_pools(view, setup, summary, set(evaluated)),
         key=lambda pool: (pool.owner != NO_OWNER, pool.owner != UNMOOR, -pool.nodes),
@@ -63,6 +64,8 @@ def build_status(view: View, moment: Moment, setup: Setup) -> StatusReport:
         # Karpenter ignores the holds that were found in its pools.
         groups = summary.groups if owned else ()
         state, answer = Activity.DISRUPTING, _answer_running(commands, groups)
+        if failing := next((name for name, failure in failures.items() if not failure.halt), ""):
+            answer = f"The rollout of pool {failing} is failing. {answer}"
     elif not owned:
         state, answer = Activity.INACTIVE, _answer_inactive(setup, statuses)
     else:
@@ -79,13 +82,23 @@ def build_status(view: View, moment: Moment, setup: Setup) -> StatusReport:
     )
 
 
-def _list_node_problems(ctx: FocusedContext, owned: Sequence[NodePool]) -> Iterator[SetupProblem]:
-    """Yield the broken nodes and those that will expire. No hold shows a node that is not due."""
-    view, moment = ctx.view, ctx.moment
+def _find_rollout_failures(
+    ctx: FocusedContext, owned: Sequence[NodePool]
+) -> Iterator[tuple[str, RolloutFailure]]:
     # An error in judging a rollout is already reported as a hold, and would be raised again here.
     reasons = {state.rejection.reason for state in ctx.rollouts.values() if state.rejection}
     for pool in (p for p in owned if p.name in ctx.rollouts and Reason.RULE_FAILED not in reasons):
-        if failure := find_failure(view, moment, pool):
+        if failure := find_failure(ctx.view, ctx.moment, pool):
+            yield pool.name, failure
+
+
+def _list_node_problems(
+    ctx: FocusedContext, owned: Sequence[NodePool], failures: Mapping[str, RolloutFailure]
+) -> Iterator[SetupProblem]:
+    """Yield the broken nodes and those that will expire. No hold shows a node that is not due."""
+    view, moment = ctx.view, ctx.moment
+    for pool in owned:
+        if failure := failures.get(pool.name):
             cause = f"the rollout of {pool.display_name} is {failure.state}: {failure.cause}"
             yield SetupProblem("rollout", cause, failure.remedy)
     for name, evidence in workload_health.StuckNodes(view, moment).find_all().items():
