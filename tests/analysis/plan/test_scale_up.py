@@ -133,3 +133,15 @@ def test_node_claim_drifted_before_launch_is_replaced(tmp_path: Path) -> None:
     ).compare()
     assert [command.method for command in comparison.planned] == ["drift"]
     assert comparison.is_equal
+
+
+def test_headline_counts_the_replacement_of_a_node_that_is_being_removed(tmp_path: Path) -> None:
+    leaving = node_with_claim("a")
+    for item in leaving:
+        item["metadata"]["deletionTimestamp"] = NOW
+    items = (pool(SPEC, consolidateAfter="Never"), *leaving, pod("p", "a", cpu="7"))
+    dump = write_dump(tmp_path, *items, in_flight_claim("s", **LAUNCHED))
+
+    headline = plan_summary.format_headline(msgspec.convert(run_plan(dump), PlanDocument))
+
+    assert "Counting 1 node being launched, it does not change the cost." in headline

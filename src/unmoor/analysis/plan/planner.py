@@ -242,7 +242,7 @@ class Planner:
             waits_s = running_removals.get_waits_s(self.projection) if next_ready_s == inf else {}
             if finishing := tuple(name for name, wait_s in waits_s.items() if not wait_s):
                 running_removals.prepare_to_finish(self.projection, finishing)
-                return self._build_deletion(finishing, "already being removed")
+                return self._build_deletion(finishing, running_removals.ALREADY_BEING_REMOVED)
             next_ready_s = min(next_ready_s, *waits_s.values(), inf)
             window_end = _find_window_end(ctx, proposal.verdicts)
             window_s = (window_end - ctx.moment.wall).total_seconds() if window_end else inf

@@ -24,6 +24,9 @@ from unmoor.policy.disruption.workloads import do_not_disrupt
 from unmoor.policy.ownership import is_managed_node
 from unmoor.policy.termination import drain
 
+ALREADY_BEING_REMOVED = "already being removed"
+"""The reason of the command with which a plan finishes the running removals."""
+
 
 def get_waits_s(view: Projection) -> dict[str, float]:
     """Return, for each node that is being removed, how long its drain is still held up.

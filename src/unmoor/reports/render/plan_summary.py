@@ -14,6 +14,7 @@ from typing import NamedTuple
 
 from unmoor.analysis.plan.blockers import is_cooldown
 from unmoor.analysis.plan.expired_nodes import EXPIRED_BY_KARPENTER
+from unmoor.analysis.plan.running_removals import ALREADY_BEING_REMOVED
 from unmoor.analysis.plan.schema import (
     PlanBlocker,
     PlanCommand,
@@ -182,7 +183,7 @@ def _describe_prices(plan: PlanDocument) -> str:
 def format_headline(plan: PlanDocument) -> str:
     """Say what the plan saves, and flag prices from another region."""
     if plan.commands:
-        sentences = [_describe_saving(plan)]
+        sentences = [_describe_saving(plan), _describe_net_saving(plan)]
     else:
         added = plan.after.nodes - plan.before.nodes
         sentences = [f"This plan removes no nodes{f' and adds {added:,}' if added > 0 else ''}."]
@@ -214,6 +215,17 @@ def _describe_saving(plan: PlanDocument) -> str:
     if pending := {r.pod for r in risks if r.kind == RiskKind.UNSCHEDULABLE}.intersection(lost):
         text += f" It leaves {pluralize(len(pending), 'pod')} Pending, so the cost may rise again."
     return text
+
+
+def _describe_net_saving(plan: PlanDocument) -> str:
+    """A running command's node counts as saved, although its replacement may be in flight."""
+    before, after = plan.before.price_per_hour, plan.after.price_per_hour
+    count = sum(len(scale_up.launched) for scale_up in plan.scale_ups)
+    is_running = any(command.reason == ALREADY_BEING_REMOVED for command in plan.commands)
+    if not (count and is_running) or before is None or after is None:
+        return ""
+    net = format_saving(plan, subtract_prices(before, after))
+    return f"Counting {pluralize(count, 'node')} being launched, it {net}."
 
 
 def _format_consolidation_saving(plan: PlanDocument, total: float | None = None) -> str:
