@@ -236,6 +236,14 @@ def test_the_sample_shows_a_report_and_says_that_it_is_made_up():
     assert find_example("sample-record.json").read_text() == encode_sample()
 
 
+@pytest.mark.parametrize("output", ["html", "markdown"])
+def test_a_document_of_the_sample_says_that_it_is_made_up(output):
+    document = CliRunner().invoke(main, ["report", "--sample", "-o", output]).stdout
+
+    assert document.index("made up") < document.index("a day less")
+    assert "what remains of the adjusted change" in document
+
+
 def test_other_prices_are_refused_instead_of_ignored():
     result = run(dump(encode(web=BEFORE)), "report", "--prices=+50%")
 

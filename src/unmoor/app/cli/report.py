@@ -74,13 +74,8 @@ def report(
     memory at constant prices, and per pod. The pools that are not adopted serve as a control. Reads
     the daily record that an observing or acting controller keeps for 90 days. Read-only.
     """
-    import msgspec  # noqa: PLC0415
-
     from unmoor.analysis import usage_report  # noqa: PLC0415 - heavy
     from unmoor.errors import Failure  # noqa: PLC0415
-    from unmoor.reports import terminal  # noqa: PLC0415
-    from unmoor.reports.render import usage_output, usage_wording  # noqa: PLC0415 - heavy
-    from unmoor.reports.render.json_output import print_json  # noqa: PLC0415
 
     if source.prices or source.commitments or source.karpenter_metrics:
         raise click.UsageError(
@@ -103,12 +98,26 @@ def report(
         )
     if selected and result.pools:
         result = _select(result, selected)
+    _print(result, output, is_sample=source.sample)
+
+
+def _print(result: UsageReport, output: str, *, is_sample: bool) -> None:
+    import msgspec  # noqa: PLC0415
+
+    from unmoor.reports import terminal  # noqa: PLC0415
+    from unmoor.reports.render import usage_output, usage_wording  # noqa: PLC0415 - heavy
+    from unmoor.reports.render.json_output import print_json  # noqa: PLC0415
+
     if output == "text":
         terminal.echo_lines(usage_output.format_text(result))
     elif output == "json":
         print_json(msgspec.to_builtins(result))
+    elif output == "csv":
+        click.echo(usage_output.render_csv(result), nl=False)
     else:
-        click.echo(usage_output.RENDERERS[output](result), nl=False)
+        # A document is passed on without the note on standard error.
+        cautions = [SAMPLE_NOTE] if is_sample else []
+        click.echo(usage_output.RENDERERS[output](result, cautions), nl=False)
     if output in {"json", "csv"}:
         for warning in usage_wording.describe_end(result):
             terminal.echo(warning, err=True)

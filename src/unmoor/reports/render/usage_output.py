@@ -47,8 +47,9 @@ def format_summary(pool: PoolReport) -> Iterator[str]:
         yield from wrap("  ", sentence)
 
 
-def render_markdown(report: UsageReport) -> str:
-    blocks = [f"## {usage_wording.TITLE}", *map(quote, usage_wording.describe_end(report))]
+def render_markdown(report: UsageReport, cautions: Sequence[str] = ()) -> str:
+    cautions = (*cautions, *usage_wording.describe_end(report))
+    blocks = [f"## {usage_wording.TITLE}", *map(quote, cautions)]
     for pool in _list_adopted_first(report):
         header, *rows = usage_wording.build_table(pool)
         rule = ("---", *("--:" for _ in header[1:]))
@@ -77,7 +78,8 @@ def _protect_cell(text: str) -> str:
     return text if text[:1].isalpha() and not _CONVERTED.fullmatch(text) else f"'{text}"
 
 
-def render_page(report: UsageReport) -> str:
+def render_page(report: UsageReport, cautions: Sequence[str] = ()) -> str:
+    cautions = (*cautions, *usage_wording.describe_end(report))
     template, style = (
         files(__package__).joinpath(name).read_text("ascii") for name in ("usage.html", "page.css")
     )
@@ -85,7 +87,7 @@ def render_page(report: UsageReport) -> str:
         title=usage_wording.TITLE,
         style=style,
         style_hash=hash_for_csp(style),
-        cautions=to_elements("p", usage_wording.describe_end(report), ' class="caution"'),
+        cautions=to_elements("p", cautions, ' class="caution"'),
         pools="\n".join(map(_render_pool, _list_adopted_first(report))),
         notes=to_elements("p", usage_wording.list_notes(report)),
     )
@@ -95,12 +97,13 @@ def render_page(report: UsageReport) -> str:
 def _render_pool(pool: PoolReport) -> str:
     header, *rows = usage_wording.build_table(pool)
     cells: Sequence[str] = [to_elements("th", header), *(to_elements("td", r) for r in rows)]
+    verdict, *details = usage_wording.describe_pool(pool)
     return (
         f'<section class="card">{to_elements("h2", [pool.pool])}'
-        f"{to_elements('p', [' '.join(usage_wording.describe_pool(pool))])}"
+        f"<p>{to_elements('strong', [verdict])}</p>{to_elements('p', details)}"
         f"<table>{''.join(f'<tr>{row}</tr>' for row in cells)}</table>"
         f"{render_charts(pool.days)}</section>"
     )
 
 
-RENDERERS = {"markdown": render_markdown, "csv": render_csv, "html": render_page}
+RENDERERS = {"markdown": render_markdown, "html": render_page}

@@ -231,7 +231,8 @@ def list_notes(report: UsageReport) -> Iterator[str]:
     )
     if any(pool.changes for pool in report.pools):
         control = (
-            f"The column of other pools covers {format_names(report.control)}, where comparable."
+            f"The column of other pools covers {format_names(report.control)}, where comparable. "
+            "The sentences give what remains of the adjusted change after allowing for that column."
         )
         yield (
             "The first day after an adoption is a cleanup, and is not compared. The adjusted "
