@@ -162,10 +162,11 @@ async def _describe_leftovers(api: Api, pool_name: str) -> str:
         nodes = (await api.list(NODES, Query(labels=f"{names.NODE_POOL}={pool_name}"))).items
         pods = (await api.list(PODS, Query(labels=names.SURGING))).items
     node_names = {node.name for node in nodes}
+    staying = [node for node in nodes if not node.is_deleting]
     found = [
         f"the taint {key} is still on {format_names(tainted)}"
         for key in (names.DISRUPTED, names.MAKING_ROOM)
-        if (tainted := [node.name for node in nodes if node.has_taint(key)])
+        if (tainted := [node.name for node in staying if node.has_taint(key)])
     ]
     found += [
         f"pod {'/'.join(pod.key)} is still released from its ReplicaSet by a surge, so no rollout "

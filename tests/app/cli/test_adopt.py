@@ -207,6 +207,19 @@ async def test_release_names_the_nodes_that_a_stopped_controller_left_tainted(cl
     assert "`unmoor uninstall`" in result.stderr
 
 
+async def test_release_ignores_the_taint_of_a_node_that_is_being_deleted(cluster):
+    metadata = {"name": "a", "labels": {names.NODE_POOL: "web"}, "finalizers": ["example.com/a"]}
+    spec = {"taints": [{"key": names.DISRUPTED, "effect": "NoSchedule"}]}
+    await cluster.api.create(Ref("Node", "a"), {"metadata": metadata, "spec": spec})
+    await cluster.api.delete(Ref("Node", "a"))
+    await cluster.run("adopt", "web")
+
+    result = await cluster.run("release", "web")
+
+    assert result.exit_code == 0
+    assert "is still on" not in result.stderr
+
+
 async def test_release_removes_the_soft_taints_of_its_pool(cluster):
     keys = ("example.com/spare", names.LESS_PREFERRED, names.SOFT_TAINT)
     taints = [{"key": key, "value": "true", "effect": "PreferNoSchedule"} for key in keys]
