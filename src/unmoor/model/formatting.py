@@ -102,6 +102,11 @@ def format_names(names: Sequence[str]) -> str:
     return ", ".join(names[:MAX_LISTED_NAMES]) + (f" and {omitted:,} more" if omitted > 0 else "")
 
 
+def join_with_and(items: Sequence[str]) -> str:
+    *others, last = items
+    return f"{', '.join(others)} and {last}" if others else last
+
+
 def join_limited(items: Iterable[str], separator: str = ", ") -> str:
     """Join items up to MAX_JOINED_CHARS and count the others: ``a, b and 9,998 more``.
 

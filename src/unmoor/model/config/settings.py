@@ -345,8 +345,9 @@ class Settings(msgspec.Struct, frozen=True, kw_only=True):
         bool | None,
         "unmoor.repack",
         parsers.or_auto(parsers.parse_bool),
-        "let consolidation, drift and expiration replace nodes with several cheaper ones; auto: "
-        "for NodePools, but not for Provisioners",
+        "let consolidation, drift and expiration replace nodes with several cheaper ones, and let "
+        "consolidation partly drain a node to make room; auto: for NodePools, but not for "
+        "Provisioners",
     ] = None
     repack_min_saving_per_pod: Annotated[
         float | None,

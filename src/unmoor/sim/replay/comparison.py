@@ -12,7 +12,7 @@ from msgspec.structs import replace
 from unmoor.errors import Failure
 from unmoor.model import kinds, names
 from unmoor.model.config import settings
-from unmoor.model.formatting import PRICE_REMEDY, pluralize
+from unmoor.model.formatting import PRICE_REMEDY, join_with_and, pluralize
 from unmoor.model.karpenter.api import Origin
 from unmoor.model.karpenter.node_pool import BALANCED, WHEN_EMPTY_OR_UNDERUTILIZED
 from unmoor.model.state import scoring
@@ -169,16 +169,11 @@ def _summarize(measures: Sequence[ComparedMeasure], other_policy: str) -> Iterat
         winner = theirs if measure.winner == "karpenter" else "unmoor"
         winners.setdefault(winner, []).append(measure.name)
     for winner, won in winners.items():
-        yield f"{winner} wins on {_join_names(won)}."
+        yield f"{winner} wins on {join_with_and(won)}."
     if uncertain := [m.name for m in measures if m.is_shown and m.is_uncertain]:
-        yield f"The model cannot tell which is better on {_join_names(uncertain)}."
+        yield f"The model cannot tell which is better on {join_with_and(uncertain)}."
     elif not winners:
         yield "The controllers are about the same in every measure that was compared."
-
-
-def _join_names(measures: Sequence[str]) -> str:
-    *others, last = measures
-    return f"{', '.join(others)} and {last}" if others else last
 
 
 def _describe_pauses(snapshot: ClusterSnapshot, scenario: ReplayScenario) -> Iterator[str]:
@@ -215,7 +210,7 @@ def _list_cautions(
         yield f"All costs leave out {pluralize(count, 'node')} without a price."
     if unfinished := [n for n, r in reports.items() if r.rollout and not r.rollout.is_finished]:
         yield (
-            f"The replay ended before the rollout was over under {_join_names(unfinished)}, so "
+            f"The replay ended before the rollout was over under {join_with_and(unfinished)}, so "
             "those figures may grow with --hours."
         )
     fewest_lost = min(report.stats.lost_pods for report in reports.values())

@@ -14,7 +14,7 @@ from typing import NamedTuple
 
 from unmoor.model import names
 from unmoor.model.duration import format_duration
-from unmoor.model.formatting import pluralize
+from unmoor.model.formatting import join_with_and, pluralize
 from unmoor.model.karpenter.node_pool import NodePool
 from unmoor.model.kinds import NODE_POOLS
 from unmoor.model.moment import rfc3339
@@ -116,8 +116,7 @@ def _describe_limits(view: View, pool: NodePool, nodes: list[ExpiringNode]) -> M
     if rounds.read_limits(view, pool, 1, budgets.EXPIRED).max_nodes < MAX_BATCH_NODES:
         limits.append("the settings that limit concurrent disruptions")
         remedies.append("raise those settings")
-    listed = " and ".join(filter(None, (", ".join(limits[:-1]), limits[-1])))
-    why = f"{listed} leave too little time for a replacement"
+    why = f"{join_with_and(limits)} leave too little time for a replacement"
     return _build_missed(pool, nodes, why, ", or ".join(remedies))
 
 
