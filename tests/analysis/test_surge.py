@@ -259,6 +259,8 @@ def test_a_plan_assumes_what_adopt_would_do(tmp_path, annotations, values, surge
     assert document["commands"]
     assert any(command["risks"] for command in document["commands"]) is not surges
     assert ("assumed to surge" in str(document["warnings"])) is (surges and not annotations)
+    edited = plan(tmp_path, [pool, *objects], "--set=settings.unmoor.surge=annotated")
+    assert "assumed to surge" not in str(edited["warnings"])
 
 
 def test_the_deployments_of_the_sample_can_surge():

@@ -34,6 +34,7 @@ from unmoor.model.state import scoring
 from unmoor.policy.beside.permission import is_handed_over
 from unmoor.policy.disruption import bill
 from unmoor.policy.methods.registry import METHODS
+from unmoor.policy.termination import surge_default
 from unmoor.reports.plan_estimates import complete_plan
 from unmoor.snapshot import overrides
 from unmoor.snapshot.loader import consolidation_hint, controller_note, with_rare_gc, without_gc
@@ -227,7 +228,8 @@ def _describe_input(
     notes = (*overrides.remaining_notes(snapshot, projection), *scoring.list_notes(projection))
     kept = tuple(line for line in notes if line not in redundant)
     removed = (name for command in result.commands for name in command.nodes)
-    kept += tuple(surge_advice.describe_assumption(snapshot.store, removed))
+    if surge_default.list_pools(projection):  # An edit may have turned default surges off.
+        kept += tuple(surge_advice.describe_assumption(snapshot.store, removed))
     input_warnings = msgspec.structs.replace(snapshot, notes=kept).warnings(with_skipped=False)
     return msgspec.structs.replace(
         result,
