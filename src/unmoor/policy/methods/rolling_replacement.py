@@ -133,9 +133,9 @@ def rank_outcomes(
 
     ``default`` is the outcome with all nodes schedulable. An outcome is better if it moves no pod
     onto a node that the method will replace later, but limits or capacity errors may rule it out.
-    If kube-scheduler would leave a pod Pending in an outcome, or its drain would deadlock, a
-    variant with extra NodeClaims is yielded before it. So is one that keeps replicas apart.
-    The last command of a rollout first tries cheaper replacements.
+    If kube-scheduler would leave a pod Pending in an outcome, or its drain would deadlock or take a
+    workload down, a variant with extra NodeClaims is yielded before it. So is one that keeps
+    replicas apart. The last command of a rollout first tries cheaper replacements.
     """
     if _is_last_command(ctx, spec, nodes, default):
         cheaper = sizing.find_cheaper(ctx, nodes, default)
@@ -152,6 +152,8 @@ def rank_outcomes(
             yield prediction.with_extra_node_claims
         if prediction.without_deadlock is not None:
             yield prediction.without_deadlock
+        if prediction.without_outage is not None:
+            yield prediction.without_outage
         # Bin packing puts replicas together, but kube-scheduler spreads them over several nodes.
         is_single = len(outcome.node_claims) == 1 and not outcome.has_unknown_types
         split = is_single and Availability(ctx, nodes).split(outcome)
@@ -280,7 +282,9 @@ def _repack(
         is_last = _is_last_command(ctx, spec, [c.node.name for c in batch], plain)
         avoided = _find_avoided_nodes(ctx, spec)
         plan = rollout_repack.RolloutRepack(ctx, batch, plain, avoided, is_last=is_last).find()
-        if plan and not _check_blocked(ctx, spec, batch, plan, is_repack=True):
+        if plan and not (
+            _check_blocked(ctx, spec, batch, plan, is_repack=True) or _has_outage(ctx, batch, plan)
+        ):
             return _Choice(batch, plan, is_repack=True)
     return _Choice(batch, plain)
 
@@ -368,6 +372,7 @@ def _choose_outcome(
     """Return the best outcome that nothing blocks, or why the default one is blocked.
 
     Another outcome can only get around a deadlock. If none does, a forced drain accepts it.
+    An outcome that takes a workload down is the last resort, since the node must go.
     """
     default = ctx.required_simulation.simulate_removal([candidate.node.name])
     if not default.is_feasible:
@@ -376,10 +381,14 @@ def _choose_outcome(
     rejection = _check_blocked(ctx, spec, [candidate], default)
     if rejection is not None and HELD_NODE not in rejection.evidence:
         return rejection
-    options = rank_outcomes(ctx, spec, [candidate.node.name], default)
-    others = (option for option in options if option is not default)
-    allowed = (option for option in others if not _check_blocked(ctx, spec, [candidate], option))
-    chosen = next(allowed, rejection or default)
+    last_resort = None
+    for option in rank_outcomes(ctx, spec, [candidate.node.name], default):
+        if rejection if option is default else _check_blocked(ctx, spec, [candidate], option):
+            continue
+        if not _has_outage(ctx, [candidate], option):
+            return option
+        last_resort = last_resort or option
+    chosen = last_resort or rejection or default
     if chosen is rejection and forced_drain.is_forced(
         ctx.view, candidate.node, spec.method, ctx.moment.wall
     ):
@@ -454,8 +463,8 @@ def _plan_batch(
 ) -> _Choice | None:
     """Halve the batch until it can be drained without moving a pod to a node that is due too.
 
-    It must also not cost much more than replacing its nodes one by one. A gang is not split for
-    either reason. Return None if only one node is left.
+    It must also take no workload down, and not cost much more than replacing its nodes one by one.
+    A gang is not split for any of these reasons. Return None if only one node is left.
     """
     due = set(_find_avoided_nodes(ctx, spec) if len(batch) > 1 else ())
     is_gang = len(batch) > 1 and bool(gangs.list_linked_nodes(ctx, batch[0]))
@@ -465,13 +474,18 @@ def _plan_batch(
         default = planning.required_simulation.simulate_removal(nodes)
         for option in rank_outcomes(planning, spec, nodes, default):
             is_final = due.isdisjoint(option.placements.values())
-            if not (is_gang or is_final) or _check_blocked(planning, spec, batch, option):
+            is_usable = is_gang or (is_final and not _has_outage(ctx, batch, option))
+            if not is_usable or _check_blocked(planning, spec, batch, option):
                 continue
             choice = _repack(ctx, spec, batch, option)
             if is_gang or not sizing.costs_more_together(ctx, batch, choice.plan):
                 return choice
         batch = batch[: len(batch) // 2]
     return None
+
+
+def _has_outage(ctx: DisruptionContext, batch: Sequence[Candidate], plan: SchedulingResult) -> bool:
+    return predict_drain(ctx, Drain([c.node.name for c in batch], plan)).outage is not None
 
 
 def _check_blocked(

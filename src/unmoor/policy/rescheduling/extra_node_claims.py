@@ -2,7 +2,7 @@
 
 If kube-scheduler is expected to leave a pod Pending in every eviction order, provisioning would
 launch a NodeClaim for it after the eviction. That NodeClaim is launched beforehand instead. So are
-NodeClaims without which the drain would deadlock on a PDB.
+NodeClaims without which the drain would deadlock on a PDB, or on the wait for a ready replica.
 """
 
 from __future__ import annotations
@@ -21,6 +21,7 @@ from unmoor.model.core.pod import Pod
 from unmoor.model.kinds import PODS
 from unmoor.model.requirement import Requirements
 from unmoor.policy.disruption.context import DisruptionContext
+from unmoor.policy.disruption.workloads.pdb_deadlock import PdbLookup
 from unmoor.policy.provisioning import reservations
 from unmoor.policy.rescheduling import deadlock_check, drain_simulation
 from unmoor.policy.rescheduling.drain_simulation import Drain, SimulationResult
@@ -36,7 +37,10 @@ _EVICTED_NODE = "evicted pods"
 
 
 def add_for_deadlock(
-    ctx: DisruptionContext, request: Drain, at_risk: Sequence[Pod]
+    ctx: DisruptionContext,
+    request: Drain,
+    at_risk: Sequence[Pod],
+    get_pdbs: PdbLookup | None = None,
 ) -> SchedulingResult | None:
     """Return the plan with NodeClaims in the domains where its pods would wait for good.
 
@@ -44,7 +48,9 @@ def add_for_deadlock(
     """
     plan = request.plan
     added: dict[Key, NewNodeClaim] = {}
-    while found := deadlock_check.find_deadlock(ctx, replace(request, plan=plan), at_risk):
+    while found := deadlock_check.find_deadlock(
+        ctx, replace(request, plan=plan), at_risk, get_pdbs
+    ):
         if (key := found.pod.key) in added or len(added) == MAX_DEADLOCK_NODE_CLAIMS:
             return None
         evicted = StateNode(name=_EVICTED_NODE, labels={}, allocatable={}, pods=(found.pod,))

@@ -232,6 +232,15 @@ class DrainPrediction:
         return extra_node_claims.add_for_deadlock(self._ctx, self._request, self._pods_at_risk)
 
     @cached_property
+    def without_outage(self) -> SchedulingResult | None:
+        """The plan with the NodeClaims that prevent an outage, if any are needed and help."""
+        if self.outage is None:
+            return None
+        return extra_node_claims.add_for_deadlock(
+            self._ctx, self._request, self._waiting_pods, self._replica_waits
+        )
+
+    @cached_property
     def _pods_at_risk(self) -> list[Pod]:
         view, node_names = self._ctx.view, self._request.node_names
         at_risk = deadlock_check.select_pods_at_risk(view, node_names)
