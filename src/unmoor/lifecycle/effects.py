@@ -78,12 +78,14 @@ class Create(Effect, frozen=True, kw_only=True):
 class Delete(Effect, frozen=True, kw_only=True):
     """Delete an object. A ``grace_s`` of None keeps the pod's own grace period.
 
-    ``resource_version`` is set where a concurrent update should prevent the deletion.
+    ``resource_version`` is set where a concurrent update should prevent the deletion. Patches of
+    the objects that it ``precedes`` wait while it is in flight, so that they cannot overtake it.
     """
 
     ref: Ref
     resource_version: str = ""
     grace_s: int | None = None
+    precedes: tuple[Ref, ...] = ()
 
 
 class Evict(Effect, frozen=True, kw_only=True):

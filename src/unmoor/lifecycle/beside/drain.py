@@ -133,6 +133,8 @@ def _delete_claim(view: View, command: Disruption, node: Node, claim: NodeClaim)
     labels = {"reason": command.action, "provisioner": claim.node_pool_name}
     delete = Delete(
         ref=object_ref(claim),
+        # Otherwise a cancellation could open the node to pods just before a slow deletion arrives.
+        precedes=(object_ref(command), object_ref(node)),
         cause=f"{command.name}: {command.spec.reason}",
         metrics=(MetricSample("machines_terminated", labels),),
     )

@@ -72,6 +72,7 @@ from unmoor.runtime.ports import (
 )
 from unmoor.runtime.reconcile.interruption_inbox import InterruptionInbox
 from unmoor.runtime.reconcile.reconciler import SINGLETON_KEY
+from unmoor.runtime.reconcile.write_order import WriteOrder
 from unmoor.runtime.trace import EffectOutcome
 
 CREATED_CLAIM_TTL_S = 600.0
@@ -168,6 +169,7 @@ class Interpreter:
         )
         self._fencing_calls = asyncio.Semaphore(self.max_fencing_calls)
         self._node_list_lock = asyncio.Lock()
+        self._order = WriteOrder()
         self._inbox = InterruptionInbox(None, store, clock)
         self.status_checks: StatusChecks | None = None
         self.prometheus: Prometheus | None = None
@@ -215,7 +217,7 @@ class Interpreter:
         self, effect: _AsyncEffect, may_act: MayAct, *, is_urgent: bool
     ) -> EffectOutcome:
         try:
-            async with self._limiter(effect, is_urgent=is_urgent):
+            async with self._order.keep(effect), self._limiter(effect, is_urgent=is_urgent):
                 if not may_act():
                     return EffectOutcome(effect, Problem(ProblemKind.FAILED, "not leading"))
                 return EffectOutcome(effect, await self._dispatch(effect))

@@ -1,0 +1,43 @@
+"""A cancellation does not open a node to pods while the deletion of its NodeClaim is in flight."""
+
+import asyncio
+
+import pytest
+
+from tests.support.lifecycle.rollout_pool import add_nodes, edit_template, list_old
+from tests.support.sim.beside import POOL, in_virtual_time
+from unmoor.model import names
+from unmoor.model.kinds import NODE_CLAIMS
+from unmoor.runtime.middleware import ApiMiddleware
+from unmoor.runtime.ports import Unreachable
+
+
+class SlowDeletion(ApiMiddleware):
+    is_sent = is_lost = False
+
+    async def _intercept(self, call, send):
+        if (call.verb, call.ref.kind) == ("delete", NODE_CLAIMS.kind):
+            self.is_sent = True
+            await asyncio.sleep(10)
+            if self.is_lost:
+                raise Unreachable("the request timed out")
+        return await send()
+
+
+@pytest.mark.parametrize(("is_lost", "left"), [(False, ""), (True, "a")])
+@in_virtual_time
+async def test_the_taint_stays_until_the_deletion_has_a_result(cluster, is_lost, left):
+    cluster.api = SlowDeletion(cluster.env.api)
+    cluster.api.is_lost = is_lost
+    await add_nodes(cluster, "a")
+    edit_template(cluster, "true")
+    await cluster.start()
+    await cluster.until(lambda: cluster.api.is_sent)
+
+    cluster.server.patch(POOL, {"metadata": {"annotations": {names.PAUSED: "true"}}})
+
+    await cluster.run_for(8)
+    assert cluster.tainted() == ["a"]
+    await cluster.run_for(30)
+    assert (list_old(cluster), cluster.tainted()) == (left, [])
+    assert cluster.phases() in (["Cancelled"], ["Succeeded"])
