@@ -2,6 +2,7 @@
 
 import asyncio
 import json
+import re
 import subprocess
 from collections.abc import Callable, Iterator
 from pathlib import Path
@@ -28,6 +29,7 @@ MODEL_S = 1200.0
 DRIFT_CAUSES = {"adopt-limit-reached", "adopt-pod-keeps-node"}
 """The differences of ``unmoor adopt`` that can keep a drifted node."""
 PRICE_CAUSES = DRIFT_CAUSES | {"adopt-larger-pods"}
+_WORKLOAD_NAME = re.compile(r"\bapp-\d+")
 
 
 class Cause(msgspec.Struct, frozen=True):
@@ -84,20 +86,27 @@ async def run_model(case: Case, dump: Path, seed: int) -> Outcome:
 def compare_model(case: Case, dump: Path, real: Outcome) -> list[Difference]:
     attempts = []
     for seed in MODEL_SEEDS:
-        model = virtual_time.run(run_model(case, _shuffle_node_names(dump, seed), seed))
+        model = virtual_time.run(run_model(case, _shuffle_names(dump, seed), seed))
         attempts.append(list(_list_model_differences(model, real)))
         if not attempts[-1]:
             break
     return min(attempts, key=len)
 
 
-def _shuffle_node_names(dump: Path, seed: int) -> Path:
-    """The model breaks ties between nodes by name, so each seed gets a dump with other names."""
+def _shuffle_names(dump: Path, seed: int) -> Path:
+    """Give each seed a dump with other names.
+
+    The model breaks ties between nodes by name. It also evicts a node's pods in the order of their
+    names, whereas Karpenter evicts them concurrently, so that any of them may be scheduled first.
+    """
     text = dump.read_text()
     nodes = [o["metadata"]["name"] for o in json.loads(text)["items"] if o["kind"] == "Node"]
     Random(seed).shuffle(nodes)
     for index, name in enumerate(nodes):
         text = text.replace(name, f"node-{index:02}")
+    workloads = sorted(set(_WORKLOAD_NAME.findall(text)))
+    renamed = dict(zip(workloads, Random(seed).sample(workloads, len(workloads)), strict=True))
+    text = _WORKLOAD_NAME.sub(lambda match: renamed[match[0]], text)
     shuffled = dump.with_name(f"model-{seed}.json")
     shuffled.write_text(text)
     return shuffled
