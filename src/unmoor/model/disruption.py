@@ -551,6 +551,10 @@ class Disruption(Object):
         return f"{self.spec.method}/{'replace' if self.replacements else 'delete'}"
 
     @property
+    def is_for_empty_nodes(self) -> bool:
+        return not (self.spec.moved_pods or self.replacements)
+
+    @property
     def uncordoned_uids(self) -> tuple[str, ...]:
         return self._excluded_uids(ExclusionReason.UNCORDONED)
 

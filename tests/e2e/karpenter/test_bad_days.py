@@ -99,7 +99,10 @@ def test_consolidation_stops_and_alerts_while_admission_refuses_pods(karpenter, 
             assert "have not recovered" in beside.cli("history")
 
         beside.until("end of the alert", lambda: not is_firing("UnmoorWorkloadNotRecovered"))
-    assert beside.commands(claims)[0]["status"]["outcome"] == "RecoveredLate"
+    # The alert ends once the new pods are starting, and the outcome changes once they are ready.
+    beside.until(
+        "late recovery", lambda: beside.commands(claims)[0]["status"]["outcome"] == "RecoveredLate"
+    )
     beside.cli("pause", f"nodepool/{pool}", "--reason=the test is over")
 
 

@@ -85,6 +85,18 @@ def test_empty_node_that_gets_do_not_evict_pod_is_kept() -> None:
     assert is_uncordoned(env, "b")
 
 
+@pytest.mark.parametrize(("nodes", "deleted"), [("ab", []), ("abc", ["c"])])
+def test_command_for_empty_nodes_evicts_no_pod_that_arrives(nodes, deleted) -> None:
+    env = small_nodes_env(nodes, pod("web-1", "a", "100m"))
+    env.run(*RECONCILERS, for_s=VALIDATION_S - 2)
+
+    env.put(pod("api-1", "b", "100m"))
+    env.run(*RECONCILERS, for_s=4)
+
+    assert deleted_nodes(env) == deleted
+    assert "api-1" in str(command_for_nodes(env, [*nodes[1:]]).status)
+
+
 def test_two_expensive_nodes_are_replaced_by_one_after_validation() -> None:
     """Covers T039."""
     expensive = [node(name, LARGE) for name in "ab"]

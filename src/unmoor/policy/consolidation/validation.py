@@ -13,6 +13,7 @@ from unmoor.policy.consolidation.evaluation import NodeSet, evaluate
 from unmoor.policy.consolidation.node_sets import has_fixed_order
 from unmoor.policy.consolidation.verdicts import to_event_verdict
 from unmoor.policy.displaced_pods import list_present
+from unmoor.policy.disruption.capacity.simulation import is_reschedulable
 from unmoor.policy.disruption.context import DisruptionContext
 from unmoor.policy.disruption.types import Candidate, RemovalRejection
 from unmoor.policy.disruption.worth import committed_capacity, estimated_prices
@@ -79,6 +80,8 @@ def validate(
         return None
     if command.phase not in NOT_STARTED:
         return _validate_launched(ctx, command, nodes)
+    if command.is_for_empty_nodes and (occupied := _check_still_empty(nodes)):
+        return occupied
     if command.partial_drains or (command.is_repack and not command.spec.replacements):
         failure = RemovalRejection(Reason.VALIDATION_FAILED, check_repack(ctx, command, nodes))
         return to_event_verdict(nodes[0], failure) if failure.message else None
@@ -104,6 +107,15 @@ def validate(
             message = f"its replacement may launch as {name}, which is no longer cheaper"
             return to_event_verdict(nodes[0], RemovalRejection(Reason.NOT_CHEAPER, message))
     return _validate_bill(ctx, command, nodes)
+
+
+def _check_still_empty(nodes: Sequence[Candidate]) -> Verdict | None:
+    """Such a command counts against the budgets for empty nodes, so it must not move a pod."""
+    for candidate in nodes:
+        if pod := next(filter(is_reschedulable, candidate.pods), None):
+            message = f"it is no longer empty, since pod {'/'.join(pod.key)} has arrived"
+            return to_event_verdict(candidate, RemovalRejection(Reason.VALIDATION_FAILED, message))
+    return None
 
 
 def _validate_launched(

@@ -45,8 +45,7 @@ def plan(
     spec, node_names = get_method_spec(command), [candidate.node.name for candidate in nodes]
     if spec is None or spec.rolling_method is None or names.PLAN in command.metadata.annotations:
         return None
-    is_for_empty_nodes = not (command.spec.moved_pods or command.replacements)
-    if is_for_empty_nodes or any(candidate.node_pool.is_static for candidate in nodes):
+    if command.is_for_empty_nodes or any(candidate.node_pool.is_static for candidate in nodes):
         return None
     unlaunched = len(command.replacements) if command.phase is DisruptionPhase.PENDING else 0
     if unlaunched and not _should_launch_anyway(ctx, command, node_names):
