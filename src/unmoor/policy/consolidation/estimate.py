@@ -79,15 +79,22 @@ def group_by_taints(
         yield pools, group
 
 
-def find_surplus(ctx: DisruptionContext, nodes: Iterable[Candidate]) -> list[Candidate]:
-    """Return those of the nodes that should leave, the largest gain first, if all others stay."""
+def rank_nodes(
+    ctx: DisruptionContext, nodes: Iterable[Candidate]
+) -> tuple[list[Candidate], list[Candidate]]:
+    """Return all these nodes, the least worth keeping first, and those that should leave, the
+    largest gain first. All other nodes are assumed to stay.
+    """
+    ranked: list[tuple[float, Candidate]] = []
     leaving: list[NodeValue] = []
     for pools, group in group_by_taints(ctx, nodes):
         pool = _PoolEstimate(ctx, pools, group)
         values = sorted(pool.values, key=lambda v: (-pool.get_rank(v), v.candidate.tie_breaker))
+        ranked += [(pool.get_rank(value), value.candidate) for value in values]
         leaving += pool.select_leaving(values)
+    ranked.sort(key=lambda pair: -pair[0])
     leaving.sort(key=lambda value: -value.gain_usd)
-    return [value.candidate for value in leaving]
+    return [candidate for _, candidate in ranked], [value.candidate for value in leaving]
 
 
 class _PoolEstimate:

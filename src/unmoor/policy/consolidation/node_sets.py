@@ -2,8 +2,8 @@
 
 1. The empty nodes go together, or else one by one.
 2. Of the nodes with a fixed order, such as those of a Provisioner, the first ones go together, or
-   those of the ``target``. They compete with each other node alone. Further rounds have the
-   following nodes.
+   those that have the largest gain or are least worth keeping (``target``). They compete with each
+   other node alone. Further rounds have the following nodes.
 3. The nodes with a fixed order are tried alone, in that order.
 4. Empty prepaid nodes go last, since they can take the pods of nodes that cost money.
 """
@@ -50,6 +50,7 @@ def generate_rounds(
     fixed = [c for c in in_use if has_fixed_order(ctx, c)]
     fixed_names = {candidate.node.name for candidate in fixed}
     surplus = [c for c in target.surplus if c.node.name in fixed_names] if fixed else []
+    ranked = [c for c in target.ranked if c.node.name in fixed_names] if fixed else []
     singles = [NodeSet([c]) for c in in_use if not has_fixed_order(ctx, c)]
     # Pending pods need the empty nodes that are left, but a shared replacement may be cheaper.
     empty = select_empty(ctx, _filter_billed_empty(ctx, ordered))
@@ -57,7 +58,7 @@ def generate_rounds(
     # No node is launched to save less than deleting the first node of a fixed order would.
     deletions = [NodeSet([c], may_launch=False) for c in fixed[:1]]
 
-    sets = (_list_sets(ctx, order) for order in ([*needed, *fixed], surplus))
+    sets = (_list_sets(ctx, order) for order in ([*needed, *fixed], surplus, ranked))
     yield from _merge([*sets, [deletions + singles]])
     yield from ([NodeSet([candidate])] for candidate in fixed)
     yield from _list_empty(ctx, [c for c in ordered if not c.pods])

@@ -9,7 +9,7 @@ from unmoor.model.disruption import Disruption, DisruptionPhase
 from unmoor.model.karpenter.node_pool import NodePool
 from unmoor.model.kinds import NODE_POOLS
 from unmoor.policy import observe_mode, pause
-from unmoor.policy.consolidation.estimate import find_surplus
+from unmoor.policy.consolidation.estimate import rank_nodes
 from unmoor.policy.disruption.context import DisruptionContext
 from unmoor.policy.disruption.health import workload_recovery
 from unmoor.policy.disruption.schedules import budgets
@@ -37,11 +37,8 @@ class Target:
         self._ctx, self._scan, self._nodes = ctx, scan, [c for c in ordered if c.pods]
 
     @cached_property
-    def surplus(self) -> list[Candidate]:
-        """The nodes that a cheap cluster would not have, the largest gain first.
-
-        A node that is blocked only briefly takes part too, so that pods avoid it.
-        """
+    def _estimate(self) -> tuple[list[Candidate], list[Candidate]]:
+        """A node that is blocked only briefly takes part too, so that pods avoid it."""
         ctx = self._ctx
         soon = [
             candidate
@@ -51,11 +48,21 @@ class Target:
             and candidate.pods
             and not _is_protected(ctx, candidate)
         ]
-        leaving = find_surplus(ctx, [*self._nodes, *soon])
+        ranked, leaving = rank_nodes(ctx, [*self._nodes, *soon])
         if ctx.view.settings.consolidation_order:
             ranks = {candidate.node.name: rank for rank, candidate in enumerate(self._nodes)}
-            return sorted(leaving, key=lambda c: ranks.get(c.node.name, len(ranks)))
-        return leaving
+            return self._nodes, sorted(leaving, key=lambda c: ranks.get(c.node.name, len(ranks)))
+        return ranked, leaving
+
+    @property
+    def ranked(self) -> list[Candidate]:
+        """The nodes with pods, the least worth keeping first."""
+        return self._estimate[0]
+
+    @property
+    def surplus(self) -> list[Candidate]:
+        """The nodes that a cheap cluster would not have, the largest gain first."""
+        return self._estimate[1]
 
     @cached_property
     def leaving(self) -> list[Candidate]:
