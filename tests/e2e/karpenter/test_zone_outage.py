@@ -9,6 +9,7 @@ import pytest
 from tests.support.e2e.karpenter import conditions, deployment, node_pool, requirement
 from unmoor.model import names
 from unmoor.model.moment import rfc3339
+from unmoor.policy.disruption.health.node_recovery import MIN_STARTUP_S
 from unmoor.sim.node.kubelet import HOLLOW_LABEL
 
 POOL, NODES = "outage", 6
@@ -64,6 +65,22 @@ def skip_minutes(beside, nodes, minutes):
         beside.plane.kubectl("patch", "node", name, "--subresource=status", f"--patch={patch}")
 
 
+def backdate_initialization(beside, claims):
+    """A node that turned NotReady before it was initialized counts as starting, not as failed."""
+    at = rfc3339(datetime.now(UTC) - timedelta(hours=1))  # noqa: TID251
+    for claim in claims:
+        name = claim["metadata"]["name"]
+        index = [*conditions(beside.plane.get("nodeclaim", name))].index("Initialized")
+        edit = {"op": "add", "path": f"/status/conditions/{index}/lastTransitionTime", "value": at}
+        patch = ("--subresource=status", "--type=json", f"--patch={json.dumps([edit])}")
+        beside.plane.kubectl("patch", "nodeclaim", name, *patch)
+
+
+def has_passed_startup(node):
+    created_at = datetime.fromisoformat(node["metadata"]["creationTimestamp"])
+    return datetime.now(UTC) > created_at + timedelta(seconds=MIN_STARTUP_S + 1)  # noqa: TID251
+
+
 def expect_no_command(beside, claims):
     time.sleep(WATCH_S)  # noqa: TID251
     assert (beside.commands(claims), beside.count_evictions(POOL)) == ([], 0)
@@ -79,6 +96,8 @@ def test_nothing_is_consolidated_until_the_zone_is_calm_again(karpenter, beside)
     down = [meta["name"] for meta in metas if meta["labels"][names.ZONE] == ZONES[0]]
     assert len(down) == NODES // len(ZONES)
 
+    beside.until("end of the startup", lambda: all(map(has_passed_startup, beside.nodes(POOL))))
+    backdate_initialization(beside, claims)
     switch_kubelets(beside, down, is_on=False)
     skip_minutes(beside, down, 6)
     cheaper = build_pool("m5.2xlarge", "c6a.large", after="0s")["spec"]
