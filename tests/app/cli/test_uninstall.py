@@ -2,6 +2,8 @@
 
 import asyncio
 import json
+import os
+from contextlib import redirect_stdout
 from datetime import timedelta
 
 import pytest
@@ -286,10 +288,13 @@ def test_needs_a_terminal_or_yes():
     assert (result.exit_code, "use --yes or --dry-run" in result.stderr) == (2, True)
 
 
-def test_the_output_is_wrapped_in_a_terminal(capsys, monkeypatch):
+def test_the_output_is_wrapped_in_a_terminal(monkeypatch):
     monkeypatch.setenv("COLUMNS", "40")
-    monkeypatch.setattr("sys.stdout.isatty", lambda: True)
+    reader, writer = os.openpty()
 
-    _print(_Result([], [], [], []), "text", dry_run=True)
+    with os.fdopen(reader, "rb") as screen, os.fdopen(writer, "w") as terminal:
+        with redirect_stdout(terminal):
+            _print(_Result([], [], [], []), "text", dry_run=True)
+        lines = screen.read1().splitlines()
 
-    assert max(map(len, capsys.readouterr().out.splitlines())) <= 40
+    assert max(map(len, lines)) <= 40

@@ -1,7 +1,5 @@
 """A cancellation does not open a node to pods while the deletion of its NodeClaim is in flight."""
 
-import asyncio
-
 import pytest
 
 from tests.support.lifecycle.rollout_pool import add_nodes, edit_template, list_old
@@ -18,7 +16,7 @@ class SlowDeletion(ApiMiddleware):
     async def _intercept(self, call, send):
         if (call.verb, call.ref.kind) == ("delete", NODE_CLAIMS.kind):
             self.is_sent = True
-            await asyncio.sleep(10)
+            await self.env.clock.sleep(10)
             if self.is_lost:
                 raise Unreachable("the request timed out")
         return await send()
@@ -28,7 +26,7 @@ class SlowDeletion(ApiMiddleware):
 @in_virtual_time
 async def test_the_taint_stays_until_the_deletion_has_a_result(cluster, is_lost, left):
     cluster.api = SlowDeletion(cluster.env.api)
-    cluster.api.is_lost = is_lost
+    cluster.api.env, cluster.api.is_lost = cluster.env, is_lost
     await add_nodes(cluster, "a")
     edit_template(cluster, "true")
     await cluster.start()

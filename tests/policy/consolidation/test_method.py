@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import Any
 
 import pytest
+from msgspec.structs import replace
 
 from tests.support import builders
 from tests.support.builders import at, pdb
@@ -492,11 +493,13 @@ def test_validation_fails_after_new_pods_arrive() -> None:
     )
     selected = [candidate for candidate in scan.candidates if candidate.node.name == "a"]
 
-    verdict = validation.validate(after, builders.disruption(), selected)
+    command = replace(builders.disruption(), spec=replace(builders.disruption().spec, moved_pods=1))
+
+    verdict = validation.validate(after, command, selected)
 
     assert verdict is not None
     assert verdict.reason is Reason.PODS_UNSCHEDULABLE
-    assert validation.validate(before, builders.disruption(), selected) is None
+    assert validation.validate(before, command, selected) is None
 
 
 # Preferences and replacement count.
