@@ -12,7 +12,8 @@ DEPLOY = Path(__file__).parents[3] / "deploy"
 
 def service_account_kubeconfig(plane: ControlPlane, name="unmoor", namespace="karpenter") -> Path:
     """Write a kubeconfig for the controller's ServiceAccount."""
-    token = plane.kubectl("create", "token", name, f"--namespace={namespace}").stdout.strip()
+    flags = (f"--namespace={namespace}", "--duration=24h")  # Benchmarks outlast the default hour.
+    token = plane.kubectl("create", "token", name, *flags).stdout.strip()
     config = json.loads(plane.kubeconfig.read_text())
     cluster = config["clusters"][0]["name"]
     config["users"] = [{"name": "unmoor", "user": {"token": token}}]
