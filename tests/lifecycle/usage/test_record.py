@@ -8,6 +8,7 @@ import pytest
 
 from tests.support import builders
 from tests.support.engine.states import instance_type
+from tests.support.lifecycle.rollout_pool import add_nodes
 from tests.support.lifecycle.usage import RecordedCluster, Recorder
 from tests.support.policy.priced_cluster import LARGE
 from tests.support.sim.beside import POOL, in_virtual_time
@@ -267,3 +268,18 @@ async def test_the_controller_agrees_with_an_independent_count(cluster):
     assert total.evictions == len(watcher.evicted) == 1
     assert total.downtime_s == pytest.approx(watcher.get_downtime().single_replica_s, abs=1)
     assert watcher.get_downtime().single_replica_s > 0
+
+
+@in_virtual_time
+async def test_a_leader_that_regains_its_lease_keeps_the_unsaved_minutes(cluster):
+    await add_nodes(cluster, "a")
+    await cluster.start()
+    await cluster.run_for(270)
+
+    cluster.process.controller.loop.start_leading()
+    await cluster.run_for(360)
+
+    [config] = cluster.get_all(kinds.CONFIG_MAPS)
+    [day] = usage_record.read(msgspec.convert(config, ConfigMap)).pools[POOL.name].days
+    assert 8 <= day.usage.hours * 60 <= 10.5
+    assert day.usage.unpriced_node_hours == 0

@@ -65,6 +65,12 @@ class Memory(msgspec.Struct, frozen=True, kw_only=True):
     read_at: float | None = None
     """When the record was requested, if a write is waiting for it."""
     written_until: datetime | None = None
+    is_interrupted: bool = False
+
+
+def interrupt(memory: Memory) -> Memory:
+    """Keep the unsaved samples, but start a new one, since another leader may have measured."""
+    return replace(memory, is_interrupted=True)
 
 
 def get_ref(view: View) -> Ref:
@@ -74,9 +80,10 @@ def get_ref(view: View) -> Ref:
 def reconcile(view: View, key: object, memory: Memory | None, moment: Moment) -> Step[Memory]:
     del key
     queries = tuple(_request_types(view, moment))
-    if memory is None and queries and offerings.get_observed_types(view) is None:
-        return Step(effects=queries)  # Otherwise the first sample would have no prices.
-    if memory is None or moment.mono - memory.at.mono > MAX_STEP_S:
+    is_starting = memory is None or memory.is_interrupted
+    if is_starting and queries and offerings.get_observed_types(view) is None:
+        return Step(queries, memory=memory)  # Otherwise the first sample would have no prices.
+    if memory is None or is_starting or moment.mono - memory.at.mono > MAX_STEP_S:
         memory = _start(view, memory, moment)
     else:
         memory = _measure(view, memory, moment)

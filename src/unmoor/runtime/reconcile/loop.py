@@ -117,7 +117,10 @@ class ReconcileLoop:
 
     def start_leading(self) -> None:
         """Drop the stale state from an earlier term as leader, and reconcile every key."""
-        self.clear_memory()
+        for worker in self._workers:
+            keep, earlier = worker.reconciler.keep_between_terms, worker.memories.items()
+            worker.memories = OrderedDict((key, keep(memory)) for key, memory in earlier if keep)
+        self.store.forget_observations()
         self.enqueue_all()
 
     def clear_memory(self) -> None:

@@ -68,6 +68,8 @@ class Reconciler(msgspec.Struct, frozen=True, kw_only=True):
     """Its API requests go first, and other reconcilers wait while it has a backlog."""
     calls_fencing: bool = False
     """As many keys run at once as the fencing plug-in takes calls, so that none waits for it."""
+    keep_between_terms: Callable[[Any], Any] | None = None
+    """Returns what is left of a memory when the process leads again. By default, nothing is."""
     observations_expire: bool = False
     """Whether query results go stale quickly.
 

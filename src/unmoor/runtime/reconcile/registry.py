@@ -748,6 +748,7 @@ OBSERVE_MODE_RECONCILERS: tuple[Reconciler, ...] = tuple(
 RECORD = Reconciler(
     name=usage_controller.NAME,
     step=usage_controller.reconcile,
+    keep_between_terms=usage_controller.interrupt,
     watches=(
         WatchSpec("Node", map_priced_node, at_start=False),
         WatchSpec("NodeClaim", map_gone_node_claim, at_start=False),
