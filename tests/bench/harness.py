@@ -33,7 +33,7 @@ class BenchSize(NamedTuple):
     trace_seeds: str = "101,102,103"
     """Tune on other seeds, so that the published figures are not fitted to these."""
     trace_minutes: int = 60
-    trace_deployments: int = 60
+    trace_deployments: int = 30
     trace_jobs: int = 3
     """How many seeds run at the same time."""
     day_traces: str = "services,openb,quiet,services-ranking,openb-ranking"

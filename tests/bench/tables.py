@@ -16,7 +16,10 @@ ROLLOUT_HEADLINES = {
     "bad": ("workloads that went down",),
     "good": ("workloads that went down", "time until done"),
 }
-COST_HEADLINES = ("spend", "evictions")
+COST_HEADLINES = {
+    "busy": ("spend", "evictions", "single-replica downtime"),
+    "quiet": ("spend", "evictions"),
+}
 MODEL, REAL = "model of Karpenter", "Karpenter 1.15"
 ONLY_UNMOOR = ("ranking writes per node and hour", command_meter.LABEL)
 VARIANT_TITLES = {
@@ -189,7 +192,7 @@ def render_headline(results: Mapping[str, Figures], real: Comparison) -> str:
     shown = [(rollouts[k], labels) for k, labels in ROLLOUT_HEADLINES.items() if k in rollouts]
     for kind, c in (("busy", real), *(("quiet", c) for c in list_days(days, ["quiet"]))):
         title = f"a {kind} cluster for {c.figures['duration']}"
-        shown.append((c._replace(title=title), COST_HEADLINES))
+        shown.append((c._replace(title=title), COST_HEADLINES[kind]))
     rows = []
     for c, labels in shown:
         for label in labels:

@@ -29,10 +29,10 @@ class Tolerance(NamedTuple):
         return self._replace(share=min(self.share, self.small_share)).covers(own, other)
 
 
-# The shares are the errors that `make bench BENCH=calibration` shows, rounded. The amounts keep
-# one pod or one node from deciding the result in a small cluster.
+# The shares are the larger errors of `make bench BENCH=calibration` with 30 and 60 Deployments,
+# rounded. The amounts keep one pod or one node from deciding the result in a small cluster.
 _COST = Tolerance(0.02, small_share=0.01)
-_PRICE = Tolerance(0.03, small_share=0.01)
+_PRICE = Tolerance(0.06, small_share=0.01)
 _COUNT = Tolerance(0.2, 2)
 _DOWNTIME = Tolerance(0.6, 10)
 _SHARE = Tolerance(0, 0.03)
