@@ -58,7 +58,7 @@ def list_warnings(published: dict[str, Any]) -> Iterator[str]:
         for figure in load_figures(record).values():
             if figure.counts_errors and figure.value:
                 found = f"{figure.name}: {figure}"
-                yield f"- **`{name}` had errors, so its figures may be wrong** ({found})."
+                yield f"- **`BENCH={name}` had errors, so its figures may be wrong** ({found})."
     untraced = {benchmark.name for benchmark in registry.SPEED}
     older = (name for name, record in published.items() if record["traces"] != generator.VERSION)
     if names := " ".join(name for name in older if name not in untraced):
