@@ -65,12 +65,12 @@ class Memory(msgspec.Struct, frozen=True, kw_only=True):
     read_at: float | None = None
     """When the record was requested, if a write is waiting for it."""
     written_until: datetime | None = None
-    is_interrupted: bool = False
+    is_from_earlier_term: bool = False
 
 
-def interrupt(memory: Memory) -> Memory:
-    """Keep the unsaved samples, but start a new one, since another leader may have measured."""
-    return replace(memory, is_interrupted=True)
+def keep_unsaved_samples(memory: Memory) -> Memory:
+    """Make the next step start a new sample, since another leader may have recorded the gap."""
+    return replace(memory, is_from_earlier_term=True)
 
 
 def get_ref(view: View) -> Ref:
@@ -80,7 +80,7 @@ def get_ref(view: View) -> Ref:
 def reconcile(view: View, key: object, memory: Memory | None, moment: Moment) -> Step[Memory]:
     del key
     queries = tuple(_request_types(view, moment))
-    is_starting = memory is None or memory.is_interrupted
+    is_starting = memory is None or memory.is_from_earlier_term
     if is_starting and queries and offerings.get_observed_types(view) is None:
         return Step(queries, memory=memory)  # Otherwise the first sample would have no prices.
     if memory is None or is_starting or moment.mono - memory.at.mono > MAX_STEP_S:

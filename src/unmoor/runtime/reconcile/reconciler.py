@@ -69,7 +69,7 @@ class Reconciler(msgspec.Struct, frozen=True, kw_only=True):
     calls_fencing: bool = False
     """As many keys run at once as the fencing plug-in takes calls, so that none waits for it."""
     keep_between_terms: Callable[[Any], Any] | None = None
-    """Returns what is left of a memory when the process leads again. By default, nothing is."""
+    """Returns the memory to keep when the process regains its Lease. By default, none is kept."""
     observations_expire: bool = False
     """Whether query results go stale quickly.
 
