@@ -70,6 +70,11 @@ MERGE_KEYS: dict[str, dict[str, str]] = {
     "Service": {**_METADATA, **_CONDITIONS, "spec.ports": "port"},
     "ServiceAccount": {**_METADATA, "secrets": "name"},
     "CSINode": {**_METADATA, "spec.drivers": "name"},
+    "ValidatingAdmissionPolicy": {
+        **_METADATA,
+        "spec.matchConditions": "name",
+        "spec.variables": "name",
+    },
 }
 _DEFAULT_MERGE_KEYS = {**_METADATA, **_CONDITIONS}
 
@@ -119,7 +124,9 @@ def _merge_fields(keys: dict[str, str], path: str, result: JSON, patch: JSON) ->
         elif isinstance(value, list) and child in keys:
             order = _parse_order(patch.get(ORDER_PREFIX + name))
             result[name] = (
-                _merge_list(keys, child, old, (value, order)) if old else _strip_directives(value)
+                _merge_list(keys, child, old, (value, order))
+                if old
+                else _build_list(keys, child, value)
             )
         else:
             result[name] = value
@@ -154,11 +161,15 @@ def _iter_fields(patch: JSON) -> Iterator[tuple[str, Any]]:
             yield name, value
 
 
-def _strip_directives(items: list[Any]) -> list[Any]:
-    """Return the patch's items without ``$patch`` directives, for a list that was missing or empty.
+def _build_list(merge_keys: dict[str, str], path: str, items: list[Any]) -> list[Any]:
+    """Return the patch's items without directives and nulls, for a list that was missing or empty.
     The items need no merge keys.
     """
-    return [item for item in items if not (isinstance(item, dict) and DIRECTIVE in item)]
+    return [
+        _merge_map(merge_keys, path, {}, item) if isinstance(item, dict) else item
+        for item in items
+        if not (isinstance(item, dict) and DIRECTIVE in item)
+    ]
 
 
 def _merge_list(

@@ -197,7 +197,7 @@ def pod_ready_patch(status: JSON, now: datetime) -> JSON:
 
 
 def _readiness_conditions(now: datetime, *, is_ready: bool) -> list[JSON]:
-    reason = {"reason": "" if is_ready else "ContainersNotReady"}
+    reason = {"reason": None if is_ready else "ContainersNotReady"}
     kinds = ("Ready", "ContainersReady")
     return [_pod_condition(kind, str(is_ready), now) | reason for kind in kinds]
 
