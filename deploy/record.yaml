@@ -11,6 +11,7 @@ spec:
         apiVersions: [v1]
         operations: [CREATE]
         resources: [configmaps]
+        scope: Namespaced
   matchConditions:
     - name: is-unmoor
       expression: request.userInfo.username == 'system:serviceaccount:karpenter:unmoor'

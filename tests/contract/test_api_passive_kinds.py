@@ -37,6 +37,21 @@ FULL_SUBJECTS = [SUBJECTS[0], {**SUBJECTS[1], "apiGroup": RBAC}]
 BACKEND: JSON = {"service": {"name": "web", "port": {"number": 80}}}
 LIMIT: JSON = {"type": "Container", "default": {"cpu": "2"}, "max": {"memory": "1Gi"}}
 HARD: JSON = {"spec": {"hard": {"pods": "10"}}}
+RULE: JSON = {
+    "apiGroups": [""],
+    "apiVersions": ["v1"],
+    "operations": ["CREATE"],
+    "resources": ["pods"],
+}
+MATCH: JSON = {"resourceRules": [RULE]}
+FULL_MATCH: JSON = {
+    "matchPolicy": "Equivalent",
+    "namespaceSelector": {},
+    "objectSelector": {},
+    "resourceRules": [{**RULE, "scope": "*"}],
+}
+POLICY: JSON = {"validations": [{"expression": "true"}]}
+BINDING: JSON = {"policyName": "absent", "validationActions": ["Warn"]}
 
 CASES: dict[str, tuple[str, JSON, JSON]] = {
     "service": (
@@ -195,9 +210,25 @@ CASES: dict[str, tuple[str, JSON, JSON]] = {
         {"handler": "kata", "overhead": {"podFixed": {"cpu": "100m"}}},
         {"handler": "kata", "overhead": {"podFixed": {"cpu": "100m"}}},
     ),
+    "admission policy": (
+        "ValidatingAdmissionPolicy",
+        {"spec": {**POLICY, "matchConstraints": MATCH}},
+        {"spec": {**POLICY, "failurePolicy": "Fail", "matchConstraints": FULL_MATCH}, "status": {}},
+    ),
+    "admission policy binding": (
+        "ValidatingAdmissionPolicyBinding",
+        {"spec": {**BINDING, "matchResources": MATCH}},
+        {"spec": {**BINDING, "matchResources": FULL_MATCH}},
+    ),
 }
 """Case name to kind, request body and expected stored body."""
-WITH_GENERATION = {"Ingress", "IngressClass", "NetworkPolicy"}
+WITH_GENERATION = {
+    "Ingress",
+    "IngressClass",
+    "NetworkPolicy",
+    "ValidatingAdmissionPolicy",
+    "ValidatingAdmissionPolicyBinding",
+}
 RETURNED_ON_DELETE = {"Service", "ServiceAccount", "ResourceQuota"}
 
 

@@ -13,6 +13,7 @@ spec:
         apiVersions: [v1]
         operations: [CREATE]
         resources: [configmaps]
+        scope: Namespaced
   matchConditions:
     - name: is-unmoor
       expression: request.userInfo.username == 'system:serviceaccount:{{ .Release.Namespace }}:{{ .Release.Name }}'

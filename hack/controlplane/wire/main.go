@@ -8,6 +8,7 @@ import (
 	"reflect"
 	"strings"
 
+	admissionv1 "k8s.io/api/admissionregistration/v1"
 	appsv1 "k8s.io/api/apps/v1"
 	authenticationv1 "k8s.io/api/authentication/v1"
 	authorizationv1 "k8s.io/api/authorization/v1"
@@ -26,6 +27,9 @@ import (
 )
 
 var kinds = map[string]any{
+	"admissionregistration.k8s.io/v1/ValidatingAdmissionPolicy":        admissionv1.ValidatingAdmissionPolicy{},
+	"admissionregistration.k8s.io/v1/ValidatingAdmissionPolicyBinding": admissionv1.ValidatingAdmissionPolicyBinding{},
+
 	"apps/v1/ControllerRevision":                      appsv1.ControllerRevision{},
 	"apps/v1/DaemonSet":                               appsv1.DaemonSet{},
 	"apps/v1/Deployment":                              appsv1.Deployment{},

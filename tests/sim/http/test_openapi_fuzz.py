@@ -43,6 +43,7 @@ DOCUMENTS = (
     "apis/karpenter.sh/v1alpha5",
     "apis/networking.k8s.io/v1",
     "apis/node.k8s.io/v1",
+    "apis/admissionregistration.k8s.io/v1",
     "apis/policy/v1",
     "apis/rbac.authorization.k8s.io/v1",
     "apis/scheduling.k8s.io/v1",

@@ -165,7 +165,9 @@ async def test_names_and_verbs(resource: Resource[Any], client: HttpClient) -> N
     assert entry.get("shortNames", []) == SHORT_NAMES.get(resource.kind, [])
     assert entry.get("categories", []) == (["all"] if resource.kind == "Service" else [])
     has_status = (resource.group, f"{resource.plural}/status") in discovered
-    assert has_status == (resource.kind in {"Service", "ResourceQuota", "Ingress"})
+    assert has_status == (
+        resource.kind in {"Service", "ResourceQuota", "Ingress", "ValidatingAdmissionPolicy"}
+    )
 
 
 async def test_services_get_distinct_ips_and_node_ports(client: HttpClient) -> None:

@@ -374,6 +374,27 @@ def _default_policy_rule(rule: JSON) -> JSON:
     return {**rule, "ports": [{"protocol": "TCP", **(p or {})} for p in ports]} if ports else rule
 
 
+def _default_admission_policy(obj: JSON) -> JSON:
+    spec = {"failurePolicy": "Fail", **(obj.get("spec") or {})}
+    return _default_admission_match({"status": {}, **obj, "spec": spec}, "matchConstraints")
+
+
+def _default_admission_match(obj: JSON, field: str = "matchResources") -> JSON:
+    spec = obj.get("spec") or {}
+    if spec.get(field) is None:
+        return obj
+    match = {
+        "matchPolicy": "Equivalent",
+        "namespaceSelector": {},
+        "objectSelector": {},
+        **spec[field],
+    }
+    for name in ("resourceRules", "excludeResourceRules"):
+        if match.get(name):
+            match[name] = [{"scope": "*", **(rule or {})} for rule in match[name]]
+    return {**obj, "spec": {**spec, field: match}}
+
+
 PASSIVE_DEFAULTERS: dict[str, Callable[[JSON], JSON]] = {
     "Service": _default_service,
     "Secret": _default_secret,
@@ -381,6 +402,8 @@ PASSIVE_DEFAULTERS: dict[str, Callable[[JSON], JSON]] = {
     "RoleBinding": _default_role_binding,
     "ClusterRoleBinding": _default_role_binding,
     "NetworkPolicy": _default_network_policy,
+    "ValidatingAdmissionPolicy": _default_admission_policy,
+    "ValidatingAdmissionPolicyBinding": _default_admission_match,
 }
 """Defaulting functions for kinds that are only stored, with no controller acting on them. They run
 after type checking, so they must handle nulls but not wrong types.

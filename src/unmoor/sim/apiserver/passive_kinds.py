@@ -1,7 +1,7 @@
 """Passive kinds: those that the server only stores, and that no simulated controller acts on.
 
 They have discovery, schemas, defaults and all verbs, so that users' manifests apply unchanged. A
-Service has no endpoints, a ResourceQuota is not enforced and a Role grants nothing.
+Service has no endpoints, a Role grants nothing, and quotas and admission policies are not enforced.
 """
 
 from __future__ import annotations
@@ -14,6 +14,7 @@ from unmoor.model.kinds import OPTIONAL_KINDS, Resource, for_api
 
 RBAC_GROUP = "rbac.authorization.k8s.io"
 _NETWORKING_GROUP = "networking.k8s.io"
+_ADMISSION_GROUP = "admissionregistration.k8s.io"
 _KINDS = (
     ("Service", "services", "", True),
     ("Secret", "secrets", "", True),
@@ -28,6 +29,13 @@ _KINDS = (
     ("IngressClass", "ingressclasses", _NETWORKING_GROUP, False),
     ("NetworkPolicy", "networkpolicies", _NETWORKING_GROUP, True),
     ("RuntimeClass", "runtimeclasses", "node.k8s.io", False),
+    ("ValidatingAdmissionPolicy", "validatingadmissionpolicies", _ADMISSION_GROUP, False),
+    (
+        "ValidatingAdmissionPolicyBinding",
+        "validatingadmissionpolicybindings",
+        _ADMISSION_GROUP,
+        False,
+    ),
 )
 
 PASSIVE_KINDS: dict[str, Resource[JSON]] = {

@@ -174,6 +174,8 @@ _STRATEGIES: dict[str, ResourceStrategy] = {
     "IngressClass": ResourceStrategy(has_generation=True, fields=NAMESPACED_FIELDS),
     "NetworkPolicy": ResourceStrategy(has_generation=True, fields=NAMESPACED_FIELDS),
     "RuntimeClass": ResourceStrategy(creates_on_update=True),
+    "ValidatingAdmissionPolicy": ResourceStrategy(has_status=True, has_generation=True),
+    "ValidatingAdmissionPolicyBinding": ResourceStrategy(has_generation=True),
     "CustomResourceDefinition": ResourceStrategy(
         has_status=True, has_generation=True, returns_deleted=True
     ),

@@ -1,7 +1,7 @@
 """Table printers for kinds that are only stored, with no controller acting on them.
 
 Role, ClusterRole and LimitRange have no printer. As in kube-apiserver, they show only name and
-creation time.
+creation time. So do admission policies and their bindings, for which it has more columns.
 """
 
 from __future__ import annotations
