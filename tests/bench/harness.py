@@ -36,12 +36,14 @@ class BenchSize(NamedTuple):
     trace_deployments: int = 30
     trace_jobs: int = 3
     """How many seeds run at the same time."""
-    day_traces: str = "services,openb,quiet,services-ranking,openb-ranking"
-    day_seeds: str = "701,702,703"
+    day_traces: str = (
+        "services,openb,quiet,wide,wide-on-demand,quiet-balanced,services-packing,services-ranking"
+    )
+    day_seeds: str = "701,702,703,704,705,706"
     """Do not tune on these seeds either."""
-    day_hours: float = 3.0
+    day_hours: float = 1.0
     """Each seed starts at another time of day."""
-    day_deployments: int = 60
+    day_deployments: int = 30
     day_baselines: str = ""
     """A name under which the replays of Karpenter are kept for later runs."""
     day_jobs: int = 2

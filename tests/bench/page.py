@@ -77,6 +77,7 @@ def render_pages(published: dict[str, Any]) -> dict[str, str]:
     page = TEMPLATE.read_text().format(
         runs=render_runs(published),
         warnings="\n".join(list_warnings(published)),
+        summary=tables.render_summary((real, *days)),
         losses=tables.render_losses((*days, real, *static)),
         day=figures[day.NAME],
         day_tables="\n\n".join(comparison.render() for comparison in days),

@@ -150,6 +150,12 @@ def list_days(figures: Figures, runs: Iterable[str] = day.RUNS) -> Iterator[Comp
         yield Comparison(title, MODEL, figures, f"{run}, ")
 
 
+def render_summary(comparisons: Iterable[Comparison]) -> str:
+    labels = ("spend", "evictions", policies.AFTER_CLEANUP)
+    rows = ((c.title, *map(c.format_change, labels)) for c in comparisons)
+    return render_table(("unmoor's difference from Karpenter", *labels), rows)
+
+
 def describe_record(figures: Figures) -> str:
     spend, evictions = (figures.get(f"the record's {name}, largest error") for name in RECORDED)
     if not (spend and evictions):

@@ -172,6 +172,7 @@ def test_each_measure_is_compared_with_the_better_policy(saved: dict) -> None:
     assert "| spend | 10 USD | 11 USD | 8.5 USD | -15.0 % (-20.0 to -10.0) |" in text
     assert "| evictions | 200 | 100 | 115 | +15.0 % (-50.0 to +80.0) |" in text
     assert "| evictions after the cleanup | 40 | 20 | 10 | -50.0 % (-50.0 to -50.0) |" in text
+    assert "control plane | -15.0 % (-20.0 to -10.0) | +15.0 % (-50.0 to +80.0) | -50.0 %" in text
 
 
 @pytest.mark.parametrize(("recorded_usd", "is_wrong"), [(11.1, False), (11.3, True)])
