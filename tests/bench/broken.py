@@ -57,6 +57,9 @@ def read(raw: dict[str, Any]) -> Iterator[Figure]:
             spent = fmean(seed[trace][name]["spent"] for seed in seeds)
             yield Figure(f"{trace}, {name}: spend", spent, "USD")
         yield Figure(f"{trace}: saving", fmean(_get_saving(seed[trace]) for seed in seeds), "%")
+    for name in day.MODES:
+        down_s = fmean(seed["broken"][name]["multiReplicaDowntimeSeconds"] for seed in seeds)
+        yield Figure(f"broken, {name}: multi-replica downtime", down_s, "s")
     losses = [_get_saving(seed["services"]) - _get_saving(seed["broken"]) for seed in seeds]
     for label, summarize in (("", fmean), (", lowest", min), (", highest", max)):
         yield Figure(f"saving lost{label}", summarize(losses), "points")

@@ -236,6 +236,7 @@ def render_broken(figures: Figures) -> str:
     mean, most, least = (
         -figures[f"saving lost{end}"].value for end in ("", ", lowest", ", highest")
     )
+    theirs, ours = (figures[f"broken, {name}: multi-replica downtime"] for name in day.MODES)
     outcome = "meets" if -mean <= broken.GOAL_POINTS else "**misses**"
     return (
         "### With broken workloads\n\n"
@@ -247,7 +248,11 @@ def render_broken(figures: Figures) -> str:
         f"{render_table(('trace', 'model of Karpenter', 'unmoor beside it', 'saving'), rows)}\n\n"
         f"The broken workloads change the saving by {mean:+.1f} points ({least:+.1f} to "
         f"{most:+.1f} over the seeds). That {outcome} the goal of losing at most "
-        f"{broken.GOAL_POINTS} points."
+        f"{broken.GOAL_POINTS} points.\n"
+        "unmoor keeps the node of a serving pod that "
+        "[would not come back](../disruption/workloads.md#pods-that-would-not-come-back). "
+        f"In `broken`, workloads with several replicas were down for {theirs} under the model "
+        f"of Karpenter, and for {ours} under unmoor."
     )
 
 

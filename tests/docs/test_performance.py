@@ -219,8 +219,9 @@ def test_a_result_replaces_only_its_own_benchmark_and_names_its_run(saved: dict)
 )
 def test_the_page_says_what_broken_workloads_cost(saved, spent, outcome) -> None:
     def pair(unmoor_usd):
-        totals = dict.fromkeys((*day.ERRORS, "cpuSeconds"), 0)
-        return {"Karpenter": totals | {"spent": 100}, "unmoor": totals | {"spent": unmoor_usd}}
+        totals = dict.fromkeys((*day.ERRORS, *day.MEASURES, "cpuSeconds"), 0)
+        theirs = {"spent": 100, "multiReplicaDowntimeSeconds": 70}
+        return {"Karpenter": totals | theirs, "unmoor": totals | {"spent": unmoor_usd}}
 
     seeds = {"1": {"services": pair(90), "broken": pair(spent)}}
     saved[broken.NAME] = saved["day"] | {"raw": {"hours": 4, "deployments": 60, "seeds": seeds}}
@@ -229,6 +230,7 @@ def test_the_page_says_what_broken_workloads_cost(saved, spent, outcome) -> None
 
     assert "| `services` | 100 USD | 90 USD | 10.0 % |" in files[page.PAGE]
     assert outcome in files[page.PAGE]
+    assert "down for 70 s under the model of Karpenter, and for 0 s" in files[page.PAGE]
 
 
 def test_the_readme_prefers_a_real_rollout_and_marks_where_karpenter_wins(saved) -> None:
