@@ -113,6 +113,11 @@ ROWS: list[tuple[str, JSON, list[str], list[Any]]] = [
     ),
     ("RuntimeClass", {"handler": "kata"}, ["Name", "Handler", "Age"], ["one", "kata", "0s"]),
 ]
+CATEGORIES = {
+    "Service": ["all"],
+    "ValidatingAdmissionPolicy": ["api-extensions"],
+    "ValidatingAdmissionPolicyBinding": ["api-extensions"],
+}
 SHORT_NAMES = {
     "Service": ["svc"],
     "ServiceAccount": ["sa"],
@@ -163,7 +168,7 @@ async def test_names_and_verbs(resource: Resource[Any], client: HttpClient) -> N
     assert entry["namespaced"] == resource.is_namespaced
     assert len(entry["verbs"]) == 8
     assert entry.get("shortNames", []) == SHORT_NAMES.get(resource.kind, [])
-    assert entry.get("categories", []) == (["all"] if resource.kind == "Service" else [])
+    assert entry.get("categories", []) == CATEGORIES.get(resource.kind, [])
     has_status = (resource.group, f"{resource.plural}/status") in discovered
     assert has_status == (
         resource.kind in {"Service", "ResourceQuota", "Ingress", "ValidatingAdmissionPolicy"}

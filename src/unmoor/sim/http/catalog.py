@@ -42,7 +42,14 @@ _CATEGORIES: dict[str, tuple[str, ...]] = {
     **dict.fromkeys(
         ("Pod", "Service", "ReplicaSet", "Deployment", "StatefulSet", "DaemonSet", "Job"), ("all",)
     ),
-    "CustomResourceDefinition": ("api-extensions",),
+    **dict.fromkeys(
+        (
+            "CustomResourceDefinition",
+            "ValidatingAdmissionPolicy",
+            "ValidatingAdmissionPolicyBinding",
+        ),
+        ("api-extensions",),
+    ),
 }
 EVENTS_GROUP = "events.k8s.io"
 _OBJECT_VERBS = ("delete", "get", "patch", "update")

@@ -66,6 +66,8 @@ EXPLAINED = (
     "storageclasses",
     "csinodes",
     "runtimeclasses",
+    "validatingadmissionpolicies",
+    "validatingadmissionpolicybindings",
     "volumeattachments",
     "leases",
     "customresourcedefinitions",
