@@ -1,7 +1,8 @@
 """Table printers for kinds that are only stored, with no controller acting on them.
 
 Role, ClusterRole and LimitRange have no printer. As in kube-apiserver, they show only name and
-creation time. So do admission policies and their bindings, for which it has more columns.
+creation time. Admission policies and their bindings have no printer either, although
+kube-apiserver shows more columns for them.
 """
 
 from __future__ import annotations
