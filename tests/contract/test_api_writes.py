@@ -51,6 +51,16 @@ async def test_merge_patch_replaces_lists(env: ApiEnv) -> None:
     assert [stored_taint["key"] for stored_taint in patched["spec"]["taints"]] == ["b"]
 
 
+@pytest.mark.parametrize("patch_type", ["merge", "strategic"])
+async def test_patch_drops_nulls_from_list_items(env: ApiEnv, patch_type: PatchType) -> None:
+    ref = await env.node()
+    taint = {"key": "a", "effect": "NoSchedule"}
+    body = {"spec": {"taints": [taint | {"value": None}]}}
+    patched = await env.api.patch(ref, body, patch_type=patch_type)
+
+    assert patched["spec"]["taints"] == [taint]
+
+
 async def test_cordon_and_uncordon(env: ApiEnv) -> None:
     ref = await env.node()
     cordoned = await env.api.patch(ref, {"spec": {"unschedulable": True}})

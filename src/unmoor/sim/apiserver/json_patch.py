@@ -10,6 +10,7 @@ from typing import Any
 import msgspec
 
 from unmoor.model.core.meta import JSON
+from unmoor.sim.apiserver.managed_fields.merge import drop_nulls
 
 MAX_OPERATIONS = 10_000
 """Operations allowed in one JSON patch, as in kube-apiserver."""
@@ -41,10 +42,11 @@ def merge(target: JSON, patch: JSON) -> JSON:
             new = merge(old if isinstance(old, dict) else {}, value)
             if new is old:
                 continue
-        elif is_json_equal(old, value):
-            continue
         else:
-            new = value
+            # Unlike the RFC, kube-apiserver also drops nulls from the objects in a list.
+            new = drop_nulls(value)
+            if is_json_equal(old, new):
+                continue
         result = dict(target) if result is None else result
         result[name] = new
     return target if result is None else result

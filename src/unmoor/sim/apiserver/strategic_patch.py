@@ -12,6 +12,7 @@ from typing import Any
 
 from unmoor.model.core.meta import JSON
 from unmoor.sim.apiserver.json_patch import is_json_equal
+from unmoor.sim.apiserver.managed_fields.merge import drop_nulls
 from unmoor.sim.apiserver.managed_fields.type_errors import json_type_name
 
 DIRECTIVE = "$patch"
@@ -129,7 +130,7 @@ def _merge_fields(keys: dict[str, str], path: str, result: JSON, patch: JSON) ->
                 else _build_list(keys, child, value)
             )
         else:
-            result[name] = value
+            result[name] = drop_nulls(value)
 
 
 def _apply_list_directives(keys: dict[str, str], path: str, result: JSON, patch: JSON) -> None:

@@ -102,7 +102,7 @@ def omit_empty(schema: Schema, value: Any) -> Any:
 
 
 def drop_nulls(value: Any) -> Any:
-    """Drop the nulls that field removal leaves. Return the same value if there are none."""
+    """Drop the fields that are null, at any depth. Return the same value if there are none."""
     if isinstance(value, list):
         items = [drop_nulls(item) for item in value]
         return value if all(a is b for a, b in zip(items, value, strict=True)) else items
