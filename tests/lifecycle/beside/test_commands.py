@@ -43,6 +43,22 @@ async def test_the_claim_is_deleted_only_after_the_evicted_pod_is_gone(cluster):
 
 
 @in_virtual_time
+async def test_a_slow_termination_is_not_reported_as_an_early_deletion(cluster):
+    add_oversized(cluster)
+    cluster.terminates = False
+    await reach(cluster, "Deleting")
+    await cluster.until(lambda: "deletionTimestamp" in cluster.server.get(OLD)["metadata"])
+
+    cluster.server.patch(NODES.ref("old"), {"metadata": {"finalizers": ["example.com/keep"]}})
+    cluster.server.delete(NODES.ref("old"))
+    cluster.set_conditions(OLD, "InstanceTerminating")
+
+    await cluster.until(lambda: cluster.phases() == ["Succeeded"])
+    await cluster.run_for(5)
+    assert cluster.events("DeletedBeforeDrain") == ""
+
+
+@in_virtual_time
 async def test_a_replacement_carries_the_pools_template_and_karpenters_hash(cluster):
     def edit(pool):
         get_template(pool)["metadata"]["annotations"] = {"example.com/owner": "shop"}
