@@ -289,18 +289,29 @@ async def test_long_message_is_truncated(env: RecorderHarness) -> None:
 # Limits
 
 
-async def test_one_object_has_a_burst_and_then_one_in_five_minutes(env: RecorderHarness) -> None:
+async def test_one_reason_has_a_burst_and_then_one_in_five_minutes(env: RecorderHarness) -> None:
     recorder = env.recorder()
     for number in range(30):
-        recorder.publish(make_event(reason=f"Reason{number}"), START)
+        recorder.publish(make_event(f"message {number}"), START, repeat_after_s=0)
     recorder.publish(make_event(on=NODES.ref("b")), START)
 
     assert recorder.dropped == {"rate-limited": 5}
     assert recorder.pending == 26
 
-    recorder.publish(make_event("later"), START + 5 * MINUTE)
-    recorder.publish(make_event("at once again"), START + 5 * MINUTE)
+    recorder.publish(make_event("later"), START + 5 * MINUTE, repeat_after_s=0)
+    recorder.publish(make_event("at once again"), START + 5 * MINUTE, repeat_after_s=0)
     assert recorder.dropped == {"rate-limited": 6}
+
+
+async def test_a_frequent_reason_does_not_suppress_another(env: RecorderHarness) -> None:
+    recorder = env.recorder(object_burst=2)
+    for message in "abc":
+        recorder.publish(make_event(message, reason="Unconsolidatable"), START)
+    recorder.publish(make_event(reason="DeprovisioningTerminating"), START)
+    await recorder.flush()
+
+    reasons = [event["reason"] for event in env.store.events.values()]
+    assert reasons == ["Unconsolidatable", "Unconsolidatable", "DeprovisioningTerminating"]
 
 
 async def test_a_full_queue_drops_and_counts(env: RecorderHarness) -> None:

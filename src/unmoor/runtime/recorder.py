@@ -44,7 +44,7 @@ log = structlog.get_logger()
 
 
 class EventLimits(msgspec.Struct, frozen=True, kw_only=True):
-    """Limits of the recorder. The rate limit and aggregation match client-go's defaults.
+    """Limits of the recorder. The values are client-go's defaults, but apply to each reason.
 
     After ``max_similar`` distinct messages per object and reason, at most ``similar_window_s``
     apart, further ones are combined. ``max_objects`` and ``max_events`` size the LRU caches, with
@@ -106,7 +106,7 @@ class EventRecorder:
         self._queue: deque[tuple[_Series, datetime]] = deque()
         self._series: OrderedDict[Publish, _Series] = OrderedDict()
         self._aggregates: OrderedDict[Publish, _Aggregate] = OrderedDict()
-        self._buckets: OrderedDict[tuple[Ref, bool], TokenBucket] = OrderedDict()
+        self._buckets: OrderedDict[tuple[Ref, str, bool], TokenBucket] = OrderedDict()
         self._wake = asyncio.Event()
         self._sending = asyncio.Lock()
         self._logged_at: float | None = None
@@ -190,8 +190,10 @@ class EventRecorder:
         return False
 
     def _get_bucket(self, event: Publish) -> TokenBucket:
-        """Warnings have a bucket of their own, so that progress reports cannot crowd them out."""
-        key = (event.regarding, event.is_warning)
+        """Each reason and type has its own bucket. Otherwise the events that say why a node stays
+        would leave no token for the one that says why it goes.
+        """
+        key = (event.regarding, event.reason, event.is_warning)
         bucket = self._buckets.get(key)
         if bucket is None:
             limits = self._limits
