@@ -137,6 +137,9 @@ def test_each_breakage_leaves_its_workload_the_documented_pods(small):
     readiness = [[p.is_ready for p in pods if p.name.startswith(f"{w.name}-")] for w in replicated]
     expected = [(1, replicated[0].replicas), (1, 1), (0, replicated[2].replicas)]
     assert [(sum(ready), len(ready)) for ready in readiness] == expected
+    lost = {image for pod in pods for image in pod.unpulled_images}
+    affected = {pod.metadata.labels["app"] for pod in pods if lost.intersection(pod.images)}
+    assert affected == {replicated[0].name}
 
 
 @pytest.mark.slow
