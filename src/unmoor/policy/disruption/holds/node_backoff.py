@@ -57,7 +57,7 @@ def _check_replacement_backoff(
     if until is None or not candidate.pods:
         return None
     _, name, is_shortage = max(failed)
-    outcome = "found no capacity" if is_shortage else "failed"
+    outcome = "found no capacity" if is_shortage else "failed or was cancelled"
     cause = f"its replacement in disruption {name} {outcome}"
     return _skip_until(Reason.REPLACEMENT_FAILED, cause, name, until)
 
