@@ -518,6 +518,11 @@ class Disruption(Object):
         return tuple(n for n in self.spec.nodes if n.name not in self.status.excluded)
 
     @property
+    def has_excluded_nodes(self) -> bool:
+        """Whether it removes fewer nodes than the reason and the saving in its spec assume."""
+        return any(node.name in self.status.excluded for node in self.spec.nodes)
+
+    @property
     def replacements(self) -> tuple[ReplacementSpec, ...]:
         """The replacements that have not been skipped, followed by those that were added."""
         planned = (r for r in self.spec.replacements if r.name not in self.status.skipped)
@@ -537,12 +542,18 @@ class Disruption(Object):
     def moved(self) -> tuple[MovedOwner, ...]:
         """The owners of the pods to evict: those known at creation, then any found at
         validation that had a ready pod.
+
+        A command that was cancelled after a partial drain has moved only the pods of that drain.
         """
+        is_cancelled = self.phase is DisruptionPhase.CANCELLED
+        if is_cancelled and self.has_displaced_pods and self.status.actual is None:
+            displaced = {owner.uid for owner in self.status.partial_drain.owners}
+            return tuple(owner for owner in self.spec.moved if owner.uid in displaced)
         return (*self.spec.moved, *(owner for owner in self.status.moved if owner.ready))
 
     @property
     def all_moved(self) -> tuple[MovedOwner, ...]:
-        """``moved`` plus the owners without a ready pod, to which only cooldowns apply."""
+        """All recorded owners. Only cooldowns apply to those that ``moved`` leaves out."""
         return (*self.spec.moved, *self.status.moved)
 
     @property

@@ -21,7 +21,7 @@ from unmoor.model.core.node import Node
 from unmoor.model.core.pod import Pod
 from unmoor.model.disruption import Disruption, MovedOwner
 from unmoor.model.karpenter.node_claim import CLAIM_DRIFTED
-from unmoor.model.kinds import DISRUPTIONS
+from unmoor.model.kinds import DISRUPTIONS, REPLICA_SETS
 from unmoor.model.moment import HOUR, Moment
 from unmoor.model.state.snapshot import View
 from unmoor.policy import workload_health
@@ -191,7 +191,12 @@ class ServingPods:
         for command, moved in self._recent_moves.get(uid, ()):
             if moved.ready != workload_health.count_ready(view, uid):
                 continue
+            ended_at = command.status.finished_at or self._moment.wall
             for sibling in view.unready_pods_owned_by(uid):
+                # A ReplicaSet replaces an evicted pod at once, so a later pod is from a scale-up.
+                delay_s = (sibling.created_at - ended_at).total_seconds()
+                if moved.kind == REPLICA_SETS.kind and delay_s > workload_recovery.CLOCK_MARGIN_S:
+                    continue
                 is_moved = workload_recovery.may_have_moved(command, sibling)
                 if is_moved and workload_health.is_starting(view, sibling, self._moment):
                     name = "/".join(sibling.key)
