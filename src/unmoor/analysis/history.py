@@ -17,7 +17,7 @@ from unmoor.model.disruption import Disruption, DisruptionPhase, Stall
 from unmoor.model.formatting import format_names, parse_usd
 from unmoor.model.kinds import DISRUPTIONS
 from unmoor.model.state.snapshot import View
-from unmoor.policy.disruption.worth.savings import sum_usd
+from unmoor.policy.disruption.worth.savings import subtract_prices, sum_usd
 
 USD_DIGITS = 6
 
@@ -197,7 +197,6 @@ def _get_actual_result(command: Disruption) -> tuple[float | None, int | None]:
     if command.phase not in {DisruptionPhase.WORKLOAD_RECOVERY, DisruptionPhase.SUCCEEDED}:
         return None, None
     removed = [node for node in actual.nodes if node.name not in command.status.excluded]
-    before = sum_usd(parse_usd(node.price_usd_per_hour) for node in removed)
-    after = sum_usd(parse_usd(node.price_usd_per_hour) for node in actual.replacements)
-    saving = None if before is None or after is None else round(before - after, USD_DIGITS)
+    difference = subtract_prices(removed, actual.replacements)
+    saving = None if difference is None else round(difference, USD_DIGITS)
     return saving, sum(node.pods for node in removed) + sum(from_kept)

@@ -168,6 +168,11 @@ def test_new_pod_excludes_only_its_own_node() -> None:
     assert list(command_for_nodes(env, first).status.excluded) == [first[0]]
     assert is_uncordoned(env, first[0])
     assert deleted_nodes(env)[:2] == first[1:]
+    assert [event.regarding.name for event in env.events("DeprovisioningCancelled")] == first[:1]
+    assert "as planned for 3 nodes" in env.events("DeprovisioningTerminating")[0].message
+    planned = float(command_for_nodes(env, first).spec.saving_per_hour)
+    counted = env.metric_total("deprovisioning_saving_usd_per_hour_total")
+    assert counted == pytest.approx(planned * 2 / 3)
 
 
 @pytest.mark.parametrize(

@@ -13,6 +13,7 @@ from unmoor.policy.disruption.context import DisruptionContext
 from unmoor.policy.disruption.holds import table
 from unmoor.policy.disruption.holds.find import find_holds
 from unmoor.policy.disruption.holds.types import HoldContext
+from unmoor.policy.disruption.workloads.serving_pods import ServingPods
 from unmoor.policy.verdict import Method
 from unmoor.runtime.ports import ApiError
 from unmoor.sim import fixtures
@@ -124,6 +125,38 @@ async def test_it_is_cancelled_before_the_next_eviction(message):
         await cluster.expect("Cancelled", message)
         assert cluster.evicted == []
         assert cluster.command.status.partial_drain.pods_moved == 0
+
+
+async def cancel_after_making_room(cluster):
+    await cluster.start(until="scheduled_at")
+    STOPS["a user uncordoned"](cluster)
+    await cluster.expect("Cancelled")
+    assert cluster.evicted == ["web", "api"]
+
+
+@in_virtual_time
+async def test_a_cancelled_command_has_moved_only_the_pods_that_made_room():
+    async with room_cluster() as cluster:
+        await cancel_after_making_room(cluster)
+
+        assert [owner.name.split("-")[0] for owner in cluster.command.moved] == ["api", "web"]
+        released = f"releasing node {cluster.goes} from its disruption"
+        assert any(released in message for message in cluster.events("DeprovisioningCancelled"))
+
+
+@in_virtual_time
+async def test_a_later_scale_up_is_not_blamed_on_a_cancelled_command():
+    async with room_cluster() as cluster:
+        await cancel_after_making_room(cluster)
+        await cluster.env.clock.sleep(60)
+        serving = cluster.pods("web")
+        cluster.server.patch(WEB, {"spec": {"replicas": len(serving) + 1}})
+        await cluster.until(lambda: len(cluster.pods("web")) > len(serving))
+        assert not all(pod.is_ready for pod in cluster.pods("web"))
+
+        rules = ServingPods(cluster.view, cluster.env.clock.now())
+        node = cluster.view.node(serving[0].node_name)
+        assert [*rules.find_kept(node, serving[:1], Method.CONSOLIDATION)] == []
 
 
 @BOTH_MODES

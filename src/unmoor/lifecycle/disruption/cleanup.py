@@ -83,6 +83,7 @@ def _roll_back(node: Node, cause: str, *, was_uncordoned: bool = False) -> Step[
         reason=Reason.ROLLED_BACK,
         message=f"releasing node {node.name} from its disruption: {cause}",
         evidence={"disruption": node.disruption},
+        event="DeprovisioningCancelled",
         is_blocking=False,
     )
     patch = uncordon(node, was_uncordoned=was_uncordoned, cause=cause)

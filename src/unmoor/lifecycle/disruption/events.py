@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from typing import Any
 
-from unmoor.lifecycle.effects import Publish
+from unmoor.lifecycle.effects import Publish, publish
 from unmoor.model.core.meta import Ref
 from unmoor.model.core.node import Node
 from unmoor.model.disruption import (
@@ -162,6 +162,13 @@ def verdict_exclusion(verdict: Verdict) -> NodeExclusion:
     )
 
 
+def exclusion_events(command: Disruption, verdict: Verdict) -> tuple[Publish, ...]:
+    """Return the verdict's own events, or else one that says why the node was left out."""
+    message = f"{command.name} continues without this node: {verdict.message}"
+    fallback = Publish(regarding=verdict.subject, reason="DeprovisioningCancelled", message=message)
+    return publish(verdict) or (fallback,)
+
+
 def cordon_events(command: Disruption, nodes: Sequence[Node]) -> tuple[Publish, ...]:
     message = f"cordoned for {command.action}: {command.spec.reason} ({command.name})"
     return tuple(
@@ -171,7 +178,7 @@ def cordon_events(command: Disruption, nodes: Sequence[Node]) -> tuple[Publish, 
 
 
 def made_room_event(command: Disruption, drain: PartialDrain, pod: Ref) -> Publish:
-    saving = parse_usd(command.spec.saving_per_hour)
+    saving = None if command.has_excluded_nodes else parse_usd(command.spec.saving_per_hour)
     outcome = f", which saves {format_usd_per_h(saving)}" if saving else ""
     others = format_names(drain.room_for) if drain.room_for else "other pods"
     message = (
@@ -238,7 +245,10 @@ def replacement_lost_verdict(
 def terminating_events(
     view: View, node: Node, identity: DisruptedNode, command: Disruption
 ) -> list[Publish]:
-    msg = f"deprovisioning by {command.spec.method}: {command.spec.reason} ({command.name})"
+    reason = command.spec.reason
+    if command.has_excluded_nodes:
+        reason += f", as planned for {len(command.spec.nodes)} nodes before some were left out"
+    msg = f"deprovisioning by {command.spec.method}: {reason} ({command.name})"
     refs = [object_ref(node)]
     if identity.node_claim:
         refs.append(view.claim_ref(identity.node_claim, identity.node_claim_uid))

@@ -58,7 +58,6 @@ from unmoor.lifecycle.effects import (
     Patch,
     patch_if_unchanged,
     publish,
-    publish_all,
     uncordon,
 )
 from unmoor.lifecycle.step import Step, join, report_step
@@ -73,11 +72,15 @@ from unmoor.model.disruption import (
     MovedOwner,
     NodeExclusion,
 )
-from unmoor.model.formatting import parse_usd, pluralize
+from unmoor.model.formatting import pluralize
 from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
 from unmoor.policy.disruption.health import workload_recovery
-from unmoor.policy.disruption.worth.savings import NodePricer, record_kept_nodes
+from unmoor.policy.disruption.worth.savings import (
+    NodePricer,
+    get_expected_saving,
+    record_kept_nodes,
+)
 from unmoor.policy.orchestration import scoring_evidence
 from unmoor.policy.verdict import Verdict
 
@@ -238,17 +241,16 @@ def _transition(
         case Transitioning(target, eviction_priorities, skipped, partial_drain):
             was_launching = _awaits_replacements(command)
             metrics = [replacements.wait_time_metric(command, moment)] if was_launching else []
-            saving = parse_usd(command.spec.saving_per_hour) or 0.0
-            if target is DisruptionPhase.DELETING and saving > 0:
-                metrics.append(MetricSample("deprovisioning_saving_usd_per_hour_total", {}, saving))
             moved = (
                 _late_workloads(view, command, moment) if target is DisruptionPhase.DELETING else ()
             )
             actual = (
                 NodePricer(view).record_actual(command, moment.wall)
                 if target is DisruptionPhase.DELETING
-                else ()
+                else None
             )
+            if actual and (saving := get_expected_saving(command, actual) or 0.0) > 0:
+                metrics.append(MetricSample("deprovisioning_saving_usd_per_hour_total", {}, saving))
             patch = _patch_status(
                 command,
                 target,
@@ -305,9 +307,9 @@ def _finish_or_exclude(
             patch = _patch_status(
                 command, command.phase, moment, excluded=excluded, outcome=outcome, actual=actual
             )
-            return Step(
-                effects=(patch, *publish_all(verdicts[:MAX_NODE_EVENTS])), verdicts=verdicts
-            )
+            reported = verdicts[:MAX_NODE_EVENTS]
+            notices = (event for v in reported for event in events.exclusion_events(command, v))
+            return Step(effects=(patch, *notices), verdicts=verdicts)
         case ValidationFailed(verdict):
             # If replacements were launched, exclude the nodes, which starts a cooldown before the
             # same command is tried again. A partial drain has a backoff of its own.

@@ -261,7 +261,8 @@ def _check_fit(command: Disruption, outcome: SchedulingResult) -> str:
         return f"not all pods would schedule now: {diagnose(outcome)}"
     if not fit.holds or len(outcome.node_claims) < fit.launches:
         needed = pluralize(len(outcome.node_claims), "new node")
-        extra_note = f" in addition to its {len(command.replacements)}" if is_started else ""
+        launched = len(command.replacements) if is_started else 0
+        extra_note = f" in addition to its {launched}" if launched else ""
         planned_note = "" if is_started else f", not {fit.launches}"
         return f"its pods would need {needed}{extra_note}{planned_note}"
     if fit.launches == 1:

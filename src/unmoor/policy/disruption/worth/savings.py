@@ -70,6 +70,22 @@ class NodePricer:
         return (parse_usd(at_launch) or None) if price is None else price
 
 
+def get_expected_saving(command: Disruption, actual: ActualCosts) -> float | None:
+    """Return the planned hourly saving, or that of the remaining nodes if some were excluded."""
+    if not command.has_excluded_nodes:
+        return parse_usd(command.spec.saving_per_hour)
+    if actual.bill:
+        return parse_usd(actual.bill.saving_per_hour)
+    return subtract_prices(actual.nodes, actual.replacements)
+
+
+def subtract_prices(removed: Iterable[PricedNode], added: Iterable[PricedNode]) -> float | None:
+    """Return the hourly saving of these changes, or None if a price is unknown."""
+    before = sum_usd(parse_usd(node.price_usd_per_hour) for node in removed)
+    after = sum_usd(parse_usd(node.price_usd_per_hour) for node in added)
+    return None if before is None or after is None else before - after
+
+
 def record_kept_nodes(view: View, command: Disruption, kept: Collection[str]) -> ActualCosts | None:
     """Return the command's record with the pods that have left the nodes which it now keeps."""
     if (actual := command.status.actual) is None:
