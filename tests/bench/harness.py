@@ -50,7 +50,7 @@ class BenchSize(NamedTuple):
     """How many replays run at the same time."""
     baseline: str = "0bffa424"
     """The commit with which ``plan-speed`` and ``replay-speed`` compare this tree."""
-    broken_seeds: str = "401,402,403"
+    broken_seeds: str = "404,405,406"
     """Do not tune on these either."""
     broken_hours: float = 2.0
     broken_deployments: int = 40
