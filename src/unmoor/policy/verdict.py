@@ -208,7 +208,7 @@ class Reason(StrEnum):
     VALIDATION_FAILED = "no-longer-right"
     """A command failed validation. The message says what changed since it was created."""
     REPLACEMENT_FAILED = "replacement-failed"
-    """A replacement did not become ready, so the old nodes stay until the next attempt."""
+    """A replacement failed or was cancelled, so the old nodes stay until the next attempt."""
     ROLLED_BACK = "rolled-back"
     """A command has ended, so its node is released or its unused replacement is deleted."""
     # A drain is waiting.

@@ -1,4 +1,4 @@
-"""A non-blocking Kubernetes event recorder with client-go's aggregation and rate limits.
+"""A non-blocking Kubernetes event recorder with aggregation and rate limits.
 
 Repeats of a message increment one Event's count ("x3 over 30m"). Beyond a few distinct messages per
 object and reason, further ones are "combined from similar events". An Event's name is a hash of its
@@ -44,11 +44,11 @@ log = structlog.get_logger()
 
 
 class EventLimits(msgspec.Struct, frozen=True, kw_only=True):
-    """Limits of the recorder. The values are client-go's defaults, but apply to each reason.
+    """Limits of the recorder. Each object and reason gets client-go's rate limit.
 
     After ``max_similar`` distinct messages per object and reason, at most ``similar_window_s``
     apart, further ones are combined. ``max_objects`` and ``max_events`` size the LRU caches, with
-    ample room for 5,000 nodes and their NodeClaims.
+    room for 5,000 nodes and their NodeClaims.
     """
 
     max_queued: int = 1000
@@ -190,9 +190,7 @@ class EventRecorder:
         return False
 
     def _get_bucket(self, event: Publish) -> TokenBucket:
-        """Each reason and type has its own bucket. Otherwise the events that say why a node stays
-        would leave no token for the one that says why it goes.
-        """
+        """Use one bucket per object, reason and type, so frequent events cannot suppress others."""
         key = (event.regarding, event.reason, event.is_warning)
         bucket = self._buckets.get(key)
         if bucket is None:

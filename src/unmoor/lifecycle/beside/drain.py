@@ -151,8 +151,8 @@ def _report_early_deletion(
         deadlocked = unready_pods.find_deadlocked(view, node)
         left = tuple(pod for pod in left if pod.is_ready and pod.uid not in deadlocked)
     # The command moves on once the instance is terminating, and the Node can remain for minutes.
-    is_own = command.phase in {DisruptionPhase.DELETING, DisruptionPhase.WORKLOAD_RECOVERY}
-    if is_own and all(map(pods.tolerates_cordon, left)):
+    after_validation = {DisruptionPhase.DELETING, DisruptionPhase.WORKLOAD_RECOVERY}
+    if command.phase in after_validation and all(map(pods.tolerates_cordon, left)):
         return ()
     message = (
         f"node {node.name} was deleted before {command.name} had drained it, for example because "

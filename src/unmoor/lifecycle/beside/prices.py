@@ -21,7 +21,7 @@ from unmoor.policy.disruption.worth import estimated_prices
 EVENT = "RealPricesUnavailable"
 OVERLAY_EVENT = "PricesMixOverlays"
 REPEAT_S = 1800.0
-"""An event expires after an hour. Repeating it sooner would use up the pool's rate limit."""
+"""An event expires after an hour, so this is often enough to keep it visible."""
 
 
 def reconcile(

@@ -143,7 +143,8 @@ def _build_workload_template(workload: TraceWorkload, size: PodSize) -> JSON:
 
 
 def _build_template(app: str, size: PodSize, *, allows_spot: bool) -> JSON:
-    image = f"registry.example/{app}:1"  # A failed pull holds every workload with that image.
+    # A failed pull holds the nodes of every workload with that image.
+    image = f"registry.example/{app}:1"
     main = container("main", cpu_milli=size.cpu_milli, memory_mib=size.memory_mib, image=image)
     selector = {} if allows_spot else {"nodeSelector": {names.CAPACITY_TYPE: names.ON_DEMAND}}
     return {"metadata": {"labels": {"app": app}}, "spec": {"containers": [main], **selector}}

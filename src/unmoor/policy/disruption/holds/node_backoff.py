@@ -39,7 +39,7 @@ def check(ctx: HoldContext, candidate: Candidate) -> Iterator[Hold]:
 def _check_replacement_backoff(
     view: View, candidate: Candidate, method: Method, moment: Moment
 ) -> Hold | None:
-    """Return a hold while this method backs off from a failed replacement of the node.
+    """Return a hold while this method backs off from a failed or cancelled replacement.
 
     An empty node is not blocked, as it needs no replacement. Nor are other methods, which may
     choose a different one.
