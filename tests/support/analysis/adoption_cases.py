@@ -96,6 +96,18 @@ def retired(annotations=None, **facts):
     return cluster(new, spec={"limits": {"nodes": "0"}, "weight": 50}, **facts)
 
 
+def retired_with_ready(*pool_names):
+    """Karpenter has written the status of only these pools."""
+    objects, facts = retired(ADOPTED)
+    for item in objects:
+        if item["kind"] == "NodePool":
+            is_ready = item["metadata"]["name"] in pool_names
+            item["status"] = {
+                "conditions": [{"type": "Ready", "status": "True"}] if is_ready else []
+            }
+    return objects, facts
+
+
 def with_outgrown_node(cpu_limit):
     """Node b has 2 cores, but the pool now allows only types with 8."""
     small = node_with_claim("b")
@@ -180,6 +192,7 @@ CASES = [
         cluster(LARGE, WITHOUT_CLAIM, pod("full", "b", cpu="6"), spec={"limits": {"cpu": "24"}}),
     ),
     ("adopt-limit-reached", retired(), retired(ADOPTED)),
+    ("adopt-limit-reached", retired_with_ready("main"), retired_with_ready("main", "new")),
     ("adopt-limit-reached", retired(), retired(adopting=frozenset({"main", "new"}))),
     (
         "adopt-limit-reached",

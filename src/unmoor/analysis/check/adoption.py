@@ -372,6 +372,12 @@ def _find_replacement_pools(
     view.identity = msgspec.structs.replace(view.identity, reports_beside=True)
     simulation = FocusedContext(view, cluster.moment).without_outages().simulation
     simulation = simulation and simulation.with_cordoned({c.node.name for c in members})
+    # Reports take a pool without conditions as Ready, but the controller launches nothing in it.
+    # If no pool has any, the input consists of manifests, which do not tell.
+    with_status = {pool.name for pool in view.sorted(NODE_POOLS) if pool.status.conditions}
+    if simulation and with_status:
+        templates = (t for t in simulation.state.templates if t.node_pool in with_status)
+        simulation = simulation.with_templates(templates)
     for name in node_names:
         outcome = simulation.simulate_removal([name]) if simulation else None
         if (
