@@ -519,7 +519,7 @@ class Disruption(Object):
 
     @property
     def has_excluded_nodes(self) -> bool:
-        """Whether it removes fewer nodes than the reason and the saving in its spec assume."""
+        """Whether a node was excluded, which makes the spec's reason and saving outdated."""
         return any(node.name in self.status.excluded for node in self.spec.nodes)
 
     @property

@@ -373,7 +373,7 @@ def _find_replacement_pools(
     simulation = FocusedContext(view, cluster.moment).without_outages().simulation
     simulation = simulation and simulation.with_cordoned({c.node.name for c in members})
     # Reports take a pool without conditions as Ready, but the controller launches nothing in it.
-    # If no pool has any, the input consists of manifests, which do not tell.
+    # If no pool has conditions, the input is a set of manifests, so all pools count.
     with_status = {pool.name for pool in view.sorted(NODE_POOLS) if pool.status.conditions}
     if simulation and with_status:
         templates = (t for t in simulation.state.templates if t.node_pool in with_status)
