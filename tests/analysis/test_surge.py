@@ -15,7 +15,7 @@ from unmoor.app.cli import main
 from unmoor.model import kinds, names
 from unmoor.model.state.snapshot import View
 from unmoor.policy.disruption.candidate_cache import CandidateCache
-from unmoor.policy.termination import surge, surge_eligibility
+from unmoor.policy.pod_moves import surge, surge_eligibility
 from unmoor.sim import virtual_time
 from unmoor.sim.apiserver.json_patch import merge
 from unmoor.sim.replay.run import ReplayScenario, replay

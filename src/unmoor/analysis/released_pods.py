@@ -10,7 +10,8 @@ from unmoor.model import names
 from unmoor.model.core.pod import Pod
 from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
-from unmoor.policy.termination import last_replica, surge
+from unmoor.policy.pod_moves import surge
+from unmoor.policy.termination import voluntary_drain
 from unmoor.policy.verdict import Method
 
 TIMEOUT_MARGIN_S = 120.0
@@ -27,7 +28,7 @@ def describe_abandonment(
     if _is_from_manual_drain(pod):
         is_draining = node.is_cordoned
     else:
-        is_draining = last_replica.get_draining_command(view, node) is not None
+        is_draining = voluntary_drain.get_draining_command(view, node) is not None
     if has_controller is False and not _is_from_manual_drain(pod):
         cause = "no unmoor controller is running to finish or undo it"
     elif not (is_draining or surge.is_leaving(view, node)):

@@ -8,7 +8,8 @@ from unmoor.model import handover, names
 from unmoor.model.core.pdb import PodDisruptionBudget
 from unmoor.model.core.pod import Pod
 from unmoor.model.state.snapshot import View
-from unmoor.policy.termination import pdb_advice, surge_eligibility
+from unmoor.policy.pod_moves import surge_eligibility
+from unmoor.policy.termination import pdb_advice
 
 ACTION = f"annotate the Deployment with {names.SURGE}=true to start the new pod first"
 

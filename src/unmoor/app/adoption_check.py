@@ -27,7 +27,7 @@ from unmoor.model.core.pod import Pod
 from unmoor.model.kinds import LEASES, NODE_CLAIMS, NODE_POOLS, NODES
 from unmoor.policy.disruption.health.rollout import find_halt
 from unmoor.policy.karpenter_lease import judge_leases
-from unmoor.policy.termination.surge_eligibility import list_surging_by_default
+from unmoor.policy.pod_moves.surge_eligibility import list_surging_by_default
 from unmoor.runtime.leader_election import LEASE_NAME, OBSERVER_LEASE_NAME
 from unmoor.runtime.ports import Api, ApiError, Clock, PortError, Query
 from unmoor.snapshot import loader

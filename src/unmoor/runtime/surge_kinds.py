@@ -17,8 +17,8 @@ from unmoor.model import kinds, names, spelling
 from unmoor.model.config.parsers import ALL
 from unmoor.model.core.meta import Object
 from unmoor.model.kinds import Resource
-from unmoor.policy.termination import surge_default
-from unmoor.policy.termination.surge_eligibility import NOT_PERMITTED
+from unmoor.policy.pod_moves import surge_default
+from unmoor.policy.pod_moves.surge_eligibility import NOT_PERMITTED
 from unmoor.runtime.cache.informer import ErrorHandler, Informer
 from unmoor.runtime.cache.store import Store
 

@@ -11,7 +11,7 @@ from unmoor.analysis.plan.planner import PlanScope
 from unmoor.analysis.plan.projection import Projection
 from unmoor.analysis.plan.what_if import enable_consolidation
 from unmoor.model import names
-from unmoor.policy.termination import last_replica
+from unmoor.policy.pod_moves import last_replica
 from unmoor.snapshot.loader import SnapshotOptions, from_files
 
 OFF = {"consolidateAfter": "Never"}

@@ -16,9 +16,9 @@ from unmoor.model import handover, names
 from unmoor.model.kinds import DEPLOYMENTS, NODE_CLAIMS, NODES, PODS, REPLICA_SETS, SURGE_RESOURCES
 from unmoor.model.moment import MINUTE
 from unmoor.policy.disruption.concurrency import list_running
+from unmoor.policy.pod_moves.surge_eligibility import will_surge
+from unmoor.policy.pod_moves.surge_fallback import is_in_the_way
 from unmoor.policy.provisioning.reservations import find_pending_moves
-from unmoor.policy.termination.surge_eligibility import will_surge
-from unmoor.policy.termination.surge_fallback import is_in_the_way
 from unmoor.runtime.middleware import ApiMiddleware
 from unmoor.runtime.ports import ApiError
 from unmoor.sim import fixtures

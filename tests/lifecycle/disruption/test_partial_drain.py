@@ -13,7 +13,7 @@ from unmoor.policy.disruption.context import DisruptionContext
 from unmoor.policy.disruption.holds import table
 from unmoor.policy.disruption.holds.find import find_holds
 from unmoor.policy.disruption.holds.types import HoldContext
-from unmoor.policy.disruption.workloads.serving_pods import ServingPods
+from unmoor.policy.pod_moves.serving_pods import ServingPods
 from unmoor.policy.verdict import Method
 from unmoor.runtime.ports import ApiError
 from unmoor.sim import fixtures

@@ -25,8 +25,8 @@ from unmoor.model.disruption import DisruptionPhase, MovedOwner
 from unmoor.model.state.observations import Observation, QueryKind
 from unmoor.model.state.snapshot import View
 from unmoor.policy.disruption.context import DisruptionContext
+from unmoor.policy.pod_moves import last_replica
 from unmoor.policy.rescheduling.eviction_order import build_eviction_waves
-from unmoor.policy.termination import last_replica
 from unmoor.policy.termination.drain import DrainPlan
 
 EXCLUDED = {names.EXCLUDE_FROM_LOAD_BALANCERS: names.EXCLUDE_FROM_LOAD_BALANCERS_VALUE}

@@ -21,16 +21,16 @@ from unmoor.policy.consolidation.evaluation import check_drain, get_worth
 from unmoor.policy.consolidation.partial_drains import list_movable, to_records, verify
 from unmoor.policy.disruption.selection.availability import Availability, get_worth_factor
 from unmoor.policy.disruption.types import Candidate, Command
-from unmoor.policy.disruption.workloads.movable_pods import (
-    BACKOFF_S,
-    EVICTION_BACKOFF_S,
-    find_obstacle,
-)
 from unmoor.policy.disruption.worth.balanced import check_balance
 from unmoor.policy.disruption.worth.horizon import MAX_H, MIN_H
 from unmoor.policy.disruption.worth.objective import Objective
 from unmoor.policy.orchestration.partial_drains import build_status
 from unmoor.policy.orchestration.validation import validate_command
+from unmoor.policy.pod_moves.movable_pods import (
+    BACKOFF_S,
+    EVICTION_BACKOFF_S,
+    find_obstacle,
+)
 from unmoor.policy.rescheduling.prediction import Drain, predict_drain
 from unmoor.policy.verdict import Method, Reason
 

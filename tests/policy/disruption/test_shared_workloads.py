@@ -12,12 +12,12 @@ from unmoor.model.core.meta import Condition
 from unmoor.model.core.pod_spec import TopologySpreadConstraint
 from unmoor.model.core.taint import Toleration
 from unmoor.model.disruption import DisruptedNode, DisruptionPhase, MovedOwner
-from unmoor.policy.disruption.health import workload_recovery
 from unmoor.policy.disruption.holds import table
 from unmoor.policy.disruption.holds.find import find_holds
 from unmoor.policy.disruption.holds.types import HoldContext
 from unmoor.policy.disruption.types import Candidate
 from unmoor.policy.methods import registry
+from unmoor.policy.pod_moves import workload_recovery
 
 POOL = consolidating_pool()
 LABELS = {"app": "web"}

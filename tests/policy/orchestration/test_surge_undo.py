@@ -12,8 +12,7 @@ from unmoor.model.core.workload import Deployment, ReplicaSet
 from unmoor.model.moment import Moment, rfc3339
 from unmoor.model.state.observations import Observation, Problem, ProblemKind, QueryKind
 from unmoor.model.state.snapshot import View
-from unmoor.policy.orchestration import surge_undo
-from unmoor.policy.termination import surge, surge_eligibility
+from unmoor.policy.pod_moves import surge, surge_eligibility, surge_undo
 from unmoor.sim.virtual_time import EPOCH
 
 NOW = Moment(wall=EPOCH, mono=0.0)

@@ -35,7 +35,6 @@ from unmoor.model.kinds import NODES, Resource
 from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
 from unmoor.policy.disruption.context import DisruptionContext
-from unmoor.policy.disruption.health import workload_recovery
 from unmoor.policy.disruption.holds import table
 from unmoor.policy.disruption.holds.find import find_holds
 from unmoor.policy.disruption.holds.types import HoldContext, Stage
@@ -43,6 +42,7 @@ from unmoor.policy.disruption.schedules import pace
 from unmoor.policy.disruption.types import Candidate
 from unmoor.policy.disruption.workloads import do_not_disrupt
 from unmoor.policy.methods.registry import select_methods
+from unmoor.policy.pod_moves import workload_recovery
 from unmoor.policy.rescheduling.prediction import Drain, predict_drain
 
 CORDON_OWNER = "apply"

@@ -30,8 +30,8 @@ from unmoor.policy import displaced_pods
 from unmoor.policy.beside import permission
 from unmoor.policy.disruption import concurrency
 from unmoor.policy.disruption.context import DisruptionContext
-from unmoor.policy.disruption.health import workload_recovery
 from unmoor.policy.disruption.types import Candidate
+from unmoor.policy.pod_moves import workload_recovery
 
 TRANSIENT_TIMEOUT_S = 90.0
 """How long PDBs, conditions and nominations may take to catch up after a node is removed."""

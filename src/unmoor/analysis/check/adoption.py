@@ -45,8 +45,8 @@ from unmoor.policy.disruption.worth import estimated_prices
 from unmoor.policy.disruption.worth.savings import NodePricer
 from unmoor.policy.karpenter_lease import KarpenterStatus
 from unmoor.policy.methods import unknown_types
+from unmoor.policy.pod_moves import surge_eligibility
 from unmoor.policy.provisioning import offerings
-from unmoor.policy.termination import surge_eligibility
 from unmoor.policy.verdict import Method
 
 NO_CONTROLLER = "no unmoor controller holds a Lease named unmoor"

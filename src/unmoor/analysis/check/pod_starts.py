@@ -7,7 +7,7 @@ from collections.abc import Iterator
 from unmoor.analysis.check.finding import CheckContext, Finding
 from unmoor.model.config.settings import START_TIMEOUTS
 from unmoor.model.duration import format_duration
-from unmoor.policy import workload_health
+from unmoor.policy.pod_moves import workload_health
 
 
 def check_workloads(cluster: CheckContext) -> Iterator[Finding]:

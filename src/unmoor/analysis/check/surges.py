@@ -9,8 +9,9 @@ from unmoor.analysis.check.finding import CheckContext, Finding
 from unmoor.model import names
 from unmoor.model.core.pod import Pod
 from unmoor.model.formatting import join_limited, pluralize
-from unmoor.policy.termination import drain, surge_eligibility
-from unmoor.policy.termination.surge_eligibility import SETTING
+from unmoor.policy.pod_moves import surge_eligibility
+from unmoor.policy.pod_moves.surge_eligibility import SETTING
+from unmoor.policy.termination import drain
 
 
 def check_surges(cluster: CheckContext) -> Iterator[Finding]:

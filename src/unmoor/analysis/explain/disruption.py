@@ -20,8 +20,8 @@ from unmoor.model.formatting import format_cost, format_names, join_limited
 from unmoor.model.moment import Moment, add_seconds, rfc3339
 from unmoor.model.state.snapshot import View
 from unmoor.policy.disruption.context import DisruptionContext
-from unmoor.policy.disruption.health import workload_recovery
 from unmoor.policy.orchestration.partial_drains import TIMEOUT_S
+from unmoor.policy.pod_moves import workload_recovery
 from unmoor.policy.provisioning.reservations import NODE_CLAIM_PREFIX
 
 _PHASES = {

@@ -15,11 +15,12 @@ from unmoor.model.core.node import Node
 from unmoor.model.core.pod import Pod
 from unmoor.model.formatting import join_limited, pluralize
 from unmoor.model.state.snapshot import View
-from unmoor.policy import pods, workload_health
+from unmoor.policy import pods
 from unmoor.policy.disruption.context import DisruptionContext
 from unmoor.policy.disruption.workloads import held_drains
+from unmoor.policy.pod_moves import last_replica, surge, surge_eligibility, workload_health
 from unmoor.policy.rescheduling import eviction_order
-from unmoor.policy.termination import drain, forced_drain, last_replica, surge, surge_eligibility
+from unmoor.policy.termination import drain, forced_drain, voluntary_drain
 from unmoor.policy.verdict import Reason
 
 
@@ -91,7 +92,7 @@ def _last_replica_gates(
     ctx: DisruptionContext, node: Node, waiting: Iterable[Pod]
 ) -> Iterator[GateCheck]:
     view = ctx.view
-    if (command := last_replica.get_draining_command(view, node)) is None:
+    if (command := voluntary_drain.get_draining_command(view, node)) is None:
         return
     failing = {
         k.pod.uid: k for k in held_drains.list_held(view, command, node, ctx.moment) if k.failure

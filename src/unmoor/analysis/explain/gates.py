@@ -31,7 +31,8 @@ from unmoor.policy.disruption.holds.types import Gate, HoldContext, Rule
 from unmoor.policy.disruption.schedules import budgets, windows
 from unmoor.policy.disruption.worth import objective
 from unmoor.policy.disruption.worth.removal import MIN_SAVINGS_SETTING
-from unmoor.policy.termination import drain, pdb_advice, surge_eligibility
+from unmoor.policy.pod_moves import surge_eligibility
+from unmoor.policy.termination import drain, pdb_advice
 from unmoor.policy.verdict import Hold, Reason, Verdict
 
 # The trigger gate checks whether a method applies to the node, for example because it drifted.

@@ -27,7 +27,7 @@ from unmoor.policy.disruption.context import DisruptionContext
 from unmoor.policy.disruption.selection import causes
 from unmoor.policy.disruption.types import Candidate
 from unmoor.policy.disruption.worth import cooldown, objective, removal
-from unmoor.policy.workload_health import STUCK_NODE_REMEDY
+from unmoor.policy.pod_moves.workload_health import STUCK_NODE_REMEDY
 
 MAX_PODS = 3
 """A remedy covers this many pods, and counts the others."""

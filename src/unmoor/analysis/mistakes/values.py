@@ -16,7 +16,8 @@ from unmoor.policy.disruption.schedules import annotation_errors, budgets, pace,
 from unmoor.policy.disruption.workloads import do_not_disrupt, running_work
 from unmoor.policy.disruption.worth import cost
 from unmoor.policy.methods import repair
-from unmoor.policy.termination import drain, surge_eligibility
+from unmoor.policy.pod_moves import surge_eligibility
+from unmoor.policy.termination import drain
 
 _NOTHING_IS_DISRUPTED = (
     "nothing is disrupted: unmoor neither consolidates the pool nor replaces its drifted or "

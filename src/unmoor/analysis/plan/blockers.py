@@ -50,7 +50,8 @@ from unmoor.policy.disruption.workloads import (
 from unmoor.policy.disruption.worth import cooldown, objective, removal
 from unmoor.policy.disruption.worth.pool_limits import ALL_LIMITS
 from unmoor.policy.disruption.worth.savings import sum_usd
-from unmoor.policy.termination import drain, pdb_advice, surge_eligibility
+from unmoor.policy.pod_moves import surge_eligibility
+from unmoor.policy.termination import drain, pdb_advice
 from unmoor.policy.verdict import Method, Reason, Verdict
 
 WORK_BUDGET = 50_000

@@ -27,7 +27,7 @@ from unmoor.model.formatting import HOURS_PER_MONTH
 from unmoor.model.requirement import Requirements
 from unmoor.model.resources import Resources
 from unmoor.model.state.snapshot import View
-from unmoor.policy import pods, workload_health
+from unmoor.policy import pods
 from unmoor.policy.displaced_pods import list_to_evict
 from unmoor.policy.disruption.bill import Bill, read_bill
 from unmoor.policy.disruption.context import DisruptionContext
@@ -51,7 +51,8 @@ from unmoor.policy.disruption.workloads import (
 from unmoor.policy.disruption.worth.cost import get_disruption_cost
 from unmoor.policy.disruption.worth.savings import compute_saving_usd_per_h, sum_usd
 from unmoor.policy.methods.registry import select_methods
-from unmoor.policy.termination import drain, last_replica, surge_eligibility
+from unmoor.policy.pod_moves import last_replica, surge_eligibility, workload_health
+from unmoor.policy.termination import drain
 from unmoor.policy.verdict import EVENTUAL_METHODS, Method
 
 MONEY_DIGITS = 6

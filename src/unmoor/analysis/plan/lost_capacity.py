@@ -11,12 +11,12 @@ from collections.abc import Iterable, Iterator
 
 from msgspec.structs import replace
 
-from unmoor.policy import workload_health
 from unmoor.policy.consolidation.verdicts import STRANDED_POD_REASONS
 from unmoor.policy.disruption.context import DisruptionContext
 from unmoor.policy.disruption.holds import outages
 from unmoor.policy.disruption.holds.types import HoldContext
 from unmoor.policy.disruption.types import RemovalRejection
+from unmoor.policy.pod_moves import workload_health
 from unmoor.policy.verdict import Reason, Verdict
 
 _DESTINATION = "destination"

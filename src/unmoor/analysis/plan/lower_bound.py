@@ -34,8 +34,8 @@ from unmoor.policy.consolidation.method import METHOD, should_disrupt
 from unmoor.policy.disruption.capacity.simulation import is_reschedulable
 from unmoor.policy.disruption.context import DisruptionContext
 from unmoor.policy.disruption.selection import eligibility
-from unmoor.policy.disruption.workloads.movable_pods import is_replica_of_several
 from unmoor.policy.disruption.worth.objective import allows_partial_drains
+from unmoor.policy.pod_moves.movable_pods import is_replica_of_several
 from unmoor.policy.provisioning import offerings
 from unmoor.policy.verdict import Ends, Hold, Reason
 

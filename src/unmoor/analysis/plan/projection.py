@@ -58,17 +58,18 @@ from unmoor.model.quantity import QuantityError
 from unmoor.model.requirement import Requirements
 from unmoor.model.state.expected_devices import get_pool_devices
 from unmoor.model.state.snapshot import View
-from unmoor.policy import displaced_pods, workload_health
+from unmoor.policy import displaced_pods
 from unmoor.policy.disruption.capacity.simulation import SimulationCache
 from unmoor.policy.disruption.health import alerts, rollout
 from unmoor.policy.disruption.types import Command
 from unmoor.policy.disruption.workloads import job_failure
-from unmoor.policy.disruption.workloads.serving_pods import ServingPods
 from unmoor.policy.drift.static import get_missing_annotations, is_drift_enabled
 from unmoor.policy.methods import unknown_types
 from unmoor.policy.modes import get_mode
 from unmoor.policy.orchestration.placement_accuracy import resolve_node_name
 from unmoor.policy.ownership import is_managed_node_claim
+from unmoor.policy.pod_moves import workload_health
+from unmoor.policy.pod_moves.serving_pods import ServingPods
 from unmoor.policy.provisioning import offerings
 from unmoor.policy.termination import drain
 

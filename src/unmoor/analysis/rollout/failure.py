@@ -13,8 +13,8 @@ from unmoor.model.karpenter.node_pool import NodePool
 from unmoor.model.kinds import PODS
 from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
-from unmoor.policy import workload_health
-from unmoor.policy.disruption.health import rollout, rollout_health, workload_recovery
+from unmoor.policy.disruption.health import rollout, rollout_health
+from unmoor.policy.pod_moves import workload_health, workload_recovery
 from unmoor.policy.verdict import Ends, Hold, Reason
 
 REVERT = "if the new template or image is at fault, revert it"

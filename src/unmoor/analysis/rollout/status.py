@@ -35,10 +35,10 @@ from unmoor.model.karpenter.node_pool import NodePool
 from unmoor.model.kinds import DISRUPTIONS, NODE_POOLS
 from unmoor.model.moment import Moment, add_seconds
 from unmoor.model.state.snapshot import View
-from unmoor.policy import workload_health
 from unmoor.policy.disruption.health import rollout
 from unmoor.policy.disruption.health.rollout_health import Undecided
 from unmoor.policy.disruption.schedules import domains
+from unmoor.policy.pod_moves import workload_health
 from unmoor.policy.verdict import Ends, Hold, Method, Reason
 
 UNMOOR, KARPENTER = "unmoor", "karpenter"

@@ -29,9 +29,10 @@ from unmoor.model.karpenter.node_pool import NodePool
 from unmoor.model.kinds import DISRUPTIONS
 from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
-from unmoor.policy import observe_mode, ownership, workload_health
+from unmoor.policy import observe_mode, ownership
 from unmoor.policy.disruption.schedules import expiry_forecast
 from unmoor.policy.methods.registry import METHODS
+from unmoor.policy.pod_moves import workload_health
 from unmoor.policy.termination import stuck_instances
 from unmoor.policy.verdict import Ends, Reason, Scope
 

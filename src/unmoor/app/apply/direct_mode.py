@@ -28,8 +28,7 @@ from unmoor.model.karpenter.node_claim import NodeClaim
 from unmoor.model.kinds import NODES, PODS, object_ref
 from unmoor.model.state.snapshot import View
 from unmoor.policy import displaced_pods
-from unmoor.policy.disruption.health import workload_recovery
-from unmoor.policy.termination import surge
+from unmoor.policy.pod_moves import surge, workload_recovery
 from unmoor.runtime.ports import ApiError, DeleteOptions, PortError, Query
 from unmoor.runtime.recorder import EventRecorder
 from unmoor.snapshot.types import ClusterSnapshot

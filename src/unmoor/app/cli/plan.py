@@ -34,7 +34,7 @@ from unmoor.model.state import scoring
 from unmoor.policy.beside.permission import is_handed_over
 from unmoor.policy.disruption import bill
 from unmoor.policy.methods.registry import METHODS
-from unmoor.policy.termination import surge_default
+from unmoor.policy.pod_moves import surge_default
 from unmoor.reports.plan_estimates import complete_plan
 from unmoor.snapshot import overrides
 from unmoor.snapshot.loader import consolidation_hint, controller_note, with_rare_gc, without_gc

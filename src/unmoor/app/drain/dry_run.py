@@ -30,8 +30,9 @@ from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
 from unmoor.policy import pods
 from unmoor.policy.disruption.workloads import pdb_deadlock
+from unmoor.policy.pod_moves import surge_eligibility
 from unmoor.policy.rescheduling.prediction import may_deadlock
-from unmoor.policy.termination import drain, surge_eligibility
+from unmoor.policy.termination import drain
 from unmoor.runtime.ports import Api, ApiError, Query, build_eviction_body
 from unmoor.runtime.tasks import gather_in_order
 

@@ -13,8 +13,8 @@ from unmoor.model.core.pod import Pod
 from unmoor.model.kinds import Resource
 from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
-from unmoor.policy.orchestration.surge_undo import UndoAction
-from unmoor.policy.termination import surge
+from unmoor.policy.pod_moves import surge
+from unmoor.policy.pod_moves.surge_undo import UndoAction
 from unmoor.runtime.errors import to_problem
 from unmoor.runtime.ports import Api, ApiError, Clock, PortError
 from unmoor.runtime.reconcile.interpreter import build_patch_body

@@ -24,7 +24,7 @@ from unmoor.model.state.snapshot import View
 from unmoor.policy import ownership, pods
 from unmoor.policy.disruption.workloads import held_drains, unready_pods
 from unmoor.policy.orchestration import held_nodes
-from unmoor.policy.termination.last_replica import get_draining_command
+from unmoor.policy.termination.voluntary_drain import get_draining_command
 from unmoor.policy.verdict import Method
 
 OPTIONS = drain.DrainOptions(method=Method.TERMINATION, excludes_from_load_balancers=True)

@@ -11,8 +11,8 @@ from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
 from unmoor.policy.beside import handover_state, permission
 from unmoor.policy.disruption.schedules.annotation_errors import validate_annotations
-from unmoor.policy.termination import surge_default
-from unmoor.policy.termination.surge_eligibility import NOT_PERMITTED
+from unmoor.policy.pod_moves import surge_default
+from unmoor.policy.pod_moves.surge_eligibility import NOT_PERMITTED
 from unmoor.policy.verdict import Method, Reason, Verdict
 
 SETTLE_S = 15.0

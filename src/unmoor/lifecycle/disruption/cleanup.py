@@ -23,12 +23,11 @@ from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
 from unmoor.policy.consolidation import long_rollouts
 from unmoor.policy.disruption.health import pool_breaker, rollout
-from unmoor.policy.disruption.health.workload_recovery import LostReplicas, get_timeout_s
 from unmoor.policy.disruption.holds import repair_holds
 from unmoor.policy.disruption.schedules import domains, pace
-from unmoor.policy.disruption.workloads import movable_pods
 from unmoor.policy.disruption.worth.cooldown import get_workload_cooldown_s
-from unmoor.policy.termination import surge_fallback
+from unmoor.policy.pod_moves import movable_pods, surge_fallback
+from unmoor.policy.pod_moves.workload_recovery import LostReplicas, get_timeout_s
 from unmoor.policy.verdict import Method, Reason, Verdict
 
 MAX_DELETIONS_PER_STEP = 100

@@ -14,12 +14,11 @@ from unmoor.model.disruption import Disruption, DisruptionPhase
 from unmoor.model.kinds import object_ref
 from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
-from unmoor.policy import workload_health
 from unmoor.policy.disruption.health import stall
 from unmoor.policy.disruption.workloads import held_drains
-from unmoor.policy.disruption.workloads.serving_pods import KeptPod
 from unmoor.policy.methods.registry import get_method
-from unmoor.policy.termination import last_replica
+from unmoor.policy.pod_moves import last_replica, workload_health
+from unmoor.policy.pod_moves.serving_pods import KeptPod
 from unmoor.policy.verdict import Reason, Verdict
 
 REASONS = frozenset({Reason.LAST_REPLICA, Reason.PODS_CANNOT_START})

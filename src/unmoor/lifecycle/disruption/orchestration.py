@@ -75,13 +75,13 @@ from unmoor.model.disruption import (
 from unmoor.model.formatting import pluralize
 from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
-from unmoor.policy.disruption.health import workload_recovery
 from unmoor.policy.disruption.worth.savings import (
     NodePricer,
     get_expected_saving,
     record_kept_nodes,
 )
 from unmoor.policy.orchestration import scoring_evidence
+from unmoor.policy.pod_moves import workload_recovery
 from unmoor.policy.verdict import Verdict
 
 MAX_NODE_EVENTS = 20

@@ -54,8 +54,7 @@ from unmoor.policy import displaced_pods, ownership
 from unmoor.policy.disruption import concurrency
 from unmoor.policy.disruption.capacity.simulation import SimulationCache
 from unmoor.policy.disruption.context import DisruptionContext
-from unmoor.policy.disruption.health import rollout, stall, workload_recovery
-from unmoor.policy.disruption.health.workload_recovery import UnrecoveredWorkload
+from unmoor.policy.disruption.health import rollout, stall
 from unmoor.policy.disruption.types import Candidate, CandidateResult
 from unmoor.policy.disruption.workloads import held_drains
 from unmoor.policy.methods.registry import (
@@ -73,6 +72,8 @@ from unmoor.policy.orchestration import (
     terminating_nodes,
     validation,
 )
+from unmoor.policy.pod_moves import workload_recovery
+from unmoor.policy.pod_moves.workload_recovery import UnrecoveredWorkload
 from unmoor.policy.provisioning import offerings
 from unmoor.policy.rescheduling.prediction import Drain, predict_drain
 from unmoor.policy.verdict import Reason, Verdict

@@ -35,12 +35,13 @@ from unmoor.model.moment import Moment
 from unmoor.model.requirement import Requirements
 from unmoor.model.state.snapshot import View
 from unmoor.policy import displaced_pods, observe_mode
-from unmoor.policy.disruption.health import rollout, workload_recovery
+from unmoor.policy.disruption.health import rollout
 from unmoor.policy.disruption.schedules import domains
 from unmoor.policy.disruption.schedules.rounds import allows_concurrency
 from unmoor.policy.disruption.types import MAX_COMMAND_NODES, Command
 from unmoor.policy.disruption.worth.savings import NodePricer
 from unmoor.policy.orchestration.placement_accuracy import NODE_PREFIX
+from unmoor.policy.pod_moves import workload_recovery
 from unmoor.policy.provisioning.reservations import NODE_CLAIM_PREFIX
 
 HASH_CHARS = 10

@@ -15,10 +15,9 @@ from unmoor.model.disruption import NOT_RECOVERED, RECOVERED_LATE, Disruption
 from unmoor.model.kinds import DISRUPTIONS, NODES, object_ref
 from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
-from unmoor.policy import workload_health
-from unmoor.policy.disruption.health import failed_workloads, workload_recovery
-from unmoor.policy.disruption.health.failed_workloads import FailedWorkload
 from unmoor.policy.methods.registry import get_method
+from unmoor.policy.pod_moves import failed_workloads, workload_health, workload_recovery
+from unmoor.policy.pod_moves.failed_workloads import FailedWorkload
 from unmoor.policy.verdict import Method, Reason, Verdict
 
 MAX_EVENTS_PER_STEP = 20

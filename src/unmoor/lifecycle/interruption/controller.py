@@ -33,7 +33,7 @@ from unmoor.model.state.observations import Observation, QueryKind
 from unmoor.model.state.snapshot import View
 from unmoor.policy.ownership import is_managed_node_claim
 from unmoor.policy.provisioning import launch_failures, offerings
-from unmoor.policy.termination import last_replica
+from unmoor.policy.termination import voluntary_drain
 from unmoor.policy.verdict import Method, Reason, Verdict
 
 UNMATCHED_WAIT_S = 120.0
@@ -137,7 +137,7 @@ def _is_drained_voluntarily(view: View, node_claim: NodeClaim) -> bool:
     return any(
         pod.is_ready and not (pod.is_deleting or pod.is_daemon_or_static)
         for node in view.nodes_by_provider_id(node_claim.provider_id)
-        if last_replica.get_draining_command(view, node) is not None
+        if voluntary_drain.get_draining_command(view, node) is not None
         for pod in view.pods_on(node.name)
     )
 

@@ -44,7 +44,7 @@ from unmoor.policy.node_heartbeat import find_liveness_evidence
 from unmoor.policy.orchestration import held_nodes
 from unmoor.policy.ownership import explain_unmanaged_node, is_managed_node, is_managed_node_claim
 from unmoor.policy.shutdown.non_graceful import format_items
-from unmoor.policy.termination import forced_drain, last_replica
+from unmoor.policy.termination import forced_drain, voluntary_drain
 from unmoor.policy.termination.drain import find_deadline
 from unmoor.policy.verdict import Method, Reason, Verdict
 
@@ -220,7 +220,7 @@ def _drain_before_deletion(
 ) -> Step[Memory]:
     """Drain a command's node until no pod can keep it. Only then does the command delete it."""
     node = view.node(key)
-    command = last_replica.get_draining_command(view, node) if node else None
+    command = voluntary_drain.get_draining_command(view, node) if node else None
     if node is None or command is None or not node.has_drain_signal:
         return Step()
     # The orchestrator is about to release or delete the node, but may be busy with a search.

@@ -41,7 +41,7 @@ from unmoor.policy.disruption.workloads.do_not_disrupt import (
 from unmoor.policy.orchestration import held_nodes
 from unmoor.policy.pods import StuckPodTimeouts
 from unmoor.policy.rescheduling import eviction_order
-from unmoor.policy.termination import drain, last_replica, reclaim
+from unmoor.policy.termination import drain, reclaim, voluntary_drain
 from unmoor.policy.termination.drain import DrainDeadline, DrainPlan
 from unmoor.policy.verdict import Method, Reason, Verdict
 
@@ -388,7 +388,7 @@ def _keep_until_allowed(
     before it begins. A second deletion changes nothing in the API, so the annotation of
     ``unmoor replace`` also ends the wait.
     """
-    command = last_replica.get_draining_command(view, node)
+    command = voluntary_drain.get_draining_command(view, node)
     if command is None or not plan.to_evict or node_health.is_replacement_requested(node):
         return plan, ()
     started_at = (command.status.phase_since or moment.wall).replace(microsecond=0)
@@ -476,7 +476,7 @@ def _keep_serving(
     view: View, node: Node, options: DrainOptions, plan: DrainPlan, memory: Memory, moment: Moment
 ) -> tuple[DrainPlan, Step[Memory]]:
     """In a voluntary drain, put off the evictions that would take a workload down."""
-    command, step = last_replica.get_draining_command(view, node), Step(memory=memory)
+    command, step = voluntary_drain.get_draining_command(view, node), Step(memory=memory)
     moved = options.moved if command is None else command.moved
     left_s = options.deadline.get_remaining_s(moment.wall)
     started = (

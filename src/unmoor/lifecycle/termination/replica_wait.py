@@ -1,6 +1,6 @@
 """Delays the eviction of pods that a workload cannot spare, such as its last ready replica.
 
-``policy.termination.last_replica`` decides which pods wait for another replica, and ``held_drains``
+``policy.pod_moves.last_replica`` decides which pods wait for another replica, and ``held_drains``
 which ones stay even after that wait. This module times and reports it. The timers are in memory,
 so a restart can lengthen a wait but never cuts it short.
 """
@@ -22,13 +22,13 @@ from unmoor.model.disruption import MovedOwner
 from unmoor.model.kinds import object_ref
 from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
-from unmoor.policy import workload_health
 from unmoor.policy.disruption.workloads import held_drains
-from unmoor.policy.termination import last_replica, reclaim
+from unmoor.policy.pod_moves import last_replica, workload_health
+from unmoor.policy.pod_moves.last_replica import SETTING
+from unmoor.policy.pod_moves.workload_health import Workload
+from unmoor.policy.termination import reclaim
 from unmoor.policy.termination.drain import DrainPlan
-from unmoor.policy.termination.last_replica import SETTING
 from unmoor.policy.verdict import EVENTUAL_METHODS, Method, Reason, Verdict
-from unmoor.policy.workload_health import Workload
 
 
 class VoluntaryDrain(msgspec.Struct, frozen=True):

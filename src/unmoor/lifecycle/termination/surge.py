@@ -27,17 +27,10 @@ from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
 from unmoor.policy.disruption.schedules import max_wait
 from unmoor.policy.disruption.workloads.do_not_disrupt import get_pod_protection
-from unmoor.policy.orchestration import surge_undo
-from unmoor.policy.termination import (
-    drain,
-    forced_drain,
-    last_replica,
-    reclaim,
-    surge,
-    surge_eligibility,
-)
+from unmoor.policy.pod_moves import last_replica, surge, surge_eligibility, surge_undo
+from unmoor.policy.pod_moves.surge_eligibility import is_denial
+from unmoor.policy.termination import drain, forced_drain, reclaim
 from unmoor.policy.termination.drain import DrainPlan
-from unmoor.policy.termination.surge_eligibility import is_denial
 from unmoor.policy.verdict import EVENTUAL_METHODS, Method, Reason, Verdict
 
 MAX_DRY_RUNS_PER_STEP = 1_000

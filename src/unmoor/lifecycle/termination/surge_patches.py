@@ -27,8 +27,8 @@ from unmoor.model.core.workload import Deployment
 from unmoor.model.moment import Moment, rfc3339
 from unmoor.model.state.observations import QueryKind
 from unmoor.model.state.snapshot import View
-from unmoor.policy.orchestration.surge_undo import LOWEST_DELETION_COST
-from unmoor.policy.termination import surge, surge_eligibility
+from unmoor.policy.pod_moves import surge, surge_eligibility
+from unmoor.policy.pod_moves.surge_undo import LOWEST_DELETION_COST
 from unmoor.policy.verdict import Method
 
 

@@ -14,9 +14,9 @@ from unmoor.model.kinds import object_ref
 from unmoor.model.moment import Moment
 from unmoor.model.state.observations import QueryKind
 from unmoor.model.state.snapshot import View
-from unmoor.policy.orchestration import surge_undo
-from unmoor.policy.orchestration.surge_undo import UndoAction, UndoStep
-from unmoor.policy.termination import last_replica, surge
+from unmoor.policy.pod_moves import last_replica, surge, surge_undo
+from unmoor.policy.pod_moves.surge_undo import UndoAction, UndoStep
+from unmoor.policy.termination import voluntary_drain
 from unmoor.policy.verdict import Method, Reason, Verdict
 
 MANUAL_MARGIN_S = 60.0
@@ -43,7 +43,7 @@ def undo_abandoned(
         if not surge.find_rejection(view, pod, moment)
     )
     step = Step[Any](effects=tuple(unmarks), wake_at=moment.after(RETRY_S))
-    if last_replica.get_draining_command(view, node) and not is_drained_by_karpenter:
+    if voluntary_drain.get_draining_command(view, node) and not is_drained_by_karpenter:
         return step
     for pod in marked:
         is_manual = pod.metadata.labels[names.SURGING] == Method.DRAIN and node.is_cordoned

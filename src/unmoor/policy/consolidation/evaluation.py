@@ -31,9 +31,9 @@ from unmoor.policy.disruption.worth.removal import (
     get_billed_price,
     reject_unschedulable,
 )
+from unmoor.policy.pod_moves import last_replica
 from unmoor.policy.pods import tolerates_cordon
 from unmoor.policy.rescheduling.prediction import Drain, predict_drain
-from unmoor.policy.termination import last_replica
 from unmoor.policy.verdict import Method, Reason
 
 

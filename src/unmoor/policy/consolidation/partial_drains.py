@@ -19,9 +19,9 @@ from unmoor.policy.displaced_pods import list_present
 from unmoor.policy.disruption.context import DisruptionContext
 from unmoor.policy.disruption.types import Candidate, RemovalRejection
 from unmoor.policy.disruption.workloads import pdb_deadlock
-from unmoor.policy.disruption.workloads.movable_pods import PartialDrainBackoff, find_obstacle
 from unmoor.policy.disruption.worth import cooldown, objective
 from unmoor.policy.disruption.worth.removal import Removal
+from unmoor.policy.pod_moves.movable_pods import PartialDrainBackoff, find_obstacle
 from unmoor.policy.verdict import Reason
 
 

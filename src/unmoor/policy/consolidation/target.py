@@ -11,12 +11,12 @@ from unmoor.model.kinds import NODE_POOLS
 from unmoor.policy import observe_mode, pause
 from unmoor.policy.consolidation.estimate import rank_nodes
 from unmoor.policy.disruption.context import DisruptionContext
-from unmoor.policy.disruption.health import workload_recovery
 from unmoor.policy.disruption.schedules import budgets
 from unmoor.policy.disruption.types import Candidate, CandidateScan
 from unmoor.policy.disruption.workloads import do_not_disrupt
 from unmoor.policy.disruption.worth import objective
 from unmoor.policy.modes import get_mode, is_ranked, uses_soft_taints
+from unmoor.policy.pod_moves import workload_recovery
 from unmoor.policy.provisioning.reservations import find_pending_moves
 from unmoor.policy.verdict import Method, Reason, Verdict
 

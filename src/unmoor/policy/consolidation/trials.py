@@ -27,10 +27,10 @@ from unmoor.policy.disruption.capacity.simulation import is_reschedulable
 from unmoor.policy.disruption.context import DisruptionContext
 from unmoor.policy.disruption.schedules import budgets
 from unmoor.policy.disruption.types import Candidate
-from unmoor.policy.disruption.workloads.movable_pods import is_single_replica
 from unmoor.policy.disruption.worth import cooldown
 from unmoor.policy.disruption.worth.objective import OVERLAP_H, Objective, allows_partial_drains
 from unmoor.policy.disruption.worth.removal import Removal, get_billed_price
+from unmoor.policy.pod_moves.movable_pods import is_single_replica
 from unmoor.policy.rescheduling.eviction_order import order_workloads
 
 MAX_NODES = 150

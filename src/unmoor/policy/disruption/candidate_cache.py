@@ -27,12 +27,12 @@ from unmoor.model.state.snapshot import View
 from unmoor.model.validation import FieldError
 from unmoor.policy import observe_mode, ownership, pods
 from unmoor.policy.beside.conditions import with_derived_conditions
-from unmoor.policy.disruption.health import workload_recovery
 from unmoor.policy.disruption.types import Candidate
 from unmoor.policy.disruption.workloads import do_not_disrupt, running_work
-from unmoor.policy.disruption.workloads.serving_pods import ServingPods
 from unmoor.policy.modes import get_mode
-from unmoor.policy.termination import drain, surge_default, surge_eligibility
+from unmoor.policy.pod_moves import surge_default, surge_eligibility, workload_recovery
+from unmoor.policy.pod_moves.serving_pods import ServingPods
+from unmoor.policy.termination import drain
 from unmoor.policy.verdict import Hold, Method
 
 _Key: TypeAlias = tuple[Method, str, str, str]

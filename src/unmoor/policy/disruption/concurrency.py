@@ -28,14 +28,14 @@ from unmoor.model.kinds import DISRUPTIONS, NODE_POOLS
 from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
 from unmoor.policy import displaced_pods
-from unmoor.policy.disruption import pod_constraints
-from unmoor.policy.disruption.health import rollout, stall, workload_recovery
+from unmoor.policy.disruption.health import rollout, stall
 from unmoor.policy.disruption.schedules.rounds import allows_concurrency
 from unmoor.policy.disruption.types import Candidate
+from unmoor.policy.pod_moves import pod_constraints, workload_recovery
+from unmoor.policy.pod_moves.workload_health import is_serving
 from unmoor.policy.pods import tolerates_cordon
 from unmoor.policy.provisioning import reservations
 from unmoor.policy.termination import drain
-from unmoor.policy.workload_health import is_serving
 
 SETTING = "unmoor.maxConcurrentCommands"
 MAX_STALLED_PER_REASON = 3

@@ -26,7 +26,6 @@ from unmoor.model.karpenter.node_pool import NodePool
 from unmoor.model.kinds import DISRUPTIONS, NODE_POOLS, NODES
 from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
-from unmoor.policy import workload_health
 from unmoor.policy.disruption import concurrency
 from unmoor.policy.disruption.bill import Bill, predict_bill
 from unmoor.policy.disruption.candidate_cache import CandidateCache
@@ -40,6 +39,7 @@ from unmoor.policy.disruption.health import pool_backoff, pool_breaker, rollout,
 from unmoor.policy.disruption.schedules import max_wait
 from unmoor.policy.disruption.types import RemovalRejection, build_failure
 from unmoor.policy.disruption.work import WorkBudget
+from unmoor.policy.pod_moves import workload_health
 from unmoor.policy.provisioning import offerings, pending_pods, reservations
 from unmoor.policy.provisioning.buffers import Buffers, read_buffers
 from unmoor.policy.verdict import Scope

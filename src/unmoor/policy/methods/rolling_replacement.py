@@ -61,9 +61,10 @@ from unmoor.policy.disruption.worth.removal import Removal, reject_infeasible, r
 from unmoor.policy.methods import gangs, sizing, static_replacement, unknown_types
 from unmoor.policy.methods.domain_order import DomainOrder
 from unmoor.policy.modes import get_mode, is_ranked, uses_soft_taints
+from unmoor.policy.pod_moves import surge_eligibility
 from unmoor.policy.provisioning.reservations import find_over_limits
 from unmoor.policy.rescheduling.prediction import HELD_NODE, Drain, predict_drain
-from unmoor.policy.termination import forced_drain, surge_eligibility
+from unmoor.policy.termination import forced_drain
 from unmoor.policy.verdict import Ends, Method, Reason, Verdict
 
 SLOW_STOP_S = 60

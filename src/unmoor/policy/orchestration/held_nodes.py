@@ -20,7 +20,7 @@ from unmoor.policy.disruption.holds.types import Action, HoldContext, Rule, Stag
 from unmoor.policy.disruption.schedules import max_wait
 from unmoor.policy.disruption.types import Candidate
 from unmoor.policy.disruption.workloads import held_drains
-from unmoor.policy.termination import surge
+from unmoor.policy.pod_moves import surge
 from unmoor.policy.verdict import EVENTUAL_METHODS, Hold, Verdict
 
 _NODE_RULES = tuple(rule for rule in table.RULES if rule.node)

@@ -16,13 +16,13 @@ from unmoor.model.disruption import Disruption, MovedOwner, PartialDrainStatus
 from unmoor.model.moment import MINUTE, Moment
 from unmoor.model.state.snapshot import View
 from unmoor.policy import displaced_pods, ownership
-from unmoor.policy.disruption.health import stall, workload_recovery
+from unmoor.policy.disruption.health import stall
 from unmoor.policy.disruption.holds.find import find_holds
 from unmoor.policy.disruption.holds.types import HoldContext, Stage
-from unmoor.policy.disruption.workloads import held_drains, movable_pods
+from unmoor.policy.disruption.workloads import held_drains
 from unmoor.policy.modes import get_mode
+from unmoor.policy.pod_moves import last_replica, movable_pods, workload_recovery
 from unmoor.policy.rescheduling.remaining_pods import get_pod_size, is_unbound_replacement
-from unmoor.policy.termination import last_replica
 from unmoor.policy.verdict import Ends, Hold, Reason
 
 TIMEOUT_S = 5 * MINUTE

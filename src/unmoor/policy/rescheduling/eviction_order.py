@@ -44,7 +44,7 @@ from unmoor.model.state.observations import Problem, ProblemKind, QueryKind
 from unmoor.model.state.snapshot import View
 from unmoor.policy.disruption.capacity.simulation import SchedulingSimulation
 from unmoor.policy.disruption.context import DisruptionContext
-from unmoor.policy.disruption.health import workload_recovery
+from unmoor.policy.pod_moves import last_replica, workload_recovery
 from unmoor.policy.pods import has_ephemeral_volume, is_stateful, tolerates_cordon
 from unmoor.policy.rescheduling.remaining_pods import (
     RemainingPods,
@@ -54,7 +54,7 @@ from unmoor.policy.rescheduling.remaining_pods import (
     is_workload,
     make_group_lookup,
 )
-from unmoor.policy.termination import drain, last_replica, reclaim
+from unmoor.policy.termination import drain, reclaim
 from unmoor.policy.termination.drain import DrainPlan, get_tier
 from unmoor.policy.verdict import Method
 

@@ -20,7 +20,7 @@ from unmoor.model.kinds import KINDS, NODES, PODS, STATEFUL_SETS
 from unmoor.model.quantity import QuantityError
 from unmoor.model.state.snapshot import View
 from unmoor.model.state.versioned_table import TableSnapshot
-from unmoor.policy.disruption.health import workload_recovery
+from unmoor.policy.pod_moves import workload_recovery
 from unmoor.policy.pods import tolerates_cordon
 from unmoor.policy.termination.drain import get_tier
 

@@ -29,7 +29,7 @@ from unmoor.model.requirement import Requirements
 from unmoor.model.state.snapshot import View
 from unmoor.policy.disruption.capacity.simulation import SchedulingSimulation
 from unmoor.policy.disruption.context import DisruptionContext
-from unmoor.policy.disruption.pod_constraints import get_required_affinity
+from unmoor.policy.pod_moves.pod_constraints import get_required_affinity
 from unmoor.policy.pods import has_ephemeral_volume, tolerates_cordon
 from unmoor.policy.rescheduling.drain_simulation import (
     Drain,

@@ -18,7 +18,7 @@ from unmoor.model.moment import add_seconds
 from unmoor.model.state.snapshot import View
 from unmoor.policy import lifetime
 from unmoor.policy.termination.drain import DrainDeadline
-from unmoor.policy.termination.last_replica import get_draining_command
+from unmoor.policy.termination.voluntary_drain import get_draining_command
 from unmoor.policy.verdict import FORCING_METHODS, Method
 
 

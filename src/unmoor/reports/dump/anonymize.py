@@ -47,10 +47,10 @@ from unmoor.model.validation import ONE_INTEGER
 from unmoor.policy import pause
 from unmoor.policy.disruption.health import alerts, node_health
 from unmoor.policy.disruption.schedules import domains, expiry
+from unmoor.policy.pod_moves import surge_eligibility
 from unmoor.policy.shutdown import agent_annotation, out_of_service_taint, status
 from unmoor.policy.shutdown.out_of_service_taint import TAINT
 from unmoor.policy.shutdown.volumes import from_unique_name
-from unmoor.policy.termination import surge_eligibility
 from unmoor.reports.dump.anonymize_devices import DeviceAnonymizer
 from unmoor.snapshot.conversion import adoption, node_groups
 from unmoor.snapshot.types import INPUT_KINDS, Inventory

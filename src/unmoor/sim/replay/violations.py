@@ -21,8 +21,9 @@ from unmoor.model.duration import format_duration
 from unmoor.model.karpenter.api import Origin
 from unmoor.model.state.snapshot import View
 from unmoor.policy.disruption.workloads import do_not_disrupt
-from unmoor.policy.termination import drain, surge
-from unmoor.policy.workload_health import get_parent_replicas, get_workload
+from unmoor.policy.pod_moves import surge
+from unmoor.policy.pod_moves.workload_health import get_parent_replicas, get_workload
+from unmoor.policy.termination import drain
 from unmoor.runtime.middleware import ApiCall
 from unmoor.sim.controller import Key
 from unmoor.sim.controllers.replay import workload_uid

@@ -10,7 +10,7 @@ from unmoor.model import kinds, names
 from unmoor.model.core.meta import find_condition
 from unmoor.model.core.pod import Pod
 from unmoor.model.karpenter.node_claim import NodeClaim
-from unmoor.policy.workload_health import Workload, get_workload
+from unmoor.policy.pod_moves.workload_health import Workload, get_workload
 from unmoor.runtime.cache.store import Store
 from unmoor.runtime.ports import Clock
 from unmoor.sim.controller import Key

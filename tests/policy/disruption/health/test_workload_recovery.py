@@ -17,7 +17,7 @@ from unmoor.model.disruption import (
     DisruptionStatus,
 )
 from unmoor.model.state.snapshot import View
-from unmoor.policy.disruption.health import failed_workloads, workload_recovery
+from unmoor.policy.pod_moves import failed_workloads, workload_recovery
 
 ON_A = (DisruptedNode(name="a", uid="uid-node-a"),)
 NOW = builders.moment()

@@ -34,7 +34,7 @@ from unmoor.model.moment import rfc3339
 from unmoor.policy.beside.conditions import with_derived_conditions
 from unmoor.policy.disruption.schedules import expiry
 from unmoor.policy.methods import expiration
-from unmoor.policy.termination import surge
+from unmoor.policy.pod_moves import surge
 from unmoor.policy.verdict import Method
 from unmoor.reports.dump.anonymize import Pseudonyms
 

@@ -9,7 +9,7 @@ from tests.support.app.kubectl_dumps import pod
 from tests.support.app.rollouts import busy_node, node_class, rolled_pool
 from tests.support.app.v1_dumps import run
 from unmoor.model.kinds import PODS
-from unmoor.policy.disruption.workloads.movable_pods import find_obstacle
+from unmoor.policy.pod_moves.movable_pods import find_obstacle
 from unmoor.sim.apiserver.json_patch import merge
 from unmoor.snapshot.loader import SnapshotOptions, from_files
 

@@ -69,10 +69,10 @@ from unmoor.policy.disruption.health.rollout_health import (
     judge_canary,
     judge_outdated,
 )
-from unmoor.policy.disruption.health.workload_recovery import get_timeout_s
 from unmoor.policy.disruption.types import Candidate, Command, RemovalRejection
 from unmoor.policy.drift.static import get_node_class
 from unmoor.policy.modes import get_mode
+from unmoor.policy.pod_moves.workload_recovery import get_timeout_s
 from unmoor.policy.verdict import EVENTUAL_METHODS, Method, Reason
 
 REVISION_CHARS = 16

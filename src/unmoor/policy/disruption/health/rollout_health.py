@@ -32,10 +32,10 @@ from unmoor.model.karpenter.node_claim import CLAIM_DRIFTED, READY
 from unmoor.model.kinds import DISRUPTIONS, PODS
 from unmoor.model.moment import MAX_TIME, Moment, add_seconds, rfc3339
 from unmoor.model.state.snapshot import View
-from unmoor.policy import pods, workload_health
-from unmoor.policy.disruption.health import alerts, workload_recovery
-from unmoor.policy.disruption.health.failed_workloads import MIN_DOWN_S
-from unmoor.policy.termination import surge
+from unmoor.policy import pods
+from unmoor.policy.disruption.health import alerts
+from unmoor.policy.pod_moves import surge, workload_health, workload_recovery
+from unmoor.policy.pod_moves.failed_workloads import MIN_DOWN_S
 
 SURGE_TIMEOUT_SHARE = 0.9
 """The new pod of a surge is judged shortly before the surge times out, which deletes that pod."""

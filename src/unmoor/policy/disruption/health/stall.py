@@ -14,7 +14,8 @@ from unmoor.model.state.observations import QueryKind
 from unmoor.model.state.snapshot import View
 from unmoor.model.validation import truncate_text
 from unmoor.policy import pods
-from unmoor.policy.termination import drain, forced_drain, surge
+from unmoor.policy.pod_moves import surge
+from unmoor.policy.termination import drain, forced_drain
 
 _Blocker = tuple[StallReason, str, str]
 """The reason, the name of the blocking object and a message."""

@@ -26,9 +26,10 @@ from unmoor.model.kinds import DISRUPTIONS
 from unmoor.model.moment import add_seconds, rfc3339
 from unmoor.model.state.snapshot import View
 from unmoor.policy.beside import permission
-from unmoor.policy.disruption.health import alerts, failed_workloads, workload_recovery
+from unmoor.policy.disruption.health import alerts
 from unmoor.policy.disruption.holds.types import HoldContext
 from unmoor.policy.modes import get_mode
+from unmoor.policy.pod_moves import failed_workloads, workload_recovery
 from unmoor.policy.verdict import Ends, Hold, Reason
 
 _OPEN = Reason.CIRCUIT_BREAKER_OPEN

@@ -20,12 +20,12 @@ from unmoor.model.core.node import Node
 from unmoor.model.kinds import DISRUPTIONS, NODES, STATEFUL_SETS
 from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
-from unmoor.policy import workload_health
 from unmoor.policy.disruption.holds.types import HoldContext
 from unmoor.policy.disruption.schedules import max_wait
 from unmoor.policy.disruption.types import Candidate
+from unmoor.policy.pod_moves import workload_health
+from unmoor.policy.pod_moves.workload_health import Workload
 from unmoor.policy.verdict import EVENTUAL_METHODS, Ends, Hold, Reason
-from unmoor.policy.workload_health import Workload
 
 ENDS_WITH_WORK = "endsWithWork"
 """The evidence key of a hold that ends by itself, because the volume's pods run to completion."""

@@ -14,10 +14,10 @@ from msgspec.structs import replace
 
 from unmoor.model.disruption import Disruption, MovedOwner
 from unmoor.model.karpenter.node_pool import NodePool
-from unmoor.policy.disruption.health import workload_recovery
 from unmoor.policy.disruption.holds import other_commands
 from unmoor.policy.disruption.holds.types import HoldContext
 from unmoor.policy.disruption.types import Candidate
+from unmoor.policy.pod_moves import workload_recovery
 from unmoor.policy.verdict import Hold, Scope
 
 

@@ -14,7 +14,8 @@ from unmoor.policy.disruption.health.pool_breaker import is_recent_failure
 from unmoor.policy.disruption.holds.types import HoldContext, describe_until
 from unmoor.policy.disruption.schedules import max_wait
 from unmoor.policy.disruption.types import Candidate
-from unmoor.policy.termination import forced_drain, surge, surge_eligibility
+from unmoor.policy.pod_moves import surge, surge_eligibility
+from unmoor.policy.termination import forced_drain
 from unmoor.policy.verdict import EVENTUAL_METHODS, Ends, Hold, Method, Reason
 
 MAX_BACKOFF_S = 4 * HOUR

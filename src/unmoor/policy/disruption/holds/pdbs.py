@@ -12,7 +12,8 @@ from unmoor.policy.disruption import concurrency
 from unmoor.policy.disruption.holds.types import HoldContext
 from unmoor.policy.disruption.types import Candidate, RemovalRejection
 from unmoor.policy.disruption.workloads import pdb_deadlock, unready_pods
-from unmoor.policy.termination import drain, pdb_advice, surge_eligibility
+from unmoor.policy.pod_moves import surge_eligibility
+from unmoor.policy.termination import drain, pdb_advice
 from unmoor.policy.verdict import Ends, Hold, Method, Reason
 
 

@@ -9,7 +9,7 @@ from unmoor.policy.disruption.holds.types import HoldContext, describe_until
 from unmoor.policy.disruption.schedules import max_wait
 from unmoor.policy.disruption.types import Candidate
 from unmoor.policy.disruption.workloads import do_not_disrupt, running_work, unsimulated
-from unmoor.policy.termination import surge_eligibility
+from unmoor.policy.pod_moves import surge_eligibility
 from unmoor.policy.verdict import Ends, Hold, Reason
 
 

@@ -8,8 +8,8 @@ from msgspec.structs import replace
 
 from unmoor.policy.disruption.holds.types import HoldContext
 from unmoor.policy.disruption.types import Candidate
+from unmoor.policy.pod_moves.workload_health import OPT_OUT_REMEDY
 from unmoor.policy.verdict import Ends, Hold, Method, Reason
-from unmoor.policy.workload_health import OPT_OUT_REMEDY
 
 
 def check(ctx: HoldContext, candidate: Candidate) -> Iterator[Hold]:

@@ -27,12 +27,13 @@ from unmoor.model.kinds import NODE_POOLS
 from unmoor.model.moment import add_seconds, rfc3339
 from unmoor.model.state.snapshot import View
 from unmoor.model.validation import FieldError, truncate_text
-from unmoor.policy.disruption.health import stall, workload_recovery
-from unmoor.policy.disruption.health.workload_recovery import UnrecoveredWorkload
+from unmoor.policy.disruption.health import stall
 from unmoor.policy.disruption.schedules import voluntary_commands
 from unmoor.policy.disruption.types import Candidate, Command, RemovalRejection
+from unmoor.policy.pod_moves import workload_recovery
+from unmoor.policy.pod_moves.workload_health import OPT_OUT_REMEDY
+from unmoor.policy.pod_moves.workload_recovery import UnrecoveredWorkload
 from unmoor.policy.verdict import Reason
-from unmoor.policy.workload_health import OPT_OUT_REMEDY
 
 FIELD = f"metadata.annotations[{names.ROLLOUT_TOPOLOGY_KEY}]"
 UNLABELED_PREFIX = "node/"

@@ -19,12 +19,12 @@ from unmoor.model.formatting import pluralize
 from unmoor.model.kinds import DISRUPTIONS, PDBS
 from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
-from unmoor.policy import workload_health
 from unmoor.policy.disruption.schedules.rounds import LAUNCH_S
 from unmoor.policy.disruption.types import Candidate
 from unmoor.policy.modes import get_mode
+from unmoor.policy.pod_moves import last_replica, workload_health
 from unmoor.policy.pods import is_stateful
-from unmoor.policy.termination import drain, last_replica
+from unmoor.policy.termination import drain
 
 POD_START_S = 10
 """The least time that is assumed from a pod's termination until its replacement is ready."""

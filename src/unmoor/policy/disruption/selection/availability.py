@@ -29,8 +29,8 @@ from unmoor.model.requirement import IN, Requirement, Requirements
 from unmoor.policy.disruption.context import DisruptionContext
 from unmoor.policy.disruption.types import RemovalRejection
 from unmoor.policy.disruption.worth.removal import MIN_SPOT_TO_SPOT_TYPES, Removal
+from unmoor.policy.pod_moves.workload_health import Workload, get_workload, is_opted_out
 from unmoor.policy.verdict import Reason
-from unmoor.policy.workload_health import Workload, get_workload, is_opted_out
 
 MAX_MARKUP = 1.05
 """Nodes cost about the same as others if their price is at most this multiple."""

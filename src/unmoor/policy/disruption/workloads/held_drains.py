@@ -14,10 +14,11 @@ from unmoor.model.core.pod import Pod
 from unmoor.model.disruption import Disruption, DisruptionPhase, MovedOwner
 from unmoor.model.moment import MINUTE, Moment
 from unmoor.model.state.snapshot import View
-from unmoor.policy import pods, workload_health
+from unmoor.policy import pods
 from unmoor.policy.disruption.schedules import drain_timing, max_wait
-from unmoor.policy.disruption.workloads.serving_pods import KeptPod, ServingPods
-from unmoor.policy.termination import forced_drain, last_replica, surge, surge_eligibility
+from unmoor.policy.pod_moves import last_replica, surge, surge_eligibility, workload_health
+from unmoor.policy.pod_moves.serving_pods import KeptPod, ServingPods
+from unmoor.policy.termination import forced_drain
 from unmoor.policy.verdict import EVENTUAL_METHODS
 
 FAILURE_GRACE_S = 1 * MINUTE

@@ -24,7 +24,7 @@ from unmoor.policy.disruption.types import Candidate
 from unmoor.policy.disruption.workloads.do_not_disrupt import get_pod_protection
 from unmoor.policy.modes import get_mode
 from unmoor.policy.termination import drain, forced_drain
-from unmoor.policy.termination.last_replica import get_draining_command
+from unmoor.policy.termination.voluntary_drain import get_draining_command
 from unmoor.policy.verdict import Method
 
 

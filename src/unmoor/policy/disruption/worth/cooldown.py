@@ -22,9 +22,9 @@ from unmoor.model.disruption import MovedOwner
 from unmoor.model.kinds import DISRUPTIONS
 from unmoor.model.moment import HOUR, MINUTE, add_seconds, rfc3339
 from unmoor.policy.disruption.context import DisruptionContext
-from unmoor.policy.disruption.health import workload_recovery
 from unmoor.policy.disruption.types import Candidate, RemovalRejection
 from unmoor.policy.disruption.worth import estimated_prices
+from unmoor.policy.pod_moves import workload_recovery
 from unmoor.policy.verdict import Reason
 
 WORKLOAD_SETTING = "unmoor.workloadMoveCooldown"

@@ -26,7 +26,7 @@ from unmoor.model.kinds import DISRUPTIONS, LEASES
 from unmoor.model.moment import HOUR, MAX_TIME, add_seconds
 from unmoor.policy import karpenter_lease
 from unmoor.policy.disruption.context import DisruptionContext
-from unmoor.policy.disruption.health import workload_recovery
+from unmoor.policy.pod_moves import workload_recovery
 
 DEFAULT_H = 2.0
 """The estimate without evidence. It lets clear savings through, and leaves marginal ones."""

@@ -24,13 +24,17 @@ from unmoor.model.karpenter.node_claim import CLAIM_DRIFTED
 from unmoor.model.kinds import DISRUPTIONS, REPLICA_SETS
 from unmoor.model.moment import HOUR, Moment
 from unmoor.model.state.snapshot import View
-from unmoor.policy import workload_health
-from unmoor.policy.disruption import pod_constraints
-from unmoor.policy.disruption.health import rollout, rollout_health, workload_recovery
+from unmoor.policy.disruption.health import rollout, rollout_health
 from unmoor.policy.disruption.types import RemovalRejection
-from unmoor.policy.termination import last_replica, surge_eligibility
+from unmoor.policy.pod_moves import (
+    last_replica,
+    pod_constraints,
+    surge_eligibility,
+    workload_health,
+    workload_recovery,
+)
+from unmoor.policy.pod_moves.workload_health import StartFailure, Workload
 from unmoor.policy.verdict import EVENTUAL_METHODS, Method, Reason
-from unmoor.policy.workload_health import StartFailure, Workload
 
 MEMORY_S = 4 * HOUR
 """For this long, a finished command is read for what it has shown about its workloads."""

@@ -28,9 +28,9 @@ from unmoor.model.karpenter.node_claim import CLAIM_DRIFTED
 from unmoor.model.kinds import DISRUPTIONS, NODES
 from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
-from unmoor.policy import workload_health
-from unmoor.policy.termination import last_replica, surge_default, surge_eligibility
-from unmoor.policy.termination.surge_eligibility import list_failures
+from unmoor.policy.pod_moves import surge_default, surge_eligibility, workload_health
+from unmoor.policy.pod_moves.surge_eligibility import list_failures
+from unmoor.policy.termination import voluntary_drain
 from unmoor.policy.verdict import EVENTUAL_METHODS, Method
 
 
@@ -48,7 +48,7 @@ def is_allowed(view: View, node: Node, pod: Pod, *, is_over: bool) -> bool:
     """
     if not list_failures(view, node) or surge_eligibility.get_annotation(view, pod):
         return False
-    command = last_replica.get_draining_command(view, node)
+    command = voluntary_drain.get_draining_command(view, node)
     if command is None or command.spec.method not in EVENTUAL_METHODS:
         return False
     if is_over and _may_go_without_canary(view, node, pod, command):

@@ -15,11 +15,11 @@ from unmoor.model.disruption import Disruption, DisruptionPhase
 from unmoor.model.kinds import DISRUPTIONS, REPLICA_SETS
 from unmoor.model.moment import HOUR, Moment
 from unmoor.model.state.snapshot import View
-from unmoor.policy import workload_health
-from unmoor.policy.disruption.pod_constraints import get_required_affinity
 from unmoor.policy.disruption.workloads import do_not_disrupt, running_work
+from unmoor.policy.pod_moves import last_replica, surge_eligibility, workload_health
+from unmoor.policy.pod_moves.pod_constraints import get_required_affinity
 from unmoor.policy.pods import tolerates_cordon
-from unmoor.policy.termination import drain, last_replica, surge_eligibility
+from unmoor.policy.termination import drain
 
 MAX_GRACE_S = 120
 """The rest of the command waits until the pod is gone, while its replacements are paid for."""

@@ -17,8 +17,9 @@ from unmoor.model.core.workload import ReplicaSet
 from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
 from unmoor.policy.disruption.workloads.do_not_disrupt import get_pod_protection
-from unmoor.policy.termination import drain, surge
-from unmoor.policy.termination.surge_eligibility import is_denial
+from unmoor.policy.pod_moves import surge
+from unmoor.policy.pod_moves.surge_eligibility import is_denial
+from unmoor.policy.termination import drain
 
 LOWEST_DELETION_COST = str(-(2**31))
 

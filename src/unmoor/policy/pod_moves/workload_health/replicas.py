@@ -15,7 +15,7 @@ from unmoor.model.disruption import MovedOwner
 from unmoor.model.moment import Moment
 from unmoor.model.requirement import parse_int
 from unmoor.model.state.snapshot import View
-from unmoor.policy.workload_health.pod_status import keeps_crashing
+from unmoor.policy.pod_moves.workload_health.pod_status import keeps_crashing
 
 
 class Workload(msgspec.Struct, frozen=True):

@@ -17,20 +17,23 @@ from collections.abc import Iterable, Iterator, Sequence
 from datetime import datetime
 from typing import TypeAlias
 
-from unmoor.model import kinds, names
+from unmoor.model import kinds
 from unmoor.model.config.settings import LAST_REPLICA_WAIT
-from unmoor.model.core.node import Node
 from unmoor.model.core.pod import Pod
-from unmoor.model.disruption import Disruption, DisruptionPhase, MovedOwner
+from unmoor.model.disruption import MovedOwner
 from unmoor.model.moment import Moment
 from unmoor.model.state.observations import QueryKind
 from unmoor.model.state.snapshot import View
-from unmoor.policy import workload_health
 from unmoor.policy.modes import get_mode
-from unmoor.policy.workload_health import StartTime, Workload, is_serving
+from unmoor.policy.pod_moves import workload_health
+from unmoor.policy.pod_moves.workload_health import StartTime, Workload, is_serving
+from unmoor.policy.termination.voluntary_drain import (
+    get_command,
+    get_draining_command,
+    is_interrupted,
+)
 
 SETTING = LAST_REPLICA_WAIT
-_BEFORE_DRAIN = (DisruptionPhase.PENDING, DisruptionPhase.LAUNCHING)
 _Position: TypeAlias = tuple[datetime, str, int]
 """A node's place in the eviction order: its command's age and name, and its index there.
 
@@ -54,31 +57,6 @@ def get_protected_workload(view: View, pod: Pod) -> Workload | None:
         return workload
     parent = replica_set.metadata.controller
     return workload_health.merge_revisions(view, pod.namespace, parent) if parent else workload
-
-
-def get_draining_command(view: View, node: Node) -> Disruption | None:
-    """Return the command that drains the node, or None if the drain is not voluntary.
-
-    A node that drains before its command has passed validation was deleted by someone else.
-    """
-    command = _get_command(view, node)
-    if command is None or command.phase in _BEFORE_DRAIN:
-        return None
-    return None if is_interrupted(view, node) else command
-
-
-def is_interrupted(view: View, node: Node) -> bool:
-    return any(
-        claim.reclaim_at is not None or names.INTERRUPTED in claim.metadata.annotations
-        for claim in view.node_claims_by_provider_id(node.provider_id)
-    )
-
-
-def _get_command(view: View, node: Node) -> Disruption | None:
-    command = view.disruption(node.disruption)
-    if command is None or not command.is_running or node.name in command.status.excluded:
-        return None
-    return command if node.uid in [ref.uid for ref in command.spec.nodes] else None
 
 
 def find_kept_workload(
@@ -169,7 +147,7 @@ def _get_position(view: View, pod: Pod) -> _Position | None:
             if pod.uid in drain.pods.values() and drain in displacing.partial_drains:
                 return displacing.created_at, displacing.name, index
     node = view.node(pod.node_name)
-    if node is None or (command := _get_command(view, node)) is None:
+    if node is None or (command := get_command(view, node)) is None:
         return None
     return command.created_at, command.name, [ref.uid for ref in command.spec.nodes].index(node.uid)
 

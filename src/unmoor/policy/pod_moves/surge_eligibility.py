@@ -28,8 +28,9 @@ from unmoor.model.requirement import RequirementError
 from unmoor.model.state.observations import Problem, ProblemKind, QueryKind
 from unmoor.model.state.snapshot import View
 from unmoor.model.validation import truncate_text
-from unmoor.policy import pods, workload_health
-from unmoor.policy.termination import drain, surge_default
+from unmoor.policy import pods
+from unmoor.policy.pod_moves import surge_default, workload_health
+from unmoor.policy.termination import drain
 from unmoor.policy.verdict import EVENTUAL_METHODS
 
 SETTING = "unmoor.surge"

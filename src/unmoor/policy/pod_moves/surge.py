@@ -32,17 +32,11 @@ from unmoor.model.requirement import parse_int
 from unmoor.model.state.observations import Problem, QueryKind
 from unmoor.model.state.snapshot import View
 from unmoor.model.validation import truncate_text
-from unmoor.policy import workload_health
 from unmoor.policy.modes import get_mode
 from unmoor.policy.ownership import is_managed_node
-from unmoor.policy.termination import (
-    drain,
-    forced_drain,
-    last_replica,
-    surge_eligibility,
-    surge_fallback,
-)
-from unmoor.policy.termination.surge_eligibility import BEST_EFFORT, PERMISSION_REMEDY, is_denial
+from unmoor.policy.pod_moves import last_replica, surge_eligibility, surge_fallback, workload_health
+from unmoor.policy.pod_moves.surge_eligibility import BEST_EFFORT, PERMISSION_REMEDY, is_denial
+from unmoor.policy.termination import drain, forced_drain, voluntary_drain
 from unmoor.policy.verdict import Method, Reason, Verdict
 
 QUOTA_GRACE_S = 10.0
@@ -91,7 +85,7 @@ def is_leaving(view: View, node: Node) -> bool:
     """Return whether the node goes whatever happens to its surges."""
     mode = get_mode(view.identity)
     is_removed = mode.is_being_removed(view, node) or mode.is_disrupted_by_another(view, node)
-    return is_removed or last_replica.is_interrupted(view, node)
+    return is_removed or voluntary_drain.is_interrupted(view, node)
 
 
 def list_replicas(view: View, replica_sets: Iterable[ReplicaSet]) -> Iterator[Pod]:
@@ -110,7 +104,9 @@ def is_serving(view: View, replica: Pod) -> bool:
         # The controller that manages this node has not begun to drain it, and may never do so.
         return True
     # A replica on the node of a command surges in its turn.
-    return not is_leaving(view, node) or last_replica.get_draining_command(view, node) is not None
+    return (
+        not is_leaving(view, node) or voluntary_drain.get_draining_command(view, node) is not None
+    )
 
 
 def _refuses_new_pods(node: Node) -> bool:
@@ -396,7 +392,7 @@ def _is_held_by_pdb(view: View, pod: Pod, moment: Moment) -> bool:
 def _must_go(view: View, node: Node) -> bool:
     if is_leaving(view, node):
         return True
-    command = last_replica.get_draining_command(view, node)
+    command = voluntary_drain.get_draining_command(view, node)
     if command is None or (since := command.status.phase_since) is None:
         return False
     return forced_drain.is_forced(view, node, command.spec.method, since)
@@ -410,7 +406,7 @@ def may_release(view: View, pod: Pod, deployment: Deployment, releasing: int) ->
     """
     released = sum(p.is_released and not p.is_deleting for p in view.pods_owned_by(deployment.uid))
     node = view.node(pod.node_name)
-    command = last_replica.get_draining_command(view, node) if node else None
+    command = voluntary_drain.get_draining_command(view, node) if node else None
     order = [ref.name for ref in command.nodes] if command else [pod.node_name]
     earlier = set(order[: order.index(pod.node_name)])
     siblings = list_replicas(view, view.replica_sets_owned_by(deployment.uid))
@@ -438,7 +434,9 @@ def check_node(
     """Return why a command that drains the node must keep it for the sake of a surge, or None."""
     if not surge_eligibility.is_possible(view) or _must_go(view, node):
         return None
-    if last_replica.get_draining_command(view, node) is None or _is_starting(view, command, moment):
+    if voluntary_drain.get_draining_command(view, node) is None or _is_starting(
+        view, command, moment
+    ):
         return None
     for pod in view.pods_on(node.name):
         decision = surge_eligibility.decide(view, pod) if is_overdue else None

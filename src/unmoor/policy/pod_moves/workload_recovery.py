@@ -29,8 +29,9 @@ from unmoor.model.disruption import (
 from unmoor.model.kinds import DISRUPTIONS, JOBS, KINDS, NODE_CLAIMS, REPLICA_SETS, STATEFUL_SETS
 from unmoor.model.moment import Moment, add_seconds
 from unmoor.model.state.snapshot import View
-from unmoor.policy import displaced_pods, pods, workload_health
-from unmoor.policy.workload_health import count_ready
+from unmoor.policy import displaced_pods, pods
+from unmoor.policy.pod_moves import workload_health
+from unmoor.policy.pod_moves.workload_health import count_ready
 
 CLOCK_MARGIN_S = 5.0
 """A pod counts as moved by a command if it was created up to this long after the drain."""

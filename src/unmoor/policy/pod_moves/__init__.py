@@ -1,0 +1,1 @@
+"""Decides how a pod leaves a node that is drained voluntarily."""
