@@ -121,6 +121,13 @@ class DeploymentSpec(WorkloadSpec):
             return 0
         return max(scale_int_or_percent(self.strategy.rolling_update.max_surge, self.desired), 0)
 
+    @property
+    def max_unavailable(self) -> int:
+        """How many of the desired pods an update may take down. ``Recreate`` takes them all."""
+        if self.strategy.type == "Recreate":
+            return self.desired
+        return _scale_down(self.strategy.rolling_update.max_unavailable, self.desired)
+
 
 class Deployment(Object):
     """API reference: apps/v1 Deployment."""
@@ -140,6 +147,7 @@ class RollingUpdate(Struct):
     """API reference: apps/v1 RollingUpdateStatefulSetStrategy."""
 
     partition: int = 0
+    max_unavailable: int | str = 1
 
 
 class UpdateStrategy(Struct):
@@ -162,6 +170,12 @@ class StatefulSetSpec(WorkloadSpec):
     update_strategy: UpdateStrategy = UpdateStrategy()
     ordinals: Ordinals = Ordinals()
     pod_management_policy: str = "OrderedReady"
+    min_ready_seconds: int = 0
+
+    @property
+    def max_unavailable(self) -> int:
+        """How many pods a rolling update takes down at once."""
+        return _scale_down(self.update_strategy.rolling_update.max_unavailable, self.desired)
 
 
 class StatefulSet(Object):
@@ -193,6 +207,12 @@ class StatefulSet(Object):
         first, second = _get_ordinal(first_name), _get_ordinal(second_name)
         is_ordered = self.spec.pod_management_policy != "Parallel"
         return is_ordered and first is not None and second is not None and first < second
+
+
+def _scale_down(value: int | str, replicas: int) -> int:
+    """Unlike a PDB, the workload controllers round a percentage of unavailable pods down."""
+    count = value if isinstance(value, int) else scale_int_or_percent(value, 100) * replicas // 100
+    return max(count, 0)
 
 
 def _get_ordinal(pod_name: str) -> int | None:
