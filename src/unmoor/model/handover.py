@@ -7,8 +7,9 @@ budget counts as the user's.
 A user may have a budget that is identical to unmoor's. The annotation records how many there were,
 so that none is mistaken for unmoor's after a user has reverted the list of budgets.
 
-A new handover can also mark the pool so that its single replicas surge. That mark is an annotation
-of its own, so users can change it, and an earlier release still reads the handover.
+A new handover can also mark the pool so that its single replicas surge, and so that those surges
+pass PDBs. Each mark is an annotation of its own, so users can change it, and an earlier release
+still reads the handover.
 """
 
 from __future__ import annotations
@@ -30,6 +31,7 @@ ZERO_BUDGET: JSON = {"nodes": "0", "reasons": ["Underutilized", "Empty", "Drifte
 DEFAULT_BUDGET: JSON = {"nodes": "10%"}
 DEFAULT_DISRUPTION: JSON = {"consolidateAfter": "0s"}
 MAX_BUDGETS = 50
+SURGE_MARKS = (names.SURGE_SINGLE_REPLICAS, names.SURGE_PASSES_PDBS)
 AUTO_MODE_POOLS = ("system", "general-purpose")
 
 
@@ -116,19 +118,27 @@ def why_unsupported(pool: JSON) -> str:
 
 def would_mark(annotations: Mapping[str, str]) -> bool:
     """Return whether an adoption turns surges on. One that only repairs a handover does not."""
-    return names.ADOPTED not in annotations and names.SURGE_SINGLE_REPLICAS not in annotations
+    return names.SURGE_SINGLE_REPLICAS in get_new_marks(annotations)
 
 
-def is_marked(annotations: Mapping[str, str]) -> bool:
-    """Return whether the pool lets its single replicas surge."""
-    return spelling.get_word(annotations, names.SURGE_SINGLE_REPLICAS) == names.TRUE
+def is_marked(annotations: Mapping[str, str], mark: str = names.SURGE_SINGLE_REPLICAS) -> bool:
+    """Return whether the pool has the mark, by default the one that lets single replicas surge."""
+    return spelling.get_word(annotations, mark) == names.TRUE
+
+
+def get_new_marks(annotations: Mapping[str, str]) -> dict[str, str]:
+    """Return the marks that an adoption with surges adds. A repair of a handover adds none."""
+    is_declined = names.SURGE_SINGLE_REPLICAS in annotations and not is_marked(annotations)
+    if names.ADOPTED in annotations or is_declined:
+        return {}
+    return {mark: names.TRUE for mark in SURGE_MARKS if mark not in annotations}
 
 
 def get_mark_changes(annotations: Mapping[str, str], *, surge: bool) -> dict[str, str | None]:
-    """Return the annotations that add or remove the mark. A user's "false" stays in both cases."""
+    """Return the annotations that add or remove the marks. A user's "false" always stays."""
     if surge:
-        return {names.SURGE_SINGLE_REPLICAS: names.TRUE} if would_mark(annotations) else {}
-    return {names.SURGE_SINGLE_REPLICAS: None} if is_marked(annotations) else {}
+        return {**get_new_marks(annotations)}
+    return {mark: None for mark in SURGE_MARKS if is_marked(annotations, mark)}
 
 
 def adopt_patch(pool: JSON, *, surge: bool = False) -> JSON | None:
@@ -145,8 +155,8 @@ def adopt_patch(pool: JSON, *, surge: bool = False) -> JSON | None:
     elif disruption.get("budgets") is None:
         record = _Record(absent_field="budgets")
     value = names.TRUE if record == _Record() else msgspec.json.encode(record).decode()
-    mark = get_mark_changes(get_annotations(pool), surge=surge)
-    annotations: JSON = {names.ADOPTED: value, **mark}
+    marks = get_mark_changes(get_annotations(pool), surge=surge)
+    annotations: JSON = {names.ADOPTED: value, **marks}
     return {"metadata": {"annotations": annotations}, "spec": {"disruption": changes}}
 
 

@@ -70,6 +70,11 @@ USER_KEYS = (
         ("NodePool",),
         "`true`, which `unmoor adopt` sets, lets the single replicas on its nodes surge.",
     ),
+    _safeguard(
+        names.SURGE_PASSES_PDBS,
+        ("NodePool",),
+        "`true`, which `unmoor adopt` sets, lets those surges pass a PDB with `minAvailable: 1`.",
+    ),
     KeySpec(names.REPLACE, NODE, "`true` has the node replaced."),
     KeySpec(names.DRAIN_DEADLINE, NODE, "The drain is forced at this time or after this duration."),
     _safeguard(

@@ -309,6 +309,8 @@ INTERRUPTED = "unmoor.dev/interrupted"
 """On a NodeClaim: the kind of interruption that arrived while a command was draining its node."""
 SURGE_SINGLE_REPLICAS = "unmoor.dev/surge-single-replicas"
 """On a NodePool: single replicas surge from its nodes without an annotation of their own."""
+SURGE_PASSES_PDBS = "unmoor.dev/surge-passes-pdbs"
+"""On a NodePool: those surges also pass a PDB's ``minAvailable`` of 1, or of less than 100 %."""
 SURGE = "unmoor.dev/surge"
 """On a pod template, Deployment or Namespace: "true" starts a pod's replacement before its
 eviction, "best-effort" also evicts the pod if that fails, and "false" opts out.

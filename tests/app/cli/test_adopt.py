@@ -29,7 +29,8 @@ from unmoor.sim.apiserver.json_patch import merge
 from unmoor.snapshot.loader import SnapshotOptions
 
 AUTO_MODE = {"group": "eks.amazonaws.com", "kind": "NodeClass", "name": "default"}
-MARK = names.SURGE_SINGLE_REPLICAS
+MARK, PDB_MARK = names.SURGE_SINGLE_REPLICAS, names.SURGE_PASSES_PDBS
+MARKS = {MARK: "true", PDB_MARK: "true"}
 EMPTY_LIST = {"items": [], "metadata": {"resourceVersion": "1"}}
 POOLS = (
     node_pool("web"),
@@ -94,12 +95,14 @@ async def test_adopt_and_release_show_the_change_and_can_be_repeated(cluster):
         "nodepool/web adopted",
         "  + annotation unmoor.dev/adopted: true",
         "  + annotation unmoor.dev/surge-single-replicas: true",
+        "  + annotation unmoor.dev/surge-passes-pdbs: true",
         '    budget {"nodes": "10%"}',
         f"  + {zero}",
         "nodepool/web is already adopted",
         "nodepool/web released",
         "  - annotation unmoor.dev/adopted",
         "  - annotation unmoor.dev/surge-single-replicas",
+        "  - annotation unmoor.dev/surge-passes-pdbs",
         '    budget {"nodes": "10%"}',
         f"  - {zero}",
         "nodepool/web is not adopted",
@@ -164,18 +167,21 @@ async def test_adopt_lists_the_deployments_that_will_surge_and_the_risks(cluster
 @pytest.mark.parametrize(
     ("annotations", "flags", "adopted", "released"),
     [
-        ({}, [], "true", None),
-        ({}, ["--no-surge"], None, None),
-        ({MARK: "true"}, ["--no-surge"], None, None),
-        ({MARK: "false"}, [], "false", "false"),
-        ({names.ADOPTED: "true"}, [], None, None),
+        ({}, [], MARKS, {}),
+        ({}, ["--no-surge"], {}, {}),
+        (MARKS, ["--no-surge"], {}, {}),
+        ({MARK: "false"}, [], {MARK: "false"}, {MARK: "false"}),
+        ({PDB_MARK: "false"}, [], MARKS | {PDB_MARK: "false"}, {PDB_MARK: "false"}),
+        ({names.ADOPTED: "true"}, [], {}, {}),
+        ({names.ADOPTED: "true", MARK: "true"}, [], {MARK: "true"}, {}),
     ],
-    ids=["new", "declined", "left-over", "set-by-the-user", "repaired"],
+    ids=["new", "declined", "left-over", "set-by-the-user", "pdbs-kept", "repaired", "from-0.6"],
 )
 async def test_only_a_new_adoption_turns_surges_on(cluster, annotations, flags, adopted, released):
     async def run(*args):
         assert (await cluster.run(*args)).exit_code == 0
-        return (await get_pool(cluster, "web"))["metadata"]["annotations"].get(MARK)
+        current = (await get_pool(cluster, "web"))["metadata"]["annotations"]
+        return {key: value for key, value in current.items() if key in MARKS}
 
     await cluster.api.patch(Ref("NodePool", "web"), {"metadata": {"annotations": annotations}})
 
@@ -305,7 +311,7 @@ async def test_dry_run_and_print_patch_change_nothing(cluster):
     assert web == {
         "apiVersion": "karpenter.sh/v1",
         "kind": "NodePool",
-        "metadata": {"name": "web", "annotations": {names.ADOPTED: "true", MARK: "true"}},
+        "metadata": {"name": "web", "annotations": {names.ADOPTED: "true", **MARKS}},
         "spec": {"disruption": {"budgets": [{"nodes": "10%"}, ZERO_BUDGET]}},
     }
 

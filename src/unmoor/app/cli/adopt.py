@@ -41,7 +41,8 @@ def adopt(**kwargs: Any) -> None:
     `unmoor release` undoes the handover.
 
     A newly adopted pool also gets the annotation unmoor.dev/surge-single-replicas, so that a
-    Deployment with one replica starts its new pod before the old one is evicted. The output lists
-    those Deployments and the risks.
+    Deployment with one replica starts its new pod before the old one is evicted. With the
+    annotation unmoor.dev/surge-passes-pdbs, that also passes a PDB with minAvailable: 1. The
+    output lists those Deployments and the risks.
     """
     run_handover("adopt", HandoverOptions(**kwargs))

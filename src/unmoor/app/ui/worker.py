@@ -17,7 +17,7 @@ from msgspec.structs import replace
 from unmoor.model import names
 from unmoor.model.core.meta import with_annotations, with_meta
 from unmoor.model.formatting import format_names
-from unmoor.model.handover import ZERO_BUDGET, would_mark
+from unmoor.model.handover import ZERO_BUDGET, get_new_marks
 from unmoor.model.karpenter.api import KarpenterApi
 from unmoor.model.karpenter.node_pool import Budget, NodePool, with_disruption
 from unmoor.model.kinds import KINDS, NODE_POOLS, PODS, for_api
@@ -105,9 +105,7 @@ def include_observed(store: Store) -> tuple[str, ...]:
 def _act_on(store: Store, pool: NodePool) -> None:
     if get_mode(store.identity).check_disruption(store, pool) and not is_handed_over(pool):
         budgets = (*pool.spec.disruption.budgets, msgspec.convert(ZERO_BUDGET, Budget))
-        marks = {names.ADOPTED: names.TRUE}
-        if would_mark(pool.metadata.annotations):
-            marks[names.SURGE_SINGLE_REPLICAS] = names.TRUE
+        marks = {names.ADOPTED: names.TRUE, **get_new_marks(pool.metadata.annotations)}
         pool = with_annotations(with_disruption(pool, budgets=budgets), marks)
     # The store would ignore an update with the same resourceVersion.
     store.put(NODE_POOLS, with_meta(pool, resource_version=""))

@@ -458,7 +458,7 @@ class Anonymizer:
             return self._key(domains.normalize_key(value)) if value.strip() else ""
         if key in {names.REPLACE, names.SOFT_TAINTS, names.WORKLOAD_PROTECTION}:
             value = value.strip().lower()
-        if key in {names.SURGE, names.SURGE_SINGLE_REPLICAS}:
+        if key in {names.SURGE, names.SURGE_SINGLE_REPLICAS, names.SURGE_PASSES_PDBS}:
             value = spelling.normalize_choice(surge_eligibility.VALUES, value)
         if key in SHUTDOWN_ANNOTATIONS:
             return anonymize_shutdown_annotation(key, value, self.anonymize_name)

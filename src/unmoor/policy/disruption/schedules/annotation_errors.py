@@ -10,6 +10,7 @@
 | ``unmoor.dev/observe`` | treated as ``true`` |
 | ``unmoor.dev/soft-taints`` | treated as ``false`` |
 | ``unmoor.dev/surge-single-replicas`` | treated as ``false`` |
+| ``unmoor.dev/surge-passes-pdbs`` | treated as ``false`` |
 | ``unmoor.dev/paused`` | paused indefinitely |
 | a misspelled or misplaced key | none |
 
@@ -20,7 +21,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
 
-from unmoor.model import names
+from unmoor.model import handover, names
 from unmoor.model.config.parsers import AUTO
 from unmoor.model.karpenter.node_pool import NodePool
 from unmoor.model.key_mistakes import find_ignored_keys, list_pool_locations
@@ -55,9 +56,10 @@ def _find_problems(annotations: Mapping[str, str]) -> Iterator[tuple[str, str, s
     value = annotations.get(names.SOFT_TAINTS, "")
     if value.strip().lower() not in {"", names.TRUE, names.FALSE, AUTO}:
         yield names.SOFT_TAINTS, value, "it is treated as false", "use true, false or auto"
-    value = annotations.get(names.SURGE_SINGLE_REPLICAS, "")
-    if value.strip().lower() not in {"", names.TRUE, names.FALSE}:
-        yield names.SURGE_SINGLE_REPLICAS, value, "it is treated as false", "use true or false"
+    for mark in handover.SURGE_MARKS:
+        value = annotations.get(mark, "")
+        if value.strip().lower() not in {"", names.TRUE, names.FALSE}:
+            yield mark, value, "it is treated as false", "use true or false"
     value = annotations.get(names.PAUSED, "")
     if (parsed := pause.parse_pause(value)) is not None and parsed.parse_error:
         yield names.PAUSED, value, parsed.parse_error, pause.INVALID_TIME_REMEDY
