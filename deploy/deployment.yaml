@@ -74,7 +74,7 @@ spec:
               app.kubernetes.io/name: unmoor
       containers:
         - name: unmoor
-          image: "unmoor:0.6.0"
+          image: "unmoor:0.7.0"
           imagePullPolicy: IfNotPresent
           args:
             - run
