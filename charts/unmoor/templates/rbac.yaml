@@ -42,7 +42,7 @@ rules:
     verbs: [get, list, watch]
   # Pod owners and PDBs.
   - apiGroups: [apps]
-    resources: [replicasets, statefulsets, daemonsets]
+    resources: [deployments, replicasets, statefulsets, daemonsets]
     verbs: [list, watch]
   - apiGroups: [batch]
     resources: [jobs]

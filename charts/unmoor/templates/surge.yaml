@@ -11,9 +11,6 @@ metadata:
   name: {{ $name }}
 rules:
   # These show whether a pod can surge.
-  - apiGroups: [apps]
-    resources: [deployments]
-    verbs: [list, watch]
   - apiGroups: [""]
     resources: [services]
     verbs: [list, watch]

@@ -199,7 +199,7 @@ POD_GROUP_RESOURCES: tuple[Resource[Any], ...] = (
 OPTIONAL_KINDS = frozenset(r.kind for r in (*OPTIONAL_RESOURCES, *POD_GROUP_RESOURCES))
 """The kinds that a cluster need not serve. One that is not served has no objects."""
 SURGE_RESOURCES: tuple[Resource[Any], ...] = (DEPLOYMENTS, SERVICES, NETWORK_POLICIES)
-"""The kinds that the controller needs only once a surge is requested."""
+"""The kinds that must be listed before a surge starts."""
 ALL_BUFFERS = CAPACITY_BUFFERS.ref("*")
 """While CapacityBuffers cannot be listed, the view has an unreadable one under this name."""
 OLDER_VERSIONS = {CAPACITY_BUFFERS.kind: ("v1alpha1",), POD_GROUPS.kind: ("v1alpha3", "v1alpha2")}

@@ -218,10 +218,12 @@ class Operator:
                 tasks.create_task(
                     self.informer.run(self.options.watched_kinds, self._watch_queries())
                 )
-                tasks.create_task(self._surge_kinds.run())
+                if not self.options.is_rescue_only:
+                    tasks.create_task(self._surge_kinds.run())
                 tasks.create_task(self._watch_pod_groups())
                 await self.informer.wait_synced()
-                await self._surge_kinds.wait_until_listed()
+                if not self.options.is_rescue_only:
+                    await self._surge_kinds.wait_until_listed()
                 if self.options.is_beside:
                     reader = KarpenterOptionsReader(
                         self.ports.api, self.store, self._report, self.loop.enqueue_all

@@ -1,4 +1,8 @@
-"""Watches the kinds that only a surge needs, so that other clusters need no permission for them.
+"""Watches the kinds that a surge needs, for which a cluster need not grant the permission.
+
+Deployments are always watched, since their ``maxUnavailable`` limits every drain. The roles of
+earlier releases may forbid that, which is reported once. The other kinds are watched only once a
+pod may surge.
 
 If a user has asked for surges, a missing permission keeps the nodes and is reported on every retry.
 If only a pool's default asks for them, it is reported once, and the pods are evicted as usual.
@@ -23,13 +27,20 @@ from unmoor.runtime.cache.informer import ErrorHandler, Informer
 from unmoor.runtime.cache.store import Store
 
 MAX_WAIT_S = 20.0
-_ANNOTATED_KINDS = {kinds.PODS.kind, kinds.REPLICA_SETS.kind, kinds.NAMESPACES.kind}
-"""A Deployment's annotations are copied to its ReplicaSet."""
+DEPLOYMENTS_NOT_PERMITTED = (
+    "unmoor may not list and watch deployments, so drains assume that each has a maxUnavailable "
+    "of 25%; upgrade the Helm release, or grant list and watch on deployments"
+)
+_SELECTING_RESOURCES = tuple(r for r in kinds.SURGE_RESOURCES if r is not kinds.DEPLOYMENTS)
+_ANNOTATED_KINDS = {
+    r.kind for r in (kinds.PODS, kinds.DEPLOYMENTS, kinds.REPLICA_SETS, kinds.NAMESPACES)
+}
+"""A ReplicaSet has a copy of its Deployment's annotations, and can always be read."""
 _DEFAULT_KINDS = {kinds.NODE_POOLS.kind, kinds.CONFIG_MAPS.kind}
 
 
 class SurgeKindsWatcher:
-    """Starts the watches once a pod may surge, and records their state in the store's identity."""
+    """Runs the watches, and records their state in the store's identity."""
 
     def __init__(
         self,
@@ -40,8 +51,13 @@ class SurgeKindsWatcher:
     ) -> None:
         self._store, self._report, self._on_permission_change = store, report, on_permission_change
         self._informer = build_informer(self._handle_error)
+        self._deployments = build_informer(self._handle_error)
+        self._deployments_answered = asyncio.Event()
+        """Set once Deployments are listed, or their list is forbidden."""
         self._needed, self._listed = asyncio.Event(), asyncio.Event()
-        self._is_requested = self._has_settings = self._has_reported = False
+        self._is_requested = self._has_settings = False
+        self._reported: set[str] = set()
+        store.identity = replace(store.identity, skips_surge_kinds=True)
 
     def notice(self, kind: str, _old: Any | None, new: Any | None) -> None:
         """Handle a change of the store."""
@@ -53,13 +69,19 @@ class SurgeKindsWatcher:
             self._start()
 
     async def run(self) -> None:
-        await self._needed.wait()
         async with asyncio.TaskGroup() as tasks:
-            tasks.create_task(self._informer.run(kinds.SURGE_RESOURCES))
+            tasks.create_task(self._deployments.run((kinds.DEPLOYMENTS,)))
+            tasks.create_task(self._run_once_needed())
+            await self._deployments.wait_synced()
+            self._deployments_answered.set()
             await self._informer.wait_synced()
             self._store.identity = replace(self._store.identity, awaits_surge_kinds=False)
             self._set_forbidden(is_forbidden=False)
             self._listed.set()
+
+    async def _run_once_needed(self) -> None:
+        await self._needed.wait()
+        await self._informer.run(_SELECTING_RESOURCES)
 
     async def wait_until_listed(self) -> None:
         """Call this once the other kinds are listed, since the settings decide what a mark means.
@@ -70,9 +92,10 @@ class SurgeKindsWatcher:
         self._has_settings = True
         if self._is_default_wanted():
             self._start()
-        if self._needed.is_set():
-            with suppress(TimeoutError):
-                async with asyncio.timeout(MAX_WAIT_S):
+        with suppress(TimeoutError):
+            async with asyncio.timeout(MAX_WAIT_S):
+                await self._deployments_answered.wait()
+                if self._needed.is_set():
                     await self._listed.wait()
 
     def _is_default_wanted(self) -> bool:
@@ -81,17 +104,23 @@ class SurgeKindsWatcher:
     def _start(self) -> None:
         if not self._needed.is_set():
             self._needed.set()
-            self._store.identity = replace(self._store.identity, awaits_surge_kinds=True)
+            self._store.identity = replace(
+                self._store.identity, skips_surge_kinds=False, awaits_surge_kinds=True
+            )
 
     def _handle_error(self, resource: Resource[Any], problem: str) -> None:
-        is_forbidden = resource.plural in self._informer.forbidden
-        if is_forbidden and not self._listed.is_set():
+        is_forbidden = resource.plural in self._informer.forbidden | self._deployments.forbidden
+        warning = NOT_PERMITTED
+        if is_forbidden and resource.kind == kinds.DEPLOYMENTS.kind:
+            warning = DEPLOYMENTS_NOT_PERMITTED
+            self._deployments_answered.set()
+        if is_forbidden and self._needed.is_set() and not self._listed.is_set():
             self._set_forbidden(is_forbidden=True)
         if self._is_requested or not is_forbidden:
             self._report(resource, problem)
-        elif not self._has_reported:
-            self._has_reported = True
-            self._report(resource, NOT_PERMITTED)
+        elif warning not in self._reported:
+            self._reported.add(warning)
+            self._report(resource, warning)
 
     def _set_forbidden(self, *, is_forbidden: bool) -> None:
         if self._store.identity.is_surge_forbidden != is_forbidden:

@@ -37,6 +37,7 @@ from unmoor.model.disruption import MovedOwner
 from unmoor.model.karpenter.node_claim import NodeClaim
 from unmoor.model.kinds import (
     CONFIG_MAPS,
+    DEPLOYMENTS,
     NODE_CLAIMS,
     NODES,
     PDBS,
@@ -162,6 +163,8 @@ class NodeDrainer:
         name, namespace = snapshot.identity.settings_name, snapshot.identity.namespace
         self._also_watched = dict.fromkeys((NODES, *resources), Query())
         self._also_watched[CONFIG_MAPS] = Query(namespace=namespace, fields=f"metadata.name={name}")
+        if snapshot.all(DEPLOYMENTS):  # Otherwise there are none, or the role may not list them.
+            self._also_watched[DEPLOYMENTS] = Query()
         self._store.configure(snapshot.settings)
         # The pods that surge must be those that the plan has assumed.
         is_assumed = snapshot.identity.assumes_adoption
@@ -229,6 +232,7 @@ class NodeDrainer:
 
     async def _run_loop(self, deadline: DrainDeadline) -> None:
         api, clock = self._monitored_api, self._ports.clock
+        self._store.identity = replace(self._store.identity, skips_surge_kinds=not self._surges)
         informer = Informer(
             api, self._store, clock, jitter=Random().random, report=self._on_watch_error
         )

@@ -87,6 +87,8 @@ class OperatorIdentity(msgspec.Struct, frozen=True):
     """Set in reports on a cluster that Karpenter v1 manages, whose commands would run beside
     Karpenter. Unlike ``is_beside``, it leaves every pool in the report.
     """
+    skips_surge_kinds: bool = False
+    """No surge is requested, so Services and NetworkPolicies are not watched."""
     awaits_surge_kinds: bool = False
     """A surge is requested, but the kinds that it needs have not been listed yet."""
     is_surge_forbidden: bool = False

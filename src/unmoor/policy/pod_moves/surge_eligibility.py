@@ -67,7 +67,9 @@ class SurgeDecision(NamedTuple):
 
 
 def is_possible(view: View) -> bool:
-    """Return False if no pod can surge. The controller lists Deployments only once one may."""
+    """Return False if no pod can surge. The controller lists Services only once one may."""
+    if view.identity.skips_surge_kinds:
+        return False
     return view.identity.awaits_surge_kinds or bool(view.all(kinds.DEPLOYMENTS))
 
 

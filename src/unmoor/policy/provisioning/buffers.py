@@ -158,7 +158,7 @@ def _find_template(view: View, buffer: CapacityBuffer) -> tuple[PodTemplate, int
 
 
 def _find_workload(view: View, namespace: str, ref: ScalableRef) -> WorkloadSpec | None:
-    """The controller does not watch Deployments, so their ReplicaSets stand in for them."""
+    """Without the permission to list Deployments, their ReplicaSets stand in for them."""
     resource: Resource[Deployment | StatefulSet | ReplicaSet] = kinds.KINDS[ref.kind]
     if (found := view.get(resource, ref.name, namespace)) is not None:
         return found.spec
