@@ -18,6 +18,7 @@ from tests.support.app.kubectl_dumps import encode_list
 from tests.support.lifecycle.usage import RecordedCluster
 from tests.support.scenarios import objects
 from tests.support.sim.beside import POOL, beside_cluster
+from tests.support.sim.partial_drains import RoomCluster, room_cluster
 from unmoor.app.drain.runner import DrainPorts, NodeDrainer
 from unmoor.app.pause import Pauser, PauseRequest
 from unmoor.cloud.catalog.instance_types import ec2_types
@@ -31,6 +32,7 @@ from unmoor.runtime.recorder import EventRecorder
 from unmoor.sim.apiserver.options import ServerFeatures
 from unmoor.sim.environment import ControllerProcess, Environment
 from unmoor.sim.node.kubelet import READY
+from unmoor.sim.swarm.chaos import Interceptor
 from unmoor.sim.virtual_time import run
 
 MODES = ("standalone", "beside")
@@ -82,6 +84,21 @@ async def open_cluster(mode, directory, api="v1"):
         cluster.server.create(*objects.namespace("karpenter"))
         yield cluster
         await cluster.process.stop()
+
+
+@asynccontextmanager
+async def open_room_cluster(mode, stored):
+    """Yield a stored cluster with a partial drain, with today's controller running."""
+    cluster = RoomCluster(is_beside=mode == "beside", interceptor=Interceptor())
+    async with cluster.env:
+        await restore(cluster, stored)
+        if mode == "beside":
+            await cluster.karpenter.start()
+        await cluster.process.start()
+        yield cluster
+        await cluster.process.kill()
+        await cluster.karpenter.kill()
+    assert cluster.crashes == []
 
 
 def get_ref(item):
@@ -304,6 +321,36 @@ async def _surge(cluster):
     return await _record_states(cluster, states, get_state, 200)
 
 
+async def _default_surge(cluster):
+    """A single replica surges only because its pool was adopted."""
+    await start_pool(cluster, 1, "3")
+    [name] = cluster.get_names(kinds.PODS)
+    _drift(cluster)
+    get_state = functools.partial(_get_surge_state, name)
+    return await _record_states(cluster, ("starting",), get_state, 200)
+
+
+async def _single_replica_with_pdb(cluster):
+    await start_pool(cluster, 1, "3")
+    cluster.server.create(*objects.pdb("app-0", namespace="default", app="app-0", minAvailable=1))
+    await cluster.run_for(5)
+    _drift(cluster)
+    return {"drifted": _encode(cluster)}
+
+
+def _get_partial_drain_state(cluster):
+    progress = cluster.command.status.partial_drain
+    if progress.finished_at or not progress.tainted_at:
+        return ""
+    return "scheduled" if progress.scheduled_at else "evicting" if cluster.evicted else "tainted"
+
+
+async def _partial_drain(cluster):
+    await cluster.start()
+    states = ("tainted", "evicting", "scheduled")
+    return await _record_states(cluster, states, _get_partial_drain_state, 60)
+
+
 async def _undone_surge(cluster):
     """The new pod never becomes ready, so the surge is undone at its timeout."""
     old_name = await _start_surging_pod(cluster, becomes_ready=False)
@@ -476,6 +523,9 @@ async def _mixed_pools(cluster):
 
 
 SCENARIOS = (
+    *((mode, "room", _partial_drain) for mode in MODES),
+    ("beside", "default-surge", _default_surge),
+    ("beside", "pdb", _single_replica_with_pdb),
     *((mode, "repack", _repack) for mode in MODES),
     *((mode, "rollout", _rollout) for mode in MODES),
     ("standalone", "rollout", _halted_rollout),
@@ -499,7 +549,11 @@ def write_clusters(release, directory):
     """Write every state into ``release``, and return the cluster of which to take a dump."""
 
     async def play(mode, scenario):
-        async with open_cluster(mode, directory) as cluster:
+        if scenario is _partial_drain:
+            opening = room_cluster(is_beside=mode == "beside")
+        else:
+            opening = open_cluster(mode, directory)
+        async with opening as cluster:
             return await scenario(cluster)
 
     texts = {

@@ -106,6 +106,9 @@ def reports(release, directory):
         add_output(section, command, invoke(*command.split(), *arguments))
     for paced in release.glob("*-paced.json.gz"):
         add_output(section, "rollout status", invoke("rollout", "status", "--from", paced))
+    for room in release.glob("beside-room-evicting.json.gz"):
+        for path in (room, release / "beside-zones-paced.json.gz"):
+            add_output(section, "status", invoke("status", "--from", path))
     for recorded in release.glob("recorded.json"):
         add_output(section, "report", invoke("report", "--from", recorded))
     template = json.loads(invoke("infra", "aws"))

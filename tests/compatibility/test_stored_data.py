@@ -13,8 +13,10 @@ from tests.compatibility.clusters import (
     PAUSE_ENDS,
     RUNNING,
     get_phase,
+    get_ref,
     is_ready,
     open_cluster,
+    open_room_cluster,
     read_cluster,
     restore,
 )
@@ -25,7 +27,7 @@ from tests.compatibility.outputs import (
     read_demand,
     read_redfish_systems,
 )
-from tests.compatibility.record import RELEASES, find_breaks, new_section
+from tests.compatibility.record import DIRECTORY, RELEASES, find_breaks, new_section
 from tests.support.scenarios import objects
 from unmoor.analysis.apply.next_action import ApplyMode
 from unmoor.app.apply import plan_file
@@ -47,6 +49,8 @@ CUSTOM_KINDS = (
     *("Provisioner", "NodePool", "AWSNodeTemplate", "EC2NodeClass", "Disruption"),
     *CLAIM_KINDS,
 )
+SOAK_RELEASES = RELEASES[1:-2]
+"""CI upgrades from the first release, whose clusters use v1alpha5, and from the last two."""
 OBSERVED_S = 600
 """Long enough for several drift polls."""
 
@@ -54,7 +58,11 @@ OBSERVED_S = 600
 def each_cluster(*patterns):
     paths = sorted(p for release in RELEASES for pattern in patterns for p in release.glob(pattern))
     assert paths, patterns
-    return pytest.mark.parametrize("path", paths, ids=lambda p: f"{p.parent.name}/{p.name}")
+    cases = [
+        pytest.param(path, marks=pytest.mark.soak_slow if path.parent in SOAK_RELEASES else ())
+        for path in paths
+    ]
+    return pytest.mark.parametrize("path", cases, ids=lambda p: f"{p.parent.name}/{p.name}")
 
 
 def find_lost_paths(stored, loaded, path=""):
@@ -202,6 +210,41 @@ def test_an_adopted_pool_is_still_adopted_and_can_be_released(path, tmp_path):
     assert by_name(after, "NodeClaim") == {}
     patch = handover.release_patch(by_name(after, "NodePool")["default"])
     assert patch["spec"] == {"disruption": {"budgets": [{"nodes": "100%"}]}}
+
+
+@pytest.mark.parametrize("has_asked", [False, True])
+def test_a_pool_that_0_6_0_adopted_passes_a_pdb_only_once_the_user_asks(has_asked, tmp_path):
+    path = DIRECTORY / "0.6.0" / "beside-pdb-drifted.json.gz"
+    stored = read_cluster(path)
+    [pool] = by_name(stored["items"], "NodePool").values()
+    assert handover.is_marked(handover.get_annotations(pool))
+    assert handover.adopt_patch(pool, surge=True) is None
+    if has_asked:
+        pool["metadata"]["annotations"][names.SURGE_PASSES_PDBS] = "true"
+
+    after, phases, _ = upgrade(path, tmp_path, stored, 180, stays_ready=True)
+
+    assert [seen[-1] for seen in phases.values()] == ["Succeeded"] * has_asked
+    assert ("old-0" in by_name(after, "Node")) is not has_asked
+
+
+@each_cluster("*-room-*.json.gz")
+def test_a_partial_drain_continues_and_evicts_no_pod_twice(path):
+    stored = read_cluster(path)
+    [command] = by_name(stored["items"], "Disruption").values()
+
+    async def play():
+        async with open_room_cluster(path.name.partition("-")[0], stored) as cluster:
+            cluster.ref, cluster.goes = get_ref(command), command["spec"]["nodes"][0]["name"]
+            await cluster.expect("Succeeded")
+            assert cluster.command.status.partial_drain.pods_moved == 2
+            assert cluster.pods("big", on=cluster.get("NodeClaim", "stays").node_name)
+            return {call.ref.name for call in cluster.writes if call.subresource == "eviction"}
+
+    evicted = run(play())
+
+    assert len(evicted) <= 3
+    assert evicted <= by_name(stored["items"], "Pod").keys()
 
 
 @each_cluster(*(f"*-{state}.json*" for state in (*RUNNING, "baking", "wave")))

@@ -29,6 +29,8 @@ def may_have_quick_tests(module, source):
 
 def resolve_stage(module, function, markers):
     """`module` is a path relative to tests/; `markers` are the names of the test's markers."""
+    if "soak_slow" in markers:  # a single case of a parametrized test
+        return "soak_slow"
     entries = (f"{module}::{function}", str(module), *map(str, module.parents))
     listed = next((LISTED[entry] for entry in entries if entry in LISTED), None)
     if listed not in {None, "quick", "ci_slow"}:
