@@ -171,6 +171,11 @@ SIMULATOR_KEYS = tuple(
         KeySpec("run-seconds", POD, "The containers exit after this long."),
         KeySpec("exit-code", POD, "The containers exit with this code."),
         KeySpec("ready", POD, "`false` keeps the pod unready. It also works as a node's label."),
+        KeySpec(
+            "lock",
+            POD,
+            "The pod is stuck for this reason until older pods with its label `app` have stopped.",
+        ),
         KeySpec("start-seconds", _WORKLOAD, "The pods take this long to become ready."),
         KeySpec(
             "stuck",

@@ -136,6 +136,25 @@ async def test_a_refusal_shows_on_the_owners_until_it_ends(scope):
         assert (len(cluster.running("web")), list_failures()) == (2, [None, None])
 
 
+@pytest.mark.parametrize("reason", [pod_start.UNREADY, pod_start.CRASH_LOOP])
+@in_virtual_time
+async def test_a_pod_gets_the_lock_once_its_holder_has_stopped(reason):
+    cluster, body = Cluster(), workload("web", 2)
+    body["template"]["metadata"]["annotations"] = {pod_start.LOCK: reason, STOP_SECONDS: "20"}
+    async with run_components(cluster):
+        await cluster.add_node("a")
+        await cluster.create(DEPLOYMENTS, "web", body)
+        await cluster.wait(30)
+        (holder,) = cluster.running("web")
+
+        await cluster.api.delete(PODS.ref(holder, "default"))
+        await cluster.wait(10)
+        assert cluster.running("web") == []
+
+        await cluster.wait(20)
+        assert len(cluster.running("web")) == 1
+
+
 def list_throttled(cluster):
     throttled = {"waiting": {"reason": "ErrImagePull", "message": "pull QPS exceeded"}}
     return [

@@ -8,7 +8,7 @@ import msgspec
 
 from tests.support.sim.planted_bugs import CloudWrapper, PatchedView, ReconcilerBug, StepFunction
 from tests.support.sim.replacement_bugs import EffectsBug
-from unmoor.lifecycle.effects import AnyEffect, Create, Patch
+from unmoor.lifecycle.effects import AnyEffect, Create, Evict, Patch
 from unmoor.lifecycle.step import Step
 from unmoor.model import device_resources, names
 from unmoor.model.cloudprovider.types import InstanceType
@@ -322,6 +322,34 @@ class LastReplicaEvicted(_ViewBug):
 
     def overrides(self, view: View) -> dict[str, Any]:
         return {"settings": msgspec.structs.replace(view.settings, last_replica_wait_s=None)}
+
+
+class WorkloadLimitIgnored(_ViewBug):
+    """Evicts the pods of a workload without a PDB as fast as it can."""
+
+    reconciler_names = ("deprovisioning", "termination")
+
+    def overrides(self, view: View) -> dict[str, Any]:
+        changes = {"checks_workload_health": False, "last_replica_wait_s": None}
+        return {"settings": msgspec.structs.replace(view.settings, **changes)}
+
+
+class SurgeGivenUp(ReconcilerBug):
+    """Evicts a released pod after 15 seconds, whatever has become of its replacement."""
+
+    reconciler_names = ("termination",)
+
+    def __init__(self) -> None:
+        self._due_s: dict[str, float] = {}
+
+    def step(
+        self, step: StepFunction, view: View, key: Any, memory: Any, moment: Moment
+    ) -> Step[Any]:
+        result = step(view, key, memory, moment)
+        released = (pod for pod in view.pods_on(key) if pod.is_released and not pod.is_deleting)
+        due = (p for p in released if moment.mono > self._due_s.setdefault(p.uid, moment.after(15)))
+        evictions = tuple(Evict(ref=object_ref(pod)) for pod in due)
+        return msgspec.structs.replace(result, effects=evictions or result.effects)
 
 
 class ConsolidationWaitEnds(_ViewBug):

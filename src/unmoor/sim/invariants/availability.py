@@ -1,4 +1,4 @@
-"""The invariants that voluntary disruption leaves a replicated workload one ready pod.
+"""The invariants that voluntary disruption leaves a replicated workload enough ready pods.
 
 They read raw objects and share no code with the policy that they check.
 """
@@ -9,6 +9,7 @@ from collections.abc import Iterator
 from math import inf
 
 from unmoor.model import names
+from unmoor.model.config.settings import LAST_REPLICA_WAIT
 from unmoor.model.core.meta import JSON
 from unmoor.sim.apiserver.storage import WriteRecord
 from unmoor.sim.invariants.command_history import CommandHistory
@@ -17,17 +18,22 @@ from unmoor.sim.invariants.ground_truth import (
     deleted_at,
     get_annotations,
     has_condition,
+    is_active,
     is_deleting,
+    is_unschedulable,
     name_of,
     owner_uid,
+    pdb_selects,
     uid_of,
 )
-from unmoor.sim.invariants.methods import is_cost_driven
+from unmoor.sim.invariants.methods import command_method, is_cost_driven
 from unmoor.sim.invariants.tally import Check
 
 CONTROLLER_KINDS = ("ReplicaSet", "StatefulSet")
 DEADLINE_MARGIN_S = 15.0
 """How much earlier than its grace period requires a pod may be evicted before a drain deadline."""
+SHORTLY_S = 120.0
+"""A wait may end this long before its pod has to stop for a deadline."""
 
 
 class LastReplicaInvariant:
@@ -133,6 +139,136 @@ class ConsolidationReplicaInvariant(LastReplicaInvariant):
 
     def _is_foreseen(self, pod: JSON, writer: str) -> bool:
         return self._must_wait(pod, writer) or super()._must_wait(pod, writer)
+
+
+class UnavailableLimitInvariant(LastReplicaInvariant):
+    """All running commands together take no more pods from a workload without a PDB than its own
+    rolling update does, or one.
+
+    An evicted pod is away until another becomes ready. Pods that something else took do not count.
+    """
+
+    name = "a-drain-is-as-gentle-as-a-rolling-update"
+
+    def __init__(self, history: CommandHistory) -> None:
+        super().__init__(history)
+        self._away: dict[str, list[str]] = {}
+        """By controller UID: the name of the command that evicted each pod that is away."""
+        self._pdbs: dict[str, tuple[JSON, float]] = {}
+        """By UID: a PDB, and when it was deleted."""
+
+    def check(self, entry: WriteRecord, writer: str) -> Iterator[str]:
+        if (pod := entry.old) is None or not _loses_ready_pod(entry):
+            return
+        if not (self._must_wait(pod, writer) and self._is_protected(pod)):
+            return
+        controllers = self._list_controllers(pod)
+        uids = {uid_of(controller) for controller in controllers}
+        parents = uids | {owner_uid(controller) for controller in controllers}
+        others = [p for p in self._list_pods(uids) if uid_of(p) != uid_of(pod)]
+        known_until_s = self._truth.time_s() - 2 * self._history.tolerances.staleness_s
+        for workload in (*self._truth.all("Deployment"), *self._truth.all("StatefulSet")):
+            if uid_of(workload) in parents and self._is_limited(pod, others, known_until_s):
+                is_known = all(self._disturbed_at.get(u, -inf) < known_until_s for u in uids)
+                results = self._check_workload(workload, uids, sum(map(_is_serving, others)))
+                yield from (result for result in results if is_known or result is Check.APPLIES)
+
+    def _check_workload(self, workload: JSON, uids: set[str], ready: int) -> Iterator[str]:
+        yield Check.APPLIES
+        running = {name_of(c) for c in self._truth.all("Disruption") if is_active(c)}
+        evicted = 1 + sum(name in running for uid in uids for name in self._away.get(uid, ()))
+        away = min(evicted, workload["spec"].get("replicas", 1) - ready)
+        if away > (limit := _get_max_unavailable(workload)):
+            yield f"{away} pods of {name_of(workload)} are away, and its limit is {limit}"
+
+    def record(self, entry: WriteRecord, writer: str) -> None:
+        super().record(entry, writer)
+        obj, old, history = entry.obj, entry.old, self._history
+        if obj.get("kind") == "PodDisruptionBudget":
+            self._pdbs[uid_of(obj)] = obj, self._truth.time_s() if entry.type == "DELETED" else inf
+        elif old and obj.get("kind") in CONTROLLER_KINDS and old["spec"] != obj["spec"]:
+            self._away.pop(uid_of(obj), None)
+        elif old and writer and _loses_ready_pod(entry):
+            if found := history.voluntary_drain(old, writer) or history.partial_drain(old):
+                self._away.setdefault(owner_uid(old), []).append(name_of(found[1]))
+        elif old and obj.get("kind") == "Pod" and _is_serving(obj) and not _is_serving(old):
+            del self._away.get(owner_uid(obj), [])[-1:]
+
+    def _list_pods(self, owners: set[str]) -> list[JSON]:
+        return [pod for pod in self._truth.all("Pod") if owner_uid(pod) in owners]
+
+    def _is_limited(self, pod: JSON, others: list[JSON], known_until_s: float) -> bool:
+        """Gangs and replicas that share a volume can only move together."""
+        return not (
+            any(pdb_selects(pdb, pod) and at_s > known_until_s for pdb, at_s in self._pdbs.values())
+            or any(label in pod["metadata"].get("labels", ()) for label in names.GANG_LABELS)
+            or any(_list_claims(pod) & _list_claims(other) for other in others)
+        )
+
+    def _must_wait(self, pod: JSON, writer: str) -> bool:
+        """Only a repair, a user's limit or a Pending replica ends the wait before its deadline."""
+        history, truth = self._history, self._truth
+        if (found := history.voluntary_drain(pod, writer)) is None:
+            return history.partial_drain(pod) is not None
+        if is_wait_over(history, *found, pod):
+            return False
+        return super()._must_wait(pod, writer) or not (
+            command_method(found[1]) == "repair"
+            or _tolerates_cordon(pod)
+            or any(LAST_REPLICA_WAIT in (c.get("data") or ()) for c in truth.all("ConfigMap"))
+            or any(map(is_unschedulable, self._list_pods({owner_uid(pod)})))
+        )
+
+
+class MajorityInvariant(UnavailableLimitInvariant):
+    """No command costs a StatefulSet without a PDB its majority, whatever took the other pods."""
+
+    name = "a-quorum-keeps-its-majority"
+
+    def _check_workload(self, workload: JSON, uids: set[str], ready: int) -> Iterator[str]:
+        del uids
+        replicas = workload["spec"].get("replicas", 1)
+        majority = replicas // 2 + 1
+        is_kept_by_updates = replicas - _get_max_unavailable(workload) >= majority
+        if workload["kind"] == "StatefulSet" and is_kept_by_updates:
+            yield Check.APPLIES
+            if ready == majority - 1:
+                yield f"StatefulSet {name_of(workload)} has {ready} of {replicas} pods ready"
+
+
+def _get_max_unavailable(workload: JSON) -> int:
+    spec, default = workload["spec"], "25%" if workload["kind"] == "Deployment" else 1
+    strategy = spec.get("strategy") or spec.get("updateStrategy") or {}
+    value = (strategy.get("rollingUpdate") or {}).get("maxUnavailable", default)
+    if strategy.get("type") == "Recreate":
+        value = "100%"
+    if isinstance(value, str):
+        value = int(value.removesuffix("%")) * spec.get("replicas", 1) // 100
+    return max(int(value), 1)
+
+
+def _list_claims(pod: JSON) -> set[str]:
+    sources = (volume.get("persistentVolumeClaim") for volume in pod["spec"].get("volumes") or ())
+    return {source["claimName"] for source in sources if source}
+
+
+def is_wait_over(history: CommandHistory, node: JSON, command: JSON, pod: JSON) -> bool:
+    """Return whether a deadline forces the pod out, or Karpenter removes its node anyway."""
+    truth = history.truth
+    claims = truth.node_claims_for(node["spec"].get("providerID", ""))
+    is_tainted = any(
+        t["key"] == names.KARPENTER_DISRUPTED for t in node["spec"].get("taints") or ()
+    )
+    if truth.is_beside and (is_tainted or any(map(is_deleting, claims))):
+        return True
+    start_s = history.validated_at.get(uid_of(command), inf)
+    ends = [start_s + length_s for length_s in history.drain_deadlines_s(node) if is_deleting(node)]
+    if not is_cost_driven(command):
+        wait_end_s = history.wait_end_s(node)
+        ends += [start_s + history.wait_limit_s(node), inf if wait_end_s is None else wait_end_s]
+    grace_s: float = pod["spec"].get("terminationGracePeriodSeconds", 30)
+    lead_s = grace_s + SHORTLY_S + 2 * history.tolerances.skew_s
+    return truth.time_s() + lead_s >= min(ends, default=inf)
 
 
 def is_deadline_near(history: CommandHistory, node: JSON, pod: JSON) -> bool:

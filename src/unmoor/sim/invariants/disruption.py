@@ -118,8 +118,9 @@ class ProtectionInvariant:
     by more than one PDB. A node is protected by ``do-not-disrupt``. Protection counts if it began
     before validation and still holds when the drain starts. A PDB does not count while a
     command that has evicted one of its pods is running, since later commands queue behind that one.
-    Nor does it count for a pod whose owner has asked for a surge, or if a repair moves the unready
-    pods that exhaust it. Several PDBs protect an unready pod from every method but repair.
+    Nor does it count for a surge that the pod's owner or pool lets pass it, or if a repair moves
+    the unready pods that exhaust it. Several PDBs protect an unready pod from every method but
+    repair.
 
     Expiration and drift may take a node with protected pods if its NodeClaim has a
     ``terminationGracePeriod``. An annotated pod then stays until it needs the rest of the drain to
@@ -183,6 +184,8 @@ class ProtectionInvariant:
             return
         for pdb in pdbs:
             if repair.restores_pdb(self._history, command, node, pdb):
+                continue
+            if surge.may_pass_pdb(self._truth, node, pod, pdb):
                 continue
             users = self._pdb_users.get(uid_of(pdb), set()) - {uid_of(command)}
             is_in_use = any(self._ended_at.get(uid, cutoff_s) >= cutoff_s for uid in users)
@@ -359,6 +362,7 @@ class DisruptionInvariant(Protocol):
 
 
 def disruption_invariants(history: CommandHistory) -> tuple[DisruptionInvariant, ...]:
+    surges = surge.SurgeInvariant(history)
     return (
         ProtectionInvariant(history),
         BudgetInvariant(history),
@@ -377,7 +381,8 @@ def disruption_invariants(history: CommandHistory) -> tuple[DisruptionInvariant,
         LastReplicaInvariant(history),
         ConsolidationReplicaInvariant(history),
         RunningWorkInvariant(history),
-        surge.SurgeInvariant(history),
+        surges,
+        surges.recovery,
         SurgeUndoInvariant(history),
         DeviceInvariant(history),
         SoftTaintInvariant(history),

@@ -3,29 +3,29 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
-from datetime import datetime
 from math import inf
 
 from unmoor.model import names
 from unmoor.model.core.meta import JSON
 from unmoor.sim.apiserver.storage import WriteRecord
+from unmoor.sim.invariants.availability import is_wait_over
 from unmoor.sim.invariants.command_history import CommandHistory, evicting_command
 from unmoor.sim.invariants.ground_truth import (
     GroundTruth,
-    created_at,
     get_annotations,
-    get_status,
     has_condition,
     is_active,
     is_deleting,
     name_of,
     owner_uid,
-    pool_name,
     uid_of,
 )
 from unmoor.sim.invariants.methods import is_cost_driven
-from unmoor.sim.invariants.surge_evidence import FallbackEvidence
 from unmoor.sim.invariants.tally import Check
+from unmoor.sim.node.pod_start import STUCK
+
+RECOVERY_S = 900.0
+"""How long a workload may take to serve again after its surge was given up."""
 
 
 def is_released(pod: JSON) -> bool:
@@ -63,6 +63,18 @@ def is_annotated(truth: GroundTruth, pod: JSON) -> bool:
     namespace = truth.get("Namespace", pod["metadata"]["namespace"])
     sources = [obj for rs in owners for obj in (pod, rs, namespace) if obj is not None]
     return any(get_annotations(obj).get(names.SURGE) == names.TRUE for obj in sources)
+
+
+def may_pass_pdb(truth: GroundTruth, node: JSON, pod: JSON, pdb: JSON) -> bool:
+    """Return whether the pool lets the surge of a single replica pass this PDB."""
+    pool, needed = truth.node_pool_for(node), pdb["spec"].get("minAvailable", "100%")
+    owners = (rs for rs in truth.all("ReplicaSet") if uid_of(rs) == owner_uid(pod))
+    return (
+        pool is not None
+        and get_annotations(pool).get(names.SURGE_PASSES_PDBS) == names.TRUE
+        and (needed == 1 or (isinstance(needed, str) and needed != "100%"))
+        and (is_released(pod) or any(rs["spec"].get("replicas", 1) == 1 for rs in owners))
+    )
 
 
 def list_forgotten_pods(truth: GroundTruth) -> Iterator[JSON]:
@@ -105,56 +117,17 @@ class ReadyBeforeRelease:
             )
 
 
-class TemplateResults:
-    """A healthy command proves a template, which is a pool and a revision, until a newer one fails.
-
-    A failure counts once unmoor must know of it, and for as long as its command is stored.
-    """
-
-    def __init__(self, history: CommandHistory) -> None:
-        self._history, self._truth = history, history.truth
-        self._proven_at: dict[tuple[str, str], datetime] = {}
-        """By template: when its newest healthy command was created."""
-        self._failed_since: dict[tuple[str, tuple[str, str]], float] = {}
-        """By command UID and template."""
-
-    def may_seem_proven(self, template: tuple[str, str]) -> bool:
-        known_until_s = self._truth.time_s() - self._history.tolerances.staleness_s
-        return template in self._proven_at and not any(
-            self._failed_since.get((uid_of(command), template), inf) < known_until_s
-            for command in self._truth.all("Disruption")
-            if created_at(command) > self._proven_at[template]
-        )
-
-    def record(self, command: JSON) -> None:
-        for pool, health in (get_status(command).get("health") or {}).items():
-            template = pool, (command["spec"].get("revisions") or {}).get(pool, "")
-            if health["result"] == "Healthy":
-                created = created_at(command)
-                self._proven_at[template] = max(created, self._proven_at.get(template, created))
-            if health["result"] in {"Healthy", "Inconclusive"}:
-                self._failed_since.pop((uid_of(command), template), None)
-            else:
-                self._failed_since.setdefault((uid_of(command), template), self._truth.time_s())
-
-
 class SurgeInvariant:
-    """A released pod is evicted only while its Deployment has as many ready pods without it as it
-    had before, or all its replicas.
+    """A pod that a command has released is evicted only while its Deployment has as many ready pods
+    without it as it had before, or all its replicas. That also holds after the pod is restored.
 
-    A node that is being deleted or interrupted goes regardless, and so does a pod whose owner asks
-    for that. A pod that something else took away, or a change of the replica count, is an excuse
-    for as long as unmoor may not know about it. Nodes drain in parallel, so a pod that the drain of
-    another node has released within that time counts too, provided that it is still ready.
+    The surge may be given up near a deadline, or if the pod's owner asks for that. Earlier, the
+    eviction can only help a replacement that has no node, and ``SurgeRecoveryInvariant`` checks
+    that it did. Neither consolidation nor a surge that an annotation asks for takes that risk.
 
-    A pod without the annotation may also go if a surge has kept its node before, the node must be
-    replaced, the template is proven, and its replacement runs or is refused by a quota. No pod of
-    its ReplicaSet may be known to be Pending or to have restarted.
-
-    In a pool whose single replicas surge by default, a template also counts as proven once a surge
-    has failed on it, unless pods have halted its rollout. Another workload must be ready on it,
-    or the node must have been drifted for ``unmoor.maxWait``. In such a pool, the replacement may
-    also be unschedulable because of an anti-affinity or topology spread that counts the old pod.
+    A pod that something else took away, or a change of the replica count, is an excuse for as long
+    as unmoor may not know about it. Nodes drain in parallel, so a pod that the drain of another
+    node has released within that time counts too, provided that it is still ready.
     """
 
     name = "a-surge-keeps-its-replicas-ready"
@@ -165,107 +138,47 @@ class SurgeInvariant:
         """By UID: when a Deployment was last scaled, or a ReplicaSet last lost a ready pod."""
         self._releases: dict[str, tuple[float, str]] = {}
         """By UID: when a pod was released, and from which ReplicaSet."""
-        self._kept_nodes: set[str] = set()
-        """The names of the nodes that a failed surge has kept."""
-        self._templates = TemplateResults(history)
-        self._halted: set[tuple[str, str]] = set()
-        """The pools and revisions with which the pods of a command failed."""
-        self._tried: set[tuple[str, str | None]] = set()
-        """The names of the kept nodes, each with the revisions of its failed surges."""
-        self._failing_since: dict[str, float] = {}
-        """By UID: since when a pod has been Pending, or has had a restart."""
+        self._placed_at: dict[str, float] = {}
+        """By ReplicaSet UID: when its first pod since the last release was bound."""
         self._before = ReadyBeforeRelease(history)
-        self._evidence = FallbackEvidence(history)
+        self.recovery = SurgeRecoveryInvariant(history)
 
     def check(self, entry: WriteRecord, writer: str) -> Iterator[str]:
-        pod, truth = entry.old, self._truth
-        if pod is None or not (is_released(pod) and is_serving(pod) and stops_serving(entry)):
+        pod, truth, history = entry.old, self._truth, self._history
+        if pod is None or uid_of(pod) not in self._releases:
             return
-        found = self._history.voluntary_drain(pod, writer)
-        if found is None or is_deleting(found[0]) or self._history.is_forced(*found):
+        found = history.voluntary_drain(pod, writer)
+        if found is None or not (is_serving(pod) and stops_serving(entry)):
             return
+        (node, command), (released_s, replica_set) = found, self._releases[uid_of(pod)]
+        if not is_released(pod) and released_s < history.validated_at[uid_of(command)]:
+            return
+        if is_deleting(node) and not history.is_forced(node, command):
+            return  # Nothing could keep the node any more.
         yield Check.APPLIES
-        owners = _list_owner_uids(pod)
-        for deployment in (d for d in truth.all("Deployment") if uid_of(d) in owners):
-            if get_annotations(deployment).get(names.SURGE) == "best-effort":
-                continue
-            uids = {uid_of(rs) for rs in truth.all("ReplicaSet") if owner_uid(rs) in owners}
-            if self._may_fall_back(pod, deployment, uids, *found) and (
-                self._is_in_the_way(pod, uids) or self._keeps_replacement_out(pod, found[0], uids)
-            ):
-                continue
-            known_until = truth.time_s() - self._history.tolerances.staleness_s
-            others = (p for p in truth.all("Pod") if self._counts(p, pod, uids, known_until))
-            ready = sum(map(is_serving, others))
-            desired = self._before.limit(pod, deployment["spec"].get("replicas", 1))
-            changed_at = max(self._disturbed_at.get(uid, -inf) for uid in (*uids, *owners))
-            if ready < desired and changed_at < known_until:
-                yield f"Deployment {name_of(deployment)} has {ready} of {desired} pods ready"
-
-    def _may_fall_back(
-        self, pod: JSON, deployment: JSON, replica_sets: set[str], node: JSON, command: JSON
-    ) -> bool:
-        namespace = self._truth.get("Namespace", pod["metadata"]["namespace"])
-        if any(obj and names.SURGE in get_annotations(obj) for obj in (pod, deployment, namespace)):
-            return False
-        if is_cost_driven(command) or name_of(node) not in self._kept_nodes:
-            return False
-        revisions = command["spec"].get("revisions") or {}
-        was_tried = (name_of(node), revisions.get(pool_name(node))) in self._tried
-        needs_no_canary = self._is_default(node) and self._halted.isdisjoint(revisions.items())
-        if (
-            needs_no_canary
-            and was_tried
-            and (
-                self._evidence.is_overdue(node, command)
-                or self._evidence.do_templates_work(replica_sets)
-            )
-        ):
-            return True
-        if revisions:
-            return all(map(self._templates.may_seem_proven, revisions.items()))
-        return bool(command["spec"]["method"] != "drift")
-
-    def _is_default(self, node: JSON) -> bool:
-        pool = self._truth.get("NodePool", pool_name(node))
-        return pool is not None and get_annotations(pool).get(names.SURGE_SINGLE_REPLICAS) == "true"
-
-    def _keeps_replacement_out(self, released: JSON, node: JSON, replica_sets: set[str]) -> bool:
-        _, own = self._releases.get(uid_of(released), (-inf, ""))
-        owners = {own} if own else replica_sets
-        return self._is_default(node) and self._evidence.is_kept_out(released, owners)
-
-    def _is_in_the_way(self, released: JSON, replica_sets: set[str]) -> bool:
-        pods = [p for p in self._truth.all("Pod") if owner_uid(p) in replica_sets]
-        _, own = self._releases.get(uid_of(released), (-inf, ""))
-        known_until_s = self._truth.time_s() - self._history.tolerances.staleness_s
-        siblings = (p for p in pods if owner_uid(p) == own and not is_deleting(p))
-        if any(self._failing_since.get(uid_of(p), inf) < known_until_s for p in siblings):
-            return False
-        owners = (rs for rs in self._truth.all("ReplicaSet") if uid_of(rs) in replica_sets)
-        conditions = (c for rs in owners for c in get_status(rs).get("conditions") or ())
-        # Only the amounts in a quota's message can show that the eviction frees enough.
-        is_refused = any(", limited: " in c.get("message", "") for c in conditions)
-        return is_refused or any(get_status(pod).get("phase") == "Running" for pod in pods)
-
-    def _record_start(self, pod: JSON) -> None:
-        status = get_status(pod)
-        has_restarted = any(s.get("restartCount") for s in status.get("containerStatuses") or ())
-        is_failing = status.get("phase") == ("Running" if has_restarted else "Pending")
-        if is_failing and owner_uid(pod):
-            self._failing_since.setdefault(uid_of(pod), self._truth.time_s())
+        deployment = _find_deployment(truth, replica_set)
+        if deployment is None or is_wait_over(history, node, command, pod):
+            return
+        known_until_s = truth.time_s() - history.tolerances.staleness_s
+        request = _get_request(truth, pod, deployment)
+        if request == "best-effort" or not (gap := self._find_gap(pod, deployment, known_until_s)):
+            return
+        is_placed = self._placed_at.get(replica_set, inf) < known_until_s
+        if request or is_placed or is_cost_driven(command):
+            yield f"{gap}, and no deadline is near"
         else:
-            self._failing_since.pop(uid_of(pod), None)
+            self.recovery.expect(deployment, pod)
 
-    def _record_command(self, command: JSON) -> None:
-        status, revisions = get_status(command), command["spec"].get("revisions") or {}
-        for name, exclusion in (status.get("leftOut") or {}).items():
-            if exclusion["reason"] == "SurgeFailed":
-                self._kept_nodes.add(name)
-                self._tried.update((name, revision) for revision in (*revisions.values(), None))
-        for pool, health in (status.get("health") or {}).items():
-            if health["result"] == "PodNotReady":
-                self._halted.add((pool, revisions.get(pool, "")))
+    def _find_gap(self, pod: JSON, deployment: JSON, known_until_s: float) -> str:
+        truth, parent = self._truth, uid_of(deployment)
+        uids = {uid_of(rs) for rs in truth.all("ReplicaSet") if owner_uid(rs) == parent}
+        others = (p for p in truth.all("Pod") if self._counts(p, pod, uids, known_until_s))
+        ready = sum(map(is_serving, others))
+        desired = self._before.limit(pod, deployment["spec"].get("replicas", 1))
+        changed_at = max(self._disturbed_at.get(uid, -inf) for uid in (*uids, parent))
+        if ready < desired and changed_at < known_until_s:
+            return f"Deployment {name_of(deployment)} has {ready} of {desired} pods ready"
+        return ""
 
     def _counts(self, other: JSON, evicted: JSON, replica_sets: set[str], since_s: float) -> bool:
         if owner_uid(other):
@@ -277,24 +190,78 @@ class SurgeInvariant:
     def record(self, entry: WriteRecord, writer: str) -> None:
         del writer
         self._before.record(entry)
-        self._evidence.record(entry)
         obj, old, now_s = entry.obj, entry.old, self._truth.time_s()
         if old is None:
             return
-        if obj.get("kind") == "Pod":
-            self._record_start(obj)
-        if obj.get("kind") == "Disruption":
-            self._record_command(obj)
-            self._templates.record(obj)
+        if _is_binding(entry):
+            self._placed_at.setdefault(owner_uid(obj), now_s)
         elif obj.get("kind") == "Deployment" and old["spec"] != obj["spec"]:
             self._disturbed_at[uid_of(obj)] = now_s
         elif obj.get("kind") == "Pod" and is_serving(old) and stops_serving(entry):
             self._disturbed_at[owner_uid(old)] = now_s
         elif is_release(entry):
             self._releases[uid_of(obj)] = now_s, owner_uid(old)
+            self._placed_at.pop(owner_uid(old), None)
             self._history.coverage["surges started"] += 1
         elif obj.get("kind") == "Pod" and is_released(old) and not is_released(obj):
             self._history.coverage["surges undone"] += 1
+
+
+class SurgeRecoveryInvariant:
+    """A Deployment whose surge was given up without a deadline has a new ready pod soon afterwards.
+
+    It is exempt once a user or an injected fault changes it.
+    """
+
+    name = "an-evicted-workload-serves-again"
+
+    def __init__(self, history: CommandHistory) -> None:
+        self._truth = history.truth
+        self._awaited: dict[str, tuple[str, float]] = {}
+        """By Deployment UID: the name of the evicted pod, and when its successor is due."""
+
+    def expect(self, deployment: JSON, pod: JSON) -> None:
+        if uid_of(deployment) not in self._awaited:
+            # A pod that has never had a node cannot have shown that it would fail there.
+            is_unknowable = STUCK in get_annotations(deployment)
+            due_s = inf if is_unknowable else self._truth.time_s() + RECOVERY_S
+            self._awaited[uid_of(deployment)] = name_of(pod), due_s
+            self._truth.tally.count(self.name, excused=is_unknowable)
+
+    def check(self, entry: WriteRecord, writer: str) -> Iterator[str]:
+        del entry, writer
+        for name, due_s in self._awaited.values():
+            if self._truth.time_s() > due_s:
+                yield f"no pod is ready {RECOVERY_S:.0f}s after {name} was evicted to make room"
+
+    def record(self, entry: WriteRecord, writer: str) -> None:
+        del writer
+        obj, old = entry.obj, entry.old
+        if not self._awaited or old is None:
+            return
+        if obj.get("kind") == "Deployment":
+            is_edited = old["spec"] != obj["spec"] or get_annotations(old) != get_annotations(obj)
+            if is_edited or entry.type == "DELETED":
+                self._awaited.pop(uid_of(obj), None)
+        elif obj.get("kind") == "Pod" and is_serving(obj) and not is_serving(old):
+            deployment = _find_deployment(self._truth, owner_uid(obj))
+            self._awaited.pop(uid_of(deployment or obj), None)
+
+
+def _find_deployment(truth: GroundTruth, replica_set: str) -> JSON | None:
+    parents = {owner_uid(rs) for rs in truth.all("ReplicaSet") if uid_of(rs) == replica_set}
+    return next((d for d in truth.all("Deployment") if uid_of(d) in parents), None)
+
+
+def _get_request(truth: GroundTruth, pod: JSON, deployment: JSON) -> str:
+    sources = filter(None, (pod, deployment, truth.get("Namespace", pod["metadata"]["namespace"])))
+    return next(filter(None, (get_annotations(obj).get(names.SURGE) for obj in sources)), "")
+
+
+def _is_binding(entry: WriteRecord) -> bool:
+    if entry.old is None or entry.obj.get("kind") != "Pod":
+        return False
+    return bool(entry.obj["spec"].get("nodeName")) and not entry.old["spec"].get("nodeName")
 
 
 def _list_owner_uids(pod: JSON) -> set[str]:

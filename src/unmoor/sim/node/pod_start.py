@@ -31,6 +31,8 @@ NO_SANDBOX = "ContainerCreating"
 """The pod gets no sandbox, so its condition PodReadyToStartContainers is False."""
 UNREADY = "Unready"
 """The containers run, but their readiness probe never succeeds."""
+LOCK = f"{names.SIM_GROUP}/lock"
+"""Why a pod is stuck for as long as another with its label ``app`` holds their lock."""
 
 OWNER_KINDS: dict[str, Resource[Any]] = {
     resource.kind: resource
@@ -47,7 +49,22 @@ OWNER_KINDS: dict[str, Resource[Any]] = {
 def get_stuck_reason(view: View, pod: Pod) -> str:
     """Return why the pod cannot start, or ""."""
     node = view.node(pod.node_name)
-    return (node.metadata.labels.get(STUCK, "") if node else "") or inherit(view, pod, STUCK)
+    reason = (node.metadata.labels.get(STUCK, "") if node else "") or inherit(view, pod, STUCK)
+    sharing = list_sharing_lock(view, pod)
+    holder = min(sharing, key=lambda p: (not p.is_ready, p.created_at, p.name), default=pod)
+    return reason or ("" if holder.uid == pod.uid else pod.metadata.annotations[LOCK])
+
+
+def list_sharing_lock(view: View, pod: Pod) -> list[Pod]:
+    """Return the pods that hold the pod's lock or wait for it. A terminating pod keeps it."""
+    if LOCK not in pod.metadata.annotations:
+        return []
+    return [
+        other
+        for other in view.sorted(kinds.PODS)
+        if other.namespace == pod.namespace and other.node_name and not other.is_terminal
+        if other.metadata.labels.get("app") == pod.metadata.labels.get("app")
+    ]
 
 
 def get_start_s(view: View, pod: Pod) -> float | None:

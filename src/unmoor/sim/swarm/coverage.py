@@ -11,6 +11,7 @@ from collections.abc import Iterator, Mapping
 
 from unmoor.sim.invariants.methods import METHODS
 from unmoor.sim.swarm import (
+    applications,
     bad_days,
     claims,
     interruptions,
@@ -47,6 +48,7 @@ def expected_points(*, shutdowns: bool = False) -> list[str]:
         rollouts.COVERAGE_POINT,
         work.COVERAGE_POINT,
         work.ENDLESS_COVERAGE_POINT,
+        *applications.COVERAGE_POINTS,
         *surges.COVERAGE_POINTS,
         *partial_drains.COVERAGE_POINTS,
         claims.COVERAGE_POINT,

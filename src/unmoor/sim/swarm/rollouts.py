@@ -13,7 +13,6 @@ from random import Random
 from msgspec.structs import replace
 
 from unmoor.model import kinds, names
-from unmoor.model.config.settings import CONFIG_MAP_NAME, NAMESPACE
 from unmoor.model.core.meta import JSON
 from unmoor.runtime.ports import ApiError
 from unmoor.sim.fixtures import Manifest
@@ -21,7 +20,6 @@ from unmoor.sim.invariants.rollout_controls import ROLLOUT_ENDS
 from unmoor.sim.swarm.chaos import ChaosRunner
 from unmoor.sim.swarm.scenario import APPS_NAMESPACE, SwarmScenario, format_clock
 from unmoor.sim.swarm.user_actions import UserClient
-from unmoor.sim.swarm.work import MAX_WAIT_SETTING
 
 COVERAGE_POINT = "rollouts with controls"
 MAX_WAIT_S = 600
@@ -94,21 +92,12 @@ class RolloutControls:
             annotations = {"example.org/rollout": str(self.rollouts)}
             await user.patch_pool(pool["metadata"]["name"], {"annotations": annotations})
 
-    async def check_end(self, user: UserClient, chaos: ChaosRunner, *, has_max_wait: bool) -> None:
-        """Wait for the rollout, and then remove the controls. ``has_max_wait`` means that the seed
-        has shortened ``unmoor.maxWait`` already.
-        """
-        checker, settings = chaos.checker, kinds.CONFIG_MAPS.ref(CONFIG_MAP_NAME, NAMESPACE)
-        if not has_max_wait:
-            checker.tolerances.max_wait_s, checker.tolerances.is_max_wait_set = MAX_WAIT_S, True
-            chaos.deadlines.stop()  # Its waits began under another limit.
-            await user.api.patch(settings, {"data": {MAX_WAIT_SETTING: f"{MAX_WAIT_S}s"}})
+    async def check_end(self, user: UserClient, chaos: ChaosRunner) -> None:
+        """Wait for the rollout under a short ``unmoor.maxWait``, and then remove the controls."""
         if not chaos.rollouts.list_drifted():
             await self._drift_pools(user)
             await user.clock.sleep(DETECTION_S)
         await self._await_end(user, chaos)
-        if not has_max_wait:
-            await user.api.patch(settings, {"data": {MAX_WAIT_SETTING: None}})
         removed = {"annotations": dict.fromkeys((names.PACE, names.ROLLOUT_TOPOLOGY_KEY))}
         for pool in await user.all(kinds.PROVISIONERS):
             with suppress(ApiError):

@@ -36,6 +36,7 @@ from unmoor.sim.invariants.safety import InvariantChecker, InvariantViolation
 from unmoor.sim.invariants.tally import Tally
 from unmoor.sim.node.kubelet import KubeletDelays
 from unmoor.sim.swarm import (
+    applications,
     bad_days,
     claims,
     interruptions,
@@ -79,6 +80,7 @@ TERMINATION_TIMES_S = ((5.0, 40.0), (60.0, 120.0), (60.0, 120.0), (60.0, 330.0))
 SWARM_DELAYS = SimDelays(kubelet=KubeletDelays(lease_every_s=20.0, status_every_s=1800.0))
 """Infrequent heartbeats keep long simulations fast."""
 OPTIONAL_INVARIANTS = (
+    applications.INVARIANT,
     deadlines.INVARIANT,
     rollout_controls.ROLLOUT_ENDS,
     spread.INVARIANT,
@@ -143,13 +145,8 @@ class SwarmRun:
     ) -> None:
         """Faults and user actions last for ``seconds``; nothing happens before ``run``."""
         self._surges = surges.draw_request(scenario.seed) if self._may_stall else surges.NONE
-        defaults = surges.draw_defaults(scenario) if self._may_stall else {}
-        settings = {
-            **scenario.settings,
-            **defaults,
-            **self._surges.settings,
-            **interceptor.settings,
-        }
+        scenario = surges.with_defaults(scenario) if self._may_stall else scenario
+        settings = {**scenario.settings, **self._surges.settings, **interceptor.settings}
         scenario = self._draw_controls(replace(scenario, settings=settings), interceptor)
         self._scenario, self._seconds = scenario, seconds
         delays = _draw_delays(scenario)
@@ -223,8 +220,13 @@ class SwarmRun:
         is_allowed = self._may_stall and self._user.is_v1 and interceptor.allows_partial_drains
         if is_allowed and partial_drains.has_partial_drains(scenario.seed):
             self._partial_drains = partial_drains.PartialDrainDisturber(self._user, self._chaos)
-        faults = bad_days.draw_faults(scenario.seed)
-        faults = faults if self._may_stall and interceptor.allows_bad_days else ()
+        is_allowed = self._may_stall and interceptor.allows_bad_days
+        self._applications: applications.Applications | None = None
+        if is_allowed and applications.has_applications(
+            scenario.seed, is_beside=scenario.is_beside
+        ):
+            self._applications = applications.Applications(self._user, self._checker)
+        faults = bad_days.draw_faults(scenario.seed) if is_allowed else ()
         self._bad_days = bad_days.BadDayInjector(
             self._user, self._truth, self._env.kubelets, faults
         )
@@ -272,6 +274,7 @@ class SwarmRun:
             **({"endless work": self._endless.run()} if self._endless else {}),
             **({"rollouts": self._controls.run(self._user)} if self._controls else {}),
             **({"claims": self._claims.run()} if self._claims else {}),
+            **({"applications": self._applications.run()} if self._applications else {}),
             **({"bad days": self._bad_days.run()} if self._bad_days.faults else {}),
             **({"partial drains": self._partial_drains.run()} if self._partial_drains else {}),
         }
@@ -299,6 +302,7 @@ class SwarmRun:
         return {
             **self._chaos.fault_counts(),
             **self._bad_days.counts,
+            **(+self._applications.counts if self._applications else {}),
             **({spread.COVERAGE_POINT: 1} if self._has_checked_spread else {}),
             **({claims.COVERAGE_POINT: self._claims.submitted} if self._claims else {}),
             **({work.ENDLESS_COVERAGE_POINT: self._endless.submitted} if self._endless else {}),
@@ -370,9 +374,8 @@ class SwarmRun:
             return
         await self._recover()
         self._chaos.holds.end_faults()
-        if self._controls is not None:
-            has_max_wait = self._endless is not None
-            await self._controls.check_end(self._user, self._chaos, has_max_wait=has_max_wait)
+        if self._controls or self._applications:
+            await self._check_rollouts_end()
         await self._until_quiet()
         await self._wait_for_lost_zone()
         await self._check_holds()
@@ -388,6 +391,20 @@ class SwarmRun:
             self._has_checked_spread = await spread.SpreadCheck(self._user, self._checker).run()
             await self._until_quiet()
         self._check_liveness()
+
+    async def _check_rollouts_end(self) -> None:
+        """Shorten ``unmoor.maxWait`` for these checks, unless the seed has done so already."""
+        if self._endless is None:
+            self._tolerances.max_wait_s = rollouts.MAX_WAIT_S
+            self._tolerances.is_max_wait_set = True
+            self._chaos.deadlines.stop()  # Its waits began under another limit.
+            await work.set_max_wait(self._user, f"{rollouts.MAX_WAIT_S}s")
+        if self._controls is not None:
+            await self._controls.check_end(self._user, self._chaos)
+        if self._applications is not None:
+            await self._applications.check_end()
+        if self._endless is None:
+            await work.set_max_wait(self._user, None)
 
     def _check_liveness(self) -> None:
         for invariant in ("unmoor-comes-to-rest", *self._list_liveness_invariants()):

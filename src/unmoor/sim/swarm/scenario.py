@@ -243,7 +243,6 @@ def _with_expiration(seed: int, node_pools: Iterable[Manifest]) -> Iterator[Mani
 CLUSTER = "swarm"
 FOREIGN_CLUSTER = "elsewhere"
 """Another cluster with instances in the same cloud."""
-FIRST_SEED_WITH_NEW_DEFAULTS = 1000
 APPS_NAMESPACE = "apps"
 SWARM_INSTANCE_TYPES = frozenset(
     f"{family}.{size}"
@@ -345,6 +344,8 @@ class SwarmScenario(msgspec.Struct, frozen=True, kw_only=True):
     """On v1, the manifests are translated when they are applied."""
     is_beside: bool = False
     """Whether the model of Karpenter provisions, and unmoor runs beside it."""
+    surge_marks: dict[str, str] = {}
+    """The annotations with which every pool is created."""
 
     @property
     def claim_owner(self) -> str:
@@ -364,6 +365,7 @@ class SwarmScenario(msgspec.Struct, frozen=True, kw_only=True):
         yield f"  PDBs: {pdbs or 'none'}"
         settings = ", ".join(f"{k}={v}" for k, v in sorted(self.settings.items()))
         yield f"  settings: {settings}".replace("\n", "; ")
+        yield f"  annotations of every pool: {self.surge_marks or 'none'}"
         yield f"  faults: {', '.join(self.faults)}"
         actions = ", ".join(f"{action} {weight}" for action, weight in self.action_weights)
         yield f"  user actions, every {self.action_interval_s:.0f} s: {actions}"
@@ -381,11 +383,6 @@ def _describe_node_pool(body: JSON) -> str:
             f"hourly like {json.loads(fields[names.MAINTENANCE_WINDOWS])[0]}"
         )
     return " ".join(f"{k}={v}" for k, v in fields.items()) or "no disruption settings"
-
-
-def has_new_defaults(seed: int) -> bool:
-    """Lower seeds keep their draws and settings, since the planted bugs are found at known ones."""
-    return seed >= FIRST_SEED_WITH_NEW_DEFAULTS
 
 
 def generate_scenario(seed: int, types: Sequence[str]) -> SwarmScenario:

@@ -10,8 +10,11 @@ from itertools import count
 from random import Random
 from typing import Any, NamedTuple
 
-from unmoor.model import kinds, names
+from msgspec.structs import replace
+
+from unmoor.model import handover, kinds, names
 from unmoor.model.core.meta import JSON, Ref
+from unmoor.model.karpenter.api import KarpenterApi
 from unmoor.model.kinds import Resource
 from unmoor.runtime.middleware import ApiCall
 from unmoor.runtime.ports import ApiError
@@ -21,7 +24,7 @@ from unmoor.sim.fixtures import Manifest
 from unmoor.sim.invariants.ground_truth import GroundTruth, name_of
 from unmoor.sim.invariants.surge import is_release, is_released, is_serving
 from unmoor.sim.node.kubelet import READY
-from unmoor.sim.swarm.scenario import APPS_NAMESPACE, SwarmScenario, has_new_defaults
+from unmoor.sim.swarm.scenario import APPS_NAMESPACE, SwarmScenario
 from unmoor.sim.swarm.user_actions import UserClient, name_ref
 
 ROLLOUT_POINTS = ("surges with a rollout", "surges with a second rollout")
@@ -61,12 +64,21 @@ def draw_request(seed: int) -> SurgeRequest:
     return SurgeRequest(settings | {"unmoor.surge": "all"}, {})
 
 
-def draw_defaults(scenario: SwarmScenario) -> dict[str, str]:
-    """Let single replicas surge in most seeds. Beside Karpenter, ``adopt`` does that itself."""
-    if not has_new_defaults(scenario.seed):
-        return {"unmoor.surge": "annotated"} if scenario.is_beside else {}
-    is_drawn = Random(f"swarm/default surges/{scenario.seed}").randrange(3) > 0
-    return {"unmoor.surge": "all"} if is_drawn and not scenario.is_beside else {}
+def with_defaults(scenario: SwarmScenario) -> SwarmScenario:
+    """Give all NodePools the annotations of a new adoption. Provisioners have only a setting.
+
+    A tenth of the seeds decline surges, and another tenth keep them from passing PDBs, as in a pool
+    that release 0.6.0 adopted.
+    """
+    declined = Random(f"swarm/default surges/{scenario.seed}").randrange(10)
+    marks = {
+        mark: names.FALSE if index == declined else names.TRUE
+        for index, mark in enumerate(handover.SURGE_MARKS)
+    }
+    if scenario.karpenter_api is KarpenterApi.V1:
+        return replace(scenario, surge_marks=marks)
+    settings = {"unmoor.surge": "all"} if handover.is_marked(marks) else {}
+    return replace(scenario, settings=scenario.settings | settings)
 
 
 def has_disturbances(seed: int) -> bool:

@@ -59,7 +59,7 @@ class UserClient:
         self.cordons: set[str] = set()
         """UIDs of the nodes that the user has cordoned and not uncordoned."""
         self._name_count = 0
-        self._grace_periods = versions.draw_grace_periods(scenario.seed, self.node_pools)
+        self.grace_periods = versions.draw_grace_periods(scenario.seed, self.node_pools)
         self.allow_deadline(scenario.settings.get("unmoor.drainDeadline"))
 
     def next_name(self, prefix: str) -> str:
@@ -86,7 +86,11 @@ class UserClient:
         return kinds.served_as(resource.kind, self.scenario.karpenter_api) if is_known else resource
 
     def translate(self, manifest: Manifest) -> Manifest:
-        return versions.translate(manifest, self._grace_periods) if self.is_v1 else manifest
+        ref, body = manifest
+        if ref.kind == kinds.PROVISIONERS.kind and (marks := self.scenario.surge_marks):
+            meta = body["metadata"] | {"annotations": get_annotations(body) | marks}
+            manifest = ref, body | {"metadata": meta}
+        return versions.translate(manifest, self.grace_periods) if self.is_v1 else manifest
 
     # Reads.
 

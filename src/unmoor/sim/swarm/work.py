@@ -29,6 +29,11 @@ def has_endless_work(seed: int) -> bool:
     return has_work(seed) and Random(f"swarm/endless work/{seed}").randrange(2) == 0
 
 
+async def set_max_wait(user: UserClient, value: str | None) -> None:
+    ref = kinds.CONFIG_MAPS.ref(CONFIG_MAP_NAME, NAMESPACE)
+    await user.api.patch(ref, {"data": {MAX_WAIT_SETTING: value}})
+
+
 class WorkSubmitter:
     """Submits Jobs without retries, gangs and bare pods, each of which runs for some minutes."""
 
@@ -56,7 +61,7 @@ class EndlessWork:
         self.submitted = 0
 
     async def run(self) -> None:
-        await self._set_max_wait(f"{self.max_wait_s}s")
+        await set_max_wait(self._user, f"{self.max_wait_s}s")
         for index in range(self._rng.randint(2, 4)):
             with suppress(ApiError):
                 await self._user.apply(*_draw_work(self._rng, f"endless{index}", {}))
@@ -67,11 +72,7 @@ class EndlessWork:
 
     async def end(self) -> None:
         """Return to the default, since later checks expect nodes to stay for what is predicted."""
-        await self._set_max_wait(None)
-
-    async def _set_max_wait(self, value: str | None) -> None:
-        ref = kinds.CONFIG_MAPS.ref(CONFIG_MAP_NAME, NAMESPACE)
-        await self._user.api.patch(ref, {"data": {MAX_WAIT_SETTING: value}})
+        await set_max_wait(self._user, None)
 
     async def _drift_pools(self, edition: int) -> None:
         for pool in await self._user.all(kinds.PROVISIONERS):

@@ -8,14 +8,13 @@ from unmoor.analysis.check.adoption import SURGE_RULE
 from unmoor.app.adoption_check import check_pools
 from unmoor.app.handover import ChangeOptions, change_pools, select_pools
 from unmoor.runtime.ports import Api
-from unmoor.sim.swarm.scenario import has_new_defaults
 from unmoor.sim.swarm.user_actions import UserClient
 from unmoor.snapshot.types import Inventory
 
 
 async def adopt(user: UserClient, pools: Sequence[str]) -> Collection[str]:
     """Run ``unmoor adopt --force``, and return the nodes that its unsafe differences name."""
-    api, options = user.api, ChangeOptions(force=True, surge=has_new_defaults(user.scenario.seed))
+    api, options = user.api, ChangeOptions(force=True, surge=True)
     selected = await select_pools(api, "adopt", pools)
     report = await check_pools(api, user.clock, Inventory(), selected, surge=options.surge)
     changes = change_pools(api, "adopt", selected, report.differences, options)

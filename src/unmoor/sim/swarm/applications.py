@@ -1,0 +1,175 @@
+"""Applications that a careless drain takes down: quorums, locks and single replicas.
+
+They have a pool of their own, which drifts again and again, sometimes while no new pod can start.
+The safety invariants judge those drains. Once the faults have stopped, every wait must end: the
+drifted nodes go, and all the applications serve.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Iterator
+from itertools import count
+from random import Random
+
+from unmoor.model import kinds, names
+from unmoor.model.core.meta import JSON, Ref
+from unmoor.runtime.ports import Clock
+from unmoor.sim import fixtures
+from unmoor.sim.fixtures import Manifest
+from unmoor.sim.invariants import holds
+from unmoor.sim.invariants.ground_truth import (
+    GroundTruth,
+    get_annotations,
+    get_status,
+    has_condition,
+    is_workload,
+    name_of,
+    pool_name,
+)
+from unmoor.sim.invariants.safety import InvariantChecker
+from unmoor.sim.node import pod_start
+from unmoor.sim.swarm.spread import LIMITS, ZONES
+from unmoor.sim.swarm.user_actions import UserClient, name_ref
+
+INVARIANT = "every-wait-for-a-workload-ends"
+NAME = "applications"
+"""The name of the NodePool, its taint and the namespace."""
+QUORUM, LOCK, REPLICATED, GUARDED, RECREATED, ZONAL = APPS = (
+    "quorum",
+    "lock",
+    "replicated",
+    "guarded",
+    "recreated",
+    "zonal",
+)
+BROKEN, GRACE_PERIOD = "broken", "with a grace period"
+COVERAGE_POINTS = tuple(f"{NAME} {point}" for point in (*APPS, BROKEN, GRACE_PERIOD))
+GRACE_PERIODS = ("", "", "10m", "30m", "45m")
+"""The longer ones outlast the timeout of a surge."""
+TAINT = {"key": NAME, "effect": "NoSchedule"}
+INSTANCE_TYPES = ("c6i.large", "m5.large", "m6i.large")
+MEMBER_CPU = "650m"
+"""Two members of a quorum fit on a node."""
+POLL_S = 10.0
+
+
+def has_applications(seed: int, *, is_beside: bool) -> bool:
+    """They run in a third of the standalone seeds, and in two thirds of those beside Karpenter."""
+    return Random(f"swarm/applications/{seed}").randrange(3) < (2 if is_beside else 1)
+
+
+class Applications:
+    """Runs a quorum, a lock or both, with some neighbours."""
+
+    def __init__(self, user: UserClient, checker: InvariantChecker) -> None:
+        self._user, self._checker, self._truth = user, checker, checker.truth
+        rng = self._rng = Random(f"swarm/application workloads/{user.scenario.seed}")
+        apps = [*rng.choice(([QUORUM], [LOCK], [QUORUM, LOCK])), *rng.sample(APPS[2:], 2)]
+        self._workloads = [draw_workload(rng, app) for app in apps]
+        self.counts = Counter(f"{NAME} {app}" for app in apps)
+        if (period := rng.choice(GRACE_PERIODS)) and user.is_v1:
+            user.grace_periods[NAME] = period
+            self.counts[f"{NAME} {GRACE_PERIOD}"] += 1
+
+    async def run(self) -> None:
+        user, rng = self._user, self._rng
+        await user.apply(
+            fixtures.manifest(kinds.NAMESPACES, NAME),
+            build_pool(budget=rng.choice((1, 3))),
+            fixtures.pdb(GUARDED, NAME, GUARDED, minAvailable=rng.choice((1, "50%"))),
+            *self._workloads,
+        )
+        for edition in count(1):
+            await user.clock.sleep(rng.uniform(240.0, 600.0))
+            stuck = rng.choice((None, None, None, None, pod_start.IMAGE_PULL, pod_start.UNREADY))
+            self.counts[f"{NAME} {BROKEN}"] += bool(stuck)
+            await self._reset(stuck)
+            await user.patch_pool(NAME, {"annotations": {"example.org/edition": str(edition)}})
+            await user.clock.sleep(rng.uniform(900.0, 1800.0))
+            await self._reset()
+
+    async def _reset(self, stuck: str | None = None) -> None:
+        """Undo the scaling by other users, and set or remove the reason why new pods fail."""
+        for ref, body in self._workloads:
+            meta, replicas = {"annotations": {pod_start.STUCK: stuck}}, body["spec"]["replicas"]
+            await self._user.api.patch(ref, {"metadata": meta, "spec": {"replicas": replicas}})
+
+    async def check_end(self) -> None:
+        """Report what is left after hours, then delete the applications.
+
+        The caller has removed all PDBs and shortened ``unmoor.maxWait``.
+        """
+        await self._reset()
+        await check_waits_end(self._user.clock, self._checker)
+        for ref, _ in self._workloads:
+            await self._user.api.delete(ref)
+
+
+async def check_waits_end(
+    clock: Clock, checker: InvariantChecker, limit_s: float = holds.MAX_HOLD_S
+) -> None:
+    truth = checker.truth
+    end_s = truth.time_s() + limit_s
+    truth.tally.count(INVARIANT)
+    while not checker.violations and (gap := next(_list_gaps(truth), None)):
+        if truth.time_s() >= end_s:
+            checker.report(INVARIANT, *gap)
+        await clock.sleep(POLL_S)
+
+
+def _list_gaps(truth: GroundTruth) -> Iterator[tuple[str, Ref]]:
+    for node in truth.all("Node"):
+        if pool_name(node) == NAME and _must_go(truth, node):
+            yield f"drifted node {name_of(node)} is still there", kinds.NODES.ref(name_of(node))
+    for owner in (*truth.all("Deployment"), *truth.all("StatefulSet")):
+        ref, ready = name_ref(owner), get_status(owner).get("readyReplicas", 0)
+        if ref.namespace == NAME and ready < owner["spec"]["replicas"]:
+            yield f"{ref} has only {ready} of its pods ready", ref
+
+
+def _must_go(truth: GroundTruth, node: JSON) -> bool:
+    """A user may have protected the node, or the pods of others that tolerate its taint."""
+    pods = filter(is_workload, truth.pods_on(name_of(node)))
+    claims = truth.node_claims_for(node["spec"].get("providerID", ""))
+    return (
+        any(has_condition(claim, "Drifted") for claim in claims)
+        and truth.may_disrupt(node)
+        and names.DO_NOT_DISRUPT not in get_annotations(node)
+        and all(pod["metadata"]["namespace"] == NAME for pod in pods)
+    )
+
+
+def build_pool(budget: int) -> Manifest:
+    return fixtures.provisioner(
+        NAME,
+        annotations={names.BUDGETS: f'[{{"nodes": "{budget}"}}]'},
+        requirements=[{"key": names.INSTANCE_TYPE, "operator": "In", "values": [*INSTANCE_TYPES]}],
+        taints=[TAINT],
+        limits=LIMITS,
+        ttlSecondsAfterEmpty=30,
+    )
+
+
+def draw_workload(rng: Random, app: str) -> Manifest:
+    annotations = {pod_start.START_SECONDS: str(rng.choice((5, 20, 60)))}
+    if app == LOCK:
+        annotations[pod_start.LOCK] = rng.choice((pod_start.UNREADY, pod_start.CRASH_LOOP))
+    selector = {names.PROVISIONER_NAME: NAME} | ({names.ZONE: ZONES[0]} if app == ZONAL else {})
+    pod = fixtures.pod_template(app, annotations, nodeSelector=selector, tolerations=[TAINT])
+    spec: JSON = {"replicas": 1}
+    if app == QUORUM:
+        pod["spec"]["containers"][0]["resources"]["requests"]["cpu"] = MEMBER_CPU
+        policy = rng.choice(("OrderedReady", "Parallel"))
+        spec = {"replicas": rng.choice((3, 5)), "podManagementPolicy": policy, "serviceName": app}
+    elif app == REPLICATED:
+        strategy = {"rollingUpdate": {"maxUnavailable": rng.choice((0, 2, "25%"))}}
+        spec = {"replicas": 4, "strategy": strategy}
+    elif app == RECREATED:
+        spec["strategy"] = {"type": "Recreate"}
+    elif app == ZONAL:  # The old pod keeps the new one Pending.
+        term = {"labelSelector": {"matchLabels": {"app": app}}, "topologyKey": names.ZONE}
+        required = {"requiredDuringSchedulingIgnoredDuringExecution": [term]}
+        pod["spec"]["affinity"] = {"podAntiAffinity": required}
+    resource = kinds.STATEFUL_SETS if app == QUORUM else kinds.DEPLOYMENTS
+    return fixtures.workload(resource, app, NAME, pod, **spec)
