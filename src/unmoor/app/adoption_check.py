@@ -16,11 +16,14 @@ from unmoor.analysis.check.adoption import (
     list_differences,
     make_difference,
 )
-from unmoor.analysis.check.finding import CheckContext
+from unmoor.analysis.check.applications import check_applications
+from unmoor.analysis.check.finding import CheckContext, Finding
+from unmoor.analysis.check.surges import list_strict_pdbs
 from unmoor.analysis.mistakes.objects import describe_mistakes
 from unmoor.app import karpenter
+from unmoor.app.adoption_dry_runs import WriteCheck
 from unmoor.errors import Failure
-from unmoor.model import names
+from unmoor.model import handover, names
 from unmoor.model.cluster import Lease
 from unmoor.model.core.meta import JSON, with_meta
 from unmoor.model.core.pod import Pod
@@ -51,7 +54,8 @@ class AdoptionReport(NamedTuple):
     """The differences by NodePool, and a message for each thing that could not be checked.
 
     ``surging`` has, by NodePool and Deployment, the pods that surge by default. ``halts`` has a
-    message for each pool whose rollout is halted, since a halt outlasts a release.
+    message for each pool whose rollout is halted, since a halt outlasts a release. ``passed_pdbs``
+    has, by NodePool, the PDBs that only those surges pass. ``findings`` is what no drain can fix.
     """
 
     differences: Mapping[str, tuple[Difference, ...]] = {}
@@ -59,6 +63,8 @@ class AdoptionReport(NamedTuple):
     mistakes: tuple[str, ...] = ()
     surging: Mapping[str, Mapping[str, Sequence[Pod]]] = {}
     halts: tuple[str, ...] = ()
+    passed_pdbs: Mapping[str, tuple[str, ...]] = {}
+    findings: tuple[Finding, ...] = ()
 
     def list_warnings(self, rules: Collection[str]) -> list[str]:
         """Return what was not checked, mistakes, halts, and each difference of these rules once."""
@@ -93,8 +99,16 @@ async def check_pools(
             differences[broken.ref.name] = (
                 make_difference("adopt-pool-unsupported", cause, remedy),
             )
-    unchecked = tuple(_list_unchecked(inventory, facts))
-    surging = {n: cluster.group_by_workload(list_surging_by_default(store, n)) for n in checked}
+    unchecked = (*_list_unchecked(inventory, facts), *snapshot.unchecked)
+    singles = {name: list(list_surging_by_default(store, name)) for name in checked if surge}
+    surging = {name: cluster.group_by_workload(pods) for name, pods in singles.items()}
+    passed = {
+        name: tuple(sorted(set(list_strict_pdbs(store, pods, is_passed=True))))
+        for name, pods in singles.items()
+    }
+    adoptable = (name for name, pool in checked.items() if not handover.why_unsupported(pool))
+    pods = [pod for name in adoptable for c in cluster.managed.get(name, ()) for pod in c.pods]
+    findings = tuple(check_applications(cluster, pods, is_old_dump=False))
     halts = tuple(
         f"{halt.cause}. Until the halt ends, unmoor does not replace or consolidate the pool's "
         f"nodes that have pods; {halt.remedy}"
@@ -102,8 +116,22 @@ async def check_pools(
         if (halt := find_halt(store, pool, snapshot.moment))
     )
     return AdoptionReport(
-        differences, unchecked, describe_mistakes(store), surging if surge else {}, halts
+        differences, unchecked, describe_mistakes(store), surging, halts, passed, findings
     )
+
+
+async def check_writes(
+    api: Api, inventory: Inventory, pools: Iterable[JSON], report: AdoptionReport
+) -> AdoptionReport:
+    """Add the results of dry runs to the report of ``check_pools``, which filled the inventory."""
+    check, differences = WriteCheck(api, inventory.sorted(NODES)), dict(report.differences)
+    for manifest in pools:
+        pool = inventory.objects[NODE_POOLS.kind].get(("", manifest["metadata"]["name"]))
+        if pool and not handover.why_unsupported(manifest):
+            denials = await check.find_denials(pool, manifest)
+            differences[pool.name] = (*denials, *differences[pool.name])
+    unchecked = (*report.unchecked, *check.unchecked.values())
+    return report._replace(differences=differences, unchecked=unchecked)
 
 
 def _drop_managed_by(inventory: Inventory) -> None:

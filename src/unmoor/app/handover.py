@@ -57,6 +57,8 @@ class PoolChange(msgspec.Struct, frozen=True, kw_only=True):
     differences: tuple[Difference, ...] = ()
     surging_deployments: tuple[str, ...] = ()
     """The single replicas that surge because of this adoption."""
+    passed_pdbs: tuple[str, ...] = ()
+    """The PDBs that allow no eviction, and that those surges pass."""
 
 
 async def select_pools(api: Api, action: Action, pool_names: Sequence[str]) -> list[JSON]:

@@ -146,7 +146,9 @@ async def find_holds(
     except (Failure, PortError) as error:
         pauser.warnings.append(f"could not check what still holds disruption: {error}")
         return None
-    if unread := [kind for kind, cause in inventory.list_errors.items() if "forbidden" in cause]:
+    if unread := [
+        kind for kind, cause in inventory.planning_errors.items() if "forbidden" in cause
+    ]:
         pauser.warnings.append(f"a hold may be missing: you may not list {format_names(unread)}")
     objects: dict[str, list[str]] = {}
     for subject, message in _list_holds(snapshot, pauser.request.pool_names):

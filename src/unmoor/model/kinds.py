@@ -15,7 +15,7 @@ from typing import Any, Generic, NamedTuple, TypeVar
 import msgspec
 
 from unmoor.model import capacity_buffer, cluster, disruption, pod_group
-from unmoor.model.core import devices, network, node, pdb, pod, storage, workload
+from unmoor.model.core import admission, devices, network, node, pdb, pod, storage, workload
 from unmoor.model.core.meta import JSON, Object, Ref
 from unmoor.model.karpenter import machine, node_template, provisioner, v1alpha1, v1alpha5
 from unmoor.model.karpenter.api import KarpenterApi
@@ -176,7 +176,13 @@ KINDS: dict[str, Resource[Any]] = {
 """Every kind that unmoor reads or writes, by its name."""
 
 CRON_JOBS = Resource("CronJob", "cronjobs", "batch", "v1", True, workload.CronJob)
-"""Only reports read CronJobs, so they are not in KINDS, all of which the simulator serves."""
+WEBHOOK_RESOURCES: tuple[Resource[Any], ...] = tuple(
+    Resource(t.__name__, f"{t.__name__.lower()}s", "admissionregistration.k8s.io", "v1", False, t)
+    for t in (admission.MutatingWebhookConfiguration, admission.ValidatingWebhookConfiguration)
+)
+WEBHOOK_KINDS = tuple(resource.kind for resource in WEBHOOK_RESOURCES)
+REPORT_KINDS: dict[str, Resource[Any]] = {r.kind: r for r in (CRON_JOBS, *WEBHOOK_RESOURCES)}
+"""Only reports read these, so they are not in KINDS, all of which the simulator serves."""
 
 DEVICE_RESOURCES: tuple[Resource[Any], ...] = (
     DEVICE_CLASSES,
@@ -205,7 +211,7 @@ ALL_BUFFERS = CAPACITY_BUFFERS.ref("*")
 OLDER_VERSIONS = {CAPACITY_BUFFERS.kind: ("v1alpha1",), POD_GROUPS.kind: ("v1alpha3", "v1alpha2")}
 """The versions in which to read a kind if a cluster does not serve the usual one."""
 
-KIND_BY_TYPE: dict[type[Any], str] = {r.type: r.kind for r in (*KINDS.values(), CRON_JOBS)}
+KIND_BY_TYPE: dict[type[Any], str] = {r.type: r.kind for r in (KINDS | REPORT_KINDS).values()}
 
 
 class Conversion(NamedTuple):

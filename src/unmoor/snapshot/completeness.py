@@ -51,6 +51,11 @@ OPTIONAL_KINDS = {
     "Lease": "node heartbeats",
     "PriorityClass": "the priority of pods that are not created yet",
 }
+_CHECKED_KINDS = {
+    "Service": "the pods behind Services",
+    "CronJob": "whether the descheduler runs",
+    **dict.fromkeys(kinds.WEBHOOK_KINDS, "admission webhooks"),
+}
 _DEVICE_KINDS = tuple(resource.kind for resource in DEVICE_RESOURCES)
 _READY_COUNT_FIELDS = {
     "DaemonSet": "number_ready",
@@ -73,6 +78,15 @@ def find_missing_kinds(inventory: Inventory) -> tuple[MissingKind, ...]:
         MissingKind(kind, reasons[kind], needed_for, is_safe=kind not in REQUIRED_KINDS)
         for kind, needed_for in (REQUIRED_KINDS | OPTIONAL_KINDS).items()
         if kind in reasons and not inventory.objects[kind]
+    )
+
+
+def list_unchecked(inventory: Inventory) -> tuple[str, ...]:
+    """Return a message for each check whose objects could not be listed."""
+    failed = {what: kind for kind, what in _CHECKED_KINDS.items() if kind in inventory.list_errors}
+    return tuple(
+        f"could not check {what}: cannot list kind {kind} ({inventory.list_errors[kind]})"
+        for what, kind in failed.items()
     )
 
 

@@ -150,10 +150,7 @@ def assemble(
     else:
         notes = [_describe_handover(found) or controller_note(controller)]
         notes += _convert(found, store, catalog.types, has_pools=has_pools)
-        for pool in store.sorted(kinds.NODE_POOLS):
-            adoption.overwrite(store, node_classes.annotate(found, store, pool, catalog.types))
-        adoption.set_conditions(store, moment)
-        revisions.update_converted(found, store)
+        _finish_conversion(found, store, catalog.types, moment)
     _report_ignored_values(found, store, is_managed=is_managed)
     unserved = _describe_unserved(found) if store.identity.reports_beside else ()
     notes += (*unserved, *_list_notes(found, store, catalog.types, moment))
@@ -178,6 +175,8 @@ def assemble(
         record_problem=found.record_problem,
         chart_forbids_surge=found.chart_forbids_surge,
         unconverted=found if found.objects["NodePool"] and not is_managed else None,
+        is_old_dump=found.known_kinds.isdisjoint(kinds.WEBHOOK_KINDS),
+        unchecked=completeness.list_unchecked(found),
         is_one_namespace=bool(namespace_warning),
         is_manifests=completeness.has_only_manifests(found),
     )
@@ -333,6 +332,15 @@ def _convert(
     ]
 
 
+def _finish_conversion(
+    inventory: Inventory, store: Store, types: Sequence[InstanceType], moment: Moment
+) -> None:
+    for pool in store.sorted(kinds.NODE_POOLS):
+        adoption.overwrite(store, node_classes.annotate(inventory, store, pool, types))
+    adoption.set_conditions(store, moment)
+    revisions.update_converted(inventory, store)
+
+
 def _find_managed_api(inventory: Inventory) -> KarpenterApi | None:
     """Return the API version of the claims that unmoor manages, or None if it manages none."""
     for api in (KarpenterApi.V1ALPHA5, KarpenterApi.V1):
@@ -395,7 +403,7 @@ def _build_store(inventory: Inventory, cluster_name: str, override: str | None) 
     store = Store(
         parsed, OperatorIdentity(cluster, scheme, namespace=namespace, settings_name=name, api=api)
     )
-    stored = {**kinds.for_api(api), kinds.CRON_JOBS.kind: kinds.CRON_JOBS}
+    stored = kinds.for_api(api) | kinds.REPORT_KINDS
     if objects["Provisioner"] and api is KarpenterApi.V1ALPHA5:
         # A controller on v1alpha5 does not watch devices, so its plan must not count them.
         stored = {kind: r for kind, r in stored.items() if r not in kinds.DEVICE_RESOURCES}

@@ -101,7 +101,8 @@ class ClusterSnapshot(msgspec.Struct, frozen=True, kw_only=True):
     to have been listed without ``-A``. With ``is_manifests``, the input has only configuration, as
     in a repository. ``record_problem`` says why the cluster's daily record could not be listed.
     ``has_controller`` says whether unmoor's Lease is held, or is None if that was not read.
-    ``server_version`` is the API server's, or "" if that was not read.
+    ``server_version`` is the API server's, or "" if that was not read. ``is_old_dump`` is set for a
+    dump of a release before 0.7.0. ``unchecked`` names what only ``check`` and ``adopt`` lack.
     """
 
     store: Store
@@ -125,6 +126,8 @@ class ClusterSnapshot(msgspec.Struct, frozen=True, kw_only=True):
     has_controller: bool | None = None
     server_version: str = ""
     installation: Installation = Installation()
+    is_old_dump: bool = False
+    unchecked: tuple[str, ...] = ()
 
     @property
     def is_safe(self) -> bool:
@@ -184,7 +187,7 @@ INPUT_KINDS: dict[str, Resource[Any]] = {
     for resource in (
         *kinds.for_api(KarpenterApi.V1ALPHA5).values(),
         *karpenter_v1.RESOURCES,
-        kinds.CRON_JOBS,
+        *kinds.REPORT_KINDS.values(),
     )
     if resource not in (kinds.EVENTS, kinds.REVISIONS)
 }
@@ -298,6 +301,11 @@ class Inventory:
         """The newest credible timestamp of any object."""
         return self._time.infer()
 
+    @property
+    def planning_errors(self) -> dict[str, str]:
+        """The errors of the lists that a plan may need. Older roles cannot list webhooks."""
+        return {k: error for k, error in self.list_errors.items() if k not in kinds.WEBHOOK_KINDS}
+
     def start_path(self) -> None:
         """Let the objects that are added from now on replace those that were added before."""
         self._from_earlier_paths = set(self._locations)
@@ -409,7 +417,7 @@ class Inventory:
             return obj
         self.broken.append(obj)
         # An undecodable pod blocks the removal of its node, provided that it names one.
-        is_safe = kind == "Pod" and bool(obj.node)
+        is_safe = (kind == "Pod" and bool(obj.node)) or kind in kinds.WEBHOOK_KINDS
         self.skipped.append(
             SkippedInput(*location, truncate_text(str(obj.ref)), obj.problem, is_safe)
         )

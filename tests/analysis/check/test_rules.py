@@ -35,6 +35,7 @@ from tests.support.policy.priced_cluster import (
     node,
     pod,
 )
+from unmoor.analysis.check import applications
 from unmoor.analysis.check.finding import RULES, Finding
 from unmoor.analysis.check.runner import run_checks
 from unmoor.analysis.explain.pod import explain_pod
@@ -422,6 +423,7 @@ def test_every_rule_is_tested_and_documented() -> None:
     elsewhere |= {"template-decides-size", "instance-types-unknown"}
     elsewhere |= {"pdb-on-leader", "surge-abandoned", "surge-impossible", "surge-would-help"}
     elsewhere |= {"repair-rule-matches-all", "protection-ignored", "key-ignored", "pause-invalid"}
+    elsewhere |= {*applications.TEXTS, "adopt-write-denied", "surge-would-pass-pdb"}
     elsewhere |= {"setting-invalid", "settings-ignored"}
     elsewhere |= {"local-volume-keeps-node", "local-volume-deadline", "local-volume-expires"}
     elsewhere |= {

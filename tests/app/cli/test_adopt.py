@@ -467,6 +467,7 @@ async def test_permissions_on_nodepools_suffice_and_the_rest_is_named_as_uncheck
     assert [warning.partition(":")[0] for warning in json.loads(result.stdout)["warnings"]] == [
         "could not check the pods, limits, prices and settings",
         "could not check whether unmoor and Karpenter run",
+        "could not check whether the cluster admits unmoor's NodeClaims",
     ]
     assert refused.exit_code == 1
     assert "UNSAFE [adopt-karpenter-too-old]" in refused.stdout

@@ -6,6 +6,7 @@ import subprocess
 import sys
 from pathlib import Path
 
+import msgspec
 import pytest
 from click.testing import CliRunner
 
@@ -211,7 +212,7 @@ def test_snapshot_of_managed_cluster_equals_controller_store() -> None:
         loaded, live_store = snapshot.store, process.controller.store
         assert (snapshot.controller, loaded.identity, loaded.settings) == (
             NodeAutoscaler.UNMOOR,
-            live_store.identity,
+            msgspec.structs.replace(live_store.identity, skips_surge_kinds=False),
             live_store.settings,
         )
         assert offerings.get_types_by_name(loaded) == {item.name: item for item in ec2_types()}

@@ -86,6 +86,7 @@ class HandoverFacts(msgspec.Struct, frozen=True, kw_only=True):
     has_price_list: bool = False
     chart_forbids_surge: bool = False
     """Set if the input has chart values, and they do not permit surges."""
+    is_old_dump: bool = False
 
 
 class Difference(msgspec.Struct, frozen=True):
@@ -201,7 +202,7 @@ def _check_provider(facts: HandoverFacts, pool: NodePool) -> Iterator[Difference
     if pool.node_class_ref and pool.node_class_ref.group == names.AUTO_MODE_GROUP:
         yield make_difference(
             "adopt-auto-mode",
-            "it is not known whether EKS Auto Mode admits NodeClaims that a user creates",
+            "it is not known whether EKS Auto Mode launches NodeClaims that a user creates",
             "check that a drifted node of the pool is replaced"
             if permission.is_handed_over(pool)
             else "adopt a test pool first, and check that a drifted node of it is replaced",
@@ -221,7 +222,7 @@ def _check_pods(cluster: CheckContext, nodes: Iterable[Candidate]) -> Iterator[D
     """Report, by workload, the pods that keep their node under unmoor only."""
     view, kept = cluster.view, dict[Key, Difference]()
     work = running_work.RunningWork(view, cluster.moment)
-    for candidate in (c for c in nodes if not _is_kept_by_karpenter(cluster, c)):
+    for candidate in (c for c in nodes if not is_kept_by_karpenter(cluster, c)):
         kept.update(_find_keeping_pods(view, work, candidate))
     for name, members in cluster.group_by_workload(view.all(PODS)[key] for key in kept).items():
         first = max((kept[pod.key] for pod in members), key=lambda found: found.unsafe)
@@ -290,7 +291,7 @@ def _check_node_count(pool: NodePool, nodes: Sequence[Candidate]) -> Iterator[Di
         )
 
 
-def _is_kept_by_karpenter(cluster: CheckContext, candidate: Candidate) -> bool:
+def is_kept_by_karpenter(cluster: CheckContext, candidate: Candidate) -> bool:
     """Return whether an annotation keeps the node from drifting for good, also under Karpenter."""
     if do_not_disrupt.get_node_protection(candidate.node, candidate.node_claim):
         return True

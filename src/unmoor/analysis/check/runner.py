@@ -6,6 +6,7 @@ from collections.abc import Callable, Collection, Iterator
 
 from unmoor.analysis.check import (
     adoption,
+    applications,
     availability,
     commitments,
     local_volumes,
@@ -41,6 +42,7 @@ _CHECKS: tuple[Callable[[CheckContext], Iterator[Finding]], ...] = (
     pod_starts.check_timeouts,
     workloads.check_template_sizes,
     surges.check_surges,
+    surges.check_older_adoptions,
     availability.check_replica_spread,
     workloads.check_cordon_tolerations,
     workloads.check_grace_periods,
@@ -91,6 +93,9 @@ def run_checks(
     results += (
         cluster.make_finding(m.rule, m.subject, m.cause, m.remedy, m.nodes, impact=m.impact)
         for m in list_mistakes(view)
+    )
+    results += applications.check_applications(
+        cluster, cluster.evictable, ignored, is_old_dump=facts.is_old_dump
     )
     results += shutdowns.check_graceful_shutdown(cluster, overrides)
     results += maintenance.check_missed_expiry(cluster, facts)

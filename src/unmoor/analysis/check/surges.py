@@ -2,13 +2,17 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 
 from unmoor.analysis import released_pods
+from unmoor.analysis.check.adoption import is_kept_by_karpenter
 from unmoor.analysis.check.finding import CheckContext, Finding
-from unmoor.model import names
+from unmoor.analysis.plan.projection import Projection
+from unmoor.model import handover, names
+from unmoor.model.core.meta import with_meta
 from unmoor.model.core.pod import Pod
-from unmoor.model.formatting import join_limited, pluralize
+from unmoor.model.formatting import format_names, join_limited, pluralize
+from unmoor.model.state.snapshot import View
 from unmoor.policy.pod_moves import surge_eligibility
 from unmoor.policy.pod_moves.surge_eligibility import SETTING
 from unmoor.policy.termination import drain
@@ -40,6 +44,41 @@ def check_surges(cluster: CheckContext) -> Iterator[Finding]:
         )
         fix = f"set {SETTING} to all, or annotate them with {names.SURGE}=true"
         yield cluster.make_finding("surge-would-help", f"setting/{SETTING}", message, fix)
+
+
+def check_older_adoptions(cluster: CheckContext) -> Iterator[Finding]:
+    """Find the nodes that would be free to go if their pool's surges passed PDBs."""
+    view, mark = cluster.view, names.SURGE_PASSES_PDBS
+    for candidates in cluster.managed.values():
+        pool = candidates[0].node_pool
+        annotations = pool.metadata.annotations
+        if mark in annotations or not handover.is_marked(annotations):
+            continue
+        marked = Projection(view, cluster.moment)
+        marked.put(with_meta(pool, annotations=annotations | {mark: names.TRUE}))
+        if freed := {
+            c.node.name: blocking
+            for c in candidates
+            if (blocking := list_strict_pdbs(view, c.pods, is_passed=False))
+            and not list_strict_pdbs(marked, c.pods, is_passed=False)
+            and not is_kept_by_karpenter(cluster, c)
+        }:
+            pdbs = format_names(sorted({name for own in freed.values() for name in own}))
+            message = f"unlike those of a newly adopted pool, its surges do not pass {pdbs}"
+            fix = f"run `kubectl annotate {pool.display_ref} {mark}=true`"
+            yield cluster.make_finding(
+                "surge-would-pass-pdb", pool.display_ref, message, fix, freed
+            )
+
+
+def list_strict_pdbs(view: View, pods: Iterable[Pod], *, is_passed: bool) -> list[str]:
+    """Return the PDBs that need all their pods, and that these pods' surges pass, or do not."""
+    return [
+        f"pdb/{pdb.namespace}/{pdb.name}"
+        for pod in pods
+        for pdb in drain.get_pdbs(view, pod)
+        if pdb.needs_all_pods and surge_eligibility.passes_pdb(view, pod, pdb) is is_passed
+    ]
 
 
 def check_permission(cluster: CheckContext, *, is_forbidden: bool) -> Iterator[Finding]:

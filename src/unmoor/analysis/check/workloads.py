@@ -268,6 +268,11 @@ def check_one_pod_per_node(cluster: CheckContext) -> Iterator[Finding]:
         if len(nodes) > 1 and len(nodes) >= WIDESPREAD_RATIO * total:
             message = f"required anti-affinity spreads its pods over {len(nodes)} of {total} nodes"
             fix = "use a topology spread with maxSkew above 1 instead, or fewer and larger replicas"
+            if not name.startswith(("deployment/", "replicaset/")):
+                fix = (
+                    "keep its members apart, since they may form a quorum, and let the pool launch "
+                    "smaller instance types if these nodes are underutilized"
+                )
             yield cluster.make_finding("one-pod-per-node", name, message, fix, nodes)
 
 

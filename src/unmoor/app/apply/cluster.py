@@ -64,9 +64,9 @@ class TargetCluster:
         # Once a pool is adopted, the controller's rules decide, whichever the plan has followed.
         mode = "" if has_adopted_pool(inventory) else self._options.mode
         snapshot = assemble(inventory, self._prices, self._options.cluster_name, mode)
-        if not snapshot.is_safe or inventory.list_errors:
+        if not snapshot.is_safe or inventory.planning_errors:
             raise PreconditionError(
-                *snapshot.warnings() or [f"cannot list {', '.join(inventory.list_errors)}"]
+                *snapshot.warnings() or [f"cannot list {', '.join(inventory.planning_errors)}"]
             )
         return snapshot
 

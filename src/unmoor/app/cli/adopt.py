@@ -30,7 +30,8 @@ def adopt(**kwargs: Any) -> None:
     """Hand the consolidation and drift of NodePools over from Karpenter to unmoor.
 
     First lists what would behave differently under unmoor, as `unmoor check` does. If a difference
-    is unsafe, no pool is changed without --force. What you may not read is not checked.
+    is unsafe, no pool is changed without --force. What you may not read is not checked. A taint and
+    a NodeClaim are sent as server-side dry runs, to find admission policies that deny them.
 
     Adds a budget of 0, which stops Karpenter, and the annotation unmoor.dev/adopted, which tells
     unmoor to ignore that one budget. Your own budgets keep applying to unmoor. No node drifts.

@@ -56,7 +56,7 @@ _MANIFESTS_NOTE = (
     metavar="RULE[:OBJECT]",
     help="Skip a rule, or its findings for matching objects (* is a wildcard). May be repeated.",
 )
-@click.option("--all", "shows_all", is_flag=True, help="Print every finding, not five per rule.")
+@click.option("--all", "shows_all", is_flag=True, help="Print every finding and every workload.")
 @source_options
 @set_option
 @override_options
@@ -95,6 +95,7 @@ def check(
         view, facts = snapshot.store, _read_handover_facts(source, snapshot)
         facts = replace(
             facts,
+            is_old_dump=snapshot.is_old_dump,
             has_price_list=bool(source.prices),
             chart_forbids_surge=snapshot.chart_forbids_surge,
         )
@@ -111,6 +112,7 @@ def check(
     lines = list(reports.format_findings(findings, show_all=kwargs["shows_all"]))
     if is_incomplete and not findings:
         lines = ["The check fails: the input has no findings, but is incomplete."]
+    snapshot = replace(snapshot, notes=(*snapshot.unchecked, *snapshot.notes))
     reports.print_report(_without_repeats(snapshot, all_findings), output, report, lines)
     if is_failing:
         raise click.exceptions.Exit(1)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import sys
+from collections import Counter
 from collections.abc import Iterable
 from typing import TYPE_CHECKING, NamedTuple
 
@@ -13,7 +14,7 @@ from unmoor.app.cli.options import F, cluster_options, output_option, print_yaml
 from unmoor.app.cli.source_options import status_line
 from unmoor.model import names
 from unmoor.model.config.settings import CONFIG_MAP_NAME, NAMESPACE
-from unmoor.model.formatting import format_names
+from unmoor.model.formatting import MAX_LISTED_NAMES, format_names
 from unmoor.reports import terminal
 from unmoor.reports.render.json_output import print_json
 
@@ -155,19 +156,20 @@ async def _run(
         if action == "release" and not is_confirmed:
             warnings += await _check_release(api, clock, pools, options)
         summary = {"action": action, "dry_run": is_dry, "warnings": warnings}
+        if report.findings:
+            summary["findings"] = msgspec.to_builtins(report.findings)
         print_warnings(report.list_warnings(CLUSTER_RULES))
         try:
             async for made in handover.change_pools(api, action, pools, report.differences, how):
-                surging = report.surging.get(made.name, ()) if made.result == "adopted" else ()
-                change = msgspec.structs.replace(made, surging_deployments=tuple(sorted(surging)))
+                change = _with_surges(made, report) if made.result == "adopted" else made
                 changes.append(change)
                 if options.output == "text":
                     _print_change(action, change, options)
                     own = [d for d in change.differences if d.rule not in CLUSTER_RULES]
                     _print_differences(change.name, own, err=options.print_patch)
                     _print_surging(change, err=options.print_patch)
-            if options.output == "text" and any(c.surging_deployments for c in changes):
-                terminal.echo_wrapped(_SURGE_RISKS, err=options.print_patch)
+            if options.output == "text" and action == "adopt":
+                _print_risks(changes, report, err=options.print_patch)
             # This comes last, so that no pool's release waits for it.
             released = [p for p, c in zip(pools, changes, strict=True) if c.result == "released"]
             drifted = await handover.list_rollout_warnings(api, released, dry_run=is_dry)
@@ -184,10 +186,27 @@ async def _run(
         terminal.echo_wrapped("the cluster has no NodePools", err=True)
 
 
+def _with_surges(change: PoolChange, report: AdoptionReport) -> PoolChange:
+    from msgspec.structs import replace  # noqa: PLC0415
+
+    surging = tuple(sorted(report.surging.get(change.name, ())))
+    passed = report.passed_pdbs.get(change.name, ())
+    return replace(change, surging_deployments=surging, passed_pdbs=passed)
+
+
+def _print_risks(changes: list[PoolChange], report: AdoptionReport, *, err: bool) -> None:
+    from unmoor.reports.render.reports import format_application_findings  # noqa: PLC0415
+
+    if any(change.surging_deployments for change in changes):
+        terminal.echo_wrapped(_SURGE_RISKS, err=err)
+    for line in format_application_findings(report.findings):
+        terminal.echo_wrapped(line, err=err)
+
+
 async def _check_pools(
     api: Api, clock: Clock, pools: list[JSON], options: HandoverOptions
 ) -> AdoptionReport:
-    from unmoor.app.adoption_check import AdoptionReport, check_pools  # noqa: PLC0415
+    from unmoor.app.adoption_check import AdoptionReport, check_pools, check_writes  # noqa: PLC0415
     from unmoor.snapshot.loader import without_gc  # noqa: PLC0415
     from unmoor.snapshot.types import Inventory  # noqa: PLC0415
 
@@ -195,24 +214,40 @@ async def _check_pools(
         return AdoptionReport()
     with status_line() as progress, without_gc():
         inventory = Inventory((options.namespace, options.settings_name), progress=progress)
-        return await check_pools(api, clock, inventory, pools, surge=not options.no_surge)
+        report = await check_pools(api, clock, inventory, pools, surge=not options.no_surge)
+        return await check_writes(api, inventory, pools, report)
 
 
 def _print_differences(name: str, differences: list[Difference], *, err: bool) -> None:
     if differences:
         terminal.echo_wrapped(f"nodepool/{name} behaves differently under unmoor:", err=err)
+    counts = Counter[str]()
     for found in differences:
+        counts[found.rule] += 1
+        if counts[found.rule] > MAX_LISTED_NAMES:
+            continue
         nodes = f" (nodes: {format_names(found.nodes)})" if found.nodes else ""
         mark = "UNSAFE " if found.unsafe else ""
         terminal.echo_wrapped(
             f"  {mark}[{found.rule}] {found.cause}{nodes}\n    Fix: {found.remedy}", err=err
         )
+    for rule, count in counts.items():
+        if (omitted := count - MAX_LISTED_NAMES) > 0:
+            terminal.echo_wrapped(
+                f"  ... and {omitted:,} more of {rule}; -o json lists them", err=err
+            )
 
 
 def _print_surging(change: PoolChange, *, err: bool) -> None:
-    if deployments := change.surging_deployments:
-        heading = f"In nodepool/{change.name}, these single replicas will surge:"
-        terminal.echo_wrapped("\n  ".join((heading, *deployments)), err=err)
+    lists = {
+        f"In nodepool/{change.name}, these single replicas will surge": change.surging_deployments,
+        "These PDBs will no longer keep a node, unless the pool has "
+        f"{names.SURGE_PASSES_PDBS}=false": change.passed_pdbs,
+    }
+    for heading, listed in lists.items():
+        if listed:
+            hint = " (see -o json)" if len(listed) > MAX_LISTED_NAMES else ""
+            terminal.echo_wrapped(f"{heading}:\n  {format_names(listed)}{hint}", err=err)
 
 
 def _print_change(action: Action, change: PoolChange, options: HandoverOptions) -> None:

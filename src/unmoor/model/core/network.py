@@ -1,4 +1,4 @@
-"""Services and NetworkPolicies, of which only the pod selectors are read."""
+"""Services and NetworkPolicies, of which mainly the pod selectors are read."""
 
 from __future__ import annotations
 
@@ -13,6 +13,7 @@ class ServiceSpec(Struct):
 
     selector: dict[str, str] = {}
     external_traffic_policy: str = ""
+    type: str = "ClusterIP"
 
 
 class Service(Object):

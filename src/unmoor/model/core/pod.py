@@ -33,6 +33,12 @@ class SchedulingGroup(Struct):
     pod_group_name: str = ""
 
 
+class PodReadinessGate(Struct):
+    """API reference: v1.PodReadinessGate."""
+
+    condition_type: str = ""
+
+
 class PodSpec(Struct):
     """API reference: v1.PodSpec."""
 
@@ -56,6 +62,7 @@ class PodSpec(Struct):
     restart_policy: str = "Always"
     scheduling_group: SchedulingGroup | None = None
     image_pull_secrets: tuple[LocalObjectReference, ...] = ()
+    readiness_gates: tuple[PodReadinessGate, ...] = ()
 
 
 class PodStatus(Struct):

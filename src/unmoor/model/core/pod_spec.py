@@ -6,6 +6,7 @@ values; the engine validates and evaluates them.
 
 from __future__ import annotations
 
+import re
 from datetime import datetime
 
 from msgspec import field
@@ -22,6 +23,10 @@ PULL_ERRORS = frozenset(
     {"ErrImagePull", "ImagePullBackOff", "ErrImageNeverPull", "InvalidImageName"}
 )
 """The reasons for which a container waits if the kubelet cannot get its image."""
+_SCRATCH_NAME = re.compile(
+    r"tmp|cache|scratch|sock|istio|linkerd|envoy|datadog|opentelemetry|empty-dir|"
+    r"\b(temp|log|run|pid|d?shm|cert|tls|ssl|secret|token|key|conf(ig)?|plugin|bin)s?\b"
+)
 
 
 class ResourceRequirements(Struct):
@@ -49,6 +54,16 @@ class Probe(Struct):
     failure_threshold: int = 3
 
 
+class LifecycleHandler(Struct):
+    """API reference: v1.LifecycleHandler. Only its presence is read, so no dump has its command."""
+
+
+class ContainerLifecycle(Struct):
+    """API reference: v1.Lifecycle."""
+
+    pre_stop: LifecycleHandler | None = None
+
+
 class Container(Struct):
     """One container; ``restart_policy`` "Always" on an init container makes it a sidecar."""
 
@@ -60,6 +75,11 @@ class Container(Struct):
     readiness_probe: Probe | None = None
     image: str = ""
     image_pull_policy: str = ""
+    lifecycle: ContainerLifecycle | None = None
+
+    @property
+    def has_pre_stop(self) -> bool:
+        return self.lifecycle is not None and self.lifecycle.pre_stop is not None
 
 
 class LocalObjectReference(Struct):
@@ -394,3 +414,8 @@ class Volume(Struct):
     scale_io: OtherSource | None = field(default=None, name="scaleIO")
     storageos: OtherSource | None = None
     vsphere_volume: OtherSource | None = None
+
+    @property
+    def has_scratch_name(self) -> bool:
+        """Whether the name suggests files that a new pod creates again, or those of a sidecar."""
+        return _SCRATCH_NAME.search(self.name) is not None

@@ -317,6 +317,7 @@ class CronJobSpec(Struct):
     """API reference: batch/v1 CronJobSpec."""
 
     job_template: JobTemplate = JobTemplate()
+    suspend: bool = False
 
 
 class CronJob(Object):

@@ -21,13 +21,14 @@ from typing import Any
 import msgspec
 from msgspec.structs import replace
 
-from unmoor.model import duration, names, requirement, spelling, usage_record
+from unmoor.model import descheduler, duration, names, requirement, spelling, usage_record
 from unmoor.model.annotation_lists import ListError, load_items
 from unmoor.model.capacity_buffer import ACTIVE_CAPACITY
 from unmoor.model.cloudprovider.types import InstanceType
 from unmoor.model.config import commitments
 from unmoor.model.config.commitments_file import CommitmentError, parse_commitments
 from unmoor.model.config.parsers import parse_names
+from unmoor.model.core.admission import POD_RESOURCES
 from unmoor.model.core.devices import Device
 from unmoor.model.core.meta import JSON, ObjectMeta
 from unmoor.model.core.node import Node
@@ -36,6 +37,7 @@ from unmoor.model.core.pod_spec import (
     KUBELET_PLUGINS,
     PLUGIN_REGISTRY,
     HostPathSource,
+    Volume,
 )
 from unmoor.model.core.quota import parse_quota_refusal
 from unmoor.model.karpenter.ec2 import ID_FILTERS
@@ -179,6 +181,10 @@ _KEPT_VALUES = {
     "namespace": {names.NODE_LEASES},
     "provisioningStrategy": {ACTIVE_CAPACITY},
     "apiGroup": {"apps"},
+    "apiGroups": {"*"},
+    "operations": {"*", "CREATE", "UPDATE", "DELETE", "CONNECT"},
+    "resources": set(POD_RESOURCES),
+    "scope": {"*", "Cluster", "Namespaced"},
     "disruptionMode": {"Pod", "PodGroup"},
     "schedulerName": {"default-scheduler"},
     "priorityClassName": {names.SYSTEM_CLUSTER_CRITICAL, names.SYSTEM_NODE_CRITICAL},
@@ -278,6 +284,12 @@ class Anonymizer:
             for pod in inventory.objects["Pod"].values()
             if (owner := pod.metadata.controller) and owner.kind == "StatefulSet"
         }
+        self._deschedulers = {
+            obj.uid
+            for resource in descheduler.RESOURCES
+            for obj in inventory.objects[resource.kind].values()
+            if descheduler.is_descheduler(obj)
+        }
         self._map_rules: dict[str, Callable[[Any], Any]] = {
             **dict.fromkeys(("labels", "matchLabels", "nodeSelector"), self._labels),
             **dict.fromkeys(_TAG_MAPS, self._tags),
@@ -334,6 +346,8 @@ class Anonymizer:
             result["metadata"]["name"] = name
         if kind in {"Pod", "Node"} and (conditions := result.get("status", {}).get("conditions")):
             conditions[:] = [c for c in conditions if _STANDARD_CONDITION.fullmatch(c["type"])]
+        if body.get("metadata", {}).get("uid") in self._deschedulers:
+            result["metadata"].setdefault("labels", {}).update(descheduler.LABELS)
         if kind == "Service" and (selector := body.get("spec", {}).get("selector")):
             result["spec"]["selector"] = self._labels(selector)
         if kind == "ResourceSlice":
@@ -341,12 +355,7 @@ class Anonymizer:
                 driver, typed = body["spec"].get("driver", ""), msgspec.convert(device, Device)
                 attributes = self._devices.anonymize_attributes(driver, typed)
                 result["spec"]["devices"][index]["attributes"] = attributes
-        # Storage driver names are kept, although these fields hold object names elsewhere.
-        if kind == "StorageClass":
-            result["provisioner"] = body.get("provisioner", "")
-        if kind == "CSINode":
-            for index, driver in enumerate(body.get("spec", {}).get("drivers", ())):
-                result["spec"]["drivers"][index]["name"] = driver.get("name", "")
+        _keep_storage_drivers(body, result)
         return result
 
     def _value(self, field: str, value: Any) -> Any:
@@ -366,6 +375,8 @@ class Anonymizer:
         result = {
             key: self._value(key, item) for key, item in value.items() if key not in _DROPPED_FIELDS
         }
+        if "emptyDir" in value and Volume(name=str(value.get("name"))).has_scratch_name:
+            result["name"] = f"tmp-{result['name']}"
         if "message" in value and (message := match_shutdown_message(value["message"])):
             result["message"] = message
         elif "message" in value and (refusal := parse_quota_refusal(str(value["message"]))):
@@ -486,6 +497,15 @@ class Anonymizer:
             ),
         }
         return {key: identifying.get(key, str)(v) for key, v in data.items() if v is not None}
+
+
+def _keep_storage_drivers(body: JSON, result: JSON) -> None:
+    """Restore the names of storage drivers, whose fields hold object names elsewhere."""
+    if body.get("kind") == "StorageClass":
+        result["provisioner"] = body.get("provisioner", "")
+    if body.get("kind") == "CSINode":
+        for index, driver in enumerate(body.get("spec", {}).get("drivers", ())):
+            result["spec"]["drivers"][index]["name"] = driver.get("name", "")
 
 
 def _find_jittered_uids(inventory: Inventory) -> set[str]:

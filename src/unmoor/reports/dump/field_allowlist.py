@@ -1,7 +1,7 @@
 """The allowlist of fields in a dump: those that the model reads or a replay needs.
 
-Environment variables, commands, the handlers of probes, managed fields, third-party annotations and
-any future Kubernetes field are dropped implicitly.
+Environment variables, commands, the handlers of probes and hooks, managed fields, third-party
+annotations and any future Kubernetes field are dropped implicitly.
 """
 
 from __future__ import annotations

@@ -11,6 +11,7 @@ from itertools import groupby
 
 import msgspec
 
+from unmoor.analysis.check import applications
 from unmoor.analysis.check.finding import Finding
 from unmoor.analysis.explain.schema import (
     Explanation,
@@ -148,7 +149,9 @@ def format_findings(findings: Sequence[Finding], *, show_all: bool) -> Iterator[
     severities = Counter(finding.severity for finding in findings)
     summary = join_limited(pluralize(n, str(severity)) for severity, n in severities.items())
     yield f"Found {summary}." if findings else "No problems found."
-    groups = [list(group) for _, group in groupby(findings, key=lambda finding: finding.rule)]
+    brief = [f for f in findings if f.rule in applications.TEXTS and not show_all]
+    detailed = (finding for finding in findings if finding not in brief)
+    groups = [list(group) for _, group in groupby(detailed, key=lambda finding: finding.rule)]
     yield from (f"  {len(group):>5}  {group[0].severity:<8} {group[0].rule}" for group in groups)
     for group in groups:
         shown = group if show_all else group[:MAX_FINDINGS_PER_RULE]
@@ -158,8 +161,28 @@ def format_findings(findings: Sequence[Finding], *, show_all: bool) -> Iterator[
                 "Why:": finding.why,
                 "Impact:": finding.cost,
                 "Nodes:": format_names(finding.nodes),
+                "All:": ", ".join(finding.workloads or ()) if show_all else "",
             }
             for label, text in (parts | {"Fix:": finding.fix}).items():
                 yield from wrap(f"  {label:<8}", text)
         if omitted := len(group) - len(shown):
             yield from ("", f"... and {omitted:,} more of {group[0].rule}; --all lists them.")
+    if brief:
+        yield ""
+    for line in format_application_findings(brief):
+        text = line.lstrip()
+        yield from wrap(line.removesuffix(text), text)
+
+
+def format_application_findings(findings: Sequence[Finding]) -> Iterator[str]:
+    """Yield two unwrapped lines for each rule, however many workloads it has found."""
+    if findings:
+        yield "A drain cannot fix these (`unmoor check --all` names every workload):"
+    for finding in findings:
+        (cause, fix), (first, *others) = (
+            applications.TEXTS[finding.rule],
+            finding.workloads or ("",),
+        )
+        subject = f"{first} and {len(others):,} more" if others else first
+        yield f"{finding.severity.upper()} {subject} [{finding.rule}]"
+        yield f"  {cause[0].upper()}{cause[1:]}: {finding.cost}. Fix: {fix}."

@@ -19,9 +19,9 @@ from unmoor.model.core.meta import JSON
 from unmoor.model.installation import Leader
 from unmoor.model.kinds import (
     CONFIG_MAPS,
-    CRON_JOBS,
     LEASES,
     OPTIONAL_KINDS,
+    REPORT_KINDS,
     Resource,
     list_versions,
 )
@@ -131,7 +131,7 @@ async def _list_any_version(
     versions = list_versions(resource)
     if resource in karpenter_v1.RESOURCES:
         versions = [replace(resource, version=version) for version in karpenter_v1.VERSIONS]
-    is_required = resource.is_built_in and resource.kind not in {*OPTIONAL_KINDS, CRON_JOBS.kind}
+    is_required = resource.is_built_in and resource.kind not in {*OPTIONAL_KINDS, *REPORT_KINDS}
     for served in versions:
         try:
             return served.api_version, await _list_all(api, clock, served, inventory, limit)
