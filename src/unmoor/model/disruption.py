@@ -189,10 +189,14 @@ _COOLDOWN_REASONS = tuple(set(ExclusionReason) - {ExclusionReason.INELIGIBLE})
 
 
 class NodeExclusion(Struct):
-    """The reason and message for dropping a node from a command."""
+    """The reason and message for dropping a node from a command.
+
+    ``owners`` has the UIDs of the ReplicaSets whose surges failed.
+    """
 
     reason: ExclusionReason
     message: str = ""
+    owners: tuple[str, ...] = ()
 
 
 class PricedNode(Struct):

@@ -13,11 +13,10 @@ from tests.support.lifecycle.rollout_pool import (
 )
 from tests.support.sim.beside import POOL, in_virtual_time
 from unmoor.model import handover, names
-from unmoor.model.kinds import DEPLOYMENTS, NODE_CLAIMS, NODES, PODS, REPLICA_SETS, SURGE_RESOURCES
+from unmoor.model.kinds import DEPLOYMENTS, NODE_CLAIMS, NODES, PODS, SURGE_RESOURCES
 from unmoor.model.moment import MINUTE
 from unmoor.policy.disruption.concurrency import list_running
 from unmoor.policy.pod_moves.surge_eligibility import will_surge
-from unmoor.policy.pod_moves.surge_fallback import is_in_the_way
 from unmoor.policy.provisioning.reservations import find_pending_moves
 from unmoor.runtime.middleware import ApiMiddleware
 from unmoor.runtime.ports import ApiError
@@ -200,27 +199,6 @@ async def test_a_stuck_rollout_keeps_the_node_until_the_wait_ends(cluster, annot
     assert cluster.phases() == []
     await cluster.run_for(8 * MINUTE)
     assert (list_old(cluster), count_ready(cluster)) == (left, 1)
-
-
-@in_virtual_time
-async def test_a_pod_stays_if_its_spread_is_not_why_the_new_one_is_pending(cluster):
-    await add_nodes(cluster, "a", ())
-    term = {"topologyKey": names.ZONE, "labelSelector": {"matchLabels": {"app": "web"}}}
-    spread = term | {"maxSkew": 1, "whenUnsatisfiable": "DoNotSchedule"}
-    cluster.deploy(topologySpreadConstraints=[spread])
-    await cluster.until(lambda: count_ready(cluster))
-    await cluster.start(is_observing=True)
-    await cluster.run_for(5)
-    view, now = cluster.process.controller.store, cluster.env.clock.now
-    [old], [replica_set] = view.sorted(PODS), view.sorted(REPLICA_SETS)
-    mark_pool(cluster)
-    cluster.server.patch(NODES.ref("a"), {"spec": {"unschedulable": True}})
-
-    release = {"metadata": {"labels": {names.POD_TEMPLATE_HASH: None}}}
-    cluster.server.patch(PODS.ref(old.name, "default"), release)
-
-    await cluster.until(lambda: any(pod.is_unschedulable for pod in view.sorted(PODS)))
-    assert not is_in_the_way(view, old, replica_set, now())
 
 
 @in_virtual_time

@@ -16,7 +16,8 @@ from unmoor.analysis.rollout.status import get_status
 from unmoor.model import names
 from unmoor.model.kinds import DEPLOYMENTS, DISRUPTIONS, NODE_CLAIMS, PODS
 from unmoor.model.moment import MINUTE
-from unmoor.policy.pod_moves.serving_pods import ServingPods
+from unmoor.policy.disruption.holds.replicas import name_halted_pool
+from unmoor.policy.pod_moves.successor import Successors
 from unmoor.sim.apiserver.pod_admission import REFUSE_PODS
 from unmoor.sim.node.pod_start import START_SECONDS, STUCK
 
@@ -151,7 +152,8 @@ async def test_a_hold_for_a_failed_pull_names_the_halted_pool(cluster):
 
     view = cluster.process.controller.store.freeze()
     [serving] = view.pods_on("a")
-    failure = ServingPods(view, cluster.env.clock.now()).get_failure(serving)
+    now = cluster.env.clock.now()
+    failure = name_halted_pool(view, Successors(view, now).get_failure(serving), now)
     assert failure.cause.endswith(f"of NodePool {POOL.name}, whose rollout is halted")
     assert failure.remedy.startswith(f"fix the template of nodepool/{POOL.name} if")
 

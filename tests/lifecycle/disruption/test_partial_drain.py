@@ -13,7 +13,8 @@ from unmoor.policy.disruption.context import DisruptionContext
 from unmoor.policy.disruption.holds import table
 from unmoor.policy.disruption.holds.find import find_holds
 from unmoor.policy.disruption.holds.types import HoldContext
-from unmoor.policy.pod_moves.serving_pods import ServingPods
+from unmoor.policy.pod_moves import decision
+from unmoor.policy.pod_moves.types import MoveAction, MoveContext, VoluntaryDrain
 from unmoor.policy.verdict import Method
 from unmoor.runtime.ports import ApiError
 from unmoor.sim import fixtures
@@ -154,9 +155,9 @@ async def test_a_later_scale_up_is_not_blamed_on_a_cancelled_command():
         await cluster.until(lambda: len(cluster.pods("web")) > len(serving))
         assert not all(pod.is_ready for pod in cluster.pods("web"))
 
-        rules = ServingPods(cluster.view, cluster.env.clock.now())
-        node = cluster.view.node(serving[0].node_name)
-        assert [*rules.find_kept(node, serving[:1], Method.CONSOLIDATION)] == []
+        drain = VoluntaryDrain(cluster.view.node(serving[0].node_name), Method.CONSOLIDATION)
+        ctx = MoveContext(cluster.view, drain, cluster.env.clock.now())
+        assert decision.decide(ctx, serving[0]).action is MoveAction.EVICT
 
 
 @BOTH_MODES

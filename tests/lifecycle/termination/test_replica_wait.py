@@ -14,20 +14,21 @@ from tests.support.policy import priced_cluster
 from unmoor.analysis.explain.eviction import build_drain_section
 from unmoor.lifecycle.effects import Acknowledge, Evict, Observe, Patch, Publish
 from unmoor.lifecycle.interruption import controller as interruption
-from unmoor.lifecycle.termination import controller, drain, eviction, replica_wait
+from unmoor.lifecycle.termination import controller, drain
 from unmoor.model import names
 from unmoor.model.cloudprovider.interruption import Interruption, InterruptionKind
 from unmoor.model.config.settings import Settings
 from unmoor.model.core.meta import ObjectMeta
 from unmoor.model.core.taint import KARPENTER_DISRUPTED
-from unmoor.model.core.workload import ReplicaSet, StatefulSet, WorkloadSpec
+from unmoor.model.core.workload import ReplicaSet, StatefulSet
 from unmoor.model.disruption import DisruptionPhase, MovedOwner
 from unmoor.model.state.observations import Observation, QueryKind
 from unmoor.model.state.snapshot import View
 from unmoor.policy.disruption.context import DisruptionContext
-from unmoor.policy.pod_moves import last_replica
+from unmoor.policy.disruption.workloads import held_drains
+from unmoor.policy.pod_moves import decision, last_replica
+from unmoor.policy.pod_moves.types import MoveAction
 from unmoor.policy.rescheduling.eviction_order import build_eviction_waves
-from unmoor.policy.termination.drain import DrainPlan
 
 EXCLUDED = {names.EXCLUDE_FROM_LOAD_BALANCERS: names.EXCLUDE_FROM_LOAD_BALANCERS_VALUE}
 PAIR = (pod("web-1", on="a"), pod("web-2", on="b"))
@@ -47,7 +48,7 @@ def command(name="one", nodes="ab", method="drift", deleted_at=builders.NOW, **s
 def workload(name, replicas, kind=ReplicaSet, owners=()):
     uid = f"uid-{kind.__name__}-{name}"
     metadata = ObjectMeta(name=name, namespace="shop", uid=uid, owner_references=owners)
-    return kind(metadata=metadata, spec=WorkloadSpec(replicas=replicas))
+    return kind(metadata=metadata, spec=replace(kind().spec, replicas=replicas))
 
 
 def make_view(*objects, observations=None, **settings: Any) -> View:
@@ -98,14 +99,10 @@ def test_only_a_ready_replica_that_stays_ends_the_wait(other, is_evicted):
 @pytest.mark.parametrize(("method", "is_evicted"), [("drift", True), ("consolidation", False)])
 def test_consolidation_keeps_a_last_replica_that_returns_to_the_node(method, is_evicted):
     view = make_view(*command(method=method), workload("web", 2), PAIR[1])
-    memory = eviction.Memory(rounds={builders.REPLICA_SET.uid: eviction.EvictionRounds(1, 9)})
-    voluntary = replica_wait.VoluntaryDrain(view.node("b"), method, (), None, purpose=method)
+    ctx = held_drains.build_context(view, view.disruption("one"), view.node("b"), moment(1))
+    ctx.returning = {PAIR[1].uid}
 
-    plan, _ = replica_wait.keep_last_replicas(
-        view, voluntary, DrainPlan(to_evict=PAIR[1:]), memory, moment(1)
-    )
-
-    assert bool(plan.to_evict) is is_evicted
+    assert (decision.decide(ctx, PAIR[1]).action is MoveAction.EVICT) is is_evicted
 
 
 def test_an_accepted_eviction_counts_before_the_watch_shows_it():

@@ -189,7 +189,7 @@ def test_a_pod_keeps_the_lowest_deletion_cost_only_while_an_undo_needs_it(others
 def test_an_unready_replica_is_not_counted_at_the_release():
     view = build_view([OLD, SIBLING, STARTING], {"v1": 3}, 3)
 
-    assert surge.count_ready(view, surge_eligibility.get_deployment(view, OLD)) == 2
+    assert surge.count_serving_with_released(view, surge_eligibility.get_deployment(view, OLD)) == 2
 
 
 OLD_POLICY = f"unmoor may change only the annotations {names.SURGE_HASH}, {names.SURGE_SINCE}"
@@ -205,4 +205,4 @@ OLD_POLICY = f"unmoor may change only the annotations {names.SURGE_HASH}, {names
     ],
 )
 def test_the_remedy_for_a_denied_patch_depends_on_the_policy_that_denied_it(message, remedy):
-    assert remedy in surge.describe_rejection(Problem(ProblemKind.INVALID, message))
+    assert remedy in surge_eligibility.describe_rejection(Problem(ProblemKind.INVALID, message))

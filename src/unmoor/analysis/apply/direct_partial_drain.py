@@ -15,7 +15,6 @@ from unmoor.analysis.apply.direct_mode import CORDON_OWNER
 from unmoor.analysis.apply.preconditions import PreconditionError
 from unmoor.analysis.plan.projection import Projection
 from unmoor.lifecycle.disruption import record
-from unmoor.model import names
 from unmoor.model.core.meta import with_meta
 from unmoor.model.core.pod import Pod
 from unmoor.model.disruption import (
@@ -29,7 +28,7 @@ from unmoor.model.state.snapshot import View
 from unmoor.policy import displaced_pods
 from unmoor.policy.disruption.health import stall
 from unmoor.policy.disruption.types import Command
-from unmoor.policy.orchestration import partial_drains
+from unmoor.policy.orchestration import eviction_check, partial_drains
 
 
 class NextEviction(NamedTuple):
@@ -65,21 +64,19 @@ def select_next(view: View, command: Disruption, moment: Moment) -> NextEviction
     """Return None once the taints can be removed. Raises PreconditionError to cancel."""
     if partial_drains.are_rescheduled(view, command):
         return None
-    if not (leaving := stall.list_remaining_nodes(view, command)):
-        raise PreconditionError("the nodes that needed the room are gone")
-    for node in (node for node in leaving if not node.is_cordoned):
-        raise PreconditionError(f"node {node.name} was uncordoned")
-    for node in partial_drains.list_untainted(view, command):
-        raise PreconditionError(f"the taint {names.MAKING_ROOM} was removed from node {node.name}")
-    if hold := partial_drains.find_obstacle(view, command, moment):
+    if hold := eviction_check.find_stop(view, command, None, moment):
         if not hold.may_wait:
             raise PreconditionError(hold.message)
         return NextEviction(None, hold.message)
-    pod = next(iter(partial_drains.select_evictions(view, command)), None)
+    pod = next(iter(partial_drains.select_evictions(view, command, moment)), None)
     return NextEviction(pod, partial_drains.describe_wait(view, command))
 
 
-def describe_terminating(view: View, command: Disruption) -> str:
-    """Name an evicted pod that still takes up its room, or return ""."""
+def describe_wait(view: View, command: Disruption) -> str:
+    """Name an evicted pod that still takes up its room or has no ready successor, or return ""."""
     pods = displaced_pods.list_present(view, command.partial_drains)
-    return stall.explain_pod(view, pods[0])[-1] if pods else ""
+    return (
+        stall.explain_pod(view, pods[0])[-1]
+        if pods
+        else partial_drains.describe_unready(view, command)
+    )

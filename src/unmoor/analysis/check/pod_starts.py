@@ -7,24 +7,25 @@ from collections.abc import Iterator
 from unmoor.analysis.check.finding import CheckContext, Finding
 from unmoor.model.config.settings import START_TIMEOUTS
 from unmoor.model.duration import format_duration
+from unmoor.policy.disruption.holds.replicas import name_halted_pool
 from unmoor.policy.pod_moves import workload_health
 
 
 def check_workloads(cluster: CheckContext) -> Iterator[Finding]:
-    view, serving_pods = cluster.view, cluster.ctx.candidate_cache.serving_pods
+    view, successors = cluster.view, cluster.ctx.candidate_cache.successors
     serving = (pod for pod in cluster.evictable if workload_health.is_serving(view, pod))
     failures = {
         pod.key: failure
         for pod in serving
-        if (failure := serving_pods.get_failure(pod, only_lasting=True))
+        if (failure := successors.get_failure(pod, only_lasting=True))
         and not workload_health.is_opted_out(view, pod)
     }
     for node in filter(None, map(view.node, sorted({p.node_name for p in cluster.evictable}))):
-        sharing = serving_pods.find_sharing_volumes(node)
-        failures |= {kept.pod.key: kept.failure for kept in sharing if kept.failure}
+        sharing = successors.find_sharing_volumes(node)
+        failures |= {pod.key: failure for pod, failure in sharing}
     groups = cluster.group_by_workload(pod for pod in cluster.evictable if pod.key in failures)
     for name, members in groups.items():
-        cause, remedy, _ = failures[members[0].key]
+        cause, remedy, _ = name_halted_pool(view, failures[members[0].key], cluster.moment)
         message = f"its pods would not come back after an eviction: {cause}"
         remedy = remedy or "make its new pods start, scale it down"
         fix = f"{remedy}, or {workload_health.describe_opt_out(members[0])}"

@@ -14,10 +14,10 @@ from unmoor.model.formatting import join_limited, pluralize
 from unmoor.model.validation import truncate_text
 from unmoor.policy import lifetime
 from unmoor.policy.beside.permission import is_handed_over
-from unmoor.policy.disruption.pod_groups import Gang, get_group
 from unmoor.policy.disruption.schedules import budgets, domains, pace, pod_windows, windows
 from unmoor.policy.disruption.types import Candidate
 from unmoor.policy.disruption.workloads import running_work
+from unmoor.policy.pod_moves.pod_groups import Gang, get_group
 
 _REMEDIES = {
     Control.PACE: f"shorten {names.PACE}",

@@ -18,7 +18,15 @@ from unmoor.model.state.snapshot import View
 from unmoor.policy import pods
 from unmoor.policy.disruption.context import DisruptionContext
 from unmoor.policy.disruption.workloads import held_drains
-from unmoor.policy.pod_moves import last_replica, surge, surge_eligibility, workload_health
+from unmoor.policy.pod_moves import (
+    decision,
+    surge,
+    surge_eligibility,
+    workload_health,
+)
+from unmoor.policy.pod_moves.types import (
+    MoveAction,
+)
 from unmoor.policy.rescheduling import eviction_order
 from unmoor.policy.termination import drain, forced_drain, voluntary_drain
 from unmoor.policy.verdict import Reason
@@ -88,23 +96,18 @@ def build_surge_gate(ctx: DisruptionContext, pod: Pod) -> GateCheck:
     return GateCheck("surge", GateResult.REFUSE, message, str(Reason.SURGING), remedy)
 
 
-def _last_replica_gates(
+def _list_waiting_pods(
     ctx: DisruptionContext, node: Node, waiting: Iterable[Pod]
 ) -> Iterator[GateCheck]:
     view = ctx.view
     if (command := voluntary_drain.get_draining_command(view, node)) is None:
         return
-    failing = {
-        k.pod.uid: k for k in held_drains.list_held(view, command, node, ctx.moment) if k.failure
-    }
-    for pod in waiting:
-        if kept := failing.get(pod.uid):
-            reason, message = kept.rejection.reason, kept.rejection.message
-            yield GateCheck(gates.WORKLOADS, GateResult.REFUSE, message, str(reason))
-        elif workload := last_replica.find_kept_workload(view, pod, command.moved, ctx.moment):
-            start = last_replica.get_start_time(view, pod, command.moved)
-            message = last_replica.describe_wait(view, pod, workload, start)
-            yield GateCheck("last replica", GateResult.REFUSE, message, str(Reason.LAST_REPLICA))
+    moves = held_drains.build_context(view, command, node, ctx.moment)
+    for pod in (pod for pod in waiting if not pod.is_released):
+        move = decision.decide(moves, pod)
+        if move.action is not MoveAction.EVICT and move.reason not in {None, Reason.PDB_BLOCKED}:
+            gate = "last replica" if move.reason is Reason.LAST_REPLICA else gates.WORKLOADS
+            yield GateCheck(gate, GateResult.REFUSE, move.message, str(move.reason))
 
 
 def build_start_gate(view: View, pod: Pod) -> GateCheck:
@@ -160,7 +163,7 @@ def _drain_gates(ctx: DisruptionContext, node: Node) -> Iterator[GateCheck]:
         elif (gate := build_pdb_gate(view, pod)).result is GateResult.REFUSE:
             yield gate
     yield from list_surge_gates(ctx, node)
-    yield from _last_replica_gates(ctx, node, plan.waiting)
+    yield from _list_waiting_pods(ctx, node, plan.waiting)
     for unreadable in view.unreadable_pods_on(node.name):
         yield GateCheck("pod specs", GateResult.REFUSE, pods.describe_unreadable(*unreadable))
     yield from (GateCheck("stuck", GateResult.INFO, describe_stuck_pod(pod)) for pod in plan.stuck)

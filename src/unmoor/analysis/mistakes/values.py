@@ -13,11 +13,11 @@ from unmoor.model.karpenter.node_pool import NodePool
 from unmoor.model.validation import FieldError, truncate_text
 from unmoor.policy import pause
 from unmoor.policy.disruption.schedules import annotation_errors, budgets, pace, windows
-from unmoor.policy.disruption.workloads import do_not_disrupt, running_work
+from unmoor.policy.disruption.workloads import running_work
 from unmoor.policy.disruption.worth import cost
 from unmoor.policy.methods import repair
 from unmoor.policy.pod_moves import surge_eligibility
-from unmoor.policy.termination import drain
+from unmoor.policy.termination import drain, pod_protection
 
 _NOTHING_IS_DISRUPTED = (
     "nothing is disrupted: unmoor neither consolidates the pool nor replaces its drifted or "
@@ -82,7 +82,7 @@ def check_value(subject: str, kind: str, key: str, value: str) -> Iterator[Mista
         is_found = kind in keys.POOL and (parsed := pause.parse_pause(value)) and parsed.parse_error
         yield from () if is_found else check_pause(subject, key, value)
     elif key == names.DO_NOT_DISRUPT and kind in keys.POD:
-        if do_not_disrupt.has_invalid_protection(pod) and spelling.fold(value) != names.FALSE:
+        if pod_protection.has_invalid_protection(pod) and spelling.fold(value) != names.FALSE:
             remedy = 'use "true", or a positive duration in hours, minutes or seconds, such as 24h'
             yield Mistake("do-not-disrupt-invalid", subject, ignored, remedy)
     elif key in _SWITCHES and value != names.TRUE and spelling.fold(value) != names.FALSE:

@@ -12,9 +12,9 @@ from unmoor.model.core.pod import Pod
 from unmoor.model.duration import format_duration
 from unmoor.model.formatting import pluralize
 from unmoor.policy import pods
-from unmoor.policy.disruption import pod_groups
 from unmoor.policy.disruption.types import Command
 from unmoor.policy.disruption.workloads import running_work
+from unmoor.policy.pod_moves import pod_groups
 from unmoor.policy.termination import drain, forced_drain
 
 LONG_GRACE_S = 300

@@ -69,7 +69,7 @@ from unmoor.policy.modes import get_mode
 from unmoor.policy.orchestration.placement_accuracy import resolve_node_name
 from unmoor.policy.ownership import is_managed_node_claim
 from unmoor.policy.pod_moves import workload_health
-from unmoor.policy.pod_moves.serving_pods import ServingPods
+from unmoor.policy.pod_moves.successor import Successors
 from unmoor.policy.provisioning import offerings
 from unmoor.policy.termination import drain
 
@@ -244,7 +244,7 @@ class Projection(View):
             command.method, replaced_types=replaced_types(self, disruption)
         )
         launched = {new.name: self._launch(new, purpose) for new in command.replacements}
-        serving = ServingPods(self, self.moment)
+        serving = Successors(self, self.moment)
         evicted = (pod for ref in command.nodes for pod in self.pods_on(ref.name))
         failing = {pod.key for pod in evicted if not self._starts_elsewhere(pod, serving)}
         targets = {
@@ -290,7 +290,7 @@ class Projection(View):
             self._count_job_failure(pod)
             self._move(self._predict_status(predict_replacement(self, pod), failing), to)
 
-    def _starts_elsewhere(self, pod: Pod, serving: ServingPods) -> bool:
+    def _starts_elsewhere(self, pod: Pod, serving: Successors) -> bool:
         """Return whether the pod's successor becomes ready. A move cures only a node's fault."""
         if serving.get_failure(pod):
             return False
@@ -350,7 +350,7 @@ class Projection(View):
 
     def bind(self, pod: Pod, node: str) -> None:
         """Bind a pending pod to a node and make it ready."""
-        if ServingPods(self, self.moment).get_failure(pod):
+        if Successors(self, self.moment).get_failure(pod):
             self.moved_unready.add(pod.key)
             self._move(replace(pod, status=PodStatus()), node)
         else:

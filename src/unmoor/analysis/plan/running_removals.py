@@ -20,10 +20,9 @@ from unmoor.model.core.pod import Pod
 from unmoor.model.karpenter.api import Origin
 from unmoor.policy import pods
 from unmoor.policy.disruption.health.node_health import is_left_to_karpenter
-from unmoor.policy.disruption.workloads import do_not_disrupt
 from unmoor.policy.ownership import is_managed_node
 from unmoor.policy.pod_moves import workload_health
-from unmoor.policy.termination import drain
+from unmoor.policy.termination import drain, pod_protection
 
 ALREADY_BEING_REMOVED = "already being removed"
 """The reason of the command with which a plan finishes the running removals."""
@@ -69,7 +68,7 @@ def _get_wait_s(view: Projection, node: Node, recovered: dict[Key, PodDisruption
         pdbs = tuple(recovered.get(pdb.key, pdb) for pdb in drain.get_pdbs(view, pod))
         if drain.is_blocked_by_pdbs(pod, pdbs):
             wait_s = inf
-        elif honors_annotation and (found := do_not_disrupt.check_do_not_disrupt(pod, now)):
+        elif honors_annotation and (found := pod_protection.check_do_not_disrupt(pod, now)):
             wait_s = max(wait_s, (found.until - now.wall).total_seconds() if found.until else inf)
     deadline = drain.get_deadline(node, drain.get_default_deadline_s(view, node))
     left_s = deadline.get_remaining_s(now.wall)

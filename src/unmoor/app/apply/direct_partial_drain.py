@@ -46,7 +46,7 @@ class PartialDrainer:
     async def wait_until_gone(self) -> None:
         async for _ in self._target.backoff():
             view = (await self._target.take_snapshot()).store
-            if not (cause := direct_partial_drain.describe_terminating(view, self._command)):
+            if not (cause := direct_partial_drain.describe_wait(view, self._command)):
                 return
             self._check_deadline(cause)
             self._target.report(f"waiting: {cause}")

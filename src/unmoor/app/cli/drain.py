@@ -114,9 +114,10 @@ def _validate_timeout(
     "--surge",
     is_flag=True,
     help=(
-        "Start the replacement of each single replica of a Deployment, and of each pod with the "
-        "annotation unmoor.dev/surge, before evicting it. If that is not ready within 10 minutes, "
-        "the old pod stays and the drain fails."
+        "Move pods as their rolling updates would. A single replica of a Deployment, or a pod with "
+        "the annotation unmoor.dev/surge, is replaced before its eviction. A workload without a "
+        "PDB loses only its maxUnavailable at a time. If a new pod does not become ready, the "
+        "remaining ones stay and the drain fails."
     ),
 )
 @click.option(

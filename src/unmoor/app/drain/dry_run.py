@@ -9,9 +9,11 @@ if evicting them would exhaust a PDB permanently.
 from __future__ import annotations
 
 import asyncio
+from collections import Counter
 from collections.abc import Iterable
 from functools import partial
 from http import HTTPStatus
+from itertools import chain
 
 import msgspec
 
@@ -25,14 +27,21 @@ from unmoor.model.core.node import Node
 from unmoor.model.core.pdb import PodDisruptionBudget
 from unmoor.model.core.pod import Pod
 from unmoor.model.formatting import pluralize
-from unmoor.model.kinds import NODES, PDBS, PODS, object_ref
+from unmoor.model.kinds import NODES, PDBS, PODS, STATEFUL_SETS, object_ref
 from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
 from unmoor.policy import pods
 from unmoor.policy.disruption.workloads import pdb_deadlock
-from unmoor.policy.pod_moves import surge_eligibility
+from unmoor.policy.pod_moves import allowance, decision, surge_eligibility
+from unmoor.policy.pod_moves.surge import awaits_pdb
+from unmoor.policy.pod_moves.types import (
+    MoveAction,
+    MoveContext,
+    VoluntaryDrain,
+)
 from unmoor.policy.rescheduling.prediction import may_deadlock
 from unmoor.policy.termination import drain
+from unmoor.policy.verdict import Method
 from unmoor.runtime.ports import Api, ApiError, Query, build_eviction_body
 from unmoor.runtime.tasks import gather_in_order
 
@@ -73,8 +82,10 @@ async def dry_run_drain(api: Api, name: str, moment: Moment, *, surge: bool = Fa
     view = View.from_objects(node, *on_node, *pdbs)
     if surge:
         await surges.check_access(api)
-        others = [obj for kind in surges.KINDS for obj in (await list_all(api, kind, Query()))[0]]
-        view = View.from_objects(node, *on_node, *pdbs, *others, settings=Settings(surge=ALL))
+        listed = [(await list_all(api, kind, Query()))[0] for kind in (NODES, PODS, *surges.KINDS)]
+        settings = Settings(surge=ALL, surge_passes_pdbs=True)
+        view = View.from_objects(*pdbs, *chain.from_iterable(listed), settings=settings)
+    moves = MoveContext(view, VoluntaryDrain(node, Method.DRAIN), moment)
     semaphore = asyncio.Semaphore(MAX_CONCURRENT_EVICTIONS)
     evicted = pods.filter_evictable(view.pods_on(name), moment, pods.get_stuck_timeouts(view))
     deadlocked = pdb_deadlock.find_deadlocked_pdbs(evicted, partial(drain.get_pdbs, view))
@@ -86,7 +97,8 @@ async def dry_run_drain(api: Api, name: str, moment: Moment, *, surge: bool = Fa
         if stalled and result.action == "evicted":
             reason = pdb_deadlock.describe_deadlock(stalled[0])
             return PodDryRun(pod=result.pod, action="held", reason=reason)
-        result = _apply_surge(view, pod, result)
+        if surge and result.action in {"evicted", "held"}:
+            result = _apply_move(moves, pod, result)
         async with semaphore:
             refusal = await surges.try_patches(api, view, pod, moment)
         return PodDryRun(pod=result.pod, action="held", reason=refusal) if refusal else result
@@ -107,26 +119,39 @@ async def dry_run_drain(api: Api, name: str, moment: Moment, *, surge: bool = Fa
         notes=outage.get_drain_notes(node)
         + drain_warnings.list_node_warnings(node)
         + _describe_limiting_pdbs(view, view.pods_on(name), moment)
+        + (() if surge else _describe_quorums(view, evicted))
         + _describe_topology_risk(view, name)
         + await describe_lost_pods(api, evicted, moment)
         + await local_data.list_notes(api, node, evicted),
     )
 
 
-def _apply_surge(view: View, pod: Pod, result: PodDryRun) -> PodDryRun:
-    decision = surge_eligibility.decide(view, pod) if result.action in {"evicted", "held"} else None
-    if decision is None:
-        return result
-    if decision.obstacle:
-        reason = f"{result.reason}; it cannot surge: {decision.obstacle}"
-        action = "held" if decision.keeps_node else result.action
-        return PodDryRun(pod=result.pod, action=action, reason=reason)
-    pdbs = drain.get_pdbs(view, pod)
-    is_held = result.action == "held"
-    if is_held and not (len(pdbs) == 1 and surge_eligibility.passes_pdb(view, pod, pdbs[0])):
-        return result
-    return PodDryRun(
-        pod=result.pod, action="surged", reason="evicted once its replacement is ready"
+def _apply_move(ctx: MoveContext, pod: Pod, result: PodDryRun) -> PodDryRun:
+    view, move = ctx.view, decision.decide(ctx, pod)
+    if move.action is MoveAction.KEEP:
+        return PodDryRun(pod=result.pod, action="held", reason=move.message)
+    if move.action is MoveAction.SURGE:
+        is_blocked = drain.is_blocked_by_pdbs(pod, drain.get_pdbs(view, pod))
+        if result.action == "held" and (not is_blocked or awaits_pdb(view, pod)):
+            return result
+        notes = ["evicted once its replacement is ready", *_describe_warnings(pod, ctx.moment)]
+        return PodDryRun(pod=result.pod, action="surged", reason=", ".join(notes))
+    notes = [result.reason]
+    if request := surge_eligibility.decide(view, pod):
+        notes.append(f"it cannot surge: {request.obstacle}")
+    if limit := allowance.get_limit(view, pod):
+        notes.append(f"its workload moves {pluralize(limit, 'pod')} at a time")
+    return PodDryRun(pod=result.pod, action=result.action, reason="; ".join(notes))
+
+
+def _describe_quorums(view: View, evicted: Iterable[Pod]) -> tuple[str, ...]:
+    unprotected = (pod for pod in evicted if pod.is_ready and not drain.get_pdbs(view, pod))
+    members = Counter(pods.get_workload(view, pod) for pod in unprotected)
+    return tuple(
+        f"{count} pods of StatefulSet {name} would be evicted at once, which may cost it its "
+        "majority; add --surge to move them one at a time"
+        for (kind, name), count in sorted(members.items())
+        if kind == STATEFUL_SETS.kind and count > 1
     )
 
 

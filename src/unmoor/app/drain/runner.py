@@ -33,7 +33,7 @@ from unmoor.lifecycle.termination.events import describe_stuck_pod
 from unmoor.lifecycle.termination.eviction import Memory
 from unmoor.model.config import settings as config_settings
 from unmoor.model.config.settings import Settings
-from unmoor.model.disruption import MovedOwner
+from unmoor.model.disruption import DisruptedNode, MovedOwner
 from unmoor.model.karpenter.node_claim import NodeClaim
 from unmoor.model.kinds import (
     CONFIG_MAPS,
@@ -49,6 +49,7 @@ from unmoor.model.kinds import (
 from unmoor.model.moment import Moment
 from unmoor.model.state.observations import ProblemKind
 from unmoor.model.state.snapshot import View
+from unmoor.policy.pod_moves import workload_recovery
 from unmoor.policy.pods import filter_counted, filter_evictable, filter_stuck, get_stuck_timeouts
 from unmoor.policy.termination.drain import DrainDeadline
 from unmoor.policy.verdict import Reason, Verdict
@@ -66,7 +67,9 @@ PERMANENT_ERRORS = frozenset({ProblemKind.FORBIDDEN, ProblemKind.INVALID})
 BLOCKING_REASONS = frozenset(
     {Reason.PDB_BLOCKED, Reason.MULTIPLE_PDBS, Reason.EVICTION_REJECTED, Reason.UNREADABLE_POD}
 )
-KEPT_POD_REASONS = frozenset({Reason.LAST_REPLICA, Reason.PODS_CANNOT_START})
+KEPT_POD_REASONS = frozenset(
+    {Reason.LAST_REPLICA, Reason.MAX_UNAVAILABLE, Reason.PODS_CANNOT_START}
+)
 """As a warning, these say that a command would now keep the node."""
 ROUTINE_REASONS = (
     frozenset({Reason.PODS_REMAINING, Reason.DRAINED, Reason.STUCK_POD}) | BLOCKING_REASONS
@@ -260,6 +263,12 @@ class NodeDrainer:
         async with asyncio.TaskGroup() as tasks:
             tasks.create_task(informer.run(watched, queries))
             await informer.wait_synced()
+            if self._surges and self._moved_owners is None:
+                drained = [DisruptedNode(self.node, "")]
+                self._moved_owners = workload_recovery.record_baseline(
+                    self._store, drained, clock.now()
+                )
+                self._store.configure(replace(self._store.settings, surge_passes_pdbs=True))
             await self._report_warnings()
             await self._report_local_volumes()
             self.may_have_written = True
@@ -395,7 +404,7 @@ class NodeDrainer:
         elif is_about_node and verdict.reason is Reason.DRAIN_DEADLINE:
             self._finish(is_drained=False)
         elif verdict.reason is Reason.SURGE_FAILED or (
-            verdict.reason in KEPT_POD_REASONS and verdict.is_warning
+            verdict.reason in KEPT_POD_REASONS and verdict.is_warning and verdict.is_blocking
         ):
             self._finish(is_drained=False, reason=verdict.message)
         elif verdict.reason in {Reason.SURGING, Reason.SURGE_SKIPPED}:

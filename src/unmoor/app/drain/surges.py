@@ -13,14 +13,14 @@ from unmoor.model.core.pod import Pod
 from unmoor.model.kinds import Resource
 from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
-from unmoor.policy.pod_moves import surge
+from unmoor.policy.pod_moves import surge_eligibility
 from unmoor.policy.pod_moves.surge_undo import UndoAction
 from unmoor.runtime.errors import to_problem
 from unmoor.runtime.ports import Api, ApiError, Clock, PortError
 from unmoor.runtime.reconcile.interpreter import build_patch_body
 
 KINDS: tuple[Resource[Any], ...] = (
-    *(kinds.REPLICA_SETS, kinds.DAEMON_SETS, kinds.NAMESPACES, kinds.PVCS),
+    *(kinds.REPLICA_SETS, kinds.STATEFUL_SETS, kinds.DAEMON_SETS, kinds.NAMESPACES, kinds.PVCS),
     *kinds.SURGE_RESOURCES,
 )
 """What a drain with surges reads in addition to nodes, pods and PDBs."""
@@ -52,7 +52,9 @@ async def try_patches(api: Api, view: View, pod: Pod, moment: Moment) -> str:
         try:
             await api.patch(patch.ref, build_patch_body(patch), dry_run=True)
         except ApiError as error:
-            return f"it could not be {verb} {surge.describe_rejection(to_problem(error))}"
+            return (
+                f"it could not be {verb} {surge_eligibility.describe_rejection(to_problem(error))}"
+            )
     return ""
 
 

@@ -14,11 +14,9 @@ from __future__ import annotations
 from contextlib import suppress
 from datetime import datetime
 
-from msgspec.structs import replace
-
 from unmoor.lifecycle.effects import Delete, patch_metadata
 from unmoor.lifecycle.step import Step
-from unmoor.lifecycle.termination.drain import DrainOptions, DrainProgress
+from unmoor.lifecycle.termination.drain import DrainProgress
 from unmoor.lifecycle.termination.eviction import Memory
 from unmoor.model import names
 from unmoor.model.core.node import Node
@@ -26,11 +24,6 @@ from unmoor.model.moment import Moment, add_seconds, rfc3339
 from unmoor.model.state.snapshot import View
 from unmoor.policy.disruption.workloads import unready_pods
 from unmoor.policy.termination import forced_drain
-
-
-def add_to_options(view: View, node: Node, options: DrainOptions) -> DrainOptions:
-    deadline = forced_drain.get_deadline(view, node)
-    return replace(options, deadline=deadline, is_forced=True) if deadline.at else options
 
 
 def needs_deletion(progress: DrainProgress) -> bool:

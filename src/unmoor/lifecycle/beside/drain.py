@@ -10,7 +10,7 @@ pods remain; see ``deadline``.
 from __future__ import annotations
 
 from unmoor.lifecycle.beside import deadline
-from unmoor.lifecycle.disruption import events, replacements
+from unmoor.lifecycle.disruption import events
 from unmoor.lifecycle.effects import AnyEffect, Delete, MetricSample, Publish
 from unmoor.lifecycle.step import Step, join
 from unmoor.lifecycle.termination import drain, surge, surge_undo
@@ -23,7 +23,7 @@ from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
 from unmoor.policy import ownership, pods
 from unmoor.policy.disruption.workloads import held_drains, unready_pods
-from unmoor.policy.orchestration import held_nodes
+from unmoor.policy.orchestration import eviction_check, held_nodes
 from unmoor.policy.termination.voluntary_drain import get_draining_command
 from unmoor.policy.verdict import Method
 
@@ -77,7 +77,7 @@ def _start_all(
         return ()
     unstarted = (m for m in members if not held_drains.has_begun(view, command, m))
     nodes = [m for m in unstarted if _get_drained_claim(view, command, m)]
-    if not nodes or _is_being_cancelled(view, command):
+    if not nodes or eviction_check.describe_cancellation(view, command):
         return ()
     held = {v.subject.name for v in held_nodes.check_drains(view, command, nodes, moment)}
     free = (n for n in nodes if n.name not in held)
@@ -94,13 +94,15 @@ def _drain_node(
 ) -> Step[Memory]:
     poll_at = moment.after(view.settings.timing.drain_poll_interval_s)
     if (effects := surge.announce(view, command, node, moment)) is not None:
-        must_stop = _must_stop(view, command, node, moment)
+        must_stop = eviction_check.find_stop(view, command, node, moment)
         return Step(effects=() if must_stop else effects, memory=memory, wake_at=poll_at)
-    options = deadline.add_to_options(view, node, OPTIONS)
+    options = drain.with_forced_deadline(view, node, OPTIONS)
     progress = drain.reconcile(view, node, options, memory, moment)
     progress = drain.confirm(view, node, OPTIONS.method, progress, moment)
     # The check visits the whole command, and most steps of a large one only wait.
-    if (progress.step.effects or progress.is_drained) and _must_stop(view, command, node, moment):
+    if (progress.step.effects or progress.is_drained) and eviction_check.find_stop(
+        view, command, node, moment
+    ):
         return Step(memory=memory, wake_at=poll_at)
     if deadline.needs_deletion(progress):
         return join(Step(memory=memory, wake_at=poll_at), _delete_claim(view, command, node, claim))
@@ -114,19 +116,6 @@ def _drain_node(
     if any(pod.is_terminal and not timeouts.is_stuck(pod, moment) for pod in terminating):
         return Step(memory=progress.memory, wake_at=poll_at)
     return join(progress.step, _delete_claim(view, command, node, claim))
-
-
-def _must_stop(view: View, command: Disruption, node: Node, moment: Moment) -> bool:
-    """Check what the orchestrator checks, since it may be busy with a search."""
-    return _is_being_cancelled(view, command) or held_nodes.must_stop(view, command, node, moment)
-
-
-def _is_being_cancelled(view: View, command: Disruption) -> bool:
-    """Return whether a user has removed a node's taint, or a replacement is lost."""
-    members = (m for m in view.nodes_in(command.name) if m.name not in command.status.excluded)
-    if not all(m.has_disrupted_taint or ownership.is_being_removed(view, m) for m in members):
-        return True
-    return bool(replacements.describe_lost(view, command))
 
 
 def _delete_claim(view: View, command: Disruption, node: Node, claim: NodeClaim) -> Step[Memory]:

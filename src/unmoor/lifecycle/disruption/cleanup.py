@@ -26,7 +26,7 @@ from unmoor.policy.disruption.health import pool_breaker, rollout
 from unmoor.policy.disruption.holds import repair_holds
 from unmoor.policy.disruption.schedules import domains, pace
 from unmoor.policy.disruption.worth.cooldown import get_workload_cooldown_s
-from unmoor.policy.pod_moves import movable_pods, surge_fallback
+from unmoor.policy.pod_moves import movable_pods, surge
 from unmoor.policy.pod_moves.workload_recovery import LostReplicas, get_timeout_s
 from unmoor.policy.verdict import Method, Reason, Verdict
 
@@ -111,7 +111,7 @@ def find_prunable(view: View, moment: Moment) -> list[Disruption]:
     needed |= pool_breaker.find_needed_history(view)
     needed.update(repair_holds.find_needed_history(view, moment))
     needed.update(pace.find_needed_history(view), domains.find_needed_history(view, moment.wall))
-    needed.update(surge_fallback.find_needed_history(view))
+    needed.update(surge.find_needed_history(view))
     needed.update(long_rollouts.find_needed_history(view, moment))
     return [c for c in prunable if c.name not in needed][:MAX_DELETIONS_PER_STEP]
 

@@ -32,6 +32,7 @@ from unmoor.policy.disruption.health.pool_breaker import PoolBreaker
 from unmoor.policy.disruption.health.zone_outage import Outage
 from unmoor.policy.karpenter_lease import RESTART_GRACE_S
 from unmoor.policy.methods.registry import get_method
+from unmoor.policy.pod_moves import surge
 from unmoor.policy.pod_moves.workload_recovery import UnrecoveredWorkload
 from unmoor.policy.verdict import Method, Reason, Verdict
 
@@ -158,7 +159,9 @@ def uncordon_exclusion(node: Node) -> NodeExclusion:
 def verdict_exclusion(verdict: Verdict) -> NodeExclusion:
     return NodeExclusion(
         reason=_EXCLUSION_REASONS.get(verdict.reason, ExclusionReason.INELIGIBLE),
-        message=verdict.message,
+        # The hold of a failed surge adds the remedy that applies by then.
+        message=verdict.cause if surge.FAILED_OWNERS in verdict.evidence else verdict.message,
+        owners=tuple(str(verdict.evidence.get(surge.FAILED_OWNERS, "")).split()),
     )
 
 

@@ -31,6 +31,7 @@ _LASTING_REASONS = frozenset(
         Reason.DO_NOT_EVICT,
         Reason.LAST_REPLICA,
         Reason.LOW_SAVINGS_OR_COOLDOWN,
+        Reason.MAX_UNAVAILABLE,
         Reason.NODE_POOL_CONSTRAINT,
         Reason.NOT_CHEAPER,
         Reason.PDB_BLOCKED,

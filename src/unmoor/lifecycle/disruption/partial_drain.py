@@ -15,7 +15,7 @@ import msgspec
 from msgspec.structs import replace
 
 from unmoor.lifecycle import live_reads
-from unmoor.lifecycle.disruption import events, replacements
+from unmoor.lifecycle.disruption import events
 from unmoor.lifecycle.effects import Patch, patch_if_unchanged
 from unmoor.lifecycle.rejected_writes import check_rejected_write
 from unmoor.lifecycle.step import Step, join, report_step
@@ -28,9 +28,7 @@ from unmoor.model.disruption import Disruption
 from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
 from unmoor.policy import displaced_pods
-from unmoor.policy.disruption.health import stall
-from unmoor.policy.modes import get_mode
-from unmoor.policy.orchestration import partial_drains
+from unmoor.policy.orchestration import eviction_check, partial_drains
 from unmoor.policy.termination.drain import DrainPlan, get_pdbs
 from unmoor.policy.verdict import Method
 
@@ -69,8 +67,8 @@ def _advance(view: View, command: Disruption, memory: Memory, moment: Moment) ->
     if command.status.partial_drain.scheduled_at:
         if tainted := view.nodes_partly_drained_by(command.name):
             return _set_taints(view, tainted, "")
-        is_terminating = bool(displaced_pods.list_present(view, command.partial_drains))
-        return Step() if is_terminating else _record(command, finishedAt=moment.wall)
+        is_waiting = bool(partial_drains.describe_wait(view, command))
+        return Step() if is_waiting else _record(command, finishedAt=moment.wall)
     if partial_drains.are_rescheduled(view, command):
         return _record(command, scheduledAt=moment.wall, podsMoved=_count_moved(view, command))
     return Step() if untainted else _evict(view, command, memory, moment)
@@ -82,7 +80,7 @@ def _evict(view: View, command: Disruption, memory: Memory, moment: Moment) -> S
     due_at = since + min(view.settings.timing.cordon_propagation_delay_s, MAX_TAINT_DELAY_S)
     if moment.mono < due_at:
         return Step(memory=memory, wake_at=due_at)
-    pods = tuple(partial_drains.select_evictions(view, command))
+    pods = tuple(partial_drains.select_evictions(view, command, moment))
     pdbs = {pod.uid: get_pdbs(view, pod) for pod in pods}
     step = eviction.evict_due(view, DrainPlan(pods, pods), pdbs, memory, moment)
     if step.effects and _must_stop(view, command, moment):
@@ -92,15 +90,10 @@ def _evict(view: View, command: Disruption, memory: Memory, moment: Moment) -> S
 
 
 def _must_stop(view: View, command: Disruption, moment: Moment) -> bool:
-    """Check what the orchestrator checks, since it may be busy with a search."""
-    nodes = stall.list_remaining_nodes(view, command)
-    waited_s = moment.since_s(command.status.partial_drain.started_at)
-    return bool(
-        not (nodes and all(map(get_mode(view.identity).is_marked, nodes)))
-        or waited_s >= partial_drains.TIMEOUT_S
-        or replacements.describe_lost(view, command)
-        or partial_drains.find_obstacle(view, command, moment)
-    )
+    is_late = moment.since_s(
+        command.status.partial_drain.started_at
+    ) >= partial_drains.get_timeout_s(command)
+    return is_late or eviction_check.find_stop(view, command, None, moment) is not None
 
 
 def _report_evictions(view: View, command: Disruption, memory: Memory) -> Step[Memory]:

@@ -67,12 +67,14 @@ from unmoor.policy.methods.registry import (
 from unmoor.policy.modes import get_mode
 from unmoor.policy.orchestration import (
     added_replacements,
+    eviction_check,
     held_nodes,
     partial_drains,
     terminating_nodes,
     validation,
 )
 from unmoor.policy.pod_moves import workload_recovery
+from unmoor.policy.pod_moves.types import WaitTimers
 from unmoor.policy.pod_moves.workload_recovery import UnrecoveredWorkload
 from unmoor.policy.provisioning import offerings
 from unmoor.policy.rescheduling.prediction import Drain, predict_drain
@@ -105,7 +107,7 @@ class Memory(msgspec.Struct, frozen=True):
     fewest_remaining: int | None = None
     progressed_at: float = 0.0
     claims: dict[str, NodeClaim] = {}
-    held_since: dict[str, float] = {}
+    held_since: WaitTimers = {}
     simulator: SimulationCache = msgspec.field(default_factory=SimulationCache)
     partial_drain_at: datetime | None = None
     add_attempts: int = 0
@@ -415,20 +417,18 @@ def _wait_for_other_launches(
 def _while_making_room(
     view: View, command: Disruption, memory: Memory, moment: Moment
 ) -> MakingRoom | ValidationFailed:
-    hold = partial_drains.find_obstacle(view, command, moment)
+    hold = eviction_check.find_stop(view, command, None, moment)
     cause = hold.message if hold else partial_drains.describe_wait(view, command)
     cause = cause or f"the taint {names.MAKING_ROOM} is not removed yet"
     untainted, timing = partial_drains.list_untainted(view, command), view.settings.timing
     # It is cheap to give up before the first eviction, so that wait is shorter.
-    limit_s = timing.rejected_write_timeout_s if untainted else partial_drains.TIMEOUT_S
-    if untainted and command.has_displaced_pods:
-        cause = f"a user removed the taint {names.MAKING_ROOM} from node {untainted[0].name}"
-    elif lost := replacements.describe_lost(view, command):
-        cause = lost
-    elif moment.mono - memory.phase_started_at >= limit_s:
+    limit_s = (
+        timing.rejected_write_timeout_s if untainted else partial_drains.get_timeout_s(command)
+    )
+    if hold is None or hold.may_wait:
+        if moment.mono - memory.phase_started_at < limit_s:
+            return MakingRoom(cause)
         cause = f"its partial drain has not finished within {limit_s:g}s: {cause}"
-    elif hold is None or hold.may_wait:
-        return MakingRoom(cause)
     return ValidationFailed(validation.build_cancelled_verdict(command, cause))
 
 
@@ -585,7 +585,7 @@ def _while_deleting(view: View, command: Disruption, memory: Memory, moment: Mom
         node for node in remaining if node.uid not in memory.writing_uids or is_cancellable(node)
     )
     # A replacement can be interrupted after it was ready, and the pods would then have no node.
-    if undeleted and (cause := replacements.describe_lost(view, command)):
+    if undeleted and (cause := eviction_check.describe_lost_replacement(view, command)):
         return ExcludingNodes(
             tuple(events.replacement_lost_verdict(command, node, cause) for node in undeleted)
         )

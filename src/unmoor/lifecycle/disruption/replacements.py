@@ -213,17 +213,6 @@ def describe_outdated(view: View, command: Disruption) -> str:
     return ""
 
 
-def describe_lost(view: View, command: Disruption) -> str:
-    """Describe a once-ready replacement that is being deleted, or return "" if there is none."""
-    for replacement in command.replacements:
-        node_claim = view.node_claim(replacement.name)
-        if node_claim is None or node_claim.is_deleting:
-            return f"replacement {replacement.name} was deleted"
-        if any(node.is_deleting for node in view.nodes_by_provider_id(node_claim.provider_id)):
-            return f"the node of replacement {replacement.name} is being deleted"
-    return ""
-
-
 def _create_blocker(
     view: View, command: Disruption, replacement: ReplacementSpec, moment: Moment
 ) -> str:

@@ -29,6 +29,7 @@ from unmoor.policy.disruption.workloads import do_not_disrupt
 from unmoor.policy.methods.static_replacement import build_empty_node_claim
 from unmoor.policy.ownership import is_managed_node_claim
 from unmoor.policy.provisioning import offerings, pool_rules
+from unmoor.policy.termination import pod_protection
 from unmoor.policy.verdict import Method, Reason, Verdict
 
 MAX_CHANGES_PER_STEP = 100
@@ -147,6 +148,6 @@ def _rank_for_deletion(view: View, claim: NodeClaim, moment: Moment) -> tuple[in
         if not (pod.is_daemon_or_static or pod.is_terminal)
     ]
     is_protected = any(do_not_disrupt.get_node_protection(node, claim) for node in nodes) or any(
-        do_not_disrupt.get_pod_protection(pod, moment, claim.origin) for pod in pods
+        pod_protection.get_pod_protection(pod, moment, claim.origin) for pod in pods
     )
     return (is_protected, claim.is_launched, len(pods), claim.is_initialized, claim.name)

@@ -41,7 +41,7 @@ from unmoor.model.state.snapshot import View
 from unmoor.policy.disruption.workloads import held_drains
 from unmoor.policy.managed_by import is_managed_scheme
 from unmoor.policy.node_heartbeat import find_liveness_evidence
-from unmoor.policy.orchestration import held_nodes
+from unmoor.policy.orchestration import eviction_check
 from unmoor.policy.ownership import explain_unmanaged_node, is_managed_node, is_managed_node_claim
 from unmoor.policy.shutdown.non_graceful import format_items
 from unmoor.policy.termination import forced_drain, voluntary_drain
@@ -201,12 +201,15 @@ def _detaching_since(progress: drain.DrainProgress, moment: Moment) -> float:
 
 
 def drain_options(view: View, node: Node) -> drain.DrainOptions:
+    deadline, forced = find_deadline(view, node), forced_drain.get_deadline(view, node)
+    if node.has_drain_signal and forced.at and deadline.at and forced.at < deadline.at:
+        deadline = forced  # The drain began before the deletion.
     return drain.DrainOptions(
         method=Method.TERMINATION,
         excludes_from_load_balancers=True,
-        deadline=find_deadline(view, node),
+        deadline=deadline,
         is_node_claim=view.identity.api is KarpenterApi.V1,
-        is_forced=forced_drain.get_deadline(view, node).at is not None,
+        is_forced=forced.at is not None,
     )
 
 
@@ -225,9 +228,10 @@ def _drain_before_deletion(
         return Step()
     # The orchestrator is about to release or delete the node, but may be busy with a search.
     is_delayed = node.is_cordoned and held_drains.delays_deletion(view, command, node, moment)
-    if not is_delayed or held_nodes.must_stop(view, command, node, moment):
+    if not is_delayed or eviction_check.find_stop(view, command, node, moment):
         return Step(memory=memory, wake_at=moment.after(view.settings.timing.drain_poll_interval_s))
     options = drain.DrainOptions(method=Method.TERMINATION, excludes_from_load_balancers=True)
+    options = drain.with_forced_deadline(view, node, options)
     return drain.reconcile(view, node, options, memory, moment).step
 
 

@@ -15,12 +15,13 @@ from itertools import islice
 from typing import TypeAlias, assert_never
 
 import msgspec
+from msgspec.structs import replace
 
 from unmoor.lifecycle import event_dedupe, live_reads
 from unmoor.lifecycle.effects import AnyEffect, Delete, cordon, publish_all
 from unmoor.lifecycle.rejected_writes import check_rejected_write
 from unmoor.lifecycle.step import Step, join, report_step
-from unmoor.lifecycle.termination import events, eviction, replica_wait, surge
+from unmoor.lifecycle.termination import events, eviction, pod_moves, surge
 from unmoor.lifecycle.termination.eviction import Memory
 from unmoor.model import names
 from unmoor.model.core import taint
@@ -33,16 +34,17 @@ from unmoor.model.kinds import object_ref
 from unmoor.model.moment import Moment, earliest
 from unmoor.model.state.snapshot import View
 from unmoor.policy.disruption.health import node_health
-from unmoor.policy.disruption.workloads import running_work, unready_pods
-from unmoor.policy.disruption.workloads.do_not_disrupt import (
-    check_do_not_disrupt,
-    get_pod_protection,
-)
+from unmoor.policy.disruption.workloads import held_drains, running_work, unready_pods
 from unmoor.policy.orchestration import held_nodes
+from unmoor.policy.pod_moves.types import (
+    MoveContext,
+    VoluntaryDrain,
+)
 from unmoor.policy.pods import StuckPodTimeouts
 from unmoor.policy.rescheduling import eviction_order
-from unmoor.policy.termination import drain, reclaim, voluntary_drain
+from unmoor.policy.termination import drain, forced_drain, reclaim, voluntary_drain
 from unmoor.policy.termination.drain import DrainDeadline, DrainPlan
+from unmoor.policy.termination.pod_protection import check_do_not_disrupt, get_pod_protection
 from unmoor.policy.verdict import Method, Reason, Verdict
 
 MAX_DELETIONS_PER_STEP = 1_000
@@ -475,24 +477,35 @@ def _evict(
 def _keep_serving(
     view: View, node: Node, options: DrainOptions, plan: DrainPlan, memory: Memory, moment: Moment
 ) -> tuple[DrainPlan, Step[Memory]]:
-    """In a voluntary drain, put off the evictions that would take a workload down."""
-    command, step = voluntary_drain.get_draining_command(view, node), Step(memory=memory)
-    moved = options.moved if command is None else command.moved
+    """In a voluntary drain, evict only the pods that their workloads can spare now."""
+    if command := voluntary_drain.get_draining_command(view, node):
+        voluntary = held_drains.build_drain(view, command, node, moment)
+    elif options.moved is not None:
+        started = moment.plus(memory.started_at - moment.mono)
+        is_overdue = held_drains.is_overdue(view, node, options.purpose, moment)
+        voluntary = VoluntaryDrain(
+            node, options.purpose, started, options.moved, None, is_overdue, options.surges
+        )
+    else:
+        return plan, Step(memory=memory)
     left_s = options.deadline.get_remaining_s(moment.wall)
-    started = (
-        command.status.phase_since if command else moment.plus(memory.started_at - moment.mono)
-    )
-    purpose = command.spec.method if command else options.purpose
-    voluntary = replica_wait.VoluntaryDrain(
-        node, options.method, moved or (), left_s, started, purpose
-    )
-    if command is not None or options.surges:
-        plan, surge_step = surge.start_before_evicting(view, voluntary, plan, moment)
-        step = join(step, surge_step)
-    if moved is not None:
-        plan, wait_step = replica_wait.keep_last_replicas(view, voluntary, plan, memory, moment)
-        step = join(step, wait_step)
-    return plan, step
+    ctx = MoveContext(view, voluntary._replace(left_s=left_s), moment, memory.kept_since)
+    ctx.returning = eviction.returning_uids(view, node, memory)
+    # A released pod has had its turn. If it has become protected, it goes only if the plan has it.
+    running = () if plan.to_force_delete else (p for p in plan.waiting if not p.is_deleting)
+    released = [p for p in running if p.is_released and not get_pod_protection(p, moment)]
+    unstarted = DrainPlan(to_evict=tuple(p for p in ctx.open_surges if not p.is_released))
+    allowed = {
+        p.uid for p in _keep_until_allowed(view, node, options, unstarted, moment)[0].to_evict
+    }
+    step = pod_moves.move_pods(ctx, options.method, (*released, *plan.to_evict), allowed, memory)
+    return msgspec.structs.replace(plan, to_evict=tuple(ctx.evicting)), step
+
+
+def with_forced_deadline(view: View, node: Node, options: DrainOptions) -> DrainOptions:
+    """Return the options of a command's drain before the node is deleted."""
+    deadline = forced_drain.get_deadline(view, node)
+    return replace(options, deadline=deadline, is_forced=True) if deadline.at else options
 
 
 def _select_evictions(

@@ -30,6 +30,7 @@ from unmoor.model.moment import Moment, earliest, exponential_delay_s
 from unmoor.model.state.observations import ProblemKind, QueryKind
 from unmoor.model.state.snapshot import View
 from unmoor.policy.disruption.workloads import pdb_deadlock
+from unmoor.policy.pod_moves.types import WaitTimers
 from unmoor.policy.pods import filter_counted, get_stuck_timeouts
 from unmoor.policy.termination.drain import DrainPlan, get_pdbs, is_blocked_by_pdbs
 from unmoor.policy.verdict import Method, Reason, Verdict
@@ -93,10 +94,9 @@ class Memory(msgspec.Struct, frozen=True):
     """When returning pods may next be evicted, all at once."""
     unready_since: float | None = None
     """Since when a repair has had nothing left but the unready pods that it may delete."""
-    kept_since: dict[str, float] = {}
-    """By pod UID: when its eviction first waited for another replica to be ready."""
-    wait_timed_out: frozenset[str] = frozenset()
-    """The UIDs of the pods for which the timeout of that wait has been reported."""
+    kept_since: WaitTimers = {}
+    reported_waits: frozenset[tuple[str, Reason]] = frozenset()
+    """The waits and timeouts that the metrics have counted, each with the UID of its pod."""
     published: dict[Publish, float] = {}
     """When each event was last published."""
 

@@ -42,7 +42,7 @@ def release(view: View, pod: Pod, deployment: Deployment, method: Method, moment
         "annotations": {
             names.SURGE_HASH: pod.metadata.labels[names.POD_TEMPLATE_HASH],
             names.SURGE_SINCE: rfc3339(moment.wall),
-            names.SURGE_REPLICAS: str(surge.count_ready(view, deployment)),
+            names.SURGE_REPLICAS: str(surge.count_serving_with_released(view, deployment)),
         },
         "ownerReferences": msgspec.to_builtins([*_list_own_owners(pod), owner]),
     }

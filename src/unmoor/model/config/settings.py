@@ -470,6 +470,8 @@ class Settings(msgspec.Struct, frozen=True, kw_only=True):
     """The ``START_TIMEOUTS`` that the user has set to their default values."""
     checks_workload_health: bool = True
     """False only where Karpenter is modelled, which evicts pods whatever becomes of them."""
+    surge_passes_pdbs: bool = False
+    """True only in ``unmoor drain --surge``, which treats every node as a newly adopted one."""
     karpenter: KarpenterOptions = KarpenterOptions()
     """What Karpenter's Deployment says. It does not come from the ConfigMap."""
 

@@ -311,6 +311,7 @@ def _disruption_status() -> JSON:
         reason=schema.string("Machine-readable reason.")
         | {"enum": [item.value for item in ExclusionReason]},
         message=schema.string("Human-readable explanation."),
+        owners=schema.array_type(schema.string(), "UIDs of the ReplicaSets whose surges failed."),
     )
     phases = {"enum": [p.value for p in DisruptionPhase], "default": DisruptionPhase.PENDING.value}
     status = schema.object_type(

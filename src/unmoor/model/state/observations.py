@@ -35,6 +35,8 @@ class QueryKind(StrEnum):
     """Provider ID -> True if the cloud accepted the termination."""
     EVICTION = "eviction"
     """Pod UID -> True if the eviction was accepted."""
+    EVICTION_IN_FLIGHT = "eviction-in-flight"
+    """Pod UID -> True from the step that decides an eviction until its outcome is known."""
     WRITE = "write"
     """Object UID -> the problem if its last write was rejected, otherwise True.
 

@@ -270,6 +270,11 @@ INDEXES: tuple[Index, ...] = (
         lambda command: ["running"] if command.partial_drains and command.is_running else [],
     ),
     Index("disruptions_by_cooldown_uid", "Disruption", lambda disruption: disruption.cooldown_uids),
+    Index(
+        "disruptions_by_failed_surge",
+        "Disruption",
+        lambda command: sorted({u for e in command.status.excluded.values() for u in e.owners}),
+    ),
     Index("services_by_template_hash", "Service", _index_template_hash),
     Index("local_services_by_namespace", "Service", _index_local_traffic),
     Index("policies_by_template_hash", "NetworkPolicy", _index_template_hash),
@@ -498,6 +503,13 @@ class View:
         Examples are a user's uncordon and a failed replacement; see ``ExclusionReason``.
         """
         return self._lookup("disruptions_by_cooldown_uid", "Disruption", node_uid)
+
+    def disruptions_with_failed_surge(self, replica_set_uid: str) -> tuple[Disruption, ...]:
+        return self._lookup("disruptions_by_failed_surge", "Disruption", replica_set_uid)
+
+    @property
+    def has_failed_surge(self) -> bool:
+        return bool(self._indexes["disruptions_by_failed_surge"])
 
     def node_claims_by_provider_id(self, provider_id: str) -> tuple[NodeClaim, ...]:
         return (

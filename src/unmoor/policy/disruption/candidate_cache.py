@@ -28,11 +28,11 @@ from unmoor.model.validation import FieldError
 from unmoor.policy import observe_mode, ownership, pods
 from unmoor.policy.beside.conditions import with_derived_conditions
 from unmoor.policy.disruption.types import Candidate
-from unmoor.policy.disruption.workloads import do_not_disrupt, running_work
+from unmoor.policy.disruption.workloads import running_work
 from unmoor.policy.modes import get_mode
 from unmoor.policy.pod_moves import surge_default, surge_eligibility, workload_recovery
-from unmoor.policy.pod_moves.serving_pods import ServingPods
-from unmoor.policy.termination import drain
+from unmoor.policy.pod_moves.successor import Successors
+from unmoor.policy.termination import drain, pod_protection
 from unmoor.policy.verdict import Hold, Method
 
 _Key: TypeAlias = tuple[Method, str, str, str]
@@ -119,8 +119,8 @@ class CandidateCache:
         return workload_recovery.LostReplicas(self.view)
 
     @cached_property
-    def serving_pods(self) -> ServingPods:
-        return ServingPods(self.view, self.moment, self._pods)
+    def successors(self) -> Successors:
+        return Successors(self.view, self.moment, self._pods)
 
     @cached_property
     def running_work(self) -> running_work.RunningWork:
@@ -177,7 +177,7 @@ class CandidateCache:
 
     def has_complete_owners(self, node: str) -> bool:
         """Return whether the owners of all counted pods have all their replicas."""
-        return self.serving_pods.are_complete(self._get_entry(node).pod_by_owner)
+        return self.successors.are_complete(self._get_entry(node).pod_by_owner)
 
     def get_reused_holds(self, candidate: Candidate, method: Method) -> dict[str, tuple[Hold, ...]]:
         """Return the store, by rule, for the holds that depend only on the node's pods."""
@@ -208,7 +208,7 @@ class CandidateCache:
             work=tuple(filter(running_work.is_relevant, counted)),
             pod_by_owner={owner.uid: p for p in counted if (owner := p.metadata.controller)},
             is_time_independent=not any(
-                pod.is_deleting or do_not_disrupt.has_timed_protection(pod) for pod in node_pods
+                pod.is_deleting or pod_protection.has_timed_protection(pod) for pod in node_pods
             ),
             namespaces=frozenset(pod.namespace for pod in node_pods),
             blocking={},

@@ -30,7 +30,6 @@ from unmoor.model.requirement import Requirements
 from unmoor.policy.consolidation import repack_types
 from unmoor.policy.consolidation.fit import EVICTION_ORDERS
 from unmoor.policy.consolidation.repack import assign_pods, list_used
-from unmoor.policy.disruption import pod_groups
 from unmoor.policy.disruption.context import DisruptionContext
 from unmoor.policy.disruption.health.rollout import Stage
 from unmoor.policy.disruption.selection.availability import Availability
@@ -38,6 +37,7 @@ from unmoor.policy.disruption.types import Candidate
 from unmoor.policy.disruption.worth import pool_limits
 from unmoor.policy.disruption.worth.objective import allows_repack
 from unmoor.policy.modes import get_mode
+from unmoor.policy.pod_moves import pod_groups
 from unmoor.policy.provisioning.reservations import find_over_limits
 from unmoor.policy.rescheduling.eviction_order import order_workloads
 from unmoor.policy.rescheduling.prediction import Drain, build_expected_node, predict_drain

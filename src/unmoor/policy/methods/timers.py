@@ -14,8 +14,8 @@ from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
 from unmoor.policy.disruption.context import DisruptionContext
 from unmoor.policy.disruption.schedules import expiry
-from unmoor.policy.disruption.workloads.do_not_disrupt import check_do_not_disrupt
 from unmoor.policy.disruption.worth.cooldown import find_workload_cooldowns
+from unmoor.policy.termination.pod_protection import check_do_not_disrupt
 from unmoor.policy.verdict import Method, Reason, Verdict
 
 

@@ -43,7 +43,7 @@ from unmoor.policy.methods import gangs, rolling_replacement
 from unmoor.policy.methods import registry as methods_registry
 from unmoor.policy.methods.registry import MethodSpec
 from unmoor.policy.provisioning.resource_usage import compute_usage
-from unmoor.policy.termination import forced_drain
+from unmoor.policy.termination import forced_drain, pod_protection
 from unmoor.policy.verdict import EVENTUAL_METHODS, FORCING_METHODS, Ends, Reason, Verdict
 
 SETTING = "unmoor.maxWaitingRatio"
@@ -208,7 +208,7 @@ def _is_open_ended(ctx: DisruptionContext, found: WaitingNode) -> bool:
     )
 
 
-def _is_expected_to_end(ctx: DisruptionContext, protected: do_not_disrupt.ProtectedPod) -> bool:
+def _is_expected_to_end(ctx: DisruptionContext, protected: pod_protection.ProtectedPod) -> bool:
     """A notebook or a streaming job can look like a Job and never end, so age counts too."""
     limit_s, pod = ctx.view.settings.max_wait_s, protected.pod
     horizon_s = inf if limit_s is None else max(limit_s, MIN_HORIZON_S)

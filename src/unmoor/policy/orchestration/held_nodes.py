@@ -17,11 +17,9 @@ from unmoor.model.state.snapshot import View
 from unmoor.policy.disruption.holds import table
 from unmoor.policy.disruption.holds.find import find_holds
 from unmoor.policy.disruption.holds.types import Action, HoldContext, Rule, Stage
-from unmoor.policy.disruption.schedules import max_wait
 from unmoor.policy.disruption.types import Candidate
 from unmoor.policy.disruption.workloads import held_drains
-from unmoor.policy.pod_moves import surge
-from unmoor.policy.verdict import EVENTUAL_METHODS, Hold, Verdict
+from unmoor.policy.verdict import Hold, Verdict
 
 _NODE_RULES = tuple(rule for rule in table.RULES if rule.node)
 _CHECKED_FIRST = table.BREAKERS + table.select("ownership", "zone-outage")
@@ -65,11 +63,6 @@ def check_drains(
     return tuple(filter(None, found))
 
 
-def must_stop(view: View, command: Disruption, node: Node, moment: Moment) -> bool:
-    """Like ``check_drains``, for the step of one node's drain."""
-    return bool(check_drains(view, command, [node], moment))
-
-
 def find_pod_holds(view: View, command: Disruption, node: Node, moment: Moment) -> list[Hold]:
     """Return the holds for which a drain puts off evictions, even after the node's deletion."""
     ctx = HoldContext.for_command(view, command, moment, Stage.EVICTION)
@@ -84,9 +77,7 @@ def _check_drain(ctx: HoldContext, command: Disruption, node: Node) -> Verdict |
     held = _check(ctx, command, ctx.to_candidate(node), table.RULES)
     if held and not held.may_wait:
         return held
-    view, moment, must_go = ctx.view, ctx.moment, command.spec.method in EVENTUAL_METHODS
-    is_overdue = must_go and max_wait.is_over(view, node, moment.wall)
-    return surge.check_node(view, command, node, moment, is_overdue=is_overdue) or held
+    return held_drains.check_surges(ctx.view, command, node, ctx.moment) or held
 
 
 def _check(

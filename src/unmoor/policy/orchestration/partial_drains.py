@@ -21,7 +21,18 @@ from unmoor.policy.disruption.holds.find import find_holds
 from unmoor.policy.disruption.holds.types import HoldContext, Stage
 from unmoor.policy.disruption.workloads import held_drains
 from unmoor.policy.modes import get_mode
-from unmoor.policy.pod_moves import last_replica, movable_pods, workload_recovery
+from unmoor.policy.pod_moves import (
+    decision,
+    failed_workloads,
+    movable_pods,
+    workload_health,
+    workload_recovery,
+)
+from unmoor.policy.pod_moves.types import (
+    MoveAction,
+    MoveContext,
+    PodMove,
+)
 from unmoor.policy.rescheduling.remaining_pods import get_pod_size, is_unbound_replacement
 from unmoor.policy.verdict import Ends, Hold, Reason
 
@@ -94,13 +105,16 @@ def _list_failures(
             yield f"node {node.name} is being removed"
         if movable_pods.is_single_replica(view, pod):
             yield f"pod {name} is now the only replica of its workload"
+    if command.has_displaced_pods:
+        failed = failed_workloads.find_failed(view, command, moment)
+        yield from (str(found) for found in failed if not found.is_early)
     unscheduled = {owner.uid for owner in _list_unscheduled(view, command)}
     for owner, name in workload_recovery.find_stranded_pods(view, command, moment):
         if owner.uid in unscheduled:
             yield f"pod {name} is unschedulable"
 
 
-def select_evictions(view: View, command: Disruption) -> list[Pod]:
+def select_evictions(view: View, command: Disruption, moment: Moment) -> list[Pod]:
     """Return the pods to evict now.
 
     The largest go first, and the others wait until the replacement pods of those are bound. Small
@@ -110,7 +124,31 @@ def select_evictions(view: View, command: Disruption) -> list[Pod]:
         return []
     pods = displaced_pods.list_to_evict(view, command.partial_drains)
     largest = max(map(get_pod_size, pods), default=0)
-    return [pod for pod in pods if get_pod_size(pod) == largest]
+    selected: list[Pod] = []
+    for pod in (pod for pod in pods if get_pod_size(pod) == largest):
+        if _decide(view, command, pod, selected, moment).action is MoveAction.EVICT:
+            selected.append(pod)
+    return selected
+
+
+def _decide(
+    view: View, command: Disruption, pod: Pod, evicting: list[Pod], moment: Moment
+) -> PodMove:
+    if (node := view.node(pod.node_name)) is None:
+        return PodMove(MoveAction.WAIT)
+    # The node's other pods stay, so none of them surges.
+    drain = held_drains.build_drain(view, command, node, moment)._replace(may_surge=False)
+    ctx = MoveContext(view, drain, moment)
+    ctx.evicting = evicting
+    return decision.decide(ctx, pod)
+
+
+def get_timeout_s(command: Disruption) -> float:
+    """Allow for pods that move one at a time, and need as long to start as the slowest may."""
+    progress = command.status.partial_drain
+    displaced = {owner.uid for owner in progress.owners}
+    start_s = max((o.start_seconds for o in command.spec.moved if o.uid in displaced), default=0)
+    return TIMEOUT_S + min(start_s * progress.pods, workload_health.MAX_START_S)
 
 
 def _describe_kept(view: View, command: Disruption, pod: Pod, moment: Moment) -> str:
@@ -118,11 +156,8 @@ def _describe_kept(view: View, command: Disruption, pod: Pod, moment: Moment) ->
     listed = {uid for drain in command.partial_drains for uid in drain.pods.values()}
     if cause := movable_pods.find_obstacle(view, pod, moment, listed):
         return f"pod {'/'.join(pod.key)} cannot be evicted: {cause}"
-    if workload := last_replica.find_kept_workload(view, pod, command.moved, moment):
-        return f"pod {'/'.join(pod.key)} keeps running until another replica of {workload} is ready"
-    node, method = view.node(pod.node_name), command.spec.method
-    held = node and held_drains.find_held_pods(view, node, [pod], method, command.moved, moment)
-    return held[0].rejection.message if held else ""
+    move = _decide(view, command, pod, [], moment)
+    return "" if move.action is MoveAction.EVICT else move.message
 
 
 def _list_unscheduled(view: View, command: Disruption) -> Iterator[MovedOwner]:
@@ -152,4 +187,11 @@ def describe_wait(view: View, command: Disruption) -> str:
     pods = displaced_pods.list_present(view, command.partial_drains)
     for pod in sorted(pods, key=lambda pod: (pod.is_deleting, -get_pod_size(pod))):
         return stall.explain_pod(view, pod)[-1]
-    return ""
+    return describe_unready(view, command)
+
+
+def describe_unready(view: View, command: Disruption) -> str:
+    """Name a workload whose displaced pods are not ready again, or return ""."""
+    displaced = {owner.uid for owner in command.status.partial_drain.owners}
+    awaited = workload_recovery.find_awaited(view, command)
+    return next((str(workload) for workload in awaited if workload.owner.uid in displaced), "")

@@ -1,13 +1,45 @@
-"""Limits how many pods of a workload without a PDB are away at once, as its rolling update does."""
+"""Limits how many pods of a workload without a PDB are away at once, as its rolling update does.
+
+The count is read from the workload's pods and from the evictions in flight, so it is the same for
+all commands. A pod that was broken before the drain does not count, since waiting would not bring
+it back. The majority of a StatefulSet is kept whatever has broken the other members.
+"""
 
 from __future__ import annotations
+
+from collections.abc import Sequence
+from math import inf
+from typing import NamedTuple
 
 from unmoor.model import kinds
 from unmoor.model.core.pod import Pod
 from unmoor.model.core.workload import DeploymentSpec
+from unmoor.model.disruption import MovedOwner
+from unmoor.model.moment import MINUTE, Moment
+from unmoor.model.state.observations import QueryKind
 from unmoor.model.state.snapshot import View
-from unmoor.policy.pod_moves import workload_health
+from unmoor.policy import pods
+from unmoor.policy.pod_moves import last_replica, pod_groups, surge, workload_health
+from unmoor.policy.pod_moves.workload_health import Workload
 from unmoor.policy.termination import drain
+
+MIN_QUORUM_SIZE = 3
+MAX_IN_FLIGHT_S = 2 * MINUTE
+"""An eviction whose outcome is unknown may take effect for this long."""
+
+
+class Allowance(NamedTuple):
+    """How many more pods of a workload may be evicted now.
+
+    ``above_majority`` of them leave a StatefulSet its majority. ``moving`` pods are expected to
+    become available by themselves. ``queued`` pods are still on the nodes of commands.
+    """
+
+    remaining: int
+    above_majority: float
+    available: int
+    moving: int
+    queued: int
 
 
 def get_limit(view: View, pod: Pod) -> int | None:
@@ -16,11 +48,17 @@ def get_limit(view: View, pod: Pod) -> int | None:
     A PDB replaces the limit. A Deployment that unmoor may not read has Kubernetes' default.
     """
     workload = workload_health.get_workload(view, pod)
-    if workload is None or (workload.replicas or 0) < 2:  # noqa: PLR2004
+    if (
+        workload is None
+        or (workload.replicas or 0) <= 1
+        or not view.settings.checks_workload_health
+    ):
         return None
     if view.settings.last_replica_wait_s is None or workload_health.is_opted_out(view, pod):
         return None
-    if drain.get_pdbs(view, pod):
+    # The pods of a gang, or with one ReadWriteOnce volume, can only move together.
+    shared_claim = workload_health.find_claim_of_all_replicas(view, pod, workload)
+    if drain.get_pdbs(view, pod) or shared_claim or pod_groups.get_gang(view, pod):
         return None
     if workload.kind == kinds.DEPLOYMENTS.kind:
         deployment = view.get(kinds.DEPLOYMENTS, workload.name, pod.namespace)
@@ -30,3 +68,64 @@ def get_limit(view: View, pod: Pod) -> int | None:
         stateful_set = view.get(kinds.STATEFUL_SETS, workload.name, pod.namespace)
         return max(stateful_set.spec.max_unavailable, 1) if stateful_set else 1
     return None
+
+
+def is_being_evicted(view: View, pod: Pod, moment: Moment) -> bool:
+    sent = view.observation(QueryKind.EVICTION_IN_FLIGHT, pod.uid)
+    is_in_flight = sent is not None and moment.mono < sent.at.after(MAX_IN_FLIGHT_S)
+    return is_in_flight or last_replica.was_evicted(view, pod)
+
+
+def measure(
+    view: View, workload: Workload, limit: int, moved: Sequence[MovedOwner], moment: Moment
+) -> Allowance:
+    """``moved`` has the ready pods that the workload had before the drain, if that has begun."""
+    desired, is_stateful = workload.replicas or 0, workload.kind == kinds.STATEFUL_SETS.kind
+    min_ready_s = get_min_ready_s(view, workload)
+    ready = leaving = evicted = moving = broken = unreliable = queued = 0
+    for pod in workload.list_pods(view):
+        node = view.node(pod.node_name)
+        queued += bool(node and node.disruption and not pods.tolerates_cordon(pod))
+        if not workload_health.is_reliable(view, pod, moment):
+            is_starting = workload_health.is_starting(view, pod, moment)
+            moving += is_starting
+            broken += not (is_starting or pod.is_ready)
+            unreliable += pod.is_ready
+        elif min_ready_s and moment.is_recent(pod.ready_changed_at, min_ready_s):
+            moving += 1
+        else:
+            ready += 1
+            is_removed = node is None or surge.is_leaving(view, node)
+            is_evicted = is_being_evicted(view, pod, moment)
+            leaving += is_removed or is_evicted
+            evicted += is_evicted or bool(is_removed and node and node.disruption)
+    uncreated = max(desired - ready - moving - broken - unreliable, 0)
+    if uncreated and ((is_stateful and broken) or _cannot_create(view, workload, moment)):
+        broken += uncreated
+    else:
+        moving += uncreated
+    before = {owner.uid: owner.ready for owner in moved}
+    had = sum(before.get(u, workload_health.count_ready(view, u)) for u in workload.controller_uids)
+    # Pods that a scale-down is about to delete do not make up for those that leave.
+    available = min(ready, desired) - leaving
+    unused = limit - (desired - available)
+    remaining = min(unused + unreliable + min(broken, max(desired - had, 0)), limit - leaving)
+    if not is_stateful or desired < MIN_QUORUM_SIZE:
+        return Allowance(remaining, inf, available, moving + evicted, queued)
+    above_majority = available - (desired // 2 + 1)
+    remaining = min(remaining, max(unused, above_majority))
+    return Allowance(remaining, above_majority, available, moving + evicted, queued)
+
+
+def get_min_ready_s(view: View, workload: Workload) -> int:
+    owner = view.get(kinds.KINDS[workload.kind], workload.name, workload.namespace)
+    return int(owner.spec.min_ready_seconds) if owner else 0
+
+
+def _cannot_create(view: View, workload: Workload, moment: Moment) -> bool:
+    """Return whether a quota, or a member that is stuck terminating, delays the missing pods."""
+    uids = workload.controller_uids
+    if workload.kind == kinds.STATEFUL_SETS.kind:
+        timeouts = pods.get_stuck_timeouts(view)
+        return bool(pods.filter_stuck(view.unready_pods_owned_by(uids[0]), moment, timeouts))
+    return any(rs.uid in uids for rs in view.replica_sets_over_quota(workload.namespace))

@@ -8,7 +8,7 @@ that order, or runs on a node that stays. Two evictions therefore never rely on 
 The rule covers a Deployment with all its ReplicaSets, a ReplicaSet, a StatefulSet and a custom
 owner, but not Jobs, DaemonSets or bare pods. Under another parent, such as an Argo Rollout, each
 ReplicaSet keeps a ready pod of its own, because preview pods get none of the active Service's
-traffic. Nothing waits during an interruption, after a manual deletion, or in ``unmoor drain``.
+traffic. Nothing waits during an interruption or after a manual deletion.
 """
 
 from __future__ import annotations

@@ -15,11 +15,10 @@ from unmoor.model.disruption import Disruption, DisruptionPhase
 from unmoor.model.kinds import DISRUPTIONS, REPLICA_SETS
 from unmoor.model.moment import HOUR, Moment
 from unmoor.model.state.snapshot import View
-from unmoor.policy.disruption.workloads import do_not_disrupt, running_work
-from unmoor.policy.pod_moves import last_replica, surge_eligibility, workload_health
+from unmoor.policy.pod_moves import last_replica, pod_groups, surge_eligibility, workload_health
 from unmoor.policy.pod_moves.pod_constraints import get_required_affinity
 from unmoor.policy.pods import tolerates_cordon
-from unmoor.policy.termination import drain
+from unmoor.policy.termination import drain, pod_protection
 
 MAX_GRACE_S = 120
 """The rest of the command waits until the pod is gone, while its replacements are paid for."""
@@ -67,7 +66,7 @@ def _list_own_obstacles(pod: Pod, moment: Moment) -> Iterator[str]:
         yield "no ReplicaSet owns it"
     if pod.is_deleting:
         yield "it is terminating"
-    if running_work.is_relevant(pod):
+    if names.RESTART_COST in pod.metadata.annotations or pod_groups.get_group(pod):
         yield "it has work to lose, or belongs to a gang"
     # Only the name is decoded of a ConfigMap, Secret, projected or downwardAPI volume.
     if any(volume != Volume(name=volume.name) for volume in pod.spec.volumes):
@@ -80,7 +79,7 @@ def _list_own_obstacles(pod: Pod, moment: Moment) -> Iterator[str]:
         yield "its tolerations would let it return to the node"
     if pod.grace_s > MAX_GRACE_S or pod.metadata.finalizers:
         yield f"it may take more than {MAX_GRACE_S}s to terminate"
-    if do_not_disrupt.get_pod_protection(pod, moment):
+    if pod_protection.get_pod_protection(pod, moment):
         yield "an annotation protects it"
 
 

@@ -33,3 +33,9 @@ def list_selectors(view: View, pod: Pod) -> list[PodSelector]:
         *(build_spread_selector(pod, spread) for spread in hard),
         *(build_term(pod, term, view).pod_selector for term in get_required_affinity(pod)),
     ]
+
+
+def are_linked(view: View, first: Pod, second: Pod) -> bool:
+    """Return whether one of the pods limits where the other can run."""
+    pairs = ((first, second), (second, first))
+    return any(s.matches_pod(other) for pod, other in pairs for s in list_selectors(view, pod))

@@ -10,47 +10,84 @@ obstacle, such as a rollout or a quota under which pods take turns, is waited ou
 
 The released pod goes as soon as its Deployment no longer needs it, as after a scale-down, or when a
 spot warning arrives. If Karpenter drains the node, it may launch a node for that pod, which then
-stays empty. In standalone mode, a stalled node with a drain deadline is deleted, and its remaining
-surges are best-effort.
+stays empty.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Sequence
 from datetime import datetime
 
 from unmoor.model import kinds, names
 from unmoor.model.config.settings import SURGE_TIMEOUT
-from unmoor.model.core.meta import find_condition, with_meta
+from unmoor.model.core.meta import find_condition
 from unmoor.model.core.node import Node
 from unmoor.model.core.pdb import compute_pdb_counts
 from unmoor.model.core.pod import Pod
 from unmoor.model.core.workload import Deployment, ReplicaSet
-from unmoor.model.disruption import Disruption
-from unmoor.model.moment import MIN_TIME, Moment, add_seconds, to_utc
+from unmoor.model.disruption import Disruption, NodeExclusion
+from unmoor.model.moment import (
+    HOUR,
+    MAX_TIME,
+    MIN_TIME,
+    Moment,
+    add_seconds,
+    exponential_delay_s,
+    to_utc,
+)
 from unmoor.model.requirement import parse_int
 from unmoor.model.state.observations import Problem, QueryKind
 from unmoor.model.state.snapshot import View
 from unmoor.model.validation import truncate_text
 from unmoor.policy.modes import get_mode
 from unmoor.policy.ownership import is_managed_node
-from unmoor.policy.pod_moves import last_replica, surge_eligibility, surge_fallback, workload_health
-from unmoor.policy.pod_moves.surge_eligibility import BEST_EFFORT, PERMISSION_REMEDY, is_denial
-from unmoor.policy.termination import drain, forced_drain, voluntary_drain
+from unmoor.policy.pod_moves import last_replica, surge_eligibility, workload_health
+from unmoor.policy.pod_moves.surge_eligibility import (
+    MAX_REJECTION_CHARS,
+    describe_rejection,
+    is_denial,
+)
+from unmoor.policy.termination import drain, voluntary_drain
+from unmoor.policy.termination.pod_protection import get_pod_protection
 from unmoor.policy.verdict import Method, Reason, Verdict
 
 QUOTA_GRACE_S = 10.0
 """A ReplicaSet retries several times within this period, so one failed request ends no surge."""
 ADMISSION_GRACE_S = 45.0
 """Lets a webhook restart. A ReplicaSet doubles its delay, and retries after about 20 and 41 s."""
-MAX_REJECTION_CHARS = 400
-"""The API server names the pod and the policy first, and the policy's own message last."""
+MAX_EXTENDED_TIMEOUT_S = HOUR
+"""The old pod serves meanwhile, but its node uses the budget."""
+KEPT_FAILURES = 5
+"""Pruning keeps this many failed surges of a node, enough to reach the longest backoff."""
+FAILED_OWNERS = "failedOwners"
+"""The evidence key for the UIDs of the ReplicaSets whose surges failed, separated by spaces."""
 REJECTION_TTL_S = 30.0
 """A rejected patch fails the pod's surge for this long. Then the next one is sent."""
 
 
 def list_released(view: View, node_name: str) -> list[Pod]:
     return [pod for pod in view.pods_on(node_name) if pod.is_released and not pod.is_deleting]
+
+
+def list_open(view: View, node: Node, moment: Moment) -> list[Pod]:
+    """Return the node's pods whose surges are running, or could start now."""
+
+    def is_open(pod: Pod) -> bool:
+        if pod.is_released:
+            return not (pod.is_deleting or is_replaced(view, pod))
+        return surge_eligibility.will_surge(view, pod) and not (
+            get_pod_protection(pod, moment) or awaits_pdb(view, pod)
+        )
+
+    return [*filter(is_open, view.pods_on(node.name))]
+
+
+def awaits_pdb(view: View, pod: Pod) -> bool:
+    """Return whether a PDB keeps the pod's surge from starting."""
+    pdbs = drain.get_pdbs(view, pod)
+    return drain.is_blocked_by_pdbs(pod, pdbs) and not (
+        len(pdbs) == 1 and surge_eligibility.passes_pdb(view, pod, pdbs[0])
+    )
 
 
 def is_requested_on(view: View, node_name: str) -> bool:
@@ -88,13 +125,13 @@ def is_leaving(view: View, node: Node) -> bool:
     return is_removed or voluntary_drain.is_interrupted(view, node)
 
 
-def list_replicas(view: View, replica_sets: Iterable[ReplicaSet]) -> Iterator[Pod]:
+def list_unreleased(view: View, replica_sets: Iterable[ReplicaSet]) -> Iterator[Pod]:
     for replica_set in replica_sets:
         owned = view.pods_owned_by(replica_set.uid)
         yield from (p for p in owned if not (p.is_released or p.is_deleting or p.is_terminal))
 
 
-def is_serving(view: View, replica: Pod) -> bool:
+def _keeps_serving(view: View, replica: Pod) -> bool:
     node = view.node(replica.node_name)
     if node is None or last_replica.was_evicted(view, replica):
         return False
@@ -120,15 +157,15 @@ def is_last_target(view: View, pod: Pod) -> bool:
         return False
     if pod.is_released or (deployment := surge_eligibility.get_deployment(view, pod)) is None:
         return pod.is_released
-    replicas = list_replicas(view, view.replica_sets_owned_by(deployment.uid))
-    nodes = (view.node(replica.node_name) for replica in replicas if is_serving(view, replica))
+    replicas = list_unreleased(view, view.replica_sets_owned_by(deployment.uid))
+    nodes = (view.node(replica.node_name) for replica in replicas if _keeps_serving(view, replica))
     return all(node.disruption for node in nodes if node)
 
 
-def count_ready(view: View, deployment: Deployment) -> int:
+def count_serving_with_released(view: View, deployment: Deployment) -> int:
     """Return how many pods of the Deployment are ready, its released ones included."""
     released = (p for p in view.pods_owned_by(deployment.uid) if p.is_released)
-    replicas = list_replicas(view, view.replica_sets_owned_by(deployment.uid))
+    replicas = list_unreleased(view, view.replica_sets_owned_by(deployment.uid))
     ready = sum(workload_health.is_serving(view, pod) for pod in (*released, *replicas))
     return min(ready, deployment.spec.desired)
 
@@ -155,7 +192,9 @@ def count_available(view: View, pod: Pod, replica_sets: Iterable[ReplicaSet]) ->
     deployment = surge_eligibility.get_deployment(view, pod)
     total = 0
     for replica_set in replica_sets:
-        serving = sum(is_serving(view, replica) for replica in list_replicas(view, [replica_set]))
+        serving = sum(
+            _keeps_serving(view, replica) for replica in list_unreleased(view, [replica_set])
+        )
         if deployment is None or deployment.spec.min_ready_seconds:
             # Only the ReplicaSet knows which pods have been ready for long enough.
             serving = min(serving, replica_set.status.available_replicas)
@@ -178,10 +217,83 @@ def get_since(pod: Pod) -> datetime:
         return MIN_TIME
 
 
+def get_replica_set_uid(view: View, pod: Pod) -> str:
+    return ((find_adopter(view, pod) if pod.is_released else pod.metadata.controller) or pod).uid
+
+
+def list_failures(view: View, pod: Pod) -> dict[str, tuple[Disruption, NodeExclusion]]:
+    """Return the failed surges of the pod's ReplicaSet since the pod was created, by command.
+
+    An outdated CRD drops the owners from a record, which then counts for every pod of its node.
+    """
+    node, uid = view.node(pod.node_name), get_replica_set_uid(view, pod)
+    on_node = surge_eligibility.list_failures(view, node) if node else ()
+    return {
+        command.name: (command, exclusion)
+        for command in (*view.disruptions_with_failed_surge(uid), *on_node)
+        if pod.created_at <= (command.status.finished_at or MAX_TIME)
+        for name, exclusion in command.status.excluded.items()
+        if (uid in exclusion.owners if exclusion.owners else name == pod.node_name)
+    }
+
+
+def find_needed_history(view: View) -> Iterator[str]:
+    """Name the last failures of each node, so that they are not pruned."""
+    for node in view.all(kinds.NODES).values():
+        failures = sorted(surge_eligibility.list_failures(view, node), key=lambda c: c.sort_key)
+        yield from (command.name for command in failures[-KEPT_FAILURES:])
+
+
+def list_new_pods(view: View, pod: Pod) -> list[Pod]:
+    """Return the unready pods for which a released pod waits. Older ones were unready before."""
+    replicas = [*list_unreleased(view, list_replica_sets(view, pod))]
+    unready = sorted((r for r in replicas if not r.is_ready), key=lambda r: r.created_at)
+    missing = get_needed(view, pod) - (len(replicas) - len(unready))
+    return unready[-missing:] if missing > 0 else []
+
+
+def has_error(pod: Pod) -> bool:
+    """A crashing container shows no error while it runs, so a restart counts too."""
+    statuses = (*pod.status.init_container_statuses, *pod.status.container_statuses)
+    return bool(workload_health.get_start_error(pod)) or any(s.restart_count for s in statuses)
+
+
+def _get_start_time(view: View, pod: Pod) -> workload_health.StartTime:
+    """A new node may have to pull a large image, so a new pod without an error gets more time.
+
+    That is twice the timeout, and twice as much again with each attempt.
+    """
+    start, new = workload_health.get_start_time(view, pod), list_new_pods(view, pod)
+    if not new or any(has_error(replica) or not replica.node_name for replica in new):
+        return start
+    timeout_s, attempts = view.settings.timing.surge_timeout_s, len(list_failures(view, pod)) + 1
+    limit_s = exponential_delay_s(max(timeout_s, start.limit_s), attempts, MAX_EXTENDED_TIMEOUT_S)
+    extended = start._replace(limit_s=limit_s, basis="extended, since it shows no error")
+    return extended if limit_s > start.limit_s else start
+
+
 def has_timed_out(view: View, pod: Pod, moment: Moment, margin_s: float = 0.0) -> bool:
-    start = workload_health.get_start_time(view, pod)
-    timeout_s = workload_health.get_timeout_s(view, SURGE_TIMEOUT, start.limit_s)
+    timeout_s = workload_health.get_timeout_s(
+        view, SURGE_TIMEOUT, _get_start_time(view, pod).limit_s
+    )
     return not moment.is_recent(get_since(pod), timeout_s + margin_s)
+
+
+def is_late(view: View, pod: Pod, moment: Moment, margin_s: float = 0.0) -> bool:
+    """Return whether the surge would have timed out without an extension."""
+    start_s = workload_health.get_start_time(view, pod).limit_s
+    timeout_s = workload_health.get_timeout_s(view, SURGE_TIMEOUT, start_s)
+    return not moment.is_recent(get_since(pod), timeout_s + margin_s)
+
+
+def describe_remedy(view: View, pod: Pod) -> str:
+    deployment = surge_eligibility.get_deployment(view, pod) or pod
+    is_held = drain.is_blocked_by_pdbs(pod, drain.get_pdbs(view, pod))
+    return (
+        f"fix that cause, or accept a short outage: {'relax its PDB, and ' if is_held else ''}run "
+        f"kubectl annotate --overwrite -n {pod.namespace} {type(deployment).__name__.lower()}/"
+        f"{deployment.name} {names.SURGE}=false"
+    )
 
 
 def find_failure(view: View, pod: Pod, moment: Moment, started: datetime | None = None) -> str:
@@ -215,17 +327,17 @@ def _is_refused(view: View, pod: Pod, moment: Moment) -> bool:
     if node is None or moment.is_recent(get_since(pod), QUOTA_GRACE_S):
         return False
     refused = [rs for rs in replica_sets if workload_health.describe_refusal(view, rs)]
-    if not refused or _has_replacement(view, pod):
+    if not refused or has_replacement(view, pod):
         return False
-    if _must_go(view, node) or surge_eligibility.is_marked_best_effort(view, pod):
+    if is_leaving(view, node) or surge_eligibility.is_marked_best_effort(view, pod):
         return False
     if any(map(workload_health.get_quota_refusal, refused)):
         return not _may_get_quota(view, pod)
     return not moment.is_recent(get_since(pod), ADMISSION_GRACE_S)
 
 
-def _has_replacement(view: View, pod: Pod) -> bool:
-    return len([*list_replicas(view, list_replica_sets(view, pod))]) >= get_needed(view, pod)
+def has_replacement(view: View, pod: Pod) -> bool:
+    return len([*list_unreleased(view, list_replica_sets(view, pod))]) >= get_needed(view, pod)
 
 
 def _may_get_quota(view: View, pod: Pod) -> bool:
@@ -238,7 +350,7 @@ def _may_get_quota(view: View, pod: Pod) -> bool:
 
     def is_changing(other: Pod) -> bool:
         if other.is_deleting or other.is_released:
-            return other.is_deleting or _has_replacement(view, other)
+            return other.is_deleting or has_replacement(view, other)
         ready_at = other.ready_changed_at if other.is_ready else None
         return (
             ready_at is not None and add_seconds(ready_at, other.grace_s + QUOTA_GRACE_S) >= since
@@ -279,32 +391,11 @@ def find_rejection(view: View, pod: Pod, moment: Moment) -> Problem | None:
     return write.problem if write and moment.mono < write.at.after(REJECTION_TTL_S) else None
 
 
-def describe_rejection(problem: Problem) -> str:
-    """Quote the API server, which names the policy or webhook, and add the remedy."""
-    message = problem.message
-    if not is_denial(problem):
-        remedy = "check the admission webhooks for pods"
-    elif surge_eligibility.is_missing_permission(problem):
-        remedy = PERMISSION_REMEDY
-    elif names.SURGE_SINCE in message and names.SURGE_DELETION_COST not in message:
-        # The chart's policy lists the annotations that it allows, and an older one lacks the last.
-        remedy = "upgrade the chart, whose admission policy is older than the controller"
-    elif "unmoor may" in message:  # The messages of the chart's own policy begin like this.
-        remedy = (
-            "a mutating webhook probably changes the pod because it is older than the webhook's "
-            "rule, so restart the Deployment"
-        )
-    else:
-        remedy = "exempt unmoor from that policy, or restart the Deployment if its pods violate it"
-    return f"({truncate_text(message, MAX_REJECTION_CHARS)}); {remedy}"
-
-
 def _describe_timeout(view: View, pod: Pod) -> str:
-    start = workload_health.get_start_time(view, pod)
-    limit = workload_health.describe_timeout(view, SURGE_TIMEOUT, start)
+    limit = workload_health.describe_timeout(view, SURGE_TIMEOUT, _get_start_time(view, pod))
     # A replica that was unready before the release is older than those that the surge waits for.
-    replicas = list_replicas(view, list_replica_sets(view, pod))
-    waiting = (replica for replica in replicas if not is_serving(view, replica))
+    replicas = list_unreleased(view, list_replica_sets(view, pod))
+    waiting = (replica for replica in replicas if not _keeps_serving(view, replica))
     late = max(waiting, key=lambda replica: (replica.created_at, replica.name), default=None)
     if late is None:
         return f"its Deployment did not become available within {limit}"
@@ -316,46 +407,11 @@ def _describe_timeout(view: View, pod: Pod) -> str:
         names.SURGE_HASH
     ):
         return f"pod {late.name} of a rollout did not become ready within {limit}; see its events"
-    is_held = drain.is_blocked_by_pdbs(pod, drain.get_pdbs(view, pod))
+    if error := workload_health.get_start_error(late):
+        return f"pod {late.name} did not become ready within {limit}, and is in {error}"
     return (
-        f"pod {late.name} did not become ready within {limit}; if only one pod can be ready at a "
-        f"time, {'relax its PDB and ' if is_held else ''}set the annotation {names.SURGE} to "
-        f'"false" or "{BEST_EFFORT}"'
-    )
-
-
-def is_best_effort(view: View, node: Node, pod: Pod, moment: Moment) -> bool:
-    """Return whether the pod is evicted even if its surge fails."""
-    if _must_go(view, node):
-        return True
-    is_marked = surge_eligibility.is_marked_best_effort(view, pod)
-    may_evict = is_marked or _falls_back(view, node, pod, moment)
-    return may_evict and not _is_held_by_pdb(view, pod, moment)
-
-
-def _falls_back(view: View, node: Node, pod: Pod, moment: Moment) -> bool:
-    if not pod.is_released:
-        return False
-    # Until it is over, the surge still shields the workload from a canary on a bad template.
-    is_over = has_timed_out(view, pod, moment) or not _has_replacement(view, pod)
-    if not surge_fallback.is_allowed(view, node, pod, is_over=is_over):
-        return False
-    if has_timed_out(view, pod, moment) and not _has_replacement(view, pod):
-        return False  # After so many refusals, the ReplicaSet would not retry for minutes.
-    adopter = find_adopter(view, pod)
-    return adopter is not None and surge_fallback.is_in_the_way(view, pod, adopter, moment)
-
-
-def is_given_up(view: View, node: Node, pod: Pod) -> bool:
-    """Return whether a drain has restored the pod in order to evict it without another surge."""
-    return (
-        pod.has_surge_marks
-        and not pod.is_released
-        and (
-            _must_go(view, node)
-            or surge_eligibility.is_marked_best_effort(view, pod)
-            or surge_fallback.is_allowed(view, node, pod, is_over=True)
-        )
+        f"pod {late.name} did not become ready within {limit}, and may wait for a lock that the "
+        "old pod holds"
     )
 
 
@@ -369,7 +425,7 @@ def is_pdb_closed_by_release(view: View, pod: Pod, moment: Moment) -> bool:
     if len(pdbs) != 1 or pdbs[0].status.expected_pods or not pod.is_ready:
         return False
     adopter, problem = find_adopter(view, pod), find_rejection(view, pod, moment)
-    if adopter is None or (problem and is_denial(problem)) or any(list_replicas(view, [adopter])):
+    if adopter is None or (problem and is_denial(problem)) or any(list_unreleased(view, [adopter])):
         return False
     _, allowed = compute_pdb_counts(
         pdbs[0].spec, adopter.spec.desired, pdbs[0].status.current_healthy
@@ -377,7 +433,7 @@ def is_pdb_closed_by_release(view: View, pod: Pod, moment: Moment) -> bool:
     return allowed > 0
 
 
-def _is_held_by_pdb(view: View, pod: Pod, moment: Moment) -> bool:
+def is_held_by_pdb(view: View, pod: Pod, moment: Moment) -> bool:
     """Return whether a PDB refuses the eviction, and there is no use in waiting for it."""
     pdbs = drain.get_pdbs(view, pod)
     # A PDB can show an accepted eviction before the pod does.
@@ -387,15 +443,6 @@ def _is_held_by_pdb(view: View, pod: Pod, moment: Moment) -> bool:
     if not drain.is_blocked_by_pdbs(pod, pdbs) or is_pdb_closed_by_release(view, pod, moment):
         return False
     return pdbs[0].needs_all_pods or (pod.is_released and has_timed_out(view, pod, moment))
-
-
-def _must_go(view: View, node: Node) -> bool:
-    if is_leaving(view, node):
-        return True
-    command = voluntary_drain.get_draining_command(view, node)
-    if command is None or (since := command.status.phase_since) is None:
-        return False
-    return forced_drain.is_forced(view, node, command.spec.method, since)
 
 
 def may_release(view: View, pod: Pod, deployment: Deployment, releasing: int) -> bool:
@@ -409,68 +456,29 @@ def may_release(view: View, pod: Pod, deployment: Deployment, releasing: int) ->
     command = voluntary_drain.get_draining_command(view, node) if node else None
     order = [ref.name for ref in command.nodes] if command else [pod.node_name]
     earlier = set(order[: order.index(pod.node_name)])
-    siblings = list_replicas(view, view.replica_sets_owned_by(deployment.uid))
+    siblings = list_unreleased(view, view.replica_sets_owned_by(deployment.uid))
     ahead = sum(surge_eligibility.will_surge(view, p) for p in siblings if p.node_name in earlier)
     return released + releasing + ahead < deployment.spec.max_surge
-
-
-def delays_deletion(view: View, command: Disruption, node: Node) -> bool:
-    """Return whether the node is drained before its deletion, so a failed surge can keep it."""
-    if not surge_eligibility.is_possible(view) or _must_go(view, node):
-        return False
-    if list_released(view, node.name):
-        return True
-    # A drain deadline counts from the deletion, so a stalled drain must not put that off.
-    deleted = with_meta(node, deletion_timestamp=command.created_at) if command.stall else None
-    if deleted is not None and drain.find_deadline(view, deleted).at is not None:
-        return False
-    decisions = filter(None, (surge_eligibility.decide(view, p) for p in view.pods_on(node.name)))
-    return any(d.keeps_node or d.is_rollout or not d.obstacle for d in decisions)
-
-
-def check_node(
-    view: View, command: Disruption, node: Node, moment: Moment, *, is_overdue: bool = False
-) -> Verdict | None:
-    """Return why a command that drains the node must keep it for the sake of a surge, or None."""
-    if not surge_eligibility.is_possible(view) or _must_go(view, node):
-        return None
-    if voluntary_drain.get_draining_command(view, node) is None or _is_starting(
-        view, command, moment
-    ):
-        return None
-    for pod in view.pods_on(node.name):
-        decision = surge_eligibility.decide(view, pod) if is_overdue else None
-        if decision and decision.yields_to_max_wait:
-            continue
-        cause = (
-            "" if pod.is_deleting else find_failure(view, pod, moment, command.status.phase_since)
-        )
-        if cause and not is_best_effort(view, node, pod, moment):
-            return build_failure_verdict(node, pod, Method.TERMINATION, cause)
-    return None
-
-
-def _is_starting(view: View, command: Disruption, moment: Moment) -> bool:
-    """Return whether the Deployments may be missing only because of a restart."""
-    timeout_s = view.settings.timing.surge_timeout_s
-    return view.identity.awaits_surge_kinds and moment.is_recent(
-        command.status.phase_since, timeout_s
-    )
 
 
 def describe_wait(pod: Pod) -> str:
     return f"pod {'/'.join(pod.key)} keeps running until its replacement is ready on another node"
 
 
-def build_failure_verdict(node: Node, pod: Pod, method: Method, cause: str) -> Verdict:
-    name = "/".join(pod.key)
+def build_failure_verdict(
+    view: View, node: Node, failed: Sequence[Pod], method: Method, cause: str
+) -> Verdict:
+    """``cause`` is that of the first of the ``failed`` pods."""
+    name, owners = "/".join(failed[0].key), sorted({get_replica_set_uid(view, p) for p in failed})
+    cause = f"the surge of pod {name} failed, so it stays on node {node.name}: {cause}"
     return Verdict(
         subject=kinds.object_ref(node),
         method=method,
         reason=Reason.SURGE_FAILED,
-        message=f"the surge of pod {name} failed, so it stays on node {node.name}: {cause}",
-        evidence={"pod": name},
+        message=f"{cause}; {describe_remedy(view, failed[0])}",
+        cause=cause,
+        evidence={"pod": name, FAILED_OWNERS: " ".join(owners)},
         event="SurgeFailed",
         is_warning=True,
-        also_publish_on=(kinds.object_ref(pod),),
+        also_publish_on=(kinds.object_ref(failed[0]),),
     )

@@ -18,7 +18,7 @@ from unmoor.model.core import taint
 from unmoor.model.core.label_selector import LabelSelector, check_selector
 from unmoor.model.core.network import NetworkPolicy
 from unmoor.model.core.node import Node
-from unmoor.model.core.pdb import PodDisruptionBudget
+from unmoor.model.core.pdb import PodDisruptionBudget, scale_int_or_percent
 from unmoor.model.core.pod import Pod
 from unmoor.model.core.pod_spec import Volume
 from unmoor.model.core.workload import Deployment, ReplicaSet
@@ -31,7 +31,6 @@ from unmoor.model.validation import truncate_text
 from unmoor.policy import pods
 from unmoor.policy.pod_moves import surge_default, workload_health
 from unmoor.policy.termination import drain
-from unmoor.policy.verdict import EVENTUAL_METHODS
 
 SETTING = "unmoor.surge"
 BEST_EFFORT = "best-effort"
@@ -42,6 +41,9 @@ NOT_PERMITTED = (
     "unmoor lacks the permission for surges, so it evicts single replicas before their "
     f"replacements start; {PERMISSION_REMEDY}"
 )
+MAX_REJECTION_CHARS = 400
+"""The API server names the pod and the policy first, and the policy's own message last."""
+_KNATIVE_REVISION = "serving.knative.dev/revision"
 _NOT_READY = "it is not ready"
 _REQUESTING_VALUES = frozenset({None, names.TRUE, BEST_EFFORT})
 _SHARED_ACCESS_MODES = frozenset({"ReadWriteMany", "ReadOnlyMany"})
@@ -118,9 +120,10 @@ def decide(view: View, pod: Pod) -> SurgeDecision | None:
 def _decide_by_default(view: View, pod: Pod) -> SurgeDecision | None:
     if not (_is_single_replica(view, pod) and surge_default.applies_to(view, pod.node_name)):
         return None
-    if workload_health.is_opted_out(view, pod) or find_refusal(view, pod):
+    if not _suits_default(view, pod) or find_refusal(view, pod):
         return None
-    denial = _describe_final_denial(view, pod)
+    problem = _find_denial(view, pod)
+    denial = f"its patch is denied {describe_rejection(problem)}" if problem else ""
     blocker = "" if denial else _find_blocker(view, pod)
     return SurgeDecision(
         is_annotated=False,
@@ -131,20 +134,39 @@ def _decide_by_default(view: View, pod: Pod) -> SurgeDecision | None:
     )
 
 
-def _describe_final_denial(view: View, pod: Pod) -> str:
-    """Describe a denied patch because of which the pod is evicted as usual, or return "".
+def _suits_default(view: View, pod: Pod) -> bool:
+    """Return whether the single replica's own rolling update starts the new pod first.
 
-    A denial by an admission policy is a failed surge, so it keeps the node the first time, and
-    always against consolidation.
+    While a Deployment is unavailable, Knative takes any earlier restart of its pod for a crash.
     """
-    if (denial := _find_denial(view, pod)) is None or (node := view.node(pod.node_name)) is None:
-        return ""
-    if is_missing_permission(denial):
-        return f"unmoor may not patch it; {PERMISSION_REMEDY}"
-    command = view.disruption(node.disruption)
-    if command and command.spec.method in EVENTUAL_METHODS and list_failures(view, node):
-        return f"its surge is denied again ({truncate_text(denial.message)})"
-    return ""
+    has_restarted = any(status.restart_count for status in pod.status.container_statuses)
+    deployment = get_deployment(view, pod)
+    return not (
+        (deployment and deployment.spec.max_unavailable)
+        or (has_restarted and _KNATIVE_REVISION in pod.metadata.labels)
+        or workload_health.is_opted_out(view, pod)
+    )
+
+
+def describe_rejection(problem: Problem) -> str:
+    """Quote the API server, which names the policy or webhook, and add the remedy."""
+    message = problem.message
+    if not is_denial(problem):
+        remedy = "check the admission webhooks for pods"
+    elif is_missing_permission(problem):
+        remedy = PERMISSION_REMEDY
+    elif names.SURGE_SINCE in message and names.SURGE_DELETION_COST not in message:
+        # The chart's policy lists the annotations that it allows, and an older one lacks the last.
+        remedy = "upgrade the chart, whose admission policy is older than the controller"
+    elif "unmoor may" in message or "pod updates may not change" in message:
+        # These come from the chart's own policy and from the API server's validation.
+        remedy = (
+            "a mutating webhook probably changes the pod because it is older than the webhook's "
+            "rule, so restart the Deployment"
+        )
+    else:
+        remedy = "exempt unmoor from that policy, or restart the Deployment if its pods violate it"
+    return f"({truncate_text(message, MAX_REJECTION_CHARS)}); {remedy}"
 
 
 def _find_denial(view: View, pod: Pod) -> Problem | None:
@@ -206,9 +228,12 @@ def _surges_by_default_once_ready(view: View, pod: Pod) -> bool:
     return not (
         pod.is_terminal
         or get_annotation(view, pod)
-        or workload_health.is_opted_out(view, pod)
+        or not _suits_default(view, pod)
         or any(refusal not in {"", _NOT_READY} for refusal in _list_refusals(view, pod))
-        or any(pdb.needs_all_pods for pdb in drain.get_pdbs(view, pod))
+        or any(
+            pdb.needs_all_pods and not _may_pass(view, pod, pdb)
+            for pdb in drain.get_pdbs(view, pod)
+        )
     )
 
 
@@ -245,13 +270,24 @@ def must_surge(view: View, pod: Pod) -> bool:
 
 
 def passes_pdb(view: View, pod: Pod, pdb: PodDisruptionBudget) -> bool:
-    """Return whether the pod's surge makes an exhausted PDB allow its eviction.
-
-    Owners use such a PDB to forbid evictions, so only their annotation lets a surge pass it.
-    """
+    """Return whether the pod's surge makes an exhausted PDB allow its eviction."""
     decision = decide(view, pod)
-    is_surging = decision is not None and decision.is_annotated and not decision.obstacle
-    return is_surging and is_one_pod_short(pdb, pod)
+    if decision is None or decision.obstacle or not is_one_pod_short(pdb, pod):
+        return False
+    return decision.is_annotated or _may_pass(view, pod, pdb)
+
+
+def _may_pass(view: View, pod: Pod, pdb: PodDisruptionBudget) -> bool:
+    is_enabled = view.settings.surge_passes_pdbs or surge_default.passes_pdbs(view, pod.node_name)
+    return is_enabled and requires_only_availability(pdb)
+
+
+def requires_only_availability(pdb: PodDisruptionBudget) -> bool:
+    """Owners use ``maxUnavailable: 0`` or ``minAvailable: 100%`` to forbid evictions altogether."""
+    minimum, whole = pdb.spec.min_available, 100
+    return (
+        scale_int_or_percent(minimum, whole) < whole if isinstance(minimum, str) else minimum == 1
+    )
 
 
 def is_one_pod_short(pdb: PodDisruptionBudget, pod: Pod) -> bool:

@@ -16,10 +16,10 @@ from unmoor.model.core.pod import Pod
 from unmoor.model.core.workload import ReplicaSet
 from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
-from unmoor.policy.disruption.workloads.do_not_disrupt import get_pod_protection
-from unmoor.policy.pod_moves import surge
+from unmoor.policy.pod_moves import surge, surge_eligibility
 from unmoor.policy.pod_moves.surge_eligibility import is_denial
 from unmoor.policy.termination import drain
+from unmoor.policy.termination.pod_protection import get_pod_protection
 
 LOWEST_DELETION_COST = str(-(2**31))
 
@@ -78,7 +78,7 @@ def is_still_surplus(view: View, pod: Pod, moment: Moment) -> bool:
     owner = get_owner(view, pod)
     if not isinstance(owner, ReplicaSet):
         return False
-    if len([*surge.list_replicas(view, [owner])]) > owner.spec.desired:
+    if len([*surge.list_unreleased(view, [owner])]) > owner.spec.desired:
         return True
     return any(
         surge.is_restored(other) or decide(view, other, moment).action in RESTORING_ACTIONS
@@ -91,7 +91,7 @@ def is_still_surplus(view: View, pod: Pod, moment: Moment) -> bool:
 def is_being_adopted(view: View, pod: Pod, moment: Moment) -> bool:
     """An eviction now could remove this pod while its ReplicaSet deletes the other one."""
     is_waiting = pod.is_released and surge.is_restored(pod)
-    return is_waiting and not surge.has_timed_out(view, pod, moment)
+    return is_waiting and not surge.is_late(view, pod, moment)
 
 
 def is_blocked_by_pdbs(view: View, pod: Pod) -> bool:
@@ -148,7 +148,7 @@ def _sort_for_deletion(view: View, pod: Pod, adopter: ReplicaSet, moment: Moment
         if other.metadata.annotations.get(names.SURGE_HASH) == revision
         if get_turn(other) < get_turn(pod)
     ]
-    return sorted((*surge.list_replicas(view, [adopter]), *earlier, pod), key=get_value)
+    return sorted((*surge.list_unreleased(view, [adopter]), *earlier, pod), key=get_value)
 
 
 def _describe_loss(
@@ -182,6 +182,6 @@ def _evict_once_replaced(view: View, pod: Pod, moment: Moment, cause: str) -> Un
 def _describe_refusal(view: View, pod: Pod, patched: Pod, moment: Moment) -> str:
     """Describe a rejected patch of the undo. A server error is waited out for another timeout."""
     problem = surge.find_rejection(view, patched, moment)
-    is_late = surge.has_timed_out(view, pod, moment, view.settings.timing.surge_timeout_s)
+    is_late = surge.is_late(view, pod, moment, view.settings.timing.surge_timeout_s)
     is_final = problem is not None and (is_late or is_denial(problem))
-    return surge.describe_rejection(problem) if problem and is_final else ""
+    return surge_eligibility.describe_rejection(problem) if problem and is_final else ""

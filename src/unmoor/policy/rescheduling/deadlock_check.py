@@ -51,7 +51,7 @@ from unmoor.policy.disruption.capacity.simulation import is_reschedulable
 from unmoor.policy.disruption.context import DisruptionContext
 from unmoor.policy.disruption.workloads import pdb_deadlock
 from unmoor.policy.disruption.workloads.pdb_deadlock import Deadlock, PdbLookup
-from unmoor.policy.pod_moves import last_replica, surge_eligibility
+from unmoor.policy.pod_moves import allowance, last_replica, surge_eligibility
 from unmoor.policy.pod_moves.pod_constraints import list_repelled, list_selectors
 from unmoor.policy.rescheduling.drain_simulation import Drain, as_drained, list_nodes
 from unmoor.policy.rescheduling.remaining_pods import make_group_lookup
@@ -101,12 +101,17 @@ def build_replica_waits(view: View, node_names: Sequence[str], moment: Moment) -
     pods = {p.uid: p for name in node_names for p in view.pods_on(name) if list_selectors(view, p)}
     waits: dict[Key, tuple[PodDisruptionBudget, ...]] = {}
     kept = last_replica.predict_kept_pods(view, node_names, pods.values(), moment)
-    for uid in sorted(kept & pods.keys()):
+    for uid in sorted(pods, key=lambda uid: (uid not in kept, uid)):
+        limit = allowance.get_limit(view, pods[uid])
+        if uid not in kept and (limit is None or pods[uid].key in waits):
+            continue
         workload = last_replica.get_protected_workload(view, pods[uid])
         ready = [pod.key for pod in workload.list_reliable(view, moment)] if workload else []
         wait = PodDisruptionBudget(
             metadata=ObjectMeta(name=str(workload)),
-            status=PodDisruptionBudgetStatus(disruptions_allowed=len(ready) - 1),
+            status=PodDisruptionBudgetStatus(
+                disruptions_allowed=min(len(ready) - 1, limit or len(ready))
+            ),
         )
         waits |= {key: (*waits.get(key, ()), wait) for key in ready}
     return (lambda pod: (*drain.get_pdbs(view, pod), *waits.get(pod.key, ()))) if waits else None

@@ -3,7 +3,7 @@
 kube-scheduler spreads pods, which fragments free capacity, so a large pod that is evicted late may
 not fit. Consolidation therefore evicts large pods first, on all its nodes, and smaller ones once
 the replacements of the large ones are bound. Sizes are rounded to powers of two to keep the batches
-few. Pods do not wait for a larger pod that is blocked by a PDB, kept as the last ready replica,
+few. Pods do not wait for a larger pod that is blocked by a PDB, needed by its workload,
 unschedulable or slow, and after a timeout they do not wait at all. In a command with few nodes,
 pods of equal size are evicted node by node.
 
@@ -44,7 +44,14 @@ from unmoor.model.state.observations import Problem, ProblemKind, QueryKind
 from unmoor.model.state.snapshot import View
 from unmoor.policy.disruption.capacity.simulation import SchedulingSimulation
 from unmoor.policy.disruption.context import DisruptionContext
-from unmoor.policy.pod_moves import last_replica, workload_recovery
+from unmoor.policy.disruption.workloads import held_drains
+from unmoor.policy.pod_moves import (
+    allowance,
+    decision,
+    last_replica,
+    surge_eligibility,
+    workload_recovery,
+)
 from unmoor.policy.pods import has_ephemeral_volume, is_stateful, tolerates_cordon
 from unmoor.policy.rescheduling.remaining_pods import (
     RemainingPods,
@@ -56,7 +63,7 @@ from unmoor.policy.rescheduling.remaining_pods import (
 )
 from unmoor.policy.termination import drain, reclaim
 from unmoor.policy.termination.drain import DrainPlan, get_tier
-from unmoor.policy.verdict import Method
+from unmoor.policy.verdict import Method, Reason
 
 ORDERING_TIMEOUT_S = 60.0
 """Pods stop waiting for each other this long after the nodes are deleted. If the command lists
@@ -120,7 +127,7 @@ def build_eviction_waves(
     """Group pods into waves, in the order in which they are rescheduled.
 
     Critical pods come last, and owners in ``priorities`` first. Pods that exceed what their PDB
-    allows at once go into later waves, and so does the last ready replica of a workload.
+    or workload allows at once go into later waves, and so does a last ready replica.
     ``node_names`` is in command order. ``is_reversed`` reverses pods whose order is arbitrary.
     """
     view, nodes = ctx.view, {name: index for index, name in enumerate(node_names)}
@@ -132,6 +139,16 @@ def build_eviction_waves(
         for pod in pods
     }
 
+    groups = {pod.key: get_group(pod) for pod in pods}
+    # A pod that goes down waits for the surges of its node, which therefore take its turn.
+    turns: dict[str, tuple[float, int]] = {}
+    for pod in (pod for pod in pods if decision.goes_down(view, pod)):
+        turn = groups[pod.key], order[pod.key][0]
+        turns[pod.node_name] = min(turn, turns.get(pod.node_name, turn))
+    for pod in (p for p in pods if p.node_name in turns and surge_eligibility.will_surge(view, p)):
+        groups[pod.key], size = min(turns[pod.node_name], (groups[pod.key], order[pod.key][0]))
+        order[pod.key] = size, -1
+
     def rank(pod: Pod) -> tuple[object, ...]:
         return (order[pod.key], nodes.get(pod.node_name, -1), -(pod.spec.priority or 0), pod.key)
 
@@ -139,10 +156,13 @@ def build_eviction_waves(
     waves: dict[tuple[int, float, int], list[Pod]] = {}
     kept = last_replica.predict_kept_pods(view, node_names, pods, ctx.moment)
     for pod in sorted(pods, key=lambda pod: (pod.uid in kept, rank(pod))):
-        group, batch = get_group(pod), 0
+        group, batch = groups[pod.key], 0
         for pdb in drain.get_consumed_pdbs(view, pod):
             batch = evicted[group, pdb.key] // max(pdb.status.disruptions_allowed, 1)
             evicted[group, pdb.key] += 1
+        if (limit := allowance.get_limit(view, pod)) and (owner := pod.metadata.controller):
+            batch = evicted[group, ("", owner.uid)] // limit
+            evicted[group, ("", owner.uid)] += 1
         batch = max(batch, int(pod.uid in kept))
         waves.setdefault((drain.get_tier(pod), group, batch), []).append(pod)
     if is_reversed:
@@ -341,7 +361,10 @@ def _is_awaited(view: View, command: Disruption, moment: Moment, pod: Pod) -> bo
 
 
 def _is_kept(view: View, command: Disruption, pod: Pod, moment: Moment) -> bool:
-    return last_replica.find_kept_workload(view, pod, command.moved, moment) is not None
+    if pod.is_deleting or (node := view.node(pod.node_name)) is None:
+        return False
+    move = decision.decide(held_drains.build_context(view, command, node, moment), pod)
+    return move.reason in {Reason.LAST_REPLICA, Reason.MAX_UNAVAILABLE, Reason.PODS_CANNOT_START}
 
 
 def _is_being_scheduled(view: View, pod: Pod, moment: Moment) -> bool:

@@ -14,7 +14,6 @@ from unmoor.model.core.pod import Pod
 from unmoor.model.disruption import EvictionPriority
 from unmoor.model.kinds import NODES, PODS
 from unmoor.model.state.snapshot import View
-from unmoor.policy.disruption import pod_groups
 from unmoor.policy.disruption.capacity.simulation import is_reschedulable
 from unmoor.policy.disruption.context import DisruptionContext
 from unmoor.policy.disruption.health import node_health
@@ -24,6 +23,7 @@ from unmoor.policy.disruption.work import FILTER_COST, MAX_STEP_SHARE, PREDICTIO
 from unmoor.policy.disruption.workloads import unready_pods
 from unmoor.policy.disruption.workloads.pdb_deadlock import PdbLookup
 from unmoor.policy.disruption.worth import buffer_room
+from unmoor.policy.pod_moves import pod_groups
 from unmoor.policy.provisioning.buffers import list_buffer_names
 from unmoor.policy.rescheduling import (
     deadlock_check,
@@ -194,7 +194,7 @@ class DrainPrediction:
 
     @cached_property
     def outage(self) -> RemovalRejection | None:
-        """Why a topology constraint would leave a workload without a ready replica."""
+        """Why a topology constraint would take more replicas down than a workload allows."""
         ctx, request = self._ctx, self._request
         found = deadlock_check.find_deadlock(ctx, request, self._waiting_pods, self._replica_waits)
         # Only a real PDB has a namespace.
@@ -203,7 +203,7 @@ class DrainPrediction:
         if not found.deadlock.pdb.name:
             return None  # ``deadlock`` reports a surge without room.
         message = (
-            f"{found.deadlock.pdb.name} would have no ready pod: {found.cause}; relax the "
+            f"{found.deadlock.pdb.name} would have too few ready pods: {found.cause}; relax the "
             "constraint"
         )
         evidence = {"pod": "/".join(found.pod.key), HELD_NODE: found.deadlock.held[0].node_name}

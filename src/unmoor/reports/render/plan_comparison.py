@@ -22,6 +22,7 @@ OWN_PROTECTIONS = {
     Reason.SPOT_TO_SPOT: "under its rules for replacing spot nodes",
     Reason.RUNNING_WORK: "for running work",
     Reason.PODS_CANNOT_START: "for pods that would not come back",
+    Reason.MAX_UNAVAILABLE: "for a workload that has too few pods available",
     Reason.LAST_REPLICA: "for the last serving replica of a workload",
     Reason.PAUSED: "for a pause",
     Reason.ZONE_OUTAGE: "while a zone is down",

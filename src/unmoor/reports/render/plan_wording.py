@@ -91,6 +91,7 @@ REASON_PHRASES: dict[str, str] = {
     Reason.REPLICAS_LOST: "pods that were evicted earlier have not come back",
     Reason.LOCAL_VOLUME: "the data of a local volume would be lost",
     Reason.PODS_CANNOT_START: "a pod would not come back after an eviction",
+    Reason.MAX_UNAVAILABLE: "a workload has too few pods available to spare one",
     Reason.LAST_REPLICA: "a pod is the last serving replica of its workload",
     Reason.RETURNING_PODS: "all replicas of a workload could return to the node",
     Reason.NODE_POOL_CONSTRAINT: "a limit of the pool would be broken",

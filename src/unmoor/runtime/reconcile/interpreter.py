@@ -177,6 +177,16 @@ class Interpreter:
     def use_interruptions(self, interruptions: Interruptions | None) -> None:
         self._inbox = InterruptionInbox(interruptions, self._store, self._clock)
 
+    def record_evictions(self, effects: tuple[AnyEffect, ...]) -> None:
+        """Show a step's evictions to all later steps, which may run before they are sent.
+
+        Otherwise two drains could both take the one pod that a workload can spare.
+        """
+        for effect in effects:
+            if isinstance(effect, Evict):
+                in_flight = Observation(self._clock.now(), result=True)
+                self._store.record(QueryKind.EVICTION_IN_FLIGHT, effect.ref.uid, in_flight)
+
     async def execute(
         self,
         effects: tuple[AnyEffect, ...],
@@ -333,6 +343,8 @@ class Interpreter:
 
         problem = await self._write(ref, evict)
         self._record_result(QueryKind.EVICTION, ref.uid, True if problem is None else None, problem)
+        if problem is None or problem.kind is not ProblemKind.UNKNOWN:
+            self._store.forget_observation(QueryKind.EVICTION_IN_FLIGHT, ref.uid)
         return problem
 
     async def _write(self, ref: Ref, write: Callable[[], Awaitable[None]]) -> Problem | None:

@@ -26,15 +26,13 @@ from unmoor.policy.disruption.context import DisruptionContext
 from unmoor.policy.disruption.holds import budget_accounting
 from unmoor.policy.disruption.schedules import budgets
 from unmoor.policy.disruption.types import Candidate
-from unmoor.policy.disruption.workloads.do_not_disrupt import (
-    check_do_not_disrupt,
-    get_node_protection,
-)
+from unmoor.policy.disruption.workloads.do_not_disrupt import get_node_protection
 from unmoor.policy.disruption.worth.removal import Removal
 from unmoor.policy.methods.karpenter_replacement import find_outdated
 from unmoor.policy.provisioning import nomination, offerings
 from unmoor.policy.provisioning.reservations import PendingMoves
 from unmoor.policy.termination import drain
+from unmoor.policy.termination.pod_protection import check_do_not_disrupt
 from unmoor.sim.karpenter.provisioning import get_demand
 
 

@@ -20,10 +20,9 @@ from unmoor.model.core.pod_spec import Affinity, PodAffinityTerm
 from unmoor.model.duration import format_duration
 from unmoor.model.karpenter.api import Origin
 from unmoor.model.state.snapshot import View
-from unmoor.policy.disruption.workloads import do_not_disrupt
 from unmoor.policy.pod_moves import surge
 from unmoor.policy.pod_moves.workload_health import get_parent_replicas, get_workload
-from unmoor.policy.termination import drain
+from unmoor.policy.termination import drain, pod_protection
 from unmoor.runtime.middleware import ApiCall
 from unmoor.sim.controller import Key
 from unmoor.sim.controllers.replay import workload_uid
@@ -113,7 +112,7 @@ class ViolationWatcher:
         view = self._view
         node_claim = view.node_claim_for_node(node) if (node := view.node(pod.node_name)) else None
         origin = node_claim.origin if node_claim else Origin.PROVISIONER
-        if blocker := do_not_disrupt.get_pod_protection(pod, self._env.clock.now(), origin):
+        if blocker := pod_protection.get_pod_protection(pod, self._env.clock.now(), origin):
             yield ViolationKind.PROTECTED_POD, f"it is annotated {blocker.annotation}"
         if not is_eviction:
             for pdb in drain.get_pdbs(view, pod):

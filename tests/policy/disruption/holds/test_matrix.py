@@ -254,6 +254,14 @@ def surge_impossible(c):
     c.annotate("Pod", "web-1", {names.SURGE: "perhaps"})
 
 
+@case("failed-surge", "lock", "stop stop stop wait wait | stop stop wait")
+def surge_failed_on_another_node(c):
+    surge_impossible(c)
+    c.annotate("Pod", "web-1", {names.SURGE: "true"})
+    failure = NodeExclusion(ExclusionReason.SURGE_FAILED, "lock", (builders.REPLICA_SET.uid,))
+    c.add(other_command(-5, phase=Phase.CANCELLED, excluded={"b": failure}))
+
+
 @case("replicas", "replica", "stop stop wait go wait | stop stop wait")
 def last_replica(c):
     c.patch("ReplicaSet", "web", spec={"replicas": 2})

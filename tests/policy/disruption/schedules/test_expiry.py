@@ -33,8 +33,8 @@ from unmoor.model.karpenter.node_claim import CLAIM_EXPIRED
 from unmoor.model.moment import rfc3339
 from unmoor.policy.beside.conditions import with_derived_conditions
 from unmoor.policy.disruption.schedules import expiry
+from unmoor.policy.disruption.workloads import held_drains
 from unmoor.policy.methods import expiration
-from unmoor.policy.pod_moves import surge
 from unmoor.policy.verdict import Method
 from unmoor.reports.dump.anonymize import Pseudonyms
 
@@ -186,8 +186,8 @@ def test_jitter_starts_no_forced_drain(left_s, is_protected, removed):
     assert disrupted_nodes(proposal) == removed
 
 
-@pytest.mark.parametrize(("left_s", "is_evicted"), [(3600, False), (0, True)])
-def test_a_failed_surge_keeps_a_node_that_only_jitter_has_made_due(left_s, is_evicted):
+@pytest.mark.parametrize(("left_s", "can_cancel"), [(3600, True), (0, False)])
+def test_a_drain_that_only_jitter_has_made_due_can_be_cancelled(left_s, can_cancel):
     obj, own = (with_meta(o, creation_timestamp=at(left_s - 30 * DAY_S)) for o in node("a"))
     obj = with_meta(obj, annotations=obj.metadata.annotations | {names.DISRUPTION: "expire"})
     own = replace_fields(own, spec__termination_grace_period="1h")
@@ -200,4 +200,4 @@ def test_a_failed_surge_keeps_a_node_that_only_jitter_has_made_due(left_s, is_ev
     web = pod("web-1", "a")
     view = make_view(pool(), obj, own, web, command, settings=JITTER)
 
-    assert surge.is_best_effort(view, obj, web, moment()) is is_evicted
+    assert held_drains.can_cancel(view, command, obj, moment()) is can_cancel

@@ -2,8 +2,7 @@
 
 - ``node_health``, ``node_recovery`` and ``zone_outage`` judge nodes and zones, and ``alerts`` the
   cluster.
-- ``stall`` judges a command's drain, and ``workload_recovery`` and ``failed_workloads`` its moved
-  pods.
+- ``stall`` judges a command's drain.
 - ``rollout_health`` judges one command of a rollout, and ``rollout`` derives the stage from the
   results.
 - ``pool_backoff`` and ``pool_breaker`` slow down a pool whose replacements fail.

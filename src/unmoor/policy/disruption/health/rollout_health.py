@@ -34,7 +34,7 @@ from unmoor.model.moment import MAX_TIME, Moment, add_seconds, rfc3339
 from unmoor.model.state.snapshot import View
 from unmoor.policy import pods
 from unmoor.policy.disruption.health import alerts
-from unmoor.policy.pod_moves import surge, workload_health, workload_recovery
+from unmoor.policy.pod_moves import surge, surge_eligibility, workload_health, workload_recovery
 from unmoor.policy.pod_moves.failed_workloads import MIN_DOWN_S
 
 SURGE_TIMEOUT_SHARE = 0.9
@@ -274,7 +274,11 @@ def _list_unready_moved(view: View, command: Disruption) -> Iterator[tuple[Moved
 def _is_covered_by_surge(view: View, owner: MovedOwner, moment: Moment) -> bool:
     """Return whether released pods make up for the unready ones, and stay if their surges fail."""
     kept = sum(
-        not surge.is_best_effort(view, node, pod, moment)
+        not surge.is_leaving(view, node)
+        and (
+            not surge_eligibility.is_marked_best_effort(view, pod)
+            or surge.is_held_by_pdb(view, pod, moment)
+        )
         for pod in view.pods_owned_by(workload_recovery.get_workload_uid(view, owner))
         if pod.is_released and pod.is_ready and not pod.is_deleting
         if (node := view.node(pod.node_name))

@@ -5,17 +5,18 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from datetime import datetime
 
+from msgspec.structs import replace
+
 from unmoor.model.core.node import Node
-from unmoor.model.disruption import Disruption
-from unmoor.model.moment import HOUR, Moment, add_seconds, exponential_delay_s, rfc3339
+from unmoor.model.disruption import Disruption, NodeExclusion
+from unmoor.model.moment import HOUR, MAX_TIME, Moment, add_seconds, exponential_delay_s, rfc3339
 from unmoor.model.state.snapshot import View
 from unmoor.policy.disruption.health.pool_backoff import get_retry_time
 from unmoor.policy.disruption.health.pool_breaker import is_recent_failure
 from unmoor.policy.disruption.holds.types import HoldContext, describe_until
 from unmoor.policy.disruption.schedules import max_wait
 from unmoor.policy.disruption.types import Candidate
-from unmoor.policy.pod_moves import surge, surge_eligibility
-from unmoor.policy.termination import forced_drain
+from unmoor.policy.pod_moves import surge, surge_eligibility, surge_rule
 from unmoor.policy.verdict import EVENTUAL_METHODS, Ends, Hold, Method, Reason
 
 MAX_BACKOFF_S = 4 * HOUR
@@ -28,7 +29,6 @@ def check(ctx: HoldContext, candidate: Candidate) -> Iterator[Hold]:
     backoffs = (
         _check_replacement_backoff(view, candidate, ctx.method, moment),
         _check_exclusion_cooldown(view, node, moment),
-        _check_surge_backoff(view, candidate, ctx.method, moment),
     )
     yield from filter(None, backoffs)
     if hold := _check_recovery_backoff(view, node, moment):
@@ -88,24 +88,34 @@ def _check_exclusion_cooldown(view: View, node: Node, moment: Moment) -> Hold | 
     return None
 
 
-def _check_surge_backoff(
-    view: View, candidate: Candidate, method: Method, moment: Moment
-) -> Hold | None:
-    """Return a hold after a failed surge, for twice as long with each failure.
+def check_failed_surges(ctx: HoldContext, candidate: Candidate) -> Iterator[Hold]:
+    """Hold the nodes of a workload after its surge has failed, twice as long with each failure.
 
-    The backoff ends early once no pod on the node would surge.
+    The hold ends early if the pod no longer surges. The end of the node's wait allows one attempt
+    at once, after which the pod is evicted.
     """
-    node = candidate.node
-    failed = surge_eligibility.list_failures(view, node)
-    if not failed or forced_drain.is_forced(view, node, method, moment.wall):
-        return None
+    view, node = ctx.view, candidate.node
+    if not (view.has_failed_surge or view.disruptions_excluding(node.uid)):
+        return
+    deadline = max_wait.get_deadline(view, node, max_wait.get_start(node)) or MAX_TIME
+    holds = {}
     for pod in candidate.pods:
+        if not (failures := [*surge.list_failures(view, pod).values()]):
+            continue
+        hold, request = None, surge_eligibility.decide(view, pod)
         if pod.is_released and not surge.is_replaced(view, pod):
             # Its surge could not be undone, and another command would wait for the same pods.
-            return Hold(Reason.SURGE_FAILED, surge.describe_wait(pod), "", Ends.WITH_CAUSE)
-    if not any(p.is_released or surge_eligibility.will_surge(view, p) for p in candidate.pods):
-        return None
-    return _back_off(view, node, failed, Reason.SURGE_FAILED, moment)
+            hold = Hold(Reason.SURGE_FAILED, surge.describe_wait(pod), "", Ends.WITH_CAUSE)
+        elif pod.is_released or (request and (request.keeps_node or not request.obstacle)):
+            hold = _back_off(view, failures, Reason.SURGE_FAILED, ctx.moment)
+        if hold:
+            yields = surge_rule.has_deadline(view, node, pod) and all(
+                command.created_at < deadline.replace(microsecond=0) for command, _ in failures
+            )
+            remedy = surge.describe_remedy(view, pod)
+            holds[remedy] = replace(hold, remedy=remedy, pods=(pod.key,), yields_to_max_wait=yields)
+    # Only the first few holds are read, and one without a deadline must be among them.
+    yield from sorted(holds.values(), key=lambda hold: hold.yields_to_max_wait)
 
 
 def _check_recovery_backoff(view: View, node: Node, moment: Moment) -> Hold | None:
@@ -114,20 +124,21 @@ def _check_recovery_backoff(view: View, node: Node, moment: Moment) -> Hold | No
     A pod that finds no other node returns to this one after the cancellation, and looks healthy.
     """
     failed = [c for c in view.disruptions_excluding(node.uid) if node.uid in c.kept_uids]
-    repeats = sorted(failed, key=lambda command: command.sort_key)[1:]
-    return _back_off(view, node, repeats, Reason.REPLICAS_LOST, moment) if repeats else None
+    failed.sort(key=lambda command: command.sort_key)
+    repeats = [(command, command.status.excluded[node.name]) for command in failed[1:]]
+    return _back_off(view, repeats, Reason.REPLICAS_LOST, moment) if repeats else None
 
 
 def _back_off(
-    view: View, node: Node, failed: Sequence[Disruption], reason: Reason, moment: Moment
+    view: View, failed: Sequence[tuple[Disruption, NodeExclusion]], reason: Reason, moment: Moment
 ) -> Hold | None:
-    last = max(failed, key=lambda c: c.sort_key)
+    last, exclusion = max(failed, key=lambda failure: failure[0].sort_key)
     cooldown_s = view.settings.timing.uncordon_cooldown_s
     delay_s = exponential_delay_s(cooldown_s, len(failed) - 1, MAX_BACKOFF_S)
     since = last.status.finished_at or moment.wall
     if not moment.is_recent(since, delay_s):
         return None
-    cause, until = last.status.excluded[node.name].message, add_seconds(since, delay_s)
+    cause, until = exclusion.message, add_seconds(since, delay_s)
     return _skip_until(reason, cause, last.name, until)
 
 

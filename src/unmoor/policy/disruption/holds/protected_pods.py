@@ -9,7 +9,7 @@ from unmoor.policy.disruption.holds.types import HoldContext, describe_until
 from unmoor.policy.disruption.schedules import max_wait
 from unmoor.policy.disruption.types import Candidate
 from unmoor.policy.disruption.workloads import do_not_disrupt, running_work, unsimulated
-from unmoor.policy.pod_moves import surge_eligibility
+from unmoor.policy.pod_moves import decision, surge_eligibility
 from unmoor.policy.verdict import Ends, Hold, Reason
 
 
@@ -56,14 +56,15 @@ def check_surges(ctx: HoldContext, candidate: Candidate) -> Iterator[Hold]:
     holds = (
         Hold(
             Reason.SURGE_BLOCKED,
-            surge_eligibility.describe_obstacle(pod, decision.obstacle),
+            move.cause,
             "",
             Ends.WITH_CAUSE,
             pods=(pod.key,),
-            yields_to_max_wait=decision.yields_to_max_wait,
+            yields_to_max_wait=move.yields_to_max_wait,
         )
         for pod in filter(ctx.cache.may_surge_keep_node, ctx.list_evictable(candidate))
-        if (decision := surge_eligibility.decide(ctx.view, pod)) and decision.keeps_node
+        if (move := decision.decide(ctx.build_move_context(candidate), pod)).reason
+        is Reason.SURGE_BLOCKED
     )
     # Only the first few holds are read, and one without a deadline must be among them.
     yield from sorted(holds, key=lambda hold: hold.yields_to_max_wait)

@@ -3,12 +3,22 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
+from functools import partial
 
-from msgspec.structs import replace
-
+from unmoor.model.core.pod import Pod
+from unmoor.model.karpenter.node_claim import CLAIM_DRIFTED
+from unmoor.model.moment import Moment
+from unmoor.model.state.snapshot import View
+from unmoor.policy.disruption.health import rollout, rollout_health
 from unmoor.policy.disruption.holds.types import HoldContext
 from unmoor.policy.disruption.types import Candidate
-from unmoor.policy.pod_moves.workload_health import OPT_OUT_REMEDY
+from unmoor.policy.pod_moves import decision, last_replica, workload_health
+from unmoor.policy.pod_moves.types import (
+    MoveAction,
+    MoveContext,
+    PodMove,
+)
+from unmoor.policy.pod_moves.workload_health import OPT_OUT_REMEDY, StartFailure, Workload
 from unmoor.policy.verdict import Ends, Hold, Method, Reason
 
 
@@ -31,10 +41,67 @@ def check(ctx: HoldContext, candidate: Candidate) -> Iterator[Hold]:
             evidence={"disruption": command.name},
             may_wait=False,
         )
-    at_risk = () if cache.has_complete_owners(candidate.node.name) else candidate.pods
-    for kept in cache.serving_pods.find_kept(candidate.node, at_risk, method):
-        if reported.isdisjoint(kept.workload.controller_uids):
-            reported.update(kept.workload.controller_uids)
-            hold = kept.rejection.to_hold(Ends.WITH_CAUSE, kept.remedy)
-            # Another replica may become ready while the replacements launch.
-            yield replace(hold, pods=(kept.pod.key,), may_wait=kept.is_new or not kept.failure)
+    moves = ctx.build_move_context(candidate)
+    is_at_risk = moves.sharing_volumes or not cache.has_complete_owners(candidate.node.name)
+    for pod in candidate.pods if is_at_risk else ():
+        if cache.successors.has_all_replicas(pod) and pod.uid not in moves.sharing_volumes:
+            continue
+        workload = last_replica.get_protected_workload(ctx.view, pod)
+        if workload is None or not reported.isdisjoint(workload.controller_uids):
+            continue
+        move = _apply_rollouts(ctx, moves, pod, workload)
+        if (
+            move.action is MoveAction.KEEP
+            and move.reason
+            and move.reason is not Reason.SURGE_BLOCKED
+        ):
+            reported.update(workload.controller_uids)
+            yield Hold(
+                move.reason,
+                move.cause,
+                move.remedy,
+                Ends.WITH_CAUSE,
+                evidence={"pod": "/".join(pod.key), "owner": str(workload)},
+                pods=(pod.key,),
+                # Another replica may become ready while the replacements launch.
+                may_wait=not move.is_warning,
+            )
+
+
+def _apply_rollouts(ctx: HoldContext, moves: MoveContext, pod: Pod, workload: Workload) -> PodMove:
+    """Decide on the pod. A rollout goes on despite one failing workload, but leaves its pods."""
+    view, move = ctx.view, decision.decide(moves, pod)
+    if move.reason is Reason.PODS_CANNOT_START:
+        if (failure := moves.successors.get_failure(pod)) and failure.pull_node:
+            return decision.keep_for_failure(
+                pod, workload, name_halted_pool(view, failure, ctx.moment)
+            )
+        return move
+    pool = view.node_pool(moves.drain.node.node_pool_name)
+    if not (pool and workload_health.is_serving(view, pod) and decision.may_keep(moves, workload)):
+        return move
+    find_failing = partial(rollout.find_failing_workloads, view, pool, ctx.moment)
+    failing = ctx.get_cached((_apply_rollouts, pool.name), find_failing)
+    cause = failing.get(rollout_health.describe_workload(view, pod))
+    return decision.keep_for_failure(pod, workload, StartFailure(cause)) if cause else move
+
+
+def name_halted_pool(view: View, failure: StartFailure, moment: Moment) -> StartFailure:
+    """Point to the template if an image cannot be pulled on a new node of a halted rollout.
+
+    The pod is kept all the same. An image that has left its registry also fails only on new nodes,
+    and halts a rollout in the same way.
+    """
+    node = view.node(failure.pull_node)
+    claim = view.node_claim_for_node(node) if node else None
+    if claim is None or claim.has(CLAIM_DRIFTED):
+        return failure
+    pool = view.node_pool(claim.node_pool_name)
+    if pool is None or not rollout.find_halt(view, pool, moment):
+        return failure
+    return failure._replace(
+        cause=f"{failure.cause} on the new node {failure.pull_node} of {pool.display_name}, "
+        "whose rollout is halted",
+        remedy=f"fix the template of {pool.display_ref} if its new nodes cannot pull images; "
+        f"otherwise {failure.remedy}",
+    )

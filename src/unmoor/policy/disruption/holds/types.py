@@ -26,6 +26,10 @@ from unmoor.policy.disruption.context import DisruptionContext
 from unmoor.policy.disruption.health import stall
 from unmoor.policy.disruption.schedules import voluntary_commands
 from unmoor.policy.disruption.types import Candidate
+from unmoor.policy.pod_moves.types import (
+    MoveContext,
+    VoluntaryDrain,
+)
 from unmoor.policy.verdict import DISRUPTION_METHODS, Hold, Method, Reason, Scope
 
 _T = TypeVar("_T")
@@ -250,6 +254,13 @@ class HoldContext:
                 pods.filter_evictable(candidate.pods, self.moment, timeouts),
             )
         return self._evictable[1]
+
+    def build_move_context(self, candidate: Candidate) -> MoveContext:
+        """The table applies the deadlines, so the decisions are made without them."""
+        moves = MoveContext(self.view, VoluntaryDrain(candidate.node, self.method), self.moment)
+        moves.successors = self.cache.successors
+        moves.allowances = self.get_cached(MoveContext, dict)
+        return moves
 
     def get_cached(self, key: object, build: Callable[[], _T]) -> _T:
         """Return the result of ``build``, which is called once for each key."""

@@ -24,7 +24,6 @@ from unmoor.model.kinds import NODE_POOLS
 from unmoor.model.moment import HOUR, MINUTE, Moment
 from unmoor.model.state.snapshot import View
 from unmoor.policy import lifetime
-from unmoor.policy.disruption import pod_groups
 from unmoor.policy.disruption.schedules import budgets, domains, pod_windows, rounds, windows
 from unmoor.policy.disruption.schedules.durations import estimate_round_s, measure_replacements
 from unmoor.policy.disruption.schedules.round_assignment import (
@@ -35,6 +34,7 @@ from unmoor.policy.disruption.schedules.round_assignment import (
 )
 from unmoor.policy.disruption.types import Candidate
 from unmoor.policy.modes import get_mode
+from unmoor.policy.pod_moves import pod_groups
 from unmoor.policy.pods import filter_counted, get_stuck_timeouts
 
 ROUND_STEP_S = 5 * MINUTE

@@ -5,11 +5,9 @@ These modules supply the facts for the table of holds and for the drains:
 - ``do_not_disrupt`` reads the annotations that protect a pod or a node.
 - ``running_work`` finds work that would be lost, with ``job_failure`` and ``pod_progress``.
   ``waiting_taint`` finds the pods that a node must admit while it waits for that work.
-- ``serving_pods`` finds the pods that no ready pod would replace, and ``held_drains`` applies that
-  to a running drain.
+- ``held_drains`` applies the decisions of ``policy.pod_moves`` to the nodes of a command.
 - ``pdb_deadlock`` finds drains that a PDB would never let finish, and ``unready_pods`` the PDBs
   that a repair may pass.
-- ``movable_pods`` finds the pods that may be evicted just to make room.
 - ``unsimulated`` finds the pods whose place the simulation cannot predict.
 
 ``schedules/max_wait.py`` ends the waits that the user did not ask for. The guide for users is

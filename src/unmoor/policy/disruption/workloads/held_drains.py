@@ -1,60 +1,68 @@
-"""Decides which pods a command's drain holds back, and when the command keeps their node instead.
-
-``serving_pods`` has the rules. A drain never evicts such a pod, so its command cancels the drain
-once the pod has been held for long enough. The node then stays for as long as the cause lasts.
-"""
+"""Applies the decision on a pod's move to a command's nodes, which can stay until deleted."""
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterator
+from math import inf
 
-from unmoor.model.config.settings import LAST_REPLICA_WAIT
 from unmoor.model.core.node import Node
 from unmoor.model.core.pod import Pod
-from unmoor.model.disruption import Disruption, DisruptionPhase, MovedOwner
-from unmoor.model.moment import MINUTE, Moment
+from unmoor.model.disruption import Disruption, DisruptionPhase
+from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
 from unmoor.policy import pods
 from unmoor.policy.disruption.schedules import drain_timing, max_wait
-from unmoor.policy.pod_moves import last_replica, surge, surge_eligibility, workload_health
-from unmoor.policy.pod_moves.serving_pods import KeptPod, ServingPods
-from unmoor.policy.termination import forced_drain
-from unmoor.policy.verdict import EVENTUAL_METHODS
-
-FAILURE_GRACE_S = 1 * MINUTE
-"""A command keeps a node only after a failure has lasted this long, since one retry may end it."""
-
-
-def find_held_pods(
-    view: View,
-    node: Node,
-    node_pods: Iterable[Pod],
-    method: str,
-    moved: Iterable[MovedOwner],
-    moment: Moment,
-) -> list[KeptPod]:
-    """Return those of the node's pods that a drain for this method must not evict now.
-
-    A deletion cannot be undone, so on a deleted node only the wait for a last replica remains.
-    """
-    held = [*ServingPods(view, moment).find_held(node, node_pods, method, moved)] if method else []
-    if not held or not _may_wait(view, node, method, moment):
-        return []
-    return [kept for kept in held if not surge_eligibility.will_surge(view, kept.pod)]
+from unmoor.policy.pod_moves import (
+    decision,
+    surge,
+    surge_rule,
+)
+from unmoor.policy.pod_moves.types import (
+    MoveAction,
+    MoveContext,
+    PodMove,
+    VoluntaryDrain,
+    WaitTimers,
+)
+from unmoor.policy.termination import drain, forced_drain, voluntary_drain
+from unmoor.policy.verdict import EVENTUAL_METHODS, Method, Reason, Verdict
 
 
-def _may_wait(view: View, node: Node, method: str, moment: Moment) -> bool:
-    is_over = method in EVENTUAL_METHODS and max_wait.is_over(view, node, moment.wall)
-    return not (is_over or surge.is_leaving(view, node))
+def build_drain(view: View, command: Disruption, node: Node, moment: Moment) -> VoluntaryDrain:
+    method, since = command.spec.method, command.status.phase_since or moment.wall
+    left_s = forced_drain.get_deadline(view, node).get_remaining_s(moment.wall)
+    return VoluntaryDrain(
+        node, method, since, command.moved, left_s, is_overdue(view, node, method, moment)
+    )
 
 
-def may_keep_node(view: View, command: Disruption, node: Node, moment: Moment) -> bool:
-    """Return whether the command would cancel the node's drain for a held pod.
+def build_context(
+    view: View, command: Disruption, node: Node, moment: Moment, timers: WaitTimers | None = None
+) -> MoveContext:
+    return MoveContext(view, build_drain(view, command, node, moment), moment, timers)
 
-    A forced drain does not. It holds the pod until its deadline is near.
-    """
-    is_cancellable = can_cancel(view, command, node, moment)
-    return is_cancellable and _may_wait(view, node, command.spec.method, moment)
+
+def is_overdue(view: View, node: Node, method: str, moment: Moment) -> bool:
+    return method in EVENTUAL_METHODS and max_wait.is_over(view, node, moment.wall)
+
+
+def list_moves(ctx: MoveContext) -> Iterator[tuple[Pod, PodMove]]:
+    """Decide on each pod that the drain has yet to evict, as if it were the next."""
+    for pod in ctx.view.pods_on(ctx.drain.node.name):
+        if not (pod.is_deleting or pod.is_terminal or pod.is_daemon_or_static):
+            yield pod, decision.decide(ctx, pod)
+
+
+def check_surges(view: View, command: Disruption, node: Node, moment: Moment) -> Verdict | None:
+    """Return a verdict if a failed surge cancels the node's drain, even a forced one."""
+    if voluntary_drain.get_draining_command(view, node) is None:
+        return None
+    ctx = build_context(view, command, node, moment)
+    moves = ((p, surge_rule.decide(ctx, p)) for p in view.pods_on(node.name) if not p.is_deleting)
+    if not (failed := [(pod, m) for pod, m in moves if m and m.action is MoveAction.KEEP]):
+        return None
+    kept, cause = [pod for pod, _ in failed], failed[0][1].cause
+    return surge.build_failure_verdict(view, node, kept, Method.TERMINATION, cause)
 
 
 def can_cancel(view: View, command: Disruption, node: Node, moment: Moment) -> bool:
@@ -63,27 +71,30 @@ def can_cancel(view: View, command: Disruption, node: Node, moment: Moment) -> b
     return not (forced_drain.is_forced(view, node, method, since) or surge.is_leaving(view, node))
 
 
-def list_held(view: View, command: Disruption, node: Node, moment: Moment) -> list[KeptPod]:
-    """Return the held pods on one of a command's nodes."""
-    node_pods = view.pods_on(node.name)
-    return find_held_pods(view, node, node_pods, command.spec.method, command.moved, moment)
-
-
 def delays_deletion(view: View, command: Disruption, node: Node, moment: Moment) -> bool:
-    """Return whether the node is drained before its deletion, so that a pod can still keep it."""
-    if surge.delays_deletion(view, command, node):
-        return True
-    if not can_cancel(view, command, node, moment):
+    """Return whether the node is drained before its deletion, so that a pod can still keep it.
+
+    A deleted node waits for nothing but a last replica, since a user may have deleted it.
+    """
+    ctx = build_context(view, command, node, moment)
+    if ctx.is_leaving or any(map(ctx.drain.is_urgent, view.pods_on(node.name))):
         return False
-    if _may_need_to_wait(view, command, node, moment):
+    is_cancellable = can_cancel(view, command, node, moment)
+    if is_cancellable and _may_need_to_wait(view, command, node, moment):
         return True
-    if not _may_wait(view, node, command.spec.method, moment):
-        return False
-    waits = (
-        last_replica.find_kept_workload(view, p, command.moved, moment)
-        for p in view.pods_on(node.name)
-    )
-    return any(waits) or bool(list_held(view, command, node, moment))
+    # A drain deadline counts from the deletion, so a stalled drain must not put that off.
+    is_due = bool(command.stall) and drain.get_allowed_duration_s(view, node, moment) is not None
+    is_due &= is_cancellable
+    for pod, move in list_moves(ctx):
+        is_kept = move.reason in {Reason.LAST_REPLICA, Reason.PODS_CANNOT_START}
+        if pod.is_released or (is_kept and is_cancellable and not ctx.drain.is_overdue):
+            return True
+        allowed = decision.get_allowance(ctx, pod)
+        # Another member of a quorum may fail before this one is evicted.
+        may_wait = allowed and (allowed.queued > allowed.remaining or allowed.above_majority < inf)
+        if not is_due and (may_wait or not (is_kept or move.action is MoveAction.EVICT)):
+            return True
+    return False
 
 
 def _may_need_to_wait(view: View, command: Disruption, node: Node, moment: Moment) -> bool:
@@ -106,13 +117,6 @@ def _is_new(pod: Pod, command: Disruption) -> bool:
     created_at, since = pod.metadata.creation_timestamp, command.status.phase_since
     is_draining = command.phase is DisruptionPhase.DELETING
     return bool(is_draining and created_at and since and created_at >= since.replace(microsecond=0))
-
-
-def get_wait_s(view: View, command: Disruption, kept: KeptPod) -> float:
-    """Return for how long a pod is held at most, before the command keeps its node."""
-    start = last_replica.get_start_time(view, kept.pod, command.moved)
-    wait_s = workload_health.get_timeout_s(view, LAST_REPLICA_WAIT, start.limit_s)
-    return max(wait_s, FAILURE_GRACE_S) if kept.failure else wait_s
 
 
 def has_begun(view: View, command: Disruption, node: Node) -> bool:

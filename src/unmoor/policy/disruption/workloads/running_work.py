@@ -35,11 +35,11 @@ from unmoor.model.kinds import PODS
 from unmoor.model.moment import Moment, rfc3339
 from unmoor.model.state.snapshot import View
 from unmoor.model.validation import truncate_text
-from unmoor.policy.disruption.pod_groups import Gang, get_gang, get_group
 from unmoor.policy.disruption.schedules import max_wait
 from unmoor.policy.disruption.types import Candidate
 from unmoor.policy.disruption.workloads import job_failure, pod_progress
 from unmoor.policy.pod_moves import workload_health
+from unmoor.policy.pod_moves.pod_groups import Gang, get_gang, get_group
 from unmoor.policy.termination import drain, forced_drain
 from unmoor.policy.verdict import EVENTUAL_METHODS, FORCING_METHODS, Reason
 

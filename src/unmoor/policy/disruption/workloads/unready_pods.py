@@ -21,9 +21,9 @@ from unmoor.model.state.snapshot import View
 from unmoor.policy import pods
 from unmoor.policy.disruption.health import node_health
 from unmoor.policy.disruption.types import Candidate
-from unmoor.policy.disruption.workloads.do_not_disrupt import get_pod_protection
 from unmoor.policy.modes import get_mode
 from unmoor.policy.termination import drain, forced_drain
+from unmoor.policy.termination.pod_protection import get_pod_protection
 from unmoor.policy.termination.voluntary_drain import get_draining_command
 from unmoor.policy.verdict import Method
 

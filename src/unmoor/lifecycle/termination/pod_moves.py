@@ -1,0 +1,112 @@
+"""Carries out the decisions on the pods of a voluntary drain, and reports them.
+
+Releasing a pod takes the place of its eviction in the eviction order, since both make the
+ReplicaSet create a pod. ``surge_undo`` handles a surge that no drain continues.
+"""
+
+from __future__ import annotations
+
+from collections import Counter, deque
+from collections.abc import Container, Iterable
+
+from msgspec.structs import replace
+
+from unmoor.lifecycle.effects import MetricSample
+from unmoor.lifecycle.step import Step, join
+from unmoor.lifecycle.termination import surge_patches
+from unmoor.lifecycle.termination.eviction import Memory
+from unmoor.lifecycle.termination.surge_undo import build_skip_verdict, undo
+from unmoor.model.core.pod import Pod
+from unmoor.model.kinds import object_ref
+from unmoor.policy.pod_moves import decision, last_replica, surge, surge_eligibility, surge_undo
+from unmoor.policy.pod_moves.types import (
+    MoveAction,
+    MoveContext,
+    PodMove,
+)
+from unmoor.policy.verdict import Method, Reason, Verdict
+
+_METRICS = {
+    Reason.LAST_REPLICA: MetricSample("last_replica_waits_total"),
+    Reason.LAST_REPLICA_TIMEOUT: MetricSample("last_replica_timeouts_total"),
+}
+
+
+def move_pods(
+    ctx: MoveContext, method: Method, due: Iterable[Pod], allowed: Container[str], memory: Memory
+) -> Step[Memory]:
+    """Start surges, and put the pods to evict into ``ctx.evicting``.
+
+    ``due`` are the pods whose turn it is. If one waits for the surge of a pod whose UID is
+    ``allowed``, that surge starts ahead of its turn.
+    """
+    view, step, releasing = ctx.view, Step[Memory](), Counter[str]()
+    queue, seen = deque([*due, *(p for p in ctx.retried_surges if p.uid in allowed)]), set[str]()
+    reported, metrics = set(memory.reported_waits), list[MetricSample]()
+    while queue:
+        if (pod := queue.popleft()).uid in seen:
+            continue
+        seen.add(pod.uid)
+        move = decision.decide(ctx, pod)
+        queue += (other for other in move.awaited if other.uid in allowed)
+        if move.action is MoveAction.SURGE:
+            deployment = surge_eligibility.get_deployment(view, pod)
+            if deployment and surge.may_release(view, pod, deployment, releasing[deployment.uid]):
+                releasing[deployment.uid] += 1
+                patch = surge_patches.release(view, pod, deployment, method, ctx.moment)
+                step = join(step, Step(effects=(patch,)))
+        elif move.action is MoveAction.EVICT and _must_restore(ctx, pod, move):
+            step = join(step, undo(view, ctx.drain.node, pod, ctx.moment))
+        elif move.action is MoveAction.EVICT:
+            ctx.evicting.append(pod)
+        if move.reason is None:
+            continue
+        if move.reason in _METRICS and (pod.uid, move.reason) not in reported:
+            reported.add((pod.uid, move.reason))
+            metrics.append(_METRICS[move.reason])
+        step = join(step, Step(verdicts=(report(ctx, method, pod, move),)))
+    timers = {uid: waits for uid, waits in memory.kept_since.items() if uid not in seen}
+    memory = replace(memory, kept_since=timers | ctx.timers, reported_waits=frozenset(reported))
+    return join(step, Step(memory=memory, metrics=tuple(metrics)))
+
+
+def _must_restore(ctx: MoveContext, pod: Pod, move: PodMove) -> bool:
+    """Return whether a PDB lets a released pod go only once its ReplicaSet has it again."""
+    view = ctx.view
+    if not pod.is_released:
+        return False
+    if move.reason is Reason.SURGE_SKIPPED:
+        return surge.is_pdb_closed_by_release(view, pod, ctx.moment)
+    # After a scale to zero, no further ready pod will make the PDB allow the eviction.
+    is_held = not surge.get_desired(view, pod) and surge_undo.is_blocked_by_pdbs(view, pod)
+    return is_held and surge.find_adopter(view, pod) is not None
+
+
+def report(ctx: MoveContext, method: Method, pod: Pod, move: PodMove) -> Verdict:
+    node, is_evicted = ctx.drain.node, move.action is MoveAction.EVICT
+    assert move.reason is not None
+    if move.reason is Reason.SURGE_SKIPPED:
+        return build_skip_verdict(node, pod, method, move.cause)
+    if move.reason is Reason.SURGE_FAILED:
+        # The orchestrator publishes the failure once, when it keeps the node.
+        return replace(
+            surge.build_failure_verdict(ctx.view, node, [pod], method, move.cause), event=""
+        )
+    evidence: dict[str, str | int | float | bool] = {"pod": "/".join(pod.key)}
+    if move.reason in {Reason.SURGING, Reason.PDB_BLOCKED}:
+        event = ("Surged" if is_evicted else "Surging") if pod.is_released else ""
+    else:
+        event = "ReadyReplicaTimeout" if is_evicted else "AwaitingReadyReplica"
+        owner = last_replica.get_protected_workload(ctx.view, pod)
+        evidence |= {"owner": str(owner), "setting": last_replica.SETTING}
+    return Verdict(
+        subject=object_ref(node),
+        method=method,
+        reason=move.reason,
+        message=move.message,
+        evidence=evidence,
+        event=event,
+        is_warning=move.is_warning,
+        is_blocking=not is_evicted,
+        also_publish_on=(object_ref(pod),),
+    )

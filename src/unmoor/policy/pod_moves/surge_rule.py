@@ -1,0 +1,143 @@
+"""The part of ``decision`` for pods whose successor starts first.
+
+A failed surge keeps the pod and its node. If no annotation has asked for that and the node must be
+replaced, a further attempt ends in an eviction once the node's wait is over, or if the old pod is
+in the way. A pod is never given up for a template that has halted its rollout, unless the deadline
+of the drain is near.
+"""
+
+from __future__ import annotations
+
+from unmoor.model.core.node import Node
+from unmoor.model.core.pod import Pod
+from unmoor.model.disruption import HealthResult
+from unmoor.model.kinds import DISRUPTIONS
+from unmoor.model.state.snapshot import View
+from unmoor.policy.pod_moves import last_replica, surge, surge_eligibility, surge_undo
+from unmoor.policy.pod_moves.successor import SuccessorState
+from unmoor.policy.pod_moves.types import (
+    MoveAction,
+    MoveContext,
+    PodMove,
+)
+from unmoor.policy.termination import drain, forced_drain, voluntary_drain
+from unmoor.policy.verdict import Reason
+
+
+def decide(ctx: MoveContext, pod: Pod) -> PodMove | None:
+    """Return None if no surge is requested for the pod."""
+    view, started = ctx.view, ctx.drain.started
+    if not (ctx.drain.may_surge and surge_eligibility.is_possible(view)):
+        return None
+    request = surge_eligibility.decide(view, pod)
+    if request is None or last_replica.was_evicted(view, pod):
+        return _follow(ctx, pod) if pod.is_released and started else None
+    if started is None and request.keeps_node:
+        cause = surge_eligibility.describe_obstacle(pod, request.obstacle)
+        yields = request.yields_to_max_wait
+        return PodMove(MoveAction.KEEP, Reason.SURGE_BLOCKED, cause, yields_to_max_wait=yields)
+    is_awaited = started and (request.keeps_node or request.is_rollout)
+    if request.obstacle and (
+        not is_awaited or (request.yields_to_max_wait and ctx.drain.is_overdue)
+    ):
+        is_expected = request.is_default or (request.is_annotated and pod.is_ready)
+        return _skip(request.obstacle) if is_expected else None
+    if started is None:
+        return PodMove(MoveAction.SURGE)
+    # A drain restores a pod that it has given up, if only that makes its PDB allow the eviction.
+    is_restored = pod.has_surge_marks and surge.get_since(pod) >= started.replace(microsecond=0)
+    if is_restored and (_is_best_effort(ctx, pod) or _may_yield(ctx, pod)):
+        return PodMove(MoveAction.EVICT)
+    return _follow(ctx, pod)
+
+
+def _follow(ctx: MoveContext, pod: Pod) -> PodMove:
+    """Decide on a surge that a drain is about to start, or has started."""
+    view, moment, name = ctx.view, ctx.moment, "/".join(pod.key)
+    if ctx.drain.is_urgent(pod):
+        return _skip("the drain's deadline is near")
+    # After a restart, the Deployments are missing for a moment.
+    is_listing = view.identity.awaits_surge_kinds and moment.is_recent(
+        ctx.drain.started, view.settings.timing.surge_timeout_s
+    )
+    if is_listing or surge_undo.is_being_adopted(view, pod, moment):
+        return PodMove(MoveAction.WAIT)
+    if failed := _check_failure(ctx, pod):
+        return failed
+    if not pod.is_released:
+        return _start(view, pod)
+    if ctx.successors.assess(pod) is not SuccessorState.READY:
+        return PodMove(MoveAction.WAIT, Reason.SURGING, surge.describe_wait(pod))
+    is_needed = surge.get_desired(view, pod) > 0
+    state = "is replaced by a ready pod; evicting it" if is_needed else "is not needed; removing it"
+    return PodMove(MoveAction.EVICT, Reason.SURGING, f"pod {name} {state}")
+
+
+def _start(view: View, pod: Pod) -> PodMove:
+    if surge_eligibility.list_other_revisions(view, pod):
+        cause = f"pod {'/'.join(pod.key)} keeps running while its Deployment is rolling out"
+        return PodMove(MoveAction.WAIT, Reason.SURGING, cause)
+    if surge.awaits_pdb(view, pod):
+        cause = drain.describe_pdb_block(view, pod, drain.get_pdbs(view, pod))
+        return PodMove(MoveAction.WAIT, Reason.PDB_BLOCKED, cause)
+    return PodMove(MoveAction.SURGE)
+
+
+def _check_failure(ctx: MoveContext, pod: Pod) -> PodMove | None:
+    view, moment, is_overdue = ctx.view, ctx.moment, ctx.drain.is_overdue
+    cause = surge.find_failure(view, pod, moment, ctx.drain.started)
+    is_late = is_overdue and pod.is_released and surge.is_late(view, pod, moment)
+    if not (cause or (is_late and not surge.is_replaced(view, pod))):
+        return None
+    is_blocked = pod.is_released and ctx.successors.assess(pod) is SuccessorState.BLOCKED
+    # Only a drain with a deadline gets past a PDB that refuses the eviction.
+    is_forced = is_overdue and ctx.drain.left_s is not None
+    if ctx.is_leaving or is_forced or not surge.is_held_by_pdb(view, pod, moment):
+        if (is_overdue or is_blocked) and _may_yield(ctx, pod):
+            return _skip(cause or "its surge has failed before, and the node's wait is over")
+        if cause and _is_best_effort(ctx, pod):
+            return _skip(cause)
+    return PodMove(MoveAction.KEEP, Reason.SURGE_FAILED, cause) if cause else None
+
+
+def _skip(cause: str) -> PodMove:
+    return PodMove(MoveAction.EVICT, Reason.SURGE_SKIPPED, cause)
+
+
+def _is_best_effort(ctx: MoveContext, pod: Pod) -> bool:
+    return ctx.is_leaving or surge_eligibility.is_marked_best_effort(ctx.view, pod)
+
+
+def has_deadline(view: View, node: Node, pod: Pod) -> bool:
+    """``unmoor.maxWait`` overrides nothing that a user has configured, but a grace period does."""
+    if forced_drain.get_grace_period_s(view, node) is not None:
+        return True
+    is_held = any(pdb.needs_all_pods for pdb in drain.get_pdbs(view, pod))
+    return not (is_held or surge_eligibility.get_annotation(view, pod))
+
+
+def _may_yield(ctx: MoveContext, pod: Pod) -> bool:
+    """Return whether the pod has had an attempt on this template, and the node must go."""
+    view, node = ctx.view, ctx.drain.node
+    command = voluntary_drain.get_draining_command(view, node)
+    if command is None or ctx.drain.is_optional or not has_deadline(view, node, pod):
+        return False
+    if surge_eligibility.get_annotation(view, pod) and not ctx.drain.is_overdue:
+        return False
+    revisions, pool = command.spec.revisions, node.node_pool_name
+    tried = (c.spec.revisions.get(pool) for c, _ in surge.list_failures(view, pod).values())
+    return revisions.get(pool) in tried and not any(
+        _has_failed(view, *revision) for revision in revisions.items()
+    )
+
+
+def _has_failed(view: View, pool: str, revision: str) -> bool:
+    """Return whether the latest conclusive result for a pool's template is that pods fail on it."""
+    results = [
+        (command.sort_key, health.is_failure)
+        for command in view.all(DISRUPTIONS).values()
+        if command.spec.revisions.get(pool) == revision
+        if (health := command.status.health.get(pool))
+        if health.result in {HealthResult.HEALTHY, HealthResult.POD_NOT_READY}
+    ]
+    return bool(results) and max(results)[1]

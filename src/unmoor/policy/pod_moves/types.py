@@ -1,0 +1,130 @@
+"""The input and the result of the decision on a pod's move."""
+
+from __future__ import annotations
+
+from collections.abc import Container, Sequence
+from datetime import datetime
+from enum import Enum, auto
+from functools import cached_property
+from typing import NamedTuple, TypeAlias
+
+from unmoor.model.core.node import Node
+from unmoor.model.core.pod import Pod
+from unmoor.model.disruption import MovedOwner
+from unmoor.model.moment import Moment
+from unmoor.model.state.snapshot import View
+from unmoor.policy.pod_moves import surge, surge_eligibility
+from unmoor.policy.pod_moves.allowance import Allowance
+from unmoor.policy.pod_moves.successor import Successors
+from unmoor.policy.pod_moves.workload_health import StartFailure, Workload
+from unmoor.policy.termination import reclaim
+from unmoor.policy.verdict import EVENTUAL_METHODS, Reason
+
+WaitTimers: TypeAlias = dict[str, dict[str, float]]
+"""By pod UID, the monotonic time at which each of its waits began. The timers are in memory, so a
+restart can lengthen a wait but never cuts it short.
+"""
+
+
+class MoveAction(Enum):
+    """What happens to a pod now."""
+
+    EVICT = auto()
+    SURGE = auto()
+    """Its successor is started first."""
+    WAIT = auto()
+    KEEP = auto()
+    """Its node is not chosen, or the drain is cancelled."""
+
+
+class PodMove(NamedTuple):
+    """The decision on one pod. ``awaited`` are the pods whose surges must succeed first."""
+
+    action: MoveAction
+    reason: Reason | None = None
+    cause: str = ""
+    remedy: str = ""
+    is_warning: bool = False
+    awaited: tuple[Pod, ...] = ()
+    yields_to_max_wait: bool = True
+
+    @property
+    def message(self) -> str:
+        return "; ".join(filter(None, (self.cause, self.remedy)))
+
+
+class VoluntaryDrain(NamedTuple):
+    """A drain that can wait for workloads. It has not ``started`` while it is only considered.
+
+    ``moved`` are the owners of its pods, as they were before it. ``left_s`` is the time until its
+    deadline. With ``is_overdue``, the node has waited for ``unmoor.maxWait``.
+    """
+
+    node: Node
+    method: str
+    started: datetime | None = None
+    moved: Sequence[MovedOwner] = ()
+    left_s: float | None = None
+    is_overdue: bool = False
+    may_surge: bool = True
+
+    @property
+    def is_optional(self) -> bool:
+        """No saving justifies an outage, so such a drain is cancelled or stalls instead."""
+        return self.method not in EVENTUAL_METHODS
+
+    def is_urgent(self, pod: Pod) -> bool:
+        return self.left_s is not None and self.left_s <= pod.grace_s + reclaim.MARGIN_S
+
+
+class MoveContext:
+    """One step of a drain. It shares work between the pods, and times their waits."""
+
+    def __init__(
+        self, view: View, drain: VoluntaryDrain, moment: Moment, timers: WaitTimers | None = None
+    ) -> None:
+        self.view, self.drain, self.moment = view, drain, moment
+        self._earlier_timers = timers or {}
+        self.timers: WaitTimers = {}
+        """The waits that go on, for the next step."""
+        self.evicting: list[Pod] = []
+        """The pods that the caller evicts in this step."""
+        self.returning: Container[str] = ()
+        """The UIDs of the pods that keep returning to the node, and must be evicted together."""
+        self.allowances: dict[Workload, Allowance] = {}
+
+    @cached_property
+    def successors(self) -> Successors:
+        return Successors(self.view, self.moment)
+
+    @cached_property
+    def is_leaving(self) -> bool:
+        """Whether the node is deleted or interrupted, which cannot be undone."""
+        return self.drain.started is not None and surge.is_leaving(self.view, self.drain.node)
+
+    @cached_property
+    def sharing_volumes(self) -> dict[str, StartFailure]:
+        found = self.successors.find_sharing_volumes(self.drain.node, self.drain.method)
+        return {pod.uid: failure for pod, failure in found}
+
+    @cached_property
+    def open_surges(self) -> list[Pod]:
+        """The pods of the node whose surges may still fail, and so cancel its drain."""
+        is_possible = self.drain.may_surge and not self.is_leaving
+        return surge.list_open(self.view, self.drain.node, self.moment) if is_possible else []
+
+    @cached_property
+    def retried_surges(self) -> list[Pod]:
+        """Those that have failed before. A saving may depend on the command's other nodes too."""
+        view, node, surging = self.view, self.drain.node, [*self.open_surges]
+        if self.drain.is_optional and view.has_failed_surge and not self.is_leaving:
+            for other in view.nodes_in(node.disruption):
+                if other.name != node.name and surge_eligibility.list_failures(view, other):
+                    surging += surge.list_open(view, other, self.moment)
+        return [pod for pod in surging if surge.list_failures(view, pod)]
+
+    def has_waited(self, pod: Pod, subject: str, timeout_s: float) -> bool:
+        """Time a wait. It starts again unless every step calls this with the same subject."""
+        since = self._earlier_timers.get(pod.uid, {}).get(subject, self.moment.mono)
+        self.timers.setdefault(pod.uid, {})[subject] = since
+        return self.moment.mono >= since + timeout_s
