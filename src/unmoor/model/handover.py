@@ -141,7 +141,7 @@ def get_mark_changes(annotations: Mapping[str, str], *, surge: bool) -> dict[str
     return {mark: None for mark in SURGE_MARKS if is_marked(annotations, mark)}
 
 
-def adopt_patch(pool: JSON, *, surge: bool = False) -> JSON | None:
+def adopt_patch(pool: JSON, *, surge: bool = True) -> JSON | None:
     """Return the merge patch that hands the NodePool over, or None if it is handed over.
 
     The patch replaces the whole list of budgets, so send it with the pool's resourceVersion.

@@ -3,6 +3,8 @@
 import time
 from contextlib import contextmanager
 
+import pytest
+
 from tests.support import ports
 from tests.support.e2e.beside import get_phase
 from tests.support.e2e.karpenter import conditions, deployment, node_pool
@@ -50,11 +52,11 @@ def refusing_pods(beside, *objects):
         beside.plane.kubectl("delete", *(f"{obj['kind']}/refuse" for obj in objects))
 
 
-def create_oversized(karpenter, beside, name, workloads):
+def create_oversized(karpenter, beside, name, workloads, *flags):
     """Return the NodeClaims of an adopted pool that has only an expensive type so far."""
     disruption = {"consolidateAfter": "Never", "budgets": [{"nodes": "1"}]}
     karpenter.create_pool(node_pool(name, types=["r6a.2xlarge"], disruption=disruption))
-    beside.cli("adopt", f"nodepool/{name}", "--no-surge")
+    beside.cli("adopt", f"nodepool/{name}", *flags)
     for workload in workloads:
         karpenter.deploy(workload)
     return karpenter.claims(name)
@@ -79,7 +81,7 @@ def test_consolidation_stops_and_alerts_while_admission_refuses_pods(karpenter, 
     beside.stop()
     beside.start(f"--metrics-port={port}")
     singles = [deployment(f"{pool}-{index}", pool=pool, cpu="3500m") for index in range(8)]
-    claims = create_oversized(karpenter, beside, pool, singles)
+    claims = create_oversized(karpenter, beside, pool, singles, "--no-surge")
     assert len(claims) == 4
 
     with watching_alerts(tmp_path, port) as is_firing:
@@ -106,10 +108,30 @@ def test_consolidation_stops_and_alerts_while_admission_refuses_pods(karpenter, 
     beside.cli("pause", f"nodepool/{pool}", "--reason=the test is over")
 
 
-def test_consolidation_is_cancelled_instead_of_taking_the_last_replica(karpenter, beside):
-    pool = "quota"
+def test_single_replicas_that_surge_stay_up_while_admission_refuses_pods(karpenter, beside):
+    pool = "surging"
+    beside.configure({"timing.surgeTimeout": "10s"})
+    singles = [deployment(f"{pool}-{index}", pool=pool, cpu="3500m") for index in range(4)]
+    claims = create_oversized(karpenter, beside, pool, singles)
+
+    with refusing_pods(beside, *POLICY):
+        start_consolidating(beside, pool)
+        command = beside.wait_for_phase(claims, "Cancelled")
+        time.sleep(WATCH_S)  # noqa: TID251
+
+        assert "no pods today" in command["status"]["message"]
+        assert (count_ready(beside, pool), beside.count_evictions(pool)) == (4, 0)
+        beside.cli("pause", f"nodepool/{pool}", "--reason=the test is over")
+
+
+@pytest.mark.parametrize(("pool", "flags"), [("quota", []), ("no-surge", ["--no-surge"])])
+def test_consolidation_is_cancelled_instead_of_taking_the_last_replica(
+    karpenter, beside, pool, flags
+):
     beside.configure()
-    claims = create_oversized(karpenter, beside, pool, [deployment(pool, pool=pool, replicas=2)])
+    claims = create_oversized(
+        karpenter, beside, pool, [deployment(pool, pool=pool, replicas=2)], *flags
+    )
 
     with refusing_pods(beside, QUOTA):
         start_consolidating(beside, pool)

@@ -51,7 +51,7 @@ def test_it_deletes_and_replaces_nodes_until_the_pool_is_released(karpenter, bes
         {"key": "example.com/tier", "operator": "Gte", "values": ["2"]},
     ]
     karpenter.create_pool(pool)
-    beside.cli("adopt", "nodepool/shop", "--no-surge")
+    beside.cli("adopt", "nodepool/shop")
     # A controller that is still starting would miss the first seconds of the nodes.
     karpenter.wait("configmap/unmoor-record", f"--namespace={NAMESPACE}", "--for=create")
     karpenter.deploy(deployment("shop", pool="shop", replicas=14))

@@ -15,7 +15,7 @@ def pool(request, karpenter, beside):
     name = request.node.callspec.id
     disruption = {"consolidateAfter": "Never", "budgets": [{"nodes": "100%"}]}
     karpenter.create_pool(node_pool(name, types=["c6a.large"], disruption=disruption))
-    beside.cli("adopt", f"nodepool/{name}", "--no-surge")
+    beside.cli("adopt", f"nodepool/{name}")
     karpenter.deploy(deployment(name, pool=name, terminationGracePeriodSeconds=600))
     beside.configure({"timing.replacementBackoff": "30m", "timing.karpenterLaunchTimeout": "5m"})
     yield name

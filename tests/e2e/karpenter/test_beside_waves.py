@@ -16,14 +16,16 @@ CPU = "1500m"
 """A small node has room for one such pod, and a large node for two."""
 
 
-def create_fleet(beside, pool, *, instance_type=SMALL, pods, budget):
+def create_fleet(beside, pool, *, instance_type=SMALL, pods, budget, strategy="RollingUpdate"):
     """Create a handed-over pool with ``pods`` Deployments of one pod. Return its NodeClaims."""
     karpenter = beside.karpenter
     beside.configure()
     disruption = {"consolidateAfter": "Never", "budgets": [{"nodes": budget}]}
     karpenter.create_pool(node_pool(pool, types=[instance_type], disruption=disruption))
-    beside.cli("adopt", f"nodepool/{pool}", "--no-surge")
+    beside.cli("adopt", f"nodepool/{pool}")
     workloads = [deployment(f"{pool}-{number}", pool=pool, cpu=CPU) for number in range(pods)]
+    for workload in workloads:
+        workload["spec"]["strategy"] = {"type": strategy}
     beside.plane.create(*workloads)
     karpenter.wait("deployments", *map(get_name, workloads), "--for=condition=Available")
     karpenter.wait_until_initialized(pool)
@@ -149,7 +151,8 @@ def halt_rollout(beside, pool, old):
 
 
 def test_a_bad_template_halts_its_rollout_until_it_is_resumed_or_fixed(karpenter, beside):
-    old = create_fleet(beside, "halt", pods=3, budget="100%")
+    """The pods cannot surge, so the canary's pod is evicted before its new one fails."""
+    old = create_fleet(beside, "halt", pods=3, budget="100%", strategy="Recreate")
 
     def count_old():
         return len({*map(get_name, old)} & {*map(get_name, karpenter.claims("halt"))})

@@ -2,7 +2,7 @@
 
 import pytest
 
-from tests.support.sim.beside import POOL, in_virtual_time
+from tests.support.sim.beside import POOL, BesideCluster, in_virtual_time
 from unmoor.model.kinds import (
     DAEMON_SETS,
     DEPLOYMENTS,
@@ -27,6 +27,13 @@ FAULTS = {
     "image": {STUCK: "ImagePullBackOff"},
     "unready": {STUCK: "Unready"},
 }
+
+
+@pytest.fixture(
+    autouse=True, params=["default", pytest.param("no-surge", marks=pytest.mark.soak_slow)]
+)
+def adoption(request, monkeypatch):
+    monkeypatch.setattr(BesideCluster, "surges", request.param == "default")
 
 
 def annotate(cluster, ref, annotations):
@@ -79,6 +86,30 @@ async def add_single_replicas(cluster, budget):
         cluster.server.patch(NODES.ref(name), {"spec": {"unschedulable": None}})
 
 
+async def add_replicas_that_do_not_surge(cluster):
+    await add_single_replicas(cluster, budget="1")
+    if cluster.surges:
+        cluster.use_recreate()
+
+
+@pytest.mark.parametrize("adoption", ["default"], indirect=True)
+@pytest.mark.parametrize("fault", FAULTS)
+@in_virtual_time
+async def test_single_replicas_that_surge_stay_up_and_move_after_the_fault(cluster, fault):
+    await add_single_replicas(cluster, budget="1")
+    deployments = [DEPLOYMENTS.ref(name, "default") for name in cluster.get_names(DEPLOYMENTS)]
+    for ref in deployments:
+        annotate(cluster, ref, FAULTS[fault])
+    await cluster.start()
+
+    assert await watch_fewest(cluster, 13 * MINUTE) == 8
+    assert cluster.events("SurgeFailed")
+
+    for ref in deployments:
+        annotate(cluster, ref, dict.fromkeys(FAULTS[fault]))
+    await cluster.until(lambda: not {*"abcd"} <= {*cluster.get_names(NODES)}, HOUR)
+
+
 @pytest.mark.parametrize("is_drifted", [False, True])
 @pytest.mark.parametrize("fault", FAULTS)
 @in_virtual_time
@@ -122,7 +153,7 @@ async def test_the_last_replica_waits_for_as_long_as_its_siblings_needed(cluster
 @pytest.mark.parametrize("fault", FAULTS)
 @in_virtual_time
 async def test_consolidation_stops_once_evicted_pods_do_not_come_back(cluster, fault):
-    await add_single_replicas(cluster, budget="1")
+    await add_replicas_that_do_not_surge(cluster)
     for name in cluster.get_names(DEPLOYMENTS):
         annotate(cluster, DEPLOYMENTS.ref(name, "default"), FAULTS[fault])
     await cluster.start()
@@ -139,7 +170,7 @@ async def test_consolidation_stops_once_evicted_pods_do_not_come_back(cluster, f
 
 @in_virtual_time
 async def test_a_pull_that_succeeds_on_its_retry_raises_no_alarm(cluster):
-    await add_single_replicas(cluster, budget="1")
+    await add_replicas_that_do_not_surge(cluster)
     deployments = [DEPLOYMENTS.ref(name, "default") for name in cluster.get_names(DEPLOYMENTS)]
     for ref in deployments:
         annotate(cluster, ref, {STUCK: "ErrImagePull"})
@@ -157,7 +188,7 @@ async def test_a_pull_that_succeeds_on_its_retry_raises_no_alarm(cluster):
 
 @in_virtual_time
 async def test_the_breaker_stays_open_while_no_pod_can_be_created_and_then_closes(cluster):
-    await add_single_replicas(cluster, budget="1")
+    await add_replicas_that_do_not_surge(cluster)
     annotate(cluster, DEFAULT, FAULTS["refused"])
     await cluster.start()
 

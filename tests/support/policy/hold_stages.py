@@ -30,7 +30,7 @@ from unmoor.model import kinds, names
 from unmoor.model.config import settings
 from unmoor.model.core import taint
 from unmoor.model.disruption import Disruption, DisruptionPhase, MovedOwner
-from unmoor.model.handover import ZERO_BUDGET
+from unmoor.model.handover import ZERO_BUDGET, get_new_marks
 from unmoor.model.moment import rfc3339
 from unmoor.model.state.observations import Observation, QueryKind
 from unmoor.policy.disruption.types import Candidate
@@ -104,7 +104,7 @@ class StagedCluster:
         self.set_budget("100%", name)
         if self.mode == "beside":
             hashes = dict.fromkeys(names.KARPENTER_POOL_HASHES, "1")
-            self.annotate("NodePool", name, {names.ADOPTED: "true", **hashes})
+            self.annotate("NodePool", name, {names.ADOPTED: "true", **get_new_marks({}), **hashes})
 
     def set_budget(self, nodes, pool="default"):
         budgets = [{"nodes": nodes}, *[ZERO_BUDGET][: self.mode == "beside"]]

@@ -51,6 +51,9 @@ TICK_S = 0.5
 class BesideCluster:
     """``is_up``, ``launches`` and ``launch_labels`` control the stand-in."""
 
+    surges = True
+    """If it is False, pools are adopted as with ``--no-surge``."""
+
     def __init__(self, directory) -> None:
         features = ServerFeatures(karpenter_api="v1")
         self.env = Environment(
@@ -124,7 +127,7 @@ class BesideCluster:
         self.server.create(ref, pool)
         self.set_conditions(ref, "Ready")
         if is_adopted:
-            self.server.patch(ref, handover.adopt_patch(self.server.get(ref)))
+            self.server.patch(ref, handover.adopt_patch(self.server.get(ref), surge=self.surges))
 
     def add_node(self, name, instance_type="large", pool="default", **spec) -> None:
         """Create and launch a NodeClaim as Karpenter's own. Its node has the same name."""
@@ -138,6 +141,12 @@ class BesideCluster:
         body = deployment(name, pool="", replicas=replicas, cpu=cpu, **pod_spec)
         del body["spec"]["template"]["spec"]["nodeSelector"]
         self.server.create(kinds.DEPLOYMENTS.ref(name, "default"), body)
+
+    def use_recreate(self) -> None:
+        """Give every Deployment the strategy Recreate, so that its pods cannot surge."""
+        spec = {"strategy": {"type": "Recreate", "rollingUpdate": None}}
+        for name in self.get_names(kinds.DEPLOYMENTS):
+            self.server.patch(kinds.DEPLOYMENTS.ref(name, "default"), {"spec": spec})
 
     def set_conditions(self, ref, *types, status="True") -> None:
         fields = {"status": status, "message": "", "lastTransitionTime": self.now()}

@@ -40,7 +40,7 @@ def main() -> int:
     parser.add_argument("--seeds", type=parse_seeds, required=True, help="a seed, or FIRST-LAST")
     parser.add_argument("--jobs", type=int, default=3, help="batches at a time, of 2 GB each")
     parser.add_argument("--directory", type=Path, default=Path(".benchmarks/random-clusters"))
-    parser.add_argument("--surge", action="store_true", help="adopt without --no-surge")
+    parser.add_argument("--no-surge", dest="surge", action="store_false", help="pass it to adopt")
     args = parser.parse_args()
     directory = args.directory.resolve()
     failed, runs = run_seeds(args.seeds, directory, args.jobs, surges=args.surge)

@@ -31,7 +31,7 @@ def split_into_batches(seeds) -> list[list[int]]:
     return batches
 
 
-def run_batch(seeds, directory: Path, *, surges: bool = False) -> dict[int, list[Difference]]:
+def run_batch(seeds, directory: Path, *, surges: bool = True) -> dict[int, list[Difference]]:
     """Return the differences by seed. The seeds must agree in ``spot_to_spot``."""
     cases = [draw_case(seed) for seed in seeds]
     run_alone(cases, directory)

@@ -245,7 +245,6 @@ async def wait_for_empty_pass(karpenter: Karpenter, gives_up) -> bool:
 
 def adopt(beside: Beside, *, surges: bool) -> dict[str, list[dict]]:
     """Adopt every pool, and return the differences that this names for each."""
-    # Karpenter never surges, and a pod that does cannot always take the cheapest place.
     flags = () if surges else ("--no-surge",)
     pools = json.loads(beside.cli("adopt", "--all", "--force", *flags, "-ojson"))["nodepools"]
     return {pool["name"]: pool["differences"] for pool in pools}
