@@ -14,7 +14,9 @@ from unmoor.sim.apiserver.storage import ApiStorage, ResourceTable
 REFUSE_PODS = f"{names.SIM_GROUP}/refuse-pods"
 """New pods are refused, and the value is the explanation in the error."""
 POD_QUOTA = f"{names.SIM_GROUP}/pod-quota"
-"""The most pods that the controller may have. As in a ResourceQuota, terminating pods count."""
+"""The most pods that the controller may have. As in a ResourceQuota, terminating pods count, and so
+do those that a surge has released.
+"""
 
 
 def admit(store: ApiStorage, table: ResourceTable, pod: JSON) -> None:
@@ -31,8 +33,9 @@ def admit(store: ApiStorage, table: ResourceTable, pod: JSON) -> None:
             raise errors.forbidden(table.resource, name, explanation)
     quota = _get_annotation(owner, POD_QUOTA)
     if quota.isdecimal():
+        uids = {scope["metadata"]["uid"] for scope in scopes if scope}
         used = sum(
-            _get_controller(store, other) is owner
+            any(ref["uid"] in uids for ref in other["metadata"].get("ownerReferences") or ())
             and other.get("status", {}).get("phase") not in {"Succeeded", "Failed"}
             for other in table.objects.values()
         )

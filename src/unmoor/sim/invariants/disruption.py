@@ -16,6 +16,8 @@ from unmoor.sim.invariants import command_history, concurrency, partial_drains, 
 from unmoor.sim.invariants.availability import (
     ConsolidationReplicaInvariant,
     LastReplicaInvariant,
+    MajorityInvariant,
+    UnavailableLimitInvariant,
     is_deadline_near,
 )
 from unmoor.sim.invariants.budgets import BudgetInvariant, DrainBudgetInvariant
@@ -380,6 +382,8 @@ def disruption_invariants(history: CommandHistory) -> tuple[DisruptionInvariant,
         concurrency.ReservationInvariant(history),
         LastReplicaInvariant(history),
         ConsolidationReplicaInvariant(history),
+        UnavailableLimitInvariant(history),
+        MajorityInvariant(history),
         RunningWorkInvariant(history),
         surges,
         surges.recovery,

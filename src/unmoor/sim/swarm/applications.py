@@ -16,6 +16,7 @@ from unmoor.model import kinds, names
 from unmoor.model.core.meta import JSON, Ref
 from unmoor.runtime.ports import Clock
 from unmoor.sim import fixtures
+from unmoor.sim.apiserver.pod_admission import POD_QUOTA
 from unmoor.sim.fixtures import Manifest
 from unmoor.sim.invariants import holds
 from unmoor.sim.invariants.ground_truth import (
@@ -35,13 +36,14 @@ from unmoor.sim.swarm.user_actions import UserClient, name_ref
 INVARIANT = "every-wait-for-a-workload-ends"
 NAME = "applications"
 """The name of the NodePool, its taint and the namespace."""
-QUORUM, LOCK, REPLICATED, GUARDED, RECREATED, ZONAL = APPS = (
+QUORUM, LOCK, REPLICATED, GUARDED, RECREATED, ZONAL, CAPPED = APPS = (
     "quorum",
     "lock",
     "replicated",
     "guarded",
     "recreated",
     "zonal",
+    "capped",
 )
 BROKEN, GRACE_PERIOD = "broken", "with a grace period"
 COVERAGE_POINTS = tuple(f"{NAME} {point}" for point in (*APPS, BROKEN, GRACE_PERIOD))
@@ -172,4 +174,7 @@ def draw_workload(rng: Random, app: str) -> Manifest:
         required = {"requiredDuringSchedulingIgnoredDuringExecution": [term]}
         pod["spec"]["affinity"] = {"podAntiAffinity": required}
     resource = kinds.STATEFUL_SETS if app == QUORUM else kinds.DEPLOYMENTS
-    return fixtures.workload(resource, app, NAME, pod, **spec)
+    ref, body = fixtures.workload(resource, app, NAME, pod, **spec)
+    if app == CAPPED:  # The new pod needs the old one's share of a quota.
+        body["metadata"]["annotations"] = {POD_QUOTA: "1"}
+    return ref, body

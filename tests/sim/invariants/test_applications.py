@@ -1,0 +1,146 @@
+"""The swarm's applications in fixed scenarios, each of which reveals a planted bug."""
+
+from random import Random
+
+import pytest
+from msgspec.structs import replace
+
+from tests.support.scenarios import objects
+from tests.support.scenarios.virtual_cluster import NAMESPACE
+from tests.support.sim import disruption_bugs
+from tests.support.sim.partial_drains import TYPES, RoomCluster
+from unmoor.model import handover, kinds
+from unmoor.model.karpenter.api import KarpenterApi
+from unmoor.sim.apiserver.pod_admission import REFUSE_PODS
+from unmoor.sim.invariants.availability import MajorityInvariant, UnavailableLimitInvariant
+from unmoor.sim.invariants.surge import RECOVERY_S, SurgeInvariant, SurgeRecoveryInvariant
+from unmoor.sim.node import pod_start
+from unmoor.sim.swarm import applications, versions, work
+from unmoor.sim.swarm.applications import CAPPED, GUARDED, LOCK, NAME, QUORUM
+from unmoor.sim.swarm.chaos import Interceptor
+from unmoor.sim.swarm.scenario import generate_scenario
+from unmoor.sim.swarm.user_actions import UserClient
+from unmoor.sim.virtual_time import run
+
+pytestmark = pytest.mark.slow
+
+SETTINGS = {
+    "timing__surgeTimeout": "90s",
+    "timing__drainPollInterval": "10s",
+    "timing__disruptionInterval": "20s",
+}
+
+
+async def deploy(cluster, user, app, **spec):
+    ref, body = applications.draw_workload(Random(0), app)
+    body["spec"] |= spec
+    await user.apply(applications.build_pool(budget=3), (ref, body))
+    await cluster.until(
+        lambda: sum(pod.is_ready for pod in cluster.pods(app)) == body["spec"]["replicas"]
+    )
+    return ref
+
+
+async def drift(user):
+    await user.patch_pool(NAME, {"annotations": {"example.org/edition": "2"}})
+
+
+async def roll_out(cluster, user):
+    await drift(user)
+    await cluster.run_for(30)
+    await applications.check_waits_end(user.clock, cluster.checker, limit_s=1500)
+
+
+async def quorum_drifts(cluster, user):
+    await deploy(cluster, user, QUORUM, replicas=5, podManagementPolicy="Parallel")
+    await roll_out(cluster, user)
+
+
+async def quorum_lacks_a_member(cluster, user):
+    ref = await deploy(cluster, user, QUORUM, replicas=3, podManagementPolicy="Parallel")
+    cluster.annotate(ref, pod_start.STUCK, pod_start.UNREADY)
+    await user.api.delete(kinds.PODS.ref(f"{QUORUM}-2", NAME))
+    await cluster.run_for(30)
+    await drift(user)
+    await cluster.run_for(200)
+
+
+async def image_is_bad_long_before_the_deadline(cluster, user):
+    user.grace_periods[NAME] = "24h"
+    cluster.annotate(await deploy(cluster, user, GUARDED), pod_start.STUCK, pod_start.IMAGE_PULL)
+    await drift(user)
+    await cluster.run_for(300)
+
+
+async def new_pods_are_refused(cluster, user):
+    cluster.annotate(await deploy(cluster, user, GUARDED), REFUSE_PODS, "denied by a policy")
+    await drift(user)
+    await cluster.run_for(RECOVERY_S + 200)
+
+
+async def lock_outlasts_max_wait(cluster, user):
+    cluster.checker.tolerances.max_wait_s = 400
+    await work.set_max_wait(user, "400s")
+    await deploy(cluster, user, LOCK)
+    await roll_out(cluster, user)
+
+
+async def lock_outlasts_the_grace_period(cluster, user):
+    user.grace_periods[NAME] = "8m"
+    await deploy(cluster, user, LOCK)
+    await roll_out(cluster, user)
+
+
+async def old_pod_uses_up_the_quota(cluster, user):
+    await deploy(cluster, user, CAPPED)
+    await roll_out(cluster, user)
+
+
+BUGS = [
+    (disruption_bugs.WorkloadLimitIgnored, quorum_drifts, UnavailableLimitInvariant.name),
+    (disruption_bugs.WorkloadLimitIgnored, quorum_lacks_a_member, MajorityInvariant.name),
+    (disruption_bugs.SurgeGivenUp, image_is_bad_long_before_the_deadline, SurgeInvariant.name),
+    (disruption_bugs.SurgeGivenUp, new_pods_are_refused, SurgeRecoveryInvariant.name),
+    (disruption_bugs.WaitNeverEnds, lock_outlasts_max_wait, applications.INVARIANT),
+]
+
+
+@pytest.mark.parametrize(("bug", "scenario", "invariant"), BUGS)
+def test_a_planted_bug_is_found(bug, scenario, invariant):
+    violations = run(list_violations(scenario, bug(), is_beside=False))
+
+    assert invariant in {violation.invariant for violation in violations}
+
+
+@pytest.mark.parametrize("is_beside", [True, False], ids=["beside", "standalone"])
+@pytest.mark.parametrize(
+    "scenario",
+    [*(row[1] for row in BUGS), lock_outlasts_the_grace_period, old_pod_uses_up_the_quota],
+)
+def test_scenario_passes_without_a_bug(scenario, is_beside):
+    violations = run(list_violations(scenario, Interceptor(), is_beside=is_beside))
+
+    assert not violations, str(violations[0])
+
+
+async def list_violations(scenario, interceptor, *, is_beside):
+    cluster = RoomCluster(is_beside=is_beside, interceptor=interceptor)
+    drawn = replace(
+        generate_scenario(1, sorted(TYPES)),
+        settings={},
+        karpenter_api=KarpenterApi.V1,
+        is_beside=is_beside,
+        surge_marks=handover.get_new_marks({}),
+    )
+    user = UserClient(cluster.env.api, cluster.env.clock, drawn, cluster.checker.tolerances)
+    async with cluster.env:
+        await user.apply(*map(objects.namespace, (NAMESPACE, NAME)), versions.NODE_CLASS)
+        await user.apply(objects.settings(NAMESPACE, **SETTINGS))
+        if is_beside:
+            await cluster.karpenter.start()
+        await cluster.process.start()
+        await scenario(cluster, user)
+        await cluster.process.kill()
+        await cluster.karpenter.kill()
+    assert cluster.crashes == []
+    return cluster.checker.violations
