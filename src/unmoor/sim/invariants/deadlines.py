@@ -34,6 +34,7 @@ UNREQUESTED_REASONS = frozenset(
         "local-volume",
         "pods-cannot-start",
         "last-replica",
+        "max-unavailable",
     }
 )
 """The reasons for which unmoor may keep a due node only until its deadline."""

@@ -46,7 +46,7 @@ CRASH_CALM_S = 600.0
 MIN_FAILED_NODES = 2
 COMMON_FAILURES = ("have not recovered", "is unschedulable")
 """A circuit breaker with one of these texts needs several workloads as its cause."""
-WORKLOAD_REASONS = frozenset({"pods-cannot-start", "last-replica"})
+WORKLOAD_REASONS = frozenset({"pods-cannot-start", "last-replica", "max-unavailable"})
 
 
 class HoldCauseChecker:
@@ -93,7 +93,7 @@ class HoldCauseChecker:
         if verdict.method in METHODS:  # A workload without a serving pod keeps no node.
             owners = {owner_uid(pod) for pod in pods if is_serving(pod)} - {""}
             ends = [self._get_shortage_end_s(uid) for uid in owners]
-            if verdict.reason == "last-replica":
+            if verdict.reason != "pods-cannot-start":
                 replicas = (p for p in self._truth.all("Pod") if owner_uid(p) in owners)
                 nodes = {p["spec"].get("nodeName", "") for p in replicas} - {verdict.subject.name}
                 ends += map(self._get_removal_end_s, nodes)
