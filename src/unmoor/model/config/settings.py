@@ -173,7 +173,8 @@ class Settings(msgspec.Struct, frozen=True, kw_only=True):
         float,
         "unmoor.loadBalancerWait",
         parsers.duration_parser(0.0),
-        "delay between load balancer exclusion and the first eviction",
+        "delay between load balancer exclusion and the first eviction; a surge also keeps both "
+        "pods for this long, unless the new one has a readiness gate",
     ] = 0.0
     last_replica_wait_s: Annotated[
         float | None,
@@ -181,7 +182,7 @@ class Settings(msgspec.Struct, frozen=True, kw_only=True):
         parsers.optional_duration_parser(MIN_INTERVAL_S),
         "how long a command keeps the last ready pod of a workload with several replicas, until "
         "another one is ready; unless it is set, longer for pods that start slowly; off: not at "
-        "all",
+        "all, and a workload's maxUnavailable does not apply either",
     ] = 300.0
     surge: Annotated[
         str,

@@ -57,7 +57,7 @@ class Timing(msgspec.Struct, frozen=True, kw_only=True):
     surge_timeout_s: Annotated[
         float,
         "how long a surge waits for the new pod before the old one is restored; unless it is set, "
-        "longer for pods that start slowly",
+        "longer for pods that start slowly or show no error",
     ] = 10 * MINUTE
     drain_stall_timeout_s: Annotated[
         float,
