@@ -159,8 +159,8 @@ async def test_a_pod_that_never_becomes_ready_is_undone_and_the_node_backs_off(c
 
 @pytest.mark.slow
 @scenario({}, has_pdb=False)
-async def test_without_the_annotation_a_repair_evicts_after_the_second_failure(cluster):
-    cluster.configure({"unmoor.surge": "all", "timing.uncordonCooldown": "10s"})
+async def test_without_the_annotation_a_repair_evicts_at_the_end_of_its_wait(cluster):
+    cluster.configure({"unmoor.surge": "all", "unmoor.maxWait": "1m"})
     cluster.keep_new_pods_unready()
     annotated = {"metadata": {"annotations": {names.REPLACE: "true"}}}
     cluster.server.patch(kinds.NODES.ref(cluster.node), annotated)

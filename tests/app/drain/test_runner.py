@@ -6,6 +6,7 @@ from contextlib import asynccontextmanager
 
 import pytest
 
+from tests.support.lifecycle.rollout_pool import count_ready
 from tests.support.local_volumes import BOUND, LOCAL, claim_spec, mount, term, volume_spec
 from tests.support.scenarios.virtual_cluster import FAST_DELAYS
 from unmoor.app.drain import surges
@@ -15,7 +16,7 @@ from unmoor.app.drain.runner import DrainEvent, DrainPorts, DrainResult, NodeDra
 from unmoor.cloud.catalog.instance_types import ec2_types
 from unmoor.cloud.simulated.provider import SimulatedCloud
 from unmoor.errors import Failure
-from unmoor.model import names
+from unmoor.model import kinds, names
 from unmoor.model.core.meta import Ref
 from unmoor.model.kinds import EVENTS, JOBS, NODES, PODS, PVCS, VOLUMES
 from unmoor.runtime.middleware import ApiMiddleware
@@ -124,6 +125,46 @@ def test_surge_moves_a_single_replica_past_its_pdb() -> None:
         assert [pod.action for pod in preview.pods] == ["surged"]
         assert (result.is_drained, len(await harness.ready_pods("b"))) == (True, 1)
         assert any("is replaced by a ready pod" in line for line in harness.printed_lines())
+
+    run_scenario(scenario)
+
+
+def test_surge_passes_min_available_and_warns_of_an_empty_dir() -> None:
+    async def scenario(harness: DrainHarness) -> None:
+        server = harness.env.server
+        template = fixtures.pod_template(APP, {}, volumes=[{"name": "data", "emptyDir": {}}])
+        server.create(*fixtures.workload(kinds.DEPLOYMENTS, APP, "default", template, replicas=1))
+        server.create(*fixtures.pdb(APP, "default", APP, minAvailable=1))
+        await harness.env.clock.sleep(harness.startup_s)
+        await harness.create_node("b")
+
+        [preview] = (
+            await dry_run_drain(harness.api, "a", harness.env.clock.now(), surge=True)
+        ).pods
+
+        assert preview.action == "surged"
+        assert "emptyDir" in preview.reason
+        assert (await harness.drain(surge=True, timeout_s=60)).is_drained
+
+    run_scenario(scenario)
+
+
+@pytest.mark.parametrize(("surge", "fewest"), [(True, 2), (False, 0)])
+def test_surge_moves_the_members_of_a_quorum_one_at_a_time(surge, fewest) -> None:
+    async def scenario(harness: DrainHarness) -> None:
+        env, template, counts = harness.env, fixtures.pod_template(APP, {}), set()
+        env.server.create(
+            *fixtures.workload(kinds.STATEFUL_SETS, APP, "default", template, replicas=3)
+        )
+        await env.clock.sleep(10)
+        await harness.create_node("b")
+        preview = await dry_run_drain(harness.api, "a", env.clock.now(), surge=surge)
+        env.ctx.store.subscribe(lambda *_: counts.add(count_ready(harness)))
+
+        result = await harness.drain(surge=surge, timeout_s=120)
+
+        assert (result.is_drained, min(counts)) == (True, fewest)
+        assert any("majority" in note for note in preview.notes) is not surge
 
     run_scenario(scenario)
 

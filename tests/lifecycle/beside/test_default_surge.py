@@ -128,31 +128,29 @@ async def test_pods_are_evicted_as_usual_until_the_permission_is_granted(cluster
     assert min(counts) == 2
 
 
-@pytest.mark.parametrize(
-    ("message", "failures"), [("cannot patch pods", 0), ("a policy denied the request", 1)]
-)
+@pytest.mark.parametrize("message", ["cannot patch pods", "a policy denied the request"])
 @in_virtual_time
-async def test_a_denied_patch_does_not_keep_a_drifted_node(cluster, message, failures):
+async def test_a_denied_patch_does_not_keep_a_drifted_node(cluster, message):
     await add_nodes(cluster, "a")
     cluster.api = RefusingApi(cluster.env.api, PATCHES, message)
 
     await roll(cluster, unmoor__disruptionHistoryLimit="10")
 
     await expect_done(cluster)
-    assert cluster.phases().count("Cancelled") == failures
+    assert "Cancelled" not in cluster.phases()
     assert cluster.events("SurgeSkipped")
 
 
 @pytest.mark.parametrize(
     ("replicas", "fault", "max_wait", "left"),
     [
-        ((1, 1), {STUCK: "Unready"}, "72h", ""),
+        ((1, 1), {STUCK: "Unready"}, "72h", "a"),
         ((1,), {REFUSE_PODS: FULL_QUOTA}, "72h", ""),
         ((1,), {STUCK: "Unready"}, "72h", "a"),
         ((1,), {STUCK: "Unready"}, "2m", ""),
-        ((1, 1), {STUCK: "CrashLoopBackOff"}, "2m", "a"),
+        ((1, 1), {STUCK: "CrashLoopBackOff"}, "2m", ""),
     ],
-    ids=["lock", "quota", "unproven", "wait-ends", "crash"],
+    ids=["proven", "quota", "unproven", "wait-ends", "crash"],
 )
 @in_virtual_time
 async def test_the_surge_on_a_lone_node_fails(cluster, replicas, fault, max_wait, left):

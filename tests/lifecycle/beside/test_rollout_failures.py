@@ -85,7 +85,7 @@ async def test_one_broken_workload_does_not_halt_a_proven_template(cluster, brok
 @pytest.mark.parametrize(
     ("fault", "left"),
     [
-        ({STUCK: "Unready"}, ""),
+        ({STUCK: "Unready"}, "a"),
         ({REFUSE_PODS: FULL_QUOTA}, ""),
         ({STUCK: "Unready", names.SURGE: "true"}, "a"),
         ({STUCK: "CrashLoopBackOff"}, "a"),

@@ -21,6 +21,7 @@ from unmoor.sim import fixtures
 from unmoor.sim.apiserver.pod_admission import REFUSE_PODS
 from unmoor.sim.faults.crash_points import ApiGate
 from unmoor.sim.node.kubelet import STOP_SECONDS
+from unmoor.sim.node.pod_start import STUCK
 from unmoor.sim.swarm.chaos import Interceptor
 
 BOTH_MODES = pytest.mark.parametrize("is_beside", [True, False], ids=["beside", "standalone"])
@@ -374,3 +375,17 @@ async def test_an_observed_command_changes_nothing():
         assert cluster.command.is_observed
         assert cluster.command.spec.partial_drains
         assert not [call for call in cluster.writes if call.ref.kind in {"Node", "Pod"}]
+
+
+@in_virtual_time
+async def test_no_node_is_drained_unless_the_displaced_pods_become_ready():
+    async with room_cluster() as cluster:
+        for app in ("web", "api"):
+            cluster.annotate(kinds.DEPLOYMENTS.ref(app, "default"), STUCK, "CrashLoopBackOff")
+
+        await cluster.start()
+
+        await cluster.until(lambda: cluster.command.is_finished)
+        assert cluster.command.phase == "Cancelled"
+        assert "CrashLoopBackOff" in cluster.command.status.message
+        assert [pod.node_name for pod in cluster.pods("big")] == [cluster.goes]

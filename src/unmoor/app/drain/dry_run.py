@@ -14,6 +14,7 @@ from collections.abc import Iterable
 from functools import partial
 from http import HTTPStatus
 from itertools import chain
+from typing import Any
 
 import msgspec
 
@@ -27,7 +28,7 @@ from unmoor.model.core.node import Node
 from unmoor.model.core.pdb import PodDisruptionBudget
 from unmoor.model.core.pod import Pod
 from unmoor.model.formatting import pluralize
-from unmoor.model.kinds import NODES, PDBS, PODS, STATEFUL_SETS, object_ref
+from unmoor.model.kinds import NODES, PDBS, PODS, STATEFUL_SETS, Resource, object_ref
 from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
 from unmoor.policy import pods
@@ -82,7 +83,8 @@ async def dry_run_drain(api: Api, name: str, moment: Moment, *, surge: bool = Fa
     view = View.from_objects(node, *on_node, *pdbs)
     if surge:
         await surges.check_access(api)
-        listed = [(await list_all(api, kind, Query()))[0] for kind in (NODES, PODS, *surges.KINDS)]
+        read: list[Resource[Any]] = [NODES, PODS, *surges.KINDS]
+        listed = [(await list_all(api, kind, Query()))[0] for kind in read]
         settings = Settings(surge=ALL, surge_passes_pdbs=True)
         view = View.from_objects(*pdbs, *chain.from_iterable(listed), settings=settings)
     moves = MoveContext(view, VoluntaryDrain(node, Method.DRAIN), moment)

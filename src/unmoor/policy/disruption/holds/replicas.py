@@ -41,7 +41,11 @@ def check(ctx: HoldContext, candidate: Candidate) -> Iterator[Hold]:
             evidence={"disruption": command.name},
             may_wait=False,
         )
-    moves = ctx.build_move_context(candidate)
+    yield from _check_moves(ctx, candidate, reported)
+
+
+def _check_moves(ctx: HoldContext, candidate: Candidate, reported: set[str]) -> Iterator[Hold]:
+    cache, moves = ctx.cache, ctx.build_move_context(candidate)
     is_at_risk = moves.sharing_volumes or not cache.has_complete_owners(candidate.node.name)
     for pod in candidate.pods if is_at_risk else ():
         if cache.successors.has_all_replicas(pod) and pod.uid not in moves.sharing_volumes:

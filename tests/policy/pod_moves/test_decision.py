@@ -1,0 +1,278 @@
+"""The decision on the pod web-0, whose node a command is draining, as one table of cases."""
+
+import msgspec
+import pytest
+
+from tests.support import builders
+from tests.support.builders import at, moment, node, pdb, pod, replace_fields
+from unmoor.model import names
+from unmoor.model.config import settings as config
+from unmoor.model.core.meta import with_meta
+from unmoor.model.core.workload import Deployment, ReplicaSet, StatefulSet
+from unmoor.model.disruption import (
+    DisruptionPhase,
+    ExclusionReason,
+    Health,
+    HealthResult,
+    MovedOwner,
+    NodeExclusion,
+)
+from unmoor.model.moment import HOUR, rfc3339
+from unmoor.model.state.observations import Observation, QueryKind
+from unmoor.policy.disruption.workloads import held_drains
+from unmoor.policy.pod_moves import decision
+from unmoor.policy.pod_moves.types import MoveContext, VoluntaryDrain
+
+HASH = {names.POD_TEMPLATE_HASH: "v1"}
+OLD_ADOPTION = {names.SURGE_SINGLE_REPLICAS: "true"}
+NEW_ADOPTION = OLD_ADOPTION | {names.SURGE_PASSES_PDBS: "true"}
+QUOTA = "exceeded quota: pods, requested: pods=1, used: pods=1, limited: pods=1"
+SPREAD = {
+    "topologySpreadConstraints": [
+        {
+            "topologyKey": names.ZONE,
+            "maxSkew": 1,
+            "whenUnsatisfiable": "DoNotSchedule",
+            "labelSelector": {"matchLabels": {"app": "web"}},
+        }
+    ]
+}
+
+
+def edit(obj, **parts):
+    """Set fields of the spec or the status, in API form."""
+    body = msgspec.to_builtins(obj)
+    return msgspec.convert(body | {k: body.get(k, {}) | v for k, v in parts.items()}, type(obj))
+
+
+def ready(status="True", since_s=-30):
+    return {"conditions": [{"type": "Ready", "status": status, "lastTransitionTime": at(since_s)}]}
+
+
+def unschedulable(why):
+    fields = {"status": "False", "reason": "Unschedulable", "message": f"1 node(s) {why}."}
+    return {"phase": "Pending", "conditions": [{"type": "PodScheduled", **fields}]}
+
+
+UNREADY = ready("False")
+CRASH = {"restartCount": 1, "state": {"waiting": {"reason": "CrashLoopBackOff"}}}
+STATUSES = {
+    "ready": {},
+    "new": ready(),
+    "starting": UNREADY,
+    "restarted": UNREADY | {"containerStatuses": [{"restartCount": 1}]},
+    "crashing": UNREADY | {"containerStatuses": [CRASH]},
+    "broken": ready("False", -HOUR),
+    "pending": unschedulable("had untolerated taint"),
+    "kept-out": unschedulable("didn't match pod topology spread constraints"),
+}
+
+
+def replica(app, index, state, kind, spec):
+    """The first replica is on the drained node, and the others on one that stays."""
+    is_old, status = state in {"ready", "broken"}, STATUSES[state]
+    built = pod(
+        f"{app}-{index}",
+        on="" if status.get("phase") == "Pending" else "stays" if index else "a",
+        labels={"app": app, **HASH},
+        owners=(builders.owner(kind, app),),
+        created_at=at(-9 * HOUR if is_old else -40),
+    )
+    return edit(built, spec=spec, status=status)
+
+
+def controller(struct, app, spec, **metadata):
+    metadata |= {"name": app, "namespace": "shop", "uid": builders.owner(struct.__name__, app).uid}
+    return edit(with_meta(struct(), **metadata), spec=spec)
+
+
+def deployment(states="ready", app="web", surge=None, pod_spec=None, quota=False, **spec):  # noqa: FBT002
+    pods = [replica(app, i, s, "ReplicaSet", pod_spec or {}) for i, s in enumerate(states.split())]
+    size, parent = {"replicas": spec.get("replicas", len(pods))}, builders.owner("Deployment", app)
+    replica_set = controller(ReplicaSet, app, size, labels=HASH, owner_references=(parent,))
+    refusal = {"conditions": [{"type": "ReplicaFailure", "status": "True", "message": QUOTA}]}
+    own = controller(
+        Deployment, app, size | spec, annotations={names.SURGE: surge} if surge else {}
+    )
+    return [*pods, edit(replica_set, status=refusal if quota else {}), own]
+
+
+def stateful_set(states, **spec):
+    pods = [replica("web", i, s, "StatefulSet", {}) for i, s in enumerate(states.split())]
+    return [*pods, controller(StatefulSet, "web", {"replicas": len(pods), **spec})]
+
+
+def surging(successor, minutes, app="web", **options):
+    """A single replica that was released so many minutes ago."""
+    old, *others = deployment(f"ready {successor}", app, replicas=1, **options)
+    released = with_meta(
+        old,
+        labels={"app": app, names.SURGING: names.SURGED_BY_COMMAND},
+        annotations={names.SURGE_HASH: "v1", names.SURGE_SINCE: rfc3339(at(-60 * minutes))},
+        owner_references=(replace_fields(builders.owner("Deployment", app), controller=False),),
+    )
+    return [released, *others]
+
+
+def failed(app="web", revision="1", **status):
+    owners = (builders.owner("ReplicaSet", app).uid,) if app else ()
+    status |= {"excluded": {"a": NodeExclusion(ExclusionReason.SURGE_FAILED, "", owners)}}
+    status |= {"phase": DisruptionPhase.CANCELLED, "finished_at": at(-2 * HOUR)}
+    command = builders.disruption("earlier", method="drift", created_at=at(-3 * HOUR), **status)
+    return [replace_fields(command, spec__revisions={"default": revision})]
+
+
+def unavailable(value):
+    return {"rollingUpdate": {"maxUnavailable": value}}
+
+
+def with_first(objects, status=None, **metadata):
+    return [edit(with_meta(objects[0], **metadata), status=status or {}), *objects[1:]]
+
+
+def decide(objects, method="drift", waited_s=0, **options):
+    """``before`` is the number of pods that were ready before the drain."""
+    own = objects[0].metadata.owner_references[0]
+    moved = (MovedOwner(own.kind, "shop", "web", own.uid, options.get("before", 0)),)
+    status = {"phase": DisruptionPhase.DELETING, "phase_since": at(-HOUR), "moved": moved}
+    command = builders.disruption("now", method=method, created_at=at(-HOUR), **status)
+    command = replace_fields(command, spec__revisions={"default": "1"})
+    waiting = {names.WAITING_SINCE: rfc3339(at(-100 * HOUR))} if options.get("overdue") else {}
+    drained = node("a", disruption="now", annotations=waiting, deleted_at=options.get("deleted_at"))
+    claim = edit(builders.node_claim(), spec={"terminationGracePeriod": options.get("period", "")})
+    pool = builders.node_pool(annotations=options.get("pool", NEW_ADOPTION))
+    in_flight = (QueryKind.EVICTION_IN_FLIGHT, pod(options.get("in_flight", "none")).uid)
+    view = builders.make_view(
+        *(*objects, command, drained, node("stays"), claim, pool),
+        settings=config.read(options.get("settings", {}), config.DEFAULTS)[0],
+        observations={in_flight: Observation(moment(), result=True)},
+    )
+    ctx = held_drains.build_context(view, command, drained, moment())
+    if options.get("is_candidate"):
+        ctx = MoveContext(view, VoluntaryDrain(drained, method), moment())
+    decision.decide(ctx, objects[0])
+    move = decision.decide(MoveContext(view, ctx.drain, moment(waited_s), ctx.timers), objects[0])
+    return f"{move.action.name.lower()} {move.reason or ''}".strip()
+
+
+def case(name, expected, objects, **options):
+    return pytest.param(objects, options, expected, id=name)
+
+
+TURN, SKIPPED, FAILED = "wait max-unavailable", "evict surge-skipped", "keep surge-failed"
+LIMITED, SURGING, PDB = "keep max-unavailable", "wait surging", "wait budget"
+FOUR, MOVING = "ready ready ready ready", "ready ready ready starting"
+STUCK, SINGLE = deployment("ready ready ready pending"), deployment()
+LOCKED, CRASHING = surging("starting", 50), surging("crashing", 11)
+REFUSED, KEPT_OUT = surging("", 1, quota=True), surging("kept-out", 11, pod_spec=SPREAD)
+ASKED, STOPS_FIRST = surging("crashing", 11, surge="true"), deployment(strategy=unavailable(1))
+DATABASE, NO_SPARE = stateful_set("ready"), stateful_set("ready ready broken")
+HALTED = failed(health={"default": Health(HealthResult.POD_NOT_READY, pod="shop/web-1")})
+NO_EVICTION, OPT_OUT = (
+    pdb(min_available=None, max_unavailable=0),
+    {names.WORKLOAD_PROTECTION: "false"},
+)
+KNATIVE, LAG = {"serving.knative.dev/revision": "web", **HASH}, {"unmoor.loadBalancerWait": "1m"}
+GATED = {"readinessGates": [{"conditionType": "target-health"}]}
+RESTARTED = {"containerStatuses": [{"restartCount": 1}]}
+CASES = [
+    # A workload with a PDB.
+    case("its PDB replaces the limit", "evict", [*deployment(MOVING), pdb(allowed=2)]),
+    case(
+        "last despite a PDB", "wait last-replica", [*deployment("ready starting"), pdb(allowed=1)]
+    ),
+    # A StatefulSet without a PDB.
+    case("all members ready", "evict", stateful_set(FOUR)),
+    case("a member starts", TURN, stateful_set(f"ready {MOVING}")),
+    case("a member is not created yet", TURN, stateful_set(FOUR, replicas=5)),
+    case("another drain evicts a member", TURN, stateful_set(FOUR), in_flight="web-1"),
+    case("its own eviction is retried", "evict", stateful_set(FOUR), in_flight="web-0"),
+    case("two members may go", "evict", stateful_set(MOVING, updateStrategy=unavailable(2))),
+    case("one of five was broken", "evict", stateful_set(f"{FOUR} broken")),
+    case("one of five broke since", TURN, stateful_set(f"{FOUR} broken"), before=5),
+    case("one of three was broken", TURN, NO_SPARE),
+    case("no majority, no candidate", LIMITED, NO_SPARE, is_candidate=True),
+    case("a starting member holds no candidate", "evict", stateful_set(MOVING), is_candidate=True),
+    case("a majority keeps the node", LIMITED, NO_SPARE, waited_s=601),
+    case("a majority at maxWait", "evict max-unavailable", NO_SPARE, waited_s=601, overdue=True),
+    case("the broken member itself", "evict", stateful_set("broken ready ready")),
+    # A Deployment without a PDB.
+    case("at least one", "evict", deployment(FOUR, strategy=unavailable(0))),
+    case("a quarter of four", TURN, deployment(MOVING)),
+    case("a quarter of seven", TURN, deployment(f"ready ready ready {MOVING}")),
+    case("a quarter of eight", "evict", deployment(f"{FOUR} {MOVING}")),
+    case("Recreate", "evict", deployment(MOVING, strategy={"type": "Recreate"})),
+    case("minReadySeconds", TURN, deployment("ready ready new", minReadySeconds=60)),
+    case("a replica was broken", "evict", deployment("ready ready broken")),
+    case("a scale-up adds no allowance", TURN, deployment(MOVING), before=2),
+    case("the new pod stays Pending", LIMITED, STUCK, before=4, waited_s=601),
+    case(
+        "a repair goes on", "evict max-unavailable", STUCK, before=4, waited_s=601, method="repair"
+    ),
+    case("opted out", "evict", with_first(STUCK, annotations=OPT_OUT)),
+    case("the wait is off", "evict", STUCK, settings={"unmoor.lastReplicaWait": "off"}),
+    case("a deleted node", "evict", STUCK, deleted_at=at(0)),
+    case("a distant deadline", TURN, STUCK, period="24h"),
+    case("a near deadline", "evict", STUCK, period="1h"),
+    case("a new pod crashes", "wait pods-cannot-start", deployment("ready ready crashing")),
+    # Which single replicas surge.
+    case("a single replica", "surge", SINGLE),
+    case("--no-surge", "evict", SINGLE, pool={}),
+    case("its update stops the old pod first", "evict", STOPS_FIRST),
+    case("but the setting asks", "surge", STOPS_FIRST, settings={"unmoor.surge": "all"}),
+    case("but its owner asks", "surge", deployment(surge="true", strategy=unavailable(1))),
+    case("Knative", "surge", with_first(SINGLE, labels=KNATIVE)),
+    case("Knative after a restart", "evict", with_first(SINGLE, RESTARTED, labels=KNATIVE)),
+    case("minAvailable 1", "surge", [*SINGLE, pdb()]),
+    case("minAvailable 50%", "surge", [*SINGLE, pdb(min_available="50%")]),
+    case("minAvailable 100%", PDB, [*SINGLE, pdb(min_available="100%")]),
+    case("maxUnavailable 0", PDB, [*SINGLE, NO_EVICTION]),
+    case("maxUnavailable 0, annotated", "surge", [*deployment(surge="true"), NO_EVICTION]),
+    case("an older adoption", PDB, [*SINGLE, pdb()], pool=OLD_ADOPTION),
+    # How a surge ends.
+    case("replaced", "evict surging", surging("new", 1)),
+    case("a load balancer lags", SURGING, surging("new", 1), settings=LAG),
+    case("a readiness gate", "evict surging", surging("new", 1, pod_spec=GATED), settings=LAG),
+    case("no error, more time", SURGING, surging("starting", 16)),
+    case("a set timeout", FAILED, surging("starting", 11), settings={"timing.surgeTimeout": "10m"}),
+    case("a restart is an error", FAILED, surging("restarted", 11)),
+    case("the first attempt ends", FAILED, surging("starting", 21)),
+    case("the second one is longer", SURGING, surging("starting", 21) + failed()),
+    case("a lock is no evidence", FAILED, LOCKED + failed()),
+    case("nor is a restart", FAILED, surging("restarted", 50) + failed()),
+    case("a distant grace period", FAILED, CRASHING + failed(), period="24h"),
+    case("the end of the grace period", SKIPPED, CRASHING, period="1h"),
+    case("maxWait", SKIPPED, CRASHING + failed(), overdue=True),
+    case("maxWait ends an extension", SKIPPED, surging("starting", 11) + failed(), overdue=True),
+    case("maxWait, a record without owners", SKIPPED, CRASHING + failed(""), overdue=True),
+    case("maxWait, a new template", FAILED, CRASHING + failed(revision="0"), overdue=True),
+    case("maxWait, a bad template", FAILED, CRASHING + HALTED, overdue=True),
+    case("maxWait, a PDB", FAILED, [*CRASHING, *failed(), pdb()], overdue=True),
+    case("maxWait, annotated", FAILED, ASKED + failed(), overdue=True),
+    case("a grace period, annotated", SKIPPED, ASKED + failed(), overdue=True, period="24h"),
+    case("best effort", SKIPPED, surging("crashing", 11, surge="best-effort")),
+    case("a full quota", FAILED, REFUSED),
+    case("a full quota again", SKIPPED, REFUSED + failed()),
+    case("another workload's failure", FAILED, REFUSED + failed("api")),
+    case("consolidation", FAILED, REFUSED + failed(), method="consolidation", overdue=True),
+    case("its spread counts the old pod", SKIPPED, KEPT_OUT + failed()),
+    case("Pending for another cause", FAILED, surging("pending", 11, pod_spec=SPREAD) + failed()),
+    # The neighbours of a surge.
+    case("a database alone", "evict", DATABASE),
+    case("a database before a surge", SURGING, DATABASE + deployment(app="api")),
+    case("a database during a surge", SURGING, DATABASE + surging("starting", 1, "api")),
+    case("a database after a surge", "evict", DATABASE + surging("new", 1, "api")),
+    case("a surge that depends on it", "evict", DATABASE + deployment(app="api", pod_spec=SPREAD)),
+    case("a replica beside a surge", "evict", deployment(FOUR) + deployment(app="api")),
+    case(
+        "a replica beside a retry",
+        SURGING,
+        deployment(FOUR) + deployment(app="api") + failed("api"),
+    ),
+    case("a surge beside a retry", SURGING, SINGLE + deployment(app="api") + failed("api")),
+]
+
+
+@pytest.mark.parametrize(("objects", "options", "expected"), CASES)
+def test_the_move_of_a_pod(objects, options, expected):
+    assert decide(objects, **options) == expected
