@@ -11,10 +11,10 @@ from collections.abc import Iterable, Iterator
 
 from msgspec.structs import replace
 
+from unmoor.model.moment import MIN_TIME
 from unmoor.policy.consolidation.verdicts import STRANDED_POD_REASONS
 from unmoor.policy.disruption.context import DisruptionContext
 from unmoor.policy.disruption.holds import outages
-from unmoor.policy.disruption.holds.types import HoldContext
 from unmoor.policy.disruption.types import RemovalRejection
 from unmoor.policy.pod_moves import workload_health
 from unmoor.policy.verdict import Reason, Verdict
@@ -63,5 +63,9 @@ def _find_fault(
             f"{workload_health.STUCK_NODE_REMEDY}"
         )
         return RemovalRejection(Reason.DESTINATION_STUCK, message, {_DESTINATION: stuck[0]})
-    hold = next(outages.check(HoldContext.for_pass(ctx)), None)
+    hold = max(
+        map(outages.build_hold, ctx.outages.values()),
+        key=lambda h: h.until or MIN_TIME,
+        default=None,
+    )
     return RemovalRejection(hold.reason, hold.message) if hold else None

@@ -113,7 +113,7 @@ class StallInjector:
         await user.api.delete(pdb)
 
     async def _forget_lost_zones(self) -> None:
-        """A zone that has lost its nodes keeps all empty nodes for hours, with or without a stall.
+        """A zone that has lost its nodes keeps all empty nodes for a time, with or without a stall.
 
         The zone is back by now, so the user follows the remedy that unmoor gives for that hold.
         """

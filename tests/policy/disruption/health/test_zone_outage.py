@@ -21,7 +21,10 @@ from unmoor.model import names
 from unmoor.model.moment import HOUR, Moment, add_seconds, rfc3339
 from unmoor.policy.disruption.context import DisruptionContext
 from unmoor.policy.disruption.health.zone_outage import find_outages
+from unmoor.policy.disruption.holds import outages
+from unmoor.policy.disruption.holds.types import HoldContext
 from unmoor.policy.shutdown.status import NOT_READY_MESSAGE
+from unmoor.policy.verdict import Method
 from unmoor.sim.apiserver.json_patch import merge
 
 DOWN, OTHER = "eu-west-1a", "eu-west-1b"
@@ -299,3 +302,19 @@ def test_a_zone_that_is_down_is_the_current_domain_of_a_zonal_rollout(key, state
     items = [*STATES[state]("a"), *STATES[state]("b"), *elsewhere("x", "Drifted"), pod("on-x", "x")]
 
     assert (["x"] in removed([pool, *items])) is is_replaced
+
+
+@pytest.mark.parametrize(
+    ("lost_s", "pending_s", "is_held"), [(600, 9000, True), (2820, 9000, False), (2820, 2700, True)]
+)
+def test_deleted_nodes_hold_the_others_only_while_their_pods_need_room(lost_s, pending_s, is_held):
+    condition = {"type": "PodScheduled", "status": "False", "reason": "Unschedulable"}
+    fields = {
+        "metadata": {"creationTimestamp": ago(pending_s)},
+        "status": {"phase": "Pending", "conditions": [condition]},
+    }
+    items = (*recording("a", f"{DOWN}={ago(lost_s)}"), merge(pod("web", ""), fields))
+    view = load_snapshot(*items).store
+
+    assert any(outages.check(HoldContext(view, MOMENT, Method.EMPTINESS))) is is_held
+    assert DOWN in find_outages(view, MOMENT)
