@@ -40,6 +40,14 @@ async def add_workload(cluster, kind, replicas, cpu="100m", start_s=20):
     await cluster.until(lambda: count_ready(cluster) == ready + replicas)
 
 
+async def add_lock_holder(cluster, state):
+    template = fixtures.pod_template("web", {LOCK: state})
+    cluster.server.create(
+        *fixtures.workload(kinds.DEPLOYMENTS, "web", "default", template, replicas=1)
+    )
+    await cluster.until(lambda: count_ready(cluster))
+
+
 async def expect_replaced(cluster, ready, timeout_s=10 * MINUTE):
     await cluster.until(lambda: not list_old(cluster) and count_ready(cluster) == ready, timeout_s)
 
@@ -138,8 +146,8 @@ async def test_one_failure_does_not_use_up_the_attempt_of_another_pod(cluster):
 @pytest.mark.parametrize("state", ["Unready", "CrashLoopBackOff"])
 @in_virtual_time
 async def test_a_lock_keeps_the_node_until_the_wait_ends(cluster, state):
-    await add_nodes(cluster, "a")
-    annotate(cluster, "a0", {LOCK: state})
+    await add_nodes(cluster, "a", ())
+    await add_lock_holder(cluster, state)
     counts = watch_ready(cluster)
     edit_template(cluster, "true")
 
@@ -147,7 +155,7 @@ async def test_a_lock_keeps_the_node_until_the_wait_ends(cluster, state):
 
     await cluster.run_for(3 * MINUTE)
     assert min(counts) == 1
-    assert "deployment/a0 unmoor.dev/surge=false" in cluster.events("SurgeFailed")
+    assert "deployment/web unmoor.dev/surge=false" in cluster.events("SurgeFailed")
     await expect_replaced(cluster, 1, 4 * MINUTE)
 
 
@@ -155,10 +163,8 @@ async def test_a_lock_keeps_the_node_until_the_wait_ends(cluster, state):
 async def test_failed_surges_do_not_take_a_neighbouring_database_down(cluster):
     cluster.add_pool()
     cluster.add_node("a")
-    cluster.deploy(cpu="100m")
-    await cluster.until(lambda: count_ready(cluster))
+    await add_lock_holder(cluster, "Unready")
     await add_workload(cluster, kinds.STATEFUL_SETS, 1, cpu="1")
-    annotate(cluster, "web", {LOCK: "Unready"})
     cluster.set_conditions(kinds.NODE_CLAIMS.ref("a"), "Consolidatable")
     counts = watch_ready(cluster)
 

@@ -52,12 +52,12 @@ def get_stuck_reason(view: View, pod: Pod) -> str:
     reason = (node.metadata.labels.get(STUCK, "") if node else "") or inherit(view, pod, STUCK)
     sharing = list_sharing_lock(view, pod)
     holder = min(sharing, key=lambda p: (not p.is_ready, p.created_at, p.name), default=pod)
-    return reason or ("" if holder.uid == pod.uid else inherit(view, pod, LOCK))
+    return reason or ("" if holder.uid == pod.uid else pod.metadata.annotations[LOCK])
 
 
 def list_sharing_lock(view: View, pod: Pod) -> list[Pod]:
     """Return the pods that hold the pod's lock or wait for it. A terminating pod keeps it."""
-    if not inherit(view, pod, LOCK):
+    if LOCK not in pod.metadata.annotations:
         return []
     return [
         other
