@@ -64,6 +64,6 @@ metadata:
   name: checkout
   namespace: shop
 spec:
-  minAvailable: 1
+  maxUnavailable: 0
   selector:
     matchLabels: {app: checkout}
