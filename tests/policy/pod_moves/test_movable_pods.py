@@ -13,7 +13,7 @@ from unmoor.policy.pod_moves.movable_pods import find_obstacle
 from unmoor.sim.apiserver.json_patch import merge
 from unmoor.snapshot.loader import SnapshotOptions, from_files
 
-API = json.loads((Path(__file__).parents[3] / "model/data/openapi-fields.json").read_text())
+API = json.loads((Path(__file__).parents[2] / "model/data/openapi-fields.json").read_text())
 SOURCES = sorted(API["schemas"]["io.k8s.api.core.v1.Volume"].keys() - {"name"})
 OWNER = {"apiVersion": "apps/v1", "kind": "ReplicaSet", "name": "w", "uid": "w", "controller": True}
 
