@@ -18,7 +18,7 @@ from unmoor.analysis.check.adoption import (
 )
 from unmoor.analysis.check.applications import check_applications
 from unmoor.analysis.check.finding import CheckContext, Finding
-from unmoor.analysis.check.surges import list_strict_pdbs
+from unmoor.analysis.check.surges import list_passed_pdbs
 from unmoor.analysis.mistakes.objects import describe_mistakes
 from unmoor.app import karpenter
 from unmoor.app.adoption_dry_runs import WriteCheck
@@ -102,10 +102,7 @@ async def check_pools(
     unchecked = (*_list_unchecked(inventory, facts), *snapshot.unchecked)
     singles = {name: list(list_surging_by_default(store, name)) for name in checked if surge}
     surging = {name: cluster.group_by_workload(pods) for name, pods in singles.items()}
-    passed = {
-        name: tuple(sorted(set(list_strict_pdbs(store, pods, is_passed=True))))
-        for name, pods in singles.items()
-    }
+    passed = {name: list_passed_pdbs(cluster, name, pods) for name, pods in singles.items()}
     adoptable = (name for name, pool in checked.items() if not handover.why_unsupported(pool))
     pods = [pod for name in adoptable for c in cluster.managed.get(name, ()) for pod in c.pods]
     findings = tuple(check_applications(cluster, pods, is_old_dump=False))

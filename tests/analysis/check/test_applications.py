@@ -13,6 +13,7 @@ from tests.support.analysis.applications import (
     fragile_workloads,
     owned_by,
     service,
+    strict_pdb,
     webhook,
     workload,
 )
@@ -27,9 +28,10 @@ from tests.support.app.kubectl_dumps import (
 from tests.support.app.v1_dumps import member, node_pool, run
 from tests.support.reports.dump import run_dump
 from unmoor.analysis.check.applications import TEXTS
-from unmoor.model import descheduler, keys, kinds, names
+from unmoor.model import descheduler, handover, keys, kinds, names
 from unmoor.model.config.settings import CONFIG_MAP_NAME, NAMESPACE
 from unmoor.sim import virtual_time
+from unmoor.sim.apiserver.json_patch import merge
 from unmoor.sim.environment import SimDelays
 from unmoor.snapshot.instance_types import PriceSource
 from unmoor.snapshot.loader import assemble
@@ -209,3 +211,16 @@ def test_only_a_deployment_is_advised_to_share_nodes(kind):
 
     assert finding["cost"].startswith("these nodes cannot be merged, although")
     assert ("maxSkew" in finding["fix"]) is (kind == "Deployment")
+
+
+@pytest.mark.parametrize("value", [None, "true", "false"])
+def test_an_older_adoption_is_told_which_nodes_the_new_annotation_would_free(value):
+    pool = merge(NODES[0], handover.adopt_patch(NODES[0], surge=True))
+    pool = merge(pool, {"metadata": {"annotations": {names.SURGE_PASSES_PDBS: value}}})
+    pdbs = (strict_pdb(), strict_pdb("neighbor"), strict_pdb("fixed", maxUnavailable=0))
+    workloads = (*workload(), *workload("neighbor", "b"), *workload("fixed", "b"))
+
+    finding = check([pool, *NODES[1:], *workloads, *pdbs]).get("surge-would-pass-pdb")
+
+    fix = f"run `kubectl annotate nodepool/main {names.SURGE_PASSES_PDBS}=true`"
+    assert (finding and (finding["nodes"], finding["fix"])) == (None if value else (["a"], fix))

@@ -6,7 +6,7 @@ from datetime import UTC, datetime
 
 import pytest
 
-from tests.support.analysis.applications import fragile_workloads, workload
+from tests.support.analysis.applications import fragile_workloads, strict_pdb, workload
 from tests.support.app import kubectl_dumps
 from tests.support.app.loopback_cluster import LoopbackCluster
 from tests.support.model.v1_manifests import node_pool
@@ -92,6 +92,21 @@ async def test_adopt_names_the_descheduler_and_only_the_workloads_of_its_pools(c
         "descheduler-evicts": ["deployment/shop/descheduler"],
         "statefulset-without-probe": ["statefulset/shop/own"],
     }
+
+
+async def test_adopt_names_the_pdbs_that_its_surges_will_pass(cluster):
+    starting = workload("starting")
+    starting[-1]["status"]["conditions"] = []
+    pdbs = (strict_pdb(), strict_pdb("starting"), strict_pdb("fixed", maxUnavailable=0))
+    await create(cluster, [*workload(), *starting, *workload("fixed"), *pdbs])
+
+    text = await cluster.run("adopt", "main", "--dry-run")
+    declined = await cluster.run("adopt", "main", "--dry-run", "--no-surge")
+    [pool] = json.loads((await cluster.run("adopt", "main", "-o", "json")).stdout)["nodepools"]
+
+    assert f"{names.SURGE_PASSES_PDBS}=false:\n  pdb/shop/starting, pdb/shop/web\n" in text.stdout
+    assert "pdb/" not in declined.output
+    assert pool["passed_pdbs"] == ["pdb/shop/starting", "pdb/shop/web"]
 
 
 async def test_a_role_without_webhooks_only_gets_a_note(cluster):

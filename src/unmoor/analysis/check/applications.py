@@ -46,7 +46,7 @@ TEXTS = {
     ),
     "prestop-missing": (
         "pods behind a load balancer have no preStop hook",
-        "add a preStop sleep that outlasts the load balancer's delay",
+        "add a sleep that outlasts the balancer's delay, as in examples/prestop-sleep.yaml",
     ),
     "readiness-gate-missing": (
         "a single replica behind a load balancer has no readiness gate",

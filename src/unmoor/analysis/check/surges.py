@@ -59,8 +59,8 @@ def check_older_adoptions(cluster: CheckContext) -> Iterator[Finding]:
         if freed := {
             c.node.name: blocking
             for c in candidates
-            if (blocking := list_strict_pdbs(view, c.pods, is_passed=False))
-            and not list_strict_pdbs(marked, c.pods, is_passed=False)
+            if (blocking := _list_strict_pdbs(view, c.pods, is_passed=False))
+            and not _list_strict_pdbs(marked, c.pods, is_passed=False)
             and not is_kept_by_karpenter(cluster, c)
         }:
             pdbs = format_names(sorted({name for own in freed.values() for name in own}))
@@ -71,7 +71,18 @@ def check_older_adoptions(cluster: CheckContext) -> Iterator[Finding]:
             )
 
 
-def list_strict_pdbs(view: View, pods: Iterable[Pod], *, is_passed: bool) -> list[str]:
+def list_passed_pdbs(cluster: CheckContext, pool: str, surging: list[Pod]) -> tuple[str, ...]:
+    """Return the PDBs that are passed in a pool although no workload's annotation asks for it.
+
+    The ``surging`` pods include those that pass their PDBs only once they are ready.
+    """
+    view, pods = cluster.view, (pod for c in cluster.managed.get(pool, ()) for pod in c.pods)
+    unannotated = (pod for pod in pods if not surge_eligibility.get_annotation(view, pod))
+    now = _list_strict_pdbs(view, unannotated, is_passed=True)
+    return tuple(sorted({*now, *_list_strict_pdbs(view, surging, is_passed=False)}))
+
+
+def _list_strict_pdbs(view: View, pods: Iterable[Pod], *, is_passed: bool) -> list[str]:
     """Return the PDBs that need all their pods, and that these pods' surges pass, or do not."""
     return [
         f"pdb/{pdb.namespace}/{pdb.name}"
