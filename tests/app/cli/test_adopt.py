@@ -156,12 +156,12 @@ async def test_adopt_lists_the_deployments_that_will_surge_and_the_risks(cluster
     patch = await cluster.run("adopt", "web", "--print-patch")
     result = await cluster.run("adopt", "web", "batch", "-o", "json")
 
-    assert "will surge:\n  deployment/default/admin\nA surge starts" in text.stdout
+    assert "will surge:\n  deployment/default/admin, deployment/default/checkout\n" in text.stdout
     assert "HorizontalPodAutoscaler" in text.stdout
     assert "surge" not in declined.output
     assert yaml.safe_load(patch.stdout)["kind"] == "NodePool"
     listed = [pool["surging_deployments"] for pool in json.loads(result.stdout)["nodepools"]]
-    assert listed == [["deployment/default/admin"], []]
+    assert listed == [["deployment/default/admin", "deployment/default/checkout"], []]
 
 
 @pytest.mark.parametrize(
