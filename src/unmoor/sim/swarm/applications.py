@@ -47,8 +47,10 @@ QUORUM, LOCK, REPLICATED, GUARDED, RECREATED, ZONAL, CAPPED = APPS = (
 )
 BROKEN, GRACE_PERIOD = "broken", "with a grace period"
 COVERAGE_POINTS = tuple(f"{NAME} {point}" for point in (*APPS, BROKEN, GRACE_PERIOD))
-GRACE_PERIODS = ("", "", "10m", "30m", "45m")
+GRACE_PERIODS = ("", "", "10m", "20m", "30m")
 """The longer ones outlast the timeout of a surge."""
+SHORT_WAITS = {"timing.surgeTimeout": "3m", "timing.uncordonCooldown": "3m"}
+"""With the defaults, the attempts to move a lock take hours, so few seeds keep them."""
 TAINT = {"key": NAME, "effect": "NoSchedule"}
 INSTANCE_TYPES = ("c6i.large", "m5.large", "m6i.large")
 MEMBER_CPU = "650m"
@@ -73,6 +75,7 @@ class Applications:
         if (period := rng.choice(GRACE_PERIODS)) and user.is_v1:
             user.grace_periods[NAME] = period
             self.counts[f"{NAME} {GRACE_PERIOD}"] += 1
+        self.settings = SHORT_WAITS if LOCK in apps and rng.randrange(8) else {}
 
     async def run(self) -> None:
         user, rng = self._user, self._rng

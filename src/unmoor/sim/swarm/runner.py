@@ -226,6 +226,8 @@ class SwarmRun:
             scenario.seed, is_beside=scenario.is_beside
         ):
             self._applications = applications.Applications(self._user, self._checker)
+            settings = self._applications.settings | self._scenario.settings
+            self._scenario = replace(scenario, settings=settings)
         faults = bad_days.draw_faults(scenario.seed) if is_allowed else ()
         self._bad_days = bad_days.BadDayInjector(
             self._user, self._truth, self._env.kubelets, faults
