@@ -7,7 +7,7 @@ import json
 import pytest
 
 from tests.support.app.apply_runner import run_scenario
-from tests.support.app.node_group_dumps import node, pdb, pod, protected_node
+from tests.support.app.node_group_dumps import make_object, node, pdb, pod, protected_node
 from unmoor.analysis.apply.next_action import ApplyMode
 from unmoor.model import kinds, names
 from unmoor.sim.apiserver.json_patch import merge
@@ -45,6 +45,40 @@ def test_a_role_that_may_only_list_the_other_kinds_is_enough(tmp_path):
         assert (await harness.states(), harness.nodes()) == (["done"], "a")
 
     run_scenario(tmp_path, ApplyMode.DIRECT, scenario, ONE_BY_ONE)
+
+
+def build_deployment(max_unavailable):
+    """Return a Deployment and its ReplicaSet, with four pods on node b."""
+    pods = [pod(f"web-{n}", "b", "100m") for n in range(4)]
+    labels, containers = {"app": "web"}, pods[0]["spec"]["containers"]
+    template = {"metadata": {"labels": labels}, "spec": {"containers": containers}}
+    spec = {"replicas": 4, "selector": {"matchLabels": labels}, "template": template}
+    strategy = {"strategy": {"rollingUpdate": {"maxUnavailable": max_unavailable}}}
+    owner = pods[0]["metadata"]["ownerReferences"][0] | {"kind": "Deployment", "uid": "parent"}
+    return (
+        make_object("Deployment", "web", spec | strategy, {}, namespace="default", uid="parent"),
+        make_object(
+            "ReplicaSet", "web", spec, {}, namespace="default", uid="web", ownerReferences=[owner]
+        ),
+        *pods,
+    )
+
+
+@pytest.mark.parametrize("max_unavailable", [1, 2])
+def test_a_deployment_limits_the_drain_although_it_may_only_be_listed(tmp_path, max_unavailable):
+    async def scenario(harness):
+        def count_ready():
+            return sum(p.is_ready and not p.is_deleting for p in harness.view.sorted(kinds.PODS))
+
+        forbid_new_watches(harness)
+        counts = set()
+        harness.env.ctx.store.subscribe(lambda *_: counts.add(count_ready()))
+
+        assert await harness.states() == ["done"]
+        assert min(counts) == 4 - max_unavailable
+
+    objects = (protected_node("a"), node("b"), *build_deployment(max_unavailable))
+    run_scenario(tmp_path, ApplyMode.DIRECT, scenario, objects)
 
 
 @pytest.mark.parametrize("may_watch", [True, False])

@@ -285,6 +285,7 @@ async def test_a_quiet_rollout_moves_each_pod_once(cluster):
 @in_virtual_time
 async def test_the_next_command_starts_as_soon_as_a_node_has_gone(cluster):
     await add_nodes(cluster, "ab")
+    cluster.use_recreate()
     annotate(cluster, "a0", {START_SECONDS: "50"})
     edit_template(cluster, "true")
     await cluster.start(timing__disruptionInterval="1m", unmoor__driftCanary="false")

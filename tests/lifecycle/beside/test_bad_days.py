@@ -102,8 +102,8 @@ async def test_single_replicas_that_surge_stay_up_and_move_after_the_fault(clust
         annotate(cluster, ref, FAULTS[fault])
     await cluster.start()
 
-    assert await watch_fewest(cluster, 13 * MINUTE) == 8
-    assert cluster.events("SurgeFailed")
+    await cluster.until(lambda: cluster.events("SurgeFailed") or count_ready(cluster) < 8, HOUR)
+    assert await watch_fewest(cluster, MINUTE) == 8
 
     for ref in deployments:
         annotate(cluster, ref, dict.fromkeys(FAULTS[fault]))

@@ -29,6 +29,7 @@ pytestmark = pytest.mark.slow
 @in_virtual_time
 async def test_a_fix_repairs_the_canary_at_once(cluster, replicas, fix):
     await add_nodes(cluster, "abcd", replicas)
+    cluster.use_recreate()
     total = count_ready(cluster)
     edit_template(cluster, "false")
     await cluster.start()
@@ -46,6 +47,7 @@ async def test_a_fix_repairs_the_canary_at_once(cluster, replicas, fix):
 @in_virtual_time
 async def test_a_second_bad_node_does_not_wait_for_the_next_canary(cluster, replicas):
     await add_nodes(cluster, "ab", replicas)
+    cluster.use_recreate()
     total = count_ready(cluster)
     edit_template(cluster, "false")
     await cluster.start()
@@ -65,6 +67,7 @@ async def test_a_second_bad_node_does_not_wait_for_the_next_canary(cluster, repl
 @in_virtual_time
 async def test_one_broken_workload_does_not_halt_a_proven_template(cluster, broken, left):
     await add_nodes(cluster, "abcde")
+    cluster.use_recreate()
     for name in broken:
         annotate(cluster, f"{name}0", {STUCK: "ImagePullBackOff"})
     paced = {names.PACE: "1m"}
@@ -151,7 +154,7 @@ async def test_a_hold_for_a_failed_pull_names_the_halted_pool(cluster):
     await cluster.run_for(MINUTE)
 
     view = cluster.process.controller.store.freeze()
-    [serving] = view.pods_on("a")
+    [serving] = (pod for pod in view.pods_on("a") if pod.name.startswith("other"))
     now = cluster.env.clock.now()
     failure = name_halted_pool(view, Successors(view, now).get_failure(serving), now)
     assert failure.cause.endswith(f"of NodePool {POOL.name}, whose rollout is halted")

@@ -66,7 +66,8 @@ def find_rules(cluster, node_name):
 
 
 def is_step(call):
-    return call.ref.kind in {"Disruption", "Node", "Pod"}
+    """The dry runs of a surge change nothing, and every new process repeats them."""
+    return call.ref.kind in {"Disruption", "Node"} or call.subresource == "eviction"
 
 
 class CrashAfterEachStep(Interceptor):
