@@ -20,7 +20,7 @@ SHUTDOWN_SEEDS ?= 1-4
 SHUTDOWN_WIDE ?= 1-60
 SEED ?= 1
 # A stage with a + runs in the background, on the CPU time that the later ones leave unused.
-SOAK ?= install system-packages controlplane chart-tools +swarm-fresh +swarm-shutdowns soak-e2e random-clusters-fresh e2e-karpenter-1.14 e2e-kubernetes-1.37 e2e-provider e2e-nodes tutorial soak-slow thorough
+SOAK ?= install system-packages controlplane chart-tools +swarm-fresh +swarm-shutdowns soak-e2e random-clusters-fresh e2e-karpenter-1.14 e2e-kubernetes-1.37 e2e-provider e2e-nodes e2e-apps tutorial soak-slow thorough
 
 # Write bytecode files; otherwise every worker and subprocess compiles its modules again.
 PYTEST := PYTHONDONTWRITEBYTECODE= $(BIN)/pytest
@@ -208,12 +208,17 @@ random-clusters-fresh: $(STAMP) ## The same on 24 seeds derived from the commit 
 	@seeds=$$($(PY) hack/ci/fresh_seeds.py --count 24 "$(COMMIT)") && \
 		$(MAKE) --no-print-directory random-clusters SEEDS=$$seeds
 
-# For users other than root, the next two targets build nothing and say why they are skipped.
+# For users other than root, the next three targets build nothing and say why they are skipped.
 IS_ROOT := $(filter 0,$(shell id -u))
 
 .PHONY: e2e-nodes
 e2e-nodes: $(STAMP) $(if $(IS_ROOT),controlplane chart-tools) ## Run the image, the chart and the agent on real kubelets (needs root)
 	@PYTHONDONTWRITEBYTECODE= hack/nodes/run.sh $(BIN)/pytest -v -m soak_nodes tests/e2e/nodes
+
+.PHONY: e2e-apps
+e2e-apps: $(STAMP) $(if $(IS_ROOT),chart-tools) ## Replace real nodes under etcd, nginx and a webhook, and count failed requests (needs root)
+	@$(if $(IS_ROOT),hack/controlplane/build.sh)
+	@PYTHONDONTWRITEBYTECODE= hack/nodes/run.sh --apps $(BIN)/pytest -v -m soak_apps tests/e2e/apps
 
 # The tests share one machine, so the first failure ends the run.
 .PHONY: e2e-vm

@@ -1,8 +1,8 @@
 #!/usr/bin/env bash
-# Puts what `make e2e-nodes` or `make e2e-vm` runs into a directory, and keeps what is up to date.
+# Puts what the tests on real nodes run into a directory, and keeps what is up to date.
 # It needs root, micromamba and `hack/setup/system-packages.sh containers`, but no image registry.
 #
-#   hack/nodes/build.sh DIRECTORY [vm]
+#   hack/nodes/build.sh DIRECTORY [vm | apps]
 set -euo pipefail
 
 # This version works with the control plane, and still supports cgroup v1.
@@ -25,22 +25,26 @@ builder() {
     --root "$stage/storage" --runroot "$stage/run" --storage-driver overlay "$@"
 }
 
-import_image() { # import_image <name> <directory or archive with the root file system> <entry point>
+import_image() { # import_image <name> <directory or archive with the root file system> <entry point> [option...]
   local container
   container=$(builder from scratch)
   builder add --quiet "$container" "$2" /
-  builder config --env PATH=/usr/bin:/bin --entrypoint "$3" "$container"
+  builder config --env PATH=/usr/bin:/bin --entrypoint "$3" "${@:4}" "$container"
   builder commit --quiet --rm "$container" "localhost/$1:test" >/dev/null
 }
 
 export_image() { builder push --quiet "localhost/$1:test" "docker-archive:$stage/$1.tar:localhost/$1:test"; }
 
-build_kubelet() {
-  command -v micromamba >/dev/null || fail "install micromamba, which downloads the kubelet."
-  micromamba create --quiet --yes --prefix "$stage/conda" --override-channels --channel conda-forge \
+download_node_program() {
+  command -v micromamba >/dev/null || fail "install micromamba, which downloads $1."
+  [ -d "$stage/conda" ] || micromamba create --quiet --yes --prefix "$stage/conda" --override-channels --channel conda-forge \
     --no-deps "kubernetes-node==$kubelet_version"
-  cp -L "$stage/conda/bin/kubelet" "$stage/kubelet"
+  cp -L "$stage/conda/bin/$1" "$stage/$1"
 }
+
+build_kubelet() { download_node_program kubelet; }
+
+build_kube-proxy() { download_node_program kube-proxy; }
 
 bootstrap() { # bootstrap <archive> <packages>
   local mirror suite
@@ -77,6 +81,20 @@ build_pod() {
   export_image pod
 }
 
+# The package is only unpacked, because installing it would start a server on this machine.
+build_nginx() {
+  local root=$stage/nginx apt=(apt-get -qq -o Acquire::Retries=3 -o APT::Sandbox::User=root)
+  (cd "$stage" && { "${apt[@]}" download nginx || { "${apt[@]}" update && "${apt[@]}" download nginx; }; })
+  dpkg-deb --extract "$stage"/nginx_*.deb "$root"
+  ldd "$root/usr/sbin/nginx" | grep -o '/[^ ]*' | xargs cp --dereference --parents --target-directory="$root"
+  mkdir -p "$root"/{etc,run,var/lib/nginx}
+  echo 'nobody:x:65534:65534::/:' >"$root/etc/passwd"
+  echo 'nogroup:x:65534:' >"$root/etc/group"
+  gcc -static -o "$root/pod" hack/nodes/pod.c
+  import_image nginx "$root" '["/pod"]' --stop-signal SIGQUIT
+  export_image nginx
+}
+
 pip_setting() { python3 -m pip config list | sed -n "s/^[^=]*\.$1='\(.*\)'$/\1/p" | head -n 1; }
 
 build_unmoor() {
@@ -109,6 +127,9 @@ if [ "${2:-}" = vm ]; then
   provide vm.tar "$vm_packages $(declare -f bootstrap build_vm | sha256sum)"
   provide wheels "$(digest requirements)"
   provide sushy "$sushy_version $(python3 --version)"
+elif [ "${2:-}" = apps ]; then
+  provide kube-proxy "$kubelet_version"
+  provide nginx.tar "$(digest hack/nodes/pod.c) $(declare -f build_nginx | sha256sum)"
 else
   provide base.tar "$base_packages"
   provide unmoor.tar "$base_packages $(digest Containerfile requirements pyproject.toml README.md LICENSE examples src)"

@@ -5,6 +5,8 @@
  *   pod linger    logs SIGTERM, and keeps running until it is killed
  *   pod record FILE SECONDS
  *                 exits that long after SIGTERM, and logs its progress to the file with Unix times
+ *   pod delay SECONDS PROGRAM ARGUMENT...
+ *                 runs the program after that time, which stands for an image pull or a volume
  */
 #include <netinet/in.h>
 #include <signal.h>
@@ -57,10 +59,19 @@ static int record(const char *path, int seconds) {
   return 0;
 }
 
+static int delay(int seconds, char **command) {
+  signal(SIGQUIT, stop); /* This is the stop signal of the nginx image. */
+  sleep(seconds);
+  execv(command[0], command);
+  perror(command[0]);
+  return 1;
+}
+
 int main(int argc, char **argv) {
   const char *mode = argc > 1 ? argv[1] : "";
   signal(SIGTERM, strcmp(mode, "linger") ? stop : log_signal);
   if (!strcmp(mode, "serve")) return serve();
   if (!strcmp(mode, "record") && argc == 4) return record(argv[2], atoi(argv[3]));
+  if (!strcmp(mode, "delay") && argc > 3) return delay(atoi(argv[2]), argv + 3);
   for (;;) pause();
 }

@@ -2,7 +2,9 @@
 # Installs what real nodes need, and runs a command in network, mount and PID namespaces of its own.
 # Every process, mount and interface ends with the command. The cgroups and files are removed here.
 #
-#   hack/nodes/run.sh [--vm] COMMAND...    --vm prepares a virtual machine instead of unmoor's image
+#   hack/nodes/run.sh [--vm | --apps] COMMAND...
+#
+# Instead of unmoor's image, --vm prepares a virtual machine, and --apps kube-proxy and nginx.
 set -euo pipefail
 cd "$(dirname "$0")/../.."
 
@@ -19,6 +21,11 @@ if [ "$1" = --vm ]; then
   hack/setup/system-packages.sh containers vm >/dev/null
   hack/nodes/build.sh "$UNMOOR_NODES_CACHE" vm
   export UNMOOR_NODES_VM=true
+elif [ "$1" = --apps ]; then
+  shift
+  hack/setup/system-packages.sh containers iptables >/dev/null
+  hack/nodes/build.sh "$UNMOOR_NODES_CACHE" apps
+  export UNMOOR_NODES_APPS=true
 else
   hack/setup/system-packages.sh containers dbus systemd >/dev/null
   hack/nodes/build.sh "$UNMOOR_NODES_CACHE"

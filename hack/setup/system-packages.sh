@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Installs programs that tests need with apt-get, unless they are already there.
 #
-#   hack/setup/system-packages.sh [dbus] [systemd] [chromium] [iproute2] [containers] [vm]
+#   hack/setup/system-packages.sh [dbus] [systemd] [chromium] [iproute2] [iptables] [containers] [vm]
 set -euo pipefail
 
 provide() { # provide <program> <package...>
@@ -19,6 +19,7 @@ for name in "$@"; do
     systemd) provide /lib/systemd/systemd-logind systemd ;;
     chromium) provide chromium chromium fonts-dejavu-core ;;
     iproute2) provide ip iproute2 ;;
+    iptables) provide iptables iptables ;;
     containers)
       provide buildah buildah
       provide containerd containerd
@@ -33,6 +34,6 @@ for name in "$@"; do
       provide mke2fs e2fsprogs
       provide openssl openssl
       ;;
-    *) echo "unknown package $name: choose from dbus, systemd, chromium, iproute2, containers and vm" >&2 && exit 2 ;;
+    *) echo "unknown package $name: choose from dbus, systemd, chromium, iproute2, iptables, containers and vm" >&2 && exit 2 ;;
   esac
 done

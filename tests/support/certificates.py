@@ -42,14 +42,15 @@ def write(directory: Path) -> None:
         (directory / f"{stem}.crt").write_bytes(pem)
 
 
-def issue(directory: Path, common_name: str, stem: Path) -> None:
-    """Issue a client certificate from the CA in ``directory``, as ``stem``.crt and .key."""
+def issue(directory: Path, common_name: str, stem: Path, hosts: Sequence[str] = ()) -> None:
+    """Issue a certificate from the CA in ``directory``, as ``stem``.crt and .key."""
     pem = (directory / "ca.key").read_bytes()
     authority = serialization.load_pem_private_key(pem, None)
     assert isinstance(authority, ec.EllipticCurvePrivateKey)
     key = _write_key(stem.with_suffix(".key"))
     subject = {NameOID.COMMON_NAME: common_name}
-    certificate = _certificate(subject, key.public_key(), [], authority)
+    names = [(x509.SubjectAlternativeName(map(x509.DNSName, hosts)), False)] if hosts else []
+    certificate = _certificate(subject, key.public_key(), names, authority)
     stem.with_suffix(".crt").write_bytes(certificate.public_bytes(serialization.Encoding.PEM))
 
 

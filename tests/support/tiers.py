@@ -13,6 +13,7 @@ STAGES = (
     "soak_e2e",
     "soak_provider",
     "soak_nodes",
+    "soak_apps",
     "vm",
 )
 TABLE = tomllib.loads((Path(__file__).parents[1] / "tiers.toml").read_text())

@@ -79,8 +79,8 @@ class Watch:
 class RealCluster:
     """Starts and stops nodes. It also runs one for each Instance of the simulated cloud."""
 
-    def __init__(self, plane):
-        self.plane = plane
+    def __init__(self, plane, images):
+        self.plane, self._images = plane, images
         self.nodes = Watch(plane, "/api/v1/nodes")
         self.pods = Watch(plane, "/api/v1/pods")
         self.endpoints = Watch(plane, "/apis/discovery.k8s.io/v1/endpointslices")
@@ -88,7 +88,7 @@ class RealCluster:
         self.running = {}
         self._numbers = {}
 
-    def start_node(self, name, *flags, images="pod"):
+    def start_node(self, name, *flags, images=None):
         """Power a node on. One that ran before keeps its address and its disk."""
         directory = self.plane.directory / "nodes" / name
         if name not in self._numbers:
@@ -96,9 +96,10 @@ class RealCluster:
             _connect(name, number)
             self.configure_node(name, number, directory)
         env = {key: os.environ[key] for key in ("UNMOOR_NODES_CACHE", "UNMOOR_NODES_CGROUP")}
+        env["IMAGES"] = images or self._images
         command = [BOOT, directory, f"--node-ip=10.1.0.{self._numbers[name]}", *flags]
         self.running[name] = self.plane.spawn(
-            command, directory / "kubelet.log", PATH=os.environ["PATH"], IMAGES=images, **env
+            command, directory / "kubelet.log", PATH=os.environ["PATH"], **env
         )
 
     def stop_node(self, name):
@@ -156,6 +157,8 @@ class RealCluster:
             self.stop_node(name)
         for watch in filter(None, (self.nodes, self.pods, self.endpoints, self.instances)):
             watch.close()
+        for name, number in self._numbers.items():
+            run_ip(f"link delete node{number}", f"netns delete {name}")
 
     def _run_instance(self, name, spec):
         if name not in self._numbers:
@@ -280,7 +283,7 @@ def get_state(pod):
 
 
 @contextmanager
-def real_cluster(directory, node_grace_s=TIMEOUT_S):
+def real_cluster(directory, node_grace_s=TIMEOUT_S, images="pod"):
     """Start a control plane without nodes. By default, a busy machine makes no node unreachable."""
     if "UNMOOR_NODES_CGROUP" not in os.environ:
         pytest.skip("real nodes need namespaces of their own: run `make e2e-nodes` as root")
@@ -312,8 +315,9 @@ def real_cluster(directory, node_grace_s=TIMEOUT_S):
     plane.ports["kube-apiserver"] = 443
     with plane:
         plane.wait_for_service_account()
-        cluster = RealCluster(plane)
+        cluster = RealCluster(plane, images)
         try:
             yield cluster
         finally:
             cluster.close()
+            run_ip("link delete cluster")
