@@ -100,7 +100,7 @@ async def test_single_replicas_that_surge_stay_up_and_move_after_the_fault(clust
     deployments = [DEPLOYMENTS.ref(name, "default") for name in cluster.get_names(DEPLOYMENTS)]
     for ref in deployments:
         annotate(cluster, ref, FAULTS[fault])
-    await cluster.start()
+    await cluster.start(timing__surgeTimeout="1m")
 
     await cluster.until(lambda: cluster.events("SurgeFailed") or count_ready(cluster) < 8, HOUR)
     assert await watch_fewest(cluster, MINUTE) == 8

@@ -14,7 +14,7 @@ from tests.support.lifecycle.rollout_pool import (
 from tests.support.sim.beside import POOL, in_virtual_time
 from unmoor.analysis.rollout.status import get_status
 from unmoor.model import names
-from unmoor.model.kinds import DEPLOYMENTS, DISRUPTIONS, NODE_CLAIMS, PODS
+from unmoor.model.kinds import DEPLOYMENTS, DISRUPTIONS, NODE_CLAIMS, NODES, PODS
 from unmoor.model.moment import MINUTE
 from unmoor.policy.disruption.holds.replicas import name_halted_pool
 from unmoor.policy.pod_moves.successor import Successors
@@ -141,9 +141,13 @@ async def test_a_failing_surge_is_not_reported_as_an_eviction(cluster):
 @in_virtual_time
 async def test_a_hold_for_a_failed_pull_names_the_halted_pool(cluster):
     await add_nodes(cluster, "a")
+    cluster.use_recreate()
+    cluster.add_node("b", "small")
     cluster.deploy("other", replicas=1, containers=[{"name": "main", "image": "a0"}])
     await cluster.until(lambda: count_ready(cluster) == 2)
-    annotate(cluster, "other", {names.SURGE: "true"})
+    cluster.server.patch(
+        NODES.ref("b"), {"metadata": {"annotations": {names.DO_NOT_DISRUPT: "true"}}}
+    )
     cluster.server.patch(
         POOL, {"spec": {"template": {"metadata": {"labels": {STUCK: "ImagePullBackOff"}}}}}
     )
@@ -154,7 +158,7 @@ async def test_a_hold_for_a_failed_pull_names_the_halted_pool(cluster):
     await cluster.run_for(MINUTE)
 
     view = cluster.process.controller.store.freeze()
-    [serving] = (pod for pod in view.pods_on("a") if pod.name.startswith("other"))
+    [serving] = view.pods_on("b")
     now = cluster.env.clock.now()
     failure = name_halted_pool(view, Successors(view, now).get_failure(serving), now)
     assert failure.cause.endswith(f"of NodePool {POOL.name}, whose rollout is halted")

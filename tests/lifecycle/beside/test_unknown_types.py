@@ -247,7 +247,9 @@ async def test_no_pod_is_evicted_if_the_real_node_does_not_suit(
 
     await cluster.until(lambda: {"Cancelled", "Failed"} & set(cluster.phases()))
 
-    assert cause in str(cluster.get_all(DISRUPTIONS)[0]["status"])
+    [drift] = (c for c in cluster.get_all(DISRUPTIONS) if c["spec"]["method"] == "drift")
+    assert cause in str(drift["status"])
+    await cluster.run_for(30)
     assert cluster.get_names(PODS) == pods
 
 

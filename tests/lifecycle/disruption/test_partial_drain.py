@@ -21,7 +21,7 @@ from unmoor.sim import fixtures
 from unmoor.sim.apiserver.pod_admission import REFUSE_PODS
 from unmoor.sim.faults.crash_points import ApiGate
 from unmoor.sim.node.kubelet import STOP_SECONDS
-from unmoor.sim.node.pod_start import STUCK
+from unmoor.sim.node.pod_start import START_SECONDS, STUCK
 from unmoor.sim.swarm.chaos import Interceptor
 
 BOTH_MODES = pytest.mark.parametrize("is_beside", [True, False], ids=["beside", "standalone"])
@@ -153,6 +153,7 @@ async def test_a_later_scale_up_is_not_blamed_on_a_cancelled_command():
         await cancel_after_making_room(cluster)
         await cluster.env.clock.sleep(60)
         serving = cluster.pods("web")
+        cluster.annotate(WEB, START_SECONDS, "30")
         cluster.server.patch(WEB, {"spec": {"replicas": len(serving) + 1}})
         await cluster.until(lambda: len(cluster.pods("web")) > len(serving))
         assert not all(pod.is_ready for pod in cluster.pods("web"))
@@ -316,7 +317,7 @@ async def test_a_pod_that_is_not_created_again_ends_it_after_one_eviction():
         await cluster.start(until="tainted_at")
         cluster.annotate(WEB, REFUSE_PODS, "denied by a policy")
 
-        await cluster.expect("Cancelled", "within 300s: a new pod of ReplicaSet default/web-")
+        await cluster.expect("Cancelled", "denied by a policy")
         assert cluster.evicted == ["web"]
         await cluster.until(lambda: cluster.command.status.outcome == "NotRecovered", 30)
 
