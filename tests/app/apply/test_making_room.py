@@ -81,7 +81,7 @@ def test_an_outdated_partial_drain_is_refused_before_any_write(tmp_path, change,
     [
         (lambda h: h.set_setting("unmoor.paused", "true"), "paused"),
         (lambda h: h.server.patch(POD, PROTECTED), "web-0"),
-        (lambda h: h.server.patch(NODE, {"spec": {"taints": None}}), "was removed from node b"),
+        (lambda h: h.server.patch(NODE, {"spec": {"taints": None}}), "removed the taint"),
         (lambda h: h.cordon("a", to=False), "node a was uncordoned"),
     ],
 )
