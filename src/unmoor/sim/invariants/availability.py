@@ -274,12 +274,10 @@ def is_wait_over(history: CommandHistory, node: JSON, command: JSON, pod: JSON) 
 def is_deadline_near(history: CommandHistory, node: JSON, pod: JSON) -> bool:
     """Return whether the pod may need the rest of its node's drain to stop."""
     grace_s: float = pod["spec"].get("terminationGracePeriodSeconds", 30)
-    if history.truth.is_beside:  # Only a forced drain has a deadline, which counts from its start.
-        forcing = (c for c in history.commands_for_node(node) if history.is_forced(node, c))
-        start_s = min((history.validated_at.get(uid_of(c), inf) for c in forcing), default=inf)
-        # One wrong clock writes the start, and another reads it.
-        drained_s = history.truth.time_s() - start_s + 2 * history.tolerances.skew_s
-        return drained_s + grace_s + DEADLINE_MARGIN_S >= (history.grace_period_s(node) or 0.0)
+    period_s = history.grace_period_s(node) or 0.0
+    is_forced_out = history.get_forced_for_s(node) + grace_s + DEADLINE_MARGIN_S >= period_s
+    if is_forced_out or history.truth.is_beside:  # There, only a forced drain has a deadline.
+        return is_forced_out
     if names.DRAIN_DEADLINE in get_annotations(node):
         return True
     if not is_deleting(node):

@@ -154,6 +154,13 @@ class CommandHistory:
         """Return whether the command may take the node despite its PDBs and protected pods."""
         return is_eventual(command) and self.grace_period_s(node) is not None
 
+    def get_forced_for_s(self, node: JSON) -> float:
+        """Return how long a forced drain has lasted. It may start before the node's deletion."""
+        forcing = (c for c in self.commands_for_node(node) if self.is_forced(node, c))
+        start_s = min((self.validated_at.get(uid_of(c), inf) for c in forcing), default=inf)
+        # One wrong clock writes the start, and another reads it.
+        return self.truth.time_s() - start_s + 2 * self.tolerances.skew_s
+
     def drain_deadlines_s(self, node: JSON) -> list[float]:
         """Return each time after the node's deletion at which its drain may be cut off."""
         annotation = get_annotations(node).get(names.DRAIN_DEADLINE, "")

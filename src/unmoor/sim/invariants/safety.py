@@ -242,6 +242,9 @@ class InvariantChecker:
         """Return whether the drain deadline may pass within ``ahead_s``, allowing for skew."""
         if node is None or not is_deleting(node):
             return False
+        period_s = self.history.grace_period_s(node) or 0.0
+        if self.history.get_forced_for_s(node) + 1.0 + ahead_s >= period_s:
+            return True
         since = deleted_at(node)
         min_s, skew_s = self.tolerances.min_deadline_s, self.tolerances.skew_s
         elapsed_s = (self.truth.now() - since).total_seconds() + 1.0 + ahead_s
