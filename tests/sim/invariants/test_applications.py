@@ -15,14 +15,13 @@ from unmoor.sim.apiserver.pod_admission import REFUSE_PODS
 from unmoor.sim.invariants.availability import MajorityInvariant, UnavailableLimitInvariant
 from unmoor.sim.invariants.surge import RECOVERY_S, SurgeInvariant, SurgeRecoveryInvariant
 from unmoor.sim.node import pod_start
+from unmoor.sim.node.kubelet import STOP_SECONDS
 from unmoor.sim.swarm import applications, versions, work
 from unmoor.sim.swarm.applications import CAPPED, GUARDED, LOCK, NAME, QUORUM
 from unmoor.sim.swarm.chaos import Interceptor
 from unmoor.sim.swarm.scenario import generate_scenario
 from unmoor.sim.swarm.user_actions import UserClient
 from unmoor.sim.virtual_time import run
-
-pytestmark = pytest.mark.slow
 
 SETTINGS = {
     "timing__surgeTimeout": "90s",
@@ -53,6 +52,16 @@ async def roll_out(cluster, user):
 
 async def quorum_drifts(cluster, user):
     await deploy(cluster, user, QUORUM, replicas=5, podManagementPolicy="Parallel")
+    await roll_out(cluster, user)
+
+
+async def neighbour_needs_the_whole_grace_period(cluster, user):
+    user.grace_periods[NAME] = "10m"
+    ref, body = applications.draw_workload(Random(0), applications.RECREATED)
+    body["spec"]["template"]["spec"]["terminationGracePeriodSeconds"] = 600
+    body["spec"]["template"]["metadata"]["annotations"][STOP_SECONDS] = "30"
+    await user.apply((ref, body))
+    await deploy(cluster, user, applications.REPLICATED)
     await roll_out(cluster, user)
 
 
@@ -105,6 +114,7 @@ BUGS = [
 ]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("bug", "scenario", "invariant"), BUGS)
 def test_a_planted_bug_is_found(bug, scenario, invariant):
     violations = run(list_violations(scenario, bug(), is_beside=False))
@@ -112,15 +122,27 @@ def test_a_planted_bug_is_found(bug, scenario, invariant):
     assert invariant in {violation.invariant for violation in violations}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_beside", [True, False], ids=["beside", "standalone"])
 @pytest.mark.parametrize(
     "scenario",
-    [*(row[1] for row in BUGS), lock_outlasts_the_grace_period, old_pod_uses_up_the_quota],
+    [
+        *(row[1] for row in BUGS),
+        lock_outlasts_the_grace_period,
+        old_pod_uses_up_the_quota,
+    ],
 )
 def test_scenario_passes_without_a_bug(scenario, is_beside):
     violations = run(list_violations(scenario, Interceptor(), is_beside=is_beside))
 
     assert not violations, str(violations[0])
+
+
+@pytest.mark.parametrize("is_beside", [True, False], ids=["beside", "standalone"])
+def test_a_pod_that_must_stop_at_once_does_not_hurry_its_neighbours(is_beside):
+    scenario = neighbour_needs_the_whole_grace_period
+
+    assert not run(list_violations(scenario, Interceptor(), is_beside=is_beside))
 
 
 async def list_violations(scenario, interceptor, *, is_beside):

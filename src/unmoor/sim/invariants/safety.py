@@ -240,11 +240,13 @@ class InvariantChecker:
 
     def is_past_deadline(self, node: JSON | None, ahead_s: float = 0.0) -> bool:
         """Return whether the drain deadline may pass within ``ahead_s``, allowing for skew."""
-        if node is None or not is_deleting(node):
+        if node is None:
             return False
         period_s = self.history.grace_period_s(node) or 0.0
         if self.history.get_forced_for_s(node) + 1.0 + ahead_s >= period_s:
             return True
+        if not is_deleting(node):
+            return False
         since = deleted_at(node)
         min_s, skew_s = self.tolerances.min_deadline_s, self.tolerances.skew_s
         elapsed_s = (self.truth.now() - since).total_seconds() + 1.0 + ahead_s

@@ -77,7 +77,8 @@ def delays_deletion(view: View, command: Disruption, node: Node, moment: Moment)
     A deleted node waits for nothing but a last replica, since a user may have deleted it.
     """
     ctx = build_context(view, command, node, moment)
-    if ctx.is_leaving or any(map(ctx.drain.is_urgent, view.pods_on(node.name))):
+    # A pod with a long grace period leaves early, which must not end the waits of its neighbours.
+    if ctx.is_leaving or (ctx.drain.left_s is not None and ctx.drain.left_s <= 0):
         return False
     is_cancellable = can_cancel(view, command, node, moment)
     if is_cancellable and _may_need_to_wait(view, command, node, moment):
