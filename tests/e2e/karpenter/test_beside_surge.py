@@ -200,9 +200,12 @@ async def best_effort_surge_reopens_its_pdb(web):
 
 
 @case
-async def forced_surge_reopens_its_pdb(web):
+async def distant_deadline_keeps_the_pod(web):
     await web.deploy(pdb={"maxUnavailable": 1}, terminationGracePeriod="24h")
-    await expect_eviction_despite_a_full_quota(web)
+    await web.set_quota(1)
+    await web.drift()
+    assert "exceeded quota" in await web.expect_event("SurgeFailed")
+    await web.expect_undone()
 
 
 @case

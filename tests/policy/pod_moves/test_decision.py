@@ -151,7 +151,10 @@ def decide(objects, method="drift", waited_s=0, **options):
     if options.get("is_candidate"):
         ctx = MoveContext(view, VoluntaryDrain(drained, method), moment())
     decision.decide(ctx, objects[0])
-    move = decision.decide(MoveContext(view, ctx.drain, moment(waited_s), ctx.timers), objects[0])
+    ctx = MoveContext(view, ctx.drain, moment(waited_s), ctx.timers)
+    if options.get("evicts_sibling"):
+        decision.record_eviction(ctx, objects[1])
+    move = decision.decide(ctx, objects[0])
     return f"{move.action.name.lower()} {move.reason or ''}".strip()
 
 
@@ -209,6 +212,30 @@ CASES = [
     case(
         "a repair goes on", "evict max-unavailable", STUCK, before=4, waited_s=601, method="repair"
     ),
+    case("this step evicts a sibling", TURN, deployment(FOUR), evicts_sibling=True),
+    case(
+        "a timeout frees one batch",
+        TURN,
+        STUCK,
+        before=4,
+        waited_s=601,
+        method="repair",
+        evicts_sibling=True,
+    ),
+    case(
+        "its spread keeps the new pod out",
+        "evict max-unavailable",
+        deployment("ready ready kept-out", pod_spec=SPREAD),
+        before=3,
+        waited_s=601,
+    ),
+    case(
+        "its spread is not the cause",
+        LIMITED,
+        deployment("ready ready pending", pod_spec=SPREAD),
+        before=3,
+        waited_s=601,
+    ),
     case("opted out", "evict", with_first(STUCK, annotations=OPT_OUT)),
     case("the wait is off", "evict", STUCK, settings={"unmoor.lastReplicaWait": "off"}),
     case("a deleted node", "evict", STUCK, deleted_at=at(0)),
@@ -260,6 +287,7 @@ CASES = [
     # The neighbours of a surge.
     case("a database alone", "evict", DATABASE),
     case("a database before a surge", SURGING, DATABASE + deployment(app="api")),
+    case("a database before a blocked surge", SURGING, DATABASE + deployment(app="api", surge="?")),
     case("a database during a surge", SURGING, DATABASE + surging("starting", 1, "api")),
     case("a database after a surge", "evict", DATABASE + surging("new", 1, "api")),
     case("a surge that depends on it", "evict", DATABASE + deployment(app="api", pod_spec=SPREAD)),

@@ -49,7 +49,7 @@ from unmoor.model.kinds import (
 from unmoor.model.moment import Moment
 from unmoor.model.state.observations import ProblemKind
 from unmoor.model.state.snapshot import View
-from unmoor.policy.pod_moves import workload_recovery
+from unmoor.policy.pod_moves import decision, workload_recovery
 from unmoor.policy.pods import filter_counted, filter_evictable, filter_stuck, get_stuck_timeouts
 from unmoor.policy.termination.drain import DrainDeadline
 from unmoor.policy.verdict import Reason, Verdict
@@ -67,10 +67,6 @@ PERMANENT_ERRORS = frozenset({ProblemKind.FORBIDDEN, ProblemKind.INVALID})
 BLOCKING_REASONS = frozenset(
     {Reason.PDB_BLOCKED, Reason.MULTIPLE_PDBS, Reason.EVICTION_REJECTED, Reason.UNREADABLE_POD}
 )
-KEPT_POD_REASONS = frozenset(
-    {Reason.LAST_REPLICA, Reason.MAX_UNAVAILABLE, Reason.PODS_CANNOT_START}
-)
-"""As a warning, these say that a command would now keep the node."""
 ROUTINE_REASONS = (
     frozenset({Reason.PODS_REMAINING, Reason.DRAINED, Reason.STUCK_POD}) | BLOCKING_REASONS
 )
@@ -404,7 +400,9 @@ class NodeDrainer:
         elif is_about_node and verdict.reason is Reason.DRAIN_DEADLINE:
             self._finish(is_drained=False)
         elif verdict.reason is Reason.SURGE_FAILED or (
-            verdict.reason in KEPT_POD_REASONS and verdict.is_warning and verdict.is_blocking
+            verdict.reason in decision.REPLICA_REASONS
+            and verdict.is_warning
+            and verdict.is_blocking
         ):
             self._finish(is_drained=False, reason=verdict.message)
         elif verdict.reason in {Reason.SURGING, Reason.SURGE_SKIPPED}:

@@ -9,6 +9,7 @@ from unmoor.model.state.snapshot import View
 from unmoor.policy.disruption.health import stall
 from unmoor.policy.disruption.workloads import held_drains
 from unmoor.policy.methods.registry import get_method
+from unmoor.policy.pod_moves import decision
 from unmoor.policy.pod_moves.allowance import Allowance
 from unmoor.policy.pod_moves.successor import Successors
 from unmoor.policy.pod_moves.types import (
@@ -16,9 +17,7 @@ from unmoor.policy.pod_moves.types import (
     WaitTimers,
 )
 from unmoor.policy.pod_moves.workload_health import Workload
-from unmoor.policy.verdict import Reason, Verdict
-
-REASONS = frozenset({Reason.LAST_REPLICA, Reason.MAX_UNAVAILABLE, Reason.PODS_CANNOT_START})
+from unmoor.policy.verdict import Verdict
 
 
 def find_kept_nodes(
@@ -47,7 +46,7 @@ def find_kept_nodes(
                 also_publish_on=(object_ref(command), object_ref(pod)),
             )
             for pod, move in (() if ctx.is_leaving else held_drains.list_moves(ctx))
-            if move.action is MoveAction.KEEP and move.reason in REASONS
+            if move.action is MoveAction.KEEP and move.reason in decision.REPLICA_REASONS
         ]
         timers |= ctx.timers
         verdicts += kept[:1] if held_drains.can_cancel(view, command, node, moment) else ()

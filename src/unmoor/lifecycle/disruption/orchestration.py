@@ -81,7 +81,7 @@ from unmoor.policy.disruption.worth.savings import (
     record_kept_nodes,
 )
 from unmoor.policy.orchestration import scoring_evidence
-from unmoor.policy.pod_moves import workload_recovery
+from unmoor.policy.pod_moves import decision, workload_recovery
 from unmoor.policy.verdict import Verdict
 
 MAX_NODE_EVENTS = 20
@@ -301,7 +301,9 @@ def _finish_or_exclude(
         case ExcludingNodes(verdicts):
             # Record the exclusion first; the next step uncordons the nodes.
             excluded = {v.subject.name: events.verdict_exclusion(v) for v in verdicts}
-            is_kept = command.has_drained and any(v.reason in kept_nodes.REASONS for v in verdicts)
+            is_kept = command.has_drained and any(
+                v.reason in decision.REPLICA_REASONS for v in verdicts
+            )
             outcome = NOT_RECOVERED if is_kept else ""
             actual = record_kept_nodes(view, command, excluded)
             patch = _patch_status(

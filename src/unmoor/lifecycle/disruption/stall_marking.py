@@ -33,6 +33,7 @@ def reconcile(view: View, command: Disruption, memory: Memory, moment: Moment) -
     if marked is not None and remaining < marked.remaining:
         return Step(effects=(_patch(command, None, "the drain continues"),), memory=memory)
     progressed_at = max(memory.progressed_at, decision.get_progress_time(memory.held_since))
+    memory = msgspec.structs.replace(memory, progressed_at=progressed_at)
     due_at = progressed_at + workload_recovery.get_timeout_s(view, command.moved, STALL_TIMEOUT)
     if marked is None and moment.mono < due_at:
         return Step(memory=memory, wake_at=due_at)

@@ -16,6 +16,7 @@ from unmoor.lifecycle.step import Step, join
 from unmoor.lifecycle.termination import surge_patches
 from unmoor.lifecycle.termination.eviction import Memory
 from unmoor.lifecycle.termination.surge_undo import build_skip_verdict, undo
+from unmoor.model.config.settings import LAST_REPLICA_WAIT, RECOVERY_TIMEOUT
 from unmoor.model.core.pod import Pod
 from unmoor.model.kinds import object_ref
 from unmoor.policy.pod_moves import decision, last_replica, surge, surge_eligibility, surge_undo
@@ -58,7 +59,7 @@ def move_pods(
         elif move.action is MoveAction.EVICT and _must_restore(ctx, pod, move):
             step = join(step, undo(view, ctx.drain.node, pod, ctx.moment))
         elif move.action is MoveAction.EVICT:
-            ctx.evicting.append(pod)
+            decision.record_eviction(ctx, pod)
         if move.reason is None:
             continue
         if move.reason in _METRICS and (pod.uid, move.reason) not in reported:
@@ -98,7 +99,8 @@ def report(ctx: MoveContext, method: Method, pod: Pod, move: PodMove) -> Verdict
     else:
         event = "ReadyReplicaTimeout" if is_evicted else "AwaitingReadyReplica"
         owner = last_replica.get_protected_workload(ctx.view, pod)
-        evidence |= {"owner": str(owner), "setting": last_replica.SETTING}
+        setting = RECOVERY_TIMEOUT if move.reason is Reason.MAX_UNAVAILABLE else LAST_REPLICA_WAIT
+        evidence |= {"owner": str(owner), "setting": setting}
     return Verdict(
         subject=object_ref(node),
         method=method,

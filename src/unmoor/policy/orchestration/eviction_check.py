@@ -34,7 +34,7 @@ def describe_cancellation(view: View, command: Disruption) -> str:
     """Say what stops all drains of the command, or return ""."""
     mode, nodes = get_mode(view.identity), stall.list_remaining_nodes(view, command)
     if not nodes:
-        return "the nodes that needed the room are gone"
+        return "the nodes that it was to remove are gone"
     for node in nodes:
         if not (mode.is_marked(node) or mode.is_being_removed(view, node)):
             return f"node {node.name} was uncordoned"

@@ -139,7 +139,8 @@ def _decide(
     # The node's other pods stay, so none of them surges.
     drain = held_drains.build_drain(view, command, node, moment)._replace(may_surge=False)
     ctx = MoveContext(view, drain, moment)
-    ctx.evicting = evicting
+    for other in evicting:
+        decision.record_eviction(ctx, other)
     return decision.decide(ctx, pod)
 
 

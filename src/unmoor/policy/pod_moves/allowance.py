@@ -8,6 +8,7 @@ it back. The majority of a StatefulSet is kept whatever has broken the other mem
 from __future__ import annotations
 
 from collections.abc import Sequence
+from functools import cache
 from math import inf
 from typing import NamedTuple
 
@@ -35,6 +36,7 @@ class Allowance(NamedTuple):
     become available by themselves. ``queued`` pods are still on the nodes of commands.
     """
 
+    limit: int
     remaining: int
     above_majority: float
     available: int
@@ -83,9 +85,16 @@ def measure(
     desired, is_stateful = workload.replicas or 0, workload.kind == kinds.STATEFUL_SETS.kind
     min_ready_s = get_min_ready_s(view, workload)
     ready = leaving = evicted = moving = broken = unreliable = queued = 0
+
+    @cache
+    def read_node(name: str) -> tuple[bool, bool]:
+        node = view.node(name)
+        return (bool(node.disruption), surge.is_leaving(view, node)) if node else (False, True)
+
     for pod in workload.list_pods(view):
-        node = view.node(pod.node_name)
-        queued += bool(node and node.disruption and not pods.tolerates_cordon(pod))
+        has_command, is_removed = read_node(pod.node_name)
+        is_evicted = is_being_evicted(view, pod, moment)
+        queued += has_command and not (is_evicted or pods.tolerates_cordon(pod))
         if not workload_health.is_reliable(view, pod, moment):
             is_starting = workload_health.is_starting(view, pod, moment)
             moving += is_starting
@@ -95,10 +104,8 @@ def measure(
             moving += 1
         else:
             ready += 1
-            is_removed = node is None or surge.is_leaving(view, node)
-            is_evicted = is_being_evicted(view, pod, moment)
             leaving += is_removed or is_evicted
-            evicted += is_evicted or bool(is_removed and node and node.disruption)
+            evicted += is_evicted or (is_removed and has_command)
     uncreated = max(desired - ready - moving - broken - unreliable, 0)
     if uncreated and ((is_stateful and broken) or _cannot_create(view, workload, moment)):
         broken += uncreated
@@ -111,10 +118,10 @@ def measure(
     unused = limit - (desired - available)
     remaining = min(unused + unreliable + min(broken, max(desired - had, 0)), limit - leaving)
     if not is_stateful or desired < MIN_QUORUM_SIZE:
-        return Allowance(remaining, inf, available, moving + evicted, queued)
+        return Allowance(limit, remaining, inf, available, moving + evicted, queued)
     above_majority = available - (desired // 2 + 1)
     remaining = min(remaining, max(unused, above_majority))
-    return Allowance(remaining, above_majority, available, moving + evicted, queued)
+    return Allowance(limit, remaining, above_majority, available, moving + evicted, queued)
 
 
 def get_min_ready_s(view: View, workload: Workload) -> int:

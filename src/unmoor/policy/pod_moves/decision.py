@@ -22,6 +22,7 @@ from unmoor.policy.pod_moves import (
     last_replica,
     movable_pods,
     pod_constraints,
+    surge,
     surge_eligibility,
     surge_rule,
     workload_health,
@@ -38,7 +39,8 @@ from unmoor.policy.verdict import EVENTUAL_METHODS, Method, Reason
 
 FAILURE_GRACE_S = 1 * MINUTE
 """A command keeps a node only after a failure has lasted this long, since one retry may end it."""
-QUEUE_TIMER = "queued: "
+REPLICA_REASONS = frozenset({Reason.LAST_REPLICA, Reason.MAX_UNAVAILABLE, Reason.PODS_CANNOT_START})
+"""The reasons for which a workload cannot spare a pod."""
 
 
 def decide(ctx: MoveContext, pod: Pod) -> PodMove:
@@ -84,9 +86,14 @@ def _check_open_surges(ctx: MoveContext, pod: Pod) -> PodMove | None:
     before. A surge may need a pod to move first if a topology constraint links the two.
     """
     view, awaited = ctx.view, ctx.retried_surges
-    if any(other.uid == pod.uid for other in awaited) or workload_health.is_opted_out(view, pod):
+    if not (awaited or ctx.open_surges) or workload_health.is_opted_out(view, pod):
         return None
-    if not awaited and ctx.open_surges and goes_down(view, pod):
+    # The pods of one ReplicaSet take turns within its maxSurge, so they cannot wait for each other.
+    if surge.get_replica_set_uid(view, pod) in {
+        surge.get_replica_set_uid(view, p) for p in awaited
+    }:
+        return None
+    if not awaited and goes_down(view, pod) and pod not in ctx.open_surges:
         awaited = ctx.open_surges
     if not (awaited := [p for p in awaited if not pod_constraints.are_linked(view, pod, p)]):
         return None
@@ -205,54 +212,61 @@ def get_allowance(ctx: MoveContext, pod: Pod) -> allowance.Allowance | None:
 def _check_allowance(ctx: MoveContext, pod: Pod, workload: Workload) -> PodMove | None:
     if (allowed := get_allowance(ctx, pod)) is None:
         return None
-    siblings = (
-        p for p in ctx.evicting if (p.metadata.controller or p).uid in workload.controller_uids
-    )
-    used = sum(get_allowance(ctx, sibling) is not None for sibling in siblings)
-    if used < allowed.remaining:
+    if (used := ctx.used[workload]) < allowed.remaining:
         return None
-    name, limit = "/".join(pod.key), allowance.get_limit(ctx.view, pod) or 1
-    is_majority = used >= allowed.above_majority
-    rule = f"moves {pluralize(limit, 'pod')} at a time (maxUnavailable)"
+    name, is_majority = "/".join(pod.key), used >= allowed.above_majority
+    rule = f"moves {pluralize(allowed.limit, 'pod')} at a time (maxUnavailable)"
     rule = "must keep its majority" if is_majority else rule
-    state = f"{workload} has {allowed.available} of {workload.replicas} pods available, and {rule}"
-    remedy = _describe_remedy(pod, workload)
-    kept = PodMove(MoveAction.KEEP, Reason.MAX_UNAVAILABLE, f"pod {name} stays: {state}", remedy)
+    state = f"only {allowed.available} of its {workload.replicas} pods are available"
+    cause, remedy = (
+        f"pod {name} stays: {workload} {rule}, and {state}",
+        _describe_remedy(pod, workload),
+    )
+    kept = PodMove(MoveAction.KEEP, Reason.MAX_UNAVAILABLE, cause, remedy)
     evicts = ctx.drain.method == Method.REPAIR if is_majority else _evicts_at_timeout(ctx, pod)
     if ctx.drain.started is None:
         is_ending = allowed.moving and allowed.above_majority + allowed.moving > 0
         return None if evicts or is_ending else kept
-    # Each eviction shortens the queue, so the timeout applies to one batch.
-    subject = f"{QUEUE_TIMER}{allowed.queued}"
-    if allowed.remaining > 0 or not _has_timed_out(ctx, pod, workload, RECOVERY_TIMEOUT, subject):
+    is_set = evicts and ctx.view.settings.is_set(LAST_REPLICA_WAIT)
+    setting = LAST_REPLICA_WAIT if is_set else RECOVERY_TIMEOUT
+    # Each eviction shortens the queue, which restarts the timers. So a timeout frees one batch.
+    is_due = allowed.remaining <= 0 and _has_timed_out(ctx, pod, workload, setting, allowed.queued)
+    if not is_due or used >= allowed.limit:
         cause = f"pod {name} waits for its turn, because {workload} {rule}"
         return PodMove(MoveAction.WAIT, Reason.MAX_UNAVAILABLE, cause)
     if may_keep(ctx, workload) and not evicts:
         return kept._replace(is_warning=True)
-    cause = f"evicting pod {name} because its wait is over, although {state}"
+    cause = f"evicting pod {name} of {workload} after {setting}, although {state}"
     return PodMove(MoveAction.EVICT, Reason.MAX_UNAVAILABLE, cause, is_warning=True)
+
+
+def record_eviction(ctx: MoveContext, pod: Pod) -> None:
+    """Count the pod's eviction in the further decisions of this step."""
+    ctx.evicting.append(pod)
+    if get_allowance(ctx, pod) and (workload := workload_health.get_workload(ctx.view, pod)):
+        ctx.used[workload] += 1
 
 
 def get_progress_time(timers: WaitTimers) -> float:
     """Return when a pod that waits for its turn last saw a replica of any command leave."""
     waits = (wait for by_subject in timers.values() for wait in by_subject.items())
-    return max((since for subject, since in waits if subject.startswith(QUEUE_TIMER)), default=-inf)
+    return max((since for subject, since in waits if isinstance(subject, int)), default=-inf)
 
 
 def _has_timed_out(
-    ctx: MoveContext, pod: Pod, workload: Workload, setting: str, subject: str
+    ctx: MoveContext, pod: Pod, workload: Workload, setting: str, subject: str | int
 ) -> bool:
     if last_replica.is_replacement_delayed(ctx.view, workload, ctx.moment):
         return False
     start_s = last_replica.get_start_time(ctx.view, pod, ctx.drain.moved).limit_s
     timeout_s = workload_health.get_timeout_s(ctx.view, setting, start_s)
-    if subject.startswith(QUEUE_TIMER):
+    if isinstance(subject, int):
         timeout_s += allowance.get_min_ready_s(ctx.view, workload)
     return ctx.has_waited(pod, subject, timeout_s)
 
 
 def _evicts_at_timeout(ctx: MoveContext, pod: Pod) -> bool:
-    """Expiration and drift do so only if the user has set the wait, or the pod is in the way."""
+    """Return whether a wait that times out ends in an eviction, instead of keeping the node."""
     return not ctx.drain.is_optional and (
         ctx.drain.method == Method.REPAIR
         or ctx.view.settings.is_set(LAST_REPLICA_WAIT)

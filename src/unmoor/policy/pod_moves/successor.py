@@ -67,7 +67,7 @@ class Successors:
         if self.get_failure(pod):
             return SuccessorState.FAILING
         if workload := last_replica.get_protected_workload(view, pod):
-            is_pending = any(not other.node_name for other in workload.list_pods(view))
+            is_pending = any(map(_is_pending_for_topology, workload.list_pods(view)))
             if is_pending and pod_constraints.list_selectors(view, pod):
                 return SuccessorState.BLOCKED
             if self._expects_replica(workload):
@@ -242,7 +242,7 @@ def _is_pending_for_topology(replica: Pod) -> bool:
     # Without the punctuation, a node that lacks the topology label would match too.
     return any(
         constraint.scheduler_message + end in message
-        for constraint in (Constraint.SPREAD, Constraint.POD_ANTI_AFFINITY)
+        for constraint in (Constraint.SPREAD, Constraint.POD_AFFINITY, Constraint.POD_ANTI_AFFINITY)
         for end in ",."
     )
 

@@ -70,14 +70,14 @@ def list_released(view: View, node_name: str) -> list[Pod]:
 
 
 def list_open(view: View, node: Node, moment: Moment) -> list[Pod]:
-    """Return the node's pods whose surges are running, or could start now."""
+    """Return the node's pods whose surges are running, or are yet to start."""
 
     def is_open(pod: Pod) -> bool:
         if pod.is_released:
             return not (pod.is_deleting or is_replaced(view, pod))
-        return surge_eligibility.will_surge(view, pod) and not (
-            get_pod_protection(pod, moment) or awaits_pdb(view, pod)
-        )
+        request = surge_eligibility.decide(view, pod)
+        is_expected = request is not None and (request.keeps_node or not request.obstacle)
+        return is_expected and not (get_pod_protection(pod, moment) or awaits_pdb(view, pod))
 
     return [*filter(is_open, view.pods_on(node.name))]
 

@@ -45,8 +45,8 @@ def decide(ctx: MoveContext, pod: Pod) -> PodMove | None:
     if started is None:
         return PodMove(MoveAction.SURGE)
     # A drain restores a pod that it has given up, if only that makes its PDB allow the eviction.
-    is_restored = pod.has_surge_marks and surge.get_since(pod) >= started.replace(microsecond=0)
-    if is_restored and (_is_best_effort(ctx, pod) or _may_yield(ctx, pod)):
+    was_given_up = pod.has_surge_marks and surge.get_since(pod) >= started.replace(microsecond=0)
+    if was_given_up and (_is_best_effort(ctx, pod) or _may_yield(ctx, pod)):
         return PodMove(MoveAction.EVICT)
     return _follow(ctx, pod)
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Container, Sequence
 from datetime import datetime
 from enum import Enum, auto
@@ -20,9 +21,10 @@ from unmoor.policy.pod_moves.workload_health import StartFailure, Workload
 from unmoor.policy.termination import reclaim
 from unmoor.policy.verdict import EVENTUAL_METHODS, Reason
 
-WaitTimers: TypeAlias = dict[str, dict[str, float]]
+WaitTimers: TypeAlias = dict[str, dict[str | int, float]]
 """By pod UID, the monotonic time at which each of its waits began. The timers are in memory, so a
-restart can lengthen a wait but never cuts it short.
+restart can lengthen a wait but never cuts it short. A wait for a turn has the length of its
+workload's queue as its key, and any other has a name.
 """
 
 
@@ -89,6 +91,8 @@ class MoveContext:
         """The waits that go on, for the next step."""
         self.evicting: list[Pod] = []
         """The pods that the caller evicts in this step."""
+        self.used = Counter[Workload]()
+        """How many of those count against each workload's allowance."""
         self.returning: Container[str] = ()
         """The UIDs of the pods that keep returning to the node, and must be evicted together."""
         self.allowances: dict[Workload, Allowance] = {}
@@ -123,7 +127,7 @@ class MoveContext:
                     surging += surge.list_open(view, other, self.moment)
         return [pod for pod in surging if surge.list_failures(view, pod)]
 
-    def has_waited(self, pod: Pod, subject: str, timeout_s: float) -> bool:
+    def has_waited(self, pod: Pod, subject: str | int, timeout_s: float) -> bool:
         """Time a wait. It starts again unless every step calls this with the same subject."""
         since = self._earlier_timers.get(pod.uid, {}).get(subject, self.moment.mono)
         self.timers.setdefault(pod.uid, {})[subject] = since

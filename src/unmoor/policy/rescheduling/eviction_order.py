@@ -52,6 +52,9 @@ from unmoor.policy.pod_moves import (
     surge_eligibility,
     workload_recovery,
 )
+from unmoor.policy.pod_moves.allowance import Allowance
+from unmoor.policy.pod_moves.types import MoveContext
+from unmoor.policy.pod_moves.workload_health import Workload
 from unmoor.policy.pods import has_ephemeral_volume, is_stateful, tolerates_cordon
 from unmoor.policy.rescheduling.remaining_pods import (
     RemainingPods,
@@ -63,7 +66,7 @@ from unmoor.policy.rescheduling.remaining_pods import (
 )
 from unmoor.policy.termination import drain, reclaim
 from unmoor.policy.termination.drain import DrainPlan, get_tier
-from unmoor.policy.verdict import Method, Reason
+from unmoor.policy.verdict import Method
 
 ORDERING_TIMEOUT_S = 60.0
 """Pods stop waiting for each other this long after the nodes are deleted. If the command lists
@@ -213,7 +216,8 @@ def apply_eviction_order(
     group = inf if priority_owner is None else priority_owner.batch
     due = [pod for pod in plan.to_evict if remaining.get_group(pod) <= group]
     waiting_for = priority_owner if len(due) < len(plan.to_evict) else None
-    is_awaited = partial(_is_awaited, view, command, moment)
+    is_kept = _make_kept_check(view, command, moment)
+    is_awaited = partial(_is_awaited, view, is_kept, moment)
     if command.spec.method == Method.CONSOLIDATION and (
         workloads := [pod for pod in due if not get_tier(pod)]
     ):
@@ -230,7 +234,7 @@ def apply_eviction_order(
             taken = {
                 remaining.get_size(pod)
                 for pod in _list_earlier_pods(view, node)
-                if remaining.get_group(pod) <= group and not _is_kept(view, command, pod, moment)
+                if remaining.get_group(pod) <= group and not is_kept(pod)
             }
         ready_uids = {uid for uid, size in sizes.items() if size >= min_size and size not in taken}
         due = [pod for pod in due if pod.uid in ready_uids or get_tier(pod)]
@@ -351,20 +355,31 @@ def _is_stuck(view: View, command: Disruption, owner: EvictionPriority, moment: 
     )
 
 
-def _is_awaited(view: View, command: Disruption, moment: Moment, pod: Pod) -> bool:
+def _is_awaited(view: View, is_kept: Callable[[Pod], bool], moment: Moment, pod: Pod) -> bool:
     """Return whether other pods wait for this remaining pod."""
     if not pod.node_name:
         is_moving = _is_being_scheduled(view, pod, moment)
     else:
         is_moving = pod.is_deleting or _get_eviction_problem(view, pod) is None
-    return is_moving and not _is_kept(view, command, pod, moment)
+    return is_moving and not is_kept(pod)
 
 
-def _is_kept(view: View, command: Disruption, pod: Pod, moment: Moment) -> bool:
-    if pod.is_deleting or (node := view.node(pod.node_name)) is None:
-        return False
-    move = decision.decide(held_drains.build_context(view, command, node, moment), pod)
-    return move.reason in {Reason.LAST_REPLICA, Reason.MAX_UNAVAILABLE, Reason.PODS_CANNOT_START}
+def _make_kept_check(view: View, command: Disruption, moment: Moment) -> Callable[[Pod], bool]:
+    """Return a test for the pods that their workloads cannot spare now."""
+    allowances: dict[Workload, Allowance] = {}
+
+    @cache
+    def get_context(name: str) -> MoveContext:
+        ctx = held_drains.build_context(view, command, view.all(kinds.NODES)["", name], moment)
+        ctx.allowances = allowances
+        return ctx
+
+    def is_kept(pod: Pod) -> bool:
+        if pod.is_deleting or view.node(pod.node_name) is None:
+            return False
+        return decision.decide(get_context(pod.node_name), pod).reason in decision.REPLICA_REASONS
+
+    return is_kept
 
 
 def _is_being_scheduled(view: View, pod: Pod, moment: Moment) -> bool:

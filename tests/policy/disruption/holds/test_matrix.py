@@ -254,7 +254,7 @@ def surge_impossible(c):
     c.annotate("Pod", "web-1", {names.SURGE: "perhaps"})
 
 
-@case("failed-surge", "lock", "stop stop stop wait wait | stop stop wait")
+@case("failed-surge", "", "stop stop stop go wait | stop stop wait")
 def surge_failed_on_another_node(c):
     surge_impossible(c)
     c.annotate("Pod", "web-1", {names.SURGE: "true"})
