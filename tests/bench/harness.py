@@ -55,7 +55,7 @@ class BenchSize(NamedTuple):
     broken_hours: float = 2.0
     broken_deployments: int = 40
     broken_jobs: int = 2
-    rollout_cases: str = "good,on-demand,bad"
+    rollout_cases: str = "good,on-demand,stateful,bad"
     rollout_seeds: str = "621,622,623"
     """Do not tune on these either."""
     rollout_deployments: int = 30

@@ -168,17 +168,18 @@ def check_running(karpenter: Karpenter) -> None:
 
 
 def wait_for_workloads(plane: ControlPlane, field: str) -> None:
-    """Wait until this field of every Deployment's status equals its replicas."""
+    """Wait until this field of every workload's status equals its replicas."""
 
     def is_settled() -> bool:
         time.sleep(POLL_S)
         return all(
             d["status"].get(field, 0) == d["spec"]["replicas"]
             and not d["status"].get("terminatingReplicas")
-            for d in plane.get("deployments")["items"]
+            for kind in ("deployments", "statefulsets")
+            for d in plane.get(kind)["items"]
         )
 
-    eventually(f"{field} of the Deployments", is_settled, timeout_s=SETUP_LIMIT_S)
+    eventually(f"{field} of the workloads", is_settled, timeout_s=SETUP_LIMIT_S)
 
 
 def draw_workloads(nodes: int) -> tuple[list[dict[str, Any]], dict[str, int]]:

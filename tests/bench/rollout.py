@@ -46,6 +46,7 @@ CONTROLLERS = (BALANCED, BESIDE)
 CASES = {
     "good": ("services", "good", "a good image"),
     "on-demand": ("wide-on-demand", "good", "a good image without spot"),
+    "stateful": ("stateful", "good", "a good image with StatefulSets"),
     "bad": ("services", "bad", "a bad image"),
 }
 """The trace, the template and the title of each case."""
@@ -57,6 +58,7 @@ _SHARED = {
     "singleReplicaDowntimeSeconds": ("single-replica downtime", "s"),
     "multiReplicaDowntimeSeconds": ("multi-replica downtime", "s"),
     "majoritiesLost": ("workloads that lost their majority", ""),
+    "statefulSetMajoritiesLost": ("StatefulSets that lost their majority", ""),
     "evictions": ("evictions", ""),
     "launchedNodes": ("nodes launched", ""),
     "driftedNodesAfter": ("nodes left drifted", ""),
@@ -170,7 +172,7 @@ def read(raw: dict[str, Any]) -> Iterator[Figure]:
         for name, bake_s in zip(CONTROLLERS, (0, raw["bake_s"]), strict=True):
             runs = [_flatten(seed[name], bake_s, raw["limit_s"]) for seed in seeds.values()]
             for key, (label, unit) in MEASURES[CASES[case][1]].items():
-                if None not in (values := [run[key] for run in runs]):
+                if None not in (values := [run.get(key) for run in runs]):
                     yield Figure(f"{case}, {name}: {label}", fmean(values), unit)
             unfinished = sum(not run["isFinished"] for run in runs)
             yield Figure(f"{case}, {name}: runs that did not finish", unfinished, "")

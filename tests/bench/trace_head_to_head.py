@@ -44,7 +44,7 @@ NAME = "head-to-head-trace"
 DIRECTORY = ROOT / ".benchmarks" / NAME
 WATCHED = (
     *(kinds.NODES, kinds.NODE_CLAIMS, kinds.PODS),
-    *(kinds.REPLICA_SETS, kinds.DEPLOYMENTS, kinds.CONFIG_MAPS),
+    *(kinds.REPLICA_SETS, kinds.DEPLOYMENTS, kinds.STATEFUL_SETS, kinds.CONFIG_MAPS),
 )
 RUNS = (*policies.BASELINES, BESIDE)
 SAMPLES_PER_MINUTE = 6

@@ -8,7 +8,7 @@ import pytest
 from tests.support import builders
 from unmoor.model import kinds, names
 from unmoor.model.core.meta import Condition
-from unmoor.model.core.workload import ReplicaSet
+from unmoor.model.core.workload import ReplicaSet, StatefulSet
 from unmoor.runtime.cache.store import Store
 from unmoor.sim.replay.workload_meter import WorkloadMeter
 
@@ -84,3 +84,26 @@ def test_three_replicas_lose_their_majority_before_they_go_down(lost, expected):
         store.put(kinds.PODS, web_pod(f"web-{number}", "a", version="2"))
 
     assert (len(meter.lost_majority), meter.count_ever_down()) == expected
+    assert not meter.lost_quorum
+
+
+@pytest.mark.parametrize(
+    ("replicas", "lost", "count"), [(2, 1, 0), (3, 1, 0), (3, 2, 1), (4, 2, 1)]
+)
+def test_the_majorities_of_stateful_sets_are_also_counted_alone(replicas, lost, count):
+    store, owner = Store(), builders.owner("StatefulSet", "web")
+    metadata = {"name": "web", "namespace": web_pod("web").namespace, "uid": owner.uid}
+    body = {"metadata": metadata, "spec": {"replicas": replicas}}
+    store.put(kinds.STATEFUL_SETS, msgspec.convert(body, StatefulSet))
+
+    def put(number, *conditions, version):
+        member = web_pod(f"web-{number}", "a", *conditions, version=version)
+        store.put(kinds.PODS, builders.replace_fields(member, metadata__owner_references=(owner,)))
+
+    for number in range(replicas):
+        put(number, Condition(type="Ready", status="True"), version="1")
+    meter = WorkloadMeter(store, SimpleNamespace(now=builders.moment))
+    for number in range(lost):
+        put(number, version="2")
+
+    assert len(meter.lost_quorum) == len(meter.lost_majority) == count

@@ -32,7 +32,7 @@ if TYPE_CHECKING:
     from unmoor.snapshot.types import ClusterSnapshot
 
 MAX_DEPLOYMENTS = 5000
-TRACES = ("services", "openb", "quiet", "broken", "wide", "wide-on-demand")
+TRACES = ("services", "openb", "quiet", "broken", "stateful", "wide", "wide-on-demand")
 _NOT_FOR_TRACES = (
     "paths",
     "sample",
@@ -76,7 +76,8 @@ def _parse_settings(_context: object, _option: object, pairs: tuple[str, ...]) -
         "Replay a generated cluster whose workloads scale and deploy, instead of a dump. openb has "
         "the large pods of a production trace. In quiet, most pods are weeks old. In broken, one "
         "workload in twenty cannot start new pods. wide is services with hundreds of instance "
-        "types and larger DaemonSets, and wide-on-demand is the same without spot."
+        "types and larger DaemonSets, and wide-on-demand is the same without spot. stateful is "
+        "services with six StatefulSets."
     ),
 )
 @click.option(

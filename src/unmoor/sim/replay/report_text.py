@@ -67,6 +67,8 @@ def _format_scenario(report: ReplayReport, snapshot: ClusterSnapshot) -> Iterato
     if left := rollout.drifted_nodes_after:
         state = f"{pluralize(left, 'node')} left drifted"
     yield f"  rollout       {state}; {pluralize(rollout.workloads_down, 'workload')} went down"
+    if lost := rollout.stateful_set_majorities_lost:
+        yield f"  majorities    lost by {pluralize(lost, 'StatefulSet')}"
     if rollout.recovery_seconds:
         yield f"  recovery      still down for {rollout.recovery_seconds:,} s after the revert"
 

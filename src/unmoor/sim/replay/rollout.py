@@ -43,6 +43,7 @@ class RolloutStats(msgspec.Struct, frozen=True, kw_only=True, rename="camel"):
     drifted_nodes_after: int
     workloads_down: int
     majorities_lost: int
+    stateful_set_majorities_lost: int = 0
     evictions_per_moved_pod: float
     price_per_hour_when_done: float | None
     extra_spent: float | None
@@ -167,6 +168,7 @@ class RolloutPlayer:
             drifted_nodes_after=len(self._drifted),
             workloads_down=self._meter.count_ever_down(),
             majorities_lost=len(self._meter.lost_majority),
+            stateful_set_majorities_lost=len(self._meter.lost_quorum),
             evictions_per_moved_pod=round(len(self._evicted) / (moved or 1), 2),
             price_per_hour_when_done=cost.usd_per_h_after,
             extra_spent=None if cost.spent_usd is None else round_usd(cost.spent_usd - usual_usd),

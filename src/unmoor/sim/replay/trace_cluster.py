@@ -22,6 +22,7 @@ from unmoor.sim.controllers.deployment import DeploymentController, ReplicaSetCo
 from unmoor.sim.controllers.node_lifecycle import NodeLifecycleController
 from unmoor.sim.controllers.pdb import PdbController
 from unmoor.sim.controllers.pod_gc import PodGCController
+from unmoor.sim.controllers.statefulset import StatefulSetController
 from unmoor.sim.environment import Environment, SimDelays
 from unmoor.sim.karpenter.process import SimKarpenter
 from unmoor.sim.node.instances import InstanceDelays
@@ -44,7 +45,7 @@ SETUP_DELAYS = SimDelays(
 _TIMESTAMP = re.compile(rb'(?<!"lastHeartbeatTime":")\d{4}-\d\d-\d\dT[\d:.]+Z')
 _SAVED_KINDS = (
     *(kinds.NODE_CLASSES, kinds.NODE_POOLS, kinds.NODE_CLAIMS, kinds.NODES, kinds.PODS, kinds.PDBS),
-    *(kinds.DEPLOYMENTS, kinds.REPLICA_SETS, kinds.DAEMON_SETS),
+    *(kinds.DEPLOYMENTS, kinds.REPLICA_SETS, kinds.DAEMON_SETS, kinds.STATEFUL_SETS),
 )
 
 
@@ -146,5 +147,6 @@ class TraceCluster(Restored):
             ReplicaSetController(self.ctx),
             DaemonSetController(self.ctx),
             PdbController(self.ctx),
+            StatefulSetController(self.ctx),
             self._agents,
         )

@@ -31,7 +31,7 @@ class Downtime(NamedTuple):
 class WorkloadMeter:
     """Follows evictions, replacement pods and outages. DaemonSet and static pods do not count.
 
-    The store must have the nodes, NodeClaims, pods, ReplicaSets and Deployments. A workload that
+    The store must have the nodes, NodeClaims, pods and the owners of those pods. A workload that
     has no ready pod at the start is not down until it has had one.
     """
 
@@ -49,6 +49,8 @@ class WorkloadMeter:
         """
         self.lost_majority: set[str] = set()
         """The workloads of three or more replicas that fell to at most half of them ready."""
+        self.lost_quorum: set[str] = set()
+        """The StatefulSets among them."""
         self._unschedulable: set[str] = set()
         self._used_nodes = {name for _, name in store.all(kinds.NODES)}
         self._unreplaced: defaultdict[str, list[tuple[float, Key]]] = defaultdict(list)
@@ -201,6 +203,8 @@ class WorkloadMeter:
             ready, replicas = len(self._ready[name]), self._count_replicas(workload)
             if replicas >= MIN_QUORUM_REPLICAS and ready <= replicas / 2:
                 self.lost_majority.add(name)
+                if workload.kind == kinds.STATEFUL_SETS.kind:
+                    self.lost_quorum.add(name)
             if replicas and not ready:
                 self._down_since[name] = (now_s, replicas > 1)
 

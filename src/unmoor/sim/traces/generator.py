@@ -79,6 +79,8 @@ class TraceProfile(NamedTuple):
     """The share of the workloads that break for good when the trace starts."""
     spot_life_s: float = DAY_S
     """The mean time until a spot node is interrupted."""
+    stateful_sets: tuple[int, ...] = ()
+    """The replicas of each StatefulSet. These have no PDB, and never scale or deploy."""
     based_on: str = ""
     """The trace whose workloads and events this one has for the same seed."""
 
@@ -120,6 +122,7 @@ PROFILES = {
         spot_life_s=30 * DAY_S,
     ),
     "broken": _SERVICES._replace(broken_share=0.05, based_on="services"),
+    "stateful": _SERVICES._replace(stateful_sets=(3, 1, 5, 1, 3, 1), based_on="services"),
     "wide": _WIDE,
     "wide-on-demand": _WIDE._replace(allows_spot=False),
 }

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Iterator, Sequence
+from itertools import starmap
 from math import ceil
 from typing import NamedTuple
 
@@ -34,6 +35,7 @@ from unmoor.sim.traces.spot_market import send_interruptions
 
 NAMESPACE = POOL = "default"
 DEPLOYMENTS_PER_BATCH = 5
+STATEFUL_POD_SIZE = PodSize(500, 2048)
 DEFAULT_GRACE_S, LONG_GRACE_S = 30, 600
 PROBE_PERIOD_S, PROBE_MARGIN = 10, 2
 """A startup probe allows twice the time that its pod needs."""
@@ -87,9 +89,12 @@ def build_batches(trace: Trace) -> Iterator[SetupBatch]:
         for name, size in trace.profile.daemon_sets
     ]
     yield SetupBatch(trace.workloads[0].age_s, daemon_sets)
-    for first in range(0, len(trace.workloads), DEPLOYMENTS_PER_BATCH):
+    stateful_sets = [*starmap(_build_stateful_set, enumerate(trace.profile.stateful_sets))]
+    firsts = range(0, len(trace.workloads), DEPLOYMENTS_PER_BATCH)
+    for number, first in enumerate(firsts):
         batch = trace.workloads[first : first + DEPLOYMENTS_PER_BATCH]
         created = [manifest for workload in batch for manifest in _build_workload(workload)]
+        created += stateful_sets[number :: len(firsts)]
         yield SetupBatch(batch[len(batch) // 2].age_s, created)
     for workload in trace.workloads:
         if workload.earlier_size:
@@ -119,6 +124,13 @@ def _build_workload(workload: TraceWorkload) -> Iterator[Manifest]:
     yield fixtures.workload(kinds.DEPLOYMENTS, name, NAMESPACE, pod, replicas=workload.replicas)
     if workload.has_pdb:
         yield fixtures.pdb(name, NAMESPACE, name, maxUnavailable=1)
+
+
+def _build_stateful_set(index: int, replicas: int) -> Manifest:
+    name = f"store-{index}"
+    pod = _build_template(name, STATEFUL_POD_SIZE, allows_spot=False)
+    spec = {"replicas": replicas, "serviceName": name, "podManagementPolicy": "Parallel"}
+    return fixtures.workload(kinds.STATEFUL_SETS, name, NAMESPACE, pod, **spec)
 
 
 def _build_workload_template(workload: TraceWorkload, size: PodSize) -> JSON:
