@@ -88,3 +88,11 @@ class SchedulingResult(msgspec.Struct, frozen=True, kw_only=True):
         prices = [node_claim.price_usd_per_h for node_claim in self.node_claims]
         known_prices = [price for price in prices if price is not None]
         return sum(known_prices) if len(known_prices) == len(prices) else None
+
+
+def subtract_outages(worth: float, cost: float) -> float:
+    """Lower the worth of a removal by the cost of its outages, but never to zero.
+
+    Once the cost exceeds half of the worth, the result falls in inverse proportion to it.
+    """
+    return worth - cost if worth <= 0 or 2 * cost <= worth else worth * worth / (4 * cost)

@@ -19,7 +19,7 @@ class Move(NamedTuple):
     may_make_room: bool
     is_single_replica: bool = False
     pdb_share: float = 0.0
-    """The share of its PDB's allowed disruptions that the eviction takes."""
+    """The eviction's share of what its PDB, or else its rolling update, allows at once."""
 
 
 class Removable(NamedTuple):
@@ -40,6 +40,8 @@ class Removable(NamedTuple):
     may_displace: bool
     moves: Sequence[Move]
     may_repack: bool = True
+    outage_cost: float = 0.0
+    """The further cost of its pods that are down while they move."""
 
 
 class Replicas(NamedTuple):

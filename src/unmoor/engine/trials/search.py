@@ -112,7 +112,7 @@ class TrialSearch:
         alone = (Trial([i], (), ()) for i in self._by_weight if self._problem.removable[i].price)
         failed = set[frozenset[int]]()
         # In this order, a set with a useless node comes after its useful parts.
-        found = sorted(self._found, key=lambda rated: -rated.worth / len(rated.trial.nodes))
+        found = sorted(self._found, key=lambda rated: -rated.net_worth / len(rated.trial.nodes))
         queue = [*(rated.trial for rated in found), *alone]
         while queue:
             other = queue.pop(0)

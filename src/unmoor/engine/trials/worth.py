@@ -11,6 +11,7 @@ from collections.abc import Hashable, Iterable
 from math import ceil, sqrt
 from typing import NamedTuple
 
+from unmoor.engine.results import subtract_outages
 from unmoor.engine.trials.layout import Layout
 from unmoor.engine.trials.packing import ROOM_WEIGHT, Trial
 from unmoor.engine.trials.problem import TrialPod, TrialProblem
@@ -23,18 +24,24 @@ each wait lets quick trials go first, and keeps them from being joined with a sl
 
 
 class RatedTrial(NamedTuple):
-    """``disruption`` is the cost of overlap and moves, in which single replicas count twice."""
+    """``disruption`` is the cost of overlap, outages and moves. Single replicas count twice."""
 
     trial: Trial
     worth: float
     disruption: float
+    outage_cost: float = 0.0
+
+    @property
+    def net_worth(self) -> float:
+        """Outages decide the order of trials, but keep no node out of a wave that has room."""
+        return subtract_outages(self.worth, self.outage_cost)
 
     @property
     def rating(self) -> float:
         """Worth alone would favour large trials that contain poor moves, and dividing it by the
         whole disruption would favour tiny ones.
         """
-        return self.worth / sqrt(self.disruption + TINY)
+        return self.net_worth / sqrt(self.disruption + TINY)
 
 
 class TrialRater:
@@ -65,9 +72,10 @@ class TrialRater:
             return None
         room = self.room.estimate(layout.free, layout.is_spot)[layout.is_open].sum()
         worth += ROOM_WEIGHT * float(room - self._room_before)
+        outage_cost = sum(node.outage_cost for node in nodes)
         worth /= 1 + PDB_WAIT_DISCOUNT * _count_pdb_waits(pods)
-        cost += sum(move.cost for move in moves if move.is_single_replica)
-        return RatedTrial(trial, worth, cost) if worth > TINY else None
+        cost += 2 * outage_cost + sum(move.cost for move in moves if move.is_single_replica)
+        return RatedTrial(trial, worth, cost, outage_cost) if worth > TINY else None
 
     def _schedule(self, trial: Trial) -> Layout | None:
         """Pods land where kube-scheduler puts them, which may not be where the trial did."""

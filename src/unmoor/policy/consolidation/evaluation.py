@@ -11,6 +11,7 @@ from collections.abc import Iterable, Sequence
 import msgspec
 from msgspec.structs import replace
 
+from unmoor.engine.results import subtract_outages
 from unmoor.model.core.meta import Key
 from unmoor.model.core.pod import Pod
 from unmoor.model.formatting import format_names
@@ -207,4 +208,5 @@ def get_worth(ctx: DisruptionContext, removal: Removal) -> float:
     objective = ctx.get_cached(Objective)
     worth = objective.get_worth(nodes, price, price - saving, is_repack=removal.is_repack)
     worth -= objective.get_room_cost(removal.partly_drained)
+    worth = subtract_outages(worth, sum(map(objective.get_outage_cost, nodes)))
     return worth * availability.get_worth_factor(ctx, removal)

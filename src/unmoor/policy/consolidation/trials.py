@@ -30,6 +30,7 @@ from unmoor.policy.disruption.types import Candidate
 from unmoor.policy.disruption.worth import cooldown
 from unmoor.policy.disruption.worth.objective import OVERLAP_H, Objective, allows_partial_drains
 from unmoor.policy.disruption.worth.removal import Removal, get_billed_price
+from unmoor.policy.pod_moves import allowance
 from unmoor.policy.pod_moves.movable_pods import is_single_replica
 from unmoor.policy.rescheduling.eviction_order import order_workloads
 
@@ -113,14 +114,19 @@ def _describe(ctx: DisruptionContext, nodes: Sequence[Candidate]) -> Iterator[Re
     }
     for candidate in nodes:
         must_stay = candidate.node.name in ctx.get_cached(Bounds).unremovable
+        hours, may_repack = (
+            objective.get_horizon_h([candidate]),
+            not repack.check_allowed(ctx, [candidate]),
+        )
         yield Removable(
             name=candidate.node.name,
             pool=candidate.node_pool.name,
             budget=len(allowed[candidate.node_pool.name]),
             price=0.0 if must_stay else get_billed_price(ctx, [candidate]) or 0.0,
-            overlap=OVERLAP_H / objective.get_horizon_h([candidate]),
+            overlap=OVERLAP_H / hours,
             is_replaceable=bool(cooldown.filter_replaceable(ctx, [candidate])),
-            may_repack=not repack.check_allowed(ctx, [candidate]),
+            may_repack=may_repack,
+            outage_cost=objective.get_outage_cost(candidate, is_repack=may_repack) / hours,
             may_displace=allows_partial_drains(ctx.view, candidate.node_pool)
             and partial_drains.may_make_room_for(ctx, candidate),
             moves=[*_list_moves(ctx, candidate, batches)],
@@ -134,14 +140,15 @@ def _list_moves(
     hours = objective.get_horizon_h([candidate])
     movable = {pod.uid for pod in partial_drains.list_movable(ctx, candidate)}
     for pod in filter(is_reschedulable, candidate.pods):
-        allowed = (pdb.status.disruptions_allowed for pdb in ctx.candidate_cache.get_pdbs(pod))
+        allowed = [pdb.status.disruptions_allowed for pdb in ctx.candidate_cache.get_pdbs(pod)]
+        limit = max(min(allowed), 1) if allowed else allowance.get_limit(ctx.view, pod)
         yield Move(
             pod,
             cost=objective.get_pod_move_cost(candidate, pod) / hours,
             batch=batches.get((pod.metadata.controller or pod).uid, inf),
             may_make_room=pod.uid in movable,
             is_single_replica=pod.uid not in movable and is_single_replica(ctx.view, pod),
-            pdb_share=1 / max(min(allowed, default=inf), 1),
+            pdb_share=1 / (limit or inf),
         )
     # The room of a CapacityBuffer has to be found again, but moving it costs nothing.
     for pod in ctx.required_simulation.virtual_pods.get(candidate.node.name, ()):

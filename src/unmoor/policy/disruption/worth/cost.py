@@ -10,12 +10,16 @@ import re
 from collections.abc import Iterable
 from math import isfinite
 
+from unmoor.engine.pods.replacement import get_owner
 from unmoor.model import names
 from unmoor.model.config.settings import LEAST_COST
 from unmoor.model.core.pod import Pod
+from unmoor.model.kinds import REPLICA_SETS
 from unmoor.model.moment import Moment
+from unmoor.model.state.snapshot import View
 from unmoor.policy.disruption.types import Candidate
 from unmoor.policy.lifetime import get_ttl_s
+from unmoor.policy.pod_moves.decision import goes_down
 
 DELETION_COST_UNIT = 2.0**27
 """The annotated cost that weighs as much as one more pod, as in Karpenter. It scales a 32-bit
@@ -34,6 +38,13 @@ def get_eviction_cost(pod: Pod) -> float:
     annotated = _get_deletion_cost(pod) if stated is None else stated
     cost = 1.0 + annotated / DELETION_COST_UNIT + (pod.spec.priority or 0) / PRIORITY_UNIT
     return min(max(cost, -MAX_EVICTION_COST), MAX_EVICTION_COST)
+
+
+def is_known_outage(view: View, pod: Pod) -> bool:
+    """Without its ReplicaSet in the input, a lone pod may surge or have other replicas."""
+    owner = pod.metadata.controller
+    is_unread = owner and owner.qualified_kind == REPLICA_SETS.kind and not get_owner(view, pod)
+    return not is_unread and goes_down(view, pod)
 
 
 def parse_disruption_cost(pod: Pod) -> int | None:

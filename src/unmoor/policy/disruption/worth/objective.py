@@ -8,6 +8,9 @@ Commands cannot oscillate, however the estimate of that time changes between the
 multiplies the whole difference in price, and no cost is negative, so a command that is worth
 something lowers the price. No sequence of commands can therefore return to an earlier set of nodes.
 
+A move that takes a workload down has a further cost. That only decides between commands, and never
+makes one worthless.
+
 Provisioners follow fixed thresholds instead, unless ``unmoor.repack`` is on.
 """
 
@@ -81,6 +84,7 @@ class Objective:
     def __init__(self, ctx: DisruptionContext) -> None:
         self._ctx, self._simulation = ctx, ctx.required_simulation
         self._move_costs: dict[tuple[str, bool], float] = {}
+        self._outages: dict[str, int] = {}
         self._horizons: dict[str, tuple[float, float]] = {}
         self._estimator = ctx.get_cached(HorizonEstimator)
 
@@ -141,6 +145,32 @@ class Objective:
             return 0.0
         weight = self._get_weight(pod, hours, hours / REPACK_REPAYMENT_H if is_repack else 1.0)
         return self.usd_per_move.get(candidate.node_pool.name, 0.0) * weight + restart_usd
+
+    def get_outage_cost(self, candidate: Candidate, *, is_repack: bool = False) -> float:
+        """Return the further cost of the node's pods that are down while they move.
+
+        Each costs as much as moving all pods of the pool's fullest node. So at an equal saving, any
+        node without such a pod goes first.
+        """
+        name, pool = candidate.node.name, candidate.node_pool.name
+        if name not in self._outages:
+            self._outages[name] = sum(
+                cost.is_known_outage(self._ctx.view, pod) for pod in candidate.pods
+            )
+        if not self._outages[name]:
+            return 0.0
+        factor = (
+            max(self.get_horizon_h([candidate]) / REPACK_REPAYMENT_H, 1.0) if is_repack else 1.0
+        )
+        usd = factor * self._max_pods[pool] * self.usd_per_move.get(pool, 0.0)
+        return self._outages[name] * max(usd, MIN_WORTH_USD)
+
+    @cached_property
+    def _max_pods(self) -> Counter[str]:
+        most, get_pods = Counter[str](), self._ctx.candidate_cache.get_counted_pods
+        for node in self._simulation.state.nodes:
+            most[node.node_pool] = max(most[node.node_pool], len(get_pods(node.name)))
+        return most
 
     def get_room_cost(self, partly_drained: Sequence[Candidate]) -> float:
         """Return the cost of moving the pods that leave these nodes to make room."""
