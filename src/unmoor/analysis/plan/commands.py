@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Container, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Collection, Container, Iterable, Iterator, Mapping, Sequence
 from functools import partial
 from math import ceil
 
@@ -35,6 +35,7 @@ from unmoor.policy.disruption.health import rollout
 from unmoor.policy.disruption.holds import budget_accounting
 from unmoor.policy.disruption.schedules.durations import (
     add_launch_s,
+    count_limited,
     count_pdb_use,
     estimate_drain_s,
     estimate_replica_wait_s,
@@ -51,7 +52,8 @@ from unmoor.policy.disruption.workloads import (
 from unmoor.policy.disruption.worth.cost import get_disruption_cost
 from unmoor.policy.disruption.worth.savings import compute_saving_usd_per_h, sum_usd
 from unmoor.policy.methods.registry import select_methods
-from unmoor.policy.pod_moves import last_replica, surge_eligibility, workload_health
+from unmoor.policy.pod_moves import allowance, last_replica, surge_eligibility, workload_health
+from unmoor.policy.pod_moves.decision import goes_down
 from unmoor.policy.termination import drain
 from unmoor.policy.verdict import EVENTUAL_METHODS, Method
 
@@ -96,9 +98,9 @@ def execute_and_describe(
     grace_s = [get_effective_grace_s(projection, moment, node, pod) for node, pod in drained]
     grace_s += (pod.wait_s for pod in held)
     uses = ((budget.used, budget.allowed) for budget in budgets)
-    duration_s = estimate_drain_s(projection, grace_s, uses, evicted.values())
+    wait_s = _estimate_wait_s(projection, command, evicted.values())
+    duration_s = estimate_drain_s(projection, grace_s, uses, evicted.values(), wait_s)
     duration_s += _estimate_preparation_s(projection, command)
-    duration_s += estimate_replica_wait_s(projection, moment, [*pods_by_node], evicted.values())
     bill = read_bill(projection, projection.moment.wall)
     worst_case_saving = compute_saving_usd_per_h(projection, command, bill)
     stage, bake_s = _get_stage(projection, command)
@@ -273,6 +275,19 @@ def _get_pdb_use(view: View, evicted: Iterable[Pod]) -> Iterator[BudgetUse]:
         yield BudgetUse(kinds.PDBS.kind, "/".join(pdb.key), used, pdb.status.disruptions_allowed)
 
 
+def _waits_for_replicas(view: View, command: Command) -> bool:
+    """A deleted node waits only for PDBs, unless a running command drains it."""
+    nodes = filter(None, (view.node(ref.name) for ref in command.nodes))
+    return command.method is not Method.TERMINATION or all(node.disruption for node in nodes)
+
+
+def _estimate_wait_s(view: Projection, command: Command, evicted: Collection[Pod]) -> int:
+    if not _waits_for_replicas(view, command):
+        return 0
+    nodes = [ref.name for ref in command.nodes]
+    return estimate_replica_wait_s(view, view.moment, nodes, evicted, count_limited(view, evicted))
+
+
 def _estimate_preparation_s(view: View, command: Command) -> int:
     """Estimate the time for validation, for the launch, and for the pods that make room to stop."""
     specs = select_methods({command.method})
@@ -290,6 +305,7 @@ def _list_risks(
     by_owner = Counter(pod.metadata.controller for _, pod in evictions)
     yield from lost_data.find_risks(view, command)
     yield from lost_work.find_broken_gangs(view, [pod for _, pod in evictions])
+    yield from _find_lost_majorities(view, command, (pod for _, pod in evictions))
     ready_replicas = lost_data.count_ready_replicas(view, command)
     for node, pod in evictions:
         for kind, message in _find_risks(
@@ -305,6 +321,43 @@ def _list_risks(
                 can_surge=can_surge or UNSET,
                 ready_replicas=ready or UNSET,
             )
+
+
+def _find_lost_majorities(
+    view: Projection, command: Command, evicted: Iterable[Pod]
+) -> Iterator[PlanRisk]:
+    """Yield a risk for each StatefulSet of three or more that falls to half of them or fewer."""
+    members: dict[workload_health.Workload, list[Pod]] = {}
+    for pod in evicted:
+        workload = workload_health.get_workload(view, pod) if pods.is_stateful(pod) else None
+        if workload and workload_health.is_serving(view, pod):
+            members.setdefault(workload, []).append(pod)
+    for workload, moved in members.items():
+        replicas, serving = workload.replicas or 0, workload.count_serving(view)
+        at_once, cause = _count_away(view, command, workload, moved)
+        if replicas >= allowance.MIN_QUORUM_SIZE and serving - at_once <= replicas / 2 < serving:
+            message = (
+                f"{workload} falls to {serving - at_once} of {replicas} ready replicas, because "
+                f"{cause}; for a quorum, give it a PDB with minAvailable: {replicas // 2 + 1}"
+            )
+            yield PlanRisk(RiskKind.MAJORITY_LOST, "/".join(moved[0].key), message)
+
+
+def _count_away(
+    view: Projection, command: Command, workload: workload_health.Workload, moved: Sequence[Pod]
+) -> tuple[int, str]:
+    """Return how many of these serving members of a StatefulSet are away at once, and why."""
+    pod = moved[0]
+    if pdbs := drain.get_pdbs(view, pod):
+        allowed = min(pdb.status.disruptions_allowed for pdb in pdbs)
+        return min(allowed, len(moved)), f"PDB {'/'.join(pdbs[0].key)} allows that"
+    cause = _explain_short_wait(view, command, pod)
+    if cause or (limit := allowance.get_limit(view, pod)) is None:
+        return len(moved), cause or "its pods move together"
+    allowed = allowance.measure(view, workload, limit, (), view.moment)
+    if allowed.remaining > 0 or allowed.moving:
+        return min(allowed.remaining, len(moved)), f"its maxUnavailable is {limit}"
+    return 1, "the command does not wait any longer for its other pods"
 
 
 def _find_outage(
@@ -396,7 +449,7 @@ def _find_downtime(
     workload = f"{owner.qualified_kind} {owner.name}"
     owned = view.pods_owned_by(owner.uid)
     others = (p for p in owned if p is not pod and workload_health.is_serving(view, p))
-    if (sibling := next(others, None)) is None:
+    if (sibling := next(others, None)) is None or goes_down(view, pod):
         message = f"the only ready pod of {workload}, which is down while the pod moves"
         if is_voluntary and surge_advice.can_offer(view, pod):
             message += f"; {surge_advice.ACTION}"
@@ -415,6 +468,8 @@ def _find_downtime(
 
 def _explain_short_wait(view: Projection, command: Command, pod: Pod) -> str:
     """Say why a last replica would be evicted before another one is ready, or return ""."""
+    if not _waits_for_replicas(view, command):
+        return "the drain of a deleted node waits only for PDBs"
     if workload_health.is_opted_out(view, pod):
         return f"{names.WORKLOAD_PROTECTION} is false"
     workload = workload_health.get_workload(view, pod)

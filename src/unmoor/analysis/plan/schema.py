@@ -108,6 +108,7 @@ class RiskKind(StrEnum):
     STAYS_DOWN = "stays-down"
     SINGLE_REPLICA = "single-replica"
     ALL_REPLICAS = "all-replicas"
+    MAJORITY_LOST = "majority-lost"
     CANNOT_START = "cannot-start"
     JOB_FAILS = "job-fails"
     WORK_LOST = "work-lost"

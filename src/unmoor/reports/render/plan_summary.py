@@ -484,6 +484,12 @@ def _build_outages(plan: PlanDocument, limit: int | None) -> Section:
     if surging := list_workloads(risk for risk in risks if risk.can_surge):
         action = "set unmoor.surge to all, which starts the new pod first"
         entries.append(Entry(f"To keep {len(surging):,} of them running, {action}."))
+    if quorums := list_workloads(risks, {RiskKind.MAJORITY_LOST}):
+        owners = (
+            pluralize(len(quorums), "StatefulSet") if limit == 0 else join_names(quorums, limit)
+        )
+        verb = "loses its" if len(quorums) == 1 else "lose their"
+        entries.append(Entry(f"{owners} {verb} majority of ready replicas."))
     # The estimate must assume the same pools as the list above.
     is_comparable = bool(plan.commands) == bool(plan.karpenter_estimate)
     outcomes = plan_comparison.find_outcomes(plan) if is_comparable and limit != 0 else None
@@ -492,7 +498,7 @@ def _build_outages(plan: PlanDocument, limit: int | None) -> Section:
     others = [
         f"{phrase} ({pluralize(count, 'pod')})"
         for kind, phrase in RISK_PHRASES.items()
-        if kind not in {*OUTAGES, RiskKind.DATA_LOST}
+        if kind not in {*OUTAGES, RiskKind.DATA_LOST, RiskKind.MAJORITY_LOST}
         and (count := len({r.pod for r in risks if r.kind == kind}))
     ]
     if others:

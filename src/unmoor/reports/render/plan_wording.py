@@ -129,6 +129,7 @@ RISK_PHRASES: dict[str, str] = {
     RiskKind.STAYS_DOWN: "workload goes down and stays down",
     RiskKind.SINGLE_REPLICA: "downtime of a single replica",
     RiskKind.ALL_REPLICAS: "downtime of all replicas",
+    RiskKind.MAJORITY_LOST: "loss of a majority",
     RiskKind.CANNOT_START: "pod does not come back",
     RiskKind.JOB_FAILS: "Job fails",
     RiskKind.WORK_LOST: "running work starts again",

@@ -261,7 +261,7 @@ def with_replicas(count, budget, replicas):
         (2, "1", 8, True, 4),
         (1, "1", 2, False, 2),
         (20, "50%", 20, True, 10),
-        (20, "50%", 3, True, 4),
+        (20, "50%", 3, True, 3),
     ],
     ids=["no wait", "pdb", "last replica", "more nodes than the sample", "small workload"],
 )

@@ -9,6 +9,7 @@ from collections import Counter
 from collections.abc import Iterable, Sequence
 from math import ceil
 from statistics import mean, median
+from typing import NamedTuple
 
 from unmoor.model.core.node import Node
 from unmoor.model.core.pdb import PodDisruptionBudget
@@ -22,7 +23,8 @@ from unmoor.model.state.snapshot import View
 from unmoor.policy.disruption.schedules.rounds import LAUNCH_S
 from unmoor.policy.disruption.types import Candidate
 from unmoor.policy.modes import get_mode
-from unmoor.policy.pod_moves import last_replica, workload_health
+from unmoor.policy.pod_moves import allowance, last_replica, surge_eligibility, workload_health
+from unmoor.policy.pod_moves.decision import goes_down
 from unmoor.policy.pods import is_stateful
 from unmoor.policy.termination import drain
 
@@ -32,6 +34,32 @@ NODE_DELETE_S = 2
 """Assumed time from the end of a drain until the node is gone."""
 MAX_SAMPLED_ROUNDS = 20
 """The length of a round is the mean of at most this many, spread over the pool."""
+
+
+class Limit(NamedTuple):
+    """A workload of which only some ``pods`` may be away at once. Each batch takes ``batch_s``."""
+
+    workload: workload_health.Workload
+    pods: int
+    batch_s: float
+    has_pdb: bool
+
+
+def count_limited(view: View, evicted: Iterable[Pod]) -> Counter[Limit]:
+    """Count the ready pods of each workload that a PDB or its rolling update limits."""
+    by_owner: dict[str, list[Pod]] = {}
+    for pod in evicted:
+        if pod.is_ready and (owner := pod.metadata.controller):
+            by_owner.setdefault(owner.uid, []).append(pod)
+    counts = Counter[Limit]()
+    for pod, *others in by_owner.values():
+        allowed = [max(pdb.status.disruptions_allowed, 1) for pdb in drain.get_pdbs(view, pod)]
+        size = min(allowed) if allowed else allowance.get_limit(view, pod)
+        if size and (workload := workload_health.get_workload(view, pod)):
+            # A StatefulSet creates a replacement only once the old pod is gone.
+            batch_s = _estimate_start_s(view, [pod]) + (pod.grace_s if is_stateful(pod) else 0)
+            counts[Limit(workload, size, batch_s, bool(allowed))] += 1 + len(others)
+    return counts
 
 
 def measure_replacements(view: View) -> tuple[float | None, str]:
@@ -71,9 +99,30 @@ def estimate_round_s(
     rounds = [nodes[index : index + at_once] for index in range(0, len(nodes), step)]
     if measured_s is None:
         return mean(_estimate_replacement_s(view, moment, r, at_once, sample_of) for r in rounds)
-    # Past commands may have moved only pods that start faster than these.
-    starts_s = (_estimate_start_s(view, (p for c in r for p in c.pods)) for r in rounds)
-    return max(measured_s, mean(starts_s))
+    # Past commands may have moved only pods that start faster than these, or all at once.
+    moves_s = []
+    for members in rounds:
+        pods = [pod for member in members for pod in member.pods]
+        limited = _count_limited_in_round(view, members, at_once, sample_of)
+        moves_s.append(_estimate_start_s(view, pods) + _estimate_queue_s(view, pods, limited))
+    return max(measured_s, mean(moves_s))
+
+
+def _count_limited_in_round(
+    view: View, nodes: Sequence[Candidate], at_once: int, sample_of: int
+) -> Counter[Limit]:
+    counts = count_limited(view, (pod for member in nodes for pod in member.pods))
+    for limit, used in counts.items():
+        total = limit.workload.replicas or used
+        counts[limit] = _scale_to_round(used, total, len(nodes), at_once, sample_of)
+    return counts
+
+
+def _scale_to_round(used: int, total: int, nodes: int, at_once: int, sample_of: int) -> int:
+    """Return how many of ``total`` pods a round moves, if its sampled ``nodes`` have ``used``."""
+    # A sample alone would overrate a small workload, and the total one that spans several pools.
+    per_node = min(used / nodes, total / max(sample_of, 1))
+    return max(used, round(per_node * min(at_once, sample_of)))
 
 
 def _estimate_replacement_s(
@@ -83,16 +132,14 @@ def _estimate_replacement_s(
     grace_s = [get_effective_grace_s(view, moment, c.node, pod) for c in nodes for pod in c.pods]
     uses = list[tuple[int, int]]()
     for pdb, used in count_pdb_use(view, evicted):
-        # A sample alone would overrate a small workload, and the PDB one that spans several pools.
-        per_node = min(used / len(nodes), pdb.status.current_healthy / max(sample_of, 1))
-        in_round = round(per_node * min(at_once, sample_of))
-        uses.append((max(used, in_round), pdb.status.disruptions_allowed))
+        in_round = _scale_to_round(used, pdb.status.current_healthy, len(nodes), at_once, sample_of)
+        uses.append((in_round, pdb.status.disruptions_allowed))
+    limited = _count_limited_in_round(view, nodes, at_once, sample_of)
+    wait_s = estimate_replica_wait_s(view, moment, [c.node.name for c in nodes], evicted, limited)
     delay_s = view.settings.timing.cordon_propagation_delay_s
-    return (
-        ceil(add_launch_s(delay_s, is_at_once=get_mode(view.identity).karpenter_launches))
-        + estimate_drain_s(view, grace_s, uses, evicted)
-        + estimate_replica_wait_s(view, moment, [member.node.name for member in nodes], evicted)
-    )
+    return ceil(
+        add_launch_s(delay_s, is_at_once=get_mode(view.identity).karpenter_launches)
+    ) + estimate_drain_s(view, grace_s, uses, evicted, wait_s)
 
 
 def add_launch_s(validation_delay_s: float, *, is_at_once: bool) -> float:
@@ -107,28 +154,38 @@ def count_pdb_use(view: View, evicted: Iterable[Pod]) -> list[tuple[PodDisruptio
 
 
 def estimate_drain_s(
-    view: View, grace_s: Sequence[float], uses: Iterable[tuple[int, int]], evicted: Iterable[Pod]
+    view: View,
+    grace_s: Sequence[float],
+    uses: Iterable[tuple[int, int]],
+    evicted: Iterable[Pod],
+    wait_s: float,
 ) -> int:
     """Estimate how long a drain takes. ``uses`` has what it takes of each budget, and its limit.
 
     Pods are assumed to use their full grace period. If a PDB makes the drain evict in batches, each
-    batch adds the time for a pod to start.
+    batch adds the time for a pod to start. Meanwhile, other pods wait for up to ``wait_s``.
     """
     batches = max((ceil(used / max(allowed, 1)) for used, allowed in uses), default=1)
-    drain_s = max(grace_s) + batches * _estimate_start_s(view, evicted) if grace_s else 0
+    start_s = _estimate_start_s(view, evicted)
+    drain_s = max(grace_s) + max(batches * start_s, wait_s + start_s) if grace_s else 0
     drain_s = max(drain_s, view.settings.timing.cordon_propagation_delay_s) + NODE_DELETE_S
     return ceil(view.settings.load_balancer_wait_s + drain_s)
 
 
 def estimate_replica_wait_s(
-    view: View, moment: Moment, nodes: Sequence[str], evicted: Iterable[Pod]
+    view: View,
+    moment: Moment,
+    nodes: Sequence[str],
+    evicted: Iterable[Pod],
+    limited: Counter[Limit],
 ) -> int:
-    """Estimate how long the last ready replica of a workload delays the drain.
+    """Estimate how long a voluntary drain puts off its last eviction, other than for a PDB.
 
-    It waits for the replacement of another replica, which a StatefulSet creates only once the old
-    pod is gone. If no other replica is ready now, the wait is assumed to time out.
+    The last ready replica of a workload waits for the replacement of another one. If no other
+    replica is ready now, that wait is assumed to time out.
     """
-    by_uid, waits_s = {pod.uid: pod for pod in evicted}, [0.0]
+    by_uid = {pod.uid: pod for pod in evicted}
+    waits_s = [_estimate_queue_s(view, [*by_uid.values()], limited)]
     for uid in sorted(
         last_replica.predict_kept_pods(view, nodes, by_uid.values(), moment) & by_uid.keys()
     ):
@@ -141,6 +198,20 @@ def estimate_replica_wait_s(
             wait_s = min(wait_s, max(start.usual_s, POD_START_S) + stop_s)
         waits_s.append(wait_s)
     return ceil(max(waits_s))
+
+
+def _estimate_queue_s(view: View, evicted: Sequence[Pod], limited: Counter[Limit]) -> float:
+    """Estimate the longest wait for the earlier batches of a workload, or for a node's surges."""
+    waits_s = [
+        (ceil(count / limit.pods) - 1) * limit.batch_s
+        for limit, count in limited.items()
+        if not limit.has_pdb
+    ]
+    waiting = {pod.node_name for pod in evicted if goes_down(view, pod)}
+    neighbours = (pod for pod in evicted if pod.node_name in waiting)
+    if surging := [pod for pod in neighbours if surge_eligibility.will_surge(view, pod)]:
+        waits_s.append(_estimate_start_s(view, surging))
+    return max(waits_s, default=0.0)
 
 
 def _estimate_start_s(view: View, evicted: Iterable[Pod]) -> float:
