@@ -5,6 +5,7 @@ import pytest
 from tests.support.capacity_buffers import capacity_buffer
 from tests.support.sim.beside import POOL, in_virtual_time
 from unmoor.model import handover, kinds, names
+from unmoor.sim import fixtures
 
 
 async def start_ranked(cluster, **claim):
@@ -58,3 +59,33 @@ async def test_all_taints_are_removed(cluster, change):
     await cluster.run_for(31)
 
     assert (cluster.ranks(), cluster.events("SoftTaintRemoved")) == ({}, "")
+
+
+@pytest.mark.parametrize("count", [3, pytest.param(8, marks=pytest.mark.slow)])
+@in_virtual_time
+async def test_a_rollout_takes_each_database_down_once_and_lifts_the_taints_between(cluster, count):
+    cluster.add_pool(disruption={"consolidateAfter": "Never", "budgets": [{"nodes": "1"}]})
+    old, bindings = [f"old-{index}" for index in range(count)], set()
+
+    def record(kind, _, new):
+        if kind == kinds.PODS.kind and new and new.node_name:
+            bindings.add((new.name, new.node_name))
+
+    cluster.env.ctx.store.subscribe(record)
+    container = {"name": "db", "image": "db", "resources": {"requests": {"cpu": "1500m"}}}
+    for name in old:
+        cluster.add_node(name)
+        await cluster.run_for(5)
+        pod = {"metadata": {"labels": {"app": name}}, "spec": {"containers": [container]}}
+        cluster.server.create(*fixtures.workload(kinds.STATEFUL_SETS, name, "default", pod))
+        cluster.set_conditions(kinds.NODE_CLAIMS.ref(name), "Drifted")
+    await cluster.run_for(70)
+
+    await cluster.start()
+    await cluster.until(lambda: cluster.phases() == ["Succeeded"])
+    await cluster.run_for(5)
+    assert cluster.ranks() == {}
+    await cluster.until(lambda: cluster.phases() == ["Succeeded"] * count, 1200)
+
+    assert len(bindings) == 2 * count
+    assert sum(node in old for _, node in bindings) == count

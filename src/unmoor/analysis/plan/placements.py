@@ -142,7 +142,8 @@ class PlacementPredictor:
             self._ranking = ranks.rank_nodes(ctx, started, self._ranking)
         self._ranking = ranks.add_waves(ctx.view, self._ranking, started, ctx.moment)
         untainted = dict.fromkeys(ranks.read_ranks(ctx.view), taint.Rank.PREFERRED)
-        return {**untainted, **self._ranking.ranks}
+        going_down = ranks.list_going_down(ctx.view, started[0])
+        return {**untainted, **self._ranking.ranks, **ranks.rank_for_outages(ctx, going_down)}
 
 
 def _build_variants(

@@ -4,12 +4,15 @@ Their value identifies the taints as ours after a restart, and they stay until t
 ranking. A node whose taint a user removes, or whose write fails, is left alone for a while. All
 are lifted while a zone is down, so that the pods of that zone can spread over the other nodes.
 
+While a rollout takes a single replica down, the outdated nodes are tainted whatever the ranking
+says, and however often they have been written.
+
 When a command succeeds, a metric counts where its pods were scheduled.
 """
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Container, Mapping, Sequence
 from math import inf
 
 import msgspec
@@ -20,6 +23,7 @@ from unmoor.lifecycle.step import Step
 from unmoor.model import names
 from unmoor.model.core import taint
 from unmoor.model.core.node import Node
+from unmoor.model.core.pod import Pod
 from unmoor.model.core.taint import Rank
 from unmoor.model.disruption import Disruption, DisruptionPhase
 from unmoor.model.duration import format_duration
@@ -29,9 +33,11 @@ from unmoor.model.state.observations import QueryKind
 from unmoor.model.state.snapshot import View
 from unmoor.model.validation import truncate_text
 from unmoor.policy.disruption import concurrency
+from unmoor.policy.disruption.context import DisruptionContext
 from unmoor.policy.disruption.health import zone_outage
 from unmoor.policy.orchestration import placement_accuracy
 from unmoor.policy.orchestration.placement_accuracy import ExpectedPlacements
+from unmoor.policy.pod_moves.workload_health.replicas import list_replicas
 from unmoor.policy.ranking import lifting, ranks
 
 MAX_WRITES_PER_STEP = 50
@@ -62,27 +68,38 @@ class WriteHistory(msgspec.Struct, frozen=True):
 class Memory(msgspec.Struct, frozen=True):
     """The history of each node by UID, and the planned placements of each running command.
 
-    ``failing`` names the pools whose failed writes have been reported.
+    ``failing`` names the pools whose failed writes have been reported. ``going_down`` has the pods
+    that each command takes down, by its UID, until their replacements are bound.
     """
 
     nodes: Mapping[str, WriteHistory] = {}
     failing: frozenset[str] = frozenset()
     expected: tuple[ExpectedPlacements, ...] = ()
+    going_down: Mapping[str, tuple[Pod, ...]] = {}
+    overridden: frozenset[str] = frozenset()
+    """The nodes that were tainted for such pods, whose taints therefore express no ranking."""
 
 
-def get_recorded_ranks(view: View) -> Mapping[str, Rank]:
+def get_recorded_ranks(view: View, overridden: Container[str] = ()) -> Mapping[str, Rank]:
     """Return the latest ranking of this process, or else the one that the taints express."""
     for _, recorded in view.observations(QueryKind.RANKS):
         return recorded.result or {}
-    return ranks.read_ranks(view)
+    return {name: rank for name, rank in ranks.read_ranks(view).items() if name not in overridden}
 
 
 def reconcile(view: View, key: str, memory: Memory | None, moment: Moment) -> Step[Memory]:
     del key
     if view.identity.is_observing:
         return Step(memory=memory)
-    state, metrics = _track_placements(view, memory or Memory(), concurrency.list_running(view))
-    recorded, pools = get_recorded_ranks(view), ranks.list_tainted_pools(view)
+    running = concurrency.list_running(view)
+    state, metrics = _track_placements(view, memory or Memory(), running)
+    state = _track_outages(view, state, running)
+    pods = [pod for own in state.going_down.values() for pod in own]
+    urgent = ranks.rank_for_outages(DisruptionContext(view, moment), pods) if pods else {}
+    recorded = {**get_recorded_ranks(view, state.overridden), **urgent}
+    still_tainted = (n.name for n in map(view.node, state.overridden) if n and n.rank)
+    state = replace(state, overridden=frozenset((*urgent, *still_tainted)))
+    pools = ranks.list_tainted_pools(view)
     nodes = [n for n in view.sorted(NODES) if n.name in recorded or n.uid in state.nodes or n.rank]
     state, events = _update_histories(view, state, nodes, moment)
     ranked = [node for node in nodes if node.name in recorded or node.rank]
@@ -98,7 +115,8 @@ def reconcile(view: View, key: str, memory: Memory | None, moment: Moment) -> St
             continue
         wanted = recorded.get(node.name) if may_taint and node.name not in lifted else None
         history = histories[node.uid]
-        rank = _limit_writes(history, wanted or Rank.PREFERRED, moment)
+        counted = replace(history, changed_at=()) if node.name in urgent else history
+        rank = _limit_writes(counted, wanted or Rank.PREFERRED, moment)
         if rank is None or (patch := _build_patch(node, rank)) is None:
             continue
         if len(patches) == MAX_WRITES_PER_STEP:
@@ -181,6 +199,21 @@ def _report_failure(view: View, node: Node) -> Publish:
     return Publish(
         regarding=object_ref(node), reason="FailedSoftTaint", message=message, is_warning=True
     )
+
+
+def _track_outages(view: View, state: Memory, running: Sequence[Disruption]) -> Memory:
+    """Remember the pods, since a StatefulSet has none between a deletion and the next creation."""
+    going_down = {}
+    for command in (command for command in running if not command.stall):
+        found = (*state.going_down.get(command.uid, ()), *ranks.list_going_down(view, command))
+        drained = {node.name for node in command.nodes}
+        by_owner = {(p.metadata.controller or p).uid: p for p in found if p.node_name in drained}
+        going_down[command.uid] = tuple(
+            pod
+            for uid, pod in by_owner.items()
+            if all(not p.node_name or p.node_name in drained for p in list_replicas(view, uid))
+        )
+    return replace(state, going_down=going_down)
 
 
 def _track_placements(

@@ -15,7 +15,7 @@ the pool has enough other nodes with room. Turning off ``unmoor.softTaints`` dis
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping, Sequence
-from itertools import islice
+from itertools import groupby, islice
 from typing import NamedTuple
 
 import msgspec
@@ -58,7 +58,14 @@ from unmoor.policy.disruption.worth import (
     pool_limits,
 )
 from unmoor.policy.disruption.worth.removal import Removal, reject_infeasible, reject_unschedulable
-from unmoor.policy.methods import gangs, sizing, static_replacement, unknown_types
+from unmoor.policy.methods import (
+    gangs,
+    single_replicas,
+    sizing,
+    static_replacement,
+    unknown_types,
+    wave_order,
+)
 from unmoor.policy.methods.domain_order import DomainOrder
 from unmoor.policy.modes import get_mode, is_ranked, uses_soft_taints
 from unmoor.policy.pod_moves import surge_eligibility
@@ -136,14 +143,27 @@ def rank_outcomes(
     onto a node that the method will replace later, but limits or capacity errors may rule it out.
     If kube-scheduler would leave a pod Pending in an outcome, or its drain would deadlock or take a
     workload down, a variant with extra NodeClaims is yielded before it. So is one that keeps
-    replicas apart. The last command of a rollout first tries cheaper replacements.
+    replicas apart, or that keeps a single replica from going down twice. The last command of a
+    rollout first tries cheaper replacements.
     """
+    may_add = not spec.is_serial and not default.has_unknown_types
+    for outcome in _list_outcomes(ctx, spec, nodes, default):
+        if may_add and (larger := single_replicas.add_room(ctx, Drain(nodes, outcome))):
+            yield larger
+        yield outcome
+
+
+def _list_outcomes(
+    ctx: DisruptionContext, spec: RollingMethod, nodes: Sequence[str], default: SchedulingResult
+) -> Iterator[SchedulingResult]:
     if _is_last_command(ctx, spec, nodes, default):
         cheaper = sizing.find_cheaper(ctx, nodes, default)
         # These are packed tightly, so only a simulated drain shows that they are enough.
         if cheaper and _is_variant_usable(ctx, nodes, cheaper, must_simulate=True):
             yield cheaper
     ranks = _find_avoided_nodes(ctx, spec)
+    going_down = [] if spec.is_serial else single_replicas.list_going_down(ctx.view, nodes)
+    ranks |= dict.fromkeys(single_replicas.find_avoided_nodes(ctx, going_down), Rank.GOING_SOON)
     alternatives, due = [default], set(ranks)
     if ctx.simulation is not None and not due.isdisjoint(default.placements.values()):
         alternatives.insert(0, ctx.simulation.with_cordoned(due).simulate_removal(nodes))
@@ -280,11 +300,14 @@ def _repack(
     from unmoor.policy.methods import rollout_repack  # noqa: PLC0415 - numpy takes a tenth of a second
 
     if not spec.is_serial and rollout_repack.is_allowed(ctx, batch, plain):
-        is_last = _is_last_command(ctx, spec, [c.node.name for c in batch], plain)
+        nodes = [candidate.node.name for candidate in batch]
+        is_last = _is_last_command(ctx, spec, nodes, plain)
         avoided = _find_avoided_nodes(ctx, spec)
         plan = rollout_repack.RolloutRepack(ctx, batch, plain, avoided, is_last=is_last).find()
         if plan and not (
-            _check_blocked(ctx, spec, batch, plan, is_repack=True) or _has_outage(ctx, batch, plan)
+            _check_blocked(ctx, spec, batch, plan, is_repack=True)
+            or _has_outage(ctx, batch, plan)
+            or single_replicas.find_misplaced(ctx, Drain(nodes, plan, is_repack=True))
         ):
             return _Choice(batch, plan, is_repack=True)
     return _Choice(batch, plain)
@@ -328,7 +351,7 @@ def _sort_candidates(
     ctx: DisruptionContext, spec: RollingMethod, scan: CandidateScan, order: DomainOrder
 ) -> list[Candidate]:
     """Put the nodes of a template that halted a rollout first, then those of the current domain,
-    then those that waited longest.
+    then those that waited longest, unless they would wait for each other's pods.
 
     A node whose pods block its drain comes after the others, since it may hold the budget for its
     whole ``terminationGracePeriod``. So do the nodes of a gang or of a failed surge, which make a
@@ -352,9 +375,8 @@ def _sort_candidates(
         is_canary = state is not None and state.stage is rollout.Stage.CANARY
         return is_canary and any(pod.grace_s > SLOW_STOP_S for pod in candidate.pods)
 
-    return sorted(
-        unsorted,
-        key=lambda c: (
+    tiers = {
+        c.node.name: (
             not is_bad(c),
             order.is_elsewhere(c),
             len(surge_eligibility.list_failures(ctx.view, c.node)),
@@ -362,9 +384,18 @@ def _sort_candidates(
             not c.node.is_waiting,
             bool(gangs.list_linked_nodes(ctx, c)),
             is_slow_canary(c),
-            get_sort_key(c.node, c.node_claim, spec),
-        ),
+        )
+        for c in unsorted
+    }
+    ordered = sorted(
+        unsorted, key=lambda c: (tiers[c.node.name], get_sort_key(c.node, c.node_claim, spec))
     )
+    # Karpenter deletes an expired node itself, so none may lose its turn.
+    has_deadlines = spec.is_oldest_first and get_mode(ctx.view.identity).expires_before_karpenter
+    if spec.is_serial or has_deadlines:
+        return ordered
+    groups = groupby(ordered, key=lambda c: tiers[c.node.name])
+    return [candidate for _, tier in groups for candidate in wave_order.spread(ctx, tier)]
 
 
 def _choose_outcome(

@@ -18,6 +18,7 @@ import msgspec
 from unmoor.model import names
 from unmoor.model.core import taint
 from unmoor.model.core.node import Node
+from unmoor.model.core.pod import Pod
 from unmoor.model.core.taint import Rank
 from unmoor.model.disruption import Disruption
 from unmoor.model.karpenter.node_claim import CLAIM_INITIALIZED, NodeClaim
@@ -35,10 +36,12 @@ from unmoor.policy.disruption.selection.open_nodes import (
     OpenNodes,
     find_kept_open,
     get_open_nodes,
+    is_counted_by_karpenter,
 )
 from unmoor.policy.disruption.types import Candidate, CandidateScan
 from unmoor.policy.disruption.workloads import do_not_disrupt
 from unmoor.policy.methods import registry as methods_registry
+from unmoor.policy.methods import single_replicas
 from unmoor.policy.methods.registry import MethodSpec
 from unmoor.policy.modes import get_mode, is_ranked, uses_soft_taints
 from unmoor.policy.orchestration.placement_accuracy import resolve_node_name
@@ -95,6 +98,20 @@ def may_taint(view: View, node: Node, moment: Moment) -> bool:
     if not (pool and claim and node.is_initialized and ownership.is_managed_node(view, node)):
         return False
     return not (_is_new(claim, moment) or pause.explain_pause(view, node, pool, moment))
+
+
+def rank_for_outages(ctx: DisruptionContext, pods: Sequence[Pod]) -> dict[str, Rank]:
+    """Return the ranks that override all others while a rollout takes these pods down."""
+    view, pools = ctx.view, list_tainted_pools(ctx.view)
+    nodes = filter(None, map(view.node, sorted(single_replicas.find_avoided_nodes(ctx, pods))))
+    allowed = (n for n in nodes if n.node_pool_name in pools and may_taint(view, n, ctx.moment))
+    return {node.name: Rank.GOING_SOON for node in allowed}
+
+
+def list_going_down(view: View, command: Disruption) -> list[Pod]:
+    """Return the pods that a command of a rolling method has yet to take down."""
+    nodes = command.nodes if _is_rolling(command) else ()
+    return single_replicas.list_going_down(view, (node.name for node in nodes))
 
 
 def _is_new(claim: NodeClaim, moment: Moment) -> bool:
@@ -190,11 +207,8 @@ def _find_lifted(
     """Yield the ``nodes`` that must stay untainted despite their ``ranks``."""
     pools = {candidate.node_pool.name for candidate in nodes.values()}
     kept_open = find_kept_open(ctx, pools - ranked, ranks, is_rolling=is_rolling)
-    are_taints_hard = get_mode(ctx.view.identity).provisioner_avoids_soft_taints
-    for name, candidate in nodes.items():
-        # Karpenter would not count these pods, and might launch a node in the wrong domain.
-        spreads = (c for pod in candidate.pods for c in pod.spec.topology_spread_constraints)
-        is_counted = are_taints_hard and any(c.node_taints_policy == "Honor" for c in spreads)
+    for name in nodes:
+        is_counted = is_counted_by_karpenter(ctx, name)
         if (is_counted or name in kept_open) and name not in ctx.stuck_nodes:
             yield name
     for name in sorted(pools & ranked):

@@ -18,6 +18,7 @@ from unmoor.policy import ownership
 from unmoor.policy.disruption.capacity.node_fit import NodeFit
 from unmoor.policy.disruption.context import DisruptionContext
 from unmoor.policy.disruption.health.rollout import Stage
+from unmoor.policy.modes import get_mode
 
 MIN_OPEN = 2
 """The number of nodes, and of zones if the pool has them, that must be open to new pods."""
@@ -88,6 +89,17 @@ def find_kept_open(
             nodes = ctx.get_cached(_group_by_pool)[pool]
         kept.update(node.name for node in nodes if node.name in tainted)
     return kept
+
+
+def is_counted_by_karpenter(ctx: DisruptionContext, node_name: str) -> bool:
+    """Return whether a soft taint would hide the node's pods from a topology spread.
+
+    Karpenter might then launch a node in the wrong domain.
+    """
+    pods = ctx.candidate_cache.get_counted_pods(node_name)
+    spreads = (spread for pod in pods for spread in pod.spec.topology_spread_constraints)
+    are_taints_hard = get_mode(ctx.view.identity).provisioner_avoids_soft_taints
+    return are_taints_hard and any(spread.node_taints_policy == "Honor" for spread in spreads)
 
 
 def _is_proven(ctx: DisruptionContext, pool: str) -> bool:
