@@ -71,12 +71,12 @@ class TakenOutOfService(Interceptor):
 
 
 class RecoverySkipped(ReconcilerBug):
-    """Treats all pods as ready once the drain has begun."""
+    """Treats all pods as ready once the partial drain has begun."""
 
-    reconciler_names = ("deprovisioning",)
+    reconciler_names = ("partial-drain", "deprovisioning")
 
     def step(self, step, view, key, memory, moment):
-        if any(c.phase in {"Deleting", "Settling"} for c in view.sorted(kinds.DISRUPTIONS)):
+        if any(c.status.partial_drain.tainted_at for c in view.sorted(kinds.DISRUPTIONS)):
             view = PatchedView(view, count_unready_pods=lambda _: 0)
         return step(view, key, memory, moment)
 
