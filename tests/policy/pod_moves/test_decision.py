@@ -198,6 +198,12 @@ CASES = [
     case("a starting member holds no candidate", "evict", stateful_set(MOVING), is_candidate=True),
     case("a majority keeps the node", LIMITED, NO_SPARE, waited_s=601),
     case("a majority at maxWait", "evict max-unavailable", NO_SPARE, waited_s=601, overdue=True),
+    case(
+        "a failure does not prolong the last replica's wait",
+        "keep pods-cannot-start",
+        deployment("ready starting"),
+        waited_s=301,
+    ),
     case("the broken member itself", "evict", stateful_set("broken ready ready")),
     # A Deployment without a PDB.
     case("at least one", "evict", deployment(FOUR, strategy=unavailable(0))),

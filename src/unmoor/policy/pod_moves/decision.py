@@ -117,6 +117,9 @@ def _check_successor(ctx: MoveContext, pod: Pod, workload: Workload) -> PodMove 
         return keep_for_failure(pod, workload, StartFailure(cause)) if cause else None
     is_lasting = successors.get_failure(pod, only_lasting=True) is not None
     is_due = not is_started or (is_lasting and ctx.has_waited(pod, "failure", FAILURE_GRACE_S))
+    if is_lasting and not is_due and _is_last(ctx, pod, workload, ctx.drain.moved):
+        # A failure that shows late does not prolong the wait for another replica.
+        is_due = _has_timed_out(ctx, pod, workload, LAST_REPLICA_WAIT, "last")
     is_due = is_due or _has_timed_out(ctx, pod, workload, RECOVERY_TIMEOUT, "error")
     action = MoveAction.KEEP if is_due else MoveAction.WAIT
     return keep_for_failure(pod, workload, failure)._replace(action=action, is_warning=is_lasting)
