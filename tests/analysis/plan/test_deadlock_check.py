@@ -262,14 +262,14 @@ def test_consolidation_keeps_the_node_of_replicas_that_cannot_leave_each_other(
     proposal = consolidation_method.propose(ctx)
     assert (proposal.command is None) == is_down
     messages = " ".join(verdict.message for verdict in proposal.verdicts)
-    assert ("ReplicaSet default/web would have no ready pod" in messages) == is_down
+    assert ("ReplicaSet default/web would have too few ready pods" in messages) == is_down
 
 
 def test_expiration_that_takes_a_workload_down_is_a_named_risk(tmp_path: Path) -> None:
     pods = [pod(f"web-{n}", "c", affinity=pod_affinity("web")) for n in range(2)]
     dump = write_dump(tmp_path, *last_zone_dump(pods, "ab")[:-1])
     (command,) = run_plan(dump, "--method=expiration", "--steps=1")["commands"]
-    assert any("would have no ready pod" in risk["message"] for risk in command["risks"])
+    assert any("would have too few ready pods" in risk["message"] for risk in command["risks"])
 
 
 @pytest.mark.parametrize("is_repaired", [True, False])

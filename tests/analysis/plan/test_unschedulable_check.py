@@ -149,7 +149,7 @@ def test_returning_pod_would_provision_volume_on_drained_node(
     [
         (names.HOSTNAME, 1, "5m", "PodDisruptionBudget default/web"),
         (names.HOSTNAME, 2, "off", ""),
-        (names.HOSTNAME, 2, "5m", "ReplicaSet default/web would have no ready pod"),
+        (names.HOSTNAME, 2, "5m", "ReplicaSet default/web would have too few ready pods"),
         (names.ZONE, 1, "5m", ""),
     ],
     ids=["the PDB holds it", "nothing holds it", "the replica wait holds it", "same zone"],

@@ -108,13 +108,6 @@ def _drain_node(
         return join(Step(memory=memory, wake_at=poll_at), _delete_claim(view, command, node, claim))
     if not progress.is_drained:
         return progress.step
-    # A finished StatefulSet pod still counts as demand for Karpenter while its object exists.
-    timeouts = pods.get_stuck_timeouts(view)
-    terminating = (
-        p for p in view.pods_on(node.name) if p.is_deleting and not p.is_daemon_or_static
-    )
-    if any(pod.is_terminal and not timeouts.is_stuck(pod, moment) for pod in terminating):
-        return Step(memory=progress.memory, wake_at=poll_at)
     return join(progress.step, _delete_claim(view, command, node, claim))
 
 

@@ -49,5 +49,6 @@ def find_kept_nodes(
             if move.action is MoveAction.KEEP and move.reason in decision.REPLICA_REASONS
         ]
         timers |= ctx.timers
-        verdicts += kept[:1] if held_drains.can_cancel(view, command, node, moment) else ()
+        if held_drains.can_cancel(view, command, node, moment):
+            verdicts += kept[:1]
     return tuple(verdicts), timers

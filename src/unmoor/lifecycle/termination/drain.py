@@ -40,7 +40,7 @@ from unmoor.policy.pod_moves.types import (
     MoveContext,
     VoluntaryDrain,
 )
-from unmoor.policy.pods import StuckPodTimeouts
+from unmoor.policy.pods import StuckPodTimeouts, get_stuck_timeouts
 from unmoor.policy.rescheduling import eviction_order
 from unmoor.policy.termination import drain, forced_drain, reclaim, voluntary_drain
 from unmoor.policy.termination.drain import DrainDeadline, DrainPlan
@@ -149,6 +149,8 @@ def determine_phase(
         abandoned=skipped,
         returning=returning,
     )
+    if not plan.waiting and voluntary_drain.get_draining_command(view, node):
+        plan = replace(plan, waiting=_list_exited(view, node, moment))
     undecodable = view.unreadable_pods_on(node.name)
     if plan.waiting or undecodable or _list_protected_daemons(view, node, options, moment):
         left_s = options.deadline.get_remaining_s(moment.wall)
@@ -175,6 +177,16 @@ def determine_phase(
     skipped_pods = (pod for pod in view.pods_on(node.name) if pod.uid in skipped)
     skipped_names = dict.fromkeys("/".join(pod.key) for pod in (*plan.stuck, *skipped_pods))
     return Drained(skipped=tuple(skipped_names))
+
+
+def _list_exited(view: View, node: Node, moment: Moment) -> tuple[Pod, ...]:
+    """Return the evicted pods that have exited, and that the kubelet has yet to remove.
+
+    Until then, a StatefulSet does not replace its pod, and Karpenter counts it as demand.
+    """
+    timeouts = get_stuck_timeouts(view)
+    exited = (pod for pod in view.pods_on(node.name) if pod.is_deleting and pod.is_terminal)
+    return tuple(p for p in exited if not (p.is_daemon_or_static or timeouts.is_stuck(p, moment)))
 
 
 def _is_deadline_near(plan: DrainPlan, left_s: float | None) -> bool:
