@@ -2,7 +2,7 @@
 
 import pytest
 
-from tests.support.sim.beside import POOL, BesideCluster, in_virtual_time
+from tests.support.sim.beside import POOL, in_virtual_time
 from unmoor.model.kinds import (
     DAEMON_SETS,
     DEPLOYMENTS,
@@ -32,8 +32,9 @@ FAULTS = {
 @pytest.fixture(
     autouse=True, params=["default", pytest.param("no-surge", marks=pytest.mark.soak_slow)]
 )
-def adoption(request, monkeypatch):
-    monkeypatch.setattr(BesideCluster, "surges", request.param == "default")
+def adoption(request):
+    """``in_virtual_time`` adopts the pools in this way."""
+    return request.param
 
 
 def annotate(cluster, ref, annotations):

@@ -245,6 +245,7 @@ async def test_the_controller_agrees_with_an_independent_count(cluster):
     cluster.add_pool(is_adopted=False)
     cluster.add_node("old")
     cluster.deploy()
+    cluster.use_recreate()
     await cluster.run_for(20)
     store = cluster.env.ctx.store
     watcher, seconds = WorkloadMeter(store, cluster.env.clock), Counter()

@@ -222,7 +222,14 @@ def test_every_setting_has_a_unique_key_a_description_and_a_parsable_default() -
             assert setting.value(read({setting.key: text})) == setting.value(DEFAULTS)
     fields = {*Settings.__struct_fields__, *AWSSettings.__struct_fields__}
     attributes = {setting.attribute for setting in settings.SETTINGS}
-    without_key = {"aws", "timing", "written_defaults", "checks_workload_health", "karpenter"}
+    without_key = {
+        "aws",
+        "timing",
+        "written_defaults",
+        "checks_workload_health",
+        "karpenter",
+        "surge_passes_pdbs",
+    }
     assert fields | set(Timing.__struct_fields__) == attributes | without_key
 
 

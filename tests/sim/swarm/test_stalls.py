@@ -1,22 +1,27 @@
 """The final check of a stalled drain blames the stall only for what the stall causes."""
 
+from msgspec.structs import asdict
+
 from tests.support.scenarios import objects
 from tests.support.sim.crash_harness import CrashHarness, machine
 from unmoor.model import names
 from unmoor.model.moment import rfc3339
 from unmoor.sim.swarm import stalls
-from unmoor.sim.swarm.scenario import generate_scenario
+from unmoor.sim.swarm.scenario import SwarmScenario, generate_scenario
 from unmoor.sim.swarm.user_actions import UserClient
 from unmoor.sim.virtual_time import run
 
 
-def test_a_zone_that_was_lost_earlier_does_not_keep_the_empty_node(monkeypatch):
-    monkeypatch.setattr("unmoor.sim.swarm.scenario.CLUSTER", objects.CLUSTER)
+class HarnessScenario(SwarmScenario):
+    claim_owner = objects.CLUSTER
+
+
+def test_a_zone_that_was_lost_earlier_does_not_keep_the_empty_node():
     settings = {"aws.clusterName": objects.CLUSTER, "timing.drainStallTimeout": "20s"}
 
     async def check():
         harness = CrashHarness(None)
-        scenario = generate_scenario(1, ["m5.large"])
+        scenario = HarnessScenario(**asdict(generate_scenario(1, ["m5.large"])))
         user = UserClient(harness.env.api, harness.env.clock, scenario, harness.checker.tolerances)
         injector = stalls.StallInjector(user, harness.checker, scenario.seed)
         async with harness.env:

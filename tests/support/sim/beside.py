@@ -281,14 +281,19 @@ def in_virtual_time(test):
     """Run an async test, whose first argument is a cluster, as a plain one."""
 
     @functools.wraps(test)
-    def wrapper(tmp_path, **parameters):
+    def wrapper(tmp_path, request, **parameters):
+        adoption = request.getfixturevalue("adoption") if "adoption" in request.fixturenames else ""
+
         async def scenario():
             async with beside_cluster(tmp_path) as cluster:
+                cluster.surges = adoption != "no-surge"
                 await test(cluster, **parameters)
 
         run(scenario())
 
     first, *others = inspect.signature(test).parameters.values()
-    wrapper.__signature__ = inspect.Signature([first.replace(name="tmp_path"), *others])
+    wrapper.__signature__ = inspect.Signature(
+        [first.replace(name="tmp_path"), first.replace(name="request"), *others]
+    )
     del wrapper.__wrapped__
     return wrapper

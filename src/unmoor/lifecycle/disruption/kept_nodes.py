@@ -33,6 +33,8 @@ def find_kept_nodes(
     successors, allowances = Successors(view, moment), dict[Workload, Allowance]()
     for node in stall.list_remaining_nodes(view, command):
         ctx = held_drains.build_context(view, command, node, moment, held_since)
+        if ctx.is_leaving:
+            continue
         ctx.successors, ctx.allowances = successors, allowances
         kept = [
             Verdict(
@@ -45,7 +47,7 @@ def find_kept_nodes(
                 is_warning=True,
                 also_publish_on=(object_ref(command), object_ref(pod)),
             )
-            for pod, move in (() if ctx.is_leaving else held_drains.list_moves(ctx))
+            for pod, move in held_drains.list_moves(ctx)
             if move.action is MoveAction.KEEP and move.reason in decision.REPLICA_REASONS
         ]
         timers |= ctx.timers

@@ -149,8 +149,7 @@ def determine_phase(
         abandoned=skipped,
         returning=returning,
     )
-    if not plan.waiting and voluntary_drain.get_draining_command(view, node):
-        plan = replace(plan, waiting=_list_exited(view, node, moment))
+    plan = replace(plan, waiting=plan.waiting or _list_exited(view, node, moment))
     undecodable = view.unreadable_pods_on(node.name)
     if plan.waiting or undecodable or _list_protected_daemons(view, node, options, moment):
         left_s = options.deadline.get_remaining_s(moment.wall)
@@ -180,10 +179,12 @@ def determine_phase(
 
 
 def _list_exited(view: View, node: Node, moment: Moment) -> tuple[Pod, ...]:
-    """Return the evicted pods that have exited, and that the kubelet has yet to remove.
+    """Return a command's pods that have exited, and that the kubelet has yet to remove.
 
     Until then, a StatefulSet does not replace its pod, and Karpenter counts it as demand.
     """
+    if voluntary_drain.get_draining_command(view, node) is None:
+        return ()
     timeouts = get_stuck_timeouts(view)
     exited = (pod for pod in view.pods_on(node.name) if pod.is_deleting and pod.is_terminal)
     return tuple(p for p in exited if not (p.is_daemon_or_static or timeouts.is_stuck(p, moment)))

@@ -38,8 +38,8 @@ def describe_cancellation(view: View, command: Disruption) -> str:
     for node in nodes:
         if not (mode.is_marked(node) or mode.is_being_removed(view, node)):
             return f"node {node.name} was uncordoned"
-    for node in partial_drains.list_untainted(view, command) if command.has_displaced_pods else ():
-        return f"a user removed the taint {names.MAKING_ROOM} from node {node.name}"
+    if command.has_displaced_pods and (untainted := partial_drains.list_untainted(view, command)):
+        return f"a user removed the taint {names.MAKING_ROOM} from node {untainted[0].name}"
     return describe_lost_replacement(view, command)
 
 

@@ -172,8 +172,9 @@ class HollowKubelets(SimController):
             self.hosts.forget(old.name)
 
     def _on_pod_event(self, old: Pod | None, new: Pod | None) -> None:
-        for waiting in pod_start.list_sharing_lock(self.store, old) if old else ():
-            self.enqueue(("pod", *waiting.key))
+        if old is not None:
+            for waiting in pod_start.list_sharing_lock(self.store, old):
+                self.enqueue(("pod", *waiting.key))
         if new is None:
             if old is not None:
                 self._pulled_at.pop(old.uid, None)

@@ -46,8 +46,9 @@ def check(ctx: HoldContext, candidate: Candidate) -> Iterator[Hold]:
 
 def _check_moves(ctx: HoldContext, candidate: Candidate, reported: set[str]) -> Iterator[Hold]:
     cache, moves = ctx.cache, ctx.build_move_context(candidate)
-    is_at_risk = moves.sharing_volumes or not cache.has_complete_owners(candidate.node.name)
-    for pod in candidate.pods if is_at_risk else ():
+    if not moves.sharing_volumes and cache.has_complete_owners(candidate.node.name):
+        return
+    for pod in candidate.pods:
         if cache.successors.has_all_replicas(pod) and pod.uid not in moves.sharing_volumes:
             continue
         workload = last_replica.get_protected_workload(ctx.view, pod)
