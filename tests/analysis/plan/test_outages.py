@@ -4,6 +4,7 @@ from collections import Counter
 from random import Random
 
 import pytest
+from msgspec.structs import replace
 
 from tests.support.app.kubectl_dumps import NOW, load_snapshot, obj
 from tests.support.app.running_work import (
@@ -22,6 +23,8 @@ from unmoor.analysis.rollout_estimate import estimate_drift
 from unmoor.model import names
 from unmoor.policy.disruption.context import DisruptionContext
 from unmoor.policy.disruption.schedules.durations import estimate_round_s
+from unmoor.policy.methods.single_replicas import find_misplaced
+from unmoor.policy.rescheduling.prediction import Drain
 from unmoor.sim.apiserver.json_patch import merge
 
 ONE_TYPE = (ON_DEMAND, requirement(names.INSTANCE_TYPE, "m5.2xlarge"))
@@ -68,6 +71,22 @@ def test_a_rollout_takes_each_database_down_once(method, count):
     down = (r["pod"] for c in found for r in c["risks"] if r["kind"] == "single-replica")
     assert {command["method"] for command in found} == {method}
     assert list(Counter(down).values()) == [1] * count
+
+
+@pytest.mark.parametrize("step", [1, -1])
+def test_a_neighbour_may_take_the_room_of_a_database_on_either_of_two_equal_nodes(step):
+    items = [drift_pool(requirements=ONE_TYPE), *member("a", "Drifted")]
+    items += deployment("web", "a", "3")
+    for zone, cpu in (("us-east-1a", "6"), ("us-east-1b", "1")):
+        database, pod = stateful_set(zone, "a", cpu)
+        items += (database, merge(pod, {"spec": {"nodeSelector": {names.ZONE: zone}}}))
+    snapshot = load_snapshot(*items, *member("b", "Drifted", labels={names.ZONE: "us-east-1a"}))
+    ctx = DisruptionContext(snapshot.store.freeze(), snapshot.moment)
+    packed = ctx.required_simulation.with_cordoned({"b"}).simulate_removal(["a"])
+
+    drain = Drain(["a"], replace(packed, node_claims=packed.node_claims[::step]))
+
+    assert find_misplaced(ctx, drain) == {("shop", "us-east-1a-0")}
 
 
 @pytest.mark.parametrize("surging", [1, 8])

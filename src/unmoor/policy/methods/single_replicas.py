@@ -8,7 +8,7 @@ the command also launches a further replacement if its neighbours are expected t
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable, Sequence
+from collections.abc import Collection, Iterable, Iterator, Sequence
 
 from msgspec.structs import replace
 
@@ -89,15 +89,25 @@ def find_misplaced(ctx: DisruptionContext, drain: Drain) -> set[Key]:
     pods = list_going_down(ctx.view, drain.node_names)
     if not (avoided := find_avoided_nodes(ctx, pods).difference(drain.node_names)):
         return set()
-    plan, simulation = drain.plan, ctx.required_simulation
-    cost = SCORE_COST * len(simulation.state.nodes) * len(plan.placements)
-    if ctx.view.settings.simulate_drains and ctx.work.can_predict(cost) and not ctx.assumed_removed:
+    plans = [*_predict(ctx, replace(drain, ranks=dict.fromkeys(avoided, Rank.GOING_SOON)))]
+    placements = [plan.placements for plan in plans or [drain.plan]]
+    return {pod.key for pod in pods if any(to.get(pod.key) in avoided for to in placements)}
+
+
+def _predict(ctx: DisruptionContext, drain: Drain) -> Iterator[SchedulingResult]:
+    """kube-scheduler breaks a tie between empty replacements at random, so try them both ways."""
+    if not ctx.view.settings.simulate_drains or ctx.assumed_removed:
+        return
+    simulation = ctx.required_simulation
+    cost = SCORE_COST * len(simulation.state.nodes) * len(drain.plan.placements)
+    expected = [build_expected_node(simulation, claim) for claim in drain.plan.node_claims]
+    for nodes in [expected, expected[::-1]] if len(expected) > 1 else [expected]:
+        if not ctx.work.can_predict(cost):
+            return
         ctx.work.charge_prediction(cost)
-        expected = (build_expected_node(simulation, claim) for claim in plan.node_claims)
-        variants = {node.name: [node] for node in expected}
-        ranks = dict.fromkeys(avoided, Rank.GOING_SOON)
-        plan = predict_drain(ctx, replace(drain, ranks=ranks, variants=variants)).placed or plan
-    return {pod.key for pod in pods if plan.placements.get(pod.key) in avoided}
+        variants = {node.name: [node] for node in nodes}
+        if placed := predict_drain(ctx, replace(drain, variants=variants)).placed:
+            yield placed
 
 
 def add_room(ctx: DisruptionContext, drain: Drain) -> SchedulingResult | None:
