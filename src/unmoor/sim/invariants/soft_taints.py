@@ -23,6 +23,7 @@ from unmoor.sim.invariants.ground_truth import (
     get_zone,
     has_condition,
     is_deleting,
+    is_observed,
     is_workload,
     kind_of,
     list_marks,
@@ -31,7 +32,7 @@ from unmoor.sim.invariants.ground_truth import (
     pool_name,
     uid_of,
 )
-from unmoor.sim.invariants.methods import parse_seconds
+from unmoor.sim.invariants.methods import is_cost_driven, parse_seconds
 from unmoor.sim.invariants.repair import is_unhealthy_or_requested
 from unmoor.sim.invariants.tally import Check
 
@@ -191,8 +192,18 @@ class SoftTaintInvariant:
         peers = (n for uid, n in others.items() if uid != uid_of(node))
         open_nodes = [n for n in peers if not (list_soft_taints(n) and _is_leaving(truth, n))]
         known = [n for n in usable if self._opened_at.get(uid_of(n), inf) < since_s]
-        if lack := _describe_lack(open_nodes, known):
+        if (lack := _describe_lack(open_nodes, known)) and not self._moves_single_replica(since_s):
             yield f"the node is tainted although {lack}"
+
+    def _moves_single_replica(self, since_s: float) -> bool:
+        """Such a pod must land on a node that stays, so all that leave may be tainted meanwhile."""
+        return any(
+            owner.get("ready", 0) <= 1
+            for command in self._truth.all("Disruption")
+            if not (is_cost_driven(command) or is_observed(command))
+            if self._truth.ended_at.get(name_of(command), inf) >= since_s
+            for owner in (*command["spec"].get("moved", ()), *get_status(command).get("moved", ()))
+        )
 
     def record(self, entry: WriteRecord, writer: str) -> None:
         """Note the state before a write, which a process may still see afterwards."""
