@@ -5,7 +5,7 @@ import pytest
 from tests.support.sim.commands import create_ready_node
 from tests.support.sim.invariant_harness import InvariantHarness
 from unmoor.model import names
-from unmoor.model.kinds import NODES, PROVISIONERS
+from unmoor.model.kinds import DISRUPTIONS, NODES, PROVISIONERS
 from unmoor.runtime.middleware import ApiCall
 from unmoor.sim.invariants import liveness
 from unmoor.sim.invariants.soft_taints import SoftTaintInvariant
@@ -16,7 +16,7 @@ TAINTS = {
 READY = {"status": {"conditions": [{"type": "Ready", "status": "True"}]}}
 
 
-def taint_first_node(zones, *, is_due=True, choice="auto"):
+def taint_first_node(zones, *, is_due=True, choice="auto", command=None):
     """Return the messages of the check of the write, and of the check at rest."""
     harness = InvariantHarness()
     harness.node_pool()
@@ -29,6 +29,8 @@ def taint_first_node(zones, *, is_due=True, choice="auto"):
         server.patch(NODES.ref(f"n{index}"), READY, subresource="status")
         server.patch(NODES.ref(f"n{index}"), {"metadata": {"labels": {names.ZONE: zone}}})
     server.patch(ref, {"metadata": {"annotations": {names.REPLACE: str(is_due).lower()}}})
+    if command:
+        server.create(DISRUPTIONS.ref("c"), {"metadata": {"name": "c"}, "spec": command})
     harness.time_s += 1_000.0
     harness.write_as("unmoor-a", ApiCall("patch", ref), lambda: server.patch(ref, TAINTS))
     gaps = liveness.check_liveness(harness.truth)
@@ -52,3 +54,19 @@ def test_a_breach_is_found_at_the_write_and_at_rest(zones, is_due, cause):
 @pytest.mark.parametrize("zones", ["aaa", "aab"])
 def test_a_leaving_node_may_be_tainted_beside_two_open_ones(zones):
     assert taint_first_node(zones) == []
+
+
+@pytest.mark.parametrize(
+    ("method", "ready", "is_due", "is_allowed"),
+    [
+        ("drift", 1, True, True),
+        ("drift", 2, True, False),
+        ("drift", 1, False, False),
+        ("consolidation", 1, True, False),
+    ],
+)
+def test_no_due_node_must_stay_open_for_a_single_replica(method, ready, is_due, is_allowed):
+    owner = {"kind": "StatefulSet", "namespace": "app", "name": "db", "uid": "db", "ready": ready}
+    command = {"method": method, "nodes": [], "moved": [owner]}
+
+    assert (taint_first_node("aa", is_due=is_due, command=command) == []) == is_allowed

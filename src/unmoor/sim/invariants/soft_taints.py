@@ -1,5 +1,8 @@
 """Invariant: without the ranking, only leaving nodes get soft taints, and others stay open.
 
+While a rollout moves a single replica, no outdated node needs to stay open, and one in the last
+quarter of its lifetime counts as outdated.
+
 It reads raw objects and shares no code with the policy that it checks.
 """
 
@@ -22,6 +25,7 @@ from unmoor.sim.invariants.ground_truth import (
     get_status,
     get_zone,
     has_condition,
+    is_active,
     is_deleting,
     is_observed,
     is_workload,
@@ -88,6 +92,9 @@ def explain_needless(truth: GroundTruth, node: JSON) -> str:
     """Say why a node of a pool without the ranking must lose its soft taints, or return ""."""
     if names.DISRUPTION in get_annotations(node) or _may_be_stuck(truth, node):
         return ""
+    is_steering = any(map(_moves_single_replica, truth.all("Disruption")))
+    if is_steering and (_is_leaving(truth, node) or _expires_soon(truth, node, 0.0)):
+        return ""
     if not _is_leaving(truth, node):
         return "it is not leaving"
     pool = _list_pool(truth, node)
@@ -96,6 +103,23 @@ def explain_needless(truth: GroundTruth, node: JSON) -> str:
     untainted = (other for other in pool if _is_usable(other) and not list_soft_taints(other))
     with_room = [other for other in untainted if _get_free_cpu(truth, other) >= smallest]
     return _describe_lack(with_room, [other for other in pool if _is_usable(other)])
+
+
+def _moves_single_replica(command: JSON) -> bool:
+    owners = (*command["spec"].get("moved", ()), *get_status(command).get("moved", ()))
+    is_rolling = command["spec"].get("method") in {"drift", "expiration", "repair"}
+    return is_rolling and is_active(command) and any(o.get("ready", 0) <= 1 for o in owners)
+
+
+def _expires_soon(truth: GroundTruth, node: JSON, skew_s: float) -> bool:
+    pool = truth.node_pool_for(node) or {"spec": {}}
+    for claim in truth.node_claims_for(node["spec"].get("providerID", "")):
+        own = claim["spec"].get("expireAfter")
+        ttl_s = parse_seconds(own) if own else pool["spec"].get("ttlSecondsUntilExpired")
+        age_s = (truth.now() - created_at(claim)).total_seconds() + skew_s + 1
+        if ttl_s is not None and age_s >= 0.75 * ttl_s:
+            return True
+    return False
 
 
 def _list_pool(truth: GroundTruth, node: JSON) -> list[JSON]:
@@ -166,6 +190,7 @@ class SoftTaintInvariant:
         self._history, self._truth = history, history.truth
         self._leaving_at: dict[str, float] = {}
         """By node name: the last write at which it was due."""
+        self._steered_at = -inf
         self._stuck_at: dict[str, float] = {}
         self._closed: dict[str, tuple[JSON, float]] = {}
         """By UID: a node as it last took pods, and when it stopped."""
@@ -184,7 +209,12 @@ class SoftTaintInvariant:
         if _may_be_stuck(truth, node, skew_s) or self._stuck_at.get(name_of(node), -inf) >= since_s:
             return
         was_leaving = self._leaving_at.get(name_of(node), -inf) >= since_s
-        if not (was_leaving or _is_leaving(truth, node, skew_s)):
+        is_leaving = was_leaving or _is_leaving(truth, node, skew_s)
+        commands = truth.all("Disruption")
+        is_steering = self._steered_at >= since_s or any(map(_moves_single_replica, commands))
+        if is_steering and (is_leaving or _expires_soon(truth, node, skew_s)):
+            return
+        if not is_leaving:
             yield "the node is not due for drift, expiration or repair"
         usable = [n for n in _list_pool(truth, node) if _is_usable(n)]
         closed = (n for n, at_s in self._closed.values() if at_s >= since_s)
@@ -223,6 +253,8 @@ class SoftTaintInvariant:
                 self._leaving_at[get_status(old).get("nodeName", "")] = now_s
         elif kind_of(old) == "Node":
             self._record_node(old, entry)
+        elif kind_of(old) == "Disruption" and _moves_single_replica(old):
+            self._steered_at = now_s
 
     def _record_node(self, old: JSON, entry: WriteRecord) -> None:
         truth, now_s = self._truth, self._truth.time_s()
