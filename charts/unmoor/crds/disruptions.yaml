@@ -471,6 +471,11 @@ spec:
                     message:
                       description: Human-readable explanation.
                       type: string
+                    owners:
+                      description: UIDs of the ReplicaSets whose surges failed.
+                      items:
+                        type: string
+                      type: array
                     reason:
                       description: Machine-readable reason.
                       enum:
