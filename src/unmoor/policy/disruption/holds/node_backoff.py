@@ -92,7 +92,7 @@ def check_failed_surges(ctx: HoldContext, candidate: Candidate) -> Iterator[Hold
     """Hold the nodes of a workload after its surge has failed, twice as long with each failure.
 
     The hold ends early if the pod no longer surges. The end of the node's wait allows one attempt
-    at once, after which the pod is evicted.
+    at once. If that was the first on its template, the last one follows after the shortest delay.
     """
     view, node = ctx.view, candidate.node
     if not (view.has_failed_surge or view.disruptions_excluding(node.uid)):
@@ -102,6 +102,10 @@ def check_failed_surges(ctx: HoldContext, candidate: Candidate) -> Iterator[Hold
     for pod in candidate.pods:
         if not (failures := [*surge.list_failures(view, pod).values()]):
             continue
+        has_deadline = surge_rule.has_deadline(view, node, pod)
+        last = max(failures, key=lambda failure: failure[0].sort_key)
+        if is_overdue := has_deadline and last[0].created_at >= deadline.replace(microsecond=0):
+            failures = [last]
         hold, request = None, surge_eligibility.decide(view, pod)
         if pod.is_released and not surge.is_replaced(view, pod):
             # Its surge could not be undone, and another command would wait for the same pods.
@@ -109,9 +113,7 @@ def check_failed_surges(ctx: HoldContext, candidate: Candidate) -> Iterator[Hold
         elif pod.is_released or (request and (request.keeps_node or not request.obstacle)):
             hold = _back_off(view, failures, Reason.SURGE_FAILED, ctx.moment)
         if hold:
-            yields = surge_rule.has_deadline(view, node, pod) and all(
-                command.created_at < deadline.replace(microsecond=0) for command, _ in failures
-            )
+            yields = has_deadline and not is_overdue
             remedy = surge.describe_remedy(view, pod)
             holds[remedy] = replace(hold, remedy=remedy, pods=(pod.key,), yields_to_max_wait=yields)
     # Only the first few holds are read, and one without a deadline must be among them.
