@@ -145,8 +145,8 @@ def _check_replicas(ctx: MoveContext, pod: Pod, workload: Workload) -> PodMove |
     last = _check_last_replica(ctx, pod, workload)
     if last and _is_last(ctx, pod, workload, ctx.drain.moved):
         return last
-    limited = _check_allowance(ctx, pod, workload)
-    return limited if limited and limited.action is not MoveAction.EVICT else last or limited
+    moves = filter(None, (last, _check_allowance(ctx, pod, workload)))
+    return max(moves, key=lambda move: move.action.value, default=None)
 
 
 def _check_last_replica(ctx: MoveContext, pod: Pod, workload: Workload) -> PodMove | None:

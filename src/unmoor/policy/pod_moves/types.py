@@ -29,7 +29,7 @@ workload's queue as its key, and any other has a name.
 
 
 class MoveAction(Enum):
-    """What happens to a pod now."""
+    """What happens to a pod now. If two rules apply, the later action in this list wins."""
 
     EVICT = auto()
     SURGE = auto()
