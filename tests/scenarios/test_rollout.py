@@ -42,7 +42,8 @@ async def test_a_canary_bakes_before_the_waves_despite_restarts(fleet):
 
     canary, wave, _ = fleet.commands.values()
     assert fleet.sizes == [1, 2, 2]
-    assert (wave.metadata.creation_timestamp - canary.status.finished_at).seconds >= BAKE_S
+    finished_at = canary.status.finished_at.replace(microsecond=0)  # As the API stores a creation.
+    assert (wave.metadata.creation_timestamp - finished_at).seconds >= BAKE_S
 
 
 @scenario

@@ -105,18 +105,21 @@ async def test_the_setting_covers_a_single_replica_without_the_annotation(cluste
     assert cluster.fewest_ready == 1
 
 
-@scenario({}, has_pdb=False)
-async def test_by_default_nothing_surges_and_no_deployment_is_watched(cluster):
+@scenario({}, modes=["standalone"], has_pdb=False)
+async def test_without_an_adoption_nothing_surges_and_no_service_is_watched(cluster):
+    add_local_service(cluster)
     cluster.expire()
 
     await cluster.until(lambda: not cluster.has_old_node())
 
     assert (cluster.fewest_ready, cluster.most_released) == (0, 0)
-    assert not cluster.process().controller.store.all(kinds.DEPLOYMENTS)
+    assert not cluster.process().controller.store.all(kinds.SERVICES)
 
 
 @scenario({})
 async def test_only_the_annotation_passes_a_pdb_that_allows_nothing(cluster):
+    spec = {"minAvailable": None, "maxUnavailable": 0}
+    cluster.server.patch(kinds.PDBS.ref("web", cluster.namespace), {"spec": spec})
     cluster.configure({"unmoor.surge": "all"})
     cluster.expire()
     await cluster.env.clock.sleep(30)

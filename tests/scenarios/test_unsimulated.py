@@ -16,17 +16,17 @@ def count_ready(fleet):
 
 
 async def _expect_one_command(fleet):
-    """Return the name of the only command, which took two pods, and survives a restart."""
+    """Return the name of the only command, which took one pod, and survives a restart."""
     await fleet.wait(lambda: any(c.phase.is_final for c in fleet.commands.values()))
     await fleet.idle(2 * TIMEOUT_S)
     await fleet.restart()
     await fleet.idle(2 * TIMEOUT_S)
 
     moving = [command for command in fleet.commands.values() if command.moved]
-    assert (len(moving), count_ready(fleet)) == (1, REPLICAS - 2)
+    assert (len(moving), count_ready(fleet)) == (1, REPLICAS - 1)
     kept = next(pod.node_name for pod in fleet.store.sorted(kinds.PODS) if pod.is_ready)
     events = await fleet.cluster.events("DeprovisioningBlocked", kept)
-    assert any("has 3 of 5 pods ready; fix the workload" in event for event in events), events
+    assert any("has 4 of 5 pods ready; fix the workload" in event for event in events), events
     return moving[0].name
 
 
@@ -55,6 +55,6 @@ def test_drift_without_a_canary_stops_at_crashing_pods_even_if_the_command_is_de
             await fleet.env.api.delete(kinds.DISRUPTIONS.ref(name))
             await fleet.idle(2 * TIMEOUT_S)
 
-            assert count_ready(fleet) == REPLICAS - 2
+            assert count_ready(fleet) == REPLICAS - 1
 
     run(main())

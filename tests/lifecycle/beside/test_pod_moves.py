@@ -11,8 +11,11 @@ from tests.support.lifecycle.rollout_pool import (
     edit_template,
     list_old,
 )
-from tests.support.sim.beside import POOL, in_virtual_time
-from unmoor.model import kinds, names
+from tests.support.sim.beside import in_virtual_time
+from unmoor.analysis.status.report import build_status
+from unmoor.analysis.status.schema import ControllerState, ControllerStatus
+from unmoor.analysis.status.setup import UNMOOR, Setup
+from unmoor.model import kinds
 from unmoor.model.moment import MINUTE
 from unmoor.sim import fixtures
 from unmoor.sim.apiserver.pod_admission import REFUSE_PODS
@@ -23,8 +26,6 @@ pytestmark = pytest.mark.slow
 
 def watch_ready(cluster):
     """Return the numbers of ready pods from now on."""
-    marks = dict.fromkeys((names.SURGE_SINGLE_REPLICAS, names.SURGE_PASSES_PDBS), "true")
-    cluster.server.patch(POOL, {"metadata": {"annotations": marks}})
     counts = {count_ready(cluster)}
     cluster.env.ctx.store.subscribe(lambda *_: counts.add(count_ready(cluster)))
     return counts
@@ -189,3 +190,25 @@ async def test_a_surge_outlasts_a_cold_image_pull(cluster):
 
     await expect_replaced(cluster, 1, 20 * MINUTE)
     assert (min(counts), cluster.events("SurgeFailed")) == (1, "")
+
+
+@in_virtual_time
+async def test_the_status_gives_the_remedy_during_a_surge_and_after_its_failure(cluster):
+    def get_status():
+        setup = Setup(ControllerStatus(ControllerState.RUNNING, ""), UNMOOR)
+        return build_status(
+            cluster.process.controller.store.freeze(), cluster.env.clock.now(), setup
+        )
+
+    await add_nodes(cluster, "a", ())
+    await add_lock_holder(cluster, "CrashLoopBackOff")
+    edit_template(cluster, "true")
+    await cluster.start(timing__surgeTimeout="40s")
+    await cluster.run_for(30)
+
+    [problem] = get_status().problems
+    assert "CrashLoopBackOff" in problem.cause
+    assert problem.remedy.endswith("deployment/web unmoor.dev/surge=false")
+    await cluster.run_for(MINUTE)
+    [hold] = (hold for hold in get_status().holds if hold.rule == "failed-surge")
+    assert (hold.remedy, hold.ends) == (problem.remedy, "with-cause")

@@ -6,7 +6,7 @@ from tests.support.scenarios import objects
 from tests.support.scenarios.settings import SETTINGS
 from tests.support.sim.beside import beside_cluster
 from tests.support.sim.crash_harness import NAMESPACE, POOL, CrashHarness, create_node_with_pod
-from unmoor.model import kinds, names
+from unmoor.model import duration, kinds, names
 from unmoor.sim.node.kubelet import READY
 
 SURGE = {names.SURGE: "true"}
@@ -21,6 +21,7 @@ class SurgeCluster:
         self.deployment = kinds.DEPLOYMENTS.ref("web", namespace)
         self.settings = kinds.CONFIG_MAPS.ref(*settings_key)
         self.expire = self.restart = self.process = None
+        self.tolerances = None
 
     async def prepare(self, annotations, has_pdb):
         await self.until(self.ready)
@@ -43,6 +44,8 @@ class SurgeCluster:
 
     def configure(self, data):
         self.server.patch(self.settings, {"data": data})
+        if self.tolerances and "unmoor.maxWait" in data:
+            self.tolerances.max_wait_s = duration.parse(data["unmoor.maxWait"])
 
     def all(self, resource):
         return self.server.list(resource).items
@@ -148,5 +151,6 @@ async def prepare_standalone(harness, annotations=SURGE, *, has_pdb=True):
     enabled = {"spec": {"consolidation": {"enabled": True}}}
     cluster.expire = lambda: cluster.server.patch(kinds.PROVISIONERS.ref("red"), enabled)
     cluster.restart, cluster.process = restart, lambda: harness.process
+    cluster.tolerances = harness.checker.tolerances
     await cluster.prepare(annotations, has_pdb)
     return cluster

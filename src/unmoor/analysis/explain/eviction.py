@@ -91,6 +91,8 @@ def build_surge_gate(ctx: DisruptionContext, pod: Pod) -> GateCheck:
     elif surge.is_replaced(view, pod):
         message = f"pod {'/'.join(pod.key)} is replaced, and only its eviction remains"
         remedy = "if it stays, see its events, and check that unmoor is still running"
+    elif message := surge.describe_problem(view, pod, ctx.moment):
+        remedy = surge.describe_remedy(view, pod)
     else:
         message, remedy = surge.describe_wait(pod), ""
     return GateCheck("surge", GateResult.REFUSE, message, str(Reason.SURGING), remedy)

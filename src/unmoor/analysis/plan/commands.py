@@ -313,6 +313,7 @@ def _list_risks(
         ):
             is_outage = kind is RiskKind.SINGLE_REPLICA and command.method is not Method.TERMINATION
             can_surge = is_outage and not surge_eligibility.find_refusal(view, pod)
+            can_surge = can_surge and surge_eligibility.suits_default(view, pod)
             ready = ready_replicas.get(pod.key) if kind is RiskKind.UNSCHEDULABLE else None
             yield PlanRisk(
                 kind,

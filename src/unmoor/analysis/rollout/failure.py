@@ -9,6 +9,7 @@ from msgspec.structs import replace
 
 from unmoor.model.core.meta import parse_key
 from unmoor.model.disruption import Disruption, Health
+from unmoor.model.karpenter.node_claim import CLAIM_DRIFTED
 from unmoor.model.karpenter.node_pool import NodePool
 from unmoor.model.kinds import PODS
 from unmoor.model.moment import Moment
@@ -87,16 +88,14 @@ def _describe_halt(
 def _list_failing_nodes(
     view: View, moment: Moment, pool: NodePool, command: Disruption
 ) -> Iterator[tuple[str, str]]:
-    """Yield the command's new nodes on which a pod fails. A pod that is starting does not count."""
+    """Yield the new nodes on which a moved pod fails. A pod that is starting does not count."""
     if not rollout_health.has_unready_pods(view, command, pool.name, moment):
         return
     # A workload that was broken before it moved says nothing about the template.
     lost = workload_recovery.find_unrecovered(view, command.moved)
     moved = {pod.key for w in lost for pod in workload_health.list_replicas(view, w.owner.uid)}
-    claims = (view.node_claim(r.name) for r in command.replacements if r.node_pool == pool.name)
-    for node in (
-        n for claim in claims if claim for n in view.nodes_by_provider_id(claim.provider_id)
-    ):
+    claims = (c for c in view.present_node_claims(pool.name) if not c.has(CLAIM_DRIFTED))
+    for node in (node for claim in claims for node in view.nodes_by_provider_id(claim.provider_id)):
         for pod in (pod for pod in view.pods_on(node.name) if pod.key in moved):
             limit_s = workload_health.get_start_limit_s(view, pod)
             cause = workload_health.describe_failure(pod, limit_s, moment)

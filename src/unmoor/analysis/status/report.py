@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Container, Iterator, Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from math import inf
 
 from msgspec import UNSET
@@ -55,7 +55,7 @@ def build_status(view: View, moment: Moment, setup: Setup) -> StatusReport:
     commands = tuple(_list_commands(view, setup.controller.state))
     problems = list_problems(view, moment.wall, setup)
     problems += _list_node_problems(ctx, owned, failures)
-    problems += _list_late_surges(ctx, failures)
+    problems += _list_late_surges(view, moment)
     statuses = sorted(
         _list_pools(view, setup, summary, set(evaluated)),
         key=lambda pool: (pool.owner != NO_OWNER, pool.owner != UNMOOR, -pool.nodes),
@@ -116,18 +116,12 @@ def _list_node_problems(
             yield SetupProblem("expiry", missed.cause, missed.remedy)
 
 
-def _list_late_surges(ctx: FocusedContext, failing_pools: Container[str]) -> Iterator[SetupProblem]:
-    """Give the remedy before the surge times out. A failing rollout has a remedy of its own."""
-    view, moment = ctx.view, ctx.moment
-    nodes = (
-        n for n in view.present_nodes() if n.disruption and n.node_pool_name not in failing_pools
-    )
+def _list_late_surges(view: View, moment: Moment) -> Iterator[SetupProblem]:
+    """Give the remedy long before the surge times out."""
+    nodes = (node for node in view.present_nodes() if node.disruption)
     for pod in (pod for node in nodes for pod in surge.list_released(view, node.name)):
-        limit_s = workload_health.get_start_limit_s(view, pod)
-        for new in surge.list_new_pods(view, pod)[:1]:
-            if failure := workload_health.describe_failure(new, limit_s, moment):
-                cause = f"{surge.describe_wait(pod)}, but {failure}"
-                yield SetupProblem("surge", cause, surge.describe_remedy(view, pod))
+        if cause := surge.describe_problem(view, pod, moment):
+            yield SetupProblem("surge", cause, surge.describe_remedy(view, pod))
 
 
 def _list_commands(view: View, controller: ControllerState) -> Iterator[CommandStatus]:

@@ -286,11 +286,19 @@ def is_late(view: View, pod: Pod, moment: Moment, margin_s: float = 0.0) -> bool
     return not moment.is_recent(get_since(pod), timeout_s + margin_s)
 
 
+def describe_problem(view: View, pod: Pod, moment: Moment) -> str:
+    """Say that the new pod of a running surge is failing or late, or return ""."""
+    limit_s = workload_health.get_start_limit_s(view, pod)
+    found = (workload_health.describe_failure(p, limit_s, moment) for p in list_new_pods(view, pod))
+    return next((f"{describe_wait(pod)}, but {failure}" for failure in found if failure), "")
+
+
 def describe_remedy(view: View, pod: Pod) -> str:
     deployment = surge_eligibility.get_deployment(view, pod) or pod
     is_held = drain.is_blocked_by_pdbs(pod, drain.get_pdbs(view, pod))
     return (
-        f"fix that cause, or accept a short outage: {'relax its PDB, and ' if is_held else ''}run "
+        "fix the new pod; if it can start only once the old one has stopped, "
+        f"{'relax its PDB, and ' if is_held else ''}run "
         f"kubectl annotate --overwrite -n {pod.namespace} {type(deployment).__name__.lower()}/"
         f"{deployment.name} {names.SURGE}=false"
     )

@@ -120,7 +120,7 @@ def decide(view: View, pod: Pod) -> SurgeDecision | None:
 def _decide_by_default(view: View, pod: Pod) -> SurgeDecision | None:
     if not (_is_single_replica(view, pod) and surge_default.applies_to(view, pod.node_name)):
         return None
-    if not _suits_default(view, pod) or find_refusal(view, pod):
+    if not suits_default(view, pod) or find_refusal(view, pod):
         return None
     problem = _find_denial(view, pod)
     denial = f"its patch is denied {describe_rejection(problem)}" if problem else ""
@@ -134,7 +134,7 @@ def _decide_by_default(view: View, pod: Pod) -> SurgeDecision | None:
     )
 
 
-def _suits_default(view: View, pod: Pod) -> bool:
+def suits_default(view: View, pod: Pod) -> bool:
     """Return whether the single replica's own rolling update starts the new pod first.
 
     While a Deployment is unavailable, Knative takes any earlier restart of its pod for a crash.
@@ -228,7 +228,7 @@ def _surges_by_default_once_ready(view: View, pod: Pod) -> bool:
     return not (
         pod.is_terminal
         or get_annotation(view, pod)
-        or not _suits_default(view, pod)
+        or not suits_default(view, pod)
         or any(refusal not in {"", _NOT_READY} for refusal in _list_refusals(view, pod))
         or any(
             pdb.needs_all_pods and not _may_pass(view, pod, pdb)

@@ -115,7 +115,15 @@ def check_failed_surges(ctx: HoldContext, candidate: Candidate) -> Iterator[Hold
         if hold:
             yields = has_deadline and not is_overdue
             remedy = surge.describe_remedy(view, pod)
-            holds[remedy] = replace(hold, remedy=remedy, pods=(pod.key,), yields_to_max_wait=yields)
+            # The next attempt fails too unless something changes, so its time is not the end.
+            holds[remedy] = replace(
+                hold,
+                ends=Ends.WITH_CAUSE,
+                until=None,
+                remedy=remedy,
+                pods=(pod.key,),
+                yields_to_max_wait=yields,
+            )
     # Only the first few holds are read, and one without a deadline must be among them.
     yield from sorted(holds.values(), key=lambda hold: hold.yields_to_max_wait)
 
