@@ -163,7 +163,10 @@ def build_eviction_waves(
         for pdb in drain.get_consumed_pdbs(view, pod):
             batch = evicted[group, pdb.key] // max(pdb.status.disruptions_allowed, 1)
             evicted[group, pdb.key] += 1
-        if (limit := allowance.get_limit(view, pod)) and (owner := pod.metadata.controller):
+        # A later turn matters only for a large pod whose room is not kept by a priority.
+        is_exposed = group == inf and get_pod_size(pod, requests) > 0
+        limit = allowance.get_limit(view, pod) if is_exposed else None
+        if limit and (owner := pod.metadata.controller):
             batch = evicted[group, ("", owner.uid)] // limit
             evicted[group, ("", owner.uid)] += 1
         batch = max(batch, int(pod.uid in kept))
