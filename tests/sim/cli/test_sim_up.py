@@ -168,7 +168,9 @@ async def test_forced_exit_removes_kubeconfig(tmp_path: Path) -> None:
         await wait_until("a kubeconfig", is_written)
 
         async def has_ended() -> bool:
-            process.send_signal(signal.SIGINT)
+            if process.returncode is None:
+                # send_signal may reap the process, and asyncio then reports the exit code 255.
+                os.kill(process.pid, signal.SIGINT)
             return process.returncode is not None
 
         with suppress(ProcessLookupError):
