@@ -355,9 +355,9 @@ def _count_away(
     cause = _explain_short_wait(view, command, pod)
     if cause or (limit := allowance.get_limit(view, pod)) is None:
         return len(moved), cause or "its pods move together"
-    allowed = allowance.measure(view, workload, limit, (), view.moment)
-    if allowed.remaining > 0 or allowed.moving:
-        return min(allowed.remaining, len(moved)), f"its maxUnavailable is {limit}"
+    spare = allowance.measure(view, workload, limit, (), view.moment)
+    if spare.remaining > 0 or spare.moving:
+        return min(spare.remaining, len(moved)), f"its maxUnavailable is {limit}"
     return 1, "the command does not wait any longer for its other pods"
 
 
