@@ -100,15 +100,16 @@ async def test_an_observer_assumes_the_surges_of_an_adoption(cluster):
     assert [will_surge(view, pod) for pod in view.pods_on("a")] == [True]
 
 
+@pytest.mark.parametrize(("pdb", "left"), [({"minAvailable": 1}, ""), ({"maxUnavailable": 0}, "a")])
 @in_virtual_time
-async def test_the_default_does_not_pass_a_pdb_that_allows_nothing(cluster):
+async def test_the_default_passes_a_pdb_unless_it_forbids_evictions(cluster, pdb, left):
     await add_nodes(cluster, "a")
-    cluster.server.create(*fixtures.pdb("a0", "default", "a0", minAvailable=1))
+    cluster.server.create(*fixtures.pdb("a0", "default", "a0", **pdb))
 
-    await roll(cluster)
+    counts = await roll(cluster)
 
     await cluster.run_for(MINUTE)
-    assert cluster.phases() == []
+    assert (list_old(cluster), min(counts), bool(cluster.phases())) == (left, 1, not left)
 
 
 @in_virtual_time
