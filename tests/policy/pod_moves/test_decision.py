@@ -178,6 +178,9 @@ NO_EVICTION, OPT_OUT = (
 KNATIVE, LAG = {"serving.knative.dev/revision": "web", **HASH}, {"unmoor.loadBalancerWait": "1m"}
 GATED = {"readinessGates": [{"conditionType": "target-health"}]}
 RESTARTED = {"containerStatuses": [{"restartCount": 1}]}
+TOLERATED = failed(health={"default": Health(HealthResult.INCONCLUSIVE, pod="shop/web-1")})
+RETRIES = [with_meta(TOLERATED[0], name=name, uid=name) for name in ("retry-1", "retry-2")]
+PROOF = [builders.node_claim("m-stays", node_name="stays"), pod("other", on="stays", owners=())]
 CASES = [
     # A workload with a PDB.
     case("its PDB replaces the limit", "evict", [*deployment(MOVING), pdb(allowed=2)]),
@@ -280,6 +283,11 @@ CASES = [
     case("maxWait, a record without owners", SKIPPED, CRASHING + failed(""), overdue=True),
     case("maxWait, a new template", FAILED, CRASHING + failed(revision="0"), overdue=True),
     case("maxWait, a bad template", FAILED, CRASHING + HALTED, overdue=True),
+    case("maxWait, one canary since", FAILED, CRASHING + HALTED + RETRIES[:1], overdue=True),
+    case("maxWait, two canaries since", SKIPPED, CRASHING + HALTED + RETRIES, overdue=True),
+    case(
+        "maxWait, the template works for others", SKIPPED, CRASHING + HALTED + PROOF, overdue=True
+    ),
     case("maxWait, a PDB", FAILED, [*CRASHING, *failed(), pdb()], overdue=True),
     case("maxWait, annotated", FAILED, ASKED + failed(), overdue=True),
     case("a grace period, annotated", SKIPPED, ASKED + failed(), overdue=True, period="24h"),

@@ -2,8 +2,8 @@
 
 A failed surge keeps the pod and its node. If no annotation has asked for that and the node must be
 replaced, a further attempt ends in an eviction once the node's wait is over, or if the old pod is
-in the way. A pod is never given up for a template that has halted its rollout, unless the deadline
-of the drain is near.
+in the way. A pod is never given up for a template on which all pods have failed, unless the
+deadline of the drain is near.
 """
 
 from __future__ import annotations
@@ -11,6 +11,7 @@ from __future__ import annotations
 from unmoor.model.core.node import Node
 from unmoor.model.core.pod import Pod
 from unmoor.model.disruption import HealthResult
+from unmoor.model.karpenter.node_claim import CLAIM_DRIFTED
 from unmoor.model.kinds import DISRUPTIONS
 from unmoor.model.state.snapshot import View
 from unmoor.policy.pod_moves import last_replica, surge, surge_eligibility, surge_undo
@@ -132,12 +133,22 @@ def _may_yield(ctx: MoveContext, pod: Pod) -> bool:
 
 
 def _has_failed(view: View, pool: str, revision: str) -> bool:
-    """Return whether the latest conclusive result for a pool's template is that pods fail on it."""
-    results = [
-        (command.sort_key, health.is_failure)
+    """Return whether pods have failed on a pool's template, and nothing shows that it works.
+
+    The first canary after a halt puts one failed surge down to its workload. If the next does so
+    too, no other node is left that could test the template.
+    """
+    results = sorted(
+        (command.sort_key, health.result)
         for command in view.all(DISRUPTIONS).values()
         if command.spec.revisions.get(pool) == revision
         if (health := command.status.health.get(pool))
-        if health.result in {HealthResult.HEALTHY, HealthResult.POD_NOT_READY}
-    ]
-    return bool(results) and max(results)[1]
+        if health.pod or health.result is HealthResult.HEALTHY
+    )
+    latest = [result for _, result in results[-2:]]
+    if HealthResult.POD_NOT_READY not in latest or latest[-1] is HealthResult.HEALTHY:
+        return False
+    claims = (claim for claim in view.present_node_claims(pool) if not claim.has(CLAIM_DRIFTED))
+    nodes = (node for claim in claims for node in view.nodes_by_provider_id(claim.provider_id))
+    pods = (pod for node in nodes if not node.disruption for pod in view.pods_on(node.name))
+    return not any(pod.is_ready and not pod.is_daemon_or_static for pod in pods)
