@@ -19,7 +19,7 @@ from unmoor.model import names
 from unmoor.model.cloudprovider.interruption import Interruption, InterruptionKind
 from unmoor.model.config.settings import Settings
 from unmoor.model.core.meta import ObjectMeta
-from unmoor.model.core.taint import KARPENTER_DISRUPTED
+from unmoor.model.core.taint import KARPENTER_DISRUPTED, Toleration
 from unmoor.model.core.workload import ReplicaSet, StatefulSet
 from unmoor.model.disruption import DisruptionPhase, MovedOwner
 from unmoor.model.state.observations import Observation, QueryKind
@@ -288,3 +288,16 @@ def test_a_command_waits_until_the_kubelet_has_removed_an_exited_pod(after_s, ph
     )
 
     assert isinstance(found, phase)
+
+
+@pytest.mark.parametrize(("created_s", "is_delayed"), [(-60, True), (1, False)])
+def test_limited_pods_that_tolerate_the_cordon_delay_the_deletion_once(created_s, is_delayed):
+    fields = {"tolerations": (Toleration(operator="Exists"),), "created_at": at(created_s)}
+    pods = (pod(f"web-{name}", on=name, **fields) for name in ("a", "b", "stays"))
+    replica_set = workload("web", 3, owners=(owner("Deployment", "web"),))
+    view = make_view(*command(deleted_at=None), replica_set, *pods)
+
+    assert (
+        held_drains.delays_deletion(view, view.disruption("one"), view.node("a"), moment(2))
+        is is_delayed
+    )

@@ -15,7 +15,7 @@ from typing import NamedTuple
 from unmoor.model import kinds
 from unmoor.model.core.pod import Pod
 from unmoor.model.core.workload import DeploymentSpec
-from unmoor.model.disruption import MovedOwner
+from unmoor.model.disruption import Disruption, MovedOwner
 from unmoor.model.moment import MINUTE, Moment
 from unmoor.model.state.observations import QueryKind
 from unmoor.model.state.snapshot import View
@@ -78,6 +78,11 @@ def is_being_evicted(view: View, pod: Pod, moment: Moment) -> bool:
     return is_in_flight or last_replica.was_evicted(view, pod)
 
 
+def has_returned(pod: Pod, command: Disruption) -> bool:
+    """Such pods may come and go until their node is gone, so their evictions are no progress."""
+    return pods.tolerates_cordon(pod) and pod.created_at >= command.created_at
+
+
 def measure(
     view: View, workload: Workload, limit: int, moved: Sequence[MovedOwner], moment: Moment
 ) -> Allowance:
@@ -87,14 +92,18 @@ def measure(
     ready = leaving = evicted = moving = broken = unreliable = queued = 0
 
     @cache
-    def read_node(name: str) -> tuple[bool, bool]:
+    def read_node(name: str) -> tuple[Disruption | None, bool]:
         node = view.node(name)
-        return (bool(node.disruption), surge.is_leaving(view, node)) if node else (False, True)
+        return (
+            (view.disruption(node.disruption), surge.is_leaving(view, node))
+            if node
+            else (None, True)
+        )
 
     for pod in workload.list_pods(view):
-        has_command, is_removed = read_node(pod.node_name)
+        command, is_removed = read_node(pod.node_name)
         is_evicted = is_being_evicted(view, pod, moment)
-        queued += has_command and not (is_evicted or pods.tolerates_cordon(pod))
+        queued += command is not None and not (is_evicted or has_returned(pod, command))
         if not workload_health.is_reliable(view, pod, moment):
             is_starting = workload_health.is_starting(view, pod, moment)
             moving += is_starting
@@ -105,7 +114,7 @@ def measure(
         else:
             ready += 1
             leaving += is_removed or is_evicted
-            evicted += is_evicted or (is_removed and has_command)
+            evicted += is_evicted or (is_removed and command is not None)
     uncreated = max(desired - ready - moving - broken - unreliable, 0)
     if uncreated and ((is_stateful and broken) or _cannot_create(view, workload, moment)):
         broken += uncreated

@@ -13,6 +13,7 @@ from unmoor.model.state.snapshot import View
 from unmoor.policy import pods
 from unmoor.policy.disruption.schedules import drain_timing, max_wait
 from unmoor.policy.pod_moves import (
+    allowance,
     decision,
     surge,
     surge_rule,
@@ -90,6 +91,8 @@ def delays_deletion(view: View, command: Disruption, node: Node, moment: Moment)
         is_kept = move.reason in {Reason.LAST_REPLICA, Reason.PODS_CANNOT_START}
         if pod.is_released or (is_kept and is_cancellable and not ctx.drain.is_overdue):
             return True
+        if allowance.has_returned(pod, command):
+            continue
         allowed = decision.get_allowance(ctx, pod)
         # Another member of a quorum may fail before this one is evicted.
         may_wait = allowed and (allowed.queued > allowed.remaining or allowed.above_majority < inf)
