@@ -130,6 +130,11 @@ def with_first(objects, status=None, **metadata):
     return [edit(with_meta(objects[0], **metadata), status=status or {}), *objects[1:]]
 
 
+def with_deleted_host(**fields):
+    deleted = node("b", deleted_at=at(-HOUR), is_ours=False, **fields)
+    return [*deployment(FOUR, replicas=5), pod("web-9", on="b"), deleted]
+
+
 def decide(objects, method="drift", waited_s=0, **options):
     """``before`` is the number of pods that were ready before the drain."""
     own = objects[0].metadata.owner_references[0]
@@ -245,6 +250,8 @@ CASES = [
         before=3,
         waited_s=601,
     ),
+    case("another controller drains a replica", TURN, with_deleted_host(is_cordoned=True)),
+    case("a deleted node that is not drained", "evict", with_deleted_host()),
     case("opted out", "evict", with_first(STUCK, annotations=OPT_OUT)),
     case("the wait is off", "evict", STUCK, settings={"unmoor.lastReplicaWait": "off"}),
     case("a deleted node", "evict", STUCK, deleted_at=at(0)),

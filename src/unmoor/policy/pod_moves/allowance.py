@@ -95,7 +95,7 @@ def measure(
     def read_node(name: str) -> tuple[Disruption | None, bool]:
         node = view.node(name)
         return (
-            (view.disruption(node.disruption), surge.is_leaving(view, node))
+            (view.disruption(node.disruption), surge.is_losing_pods(view, node))
             if node
             else (None, True)
         )

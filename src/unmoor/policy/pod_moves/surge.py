@@ -137,17 +137,15 @@ def _keeps_serving(view: View, replica: Pod) -> bool:
         return False
     if not workload_health.is_serving(view, replica):
         return False
-    if node.is_deleting and not (is_managed_node(view, node) or _refuses_new_pods(node)):
-        # The controller that manages this node has not begun to drain it, and may never do so.
-        return True
     # A replica on the node of a command surges in its turn.
-    return (
-        not is_leaving(view, node) or voluntary_drain.get_draining_command(view, node) is not None
-    )
+    return not is_losing_pods(view, node) or bool(voluntary_drain.get_draining_command(view, node))
 
 
-def _refuses_new_pods(node: Node) -> bool:
-    return node.is_cordoned or node.has_taint(names.KARPENTER_DISRUPTED)
+def is_losing_pods(view: View, node: Node) -> bool:
+    """Another controller's deleted node counts only once its drain begins, which may be never."""
+    is_closed = node.is_cordoned or node.has_taint(names.KARPENTER_DISRUPTED)
+    is_untouched = node.is_deleting and not (is_closed or is_managed_node(view, node))
+    return is_leaving(view, node) and not is_untouched
 
 
 def is_last_target(view: View, pod: Pod) -> bool:
