@@ -130,8 +130,8 @@ def with_first(objects, status=None, **metadata):
     return [edit(with_meta(objects[0], **metadata), status=status or {}), *objects[1:]]
 
 
-def with_deleted_host(**fields):
-    deleted = node("b", deleted_at=at(-HOUR), is_ours=False, **fields)
+def with_deleted_host(age_s=30, **fields):
+    deleted = node("b", deleted_at=at(-age_s), is_ours=False, **fields)
     return [*deployment(FOUR, replicas=5), pod("web-9", on="b"), deleted]
 
 
@@ -252,6 +252,7 @@ CASES = [
     ),
     case("another controller drains a replica", TURN, with_deleted_host(is_cordoned=True)),
     case("a deleted node that is not drained", "evict", with_deleted_host()),
+    case("that drain has stalled", "evict", with_deleted_host(HOUR, is_cordoned=True)),
     case("opted out", "evict", with_first(STUCK, annotations=OPT_OUT)),
     case("the wait is off", "evict", STUCK, settings={"unmoor.lastReplicaWait": "off"}),
     case("a deleted node", "evict", STUCK, deleted_at=at(0)),

@@ -109,6 +109,8 @@ def measure(
             moving += is_starting
             broken += not (is_starting or pod.is_ready)
             unreliable += pod.is_ready
+        elif is_removed and not is_evicted and _is_removal_stalled(view, pod, moment):
+            unreliable += 1
         elif min_ready_s and moment.is_recent(pod.ready_changed_at, min_ready_s):
             moving += 1
         else:
@@ -131,6 +133,14 @@ def measure(
     above_majority = available - (desired // 2 + 1)
     remaining = min(remaining, max(unused, above_majority))
     return Allowance(limit, remaining, above_majority, available, moving + evicted, queued)
+
+
+def _is_removal_stalled(view: View, pod: Pod, moment: Moment) -> bool:
+    """A pod that is still on a long-deleted node may stay there, so it counts like a broken one."""
+    node = view.node(pod.node_name)
+    deleted_at = node.metadata.deletion_timestamp if node else None
+    timeout_s = view.settings.timing.drain_stall_timeout_s
+    return deleted_at is not None and not moment.is_recent(deleted_at, timeout_s)
 
 
 def get_min_ready_s(view: View, workload: Workload) -> int:
