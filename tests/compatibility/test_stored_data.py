@@ -49,8 +49,6 @@ CUSTOM_KINDS = (
     *("Provisioner", "NodePool", "AWSNodeTemplate", "EC2NodeClass", "Disruption"),
     *CLAIM_KINDS,
 )
-SOAK_RELEASES = RELEASES[1:-2]
-"""CI upgrades from the first release, whose clusters use v1alpha5, and from the last two."""
 OBSERVED_S = 600
 """Long enough for several drift polls."""
 
@@ -58,11 +56,7 @@ OBSERVED_S = 600
 def each_cluster(*patterns):
     paths = sorted(p for release in RELEASES for pattern in patterns for p in release.glob(pattern))
     assert paths, patterns
-    cases = [
-        pytest.param(path, marks=pytest.mark.soak_slow if path.parent in SOAK_RELEASES else ())
-        for path in paths
-    ]
-    return pytest.mark.parametrize("path", cases, ids=lambda p: f"{p.parent.name}/{p.name}")
+    return pytest.mark.parametrize("path", paths, ids=lambda p: f"{p.parent.name}/{p.name}")
 
 
 def find_lost_paths(stored, loaded, path=""):
