@@ -34,7 +34,7 @@ def _read_owner(view: View, owner: Object) -> str | None:
         return own
     if parent := _get_controller(view, owner):
         return parent.metadata.annotations.get(key)
-    # The controller does not watch Deployments. Kubernetes copies their annotations, but only to
+    # An older role may not list Deployments. Kubernetes copies their annotations, but only to
     # the newest ReplicaSet, which in a stuck release is not the one that serves.
     active = (revision for revision in view.replica_sets_owned_by(ref.uid) if revision.spec.desired)
     newest = max(active, key=lambda revision: revision.created_at, default=owner)
