@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 import unmoor
-from unmoor.model.config.settings import SETTINGS, STALL_TIMEOUT, STARTUP_KEYS
+from unmoor.model.config.settings import SETTINGS, STARTUP_KEYS
 
 SRC = Path(*unmoor.__path__)
 DEFINITIONS = frozenset({SRC / "model/config/settings.py", SRC / "model/config/timing.py"})
@@ -41,8 +41,7 @@ START = SRC / "app/operator/process.py"
 
 
 def test_every_setting_is_read_by_the_source() -> None:
-    assert {setting.key for setting in SETTINGS} - used_keys(MODULES.values()) == {STALL_TIMEOUT}
-    assert any(", STALL_TIMEOUT" in source for source in MODULES.values())  # It is read by key.
+    assert {setting.key for setting in SETTINGS} - used_keys(MODULES.values()) == set()
 
 
 def test_startup_keys_are_read_only_at_process_start() -> None:
