@@ -376,3 +376,17 @@ def record(outcomes: list[tuple[AnyEffect, Problem | None]]) -> StepRecord:
         step=Step(),
         outcomes=tuple(EffectOutcome(effect, problem) for effect, problem in outcomes),
     )
+
+
+@pytest.mark.parametrize("is_unlimited", [True, False])
+def test_a_node_claim_without_an_instance_adds_no_zone_during_a_shortage(is_unlimited):
+    harness = NominationHarness(has_unlimited_capacity=is_unlimited)
+    harness.node_claim("elsewhere", zones=("test-zone-2",))
+    harness.node_claim("m")
+    harness.launched("m", cpu="4")
+    harness.server.patch(MACHINES.ref("m"), {"metadata": {"labels": {names.ZONE: "test-zone-1"}}})
+    for name in "pq":
+        harness.pod(name, app="web", topologySpreadConstraints=[spread(names.ZONE)])
+    harness.nominate(p="machine/m", q="machine/m")
+
+    assert bool(harness.violations) is is_unlimited

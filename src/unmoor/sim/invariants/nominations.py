@@ -232,13 +232,13 @@ class NominationChecker:
         return self._cached_result
 
     def _fits_launched(self, batch: NominationBatch, nomination: InfeasibleNomination) -> bool:
-        """Return whether only NodeClaims without an instance keep the pod off an existing node.
+        """Return whether only NodeClaims without an instance keep the pod off a launched target.
 
         The true state lets such a NodeClaim add a topology domain in every zone that it allows.
         During a shortage unmoor knows that it cannot launch in some of them.
         """
         truth = self._truth
-        if truth.has_unlimited_capacity or nomination.target.startswith(NODE_CLAIM_PREFIX):
+        if truth.has_unlimited_capacity:
             return False
         claims = truth.all("NodeClaim")
         unlaunched = [name_of(c) for c in claims if not get_status(c).get("providerID")]
