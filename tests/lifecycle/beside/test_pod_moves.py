@@ -114,6 +114,27 @@ async def test_a_bad_template_takes_nothing_down_under_a_grace_period(cluster):
 
 
 @in_virtual_time
+async def test_the_deletion_of_a_slow_blocked_pod_waits_for_a_neighbouring_quorum(cluster):
+    cluster.add_pool(disruption={"consolidateAfter": "Never"})
+    cluster.add_node("a", terminationGracePeriod="10m")
+    cluster.deploy("web", terminationGracePeriodSeconds=600)
+    cluster.server.create(*fixtures.pdb("web", "default", "web", maxUnavailable=0))
+    await cluster.until(lambda: count_ready(cluster))
+    await add_workload(cluster, kinds.STATEFUL_SETS, 3)
+    counts = watch_ready(cluster)
+    edit_template(cluster, "true")
+    cluster.terminates = False
+    await cluster.start()
+
+    claim = kinds.NODE_CLAIMS.ref("a")
+    await cluster.until(lambda: "deletionTimestamp" in cluster.server.get(claim)["metadata"], 300)
+
+    pods = [p["metadata"] for p in cluster.get_all(kinds.PODS) if p["spec"].get("nodeName") == "a"]
+    assert [pod["labels"]["app"] for pod in pods if "deletionTimestamp" not in pod] == ["web"]
+    assert min(counts) == 3
+
+
+@in_virtual_time
 async def test_pods_whose_successors_stay_unready_keep_serving(cluster):
     await add_nodes(cluster, "abc")
     for name in ("b0", "c0"):

@@ -20,15 +20,36 @@ from unmoor.lifecycle.termination.drain import DrainProgress
 from unmoor.lifecycle.termination.eviction import Memory
 from unmoor.model import names
 from unmoor.model.core.node import Node
+from unmoor.model.disruption import Disruption
 from unmoor.model.moment import Moment, add_seconds, rfc3339
 from unmoor.model.state.snapshot import View
-from unmoor.policy.disruption.workloads import unready_pods
+from unmoor.policy.disruption.workloads import held_drains, unready_pods
+from unmoor.policy.pod_moves import decision
+from unmoor.policy.pod_moves.types import MoveAction
 from unmoor.policy.termination import forced_drain
+from unmoor.policy.termination.pod_protection import check_do_not_disrupt
+from unmoor.policy.verdict import Reason
 
 
 def needs_deletion(progress: DrainProgress) -> bool:
     """Return whether the drain can go on only by deleting a pod."""
     return any(isinstance(effect, Delete) for effect in progress.step.effects)
+
+
+def has_waiting_pods(view: View, command: Disruption, node: Node, moment: Moment) -> bool:
+    """Return whether Karpenter, which evicts all pods at once, would take one that must wait.
+
+    A pod with a long grace period is due long before its neighbours, so its deletion waits for
+    them. It still gets its time to stop, and no neighbour waits beyond the deadline.
+    """
+    ctx = held_drains.build_context(view, command, node, moment)
+    for pod, move in held_drains.list_moves(ctx):
+        if move.reason is Reason.PDB_BLOCKED or check_do_not_disrupt(pod, moment):
+            continue  # Karpenter waits for these too.
+        is_limited = not ctx.drain.is_urgent(pod) and decision.get_allowance(ctx, pod)
+        if is_limited or move.action is not MoveAction.EVICT:
+            return True
+    return False
 
 
 def pass_on(view: View, node: Node, moment: Moment) -> Step[Memory] | None:
@@ -43,7 +64,7 @@ def pass_on(view: View, node: Node, moment: Moment) -> Step[Memory] | None:
         return None
     if claim is None or (deleted_at := claim.metadata.deletion_timestamp) is None:
         return Step()
-    # The deadline may have passed while unmoor was down. Pods still get their time to stop.
+    # The deletion may have come late, as when unmoor was down. Pods still get their time to stop.
     at = max(at, add_seconds(deleted_at, grace_s))
     key = names.KARPENTER_TERMINATION_TIME
     with suppress(ValueError, TypeError):  # A missing or malformed time is replaced.

@@ -9,6 +9,8 @@ pods remain; see ``deadline``.
 
 from __future__ import annotations
 
+from msgspec.structs import replace
+
 from unmoor.lifecycle.beside import deadline
 from unmoor.lifecycle.disruption import events
 from unmoor.lifecycle.effects import AnyEffect, Delete, MetricSample, Publish
@@ -98,6 +100,9 @@ def _drain_node(
         return Step(effects=() if must_stop else effects, memory=memory, wake_at=poll_at)
     options = drain.with_forced_deadline(view, node, OPTIONS)
     progress = drain.reconcile(view, node, options, memory, moment)
+    if deadline.needs_deletion(progress) and deadline.has_waiting_pods(view, command, node, moment):
+        options = replace(options, postpones_deletions=True)
+        progress = drain.reconcile(view, node, options, memory, moment)
     progress = drain.confirm(view, node, OPTIONS.method, progress, moment)
     # The check visits the whole command, and most steps of a large one only wait.
     if (progress.step.effects or progress.is_drained) and eviction_check.find_stop(

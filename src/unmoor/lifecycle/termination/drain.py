@@ -71,6 +71,8 @@ class DrainOptions(msgspec.Struct, frozen=True, kw_only=True):
     """A command took the node under its ``terminationGracePeriod``. Every protected pod stays until
     the deadline is near, and then a pod that its PDB holds is deleted in time to stop gracefully.
     """
+    postpones_deletions: bool = False
+    """For now, the deadline leads only to evictions."""
 
 
 class Cordoning(msgspec.Struct, frozen=True):
@@ -443,7 +445,7 @@ def _evict(
     plan, working = _keep_running_work(view, node, options, plan, moment)
     plan, outside = _keep_until_allowed(view, node, options, plan, moment)
     plan = _select_evictions(view, node, plan, memory, left_s, moment)
-    if options.is_forced:
+    if options.is_forced and not options.postpones_deletions:
         plan = _bypass_pdbs(view, plan, left_s)
     plan, wait_step = _keep_serving(view, node, options, plan, memory, moment)
     memory = wait_step.memory or memory
@@ -541,7 +543,7 @@ def _enforce_deadline(
 ) -> list[tuple[AnyEffect, Verdict]]:
     """Shorten grace periods to fit the deadline, and bypass PDBs once it is due."""
     left_s = options.deadline.get_remaining_s(moment.wall)
-    if left_s is None:
+    if left_s is None or options.postpones_deletions:
         return []
     deletions: list[tuple[AnyEffect, Verdict]] = []
     for pod in (*plan.to_shorten, *plan.to_force_delete)[:MAX_DELETIONS_PER_STEP]:
