@@ -33,6 +33,7 @@ from unmoor.model.disruption import (
 )
 from unmoor.policy.disruption.health import rollout
 from unmoor.policy.disruption.health.rollout import Stage
+from unmoor.policy.disruption.health.rollout_health import UNTESTED
 from unmoor.policy.methods import registry
 from unmoor.policy.verdict import Method, Reason
 
@@ -90,6 +91,8 @@ def late_db(**fields):
     return db, command("b", spec__moved=(owner,), **RUNNING | fields)
 
 
+UNUSED = {"status__health": {"default": UNTESTED}}
+FOLLOWER = (command(ended_s=180, spec__replacements=()), web(age_s=200))
 STAGES = {
     "no history": ([], Stage.CANARY),
     "running": ([command(**RUNNING), web()], Stage.WAITING),
@@ -101,6 +104,11 @@ STAGES = {
         Stage.WAITING,
     ),
     "launched nothing": ([command(ended_s=180, spec__replacements=()), web()], Stage.CANARY),
+    "filled an unused canary": ([command("a", 999, **UNUSED), *FOLLOWER], Stage.WAVE),
+    "filled that of another template": (
+        [command("a", 999, revision="x", **UNUSED), *FOLLOWER],
+        Stage.CANARY,
+    ),
     "no pod landed": ([command(ended_s=180)], Stage.CANARY),
     "passed on another template": ([command(result=PASSED, revision="x")], Stage.CANARY),
     "passed before a rollback": (

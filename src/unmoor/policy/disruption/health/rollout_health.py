@@ -39,6 +39,7 @@ from unmoor.policy.pod_moves.failed_workloads import MIN_DOWN_S
 
 SURGE_TIMEOUT_SHARE = 0.9
 """The new pod of a surge is judged shortly before the surge times out, which deletes that pod."""
+UNTESTED = Health(HealthResult.INCONCLUSIVE, "no pod is ready on a node that it launched")
 
 
 class Undecided(NamedTuple):
@@ -118,8 +119,9 @@ def judge(
         return Undecided(f"disruption {command.name} is running")
     new_pods = (pod for node in nodes for pod in view.pods_on(node.name))
     has_ready_pod = any(pod.is_ready and not pod.is_daemon_or_static for pod in new_pods)
-    if not nodes or (command.moved and not has_ready_pod):
-        return Health(HealthResult.INCONCLUSIVE, "no pod is ready on a node that it launched")
+    is_tested = nodes and (has_ready_pod or not command.moved)
+    if not (is_tested or _has_used_earlier_canary(view, command, pool)):
+        return UNTESTED
     ready_at = max(ended_at, command.status.last_unready_at or ended_at)
     if moment.since_s(ready_at) >= bake_s:
         return Health(HealthResult.HEALTHY, "its new nodes and their pods stayed ready")
@@ -129,6 +131,23 @@ def judge(
         f"{rfc3339(until)} (unmoor.driftBakeTime)"
     )
     return Undecided(message, until=until)
+
+
+def _has_used_earlier_canary(view: View, command: Disruption, pool: str) -> bool:
+    """Return whether a moved pod is ready on a node that stayed empty during its own command.
+
+    kube-scheduler may prefer old nodes to a canary. Later commands then fill it and launch nothing.
+    """
+    owners = {owner.uid for owner in command.moved}
+    return any(
+        pod.is_ready and workload_recovery.may_have_moved(command, pod)
+        for earlier in view.all(DISRUPTIONS).values()
+        if earlier.status.health.get(pool) == UNTESTED
+        if earlier.spec.revisions.get(pool) == command.spec.revisions.get(pool)
+        for node in _list_new_nodes(view, earlier, pool)
+        for pod in view.pods_on(node.name)
+        if node.is_ready and (pod.metadata.controller or pod).uid in owners
+    )
 
 
 def _has_failed(command: Disruption, item: _Unready, bake_s: float, moment: Moment) -> bool:
