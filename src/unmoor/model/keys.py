@@ -67,12 +67,12 @@ USER_KEYS = (
     ),
     _safeguard(
         names.SURGE_SINGLE_REPLICAS,
-        ("NodePool",),
+        POOL,
         "`true`, which `unmoor adopt` sets, lets the single replicas on its nodes surge.",
     ),
     _safeguard(
         names.SURGE_PASSES_PDBS,
-        ("NodePool",),
+        POOL,
         "`true`, which `unmoor adopt` sets, lets those surges pass a PDB with `minAvailable: 1`.",
     ),
     KeySpec(names.REPLACE, NODE, "`true` has the node replaced."),
