@@ -102,9 +102,9 @@ def stateful_set(states, **spec):
     return [*pods, controller(StatefulSet, "web", {"replicas": len(pods), **spec})]
 
 
-def surging(successor, minutes, app="web", **options):
-    """A single replica that was released so many minutes ago."""
-    old, *others = deployment(f"ready {successor}", app, replicas=1, **options)
+def surging(successor, minutes, app="web", replicas=1, **options):
+    """A pod that was released so many minutes ago."""
+    old, *others = deployment(f"ready {successor}", app, replicas=replicas, **options)
     released = with_meta(
         old,
         labels={"app": app, names.SURGING: names.SURGED_BY_COMMAND},
@@ -186,6 +186,8 @@ RESTARTED = {"containerStatuses": [{"restartCount": 1}]}
 TOLERATED = failed(health={"default": Health(HealthResult.INCONCLUSIVE, pod="shop/web-1")})
 RETRIES = [with_meta(TOLERATED[0], name=name, uid=name) for name in ("retry-1", "retry-2")]
 PROOF = [builders.node_claim("m-stays", node_name="stays"), pod("other", on="stays", owners=())]
+BEST_EFFORT = {"minutes": 11, "replicas": 2, "surge": "best-effort"}
+
 CASES = [
     # A workload with a PDB.
     case("its PDB replaces the limit", "evict", [*deployment(MOVING), pdb(allowed=2)]),
@@ -251,6 +253,7 @@ CASES = [
         waited_s=601,
     ),
     case("another controller drains a replica", TURN, with_deleted_host(is_cordoned=True)),
+    case("so it is no candidate", LIMITED, with_deleted_host(is_cordoned=True), is_candidate=True),
     case("a deleted node that is not drained", "evict", with_deleted_host()),
     case("that drain has stalled", "evict", with_deleted_host(HOUR, is_cordoned=True)),
     case("opted out", "evict", with_first(STUCK, annotations=OPT_OUT)),
@@ -300,6 +303,9 @@ CASES = [
     case("maxWait, annotated", FAILED, ASKED + failed(), overdue=True),
     case("a grace period, annotated", SKIPPED, ASKED + failed(), overdue=True, period="24h"),
     case("best effort", SKIPPED, surging("crashing", 11, surge="best-effort")),
+    case("best effort, one of two", SKIPPED, surging("ready crashing", **BEST_EFFORT)),
+    case("best effort, the last of two", FAILED, surging("crashing crashing", **BEST_EFFORT)),
+    case("the last at maxWait", SKIPPED, surging("crashing crashing", **BEST_EFFORT), overdue=True),
     case("a full quota", FAILED, REFUSED),
     case("a full quota again", SKIPPED, REFUSED + failed()),
     case("another workload's failure", FAILED, REFUSED + failed("api")),

@@ -41,6 +41,7 @@ FAILURE_GRACE_S = 1 * MINUTE
 """A command keeps a node only after a failure has lasted this long, since one retry may end it."""
 REPLICA_REASONS = frozenset({Reason.LAST_REPLICA, Reason.MAX_UNAVAILABLE, Reason.PODS_CANNOT_START})
 """The reasons for which a workload cannot spare a pod."""
+_TURN = "turn in a queue of"
 
 
 def decide(ctx: MoveContext, pod: Pod) -> PodMove:
@@ -233,7 +234,8 @@ def _check_allowance(ctx: MoveContext, pod: Pod, workload: Workload) -> PodMove 
     is_set = evicts and ctx.view.settings.is_set(LAST_REPLICA_WAIT)
     setting = LAST_REPLICA_WAIT if is_set else RECOVERY_TIMEOUT
     # Each eviction shortens the queue, which restarts the timers. So a timeout frees one batch.
-    is_due = allowed.remaining <= 0 and _has_timed_out(ctx, pod, workload, setting, allowed.queued)
+    subject = f"{_TURN} {allowed.queued}"
+    is_due = allowed.remaining <= 0 and _has_timed_out(ctx, pod, workload, setting, subject)
     if not is_due or used >= allowed.limit:
         cause = f"pod {name} waits for its turn, because {workload} {rule}"
         return PodMove(MoveAction.WAIT, Reason.MAX_UNAVAILABLE, cause)
@@ -253,17 +255,17 @@ def record_eviction(ctx: MoveContext, pod: Pod) -> None:
 def get_progress_time(timers: WaitTimers) -> float:
     """Return when a pod that waits for its turn last saw a replica of any command leave."""
     waits = (wait for by_subject in timers.values() for wait in by_subject.items())
-    return max((since for subject, since in waits if isinstance(subject, int)), default=-inf)
+    return max((since for subject, since in waits if subject.startswith(_TURN)), default=-inf)
 
 
 def _has_timed_out(
-    ctx: MoveContext, pod: Pod, workload: Workload, setting: str, subject: str | int
+    ctx: MoveContext, pod: Pod, workload: Workload, setting: str, subject: str
 ) -> bool:
     if last_replica.is_replacement_delayed(ctx.view, workload, ctx.moment):
         return False
     start_s = last_replica.get_start_time(ctx.view, pod, ctx.drain.moved).limit_s
     timeout_s = workload_health.get_timeout_s(ctx.view, setting, start_s)
-    if isinstance(subject, int):
+    if subject.startswith(_TURN):
         timeout_s += allowance.get_min_ready_s(ctx.view, workload)
     return ctx.has_waited(pod, subject, timeout_s)
 

@@ -181,10 +181,9 @@ class Successors:
             if self._pods_by_node and owner.uid not in self._owners_on_unreliable_nodes:
                 is_complete = workload_health.has_healthy_pods(self._view, pod)
             else:
-                # If two replicas are on nodes that stay, no pod of the owner is the last one.
+                by_node = {p.node_name: p for p in self._view.pods_owned_by(owner.uid)}
                 is_complete = workload_health.is_complete(self._view, pod) and not any(
-                    last_replica.may_go_at_any_time(self._view, replica)
-                    for replica in self._view.pods_owned_by(owner.uid)[:2]
+                    last_replica.may_go_at_any_time(self._view, p) for p in by_node.values()
                 )
             self._is_complete[owner.uid] = is_complete
         return is_complete

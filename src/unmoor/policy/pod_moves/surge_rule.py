@@ -14,7 +14,13 @@ from unmoor.model.disruption import HealthResult
 from unmoor.model.karpenter.node_claim import CLAIM_DRIFTED
 from unmoor.model.kinds import DISRUPTIONS
 from unmoor.model.state.snapshot import View
-from unmoor.policy.pod_moves import last_replica, surge, surge_eligibility, surge_undo
+from unmoor.policy.pod_moves import (
+    last_replica,
+    surge,
+    surge_eligibility,
+    surge_undo,
+    workload_health,
+)
 from unmoor.policy.pod_moves.successor import SuccessorState
 from unmoor.policy.pod_moves.types import (
     MoveAction,
@@ -96,7 +102,7 @@ def _check_failure(ctx: MoveContext, pod: Pod) -> PodMove | None:
     if ctx.is_leaving or is_forced or not surge.is_held_by_pdb(view, pod, moment):
         if (is_overdue or is_blocked) and _may_yield(ctx, pod):
             return _skip(cause or "its surge has failed before, and the node's wait is over")
-        if cause and _is_best_effort(ctx, pod):
+        if cause and _is_best_effort(ctx, pod) and not _is_kept_as_last(ctx, pod):
             return _skip(cause)
     return PodMove(MoveAction.KEEP, Reason.SURGE_FAILED, cause) if cause else None
 
@@ -109,12 +115,26 @@ def _is_best_effort(ctx: MoveContext, pod: Pod) -> bool:
     return ctx.is_leaving or surge_eligibility.is_marked_best_effort(ctx.view, pod)
 
 
+def _is_kept_as_last(ctx: MoveContext, pod: Pod) -> bool:
+    """Keep the last ready pod of several. Other released pods may be given up at the same time."""
+    view = ctx.view
+    if ctx.is_leaving or ctx.drain.is_overdue or not (pod.is_released and pod.is_ready):
+        return False
+    others = [*surge.list_unreleased(view, surge.list_replica_sets(view, pod))]
+    # A released pod has no controller, so only the others show the annotation of its Deployment.
+    is_opted_out = any(workload_health.is_opted_out(view, p) for p in (pod, *others))
+    if is_opted_out or view.settings.last_replica_wait_s is None:
+        return False
+    return surge.get_desired(view, pod) > 1 and not any(other.is_ready for other in others)
+
+
 def has_deadline(view: View, node: Node, pod: Pod) -> bool:
     """``unmoor.maxWait`` overrides nothing that a user has configured, but a grace period does."""
     if forced_drain.get_grace_period_s(view, node) is not None:
         return True
     is_held = any(pdb.needs_all_pods for pdb in drain.get_pdbs(view, pod))
-    return not (is_held or surge_eligibility.get_annotation(view, pod))
+    is_optional = surge_eligibility.is_marked_best_effort(view, pod)
+    return not is_held and (is_optional or not surge_eligibility.get_annotation(view, pod))
 
 
 def _may_yield(ctx: MoveContext, pod: Pod) -> bool:

@@ -21,10 +21,9 @@ from unmoor.policy.pod_moves.workload_health import StartFailure, Workload
 from unmoor.policy.termination import reclaim
 from unmoor.policy.verdict import EVENTUAL_METHODS, Reason
 
-WaitTimers: TypeAlias = dict[str, dict[str | int, float]]
+WaitTimers: TypeAlias = dict[str, dict[str, float]]
 """By pod UID, the monotonic time at which each of its waits began. The timers are in memory, so a
-restart can lengthen a wait but never cuts it short. A wait for a turn has the length of its
-workload's queue as its key, and any other has a name.
+restart can lengthen a wait but never cuts it short.
 """
 
 
@@ -127,7 +126,7 @@ class MoveContext:
                     surging += surge.list_open(view, other, self.moment)
         return [pod for pod in surging if surge.list_failures(view, pod)]
 
-    def has_waited(self, pod: Pod, subject: str | int, timeout_s: float) -> bool:
+    def has_waited(self, pod: Pod, subject: str, timeout_s: float) -> bool:
         """Time a wait. It starts again unless every step calls this with the same subject."""
         since = self._earlier_timers.get(pod.uid, {}).get(subject, self.moment.mono)
         self.timers.setdefault(pod.uid, {})[subject] = since
