@@ -20,7 +20,7 @@ from tests.bench.instruments import Stopwatch
 from tests.bench.registry import BENCHMARKS, DEFAULT, SPEED
 from unmoor.sim.traces.generator import PROFILES
 
-STATED_SIZES = ("broken_", "day_", "real_", "rollout_", "trace")
+STATED_SIZES = ("broken_", "day_", "mixed_", "real_", "rollout_", "trace")
 """The page states the sizes with these prefixes. It assumes the defaults of the others."""
 
 
@@ -57,7 +57,7 @@ def main() -> None:
     args = vars(parser.parse_args())
     for option, values, known in (
         ("BENCH", args["names"], groups),
-        ("--trace", [args["trace"]], PROFILES),
+        ("--trace", [args["trace"]], [name for name in PROFILES if not PROFILES[name].pools]),
         ("--day-traces", filter(None, args["day_traces"].split(",")), day.RUNS),
         ("--rollout-cases", args["rollout_cases"].split(","), rollout.CASES),
     ):

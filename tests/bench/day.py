@@ -8,7 +8,8 @@ make bench BENCH="day --day-traces wide,wide-on-demand,quiet-balanced --day-base
 Karpenter runs with its default policy and with Balanced, and the better one counts in each measure.
 With ``-packing``, the scheduler scores by MostAllocated under both controllers. With ``-ranking``,
 unmoor has the optional ranking by price, and Karpenter's replays are those of the plain trace.
-With ``-balanced``, the pool has the policy Balanced under both controllers.
+With ``-balanced``, the pool has the policy Balanced under both controllers. These variants and
+``wide-on-demand`` run only when ``--day-traces`` names them.
 
 Each replay is saved in ``.benchmarks/day`` as soon as it is done. A trace that ``--day-traces``
 leaves out is read from there if ``src/`` is the same, so a run can be continued or extended.
@@ -70,6 +71,8 @@ MEASURES = {
     command_meter.KEY: (command_meter.LABEL, ""),
 }
 """The name and unit of each figure of a half."""
+SPEND_TOTALS = "spendTotals"
+"""The key of a run's pairs of seconds and USD so far."""
 ERRORS = {"crashes": "crashes", "unpricedNodes": "nodes without a price", "lostPods": "lost pods"}
 
 
@@ -112,6 +115,7 @@ def measure(trace: str, name: str, seed: int, hours: float, deployments: int) ->
         "singleNodePercent": 100 * (report.stats.mean_single_node_workload_share or 0),
         "singleZonePercent": 100 * (report.stats.mean_single_zone_workload_share or 0),
         policies.EVICTION_TOTALS: [(s.at_seconds, s.evictions) for s in report.price_series],
+        SPEND_TOTALS: [(s.at_seconds, s.spent) for s in report.price_series],
         "crashes": len(report.crashes),
         "cpuSeconds": time.process_time(),
         "peakGib": memory_mb() / GIB,

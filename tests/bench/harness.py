@@ -36,9 +36,7 @@ class BenchSize(NamedTuple):
     trace_deployments: int = 30
     trace_jobs: int = 3
     """How many seeds run at the same time."""
-    day_traces: str = (
-        "services,openb,quiet,wide,wide-on-demand,quiet-balanced,services-packing,services-ranking"
-    )
+    day_traces: str = "services,openb,quiet,wide"
     day_seeds: str = "701,702,703,704,705,706"
     """Do not tune on these seeds either."""
     day_hours: float = 1.0
@@ -48,6 +46,10 @@ class BenchSize(NamedTuple):
     """A name under which the replays of Karpenter are kept for later runs."""
     day_jobs: int = 2
     """How many replays run at the same time."""
+    mixed_seeds: str = "801,802,803,804"
+    """Do not tune on these either."""
+    mixed_hours: float = 3.0
+    mixed_deployments: int = 240
     baseline: str = "0bffa424"
     """The commit with which ``plan-speed`` and ``replay-speed`` compare this tree."""
     broken_seeds: str = "404,405,406"

@@ -16,7 +16,7 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
-from tests.bench import broken, day, registry, results, tables, trace_head_to_head
+from tests.bench import broken, day, mixed, registry, results, tables, trace_head_to_head
 from tests.bench.harness import ROOT, Figure
 from tests.bench.price_chart import render_chart
 from unmoor.sim.traces import generator
@@ -70,6 +70,7 @@ def render_pages(published: dict[str, Any]) -> dict[str, str]:
     figures = {name: load_figures(record) for name, record in published.items()}
     days, traced = list(tables.list_days(figures[day.NAME])), figures[trace_head_to_head.NAME]
     real = tables.Comparison(f"{traced['duration']} on a real control plane", tables.REAL, traced)
+    main = list(tables.list_days(figures.get(mixed.NAME, {})))
     static = []
     if found := figures.get("head-to-head"):
         title = f"{found['duration']} of a static cluster of {found['nodes before']} nodes"
@@ -77,8 +78,9 @@ def render_pages(published: dict[str, Any]) -> dict[str, str]:
     page = TEMPLATE.read_text().format(
         runs=render_runs(published),
         warnings="\n".join(list_warnings(published)),
-        summary=tables.render_summary((real, *days)),
-        losses=tables.render_losses((*days, real, *static)),
+        summary=tables.render_summary((real, *main, *days)),
+        losses=tables.render_losses((*main, *days, real, *static)),
+        mixed=tables.render_mixed(figures[mixed.NAME]) if main else "",
         day=figures[day.NAME],
         day_tables="\n\n".join(comparison.render() for comparison in days),
         broken=tables.render_broken(figures[broken.NAME]) if broken.NAME in published else "",

@@ -7,6 +7,7 @@ from tests.bench import (
     day,
     head_to_head,
     interruption,
+    mixed,
     plan_speed,
     redfish,
     replay_speed,
@@ -23,7 +24,7 @@ SPEED = (
     agent.BENCHMARK,
     sizing.BENCHMARK,
 )
-COMPARISONS = (trace_head_to_head.BENCHMARK, calibration.BENCHMARK, day.BENCHMARK)
+COMPARISONS = (trace_head_to_head.BENCHMARK, calibration.BENCHMARK, mixed.BENCHMARK, day.BENCHMARK)
 DEFAULT = (*SPEED, *COMPARISONS, broken.BENCHMARK)
 ON_REQUEST = (
     head_to_head.BENCHMARK,

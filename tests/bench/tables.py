@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import NamedTuple, TypeAlias
 
-from tests.bench import broken, command_meter, day, policies, rollout
+from tests.bench import broken, command_meter, day, mixed, policies, rollout
 from tests.bench.harness import Figure
 from tests.bench.trace_head_to_head import RECORDED
 from unmoor.sim.traces.generator import PROFILES
@@ -19,6 +19,7 @@ ROLLOUT_HEADLINES = {
 COST_HEADLINES = {
     "busy": ("spend", "evictions", "single-replica downtime"),
     "quiet": ("spend", "evictions"),
+    mixed.NAME: ("spend after the first hour", "evictions after the first hour"),
 }
 MODEL, REAL = "model of Karpenter", "Karpenter 1.15"
 ONLY_UNMOOR = ("ranking writes per node and hour", command_meter.LABEL)
@@ -199,6 +200,8 @@ def render_headline(results: Mapping[str, Figures], real: Comparison) -> str:
     for kind, c in (("busy", real), *(("quiet", c) for c in list_days(days, ["quiet"]))):
         title = f"a {kind} cluster for {c.figures['duration']}"
         shown.append((c._replace(title=title), COST_HEADLINES[kind]))
+    main = [*list_days(results.get(mixed.NAME, {}), [mixed.NAME])]
+    shown += [(c, COST_HEADLINES[mixed.NAME]) for c in main]
     rows = []
     for c, labels in shown:
         for label in labels:
@@ -209,7 +212,7 @@ def render_headline(results: Mapping[str, Figures], real: Comparison) -> str:
     table = render_table(("measure", "Karpenter", "unmoor", "Karpenter was"), rows)
     losses = dict.fromkeys(
         label
-        for c in (real, *list_days(days, PROFILES))
+        for c in (real, *main, *list_days(days, PROFILES))
         for label in c.list_losses()
         if label != policies.AFTER_CLEANUP
     )
@@ -224,6 +227,23 @@ def render_calibration(figures: Figures) -> str:
     pairs = {name: (figures[f"{name}, real"], figures[f"{name}, model"]) for name in names}
     rows = ((name, *pair, format_difference(*pair)) for name, pair in pairs.items())
     return render_table(("measure", "real Karpenter", "the model", "difference"), rows)
+
+
+def render_mixed(figures: Figures) -> str:
+    """Return the section on the main benchmark."""
+    rows = (
+        (label, *(figures[f"{trace}: {label}"] for trace in mixed.TRACES))
+        for label in (mixed.CANCELLED, mixed.LOST_SEEDS)
+    )
+    introduction = (
+        "### On a mixed cluster\n\n"
+        f"`make bench BENCH={mixed.NAME}` is the main comparison with the model of Karpenter. It "
+        f"replayed {figures['seeds']} seeds with {figures['Deployments']} Deployments in three "
+        "NodePools.\n`mixed-unblocked` lacks the PDBs that allow no eviction, so the difference "
+        "between the tables is their part of the saving."
+    )
+    own = render_table(("with unmoor", *(f"`{trace}`" for trace in mixed.TRACES)), rows)
+    return "\n\n".join((introduction, *(c.render() for c in list_days(figures)), own))
 
 
 def render_broken(figures: Figures) -> str:

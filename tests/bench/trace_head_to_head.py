@@ -77,7 +77,7 @@ def prepare_database(trace: Trace, database: Path) -> None:
         plane.wait_for_service_account()
         karpenter.args.append(NO_LEADER_ELECTION)
         karpenter.start()
-        _, pool = objects.build_node_pool(trace, NODE_CLASS, {HOLLOW_LABEL: names.TRUE})
+        [(_, pool)] = objects.build_node_pools(trace, NODE_CLASS, {HOLLOW_LABEL: names.TRUE})
         karpenter.create_pool(pool)
         for batch in objects.build_batches(trace):
             if batch.created:

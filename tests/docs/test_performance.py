@@ -18,6 +18,7 @@ from tests.bench import (
     command_meter,
     day,
     head_to_head,
+    mixed,
     page,
     registry,
     results,
@@ -325,6 +326,25 @@ def test_balanced_under_both_controllers_reuses_a_named_baseline(saved, tmp_path
     assert "Pending without a node | 777 s |" in text
 
 
+@pytest.mark.slow
+def test_mixed_reports_the_first_hour_apart_and_the_cancelled_commands(saved, tmp_path) -> None:
+    raw = mixed.run(BenchSize(mixed_seeds="1", mixed_hours=0.01, mixed_deployments=4), tmp_path)
+    for name, spent in (("Karpenter", 30), ("Balanced", 40), ("unmoor", 28)):
+        [totals] = raw["traces"]["mixed"][name]
+        totals[day.SPEND_TOTALS] = [(0, 0), (3600, 10), (10_800, spent)]
+        totals |= {command_meter.FINISHED: 8, command_meter.CANCELLED: 1}
+    saved[mixed.NAME] = saved["day"] | {"raw": raw}
+
+    files = page.render_results(saved)
+
+    text = files[page.PAGE]
+    assert "| spend in the first hour | 10 USD | 10 USD | 10 USD | +0.0 %" in text
+    assert "| spend after the first hour | 20 USD | 30 USD | 18 USD | -10.0 %" in text
+    assert "| commands that were cancelled | 12.5 % | 0 % |" in text
+    assert "had errors" not in text
+    assert "`mixed`: spend after the first hour | 20 USD | 18 USD |" in files["README.md"]
+
+
 def test_pending_time_and_broken_preferences_are_measured() -> None:
     own = {"labelSelector": {"matchLabels": {"app": "web"}}, "topologyKey": names.HOSTNAME}
     terms = [{"weight": 1, "podAffinityTerm": own}]
@@ -360,8 +380,13 @@ def test_an_eviction_is_wasted_if_its_command_removes_no_node(removed, wasted) -
     }
     store.put(kinds.PODS, msgspec.convert(pod, kinds.PODS.type))
     running = {"metadata": {"name": "c"}, "spec": {"nodes": [{"name": removed}]}}
-    finished = running | {"status": {"finishedAt": "2030-01-01T00:00:00Z"}}
+    phase = "Cancelled" if wasted else "Succeeded"
+    finished = running | {"status": {"phase": phase, "finishedAt": "2030-01-01T00:00:00Z"}}
 
     server.observers[0](kinds.DISRUPTIONS, SimpleNamespace(old=running, obj=finished))
 
-    assert meter.get_totals() == {command_meter.KEY: wasted}
+    assert meter.get_totals() == {
+        command_meter.KEY: wasted,
+        command_meter.FINISHED: 1,
+        command_meter.CANCELLED: wasted,
+    }

@@ -7,8 +7,16 @@ import pytest
 from unmoor.engine.pods.requests import pod_requests
 from unmoor.model import kinds, names
 from unmoor.sim import virtual_time
+from unmoor.sim.clusters.sizes import PodSize
 from unmoor.sim.replay.trace_cluster import TraceCluster, build_snapshot
-from unmoor.sim.traces.generator import Breakage, BreakEvent, RolloutEvent, generate_trace
+from unmoor.sim.traces.generator import (
+    Breakage,
+    BreakEvent,
+    JobDeleteEvent,
+    JobStartEvent,
+    RolloutEvent,
+    generate_trace,
+)
 from unmoor.sim.traces.objects import NAMESPACE, send_events
 from unmoor.sim.traces.spot_market import SpotInterruption
 from unmoor.snapshot.instance_types import PriceSource
@@ -171,3 +179,25 @@ def test_wide_on_demand_has_no_spot_node_and_half_a_cpu_of_daemons_on_each():
     for node in nodes:
         daemons = (pod for pod in view.pods_on(node.name) if pod.is_daemon_or_static)
         assert sum(pod_requests(pod)["cpu"] for pod in daemons) == 500
+
+
+@pytest.mark.slow
+def test_mixed_has_three_pools_volumes_and_jobs_that_finish():
+    trace = generate_trace("mixed", 1, 0, deployments=8)
+    snapshot = build_snapshot(trace, 1, PriceSource())
+    job = JobStartEvent(0, "job-0", PodSize(10, 8), completions=2, run_s=20)
+
+    async def play():
+        async with TraceCluster(snapshot, mode="karpenter") as env:
+            phases = []
+            for event in (job, JobDeleteEvent(0, job.name)):
+                await send_events(trace._replace(events=[event]), env.api, env.clock)
+                await env.clock.sleep(60)
+                phases.append([pod.status.phase for pod in list_pods(env.ctx.store, job)])
+            return phases
+
+    view = snapshot.store
+    assert {n.node_pool_name for n in view.sorted(kinds.NODES)} == {"default", "data", "batch"}
+    assert [bool(volume.spec.node_affinity) for volume in view.sorted(kinds.VOLUMES)] == [True] * 3
+    assert sum(not pdb.status.disruptions_allowed for pdb in view.sorted(kinds.PDBS)) == 1
+    assert virtual_time.run(play()) == [["Succeeded"] * 2, []]

@@ -12,6 +12,8 @@ from unmoor.sim.traces.generator import (
     PROFILES,
     Breakage,
     BreakEvent,
+    JobDeleteEvent,
+    JobStartEvent,
     PodEndEvent,
     PodStartEvent,
     RolloutEvent,
@@ -25,7 +27,7 @@ def test_the_command_offers_every_trace():
     assert set(TRACES) == set(PROFILES)
 
 
-@pytest.mark.parametrize("name", PROFILES)
+@pytest.mark.parametrize("name", [name for name in PROFILES if not PROFILES[name].pools])
 def test_workloads_have_the_documented_shares(name):
     workloads = generate_trace(name, 1, 0).workloads
     replicated = [workload for workload in workloads if workload.replicas > 1]
@@ -126,3 +128,24 @@ def test_few_workloads_of_quiet_change():
     grew = [w.size > w.earlier_size for w in trace.workloads if w.earlier_size]
     assert len(grew) == 24
     assert 0 < sum(grew) < 12
+
+
+def test_mixed_has_the_documented_shares():
+    trace = generate_trace("mixed", 1, 3 * HOUR, PROFILES["mixed"].default_deployments)
+    single = [workload for workload in trace.workloads if workload.replicas == 1]
+    events = Counter(map(type, trace.events))
+
+    assert Counter(w.pool for w in trace.workloads) == {"default": 144, "data": 60, "batch": 36}
+    assert len(single) == 120
+    assert sum(workload.is_protected for workload in single) == 3
+    assert sum(bool(workload.blocking_pdb) for workload in single) == 5
+    assert events[BreakEvent] == 1
+    assert 0 < events[JobDeleteEvent] < events[JobStartEvent]
+
+
+@pytest.mark.parametrize("size", [1, 20])
+def test_mixed_unblocked_lacks_only_the_blocking_pdbs(size):
+    mixed, other = (generate_trace(name, 1, HOUR, size) for name in ("mixed", "mixed-unblocked"))
+
+    assert other.workloads == tuple(w._replace(blocking_pdb=None) for w in mixed.workloads)
+    assert list(other.events) == list(mixed.events)

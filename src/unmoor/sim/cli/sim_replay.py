@@ -32,7 +32,17 @@ if TYPE_CHECKING:
     from unmoor.snapshot.types import ClusterSnapshot
 
 MAX_DEPLOYMENTS = 5000
-TRACES = ("services", "openb", "quiet", "broken", "stateful", "wide", "wide-on-demand")
+TRACES = (
+    "services",
+    "openb",
+    "quiet",
+    "broken",
+    "stateful",
+    "wide",
+    "wide-on-demand",
+    "mixed",
+    "mixed-unblocked",
+)
 _NOT_FOR_TRACES = (
     "paths",
     "sample",
@@ -77,15 +87,14 @@ def _parse_settings(_context: object, _option: object, pairs: tuple[str, ...]) -
         "the large pods of a production trace. In quiet, most pods are weeks old. In broken, one "
         "workload in twenty cannot start new pods. wide is services with hundreds of instance "
         "types and larger DaemonSets, and wide-on-demand is the same without spot. stateful is "
-        "services with six StatefulSets."
+        "services with six StatefulSets. mixed has three NodePools, volumes, Jobs and PDBs that "
+        "allow no eviction, and mixed-unblocked is the same without those PDBs."
     ),
 )
 @click.option(
     "--deployments",
     type=click.IntRange(1, MAX_DEPLOYMENTS),
-    default=120,
-    show_default=True,
-    help="The size of the trace. The default needs about 46 nodes.",
+    help="The size of the trace. The default is 120 (about 46 nodes), or 240 for mixed (about 60).",
 )
 @click.option(
     "--hours",
@@ -202,9 +211,12 @@ def _read_input(
 ) -> tuple[ClusterSnapshot, ReplayScenario]:
     from unmoor.sim.replay.report import ReplayScenario  # noqa: PLC0415 - heavy
     from unmoor.sim.replay.rollout import list_pools  # noqa: PLC0415 - heavy
+    from unmoor.sim.traces.generator import PROFILES  # noqa: PLC0415 - heavy
 
     _check_combinations(click.get_current_context())
     demand = DemandSource(options)
+    if options["deployments"] is None:
+        options["deployments"] = PROFILES[options["trace"] or "services"].default_deployments
     options |= {"churn": 0.0} if options["rollout"] else {"rollout": ""}
     if options["trace"]:
         scenario = ReplayScenario(**options | {"churn": 0.0, "mode": source.mode or "beside"})

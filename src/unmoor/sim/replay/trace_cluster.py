@@ -19,6 +19,7 @@ from unmoor.sim.apiserver import ServerFeatures
 from unmoor.sim.controller import SimController
 from unmoor.sim.controllers.daemonset import DaemonSetController
 from unmoor.sim.controllers.deployment import DeploymentController, ReplicaSetController
+from unmoor.sim.controllers.job import JobController
 from unmoor.sim.controllers.node_lifecycle import NodeLifecycleController
 from unmoor.sim.controllers.pdb import PdbController
 from unmoor.sim.controllers.pod_gc import PodGCController
@@ -46,6 +47,7 @@ _TIMESTAMP = re.compile(rb'(?<!"lastHeartbeatTime":")\d{4}-\d\d-\d\dT[\d:.]+Z')
 _SAVED_KINDS = (
     *(kinds.NODE_CLASSES, kinds.NODE_POOLS, kinds.NODE_CLAIMS, kinds.NODES, kinds.PODS, kinds.PDBS),
     *(kinds.DEPLOYMENTS, kinds.REPLICA_SETS, kinds.DAEMON_SETS, kinds.STATEFUL_SETS),
+    *(kinds.STORAGE_CLASSES, kinds.VOLUMES, kinds.PVCS),
 )
 
 
@@ -82,13 +84,14 @@ async def _provision(
     assert isinstance(env.cloud, SimulatedCloud)
     env.cloud.spreads_zones = True
     config = {"aws.clusterName": CLUSTER}
-    pool = objects.build_node_pool(trace, fixtures.NODE_CLASS_REF, {})
+    pools = objects.build_node_pools(trace, fixtures.NODE_CLASS_REF, {})
     env.server.create(*fixtures.manifest(kinds.NAMESPACES, settings.NAMESPACE))
     env.server.create(
         *fixtures.settings_config_map(settings.CONFIG_MAP_NAME, settings.NAMESPACE, config)
     )
     env.server.create(*fixtures.node_class(CLUSTER))
-    env.server.create(*pool)
+    for pool in pools:
+        env.server.create(*pool)
     async with env:
         karpenter = SimKarpenter(env)
         await karpenter.start()
@@ -102,7 +105,8 @@ async def _provision(
                 await env.api.patch(*manifest)
             await _wait_for_pods(env, inventory.progress)
         await karpenter.stop()
-        await env.api.patch(pool[0], {"spec": {"disruption": objects.CONSOLIDATION}})
+        for ref, _ in pools:
+            await env.api.patch(ref, {"spec": {"disruption": objects.CONSOLIDATION}})
         for resource in _SAVED_KINDS:
             for body in (await env.api.list(resource.raw())).items:
                 typed = {"apiVersion": resource.api_version, "kind": resource.kind, **body}
@@ -148,5 +152,6 @@ class TraceCluster(Restored):
             DaemonSetController(self.ctx),
             PdbController(self.ctx),
             StatefulSetController(self.ctx),
+            JobController(self.ctx),
             self._agents,
         )

@@ -4,7 +4,7 @@
 rates. ``objects`` turns it into manifests and API calls, which are the same for a simulated and a
 real cluster. ``spot_market`` does both for spot prices and interruptions.
 
-The cluster has one NodePool with ``consolidateAfter: 1m`` and a budget of 10%. The model of
+Each NodePool of the cluster has ``consolidateAfter: 1m`` and a budget of 10%. The model of
 Karpenter provisions its workloads with consolidation off. The seed decides the workloads, their
 events, the spot market and the starting hour.
 

@@ -26,7 +26,6 @@ from unmoor.sim.traces import spot_market
 VERSION = 3
 """Raise it when a seed gives another trace, so that the performance page says what is outdated."""
 DEFAULT_DEPLOYMENTS = 120
-SINGLE_REPLICA_SHARE = 0.3
 PDB_SHARE = 0.5
 """The share of the multi-replica workloads that has a PDB."""
 SPOT_SHARE = 0.5
@@ -45,11 +44,25 @@ NOISE_SIGMA, NOISE_MEMORY_S = 0.15, 600.0
 HPA_INTERVAL_S, HPA_TOLERANCE, HPA_STABILIZATION_S = 60.0, 0.1, 300.0
 """The tolerance and the scale-down window are Kubernetes' defaults."""
 PROTECTED_POD_LIFETIME_S = (120.0, 480.0)
+JOB_RUN_S, JOB_COMPLETIONS, JOB_RETENTION_S = (60, 900), (1, 4), HOUR
+"""How long each pod of a Job runs, how many must succeed, and the age at which it is deleted."""
+BLOCKING_PDBS = (("minAvailable", 1), ("minAvailable", 1), ("maxUnavailable", 0))
+"""The single replicas whose PDB allows no eviction get these fields in turn."""
 DAY_S = HOURS_PER_DAY * HOUR
 RESIZE_AGE_S = DAY_S / 2
 """How long before the start of a trace the requests of its resized workloads were changed."""
 EARLIER_SIZE_FACTORS = (0.75, 1.25, 1.5, 2.0)
 """Earlier requests relative to today's. Right-sizing lowers most requests, and raises some."""
+
+
+class TracePool(NamedTuple):
+    """One of several NodePools, with the share of the Deployments that select it."""
+
+    name: str
+    share: float
+    categories: str
+    """The first letters of the trace's instance types that it allows."""
+    allows_spot: bool = True
 
 
 class TraceProfile(NamedTuple):
@@ -83,6 +96,22 @@ class TraceProfile(NamedTuple):
     """The replicas of each StatefulSet. These have no PDB, and never scale or deploy."""
     based_on: str = ""
     """The trace whose workloads and events this one has for the same seed."""
+    default_deployments: int = DEFAULT_DEPLOYMENTS
+    deployments_per_batch: int = 5
+    """How many Deployments are provisioned together, which decides the size of the first nodes."""
+    single_replica_share: float = 0.3
+    pools: tuple[TracePool, ...] = ()
+    """Without these, the trace has one NodePool, which no pod has to select."""
+    zonal_share: float = 0.0
+    """The number of StatefulSets with zonal volumes per Deployment. They run in ``DATA_POOL``."""
+    job_interval_s: float = 0.0
+    """Like ``protected_pod_interval_s``, for Jobs in ``BATCH_POOL``. With 0, there are none."""
+    protected_share: float = 0.0
+    """The share of the workloads that are single replicas with the do-not-disrupt annotation."""
+    blocking_pdb_share: float = 0.0
+    """The share of the workloads that are single replicas with a PDB that allows no eviction."""
+    min_broken: int = 0
+    """At least this many workloads break, whatever the size of the trace."""
 
     @property
     def instance_types(self) -> tuple[str, ...]:
@@ -108,6 +137,28 @@ _WIDE = _SERVICES._replace(
     ),
     based_on="services",
 )
+DATA_POOL = TracePool("data", 0.25, "mr", allows_spot=False)
+BATCH_POOL = TracePool("batch", 0.15, "cm")
+_MIXED = _WIDE._replace(
+    mean_cpu_milli=2_600,
+    type_pattern=r"[cmr][567][ai]?\.(|x|[2489]x|1[26]x)large",
+    autoscaled_share=0.5,
+    rollout_interval_s=2 * DAY_S,
+    protected_pod_interval_s=DAY_S / 2,
+    mean_age_s=3 * DAY_S,
+    spot_life_s=7 * DAY_S,
+    based_on="mixed",
+    default_deployments=240,
+    deployments_per_batch=30,
+    single_replica_share=0.5,
+    pools=(TracePool("default", 0.6, "cmr"), DATA_POOL, BATCH_POOL),
+    zonal_share=0.04,
+    job_interval_s=DAY_S / 2,
+    protected_share=0.01,
+    blocking_pdb_share=0.02,
+    min_broken=1,
+)
+"""The main benchmark. Its shares were chosen before any controller ran on it: do not tune them."""
 PROFILES = {
     "services": _SERVICES,
     "openb": TraceProfile(
@@ -125,6 +176,8 @@ PROFILES = {
     "stateful": _SERVICES._replace(stateful_sets=(3, 1, 5, 1, 3, 1), based_on="services"),
     "wide": _WIDE,
     "wide-on-demand": _WIDE._replace(allows_spot=False),
+    "mixed": _MIXED,
+    "mixed-unblocked": _MIXED._replace(blocking_pdb_share=0.0),
 }
 
 
@@ -149,6 +202,9 @@ class TraceWorkload(NamedTuple):
     """How long its new pods need to become ready, or 0 for the usual few seconds."""
     stop_s: int = 0
     """Likewise, how long its pods need to exit after SIGTERM."""
+    pool: str = ""
+    is_protected: bool = False
+    blocking_pdb: tuple[str, int] | None = None
 
 
 class ScaleEvent(NamedTuple):
@@ -183,6 +239,23 @@ class PodEndEvent(NamedTuple):
     name: str
 
 
+class JobStartEvent(NamedTuple):
+    """A Job is created. Each of its pods runs for ``run_s``, and an evicted one starts over."""
+
+    at_s: float
+    name: str
+    size: PodSize
+    completions: int
+    run_s: int
+
+
+class JobDeleteEvent(NamedTuple):
+    """A Job is deleted with its pods, usually long after it has finished."""
+
+    at_s: float
+    name: str
+
+
 class Breakage(StrEnum):
     """How a Deployment is broken. Unless it is never ready, one of its pods goes on serving."""
 
@@ -199,7 +272,15 @@ class BreakEvent(NamedTuple):
     breakage: Breakage
 
 
-TraceEvent: TypeAlias = ScaleEvent | RolloutEvent | PodStartEvent | PodEndEvent | BreakEvent
+TraceEvent: TypeAlias = (
+    ScaleEvent
+    | RolloutEvent
+    | PodStartEvent
+    | PodEndEvent
+    | BreakEvent
+    | JobStartEvent
+    | JobDeleteEvent
+)
 
 
 class TraceEvents:
@@ -239,6 +320,9 @@ def generate_trace(
     workloads = _draw_workloads(Random(f"{prefix}/workloads"), profile, deployments)
     workloads = tuple(_draw_pod_specs(Random(f"{prefix}/charts"), workloads))
     workloads = tuple(_draw_stop_times(Random(f"{prefix}/stops"), workloads))
+    workloads = tuple(_draw_protections(Random(f"{prefix}/protections"), profile, workloads))
+    if profile.pools:
+        workloads = tuple(_draw_pools(Random(f"{prefix}/pools"), profile.pools, workloads))
     if profile.mean_age_s:
         workloads = tuple(_draw_history(Random(f"{prefix}/history"), profile, workloads))
     events = TraceEvents(partial(_draw_streams, prefix, profile, workloads, start_hour, duration_s))
@@ -261,8 +345,13 @@ def _draw_streams(
     replicated = [index for index, workload in enumerate(workloads) if workload.replicas > 1]
     autoscaled = _draw_share(Random(f"{prefix}/autoscaled"), replicated, profile.autoscaled_share)
     yield _draw_protected_pods(Random(f"{prefix}/pods"), profile, len(workloads), duration_s)
-    count = min(round(profile.broken_share * len(workloads)), len(replicated))
-    broken = Random(f"{prefix}/broken").sample(replicated, count)
+    if profile.job_interval_s:
+        yield _draw_jobs(Random(f"{prefix}/jobs"), profile, len(workloads), duration_s)
+        until_s = duration_s - JOB_RETENTION_S
+        expiring = _draw_jobs(Random(f"{prefix}/jobs"), profile, len(workloads), until_s)
+        yield (JobDeleteEvent(job.at_s + JOB_RETENTION_S, job.name) for job in expiring)
+    count = max(round(profile.broken_share * len(workloads)), profile.min_broken)
+    broken = Random(f"{prefix}/broken").sample(replicated, min(count, len(replicated)))
     for index, breakage in zip(broken, itertools.cycle(Breakage)):
         yield iter([BreakEvent(0.0, workloads[index].name, breakage)])
     for index, workload in enumerate(workloads):
@@ -287,7 +376,7 @@ def _draw_share(rng: Random, indexes: Sequence[int], share: float) -> set[int]:
 def _draw_workloads(rng: Random, profile: TraceProfile, count: int) -> tuple[TraceWorkload, ...]:
     """Draw exact shares and a fixed total of CPU, so that seeds give clusters of similar size."""
     sizes = [_draw_size(rng, profile) for _ in range(count)]
-    single = _draw_share(rng, range(count), SINGLE_REPLICA_SHARE)
+    single = _draw_share(rng, range(count), profile.single_replica_share)
     replicated = [index for index in range(count) if index not in single]
     with_pdb = _draw_share(rng, replicated, PDB_SHARE)
     on_spot = _draw_share(rng, range(count), SPOT_SHARE)
@@ -329,6 +418,29 @@ def _draw_stop_times(rng: Random, workloads: Sequence[TraceWorkload]) -> Iterato
         yield workload._replace(stop_s=by_index.get(index, 0))
 
 
+def _draw_protections(
+    rng: Random, profile: TraceProfile, workloads: Sequence[TraceWorkload]
+) -> Iterator[TraceWorkload]:
+    """The counts are rounded up, so that a small trace has both kinds of protection."""
+    single = [workload.name for workload in workloads if workload.replicas == 1]
+    rng.shuffle(single)
+    protected = single[: math.ceil(profile.protected_share * len(workloads))]
+    blocked = single[len(protected) :][: math.ceil(profile.blocking_pdb_share * len(workloads))]
+    pdbs = dict(zip(blocked, itertools.cycle(BLOCKING_PDBS)))
+    for workload in workloads:
+        name = workload.name
+        yield workload._replace(is_protected=name in protected, blocking_pdb=pdbs.get(name))
+
+
+def _draw_pools(
+    rng: Random, pools: Sequence[TracePool], workloads: Sequence[TraceWorkload]
+) -> Iterator[TraceWorkload]:
+    counts = [math.ceil(pool.share * len(workloads)) for pool in pools]
+    drawn = rng.sample(pools, len(workloads), counts=counts)
+    for workload, pool in zip(workloads, drawn, strict=True):
+        yield workload._replace(pool=pool.name)
+
+
 def _draw_history(
     rng: Random, profile: TraceProfile, workloads: Sequence[TraceWorkload]
 ) -> Iterator[TraceWorkload]:
@@ -359,6 +471,15 @@ def _draw_protected_pods(
         if (end_s := at_s + rng.uniform(*PROTECTED_POD_LIFETIME_S)) < duration_s:
             heapq.heappush(ends, PodEndEvent(end_s, name))
     yield from sorted(ends)
+
+
+def _draw_jobs(
+    rng: Random, profile: TraceProfile, deployments: int, duration_s: float
+) -> Iterator[JobStartEvent]:
+    arrivals = _draw_arrivals(rng, profile.job_interval_s / deployments, duration_s)
+    for number, at_s in enumerate(arrivals):
+        completions, run_s = rng.randint(*JOB_COMPLETIONS), rng.randint(*JOB_RUN_S)
+        yield JobStartEvent(at_s, f"job-{number}", _draw_size(rng, profile), completions, run_s)
 
 
 def _get_daily_demand(hour: float) -> float:

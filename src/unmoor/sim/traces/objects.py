@@ -6,6 +6,7 @@ import asyncio
 from collections.abc import Iterator, Sequence
 from itertools import starmap
 from math import ceil
+from string import ascii_lowercase
 from typing import NamedTuple
 
 from unmoor.model import kinds, names
@@ -18,23 +19,29 @@ from unmoor.sim.clusters.sizes import PodSize
 from unmoor.sim.controller import NOT_FOUND
 from unmoor.sim.fixtures import Manifest
 from unmoor.sim.node import pod_start
-from unmoor.sim.node.kubelet import STOP_SECONDS
+from unmoor.sim.node.kubelet import RUN_SECONDS, STOP_SECONDS
 from unmoor.sim.traces.generator import (
+    BATCH_POOL,
+    DATA_POOL,
     RESIZE_AGE_S,
     Breakage,
     BreakEvent,
+    JobDeleteEvent,
+    JobStartEvent,
     PodEndEvent,
     PodStartEvent,
     RolloutEvent,
     ScaleEvent,
     Trace,
     TraceEvent,
+    TracePool,
     TraceWorkload,
 )
 from unmoor.sim.traces.spot_market import send_interruptions
 
 NAMESPACE = POOL = "default"
-DEPLOYMENTS_PER_BATCH = 5
+ZONAL_REPLICAS = (3, 1)
+"""The StatefulSets with volumes have these sizes in turn, and a PDB if they are replicated."""
 STATEFUL_POD_SIZE = PodSize(500, 2048)
 DEFAULT_GRACE_S, LONG_GRACE_S = 30, 600
 PROBE_PERIOD_S, PROBE_MARGIN = 10, 2
@@ -61,11 +68,22 @@ class SetupBatch(NamedTuple):
     patched: Sequence[Manifest] = ()
 
 
-def build_node_pool(trace: Trace, node_class_ref: JSON, labels: dict[str, str]) -> Manifest:
-    """Build the NodePool. Consolidation is off until the first workloads are running."""
-    spot = (names.SPOT,) if trace.profile.allows_spot else ()
+def build_node_pools(trace: Trace, node_class_ref: JSON, labels: dict[str, str]) -> list[Manifest]:
+    """Build the NodePools. Consolidation is off until the first workloads are running."""
+    pools = trace.profile.pools or [
+        TracePool(POOL, 1.0, ascii_lowercase, trace.profile.allows_spot)
+    ]
+    return [_build_node_pool(trace, pool, node_class_ref, labels) for pool in pools]
+
+
+def _build_node_pool(
+    trace: Trace, pool: TracePool, node_class_ref: JSON, labels: dict[str, str]
+) -> Manifest:
+    spot = (names.SPOT,) if pool.allows_spot else ()
     allowed = {
-        names.INSTANCE_TYPE: trace.profile.instance_types,
+        names.INSTANCE_TYPE: tuple(
+            t for t in trace.profile.instance_types if t[0] in pool.categories
+        ),
         names.CAPACITY_TYPE: (names.ON_DEMAND, *spot),
     }
     requirements = [{"key": k, "operator": "In", "values": list(v)} for k, v in allowed.items()]
@@ -74,7 +92,7 @@ def build_node_pool(trace: Trace, node_class_ref: JSON, labels: dict[str, str]) 
         "template": {"metadata": {"labels": labels}, "spec": claim},
         "disruption": CONSOLIDATION | {"consolidateAfter": "Never"},
     }
-    return fixtures.manifest(kinds.NODE_POOLS, POOL, spec)
+    return fixtures.manifest(kinds.NODE_POOLS, pool.name, spec)
 
 
 def build_batches(trace: Trace) -> Iterator[SetupBatch]:
@@ -88,13 +106,18 @@ def build_batches(trace: Trace) -> Iterator[SetupBatch]:
         )
         for name, size in trace.profile.daemon_sets
     ]
-    yield SetupBatch(trace.workloads[0].age_s, daemon_sets)
+    zonal = range(ceil(trace.profile.zonal_share * len(trace.workloads)))
+    storage = [fixtures.storage_class(is_zonal=True)] if zonal else []
+    yield SetupBatch(trace.workloads[0].age_s, daemon_sets + storage)
     stateful_sets = [*starmap(_build_stateful_set, enumerate(trace.profile.stateful_sets))]
-    firsts = range(0, len(trace.workloads), DEPLOYMENTS_PER_BATCH)
+    firsts = range(0, len(trace.workloads), trace.profile.deployments_per_batch)
     for number, first in enumerate(firsts):
-        batch = trace.workloads[first : first + DEPLOYMENTS_PER_BATCH]
+        batch = trace.workloads[first : first + firsts.step]
         created = [manifest for workload in batch for manifest in _build_workload(workload)]
         created += stateful_sets[number :: len(firsts)]
+        for index in zonal:
+            if index * len(firsts) // len(zonal) == number:
+                created += _build_zonal_set(index)
         yield SetupBatch(batch[len(batch) // 2].age_s, created)
     for workload in trace.workloads:
         if workload.earlier_size:
@@ -124,6 +147,16 @@ def _build_workload(workload: TraceWorkload) -> Iterator[Manifest]:
     yield fixtures.workload(kinds.DEPLOYMENTS, name, NAMESPACE, pod, replicas=workload.replicas)
     if workload.has_pdb:
         yield fixtures.pdb(name, NAMESPACE, name, maxUnavailable=1)
+    if workload.blocking_pdb:
+        yield fixtures.pdb(name, NAMESPACE, name, **dict([workload.blocking_pdb]))
+
+
+def _build_zonal_set(index: int) -> Iterator[Manifest]:
+    name, replicas = f"database-{index}", ZONAL_REPLICAS[index % len(ZONAL_REPLICAS)]
+    pod = _build_template(name, STATEFUL_POD_SIZE, allows_spot=False, pool=DATA_POOL.name)
+    yield fixtures.stateful_set(name, NAMESPACE, replicas, pod)
+    if replicas > 1:
+        yield fixtures.pdb(name, NAMESPACE, name, maxUnavailable=1)
 
 
 def _build_stateful_set(index: int, replicas: int) -> Manifest:
@@ -134,7 +167,11 @@ def _build_stateful_set(index: int, replicas: int) -> Manifest:
 
 
 def _build_workload_template(workload: TraceWorkload, size: PodSize) -> JSON:
-    template = _build_template(workload.name, size, allows_spot=workload.allows_spot)
+    template = _build_template(
+        workload.name, size, allows_spot=workload.allows_spot, pool=workload.pool
+    )
+    if workload.is_protected:
+        template["metadata"]["annotations"] = {names.DO_NOT_DISRUPT: names.TRUE}
     spec, own = template["spec"], {"labelSelector": {"matchLabels": {"app": workload.name}}}
     if workload.has_anti_affinity:
         terms = [{"weight": 100, "podAffinityTerm": own | {"topologyKey": names.HOSTNAME}}]
@@ -154,11 +191,13 @@ def _build_workload_template(workload: TraceWorkload, size: PodSize) -> JSON:
     return template
 
 
-def _build_template(app: str, size: PodSize, *, allows_spot: bool) -> JSON:
+def _build_template(app: str, size: PodSize, *, allows_spot: bool, pool: str = "") -> JSON:
     # A failed pull holds the nodes of every workload with that image.
     image = f"registry.example/{app}:1"
     main = container("main", cpu_milli=size.cpu_milli, memory_mib=size.memory_mib, image=image)
-    selector = {} if allows_spot else {"nodeSelector": {names.CAPACITY_TYPE: names.ON_DEMAND}}
+    labels = {} if allows_spot else {names.CAPACITY_TYPE: names.ON_DEMAND}
+    labels |= {names.NODE_POOL: pool} if pool else {}
+    selector = {"nodeSelector": labels} if labels else {}
     return {"metadata": {"labels": {"app": app}}, "spec": {"containers": [main], **selector}}
 
 
@@ -195,6 +234,13 @@ async def _send_event(event: TraceEvent, api: Api) -> None:
             await api.create(
                 *fixtures.bare_pod(event.name, NAMESPACE, spec, annotations=protection)
             )
+        case JobStartEvent():
+            job = _build_template(event.name, event.size, allows_spot=True, pool=BATCH_POOL.name)
+            job["metadata"]["annotations"] = {RUN_SECONDS: str(event.run_s)}
+            await api.create(*fixtures.job(event.name, NAMESPACE, job, event.completions))
+        case JobDeleteEvent():
+            options = DeleteOptions(propagation="Background")
+            await api.delete(kinds.JOBS.ref(event.name, NAMESPACE), options)
         case BreakEvent():
             annotations = _BREAKAGE_ANNOTATIONS[event.breakage]
             await api.patch(deployment, {"metadata": {"annotations": annotations}})
