@@ -36,6 +36,9 @@ from unmoor.policy.pod_moves import surge
 from unmoor.policy.pod_moves.workload_recovery import UnrecoveredWorkload
 from unmoor.policy.verdict import Method, Reason, Verdict
 
+MAX_EXCLUSION_CHARS = 700
+"""Enough for the names of a pod and a node, followed by the message of a webhook."""
+
 
 def progress_verdict(command: Disruption, message: str) -> Verdict:
     return _command_verdict(command, Reason.COMMAND_RUNNING, message, "DeprovisioningWaiting")
@@ -202,7 +205,7 @@ def describe_no_candidates(command: Disruption) -> str:
     others = f"; see status.leftOut for {more} more" if more else ""
     return (
         f"{message}: {first.name} was excluded: "
-        f"{truncate_text(excluded[first.name].message)}{others}"
+        f"{truncate_text(excluded[first.name].message, MAX_EXCLUSION_CHARS)}{others}"
     )
 
 
