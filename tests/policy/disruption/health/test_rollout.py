@@ -92,7 +92,10 @@ def late_db(**fields):
 
 
 UNUSED = {"status__health": {"default": UNTESTED}}
-FOLLOWER = (command(ended_s=180, spec__replacements=()), web(age_s=200))
+FOLLOWER = (
+    command(ended_s=180, spec__replacements=(), status__drained_at=at(-190)),
+    web(age_s=200),
+)
 STAGES = {
     "no history": ([], Stage.CANARY),
     "running": ([command(**RUNNING), web()], Stage.WAITING),

@@ -61,6 +61,7 @@ from unmoor.model.moment import (
 )
 from unmoor.model.state.snapshot import View
 from unmoor.policy.disruption.health.rollout_health import (
+    UNTESTED,
     Undecided,
     find_failing_pods,
     find_late_success,
@@ -439,11 +440,12 @@ def find_needed_history(view: View) -> Iterator[str]:
         history, current = list_history(view, pool), _list_current(view, pool)
         healthy = (c for c in current if _is_healthy(c.status.health.get(pool.name)))
         failures = _list_failures(current, pool)
+        untested = (c for c in current if c.status.health.get(pool.name) == UNTESTED)
         needed = (
             *(command for command in current if pool.name not in command.status.health),
             *history[:1],
             *history[len(current) :][:1],  # It separates the current commands from older ones.
-            next(healthy, None),
+            next(healthy, None) or next((c for c in untested if c.replacements), None),
             next((c for c in _list_since_halt(view, current, pool) if c.has_drained), None)
             if failures
             else None,
