@@ -27,7 +27,8 @@ from unmoor.engine.scheduling.reference import solve
 from unmoor.engine.snapshot.builder import ClusterStateBuilder
 from unmoor.model import names
 from unmoor.policy.consolidation import method as consolidation_method
-from unmoor.policy.consolidation.evaluation import NodeSet, evaluate
+from unmoor.policy.consolidation.evaluation import verify
+from unmoor.policy.consolidation.suggestion import Suggestion
 from unmoor.policy.disruption.context import DisruptionContext
 from unmoor.policy.disruption.types import Candidate
 from unmoor.policy.disruption.worth.removal import Removal
@@ -61,7 +62,7 @@ def naive_binary_search(ctx: DisruptionContext, eligible: list[Candidate]) -> Re
     best, low, high = None, 1, len(eligible) - 1
     while low <= high:
         middle = (low + high) // 2
-        removal = evaluate(ctx, NodeSet(eligible[: middle + 1]))
+        removal = verify(ctx, Suggestion(eligible[: middle + 1]))
         if isinstance(removal, Removal):
             best, low = removal, middle + 1
         else:

@@ -17,8 +17,9 @@ from unmoor.model import names
 from unmoor.model.config.settings import Settings
 from unmoor.model.disruption import Disruption, DisruptionPhase, DisruptionStatus
 from unmoor.policy.consolidation import repack_types
-from unmoor.policy.consolidation.evaluation import check_drain, get_worth
-from unmoor.policy.consolidation.partial_drains import list_movable, to_records, verify
+from unmoor.policy.consolidation.evaluation import check_drain, get_worth, verify
+from unmoor.policy.consolidation.partial_drains import list_movable, to_records
+from unmoor.policy.consolidation.suggestion import Suggestion
 from unmoor.policy.disruption.selection.availability import Availability, get_worth_factor
 from unmoor.policy.disruption.types import Candidate, Command
 from unmoor.policy.disruption.worth.balanced import check_balance
@@ -61,8 +62,14 @@ def candidate(ctx, name, *only):
     return Candidate(found, view.node_claim_for_node(found), view.node_pool("default"), pods)
 
 
+def verify_repack(ctx, nodes, drained, claims):
+    return verify(
+        ctx, Suggestion(nodes, is_repack=True, replacements=claims, partly_drained=drained)
+    )
+
+
 def make_room(ctx, node_claims=()):
-    return verify(ctx, [candidate(ctx, "a")], [candidate(ctx, "b", "web-1")], node_claims)
+    return verify_repack(ctx, [candidate(ctx, "a")], [candidate(ctx, "b", "web-1")], node_claims)
 
 
 def small_replacement(ctx):
@@ -105,7 +112,7 @@ def test_a_small_pod_makes_room_for_a_large_one(simulate_drains):
     removal = make_room(ctx)
     [record] = to_records(removal)
 
-    assert verify(ctx, removal.nodes, (), ()).reason is Reason.PODS_UNSCHEDULABLE
+    assert verify_repack(ctx, removal.nodes, (), ()).reason is Reason.PODS_UNSCHEDULABLE
     assert [*removal.plan.placements.items()] == [(WEB, "c"), (BIG, "b")]
     assert (removal.is_repack, removal.saving_usd_per_h) == (True, 0.4)
     assert (record.node.name, *record.pods, *record.room_for) == ("b", "shop/web-1", "shop/big-1")
@@ -113,7 +120,7 @@ def test_a_small_pod_makes_room_for_a_large_one(simulate_drains):
 
 
 def test_the_evicted_pod_cannot_use_a_node_of_the_command():
-    assert make_room(cluster(FILLER)).message.endswith("such as shop/web-1")
+    assert make_room(cluster(FILLER)).message.startswith("pod shop/web-1 would no longer fit")
     assert "web-1 would stay Pending" in check_drain(cluster(FILLER), make_room(cluster())).message
 
 
@@ -183,7 +190,7 @@ def test_pods_that_may_each_leave_may_not_always_leave_together():
         both = [candidate(ctx, "b", "web-1"), candidate(ctx, "c", "web-2")]
 
         assert movable(ctx, "b") + movable(ctx, "c") == ["web-1", "web-2"]
-        assert cause in verify(ctx, [candidate(ctx, "a")], both, ()).message
+        assert cause in verify_repack(ctx, [candidate(ctx, "a")], both, ()).message
 
 
 @pytest.mark.parametrize(

@@ -21,7 +21,8 @@ from tests.support.policy.ready_pods import patch, ready
 from tests.support.policy.rolling_replacement import due_node
 from unmoor.model import names
 from unmoor.model.config.settings import Settings
-from unmoor.policy.consolidation.trials import find_removal
+from unmoor.policy.consolidation.search import Search
+from unmoor.policy.consolidation.trials import suggest
 from unmoor.policy.disruption.holds.types import HoldContext
 from unmoor.policy.verdict import Method, Reason
 
@@ -161,7 +162,8 @@ def run_trials(node_names, *objects, types):
     ctx = make_context(*objects, types=types, settings=ON)
     holds = HoldContext(ctx.view, ctx.moment)
     candidates = [holds.to_candidate(ctx.view.node(name)) for name in node_names]
-    return find_removal(ctx, candidates, frozenset())
+    queue = Search(ctx)
+    return queue.run(suggest(ctx, queue, candidates, ()))
 
 
 def choose_node(*extra):

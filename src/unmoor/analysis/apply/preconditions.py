@@ -35,7 +35,9 @@ from unmoor.model.moment import Moment
 from unmoor.model.requirement import Requirements
 from unmoor.model.state.snapshot import View
 from unmoor.policy import displaced_pods
-from unmoor.policy.consolidation import partial_drains, repack
+from unmoor.policy.consolidation import partial_drains
+from unmoor.policy.consolidation.evaluation import verify
+from unmoor.policy.consolidation.suggestion import Suggestion
 from unmoor.policy.disruption.capacity.simulation import SchedulingSimulation, diagnose
 from unmoor.policy.disruption.context import DisruptionContext
 from unmoor.policy.disruption.holds import local_data, table
@@ -405,18 +407,18 @@ def _simulate_repack(
                 price_usd_per_h=new.price_per_hour,
             )
         )
-    staying = partial_drains.to_candidates(ctx.view, drains)
-    if spec.is_cost_driven:
-        result = repack.check_planned(ctx, candidates, claims, staying)
-    else:
-        result, staying = repack.check_at_any_price(ctx, candidates, claims), ()
-    if isinstance(result, RemovalRejection):
+    suggestion = Suggestion(
+        candidates,
+        is_repack=True,
+        replacements=claims,
+        partly_drained=partial_drains.to_candidates(ctx.view, drains)
+        if spec.is_cost_driven
+        else (),
+        is_cost_driven=spec.is_cost_driven,
+        is_chosen=True,
+    )
+    if isinstance(result := verify(ctx, suggestion), RemovalRejection):
         raise PreconditionError(result.message)
-    # If the pods now go elsewhere, none is evicted for room that would stay unused.
-    used = [c for c in staying if c.node.name in result.plan.placements.values()]
-    if len(used) < len(staying):
-        smaller = repack.check_planned(ctx, candidates, claims, used)
-        result = smaller if isinstance(smaller, Removal) else result
     running = [
         replace(c, pods=tuple(p for p in c.pods if not p.is_deleting))
         for c in result.partly_drained

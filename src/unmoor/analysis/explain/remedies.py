@@ -21,7 +21,8 @@ from unmoor.model import names, resources
 from unmoor.model.formatting import format_names, pluralize
 from unmoor.model.requirement import Requirements
 from unmoor.model.state.snapshot import View
-from unmoor.policy.consolidation.evaluation import NodeSet, evaluate
+from unmoor.policy.consolidation.evaluation import verify
+from unmoor.policy.consolidation.suggestion import Suggestion
 from unmoor.policy.disruption.capacity.simulation import SchedulingSimulation
 from unmoor.policy.disruption.context import DisruptionContext
 from unmoor.policy.disruption.selection import causes
@@ -114,7 +115,7 @@ def list_remedies(
         yield "; ".join(fixes) + (f"; likewise for {pluralize(more, 'more pod')}" if more else "")
     if not (is_cost_driven and outcome.is_feasible and len(outcome.node_claims) == 1):
         return
-    if isinstance(evaluate(ctx, NodeSet([candidate])), removal.Removal):
+    if isinstance(verify(ctx, Suggestion([candidate])), removal.Removal):
         return
     yield from _suggest_settings(ctx, simulation, candidate, outcome)
     yield from _suggest_types(ctx, simulation, candidate, outcome.node_claims[0])

@@ -15,7 +15,8 @@ from unmoor.engine.results import SchedulingResult
 from unmoor.model import resources
 from unmoor.model.resources import Resources
 from unmoor.policy.consolidation.estimate import SIZE_RESOURCES
-from unmoor.policy.consolidation.evaluation import NodeSet, get_worth
+from unmoor.policy.consolidation.evaluation import get_worth
+from unmoor.policy.consolidation.suggestion import Suggestion
 from unmoor.policy.disruption.context import DisruptionContext
 from unmoor.policy.disruption.types import Candidate, RemovalRejection
 from unmoor.policy.disruption.worth.objective import SETTING
@@ -45,20 +46,20 @@ class Bounds:
         self.unremovable = self._simulation.find_unremovable(node_names, self._ctx.work)
         self.stranded = self._simulation.find_stranded(node_names)
 
-    def get_max_worth(self, node_set: NodeSet) -> float:
+    def get_max_worth(self, suggestion: Suggestion) -> float:
         """Return the bound, which is negative if the set need not be evaluated."""
-        ruled_out = self.unremovable if node_set.may_launch else self.stranded
-        if any(name in ruled_out for name in node_set.names):
+        ruled_out = self.unremovable if suggestion.may_launch else self.stranded
+        if any(name in ruled_out for name in suggestion.names):
             return -inf
-        nodes = tuple(node_set.nodes)
+        nodes = tuple(suggestion.nodes)
         price = get_billed_price(self._ctx, nodes)
-        saving = None if price is None else price - self._get_min_launch_price(node_set)
+        saving = None if price is None else price - self._get_min_launch_price(suggestion)
         return get_worth(self._ctx, Removal(nodes, SchedulingResult(), price, saving))
 
     def reject(self, candidate: Candidate) -> RemovalRejection:
         """Return the reason against a node whose bound is negative."""
         price = get_billed_price(self._ctx, [candidate]) or 0.0
-        if self._get_min_launch_price(NodeSet([candidate])) >= price:
+        if self._get_min_launch_price(Suggestion([candidate])) >= price:
             return RemovalRejection(Reason.NOT_CHEAPER, "can't replace with a cheaper node")
         message = f"removing it would not repay its evictions; lower {SETTING} to accept less"
         return RemovalRejection(Reason.LOW_SAVINGS_OR_COOLDOWN, message, {"setting": SETTING})
@@ -74,9 +75,9 @@ class Bounds:
                 selected.append(candidate)
         return selected
 
-    def _get_min_launch_price(self, node_set: NodeSet) -> float:
-        simulation, node_names = self._simulation, node_set.names
-        if self._may_launch_free or not node_set.may_launch:
+    def _get_min_launch_price(self, suggestion: Suggestion) -> float:
+        simulation, node_names = self._simulation, suggestion.names
+        if self._may_launch_free or not suggestion.may_launch:
             return 0.0
         if len(node_names) == 1:
             return self.stranded.get(node_names[0], 0.0)

@@ -1,22 +1,21 @@
-"""Decides whether a set of nodes can be removed, with at most one replacement.
+"""Verifies a suggested removal with every scheduling constraint and every rule on prices.
 
-The search, the validation of a command, ``apply`` and ``explain`` all ask ``evaluate``. A repack
-that has not launched yet is judged by ``repack`` instead.
+The search, a rollout's repack, the validation of a command, ``apply`` and ``explain`` all call
+``verify``. The search also calls ``check_drain``, but only for the removal that it would choose.
 """
 
 from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
 
-import msgspec
 from msgspec.structs import replace
 
-from unmoor.engine.results import subtract_outages
+from unmoor.engine.results import NewNodeClaim, subtract_outages
 from unmoor.model.core.meta import Key
-from unmoor.model.core.pod import Pod
 from unmoor.model.formatting import format_names
 from unmoor.policy.consolidation import drifted_targets, partial_drains, repack
-from unmoor.policy.consolidation.fit import simulate_fit
+from unmoor.policy.consolidation.fit import EVICTION_ORDERS, Fit, simulate_fit
+from unmoor.policy.consolidation.suggestion import Suggestion
 from unmoor.policy.consolidation.target import find_soon_deleted
 from unmoor.policy.disruption.context import DisruptionContext
 from unmoor.policy.disruption.selection import availability
@@ -38,80 +37,90 @@ from unmoor.policy.rescheduling.prediction import Drain, predict_drain
 from unmoor.policy.verdict import Method, Reason
 
 
-class NodeSet(msgspec.Struct, frozen=True):
-    """Nodes to remove together. If some of them have to stay, the last ones do."""
+class MissingRoom(RemovalRejection, frozen=True):
+    """The rejection of a repack whose pods would fit if it also launched ``node_claims``."""
 
-    nodes: Sequence[Candidate]
-    may_launch: bool = True
-    closed: frozenset[str] = frozenset()
-    """No pod may move to these nodes."""
-    is_chosen: bool = False
-    """Whether a command has the nodes already. It is enough then that a placement exists."""
-    is_launched: bool = False
-    """Whether that command's replacements are nodes of the view. They are paid for in any case, so
-    only the fit counts.
+    node_claims: Sequence[NewNodeClaim] = ()
+
+
+def verify(ctx: DisruptionContext, suggestion: Suggestion) -> Removal | RemovalRejection:
+    """Return the removal with a place for each pod, or why there is none.
+
+    The caller checks the budgets.
     """
-    is_repack: bool = False
-    """Whether those are the replacements of a repack, on which the pods must fit when spread."""
-    moved_first: Sequence[Pod] = ()
-    """The pods that have yet to leave the partly drained nodes of that repack."""
-    may_repeat_type: bool = False
-    """Whether the replacement may have the type of one of the nodes, because it would not be
-    enough to keep that node.
-    """
-
-    @property
-    def names(self) -> list[str]:
-        return [candidate.node.name for candidate in self.nodes]
-
-    @property
-    def pod_count(self) -> int:
-        return sum(len(candidate.pods) for candidate in self.nodes)
-
-    @property
-    def is_single(self) -> bool:
-        """Whether this is one node without restrictions, so that its result is the node's own."""
-        return len(self.nodes) == 1 and self.may_launch and not self.closed
+    if rejection := repack.check_rules(ctx, suggestion):
+        return rejection
+    fit = _place_pods(ctx, suggestion)
+    if rejection := _check_fit(suggestion, fit):
+        return rejection
+    if suggestion.is_launched:
+        return Removal(tuple(suggestion.nodes), fit.plan, None, None, suggestion.is_repack)
+    if not suggestion.is_repack:
+        return _build_ordinary(ctx, suggestion, fit)
+    result = repack.build_removal(ctx, suggestion, fit.plan)
+    # No pod is evicted for room that would stay unused.
+    used = [c for c in suggestion.partly_drained if c.node.name in fit.plan.placements.values()]
+    if isinstance(result, Removal) and len(used) < len(suggestion.partly_drained):
+        smaller = verify(ctx, replace(suggestion, partly_drained=used))
+        return smaller if isinstance(smaller, Removal) else result
+    return result
 
 
-def evaluate(ctx: DisruptionContext, node_set: NodeSet) -> Removal | RemovalRejection:
-    """Evaluate a deletion, or a replacement by one node of the cloud's choice."""
-    simulation, nodes = ctx.required_simulation, tuple(node_set.nodes)
-    ctx.work.charge_placements(node_set.pod_count)
-    # A deletion may use no NodeClaim, and a replacement only one.
+def _place_pods(ctx: DisruptionContext, suggestion: Suggestion) -> Fit:
+    if not suggestion.is_repack:
+        ctx.work.charge_placements(suggestion.pod_count)
+        return simulate_fit(ctx.required_simulation, suggestion.names, int(suggestion.may_launch))
+    is_new = not suggestion.is_chosen
     fit = simulate_fit(
-        simulation,
-        node_set.names,
-        int(node_set.may_launch),
-        is_repack=node_set.is_repack,
-        moved_first=node_set.moved_first,
+        repack.simulate_launch(ctx, suggestion),
+        suggestion.names,
+        is_repack=True,
+        moved_first=suggestion.moved_first,
+        in_every_order=is_new,
     )
-    packed, surplus = fit.plan, fit.surplus_pods
-    if node_set.is_chosen and (stranded := fit.stranded_buffers):
-        return buffer_room.reject(stranded)
-    if surplus and not node_set.may_launch:
-        return _reject_pods(nodes, [*packed.unschedulable, *surplus])
-    if packed.unschedulable:
-        return _reject_pods(nodes, [*packed.unschedulable])
-    if node_set.is_launched:
-        return Removal(nodes, packed, None, None, node_set.is_repack)
+    orders = EVICTION_ORDERS if is_new and fit.holds else 1
+    ctx.work.charge_placements(orders * suggestion.pod_count)
+    return fit
+
+
+def _check_fit(suggestion: Suggestion, fit: Fit) -> RemovalRejection | None:
+    if (suggestion.is_chosen or suggestion.is_repack) and fit.stranded_buffers:
+        return buffer_room.reject(fit.stranded_buffers)
+    # If one node may be launched, the need for more is reported with the rules on prices.
+    if not (pods := [*fit.plan.unschedulable, *(() if fit.launches else fit.surplus_pods)]):
+        return None
+    if suggestion.is_launched or not suggestion.is_repack:
+        return _reject_pods(suggestion.nodes, pods)
+    message = f"pod {'/'.join(pods[0])} would no longer fit on the other nodes or its replacements"
+    missing = fit.plan.node_claims if fit.plan.is_feasible else ()
+    return MissingRoom(Reason.PODS_UNSCHEDULABLE, message, node_claims=missing)
+
+
+def _build_ordinary(
+    ctx: DisruptionContext, suggestion: Suggestion, fit: Fit
+) -> Removal | RemovalRejection:
+    nodes, packed, surplus = tuple(suggestion.nodes), fit.plan, fit.surplus_pods
+    if types := suggestion.instance_types:
+        claims = (replace(c, instance_types=types, overflow_types=()) for c in packed.node_claims)
+        packed = replace(packed, node_claims=tuple(claims))
     result = evaluate_outcome(
-        ctx, simulation, nodes, packed, may_repeat_type=node_set.may_repeat_type
+        ctx, ctx.required_simulation, nodes, packed, may_repeat_type=suggestion.may_repeat_type
     )
     if isinstance(result, RemovalRejection):
         is_limited_to_one = surplus and repack.check_allowed(ctx, nodes)
         return replace(result, nodes=_select_to_keep(nodes, surplus if is_limited_to_one else ()))
-    if result.is_replacement or node_set.is_chosen or not node_set.pod_count:
-        misplaced = [key for key, to in packed.placements.items() if to in node_set.closed]
+    if result.is_replacement or suggestion.is_chosen or not suggestion.pod_count:
+        misplaced = [key for key, to in packed.placements.items() if to in suggestion.closed]
         return _reject_pods((), misplaced) if misplaced else result
     # Bin packing proves that a placement exists, but kube-scheduler spreads pods and may miss it.
-    ctx.work.charge_placements(node_set.pod_count)
-    spread = ctx.get_simulation(node_set.closed).simulate_spread_removal(node_set.names)
+    ctx.work.charge_placements(suggestion.pod_count)
+    simulation = ctx.get_simulation(frozenset(suggestion.closed))
+    spread = simulation.simulate_spread_removal(suggestion.names)
     if spread.fits_existing_nodes:
         return replace(result, plan=spread)
-    if node_set.is_single:
+    if suggestion.is_single:
         return result  # The prediction of its drain tries further orders of eviction.
-    return _reject_pods(() if node_set.may_launch else nodes, list_stranded_pods(spread))
+    return _reject_pods(() if suggestion.may_launch else nodes, list_stranded_pods(spread))
 
 
 def _reject_pods(nodes: Sequence[Candidate], pods: Sequence[Key]) -> RemovalRejection:

@@ -1,6 +1,6 @@
 """Places the pods of some nodes elsewhere, and says whether they fit.
 
-This is the first half of ``evaluate``. The second half compares prices, which ends once
+This is the first half of ``verify``. The second half compares prices, which ends once
 replacements are launched. The commands of other methods are validated by this test alone.
 """
 
@@ -49,11 +49,13 @@ def simulate_fit(
     *,
     is_repack: bool = False,
     moved_first: Sequence[Pod] = (),
+    in_every_order: bool = False,
 ) -> Fit:
     """Bin pack the pods of these nodes, or for a repack spread them in the order of its evictions.
 
-    Equal pods are evicted in no fixed order, so one that fails by chance is not held against them.
-    ``moved_first`` are the pods that a repack evicts from partly drained nodes.
+    Equal pods are evicted in no fixed order. A new repack must therefore work ``in_every_order``,
+    while a chosen one is not given up for an order that fails by chance. ``moved_first`` are the
+    pods that a repack evicts from partly drained nodes.
     """
     if not is_repack:
         return Fit(simulation.simulate_removal(node_names), launches)
@@ -61,6 +63,6 @@ def simulate_fit(
     room = RoomSimulation(simulation, node_names, moved_first)
     for seed in range(1, EVICTION_ORDERS):
         fit = Fit(room.run(first, seed), launches)
-        if fit.holds:
+        if (not fit.plan.fits_existing_nodes) if in_every_order else fit.holds:
             return fit
     return Fit(room.run(first), launches)

@@ -8,15 +8,16 @@ nodes that could follow it.
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from math import inf
 
 from msgspec.structs import replace
 
 from unmoor.policy.consolidation.bounds import Bounds
-from unmoor.policy.consolidation.evaluation import NodeSet, check_drain, evaluate, get_worth
+from unmoor.policy.consolidation.evaluation import get_worth, verify
 from unmoor.policy.consolidation.karpenter_rules import sort_candidates
 from unmoor.policy.consolidation.node_sets import filter_drainable, get_wave_limit, has_fixed_order
+from unmoor.policy.consolidation.suggestion import Round, Suggestion
 from unmoor.policy.disruption.capacity.simulation import SchedulingSimulation
 from unmoor.policy.disruption.context import DisruptionContext
 from unmoor.policy.disruption.selection.availability import get_worth_factor
@@ -33,8 +34,10 @@ FIRST_BONUS = 0.05
 """Among rivals with similar totals, the one that saves the most at once is preferred."""
 
 
-def reconsider(ctx: DisruptionContext, winner: Removal, nodes: Sequence[Candidate]) -> Removal:
-    """Return the removal that leads to the highest total worth."""
+def suggest_better(
+    ctx: DisruptionContext, winner: Removal, nodes: Sequence[Candidate]
+) -> list[Round]:
+    """Return a round for each removal that leads to a higher total worth, the highest first."""
     nodes = [candidate for candidate in nodes if candidate.pods]
     pods = sum(len(candidate.pods) for candidate in nodes)
     if (
@@ -42,56 +45,59 @@ def reconsider(ctx: DisruptionContext, winner: Removal, nodes: Sequence[Candidat
         or ctx.bill is not None  # With commitments, the savings of removals do not add up.
         or ctx.assumed_removed
         or winner.partly_drained
-        or not winner.plan.placements
+        or not (winner.plan.placements and any(candidate.pods for candidate in winner.nodes))
         # A wave may leave room for nodes that cannot be evaluated yet.
         or set(winner.next_nodes).difference(candidate.node.name for candidate in nodes)
         or any(has_fixed_order(ctx, candidate) for candidate in nodes)
     ):
-        return winner
+        return []
     ordered = sort_candidates(ctx, nodes)
     first = filter_drainable(ctx, ordered[: get_wave_limit(ctx)])
     prefixes = (first[:size] for size in range(2, len(first) + 1))
     groups = (*([candidate] for candidate in ordered), *prefixes, winner.nodes)
-    node_sets = {frozenset(s.names): s for s in map(NodeSet, groups)}
+    node_sets = {frozenset(s.names): s for s in map(Suggestion, groups)}
     promising = (s for s in node_sets.values() if ctx.get_cached(Bounds).get_max_worth(s) >= 0)
-    results = (evaluate(ctx, node_set) for node_set in promising)
-    removals = [result for result in results if isinstance(result, Removal)]
-    removals.sort(key=lambda removal: -get_worth(ctx, removal))
-    singles = [removal for removal in removals if len(removal.nodes) == 1]
-    sets = [removal for removal in removals if len(removal.nodes) > 1]
-    later = [removal.nodes[0] for removal in singles]
-    rivals = [removal for removal in (*sets[:RIVALS], *singles[:RIVALS]) if removal != winner]
+    ranked = _rank(ctx, promising)
+    singles = [(s, removal) for s, removal in ranked if len(s.nodes) == 1]
+    sets = [(s, removal) for s, removal in ranked if len(s.nodes) > 1]
+    later = [single.nodes[0] for single, _ in singles]
+    rivals = [
+        (s, removal) for s, removal in (*sets[:RIVALS], *singles[:RIVALS]) if removal != winner
+    ]
     for larger, other in _list_enlarged(ctx, winner, ordered):
-        rivals.append(larger)
-        later.append(other)
+        if isinstance(result := verify(ctx, larger), Removal):
+            rivals.append((larger, result))
+            later.append(other)
     to_beat = MIN_ADVANTAGE * _get_total_worth(ctx, winner, later) if rivals else inf
-    totals = [(_get_total_worth(ctx, rival, later), rival) for rival in rivals]
-    totals.sort(key=lambda pair: -round(pair[0] + FIRST_BONUS * get_worth(ctx, pair[1]), 9))
-    return next((r for total, r in totals if total > to_beat and not check_drain(ctx, r)), winner)
+    totals = [(_get_total_worth(ctx, r, later), get_worth(ctx, r), s) for s, r in rivals]
+    totals.sort(key=lambda rival: -round(rival[0] + FIRST_BONUS * rival[1], 9))
+    return [[replace(s, source="lookahead")] for total, _, s in totals if total > to_beat]
+
+
+def _rank(ctx: DisruptionContext, sets: Iterable[Suggestion]) -> list[tuple[Suggestion, Removal]]:
+    valid = [(s, result) for s in sets if isinstance(result := verify(ctx, s), Removal)]
+    return sorted(valid, key=lambda pair: -get_worth(ctx, pair[1]))
 
 
 def _list_enlarged(
     ctx: DisruptionContext, winner: Removal, nodes: Sequence[Candidate]
-) -> Iterator[tuple[Removal, Candidate]]:
+) -> Iterator[tuple[Suggestion, Candidate]]:
     """Yield the winner with a replacement that also has room for another node, and that node.
 
     A small pool's budget is often one node, so no trial can merge the two.
     """
-    own = evaluate(ctx, NodeSet(winner.nodes, may_repeat_type=True))
+    own = verify(ctx, alone := Suggestion(winner.nodes, may_repeat_type=True))
     if not (isinstance(own, Removal) and own.is_replacement):
         return
-    [claim], simulation = own.plan.node_claims, ctx.required_simulation
-    others = [candidate for candidate in nodes if candidate not in own.nodes]
-    results = (evaluate(ctx, NodeSet((*own.nodes, c), may_repeat_type=True)) for c in others)
-    merges = [r for r in results if isinstance(r, Removal) and r.is_replacement]
-    for merge in sorted(merges, key=lambda removal: -get_worth(ctx, removal))[:RIVALS]:
+    [claim] = own.plan.node_claims
+    merges = _rank(
+        ctx, (replace(alone, nodes=(*own.nodes, c)) for c in nodes if c not in own.nodes)
+    )
+    for merge in [removal for _, removal in merges if removal.is_replacement][:RIVALS]:
         [wanted] = merge.plan.node_claims
         types = tuple(name for name in wanted.instance_types if name in claim.instance_types)
         if types and claim.node_pool == wanted.node_pool:
-            plan = replace(own.plan, node_claims=(replace(claim, instance_types=types),))
-            larger = evaluate_outcome(ctx, simulation, own.nodes, plan, may_repeat_type=True)
-            if isinstance(larger, Removal):
-                yield larger, merge.nodes[-1]
+            yield replace(alone, instance_types=types), merge.nodes[-1]
 
 
 def _get_total_worth(ctx: DisruptionContext, first: Removal, nodes: Sequence[Candidate]) -> float:

@@ -1,10 +1,10 @@
-"""The consolidation method: removes or replaces underutilized nodes. ``_find_removal`` has the
-stages of its search.
+"""The consolidation method: removes or replaces underutilized nodes. ``_find_removal`` is its
+search, and ``_suggest`` lists the sources.
 """
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 
 from msgspec.structs import replace
 
@@ -12,20 +12,16 @@ from unmoor.model import names
 from unmoor.model.config.settings import FEWEST_PODS
 from unmoor.model.formatting import format_usd_per_h, pluralize
 from unmoor.model.moment import Moment
+from unmoor.policy.consolidation import node_sets
 from unmoor.policy.consolidation.bounds import Bounds
-from unmoor.policy.consolidation.evaluation import get_worth
-from unmoor.policy.consolidation.lookahead import reconsider
-from unmoor.policy.consolidation.merges import try_merges
-from unmoor.policy.consolidation.node_sets import (
-    generate_empty_rounds,
-    generate_rounds,
-    has_fixed_order,
-)
+from unmoor.policy.consolidation.lookahead import suggest_better
+from unmoor.policy.consolidation.merges import suggest_merges
 from unmoor.policy.consolidation.partial_drains import to_records
 from unmoor.policy.consolidation.rollout_wait import find_new_replacements, find_waiting
 from unmoor.policy.consolidation.search import Search
 from unmoor.policy.consolidation.settled import SearchMemory
 from unmoor.policy.consolidation.splitting import split_replacements
+from unmoor.policy.consolidation.suggestion import Round
 from unmoor.policy.consolidation.target import Target
 from unmoor.policy.consolidation.verdicts import (
     explain_kept,
@@ -126,46 +122,40 @@ def _find_removal(
         return memory.keep()
 
     search, due = Search(ctx), [c for c in nodes if not target.is_waiting(c)]
-    if removal := search.run(generate_empty_rounds(ctx, due)):
-        return removal
-    unordered = [c for c in due if not has_fixed_order(ctx, c)]
-    if removal := _find_ranked_wave(ctx, nodes, target) or _run_trials(ctx, unordered):
-        return reconsider(ctx, removal, due)
-
-    merge = try_merges(ctx, due)
-    found = (search.run(generate_rounds(ctx, due, target)) or changed, merge)
-    if removals := [result for result in found if isinstance(result, Removal)]:
-        return reconsider(ctx, max(removals, key=lambda result: get_worth(ctx, result)), due)
-    # Only trials plan a repack, so nodes with a fixed order get them once that order is exhausted.
-    ordered = [c for c in due if has_fixed_order(ctx, c) and allows_repack(ctx.view, c.node_pool)]
-    if removal := _run_trials(ctx, ordered):
-        return removal
-    assert not isinstance(merge, Removal)
-    memory.record(causes := find_causes(ctx, due, search.rejections, merge))
+    if best := search.run(_suggest(ctx, search, nodes, target)) or changed:
+        return Search(ctx).run(suggest_better(ctx, best, due)) or best
+    memory.record(causes := find_causes(ctx, due, search))
     return causes
 
 
-def _find_ranked_wave(
-    ctx: DisruptionContext, nodes: Sequence[Candidate], target: Target
-) -> Removal | None:
-    """Where soft taints steer pods, those of surplus nodes move only to nodes that stay."""
-    leaving = [candidate.node.name for candidate in target.leaving]
-    closed = frozenset(leaving)
-    surplus = [c for c in nodes if c.node.name in closed and not has_fixed_order(ctx, c)]
-    if (wave := _run_trials(ctx, surplus, closed)) is None:
-        return None
-    removed = {candidate.node.name for candidate in wave.nodes}
-    return replace(wave, next_nodes=tuple(name for name in leaving if name not in removed))
+def _suggest(
+    ctx: DisruptionContext, search: Search, nodes: Sequence[Candidate], target: Target
+) -> Iterator[Round]:
+    """Yield the suggestions of all sources, in rounds of falling rank."""
+    due = [c for c in nodes if not target.is_waiting(c)]
+    # Empty nodes have their own budget reason, so they go apart from the others.
+    yield from node_sets.suggest_empty(ctx, node_sets.filter_billed_empty(ctx, due))
+    # In a ranked pool, the pods of surplus nodes should move only to nodes that stay.
+    unordered = [c for c in nodes if not node_sets.has_fixed_order(ctx, c)]
+    surplus = dict.fromkeys(candidate.node.name for candidate in target.leaving)
+    yield from _run_trials(ctx, search, [c for c in unordered if c.node.name in surplus], *surplus)
+    yield from _run_trials(ctx, search, [c for c in unordered if not target.is_waiting(c)])
+    # Trials are random, and cannot describe every pod.
+    yield from node_sets.suggest_in_order(ctx, due, target, suggest_merges(ctx, due))
+    # Empty prepaid nodes can take the pods of nodes that cost money, so they go late.
+    yield from node_sets.suggest_empty(ctx, [c for c in due if not c.pods])
+    # Only trials plan a repack, so nodes with a fixed order get them once that order is exhausted.
+    fixed = (c for c in due if node_sets.has_fixed_order(ctx, c))
+    yield from _run_trials(ctx, search, [c for c in fixed if allows_repack(ctx.view, c.node_pool)])
 
 
 def _run_trials(
-    ctx: DisruptionContext, nodes: Sequence[Candidate], closed: frozenset[str] = frozenset()
-) -> Removal | None:
-    if not nodes:
-        return None
-    from unmoor.policy.consolidation import trials  # noqa: PLC0415 - numpy takes a tenth of a second
+    ctx: DisruptionContext, search: Search, nodes: Sequence[Candidate], *closed: str
+) -> Iterator[Round]:
+    if nodes and ctx.work.can_search:
+        from unmoor.policy.consolidation import trials  # noqa: PLC0415 - numpy is slow to import
 
-    return trials.find_removal(ctx, nodes, closed)
+        yield from trials.suggest(ctx, search, nodes, closed)
 
 
 def _propose_removal(ctx: DisruptionContext, scan: CandidateScan, removal: Removal) -> Proposal:

@@ -1,12 +1,4 @@
-"""Lists the sets of nodes that are tried in addition to the random trials, in rounds.
-
-1. The empty nodes go together, or else one by one.
-2. Of the nodes with a fixed order, such as those of a Provisioner, the first ones go together, or
-   those that have the largest gain or are least worth keeping (``target``). They compete with each
-   other node alone. Further rounds have the following nodes.
-3. The nodes with a fixed order are tried alone, in that order.
-4. Empty prepaid nodes go last, since they can take the pods of nodes that cost money.
-"""
+"""Suggests empty nodes, single nodes, and sets of the first nodes of a fixed order."""
 
 from __future__ import annotations
 
@@ -14,11 +6,10 @@ from bisect import bisect_right
 from collections.abc import Iterable, Iterator, Sequence
 from itertools import accumulate, chain, zip_longest
 from math import ceil
-from typing import TypeAlias
 
 from unmoor.policy.consolidation import repack
 from unmoor.policy.consolidation.bounds import Bounds
-from unmoor.policy.consolidation.evaluation import NodeSet
+from unmoor.policy.consolidation.suggestion import Round, Suggestion
 from unmoor.policy.consolidation.target import Target
 from unmoor.policy.disruption.context import DisruptionContext
 from unmoor.policy.disruption.schedules import budgets
@@ -28,8 +19,6 @@ from unmoor.policy.disruption.workloads import pdb_deadlock
 from unmoor.policy.disruption.worth import buffer_room, cooldown, objective
 from unmoor.policy.verdict import Method
 
-Round: TypeAlias = list[NodeSet]
-
 MIN_WAVE_LIMIT = 12
 MAX_WAVE_SHARE = 0.15
 """A wave pays for its old and new nodes until its pods have moved, so even a large budget is used
@@ -37,34 +26,34 @@ by several waves, each of at most this share of the cluster.
 """
 
 
-def generate_empty_rounds(ctx: DisruptionContext, nodes: Sequence[Candidate]) -> Iterator[Round]:
-    return _list_empty(ctx, _filter_billed_empty(ctx, nodes))
-
-
-def generate_rounds(
-    ctx: DisruptionContext, ordered: Sequence[Candidate], target: Target
+def suggest_in_order(
+    ctx: DisruptionContext, ordered: Sequence[Candidate], target: Target, merges: Round
 ) -> Iterator[Round]:
-    """Yield the rounds after the first. ``ordered`` follows ``unmoor.consolidationOrder``."""
+    """Yield the nodes with pods. ``ordered`` follows ``unmoor.consolidationOrder``.
+
+    Of the nodes with a fixed order, such as a Provisioner's, the first ones go together, or those
+    that have the largest gain or are least worth keeping. They compete with the ``merges`` and with
+    each other node alone. Further rounds have the following nodes, and then each one alone.
+    """
     unremovable = ctx.get_cached(Bounds).unremovable
     in_use = [c for c in ordered if c.pods and c.node.name not in unremovable]
     fixed = [c for c in in_use if has_fixed_order(ctx, c)]
     fixed_names = {candidate.node.name for candidate in fixed}
     surplus = [c for c in target.surplus if c.node.name in fixed_names] if fixed else []
     ranked = [c for c in target.ranked if c.node.name in fixed_names] if fixed else []
-    singles = [NodeSet([c]) for c in in_use if not has_fixed_order(ctx, c)]
+    singles = [Suggestion([c]) for c in in_use if not has_fixed_order(ctx, c)]
     # Pending pods need the empty nodes that are left, but a shared replacement may be cheaper.
-    empty = select_empty(ctx, _filter_billed_empty(ctx, ordered))
+    empty = select_empty(ctx, filter_billed_empty(ctx, ordered))
     needed = [c for c in empty if repack.check_allowed(ctx, [c])]
     # No node is launched to save less than deleting the first node of a fixed order would.
-    deletions = [NodeSet([c], may_launch=False) for c in fixed[:1]]
+    deletions = [Suggestion([c], may_launch=False) for c in fixed[:1]]
 
     sets = (_list_sets(ctx, order) for order in ([*needed, *fixed], surplus, ranked))
-    yield from _merge([*sets, [deletions + singles]])
-    yield from ([NodeSet([candidate])] for candidate in fixed)
-    yield from _list_empty(ctx, [c for c in ordered if not c.pods])
+    yield from _merge([*sets, [deletions + singles + merges]])
+    yield from ([Suggestion([candidate])] for candidate in fixed)
 
 
-def _filter_billed_empty(ctx: DisruptionContext, nodes: Iterable[Candidate]) -> list[Candidate]:
+def filter_billed_empty(ctx: DisruptionContext, nodes: Iterable[Candidate]) -> list[Candidate]:
     return [c for c in nodes if not (c.pods or ctx.is_prepaid(c.node))]
 
 
@@ -84,10 +73,11 @@ def select_empty(ctx: DisruptionContext, nodes: Sequence[Candidate]) -> Sequence
     return filter_within_budgets(ctx, spare, budgets.EMPTY)[:MAX_COMMAND_NODES]
 
 
-def _list_empty(ctx: DisruptionContext, nodes: Sequence[Candidate]) -> Iterator[Round]:
+def suggest_empty(ctx: DisruptionContext, nodes: Sequence[Candidate]) -> Iterator[Round]:
+    """Yield these empty nodes together, and then one by one."""
     if together := select_empty(ctx, nodes):
-        yield [NodeSet(together, may_launch=False)]
-    yield from ([NodeSet([candidate])] for candidate in nodes)
+        yield [Suggestion(together, may_launch=False)]
+    yield from ([Suggestion([candidate])] for candidate in nodes)
 
 
 def _list_sets(ctx: DisruptionContext, nodes: Sequence[Candidate]) -> Iterator[Round]:
@@ -97,7 +87,7 @@ def _list_sets(ctx: DisruptionContext, nodes: Sequence[Candidate]) -> Iterator[R
     def list_prefixes(kind: Sequence[Candidate], *, may_launch: bool) -> Iterator[Round]:
         for group in _split(ctx, kind):
             longest = group if may_launch else bounds.select_deletable(group)
-            yield [NodeSet(prefix, may_launch) for prefix in _halve(longest)]
+            yield [Suggestion(prefix, may_launch) for prefix in _halve(longest)]
 
     deletable = [
         c for c in cooldown.filter_deletable(ctx, nodes) if c.node.name not in bounds.stranded

@@ -1,8 +1,4 @@
-"""Verifies a removal that may first evict a few pods from nodes that stay, to make room there.
-
-The search proposes the nodes, those pods and the replacements from requests and prices alone. Here
-the engine places the pods with every constraint, and the rules of a repack are applied.
-"""
+"""The rules for evicting a few pods from nodes that stay, to make room there."""
 
 from __future__ import annotations
 
@@ -10,11 +6,9 @@ from collections.abc import Iterable, Sequence
 
 from msgspec.structs import replace
 
-from unmoor.engine.results import NewNodeClaim
 from unmoor.model.core.pod import Pod
 from unmoor.model.disruption import PartialDrain
 from unmoor.model.state.snapshot import View
-from unmoor.policy.consolidation import repack
 from unmoor.policy.displaced_pods import list_present
 from unmoor.policy.disruption.context import DisruptionContext
 from unmoor.policy.disruption.types import Candidate, RemovalRejection
@@ -55,33 +49,6 @@ def _find_rule(ctx: DisruptionContext, candidate: Candidate, pod: Pod) -> str:
     alone = [replace(candidate, pods=(pod,))]
     rejection = cooldown.check_workload_cooldown(ctx, alone, is_deletion=False)
     return rejection.message if rejection else ""
-
-
-def verify(
-    ctx: DisruptionContext,
-    nodes: Sequence[Candidate],
-    partly_drained: Sequence[Candidate],
-    node_claims: Sequence[NewNodeClaim],
-    closed: frozenset[str] = frozenset(),
-) -> Removal | RemovalRejection:
-    """Return the repack of these nodes, without the partial drains and replacements it leaves idle.
-
-    ``partly_drained`` have only the pods that leave, and each of ``node_claims`` has one offering.
-    The caller checks the budgets, and runs ``check_drain`` on the removal that it chooses.
-    """
-    if rejection := repack.check_allowed(ctx, nodes, is_deletion=not node_claims):
-        return rejection
-    if partly_drained and (rejection := check_evictions(ctx, nodes, partly_drained)):
-        return rejection
-    result = repack.Repack(ctx, nodes, closed, partly_drained).evaluate(node_claims)
-    if isinstance(result, RemovalRejection):
-        return result
-    targets = set(result.plan.placements.values())
-    used = [candidate for candidate in partly_drained if candidate.node.name in targets]
-    if len(used) == len(partly_drained):
-        return result
-    smaller = verify(ctx, nodes, used, node_claims, closed)
-    return smaller if isinstance(smaller, Removal) else result
 
 
 def check_evictions(

@@ -1,9 +1,8 @@
-"""Finds the best of some given sets of nodes, such as the empty ones, or each node alone.
+"""The queue that ranks the suggestions of all sources, and has the best ones verified.
 
-The sets come in rounds (``node_sets``). Within a round, the set with the highest bound is evaluated
-first. A removal wins as soon as no remaining set could be worth more, and only then is its drain
-predicted. If a rejection names the nodes that caused it, the set is queued again without them. The
-first round with a winner ends the search.
+Suggestions rank by their round, and within a round by their worth. Until one is verified, an upper
+bound stands for its worth. A removal wins as soon as no other could be worth more, and only then is
+its drain predicted. Rounds are read one at a time, so a source costs nothing until it is reached.
 
 Every simulation is charged to the budget of the pass (``work``). Once that is spent, the best
 removal so far wins. If there is none, a reserve pays for trying the remaining nodes alone, and they
@@ -14,12 +13,14 @@ from __future__ import annotations
 
 from bisect import insort_left
 from collections.abc import Iterable
+from math import inf
 from typing import NamedTuple
 
 from msgspec.structs import replace
 
 from unmoor.policy.consolidation.bounds import Bounds
-from unmoor.policy.consolidation.evaluation import NodeSet, check_drain, evaluate, get_worth
+from unmoor.policy.consolidation.evaluation import check_drain, get_worth, verify
+from unmoor.policy.consolidation.suggestion import Round, Suggestion
 from unmoor.policy.disruption.context import DisruptionContext
 from unmoor.policy.disruption.types import RemovalRejection
 from unmoor.policy.disruption.worth.removal import Removal
@@ -31,10 +32,10 @@ DEFERRED = RemovalRejection(
 
 
 class _Entry(NamedTuple):
-    """A set in the queue. Until it has a removal, ``worth`` is its bound."""
+    """A suggestion in the queue. Until it has a removal, ``worth`` is its bound."""
 
     worth: float
-    node_set: NodeSet
+    suggestion: Suggestion
     removal: Removal | None = None
 
 
@@ -44,14 +45,19 @@ class Search:
     def __init__(self, ctx: DisruptionContext) -> None:
         self._ctx = ctx
         self.rejections: dict[str, RemovalRejection] = {}
+        self.rejected_merges: list[tuple[Suggestion, RemovalRejection]] = []
+        self.undrainable: frozenset[str] = frozenset()
+        """The nodes because of which the drain of the last round's trial was rejected."""
         self._queue: list[_Entry] = []
         self._seen: set[object] = set()
-        self._deferred: dict[str, NodeSet] = {}
+        self._deferred: dict[str, Suggestion] = {}
 
-    def run(self, rounds: Iterable[Iterable[NodeSet]]) -> Removal | None:
-        for node_sets in rounds:
-            for node_set in node_sets:
-                self._add(node_set)
+    def run(self, rounds: Iterable[Round]) -> Removal | None:
+        """Return the best removal of the first round that has one."""
+        for suggestions in rounds:
+            self.undrainable = frozenset()
+            for suggestion in suggestions:
+                self._add(suggestion)
             if removal := self._find_best():
                 return removal
         return self._try_deferred()
@@ -62,12 +68,12 @@ class Search:
         for name in [name for name in turns if not ctx.view.node(name)]:
             del turns[name]
         turn = max(turns.values(), default=0) + 1
-        for name, node_set in sorted(self._deferred.items(), key=lambda i: turns.get(i[0], 0)):
+        for name, suggestion in sorted(self._deferred.items(), key=lambda i: turns.get(i[0], 0)):
             if not ctx.work.has_reserve:
                 self.rejections.setdefault(name, DEFERRED)
                 continue
-            ctx.work.charge_reserve_placements(node_set.pod_count)
-            if isinstance(result := evaluate(ctx, node_set), Removal):
+            ctx.work.charge_reserve_placements(suggestion.pod_count)
+            if isinstance(result := verify(ctx, suggestion), Removal):
                 if (rejection := check_drain(ctx, result)) is None:
                     return result
                 ctx.work.charge_reserve_drain(len(ctx.required_simulation.state.nodes))
@@ -77,44 +83,75 @@ class Search:
 
     def _find_best(self) -> Removal | None:
         while self._queue:
-            _, node_set, removal = self._queue.pop()
+            _, suggestion, removal = self._queue.pop()
             if removal is None:
-                self._try(node_set)
-            elif rejection := check_drain(self._ctx, removal):
-                self._reject(node_set, rejection)
+                self._try(suggestion)
+            elif (rejection := check_drain(self._ctx, removal)) is None:
+                removed = set(suggestion.names)
+                later = tuple(name for name in suggestion.closed if name not in removed)
+                return replace(removal, next_nodes=later)
+            elif suggestion.source == "trials" and rejection.nodes:
+                # The other form of the trial has those nodes too.
+                self.undrainable, self._queue = rejection.nodes, []
             else:
-                return removal
+                self._reject(suggestion, rejection)
         return None
 
-    def _try(self, node_set: NodeSet) -> None:
-        """Evaluate a set if there is work left for it."""
-        half = node_set.nodes[: (len(node_set.nodes) + 1) // 2]
-        if not self._ctx.work.can_search:
-            if node_set.is_single:
-                self._deferred[node_set.names[0]] = node_set
-        elif len(half) > 1 and self._ctx.work.is_too_large(node_set.pod_count):
+    def _try(self, suggestion: Suggestion) -> None:
+        """Verify a suggestion if there is work left. Sources other than an order check that."""
+        work, is_limited = self._ctx.work, suggestion.source == "order"
+        half = suggestion.nodes[: (len(suggestion.nodes) + 1) // 2]
+        if is_limited and not work.can_search:
+            if suggestion.is_single:
+                self._deferred[suggestion.names[0]] = suggestion
+        elif is_limited and len(half) > 1 and work.is_too_large(suggestion.pod_count):
             # Otherwise large sets that fail could use up the work before a smaller one is tried.
-            self._add(replace(node_set, nodes=half))
-        elif isinstance(result := evaluate(self._ctx, node_set), Removal):
-            self._push(_Entry(get_worth(self._ctx, result), node_set, result))
+            self._add(replace(suggestion, nodes=half))
+        elif isinstance(result := verify(self._ctx, suggestion), Removal):
+            worth = inf if _matches_trial(suggestion, result) else get_worth(self._ctx, result)
+            self._push(_Entry(worth, suggestion, result))
         else:
-            self._reject(node_set, result)
+            self._reject(suggestion, result)
 
-    def _reject(self, node_set: NodeSet, rejection: RemovalRejection) -> None:
-        if node_set.is_single:
-            self.rejections[node_set.names[0]] = rejection
-        rest = [c for c in node_set.nodes if c.node.name not in rejection.nodes]
-        if len(rest) > 1:  # The rounds have the single nodes already, in their proper order.
-            self._add(replace(node_set, nodes=rest))
+    def _reject(self, suggestion: Suggestion, rejection: RemovalRejection) -> None:
+        """Record the cause, and queue a set again without the nodes that it names."""
+        if suggestion.source == "merges":
+            self.rejected_merges.append((suggestion, rejection))
+        elif suggestion.source == "order":
+            if suggestion.is_single:
+                self.rejections[suggestion.names[0]] = rejection
+            rest = [c for c in suggestion.nodes if c.node.name not in rejection.nodes]
+            if len(rest) > 1:  # The rounds have the single nodes already, in their proper order.
+                self._add(replace(suggestion, nodes=rest))
 
-    def _add(self, node_set: NodeSet) -> None:
-        key = (frozenset(node_set.names), node_set.may_launch)
-        if key in self._seen:
-            return
-        self._seen.add(key)
-        if (bound := self._ctx.get_cached(Bounds).get_max_worth(node_set)) >= 0:
-            self._push(_Entry(bound, node_set))
+    def _add(self, suggestion: Suggestion) -> None:
+        if suggestion.source != "order":  # Its source has already found it promising.
+            self._push(_Entry(inf, suggestion))
+        elif (key := (frozenset(suggestion.names), suggestion.may_launch)) not in self._seen:
+            self._seen.add(key)
+            if (bound := self._ctx.get_cached(Bounds).get_max_worth(suggestion)) >= 0:
+                self._push(_Entry(bound, suggestion))
 
     def _push(self, entry: _Entry) -> None:
         """Keep the best entry last. In a tie, a removal is better, and then the earlier entry."""
         insort_left(self._queue, entry, key=lambda e: (round(e.worth, 9), e.removal is not None))
+
+
+def _matches_trial(suggestion: Suggestion, removal: Removal) -> bool:
+    """Return whether an ordinary removal launches nothing, or can launch what its trial chose.
+
+    It then ranks above the repack, which seems cheaper only because it is priced in its one zone,
+    and leaves the cloud fewer zones and types.
+    """
+    pinned, is_ordinary = suggestion.replacements, not suggestion.is_repack
+    return (
+        suggestion.source == "trials"
+        and is_ordinary
+        and all(
+            len(pinned) == 1
+            and pinned[0].node_pool == own.node_pool
+            and pinned[0].instance_types[0] in own.instance_types
+            and own.requirements.has_intersection(pinned[0].requirements)
+            for own in removal.plan.node_claims
+        )
+    )

@@ -15,8 +15,8 @@ from unmoor.model.kinds import CAPACITY_BUFFERS, DISRUPTIONS, NODE_OVERLAYS, NOD
 from unmoor.model.moment import rfc3339
 from unmoor.model.state.snapshot import View
 from unmoor.policy.consolidation.bounds import Bounds
-from unmoor.policy.consolidation.evaluation import NodeSet
 from unmoor.policy.consolidation.search import DEFERRED, Search
+from unmoor.policy.consolidation.suggestion import Suggestion
 from unmoor.policy.consolidation.verdicts import find_causes
 from unmoor.policy.disruption.context import DisruptionContext
 from unmoor.policy.disruption.types import Candidate, RemovalRejection
@@ -86,9 +86,9 @@ class SearchMemory:
             if "until" not in cause.evidence or cause.evidence["until"] > wall
         }
         search, changed = Search(ctx), [c for c in self._nodes if c.node.name not in unchanged]
-        if removal := search.run([NodeSet([candidate])] for candidate in changed):
+        if removal := search.run([Suggestion([candidate])] for candidate in changed):
             return removal
-        for name, cause in find_causes(ctx, changed, search.rejections, {}).items():
+        for name, cause in find_causes(ctx, changed, search).items():
             causes[name] = now[name], cause
         return None
 

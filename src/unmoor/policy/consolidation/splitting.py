@@ -7,8 +7,9 @@ from msgspec.structs import replace
 from unmoor.engine.results import NewNodeClaim
 from unmoor.model.names import ZONE
 from unmoor.model.requirement import Requirements
-from unmoor.policy.consolidation import repack, repack_types
-from unmoor.policy.consolidation.evaluation import check_drain, get_worth
+from unmoor.policy.consolidation import repack_types
+from unmoor.policy.consolidation.evaluation import check_drain, get_worth, verify
+from unmoor.policy.consolidation.suggestion import Suggestion
 from unmoor.policy.disruption.context import DisruptionContext
 from unmoor.policy.disruption.selection.availability import MAX_MARKUP, Availability
 from unmoor.policy.disruption.worth.removal import Removal, check_limits_and_balance
@@ -26,7 +27,8 @@ def split_replacements(ctx: DisruptionContext, removal: Removal) -> Removal:
     pinned = repack_types.add_pinned(ctx.required_simulation, (), planned, availability)
     max_price = MAX_MARKUP * (price - saving)
     claims = pinned and repack_types.TypeSelector(ctx, nodes).select(pinned, max_price)
-    if not claims or not isinstance(split := repack.check_planned(ctx, nodes, claims), Removal):
+    suggestion = Suggestion(nodes, is_repack=True, replacements=claims or (), is_chosen=True)
+    if not claims or not isinstance(split := verify(ctx, suggestion), Removal):
         return removal
     before, after = (len(availability.find_concentrated(r.plan)) for r in (removal, split))
     is_better = (

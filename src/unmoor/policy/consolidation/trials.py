@@ -1,4 +1,4 @@
-"""The search that makes room: runs the engine's trials on the candidates, and verifies the best."""
+"""Suggests the best of the engine's trials, which may repack nodes and make room."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from math import inf
 
 from msgspec.structs import replace
 
-from unmoor.engine.results import NewNodeClaim, placeholder_name
+from unmoor.engine.results import placeholder_name
 from unmoor.engine.trials.packing import Trial
 from unmoor.engine.trials.problem import Move, Removable, TrialProblem
 from unmoor.engine.trials.search import TrialSearch
@@ -17,19 +17,20 @@ from unmoor.model import names
 from unmoor.model.core.pod import Pod
 from unmoor.policy.consolidation import partial_drains, repack
 from unmoor.policy.consolidation.bounds import Bounds
-from unmoor.policy.consolidation.evaluation import NodeSet, check_drain, evaluate, get_worth
 from unmoor.policy.consolidation.node_sets import (
     filter_drainable,
     filter_within_budgets,
     get_wave_limit,
 )
+from unmoor.policy.consolidation.search import Search
+from unmoor.policy.consolidation.suggestion import Round, Suggestion
 from unmoor.policy.disruption.capacity.simulation import is_reschedulable
 from unmoor.policy.disruption.context import DisruptionContext
 from unmoor.policy.disruption.schedules import budgets
 from unmoor.policy.disruption.types import Candidate
 from unmoor.policy.disruption.worth import cooldown
 from unmoor.policy.disruption.worth.objective import OVERLAP_H, Objective, allows_partial_drains
-from unmoor.policy.disruption.worth.removal import Removal, get_billed_price
+from unmoor.policy.disruption.worth.removal import get_billed_price
 from unmoor.policy.pod_moves import allowance
 from unmoor.policy.pod_moves.movable_pods import is_single_replica
 from unmoor.policy.rescheduling.eviction_order import order_workloads
@@ -40,28 +41,25 @@ MAX_VERIFIED = 10
 MAX_FAILURES_PER_NODE = 6
 
 
-def find_removal(
-    ctx: DisruptionContext, candidates: Sequence[Candidate], closed: frozenset[str]
-) -> Removal | None:
-    """Return the best trial that holds with every constraint, and uses no ``closed`` node."""
+def suggest(
+    ctx: DisruptionContext, search: Search, candidates: Sequence[Candidate], closed: Sequence[str]
+) -> Iterator[Round]:
+    """Yield a round for each trial, the best first. No pod moves to a ``closed`` node."""
     if not (nodes := _select_nodes(ctx, candidates)):
-        return None
-    removable = [*_describe(ctx, nodes)]
-    problem = ctx.get_simulation(closed).build_trial_problem(removable, ctx.unready_zones)
+        return
+    simulation = ctx.get_simulation(frozenset(closed))
+    problem = simulation.build_trial_problem([*_describe(ctx, nodes)], ctx.unready_zones)
     affordable = ctx.work.max_set_pods * len(nodes) // sum(len(c.pods) for c in nodes)
-    search = TrialSearch(problem, min(get_wave_limit(ctx), affordable))
-    trials = _defer_failing(trial for trial in search.run() if _is_possible(ctx, nodes, trial))
+    engine = TrialSearch(problem, min(get_wave_limit(ctx), affordable))
+    trials = _defer_failing(trial for trial in engine.run() if _is_possible(ctx, nodes, trial))
     smaller: Trial | None = None
     for _ in range(MAX_VERIFIED):
-        if (trial := smaller or next(trials, None)) is None or not ctx.work.can_search:
-            break
-        found = _select_drainable(ctx, _verify(ctx, nodes, problem, trial, closed))
-        if isinstance(found, Removal):
-            return found
+        if not ctx.work.can_search or (trial := smaller or next(trials, None)) is None:
+            return
+        yield _to_round(nodes, problem, trial, closed)
         # A few nodes that cannot be drained now must not keep the rest of a large wave.
-        rest = [index for index in trial.removed if nodes[index].node.name not in found]
-        smaller = search.shrink(trial, rest) if 0 < len(rest) < len(trial.removed) else None
-    return None
+        rest = [i for i in trial.removed if nodes[i].node.name not in search.undrainable]
+        smaller = engine.shrink(trial, rest) if 0 < len(rest) < len(trial.removed) else None
 
 
 def _defer_failing(trials: Iterable[Trial]) -> Iterator[Trial]:
@@ -78,18 +76,6 @@ def _defer_failing(trials: Iterable[Trial]) -> Iterator[Trial]:
             yield trial
             failures.update(trial.removed)
     yield from deferred
-
-
-def _select_drainable(
-    ctx: DisruptionContext, removals: Iterable[Removal]
-) -> Removal | frozenset[str]:
-    """Return the first removal that may begin, or else the nodes that are known to prevent that."""
-    for removal in removals:
-        if (rejection := check_drain(ctx, removal)) is None:
-            return removal
-        if rejection.nodes:
-            return rejection.nodes
-    return frozenset()
 
 
 def _select_nodes(ctx: DisruptionContext, candidates: Sequence[Candidate]) -> list[Candidate]:
@@ -178,14 +164,13 @@ def _is_possible(ctx: DisruptionContext, nodes: Sequence[Candidate], trial: Tria
     return len(filter_drainable(ctx, removed + drained)) == len(removed + drained)
 
 
-def _verify(
-    ctx: DisruptionContext,
-    nodes: Sequence[Candidate],
-    problem: TrialProblem,
-    trial: Trial,
-    closed: frozenset[str],
-) -> Iterator[Removal]:
-    """Yield the trial as a repack and as an ordinary removal, the better one first."""
+def _to_round(
+    nodes: Sequence[Candidate], problem: TrialProblem, trial: Trial, closed: Sequence[str]
+) -> Round:
+    """Return the trial as an ordinary removal and as a repack.
+
+    The first has fewer rules, for example when it merges spot nodes, and can use prepaid capacity.
+    """
     removed, drained = _get_candidates(nodes, trial)
     node_claims = [
         replace(problem.node_claims[offering], name=placeholder_name(number))
@@ -193,23 +178,6 @@ def _verify(
     ]
     types = {candidate.node.metadata.labels.get(names.INSTANCE_TYPE) for candidate in removed}
     repeats = any(claim.instance_types[0] in types for claim in node_claims)
-    # An ordinary removal has fewer rules, for example when it merges spot nodes, and can use
-    # prepaid capacity. It also leaves the cloud more zones and types, so it wins if it is as good.
-    result = evaluate(ctx, NodeSet(removed, bool(node_claims), closed, may_repeat_type=repeats))
-    ordinary = [result] if isinstance(result, Removal) else []
-    if ordinary and _is_as_cheap(ordinary[0], node_claims):
-        yield ordinary.pop()
-    result = partial_drains.verify(ctx, removed, drained, node_claims, closed)
-    repacks = [result] if isinstance(result, Removal) else []
-    yield from sorted(ordinary + repacks, key=lambda removal: -get_worth(ctx, removal))
-
-
-def _is_as_cheap(ordinary: Removal, pinned: Sequence[NewNodeClaim]) -> bool:
-    """A replacement of the same type seems cheaper only because it is priced in its one zone."""
-    return all(
-        len(pinned) == 1
-        and pinned[0].node_pool == own.node_pool
-        and pinned[0].instance_types[0] in own.instance_types
-        and own.requirements.has_intersection(pinned[0].requirements)
-        for own in ordinary.plan.node_claims
-    )
+    both = Suggestion(removed, bool(node_claims), closed, "trials", replacements=node_claims)
+    ordinary = replace(both, may_repeat_type=repeats)
+    return [ordinary, replace(both, is_repack=True, partly_drained=drained)]

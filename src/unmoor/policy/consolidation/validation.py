@@ -1,4 +1,4 @@
-"""Checks a consolidation command on fresh state, with the ``evaluate`` that found it."""
+"""Checks a consolidation command on fresh state, with the ``verify`` that found it."""
 
 from __future__ import annotations
 
@@ -8,9 +8,10 @@ from unmoor.engine.results import NewNodeClaim
 from unmoor.model.disruption import Disruption, DisruptionPhase, ReplacementSpec
 from unmoor.model.formatting import format_usd_per_h, pluralize
 from unmoor.model.requirement import RequirementError, Requirements
-from unmoor.policy.consolidation import partial_drains, repack
-from unmoor.policy.consolidation.evaluation import NodeSet, evaluate
+from unmoor.policy.consolidation import partial_drains
+from unmoor.policy.consolidation.evaluation import verify
 from unmoor.policy.consolidation.node_sets import has_fixed_order
+from unmoor.policy.consolidation.suggestion import Suggestion
 from unmoor.policy.consolidation.verdicts import to_event_verdict
 from unmoor.policy.displaced_pods import list_present
 from unmoor.policy.disruption.capacity.simulation import is_reschedulable
@@ -31,13 +32,15 @@ def check_repack(ctx: DisruptionContext, command: Disruption, nodes: Sequence[Ca
         replacements = [_to_node_claim(spec) for spec in command.replacements]
     except RequirementError as error:
         return f"a replacement has invalid requirements: {error}"
-    if command.spec.method == Method.CONSOLIDATION:
-        partly_drained = partial_drains.to_candidates(ctx.view, command.partial_drains)
-        result = _check_room_needed(ctx, command, nodes) or repack.check_planned(
-            ctx, nodes, replacements, partly_drained
-        )
-    else:
-        result = repack.check_at_any_price(ctx, nodes, replacements)
+    suggestion = Suggestion(
+        nodes,
+        is_repack=True,
+        replacements=replacements,
+        partly_drained=partial_drains.to_candidates(ctx.view, command.partial_drains),
+        is_cost_driven=command.spec.method == Method.CONSOLIDATION,
+        is_chosen=True,
+    )
+    result = _check_room_needed(ctx, command, nodes) or verify(ctx, suggestion)
     return "" if isinstance(result, Removal) else result.message
 
 
@@ -85,13 +88,13 @@ def validate(
     if command.partial_drains or (command.is_repack and not command.spec.replacements):
         failure = RemovalRejection(Reason.VALIDATION_FAILED, check_repack(ctx, command, nodes))
         return to_event_verdict(nodes[0], failure) if failure.message else None
-    node_set = NodeSet(
+    suggestion = Suggestion(
         nodes,
         may_launch=bool(command.spec.replacements),
         is_chosen=True,
         may_repeat_type=not any(has_fixed_order(ctx, candidate) for candidate in nodes),
     )
-    removal = evaluate(estimated_prices.restrict(ctx), node_set)
+    removal = verify(estimated_prices.restrict(ctx), suggestion)
     if not isinstance(removal, Removal):
         return to_event_verdict(nodes[0], removal)
     if (needed := len(removal.plan.node_claims)) != len(command.spec.replacements):
@@ -121,21 +124,21 @@ def _check_still_empty(nodes: Sequence[Candidate]) -> Verdict | None:
 def _validate_launched(
     ctx: DisruptionContext, command: Disruption, nodes: Sequence[Candidate]
 ) -> Verdict | None:
-    node_set = NodeSet(
+    suggestion = Suggestion(
         nodes,
         may_launch=False,
         is_chosen=True,
         is_launched=True,
         is_repack=command.is_repack,
-        moved_first=list_present(ctx.view, command.partial_drains),
+        partly_drained=partial_drains.to_candidates(ctx.view, command.partial_drains),
     )
-    result = _check_room_needed(ctx, command, nodes) or evaluate(ctx, node_set)
+    result = _check_room_needed(ctx, command, nodes) or verify(ctx, suggestion)
     if not (isinstance(result, Removal) or command.is_repack):
         # Greedy packing may miss the original solution now that the replacement is an existing
         # node, so retry with the placements that the command recorded.
         recorded = reservations.get_recorded_placements(ctx.view, command)
-        result = evaluate(
-            ctx.with_simulation(ctx.required_simulation.with_nominations(recorded)), node_set
+        result = verify(
+            ctx.with_simulation(ctx.required_simulation.with_nominations(recorded)), suggestion
         )
     return None if isinstance(result, Removal) else to_event_verdict(nodes[0], result)
 

@@ -7,11 +7,13 @@ from collections.abc import Mapping, Sequence
 from msgspec.structs import replace
 
 from unmoor.model import resources
+from unmoor.model.formatting import format_names
 from unmoor.model.kinds import object_ref
 from unmoor.model.resources import Resources
 from unmoor.policy.consolidation.bounds import Bounds
-from unmoor.policy.consolidation.evaluation import NodeSet, evaluate
-from unmoor.policy.consolidation.search import DEFERRED
+from unmoor.policy.consolidation.evaluation import verify
+from unmoor.policy.consolidation.search import DEFERRED, Search
+from unmoor.policy.consolidation.suggestion import Suggestion
 from unmoor.policy.disruption.context import DisruptionContext
 from unmoor.policy.disruption.selection import causes
 from unmoor.policy.disruption.types import (
@@ -72,12 +74,15 @@ def _find_stuck_room(ctx: DisruptionContext, node: str) -> str:
 
 
 def find_causes(
-    ctx: DisruptionContext,
-    nodes: Sequence[Candidate],
-    alone: Mapping[str, RemovalRejection],
-    merged: Mapping[str, RemovalRejection],
+    ctx: DisruptionContext, nodes: Sequence[Candidate], search: Search
 ) -> dict[str, RemovalRejection]:
-    """Say why each node stays, given what is known against removing it alone or in a merge."""
+    """Say why each node stays, given what the search found against it alone or in a merge."""
+    alone, merged = search.rejections, {}
+    for merge, rejection in sorted(search.rejected_merges, key=lambda pair: len(pair[0].nodes)):
+        for name in merge.names:
+            others = format_names([other for other in merge.names if other != name])
+            message = f"it could be removed together with {others}; however, {rejection.message}"
+            merged[name] = replace(rejection, message=message)
     return {
         c.node.name: _find_cause(ctx, c, alone.get(c.node.name), merged.get(c.node.name))
         for c in nodes
@@ -100,7 +105,7 @@ def _find_cause(
     if not (outcome := ctx.required_simulation.simulate_removal([name])).is_feasible:
         rejection = reject_infeasible(ctx, [candidate], outcome)
     elif rejection is None:
-        result = evaluate(ctx, NodeSet([candidate]))
+        result = verify(ctx, Suggestion([candidate]))
         rejection = bounds.reject(candidate) if isinstance(result, Removal) else result
     if against_merge and rejection.reason in {Reason.NOT_CHEAPER, Reason.TOO_MANY_REPLACEMENTS}:
         rejection = against_merge

@@ -17,7 +17,7 @@ from math import inf
 
 from msgspec.structs import replace
 
-from unmoor.engine.cluster_state import NodeClaimTemplate, StateNode
+from unmoor.engine.cluster_state import NodeClaimTemplate
 from unmoor.engine.limits import get_usage
 from unmoor.engine.results import NewNodeClaim, SchedulingResult, placeholder_name
 from unmoor.engine.trials.problem import Move, Removable
@@ -28,19 +28,19 @@ from unmoor.model.core.pod import Pod
 from unmoor.model.kinds import PODS
 from unmoor.model.requirement import Requirements
 from unmoor.policy.consolidation import repack_types
-from unmoor.policy.consolidation.fit import EVICTION_ORDERS
-from unmoor.policy.consolidation.repack import assign_pods, list_used
+from unmoor.policy.consolidation.evaluation import MissingRoom, verify
+from unmoor.policy.consolidation.suggestion import Suggestion
 from unmoor.policy.disruption.context import DisruptionContext
 from unmoor.policy.disruption.health.rollout import Stage
 from unmoor.policy.disruption.selection.availability import Availability
 from unmoor.policy.disruption.types import Candidate
 from unmoor.policy.disruption.worth import pool_limits
 from unmoor.policy.disruption.worth.objective import allows_repack
+from unmoor.policy.disruption.worth.removal import Removal
 from unmoor.policy.modes import get_mode
 from unmoor.policy.pod_moves import pod_groups
 from unmoor.policy.provisioning.reservations import find_over_limits
-from unmoor.policy.rescheduling.eviction_order import order_workloads
-from unmoor.policy.rescheduling.prediction import Drain, build_expected_node, predict_drain
+from unmoor.policy.rescheduling.prediction import Drain, predict_drain
 
 MAX_TRIALS, MAX_TRIAL_PODS = 24, 1_500
 """A command gets fewer trials if they would place more pods than this in all."""
@@ -105,7 +105,9 @@ class RolloutRepack:
         self._ctx, self._nodes, self._plain = ctx, nodes, plain
         self._names = [candidate.node.name for candidate in nodes]
         self._simulation = ctx.get_simulation(frozenset(avoided))
-        self._order = order_workloads(self._simulation, self._names)
+        self._repack = Suggestion(
+            nodes, closed=sorted(avoided), is_repack=True, is_cost_driven=False
+        )
         self._availability = Availability(ctx, self._names)
         self._room_weight = 0.0 if is_last else ROOM_WEIGHT
         self._launch_cost = LAUNCH_SHARE * (plain.price_usd_per_h or 0.0) / len(nodes)
@@ -115,7 +117,7 @@ class RolloutRepack:
         max_cost = (1 - MIN_SAVING_SHARE) * self._estimate_cost(self._plain)
         best = self._plain
         for suggestion in sorted(self._suggest(), key=self._get_price)[:MAX_VERIFIED]:
-            plan = self._spread(suggestion, self._get_price(best.node_claims))
+            plan = self._complete(suggestion, self._get_price(best.node_claims))
             if plan and self._estimate_cost(plan) < max_cost and self._is_as_safe(plan):
                 best = self._list_choices(plan) or best
         return None if best is self._plain else best
@@ -162,37 +164,25 @@ class RolloutRepack:
             spare_usd_per_h += (1 - used) * (claim.price_usd_per_h or 0.0)
         return self._get_price(plan.node_claims) - self._room_weight * spare_usd_per_h
 
-    def _spread(
+    def _complete(
         self, suggestion: Sequence[NewNodeClaim], price_to_beat: float
     ) -> SchedulingResult | None:
-        """Place the pods as kube-scheduler would, and add NodeClaims for those left over."""
+        """Return the verified plan, with further NodeClaims for pods that would be left over."""
         claims = [replace(claim, name=placeholder_name(i)) for i, claim in enumerate(suggestion)]
         for _ in range(MAX_ADDITIONS + 1):
             if self._get_price(claims) >= price_to_beat or not self._ctx.work.has_spare:
                 break
-            expected = [build_expected_node(self._simulation, claim) for claim in claims]
-            if (plan := self._simulate(expected)).fits_existing_nodes:
-                used = list_used(self._ctx, self._simulation, plan, claims, expected)
-                return assign_pods(plan, used)
-            more = plan.is_feasible and repack_types.add_pinned(
-                self._simulation, claims, plan.node_claims, self._availability
+            result = verify(self._ctx, replace(self._repack, replacements=claims))
+            if isinstance(result, Removal):
+                return result.plan
+            missing = result.node_claims if isinstance(result, MissingRoom) else ()
+            more = missing and repack_types.add_pinned(
+                self._simulation, claims, missing, self._availability
             )
             if not more:
                 break
-            claims = more
+            claims = list(more)
         return None
-
-    def _simulate(self, expected: Sequence[StateNode]) -> SchedulingResult:
-        """Return the result of the first eviction order that leaves pods over, or of the last."""
-        base = self._simulation
-        simulation = base.with_nodes((*base.state.nodes, *expected))
-        plan = self._plain
-        for seed in range(EVICTION_ORDERS):
-            self._ctx.work.charge_placements(len(self._plain.placements))
-            plan = simulation.simulate_ordered_removal(self._names, self._order, seed)
-            if not plan.fits_existing_nodes:
-                break
-        return plan
 
     def _is_as_safe(self, plan: SchedulingResult) -> bool:
         """Return whether preferences and the spread of replicas hold as in the plain plan, and no
