@@ -30,7 +30,7 @@ def exists(entry):
 
 
 def test_every_stage_runs_in_exactly_one_tier():
-    ci = re.search(r"stages=\((.*?)\)", CI_SCRIPT, re.DOTALL)[1]
+    ci = " ".join(re.findall(r"^\w+=\((.*)\)", CI_SCRIPT, re.MULTILINE))
     soak = re.search(r"^SOAK \?= (.*)", MAKEFILE, re.MULTILINE)[1]
 
     assert stages_run_by("test") == ["quick"]

@@ -16,6 +16,10 @@ concurrency:
 
 jobs:
   test:
+    strategy:
+      fail-fast: false
+      matrix:
+        part: [quick, slow, e2e]
     runs-on: ubuntu-24.04
     timeout-minutes: 120
     container:
@@ -44,4 +48,4 @@ jobs:
         with:
           path: ~/.cache/unmoor
           key: tools-${{ hashFiles('hack/controlplane/**', 'hack/setup/chart-tools.sh') }}
-      - run: .ci/run
+      - run: .ci/run ${{ matrix.part }}

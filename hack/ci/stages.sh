@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Runs make targets one after the other, then prints the result and the time of each.
+# Runs make targets one after the other, then prints the time, the CPU time and the result of each.
 #
 #   hack/ci/stages.sh [--keep-going] <target>...    without --keep-going, stops at the first failure
 #
@@ -23,14 +23,17 @@ report=""
 failed=""
 background=()
 
-row() { printf '%-21s %5d s  %s' "$@"; }
+row() { printf '%-21s %5d s %5d CPU s  %s' "$@"; }
+
+cpu_seconds() { cat /dev/null "$@" | awk '{ sum += $1 + $2 } END { print sum + 0 }'; }
 
 run() { # run <target> [<command prefix>...]: leaves the row of the summary in $logs
-  local target=$1 began=$SECONDS result=passed
+  local target=$1 began=$SECONDS result=passed TIMEFORMAT='%0U %0S'
   shift
   printf '\n=== %s\n' "$target"
-  "$@" make --no-print-directory "$target" || result=FAILED
-  row "$target" "$((SECONDS - began))" "$result" >"$logs/$target.row"
+  # Outside a subshell, the time would include any background stage that ends meanwhile.
+  (time "$@" make --no-print-directory "$target" 2>&3 3>&-) 3>&2 2>"$logs/$target.cpu" || result=FAILED
+  row "$target" "$((SECONDS - began))" "$(cpu_seconds "$logs/$target.cpu")" "$result" >"$logs/$target.row"
 }
 
 record() {
@@ -40,8 +43,10 @@ record() {
 
 finish() {
   for group in $(jobs -pr); do kill -- "-$group"; done
+  shopt -s nullglob
+  cpu=$(cpu_seconds "$logs"/*.cpu)
   rm -rf "$logs"
-  printf '\n%s%s\n' "$report" "$(row total "$SECONDS" "${failed:+FAILED:}${failed:-passed}")"
+  printf '\n%s%s\n' "$report" "$(row total "$SECONDS" "$cpu" "${failed:+FAILED:}${failed:-passed}")"
 }
 trap finish EXIT
 trap 'trap "" INT TERM; failed+=" (interrupted)"; exit 130' INT TERM
