@@ -74,6 +74,10 @@ rules:
   - apiGroups: [unmoor.dev]
     resources: [disruptions/status]
     verbs: [patch]
+  # A command may be planned again before it launches or evicts anything.
+  - apiGroups: [unmoor.dev]
+    resources: [disruptions]
+    verbs: [patch]
   # Nodes are cordoned, tainted and drained.
   - apiGroups: [""]
     resources: [nodes]

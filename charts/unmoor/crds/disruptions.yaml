@@ -61,7 +61,7 @@ spec:
           metadata:
             type: object
           spec:
-            description: The decision. Immutable after creation.
+            description: The decision. It changes only while Pending.
             properties:
               action:
                 description: Whether the nodes are deleted, or replaced first.

@@ -106,6 +106,10 @@ rules:
     resources: [disruptions/status]
     verbs: [patch]
   {{- if $acts }}
+  # A command may be planned again before it launches or evicts anything.
+  - apiGroups: [unmoor.dev]
+    resources: [disruptions]
+    verbs: [patch]
   # Nodes are cordoned, tainted and drained.
   - apiGroups: [""]
     resources: [nodes]

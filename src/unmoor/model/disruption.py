@@ -125,7 +125,7 @@ class ReplacementSpec(Struct):
 
 
 class DisruptionSpec(Struct):
-    """What a command does and why. The spec never changes after creation.
+    """What a command does and why. The spec changes only in the phase Pending.
 
     ``action`` is "delete" or "replace". ``summary`` and ``replacement_summary`` are short lists of
     the nodes and replacements, for display. ``saving_per_hour`` is in USD, or "" if it is unknown.
@@ -421,6 +421,14 @@ class Disruption(Object):
         """Version 0.2.0 did not write the field, and its repacks had several replacements."""
         spec = self.spec
         return spec.is_repack or (spec.method == "consolidation" and len(spec.replacements) > 1)
+
+    @property
+    def replans(self) -> int:
+        """How often the spec has been replaced by a new plan."""
+        try:
+            return abs(int(self.metadata.annotations.get(names.REPLANS, 0)))
+        except ValueError:
+            return 1
 
     @property
     def is_running(self) -> bool:

@@ -142,6 +142,7 @@ STATE_KEYS = (
     KeySpec(names.OBSERVED, _COMMAND, "The command was recorded, but not run.", _LABEL),
     KeySpec(names.OBSERVER, _COMMAND, "A process with `--observe` recorded the command.", _LABEL),
     KeySpec(names.HAS_PARTIAL_DRAINS, _COMMAND, "The command includes a partial drain."),
+    KeySpec(names.REPLANS, _COMMAND, "It counts how often the command was planned again."),
     KeySpec(names.PLAN, _COMMAND, "It is the digest of the plan that `unmoor apply` runs."),
     KeySpec(names.STUCK_INSTANCES, POOL, "It lists instances that do not finish terminating."),
     KeySpec(names.ALERT_STATUS, ("ConfigMap",), "It has the last result of the alert query."),

@@ -234,6 +234,8 @@ MOVED = "unmoor.dev/moved"
 """On a Node that ``unmoor apply`` drains: the owners whose pods must become ready again, as
 JSON.
 """
+REPLANS = "unmoor.dev/replans"
+"""On a Disruption: how often its spec has been replaced by a new plan."""
 PLAN = "unmoor.dev/plan"
 """On a Disruption that ``unmoor apply`` has created: the digest of its plan."""
 SOFT_TAINT = "unmoor.dev/going-soon"

@@ -35,7 +35,7 @@ def test_no_replacement_for_nodes_that_became_empty() -> None:
     env.drop(env.view.pods_on("a")[0])
     env.run(*RECONCILERS, for_s=60)
 
-    assert "need 0 new nodes, not 1" in first_command(env).status.message
+    assert "need 0 new nodes, not 1" in env.events("DeprovisioningReplanned")[0].message
     assert created_bodies(env, "NodeClaim") == []
     assert deleted_nodes(env) == ["a"]
 
@@ -51,10 +51,10 @@ def test_no_replacement_if_type_is_no_longer_cheaper(price: float, *, is_right: 
     del env.view._observations[QueryKind.INSTANCE_TYPES]
     env.run(*RECONCILERS, for_s=VALIDATION_S + 3)
 
-    assert (first_command(env).phase is DisruptionPhase.LAUNCHING) is is_right
+    [claim] = created_bodies(env, "NodeClaim")
+    assert ("small" in str(claim["spec"]["requirements"])) is is_right
     if not is_right:
-        assert "may launch as small" in first_command(env).status.message
-        assert created_bodies(env, "NodeClaim") == []
+        assert "may launch as small" in env.events("DeprovisioningReplanned")[0].message
 
 
 def test_outdated_prices_are_read_again_for_validation_although_no_search_runs() -> None:

@@ -154,15 +154,15 @@ def test_late_pod_that_does_not_fit_cancels_command() -> None:
     assert Reason.REPLACEMENT_FAILED in verdict_reasons(env)
 
 
-def test_changed_plan_cancels_command_before_launch() -> None:
+def test_outdated_plan_is_not_launched() -> None:
     env = underutilized_env()
     env.settle(*RECONCILERS)
     env.put(pod("late-1", "a", "3"))
     env.run(*RECONCILERS, for_s=VALIDATION_S + 1)
-    first = first_command(env)
 
-    assert first.phase is DisruptionPhase.CANCELLED
-    assert created_bodies(env, "NodeClaim") == []
+    command = first_command(env)
+    assert (command.replans, command.spec.moved_pods) == (1, 2)
+    assert len(created_bodies(env, "NodeClaim")) == len(command.replacements)
 
 
 def test_no_node_claim_is_created_if_pods_now_fit_elsewhere() -> None:
@@ -174,9 +174,7 @@ def test_no_node_claim_is_created_if_pods_now_fit_elsewhere() -> None:
     env.run(*RECONCILERS, for_s=VALIDATION_S + 1)
 
     assert created_bodies(env, "NodeClaim") == []
-    assert "need 0 new nodes, not 1" in " ".join(
-        disruption.status.message for disruption in env.view._objects["Disruption"].values()
-    )
+    assert "need 0 new nodes, not 1" in env.events("DeprovisioningReplanned")[0].message
 
 
 def test_instance_types_are_fetched_before_validation() -> None:

@@ -143,6 +143,8 @@ class Account:
 
     def expect_least_privilege(self, unused=frozenset()) -> None:
         """Nothing was forbidden, and soon every write permission but `unused` has been used."""
+        # Only a change during the validation wait makes a command patch its spec.
+        unused = {*unused, "patch disruptions"}
         with suppress(ControlPlaneError):
             eventually("use of all", lambda: self.find_unused_writes() <= unused)
         assert self.find_forbidden() == set()

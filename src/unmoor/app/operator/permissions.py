@@ -66,6 +66,7 @@ def list_writes(options: OperatorOptions) -> list[Permission]:
     if options.is_observing:
         return writes
     writes += [Permission("patch", kinds.NODES), Permission("create", kinds.PODS, "eviction")]
+    writes.append(Permission("patch", kinds.DISRUPTIONS))
     writes += [Permission(verb, claims) for verb in ("create", "patch", "delete")]
     if options.is_beside:
         return writes

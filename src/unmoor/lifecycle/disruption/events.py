@@ -183,6 +183,12 @@ def cordon_events(command: Disruption, nodes: Sequence[Node]) -> tuple[Publish, 
     )
 
 
+def replanned_event(command: Disruption, failure: Verdict, new_plan: str) -> Publish:
+    cause = failure.cause or failure.message
+    message = f"{command.name} is changing its plan: {cause}; the new plan is {new_plan}"
+    return Publish(regarding=object_ref(command), reason="DeprovisioningReplanned", message=message)
+
+
 def made_room_event(command: Disruption, drain: PartialDrain, pod: Ref) -> Publish:
     saving = None if command.has_excluded_nodes else parse_usd(command.spec.saving_per_hour)
     outcome = f", which saves {format_usd_per_h(saving)}" if saving else ""

@@ -4,7 +4,8 @@ The object is created first, so a restart resumes the command. In order:
 
 1. Cordon each node and set the disruption annotation in the same patch.
 2. After a short wait, revalidate each node. Record exclusions in the status, then uncordon.
-3. List the pods with a live read, and validate the command as a whole.
+3. List the pods with a live read, and validate the command as a whole. If it is invalid, but
+   another plan for its nodes still pays, replace the spec and go back to 1.
 4. Launch any replacements, wait for them, and validate again. Do the same for any partial drains.
 5. Set the phase to Deleting, and only then delete the nodes.
 6. Wait until the nodes are gone and the evicted workloads have recovered.
@@ -39,6 +40,7 @@ from unmoor.lifecycle.disruption.phases import (
     NodesDeleted,
     NodesUncordoned,
     ReplacementSituation,
+    Replanning,
     Situation,
     TemporarilyBlocked,
     Transitioning,
@@ -80,7 +82,7 @@ from unmoor.policy.disruption.worth.savings import (
     get_expected_saving,
     record_kept_nodes,
 )
-from unmoor.policy.orchestration import scoring_evidence
+from unmoor.policy.orchestration import replanning, scoring_evidence
 from unmoor.policy.pod_moves import decision, workload_recovery
 from unmoor.policy.verdict import Verdict
 
@@ -110,10 +112,12 @@ _STATUS_FIELDS = {
 
 
 def _excluded_marked_nodes(view: View, command: Disruption) -> tuple[Node, ...]:
+    dropped = {node.name for node in replanning.list_dropped_nodes(view, command)}
+    excluded = dropped.union(command.status.excluded)
     return tuple(
         node
         for node in view.nodes_in(command.name)
-        if node.name in command.status.excluded and not node.is_deleting
+        if node.name in excluded and not node.is_deleting
     )
 
 
@@ -160,6 +164,7 @@ def _reconcile_situation(
             | AwaitingReplacements()
             | ReplacementsFailed()
             | AddingReplacements()
+            | Replanning()
             | TemporarilyBlocked()
         ):
             return _reconcile_replacements(view, command, situation, memory, moment)
@@ -188,7 +193,7 @@ def _reconcile_situation(
 def _reconcile_replacements(
     view: View,
     command: Disruption,
-    situation: ReplacementSituation | AddingReplacements | TemporarilyBlocked,
+    situation: ReplacementSituation | AddingReplacements | Replanning | TemporarilyBlocked,
     memory: Memory,
     moment: Moment,
 ) -> Step[Memory]:
@@ -212,6 +217,12 @@ def _reconcile_replacements(
             return report_step(progress, wake_at=requeue_at)
         case AddingReplacements():
             return _add_replacements(view, command, situation, memory, moment)
+        case Replanning(replanned, failure):
+            patch = record.build_replan_patch(view, command, replanned, moment)
+            event = events.replanned_event(command, failure, patch.cause)
+            # The validation wait starts again only if the new plan cordons another node.
+            counted = msgspec.structs.replace(memory, change_attempts=memory.change_attempts + 1)
+            return Step(effects=(patch, event), memory=counted, wake_at=requeue_at)
         case ReplacementsFailed():
             return _fail(view, command, situation, moment)
         case never:
@@ -226,7 +237,9 @@ def _add_replacements(
     patch = _patch_status(command, command.phase, moment, added=added)
     count = pluralize(len(situation.plan.node_claims), "replacement")
     verdict = events.progress_verdict(command, f"adding {count}, since its pods no longer fit")
-    state = msgspec.structs.replace(memory, ready_at=None, add_attempts=memory.add_attempts + 1)
+    state = msgspec.structs.replace(
+        memory, ready_at=None, change_attempts=memory.change_attempts + 1
+    )
     requeue_at = moment.after(view.settings.timing.replacement_poll_interval_s)
     return join(report_step(verdict, wake_at=requeue_at), Step(effects=(patch,), memory=state))
 

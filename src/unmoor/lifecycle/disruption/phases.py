@@ -4,7 +4,8 @@ The result is a ``Situation``, which is derived on each step and never stored. I
 stored ``status.phase``:
 
 * Pending: cordon the nodes, wait, then validate on fresh state. A rolling command that has lost
-  room goes on to Launching, even if it has planned no replacement.
+  room goes on to Launching, even if it has planned no replacement. A consolidation command that is
+  no longer valid is planned again, and the phase then repeats with its new spec.
 * Launching: create the replacements, wait for them, then validate again. If the command has partial
   drains, wait until ``partial_drain`` has run them, and validate once more. A rolling command
   whose pods no longer fit adds replacements, and waits for those too.
@@ -55,7 +56,7 @@ from unmoor.policy.disruption import concurrency
 from unmoor.policy.disruption.capacity.simulation import SimulationCache
 from unmoor.policy.disruption.context import DisruptionContext
 from unmoor.policy.disruption.health import rollout, stall
-from unmoor.policy.disruption.types import Candidate, CandidateResult
+from unmoor.policy.disruption.types import Candidate, CandidateResult, Command
 from unmoor.policy.disruption.workloads import held_drains
 from unmoor.policy.methods.registry import (
     get_method,
@@ -70,6 +71,7 @@ from unmoor.policy.orchestration import (
     eviction_check,
     held_nodes,
     partial_drains,
+    replanning,
     terminating_nodes,
     validation,
 )
@@ -80,8 +82,10 @@ from unmoor.policy.provisioning import offerings
 from unmoor.policy.rescheduling.prediction import Drain, predict_drain
 from unmoor.policy.verdict import Reason, Verdict
 
-MAX_ADD_ATTEMPTS = 4
-"""Bounds the patches of ``status.added``, which an outdated CRD drops without an error."""
+MAX_CHANGE_ATTEMPTS = 4
+"""Bounds the patches that change a plan. An outdated CRD drops ``status.added`` without an error,
+and an outdated role forbids a patch of the spec.
+"""
 ADD_TIMEOUT_SHARE = 0.4
 """No replacement is added later in the phase, since its timeout would be blamed on the template."""
 
@@ -110,7 +114,7 @@ class Memory(msgspec.Struct, frozen=True):
     held_since: WaitTimers = {}
     simulator: SimulationCache = msgspec.field(default_factory=SimulationCache)
     partial_drain_at: datetime | None = None
-    add_attempts: int = 0
+    change_attempts: int = 0
 
 
 class NodesUncordoned(msgspec.Struct, frozen=True):
@@ -161,6 +165,13 @@ class AddingReplacements(msgspec.Struct, frozen=True):
     """The pods fit only with the plan's NodeClaims, in addition to the ready replacements."""
 
     plan: SchedulingResult
+
+
+class Replanning(msgspec.Struct, frozen=True):
+    """The command is invalid because of ``failure``, and goes on as ``command`` instead."""
+
+    command: Command
+    failure: Verdict
 
 
 class Transitioning(msgspec.Struct, frozen=True):
@@ -229,6 +240,7 @@ Situation: TypeAlias = (
     | ValidationFailed
     | ReplacementSituation
     | AddingReplacements
+    | Replanning
     | Transitioning
     | MakingRoom
     | NoCandidatesLeft
@@ -278,7 +290,8 @@ def _has_nodes_to_keep(view: View, command: Disruption) -> bool:
 def _determine_next(view: View, command: Disruption, memory: Memory, moment: Moment) -> Situation:
     match command.phase:
         case DisruptionPhase.PENDING:
-            return _while_pending(view, command, memory, moment)
+            waiting = _wait_for_uncordon(view, command, memory, moment)
+            return waiting or _while_pending(view, command, memory, moment)
         case DisruptionPhase.LAUNCHING:
             return _while_launching(view, command, memory, moment)
         case DisruptionPhase.DELETING:
@@ -341,6 +354,21 @@ def _while_pending(view: View, command: Disruption, memory: Memory, moment: Mome
         skipped = validation.find_surplus_replacements(ctx, command, _candidates(results))
         return Transitioning(DisruptionPhase.LAUNCHING, skipped=skipped)
     return _start_deleting(view, command, memory, remaining, moment)
+
+
+def _wait_for_uncordon(
+    view: View, command: Disruption, memory: Memory, moment: Moment
+) -> AwaitingValidation | ValidationFailed | None:
+    """A new plan may need the room on the nodes that it no longer removes."""
+    if (node := next(iter(replanning.list_dropped_nodes(view, command)), None)) is None:
+        return None
+    since, timing = _get_ready_time(memory, moment), view.settings.timing
+    limit_s = get_validation_delay_s(view, command) + timing.rejected_write_timeout_s
+    if moment.mono >= since + limit_s:
+        cause = f"node {node.name} cannot be uncordoned; check admission webhooks and unmoor's RBAC"
+        return ValidationFailed(validation.build_cancelled_verdict(command, cause))
+    poll = Step[Any](wake_at=moment.after(timing.drain_poll_interval_s))
+    return AwaitingValidation(since, poll, f"uncordoning node {node.name}")
 
 
 def _while_launching(view: View, command: Disruption, memory: Memory, moment: Moment) -> Situation:
@@ -466,7 +494,9 @@ def _validate(
     nodes: Sequence[Candidate],
     wait: _ValidationWait,
     moment: Moment,
-) -> AwaitingValidation | AddingReplacements | ExcludingNodes | ValidationFailed | None:
+) -> (
+    AwaitingValidation | AddingReplacements | ExcludingNodes | Replanning | ValidationFailed | None
+):
     """List the pods with a live read, then validate the whole command. None means valid."""
     delay_s, message = wait
     since = _get_ready_time(memory, moment)
@@ -503,19 +533,29 @@ def _validate(
         )
     ctx = _build_context(view, command, memory, moment)
     failure = validation.validate_command(ctx, command, nodes)
-    if failure is None:
-        return None
-    if _may_add(view, command, memory, moment) and (
-        plan := added_replacements.plan(ctx, command, nodes)
-    ):
+    return None if failure is None else _adapt(ctx, command, memory, nodes, failure)
+
+
+def _adapt(
+    ctx: DisruptionContext,
+    command: Disruption,
+    memory: Memory,
+    nodes: Sequence[Candidate],
+    failure: Verdict,
+) -> AddingReplacements | ExcludingNodes | Replanning | ValidationFailed:
+    """Find a way for an invalid command to go on. The search comes last, since it is slowest."""
+    may_change = _may_change_plan(ctx.view, command, memory, ctx.moment)
+    if may_change and (plan := added_replacements.plan(ctx, command, nodes)):
         return AddingReplacements(plan)
-    surplus = validation.find_nodes_to_exclude(ctx, command, nodes)
-    return ExcludingNodes(surplus) if surplus else ValidationFailed(failure)
+    if surplus := validation.find_nodes_to_exclude(ctx, command, nodes):
+        return ExcludingNodes(surplus)
+    replanned = replanning.plan(ctx, command, nodes) if may_change else None
+    return Replanning(replanned, failure) if replanned else ValidationFailed(failure)
 
 
-def _may_add(view: View, command: Disruption, memory: Memory, moment: Moment) -> bool:
+def _may_change_plan(view: View, command: Disruption, memory: Memory, moment: Moment) -> bool:
     until = memory.phase_started_at + ADD_TIMEOUT_SHARE * _get_timeout_s(view, command)
-    return moment.mono < until and memory.add_attempts < MAX_ADD_ATTEMPTS
+    return moment.mono < until and memory.change_attempts < MAX_CHANGE_ATTEMPTS
 
 
 def _should_wait_for_cloud(view: View, command: Disruption, memory: Memory, moment: Moment) -> bool:

@@ -16,7 +16,7 @@ import msgspec
 
 from unmoor.engine.cluster_state import to_node_claim_name
 from unmoor.engine.results import NewNodeClaim, SchedulingResult
-from unmoor.lifecycle.effects import Create, MetricSample
+from unmoor.lifecycle.effects import Create, MetricSample, Patch, patch_if_unchanged
 from unmoor.lifecycle.provisioning import node_claim_template
 from unmoor.model import names, resources
 from unmoor.model.core.meta import Ref, parse_key
@@ -57,11 +57,57 @@ def build_create_effect(view: View, command: Command, moment: Moment) -> Create:
 
     If any of its nodes is in observe mode, so is the command.
     """
-    is_observed = any(_is_observed(view, command, node) for node in command.drained_nodes)
     name = command_name(view, command)
+    spec = _build_spec(view, command, name, moment)
+    body: dict[str, Any] = {
+        "apiVersion": DISRUPTIONS.api_version,
+        "kind": DISRUPTIONS.kind,
+        "metadata": {"name": name},
+        "spec": msgspec.to_builtins(spec),
+    }
+    if command.partial_drains:
+        body["metadata"]["annotations"] = {names.HAS_PARTIAL_DRAINS: names.TRUE}
+    if spec.is_observed:
+        body["metadata"]["labels"] = {names.OBSERVED: names.TRUE}
+        if view.identity.is_observing:
+            body["metadata"]["labels"][names.OBSERVER] = names.TRUE
+        return Create(
+            ref=Ref("Disruption", name),
+            body=body,
+            cause=f"observed only: would start {_describe(command, spec)}",
+        )
+    labels = {"action": command.action, "deprovisioner": str(command.method)}
+    return Create(
+        ref=Ref("Disruption", name),
+        body=body,
+        cause=_describe(command, spec),
+        metrics=(MetricSample("deprovisioning_actions_performed", labels),),
+    )
+
+
+def build_replan_patch(view: View, stored: Disruption, command: Command, moment: Moment) -> Patch:
+    """Replace the whole spec and count that in one write, so a restart sees one plan only."""
+    spec = _build_spec(view, command, stored.name, moment)
+    annotations = {
+        names.REPLANS: str(stored.replans + 1),
+        names.HAS_PARTIAL_DRAINS: names.TRUE if command.partial_drains else None,
+    }
+    changes = _to_merge_patch(msgspec.to_builtins(stored.spec), msgspec.to_builtins(spec))
+    body = {"metadata": {"annotations": annotations}, "spec": changes}
+    return patch_if_unchanged(stored, body, cause=_describe(command, spec))
+
+
+def _to_merge_patch(old: object, new: object) -> object:
+    if not (isinstance(old, dict) and isinstance(new, dict)):
+        return new
+    return {key: _to_merge_patch(old.get(key), new.get(key)) for key in old | new}
+
+
+def _build_spec(view: View, command: Command, name: str, moment: Moment) -> DisruptionSpec:
+    is_observed = any(_is_observed(view, command, node) for node in command.drained_nodes)
     renamed = replacement_names(view, name, command.replacements)
     has_replacements = bool(command.replacements)
-    spec = DisruptionSpec(
+    return DisruptionSpec(
         method=command.method,
         action="replace" if has_replacements else "delete",
         reason=command.reason,
@@ -81,30 +127,6 @@ def build_create_effect(view: View, command: Command, moment: Moment) -> Create:
         moves=_moves(view, command.plan, renamed),
         revisions={} if is_observed else rollout.get_revisions(view, command),
         moved=() if is_observed else _list_moved(view, command, moment),
-    )
-    body: dict[str, Any] = {
-        "apiVersion": DISRUPTIONS.api_version,
-        "kind": DISRUPTIONS.kind,
-        "metadata": {"name": name},
-        "spec": msgspec.to_builtins(spec),
-    }
-    if command.partial_drains:
-        body["metadata"]["annotations"] = {names.HAS_PARTIAL_DRAINS: names.TRUE}
-    if is_observed:
-        body["metadata"]["labels"] = {names.OBSERVED: names.TRUE}
-        if view.identity.is_observing:
-            body["metadata"]["labels"][names.OBSERVER] = names.TRUE
-        return Create(
-            ref=Ref("Disruption", name),
-            body=body,
-            cause=f"observed only: would start {_describe(command, spec)}",
-        )
-    labels = {"action": command.action, "deprovisioner": str(command.method)}
-    return Create(
-        ref=Ref("Disruption", name),
-        body=body,
-        cause=_describe(command, spec),
-        metrics=(MetricSample("deprovisioning_actions_performed", labels),),
     )
 
 

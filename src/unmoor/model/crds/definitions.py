@@ -234,7 +234,7 @@ def _disruption_spec() -> JSON:
         priceUSDPerHour=schema.string("Their total hourly price; empty if unknown."),
     )
     return schema.object_type(
-        "The decision. Immutable after creation.",
+        "The decision. It changes only while Pending.",
         method=schema.string("Disruption method: expiration, drift, emptiness and so on."),
         action=schema.string("Whether the nodes are deleted, or replaced first."),
         reason=schema.string("Human-readable reason."),

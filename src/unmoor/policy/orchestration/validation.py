@@ -280,6 +280,7 @@ def build_cancelled_verdict(command: Disruption, message: str) -> Verdict:
         method=get_method(command),
         reason=Reason.VALIDATION_FAILED,
         message=f"{command.name} is cancelled: {message}",
+        cause=message,
         evidence={"phase": command.phase},
         event="DeprovisioningCancelled",
     )

@@ -1,0 +1,151 @@
+"""A consolidation command that becomes invalid is planned again before it is cancelled."""
+
+import pytest
+
+from tests.support.lifecycle.consolidation import candidate_names, make_env
+from tests.support.lifecycle.replacements import (
+    RECONCILERS,
+    VALIDATION_S,
+    created_bodies,
+    deleted_nodes,
+    first_command,
+    is_uncordoned,
+    register_replacement_node,
+)
+from tests.support.policy.priced_cluster import LARGE, SMALL, node, pod
+from tests.support.sim.cluster import in_virtual_time
+from tests.support.sim.partial_drains import room_cluster
+from unmoor.lifecycle.effects import Patch
+from unmoor.model import names
+from unmoor.model.config.settings import Settings
+from unmoor.model.disruption import DisruptionPhase
+from unmoor.policy.orchestration.replanning import MAX_REPLANS
+
+EVENT = "DeprovisioningReplanned"
+FULL, FREE = "1800m", "100m"
+
+
+def start_and_change(before, after):
+    """Start a command for the large node "a", and then change how much of "b" is in use."""
+
+    def filler(cpu):
+        return pod("api-1", "b", cpu, annotations={names.DO_NOT_DISRUPT: "true"})
+
+    env = make_env(
+        node("a", LARGE), node("b", SMALL), pod("web-1", "a"), filler(before), nodes="ab"
+    )
+    env.run(*RECONCILERS, for_s=VALIDATION_S - 5)
+    assert first_command(env).spec.action == ("replace" if before == FULL else "delete")
+    env.put(filler(after))
+    return env
+
+
+def start_and_fill_one_node():
+    """Start to merge two nodes. Then a pod grows, so that it is best to keep its node."""
+    pods = (pod("web-1", "a", "100m"), pod("api-1", "b", "100m"))
+    env = make_env(node("a", LARGE), node("b", LARGE), *pods, nodes="ab")
+    env.run(*RECONCILERS, for_s=VALIDATION_S - 5)
+    assert candidate_names(env) == ["a", "b"]
+    env.put(pod("api-1", "b", f"{LARGE.allocatable['cpu'] - 500}m"))
+    return env
+
+
+def is_spec_patch(effect):
+    return isinstance(effect, Patch) and effect.ref.kind == "Disruption" and not effect.subresource
+
+
+def test_a_replacement_that_is_no_longer_needed_is_not_launched():
+    env = start_and_change(FULL, FREE)
+
+    env.run(*RECONCILERS, for_s=8)
+
+    spec = first_command(env).spec
+    assert (spec.action, spec.replacement_summary, spec.saving_per_hour) == ("delete", "", "1.6")
+    assert spec.moves == {"node/b": ("shop/web-1",)}
+    assert (deleted_nodes(env), created_bodies(env, "NodeClaim")) == (["a"], [])
+    [event] = env.events(EVENT)
+    assert "0 new nodes, not 1; the new plan is consolidation/delete of a" in event.message
+
+
+@pytest.mark.parametrize("crash", ["", "fails", "loses_response"])
+def test_a_deletion_that_has_lost_its_room_launches_one_node_even_after_a_restart(crash):
+    env = start_and_change(FREE, FULL)
+    if crash:
+        setattr(env, crash, is_spec_patch)
+        env.run(*RECONCILERS, for_s=6)
+        assert any(map(is_spec_patch, env.effects))
+        setattr(env, crash, lambda _: False)
+        env.restart()
+
+    env.run(*RECONCILERS, for_s=VALIDATION_S + 5)
+    assert deleted_nodes(env) == []
+    register_replacement_node(env)
+    env.run(*RECONCILERS, for_s=60)
+
+    command = first_command(env)
+    assert (command.replans, len(command.status.launched)) == (1, 1)
+    assert deleted_nodes(env)[0] == "a"
+    assert len(created_bodies(env, "NodeClaim")) == 1
+
+
+def test_a_node_that_the_new_plan_keeps_is_uncordoned_and_takes_pods():
+    env = start_and_fill_one_node()
+
+    env.run(*RECONCILERS, for_s=8)
+
+    assert first_command(env).spec.moves == {"node/b": ("shop/web-1",)}
+    assert is_uncordoned(env, "b")
+    assert deleted_nodes(env) == ["a"]
+
+
+def test_nothing_is_deleted_if_that_node_cannot_be_uncordoned():
+    env = start_and_fill_one_node()
+    env.refuses = lambda effect: effect.ref.name == "b"
+    name = first_command(env).name
+
+    env.run(*RECONCILERS, for_s=env.view.settings.timing.rejected_write_timeout_s + 10)
+
+    assert "node b cannot be uncordoned" in env.view.disruption(name).status.message
+    assert deleted_nodes(env) == []
+
+
+def annotate(key, value):
+    return lambda env: env.change(first_command(env), metadata__annotations={key: value})
+
+
+OBSTACLES = {
+    "reviewed plan": annotate(names.PLAN, "digest"),
+    "planned too often": annotate(names.REPLANS, str(MAX_REPLANS)),
+    "apply only": lambda env: setattr(env.view, "settings", Settings(apply_only=True)),
+    "outdated role": lambda env: setattr(env, "refuses", is_spec_patch),
+    "no saving": lambda env: env.put(pod("web-1", "a", f"{LARGE.allocatable['cpu'] - 500}m")),
+}
+
+
+@pytest.mark.parametrize("obstacle", OBSTACLES)
+def test_a_command_that_cannot_change_is_cancelled(obstacle):
+    env = start_and_change(FREE, FULL)
+    planned = first_command(env)
+    OBSTACLES[obstacle](env)
+
+    env.run(*RECONCILERS, for_s=12)
+
+    command = env.view.disruption(planned.name)
+    assert (command.phase, command.spec) == (DisruptionPhase.CANCELLED, planned.spec)
+    assert (deleted_nodes(env), created_bodies(env, "NodeClaim")) == ([], [])
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("is_beside", [True, False], ids=["beside", "standalone"])
+@in_virtual_time
+async def test_the_whole_controller_replans_a_partial_drain_that_has_lost_its_room(is_beside):
+    async with room_cluster(is_beside=is_beside) as cluster:
+        await cluster.start()
+        cluster.server.patch(cluster.settings, {"data": {"unmoor.applyOnly": "false"}})
+        cluster.deploy("filler", "1300m", nodeName=cluster.other)
+
+        await cluster.until(lambda: cluster.command.is_finished)
+
+        assert cluster.command.phase == "Succeeded", cluster.command.status.message
+        assert len(cluster.command.status.launched) == 1
+        assert len(cluster.events(EVENT)) == 1
