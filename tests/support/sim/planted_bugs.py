@@ -20,6 +20,7 @@ from unmoor.model.core.meta import JSON, Ref
 from unmoor.model.core.pod import Pod
 from unmoor.model.karpenter.api import KarpenterApi
 from unmoor.model.kinds import NODE_CLAIMS, NODE_POOLS, Resource
+from unmoor.model.memo import Memos
 from unmoor.model.moment import Moment
 from unmoor.model.state.observations import Observation, QueryKind
 from unmoor.model.state.snapshot import View
@@ -95,6 +96,7 @@ class PatchedView:
             raise AttributeError(f"View has no member {', '.join(unknown)} to override")
         self._view = view
         self._overrides = overrides
+        self.memos = Memos()  # Results that depend on the overrides must not reach the real view.
         if pods_on := overrides.get("pods_on"):  # Keep both lookups consistent.
             overrides["pods_by_node"] = lambda: {
                 node: pods_on(node) for node in view.pods_by_node()

@@ -99,7 +99,11 @@ class _Arrays:
 
     def _read_offerings(self, avoided_zones: Collection[str]) -> None:
         packer, types = self._packer, self._packer.types
-        allowed = np.array([*map(self._find_allowed, self._classes)])
+        # Most classes have the same launch options as many others, so they share one row.
+        options = Interner[Hashable]()
+        class_rows = [options.intern(self._get_options_key(c)) for c in self._classes]
+        distinct = dict(zip(class_rows, self._classes, strict=True))
+        allowed = np.array([*map(self._find_allowed, distinct.values())])
         found = [*self._list_offerings(allowed, avoided_zones)]
         templates, rows, keys = np.array(found, dtype=np.int64).reshape(-1, 3).T
         overhead = to_array([t.daemon_overhead for t in packer.templates], packer.columns)
@@ -110,7 +114,7 @@ class _Arrays:
         is_spot = np.array([types.offering_keys[key][1] == names.SPOT for key in keys], dtype=bool)
         prices = types.prices_usd_per_h[rows, keys]
         self.offerings = Capacities(allocatable, free, np.array(zones, np.int64), is_spot, prices)
-        self._offered = allowed[:, templates, rows, keys]
+        self._offered = allowed[:, templates, rows, keys][class_rows]
         pin = cache(lambda number, key: _pin(packer.templates[number], types.offering_keys[key]))
         self.node_claims = [
             NewNodeClaim(
@@ -125,6 +129,10 @@ class _Arrays:
             )
             for (number, row, key), price in zip(found, prices.tolist(), strict=True)
         ]
+
+    def _get_options_key(self, pod_class: EquivalenceClass) -> Hashable:
+        options = self._packer.launch_options(pod_class)
+        return tuple((id(group), flags.tobytes()) for group, flags in options)
 
     def _find_allowed(self, pod_class: EquivalenceClass) -> Flags:
         """Return flags by template, type and offering. A pod gets the first pool that suits it."""
@@ -166,7 +174,7 @@ class _Arrays:
 
         At the prices of a cheaper pool, a large pod would not seem worth making room for.
         """
-        replicas = [*map(self._describe, self._samples, self._classes, self._offered)]
+        replicas = [*self._describe()]
         keys = [
             (r.may_use_spot, (r.requests[2:] > 0).tobytes(), types)
             for r, types in zip(replicas, self._list_pool_types(), strict=True)
@@ -190,31 +198,47 @@ class _Arrays:
         }
         return [by_pool[claims[first].node_pool] for first in self._offered.argmax(axis=1).tolist()]
 
-    def _describe(self, pod: Pod, pod_class: EquivalenceClass, offered: Flags) -> Replicas:
-        existing, info, owner = self._packer.existing, pod_class.pod_info, _get_owner(pod)
+    def _describe(self) -> Iterator[Replicas]:
+        """The flags and requests of all samples are computed at once, with one row for each."""
+        existing, classes, offered = self._packer.existing, self._classes, self._offered
+        owners = [*map(_get_owner, self._samples)]
+        indices, in_zone = np.array(self._indices), np.eye(len(self._zones.ids), dtype=bool)
+        nodes = np.array([existing.filter_nodes(c)[indices] for c in classes])
+        nodes &= existing.is_usable[indices]
+        zones = nodes @ in_zone[self.nodes.zones] | offered @ in_zone[self.offerings.zones]
+        requests = np.array([c.requests for c in classes], np.float64).take(self._columns, axis=1)
+        may_use_spot = (offered & self.offerings.is_spot).any(axis=1).tolist()
+        for row, (pod, pod_class) in enumerate(zip(self._samples, classes, strict=True)):
+            located, limits = self._locate(owners[row]), _find_limits(pod, pod_class)
+            yield Replicas(
+                owner=owners[row],
+                requests=requests[row],
+                size_class=size_class(pod, pod_class.pod_info.requests),
+                nodes=nodes[row],
+                offerings=offered[row],
+                may_use_spot=may_use_spot[row],
+                by_node=np.bincount(located, minlength=existing.count)[indices],
+                by_zone=np.bincount(self._node_zones[located], minlength=len(in_zone)),
+                zones=zones[row],
+                max_per_node=limits.get(names.HOSTNAME, inf),
+                max_skew=limits.get(names.ZONE, inf),
+            )
+
+    def _locate(self, owner: str) -> Counts:
+        """Return the index of the node of each of the owner's pods."""
         siblings = (p for p in self._packer.state.view.pods_owned_by(owner) if not p.is_deleting)
         located = [self._by_name[p.node_name] for p in siblings if p.node_name in self._by_name]
-        located = located or self._movers[owner]
-        nodes = (existing.filter_nodes(pod_class) & existing.is_usable)[self._indices]
-        zones = np.zeros(len(self._zones.ids), dtype=bool)
-        zones[self.nodes.zones[nodes]] = zones[self.offerings.zones[offered]] = True
-        limits = {s.key: s.max_skew for s in info.spreads if s.counts(pod)}
-        limits |= {t.key: 1 for t in info.pod_anti_affinity if t.pod_selector.matches_pod(pod)}
-        if any(resource.conflicts_with(resource) for resource in info.exclusive_resources):
-            limits[names.HOSTNAME] = 1
-        return Replicas(
-            owner=owner,
-            requests=pod_class.requests[self._columns].astype(np.float64),
-            size_class=size_class(pod, info.requests),
-            nodes=nodes,
-            offerings=offered,
-            may_use_spot=bool((offered & self.offerings.is_spot).any()),
-            by_node=np.bincount(located, minlength=existing.count)[self._indices],
-            by_zone=np.bincount(self._node_zones[located], minlength=len(zones)),
-            zones=zones,
-            max_per_node=limits.get(names.HOSTNAME, inf),
-            max_skew=limits.get(names.ZONE, inf),
-        )
+        return np.array(located or self._movers[owner])
+
+
+def _find_limits(pod: Pod, pod_class: EquivalenceClass) -> dict[str, int]:
+    """Return the skew that the pod's replicas may have, by topology key."""
+    info = pod_class.pod_info
+    limits = {s.key: s.max_skew for s in info.spreads if s.counts(pod)}
+    limits |= {t.key: 1 for t in info.pod_anti_affinity if t.pod_selector.matches_pod(pod)}
+    if any(resource.conflicts_with(resource) for resource in info.exclusive_resources):
+        limits[names.HOSTNAME] = 1
+    return limits
 
 
 def _pin(template: NodeClaimTemplate, offering_key: Sequence[str]) -> Requirements:

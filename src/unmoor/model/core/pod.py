@@ -207,8 +207,10 @@ class Pod(Object):
 
     @property
     def is_ready(self) -> bool:
-        ready = find_condition(self.status.conditions, "Ready")
-        return ready is not None and ready.is_true
+        for condition in self.status.conditions:  # This is a hot path.
+            if condition.type == "Ready":
+                return condition.status == "True"
+        return False
 
     @property
     def ready_changed_at(self) -> datetime | None:

@@ -8,6 +8,7 @@ import msgspec
 
 from unmoor.model.karpenter.ec2 import AMI, ID_FILTERS, SecurityGroup, Subnet
 from unmoor.model.karpenter.node_class import EC2_NODE_CLASS, NodeClass, SelectorTerm
+from unmoor.model.memo import memoize_object
 
 NAME_KEY = "aws::name"
 OWNERS_KEY = "aws::owners"
@@ -78,6 +79,7 @@ class Selection(msgspec.Struct, frozen=True, kw_only=True):
         return current if current in self.role_profiles else self.default_profile
 
 
+@memoize_object
 def get_selectors(node_class: NodeClass) -> SelectorTerms:
     spec, is_launch_template = node_class.spec, node_class.launch_template is not None
     images, *other_images = _to_selectors(spec.ami_selector_terms)

@@ -21,6 +21,7 @@ from unmoor.model.karpenter.ec2 import BlockDeviceMapping, MetadataOptions
 from unmoor.model.karpenter.kubelet import KubeletConfiguration, is_percentage
 from unmoor.model.karpenter.node_class import NodeClass, parse_kubelet
 from unmoor.model.karpenter.node_pool import NodePool
+from unmoor.model.memo import memoize_object
 from unmoor.model.resources import Quantities
 
 VERSION = "unmoor-3-"
@@ -41,10 +42,12 @@ StaticFields: TypeAlias = dict[str, Any]
 """Normalized values by field name, without empty ones."""
 
 
+@memoize_object
 def node_pool_hash(node_pool: NodePool) -> str:
     return hash_fields(node_pool_fields(node_pool))
 
 
+@memoize_object
 def node_class_hash(node_class: NodeClass) -> str:
     return hash_fields(node_class_fields(node_class))
 

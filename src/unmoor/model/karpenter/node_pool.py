@@ -20,6 +20,7 @@ from unmoor.model.karpenter import kubelet, node_template
 from unmoor.model.karpenter.api import KarpenterApi, Origin, PoolTerms
 from unmoor.model.karpenter.kubelet import KubeletConfiguration
 from unmoor.model.karpenter.node_claim import READY, NodeClaimSpec, NodeClassRef, parse_seconds
+from unmoor.model.memo import memoize_object
 from unmoor.model.quantity import QuantityError
 from unmoor.model.requirement import NodeSelectorRequirement, Requirements
 from unmoor.model.resources import parse_amount
@@ -314,6 +315,7 @@ INSTANCE_TYPE_KEYS = {
 }
 
 
+@memoize_object
 def validate(pool: NodePool) -> tuple[FieldError, ...]:
     """Return all validation errors, () if the pool is valid."""
     errs, spec, terms = ErrorList(pool.display_ref), pool.spec.template.spec, pool.terms

@@ -40,14 +40,17 @@ from unmoor.model.kinds import (
     DEVICE_RESOURCES,
     KIND_BY_TYPE,
     LEASES,
+    NODE_CLAIMS,
     NODE_POOLS,
     NODES,
+    PODS,
     Resource,
     served_as,
     stored_kind,
     to_core,
 )
 from unmoor.model.label_aliases import LabelAliases, learn_labels
+from unmoor.model.memo import Memos, memoize
 from unmoor.model.names import MAINTENANCE_WINDOWS, POD_TEMPLATE_HASH, ZONAL_SHIFT, ZONE
 from unmoor.model.state.observations import Observation, QueryKind
 from unmoor.model.state.versioned_table import TableSnapshot, VersionedTable
@@ -322,6 +325,7 @@ class View:
         self.settings = settings
         self.identity = identity
         self.version = 0
+        self.memos = Memos()
         self._objects: dict[str, AnyTable[Key, Any]] = by_kind(VersionedTable)
         self._indexes: dict[str, AnyTable[Hashable, tuple[Key, ...]]] = {
             index.name: VersionedTable() for index in INDEXES
@@ -357,7 +361,8 @@ class View:
         return self._objects[resource.kind]
 
     def sorted(self, resource: Resource[T]) -> list[T]:
-        return [obj for _, obj in sorted(self._objects[resource.kind].items())]
+        objects = self._objects[resource.kind]
+        return list(objects.get_many(sorted(objects)))
 
     def get(self, resource: Resource[T], name: str, namespace: str = "") -> T | None:
         obj: T | None = self._objects[resource.kind].get((namespace, name))
@@ -401,11 +406,9 @@ class View:
         return self._lookup("pods_by_node", "Pod", node_name)
 
     def pods_by_node(self) -> dict[str, tuple[Pod, ...]]:
-        """:meth:`pods_on` for every node that has pods, several times faster than a loop."""
-        table = self._objects["Pod"]
-        pods = table.to_dict() if isinstance(table, TableSnapshot) else table
-        entries = self._indexes["pods_by_node"].items()
-        return {str(node): tuple([pods[key] for key in keys]) for node, keys in entries}
+        """:meth:`pods_on` for every node that has pods."""
+        pods, entries = self._objects["Pod"], self._indexes["pods_by_node"].items()
+        return {str(node): pods.get_many(keys) for node, keys in entries}
 
     def pods_without_node(self) -> tuple[Pod, ...]:
         """The unbound pods that are not terminal."""
@@ -418,6 +421,7 @@ class View:
     def pods_nominated_to(self, node_name: str) -> tuple[Pod, ...]:
         return self._lookup("pods_by_nomination", "Pod", node_name)
 
+    @memoize(PODS)
     def pods_owned_by(self, owner_uid: str) -> tuple[Pod, ...]:
         return self._lookup("pods_by_owner", "Pod", owner_uid)
 
@@ -511,6 +515,7 @@ class View:
     def has_failed_surge(self) -> bool:
         return bool(self._indexes["disruptions_by_failed_surge"])
 
+    @memoize(NODE_CLAIMS)
     def node_claims_by_provider_id(self, provider_id: str) -> tuple[NodeClaim, ...]:
         return (
             self._lookup("node_claims_by_provider_id", "NodeClaim", provider_id)
@@ -667,11 +672,15 @@ class View:
         )
 
     def freeze(self) -> View:
-        """Return a snapshot that later changes to the live View do not affect."""
+        """Return a snapshot that later changes to the live View do not affect.
+
+        Replace its settings or identity only before reading it, since it memoizes results.
+        """
         frozen: View = View.__new__(View)
         frozen.settings, frozen.identity = self.settings, self.identity
         frozen.version, frozen._caches, frozen._aliases = self.version, {}, self._aliases
         frozen.cached_pool_devices = self.cached_pool_devices
+        frozen.memos = self.memos.freeze()
         frozen.device_index = self.device_index
         frozen.broken_device_nodes = self.broken_device_nodes
         frozen._objects = {kind: _as_snapshot(objects) for kind, objects in self._objects.items()}
@@ -742,10 +751,7 @@ class View:
 
     def _lookup(self, index: str, kind: str, entry: Hashable) -> tuple[Any, ...]:
         keys = self._indexes[index].get(entry)
-        if keys is None:
-            return ()
-        objects = self._objects[kind]
-        return tuple([objects[key] for key in keys])
+        return () if keys is None else self._objects[kind].get_many(keys)
 
     def _copy_from(self, other: View) -> None:
         self.device_index, self.broken_device_nodes = other.device_index, other.broken_device_nodes
@@ -791,6 +797,7 @@ class View:
             for entry in dict.fromkeys(after):
                 if entry not in before:
                     entries.put(entry, _insert_sorted(entries.get(entry, ()), key))
+        self.memos.invalidate(stored_kind(kind))
         self.version += 1
 
 

@@ -45,6 +45,10 @@ class VersionedTable(dict[K, V]):
             self._save_old_value(key)
         return self.pop(key, None)
 
+    def get_many(self, keys: Collection[K]) -> tuple[V, ...]:
+        """Return the values of keys that exist."""
+        return tuple(map(self.__getitem__, keys))
+
     def snapshot(self) -> TableSnapshot[K, V]:
         """Return a snapshot. Calls share one snapshot until the next write."""
         latest = self._latest
@@ -62,13 +66,14 @@ class VersionedTable(dict[K, V]):
 
 
 class TableSnapshot(Mapping[K, V], Generic[K, V]):
-    """A table's state at one moment. Lookups are cheap; iteration copies the table."""
+    """A table's state at one moment. Lookups are cheap; the first iteration copies the table."""
 
-    __slots__ = ("__weakref__", "_old_values", "_table")
+    __slots__ = ("__weakref__", "_copy", "_old_values", "_table")
 
     def __init__(self, table: VersionedTable[K, V]) -> None:
         self._table = table
         self._old_values: dict[K, V] = {}
+        self._copy: dict[K, V] | None = None
 
     def changed_keys(
         self, later: VersionedTable[K, V] | TableSnapshot[K, V]
@@ -102,6 +107,13 @@ class TableSnapshot(Mapping[K, V], Generic[K, V]):
         value = self._old_values.get(key, current)
         return default if value is _ABSENT else value
 
+    def get_many(self, keys: Collection[K]) -> tuple[V, ...]:
+        """Return the values of keys that exist."""
+        values: tuple[Any, ...] = tuple(map(self._table.get, keys))
+        if self._old_values:
+            values = tuple(map(self._old_values.get, keys, values))
+        return values
+
     def __contains__(self, key: object) -> bool:
         return self.get(key, _ABSENT) is not _ABSENT  # type: ignore[arg-type]
 
@@ -121,11 +133,14 @@ class TableSnapshot(Mapping[K, V], Generic[K, V]):
         return self.to_dict().items()
 
     def to_dict(self) -> dict[K, V]:
-        """Return a plain copy, which is faster for many lookups."""
+        """Return a plain copy, which is faster for many lookups. It must not be modified."""
+        if self._copy is not None:
+            return self._copy
         result = dict(self._table)
         for key, value in self._old_values.copy().items():
             if value is _ABSENT:
                 result.pop(key, None)
             else:
                 result[key] = value
+        self._copy = result
         return result

@@ -17,6 +17,7 @@ from unmoor.model.disruption import ReplacementSpec
 from unmoor.model.karpenter.node_claim import NodeClaim
 from unmoor.model.karpenter.node_pool import NODES_LIMIT, NodePool
 from unmoor.model.kinds import NODES
+from unmoor.model.memo import by_identity, memoize
 from unmoor.model.resources import Resources
 from unmoor.model.state.snapshot import View
 from unmoor.policy.provisioning import offerings
@@ -69,6 +70,7 @@ def list_exceeded(view: View, pool: NodePool) -> list[str]:
     return sorted(name for name, amount in room.items() if amount < 0)
 
 
+@memoize(key=by_identity)
 def _get_room(view: View, pool: NodePool, types: Mapping[str, InstanceType]) -> Resources:
     claims = [claim for claim in view.node_claims_launched_by(pool.name) if not claim.is_deleting]
     capacities = [_get_capacity(view, claim, types) for claim in claims]

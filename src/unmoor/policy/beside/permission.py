@@ -10,6 +10,7 @@ from unmoor.model.core.meta import find_condition
 from unmoor.model.karpenter.node_claim import READY
 from unmoor.model.karpenter.node_pool import NodePool
 from unmoor.model.kinds import LEASES
+from unmoor.model.memo import memoize_object
 from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
 from unmoor.model.validation import truncate_text
@@ -18,6 +19,7 @@ from unmoor.policy import karpenter_lease, observe_mode
 LEASE_SETTING = "unmoor.requireKarpenterLease"
 
 
+@memoize_object
 def is_handed_over(pool: NodePool) -> bool:
     return handover.is_handed_over(pool.metadata.annotations, pool.spec.disruption.budgets)
 

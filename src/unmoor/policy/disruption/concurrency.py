@@ -25,6 +25,7 @@ from unmoor.model.disruption import Disruption, DisruptionPhase, StallReason
 from unmoor.model.formatting import pluralize
 from unmoor.model.karpenter.node_pool import NodePool
 from unmoor.model.kinds import DISRUPTIONS, NODE_POOLS
+from unmoor.model.memo import by_identity, memoize
 from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
 from unmoor.policy import displaced_pods
@@ -275,7 +276,7 @@ def _filter_movable(pods: Iterable[Pod]) -> list[Pod]:
     return [pod for pod in pods if not (pod.is_daemon_or_static or pod.is_terminal)]
 
 
-def _list_pod_locks(view: View, pod: Pod) -> Iterator[tuple[str, str]]:
-    yield from (("PDB", "/".join(pdb.key)) for pdb in drain.get_pdbs(view, pod))
-    if (owner := pod.metadata.controller) is not None:
-        yield "Owner", owner.uid
+@memoize(key=by_identity)
+def _list_pod_locks(view: View, pod: Pod) -> list[tuple[str, str]]:
+    locks = [("PDB", "/".join(pdb.key)) for pdb in drain.get_pdbs(view, pod)]
+    return [*locks, ("Owner", owner.uid)] if (owner := pod.metadata.controller) else locks

@@ -223,8 +223,7 @@ class DisruptionContext:
 
     @cached_property
     def usage(self) -> SchedulerPodCache:
-        shared = self._simulator.usage_cache
-        return shared if isinstance(shared, SchedulerPodCache) else SchedulerPodCache()
+        return self._simulator.get_pod_cache(self.view)
 
     @cached_property
     def candidate_cache(self) -> CandidateCache:

@@ -16,6 +16,7 @@ from unmoor.model import kinds
 from unmoor.model.core.pod import Pod
 from unmoor.model.core.workload import DeploymentSpec
 from unmoor.model.disruption import Disruption, MovedOwner
+from unmoor.model.memo import by_identity, memoize
 from unmoor.model.moment import MINUTE, Moment
 from unmoor.model.state.observations import QueryKind
 from unmoor.model.state.snapshot import View
@@ -44,6 +45,7 @@ class Allowance(NamedTuple):
     queued: int
 
 
+@memoize(key=by_identity)
 def get_limit(view: View, pod: Pod) -> int | None:
     """Return how many pods of the pod's workload may be away at once, or None without a limit.
 
@@ -83,6 +85,7 @@ def has_returned(pod: Pod, command: Disruption) -> bool:
     return pods.tolerates_cordon(pod) and pod.created_at >= command.created_at
 
 
+@memoize(key=lambda workload, limit, moved, moment: (workload, limit, *moved, moment))
 def measure(
     view: View, workload: Workload, limit: int, moved: Sequence[MovedOwner], moment: Moment
 ) -> Allowance:

@@ -21,6 +21,7 @@ from unmoor.model import kinds
 from unmoor.model.config.settings import LAST_REPLICA_WAIT
 from unmoor.model.core.pod import Pod
 from unmoor.model.disruption import MovedOwner
+from unmoor.model.memo import by_identity, memoize
 from unmoor.model.moment import Moment
 from unmoor.model.state.observations import QueryKind
 from unmoor.model.state.snapshot import View
@@ -41,6 +42,7 @@ Partly drained nodes come first, with negative indexes.
 """
 
 
+@memoize(key=by_identity)
 def get_protected_workload(view: View, pod: Pod) -> Workload | None:
     """Return the workload of which another replica must be ready before the pod is evicted.
 
@@ -126,6 +128,7 @@ def _outlasts(view: View, other: Pod, pod: Pod) -> bool:
     return position is None or (own_position is not None and position > own_position)
 
 
+@memoize(key=lambda pod: pod.spec.node_name)
 def may_go_at_any_time(view: View, pod: Pod) -> bool:
     """Return whether the pod's node is removed by something that ignores the eviction order."""
     node = view.node(pod.node_name)

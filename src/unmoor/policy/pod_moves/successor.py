@@ -67,8 +67,8 @@ class Successors:
         if self.get_failure(pod):
             return SuccessorState.FAILING
         if workload := last_replica.get_protected_workload(view, pod):
-            is_pending = any(map(_is_pending_for_topology, workload.list_pods(view)))
-            if is_pending and pod_constraints.list_selectors(view, pod):
+            is_constrained = bool(pod_constraints.list_selectors(view, pod))
+            if is_constrained and any(map(_is_pending_for_topology, workload.list_pods(view))):
                 return SuccessorState.BLOCKED
             if self._expects_replica(workload):
                 return SuccessorState.STARTING
@@ -207,7 +207,7 @@ class Successors:
             (pod.gone_by is not None and pod.gone_by > moment.wall)
             or workload_health.is_starting(view, pod, moment)
             for uid in workload.controller_uids
-            for pod in view.pods_owned_by(uid)
+            for pod in view.unready_pods_owned_by(uid)
         )
 
 
@@ -239,7 +239,7 @@ def _is_pending_for_topology(replica: Pod) -> bool:
     condition = find_condition(replica.status.conditions, "PodScheduled")
     message = condition.message if condition and replica.is_unschedulable else ""
     # Without the punctuation, a node that lacks the topology label would match too.
-    return any(
+    return bool(message) and any(
         constraint.scheduler_message + end in message
         for constraint in (Constraint.SPREAD, Constraint.POD_AFFINITY, Constraint.POD_ANTI_AFFINITY)
         for end in ",."

@@ -24,6 +24,7 @@ from unmoor.model.core.pod_spec import Volume
 from unmoor.model.core.workload import Deployment, ReplicaSet
 from unmoor.model.disruption import Disruption
 from unmoor.model.karpenter.node_pool import NodePool, node_requirements
+from unmoor.model.memo import by_identity, memoize
 from unmoor.model.requirement import RequirementError
 from unmoor.model.state.observations import Problem, ProblemKind, QueryKind
 from unmoor.model.state.snapshot import View
@@ -96,6 +97,7 @@ def get_annotation(view: View, pod: Pod) -> tuple[str, str] | None:
     return None
 
 
+@memoize(key=by_identity)
 def decide(view: View, pod: Pod) -> SurgeDecision | None:
     """Return the decision on a pod that is about to be evicted, or None if it need not surge."""
     if not is_possible(view) or pod.is_released or pod.is_deleting or pod.is_daemon_or_static:

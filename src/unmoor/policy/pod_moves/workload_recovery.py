@@ -27,6 +27,7 @@ from unmoor.model.disruption import (
     PartialDrain,
 )
 from unmoor.model.kinds import DISRUPTIONS, JOBS, KINDS, NODE_CLAIMS, REPLICA_SETS, STATEFUL_SETS
+from unmoor.model.memo import by_identity, memoize
 from unmoor.model.moment import Moment, add_seconds
 from unmoor.model.state.snapshot import View
 from unmoor.policy import displaced_pods, pods
@@ -202,6 +203,7 @@ def may_have_moved(command: Disruption, pod: Pod) -> bool:
     return pod.created_at <= add_seconds(since, CLOCK_MARGIN_S)
 
 
+@memoize(key=by_identity)
 def find_awaited(view: View, command: Disruption) -> tuple[UnrecoveredWorkload, ...]:
     """Return the unrecovered owners, except those that lack only pods of later commands.
 

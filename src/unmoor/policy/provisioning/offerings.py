@@ -14,7 +14,7 @@ A broken image therefore costs one instance of each offering, until its registra
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from functools import cache
 from math import inf
 from typing import TypeAlias
@@ -27,6 +27,7 @@ from unmoor.model.karpenter.hash import node_pool_hash
 from unmoor.model.karpenter.node_claim import NodeClaim
 from unmoor.model.karpenter.node_pool import NodePool
 from unmoor.model.kinds import NODE_POOLS, stored_kind
+from unmoor.model.memo import memoize_object
 from unmoor.model.moment import Moment, add_seconds, exponential_delay_s, rfc3339
 from unmoor.model.state.observations import Observation, Problem, QueryKind
 from unmoor.model.state.snapshot import View
@@ -142,8 +143,14 @@ def get_observed_types(view: View) -> ObservedInstanceTypes | None:
 def get_types_by_name(view: View) -> dict[str, InstanceType]:
     """Return the last known instance types by name, or {} before the first response."""
     observation = get_observed_types(view)
-    types = observation.result if observation is not None else None
+    return _get_index(observation.result if observation is not None else None)
+
+
+def _index_by_name(types: Iterable[InstanceType] | None) -> dict[str, InstanceType]:
     return {instance_type.name: instance_type for instance_type in types or ()}
+
+
+_get_index = memoize_object(_index_by_name, max_objects=2)  # Outdated lists are large.
 
 
 def get_refresh_time(view: View, observation: ObservedInstanceTypes) -> float:

@@ -29,6 +29,8 @@ from unmoor.model.core.pod import Pod
 from unmoor.model.disruption import EvictionPriority
 from unmoor.model.formatting import pluralize
 from unmoor.model.karpenter.node_claim import parse_seconds
+from unmoor.model.kinds import PDBS
+from unmoor.model.memo import memoize
 from unmoor.model.moment import MIN_TIME, Moment, add_seconds, to_utc
 from unmoor.model.state.snapshot import View
 from unmoor.model.validation import truncate_text
@@ -251,6 +253,7 @@ def _get_granted_grace_s(pod: Pod) -> int:
     return pod.grace_s if granted_s is None else granted_s
 
 
+@memoize(PDBS, key=lambda pod: (pod.metadata.namespace, *pod.metadata.labels.items()))
 def get_pdbs(view: View, pod: Pod) -> tuple[PodDisruptionBudget, ...]:
     """Return the PDBs that select a pod.
 

@@ -9,12 +9,13 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Coroutine, Iterable, Mapping
+from functools import partial
 from random import Random
 
 import msgspec
 from msgspec.structs import replace
 
-from unmoor.model import kinds
+from unmoor.model import kinds, memo
 from unmoor.model.cloudprovider.types import InstanceType, LaunchRequest
 from unmoor.model.config.settings import CONFIG_MAP_NAME, NAMESPACE
 from unmoor.model.config.timing import Timing
@@ -79,6 +80,7 @@ TERMINATION_TIMES_S = ((5.0, 40.0), (60.0, 120.0), (60.0, 120.0), (60.0, 330.0))
 """How long instances take to terminate. The longest time is that of some types with GPUs."""
 SWARM_DELAYS = SimDelays(kubelet=KubeletDelays(lease_every_s=20.0, status_every_s=1800.0))
 """Infrequent heartbeats keep long simulations fast."""
+MEMO_INVARIANT = "no-memo-is-stale"
 OPTIONAL_INVARIANTS = (
     applications.INVARIANT,
     deadlines.INVARIANT,
@@ -242,13 +244,15 @@ class SwarmRun:
         return asyncio.get_running_loop().time()
 
     async def run(self) -> SeedResult:
-        async with self._env:
-            try:
-                await self._set_up()
-                await self._run_faults()
-                await self._converge()
-            finally:
-                await self._stop()
+        self._truth.tally.count(MEMO_INVARIANT)
+        with memo.recomputing(partial(self._checker.report, MEMO_INVARIANT)):
+            async with self._env:
+                try:
+                    await self._set_up()
+                    await self._run_faults()
+                    await self._converge()
+                finally:
+                    await self._stop()
         return self.result(next(iter(self._checker.violations), None))
 
     # Hooks for subclasses.

@@ -17,6 +17,7 @@ from typing import TYPE_CHECKING, NamedTuple
 import msgspec
 
 from unmoor.engine.cluster_state import ClusterState, Exclusions, NodeClaimTemplate, StateNode
+from unmoor.engine.kube_scheduler.cache import SchedulerPodCache
 from unmoor.engine.node_prices import NodePrices
 from unmoor.engine.pods.replacement import predict_replacement
 from unmoor.engine.reasons import FilterFailures
@@ -54,6 +55,8 @@ if TYPE_CHECKING:
 
 MAX_VIEW_LAG = 200_000
 """Caches built from a view that is more than this many changes old are dropped to free memory."""
+MAX_POD_CACHE_LAG = 1_000
+"""The same for the pod cache, which keeps deleted pods and nodes alive."""
 MAX_LISTED_FAILURES = 5
 """Number of unschedulable pods named in a message."""
 
@@ -377,6 +380,8 @@ class SimulationCache:
         """``builder`` and ``usage_cache`` may be shared with other users in the same thread."""
         self._builder = builder or ClusterStateBuilder()
         self.usage_cache = usage_cache
+        self._pod_cache: tuple[int, SchedulerPodCache] | None = None
+        """The cache for predicted drains, with the version of the first view that used it."""
         self._pending_what_if: RemovalSimulator | None = None
         self._buffer_what_if: RemovalSimulator | None = None
         self._last: _CachedSimulation | None = None
@@ -395,12 +400,22 @@ class SimulationCache:
 
     def drop_stale_views(self, view: View) -> None:
         """Drop caches built from old views, which keep outdated versions of objects in memory."""
+        if self._pod_cache and self._pod_cache[0] < view.version - MAX_POD_CACHE_LAG:
+            self._pod_cache = None
         oldest = view.version - MAX_VIEW_LAG
         if self._candidate_cache is not None and self._candidate_cache.view.version < oldest:
             self._candidate_cache = None
         if self._last is not None and self._last.what_if.state.view.version < oldest:
             self._builder, self._pending_what_if, self._last = ClusterStateBuilder(), None, None
             self._buffer_what_if = None
+
+    def get_pod_cache(self, view: View) -> SchedulerPodCache:
+        if isinstance(self.usage_cache, SchedulerPodCache):
+            return self.usage_cache
+        if not view.memos.is_frozen:
+            return SchedulerPodCache()
+        self._pod_cache = self._pod_cache or (view.version, SchedulerPodCache())
+        return self._pod_cache[1]
 
     def get_candidate_cache(self, view: View, moment: Moment) -> CandidateCache:
         """Return the candidate cache for this view, reusing entries of the previous one."""

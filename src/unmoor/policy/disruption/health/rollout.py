@@ -51,6 +51,7 @@ from unmoor.model.karpenter.hash import node_class_hash, node_pool_hash
 from unmoor.model.karpenter.node_claim import CLAIM_DRIFTED
 from unmoor.model.karpenter.node_pool import NodePool
 from unmoor.model.kinds import DISRUPTIONS, NODE_POOLS
+from unmoor.model.memo import by_identity, memoize
 from unmoor.model.moment import (
     MAX_TIME,
     MIN_TIME,
@@ -125,6 +126,7 @@ def _is_rolling_out(view: View, pool: NodePool) -> bool:
     return has_canary(view, pool) and any(c.has(CLAIM_DRIFTED) for c in claims)
 
 
+@memoize(key=by_identity)
 def get_revision(view: View, pool: NodePool) -> str:
     """Return a digest of all that can drift the pool's nodes.
 

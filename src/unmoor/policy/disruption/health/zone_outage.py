@@ -33,6 +33,7 @@ from unmoor.model.disruption import Disruption
 from unmoor.model.duration import format_duration
 from unmoor.model.formatting import format_names, pluralize
 from unmoor.model.kinds import NODES
+from unmoor.model.memo import memoize
 from unmoor.model.moment import HOUR, MINUTE, Moment, add_seconds, rfc3339, to_utc
 from unmoor.model.requirement import RequirementError, Requirements
 from unmoor.model.state.snapshot import View
@@ -98,6 +99,7 @@ def get_zone(node: Node) -> str:
     return node.metadata.labels.get(names.ZONE, "")
 
 
+@memoize()
 def find_outages(view: View, moment: Moment) -> dict[str, Outage]:
     """Return the zones that are down, in the order of their names."""
     zones = defaultdict[str, list[Node]](list)

@@ -12,6 +12,7 @@ from unmoor.model.core.meta import OwnerReference
 from unmoor.model.core.pod import Pod
 from unmoor.model.core.workload import ReplicaSet, StatefulSet
 from unmoor.model.disruption import MovedOwner
+from unmoor.model.memo import memoize
 from unmoor.model.moment import Moment
 from unmoor.model.requirement import parse_int
 from unmoor.model.state.snapshot import View
@@ -71,6 +72,11 @@ def get_workload(view: View, pod: Pod) -> Workload | None:
     owner = pod.metadata.controller
     if owner is None or pod.is_daemon_or_static or owner.qualified_kind == kinds.JOBS.kind:
         return None
+    return _build_workload(view, pod, owner)
+
+
+@memoize(kinds.REPLICA_SETS, kinds.STATEFUL_SETS, key=lambda pod, owner: (pod.namespace, owner))
+def _build_workload(view: View, pod: Pod, owner: OwnerReference) -> Workload:
     controller = get_owner(view, pod)
     if not isinstance(controller, ReplicaSet | StatefulSet):
         return Workload(owner.qualified_kind, pod.namespace, owner.name, (owner.uid,))

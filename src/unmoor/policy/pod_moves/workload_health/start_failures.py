@@ -10,6 +10,7 @@ from unmoor.model.core.pod import Pod
 from unmoor.model.core.pod_spec import PULL_ERRORS
 from unmoor.model.core.quota import QuotaRefusal
 from unmoor.model.core.workload import ReplicaSet, StatefulSet
+from unmoor.model.memo import by_identity, memoize
 from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
 from unmoor.policy.pod_moves.workload_health.image_pulls import ImagePulls
@@ -53,6 +54,7 @@ class StartFailure(NamedTuple):
     pull_node: str = ""
 
 
+@memoize(key=by_identity)
 def is_starting(view: View, pod: Pod, moment: Moment) -> bool:
     """Return whether an unready pod can be expected to become ready by itself."""
     if pod.is_ready or pod.is_deleting or pod.is_terminal or get_start_error(pod):
