@@ -55,6 +55,14 @@ class RejectingSimulation(SchedulingSimulation):
         super().simulate_removal(nodes)
         return INFEASIBLE_PLAN
 
+    def simulate_ordered_removal(self, *args: Any, **kwargs: Any) -> SchedulingResult:
+        """Do the same for a repack."""
+        super().simulate_ordered_removal(*args, **kwargs)
+        return INFEASIBLE_PLAN
+
+    def _derive(self, *args: Any) -> SchedulingSimulation:
+        return RejectingSimulation(super()._derive(*args))
+
 
 def with_metadata(obj: Pod, meta: dict[str, Any]) -> Pod:
     """The same object with some of its metadata changed."""

@@ -50,7 +50,7 @@ class BenchSize(NamedTuple):
     """Do not tune on these either."""
     mixed_hours: float = 3.0
     mixed_deployments: int = 240
-    baseline: str = "0bffa424"
+    baseline: str = "fd5f88e9"
     """The commit with which ``plan-speed`` and ``replay-speed`` compare this tree."""
     broken_seeds: str = "404,405,406"
     """Do not tune on these either."""

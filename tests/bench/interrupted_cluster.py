@@ -9,18 +9,22 @@ import json
 import sys
 from datetime import UTC, datetime
 
+from msgspec.structs import replace
+
 from tests.bench.generated_cluster import build_instance, build_mix
 from unmoor.cloud.catalog.instance_types import ec2_types
 from unmoor.model import kinds, names
+from unmoor.model.karpenter.api import KarpenterApi
 from unmoor.sim import fixtures
 from unmoor.sim.apiserver import LENIENT_ALL_KINDS, ApiServer
 from unmoor.sim.clusters import generator
 from unmoor.sim.clusters.profile import ClusterProfile
+from unmoor.sim.clusters.v1 import translate_cluster
 from unmoor.sim.http import HttpApiServer
 from unmoor.sim.manifests import seed
 
 SPARE = "spare"
-"""The Provisioner of the replacements. It is tainted, so that it launches nothing else."""
+"""The pool of the replacements. It is tainted, so that it launches nothing else."""
 WARNED = 6
 SLOT = "example.com/slot"
 """Each warned pod needs its own value, so it cannot use a replacement that another has left."""
@@ -60,7 +64,9 @@ async def serve(scenario, nodes, pods):
     taint = {"key": SPARE, "effect": "NoSchedule"}
     objects.append(fixtures.provisioner(SPARE, taints=[taint], requirements=[slots]))
     objects += [_pod_needing_new_node(index, node) for index, node in enumerate(instances[:WARNED])]
-    server = ApiServer(lambda: datetime.now(UTC), seed=1, features=LENIENT_ALL_KINDS)
+    objects = translate_cluster(objects, mix.cluster)
+    features = replace(LENIENT_ALL_KINDS, karpenter_api=KarpenterApi.V1)
+    server = ApiServer(lambda: datetime.now(UTC), seed=1, features=features)
     await seed.seed_cluster(server, objects, cluster=mix.cluster)
     del objects, bodies
     gc.freeze()

@@ -28,6 +28,7 @@ from unmoor.lifecycle.step import Step
 from unmoor.model import kinds
 from unmoor.model.config import settings
 from unmoor.model.config.settings import AWSSettings
+from unmoor.model.karpenter.api import KarpenterApi
 from unmoor.policy.disruption.capacity.simulation import SimulationCache
 from unmoor.policy.disruption.context import DisruptionContext
 from unmoor.policy.methods import registry as methods_registry
@@ -124,7 +125,8 @@ def _assemble(api, aws, cluster, observed):
         jitter=random.Random(1).random,
     )
     observers = (LogObserver(clock), Metrics(clock), observed)
-    return Operator(ports, OperatorOptions(lease=None, cluster=cluster), observers=observers)
+    options = OperatorOptions(lease=None, cluster=cluster, api=KarpenterApi.V1)
+    return Operator(ports, options, observers=observers)
 
 
 async def measure(scenario, queue, url, endpoint):

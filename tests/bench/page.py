@@ -27,6 +27,8 @@ PAGE, DATA, CHART = (
     "docs/evaluate/performance.json",
     "docs/evaluate/price-over-time.svg",
 )
+WITH_NODE_POOLS = ("consolidation", "record", "interruption", "planning", "small-plans")
+"""These had Provisioners if their record lacks ``node_pools``."""
 BEGIN, END = "<!-- `make performance` writes this block. -->", "<!-- End of the block. -->"
 
 
@@ -65,6 +67,17 @@ def list_warnings(published: dict[str, Any]) -> Iterator[str]:
         yield f'- **The traces have changed** since `BENCH="{names}"` ran, so new results differ.'
 
 
+def describe_pools(published: dict[str, Any]) -> str:
+    older = (n for n in WITH_NODE_POOLS if n in published and "node_pools" not in published[n])
+    if not (names := " ".join(older)):
+        return "The generated clusters and the one with topology rules have NodePools."
+    return (
+        "The generated clusters and the one with topology rules have NodePools, but **had "
+        f'Provisioners** when\n`BENCH="{names}"` ran. So those figures do not show the speed of '
+        "the search for\nNodePools, except in the plan of the recorded nodes."
+    )
+
+
 def render_pages(published: dict[str, Any]) -> dict[str, str]:
     """Return the text of each file that has measured figures."""
     figures = {name: load_figures(record) for name, record in published.items()}
@@ -91,6 +104,7 @@ def render_pages(published: dict[str, Any]) -> dict[str, str]:
         static_table="".join(comparison.render() for comparison in static),
         calibration=tables.render_calibration(figures["calibration"]),
         rollouts=tables.render_rollouts(figures),
+        pools=describe_pools(published),
         speed=tables.render_speed(figures),
     )
     blocks = {

@@ -1,6 +1,6 @@
 """Compares the CPU time and the prices of two plans with those of an earlier commit.
 
-make bench BENCH="plan-speed --baseline 0bffa424"
+make bench BENCH="plan-speed --baseline fd5f88e9"
 """
 
 from __future__ import annotations

@@ -32,6 +32,7 @@ from unmoor.model import kinds
 from unmoor.reports.plan_estimates import complete_plan
 from unmoor.sim.clusters import generator
 from unmoor.sim.clusters.profile import ClusterProfile
+from unmoor.sim.clusters.v1 import translate_cluster
 from unmoor.snapshot.loader import from_files, with_rare_gc, without_gc
 from unmoor.snapshot.types import ClusterSnapshot
 
@@ -52,12 +53,10 @@ CHUNK_BYTES = 65_536
 def write_dump(file: Path, nodes: int, pods: int) -> None:
     """One indented List of a realistic cluster; pods have managed fields, as a server's do."""
     sample = msgspec.json.decode(next(iter(BenchCluster(1, 1).items(kinds.PODS))))
-    separator = b""
+    mix, separator = ClusterProfile(seed=1, nodes=nodes, pods=pods), b""
     with file.open("wb") as out:
         out.write(b'{"apiVersion": "v1", "items": [\n')
-        for ref, body in generator.generate(
-            ClusterProfile(seed=1, nodes=nodes, pods=pods), ec2_types()
-        ):
+        for ref, body in translate_cluster(generator.generate(mix, ec2_types()), mix.cluster):
             if ref.kind == kinds.PODS.kind:
                 body["metadata"]["managedFields"] = sample["metadata"]["managedFields"]
             out.write(separator + msgspec.json.format(msgspec.json.encode(body), indent=2))

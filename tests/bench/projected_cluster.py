@@ -22,6 +22,7 @@ from unmoor.model.cloudprovider.types import InstanceType
 from unmoor.model.config.settings import Settings
 from unmoor.model.core.node import Node
 from unmoor.model.core.pod import Pod
+from unmoor.model.karpenter.api import KarpenterApi
 from unmoor.model.moment import Moment
 from unmoor.model.state.observations import Observation, QueryKind
 from unmoor.model.state.snapshot import OperatorIdentity
@@ -31,6 +32,7 @@ from unmoor.policy.disruption.types import Command
 from unmoor.runtime.cache.store import Store
 from unmoor.sim.clusters import generator
 from unmoor.sim.clusters.profile import ClusterProfile
+from unmoor.sim.clusters.v1 import translate_cluster
 
 RESOURCES_BY_KIND = {
     resource.kind: resource
@@ -57,9 +59,14 @@ def get_node_price(types: Mapping[str, InstanceType], node: Node) -> float | Non
 class ProjectedCluster:
     """A generated cluster and the commands applied to it."""
 
-    def __init__(self, mix: ClusterProfile, settings: Settings = Settings()) -> None:
+    def __init__(
+        self,
+        mix: ClusterProfile,
+        settings: Settings = Settings(),
+        api: KarpenterApi = KarpenterApi.V1,
+    ) -> None:
         """Generate the cluster, with equal fields shared as after a list."""
-        identity = OperatorIdentity(cluster=mix.cluster, scheme=builders.SCHEME)
+        identity = OperatorIdentity(cluster=mix.cluster, scheme=builders.SCHEME, api=api)
         self.types = {instance_type.name: instance_type for instance_type in ec2_types()}
         self.store = Store(settings, identity)
         observation: Observation[Any] = Observation(MOMENT, tuple(self.types.values()))
@@ -69,7 +76,10 @@ class ProjectedCluster:
         self._launched = 0
         self.moment = MOMENT
         sharing = {kind.type: ObjectInterner(kind.type) for kind in RESOURCES_BY_KIND.values()}
-        for ref, body in generator.generate(mix, self.types.values()):
+        objects = generator.generate(mix, self.types.values())
+        if api is KarpenterApi.V1:
+            objects = translate_cluster(objects, mix.cluster)
+        for ref, body in objects:
             kind = RESOURCES_BY_KIND.get(ref.kind)
             if kind is not None:
                 body["metadata"]["resourceVersion"] = "1"
@@ -94,7 +104,7 @@ class ProjectedCluster:
         return get_node_price(self.types, node)
 
     def execute(self, command: Command) -> int:
-        """Apply a command, and return the number of pods moved."""
+        """Apply a command to a cluster of Provisioners, and return the number of pods moved."""
         hosts = {node_claim.name: self._launch(node_claim) for node_claim in command.replacements}
         before = sum(self.moves.values())
         for partial in command.partial_drains:

@@ -1,7 +1,7 @@
 """Compares the CPU time of replays under both controllers with that of an earlier commit.
 
 make bench BENCH="replay-speed --day-hours 24"
-make bench BENCH="replay-speed --day-traces quiet --day-hours 4 --baseline 0bffa424"
+make bench BENCH="replay-speed --day-traces quiet --day-hours 4 --baseline fd5f88e9"
 
 Each tree runs its own ``tests.bench.day``. The two runs of a replay start one after the other, so
 that they meet about the same load. Only the first of ``--day-seeds`` is used. Each tree also

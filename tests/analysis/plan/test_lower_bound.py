@@ -39,6 +39,7 @@ from unmoor.model import names
 from unmoor.model.cloudprovider.types import InstanceType
 from unmoor.model.config.settings import Settings
 from unmoor.model.core.meta import Object
+from unmoor.model.karpenter.api import KarpenterApi
 from unmoor.model.state.snapshot import View
 from unmoor.policy.consolidation import method as consolidation_method
 from unmoor.policy.disruption.context import DisruptionContext
@@ -287,7 +288,9 @@ def test_oversized_lp_is_rejected() -> None:
 def test_consolidation_never_ends_below_bound(seed: int) -> None:
     """Commands are applied as planned, regardless of their saving."""
     mix = msgspec.structs.replace(build_mix(8, 0), seed=seed)
-    cluster = ProjectedCluster(mix, Settings(min_savings_ratio=0.0, workload_move_cooldown_s=0.0))
+    cluster = ProjectedCluster(
+        mix, Settings(min_savings_ratio=0.0, workload_move_cooldown_s=0.0), KarpenterApi.V1ALPHA5
+    )
     exact, rough = compute_context_bounds(cluster.new_context())
     initial_price = cluster.price_usd_per_h()
     for _ in range(20):
