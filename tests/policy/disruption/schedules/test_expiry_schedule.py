@@ -160,6 +160,28 @@ def test_pools_that_share_a_limit_of_the_cluster_start_earlier():
     assert max(list_leads_h(beside(*pools))) == 2
 
 
+@pytest.mark.parametrize("setting", ["max_disrupted_nodes", "max_concurrent_commands"])
+def test_a_limit_of_the_cluster_shortens_lives_only_as_far_as_it_binds(setting):
+    weekly = window("01:00", "03:00", days=["sat"])
+    pools = [cohort(10, 720, "1", annotations=weekly, name=name) for name in "abcdefgh"]
+
+    leads_h = {n: list_leads_h(beside(*pools, **{setting: n})) for n in (1, 2, 8, 1000, None)}
+
+    assert leads_h[8] == leads_h[1000] == leads_h[None]
+    assert max(leads_h[1]) > max(leads_h[2]) > max(leads_h[None])
+
+
+@pytest.mark.parametrize(
+    "limit",
+    [{"max_disrupted_nodes": 3}, {"max_disrupted_nodes": 6}, {"max_concurrent_commands": 2}],
+)
+def test_pools_that_share_a_limit_are_replaced_in_time(limit):
+    short = window("01:00", "01:05")
+    pools = [cohort(4, 200, "2", annotations=short, name=name) for name in "abc"]
+
+    assert_replaced_in_time(beside(*pools, **limit))
+
+
 def test_the_nodes_of_a_gang_are_due_together():
     view = beside(cohort(4, 8, "1", annotations=HOURLY, labels={names.GANG_LABELS[0]: "train"}))
 

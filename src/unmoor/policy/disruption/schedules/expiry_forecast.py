@@ -29,6 +29,7 @@ from unmoor.policy.disruption.schedules.expiry_schedule import (
 )
 from unmoor.policy.disruption.schedules.round_assignment import (
     Calendar,
+    PoolTiming,
     Request,
     assign_earliest,
     shorten_periods,
@@ -49,9 +50,9 @@ def find_missed(view: View, now: datetime) -> Iterator[MissedExpiry]:
     pools = {pool.name: pool for pool in view.sorted(NODE_POOLS)}
     for schedule in filter(None, dict.fromkeys(get_schedule(view, p) for p in pools.values())):
         requests = [r for p in schedule.pools for r in _list_requests(view, pools[p.name], p, now)]
-        starts = assign_earliest(requests)
-        ends = {r.name: starts.get(r.name, inf) + r.calendar.round_s for r in requests}
-        for name, _, round_s, members in schedule.pools:
+        starts = assign_earliest(requests, schedule.limits)
+        ends = {r.name: starts.get(r.name, inf) + r.calendar.pool.round_s for r in requests}
+        for name, _, _, round_s, members in schedule.pools:
             if not (nodes := [n for n in members if ends.get(n.name, -inf) > n.expires_at]):
                 continue
             if all(node.name in starts and node.lead_s < round_s for node in nodes):
@@ -67,12 +68,12 @@ def _list_requests(
     today, free_at = int(now_s // rounds.DAY_S), now_s
     if wait := pace.find_wait(view, pool, budgets.EXPIRED, now):
         free_at = wait.until.timestamp() if wait.until else now_s + wait.pace.interval_s
+    timing = PoolTiming(pool.name, expiring.topology_key, expiring.round_s, limits.interval_s)
 
     @cache
     def build_calendar(texts: tuple[str, ...]) -> Calendar:
         periods = rounds.list_periods(limits, texts, range(today, today + windows.HORIZON_DAYS + 2))
-        periods = shorten_periods(periods, rounds.LAUNCH_S)
-        return Calendar(pool.name, periods, expiring.round_s, limits.interval_s)
+        return Calendar(timing, shorten_periods(periods, rounds.LAUNCH_S))
 
     for expires_at, name, _, _, domain, texts in expiring.nodes:
         node = view.node(name) if now_s < expires_at <= now_s + windows.HORIZON_S else None

@@ -28,6 +28,7 @@ from unmoor.policy.disruption.schedules import budgets, domains, pod_windows, ro
 from unmoor.policy.disruption.schedules.durations import estimate_round_s, measure_replacements
 from unmoor.policy.disruption.schedules.round_assignment import (
     Calendar,
+    PoolTiming,
     Request,
     assign_latest,
     shorten_periods,
@@ -64,6 +65,7 @@ class ExpiringPool(NamedTuple):
     """All that the schedule reads of a pool. The nodes are in the order of their expiry."""
 
     name: str
+    topology_key: str
     limits: rounds.RoundLimits
     round_s: float
     nodes: tuple[ExpiringNode, ...]
@@ -74,13 +76,15 @@ class Schedule:
 
     def __init__(self, view: View, pools: Sequence[NodePool]) -> None:
         self.pools = tuple(_read_pool(view, pool) for pool in pools)
+        self.limits = rounds.read_cluster_limits(view)
         self._aligned: dict[datetime, Mapping[str, datetime]] = {}
 
     @cached_property
     def starts(self) -> Mapping[str, datetime]:
         """When each of those nodes is due, by name."""
         steps = ((pool, ceil(pool.round_s / ROUND_STEP_S)) for pool in self.pools)
-        return _find_starts(tuple(pool._replace(round_s=n * ROUND_STEP_S) for pool, n in steps))
+        rounded = tuple(pool._replace(round_s=n * ROUND_STEP_S) for pool, n in steps)
+        return _find_starts(rounded, self.limits)
 
     @cached_property
     def not_due_until(self) -> Mapping[str, float]:
@@ -191,7 +195,7 @@ def _read_pool(view: View, pool: NodePool) -> ExpiringPool:
     nodes.sort()
     limits = rounds.read_limits(view, pool, max(size, 1), budgets.EXPIRED)
     round_s = _sample_round_s(view, pool, nodes, limits) if nodes else rounds.LAUNCH_S
-    return ExpiringPool(pool.name, limits, round_s, tuple(nodes))
+    return ExpiringPool(pool.name, domains.get_key(pool), limits, round_s, tuple(nodes))
 
 
 def _sample_round_s(
@@ -215,11 +219,13 @@ def _sample_round_s(
 
 
 @lru_cache(maxsize=64)  # Every pass has a new view, but nodes rarely come and go.
-def _find_starts(pools: tuple[ExpiringPool, ...]) -> Mapping[str, datetime]:
+def _find_starts(
+    pools: tuple[ExpiringPool, ...], limits: rounds.ClusterLimits
+) -> Mapping[str, datetime]:
     starts: dict[str, float] = {}
     for has_margin in (False, True):
         requests = [r for pool in pools for r in _list_requests(pool, has_margin=has_margin)]
-        assigned = assign_latest(requests)
+        assigned = assign_latest(requests, limits)
         for name, earliest, latest, _, calendar in requests:
             # A node without a round goes as soon as it may. Without any opening, that is no use.
             if (start := assigned.get(name) or calendar.find_start(earliest)[0]) <= latest:
@@ -236,12 +242,13 @@ def _list_requests(pool: ExpiringPool, *, has_margin: bool) -> Iterator[Request]
     factor = 2 if has_margin else 1
     round_s, interval_s = factor * pool.round_s, factor * pool.limits.interval_s
     reserve_s = max(round_s, CLOSING_RESERVE_S) if has_margin else round_s
+    timing = PoolTiming(pool.name, pool.topology_key, round_s, interval_s)
     days, calendars = _list_days(pool), dict[tuple[str, ...], Calendar]()
     pairs = zip(pool.nodes, _list_common_expiries(pool), strict=True)
     for (expires_at, name, ttl_s, lead_s, domain, texts), common in pairs:
         if texts not in calendars:
             periods = shorten_periods(rounds.list_periods(pool.limits, texts, days), reserve_s)
-            calendars[texts] = Calendar(pool.name, periods, round_s, interval_s)
+            calendars[texts] = Calendar(timing, periods)
         earliest = common - lifetime.get_max_lead_s(ttl_s)
         # Rounds may use half of the lead time, so a pool that needs no more keeps that time.
         latest = expires_at - min(lead_s, max(lead_s / 2, round_s))

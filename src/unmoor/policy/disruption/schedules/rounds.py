@@ -51,6 +51,18 @@ class RoundLimits(NamedTuple):
         return self.count_at_once(min(permanent, default=max(limits.values(), default=1)))
 
 
+class ClusterLimits(NamedTuple):
+    """What the rounds of all pools share. A round counts as one command."""
+
+    max_nodes: float
+    max_rounds: float
+
+
+def read_cluster_limits(view: View) -> ClusterLimits:
+    nodes, commands = view.settings.max_disrupted_nodes, view.settings.max_concurrent_commands
+    return ClusterLimits(nodes or inf, commands or inf)
+
+
 def allows_concurrency(view: View, pool: NodePool) -> bool:
     """Return whether several commands may disrupt the pool's nodes at once."""
     limit = view.settings.max_concurrent_commands
