@@ -18,12 +18,12 @@ from unmoor.model.kinds import NODE_POOLS
 from unmoor.model.moment import add_seconds, rfc3339
 from unmoor.model.state.snapshot import View
 from unmoor.policy import lifetime, pause
+from unmoor.policy.disruption import expiry_forecast
 from unmoor.policy.disruption.health import alerts, rollout
 from unmoor.policy.disruption.schedules import (
     budgets,
     domains,
     expiry,
-    expiry_forecast,
     pace,
     pod_windows,
     windows,

@@ -30,7 +30,7 @@ from unmoor.model.kinds import DISRUPTIONS
 from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
 from unmoor.policy import observe_mode, ownership
-from unmoor.policy.disruption.schedules import expiry_forecast
+from unmoor.policy.disruption import expiry_forecast
 from unmoor.policy.methods.registry import METHODS
 from unmoor.policy.pod_moves import surge, workload_health
 from unmoor.policy.termination import stuck_instances

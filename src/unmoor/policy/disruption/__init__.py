@@ -10,4 +10,5 @@ commands of ``types``.
 - ``worth`` weighs the saving against the evictions, on the cluster's ``bill`` if it has
   commitments.
 - ``concurrency`` decides what may start while other commands run.
+- ``expiry_forecast`` finds the nodes that Karpenter will delete before they are replaced.
 """

@@ -24,8 +24,8 @@ from unmoor.model.core.meta import with_meta
 from unmoor.model.moment import HOUR
 from unmoor.policy.beside.conditions import with_derived_conditions
 from unmoor.policy.disruption.context import DisruptionContext
+from unmoor.policy.disruption.expiry_forecast import find_missed
 from unmoor.policy.disruption.schedules.expiry import get_expiry
-from unmoor.policy.disruption.schedules.expiry_forecast import find_missed
 from unmoor.policy.disruption.schedules.expiry_schedule import get_schedule
 from unmoor.policy.disruption.types import Candidate
 from unmoor.reports.render.page import render_page

@@ -6,5 +6,5 @@
 estimates how long its replacement takes.
 
 Beside Karpenter, ``expiry_schedule`` plans backwards from the expiries, with ``rounds`` and
-``round_assignment``, and ``expiry_forecast`` finds the nodes that would still be too late.
+``round_assignment``.
 """
