@@ -90,7 +90,7 @@ def check_missed_expiry(cluster: CheckContext, facts: HandoverFacts) -> Iterator
     findings = [*_check_missed_windows(cluster, facts)]
     yield from findings
     reported = {node for finding in findings for node in finding.nodes}
-    for pool, nodes, cause, fix in expiry_forecast.find_missed(cluster.view, cluster.moment.wall):
+    for pool, nodes, cause, fix in expiry_forecast.find_missed(cluster.view, cluster.moment):
         if pool.name in cluster.managed and not reported.issuperset(nodes):
             yield cluster.make_finding("expires-unreplaced", pool.display_ref, cause, fix, nodes)
 

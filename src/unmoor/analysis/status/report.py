@@ -111,7 +111,7 @@ def _list_node_problems(
         *stuck_instances.find_recorded(view),
     ):
         yield SetupProblem("termination", stuck.cause, stuck.remedy)
-    for missed in expiry_forecast.find_missed(view, moment.wall):
+    for missed in expiry_forecast.find_missed(view, moment):
         if any(pool.name == missed.pool.name for pool in owned):
             yield SetupProblem("expiry", missed.cause, missed.remedy)
 

@@ -287,8 +287,8 @@ UNMOOR_METRICS = (
     ),
     _gauge(
         "nodes_expiring_unreplaced",
-        "Nodes that Karpenter will delete at `expireAfter` within 14 days, because the limits "
-        "of their pool or the lead time leave too little time to replace them.",
+        "Nodes that Karpenter will delete at `expireAfter` within 14 days, because a pause, the "
+        "limits of their pool or the lead time leave too little time to replace them.",
         "provisioner",
     ),
     _gauge("zone_down", "1 for each zone that is down, which holds consolidation.", "zone"),

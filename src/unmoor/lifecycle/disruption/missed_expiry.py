@@ -18,7 +18,7 @@ def report(view: View, moment: Moment) -> Step[Any]:
     # The first sample removes all series, so that a pool that has caught up has none.
     all_series: dict[str, str] = {}
     gauges = [MetricSample("nodes_expiring_unreplaced", all_series, None)]
-    for missed in expiry_forecast.find_missed(view, moment.wall):
+    for missed in expiry_forecast.find_missed(view, moment):
         labels = {"provisioner": missed.pool.name}
         gauges.append(MetricSample("nodes_expiring_unreplaced", labels, len(missed.nodes)))
     return Step(metrics=tuple(gauges))

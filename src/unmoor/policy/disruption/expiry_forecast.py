@@ -1,12 +1,16 @@
 """Predicts which nodes Karpenter deletes in the next two weeks before unmoor has replaced them.
 
 It runs the rounds of the schedule forwards, from the time at which each node is due. It assumes
-that every replacement succeeds, and that only budgets, windows, paces and topology keys hold nodes.
+that every replacement succeeds.
+
+The table of holds says what keeps each pool now, and which nodes are paused. A hold lasts until its
+known end, or forever if only the user can end it. Any other is assumed to end in time, so that a
+short incident does not raise a warning about next week.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator, Mapping
 from datetime import UTC, datetime
 from functools import cache
 from math import ceil, inf
@@ -17,9 +21,12 @@ from unmoor.model.duration import format_duration
 from unmoor.model.formatting import join_with_and, pluralize
 from unmoor.model.karpenter.node_pool import NodePool
 from unmoor.model.kinds import NODE_POOLS
-from unmoor.model.moment import rfc3339
+from unmoor.model.moment import Moment, rfc3339
 from unmoor.model.state.snapshot import View
 from unmoor.policy import lifetime
+from unmoor.policy.disruption.holds import table
+from unmoor.policy.disruption.holds.find import find_holds
+from unmoor.policy.disruption.holds.types import HoldContext
 from unmoor.policy.disruption.schedules import budgets, domains, max_wait, pace, rounds, windows
 from unmoor.policy.disruption.schedules.expiry import get_expiry
 from unmoor.policy.disruption.schedules.expiry_schedule import (
@@ -35,6 +42,11 @@ from unmoor.policy.disruption.schedules.round_assignment import (
     shorten_periods,
 )
 from unmoor.policy.disruption.types import MAX_BATCH_NODES
+from unmoor.policy.verdict import Ends, Hold, Method, Reason
+
+_IN_ROUNDS = frozenset({Reason.BUDGET_EXHAUSTED, Reason.OUTSIDE_WINDOW, Reason.PACE})
+"""The holds that the rounds already allow for."""
+_NODE_RULES = table.select("pause")
 
 
 class MissedExpiry(NamedTuple):
@@ -46,23 +58,48 @@ class MissedExpiry(NamedTuple):
     remedy: str
 
 
-def find_missed(view: View, now: datetime) -> Iterator[MissedExpiry]:
-    pools = {pool.name: pool for pool in view.sorted(NODE_POOLS)}
+def find_missed(view: View, moment: Moment) -> Iterator[MissedExpiry]:
+    pools, now = {pool.name: pool for pool in view.sorted(NODE_POOLS)}, moment.wall
+    ctx = HoldContext(view, moment, Method.EXPIRATION)
     for schedule in filter(None, dict.fromkeys(get_schedule(view, p) for p in pools.values())):
-        requests = [r for p in schedule.pools for r in _list_requests(view, pools[p.name], p, now)]
+        requests, held = list[Request](), dict[str, Hold]()
+        for expiring in schedule.pools:
+            held.update(_list_last_holds(ctx, pools[expiring.name], expiring.nodes))
+            requests += _list_requests(view, pools[expiring.name], expiring, held, now)
         starts = assign_earliest(requests, schedule.limits)
         ends = {r.name: starts.get(r.name, inf) + r.calendar.pool.round_s for r in requests}
+        delayed = {r.name for r in requests if r.earliest == _get_end(held.get(r.name))}
         for name, _, _, round_s, members in schedule.pools:
             if not (nodes := [n for n in members if ends.get(n.name, -inf) > n.expires_at]):
                 continue
-            if all(node.name in starts and node.lead_s < round_s for node in nodes):
+            if nodes[0].name in delayed:
+                hold = held[nodes[0].name]
+                remedy = hold.remedy or f"see unmoor explain node/{nodes[0].name}"
+                yield _build_missed(pools[name], nodes, hold.cause, remedy)
+            elif all(node.name in starts and node.lead_s < round_s for node in nodes):
                 yield _describe_short_lead(view, pools[name], nodes, round_s)
             else:
                 yield _describe_limits(view, pools[name], nodes)
 
 
+def _list_last_holds(
+    ctx: HoldContext, pool: NodePool, nodes: Iterable[ExpiringNode]
+) -> Iterator[tuple[str, Hold]]:
+    """Yield the name of each node that is held, with the hold that ends last."""
+    shared = [hold for hold in find_holds(ctx, pool) if hold.reason not in _IN_ROUNDS]
+    for node in filter(None, (ctx.view.node(expiring.name) for expiring in nodes)):
+        if holds := shared + find_holds(ctx, ctx.to_candidate(node), _NODE_RULES):
+            yield node.name, max(holds, key=_get_end)
+
+
+def _get_end(hold: Hold | None) -> float:
+    if hold and hold.until:
+        return hold.until.timestamp()
+    return inf if hold and hold.ends is Ends.BY_USER else -inf
+
+
 def _list_requests(
-    view: View, pool: NodePool, expiring: ExpiringPool, now: datetime
+    view: View, pool: NodePool, expiring: ExpiringPool, held: Mapping[str, Hold], now: datetime
 ) -> Iterator[Request]:
     limits, now_s = expiring.limits, now.timestamp()
     today, free_at = int(now_s // rounds.DAY_S), now_s
@@ -80,7 +117,8 @@ def _list_requests(
         claim = view.node_claim_for_node(node) if node else None
         if claim is None or (due := get_expiry(view, claim, pool)) is None:
             continue
-        earliest, calendar = max(free_at, due.due_at.timestamp()), build_calendar(texts)
+        earliest = max(free_at, due.due_at.timestamp(), _get_end(held.get(name)))
+        calendar = build_calendar(texts)
         if calendar.find_start(earliest)[0] >= expires_at:
             # The windows of pods give way shortly before the expiry, but those of the pool do not.
             earliest = max(earliest, expires_at - max_wait.EXPIRY_MARGIN_S)

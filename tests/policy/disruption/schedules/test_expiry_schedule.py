@@ -75,7 +75,7 @@ def assert_replaced_in_time(view):
     assert sum(len(planned.nodes) for planned in commands) == len(view.all(kinds.NODES))
     end = at(commands[-1].start_seconds + commands[-1].duration_seconds)
     assert end < min(expiry.expires_at for expiry in list_expiries(view))
-    assert not list(find_missed(view, NOW))
+    assert not list(find_missed(view, moment()))
 
 
 CASES = {
@@ -204,15 +204,54 @@ def test_a_pool_that_never_allows_a_node_is_reported_two_weeks_ahead(budget, ann
     view = beside(cohort(2, 15 * 24, budget, annotations=annotations))
 
     assert list_leads_h(view) == [2, 2]
-    assert not list(find_missed(view, NOW))
-    assert [len(missed.nodes) for missed in find_missed(view, at(48 * HOUR))] == [2]
+    assert not list(find_missed(view, moment()))
+    assert [len(missed.nodes) for missed in find_missed(view, moment(48 * HOUR))] == [2]
+
+
+def paused(value):
+    return cohort(4, 24, "1", annotations={names.PAUSED: value})
+
+
+@pytest.mark.parametrize(
+    ("objects", "settings", "cause"),
+    [
+        (cohort(4, 24, "1"), {"max_disrupted_nodes": 0}, "unmoor.maxDisruptedNodes allows"),
+        (cohort(4, 24, "1"), {"max_disrupted_nodes_per_provisioner": 0}, "PerProvisioner allows"),
+        (cohort(4, 24, "1", OFFICE_HOURS), {"max_disrupted_nodes": 0}, "the settings that limit"),
+        (paused("true"), {}, "default is paused"),
+        (paused("until=2024-05-03T00:00:00Z"), {}, "default is paused"),
+    ],
+)
+def test_check_and_status_warn_of_the_deletions_that_a_hold_causes(objects, settings, cause):
+    view = beside(objects, **settings)
+    setup = Setup(ControllerStatus(ControllerState.RUNNING, ""), "unmoor")
+
+    [finding] = (f for f in run_checks(view, moment()) if f.rule == "expires-unreplaced")
+
+    deleted = tuple(n for c in plan(view) if c.reason == EXPIRED_BY_KARPENTER for n in c.nodes)
+    assert finding.nodes == deleted
+    assert cause in finding.why
+    assert any(
+        "will delete 4 nodes" in p.cause for p in build_status(view, moment(), setup).problems
+    )
+
+
+def test_a_pause_that_ends_in_time_causes_no_warning():
+    assert_replaced_in_time(beside(paused("until=2024-05-02T11:00:00Z")))
+
+
+def test_the_pause_of_a_node_concerns_only_that_node():
+    pool, first, *others = cohort(3, 24, "1")
+    view = beside(pool, with_meta(first, annotations={names.PAUSED: "true"}), *others)
+
+    assert [missed.nodes for missed in find_missed(view, moment())] == [(first.name,)]
 
 
 def test_the_forecast_counts_the_interval_after_the_last_drain():
     objects = cohort(1, 0.5, "1", annotations=HOURLY)
 
-    assert not list(find_missed(beside(objects), NOW))
-    assert list(find_missed(beside(objects, command(-60)), NOW))
+    assert not list(find_missed(beside(objects), moment()))
+    assert list(find_missed(beside(objects, command(-60)), moment()))
 
 
 @pytest.mark.parametrize(
@@ -227,7 +266,7 @@ def test_a_round_that_outlasts_the_lead_time_is_reported(lead_s, ttl_h, remedies
     *objects, web = cohort(1, 2, "1", ttl_h=ttl_h)
     slow = replace_fields(web, spec__termination_grace_period_seconds=3000)
 
-    found = list(find_missed(beside(*objects, slow, expiration_lead_time_s=lead_s), NOW))
+    found = list(find_missed(beside(*objects, slow, expiration_lead_time_s=lead_s), moment()))
 
     assert [missed.remedy for missed in found] == remedies
     assert all(m.cause.endswith("may take 51m12s, but the lead time is only 30m") for m in found)

@@ -42,7 +42,7 @@ class RoundLimits(NamedTuple):
 
     def count_at_once(self, budget: int | None) -> int:
         """Return the size of a round under this budget. Without one, nodes go one at a time."""
-        return int(min(budget or 1, self.max_nodes))
+        return int(min(budget or 1, self.max_nodes or 1))
 
     def count_largest_round(self) -> int:
         """Return the most nodes that a round may take at any time."""
@@ -60,7 +60,7 @@ class ClusterLimits(NamedTuple):
 
 def read_cluster_limits(view: View) -> ClusterLimits:
     nodes, commands = view.settings.max_disrupted_nodes, view.settings.max_concurrent_commands
-    return ClusterLimits(nodes or inf, commands or inf)
+    return ClusterLimits(inf if nodes is None else nodes, commands or inf)
 
 
 def allows_concurrency(view: View, pool: NodePool) -> bool:
@@ -70,18 +70,15 @@ def allows_concurrency(view: View, pool: NodePool) -> bool:
 
 
 def read_limits(view: View, pool: NodePool, size: int, reason: str) -> RoundLimits:
-    """Return the pool's limits. An invalid budget or pace counts as a budget of zero."""
+    """Return the pool's limits. A setting of zero, or an invalid budget or pace, allows no node."""
     settings, interval_s = view.settings, pace.get_interval_s(pool, reason)
     batch = inf if allows_concurrency(view, pool) else 1
     if interval_s is not None:  # A round is then a single command.
         batch = 1 if pool.is_static else min(batch, MAX_BATCH_NODES)
-    max_nodes = min(
-        batch,
-        settings.max_disrupted_nodes or inf,
-        settings.max_disrupted_nodes_per_provisioner or inf,
-    )
+    limits = (batch, settings.max_disrupted_nodes, settings.max_disrupted_nodes_per_provisioner)
+    max_nodes = min(limit for limit in limits if limit is not None)
     parsed, errors = budgets.parse_budgets(pool)
-    if errors or pace.parse_paces(pool)[1]:
+    if not max_nodes or errors or pace.parse_paces(pool)[1]:
         parsed = (Budget(nodes="0"),)
     own = tuple(budget for budget in parsed if budgets.applies_to(budget, reason))
     return RoundLimits(reason, size, own, max_nodes, interval_s or 0.0)
