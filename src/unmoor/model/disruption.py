@@ -185,7 +185,6 @@ class ExclusionReason(StrEnum):
 
 
 _REPLACEMENT_FAILURES = (ExclusionReason.REPLACEMENT_FAILED, ExclusionReason.LIMIT_EXCEEDED)
-_COOLDOWN_REASONS = tuple(set(ExclusionReason) - {ExclusionReason.INELIGIBLE})
 
 
 class NodeExclusion(Struct):
@@ -579,30 +578,9 @@ class Disruption(Object):
 
     @property
     def uncordoned_uids(self) -> tuple[str, ...]:
-        return self._excluded_uids(ExclusionReason.UNCORDONED)
-
-    @property
-    def unreplaced_uids(self) -> tuple[str, ...]:
-        return self._excluded_uids(*_REPLACEMENT_FAILURES)
-
-    @property
-    def failed_surge_uids(self) -> tuple[str, ...]:
-        return self._excluded_uids(ExclusionReason.SURGE_FAILED)
-
-    @property
-    def cooldown_uids(self) -> tuple[str, ...]:
-        return self._excluded_uids(*_COOLDOWN_REASONS) + self.kept_uids
-
-    @property
-    def kept_uids(self) -> tuple[str, ...]:
-        """The nodes that stayed because the pods which the command had evicted did not recover."""
-        has_failed = self.status.outcome in {NOT_RECOVERED, RECOVERED_LATE}
-        return self._excluded_uids(ExclusionReason.INELIGIBLE) if has_failed else ()
-
-    def _excluded_uids(self, *reasons: ExclusionReason) -> tuple[str, ...]:
         excluded = self.status.excluded
         return tuple(
             node.uid
             for node in self.spec.nodes
-            if node.name in excluded and excluded[node.name].reason in reasons
+            if node.name in excluded and excluded[node.name].reason is ExclusionReason.UNCORDONED
         )

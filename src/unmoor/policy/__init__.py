@@ -7,6 +7,7 @@
   start.
 - ``ranking`` steers new pods, ``provisioning`` finds those that need a node, and ``shutdown`` has
   the rules for reboots and lost machines.
+- ``backoffs`` says how long a failed command delays the next attempt.
 - ``modes`` and ``beside`` have what differs beside Karpenter.
 
 Every decision comes with a ``verdict``. This package does no I/O and reads no clock.

@@ -3,7 +3,7 @@
 import msgspec
 import pytest
 
-from tests.support.builders import make_view
+from tests.support.builders import make_view, replace_fields
 from tests.support.lifecycle.rollout_pool import (
     add_nodes,
     annotate,
@@ -15,8 +15,8 @@ from tests.support.sim.beside import POOL, in_virtual_time
 from unmoor.model import names
 from unmoor.model.config.commitments import HEADER
 from unmoor.model.disruption import Disruption
+from unmoor.model.failures import FailureCause
 from unmoor.model.kinds import DISRUPTIONS, NODE_CLAIMS, NODES, PODS
-from unmoor.policy.disruption.health.pool_breaker import list_launching_commands
 from unmoor.runtime.middleware import ApiMiddleware
 from unmoor.sim.node.pod_start import START_SECONDS
 
@@ -168,7 +168,10 @@ async def test_the_failure_of_that_replacement_counts_against_its_pool(cluster):
     await cluster.until(lambda: cluster.phases() == ["Cancelled"])
     command = msgspec.convert(get_command(cluster), Disruption)
     assert command.has_failed
-    assert list_launching_commands(make_view(command), POOL.name) == [command]
+    # A claim that is deleted before its launch points to a lack of capacity, which is exempt.
+    assert command.status.insufficient_capacity
+    broken = replace_fields(command, status__insufficient_capacity=False)
+    assert make_view(broken).failures(FailureCause.LAUNCH, POOL.name) == (broken,)
 
 
 @in_virtual_time

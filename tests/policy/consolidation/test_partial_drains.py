@@ -16,6 +16,7 @@ from unmoor.lifecycle.disruption.record import build_create_effect
 from unmoor.model import names
 from unmoor.model.config.settings import Settings
 from unmoor.model.disruption import Disruption, DisruptionPhase, DisruptionStatus
+from unmoor.model.moment import HOUR
 from unmoor.policy.consolidation import repack_types
 from unmoor.policy.consolidation.evaluation import check_drain, get_worth, verify
 from unmoor.policy.consolidation.partial_drains import list_movable, to_records
@@ -27,11 +28,7 @@ from unmoor.policy.disruption.worth.horizon import MAX_H, MIN_H
 from unmoor.policy.disruption.worth.objective import Objective
 from unmoor.policy.orchestration.partial_drains import build_status
 from unmoor.policy.orchestration.validation import validate_command
-from unmoor.policy.pod_moves.movable_pods import (
-    BACKOFF_S,
-    EVICTION_BACKOFF_S,
-    find_obstacle,
-)
+from unmoor.policy.pod_moves.movable_pods import find_obstacle
 from unmoor.policy.rescheduling.prediction import Drain, predict_drain
 from unmoor.policy.verdict import Method, Reason
 
@@ -245,7 +242,7 @@ def test_a_command_that_removed_no_node_is_not_repeated_during_the_backoff():
     failed = replace(early, status=replace(early.status, partial_drain=begun))
     during, later, after = (
         cluster(failed, ready("db-2", "c", "0"), settings=settings, after_s=after_s)
-        for after_s in (EVICTION_BACKOFF_S - 1, BACKOFF_S - 1, BACKOFF_S + 1)
+        for after_s in (HOUR - 1, 6 * HOUR - 1, 6 * HOUR + 1)
     )
 
     assert movable(cluster(early)) == ["web-1"]

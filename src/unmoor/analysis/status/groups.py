@@ -94,8 +94,8 @@ def _list_pool_entries(
             yield from (_Entry(h, spec.method, pool.name) for h in holds if h.ends is not Ends.SOON)
     # Only a search shows which nodes need a replacement from such a pool.
     for pool in pools:
-        if failed := ctx.pool_breakers.get(pool.name) or ctx.pool_backoffs.get(pool.name):
-            is_open = pool.name in ctx.pool_breakers
+        if failed := ctx.pool_backoffs.get(pool.name):
+            is_open = failed.is_breaker_open
             hold = Hold(
                 Reason.CIRCUIT_BREAKER_OPEN if is_open else Reason.REPLACEMENT_FAILED,
                 failed.message,

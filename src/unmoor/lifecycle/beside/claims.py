@@ -38,6 +38,7 @@ from unmoor.model.cloudprovider import capacity_reservations
 from unmoor.model.cloudprovider.types import InstanceType
 from unmoor.model.disruption import Disruption, ReplacementSpec
 from unmoor.model.duration import format_duration
+from unmoor.model.failures import FailureCause
 from unmoor.model.formatting import format_usd_per_h
 from unmoor.model.karpenter.node_claim import (
     CLAIM_LAUNCHED,
@@ -120,9 +121,9 @@ def _list_capacity_types(view: View, command: Disruption) -> Sequence[str]:
     leave every attempt to on-demand.
     """
     has_failed = any(
-        node.uid in earlier.unreplaced_uids and earlier.spec.method == command.spec.method
+        earlier.spec.method == command.spec.method
         for node in command.nodes
-        for earlier in view.disruptions_excluding(node.uid)
+        for earlier in view.failures(FailureCause.REPLACEMENT, node.uid)
     )
     if not has_failed or _is_cost_driven(command):
         return CAPACITY_TYPE_ORDER

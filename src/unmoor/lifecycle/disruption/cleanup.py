@@ -18,15 +18,17 @@ from unmoor.lifecycle.effects import AnyEffect, Delete, publish_all, uncordon
 from unmoor.lifecycle.step import Step, join
 from unmoor.model.core.node import Node
 from unmoor.model.disruption import Disruption
+from unmoor.model.failures import FailureCause, index_failures
 from unmoor.model.kinds import DISRUPTIONS, NODES, object_ref
 from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
+from unmoor.policy import backoffs
 from unmoor.policy.consolidation import long_rollouts
 from unmoor.policy.disruption.health import pool_breaker, rollout
 from unmoor.policy.disruption.holds import repair_holds
 from unmoor.policy.disruption.schedules import domains, pace
 from unmoor.policy.disruption.worth.cooldown import get_workload_cooldown_s
-from unmoor.policy.pod_moves import movable_pods, surge
+from unmoor.policy.pod_moves import surge
 from unmoor.policy.pod_moves.workload_recovery import LostReplicas, get_timeout_s
 from unmoor.policy.verdict import Method, Reason, Verdict
 
@@ -108,7 +110,7 @@ def find_prunable(view: View, moment: Moment) -> list[Disruption]:
     if not prunable:  # This is so in most passes, and the lookups below read every moved workload.
         return []
     needed = {*rollout.find_needed_history(view), *LostReplicas(view).list_needed_history()}
-    needed |= pool_breaker.find_needed_history(view)
+    needed.update(pool_breaker.find_needed_history(view))
     needed.update(repair_holds.find_needed_history(view, moment))
     needed.update(pace.find_needed_history(view), domains.find_needed_history(view, moment.wall))
     needed.update(surge.find_needed_history(view))
@@ -117,16 +119,23 @@ def find_prunable(view: View, moment: Moment) -> list[Disruption]:
 
 
 def _is_still_needed(view: View, command: Disruption, moment: Moment) -> bool:
-    if movable_pods.causes_backoff(command, moment):
+    if command in backoffs.list_recent(view, FailureCause.MAKING_ROOM, None, moment):
         return True
     if command.spec.is_observed:
         return False
     settings, finished_at = view.settings, command.status.finished_at
-    if (command.has_failed or command.failed_validation) and pool_breaker.is_recent_failure(
-        finished_at, settings.timing, moment
+    if (command.has_failed or command.failed_validation) and moment.is_recent(
+        finished_at, backoffs.get_rule(view, FailureCause.REPLACEMENT).memory_s
     ):
         return True
-    within_s = settings.timing.uncordon_cooldown_s if command.cooldown_uids else 0.0
+    causes = {
+        FailureCause.EXCLUSION,
+        FailureCause.REPLACEMENT,
+        FailureCause.SURGE,
+        FailureCause.RECOVERY,
+    }
+    has_cooldown = any(cause in causes for cause, _ in index_failures(command))
+    within_s = settings.timing.uncordon_cooldown_s if has_cooldown else 0.0
     if command.all_moved and not command.failed_validation:
         cooldown_s = get_workload_cooldown_s(settings)
         within_s = max(within_s, cooldown_s, get_timeout_s(view, command.moved))

@@ -105,8 +105,8 @@ def command_gauges(commands: Sequence[Disruption]) -> Iterator[MetricSample]:
 
 
 def report_pool_breakers(view: View, moment: Moment) -> Step[Any]:
-    breakers = pool_breaker.find_open_breakers(view, moment)
-    verdicts = (events.pool_breaker_verdict(b) for b in breakers.values() if b.is_waiting)
+    breakers = [b for b in pool_breaker.find_backoffs(view, moment).values() if b.is_breaker_open]
+    verdicts = (events.pool_breaker_verdict(b) for b in breakers if b.is_waiting)
     labels = {"brake": "failed-commands"}
     gauge = MetricSample("deprovisioning_braked", labels, float(bool(breakers)))
     return join(report_step(*verdicts), Step(metrics=(gauge,)))

@@ -28,7 +28,7 @@ from unmoor.model.moment import Moment
 from unmoor.model.state.observations import Problem
 from unmoor.model.state.snapshot import View
 from unmoor.model.validation import truncate_text
-from unmoor.policy.disruption.health.pool_breaker import PoolBreaker
+from unmoor.policy.disruption.health.pool_breaker import PoolBackoff
 from unmoor.policy.disruption.health.zone_outage import Outage
 from unmoor.policy.karpenter_lease import RESTART_GRACE_S
 from unmoor.policy.methods.registry import get_method
@@ -85,7 +85,7 @@ def no_capacity_verdict(pool: NodePool) -> Verdict:
     return _pool_verdict(pool, Reason.INSUFFICIENT_CAPACITY, message, "InsufficientCapacity")
 
 
-def pool_breaker_verdict(breaker: PoolBreaker) -> Verdict:
+def pool_breaker_verdict(breaker: PoolBackoff) -> Verdict:
     reason = Reason.CIRCUIT_BREAKER_OPEN
     return _pool_verdict(breaker.pool, reason, breaker.message, "DeprovisioningHeld")
 

@@ -31,6 +31,7 @@ from unmoor.model.core.workload import DaemonSet, ReplicaSet
 from unmoor.model.device_index import DeviceIndex
 from unmoor.model.device_resources import PoolDevices
 from unmoor.model.disruption import Disruption
+from unmoor.model.failures import FailureCause, index_failures
 from unmoor.model.karpenter.api import KarpenterApi, PoolTerms
 from unmoor.model.karpenter.node_claim import NodeClaim
 from unmoor.model.karpenter.node_pool import NodePool
@@ -272,12 +273,7 @@ INDEXES: tuple[Index, ...] = (
         "Disruption",
         lambda command: ["running"] if command.partial_drains and command.is_running else [],
     ),
-    Index("disruptions_by_cooldown_uid", "Disruption", lambda disruption: disruption.cooldown_uids),
-    Index(
-        "disruptions_by_failed_surge",
-        "Disruption",
-        lambda command: sorted({u for e in command.status.excluded.values() for u in e.owners}),
-    ),
+    Index("disruptions_by_failure", "Disruption", index_failures),
     Index("services_by_template_hash", "Service", _index_template_hash),
     Index("local_services_by_namespace", "Service", _index_local_traffic),
     Index("policies_by_template_hash", "NetworkPolicy", _index_template_hash),
@@ -501,19 +497,9 @@ class View:
         """The running commands that have yet to finish a partial drain."""
         return self._lookup("disruptions_with_partial_drains", "Disruption", "running")
 
-    def disruptions_excluding(self, node_uid: str) -> tuple[Disruption, ...]:
-        """The Disruptions that dropped this node for a reason that delays disrupting it again.
-
-        Examples are a user's uncordon and a failed replacement; see ``ExclusionReason``.
-        """
-        return self._lookup("disruptions_by_cooldown_uid", "Disruption", node_uid)
-
-    def disruptions_with_failed_surge(self, replica_set_uid: str) -> tuple[Disruption, ...]:
-        return self._lookup("disruptions_by_failed_surge", "Disruption", replica_set_uid)
-
-    @property
-    def has_failed_surge(self) -> bool:
-        return bool(self._indexes["disruptions_by_failed_surge"])
+    def failures(self, cause: FailureCause, subject: str | None = None) -> tuple[Disruption, ...]:
+        """The commands that record such a failure of the subject, or of any, sorted by name."""
+        return self._lookup("disruptions_by_failure", "Disruption", (cause, subject))
 
     @memoize(NODE_CLAIMS)
     def node_claims_by_provider_id(self, provider_id: str) -> tuple[NodeClaim, ...]:

@@ -8,14 +8,16 @@ from msgspec.structs import replace
 
 from unmoor.model.core.pod import Pod
 from unmoor.model.disruption import PartialDrain
+from unmoor.model.failures import FailureCause
 from unmoor.model.state.snapshot import View
+from unmoor.policy import backoffs
 from unmoor.policy.displaced_pods import list_present
 from unmoor.policy.disruption.context import DisruptionContext
 from unmoor.policy.disruption.types import Candidate, RemovalRejection
 from unmoor.policy.disruption.workloads import pdb_deadlock
 from unmoor.policy.disruption.worth import cooldown, objective
 from unmoor.policy.disruption.worth.removal import Removal
-from unmoor.policy.pod_moves.movable_pods import PartialDrainBackoff, find_obstacle
+from unmoor.policy.pod_moves.movable_pods import find_obstacle
 from unmoor.policy.verdict import Reason
 
 
@@ -30,21 +32,23 @@ def list_movable(ctx: DisruptionContext, candidate: Candidate) -> list[Pod]:
 
 def may_make_room_for(ctx: DisruptionContext, candidate: Candidate) -> bool:
     """Return False if a recent command with partial drains has failed to remove the node."""
-    return candidate.node.uid not in ctx.get_cached(_read_backoff).kept_uids
+    uid = candidate.node.uid
+    return not backoffs.list_recent(ctx.view, FailureCause.MAKING_ROOM, uid, ctx.moment)
 
 
-def _read_backoff(ctx: DisruptionContext) -> PartialDrainBackoff:
-    return PartialDrainBackoff(ctx.view, ctx.moment)
+def _is_crd_outdated(ctx: DisruptionContext) -> bool:
+    failed = backoffs.list_recent(ctx.view, FailureCause.MAKING_ROOM, None, ctx.moment)
+    return any(command.has_lost_partial_drains for command in failed)
 
 
 def _find_rule(ctx: DisruptionContext, candidate: Candidate, pod: Pod) -> str:
     """Return the setting or the earlier command because of which the pod stays, or ""."""
-    view, backoff = ctx.view, ctx.get_cached(_read_backoff)
+    view, uids = ctx.view, (candidate.node.uid, (pod.metadata.controller or pod).uid)
     if not objective.allows_partial_drains(view, candidate.node_pool):
         return "unmoor.repack is off, or unmoor.consolidationOrder is set"
-    if backoff.is_crd_outdated:
+    if ctx.get_cached(_is_crd_outdated):
         return "the Disruption CRD is outdated, and cannot store a partial drain"
-    if candidate.node.uid in backoff.partly_drained_uids or backoff.covers(pod):
+    if any(backoffs.list_recent(view, FailureCause.PARTIAL_DRAIN, uid, ctx.moment) for uid in uids):
         return "a recent partial drain of its node or its workload removed no node"
     alone = [replace(candidate, pods=(pod,))]
     rejection = cooldown.check_workload_cooldown(ctx, alone, is_deletion=False)

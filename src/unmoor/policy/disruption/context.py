@@ -35,7 +35,7 @@ from unmoor.policy.disruption.capacity.simulation import (
     SimulationCache,
     diagnose,
 )
-from unmoor.policy.disruption.health import pool_backoff, pool_breaker, rollout, zone_outage
+from unmoor.policy.disruption.health import pool_breaker, rollout, zone_outage
 from unmoor.policy.disruption.schedules import max_wait
 from unmoor.policy.disruption.types import RemovalRejection, build_failure
 from unmoor.policy.disruption.work import WorkBudget
@@ -151,15 +151,9 @@ class DisruptionContext:
             )
 
     @cached_property
-    def pool_breakers(self) -> dict[str, pool_breaker.PoolBreaker]:
-        """The open circuit breakers, by pool."""
-        return pool_breaker.find_open_breakers(self.view, self.moment)
-
-    @cached_property
-    def pool_backoffs(self) -> dict[str, pool_backoff.PoolBackoff]:
-        """The backoffs of the pools whose circuit breaker is closed, by pool."""
-        found = pool_backoff.find_backoffs(self.view, self.moment)
-        return {name: b for name, b in found.items() if name not in self.pool_breakers}
+    def pool_backoffs(self) -> dict[str, pool_breaker.PoolBackoff]:
+        """The backoffs and open circuit breakers, by pool."""
+        return pool_breaker.find_backoffs(self.view, self.moment)
 
     @cached_property
     def outages(self) -> dict[str, zone_outage.Outage]:
@@ -195,10 +189,12 @@ class DisruptionContext:
 
         If there is no other pool, the backoff rejects the plan, which gives a clearer verdict.
         """
-        causes = {name: b.message for name, b in self.pool_breakers.items() if b.is_waiting}
         # A backoff only delays new commands, so a running one is validated with its own pools.
         own = self._command.replacement_pools if self._command else set()
-        causes |= {name: b.message for name, b in self.pool_backoffs.items() if name not in own}
+        waiting = (b for b in self.pool_backoffs.values() if b.is_waiting)
+        causes = {
+            b.pool.name: b.message for b in waiting if b.is_breaker_open or b.pool.name not in own
+        }
         for name, state in self.rollouts.items():
             if state.stage is rollout.Stage.HALTED and state.rejection:
                 causes[name] = state.rejection.message

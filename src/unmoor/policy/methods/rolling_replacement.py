@@ -24,6 +24,7 @@ from unmoor.engine.results import SchedulingResult
 from unmoor.model import names
 from unmoor.model.core.node import Node
 from unmoor.model.core.taint import Rank
+from unmoor.model.failures import FailureCause
 from unmoor.model.formatting import pluralize
 from unmoor.model.karpenter.node_claim import NodeClaim
 from unmoor.model.moment import Moment
@@ -68,7 +69,6 @@ from unmoor.policy.methods import (
 )
 from unmoor.policy.methods.domain_order import DomainOrder
 from unmoor.policy.modes import get_mode, is_ranked, uses_soft_taints
-from unmoor.policy.pod_moves import surge_eligibility
 from unmoor.policy.provisioning.reservations import find_over_limits
 from unmoor.policy.rescheduling.prediction import HELD_NODE, Drain, predict_drain
 from unmoor.policy.termination import forced_drain
@@ -379,7 +379,7 @@ def _sort_candidates(
         c.node.name: (
             not is_bad(c),
             order.is_elsewhere(c),
-            len(surge_eligibility.list_failures(ctx.view, c.node)),
+            len(ctx.view.failures(FailureCause.SURGE, c.node.uid)),
             c.node.name in held,
             not c.node.is_waiting,
             bool(gangs.list_linked_nodes(ctx, c)),

@@ -43,16 +43,16 @@ from unmoor.model.cloudprovider.types import InstanceType, Offering
 from unmoor.model.core.meta import Key
 from unmoor.model.core.pod import Pod
 from unmoor.model.disruption import CHOSEN_BY_KARPENTER, Disruption, ReplacementSpec
+from unmoor.model.failures import FailureCause
 from unmoor.model.formatting import format_names
 from unmoor.model.karpenter.api import Origin
 from unmoor.model.karpenter.node_pool import NodePool, node_requirements, validate
-from unmoor.model.kinds import DISRUPTIONS
 from unmoor.model.requirement import IN, NOT_IN, Requirement, Requirements
 from unmoor.model.resources import Resources
 from unmoor.model.state.observations import QueryKind
+from unmoor.policy import backoffs
 from unmoor.policy.disruption.capacity.simulation import SchedulingSimulation
 from unmoor.policy.disruption.context import DisruptionContext
-from unmoor.policy.disruption.health.pool_breaker import is_recent_failure
 from unmoor.policy.modes import get_mode
 
 MAX_HALVINGS = 5
@@ -246,11 +246,10 @@ def for_replacements(
 def _list_failures(ctx: DisruptionContext, node_names: Sequence[str]) -> list[Disruption]:
     return [
         command
-        for command in ctx.view.all(DISRUPTIONS).values()
-        if command.status.finished_at and (command.unreplaced_uids or command.failed_validation)
+        for cause in (FailureCause.REPLACEMENT, FailureCause.VALIDATION)
+        for command in backoffs.list_recent(ctx.view, cause, None, ctx.moment)
         if any(replacement.has_unknown_type for replacement in command.spec.replacements)
         if any(node.name in node_names for node in command.spec.nodes)
-        if is_recent_failure(command.status.finished_at, ctx.view.settings.timing, ctx.moment)
     ]
 
 

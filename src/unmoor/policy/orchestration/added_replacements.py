@@ -87,7 +87,7 @@ def _may_launch_in(ctx: DisruptionContext, command: Disruption, pool_name: str) 
     if pool_name in command.replacement_pools:
         return True
     pool = ctx.view.node_pool(pool_name)
-    if pool is None or pool_name in ctx.pool_breakers or pool_name in ctx.pool_backoffs:
+    if pool is None or pool_name in ctx.pool_backoffs:
         return False
     if (state := ctx.rollouts.get(pool_name)) is None:
         return True

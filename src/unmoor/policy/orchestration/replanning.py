@@ -18,7 +18,7 @@ from msgspec.structs import replace
 from unmoor.model import names
 from unmoor.model.core.meta import with_meta
 from unmoor.model.core.node import Node
-from unmoor.model.disruption import Disruption, DisruptionPhase
+from unmoor.model.disruption import Disruption, DisruptionPhase, ExclusionReason
 from unmoor.model.kinds import DISRUPTIONS
 from unmoor.model.state.snapshot import View
 from unmoor.policy.disruption.context import DisruptionContext
@@ -60,7 +60,9 @@ def _may_change(view: View, command: Disruption, nodes: Sequence[Candidate]) -> 
     if command.phase is not DisruptionPhase.PENDING or command.replans >= MAX_REPLANS:
         return False
     # The spec must go on listing a node that has a cooldown, or that a user has deleted.
-    if command.cooldown_uids or len(nodes) < len(command.nodes):
+    excluded = command.status.excluded
+    reasons = {excluded[node.name].reason for node in command.spec.nodes if node.name in excluded}
+    if reasons - {ExclusionReason.INELIGIBLE} or len(nodes) < len(command.nodes):
         return False
     is_ordered = not all(objective.applies_to(view, candidate.node_pool) for candidate in nodes)
     return not (is_ordered or settings.consolidation_order)

@@ -11,9 +11,8 @@ from collections.abc import Container, Iterator
 from unmoor.model import names
 from unmoor.model.core.pod import Pod
 from unmoor.model.core.pod_spec import Volume
-from unmoor.model.disruption import Disruption, DisruptionPhase
-from unmoor.model.kinds import DISRUPTIONS, REPLICA_SETS
-from unmoor.model.moment import HOUR, Moment
+from unmoor.model.kinds import REPLICA_SETS
+from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
 from unmoor.policy.pod_moves import last_replica, pod_groups, surge_eligibility, workload_health
 from unmoor.policy.pod_moves.pod_constraints import get_required_affinity
@@ -22,12 +21,6 @@ from unmoor.policy.termination import drain, pod_protection
 
 MAX_GRACE_S = 120
 """The rest of the command waits until the pod is gone, while its replacements are paid for."""
-BACKOFF_S = 6 * HOUR
-"""No room is made for this long for a node that a failed command was to remove."""
-EVICTION_BACKOFF_S = HOUR
-"""Its evicted workloads and partly drained nodes are left alone for a shorter time, or a busy pool
-would soon have no pods left that may make room.
-"""
 
 
 def find_obstacle(view: View, pod: Pod, moment: Moment, leaving: Container[str] = ()) -> str:
@@ -94,33 +87,3 @@ def is_single_replica(view: View, pod: Pod) -> bool:
     if not workload.has_several_replicas(view):
         return True
     return len(workload.controller_uids) > 1 and workload_health.get_parent_replicas(view, pod) == 1
-
-
-def causes_backoff(command: Disruption, moment: Moment) -> bool:
-    """Return whether a command began its partial drains, and recently ended with no node removed.
-
-    One that was cancelled earlier has evicted nothing, so the usual backoffs are enough.
-    """
-    if command.has_lost_partial_drains:
-        return moment.is_recent(command.created_at, BACKOFF_S)
-    if command.status.partial_drain.started_at is None:
-        return False
-    has_failed = command.phase is DisruptionPhase.CANCELLED or not command.nodes
-    return has_failed and moment.is_recent(command.status.finished_at, BACKOFF_S)
-
-
-class PartialDrainBackoff:
-    """The nodes and workloads that take no part in a partial drain, because one has failed."""
-
-    def __init__(self, view: View, moment: Moment) -> None:
-        failed = [c for c in view.all(DISRUPTIONS).values() if causes_backoff(c, moment)]
-        recent = [c for c in failed if moment.is_recent(c.status.finished_at, EVICTION_BACKOFF_S)]
-        records = [record for command in recent for record in command.spec.partial_drains]
-        self.partly_drained_uids = {record.node.uid for record in records}
-        self.kept_uids = {node.uid for command in failed for node in command.spec.nodes}
-        """The nodes that those commands were to remove."""
-        self.is_crd_outdated = any(command.has_lost_partial_drains for command in failed)
-        self._owner_uids = {owner.uid for c in recent for owner in c.status.partial_drain.owners}
-
-    def covers(self, pod: Pod) -> bool:
-        return (pod.metadata.controller or pod).uid in self._owner_uids

@@ -26,6 +26,7 @@ from unmoor.model.core.pdb import compute_pdb_counts
 from unmoor.model.core.pod import Pod
 from unmoor.model.core.workload import Deployment, ReplicaSet
 from unmoor.model.disruption import Disruption, NodeExclusion
+from unmoor.model.failures import FailureCause
 from unmoor.model.moment import (
     HOUR,
     MAX_TIME,
@@ -225,10 +226,10 @@ def list_failures(view: View, pod: Pod) -> dict[str, tuple[Disruption, NodeExclu
     An outdated CRD drops the owners from a record, which then counts for every pod of its node.
     """
     node, uid = view.node(pod.node_name), get_replica_set_uid(view, pod)
-    on_node = surge_eligibility.list_failures(view, node) if node else ()
+    on_node = view.failures(FailureCause.SURGE, node.uid) if node else ()
     return {
         command.name: (command, exclusion)
-        for command in (*view.disruptions_with_failed_surge(uid), *on_node)
+        for command in (*view.failures(FailureCause.WORKLOAD_SURGE, uid), *on_node)
         if pod.created_at <= (command.status.finished_at or MAX_TIME)
         for name, exclusion in command.status.excluded.items()
         if (uid in exclusion.owners if exclusion.owners else name == pod.node_name)
@@ -238,7 +239,7 @@ def list_failures(view: View, pod: Pod) -> dict[str, tuple[Disruption, NodeExclu
 def find_needed_history(view: View) -> Iterator[str]:
     """Name the last failures of each node, so that they are not pruned."""
     for node in view.all(kinds.NODES).values():
-        failures = sorted(surge_eligibility.list_failures(view, node), key=lambda c: c.sort_key)
+        failures = sorted(view.failures(FailureCause.SURGE, node.uid), key=lambda c: c.sort_key)
         yield from (command.name for command in failures[-KEPT_FAILURES:])
 
 

@@ -17,12 +17,10 @@ from unmoor.model.config.settings import ANNOTATED
 from unmoor.model.core import taint
 from unmoor.model.core.label_selector import LabelSelector, check_selector
 from unmoor.model.core.network import NetworkPolicy
-from unmoor.model.core.node import Node
 from unmoor.model.core.pdb import PodDisruptionBudget, scale_int_or_percent
 from unmoor.model.core.pod import Pod
 from unmoor.model.core.pod_spec import Volume
 from unmoor.model.core.workload import Deployment, ReplicaSet
-from unmoor.model.disruption import Disruption
 from unmoor.model.karpenter.node_pool import NodePool, node_requirements
 from unmoor.model.memo import by_identity, memoize
 from unmoor.model.requirement import RequirementError
@@ -237,11 +235,6 @@ def _surges_by_default_once_ready(view: View, pod: Pod) -> bool:
             for pdb in drain.get_pdbs(view, pod)
         )
     )
-
-
-def list_failures(view: View, node: Node) -> list[Disruption]:
-    """Return the commands that have kept the node because a surge failed."""
-    return [c for c in view.disruptions_excluding(node.uid) if node.uid in c.failed_surge_uids]
 
 
 def may_keep_node(view: View, pod: Pod) -> bool:

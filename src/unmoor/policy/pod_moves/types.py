@@ -12,9 +12,10 @@ from typing import NamedTuple, TypeAlias
 from unmoor.model.core.node import Node
 from unmoor.model.core.pod import Pod
 from unmoor.model.disruption import MovedOwner
+from unmoor.model.failures import FailureCause
 from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
-from unmoor.policy.pod_moves import surge, surge_eligibility
+from unmoor.policy.pod_moves import surge
 from unmoor.policy.pod_moves.allowance import Allowance
 from unmoor.policy.pod_moves.successor import Successors
 from unmoor.policy.pod_moves.workload_health import StartFailure, Workload
@@ -120,9 +121,13 @@ class MoveContext:
     def retried_surges(self) -> list[Pod]:
         """Those that have failed before. A saving may depend on the command's other nodes too."""
         view, node, surging = self.view, self.drain.node, [*self.open_surges]
-        if self.drain.is_optional and view.has_failed_surge and not self.is_leaving:
+        if (
+            self.drain.is_optional
+            and view.failures(FailureCause.WORKLOAD_SURGE)
+            and not self.is_leaving
+        ):
             for other in view.nodes_in(node.disruption):
-                if other.name != node.name and surge_eligibility.list_failures(view, other):
+                if other.name != node.name and view.failures(FailureCause.SURGE, other.uid):
                     surging += surge.list_open(view, other, self.moment)
         return [pod for pod in surging if surge.list_failures(view, pod)]
 

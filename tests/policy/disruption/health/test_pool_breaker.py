@@ -94,7 +94,7 @@ def test_commands_are_ordered_by_creation_since_the_local_clock_may_be_wrong():
     *failures, success = history("fffffs")
     assert not context(
         *failures, replace_fields(success, status__finished_at=at(-9999))
-    ).pool_breakers
+    ).pool_backoffs
 
 
 @pytest.mark.parametrize(("failures", "minutes"), [(5, 8), (6, 16), (7, 30), (50, 30)])

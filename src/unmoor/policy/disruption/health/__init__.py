@@ -5,5 +5,5 @@
 - ``stall`` judges a command's drain.
 - ``rollout_health`` judges one command of a rollout, and ``rollout`` derives the stage from the
   results.
-- ``pool_backoff`` and ``pool_breaker`` slow down a pool whose replacements fail.
+- ``pool_breaker`` slows down a pool whose replacements fail.
 """

@@ -1,4 +1,4 @@
-"""The circuit breaker of a NodePool whose replacements keep failing.
+"""The backoff and the circuit breaker of a NodePool whose replacements keep failing.
 
 After ``unmoor.maxConsecutiveFailures`` failures, no command launches a replacement in that pool for
 a while. Then one command at a time tries again. A failure doubles the delay, and a success closes
@@ -7,115 +7,98 @@ the breaker. Other pools, and commands that launch nothing, are not affected.
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterator
 from datetime import datetime
 from typing import NamedTuple
 
-from unmoor.model.config.timing import Timing
 from unmoor.model.disruption import Disruption, DisruptionPhase
+from unmoor.model.failures import FailureCause
 from unmoor.model.formatting import pluralize
 from unmoor.model.karpenter.node_pool import NodePool
 from unmoor.model.kinds import DISRUPTIONS, NODE_POOLS
-from unmoor.model.moment import Moment, add_seconds, exponential_delay_s, rfc3339
+from unmoor.model.moment import Moment, add_seconds, rfc3339
 from unmoor.model.state.snapshot import View
-
-MIN_LAUNCH_FAILURES = 2
-"""A NodePool's delay starts with this many consecutive failures, and doubles with each further one.
-
-A single failure may be specific to its node.
-"""
+from unmoor.policy import backoffs
 
 
-class PoolBreaker(NamedTuple):
-    """An open breaker, with its failures, oldest first.
-
-    It ``is_waiting`` until ``retry_at``, and then lets a command try again.
-    """
+class PoolBackoff(NamedTuple):
+    """A pool's consecutive failures, oldest first. It ``is_waiting`` until ``retry_at``."""
 
     pool: NodePool
     failures: list[Disruption]
     retry_at: datetime
-    is_waiting: bool
+    is_waiting: bool = True
+    is_breaker_open: bool = False
 
     @property
     def message(self) -> str:
-        last = self.failures[-1]
+        last, count, retry_at = self.failures[-1], len(self.failures), rfc3339(self.retry_at)
+        latest = f"most recently {last.name}: {last.status.message}"
+        if self.is_breaker_open:
+            return (
+                f"the last {pluralize(count, 'replacement')} of {self.pool.display_name} failed "
+                f"(unmoor.maxConsecutiveFailures), {latest}; "
+                f"one command may try again from {retry_at}"
+            )
         return (
-            f"the last {pluralize(len(self.failures), 'replacement')} of {self.pool.display_name} "
-            f"failed (unmoor.maxConsecutiveFailures), most recently {last.name}: "
-            f"{last.status.message}; one command may try again from {rfc3339(self.retry_at)}"
+            f"replacements from {self.pool.terms.noun} {self.pool.name} failed in {count} "
+            f"consecutive commands, {latest}; trying again at {retry_at}"
         )
 
 
-def is_recent_failure(finished_at: datetime | None, timing: Timing, moment: Moment) -> bool:
-    """A failure counts for twice the longest backoff, so that it still does when a retry fails."""
-    return moment.is_recent(finished_at, 2 * timing.max_replacement_backoff_s)
+def find_backoffs(view: View, moment: Moment) -> dict[str, PoolBackoff]:
+    """Return the open breakers, and the backoffs of the other pools, by pool."""
+    pools = view.sorted(NODE_POOLS)
+    found = (_check_breaker(view, p, moment) or _check_backoff(view, p, moment) for p in pools)
+    return {backoff.pool.name: backoff for backoff in found if backoff}
 
 
-def list_launching_commands(view: View, node_pool: str) -> list[Disruption]:
-    """Return the executed commands that have a replacement in the pool, oldest first."""
-    commands = (
-        command
-        for command in view.sorted(DISRUPTIONS)
-        if not command.spec.is_observed and node_pool in command.replacement_pools
-    )
-    return sorted(commands, key=lambda command: command.sort_key)
+def _check_breaker(view: View, pool: NodePool, moment: Moment) -> PoolBackoff | None:
+    """Failures of any age count, but the breaker closes when the last one is no longer recent."""
+    failures = list(filter(_counts_for_breaker, _list_consecutive(view, pool)))
+    if not 0 < view.settings.max_consecutive_failures <= len(failures):
+        return None
+    rule, failed_at = backoffs.get_rule(view, FailureCause.LAUNCH), failures[-1].status.finished_at
+    if failed_at is None or not moment.is_recent(failed_at, rule.memory_s):
+        return None
+    delay_s = rule.get_delay_s(len(failures))
+    retry_at, is_waiting = add_seconds(failed_at, delay_s), moment.is_recent(failed_at, delay_s)
+    return PoolBackoff(pool, failures, retry_at, is_waiting, is_breaker_open=True)
 
 
-def list_since_success(commands: Iterable[Disruption]) -> list[Disruption]:
-    """Return the commands after the last successful one, without those that found no capacity."""
-    since: list[Disruption] = []
-    for command in commands:
-        if command.phase is DisruptionPhase.SUCCEEDED:
-            since.clear()
-        elif not command.status.insufficient_capacity:
-            since.append(command)
-    return since
+def _check_backoff(view: View, pool: NodePool, moment: Moment) -> PoolBackoff | None:
+    """Only recent failures count, and a replacement that merely went unused does not."""
+    recent = [c.name for c in backoffs.list_recent(view, FailureCause.LAUNCH, pool.name, moment)]
+    failures = [c for c in _list_consecutive(view, pool) if c.has_failed and c.name in recent]
+    by_end = failures[:1] + sorted(failures[1:], key=lambda command: recent.index(command.name))
+    retry_at = backoffs.get_retry_time(view, FailureCause.LAUNCH, by_end, moment)
+    return PoolBackoff(pool, failures, retry_at) if retry_at else None
 
 
-def _is_failure(command: Disruption) -> bool:
-    """A command fails if its replacement does, or if it is cancelled after a launch."""
-    is_wasted = command.phase is DisruptionPhase.CANCELLED and bool(command.status.launched)
-    return is_wasted or (command.has_failed and not command.exceeded_limits)
+def _counts_for_breaker(command: Disruption) -> bool:
+    return bool(command.status.launched) or not command.exceeded_limits
 
 
-def _list_failures(commands: Iterable[Disruption]) -> list[Disruption]:
-    return [command for command in list_since_success(commands) if _is_failure(command)]
+def _list_consecutive(view: View, pool: NodePool) -> list[Disruption]:
+    """Return the pool's failures since its last success, oldest first."""
+    failures = sorted(view.failures(FailureCause.LAUNCH, pool.name), key=lambda c: c.sort_key)
+    success = _find_last_success(view, pool) if failures else None
+    return [c for c in failures if success is None or c.sort_key > success.sort_key]
 
 
-def find_open_breakers(view: View, moment: Moment) -> dict[str, PoolBreaker]:
-    """Return the open breakers by pool. One also closes when its last failure is not recent."""
-    max_failures, timing = view.settings.max_consecutive_failures, view.settings.timing
-    if not max_failures:
-        return {}
-    breakers = {}
-    for pool in view.sorted(NODE_POOLS):
-        failures = _list_failures(list_launching_commands(view, pool.name))
-        failed_at = failures[-1].status.finished_at if len(failures) >= max_failures else None
-        if failed_at is None or not is_recent_failure(failed_at, timing, moment):
-            continue
-        delay_s = exponential_delay_s(
-            timing.replacement_backoff_s,
-            len(failures) - MIN_LAUNCH_FAILURES,
-            timing.max_replacement_backoff_s,
-        )
-        is_waiting = moment.is_recent(failed_at, delay_s)
-        breakers[pool.name] = PoolBreaker(
-            pool, failures, add_seconds(failed_at, delay_s), is_waiting
-        )
-    return breakers
+def _find_last_success(view: View, pool: NodePool) -> Disruption | None:
+    succeeded = (c for c in view.all(DISRUPTIONS).values() if c.phase is DisruptionPhase.SUCCEEDED)
+    own = (c for c in succeeded if pool.name in c.replacement_pools and not c.spec.is_observed)
+    return max(own, key=lambda command: command.sort_key, default=None)
 
 
-def find_needed_history(view: View) -> set[str]:
+def find_needed_history(view: View) -> Iterator[str]:
     """Name each pool's latest failures, and the success that separates them from older ones."""
     max_failures = view.settings.max_consecutive_failures
-    needed: list[Disruption] = []
-    if max_failures:
-        for pool in view.sorted(NODE_POOLS):
-            commands = list_launching_commands(view, pool.name)
-            failures = _list_failures(commands)
-            needed += failures[-max_failures:]
-            others = (c for c in commands if c.phase is not DisruptionPhase.SUCCEEDED)
-            if len(_list_failures(others)) > len(failures):
-                needed += [c for c in commands if c.phase is DisruptionPhase.SUCCEEDED][-1:]
-    return {command.name for command in needed}
+    for pool in view.sorted(NODE_POOLS) if max_failures else ():
+        counted = [c.name for c in _list_consecutive(view, pool) if _counts_for_breaker(c)]
+        yield from counted[::-1][:max_failures]
+        failures = filter(_counts_for_breaker, view.failures(FailureCause.LAUNCH, pool.name))
+        success = _find_last_success(view, pool)
+        if success and any(command.sort_key < success.sort_key for command in failures):
+            yield success.name

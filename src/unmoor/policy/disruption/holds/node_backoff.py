@@ -2,35 +2,30 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator
 from datetime import datetime
 
 from msgspec.structs import replace
 
 from unmoor.model.core.node import Node
-from unmoor.model.disruption import Disruption, NodeExclusion
-from unmoor.model.moment import HOUR, MAX_TIME, Moment, add_seconds, exponential_delay_s, rfc3339
+from unmoor.model.failures import FailureCause
+from unmoor.model.moment import MAX_TIME, Moment, add_seconds, rfc3339
 from unmoor.model.state.snapshot import View
-from unmoor.policy.disruption.health.pool_backoff import get_retry_time
-from unmoor.policy.disruption.health.pool_breaker import is_recent_failure
+from unmoor.policy import backoffs
 from unmoor.policy.disruption.holds.types import HoldContext, describe_until
 from unmoor.policy.disruption.schedules import max_wait
 from unmoor.policy.disruption.types import Candidate
 from unmoor.policy.pod_moves import surge, surge_eligibility, surge_rule
 from unmoor.policy.verdict import EVENTUAL_METHODS, Ends, Hold, Method, Reason
 
-MAX_BACKOFF_S = 4 * HOUR
-
 
 def check(ctx: HoldContext, candidate: Candidate) -> Iterator[Hold]:
     view, node, moment = ctx.view, candidate.node, ctx.moment
-    if not view.disruptions_excluding(node.uid):
-        return
-    backoffs = (
+    holds = (
         _check_replacement_backoff(view, candidate, ctx.method, moment),
         _check_exclusion_cooldown(view, node, moment),
     )
-    yield from filter(None, backoffs)
+    yield from filter(None, holds)
     if hold := _check_recovery_backoff(view, node, moment):
         # It protects a workload, so it has the same deadline as the rule that cancelled the drain.
         is_due = ctx.method in EVENTUAL_METHODS
@@ -45,19 +40,12 @@ def _check_replacement_backoff(
     An empty node is not blocked, as it needs no replacement. Nor are other methods, which may
     choose a different one.
     """
-    timing, uid = view.settings.timing, candidate.node.uid
-    failed = [
-        (command.status.finished_at, command.name, command.status.insufficient_capacity)
-        for command in view.disruptions_excluding(uid)
-        if uid in command.unreplaced_uids
-        and command.spec.method == method
-        and command.status.finished_at is not None
-        and is_recent_failure(command.status.finished_at, timing, moment)
-    ]
-    until = get_retry_time((finished_at for finished_at, *_ in failed), timing, moment)
+    recent = backoffs.list_recent(view, FailureCause.REPLACEMENT, candidate.node.uid, moment)
+    failed = [command for command in recent if command.spec.method == method]
+    until = backoffs.get_retry_time(view, FailureCause.REPLACEMENT, failed, moment)
     if until is None or not candidate.pods:
         return None
-    _, name, is_shortage = max(failed)
+    name, is_shortage = failed[-1].name, failed[-1].status.insufficient_capacity
     outcome = "found no capacity" if is_shortage else "failed or was cancelled"
     cause = f"its replacement in disruption {name} {outcome}"
     return _skip_until(Reason.REPLACEMENT_FAILED, cause, name, until)
@@ -68,12 +56,10 @@ def _check_exclusion_cooldown(view: View, node: Node, moment: Moment) -> Hold | 
 
     That happens when a user uncordons the node or the API server rejects an update to it.
     """
-    cooldown_s = view.settings.timing.uncordon_cooldown_s
-    for command in view.disruptions_excluding(node.uid):
+    for command in view.failures(FailureCause.EXCLUSION, node.uid):
+        cooldown_s = backoffs.get_rule(view, FailureCause.EXCLUSION).first_s
         since = command.status.finished_at
         if not (command.is_running or moment.is_recent(since, cooldown_s)):
-            continue
-        if node.uid in (*command.unreplaced_uids, *command.failed_surge_uids, *command.kept_uids):
             continue
         if node.uid in command.uncordoned_uids:
             reason = Reason.MANUALLY_UNCORDONED
@@ -95,23 +81,28 @@ def check_failed_surges(ctx: HoldContext, candidate: Candidate) -> Iterator[Hold
     at once. If that was the first on its template, the last one follows after the shortest delay.
     """
     view, node = ctx.view, candidate.node
-    if not (view.has_failed_surge or view.disruptions_excluding(node.uid)):
+    if not (
+        view.failures(FailureCause.WORKLOAD_SURGE) or view.failures(FailureCause.SURGE, node.uid)
+    ):
         return
     deadline = max_wait.get_deadline(view, node, max_wait.get_start(node)) or MAX_TIME
     holds = {}
     for pod in candidate.pods:
-        if not (failures := [*surge.list_failures(view, pod).values()]):
+        if not (failures := surge.list_failures(view, pod)):
             continue
         has_deadline = surge_rule.has_deadline(view, node, pod)
-        last = max(failures, key=lambda failure: failure[0].sort_key)
-        if is_overdue := has_deadline and last[0].created_at >= deadline.replace(microsecond=0):
-            failures = [last]
+        failed = sorted((command for command, _ in failures.values()), key=lambda c: c.sort_key)
+        last, exclusion = failures[failed[-1].name]
+        if is_overdue := has_deadline and last.created_at >= deadline.replace(microsecond=0):
+            failed = [last]
         hold, request = None, surge_eligibility.decide(view, pod)
         if pod.is_released and not surge.is_replaced(view, pod):
             # Its surge could not be undone, and another command would wait for the same pods.
             hold = Hold(Reason.SURGE_FAILED, surge.describe_wait(pod), "", Ends.WITH_CAUSE)
         elif pod.is_released or (request and (request.keeps_node or not request.obstacle)):
-            hold = _back_off(view, failures, Reason.SURGE_FAILED, ctx.moment)
+            until = backoffs.get_retry_time(view, FailureCause.SURGE, failed, ctx.moment)
+            if until:
+                hold = _skip_until(Reason.SURGE_FAILED, exclusion.message, last.name, until)
         if hold:
             yields = has_deadline and not is_overdue
             remedy = surge.describe_remedy(view, pod)
@@ -133,23 +124,11 @@ def _check_recovery_backoff(view: View, node: Node, moment: Moment) -> Hold | No
 
     A pod that finds no other node returns to this one after the cancellation, and looks healthy.
     """
-    failed = [c for c in view.disruptions_excluding(node.uid) if node.uid in c.kept_uids]
-    failed.sort(key=lambda command: command.sort_key)
-    repeats = [(command, command.status.excluded[node.name]) for command in failed[1:]]
-    return _back_off(view, repeats, Reason.REPLICAS_LOST, moment) if repeats else None
-
-
-def _back_off(
-    view: View, failed: Sequence[tuple[Disruption, NodeExclusion]], reason: Reason, moment: Moment
-) -> Hold | None:
-    last, exclusion = max(failed, key=lambda failure: failure[0].sort_key)
-    cooldown_s = view.settings.timing.uncordon_cooldown_s
-    delay_s = exponential_delay_s(cooldown_s, len(failed) - 1, MAX_BACKOFF_S)
-    since = last.status.finished_at or moment.wall
-    if not moment.is_recent(since, delay_s):
+    failed = sorted(view.failures(FailureCause.RECOVERY, node.uid), key=lambda c: c.sort_key)
+    if (until := backoffs.get_retry_time(view, FailureCause.RECOVERY, failed, moment)) is None:
         return None
-    cause, until = exclusion.message, add_seconds(since, delay_s)
-    return _skip_until(reason, cause, last.name, until)
+    cause = failed[-1].status.excluded[node.name].message
+    return _skip_until(Reason.REPLICAS_LOST, cause, failed[-1].name, until)
 
 
 def _skip_until(reason: Reason, cause: str, command: str, until: datetime) -> Hold:

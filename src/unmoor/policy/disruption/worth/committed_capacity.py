@@ -20,9 +20,9 @@ from unmoor.engine.scheduling.instance_selection import MAX_INSTANCE_TYPES, is_e
 from unmoor.model import names
 from unmoor.model.config.commitments import MIN_USD_PER_H, SETTING, Charge
 from unmoor.model.disruption import Disruption
+from unmoor.model.failures import FailureCause
 from unmoor.model.formatting import format_usd_per_h
 from unmoor.model.karpenter.node_claim import NodeClaim
-from unmoor.model.kinds import DISRUPTIONS
 from unmoor.model.requirement import IN, Requirement, Requirements
 from unmoor.policy.disruption.bill import (
     Bill,
@@ -153,8 +153,7 @@ def prefer_committed(
     """
     if not plan.node_claims or ctx.bill is None:
         return plan
-    failed = {uid for c in ctx.view.all(DISRUPTIONS).values() for uid in c.unreplaced_uids}
-    if any(candidate.node.uid in failed for candidate in nodes):
+    if any(ctx.view.failures(FailureCause.REPLACEMENT, c.node.uid) for c in nodes):
         return plan
     capacity = CommittedCapacity(ctx, ctx.bill, nodes)
     for claim in launched:

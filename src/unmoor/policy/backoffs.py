@@ -1,0 +1,76 @@
+"""The table of backoffs: how long each cause of failure delays the next attempt.
+
+Failures are read from the Disruptions, so they survive a restart.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from datetime import datetime
+from math import inf
+from typing import NamedTuple
+
+from unmoor.model.disruption import Disruption
+from unmoor.model.failures import FailureCause
+from unmoor.model.moment import HOUR, Moment, add_seconds, exponential_delay_s
+from unmoor.model.state.snapshot import View
+
+
+class BackoffRule(NamedTuple):
+    """A delay that starts after the ``tolerated`` failures, and doubles with each further one.
+
+    A failure counts for ``memory_s``.
+    """
+
+    first_s: float
+    max_s: float
+    memory_s: float
+    tolerated: int = 0
+
+    def get_delay_s(self, failures: int) -> float:
+        return exponential_delay_s(self.first_s, failures - self.tolerated - 1, self.max_s)
+
+
+def get_rule(view: View, cause: FailureCause) -> BackoffRule:
+    timing = view.settings.timing
+    cooldown_s, max_s = timing.uncordon_cooldown_s, timing.max_replacement_backoff_s
+    match cause:
+        case FailureCause.VALIDATION | FailureCause.REPLACEMENT:
+            # A failure must still count when the retry after the longest delay fails.
+            return BackoffRule(timing.replacement_backoff_s, max_s, 2 * max_s)
+        case FailureCause.LAUNCH:  # A single failure may be specific to its node.
+            return BackoffRule(timing.replacement_backoff_s, max_s, 2 * max_s, tolerated=1)
+        case FailureCause.EXCLUSION:
+            return BackoffRule(cooldown_s, cooldown_s, cooldown_s)
+        case FailureCause.SURGE | FailureCause.WORKLOAD_SURGE:
+            return BackoffRule(cooldown_s, 4 * HOUR, inf)
+        case FailureCause.RECOVERY:
+            return BackoffRule(cooldown_s, 4 * HOUR, inf, tolerated=1)
+        case FailureCause.MAKING_ROOM:
+            return BackoffRule(6 * HOUR, 6 * HOUR, 6 * HOUR)
+        case FailureCause.PARTIAL_DRAIN:  # Any longer, and a busy pool runs out of movable pods.
+            return BackoffRule(HOUR, HOUR, HOUR)
+
+
+def list_recent(
+    view: View, cause: FailureCause, subject: str | None, moment: Moment
+) -> list[Disruption]:
+    """Return the commands whose failures still count, in the order in which they ended."""
+    recent = []
+    for command in view.failures(cause, subject):
+        # An outdated CRD drops the partial drains as soon as the command is created.
+        is_lost = cause is FailureCause.MAKING_ROOM and command.has_lost_partial_drains
+        failed_at = command.created_at if is_lost else command.status.finished_at
+        if moment.is_recent(failed_at, get_rule(view, cause).memory_s):
+            recent.append(command)
+    return sorted(recent, key=lambda command: command.status.finished_at or moment.wall)
+
+
+def get_retry_time(
+    view: View, cause: FailureCause, failed: Sequence[Disruption], moment: Moment
+) -> datetime | None:
+    """Return when to retry after the last of these commands, or None if that is allowed now."""
+    if not failed or len(failed) <= (rule := get_rule(view, cause)).tolerated:
+        return None
+    since, delay_s = failed[-1].status.finished_at or moment.wall, rule.get_delay_s(len(failed))
+    return add_seconds(since, delay_s) if moment.is_recent(since, delay_s) else None
