@@ -8,7 +8,8 @@ from tests.support.app.run import run_controller
 from tests.support.scenarios import objects
 from unmoor.app.cli.run import run
 from unmoor.app.connect import check_served, connect
-from unmoor.app.operator.beside import BesideOptions, KarpenterCatalog, check_crds
+from unmoor.app.operator.beside import BesideOptions, KarpenterCatalog
+from unmoor.app.operator.beside_startup import check_crds
 from unmoor.cloud.simulated.provider import SimulatedCloud
 from unmoor.errors import Failure
 from unmoor.model import kinds

@@ -11,7 +11,7 @@ from dataclasses import dataclass
 from typing import Any, Generic, TypeVar
 
 import msgspec
-from msgspec import inspect
+from msgspec.structs import FieldInfo
 
 from unmoor.model import spelling
 from unmoor.model.validation import FieldProblem, hint_at_pasted_lines, truncate_text
@@ -56,13 +56,11 @@ class ListFormat(Generic[T]):
 
     def read(self, text: str) -> tuple[T, ...]:
         """Return the items without validating their values. Raises ListError."""
-        info = inspect.type_info(self.item)
-        assert isinstance(info, inspect.StructType)
-        fields = {field.encode_name: field for field in info.fields}
+        fields = {field.encode_name: field for field in msgspec.structs.fields(self.item)}
         numbered = enumerate(load_items(text), start=1)
         return tuple(self._read_item(f"item {number}", item, fields) for number, item in numbered)
 
-    def _read_item(self, subject: str, item: object, fields: Mapping[str, inspect.Field]) -> T:
+    def _read_item(self, subject: str, item: object, fields: Mapping[str, FieldInfo]) -> T:
         if not isinstance(item, dict):
             raise ListError(f"{subject} has no fields")
         values: dict[str, object] = {}
@@ -78,11 +76,10 @@ class ListFormat(Generic[T]):
                 raise ListError(f"{subject} lacks the field {name}")
         return self.item(**values)
 
-    def _read_value(self, subject: str, field: inspect.Field, value: object) -> object:
-        types = set(map(type, getattr(field.type, "types", (field.type,))))
-        if {int: inspect.IntType, type(None): inspect.NoneType}.get(type(value)) in types:
+    def _read_value(self, subject: str, field: FieldInfo, value: object) -> object:
+        if (value is None or isinstance(value, int)) and _accepts(field, value):
             return value
-        is_list = inspect.VarTupleType in types
+        is_list = _accepts(field, [])
         parts = value if is_list and isinstance(value, list) else [value]
         if not all(isinstance(part, str | int | float) for part in parts):
             expected = "a list of words" if is_list else "a single value"
@@ -90,8 +87,20 @@ class ListFormat(Generic[T]):
         normalize = self.spellings.get(field.encode_name, str)
         if not is_list:
             return normalize(str(value).strip())
-        words = (normalize(word.strip()) for part in parts for word in str(part).split(","))
-        return tuple(single for word in words for single in word.split(","))
+        # A normalized word may be a list again, as "Mon-Wed" becomes "Mon,Tue,Wed".
+        return _split_words(map(normalize, _split_words(parts)))
+
+
+def _accepts(field: FieldInfo, value: object) -> bool:
+    try:
+        msgspec.convert(value, field.type)
+    except msgspec.ValidationError:
+        return False
+    return True
+
+
+def _split_words(parts: Iterable[object]) -> tuple[str, ...]:
+    return tuple(word.strip() for part in parts for word in str(part).split(","))
 
 
 def load_items(text: str) -> list[Any]:

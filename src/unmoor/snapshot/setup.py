@@ -13,7 +13,7 @@ from unmoor.model.karpenter.node_pool import NodePool, with_disruption
 from unmoor.model.kinds import LEASES, NODE_CLAIMS
 from unmoor.policy import modes
 from unmoor.policy.beside.permission import is_handed_over
-from unmoor.snapshot.types import INPUT_KINDS, ClusterSnapshot, MissingKind
+from unmoor.snapshot.types import FORBIDDEN, INPUT_KINDS, RBAC_REMEDY, ClusterSnapshot
 
 
 def get_setup(snapshot: ClusterSnapshot) -> Setup:
@@ -39,16 +39,12 @@ def _with_edits(snapshot: ClusterSnapshot, pool: NodePool) -> NodePool:
 
 
 def _list_gaps(snapshot: ClusterSnapshot) -> Iterator[SetupProblem]:
-    refused: dict[str, list[MissingKind]] = {}
-    for gap in snapshot.unread:
-        if gap.why.startswith("forbidden; ") and gap.kind != LEASES.kind:
-            refused.setdefault(gap.why.partition("; ")[2], []).append(gap)
-    is_explained = False
-    for remedy, gaps in refused.items():
-        plurals = join_limited(INPUT_KINDS[gap.kind].plural for gap in gaps)
-        # Without NodeClaims a plan is safe, but no node would seem to have drifted.
-        is_explained |= any(not gap.is_safe or gap.kind == NODE_CLAIMS.kind for gap in gaps)
+    refused = [gap for gap in snapshot.unread if gap.why == FORBIDDEN and gap.kind != LEASES.kind]
+    # Without NodeClaims a plan is safe, but no node would seem to have drifted.
+    is_essential = any(not gap.is_safe or gap.kind == NODE_CLAIMS.kind for gap in refused)
+    if refused:
+        plurals = join_limited(INPUT_KINDS[gap.kind].plural for gap in refused)
         cause = f"the permission to list {plurals} is missing"
-        yield SetupProblem(INPUT if is_explained else "permission", cause, remedy)
-    if not (snapshot.is_safe or is_explained):
+        yield SetupProblem(INPUT if is_essential else "permission", cause, RBAC_REMEDY)
+    if not (snapshot.is_safe or is_essential):
         yield SetupProblem(INPUT, snapshot.unsafe_cause, "")

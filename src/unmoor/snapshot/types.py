@@ -182,6 +182,9 @@ class ClusterSnapshot(msgspec.Struct, frozen=True, kw_only=True):
 
 T = TypeVar("T", bound=Object)
 
+RBAC_REMEDY = "grant deploy/rbac-reader.yaml"
+FORBIDDEN = f"forbidden; {RBAC_REMEDY}"
+"""The error of a list that lacks permission. Dumps store this text, so it must not change."""
 INPUT_KINDS: dict[str, Resource[Any]] = {
     resource.kind: resource
     for resource in (

@@ -1,4 +1,4 @@
-"""The startup checks of ``--mode beside``, and its source of instance types and prices.
+"""The source of instance types and prices for ``--mode beside``.
 
 Types and NodePools are prepared as for ``unmoor plan``, so the controller and a plan agree. The
 cluster's nodes correct the sizes and labels, and add the types of clouds that have no catalog.
@@ -6,7 +6,6 @@ cluster's nodes correct the sizes and labels, and add the types of clouds that h
 
 from __future__ import annotations
 
-from contextlib import suppress
 from functools import partial
 from math import inf
 from typing import Any, NamedTuple, NoReturn
@@ -15,24 +14,18 @@ import structlog
 from msgspec.structs import replace
 
 from unmoor.app import karpenter
-from unmoor.app.connect import check_served, is_served
-from unmoor.app.operator.permissions import Permission, review_access
 from unmoor.cloud.catalog.instance_types import SPOT_NOTE, list_name
-from unmoor.errors import Failure
-from unmoor.kube.client import KubeApi
 from unmoor.model import kinds, names
 from unmoor.model.cloudprovider import pricing
 from unmoor.model.cloudprovider.types import InstanceType
 from unmoor.model.core.meta import find_condition, with_annotations
-from unmoor.model.formatting import format_names, format_price_book
+from unmoor.model.formatting import format_price_book
 from unmoor.model.karpenter.node_claim import READY
 from unmoor.model.karpenter.node_pool import NodePool, WrittenTemplate
 from unmoor.model.state.observations import Observation, QueryKind
-from unmoor.model.state.snapshot import View
-from unmoor.policy.beside import permission
 from unmoor.policy.provisioning import offerings
 from unmoor.runtime.cache.store import Store
-from unmoor.runtime.ports import Api, Clock, Cloud, CloudError, Executor, PortError
+from unmoor.runtime.ports import Api, Clock, Cloud, CloudError, Executor
 from unmoor.snapshot.conversion import karpenter_v1, node_classes
 from unmoor.snapshot.instance_types import ClusterCatalog, PriceSource
 from unmoor.snapshot.sources.cloud import RegionCatalog
@@ -59,45 +52,6 @@ class BesideOptions(NamedTuple):
             name, note = (list_name(), SPOT_NOTE) if cloud == "none" else (cloud, "")
             return format_price_book(pricing.adjusted_book(name, self.price_spec, note).full_name)
         return self.price_spec or cloud
-
-
-async def suggest_beside_mode(api: KubeApi, clock: Clock) -> None:
-    """Warn a standalone observer if Karpenter runs, since ``--mode`` was probably forgotten."""
-    if not await review_access(api, Permission("list", kinds.LEASES)):
-        return
-    with suppress(PortError):
-        if (await karpenter.read_status(api, clock)).state == "alive":
-            log.warning(
-                "Karpenter is running, but unmoor observes in standalone mode",
-                remedy="pass --mode beside, unless unmoor is to replace Karpenter",
-            )
-
-
-async def check_crds(api: Api) -> set[str]:
-    """Raise Failure if a required kind is not served, and return the optional ones that are not."""
-    for resource in (kinds.NODE_POOLS, kinds.NODE_CLAIMS):
-        if not await is_served(api, resource):
-            raise Failure(
-                f"the API server does not serve {resource.plural}.{resource.api_version}: "
-                "--mode beside needs Karpenter 1.1 or later; check --context"
-            )
-    await check_served(api, (kinds.DISRUPTIONS,))
-    return set() if await is_served(api, kinds.NODE_CLASSES) else {kinds.NODE_CLASSES.kind}
-
-
-def log_handover(view: View) -> None:
-    if pools := [p.name for p in view.sorted(kinds.NODE_POOLS) if permission.is_handed_over(p)]:
-        log.info("NodePools are handed over", pools=format_names(pools))
-        if view.identity.is_observing:
-            log.warning(
-                "this process only observes, and Karpenter does not disrupt handed-over NodePools",
-                remedy="unless another unmoor acts, remove --observe or run unmoor release --all",
-            )
-    elif not view.identity.is_observing:
-        log.warning(
-            "no NodePool is handed over yet, so no node is disrupted",
-            remedy="run unmoor adopt nodepool/NAME",
-        )
 
 
 class KarpenterCatalog:
@@ -217,8 +171,8 @@ class KarpenterCatalog:
         if fact not in self._seen:
             self._seen.add(fact)
             if (listed := offerings.get_observed_types(self._store)) is not None:
-                overdue = replace(listed, at=replace(listed.at, mono=-inf))
-                self._store.record(QueryKind.INSTANCE_TYPES, self.scheme, overdue)
+                outdated = replace(listed, is_outdated=True)
+                self._store.record(QueryKind.INSTANCE_TYPES, self.scheme, outdated)
 
     async def _refuse(self, *_args: object, **_kwargs: object) -> NoReturn:
         raise CloudError("invalid", "beside Karpenter, unmoor does not manage instances")

@@ -20,7 +20,8 @@ from unmoor.app.observability.logging import LogObserver
 from unmoor.app.observability.metrics import Metrics
 from unmoor.app.observability.pod_startup import PodStartupObserver
 from unmoor.app.observability.pool_log import PoolLog, log_pools
-from unmoor.app.operator.beside import BesideOptions, check_crds, log_handover, suggest_beside_mode
+from unmoor.app.operator.beside import BesideOptions
+from unmoor.app.operator.beside_startup import check_crds, log_handover, suggest_beside_mode
 from unmoor.app.operator.initial_settings import log_misplaced_settings, read_initial_settings
 from unmoor.app.operator.live_prices import LiveCatalog
 from unmoor.app.operator.permissions import WritePermissions, list_writes

@@ -23,8 +23,10 @@ class NodeArrays:
 
     def inherit(self, previous: NodeArrays, sources: list[int]) -> None:
         """``sources`` has each node's row in ``previous``, or NEW if it has to be computed."""
-        self._sources = np.array(sources, dtype=np.int64)
-        self._new: list[int] = np.flatnonzero(self._sources == NEW).tolist()
+        rows = np.array(sources, dtype=np.int64)
+        self._new: list[int] = np.flatnonzero(rows == NEW).tolist()
+        # A new node starts with a copy of the first row, which ``get`` overwrites.
+        self._sources = np.where(rows == NEW, 0, rows)
         if sources == list(range(previous._count)):
             self._arrays = previous._arrays
         elif len(self._new) < self._count:

@@ -164,6 +164,8 @@ class Observation(msgspec.Struct, Generic[T], frozen=True):
     started_at: float | None = None
     previous: T | None = None
     """The last successful result before this one, if any. It is set only for SELECTION queries."""
+    is_outdated: bool = False
+    """Whether the query must be repeated at once. The result stays in use until then."""
 
     def with_previous(self, earlier: Observation[T] | None) -> Observation[T]:
         if earlier is None:
@@ -178,6 +180,8 @@ class Observation(msgspec.Struct, Generic[T], frozen=True):
 
     def retry_at(self, delay_s: float) -> float:
         """Return when to query again (monotonic): after ``delay_s``, or a longer Retry-After."""
+        if self.is_outdated:
+            return self.at.mono
         retry_after_s = 0.0 if self.problem is None else self.problem.retry_after_s or 0.0
         return self.at.after(max(delay_s, min(retry_after_s, MAX_RETRY_AFTER_S)))
 

@@ -27,13 +27,19 @@ from unmoor.model.kinds import (
 )
 from unmoor.policy import karpenter_lease
 from unmoor.runtime.ports import Api, ApiError, Clock, Query, Unreachable
-from unmoor.snapshot.types import INPUT_KINDS, InputLocation, Inventory, TypeMeta
+from unmoor.snapshot.types import (
+    FORBIDDEN,
+    INPUT_KINDS,
+    RBAC_REMEDY,
+    InputLocation,
+    Inventory,
+    TypeMeta,
+)
 
 PAGE_SIZE = 500
 MAX_RETRIES = 3
 """The retry limit per page for transient errors, and per list for an expired continue token."""
 MAX_RETRY_DELAY_S = 10.0
-RBAC_MANIFEST = "deploy/rbac-reader.yaml"
 _TRANSIENT_CODES = {410, 429, 500, 502, 503, 504}
 
 
@@ -50,7 +56,7 @@ async def read_cluster(
             version, items = await _list_any_version(api, clock, resource, inventory, page_size)
         except ApiError as error:
             is_forbidden = error.code == HTTPStatus.FORBIDDEN
-            reason = f"forbidden; grant {RBAC_MANIFEST}" if is_forbidden else f"HTTP {error.code}"
+            reason = FORBIDDEN if is_forbidden else f"HTTP {error.code}"
             if error.code == HTTPStatus.UNAUTHORIZED:
                 reason = "the credentials were rejected; check the user in the kubeconfig"
             if error.code == HTTPStatus.UNAUTHORIZED or kind == "Node":
@@ -80,7 +86,7 @@ async def _read_leaders(api: Api, inventory: Inventory) -> None:
             leaders += map(Leader.from_lease, page.items)
     except (ApiError, Unreachable) as error:
         is_forbidden = isinstance(error, ApiError) and error.code == HTTPStatus.FORBIDDEN
-        problem = f"forbidden; grant {RBAC_MANIFEST}" if is_forbidden else "the request failed"
+        problem = FORBIDDEN if is_forbidden else "the request failed"
         inventory.installation = replace(inventory.installation, lease_problem=problem)
     else:
         inventory.installation = replace(inventory.installation, leaders=tuple(leaders))
@@ -110,7 +116,7 @@ async def _read_record(api: Api, inventory: Inventory) -> None:
     except (ApiError, Unreachable) as error:
         inventory.record_problem = (
             f"configmap {query.namespace}/{usage_record.CONFIG_MAP_NAME} cannot be listed "
-            f"({error}); grant {RBAC_MANIFEST}"
+            f"({error}); {RBAC_REMEDY}"
         )
 
 

@@ -25,6 +25,7 @@ from collections import defaultdict
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from contextlib import suppress
 from datetime import datetime
+from heapq import nlargest
 from typing import NamedTuple
 
 from unmoor.model import names
@@ -175,16 +176,7 @@ def _get_threshold(size: int) -> int:
 
 
 def _check_zone(view: View, zone: str, nodes: Sequence[Node], moment: Moment) -> Outage | None:
-    failures = dict(_list_failures(view, nodes, moment))
-    ready = [node for node in nodes if node.is_ready]
-    if failures:
-        # A node may register in a zone that is down, and look Ready for a short time.
-        first = min(failures.values())
-        launched = {n.name: n for n in ready if n.created_at > first}
-        stable = (n for n in launched.values() if not moment.is_recent(n.ready_changed_at, CALM_S))
-        worked_at = max((node.created_at for node in stable), default=first)
-        failures = {name: at for name, at in failures.items() if at >= worked_at}
-        ready = [n for n in ready if n.name not in launched or n.created_at <= worked_at]
+    failures, ready = _find_counted_nodes(view, nodes, moment)
     ends = [add_seconds(at, MAX_OUTAGE_S) for at in failures.values()]
     recoveries = (get_recovery_time(view, node, CALM_S, moment) for node in ready)
     ends += (add_seconds(at, CALM_S) for at in recoveries if at)
@@ -192,7 +184,28 @@ def _check_zone(view: View, zone: str, nodes: Sequence[Node], moment: Moment) ->
     if len(ends) < (threshold := _get_threshold(size)):
         return None
     since = min(failures.values(), default=None)
-    return Outage(zone, size, tuple(sorted(failures)), since, sorted(ends)[-threshold])
+    # Each node counts until its end, so fewer than ``threshold`` are left after this one.
+    until = min(nlargest(threshold, ends))
+    return Outage(zone, size, tuple(sorted(failures)), since, until)
+
+
+def _find_counted_nodes(
+    view: View, nodes: Sequence[Node], moment: Moment
+) -> tuple[dict[str, datetime], list[Node]]:
+    """Return the failures since the zone last proved to work, and the Ready nodes it had then.
+
+    The proof is a new node that stays Ready: in a zone that is down, one may look Ready briefly.
+    """
+    failures = dict(_list_failures(view, nodes, moment))
+    ready = [node for node in nodes if node.is_ready]
+    if not failures:
+        return {}, ready
+    stable = (node for node in ready if not moment.is_recent(node.ready_changed_at, CALM_S))
+    worked_at = max([min(failures.values()), *(node.created_at for node in stable)])
+    return (
+        {name: at for name, at in failures.items() if at >= worked_at},
+        [node for node in ready if node.created_at <= worked_at],
+    )
 
 
 def _list_failures(
