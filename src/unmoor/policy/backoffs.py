@@ -1,19 +1,24 @@
 """The table of backoffs: how long each cause of failure delays the next attempt.
 
-Failures are read from the Disruptions, so they survive a restart.
+Failures are read from the Disruptions, so they survive a restart. The table therefore also decides
+which of those must not be pruned.
 """
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from datetime import datetime
 from math import inf
 from typing import NamedTuple
 
 from unmoor.model.disruption import Disruption
 from unmoor.model.failures import FailureCause
+from unmoor.model.kinds import NODES
 from unmoor.model.moment import HOUR, Moment, add_seconds, exponential_delay_s
 from unmoor.model.state.snapshot import View
+
+KEPT_FAILURES = 5
+"""So many failures take the default cooldown of a node to its longest backoff."""
 
 
 class BackoffRule(NamedTuple):
@@ -74,3 +79,20 @@ def get_retry_time(
         return None
     since, delay_s = failed[-1].status.finished_at or moment.wall, rule.get_delay_s(len(failed))
     return add_seconds(since, delay_s) if moment.is_recent(since, delay_s) else None
+
+
+def find_needed_history(view: View, moment: Moment) -> Iterator[str]:
+    """Name the commands whose failures still count, so that they are not pruned.
+
+    A failure that never expires is kept for the longest delay, or as one of the last of its node.
+    """
+    for cause in filter(view.failures, FailureCause):
+        rule, needed = get_rule(view, cause), list_recent(view, cause, None, moment)
+        if cause is FailureCause.VALIDATION:  # Observed commands are withdrawn too often to keep.
+            needed = [command for command in needed if not command.spec.is_observed]
+        if rule.memory_s == inf:
+            needed = [c for c in needed if moment.is_recent(c.status.finished_at, rule.max_s)]
+            for node in view.all(NODES).values():
+                failed = sorted(view.failures(cause, node.uid), key=lambda c: c.sort_key)
+                needed += failed[-(rule.tolerated + KEPT_FAILURES) :]
+        yield from (command.name for command in needed)

@@ -9,14 +9,17 @@ from tests.support.builders import disruption
 from tests.support.lifecycle.environment import FakeEnvironment
 from tests.support.lifecycle.reconcilers import DISRUPTION
 from tests.support.policy.priced_cluster import consolidating_pool
+from unmoor.lifecycle.disruption.cleanup import find_prunable
 from unmoor.model.config.settings import Settings
 from unmoor.model.disruption import (
+    NOT_RECOVERED,
     DisruptionPhase,
     ExclusionReason,
     MovedOwner,
     NodeExclusion,
     ReplacementSpec,
 )
+from unmoor.model.moment import HOUR
 
 MOVED = (MovedOwner("ReplicaSet", "shop", "web", "uid-rs"),)
 UNCORDONED = {"n": NodeExclusion(ExclusionReason.UNCORDONED)}
@@ -88,3 +91,44 @@ def test_success_between_failures_is_kept_as_long_as_the_older_failures():
 
     env.run(DISRUPTION, for_s=3_700, tick_s=100)
     assert env.names("Disruption") == ["c"]
+
+
+def list_pruned(*objects, after_s, **settings):
+    view = builders.make_view(*objects, settings=Settings(disruption_history_limit=0, **settings))
+    return [command.name for command in find_prunable(view, builders.moment(after_s))]
+
+
+def excluding(name, reason, owners=(), **status):
+    """A command that finished without node n."""
+    status |= {"finished_at": builders.NOW, "excluded": {"n": NodeExclusion(reason, "", owners)}}
+    return disruption(name, phase=DisruptionPhase.SUCCEEDED, nodes=("n", "other"), **status)
+
+
+@pytest.mark.parametrize(
+    ("command", "hours"),
+    [
+        (excluding("old", ExclusionReason.REPLACEMENT_FAILED), 1),
+        (excluding("old", ExclusionReason.SURGE_FAILED, ("uid-rs",)), 4),
+        (excluding("old", ExclusionReason.INELIGIBLE, outcome=NOT_RECOVERED), 4),
+    ],
+)
+def test_a_failure_outlasts_its_longest_backoff(command, hours):
+    assert list_pruned(command, after_s=hours * HOUR - 1) == []
+    assert list_pruned(command, after_s=hours * HOUR) == ["old"]
+
+
+@pytest.mark.parametrize(
+    ("reason", "pruned"),
+    [(ExclusionReason.SURGE_FAILED, ["a", "b"]), (ExclusionReason.INELIGIBLE, ["a"])],
+)
+def test_a_node_keeps_enough_failures_to_reach_the_longest_backoff(reason, pruned):
+    commands = [excluding(name, reason, outcome=NOT_RECOVERED) for name in "abcdefg"]
+
+    assert list_pruned(builders.node("n"), *commands, after_s=24 * HOUR) == pruned
+
+
+def test_pruning_does_not_revive_the_backoff_of_a_pool_without_a_breaker():
+    commands = [replacement(name, DisruptionPhase.CANCELLED) for name in "ab"]
+    commands.append(replacement("c", DisruptionPhase.SUCCEEDED))
+
+    assert list_pruned(consolidating_pool(), *commands, after_s=0, max_consecutive_failures=0) == []

@@ -18,7 +18,6 @@ from unmoor.lifecycle.effects import AnyEffect, Delete, publish_all, uncordon
 from unmoor.lifecycle.step import Step, join
 from unmoor.model.core.node import Node
 from unmoor.model.disruption import Disruption
-from unmoor.model.failures import FailureCause, index_failures
 from unmoor.model.kinds import DISRUPTIONS, NODES, object_ref
 from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
@@ -28,7 +27,6 @@ from unmoor.policy.disruption.health import pool_breaker, rollout
 from unmoor.policy.disruption.holds import repair_holds
 from unmoor.policy.disruption.schedules import domains, pace
 from unmoor.policy.disruption.worth.cooldown import get_workload_cooldown_s
-from unmoor.policy.pod_moves import surge
 from unmoor.policy.pod_moves.workload_recovery import LostReplicas, get_timeout_s
 from unmoor.policy.verdict import Method, Reason, Verdict
 
@@ -106,37 +104,24 @@ def find_prunable(view: View, moment: Moment) -> list[Disruption]:
     for is_observed in (False, True):
         group = [command for command in finished if command.spec.is_observed is is_observed]
         excess = group[: max(len(group) - view.settings.disruption_history_limit, 0)]
-        prunable += [c for c in excess if not _is_still_needed(view, c, moment)]
-    if not prunable:  # This is so in most passes, and the lookups below read every moved workload.
-        return []
-    needed = {*rollout.find_needed_history(view), *LostReplicas(view).list_needed_history()}
-    needed.update(pool_breaker.find_needed_history(view))
-    needed.update(repair_holds.find_needed_history(view, moment))
-    needed.update(pace.find_needed_history(view), domains.find_needed_history(view, moment.wall))
-    needed.update(surge.find_needed_history(view))
-    needed.update(long_rollouts.find_needed_history(view, moment))
+        prunable += [c for c in excess if not _has_recent_moves(view, c, moment)]
+    needed = set(backoffs.find_needed_history(view, moment) if prunable else ())
+    if all(command.name in needed for command in prunable):
+        return []  # This is so in most passes, and the lookups below read every moved workload.
+    needed.update(
+        pool_breaker.find_needed_history(view),
+        rollout.find_needed_history(view),
+        long_rollouts.find_needed_history(view, moment),
+        LostReplicas(view).list_needed_history(),
+        repair_holds.find_needed_history(view, moment),
+        pace.find_needed_history(view),
+        domains.find_needed_history(view, moment.wall),
+    )
     return [c for c in prunable if c.name not in needed][:MAX_DELETIONS_PER_STEP]
 
 
-def _is_still_needed(view: View, command: Disruption, moment: Moment) -> bool:
-    if command in backoffs.list_recent(view, FailureCause.MAKING_ROOM, None, moment):
-        return True
-    if command.spec.is_observed:
+def _has_recent_moves(view: View, command: Disruption, moment: Moment) -> bool:
+    if command.spec.is_observed or command.failed_validation or not command.all_moved:
         return False
-    settings, finished_at = view.settings, command.status.finished_at
-    if (command.has_failed or command.failed_validation) and moment.is_recent(
-        finished_at, backoffs.get_rule(view, FailureCause.REPLACEMENT).memory_s
-    ):
-        return True
-    causes = {
-        FailureCause.EXCLUSION,
-        FailureCause.REPLACEMENT,
-        FailureCause.SURGE,
-        FailureCause.RECOVERY,
-    }
-    has_cooldown = any(cause in causes for cause, _ in index_failures(command))
-    within_s = settings.timing.uncordon_cooldown_s if has_cooldown else 0.0
-    if command.all_moved and not command.failed_validation:
-        cooldown_s = get_workload_cooldown_s(settings)
-        within_s = max(within_s, cooldown_s, get_timeout_s(view, command.moved))
-    return moment.is_recent(finished_at, within_s)
+    within_s = max(get_workload_cooldown_s(view.settings), get_timeout_s(view, command.moved))
+    return moment.is_recent(command.status.finished_at, within_s)

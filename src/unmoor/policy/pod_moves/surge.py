@@ -58,8 +58,6 @@ ADMISSION_GRACE_S = 45.0
 """Lets a webhook restart. A ReplicaSet doubles its delay, and retries after about 20 and 41 s."""
 MAX_EXTENDED_TIMEOUT_S = HOUR
 """The old pod serves meanwhile, but its node uses the budget."""
-KEPT_FAILURES = 5
-"""Pruning keeps this many failed surges of a node, enough to reach the longest backoff."""
 FAILED_OWNERS = "failedOwners"
 """The evidence key for the UIDs of the ReplicaSets whose surges failed, separated by spaces."""
 REJECTION_TTL_S = 30.0
@@ -234,13 +232,6 @@ def list_failures(view: View, pod: Pod) -> dict[str, tuple[Disruption, NodeExclu
         for name, exclusion in command.status.excluded.items()
         if (uid in exclusion.owners if exclusion.owners else name == pod.node_name)
     }
-
-
-def find_needed_history(view: View) -> Iterator[str]:
-    """Name the last failures of each node, so that they are not pruned."""
-    for node in view.all(kinds.NODES).values():
-        failures = sorted(view.failures(FailureCause.SURGE, node.uid), key=lambda c: c.sort_key)
-        yield from (command.name for command in failures[-KEPT_FAILURES:])
 
 
 def list_new_pods(view: View, pod: Pod) -> list[Pod]:

@@ -95,10 +95,10 @@ def _find_last_success(view: View, pool: NodePool) -> Disruption | None:
 def find_needed_history(view: View) -> Iterator[str]:
     """Name each pool's latest failures, and the success that separates them from older ones."""
     max_failures = view.settings.max_consecutive_failures
-    for pool in view.sorted(NODE_POOLS) if max_failures else ():
+    for pool in view.sorted(NODE_POOLS):
         counted = [c.name for c in _list_consecutive(view, pool) if _counts_for_breaker(c)]
         yield from counted[::-1][:max_failures]
-        failures = filter(_counts_for_breaker, view.failures(FailureCause.LAUNCH, pool.name))
+        failures = view.failures(FailureCause.LAUNCH, pool.name)
         success = _find_last_success(view, pool)
         if success and any(command.sort_key < success.sort_key for command in failures):
             yield success.name
