@@ -1,8 +1,8 @@
 """Estimates when a rollout ends, and which control accounts for most of that time.
 
-The estimate replaces nodes in rounds, as the budgets, windows, paces, topology keys and canaries of
-their pools allow. It does not simulate scheduling, and assumes that every replacement succeeds.
-Pools that share a topology key are estimated together.
+``round_assignment`` puts the nodes into rounds, as the budgets, windows, paces, topology keys and
+canaries of their pools allow. The estimate does not simulate scheduling, and assumes that every
+replacement succeeds.
 
 The table of holds says what keeps the nodes now. A hold with a known end delays them, and one that
 may last stops the pool or leaves its node out. A round takes as long as a command in a plan.
@@ -10,19 +10,20 @@ may last stops the pool or leaves its node out. A round takes as long as a comma
 
 from __future__ import annotations
 
-from collections import Counter, defaultdict
-from collections.abc import Container, Iterable, Mapping, Sequence
+from collections import defaultdict
+from collections.abc import Container, Iterable, Iterator, Mapping, Sequence
 from datetime import datetime
 from enum import StrEnum
+from math import ceil, inf
 from typing import NamedTuple
 
 from unmoor.analysis.node_holds import list_node_holds, may_last
+from unmoor.model.core.node import Node
 from unmoor.model.duration import format_duration, format_rounded
 from unmoor.model.formatting import pluralize
 from unmoor.model.karpenter.node_claim import CLAIM_DRIFTED
 from unmoor.model.karpenter.node_pool import NodePool
-from unmoor.model.moment import HOUR, MAX_TIME, add_seconds, rfc3339
-from unmoor.model.state.snapshot import View
+from unmoor.model.moment import HOUR, add_seconds, rfc3339
 from unmoor.policy.disruption.context import DisruptionContext
 from unmoor.policy.disruption.health import rollout
 from unmoor.policy.disruption.holds.budget_accounting import get_budget_counts
@@ -35,7 +36,14 @@ from unmoor.policy.disruption.schedules import (
     windows,
 )
 from unmoor.policy.disruption.schedules.durations import estimate_round_s, measure_replacements
-from unmoor.policy.disruption.schedules.rounds import read_limits
+from unmoor.policy.disruption.schedules.round_assignment import (
+    CurrentDomain,
+    PoolTiming,
+    Request,
+    Round,
+    assign_earliest,
+)
+from unmoor.policy.disruption.schedules.rounds import ClusterLimits, RoundLimits, read_limits
 from unmoor.policy.disruption.types import Candidate
 from unmoor.policy.verdict import Hold, Method, Reason, Scope
 
@@ -94,12 +102,12 @@ class RolloutEstimate(NamedTuple):
         return f"takes about {length}, until {end}, mostly because of {self.cause}"
 
 
-def count_at_once(
-    view: View, pool: NodePool, size: int, reason: str, at: datetime
-) -> tuple[int, Control]:
-    """Return how many of a pool's ``size`` nodes one round replaces, and what limits that."""
-    budget = budgets.get_allowed(pool, reason, size, at).max_nodes
-    at_once = read_limits(view, pool, size, reason).count_at_once(budget)
+def count_at_once(limits: RoundLimits, at: datetime) -> tuple[int, Control]:
+    """Return how many nodes a round replaces at this time, and what limits that."""
+    budget = budgets.get_most_restrictive(
+        limits.pool_budgets, limits.reason, limits.size, at
+    ).max_nodes
+    at_once = limits.count_at_once(budget)
     return at_once, Control.BUDGET if at_once == budget else Control.CONCURRENCY
 
 
@@ -151,220 +159,215 @@ def estimate_rounds(
     measured_s, basis = measure_replacements(ctx.view)
     if measured_s is None and assumed:
         measured_s, basis = assumed
-    groups = defaultdict[tuple[str, str], dict[str, list[Candidate]]](dict)
+    by_pool, groups = (
+        defaultdict[str, list[Candidate]](list),
+        defaultdict[object, list[_Backlog]](list),
+    )
     for candidate in due:
-        pool = candidate.node_pool
-        key = domains.get_key(pool)
-        groups[key, "" if key else pool.name].setdefault(pool.name, []).append(candidate)
+        by_pool[candidate.node_pool.name].append(candidate)
+    for name, members in by_pool.items():
+        backlog = _read_backlog(ctx, members, reason, measured_s, held or {})
+        groups[backlog.timing.topology_key or (name,)].append(backlog)
     estimates: dict[str, RolloutEstimate] = {}
-    for (key, _), by_pool in groups.items():
-        pools = [
-            _PoolRounds(ctx, members, reason, measured_s, held or {})
-            for members in by_pool.values()
-        ]
-        _run(ctx, key, pools)
-        estimates |= {rounds.pool.name: rounds.build_estimate(basis) for rounds in pools}
+    for group in groups.values():
+        assigned = _assign(ctx, group)
+        for backlog in group:
+            name = backlog.pool.name
+            own = [round_ for round_ in assigned if round_.pool == name]
+            ends_at, control, cause = _summarize(ctx, backlog, own)
+            estimates[name] = RolloutEstimate(len(by_pool[name]), ends_at, control, cause, basis)
     return estimates
 
 
-class _Queue(NamedTuple):
-    """The nodes of a pool whose pods have the same windows, counted by domain."""
+class _Wait(NamedTuple):
+    """A control that takes up the time until ``until``. All times are in seconds from now."""
 
-    sources: Sequence[pod_windows.Source]
-    deadline: datetime | None
-    """When the nodes go although these windows never overlap."""
-    nodes: Counter[str]
-    is_held: bool
-    """The nodes have holds of their own, and are assumed to wait until the last of them ends."""
+    until: float
+    control: Control
+    cause: str = ""
 
 
-class _PoolRounds:
-    """One pool's remaining nodes. Its time until ``free_at`` is in ``spent_s``, by control."""
+class _Backlog(NamedTuple):
+    """The nodes of a pool that need a round, each with the last of its own holds."""
 
-    def __init__(
-        self,
-        ctx: DisruptionContext,
-        members: Sequence[Candidate],
-        reason: str,
-        measured_s: float | None,
-        held: Mapping[str, Sequence[Hold]],
-    ) -> None:
-        view, now = ctx.view, ctx.moment.wall
-        self._view, self._reason, self._size = view, reason, len(members)
-        self.pool = pool = members[0].node_pool
-        self._pool_size = max(get_budget_counts(ctx, pool.name)[0], 1)
-        at_once, control = count_at_once(view, pool, self._pool_size, reason, now)
-        self._round_s = estimate_round_s(view, ctx.moment, members, at_once, measured_s)
-        self._canary_s = estimate_round_s(view, ctx.moment, members, 1, measured_s)
-        self._gives_up_at = add_seconds(now, MAX_LENGTH_S)
-        self.free_at = self.ends_at = now
-        self._spent_s = Counter[Control]()
-        self._at_once = self._largest_round = 1
-        self.stopped_by: Control | None = None
-        self._other_hold: Hold | None = None
-        self.queues: dict[tuple[object, ...], _Queue] = {}
-        state = ctx.rollouts.get(pool.name) if reason == budgets.DRIFTED else None
-        self._needs_canary = state is not None and state.stage is rollout.Stage.CANARY
-        waiting = [member for member in members if not _is_leaving(member)]
-        # Empty nodes go together, in no time, unless a pace makes each command count.
-        is_paced = pace.get_interval_s(pool, reason) is not None
-        with_pods = [member for member in waiting if member.pods or is_paced or pool.is_static]
-        for member in with_pods or waiting[:1]:
-            self._add(member, held.get(member.node.name, ()), now)
-        if len(waiting) < len(members):
-            running = filter(None, (view.disruption(member.node.disruption) for member in members))
-            since = max((command.created_at for command in running), default=now)
-            # A command that takes longer than usual still needs some time.
-            end = max(add_seconds(since, self._round_s), add_seconds(now, self._round_s / 4))
-            self.wait(end, control)
-            self.ends_at = end
-        holds = (hold for member in waiting for hold in held.get(member.node.name, ()))
-        for hold in {h.cause: h for h in holds if h.scope is not Scope.NODE}.values():
-            self._wait_for_hold(hold)
+    pool: NodePool
+    limits: RoundLimits
+    timing: PoolTiming
+    nodes: Sequence[tuple[Node, _Wait]]
+    busy_until: float
+    """When its running commands end."""
+    holds: Sequence[_Wait]
 
-    def _add(self, member: Candidate, holds: Iterable[Hold], now: datetime) -> None:
-        sources = pod_windows.list_sources(self._view, member.node.name, self._reason)
-        start = max_wait.get_valid_start(member.node, now) or now
-        deadline = max_wait.get_deadline(self._view, member.node, start) if sources else None
-        key = tuple(source.text for source in sources)
-        own = [h for h in holds if h.scope is Scope.NODE and h.reason not in _CONTROLS and h.until]
-        for hold in own:
-            self._note_hold(hold)
-        queue = self.queues.setdefault(
-            (*key, bool(own)), _Queue(sources, deadline, Counter(), bool(own))
-        )
-        domain = domains.get_domain(self.pool, member.node)
-        queue.nodes[domain.value if domain else ""] += 1
 
-    def _wait_for_hold(self, hold: Hold) -> None:
-        """Allow for a hold of the whole pool."""
-        if self.stopped_by:
-            return
-        control = _CONTROLS.get(hold.reason, Control.BLOCKED)
-        if may_last(hold):
-            self.stopped_by, self._other_hold = control, hold
-        elif control is Control.CANARY:
-            baked_at = add_seconds(self.ends_at, self._view.settings.drift_bake_time_s)
-            self.wait(hold.until or baked_at, control)
-        elif control is Control.PACE:
-            interval_s = pace.get_interval_s(self.pool, self._reason) or 0.0
-            self.wait(hold.until or add_seconds(self.ends_at, interval_s), control)
-        elif control is Control.BLOCKED and hold.until:
-            self._note_hold(hold)
-            self.wait(hold.until, control)
+def _read_backlog(
+    ctx: DisruptionContext,
+    members: Sequence[Candidate],
+    reason: str,
+    measured_s: float | None,
+    held: Mapping[str, Sequence[Hold]],
+) -> _Backlog:
+    view, now, pool = ctx.view, ctx.moment.wall, members[0].node_pool
+    limits = read_limits(view, pool, max(get_budget_counts(ctx, pool.name)[0], 1), reason)
+    interval_s, bake_s = limits.interval_s, view.settings.drift_bake_time_s
+    round_s = estimate_round_s(view, ctx.moment, members, count_at_once(limits, now)[0], measured_s)
+    state, canary = ctx.rollouts.get(pool.name) if reason == budgets.DRIFTED else None, None
+    if state and state.stage is rollout.Stage.CANARY:
+        canary = estimate_round_s(view, ctx.moment, members, 1, measured_s), max(interval_s, bake_s)
 
-    def _note_hold(self, hold: Hold) -> None:
-        """Remember which of the holds without a control of their own ends last."""
-        self._other_hold = max(hold, self._other_hold or hold, key=lambda h: h.until or MAX_TIME)
+    waiting, busy_until = [member for member in members if not _is_leaving(member)], 0.0
+    if len(waiting) < len(members):
+        running = filter(None, (view.disruption(member.node.disruption) for member in members))
+        since = max((command.created_at for command in running), default=now)
+        # A command that takes longer than usual still needs some time.
+        busy_until = max(round_s - (now - since).total_seconds(), round_s / 4)
 
-    def wait(self, until: datetime, control: Control) -> None:
-        if until > self.free_at:
-            self._spent_s[control] += round((until - self.free_at).total_seconds())
-            self.free_at = until
+    ends = {Control.CANARY: busy_until + bake_s, Control.PACE: busy_until + interval_s}
+    shared = (h for m in waiting for h in held.get(m.node.name, ()) if h.scope is not Scope.NODE)
+    holds = [*_list_waits({hold.cause: hold for hold in shared}.values(), now, ends)]
+    held_until = max([busy_until, *(wait.until for wait in holds)])
+    timing = PoolTiming(pool.name, domains.get_key(pool), round_s, interval_s, held_until, canary)
 
-    def find_start(self, queue: _Queue, since: datetime) -> datetime | None:
-        """Return when the queue's next node may go, as far as windows and budgets say."""
-        pool, reason, at = self.pool, self._reason, max(since, self.free_at)
-        if queue.is_held and self._other_hold:
-            at = max(at, self._other_hold.until or at)
-        start = pod_windows.get_next_open_time(pool, queue.sources, reason, at)
-        if start is None and queue.deadline:
-            return pod_windows.get_next_open_time(pool, (), reason, max(at, queue.deadline))
-        return start
+    nodes, is_paced = [], pace.get_interval_s(pool, reason) is not None
+    # Empty nodes go together, in no time, unless a pace makes each command count.
+    for member in [m for m in waiting if m.pods or is_paced or pool.is_static] or waiting[:1]:
+        own = (hold for hold in held.get(member.node.name, ()) if hold.scope is Scope.NODE)
+        last = max(_list_waits(own, now, {}), default=_Wait(0, Control.BLOCKED))
+        nodes.append((member.node, last))
+    return _Backlog(pool, limits, timing, nodes, busy_until, holds)
 
-    def run_round(self, domain: str, since: datetime, start: datetime) -> None:
-        """Wait for another domain until ``since``, and for windows until ``start``."""
-        self.wait(since, Control.TOPOLOGY_KEY)
-        allowed_at = pod_windows.get_next_open_time(self.pool, (), self._reason, self.free_at)
-        self.wait(min(allowed_at or start, start), self._find_pool_control())
-        if self._other_hold and self._other_hold.until == start:
-            self.wait(start, Control.BLOCKED)
-        self.wait(start, Control.POD_WINDOWS)
-        self._at_once, control = count_at_once(
-            self._view, self.pool, self._pool_size, self._reason, start
-        )
-        room = allowed = 1 if self._needs_canary else self._at_once
-        for key, queue in [*self.queues.items()]:
-            if domain in queue.nodes and self.find_start(queue, start) == start:
-                taken = min(room, queue.nodes[domain])
-                room, queue.nodes[domain] = room - taken, queue.nodes[domain] - taken
-                if not queue.nodes[domain]:
-                    del queue.nodes[domain]
-                if not queue.nodes:
-                    del self.queues[key]
-        self._largest_round = max(self._largest_round, allowed - room)
-        if room and domain and self.queues:
+
+def _list_waits(
+    holds: Iterable[Hold], now: datetime, ends: Mapping[Control, float]
+) -> Iterator[_Wait]:
+    """Yield the holds that no calendar covers. ``ends`` is for those that wait for a command."""
+    for hold in holds:
+        control, cause = _CONTROLS.get(hold.reason, Control.BLOCKED), hold.cause.partition("; ")[0]
+        if may_last(hold) and hold.scope is not Scope.NODE:
+            yield _Wait(inf, control, cause)
+        elif control is Control.BLOCKED or control in ends:
+            until = (hold.until - now).total_seconds() if hold.until else ends.get(control, 0)
+            yield _Wait(until, control, cause)
+
+
+class _OpenTimes:
+    """The openings of a node. A rollout may take years, so they are looked up and not listed."""
+
+    def __init__(self, ctx: DisruptionContext, backlog: _Backlog, node: Node) -> None:
+        self.pool, self._backlog, self._now = backlog.timing, backlog, ctx.moment.wall
+        self._sources = pod_windows.list_sources(ctx.view, node.name, backlog.limits.reason)
+        waits_since = max_wait.get_valid_start(node, self._now) or self._now
+        self._deadline = max_wait.get_deadline(ctx.view, node, waits_since)
+        self._starts: dict[float, tuple[float, int]] = {}
+
+    def find_start(self, since: float) -> tuple[float, int]:
+        if since <= MAX_LENGTH_S and since not in self._starts:
+            pool, limits, at = (
+                self._backlog.pool,
+                self._backlog.limits,
+                add_seconds(self._now, since),
+            )
+            start = pod_windows.get_next_open_time(pool, self._sources, limits.reason, at)
+            if start is None and self._sources and self._deadline:
+                start = pod_windows.get_next_open_time(
+                    pool, (), limits.reason, max(at, self._deadline)
+                )
+            self._starts[since] = (inf, 0)
+            if start:
+                at_once, _ = count_at_once(limits, start)
+                self._starts[since] = since + (start - at).total_seconds(), at_once
+        return self._starts.get(since, (inf, 0))
+
+
+def _assign(ctx: DisruptionContext, group: Sequence[_Backlog]) -> list[Round]:
+    """Put the nodes into rounds, domain by domain, starting with the current one."""
+    requests, current = list[Request[_OpenTimes]](), dict[str, CurrentDomain]()
+    for backlog in sorted(group, key=lambda backlog: backlog.busy_until):
+        if key := backlog.timing.topology_key:
+            value = domains.get_current_domain(
+                ctx.view, backlog.pool, Method.DRIFT, ctx.moment.wall
+            )
+            current[key] = CurrentDomain(value, 0, backlog.busy_until)
+        calendars: dict[tuple[str, ...], _OpenTimes] = {}
+        for node, hold in backlog.nodes:
+            sources = pod_windows.list_sources(ctx.view, node.name, backlog.limits.reason)
+            if (texts := tuple(source.text for source in sources)) not in calendars:
+                calendars[texts] = _OpenTimes(ctx, backlog, node)
+            domain = domains.get_domain(backlog.pool, node)
+            value = domain.value if domain else ""
+            requests.append(Request(node.name, hold.until, MAX_LENGTH_S, value, calendars[texts]))
+    order = dict.fromkeys([*(d.value for d in current.values()), *(r.domain for r in requests)])
+    ranks = {value: rank for rank, value in enumerate(order)}
+    requests.sort(key=lambda request: ranks[request.domain])
+    return assign_earliest(requests, ClusterLimits(inf, inf), current)
+
+
+def _list_timeline(backlog: _Backlog, assigned: Sequence[Round], now: datetime) -> Iterator[_Wait]:
+    """Yield what the pool spends its time on, in order. It ends at infinity if nodes remain."""
+    timing, remaining = backlog.timing, {node.name: hold for node, hold in backlog.nodes}
+    yield _Wait(backlog.busy_until, count_at_once(backlog.limits, now)[1])
+    yield from backlog.holds
+    for round_ in assigned:
+        yield _Wait(round_.turn_at, Control.TOPOLOGY_KEY)
+        yield _find_opening(backlog, round_.turn_at, now)
+        yield max(remaining.pop(name) for name in round_.nodes)
+        yield _Wait(round_.start, Control.POD_WINDOWS)
+        canary = timing.canary if round_ is assigned[0] else None
+        at_once, control = count_at_once(backlog.limits, add_seconds(now, round_.start))
+        if timing.topology_key and remaining and len(round_.nodes) < at_once:
             control = Control.TOPOLOGY_KEY
-        self.ends_at = add_seconds(start, self._canary_s if self._needs_canary else self._round_s)
-        self.wait(self.ends_at, Control.CANARY if self._needs_canary else control)
-        if self.queues:
-            bake_s = self._view.settings.drift_bake_time_s if self._needs_canary else 0.0
-            interval_s = pace.get_interval_s(self.pool, self._reason) or 0.0
-            self.wait(add_seconds(self.ends_at, interval_s), Control.PACE)
-            self.wait(add_seconds(self.ends_at, bake_s), Control.CANARY)
-        self._needs_canary = False
-        if self.queues and self.free_at > self._gives_up_at:
-            self.stopped_by = max(Control, key=self._spent_s.__getitem__)
+        yield _Wait(round_.end, Control.CANARY if canary else control)
+        if remaining:
+            yield _Wait(round_.end + timing.interval_s, Control.PACE)
+            yield _Wait(round_.end + canary[1] if canary else 0, Control.CANARY)
+    if remaining:
+        yield _find_opening(backlog, assigned[-1].end + timing.interval_s if assigned else 0, now)
+        yield max(remaining.values())
+        yield _Wait(inf, Control.POD_WINDOWS)
 
-    def _find_pool_control(self) -> Control:
-        is_closed = windows.explain_closed(self.pool, self._reason, self.free_at)
-        return Control.WINDOWS if is_closed else Control.BUDGET
 
-    def build_estimate(self, basis: str) -> RolloutEstimate:
-        if self.stopped_by is None and self.queues:
-            is_open = pod_windows.get_next_open_time(self.pool, (), self._reason, self.free_at)
-            self.stopped_by = Control.POD_WINDOWS if is_open else self._find_pool_control()
-        control = self.stopped_by or max(Control, key=self._spent_s.__getitem__)
-        ends_at = None if self.stopped_by else self.ends_at
-        return RolloutEstimate(self._size, ends_at, control, self._describe(control), basis)
+def _find_opening(backlog: _Backlog, since: float, now: datetime) -> _Wait:
+    """Return the wait for the windows and budgets of the pool itself."""
+    pool, reason, at = backlog.pool, backlog.limits.reason, add_seconds(now, since)
+    opens_at = pod_windows.get_next_open_time(pool, (), reason, at)
+    control = Control.WINDOWS if windows.explain_closed(pool, reason, at) else Control.BUDGET
+    return _Wait((opens_at - now).total_seconds() if opens_at else inf, control)
 
-    def _describe(self, control: Control) -> str:
-        interval_s = pace.get_interval_s(self.pool, self._reason)
-        at_once = f"{pluralize(self._at_once, 'node')} at a time"
-        # Small domains or the windows of pods may keep every round below what the budget allows.
-        per_round = f"{pluralize(self._largest_round, 'node')} at a time"
-        is_waiting = self.stopped_by or self._spent_s[Control.BUDGET] > self._size * self._round_s
-        other = self._other_hold.cause.partition("; ")[0] if self._other_hold else ""
-        causes: Mapping[Control, str] = {
-            Control.BUDGET: "the times at which its budgets allow no node"
-            if is_waiting and not self.stopped_by
-            else f"its budget, which allows {'no node' if self.stopped_by else at_once}",
-            Control.CONCURRENCY: f"replacing {at_once}",
-            Control.CANARY: "its canary and the bake time",
-            Control.PACE: "its invalid pace"
-            if interval_s is None
-            else f"its pace of {format_duration(interval_s)}, with {per_round}",
-            Control.WINDOWS: "its maintenance windows",
-            Control.POD_WINDOWS: "the windows of its pods",
-            Control.TOPOLOGY_KEY: f"draining one {domains.get_key(self.pool)} at a time",
-            Control.HALT: "its halt",
-            Control.BLOCKED: f"a hold ({other})",
-        }
-        return causes[control]
+
+def _summarize(
+    ctx: DisruptionContext, backlog: _Backlog, assigned: Sequence[Round]
+) -> tuple[datetime | None, Control, str]:
+    """Return the end of a pool's rollout, the control that takes longest, and its description."""
+    spent_s, end, hold = dict.fromkeys(Control, 0.0), 0.0, ""
+    for wait in _list_timeline(backlog, assigned, ctx.moment.wall):
+        if wait.until > end:
+            spent_s[wait.control] += round(wait.until - end, 0)
+            end, hold = wait.until, wait.cause if wait.control is Control.BLOCKED else hold
+        if end > MAX_LENGTH_S:
+            break
+    ends_at = add_seconds(ctx.moment.wall, end) if end <= MAX_LENGTH_S else None
+    last_start = add_seconds(ctx.moment.wall, assigned[-1].start if assigned else 0)
+    at_once = f"{pluralize(count_at_once(backlog.limits, last_start)[0], 'node')} at a time"
+    # Small domains or the windows of pods may keep every round below what the budget allows.
+    largest = pluralize(max((len(round_.nodes) for round_ in assigned), default=1), "node")
+    timing, budget = backlog.timing, f"its budget, which allows {at_once if ends_at else 'no node'}"
+    working_s = ceil(backlog.busy_until) + len(backlog.nodes) * ceil(timing.round_s)
+    if ends_at and spent_s[Control.BUDGET] > working_s:
+        budget = "the times at which its budgets allow no node"
+    paced = f"its pace of {format_duration(timing.interval_s)}, with {largest} at a time"
+    causes = {
+        Control.BUDGET: budget,
+        Control.CONCURRENCY: f"replacing {at_once}",
+        Control.CANARY: "its canary and the bake time",
+        Control.PACE: paced if timing.interval_s else "its invalid pace",
+        Control.WINDOWS: "its maintenance windows",
+        Control.POD_WINDOWS: "the windows of its pods",
+        Control.TOPOLOGY_KEY: f"draining one {timing.topology_key} at a time",
+        Control.HALT: "its halt",
+        Control.BLOCKED: f"a hold ({hold})",
+    }
+    control = max(Control, key=spent_s.__getitem__)
+    return ends_at, control, causes[control]
 
 
 def _is_leaving(member: Candidate) -> bool:
     return bool(member.node.disruption) or member.node.is_deleting or member.node_claim.is_deleting
-
-
-def _run(ctx: DisruptionContext, key: str, pools: Sequence[_PoolRounds]) -> None:
-    """Run the rounds of pools that share a topology key, or of one pool without a key."""
-    now = ctx.moment.wall
-    current = domains.get_current_domain(ctx.view, pools[0].pool, Method.DRIFT, now) if key else ""
-    entered_at, busy_until = now, max(rounds.ends_at for rounds in pools)
-    while True:
-        options = []
-        for rounds in (rounds for rounds in pools if rounds.stopped_by is None):
-            for queue in rounds.queues.values():
-                is_current = current in queue.nodes
-                since = entered_at if is_current else busy_until
-                if (start := rounds.find_start(queue, since)) is not None:
-                    # The rollout stays in its domain, unless a window holds the nodes there.
-                    stays = is_current and start == max(since, rounds.free_at)
-                    domain = current if is_current else next(iter(queue.nodes))
-                    options.append(((not stays, start, not is_current), rounds, domain, since))
-        if not options:
-            return
-        (_, start, _), rounds, current, entered_at = min(options, key=lambda option: option[0])
-        rounds.run_round(current, entered_at, start)
-        busy_until = max(busy_until, rounds.ends_at)

@@ -24,11 +24,11 @@ from unmoor.policy.disruption.schedules import (
     budgets,
     domains,
     expiry,
-    pace,
     pod_windows,
     windows,
 )
 from unmoor.policy.disruption.schedules.durations import estimate_round_s, measure_replacements
+from unmoor.policy.disruption.schedules.rounds import read_limits
 from unmoor.policy.disruption.types import Candidate
 
 
@@ -71,7 +71,8 @@ def _estimate_backlog(
 ) -> tuple[float, str]:
     """Return the seconds needed to replace the nodes from ``at``, and the basis of the estimate."""
     settings, pool = cluster.view.settings, due[0].node_pool
-    at_once, _ = count_at_once(cluster.view, pool, len(cluster.managed[pool.name]), reason, at)
+    limits = read_limits(cluster.view, pool, len(cluster.managed[pool.name]), reason)
+    at_once, _ = count_at_once(limits, at)
     measured_s, basis = measure_replacements(cluster.view)
     mean_s = estimate_round_s(cluster.view, cluster.moment, due, at_once, measured_s)
     canaries = int(
@@ -79,7 +80,7 @@ def _estimate_backlog(
     )
     by_domain = Counter(domains.get_drain_domain(node) for node in due[canaries:])
     rounds = canaries + sum(ceil(count / at_once) for count in by_domain.values())
-    interval_s = pace.get_interval_s(pool, reason) or 0.0
+    interval_s = limits.interval_s
     waits_s = (rounds - 1) * interval_s + canaries * max(settings.drift_bake_time_s - interval_s, 0)
     paced = f" with {format_duration(interval_s)} between them" if interval_s else ""
     return rounds * mean_s + waits_s, f"{at_once} at a time{paced}, {basis}"

@@ -62,12 +62,13 @@ def find_missed(view: View, moment: Moment) -> Iterator[MissedExpiry]:
     pools, now = {pool.name: pool for pool in view.sorted(NODE_POOLS)}, moment.wall
     ctx = HoldContext(view, moment, Method.EXPIRATION)
     for schedule in filter(None, dict.fromkeys(get_schedule(view, p) for p in pools.values())):
-        requests, held = list[Request](), dict[str, Hold]()
+        requests, held = list[Request[Calendar]](), dict[str, Hold]()
         for expiring in schedule.pools:
             held.update(_list_last_holds(ctx, pools[expiring.name], expiring.nodes))
             requests += _list_requests(view, pools[expiring.name], expiring, held, now)
-        starts = assign_earliest(requests, schedule.limits)
-        ends = {r.name: starts.get(r.name, inf) + r.calendar.pool.round_s for r in requests}
+        ends = {request.name: inf for request in requests}
+        for round_ in assign_earliest(requests, schedule.limits):
+            ends |= dict.fromkeys(round_.nodes, round_.end)
         delayed = {r.name for r in requests if r.earliest == _get_end(held.get(r.name))}
         for name, _, _, round_s, members in schedule.pools:
             if not (nodes := [n for n in members if ends.get(n.name, -inf) > n.expires_at]):
@@ -76,7 +77,7 @@ def find_missed(view: View, moment: Moment) -> Iterator[MissedExpiry]:
                 hold = held[nodes[0].name]
                 remedy = hold.remedy or f"see unmoor explain node/{nodes[0].name}"
                 yield _build_missed(pools[name], nodes, hold.cause, remedy)
-            elif all(node.name in starts and node.lead_s < round_s for node in nodes):
+            elif all(ends[node.name] < inf and node.lead_s < round_s for node in nodes):
                 yield _describe_short_lead(view, pools[name], nodes, round_s)
             else:
                 yield _describe_limits(view, pools[name], nodes)
@@ -100,7 +101,7 @@ def _get_end(hold: Hold | None) -> float:
 
 def _list_requests(
     view: View, pool: NodePool, expiring: ExpiringPool, held: Mapping[str, Hold], now: datetime
-) -> Iterator[Request]:
+) -> Iterator[Request[Calendar]]:
     limits, now_s = expiring.limits, now.timestamp()
     today, free_at = int(now_s // rounds.DAY_S), now_s
     if wait := pace.find_wait(view, pool, budgets.EXPIRED, now):

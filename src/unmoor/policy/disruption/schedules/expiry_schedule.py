@@ -57,6 +57,7 @@ class ExpiringNode(NamedTuple):
     ttl_s: int
     lead_s: float
     domain: str
+    """It includes the pool, so the schedule does not rely on pools sharing a turn in a domain."""
     window_texts: tuple[str, ...]
     """The windows of its pool, followed by those of its pods."""
 
@@ -190,7 +191,10 @@ def _read_pool(view: View, pool: NodePool) -> ExpiringPool:
         domain, own = domains.get_domain(pool, node) if has_key else None, list[str]()
         if has_pod_windows:
             own = [s.text for s in pod_windows.list_sources(view, node.name, budgets.EXPIRED)]
-        lead_s, value = lifetime.get_lead_s(view, ttl_s) or 0.0, domain.value if domain else ""
+        lead_s, value = (
+            lifetime.get_lead_s(view, ttl_s) or 0.0,
+            f"{pool.name}/{domain.value}" if domain else pool.name,
+        )
         nodes.append(ExpiringNode(expires_at, node.name, ttl_s, lead_s, value, (*texts, *own)))
     nodes.sort()
     limits = rounds.read_limits(view, pool, max(size, 1), budgets.EXPIRED)
@@ -238,7 +242,7 @@ def _find_starts(
     }
 
 
-def _list_requests(pool: ExpiringPool, *, has_margin: bool) -> Iterator[Request]:
+def _list_requests(pool: ExpiringPool, *, has_margin: bool) -> Iterator[Request[Calendar]]:
     factor = 2 if has_margin else 1
     round_s, interval_s = factor * pool.round_s, factor * pool.limits.interval_s
     reserve_s = max(round_s, CLOSING_RESERVE_S) if has_margin else round_s
