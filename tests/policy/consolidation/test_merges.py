@@ -42,6 +42,11 @@ def propose(cpus, **settings):
     return consolidate(POOL, *nodes, types=(HALF, WHOLE), settings=Settings(**settings))
 
 
+def test_nodes_are_merged_although_their_pods_leave_the_replacement_no_headroom():
+    """The trials plan with headroom, so only Karpenter's merge suggests this."""
+    assert sorted(disrupted_nodes(propose({"a": "3900m", "b": "3900m"}))) == ["a", "b"]
+
+
 def test_the_verdict_names_the_rule_against_a_merge_that_karpenter_would_make():
     proposal = propose({"a": "3", "b": "3"}, eviction_cost_s=6 * 3600)
 

@@ -9,7 +9,7 @@ from __future__ import annotations
 from bisect import insort
 from collections import Counter
 from collections.abc import Callable, Hashable, Iterable, Iterator, Sequence
-from itertools import combinations, islice
+from itertools import combinations, islice, product
 from zlib import crc32
 
 import numpy as np
@@ -22,8 +22,10 @@ from unmoor.engine.trials.worth import RatedTrial, TrialRater
 
 MAX_TRIED_ALONE = 16
 """The nodes that waste the most are tried alone first, so that luck does not decide about them."""
-MAX_PAIRED, MAX_PAIRS = 5, 30
-"""If nothing else succeeds, the pairs of each pool's most wasteful nodes are tried too."""
+MAX_PAIRS = 30
+"""If nothing else succeeds, the pairs of each pool's most wasteful nodes are tried too. They make
+no room, since that is slow, and its further moves often use up a small saving.
+"""
 MAX_TRIALS, MAX_FAILED_TRIALS = 80, 30
 """The limits on random trials. The second one applies as long as none has succeeded."""
 MAX_PLACED = 800
@@ -72,7 +74,7 @@ class TrialSearch:
                 self._try(fewer, makes_room=bool(best.displaced))
         else:
             for pair in islice(self._list_pairs(), MAX_PAIRS):
-                self._try(sorted(pair), makes_room=True)
+                self._try(sorted(pair), makes_room=False)
         joined = [*self._grow(self._found[0])] if self._found else []
         while joined:
             yield (largest := joined[-1])
@@ -165,11 +167,14 @@ class TrialSearch:
         )
 
     def _list_pairs(self) -> Iterator[tuple[int, int]]:
+        """Yield pairs of the first two nodes of each pool, then the first three, and so on."""
         pools: dict[str, list[int]] = {}
         for index in self._by_weight:
             if (node := self._problem.removable[index]).is_replaceable and node.budget > 1:
                 pools.setdefault(node.pool, []).append(index)
-        return (pair for nodes in pools.values() for pair in combinations(nodes[:MAX_PAIRED], 2))
+        for rank in range(1, len(self._by_weight)):
+            for nodes in pools.values():
+                yield from product(nodes[:rank], nodes[rank : rank + 1])
 
     def _draw(self) -> list[int]:
         return self._extend([], SET_SIZES[self._rng.integers(len(SET_SIZES))])
