@@ -127,6 +127,16 @@ async def node_is_replaced(harness: CrashHarness) -> None:
     await set_consolidation(harness)
 
 
+async def replacement_could_be_replaced(harness: CrashHarness) -> None:
+    harness.checker.tolerances.cooldown_s = 1800.0
+    await create_node_with_pod(harness, LARGE, "m5.xlarge")
+    await configure(harness, unmoor__workloadMoveCooldown="30m")
+    await set_consolidation(harness)
+    await harness.until(lambda: bool(commands(harness, "Succeeded")))
+    await harness.env.clock.sleep(END_S)
+    await allow_small_nodes(harness)
+
+
 async def pdb_is_exhausted(harness: CrashHarness) -> None:
     await create_node_with_pod(harness, LARGE, SMALL)
     await harness.apply(objects.pdb("web", namespace=POOL, app="web", maxUnavailable=0))
@@ -341,6 +351,7 @@ BUGS: list[tuple[type[Interceptor], Scenario, str]] = [
         pod_is_recreated_before_its_eviction,
         "nothing-that-is-not-ours",
     ),
+    (disruption_bugs.CooldownIgnored, replacement_could_be_replaced, "a-workload-is-moved-once"),
     (disruption_bugs.NodeBudgetIgnored, budget_is_used_by_slow_drain, "budgets-of-nodes-hold"),
     (
         disruption_bugs.BudgetCheckedOnlyOnce,

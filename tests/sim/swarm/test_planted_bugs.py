@@ -50,8 +50,7 @@ BUGS: list[tuple[type[Interceptor], str]] = [
     (planted_bugs.RunningCommandForgotten, "one-command-at-a-time"),
     (replacement_bugs.ReplacementRecreated, "a-machine-is-made-for-a-pod"),
     (disruption_bugs.WindowsIgnored, "maintenance-windows-hold"),
-    (disruption_bugs.CooldownIgnored, "a-workload-is-moved-once"),
-    (disruption_bugs.ExhaustedPdbIgnored, "a-started-drain-finishes"),
+    (disruption_bugs.EvictionLimitsIgnored, "a-started-drain-finishes"),
     (disruption_bugs.StallNotMarked, stalls.INVARIANT),
     (disruption_bugs.StalledCommandStillBlocks, stalls.INVARIANT),
     (disruption_bugs.BudgetNeverReleased, holds.INVARIANT),
@@ -68,13 +67,12 @@ FIRST_SEEDS: dict[tuple[type[Interceptor], str], int] = {
     (planted_bugs.NotFoundTrusted, "the-finalizer-holds"): 4,
     (planted_bugs.LimitIgnored, "limits-hold"): 2,
     (replacement_bugs.ReplacementRecreated, "a-machine-is-made-for-a-pod"): 22,
-    (disruption_bugs.CooldownIgnored, "a-workload-is-moved-once"): 42,
     (disruption_bugs.WindowsIgnored, "maintenance-windows-hold"): 21,
     (disruption_bugs.StallNotMarked, stalls.INVARIANT): 5,
     (disruption_bugs.StalledCommandStillBlocks, stalls.INVARIANT): 5,
-    (disruption_bugs.ExhaustedPdbIgnored, "a-started-drain-finishes"): 45,
-    (disruption_bugs.BudgetNeverReleased, holds.INVARIANT): 13,
-    (disruption_bugs.OutageNeverEnds, hold_causes.INVARIANT): 33,
+    (disruption_bugs.EvictionLimitsIgnored, "a-started-drain-finishes"): 45,
+    (disruption_bugs.BudgetNeverReleased, holds.INVARIANT): 7,
+    (disruption_bugs.OutageNeverEnds, hold_causes.INVARIANT): 17,
 }
 """The seed at which the search for a bug starts."""
 
@@ -82,7 +80,7 @@ BAD_DAY_BUGS = (disruption_bugs.OutageNeverEnds,)
 """Only the search for these runs with slow, stuck and refused pods and with zone outages."""
 
 SHORT_HOURS: dict[type[Interceptor], float] = {
-    disruption_bugs.ExhaustedPdbIgnored: 0.05,
+    disruption_bugs.EvictionLimitsIgnored: 0.05,
     planted_bugs.BatchNeverEnds: 0.2,
     disruption_bugs.BudgetNeverReleased: 0.2,
     disruption_bugs.OutageNeverEnds: 0.5,
@@ -196,7 +194,7 @@ def test_a_wait_that_does_not_end_is_found_on_v1(bug: type[Interceptor]) -> None
 @pytest.mark.parametrize(
     ("bug", "invariant", "first_seed"),
     [
-        (disruption_bugs.PaceIgnored, rollout_controls.PaceInvariant.name, 45),
+        (disruption_bugs.PaceIgnored, rollout_controls.PaceInvariant.name, 48),
         (disruption_bugs.PodWindowsIgnored, rollout_controls.PodWindowInvariant.name, 17),
         (disruption_bugs.PaceNeverEnds, rollout_controls.ROLLOUT_ENDS, 40),
     ],

@@ -63,6 +63,14 @@ class ExhaustedPdbIgnored(_ViewBug):
         return {"pdbs_in": lambda _namespace: (), "candidate_pdbs": lambda _pod: ()}
 
 
+class EvictionLimitsIgnored(ExhaustedPdbIgnored):
+    """Also ignores ``maxUnavailable``, from which the same stuck drain would be predicted."""
+
+    def overrides(self, view: View) -> dict[str, Any]:
+        settings = msgspec.structs.replace(view.settings, last_replica_wait_s=None)
+        return super().overrides(view) | {"settings": settings}
+
+
 class ProtectedNodeIgnored(_ViewBug):
     """Ignores the do-not-disrupt annotation."""
 
