@@ -207,7 +207,7 @@ class _Arrays:
         nodes &= existing.is_usable[indices]
         zones = nodes @ in_zone[self.nodes.zones] | offered @ in_zone[self.offerings.zones]
         requests = np.array([c.requests for c in classes], np.float64).take(self._columns, axis=1)
-        may_use_spot = (offered & self.offerings.is_spot).any(axis=1).tolist()
+        may_use_spot = offered @ self.offerings.is_spot
         for row, (pod, pod_class) in enumerate(zip(self._samples, classes, strict=True)):
             located, limits = self._locate(owners[row]), _find_limits(pod, pod_class)
             yield Replicas(
@@ -216,7 +216,7 @@ class _Arrays:
                 size_class=size_class(pod, pod_class.pod_info.requests),
                 nodes=nodes[row],
                 offerings=offered[row],
-                may_use_spot=may_use_spot[row],
+                may_use_spot=bool(may_use_spot[row]),
                 by_node=np.bincount(located, minlength=existing.count)[indices],
                 by_zone=np.bincount(self._node_zones[located], minlength=len(in_zone)),
                 zones=zones[row],
