@@ -196,7 +196,7 @@ def test_a_wait_that_does_not_end_is_found_on_v1(bug: type[Interceptor]) -> None
     [
         (disruption_bugs.PaceIgnored, rollout_controls.PaceInvariant.name, 48),
         (disruption_bugs.PodWindowsIgnored, rollout_controls.PodWindowInvariant.name, 17),
-        (disruption_bugs.PaceNeverEnds, rollout_controls.ROLLOUT_ENDS, 40),
+        (disruption_bugs.PaceNeverEnds, rollout_controls.ROLLOUT_ENDS, 48),
     ],
 )
 def test_a_bug_in_a_rollout_control_is_found(
