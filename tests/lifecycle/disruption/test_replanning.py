@@ -88,8 +88,10 @@ def test_a_deletion_that_has_lost_its_room_launches_one_node_even_after_a_restar
     assert len(created_bodies(env, "NodeClaim")) == 1
 
 
-def test_a_node_that_the_new_plan_keeps_is_uncordoned_and_takes_pods():
+@pytest.mark.parametrize("delay_s", [0, 90], ids=["on time", "after a slow validation"])
+def test_a_node_that_the_new_plan_keeps_is_uncordoned_and_takes_pods(delay_s):
     env = start_and_fill_one_node()
+    env.wait(delay_s)
 
     env.run(*RECONCILERS, for_s=8)
 

@@ -86,8 +86,8 @@ MAX_CHANGE_ATTEMPTS = 4
 """Bounds the patches that change a plan. An outdated CRD drops ``status.added`` without an error,
 and an outdated role forbids a patch of the spec.
 """
-ADD_TIMEOUT_SHARE = 0.4
-"""No replacement is added later in the phase, since its timeout would be blamed on the template."""
+CHANGE_TIMEOUT_SHARE = 0.4
+"""No plan changes later in the phase, since a timeout would be blamed on the template."""
 
 
 class Memory(msgspec.Struct, frozen=True):
@@ -115,6 +115,7 @@ class Memory(msgspec.Struct, frozen=True):
     simulator: SimulationCache = msgspec.field(default_factory=SimulationCache)
     partial_drain_at: datetime | None = None
     change_attempts: int = 0
+    replanned_at: float = 0.0
 
 
 class NodesUncordoned(msgspec.Struct, frozen=True):
@@ -363,8 +364,7 @@ def _wait_for_uncordon(
     if (node := next(iter(replanning.list_dropped_nodes(view, command)), None)) is None:
         return None
     since, timing = _get_ready_time(memory, moment), view.settings.timing
-    limit_s = get_validation_delay_s(view, command) + timing.rejected_write_timeout_s
-    if moment.mono >= since + limit_s:
+    if moment.mono >= max(since, memory.replanned_at) + timing.rejected_write_timeout_s:
         cause = f"node {node.name} cannot be uncordoned; check admission webhooks and unmoor's RBAC"
         return ValidationFailed(validation.build_cancelled_verdict(command, cause))
     poll = Step[Any](wake_at=moment.after(timing.drain_poll_interval_s))
@@ -554,7 +554,7 @@ def _adapt(
 
 
 def _may_change_plan(view: View, command: Disruption, memory: Memory, moment: Moment) -> bool:
-    until = memory.phase_started_at + ADD_TIMEOUT_SHARE * _get_timeout_s(view, command)
+    until = memory.phase_started_at + CHANGE_TIMEOUT_SHARE * _get_timeout_s(view, command)
     return moment.mono < until and memory.change_attempts < MAX_CHANGE_ATTEMPTS
 
 
