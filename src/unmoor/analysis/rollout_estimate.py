@@ -159,10 +159,8 @@ def estimate_rounds(
     measured_s, basis = measure_replacements(ctx.view)
     if measured_s is None and assumed:
         measured_s, basis = assumed
-    by_pool, groups = (
-        defaultdict[str, list[Candidate]](list),
-        defaultdict[object, list[_Backlog]](list),
-    )
+    by_pool = defaultdict[str, list[Candidate]](list)
+    groups = defaultdict[object, list[_Backlog]](list)
     for candidate in due:
         by_pool[candidate.node_pool.name].append(candidate)
     for name, members in by_pool.items():
@@ -261,11 +259,8 @@ class _OpenTimes:
 
     def find_start(self, since: float) -> tuple[float, int]:
         if since <= MAX_LENGTH_S and since not in self._starts:
-            pool, limits, at = (
-                self._backlog.pool,
-                self._backlog.limits,
-                add_seconds(self._now, since),
-            )
+            pool, limits = self._backlog.pool, self._backlog.limits
+            at = add_seconds(self._now, since)
             start = pod_windows.get_next_open_time(pool, self._sources, limits.reason, at)
             if start is None and self._sources and self._deadline:
                 start = pod_windows.get_next_open_time(

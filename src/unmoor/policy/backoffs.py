@@ -18,7 +18,7 @@ from unmoor.model.moment import HOUR, Moment, add_seconds, exponential_delay_s
 from unmoor.model.state.snapshot import View
 
 KEPT_FAILURES = 5
-"""So many failures take the default cooldown of a node to its longest backoff."""
+"""With the default cooldown, this many failures of a node reach the longest backoff."""
 
 
 class BackoffRule(NamedTuple):

@@ -39,9 +39,8 @@ def _list_prefixes(ctx: DisruptionContext, nodes: Sequence[Candidate]) -> Round:
     ordered, merges = filter_drainable(ctx, first), list[Suggestion]()
 
     def try_prefix(prefix: Sequence[Candidate]) -> bool:
-        if is_accepted := _would_karpenter_accept(
-            ctx, merge := Suggestion(prefix, source="merges")
-        ):
+        merge = Suggestion(prefix, source="merges")
+        if is_accepted := _would_karpenter_accept(ctx, merge):
             merges.insert(0, merge)
         return is_accepted
 

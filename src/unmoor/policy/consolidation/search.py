@@ -1,4 +1,4 @@
-"""The queue that ranks the suggestions of all sources, and has the best ones verified.
+"""The queue that ranks the suggestions of all sources, and verifies the best ones.
 
 Suggestions rank by their round, and within a round by their worth. Until one is verified, an upper
 bound stands for its worth. A removal wins as soon as no other could be worth more, and only then is
@@ -47,7 +47,7 @@ class Search:
         self.rejections: dict[str, RemovalRejection] = {}
         self.rejected_merges: list[tuple[Suggestion, RemovalRejection]] = []
         self.undrainable: frozenset[str] = frozenset()
-        """The nodes because of which the drain of the last round's trial was rejected."""
+        """The nodes of the last round's trial that cannot be drained now."""
         self._queue: list[_Entry] = []
         self._seen: set[object] = set()
         self._deferred: dict[str, Suggestion] = {}
@@ -91,14 +91,14 @@ class Search:
                 later = tuple(name for name in suggestion.closed if name not in removed)
                 return replace(removal, next_nodes=later)
             elif suggestion.source == "trials" and rejection.nodes:
-                # The other form of the trial has those nodes too.
+                # The trial's ordinary removal and its repack both have those nodes.
                 self.undrainable, self._queue = rejection.nodes, []
             else:
                 self._reject(suggestion, rejection)
         return None
 
     def _try(self, suggestion: Suggestion) -> None:
-        """Verify a suggestion if there is work left. Sources other than an order check that."""
+        """Verify a suggestion. All sources but "order" have already checked that work is left."""
         work, is_limited = self._ctx.work, suggestion.source == "order"
         half = suggestion.nodes[: (len(suggestion.nodes) + 1) // 2]
         if is_limited and not work.can_search:

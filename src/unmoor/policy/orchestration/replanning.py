@@ -5,8 +5,8 @@ among the nodes that the command removes or partly drains. The result has thus p
 a new command. It replaces the spec, and is then validated like any other.
 
 This happens only in the phase Pending, before anything is launched or evicted. The command of a
-reviewed plan never changes, and one for empty nodes must not begin to move pods. Nodes that go in a
-fixed order are released too, since another node may now be first.
+reviewed plan never changes, and one for empty nodes must not begin to move pods. A command whose
+nodes go in a fixed order is cancelled too, since another node may now be first.
 """
 
 from __future__ import annotations

@@ -191,10 +191,8 @@ def _read_pool(view: View, pool: NodePool) -> ExpiringPool:
         domain, own = domains.get_domain(pool, node) if has_key else None, list[str]()
         if has_pod_windows:
             own = [s.text for s in pod_windows.list_sources(view, node.name, budgets.EXPIRED)]
-        lead_s, value = (
-            lifetime.get_lead_s(view, ttl_s) or 0.0,
-            f"{pool.name}/{domain.value}" if domain else pool.name,
-        )
+        lead_s = lifetime.get_lead_s(view, ttl_s) or 0.0
+        value = f"{pool.name}/{domain.value}" if domain else pool.name
         nodes.append(ExpiringNode(expires_at, node.name, ttl_s, lead_s, value, (*texts, *own)))
     nodes.sort()
     limits = rounds.read_limits(view, pool, max(size, 1), budgets.EXPIRED)
