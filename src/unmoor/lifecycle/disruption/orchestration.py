@@ -221,10 +221,10 @@ def _reconcile_replacements(
             patch = record.build_replan_patch(view, command, replanned, moment)
             event = events.replanned_event(command, failure, patch.cause)
             # The validation wait starts again only if the new plan cordons another node.
-            state = msgspec.structs.replace(
+            restarted = msgspec.structs.replace(
                 memory, change_attempts=memory.change_attempts + 1, replanned_at=moment.mono
             )
-            return Step(effects=(patch, event), memory=state, wake_at=requeue_at)
+            return Step(effects=(patch, event), memory=restarted, wake_at=requeue_at)
         case ReplacementsFailed():
             return _fail(view, command, situation, moment)
         case never:
