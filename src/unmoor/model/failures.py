@@ -24,7 +24,7 @@ class FailureCause(StrEnum):
     REPLACEMENT = auto()
     """The node's replacement failed, or would have exceeded a limit."""
     LAUNCH = auto()
-    """A replacement failed or went unused, not for lack of capacity. By the name of its pool."""
+    """A replacement failed or went unused, not for lack of capacity. The subject is its pool."""
     SURGE = auto()
     """The node stayed because the surge of one of its pods failed."""
     WORKLOAD_SURGE = auto()

@@ -72,7 +72,7 @@ class DrainOptions(msgspec.Struct, frozen=True, kw_only=True):
     the deadline is near, and then a pod that its PDB holds is deleted in time to stop gracefully.
     """
     postpones_deletions: bool = False
-    """For now, the deadline leads only to evictions."""
+    """This step deletes no pod for the deadline, because other pods must move first."""
 
 
 class Cordoning(msgspec.Struct, frozen=True):

@@ -131,7 +131,7 @@ def _find_removal(
 def _suggest(
     ctx: DisruptionContext, search: Search, nodes: Sequence[Candidate], target: Target
 ) -> Iterator[Round]:
-    """Yield the suggestions of all sources, in rounds of falling rank."""
+    """Yield the suggestions of all sources in rounds, the preferred round first."""
     due = [c for c in nodes if not target.is_waiting(c)]
     # Empty nodes have their own budget reason, so they go apart from the others.
     yield from node_sets.suggest_empty(ctx, node_sets.filter_billed_empty(ctx, due))

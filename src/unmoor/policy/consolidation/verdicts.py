@@ -76,7 +76,7 @@ def _find_stuck_room(ctx: DisruptionContext, node: str) -> str:
 def find_causes(
     ctx: DisruptionContext, nodes: Sequence[Candidate], search: Search
 ) -> dict[str, RemovalRejection]:
-    """Say why each node stays, given what the search found against it alone or in a merge."""
+    """Say why each node stays, from the rejections of its own removal and of any merge."""
     alone, merged = search.rejections, {}
     for merge, rejection in sorted(search.rejected_merges, key=lambda pair: len(pair[0].nodes)):
         for name in merge.names:
