@@ -9,6 +9,7 @@ strand more pods, but never fewer.
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping, Sequence
+from itertools import islice
 from math import inf
 from typing import NamedTuple
 
@@ -109,12 +110,16 @@ class SingleNodeRemovals:
             fits[[bool(pod_class.failures) for pod_class in classes]] = False
             for column in np.flatnonzero(requests.any(axis=0)):
                 fits &= existing.free[:, column] >= requests[:, column, None]
-            for number, request, row in zip(numbers[start:], requests, fits, strict=False):
-                if np.count_nonzero(row) <= most:
-                    indices, is_used = row.nonzero()[0], request > 0
-                    copies = existing.free[indices][:, is_used] // request[is_used]
-                    room = copies.min(axis=1, initial=most).tolist()
-                    yield number, (sum(room), dict(zip(indices.tolist(), room, strict=True)))
+            counts = fits.sum(axis=1)
+            scarce = np.flatnonzero(counts <= most)
+            rows, indices = fits[scarce].nonzero()
+            is_used = (wanted := requests[scarce[rows]]) > 0
+            copies = existing.free[indices] // np.where(is_used, wanted, 1)
+            room = copies.min(axis=1, initial=most, where=is_used)
+            pairs = zip(indices.tolist(), room.tolist(), strict=True)
+            for row in scarce.tolist():
+                by_node = dict(islice(pairs, counts.item(row)))
+                yield numbers[start + row], (sum(by_node.values()), by_node)
 
     def _get_launch_prices(self, number: int) -> tuple[float, Costs]:
         """Return the lowest price of a node for one pod, and that of its share of each resource."""

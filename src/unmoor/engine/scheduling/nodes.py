@@ -8,7 +8,7 @@ certainly in none.
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable
-from functools import cache, cached_property
+from functools import cache, cached_property, lru_cache
 from operator import attrgetter
 from typing import Self
 
@@ -288,13 +288,18 @@ def label_values(key: str, offerings: Iterable[Offering]) -> frozenset[str]:
 
 def offering_filter(requirements: Requirements) -> Callable[[str, str, str], bool]:
     """Return a predicate on :func:`offering_values`. An unknown zone id fails any requirement."""
-    zones, capacity_types = (requirements.get(key) for key in ZONE_AND_CAPACITY_TYPE)
-    zone_ids = requirements.by_key.get(names.ZONE_ID)
+    return _build_offering_filter(*map(requirements.by_key.get, OFFERING_KEYS))
 
+
+@lru_cache(maxsize=256)
+def _build_offering_filter(
+    zones: Requirement | None, capacity_types: Requirement | None, zone_ids: Requirement | None
+) -> Callable[[str, str, str], bool]:
+    @cache
     def allows(zone: str, capacity_type: str, zone_id: str) -> bool:
         return (
-            zones.allows(zone)
-            and capacity_types.allows(capacity_type)
+            (zones is None or zones.allows(zone))
+            and (capacity_types is None or capacity_types.allows(capacity_type))
             and (zone_ids is None or (bool(zone_id) and zone_ids.allows(zone_id)))
         )
 

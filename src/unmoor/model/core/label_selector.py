@@ -66,6 +66,9 @@ class LabelSelector(Struct):
     def is_empty(self) -> bool:
         return not self.match_labels and not self.match_expressions
 
+    def uses(self, key: str) -> bool:
+        return key in self.match_labels or any(term.key == key for term in self.match_expressions)
+
     def matches(self, labels: Mapping[str, str]) -> bool:
         """Return whether ``labels`` satisfy every part.
 

@@ -206,9 +206,7 @@ def _index_local_traffic(service: Service) -> tuple[str, ...]:
 
 
 def _index_template_hash(obj: Service | NetworkPolicy) -> tuple[str, ...]:
-    keys = [key for selector in obj.selectors for key in selector.match_labels]
-    keys += [term.key for selector in obj.selectors for term in selector.match_expressions]
-    return ("",) if POD_TEMPLATE_HASH in keys else ()
+    return ("",) if any(selector.uses(POD_TEMPLATE_HASH) for selector in obj.selectors) else ()
 
 
 def _index_without_template_hash(owner: DaemonSet | ReplicaSet) -> tuple[str, ...]:

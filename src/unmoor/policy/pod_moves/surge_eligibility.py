@@ -373,7 +373,7 @@ def _list_selecting_hash(view: View, pod: Pod) -> Iterator[str]:
     def differs(selector: LabelSelector | None) -> bool:
         return _selects(selector, pod.metadata.labels) != _selects(selector, released)
 
-    for pdb in view.pdbs_in(pod.namespace):
+    for pdb in _list_pdbs_using_hash(view, pod.namespace):
         if differs(pdb.spec.selector):
             yield f"PDB {'/'.join(pdb.key)}"
     for obj in view.selecting_by_template_hash():
@@ -381,6 +381,15 @@ def _list_selecting_hash(view: View, pod: Pod) -> Iterator[str]:
         is_in_scope = obj.namespace == pod.namespace or isinstance(obj, NetworkPolicy)
         if is_in_scope and any(map(differs, obj.selectors)):
             yield f"{type(obj).__name__} {'/'.join(obj.key)}"
+
+
+@memoize(kinds.PDBS)
+def _list_pdbs_using_hash(view: View, namespace: str) -> list[PodDisruptionBudget]:
+    return [
+        pdb
+        for pdb in view.pdbs_in(namespace)
+        if pdb.spec.selector and pdb.spec.selector.uses(names.POD_TEMPLATE_HASH)
+    ]
 
 
 def _find_blocker(view: View, pod: Pod) -> str:

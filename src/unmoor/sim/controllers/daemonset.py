@@ -82,6 +82,8 @@ class DaemonSetController(AdoptingController):
             should_run = self._should_run(probe, content, node)
             desired += should_run
             pods = pods_by_node.get(node.name, [])
+            if should_run and len(pods) == 1 and not pods[0].is_terminal:
+                continue
             should_keep = should_run or (bool(pods) and _should_continue_running(probe, node))
             await self._sync_node(owner, node, pods, template if should_keep else None)
         await self._rolling_update(owner, spec, desired, revision)

@@ -33,6 +33,8 @@ def require_capacity_types(requirements: Requirements, *capacity_types: str) -> 
 def pin(simulation: SchedulingSimulation, planned: NewNodeClaim) -> NewNodeClaim | None:
     """Return the claim restricted to the free reservations that it can use, or None."""
     types = simulation.get_instance_types(planned.node_pool)
+    if not any(capacity_reservations.list_reserved(types[n] for n in planned.instance_types)):
+        return None
     requirements = require_capacity_types(planned.requirements, names.RESERVED)
     free = tuple(n for n in planned.instance_types if available_offerings(types[n], requirements))
     if not free:
