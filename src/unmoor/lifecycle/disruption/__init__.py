@@ -1,8 +1,9 @@
 """The disruption controller, which proposes commands and runs them.
 
-``controller`` runs two parts on one view:
+``controller`` runs two parts on one view, and ``due`` skips those that only wait:
 
 - ``proposer`` asks the methods for a command, unless ``idle`` knows that nothing has changed.
+  ``search_backoff`` runs consolidation less often while it finds nothing.
   ``record`` stores the command as a Disruption. ``observe_mode`` follows those that are never run.
 - ``orchestration`` runs each stored command. ``phases`` works out its next step, ``replacements``
   launches its new nodes, and ``drivers`` marks and deletes the old ones as the mode requires. If a

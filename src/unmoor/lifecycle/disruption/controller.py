@@ -2,8 +2,8 @@
 
 A command starts when its ``Disruption`` is created. Observe-mode commands never run and block
 nothing. The orchestrators and the proposer share one reconcile, so they see the same view and use
-one simulation cache. Every reconcile emits the gauges, so that they return to 0 when a pause or a
-command ends.
+one simulation cache. The gauges are emitted even when they are 0, so that they fall when a pause
+or a command ends.
 """
 
 from __future__ import annotations
@@ -28,6 +28,7 @@ from unmoor.lifecycle.disruption import (
     recovery,
     rollout,
 )
+from unmoor.lifecycle.disruption.due import DueParts, LastRun
 from unmoor.lifecycle.disruption.ranking import rank_if_due
 from unmoor.lifecycle.effects import MetricSample
 from unmoor.lifecycle.step import MAX_EFFECTS, Step, join, report_step
@@ -62,6 +63,7 @@ class Memory(msgspec.Struct, frozen=True):
     active: tuple[tuple[str, bool], ...] = ()
     search_at: float = 0.0
     ranking: Ranking | None = None
+    runs: Mapping[str, LastRun] = {}
     forecast_at: float = -inf
     """When the nodes that will expire are next counted (monotonic)."""
 
@@ -128,7 +130,9 @@ def reconcile(view: View, key: str, memory: Memory | None, moment: Moment) -> St
     state = memory or Memory()
     state.simulator.drop_stale_views(view)
     running = concurrency.list_running(view)
-    step: Step[Any] = join(_run_upkeep(view, moment), Step(metrics=tuple(command_gauges(running))))
+    due = DueParts(view, state.runs, moment)
+    upkeep = due.run_upkeep(partial(_run_upkeep, view, moment))
+    step: Step[Any] = join(upkeep, Step(metrics=tuple(command_gauges(running))))
     if moment.mono >= state.forecast_at and not view.identity.is_observing:
         step = join(step, _isolate(view, partial(missed_expiry.report, view, moment)))
         state = msgspec.structs.replace(state, forecast_at=moment.after(missed_expiry.INTERVAL_S))
@@ -136,7 +140,7 @@ def reconcile(view: View, key: str, memory: Memory | None, moment: Moment) -> St
     memories: dict[str, phases.Memory] = {}
     for command in commands:
         previous = state.commands.get(command.uid) or phases.Memory(simulator=state.simulator)
-        result = _orchestrate(view, command, previous, moment)
+        result = due.run_command(command, partial(_orchestrate, view, command, previous, moment))
         if len(step.effects) + len(result.effects) > MAX_EFFECTS:
             result = Step(wake_at=moment.after(view.settings.timing.disruption_requeue_delay_s))
         step, memories[command.uid] = join(step, result), result.memory or previous
@@ -144,7 +148,7 @@ def reconcile(view: View, key: str, memory: Memory | None, moment: Moment) -> St
         view, partial(rank_if_due, view, state.ranking, state.commands, state.simulator, moment)
     )
     step = join(step, ranked)
-    state = msgspec.structs.replace(state, commands=memories, ranking=ranked.memory)
+    state = msgspec.structs.replace(state, commands=memories, ranking=ranked.memory, runs=due.runs)
     # The search also waits while running commands use over half of a step's effects.
     holds = (
         find_holds(HoldContext(view, moment), None, table.select("command-order"))

@@ -9,10 +9,11 @@ from typing import Any
 import msgspec
 
 from unmoor.lifecycle import live_reads
-from unmoor.lifecycle.disruption import idle, running_work
+from unmoor.lifecycle.disruption import idle, running_work, search_backoff
 from unmoor.lifecycle.disruption import observe_mode as disruption_observe_mode
 from unmoor.lifecycle.disruption.idle import IdleSearch
 from unmoor.lifecycle.disruption.record import build_create_effect
+from unmoor.lifecycle.disruption.search_backoff import SearchBackoff
 from unmoor.lifecycle.effects import AnyEffect, MetricSample, Publish, publish_all
 from unmoor.lifecycle.node_claim import disruption_conditions, registration
 from unmoor.lifecycle.provisioning import exclusions
@@ -41,7 +42,7 @@ class Memory(msgspec.Struct, frozen=True):
     commands at ``observed_offset``. ``simulator`` caches results between searches.
     ``tainting`` names the nodes that the last search tried to taint while they wait for their work
     (``waiting``), and ``malformed_costs`` the restart cost annotations that have been reported.
-    ``idle`` is set if the last search left nothing to do.
+    ``idle`` is set if the last search left nothing to do, and ``backoff`` if it found no saving.
     """
 
     simulator: SimulationCache
@@ -50,6 +51,7 @@ class Memory(msgspec.Struct, frozen=True):
     tainting: frozenset[str] = frozenset()
     malformed_costs: frozenset[str] = frozenset()
     idle: IdleSearch | None = None
+    backoff: SearchBackoff | None = None
 
 
 def circuit_breaker_gauges(view: View, breakers: Iterable[Hold]) -> Iterator[MetricSample]:
@@ -69,7 +71,7 @@ def reconcile(view: View, memory: Memory, moment: Moment) -> Step[Memory]:
     breakers += find_holds(HoldContext(view, moment), None, table.select("apply-only"))
     if breakers:
         exempt = get_exempt_methods(view, breakers)
-        memory = msgspec.structs.replace(memory, idle=None)
+        memory = msgspec.structs.replace(memory, idle=None, backoff=None)
         rest = _search(view, memory, moment, exempt) if exempt else _untaint(view, memory, moment)
         report = report_holds(view, breakers, "disruption is on hold: ")
         step = join(join(report, Step(memory=memory, wake_at=_next_pass_at(view, moment))), rest)
@@ -122,26 +124,24 @@ def _search(view: View, memory: Memory, moment: Moment, only: Collection[str] = 
         events = disruption_observe_mode.observed_events(command) if result.is_observed else ()
         effects = (build_create_effect(view, command, moment), *events, *effects)
     idle_search = None
-    if not (command or only or result.node_effects):
+    if result.backoff and result.backoff is memory.backoff:
+        idle_search = memory.idle  # Consolidation has not seen this view.
+    elif not (command or only or result.node_effects):
         idle_search = idle.record_search(
             result.ctx, proposal.verdicts, memory.idle, needs_types=needs_types
         )
     step = Step(
         effects=effects,
-        memory=Memory(memory.simulator, page, offset, result.tainting, malformed, idle_search),
+        memory=Memory(
+            memory.simulator, page, offset, result.tainting, malformed, idle_search, result.backoff
+        ),
         verdicts=proposal.verdicts,
         wake_at=(
             _next_pass_at(view, moment)
             if command is None
             else moment.after(view.settings.timing.disruption_requeue_delay_s)
         ),
-        metrics=(
-            *_eligible_metrics(proposal),
-            *_blocked_metrics(proposal),
-            *running_work.kept_volume_gauges(proposal.verdicts),
-            *running_work.pod_window_gauges(result.ctx, proposal),
-            *disruption_observe_mode.observed_gauges(view),
-        ),
+        metrics=tuple(_list_gauges(view, result)),
     )
     return join(observed, step)
 
@@ -166,11 +166,16 @@ def _awaits_conditions(view: View, memory: Memory, moment: Moment) -> bool:
     return is_behind or any(registration.ready_to_initialize(view))
 
 
-def _eligible_metrics(proposal: Proposal) -> Iterable[MetricSample]:
-    return (
-        MetricSample("deprovisioning_eligible_machines", {"deprovisioner": str(method)}, count)
-        for method, count in proposal.eligible.items()
-    )
+def _list_gauges(view: View, result: _SearchResult) -> Iterator[MetricSample]:
+    proposal = result.proposal
+    for method, count in proposal.eligible.items():
+        yield MetricSample(
+            "deprovisioning_eligible_machines", {"deprovisioner": str(method)}, count
+        )
+    yield from _blocked_metrics(proposal)
+    yield from running_work.kept_volume_gauges(proposal.verdicts)
+    yield from running_work.pod_window_gauges(result.ctx, proposal)
+    yield from disruption_observe_mode.observed_gauges(view)
 
 
 def _blocked_metrics(proposal: Proposal) -> Iterator[MetricSample]:
@@ -195,12 +200,17 @@ class _SearchResult(msgspec.Struct, frozen=True):
     ctx: DisruptionContext
     node_effects: tuple[AnyEffect, ...]
     tainting: frozenset[str]
+    backoff: SearchBackoff | None
 
 
 def _propose(view: View, memory: Memory, moment: Moment, only: Collection[str]) -> _SearchResult:
     excluded = exclusions.find_exclusions(view, {}, moment)
     ctx = DisruptionContext(view, moment, memory.simulator, excluded)
-    proposal = Proposal() if view.identity.is_observing else methods_registry.propose(ctx, only)
+    proposal, backoff = (
+        (Proposal(), None)
+        if view.identity.is_observing
+        else search_backoff.propose(ctx, only, memory.backoff)
+    )
     started, stale = (
         ([], []) if view.identity.is_observing else waiting.find_changes(ctx, proposal.verdicts)
     )
@@ -210,7 +220,7 @@ def _propose(view: View, memory: Memory, moment: Moment, only: Collection[str]) 
     if not view.identity.is_observing:
         patched = tainting.union(node.name for node in stale)
         taints += tuple(running_work.update_deadlines(ctx, proposal.verdicts, patched))
-    result = _SearchResult(proposal, ctx.is_simulated, False, ctx, taints, tainting)
+    result = _SearchResult(proposal, ctx.is_simulated, False, ctx, taints, tainting, backoff)
     if proposal.command is not None or not is_any_observed(view) or is_at_observed_limit(view):
         return result
     observe_ctx = DisruptionContext(

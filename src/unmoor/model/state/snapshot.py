@@ -444,6 +444,11 @@ class View:
         """The pods on a node that name a PersistentVolumeClaim."""
         return self._lookup("pods_with_claims_by_node", "Pod", node_name)
 
+    def unhealthy_pods(self) -> list[Pod]:
+        """The bound pods that are unready or have restarted repeatedly."""
+        nodes = self.nodes_with_unhealthy_pods(1)
+        return [pod for n in nodes for pod in self._lookup("unhealthy_pods_by_node", "Pod", n)]
+
     def nodes_with_unhealthy_pods(self, min_pods: int) -> list[str]:
         """The nodes on which so many pods are unready or have restarted repeatedly."""
         entries = self._indexes["unhealthy_pods_by_node"].items()
