@@ -98,16 +98,12 @@ def propose(ctx: DisruptionContext) -> Proposal:
     found = _find_removal(ctx, allowed, target)
     if isinstance(found, Removal):
         return _propose_removal(ctx, scan, split_replacements(ctx, found))
-    if target.awaited:
-        wave, cause = target.awaited
+    waiting, reason = {}, Reason.COMMAND_RUNNING
+    for c in filter(target.is_waiting, ordered):
+        wave, cause = target.awaited[c.node.name]
         message = f"it waits for the running disruption {wave.name}, {cause}"
-        reason = Reason.COMMAND_RUNNING
-        waiting = {
-            c.node.uid: reject_candidate(c, METHOD, reason, message, disruption=wave.name)
-            for c in filter(target.is_waiting, ordered)
-        }
-        scan = scan.with_verdicts(waiting)
-    return build_proposal(explain_kept(ctx, scan, found), (), "")
+        waiting[c.node.uid] = reject_candidate(c, METHOD, reason, message, disruption=wave.name)
+    return build_proposal(explain_kept(ctx, scan.with_verdicts(waiting), found), (), "")
 
 
 def _find_removal(

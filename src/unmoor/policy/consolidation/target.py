@@ -10,6 +10,7 @@ from unmoor.model.karpenter.node_pool import NodePool
 from unmoor.model.kinds import NODE_POOLS
 from unmoor.policy import observe_mode, pause
 from unmoor.policy.consolidation.estimate import rank_nodes
+from unmoor.policy.disruption.capacity.node_fit import NodeFit
 from unmoor.policy.disruption.context import DisruptionContext
 from unmoor.policy.disruption.schedules import budgets
 from unmoor.policy.disruption.types import Candidate, CandidateScan
@@ -76,11 +77,11 @@ class Target:
         return [candidate for candidate in self.surplus if candidate.node_pool.name in active]
 
     @cached_property
-    def running_wave(self) -> Disruption | None:
-        """A running wave whose budget and room other commands would take.
+    def _running_waves(self) -> list[Disruption]:
+        """The running waves whose budget and room other commands would take.
 
-        Without the ranking, kube-scheduler may put its pods on any node, so the free room is not
-        known until they have moved. A command that counted on that room would be cancelled.
+        Without the ranking, kube-scheduler may put their pods on any node that suits them, so its
+        room is not known until they have moved. A command that counted on it would be cancelled.
         """
         view, running = self._ctx.view, (c for c in self._ctx.other_commands if not c.stall)
         # Beside Karpenter, the taints may be lifted at any time.
@@ -88,10 +89,9 @@ class Target:
         pools = (pool for pool in view.all(NODE_POOLS).values() if uses_soft_taints(view, pool))
         is_steered = is_steered and {is_ranked(view, pool) for pool in pools} == {True}
         if is_steered or view.settings.max_concurrent_commands:
-            return next((c for c in running if c.spec.next_nodes and self.leaving), None)
+            return [c for c in running if c.spec.next_nodes and self.leaving]
         waves = (c for c in running if c.spec.method == Method.CONSOLIDATION)
-        moving = (c for c in waves if not self._is_slow(c) and find_pending_moves(view, [c]).pods)
-        return next(moving, None)
+        return [c for c in waves if not self._is_slow(c) and find_pending_moves(view, [c]).pods]
 
     def _is_slow(self, wave: Disruption) -> bool:
         since = wave.status.phase_since if wave.phase is DisruptionPhase.DELETING else None
@@ -99,22 +99,38 @@ class Target:
         return since is not None and self._ctx.moment.since_s(since) > limit_s
 
     @cached_property
-    def awaited(self) -> tuple[Disruption, str] | None:
-        """A running command that further consolidation waits for, and a clause that says why."""
-        if self.running_wave:
-            return self.running_wave, "whose pods may move to it"
-        view = self._ctx.view
+    def awaited(self) -> dict[str, tuple[Disruption, str]]:
+        """By node name, the running command that a node waits for, and a clause that says why."""
+        view, awaited = self._ctx.view, dict[str, tuple[Disruption, str]]()
+        nodes = [c for c in self._nodes if objective.applies_to(view, c.node_pool)]
         for command in self._ctx.other_commands:
             if command.spec.method == Method.CONSOLIDATION and (
                 down := workload_recovery.find_workload_awaiting_readiness(view, command)
             ):
-                return command, f"after which {down}"
-        return None
+                awaited |= {c.node.name: (command, f"after which {down}") for c in nodes}
+        for wave in self._running_waves:
+            competing = _filter_competing(self._ctx, wave, nodes)
+            awaited |= {c.node.name: (wave, "whose pods may need the same room") for c in competing}
+        return awaited
 
     def is_waiting(self, candidate: Candidate) -> bool:
         """Return whether only a further wave may remove the node for now."""
-        has_waves = candidate.pods and objective.applies_to(self._ctx.view, candidate.node_pool)
-        return bool(has_waves and self.awaited)
+        return candidate.node.name in self.awaited
+
+
+def _filter_competing(
+    ctx: DisruptionContext, wave: Disruption, candidates: Sequence[Candidate]
+) -> list[Candidate]:
+    """Return the nodes of the pools that the wave's pods may use, and those whose pods may too."""
+    view, nodes = ctx.view, ctx.view.present_nodes()
+    pools = {*wave.spec.node_pools, *wave.replacement_pools}
+    others = NodeFit(view, (node for node in nodes if node.node_pool_name not in pools), ctx.usage)
+    pods = find_pending_moves(view, [wave]).pods
+    pools.update(node.node_pool_name for pod in pods for node in others.list_allowed(pod))
+    fit = NodeFit(view, (node for node in nodes if node.node_pool_name in pools), ctx.usage)
+    return [
+        c for c in candidates if c.node_pool.name in pools or any(map(fit.list_allowed, c.pods))
+    ]
 
 
 def find_soon_deleted(ctx: DisruptionContext, name: str) -> Candidate | None:

@@ -24,7 +24,7 @@ from unmoor.model.core.pod import Pod
 from unmoor.model.disruption import Disruption, DisruptionPhase, StallReason
 from unmoor.model.formatting import pluralize
 from unmoor.model.karpenter.node_pool import NodePool
-from unmoor.model.kinds import DISRUPTIONS, NODE_POOLS
+from unmoor.model.kinds import DISRUPTIONS, NODE_POOLS, PODS
 from unmoor.model.memo import by_identity, memoize
 from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
@@ -191,8 +191,12 @@ class CommandLocks:
                 pods = _filter_movable(stall.list_awaited_pods(view, command, moment))
                 keys += (key for pod in pods for key in _list_pod_locks(view, pod))
             else:
-                targets = reservations.get_recorded_placements(view, command).values()
-                keys += (("Target", name) for name in targets)
+                # One slow pod must not hold the nodes that the others have already moved to.
+                keys += (
+                    ("Target", name)
+                    for pod, name in reservations.get_recorded_placements(view, command).items()
+                    if not command.is_evicting or pod in view.all(PODS)
+                )
                 keys += self._add_workloads(command)
         self._locks |= dict.fromkeys(keys, command)
 
