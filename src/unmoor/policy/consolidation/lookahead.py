@@ -17,7 +17,7 @@ from unmoor.policy.consolidation.bounds import Bounds
 from unmoor.policy.consolidation.evaluation import get_worth, verify
 from unmoor.policy.consolidation.karpenter_rules import sort_candidates
 from unmoor.policy.consolidation.node_sets import filter_drainable, get_wave_limit, has_fixed_order
-from unmoor.policy.consolidation.suggestion import Round, Suggestion
+from unmoor.policy.consolidation.suggestion import Suggestion, Tier
 from unmoor.policy.disruption.capacity.simulation import SchedulingSimulation
 from unmoor.policy.disruption.context import DisruptionContext
 from unmoor.policy.disruption.selection.availability import get_worth_factor
@@ -36,8 +36,8 @@ FIRST_BONUS = 0.05
 
 def suggest_better(
     ctx: DisruptionContext, winner: Removal, nodes: Sequence[Candidate]
-) -> list[Round]:
-    """Return a round for each removal that leads to a higher total worth, the highest first."""
+) -> list[Tier]:
+    """Return a tier for each removal that leads to a higher total worth, the highest first."""
     nodes = [candidate for candidate in nodes if candidate.pods]
     pods = sum(len(candidate.pods) for candidate in nodes)
     if (

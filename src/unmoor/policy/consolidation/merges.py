@@ -13,7 +13,7 @@ from unmoor.policy.consolidation import karpenter_rules
 from unmoor.policy.consolidation.estimate import group_by_taints
 from unmoor.policy.consolidation.evaluation import verify
 from unmoor.policy.consolidation.node_sets import filter_drainable, get_wave_limit, has_fixed_order
-from unmoor.policy.consolidation.suggestion import Round, Suggestion
+from unmoor.policy.consolidation.suggestion import Suggestion, Tier
 from unmoor.policy.disruption.context import DisruptionContext
 from unmoor.policy.disruption.types import Candidate
 from unmoor.policy.disruption.worth import cooldown
@@ -23,7 +23,7 @@ from unmoor.policy.verdict import Reason
 MAX_SMALL_GROUP = 8
 
 
-def suggest_merges(ctx: DisruptionContext, candidates: Sequence[Candidate]) -> Round:
+def suggest_merges(ctx: DisruptionContext, candidates: Sequence[Candidate]) -> Tier:
     nodes = [c for c in candidates if c.pods and not has_fixed_order(ctx, c)]
     groups = [group for _, group in group_by_taints(ctx, nodes)] if nodes else []
     # The nodes of a dedicated pool would otherwise come between those that can be merged.
@@ -31,7 +31,7 @@ def suggest_merges(ctx: DisruptionContext, candidates: Sequence[Candidate]) -> R
     return [merge for group in groups for merge in _list_prefixes(ctx, group)]
 
 
-def _list_prefixes(ctx: DisruptionContext, nodes: Sequence[Candidate]) -> Round:
+def _list_prefixes(ctx: DisruptionContext, nodes: Sequence[Candidate]) -> Tier:
     """Return the prefixes that Karpenter's binary search accepts, the longest first."""
     if len(nodes) <= 1 or not ctx.work.has_spare:
         return []

@@ -21,7 +21,7 @@ from unmoor.policy.consolidation.rollout_wait import find_new_replacements, find
 from unmoor.policy.consolidation.search import Search
 from unmoor.policy.consolidation.settled import SearchMemory
 from unmoor.policy.consolidation.splitting import split_replacements
-from unmoor.policy.consolidation.suggestion import Round
+from unmoor.policy.consolidation.suggestion import Tier
 from unmoor.policy.consolidation.target import Target
 from unmoor.policy.consolidation.verdicts import (
     explain_kept,
@@ -126,8 +126,8 @@ def _find_removal(
 
 def _suggest(
     ctx: DisruptionContext, search: Search, nodes: Sequence[Candidate], target: Target
-) -> Iterator[Round]:
-    """Yield the suggestions of all sources in rounds, the preferred round first."""
+) -> Iterator[Tier]:
+    """Yield the suggestions of all sources in tiers, the preferred tier first."""
     due = [c for c in nodes if not target.is_waiting(c)]
     # Empty nodes have their own budget reason, so they go apart from the others.
     yield from node_sets.suggest_empty(ctx, node_sets.filter_billed_empty(ctx, due))
@@ -147,7 +147,7 @@ def _suggest(
 
 def _run_trials(
     ctx: DisruptionContext, search: Search, nodes: Sequence[Candidate], *closed: str
-) -> Iterator[Round]:
+) -> Iterator[Tier]:
     if nodes and ctx.work.can_search:
         from unmoor.policy.consolidation import trials  # noqa: PLC0415 - numpy is slow to import
 

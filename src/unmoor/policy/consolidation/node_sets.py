@@ -9,7 +9,7 @@ from math import ceil
 
 from unmoor.policy.consolidation import repack
 from unmoor.policy.consolidation.bounds import Bounds
-from unmoor.policy.consolidation.suggestion import Round, Suggestion
+from unmoor.policy.consolidation.suggestion import Suggestion, Tier
 from unmoor.policy.consolidation.target import Target
 from unmoor.policy.disruption.context import DisruptionContext
 from unmoor.policy.disruption.schedules import budgets
@@ -27,13 +27,13 @@ by several waves, each of at most this share of the cluster.
 
 
 def suggest_in_order(
-    ctx: DisruptionContext, ordered: Sequence[Candidate], target: Target, merges: Round
-) -> Iterator[Round]:
+    ctx: DisruptionContext, ordered: Sequence[Candidate], target: Target, merges: Tier
+) -> Iterator[Tier]:
     """Yield the nodes with pods. ``ordered`` follows ``unmoor.consolidationOrder``.
 
     Of the nodes with a fixed order, such as a Provisioner's, the first ones go together, or those
     that have the largest gain or are least worth keeping. They compete with the ``merges`` and with
-    each other node alone. Further rounds have the following nodes, and then each one alone.
+    each other node alone. Further tiers have the following nodes, and then each one alone.
     """
     unremovable = ctx.get_cached(Bounds).unremovable
     in_use = [c for c in ordered if c.pods and c.node.name not in unremovable]
@@ -73,18 +73,18 @@ def select_empty(ctx: DisruptionContext, nodes: Sequence[Candidate]) -> Sequence
     return filter_within_budgets(ctx, spare, budgets.EMPTY)[:MAX_COMMAND_NODES]
 
 
-def suggest_empty(ctx: DisruptionContext, nodes: Sequence[Candidate]) -> Iterator[Round]:
+def suggest_empty(ctx: DisruptionContext, nodes: Sequence[Candidate]) -> Iterator[Tier]:
     """Yield these empty nodes together, and then one by one."""
     if together := select_empty(ctx, nodes):
         yield [Suggestion(together, may_launch=False)]
     yield from ([Suggestion([candidate])] for candidate in nodes)
 
 
-def _list_sets(ctx: DisruptionContext, nodes: Sequence[Candidate]) -> Iterator[Round]:
+def _list_sets(ctx: DisruptionContext, nodes: Sequence[Candidate]) -> Iterator[Tier]:
     """Yield sets of the first nodes that could be deleted or replaced, then of the next ones."""
     bounds = ctx.get_cached(Bounds)
 
-    def list_prefixes(kind: Sequence[Candidate], *, may_launch: bool) -> Iterator[Round]:
+    def list_prefixes(kind: Sequence[Candidate], *, may_launch: bool) -> Iterator[Tier]:
         for group in _split(ctx, kind):
             longest = group if may_launch else bounds.select_deletable(group)
             yield [Suggestion(prefix, may_launch) for prefix in _halve(longest)]
@@ -136,7 +136,7 @@ def _halve(nodes: Sequence[Candidate]) -> Iterator[Sequence[Candidate]]:
         nodes = nodes[: ceil(len(nodes) / 2)]
 
 
-def _merge(sources: Iterable[Iterable[Round]]) -> Iterator[Round]:
-    """Join the first rounds of all sources, then the second ones, and so on."""
-    for rounds in zip_longest(*sources, fillvalue=()):
-        yield list(chain.from_iterable(rounds))
+def _merge(sources: Iterable[Iterable[Tier]]) -> Iterator[Tier]:
+    """Join the first tiers of all sources, then the second ones, and so on."""
+    for tiers in zip_longest(*sources, fillvalue=()):
+        yield list(chain.from_iterable(tiers))

@@ -1,8 +1,8 @@
 """The queue that ranks the suggestions of all sources, and verifies the best ones.
 
-Suggestions rank by their round, and within a round by their worth. Until one is verified, an upper
+Suggestions rank by their tier, and within a tier by their worth. Until one is verified, an upper
 bound stands for its worth. A removal wins as soon as no other could be worth more, and only then is
-its drain predicted. Rounds are read one at a time, so a source costs nothing until it is reached.
+its drain predicted. Tiers are read one at a time, so a source costs nothing until it is reached.
 
 Every simulation is charged to the budget of the pass (``work``). Once that is spent, the best
 removal so far wins. If there is none, a reserve pays for trying the remaining nodes alone, and they
@@ -20,7 +20,7 @@ from msgspec.structs import replace
 
 from unmoor.policy.consolidation.bounds import Bounds
 from unmoor.policy.consolidation.evaluation import check_drain, get_worth, verify
-from unmoor.policy.consolidation.suggestion import Round, Suggestion
+from unmoor.policy.consolidation.suggestion import Suggestion, Tier
 from unmoor.policy.disruption.context import DisruptionContext
 from unmoor.policy.disruption.types import RemovalRejection
 from unmoor.policy.disruption.worth.removal import Removal
@@ -47,14 +47,14 @@ class Search:
         self.rejections: dict[str, RemovalRejection] = {}
         self.rejected_merges: list[tuple[Suggestion, RemovalRejection]] = []
         self.undrainable: frozenset[str] = frozenset()
-        """The nodes of the last round's trial that cannot be drained now."""
+        """The nodes of the last tier's trial that cannot be drained now."""
         self._queue: list[_Entry] = []
         self._seen: set[object] = set()
         self._deferred: dict[str, Suggestion] = {}
 
-    def run(self, rounds: Iterable[Round]) -> Removal | None:
-        """Return the best removal of the first round that has one."""
-        for suggestions in rounds:
+    def run(self, tiers: Iterable[Tier]) -> Removal | None:
+        """Return the best removal of the first tier that has one."""
+        for suggestions in tiers:
             self.undrainable = frozenset()
             for suggestion in suggestions:
                 self._add(suggestion)
@@ -121,7 +121,7 @@ class Search:
             if suggestion.is_single:
                 self.rejections[suggestion.names[0]] = rejection
             rest = [c for c in suggestion.nodes if c.node.name not in rejection.nodes]
-            if len(rest) > 1:  # The rounds have the single nodes already, in their proper order.
+            if len(rest) > 1:  # The tiers have the single nodes already, in their proper order.
                 self._add(replace(suggestion, nodes=rest))
 
     def _add(self, suggestion: Suggestion) -> None:

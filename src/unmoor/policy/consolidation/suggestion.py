@@ -61,5 +61,5 @@ class Suggestion(msgspec.Struct, frozen=True):
         return len(self.nodes) == 1 and self.may_launch and not self.closed
 
 
-Round: TypeAlias = list[Suggestion]
-"""Suggestions that compete by their worth. All of them rank above those of the next round."""
+Tier: TypeAlias = list[Suggestion]
+"""Suggestions that compete by their worth. All of them rank above those of the next tier."""

@@ -23,7 +23,7 @@ from unmoor.policy.consolidation.node_sets import (
     get_wave_limit,
 )
 from unmoor.policy.consolidation.search import Search
-from unmoor.policy.consolidation.suggestion import Round, Suggestion
+from unmoor.policy.consolidation.suggestion import Suggestion, Tier
 from unmoor.policy.disruption.capacity.simulation import is_reschedulable
 from unmoor.policy.disruption.context import DisruptionContext
 from unmoor.policy.disruption.schedules import budgets
@@ -43,8 +43,8 @@ MAX_FAILURES_PER_NODE = 6
 
 def suggest(
     ctx: DisruptionContext, search: Search, candidates: Sequence[Candidate], closed: Sequence[str]
-) -> Iterator[Round]:
-    """Yield a round for each trial, the best first. No pod moves to a ``closed`` node."""
+) -> Iterator[Tier]:
+    """Yield a tier for each trial, the best first. No pod moves to a ``closed`` node."""
     if not (nodes := _select_nodes(ctx, candidates)):
         return
     simulation = ctx.get_simulation(frozenset(closed))
@@ -56,7 +56,7 @@ def suggest(
     for _ in range(MAX_VERIFIED):
         if not ctx.work.can_search or (trial := smaller or next(trials, None)) is None:
             return
-        yield _to_round(nodes, problem, trial, closed)
+        yield _to_tier(nodes, problem, trial, closed)
         # A few nodes that cannot be drained now must not keep the rest of a large wave.
         rest = [i for i in trial.removed if nodes[i].node.name not in search.undrainable]
         smaller = engine.shrink(trial, rest) if 0 < len(rest) < len(trial.removed) else None
@@ -164,9 +164,9 @@ def _is_possible(ctx: DisruptionContext, nodes: Sequence[Candidate], trial: Tria
     return len(filter_drainable(ctx, removed + drained)) == len(removed + drained)
 
 
-def _to_round(
+def _to_tier(
     nodes: Sequence[Candidate], problem: TrialProblem, trial: Trial, closed: Sequence[str]
-) -> Round:
+) -> Tier:
     """Return the trial as an ordinary removal and as a repack.
 
     The first has fewer rules, for example when it merges spot nodes, and can use prepaid capacity.
