@@ -18,7 +18,8 @@ from tests.support.policy.priced_cluster import (
 )
 from unmoor.model import names
 from unmoor.model.config.settings import Settings
-from unmoor.model.core.meta import with_meta
+from unmoor.model.core.meta import ObjectMeta, with_meta
+from unmoor.model.core.workload import ReplicaSet
 from unmoor.model.disruption import DisruptionPhase, MovedOwner
 from unmoor.model.karpenter.node_pool import Budget, with_disruption
 from unmoor.policy.verdict import Reason
@@ -111,6 +112,46 @@ def test_a_slow_drain_does_not_hold_the_next_wave(draining_s, balancer_s, waits)
     )
 
     assert (proposal.command is None) == waits
+
+
+def in_pool(name):
+    return {"nodeSelector": {names.NODE_POOL: name}}
+
+
+@pytest.mark.parametrize(
+    ("moving", "own", "removed"),
+    [
+        (in_pool("default"), in_pool("data"), ["b"]),
+        ({}, in_pool("data"), []),
+        (in_pool("default"), {}, []),
+    ],
+)
+def test_a_wave_holds_another_pool_only_if_their_pods_can_share_a_node(moving, own, removed):
+    proposal = consolidate(
+        (POOL, consolidating_pool("data")),
+        disruption("first", method="consolidation", phase=DisruptionPhase.DELETING),
+        (*node("a", MEDIUM, disruption="first"), pod("api-1", "a", spec=moving)),
+        (*node("b", MEDIUM, node_pool="data"), pod("web-1", "b", spec=own)),
+        (*node("c", SMALL), pod("db-1", "c")),
+    )
+
+    assert disrupted_nodes(proposal) == removed
+
+
+@pytest.mark.parametrize(("old_pod_ready", "removed"), [("True", ["b"]), ("False", [])])
+def test_a_slow_start_holds_the_next_wave_only_if_its_workload_is_down(old_pod_ready, removed):
+    first = disruption("first", method="consolidation", phase=DisruptionPhase.DELETING)
+    status = {"conditions": [{"type": "Ready", "status": old_pod_ready}]}
+    proposal = consolidate(
+        replace_fields(first, spec__moved=(replace(WEB, ready=1),)),
+        node("a", MEDIUM, disruption="first"),
+        ReplicaSet(metadata=ObjectMeta(name="web", namespace="shop", uid=WEB.uid)),
+        pod("web-1", "a", labels={names.SURGING: "true"}, status=status),
+        (*node("b", MEDIUM), pod("api-1", "b")),
+        (*node("c", SMALL), pod("web-2", "c")),
+    )
+
+    assert disrupted_nodes(proposal) == removed
 
 
 def test_a_workload_that_found_no_room_is_left_alone():

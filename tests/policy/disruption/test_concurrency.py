@@ -147,6 +147,17 @@ def test_a_node_waits_for_a_command_that_it_would_disturb(
         assert cause in get_verdict(proposal, name).message
 
 
+@pytest.mark.parametrize(
+    ("phase", "pods", "waits"),
+    [(DELETING, (WEB,), True), (DELETING, (), False), (LAUNCHING, (), True)],
+)
+def test_a_target_waits_only_until_its_planned_pods_have_moved(phase, pods, waits) -> None:
+    objects = (node("a", disruption="first"), pods, due_node("b", Method.DRIFT), pod("web-2", "c"))
+    proposal = drift.propose(make_context(*objects, node("c"), running(phase=phase), settings=TWO))
+
+    assert disrupted_nodes(proposal) == ([] if waits else ["b"])
+
+
 @pytest.mark.parametrize(("method", "expected"), [("drift", []), ("consolidation", ["c"])])
 def test_consolidation_waits_for_a_rollout(method: str, expected: list[str]) -> None:
     objects = (consolidating_pool(), node("a", disruption="first"), WEB, node("c"))

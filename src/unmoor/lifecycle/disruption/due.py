@@ -50,13 +50,14 @@ class DueParts:
         return self._run("upkeep", _list_marks(view), until_pass_s, run)
 
     def run_command(self, command: Disruption, run: Callable[[], Step[Any]]) -> Step[Any]:
-        """Run a command at its own wake time, and whenever its nodes or replacements change."""
+        """Run a command at its wake time, or when its nodes, replacements or workloads change."""
         view = self._view
         claims = [view.node_claim(replacement.name) for replacement in command.replacements]
         nodes = [view.node(node.name) for node in command.spec.nodes]
         nodes += view.nodes_partly_drained_by(command.name)
         nodes += (n for c in claims if c for n in view.nodes_by_provider_id(c.provider_id))
-        return self._run(command.uid, (claims, nodes), MAX_COMMAND_SKIP_S, run)
+        replicas = [view.count_pods_owned_by(owner.uid) for owner in command.moved]
+        return self._run(command.uid, (claims, nodes, replicas), MAX_COMMAND_SKIP_S, run)
 
     def _run(self, key: str, own: object, max_s: float, run: Callable[[], Step[Any]]) -> Step[Any]:
         last, inputs = self._previous.get(key), (self._shared_inputs, own)

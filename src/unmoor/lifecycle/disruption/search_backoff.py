@@ -1,7 +1,7 @@
 """Runs consolidation less often while it finds nothing in a cluster that keeps changing.
 
-The delay grows to a minute. It ends at once if a command starts or ends, a node becomes empty, or a
-setting, a NodePool or a pause changes. The other methods run in every pass.
+The delay ends at once if a command has moved its pods or ends, a node becomes empty, or a setting,
+a NodePool or a pause changes. The other methods run in every pass.
 """
 
 from __future__ import annotations
@@ -11,12 +11,13 @@ from typing import NamedTuple
 
 from unmoor.model import names
 from unmoor.model.kinds import DISRUPTIONS, NODE_POOLS, PODS
+from unmoor.policy.consolidation.target import list_moving_waves
 from unmoor.policy.disruption.context import DisruptionContext
 from unmoor.policy.disruption.types import Proposal
 from unmoor.policy.methods import registry
-from unmoor.policy.verdict import Reason
+from unmoor.policy.verdict import Reason, Verdict
 
-MAX_DELAY_S = 60.0
+FIRST_DELAY_S, DELAY_S = 30.0, 60.0
 EARLY_S = 1.0
 """Passes are not exactly on time, and one that is slightly early must not be skipped."""
 MIN_PODS = 100
@@ -26,10 +27,9 @@ _OTHER_METHODS = [spec.method for spec in registry.METHODS if not spec.is_cost_d
 
 
 class SearchBackoff(NamedTuple):
-    """Consolidation has found nothing ``since``, and waits ``until``. Times are monotonic."""
+    """Consolidation has found nothing, and waits until the monotonic time ``until``."""
 
     inputs: object
-    since: float
     until: float
     proposal: Proposal
 
@@ -52,11 +52,10 @@ def propose(
         eligible = last.proposal.eligible | own.eligible
         return Proposal(own.command, (*own.verdicts, *kept), eligible), last
     proposal = registry.propose(ctx)
-    if proposal.command or _has_waiting_empty_node(ctx, proposal):
+    if proposal.command or any(_needs_next_pass(ctx, verdict) for verdict in proposal.verdicts):
         return proposal, None
-    since = last.since if last else now
-    until = now + min(2 * (now - since), MAX_DELAY_S) - EARLY_S
-    return proposal, SearchBackoff(inputs, since, until, proposal)
+    until = now + (DELAY_S if last else FIRST_DELAY_S) - EARLY_S
+    return proposal, SearchBackoff(inputs, until, proposal)
 
 
 def _list_inputs(ctx: DisruptionContext) -> object:
@@ -65,15 +64,14 @@ def _list_inputs(ctx: DisruptionContext) -> object:
         view.settings,
         [(pool.definition, pool.metadata.annotations) for pool in view.sorted(NODE_POOLS)],
         [(command.uid, command.is_running) for command in view.sorted(DISRUPTIONS)],
+        [command.uid for command in ctx.get_cached(list_moving_waves)],
         [node.name for node in cache.nodes if names.PAUSED in node.metadata.annotations],
         [n.name for n in cache.nodes if n.is_initialized and not cache.get_counted_pods(n.name)],
     )
 
 
-def _has_waiting_empty_node(ctx: DisruptionContext, proposal: Proposal) -> bool:
-    """Return whether an empty node waits for ``consolidateAfter``, after which it goes at once."""
-    return any(
-        verdict.reason is Reason.TTL_NOT_EXPIRED
-        and not ctx.candidate_cache.get_counted_pods(verdict.subject.name)
-        for verdict in proposal.verdicts
-    )
+def _needs_next_pass(ctx: DisruptionContext, verdict: Verdict) -> bool:
+    """Return whether the node was not tried, or is empty and waits for ``consolidateAfter``."""
+    if verdict.reason is Reason.TTL_NOT_EXPIRED:
+        return not ctx.candidate_cache.get_counted_pods(verdict.subject.name)
+    return verdict.reason in {Reason.TYPES_UNKNOWN, Reason.AWAITING_NEXT_COMMAND}

@@ -90,13 +90,7 @@ class Target:
         is_steered = is_steered and {is_ranked(view, pool) for pool in pools} == {True}
         if is_steered or view.settings.max_concurrent_commands:
             return [c for c in running if c.spec.next_nodes and self.leaving]
-        waves = (c for c in running if c.spec.method == Method.CONSOLIDATION)
-        return [c for c in waves if not self._is_slow(c) and find_pending_moves(view, [c]).pods]
-
-    def _is_slow(self, wave: Disruption) -> bool:
-        since = wave.status.phase_since if wave.phase is DisruptionPhase.DELETING else None
-        limit_s = self._ctx.view.settings.load_balancer_wait_s + SLOW_DRAIN_S
-        return since is not None and self._ctx.moment.since_s(since) > limit_s
+        return self._ctx.get_cached(list_moving_waves)
 
     @cached_property
     def awaited(self) -> dict[str, tuple[Disruption, str]]:
@@ -116,6 +110,18 @@ class Target:
     def is_waiting(self, candidate: Candidate) -> bool:
         """Return whether only a further wave may remove the node for now."""
         return candidate.node.name in self.awaited
+
+
+def list_moving_waves(ctx: DisruptionContext) -> list[Disruption]:
+    """Return the consolidation commands that have pods left to move, except the slow ones."""
+    limit_s = ctx.view.settings.load_balancer_wait_s + SLOW_DRAIN_S
+
+    def is_slow(wave: Disruption) -> bool:
+        since = wave.status.phase_since if wave.phase is DisruptionPhase.DELETING else None
+        return bool(wave.stall) or (since is not None and ctx.moment.since_s(since) > limit_s)
+
+    waves = (c for c in ctx.other_commands if c.spec.method == Method.CONSOLIDATION)
+    return [c for c in waves if not is_slow(c) and find_pending_moves(ctx.view, [c]).pods]
 
 
 def _filter_competing(
