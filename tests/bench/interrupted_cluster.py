@@ -64,7 +64,7 @@ async def serve(scenario, nodes, pods):
     taint = {"key": SPARE, "effect": "NoSchedule"}
     objects.append(fixtures.provisioner(SPARE, taints=[taint], requirements=[slots]))
     objects += [_pod_needing_new_node(index, node) for index, node in enumerate(instances[:WARNED])]
-    objects = translate_cluster(objects, mix.cluster)
+    objects = [*translate_cluster(objects, mix.cluster)]
     features = replace(LENIENT_ALL_KINDS, karpenter_api=KarpenterApi.V1)
     server = ApiServer(lambda: datetime.now(UTC), seed=1, features=features)
     await seed.seed_cluster(server, objects, cluster=mix.cluster)

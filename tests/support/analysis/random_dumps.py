@@ -34,7 +34,7 @@ FAMILY = "karpenter.k8s.aws/instance-family"
 
 def generate_objects(mix: ClusterProfile, *, is_v1: bool = False) -> list[JSON]:
     """The objects of ``unmoor sim cluster``."""
-    objects = v1.translate_cluster(generate(mix), mix.cluster) if is_v1 else generate(mix)
+    objects = [*v1.translate_cluster(generate(mix), mix.cluster)] if is_v1 else generate(mix)
     items: list[JSON] = json.loads(json.dumps(as_list(objects)))["items"]
     return items
 

@@ -88,7 +88,7 @@ def cluster(
     except ValueError as error:
         raise Failure(str(error)) from None
     if api == "v1":
-        objects = v1.translate_cluster(objects, profile.cluster)
+        objects = tuple(v1.translate_cluster(objects, profile.cluster))
     claim_kind = "NodeClaim" if api == "v1" else "Machine"
     terminal.echo(f"unmoor: {_summarize(objects, claim_kind)}", err=True)
     object_list = as_list(objects)

@@ -6,9 +6,10 @@ versions the same nodes and pods.
 
 from __future__ import annotations
 
-import json
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
 from typing import Any
+
+from msgspec import json
 
 from unmoor.model import kinds, names
 from unmoor.model.core.meta import JSON
@@ -24,8 +25,8 @@ _V1_KINDS: dict[str, Resource[Any]] = {
 }
 
 
-def translate_cluster(generated: Iterable[Manifest], cluster: str) -> tuple[Manifest, ...]:
-    """Return the objects with NodePools and NodeClaims, preceded by their EC2NodeClass."""
+def translate_cluster(generated: Iterable[Manifest], cluster: str) -> Iterator[Manifest]:
+    """Yield the objects with NodePools and NodeClaims, preceded by their EC2NodeClass."""
     discovery = [{"tags": {"karpenter.sh/discovery": cluster}}]
     spec = {
         "role": "node",
@@ -33,13 +34,14 @@ def translate_cluster(generated: Iterable[Manifest], cluster: str) -> tuple[Mani
         "subnetSelectorTerms": discovery,
         "securityGroupSelectorTerms": discovery,
     }
-    return objects.stored_object(kinds.NODE_CLASSES, "default", spec), *map(_translate, generated)
+    yield objects.stored_object(kinds.NODE_CLASSES, "default", spec)
+    yield from map(_translate, generated)
 
 
 def _translate(manifest: Manifest) -> Manifest:
     ref, old = manifest
     # Pods name the pool label too, in selectors and affinity terms.
-    body = json.loads(json.dumps(old).replace(names.PROVISIONER_NAME, names.NODE_POOL))
+    body = json.decode(json.encode(old).decode().replace(names.PROVISIONER_NAME, names.NODE_POOL))
     for owner in body["metadata"].get("ownerReferences", ()):
         if resource := _V1_KINDS.get(owner["kind"]):
             _, new_owner = objects.stored_object(resource, owner["name"])
