@@ -259,7 +259,10 @@ class _BudgetTracker:
         ignored: Collection[str] = (),
     ) -> None:
         self._settings, self._now = ctx.view.settings, ctx.moment.wall
-        self.counts = _count_nodes(ctx, ignored)
+        counts = _count_nodes(ctx, ignored) if ignored else ctx.get_cached(_count_nodes)
+        self.counts = replace(
+            counts, unavailable=counts.unavailable.copy(), disrupting=counts.disrupting.copy()
+        )
         self._allowed_cache: dict[tuple[str, str], AllowedDisruptions] = {}
         self._ends = ctx.get_cached(_new_end_cache)
         for candidate in selected:
