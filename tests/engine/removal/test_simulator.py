@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import weakref
 from collections.abc import Iterator
 from random import Random
 from typing import Any, cast
@@ -23,6 +24,7 @@ from unmoor.engine.scheduling import reference
 from unmoor.model import names
 from unmoor.model.core.pod import Pod
 from unmoor.model.core.taint import Taint
+from unmoor.snapshot.loader import without_gc
 
 PHASES = (Phase.explicit, Phase.reuse, Phase.generate, Phase.shrink)
 
@@ -325,19 +327,34 @@ def test_diagnoses_share_one_lazy_simulation() -> None:
     state = make_state(*nodes)
     simulator = RemovalSimulator(state, move_all)
     plans = {name: simulator.simulate_removal([name]) for name in "abc"}
-    assert simulator._diagnoser is None, "diagnosis is lazy"
+    assert simulator._diagnosers._last is None, "diagnosis is lazy"
 
     for name, plan in plans.items():
         expected = reference.solve(
             state.without([name]), simulator.pods_to_reschedule([name])
         ).unschedulable
         assert dict(plan.unschedulable) == dict(expected)
-    kept = simulator._diagnoser
+    kept = simulator._diagnosers._last
 
     assert [
         len(plan.unschedulable[key]) for plan in plans.values() for key in plan.unschedulable
     ] == [1, 1, 1]
-    assert simulator._diagnoser is kept, "diagnosis is cached"
+    assert simulator._diagnosers._last is kept, "diagnosis is cached"
+
+
+@pytest.mark.parametrize("seed", range(10))
+def test_a_simulator_is_freed_without_a_garbage_collection(seed: int) -> None:
+    state = random_full_state(ByteChooser(Random(seed).randbytes(4096)))
+    with without_gc():
+        simulator = RemovalSimulator(state, move_all)
+        simulator.simulate_removal([])
+        for node in state.nodes:
+            simulator.simulate_removal([node.name])
+        tracker = weakref.ref(simulator._compiled.packer.tracker)
+
+        del simulator
+
+        assert tracker() is None
 
 
 def test_only_latest_results_are_cached() -> None:

@@ -635,12 +635,13 @@ class BinPacker:
     def _compatible_node_claims(self, pod_class: EquivalenceClass) -> Flags:
         predicate = self._compatibility.get(pod_class.node_filter_id)
         if predicate is None:
+            req_groups, fitter = self.req_groups, self.fitter  # Capturing self would form a cycle.
 
             def is_compatible(number: int) -> bool:
-                req_group = self.req_groups.all[number]
-                alternatives = self.fitter.get_alternatives(pod_class)
+                req_group = req_groups.all[number]
+                alternatives = fitter.get_alternatives(pod_class)
                 return any(
-                    self.req_groups.intersect(req_group, index, alt) is not None
+                    req_groups.intersect(req_group, index, alt) is not None
                     for index, alt in alternatives
                 )
 

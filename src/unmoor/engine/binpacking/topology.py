@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Collection, Hashable, Iterable, Mapping
 from functools import partial
+from weakref import proxy
 
 import msgspec
 import numpy as np
@@ -193,15 +194,17 @@ class TopologyTracker:
             affinity_key if spread.honors_affinity else b"",
             content_key(info.tolerations) if spread.honors_taints else b"",
         )
-
+        weak = proxy(self)  # A cycle would keep all arrays until a full garbage collection.
         return self._get_group(
             _GroupSpec(
                 ("spread", spread.pod_selector.content, eligibility),
                 spread.key,
                 lambda signature: int(spread.counts(signature.sample)),
                 selector_index_key(spread.pod_selector),
-                node_domains=lambda: self._find_eligible_domains(info, spread, keys, eligibility),
-                presence=lambda: self._build_presence(info, spread, keys),
+                node_domains=partial(
+                    TopologyTracker._find_eligible_domains, weak, info, spread, keys, eligibility
+                ),
+                presence=partial(TopologyTracker._build_presence, weak, info, spread, keys),
                 keys=frozenset(keys),
             )
         )
@@ -225,14 +228,15 @@ class TopologyTracker:
     def _build_presence(
         self, info: PodInfo, spread: SpreadConstraint, keys: Iterable[str]
     ) -> NodeClaimPresence:
+        req_groups = self._req_groups
         alternatives = [
-            (self._req_groups.intern_alternative(alt), alt) for alt in info.spread_alternatives
+            (req_groups.intern_alternative(alt), alt) for alt in info.spread_alternatives
         ]
         is_selective = spread.honors_affinity and all(len(alt) for _, alt in alternatives)
 
         def matches_req_group(number: int) -> bool:
             return any(
-                self._req_groups.overlaps(self._req_groups.all[number], index, alt)
+                req_groups.overlaps(req_groups.all[number], index, alt)
                 for index, alt in alternatives
             )
 

@@ -68,6 +68,32 @@ class _Compiled:
         """False during a query. It stays False if the query raises, so the packer is rebuilt."""
 
 
+class _Diagnosers:
+    """Diagnoses the results of one state.
+
+    A cached result that referred to its simulator would form a cycle, which only a full garbage
+    collection frees.
+    """
+
+    def __init__(self, state: ClusterState, types: InstanceTypeCache, usage: PodUsageCache) -> None:
+        self._state, self._types = state, types
+        self._usage: PodUsageCache | None = usage
+        self._last: tuple[list[Pod], Diagnoser] | None = None
+
+    def release(self) -> None:
+        """Drop the caches, because the simulator has moved on to a later state."""
+        self._usage = self._last = None
+
+    def get(self, removed: frozenset[str], pods: list[Pod]) -> Diagnoser:
+        """Return a diagnoser with its own simulation, cached until the next query."""
+        if self._last is None or self._last[0] is not pods:
+            packer = BinPacker(self._state.without(removed), pods, self._types, self._usage)
+            packer.begin(pods)
+            packer.run()
+            self._last = pods, Diagnoser(packer)
+        return self._last[1]
+
+
 class RemovalSimulator:
     """Answers repeated removal queries on one state. It is not thread-safe."""
 
@@ -97,8 +123,7 @@ class RemovalSimulator:
         self._stranded: dict[str, Stranded | None] = {}
         self._skewed: dict[str, list[BlockingPod]] = {}
         self._refusals: dict[tuple[frozenset[str], Key], Refusals | None] = {}
-        # Dropped because it references the old view.
-        self._diagnoser: tuple[list[Pod], Diagnoser] | None = None
+        self._diagnosers = _Diagnosers(state, self._type_cache, self.usage_cache)
         # A starting NodeClaim may have the same name as another NodeClaim's node.
         self._indices: dict[str, list[int]] = {}
         for index, node in enumerate(state.nodes):
@@ -109,6 +134,7 @@ class RemovalSimulator:
 
     def update(self, state: ClusterState) -> None:
         """Switch to a later state, and keep what is still valid for it."""
+        self._diagnosers.release()
         retained = max(self.usage_cache.count, len(self._classes.pods) if self._classes else 0)
         if retained > sum(2 * len(node.pods) + MAX_RETAINED_PODS_PER_NODE for node in state.nodes):
             self.usage_cache, self._classes = PodUsageCache(), None
@@ -356,20 +382,7 @@ class RemovalSimulator:
     def _finish(
         self, compiled: _Compiled, removed: frozenset[str], pods: list[Pod]
     ) -> SchedulingResult:
-        get_diagnoser = partial(self._get_diagnoser, self.state, removed, pods)
+        get_diagnoser = partial(self._diagnosers.get, removed, pods)
         result = build_result(compiled.packer, compiled.prices, get_diagnoser)
         compiled.packer.undo()
         return result
-
-    def _get_diagnoser(
-        self, state: ClusterState, removed: frozenset[str], pods: list[Pod]
-    ) -> Diagnoser:
-        """Return a diagnoser with its own simulation, cached until the next query."""
-        cached = self._diagnoser
-        if cached is None or cached[0] is not pods:
-            usage_cache = self.usage_cache if state is self.state else None
-            packer = BinPacker(state.without(removed), pods, self._type_cache, usage_cache)
-            packer.begin(pods)
-            packer.run()
-            cached = self._diagnoser = (pods, Diagnoser(packer))
-        return cached[1]

@@ -21,6 +21,7 @@ from unmoor.model.core.node import Node
 from unmoor.model.disruption import Disruption, DisruptionPhase, ExclusionReason
 from unmoor.model.kinds import DISRUPTIONS
 from unmoor.model.state.snapshot import View
+from unmoor.policy.disruption.capacity.simulation import SimulationCache
 from unmoor.policy.disruption.context import DisruptionContext
 from unmoor.policy.disruption.types import Candidate, Command
 from unmoor.policy.disruption.worth import objective
@@ -35,12 +36,16 @@ def plan(ctx: DisruptionContext, command: Disruption, nodes: Sequence[Candidate]
     if not _may_change(ctx.view, command, nodes):
         return None
     own = {node.uid for node in (*command.nodes, *(d.node for d in command.partial_drains))}
-    # The shared caches belong to the real view, so this context has its own.
+    # The other shared caches follow the changes of the real view, so this context has its own.
+    simulator = SimulationCache(usage_cache=ctx.usage)
     search = DisruptionContext(
-        _ViewWithoutCommand(ctx.view, command), ctx.moment, exclusions=ctx.exclusions
+        _ViewWithoutCommand(ctx.view, command), ctx.moment, simulator, ctx.exclusions
     )
     search.candidate_cache.restrict(lambda node: node.uid in own)
-    return registry.propose(search, [command.spec.method]).command
+    planned = registry.propose(search, [command.spec.method]).command
+    # These results refer to the context, which would keep a second simulation in memory.
+    search.cached.clear()
+    return planned
 
 
 def list_dropped_nodes(view: View, command: Disruption) -> list[Node]:
