@@ -2,7 +2,7 @@
 
 import pytest
 
-from tests.support.builders import disruption
+from tests.support.builders import at, disruption
 from tests.support.policy.priced_cluster import (
     LARGE,
     SMALL,
@@ -17,6 +17,7 @@ from unmoor.lifecycle.disruption import search_backoff
 from unmoor.model import names
 from unmoor.model.core.meta import with_meta
 from unmoor.model.disruption import DisruptionPhase
+from unmoor.model.moment import rfc3339
 from unmoor.policy.verdict import Method, Reason
 
 FULL = (*node("a", SMALL), *(pod(f"web-{i}", "a", "20m") for i in range(search_backoff.MIN_PODS)))
@@ -65,3 +66,11 @@ def test_a_pause_shows_in_the_next_pass(backoff):
     paused = with_meta(consolidating_pool(), annotations={names.PAUSED: "true"})
 
     assert propose(backoff, 40, paused)[0].verdicts[-1].reason is Reason.PAUSED
+
+
+def test_the_delay_ends_with_a_pause():
+    paused = with_meta(consolidating_pool(), annotations={names.PAUSED: f"until={rfc3339(at(15))}"})
+    held, backoff = propose(None, 0, paused, WASTEFUL)
+
+    assert disrupted_nodes(held) == []
+    assert disrupted_nodes(propose(backoff, 20, paused, WASTEFUL)[0]) == ["b"]

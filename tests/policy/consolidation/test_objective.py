@@ -1,9 +1,10 @@
 """Tests what consolidation of NodePools is worth, and the waves that follow from it."""
 
 import pytest
+from msgspec import to_builtins
 from msgspec.structs import replace
 
-from tests.support.builders import at, disruption, replace_fields
+from tests.support.builders import at, disruption, owner, replace_fields
 from tests.support.engine.states import instance_type
 from tests.support.policy.priced_cluster import (
     MEDIUM,
@@ -138,17 +139,32 @@ def test_a_wave_holds_another_pool_only_if_their_pods_can_share_a_node(moving, o
     assert disrupted_nodes(proposal) == removed
 
 
-@pytest.mark.parametrize(("old_pod_ready", "removed"), [("True", ["b"]), ("False", [])])
-def test_a_slow_start_holds_the_next_wave_only_if_its_workload_is_down(old_pod_ready, removed):
+@pytest.mark.parametrize(
+    ("old_pod_ready", "state", "removed"),
+    [
+        ("True", {}, ["b"]),
+        ("False", {}, []),
+        ("True", {"waiting": {"reason": "ImagePullBackOff"}}, []),
+    ],
+)
+def test_a_surge_holds_the_next_wave_only_if_one_of_its_pods_fails(old_pod_ready, state, removed):
     first = disruption("first", method="consolidation", phase=DisruptionPhase.DELETING)
+    owners = (owner("Deployment", "web"),)
     status = {"conditions": [{"type": "Ready", "status": old_pod_ready}]}
     proposal = consolidate(
         replace_fields(first, spec__moved=(replace(WEB, ready=1),)),
         node("a", MEDIUM, disruption="first"),
-        ReplicaSet(metadata=ObjectMeta(name="web", namespace="shop", uid=WEB.uid)),
-        pod("web-1", "a", labels={names.SURGING: "true"}, status=status),
+        ReplicaSet(
+            metadata=ObjectMeta(name="web", namespace="shop", uid=WEB.uid, owner_references=owners)
+        ),
+        pod(
+            "web-1", "a", labels={names.SURGING: "true"}, owners=to_builtins(owners), status=status
+        ),
         (*node("b", MEDIUM), pod("api-1", "b")),
-        (*node("c", SMALL), pod("web-2", "c")),
+        (
+            *node("c", SMALL),
+            pod("web-2", "c", status={"containerStatuses": [{"name": "main", "state": state}]}),
+        ),
     )
 
     assert disrupted_nodes(proposal) == removed

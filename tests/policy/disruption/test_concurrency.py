@@ -149,7 +149,12 @@ def test_a_node_waits_for_a_command_that_it_would_disturb(
 
 @pytest.mark.parametrize(
     ("phase", "pods", "waits"),
-    [(DELETING, (WEB,), True), (DELETING, (), False), (LAUNCHING, (), True)],
+    [
+        (DELETING, (WEB,), True),
+        (DELETING, (), False),
+        (DELETING, (pod("web-3", ""),), True),
+        (LAUNCHING, (), True),
+    ],
 )
 def test_a_target_waits_only_until_its_planned_pods_have_moved(phase, pods, waits) -> None:
     objects = (node("a", disruption="first"), pods, due_node("b", Method.DRIFT), pod("web-2", "c"))

@@ -24,7 +24,7 @@ from unmoor.model.state.snapshot import View
 
 MAX_COMMAND_SKIP_S = 5.0
 EARLY_S = 0.5
-"""A part that is due this soon runs now, so that it does not need a reconcile of its own."""
+"""A part that is due this soon runs now, so that several commands poll in one reconcile."""
 
 
 class LastRun(NamedTuple):

@@ -1,6 +1,6 @@
 """Runs consolidation less often while it finds nothing in a cluster that keeps changing.
 
-The delay ends at once if a command has moved its pods or ends, a node becomes empty, or a setting,
+The delay ends at once if a command advances, a node becomes empty, a timed wait ends, or a setting,
 a NodePool or a pause changes. The other methods run in every pass.
 """
 
@@ -10,12 +10,14 @@ from collections.abc import Collection
 from typing import NamedTuple
 
 from unmoor.model import names
-from unmoor.model.kinds import DISRUPTIONS, NODE_POOLS, PODS
+from unmoor.model.kinds import PODS
+from unmoor.policy.consolidation import long_rollouts
+from unmoor.policy.consolidation.settled import get_rules
 from unmoor.policy.consolidation.target import list_moving_waves
 from unmoor.policy.disruption.context import DisruptionContext
 from unmoor.policy.disruption.types import Proposal
-from unmoor.policy.methods import registry
-from unmoor.policy.verdict import Reason, Verdict
+from unmoor.policy.methods import registry, timers
+from unmoor.policy.verdict import Method, Reason
 
 FIRST_DELAY_S, DELAY_S = 30.0, 60.0
 EARLY_S = 1.0
@@ -23,6 +25,7 @@ EARLY_S = 1.0
 MIN_PODS = 100
 """In a smaller cluster, a search is quick and is simply repeated."""
 
+_NOT_TRIED = frozenset({Reason.TYPES_UNKNOWN, Reason.AWAITING_NEXT_COMMAND})
 _OTHER_METHODS = [spec.method for spec in registry.METHODS if not spec.is_cost_driven]
 
 
@@ -38,7 +41,7 @@ def propose(
     ctx: DisruptionContext, only: Collection[str], last: SearchBackoff | None
 ) -> tuple[Proposal, SearchBackoff | None]:
     """Run the methods. If consolidation is not due, keep its verdicts and return ``last``."""
-    if only or len(ctx.view.all(PODS)) < MIN_PODS:
+    if only or len(ctx.view.all(PODS)) < MIN_PODS or ctx.get_cached(long_rollouts.find_turn):
         return registry.propose(ctx, only), None
     now, inputs = ctx.moment.mono, _list_inputs(ctx)
     last = last if last and last.inputs == inputs else None
@@ -52,26 +55,30 @@ def propose(
         eligible = last.proposal.eligible | own.eligible
         return Proposal(own.command, (*own.verdicts, *kept), eligible), last
     proposal = registry.propose(ctx)
-    if proposal.command or any(_needs_next_pass(ctx, verdict) for verdict in proposal.verdicts):
+    is_unfinished = any(verdict.reason in _NOT_TRIED for verdict in proposal.verdicts)
+    if proposal.command or is_unfinished or Method.CONSOLIDATION not in proposal.eligible:
         return proposal, None
-    until = now + (DELAY_S if last else FIRST_DELAY_S) - EARLY_S
-    return proposal, SearchBackoff(inputs, until, proposal)
+    delay_s = min(DELAY_S if last else FIRST_DELAY_S, _get_next_end_s(ctx, proposal))
+    return proposal, SearchBackoff(inputs, now + delay_s - EARLY_S, proposal)
 
 
 def _list_inputs(ctx: DisruptionContext) -> object:
-    view, cache = ctx.view, ctx.candidate_cache
+    cache = ctx.candidate_cache
     return (
-        view.settings,
-        [(pool.definition, pool.metadata.annotations) for pool in view.sorted(NODE_POOLS)],
-        [(command.uid, command.is_running) for command in view.sorted(DISRUPTIONS)],
+        get_rules(ctx.view),
+        [command.uid for command in ctx.other_commands if command.stall],
         [command.uid for command in ctx.get_cached(list_moving_waves)],
         [node.name for node in cache.nodes if names.PAUSED in node.metadata.annotations],
         [n.name for n in cache.nodes if n.is_initialized and not cache.get_counted_pods(n.name)],
     )
 
 
-def _needs_next_pass(ctx: DisruptionContext, verdict: Verdict) -> bool:
-    """Return whether the node was not tried, or is empty and waits for ``consolidateAfter``."""
-    if verdict.reason is Reason.TTL_NOT_EXPIRED:
-        return not ctx.candidate_cache.get_counted_pods(verdict.subject.name)
-    return verdict.reason in {Reason.TYPES_UNKNOWN, Reason.AWAITING_NEXT_COMMAND}
+def _get_next_end_s(ctx: DisruptionContext, proposal: Proposal) -> float:
+    """``consolidateAfter`` counts only on empty nodes, since it ends somewhere in most passes."""
+    get_pods = ctx.candidate_cache.get_counted_pods
+    waits = [
+        verdict
+        for verdict in proposal.verdicts
+        if not (verdict.reason is Reason.TTL_NOT_EXPIRED and get_pods(verdict.subject.name))
+    ]
+    return timers.get_next_end_s(ctx, waits)

@@ -106,14 +106,14 @@ class SearchMemory:
         # A node that is briefly blocked is not new when it becomes a candidate again.
         known = {name: p for name, p in self._last.prospects.items() if ctx.view.node(name)}
         tried = {name: (now[name], cause) for name, cause in causes.items()}
-        ctx.settled[ctx.is_observing] = _Settled(until, _get_rules(ctx.view), known | now, tried)
+        ctx.settled[ctx.is_observing] = _Settled(until, get_rules(ctx.view), known | now, tried)
 
 
 def _get_if_settled(
     ctx: DisruptionContext, last: _Settled, nodes: Sequence[Candidate]
 ) -> dict[str, _Prospect]:
     """Return the prospects of the nodes, or none if something relevant has changed."""
-    if ctx.moment.mono >= last.until or last.rules != _get_rules(ctx.view):
+    if ctx.moment.mono >= last.until or last.rules != get_rules(ctx.view):
         return {}
     now = _get_prospects(ctx, nodes)
     rise = sum(prospect.get_rise(last.prospects.get(name)) for name, prospect in now.items())
@@ -132,7 +132,8 @@ def _get_prospects(ctx: DisruptionContext, nodes: Sequence[Candidate]) -> dict[s
     return prospects
 
 
-def _get_rules(view: View) -> object:
+def get_rules(view: View) -> object:
+    """Return the configuration and the commands. Any change to them calls for a new search."""
     return (
         view.settings,
         [(p.definition, p.metadata.annotations) for p in view.sorted(NODE_POOLS)],

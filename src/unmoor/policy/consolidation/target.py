@@ -127,9 +127,11 @@ def list_moving_waves(ctx: DisruptionContext) -> list[Disruption]:
 def _filter_competing(
     ctx: DisruptionContext, wave: Disruption, candidates: Sequence[Candidate]
 ) -> list[Candidate]:
-    """Return the nodes of the pools that the wave's pods may use, and those whose pods may too."""
+    """Return the nodes that are in a pool that the wave uses, or whose pods may move to one."""
     view, nodes = ctx.view, ctx.view.present_nodes()
     pools = {*wave.spec.node_pools, *wave.replacement_pools}
+    if pools - {node.node_pool_name for node in nodes if node.is_ready and not node.is_cordoned}:
+        return list(candidates)  # No node shows which pods the pool's replacements will accept.
     others = NodeFit(view, (node for node in nodes if node.node_pool_name not in pools), ctx.usage)
     pods = find_pending_moves(view, [wave]).pods
     pools.update(node.node_pool_name for pod in pods for node in others.list_allowed(pod))

@@ -24,7 +24,7 @@ from unmoor.model.core.pod import Pod
 from unmoor.model.disruption import Disruption, DisruptionPhase, StallReason
 from unmoor.model.formatting import pluralize
 from unmoor.model.karpenter.node_pool import NodePool
-from unmoor.model.kinds import DISRUPTIONS, NODE_POOLS, PODS
+from unmoor.model.kinds import DISRUPTIONS, NODE_POOLS
 from unmoor.model.memo import by_identity, memoize
 from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
@@ -191,12 +191,7 @@ class CommandLocks:
                 pods = _filter_movable(stall.list_awaited_pods(view, command, moment))
                 keys += (key for pod in pods for key in _list_pod_locks(view, pod))
             else:
-                # One slow pod must not hold the nodes that the others have already moved to.
-                keys += (
-                    ("Target", name)
-                    for pod, name in reservations.get_recorded_placements(view, command).items()
-                    if not command.is_evicting or pod in view.all(PODS)
-                )
+                keys += (("Target", name) for name in _list_needed_targets(view, command))
                 keys += self._add_workloads(command)
         self._locks |= dict.fromkeys(keys, command)
 
@@ -274,6 +269,17 @@ class CommandLocks:
             is_short = bool(workload_recovery.find_unrecovered(view, owners))
             self._unproven[key] = is_short and not any(pod.is_ready for pod in new)
         return "and none of its new pods is ready yet" if self._unproven[key] else ""
+
+
+def _list_needed_targets(view: View, command: Disruption) -> list[str]:
+    """One slow pod must not hold the nodes that the others have already moved to."""
+    placements = reservations.get_recorded_placements(view, command)
+    # An unbound successor has another name, so any of the targets may be meant for it.
+    unready = (pod for owner in command.moved for pod in view.unready_pods_owned_by(owner.uid))
+    if not command.is_evicting or not all(pod.node_name for pod in unready):
+        return list(placements.values())
+    left = {pod.key for node in command.nodes for pod in view.pods_on(node.name)}
+    return [name for pod, name in placements.items() if pod in left]
 
 
 def _filter_movable(pods: Iterable[Pod]) -> list[Pod]:

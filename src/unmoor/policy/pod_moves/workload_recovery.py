@@ -141,16 +141,19 @@ def _has_opted_out(view: View, owner: MovedOwner) -> bool:
 
 
 def find_workload_awaiting_readiness(view: View, command: Disruption) -> UnrecoveredWorkload | None:
-    """Return a moved workload that is down, and whose new pod is unready or has an error.
+    """Return a moved workload without a ready pod, whose new pod is unready or has an error.
 
     A refused pod shows within seconds, but only time tells a pod that never becomes ready from a
-    slow one, or a missing image from a throttled pull.
+    slow one, or a missing image from a throttled pull. While the old pod of a surge still serves,
+    only an error counts.
     """
     for workload in find_unrecovered(view, command.moved):
         unready = view.unready_pods_owned_by(workload.owner.uid)
-        is_down = not (workload.ready or count_released(view, workload.owner))
-        if is_down and any(
-            pod.status.phase == "Running" or workload_health.get_start_error(pod)
+        is_down = not count_released(view, workload.owner)
+        if not workload.ready and any(
+            (is_down and pod.status.phase == "Running")
+            or pod.restarted_containers
+            or workload_health.get_start_error(pod)
             for pod in unready
             if not pod.is_deleting
         ):

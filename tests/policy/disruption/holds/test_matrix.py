@@ -361,7 +361,7 @@ def rollout_halted(c):
 @case("command-locks", "other", "stop stop go go go | stop stop go")
 def another_command_moves_pods_to_it(c):
     c.add(replace_fields(other_command(), spec__moves={"node/a": ("shop/api-1",)}))
-    c.add(pod("api-1", "b"))
+    c.add(pod("api-1", other_command().nodes[0].name))
 
 
 @case("missing-pods", "other", "stop wait wait go go | stop stop go")
