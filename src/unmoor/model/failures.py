@@ -25,6 +25,8 @@ class FailureCause(StrEnum):
     """The node's replacement failed, or would have exceeded a limit."""
     LAUNCH = auto()
     """A replacement failed or went unused, not for lack of capacity. The subject is its pool."""
+    BREAKER = auto()
+    """The same, unless the pool's limits prevented the launch. The circuit breaker counts these."""
     SURGE = auto()
     """The node stayed because the surge of one of its pods failed."""
     WORKLOAD_SURGE = auto()
@@ -65,7 +67,10 @@ def _list_failures(command: Disruption) -> Iterator[tuple[FailureCause, str]]:
     is_cancelled = command.phase is DisruptionPhase.CANCELLED
     has_failed_launch = command.has_failed or (is_cancelled and status.launched)
     if has_failed_launch and not (spec.is_observed or status.insufficient_capacity):
-        yield from ((FailureCause.LAUNCH, pool) for pool in sorted(command.replacement_pools))
+        for pool in sorted(command.replacement_pools):
+            yield FailureCause.LAUNCH, pool
+            if status.launched or not command.exceeded_limits:
+                yield FailureCause.BREAKER, pool
     # A command that was cancelled before its partial drains began has evicted nothing.
     has_failed_drain = status.partial_drain.started_at and (is_cancelled or not command.nodes)
     if has_failed_drain or command.has_lost_partial_drains:

@@ -11,26 +11,29 @@ from datetime import datetime
 from math import inf
 from typing import NamedTuple
 
-from unmoor.model.disruption import Disruption
+from unmoor.model.disruption import Disruption, DisruptionPhase
 from unmoor.model.failures import FailureCause
-from unmoor.model.kinds import NODES
+from unmoor.model.kinds import DISRUPTIONS, NODE_POOLS, NODES
 from unmoor.model.moment import HOUR, Moment, add_seconds, exponential_delay_s
 from unmoor.model.state.snapshot import View
 
 KEPT_FAILURES = 5
 """With the default cooldown, this many failures of a node reach the longest backoff."""
+_POOL_CAUSES = frozenset({FailureCause.LAUNCH, FailureCause.BREAKER})
+"""The causes whose subject is a pool. A successful replacement resets their count."""
 
 
 class BackoffRule(NamedTuple):
     """A delay that starts after the ``tolerated`` failures, and doubles with each further one.
 
-    A failure counts for ``memory_s``.
+    A failure counts for ``memory_s``. The last ``kept`` of a node or pool are never pruned.
     """
 
     first_s: float
     max_s: float
     memory_s: float
     tolerated: int = 0
+    kept: int = 0
 
     def get_delay_s(self, failures: int) -> float:
         return exponential_delay_s(self.first_s, failures - self.tolerated - 1, self.max_s)
@@ -45,12 +48,15 @@ def get_rule(view: View, cause: FailureCause) -> BackoffRule:
             return BackoffRule(timing.replacement_backoff_s, max_s, 2 * max_s)
         case FailureCause.LAUNCH:  # A single failure may be specific to its node.
             return BackoffRule(timing.replacement_backoff_s, max_s, 2 * max_s, tolerated=1)
+        case FailureCause.BREAKER:
+            threshold = view.settings.max_consecutive_failures
+            return get_rule(view, FailureCause.LAUNCH)._replace(kept=threshold)
         case FailureCause.EXCLUSION:
             return BackoffRule(cooldown_s, cooldown_s, cooldown_s)
         case FailureCause.SURGE | FailureCause.WORKLOAD_SURGE:
-            return BackoffRule(cooldown_s, 4 * HOUR, inf)
+            return BackoffRule(cooldown_s, 4 * HOUR, inf, kept=KEPT_FAILURES)
         case FailureCause.RECOVERY:
-            return BackoffRule(cooldown_s, 4 * HOUR, inf, tolerated=1)
+            return BackoffRule(cooldown_s, 4 * HOUR, inf, tolerated=1, kept=1 + KEPT_FAILURES)
         case FailureCause.MAKING_ROOM:
             return BackoffRule(6 * HOUR, 6 * HOUR, 6 * HOUR)
         case FailureCause.PARTIAL_DRAIN:  # Any longer, and a busy pool runs out of movable pods.
@@ -71,6 +77,23 @@ def list_recent(
     return sorted(recent, key=lambda command: command.status.finished_at or moment.wall)
 
 
+def list_consecutive(view: View, cause: FailureCause, subject: str) -> list[Disruption]:
+    """Return the subject's failures of any age since its count was last reset, oldest first."""
+    failed = sorted(view.failures(cause, subject), key=lambda command: command.sort_key)
+    reset = _find_reset(view, cause, subject)
+    return [command for command in failed if reset is None or command.sort_key > reset.sort_key]
+
+
+def _find_reset(view: View, cause: FailureCause, subject: str) -> Disruption | None:
+    """Return a pool's last successful replacement, if a failure came before it."""
+    if cause not in _POOL_CAUSES or not (failed := view.failures(cause, subject)):
+        return None
+    succeeded = (c for c in view.all(DISRUPTIONS).values() if c.phase is DisruptionPhase.SUCCEEDED)
+    own = (c for c in succeeded if subject in c.replacement_pools and not c.spec.is_observed)
+    last = max(own, key=lambda command: command.sort_key, default=None)
+    return last if last and any(c.sort_key < last.sort_key for c in failed) else None
+
+
 def get_retry_time(
     view: View, cause: FailureCause, failed: Sequence[Disruption], moment: Moment
 ) -> datetime | None:
@@ -85,6 +108,7 @@ def find_needed_history(view: View, moment: Moment) -> Iterator[str]:
     """Name the commands whose failures still count, so that they are not pruned.
 
     A failure that never expires is kept for the longest delay, or as one of the last of its node.
+    A success is kept for as long as the failures that would count again without it.
     """
     for cause in filter(view.failures, FailureCause):
         rule, needed = get_rule(view, cause), list_recent(view, cause, None, moment)
@@ -92,7 +116,12 @@ def find_needed_history(view: View, moment: Moment) -> Iterator[str]:
             needed = [command for command in needed if not command.spec.is_observed]
         if rule.memory_s == inf:
             needed = [c for c in needed if moment.is_recent(c.status.finished_at, rule.max_s)]
-            for node in view.all(NODES).values():
-                failed = sorted(view.failures(cause, node.uid), key=lambda c: c.sort_key)
-                needed += failed[-(rule.tolerated + KEPT_FAILURES) :]
+        if cause in _POOL_CAUSES:
+            subjects = [pool.name for pool in view.sorted(NODE_POOLS)]
+            needed += filter(None, (_find_reset(view, cause, pool) for pool in subjects))
+        else:
+            subjects = [node.uid for node in view.all(NODES).values()]
+        if kept := rule.kept:
+            for subject in subjects:
+                needed += list_consecutive(view, cause, subject)[-kept:]
         yield from (command.name for command in needed)

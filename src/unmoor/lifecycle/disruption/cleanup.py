@@ -23,7 +23,7 @@ from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
 from unmoor.policy import backoffs
 from unmoor.policy.consolidation import long_rollouts
-from unmoor.policy.disruption.health import pool_breaker, rollout
+from unmoor.policy.disruption.health import rollout
 from unmoor.policy.disruption.holds import repair_holds
 from unmoor.policy.disruption.schedules import domains, pace
 from unmoor.policy.disruption.worth.cooldown import get_workload_cooldown_s
@@ -109,7 +109,6 @@ def find_prunable(view: View, moment: Moment) -> list[Disruption]:
     if all(command.name in needed for command in prunable):
         return []  # This is so in most passes, and the lookups below read every moved workload.
     needed.update(
-        pool_breaker.find_needed_history(view),
         rollout.find_needed_history(view),
         long_rollouts.find_needed_history(view, moment),
         LostReplicas(view).list_needed_history(),

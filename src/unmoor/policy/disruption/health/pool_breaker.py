@@ -7,15 +7,14 @@ the breaker. Other pools, and commands that launch nothing, are not affected.
 
 from __future__ import annotations
 
-from collections.abc import Iterator
 from datetime import datetime
 from typing import NamedTuple
 
-from unmoor.model.disruption import Disruption, DisruptionPhase
+from unmoor.model.disruption import Disruption
 from unmoor.model.failures import FailureCause
 from unmoor.model.formatting import pluralize
 from unmoor.model.karpenter.node_pool import NodePool
-from unmoor.model.kinds import DISRUPTIONS, NODE_POOLS
+from unmoor.model.kinds import NODE_POOLS
 from unmoor.model.moment import Moment, add_seconds, rfc3339
 from unmoor.model.state.snapshot import View
 from unmoor.policy import backoffs
@@ -55,10 +54,10 @@ def find_backoffs(view: View, moment: Moment) -> dict[str, PoolBackoff]:
 
 def _check_breaker(view: View, pool: NodePool, moment: Moment) -> PoolBackoff | None:
     """Failures of any age count, but the breaker closes when the last one is no longer recent."""
-    failures = list(filter(_counts_for_breaker, _list_consecutive(view, pool)))
+    failures = backoffs.list_consecutive(view, FailureCause.BREAKER, pool.name)
     if not 0 < view.settings.max_consecutive_failures <= len(failures):
         return None
-    rule, failed_at = backoffs.get_rule(view, FailureCause.LAUNCH), failures[-1].status.finished_at
+    rule, failed_at = backoffs.get_rule(view, FailureCause.BREAKER), failures[-1].status.finished_at
     if failed_at is None or not moment.is_recent(failed_at, rule.memory_s):
         return None
     delay_s = rule.get_delay_s(len(failures))
@@ -69,36 +68,8 @@ def _check_breaker(view: View, pool: NodePool, moment: Moment) -> PoolBackoff | 
 def _check_backoff(view: View, pool: NodePool, moment: Moment) -> PoolBackoff | None:
     """Only recent failures count, and a replacement that merely went unused does not."""
     recent = [c.name for c in backoffs.list_recent(view, FailureCause.LAUNCH, pool.name, moment)]
-    failures = [c for c in _list_consecutive(view, pool) if c.has_failed and c.name in recent]
+    consecutive = backoffs.list_consecutive(view, FailureCause.LAUNCH, pool.name)
+    failures = [c for c in consecutive if c.has_failed and c.name in recent]
     by_end = failures[:1] + sorted(failures[1:], key=lambda command: recent.index(command.name))
     retry_at = backoffs.get_retry_time(view, FailureCause.LAUNCH, by_end, moment)
     return PoolBackoff(pool, failures, retry_at) if retry_at else None
-
-
-def _counts_for_breaker(command: Disruption) -> bool:
-    return bool(command.status.launched) or not command.exceeded_limits
-
-
-def _list_consecutive(view: View, pool: NodePool) -> list[Disruption]:
-    """Return the pool's failures since its last success, oldest first."""
-    failures = sorted(view.failures(FailureCause.LAUNCH, pool.name), key=lambda c: c.sort_key)
-    success = _find_last_success(view, pool) if failures else None
-    return [c for c in failures if success is None or c.sort_key > success.sort_key]
-
-
-def _find_last_success(view: View, pool: NodePool) -> Disruption | None:
-    succeeded = (c for c in view.all(DISRUPTIONS).values() if c.phase is DisruptionPhase.SUCCEEDED)
-    own = (c for c in succeeded if pool.name in c.replacement_pools and not c.spec.is_observed)
-    return max(own, key=lambda command: command.sort_key, default=None)
-
-
-def find_needed_history(view: View) -> Iterator[str]:
-    """Name each pool's latest failures, and the success that separates them from older ones."""
-    max_failures = view.settings.max_consecutive_failures
-    for pool in view.sorted(NODE_POOLS):
-        counted = [c.name for c in _list_consecutive(view, pool) if _counts_for_breaker(c)]
-        yield from counted[::-1][:max_failures]
-        failures = view.failures(FailureCause.LAUNCH, pool.name)
-        success = _find_last_success(view, pool)
-        if success and any(command.sort_key < success.sort_key for command in failures):
-            yield success.name
