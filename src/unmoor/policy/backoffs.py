@@ -18,7 +18,7 @@ from unmoor.model.moment import HOUR, Moment, add_seconds, exponential_delay_s
 from unmoor.model.state.snapshot import View
 
 KEPT_FAILURES = 5
-"""With the default cooldown, this many failures of a node reach the longest backoff."""
+"""Failures are also counted as attempts, so this many are kept even if fewer set the delay."""
 _POOL_CAUSES = frozenset({FailureCause.LAUNCH, FailureCause.BREAKER})
 """The causes whose subject is a pool. A successful replacement resets their count."""
 
@@ -26,17 +26,25 @@ _POOL_CAUSES = frozenset({FailureCause.LAUNCH, FailureCause.BREAKER})
 class BackoffRule(NamedTuple):
     """A delay that starts after the ``tolerated`` failures, and doubles with each further one.
 
-    A failure counts for ``memory_s``. The last ``kept`` of a node or pool are never pruned.
+    A failure counts for ``memory_s``. With ``min_kept``, the last failures of a subject count at
+    any age, and at least that many are never pruned.
     """
 
     first_s: float
     max_s: float
     memory_s: float
     tolerated: int = 0
-    kept: int = 0
+    min_kept: int = 0
 
     def get_delay_s(self, failures: int) -> float:
         return exponential_delay_s(self.first_s, failures - self.tolerated - 1, self.max_s)
+
+    def count_kept(self) -> int:
+        """Return how many of the last failures to keep, so that pruning never shortens a delay."""
+        kept = self.min_kept
+        while kept and self.get_delay_s(kept) < self.get_delay_s(kept + self.tolerated + 1):
+            kept += 1
+        return kept
 
 
 def get_rule(view: View, cause: FailureCause) -> BackoffRule:
@@ -50,13 +58,13 @@ def get_rule(view: View, cause: FailureCause) -> BackoffRule:
             return BackoffRule(timing.replacement_backoff_s, max_s, 2 * max_s, tolerated=1)
         case FailureCause.BREAKER:
             threshold = view.settings.max_consecutive_failures
-            return get_rule(view, FailureCause.LAUNCH)._replace(kept=threshold)
+            return get_rule(view, FailureCause.LAUNCH)._replace(min_kept=threshold)
         case FailureCause.EXCLUSION:
             return BackoffRule(cooldown_s, cooldown_s, cooldown_s)
         case FailureCause.SURGE | FailureCause.WORKLOAD_SURGE:
-            return BackoffRule(cooldown_s, 4 * HOUR, inf, kept=KEPT_FAILURES)
+            return BackoffRule(cooldown_s, 4 * HOUR, inf, min_kept=KEPT_FAILURES)
         case FailureCause.RECOVERY:
-            return BackoffRule(cooldown_s, 4 * HOUR, inf, tolerated=1, kept=1 + KEPT_FAILURES)
+            return BackoffRule(cooldown_s, 4 * HOUR, inf, tolerated=1, min_kept=KEPT_FAILURES)
         case FailureCause.MAKING_ROOM:
             return BackoffRule(6 * HOUR, 6 * HOUR, 6 * HOUR)
         case FailureCause.PARTIAL_DRAIN:  # Any longer, and a busy pool runs out of movable pods.
@@ -121,7 +129,7 @@ def find_needed_history(view: View, moment: Moment) -> Iterator[str]:
             needed += filter(None, (_find_reset(view, cause, pool) for pool in subjects))
         else:
             subjects = [node.uid for node in view.all(NODES).values()]
-        if kept := rule.kept:
+        if kept := rule.count_kept():
             for subject in subjects:
                 needed += list_consecutive(view, cause, subject)[-kept:]
         yield from (command.name for command in needed)

@@ -11,6 +11,7 @@ from tests.support.lifecycle.reconcilers import DISRUPTION
 from tests.support.policy.priced_cluster import consolidating_pool
 from unmoor.lifecycle.disruption.cleanup import find_prunable
 from unmoor.model.config.settings import Settings
+from unmoor.model.config.timing import Timing
 from unmoor.model.disruption import (
     NOT_RECOVERED,
     DisruptionPhase,
@@ -20,6 +21,7 @@ from unmoor.model.disruption import (
     ReplacementSpec,
 )
 from unmoor.model.moment import HOUR
+from unmoor.policy.disruption.health.pool_breaker import find_backoffs
 
 MOVED = (MovedOwner("ReplicaSet", "shop", "web", "uid-rs"),)
 UNCORDONED = {"n": NodeExclusion(ExclusionReason.UNCORDONED)}
@@ -72,12 +74,12 @@ def replacement(name, phase, ended_s=0):
 
 
 def test_failures_counted_by_circuit_breaker_are_kept() -> None:
-    commands = [replacement(f"old-{n}", DisruptionPhase.CANCELLED, n - 10_000) for n in range(4)]
-    settings = Settings(disruption_history_limit=0, max_consecutive_failures=3)
+    commands = [replacement(f"old-{n}", DisruptionPhase.CANCELLED, n - 10_000) for n in range(9)]
+    settings = Settings(disruption_history_limit=0, max_consecutive_failures=8)
     env = FakeEnvironment(consolidating_pool(), *commands, settings=settings)
     env.settle(DISRUPTION)
 
-    assert env.names("Disruption") == ["old-1", "old-2", "old-3"]
+    assert env.names("Disruption") == [command.name for command in commands[1:]]
 
 
 def test_success_between_failures_is_kept_as_long_as_the_older_failures():
@@ -132,3 +134,19 @@ def test_pruning_does_not_revive_the_backoff_of_a_pool_without_a_breaker():
     commands.append(replacement("c", DisruptionPhase.SUCCEEDED))
 
     assert list_pruned(consolidating_pool(), *commands, after_s=0, max_consecutive_failures=0) == []
+
+
+@pytest.mark.parametrize(
+    ("first_s", "threshold", "kept"), [(60, 5, 7), (60, 1, 7), (1, 5, 13), (1800, 5, 5)]
+)
+def test_pruning_does_not_shorten_the_delay_of_a_breaker(first_s, threshold, kept):
+    pool, timing = consolidating_pool(), Timing(replacement_backoff_s=first_s)
+    settings = {"timing": timing, "max_consecutive_failures": threshold}
+    commands = [replacement(f"old-{n}", DisruptionPhase.CANCELLED, -n * HOUR) for n in range(20)]
+
+    pruned = list_pruned(pool, *commands, after_s=0, **settings)
+
+    left = [command for command in commands if command.name not in pruned]
+    view = builders.make_view(pool, *left, settings=Settings(**settings))
+    assert find_backoffs(view, builders.moment())["default"].retry_at == builders.at(1800)
+    assert left == commands[:kept]
