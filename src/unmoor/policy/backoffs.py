@@ -71,6 +71,13 @@ def get_rule(view: View, cause: FailureCause) -> BackoffRule:
             return BackoffRule(HOUR, HOUR, HOUR)
 
 
+def get_halt_rule(view: View) -> BackoffRule:
+    """The failures of a rollout have no cause in the index, since a user can reset their count."""
+    timing = view.settings.timing
+    first_s, max_s = timing.failed_offering_ttl_s, timing.max_failed_offering_ttl_s
+    return BackoffRule(first_s, max_s, inf, min_kept=KEPT_FAILURES)
+
+
 def list_recent(
     view: View, cause: FailureCause, subject: str | None, moment: Moment
 ) -> list[Disruption]:

@@ -52,15 +52,9 @@ from unmoor.model.karpenter.node_claim import CLAIM_DRIFTED
 from unmoor.model.karpenter.node_pool import NodePool
 from unmoor.model.kinds import DISRUPTIONS, NODE_POOLS
 from unmoor.model.memo import by_identity, memoize
-from unmoor.model.moment import (
-    MAX_TIME,
-    MIN_TIME,
-    Moment,
-    add_seconds,
-    exponential_delay_s,
-    rfc3339,
-)
+from unmoor.model.moment import MAX_TIME, MIN_TIME, Moment, add_seconds, rfc3339
 from unmoor.model.state.snapshot import View
+from unmoor.policy import backoffs
 from unmoor.policy.disruption.health.rollout_health import (
     UNTESTED,
     Undecided,
@@ -78,8 +72,6 @@ from unmoor.policy.pod_moves.workload_recovery import get_timeout_s
 from unmoor.policy.verdict import EVENTUAL_METHODS, Method, Reason
 
 REVISION_CHARS = 16
-KEPT_FAILURES = 5
-"""Pruning keeps this many failures of a template, enough to reach the longest default delay."""
 
 
 class Stage(StrEnum):
@@ -181,10 +173,8 @@ def _list_failures(commands: Iterable[Disruption], pool: NodePool) -> list[Disru
 
 def _get_retry_time(view: View, failures: list[Disruption], share: float = 1.0) -> datetime | None:
     """Return when this ``share`` of the delay ends, or None while a failed command still drains."""
-    timing, times = view.settings.timing, []
-    delay_s = share * exponential_delay_s(
-        timing.failed_offering_ttl_s, len(failures) - 1, timing.max_failed_offering_ttl_s
-    )
+    delay_s = share * backoffs.get_halt_rule(view).get_delay_s(len(failures))
+    times = []
     for command in failures:
         if (ended_at := command.ended_at) is None:
             return None
@@ -438,6 +428,7 @@ def _find_recovery(history: list[Disruption], pool: NodePool) -> Disruption | No
 
 def find_needed_history(view: View) -> Iterator[str]:
     """Name the few commands that the stages depend on, so that they are not pruned."""
+    kept = backoffs.get_halt_rule(view).count_kept()
     for pool in view.sorted(NODE_POOLS):
         history, current = list_history(view, pool), _list_current(view, pool)
         healthy = (c for c in current if _is_healthy(c.status.health.get(pool.name)))
@@ -451,8 +442,8 @@ def find_needed_history(view: View) -> Iterator[str]:
             next((c for c in _list_since_halt(view, current, pool) if c.has_drained), None)
             if failures
             else None,
-            *failures[:KEPT_FAILURES],
-            *_list_tolerated(current, pool)[:KEPT_FAILURES],
+            *failures[:kept],
+            *_list_tolerated(current, pool)[:kept],
             *_list_failures(history, pool)[:1],
             _find_bad_start(history, pool),
             _find_recovery(history, pool),
