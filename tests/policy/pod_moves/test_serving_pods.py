@@ -6,6 +6,8 @@ from tests.support.app.kubectl_dumps import NOW, load_snapshot, obj
 from tests.support.app.running_work import after, pool
 from tests.support.app.v1_dumps import member
 from tests.support.app.workloads import owner, replica, unready
+from unmoor.lifecycle.disruption.cleanup import find_prunable
+from unmoor.model.config.settings import Settings
 from unmoor.policy.consolidation.method import METHOD, should_disrupt
 from unmoor.policy.disruption.selection import eligibility
 from unmoor.policy.verdict import Reason
@@ -20,9 +22,13 @@ def command(minutes_ago, kind="ReplicaSet", ready=2, **status):
     return obj("Disruption", f"consolidation-{minutes_ago}", meta, spec=spec, status=status)
 
 
-def list_blockers(*items):
+def load_cluster(*items):
     now = obj("Namespace", "new", {"creationTimestamp": NOW})
-    snapshot = load_snapshot(pool(), *member("a"), *member("b"), now, *items)
+    return load_snapshot(pool(), *member("a"), *member("b"), now, *items)
+
+
+def list_blockers(*items):
+    snapshot = load_cluster(*items)
     scan = eligibility.scan_nodes(snapshot.store, METHOD, should_disrupt, snapshot.moment)
     return [verdict.reason for verdict in scan.results[0].verdicts if verdict.is_blocking]
 
@@ -63,3 +69,22 @@ def test_a_drain_that_keeps_being_cancelled_for_its_pods_backs_off(minutes_ago, 
         list_blockers(owner("web", 2), replica("web-0", "a"), replica("web-1", "a"), *commands)
         == expected
     )
+
+
+@pytest.mark.parametrize(
+    ("items", "is_kept"),
+    [
+        ([command(239, "CloneSet"), replica("web-0", "a", kind="CloneSet", age_s=90_000)], True),
+        ([command(241, "CloneSet"), replica("web-0", "a", kind="CloneSet", age_s=90_000)], False),
+        ([command(60, "CloneSet"), replica("web-0", "a", kind="CloneSet", age_s=3630)], False),
+        ([command(60), owner("web", 1), replica("web-0", "a", age_s=90_000)], False),
+        ([command(60), owner("web", 3), unready("web-2", "b", age_s=3630)], True),
+        ([command(60), owner("web", 3), unready("web-2", "b", age_s=30)], False),
+    ],
+    ids=["not replaced", "long ago", "replaced", "scaled in", "moved unready", "scaled up"],
+)
+def test_a_command_is_not_pruned_while_it_is_evidence_about_a_successor(items, is_kept):
+    snapshot = load_cluster(*items)
+    snapshot.store.configure(Settings(disruption_history_limit=0))
+
+    assert len(find_prunable(snapshot.store, snapshot.moment)) == (0 if is_kept else 1)

@@ -9,6 +9,7 @@ touched.
 from __future__ import annotations
 
 from collections.abc import Iterable
+from itertools import islice
 from typing import Any
 
 from unmoor.lifecycle import live_reads
@@ -27,6 +28,7 @@ from unmoor.policy.disruption.health import rollout
 from unmoor.policy.disruption.holds import repair_holds
 from unmoor.policy.disruption.schedules import domains, pace
 from unmoor.policy.disruption.worth.cooldown import get_workload_cooldown_s
+from unmoor.policy.pod_moves import successor
 from unmoor.policy.pod_moves.workload_recovery import LostReplicas, get_timeout_s
 from unmoor.policy.verdict import Method, Reason, Verdict
 
@@ -116,7 +118,9 @@ def find_prunable(view: View, moment: Moment) -> list[Disruption]:
         pace.find_needed_history(view),
         domains.find_needed_history(view, moment.wall),
     )
-    return [c for c in prunable if c.name not in needed][:MAX_DELETIONS_PER_STEP]
+    prunable = [c for c in prunable if c.name not in needed]
+    unused = (c for c in prunable if not successor.is_needed_history(view, c, moment))
+    return list(islice(unused, MAX_DELETIONS_PER_STEP))
 
 
 def _has_recent_moves(view: View, command: Disruption, moment: Moment) -> bool:

@@ -135,7 +135,7 @@ class Successors:
         """The commands that have recently finished moving pods, by the UID of each owner."""
         moves = defaultdict[str, list[tuple[Disruption, MovedOwner]]](list)
         for command in self._view.sorted(DISRUPTIONS):
-            if command.has_drained and self._moment.is_recent(command.status.finished_at, MEMORY_S):
+            if _has_drained_recently(command, self._moment):
                 for owner in command.moved:
                     moves[owner.uid].append((command, owner))
         return moves
@@ -209,6 +209,28 @@ class Successors:
             for uid in workload.controller_uids
             for pod in view.unready_pods_owned_by(uid)
         )
+
+
+def _has_drained_recently(command: Disruption, moment: Moment) -> bool:
+    return command.has_drained and moment.is_recent(command.status.finished_at, MEMORY_S)
+
+
+def is_needed_history(view: View, command: Disruption, moment: Moment) -> bool:
+    """Return whether ``find_moved_unready`` or ``list_lost`` may depend on a finished command.
+
+    They do not once its pods have ready successors, so a healthy cluster keeps no extra history.
+    """
+    if not _has_drained_recently(command, moment):
+        return False
+    for owner in command.moved:
+        pods = [p for p in view.pods_owned_by(owner.uid) if not (p.is_deleting or p.is_terminal)]
+        if any(not p.is_ready and workload_recovery.may_have_moved(command, p) for p in pods):
+            return True
+        if pods and all(pod.created_at < command.created_at for pod in pods):
+            workload = workload_health.get_workload(view, pods[0])
+            if workload and workload.replicas is None:
+                return True
+    return False
 
 
 def _awaits_load_balancers(view: View, pod: Pod, moment: Moment) -> bool:
