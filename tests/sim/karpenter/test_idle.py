@@ -6,7 +6,7 @@ from tests.support import builders
 from unmoor.model import names
 from unmoor.model.core.meta import with_annotations, with_meta
 from unmoor.model.state.snapshot import View
-from unmoor.sim.karpenter import idle
+from unmoor.sim.karpenter import disruption
 
 NODE, POD = builders.node(), builders.pod()
 
@@ -14,7 +14,7 @@ NODE, POD = builders.node(), builders.pod()
 def search_at(view, *times_s):
     search = None
     for time_s in times_s:
-        search = idle.record_search(view, search, builders.moment(time_s))
+        search = disruption.record_search(view, search, builders.moment(time_s))
     return search
 
 

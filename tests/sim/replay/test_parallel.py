@@ -14,7 +14,7 @@ from tests.support.app.v1_dumps import member, node_pool
 from tests.support.e2e.deployment import UNMOOR
 from tests.support.real_time import TIMEOUT_S
 from unmoor.errors import Failure
-from unmoor.sim.replay.parallel import run_in_parallel
+from unmoor.sim.replay.comparison import run_in_parallel
 
 
 def crash(_progress):

@@ -8,8 +8,8 @@
    happens between commands.
 3. ``commands`` describes each command, with the risks from ``forced_drains``, ``lost_data``,
    ``lost_work`` and ``preferences``.
-4. ``lower_bound`` and ``rollouts`` add their figures, and ``comparisons`` lists the slower
-   estimates, such as ``karpenter_estimate`` and the savings of ``blockers``.
+4. ``lower_bound`` adds its figure, and ``comparisons`` lists the slower estimates, such as
+   ``karpenter_estimate`` and the savings of ``blockers``.
 
 Only the first command is what the controller would do now. Plan and run diverge when a node or a
 drain is faster or slower than assumed, when the launched type fits a pod that other listed types do

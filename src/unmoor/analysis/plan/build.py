@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from datetime import datetime
 from math import ceil
+from statistics import mean
 from typing import NamedTuple
 
 from msgspec import UNSET, UnsetType
@@ -16,8 +17,7 @@ from unmoor.analysis.plan.commands import MONEY_DIGITS, round_hourly, to_monthly
 from unmoor.analysis.plan.lower_bound import compute_lower_bound
 from unmoor.analysis.plan.planner import Planner, PlanScope
 from unmoor.analysis.plan.projection import Projection
-from unmoor.analysis.plan.repack_options import read_repack_settings
-from unmoor.analysis.plan.rollouts import estimate_rollouts
+from unmoor.analysis.rollout_estimate import estimate_drift
 from unmoor.engine.scheduling.nodes import PodUsageCache
 from unmoor.model import names, resources
 from unmoor.model.cloudprovider.types import has_estimated_price
@@ -26,18 +26,23 @@ from unmoor.model.core.node import Node
 from unmoor.model.core.pod import Pod
 from unmoor.model.duration import format_duration
 from unmoor.model.formatting import format_names, pluralize
-from unmoor.model.kinds import PODS
+from unmoor.model.karpenter.node_pool import NodePool
+from unmoor.model.kinds import NODE_POOLS, PODS
 from unmoor.model.moment import Moment
 from unmoor.model.quantity import QuantityError
 from unmoor.model.state.snapshot import View
 from unmoor.policy.disruption.bill import BillTotals, has_commitments, read_bill
 from unmoor.policy.disruption.context import DisruptionContext
-from unmoor.policy.disruption.schedules import max_wait
+from unmoor.policy.disruption.schedules import domains, max_wait, pace, windows
+from unmoor.policy.disruption.worth import objective
 from unmoor.policy.methods.registry import select_methods
 from unmoor.policy.modes import get_mode
 from unmoor.policy.pods import get_workload
 from unmoor.policy.provisioning import offerings, pending_pods
 from unmoor.policy.verdict import Method, Reason
+
+_STUCK_REASONS = frozenset({Reason.PODS_UNSCHEDULABLE, Reason.NODE_POOL_CONSTRAINT})
+"""The blockers that only the plan's simulation shows."""
 
 
 class PlanDraft(NamedTuple):
@@ -74,7 +79,7 @@ def draft_plan(
     initial = Projection(view, moment)
     planner = Planner(Projection(initial, moment), scope)
     consolidates = includes_consolidation(scope)
-    repack = read_repack_settings(planner.new_context()) if consolidates else None
+    repack = _read_repack_settings(planner.new_context()) if consolidates else None
     commands: list[schema.PlanCommand] = []
     progress("searching for the first command")
     for command in planner:
@@ -84,7 +89,7 @@ def draft_plan(
             f"{pluralize(len(command.nodes), 'node')}"
         )
     before, after = build_totals(initial), build_totals(planner.projection)
-    rollouts = tuple(estimate_rollouts(initial, planner, commands))
+    rollouts = tuple(_estimate_rollouts(initial, planner, commands))
     document = schema.PlanDocument(
         at=moment.wall,
         commands=tuple(commands),
@@ -183,6 +188,48 @@ def build_bound(draft: PlanDraft) -> schema.PlanLowerBound | None:
     return schema.PlanLowerBound(
         round(bound.usd_per_h, MONEY_DIGITS), str(bound.method), bound.fallback_reason
     )
+
+
+def _estimate_rollouts(
+    initial: Projection, final: Planner, commands: Sequence[schema.PlanCommand]
+) -> Iterator[schema.PlanRollout]:
+    """Yield an estimate for each pool if the plan names drift, or else for those with controls.
+
+    A plan may end long before its rollouts do.
+    """
+    scope = final.scope
+    if scope.methods and Method.DRIFT not in scope.methods:
+        return
+    pools = [
+        p for p in initial.sorted(NODE_POOLS) if scope.methods or _has_rollout_controls(initial, p)
+    ]
+    if not pools:
+        return
+    ctx = DisruptionContext(initial, initial.moment)
+    ctx.candidate_cache.restrict(scope.includes)
+    lengths_s = [c.duration_seconds for c in commands if c.method == Method.DRIFT and c.moves]
+    assumed = (mean(lengths_s), "as in the plan") if lengths_s else None
+    stuck = {
+        v.subject.name
+        for v in final.verdicts
+        if v.method is Method.DRIFT and v.reason in _STUCK_REASONS
+    }
+    estimates = estimate_drift(ctx, assumed, stuck)
+    for pool in pools:
+        if (found := estimates.get(pool.name)) and found.nodes:
+            yield schema.PlanRollout(
+                pool.display_name,
+                found.nodes,
+                len(found.blocked),
+                found.ends_at and found.ends_at.replace(microsecond=0),
+                str(found.control),
+                found.describe(initial.moment.wall),
+            )
+
+
+def _has_rollout_controls(view: Projection, pool: NodePool) -> bool:
+    has_windows = view.has_pod_windows or windows.has_windows(pool)
+    return has_windows or pace.has_pace(pool) or bool(domains.get_key(pool))
 
 
 def _describe_remaining_rollout(
@@ -303,3 +350,40 @@ def _build_warnings(
                 f"the drain of {format_names(command.nodes)} waits until {format_names(exhausted)} "
                 "allows an eviction"
             )
+
+
+class _RepackSettings(NamedTuple):
+    """Whether any pool repacks, and what moving a pod must save, in USD per hour.
+
+    They fill the ``repack`` field of a plan's JSON, which released versions wrote. Its only option
+    is the plan itself, so it cannot contradict the other figures. No report shows it.
+    """
+
+    is_enabled: bool
+    min_saving_per_pod: float
+
+    def describe(
+        self, commands: Sequence[schema.PlanCommand], after: schema.PlanTotals
+    ) -> schema.PlanRepack | None:
+        if after.price_per_hour is None:
+            return None
+        option = schema.PlanRepackOption(
+            self.min_saving_per_pod,
+            sum(len(command.nodes) for command in commands),
+            sum(len(command.moves) for command in commands),
+            after.price_per_hour,
+        )
+        return schema.PlanRepack(self.is_enabled, self.min_saving_per_pod, (option,), None)
+
+
+def _read_repack_settings(ctx: DisruptionContext) -> _RepackSettings | None:
+    """Return the settings for the cluster in ``ctx``, or None if no pool consolidates."""
+    pools = [pool for pool in ctx.view.sorted(NODE_POOLS) if pool.is_consolidation_enabled]
+    if not pools or ctx.simulation is None:
+        return None
+    per_pod = ctx.view.settings.repack_min_saving_per_pod
+    by_default = min(ctx.get_cached(objective.Objective).usd_per_move.values(), default=0.0)
+    return _RepackSettings(
+        any(objective.allows_repack(ctx.view, pool) for pool in pools),
+        float(f"{by_default:.2g}") if per_pod is None else per_pod,
+    )

@@ -6,7 +6,7 @@ read, and the last commands have shown that the new nodes work.
 
 from __future__ import annotations
 
-from collections import Counter
+from collections import Counter, defaultdict
 from collections.abc import Iterator, Sequence
 from datetime import datetime
 
@@ -16,8 +16,8 @@ from unmoor.analysis.check.adoption import NO_CONTROLLER, START_CONTROLLER
 from unmoor.analysis.explain import gates
 from unmoor.analysis.explain.disruption import describe_state, describe_without_controller
 from unmoor.analysis.explain.focus import FocusedContext
-from unmoor.analysis.node_holds import may_last
-from unmoor.analysis.rollout import holds, unmarked_drift
+from unmoor.analysis.node_holds import list_node_holds, may_last, to_hold
+from unmoor.analysis.rollout import unmarked_drift
 from unmoor.analysis.rollout.failure import REVERT, RolloutFailure, find_failure
 from unmoor.analysis.rollout.schema import (
     NodeProgress,
@@ -27,6 +27,7 @@ from unmoor.analysis.rollout.schema import (
     RolloutState,
 )
 from unmoor.analysis.rollout_estimate import estimate_drift
+from unmoor.model.core.meta import with_meta
 from unmoor.model.core.node import Node
 from unmoor.model.disruption import Disruption, Health
 from unmoor.model.formatting import pluralize
@@ -35,15 +36,24 @@ from unmoor.model.karpenter.node_pool import NodePool
 from unmoor.model.kinds import DISRUPTIONS, NODE_POOLS
 from unmoor.model.moment import Moment, add_seconds
 from unmoor.model.state.snapshot import View
+from unmoor.policy.disruption.context import DisruptionContext
 from unmoor.policy.disruption.health import rollout
 from unmoor.policy.disruption.health.rollout_health import Undecided
+from unmoor.policy.disruption.holds import table
+from unmoor.policy.disruption.holds.find import find_holds
+from unmoor.policy.disruption.holds.types import HoldContext
 from unmoor.policy.disruption.schedules import domains
+from unmoor.policy.methods import drift
 from unmoor.policy.pod_moves import workload_health
-from unmoor.policy.verdict import Ends, Hold, Method, Reason
+from unmoor.policy.verdict import Ends, Hold, Method, Reason, Scope
 
 UNMOOR, KARPENTER = "unmoor", "karpenter"
 _REPAIR_REMEDY = f"{REVERT}; otherwise repair the node, or remove it with kubectl delete node"
 _AWAITING_TURN = (RolloutHold("it is waiting for its turn"),)
+_KARPENTERS_RULES = {
+    rule.name for rule in table.select("do-not-disrupt", "pod-annotations", "pdbs")
+}
+"""The protections that Karpenter honors too."""
 
 
 def get_status(
@@ -183,7 +193,7 @@ def _list_nodes(
     held: dict[str, list[Hold]] = {}
     if due:
         ctx = FocusedContext(view, moment, [node for _, node in pairs if node])
-        held = (holds.find_own_holds if is_own else holds.find_karpenters_holds)(ctx, pool)
+        held = (_find_own_holds if is_own else _find_karpenters_holds)(ctx, pool)
     faults = workload_health.StuckNodes(view, moment).find_all()
     faults |= {node.name: "it is NotReady" for _, node in pairs if node and not node.is_ready}
     if failure:
@@ -207,6 +217,36 @@ def _list_nodes(
     extra = set(_find_extra_replacements(view, listed))
     counted = (node for node in listed if node.node_claim not in extra)
     return tuple(sorted(counted, key=lambda node: (node.zone, node.name)))
+
+
+def _find_own_holds(ctx: DisruptionContext, _pool: NodePool) -> dict[str, list[Hold]]:
+    """Return what keeps unmoor from replacing each drifted node, by name, the widest first."""
+    held = defaultdict[str, list[Hold]](list)
+    for found in list_node_holds(ctx, Method.DRIFT):
+        by_scope = (hold for scope in Scope for hold in found.holds if hold.scope is scope)
+        held[found.candidate.node.name] += by_scope
+    # Only the search shows whether the pods fit elsewhere. Its command is not running, so the nodes
+    # that it leaves out are only waiting for their turn.
+    for verdict in drift.propose(ctx).verdicts:
+        own = held[verdict.subject.name]
+        known = {Reason.AWAITING_NEXT_COMMAND, *(hold.reason for hold in own)}
+        if verdict.is_blocking and verdict.subject.kind == "Node" and verdict.reason not in known:
+            own.append(to_hold(ctx, verdict))
+    return held
+
+
+def _find_karpenters_holds(ctx: DisruptionContext, pool: NodePool) -> dict[str, list[Hold]]:
+    """Like ``_find_own_holds``, but for Karpenter, which ignores unmoor's controls."""
+    context, plain = (
+        HoldContext(ctx.view, ctx.moment, Method.DRIFT),
+        with_meta(pool, annotations={}),
+    )
+    limits = find_holds(context, plain, table.BUDGETS)
+    shared = [hold for hold in limits if hold.reason is Reason.BUDGET_EXHAUSTED]
+    return {
+        found.candidate.node.name: [h for h in found.holds if h.rule in _KARPENTERS_RULES] or shared
+        for found in list_node_holds(ctx, Method.DRIFT)
+    }
 
 
 def _find_extra_replacements(view: View, listed: Sequence[RolloutNode]) -> Iterator[str]:

@@ -10,26 +10,29 @@ import asyncio
 from collections.abc import Awaitable, Callable, Sequence
 from http import HTTPStatus
 
-from unmoor.analysis.apply import direct_mode
+from unmoor.analysis.apply import direct_mode, direct_partial_drain
 from unmoor.analysis.apply.next_action import MakeRoomAction
 from unmoor.analysis.apply.preconditions import PreconditionError
 from unmoor.app.apply.cluster import TargetCluster, is_rejection
-from unmoor.app.apply.direct_partial_drain import PartialDrainer
 from unmoor.app.drain.runner import DrainEvent, DrainPorts, NodeDrainer
 from unmoor.errors import Failure
 from unmoor.lifecycle import effects
+from unmoor.lifecycle.disruption.events import made_room_event
 from unmoor.lifecycle.disruption.partial_drain import build_taint_patch
 from unmoor.model import names
 from unmoor.model.core.meta import JSON
 from unmoor.model.core.node import Node
-from unmoor.model.disruption import MovedOwner
+from unmoor.model.core.pod import Pod
+from unmoor.model.disruption import Disruption, MovedOwner
+from unmoor.model.duration import format_duration
 from unmoor.model.formatting import format_names
 from unmoor.model.karpenter.node_claim import NodeClaim
 from unmoor.model.kinds import NODES, PODS, object_ref
 from unmoor.model.state.snapshot import View
 from unmoor.policy import displaced_pods
+from unmoor.policy.orchestration import partial_drains
 from unmoor.policy.pod_moves import surge, workload_recovery
-from unmoor.runtime.ports import ApiError, DeleteOptions, PortError, Query
+from unmoor.runtime.ports import ApiError, DeleteOptions, PortError, Query, build_eviction_body
 from unmoor.runtime.recorder import EventRecorder
 from unmoor.snapshot.types import ClusterSnapshot
 
@@ -38,6 +41,8 @@ UNCORDON_TIMEOUT_S = 30.0
 """How long an uncordon is retried, since the outage that ended the command may still be going
 on.
 """
+_RETRIED_EVICTION_CODES = {HTTPStatus.TOO_MANY_REQUESTS, HTTPStatus.NOT_FOUND, HTTPStatus.CONFLICT}
+"""A PDB refuses the eviction for now, or the next snapshot shows that the pod is gone."""
 
 
 def describe_instance_fate(node: Node) -> str:
@@ -109,7 +114,7 @@ class NodeRemover:
 
     async def make_room(self, action: MakeRoomAction, view: View) -> None:
         """Taint the partly drained nodes while their pods move, and wait until those are ready."""
-        command, drainer = action.command, PartialDrainer(self._target, action.command)
+        command, drainer = action.command, _PartialDrainer(self._target, action.command)
         nodes = displaced_pods.list_nodes(view, command.partial_drains)
         await self._begin_evictions(action.first, action.moved, view)
         try:
@@ -293,3 +298,60 @@ class NodeRemover:
             else:
                 return
         raise Failure(f"failed to update node {node.name} after {MAX_CONFLICTS} conflicts")
+
+
+class _PartialDrainer:
+    """Evicts the pods that make room for one command. ``NodeRemover`` taints their nodes.
+
+    Raises PreconditionError, Failure or PortError.
+    """
+
+    def __init__(self, target: TargetCluster, command: Disruption) -> None:
+        self._target, self._command = target, command
+        self._deadline = target.clock.now().after(partial_drains.TIMEOUT_S)
+
+    async def evict_pods(self) -> None:
+        """Return once the replacement pods are bound. Each eviction follows a fresh snapshot."""
+        backoff = self._target.backoff()
+        while True:
+            await anext(backoff)
+            snapshot = await self._target.take_snapshot()
+            step = direct_partial_drain.select_next(snapshot.store, self._command, snapshot.moment)
+            if step is None:
+                return
+            self._check_deadline(step.cause)
+            if cause := await self._evict(step.pod) if step.pod else step.cause:
+                self._target.report(f"waiting: {cause}")
+            else:
+                backoff = self._target.backoff()
+                await anext(backoff)  # The first step has no delay.
+
+    async def wait_until_gone(self) -> None:
+        async for _ in self._target.backoff():
+            view = (await self._target.take_snapshot()).store
+            if not (cause := direct_partial_drain.describe_wait(view, self._command)):
+                return
+            self._check_deadline(cause)
+            self._target.report(f"waiting: {cause}")
+
+    def _check_deadline(self, cause: str) -> None:
+        if self._target.clock.now().mono >= self._deadline:
+            limit = format_duration(partial_drains.TIMEOUT_S)
+            raise Failure(f"its partial drain has not finished within {limit}", [cause])
+
+    async def _evict(self, pod: Pod) -> str:
+        """Return why the eviction was refused, or ""."""
+        api, clock = self._target.api, self._target.clock
+        ref, name = object_ref(pod), "/".join(pod.key)
+        try:
+            await api.create(ref, build_eviction_body(ref), subresource="eviction")
+        except ApiError as error:
+            if error.code not in _RETRIED_EVICTION_CODES:
+                raise
+            return f"pod {name} was not evicted: {error.message}"
+        drain = next(d for d in self._command.partial_drains if name in d.pods)
+        self._target.report(f"pod {name}: evicted to make room on node {pod.node_name}")
+        recorder = EventRecorder(api, clock, component="unmoor-apply")
+        recorder.publish(made_room_event(self._command, drain, ref), clock.now().wall)
+        await recorder.flush()
+        return ""

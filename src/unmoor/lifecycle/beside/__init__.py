@@ -1,8 +1,7 @@
 """How a command launches and removes nodes beside Karpenter.
 
-``claims`` builds the replacement NodeClaims that Karpenter launches. ``claim_requests`` and
-``claim_overlays`` adapt them to its provider, and ``capacity`` recognizes those for which it found
-no capacity.
+``claims`` builds the replacement NodeClaims that Karpenter launches, and adapts them to its
+provider. ``capacity`` recognizes those for which it found no capacity.
 
 ``drain`` then evicts the pods of the old nodes, and deletes their NodeClaims last. If a pod must be
 deleted by force, ``deadline`` leaves that to Karpenter.

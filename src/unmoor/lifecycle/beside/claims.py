@@ -9,6 +9,7 @@ claim for which no known type fits: it has only the requirements of its pool and
 from __future__ import annotations
 
 from collections.abc import Container, Iterator, Mapping, Sequence
+from contextlib import suppress
 from math import inf
 from typing import Any
 
@@ -16,7 +17,7 @@ import msgspec
 from msgspec.structs import replace
 
 from unmoor.engine import node_classes
-from unmoor.engine.node_prices import NodePrices
+from unmoor.engine.node_prices import NodePrices, find_overlays
 from unmoor.engine.results import NewNodeClaim
 from unmoor.engine.scheduling.instance_selection import OfferingChoice
 from unmoor.engine.scheduling.min_values import MinValues, check_min_values
@@ -26,15 +27,15 @@ from unmoor.engine.scheduling.nodes import (
     offering_values,
     pick_label_value,
 )
-from unmoor.lifecycle.beside import capacity, claim_overlays
-from unmoor.lifecycle.beside.claim_requests import cap_requests
+from unmoor.lifecycle.beside import capacity
 from unmoor.lifecycle.disruption import record
 from unmoor.lifecycle.effects import Create
 from unmoor.lifecycle.provisioning import node_claim_template
 from unmoor.lifecycle.provisioning.node_claim_template import NodeClaimPurpose
 from unmoor.lifecycle.step import Step
-from unmoor.model import names, requirement, resources
+from unmoor.model import device_resources, names, requirement, resources
 from unmoor.model.cloudprovider import capacity_reservations
+from unmoor.model.cloudprovider.overlays import find_matching
 from unmoor.model.cloudprovider.types import InstanceType
 from unmoor.model.disruption import Disruption, ReplacementSpec
 from unmoor.model.duration import format_duration
@@ -47,8 +48,11 @@ from unmoor.model.karpenter.node_claim import (
     NodeClaimResources,
 )
 from unmoor.model.karpenter.node_pool import NodePool, node_requirements
+from unmoor.model.kinds import NODE_CLAIMS
 from unmoor.model.moment import Moment
+from unmoor.model.quantity import QuantityError
 from unmoor.model.requirement import IN, Requirement, Requirements
+from unmoor.model.resources import Resources
 from unmoor.model.state.snapshot import View
 from unmoor.model.validation import truncate_text
 from unmoor.policy.beside import limits, permission
@@ -183,14 +187,51 @@ def _narrow(
 def _follow_overlays(
     view: View, pool: NodePool, planned: NewNodeClaim, types: Mapping[str, InstanceType]
 ) -> NewNodeClaim:
-    if pool.is_aws or not claim_overlays.has_price_overlay(view, pool, planned, types):
+    if pool.is_aws or not _has_price_overlay(view, pool, planned, types):
         return planned
-    kept = claim_overlays.select_types(view, planned, types)
+    kept = _select_by_overlay_price(view, planned, types)
     if check_min_values(_get_min_values(pool), [types[name] for name in kept]):
         return planned
     only = Requirements.all_of([Requirement.parse(names.INSTANCE_TYPE, IN, kept)])
     return replace(
         planned, requirements=planned.requirements.intersection(only), instance_types=kept
+    )
+
+
+def _has_price_overlay(
+    view: View, pool: NodePool, planned: NewNodeClaim, types: Mapping[str, InstanceType]
+) -> bool:
+    """Return whether a NodeOverlay changes the price of one of the claim's types.
+
+    The AWS provider ranks the types by those prices only if the claim has an annotation, which
+    Karpenter writes on its own claims. Another provider may always choose by list price.
+    """
+    overlays = find_overlays(view, pool)
+    return bool(overlays) and any(
+        overlay.factor is not None
+        for name in planned.instance_types
+        for offering in types[name].offerings
+        for overlay in find_matching(types[name], offering, overlays)
+    )
+
+
+def _select_by_overlay_price(
+    view: View, planned: NewNodeClaim, types: Mapping[str, InstanceType]
+) -> tuple[str, ...]:
+    """Leave out the types that would be launched first only because of their list price."""
+
+    def get_price(instance_type: InstanceType) -> float:
+        offered = available_offerings(instance_type, planned.requirements)
+        return min((offering.price_usd_per_h or inf for offering in offered), default=inf)
+
+    listed = offerings.get_types_by_name(view)
+    prices = {name: get_price(types[name]) for name in planned.instance_types}
+    list_prices = {name: get_price(listed.get(name, types[name])) for name in prices}
+    best = min(prices, key=lambda name: prices[name])
+    return tuple(
+        name
+        for name, price in prices.items()
+        if price <= prices[best] or list_prices[name] > list_prices[best]
     )
 
 
@@ -256,13 +297,13 @@ def _build_create(
         requirements=tuple(
             _to_api(requirements.intersection(Requirements.from_labels(labels)), written)
         ),
-        resources=NodeClaimResources(dict(resources.render(cap_requests(view, pool, planned)))),
+        resources=NodeClaimResources(dict(resources.render(_cap_requests(view, pool, planned)))),
         termination_grace_period=node_claim_template.get_termination_grace_period(written),
     )
     hashes = {key: pool.metadata.annotations[key] for key in names.KARPENTER_POOL_HASHES}
     annotations = template.metadata.annotations | hashes | purpose.annotations
     annotations |= node_claim_template.build_driver_annotation(planned)
-    if expected and claim_overlays.has_price_overlay(view, pool, planned, types):
+    if expected and _has_price_overlay(view, pool, planned, types):
         annotations[names.PRICE_OVERLAY_APPLIED] = names.TRUE
     effect = node_claim_template.create(view, pool, planned, planned.name, types, purpose)
     # Karpenter adds the finalizer. Without managed-by, no standalone unmoor takes the claim.
@@ -270,6 +311,51 @@ def _build_create(
     metadata |= {"labels": labels, "annotations": annotations}
     body = {key: effect.body[key] for key in ("apiVersion", "kind")}
     return replace(effect, body=body | {"metadata": metadata, "spec": msgspec.to_builtins(spec)})
+
+
+def _cap_requests(view: View, pool: NodePool, planned: NewNodeClaim) -> Resources:
+    """Return requests that rule out none of the claim's types, all of which fit its pods.
+
+    Karpenter's provider drops every type that is too small by its own figures. Those leave out what
+    a node advertises later, such as time-sliced GPUs or the resources of another device plugin.
+    """
+    if planned.has_unknown_type:
+        requests = device_resources.without_devices(planned.requests)
+        return {name: n for name, n in requests.items() if _is_known_to_provider(view, name)}
+    figures = _get_provider_figures(view, pool, planned.instance_types)
+    capped = {
+        name: min(amount, *(figures.get(kind, {}).get(name, 0) for kind in planned.instance_types))
+        for name, amount in device_resources.without_devices(planned.requests).items()
+    }
+    return {name: amount for name, amount in capped.items() if amount > 0}
+
+
+def _is_known_to_provider(view: View, name: str) -> bool:
+    return (
+        not resources.is_added_by_node(name)
+        or name in names.DEVICE_RESOURCES
+        or any(name in claim.status.allocatable for claim in view.all(NODE_CLAIMS).values())
+    )
+
+
+def _get_provider_figures(
+    view: View, pool: NodePool, type_names: tuple[str, ...]
+) -> dict[str, dict[str, int]]:
+    """Return, by type, the lower of the modelled allocatable and that of the pool's claims.
+
+    The provider writes its own figures into the status of a claim when it launches it.
+    """
+    resolved, listed = node_classes.for_node_pool(view, pool), offerings.get_types_by_name(view)
+    unmeasured = replace(resolved.node_class.imported, allocatable={})
+    modelled = replace(resolved, node_class=replace(resolved.node_class, imported=unmeasured))
+    types = modelled.resolve(listed[name] for name in type_names if name in listed)
+    figures = {it.name: dict(it.allocatable) for it in types}
+    for claim in view.node_claims_launched_by(pool.name):
+        if (known := figures.get(claim.metadata.labels.get(names.INSTANCE_TYPE, ""))) is not None:
+            with suppress(QuantityError):
+                for name, amount in resources.parse_resources(claim.status.allocatable).items():
+                    known[name] = min(amount, known.get(name, amount))
+    return figures
 
 
 def _pick_custom_labels(requirements: Requirements, reported: Container[str]) -> dict[str, str]:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 import shutil
 import textwrap
 from collections import Counter
@@ -30,8 +31,8 @@ from unmoor.model.formatting import (
     pluralize,
 )
 from unmoor.model.moment import rfc3339
+from unmoor.policy.shutdown.schedule import ScheduledPod, ShutdownSchedule
 from unmoor.reports import terminal
-from unmoor.reports.render import shutdown_timeline
 from unmoor.reports.render.json_output import print_json
 from unmoor.snapshot.types import ClusterSnapshot
 
@@ -39,6 +40,7 @@ MIN_WIDTH = 60
 MAX_WIDTH = 100
 MAX_FINDINGS_PER_RULE = 5
 """Applies unless ``--all`` is given."""
+_BAR_WIDTH = 30
 
 
 def print_report(
@@ -84,7 +86,7 @@ def wrap(prefix: str, text: str) -> list[str]:
 def format_explanation(explanation: Explanation, now: datetime) -> Iterator[str]:
     yield from wrap("", explanation.answer)
     if isinstance(explanation, ShutdownExplanation) and explanation.schedule is not None:
-        yield from ("", *shutdown_timeline.format_timeline(explanation.schedule))
+        yield from ("", *_format_shutdown_timeline(explanation.schedule))
     if explanation.because:
         yield from ("", "Why")
     for gate in explanation.because:
@@ -142,6 +144,44 @@ def _format_unschedulable(pod: UnschedulablePod) -> Iterator[str]:
             yield from wrap("    - ", missing.message)
     counts = (f"{count:,} by {name}" for name, count in pod.nodes_refusing.items())
     yield from wrap("  Nodes filtered out: ", join_limited(counts))
+
+
+def _format_shutdown_timeline(schedule: ShutdownSchedule) -> Iterator[str]:
+    """Yield a chart with one bar per pod, for the case that every phase takes its whole period."""
+    yield "Worst-case timeline (# grace period, x beyond logind's limit)"
+    yield f"  0s{f'{schedule.total_s}s':>{_BAR_WIDTH}}"
+    for number, phase in enumerate(schedule.phases, start=1):
+        title = f"phase {number}, " + (
+            "lowest priorities" if number == 1 else f"priority {phase.priority} and up"
+        )
+        if not phase.pods:
+            yield f"  |{'':{_BAR_WIDTH}}|  {title}: no pods, skipped"
+            continue
+        start_s = phase.starts_by_s
+        span = f"{start_s}s to {start_s + phase.period_s}s"
+        yield f"  |{_draw_bar(schedule, start_s, phase.period_s, '-')}|  {title}: {span}"
+        for pod in phase.pods:
+            bar = _draw_bar(schedule, start_s, pod.grace_s, "#")
+            yield f"  |{bar}|    {_format_bar_label(pod)}"
+
+
+def _draw_bar(schedule: ShutdownSchedule, start_s: int, length_s: int, char: str) -> str:
+    def column(seconds: float) -> float:
+        return seconds * _BAR_WIDTH / max(schedule.total_s, 1)
+
+    end_s, limit_s = start_s + length_s, schedule.limit_s
+    limit_column = int(column(limit_s)) if limit_s is not None and limit_s < end_s else _BAR_WIDTH
+    filled = range(int(column(start_s)), math.ceil(column(end_s)) if length_s else 0)
+    return "".join(
+        (char if cell < limit_column else "x") if cell in filled else " "
+        for cell in range(_BAR_WIDTH)
+    )
+
+
+def _format_bar_label(pod: ScheduledPod) -> str:
+    requested = f" of {pod.requested_grace_s}s" if pod.is_shortened else ""
+    warning = ", CUT OFF" if pod.is_shortened or pod.is_cut_off else ""
+    return f"{pod.namespace}/{pod.name}: {pod.grace_s}s{requested}{warning}"
 
 
 def format_findings(findings: Sequence[Finding], *, show_all: bool) -> Iterator[str]:

@@ -10,7 +10,7 @@ from aiohttp import web
 from unmoor.runtime.ports import ApiError
 from unmoor.sim.apiserver import errors
 from unmoor.sim.apiserver.server import ApiServer
-from unmoor.sim.http import bodies, openapi, responses, reviews, unsupported
+from unmoor.sim.http import bodies, openapi, responses, reviews
 from unmoor.sim.http.catalog import ResourceCatalog
 from unmoor.sim.http.discovery import DiscoveryHandler
 from unmoor.sim.http.handlers import ResourceHandler
@@ -26,6 +26,35 @@ from unmoor.sim.http.reviews import ReviewResource, UserInfo
 RequestHook = Callable[[RequestInfo], Awaitable[None]]
 WriteHook = Callable[[RequestInfo, ApiError | None], None]
 _OPENAPI = ["openapi", "v3"]
+_SUBRESOURCE_MESSAGES = {
+    "log": "logs are not supported: containers do not run in a simulated cluster",
+    "exec": "exec is not supported: containers do not run in a simulated cluster",
+    "attach": "attach is not supported: containers do not run in a simulated cluster",
+    "portforward": "port-forward is not supported: containers do not run in a simulated cluster",
+    "proxy": "proxy is not supported: nodes and pods have no network in a simulated cluster",
+    "token": "ServiceAccount tokens are not supported in a simulated cluster",
+    "ephemeralcontainers": (
+        "ephemeral containers are not supported: containers do not run in a simulated cluster"
+    ),
+    "resize": "in-place pod resize is not supported in a simulated cluster",
+}
+_UNSUPPORTED_RESOURCES = (
+    "certificatesigningrequests",
+    "cronjobs",
+    "endpoints",
+    "endpointslices",
+    "podtemplates",
+    "replicationcontrollers",
+)
+"""Standard resources that are not simulated, but that some kubectl commands request without
+checking discovery.
+"""
+_GROUP_MESSAGES = {
+    "metrics.k8s.io": "the metrics API is not supported in a simulated cluster",
+    "autoscaling": (
+        "horizontal pod autoscalers are not supported in a simulated cluster; use kubectl scale"
+    ),
+}
 
 
 async def allow_all(_: RequestInfo) -> None: ...
@@ -75,7 +104,7 @@ class RequestRouter:
         if review is not None:
             return await self._serve_review(request, review, user)
         target = self._resolve_target(parts)
-        unsupported_error = unsupported.check_subresource(target)
+        unsupported_error = _explain_unsupported_subresource(target)
         if unsupported_error is not None:
             raise unsupported_error
         if target.subresource and target.served.crd_spec is not None:
@@ -100,7 +129,7 @@ class RequestRouter:
         try:
             return resolve_target(self._catalog, parts)
         except ApiError:
-            explained = unsupported.explain_missing_resource(parts)
+            explained = _explain_missing_resource(parts)
             if explained is not None:
                 raise explained from None
             raise
@@ -156,3 +185,22 @@ def _check_custom_subresource(target: RequestTarget) -> None:
     served = target.served
     if target.subresource not in {name for name, _, _, _ in served.subresources()}:
         raise errors.not_found(served.resource, target.name)
+
+
+def _explain_unsupported_subresource(target: RequestTarget) -> ApiError | None:
+    text = _SUBRESOURCE_MESSAGES.get(target.subresource)
+    if text is None or target.served.kind not in {"Pod", "Node", "Service", "ServiceAccount"}:
+        return None
+    return errors.new_error(405, "MethodNotAllowed", text, {"kind": target.served.plural})
+
+
+def _explain_missing_resource(parts: list[str]) -> ApiError | None:
+    """Return an explanatory 404 for a well-known group or resource, or None."""
+    text = _GROUP_MESSAGES.get(parts[1]) if parts[0] == "apis" and len(parts) > 1 else None
+    remaining = parts[2:] if parts[0] == "api" else parts[3:]
+    if remaining[:1] == ["namespaces"]:
+        remaining = remaining[2:]
+    plural = remaining[0] if remaining else ""
+    if text is None and plural in _UNSUPPORTED_RESOURCES:
+        text = f"{plural} are not supported in a simulated cluster"
+    return None if text is None else errors.new_error(404, "NotFound", text, {})

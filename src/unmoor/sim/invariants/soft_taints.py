@@ -8,16 +8,16 @@ It reads raw objects and shares no code with the policy that it checks.
 
 from __future__ import annotations
 
+import json
 from collections.abc import Iterator
 from datetime import datetime
-from math import inf
+from math import ceil, inf
 
-from unmoor.model import names, quantity
+from unmoor.model import duration, names, quantity
 from unmoor.model.config.settings import CONFIG_MAP_NAME, NAMESPACE
 from unmoor.model.core.meta import JSON
 from unmoor.sim.apiserver.storage import WriteRecord
 from unmoor.sim.invariants.command_history import CommandHistory
-from unmoor.sim.invariants.expiry_turns import get_max_wait_s
 from unmoor.sim.invariants.ground_truth import (
     GroundTruth,
     created_at,
@@ -30,6 +30,7 @@ from unmoor.sim.invariants.ground_truth import (
     is_observed,
     is_workload,
     kind_of,
+    list_budgets,
     list_marks,
     name_of,
     owner_uid,
@@ -46,6 +47,9 @@ DECISION_AGE_S = 180.0
 MIN_UNREADY_S = 300.0
 MAX_CRASH_AGE_S = 900.0
 """The kubelet restarts a container within five minutes, and forgets its crashes ten later."""
+_CLUSTER_LIMITS = ("unmoor.maxDisruptedNodes", "unmoor.maxConcurrentCommands")
+_EXPIRY_TURN_S = 1800.0
+"""Enough to launch a node, and to stop and start the swarm's pods."""
 
 
 def list_soft_taints(node: JSON) -> list[JSON]:
@@ -82,10 +86,61 @@ def _is_leaving(truth: GroundTruth, node: JSON, skew_s: float = 0.0) -> bool:
         if (ttl_s := parse_seconds(claim["spec"]["expireAfter"])) is None:
             continue
         age_s = (truth.now() - created_at(claim)).total_seconds() + skew_s + 1
-        wait_s = get_max_wait_s(truth, pool, node) if age_s >= max(ttl_s / 4, 1800) else 0.0
+        wait_s = _get_max_expiry_wait_s(truth, pool, node) if age_s >= max(ttl_s / 4, 1800) else 0.0
         if age_s + wait_s >= share * ttl_s:
             return True
     return is_due(truth, node)
+
+
+def _get_max_expiry_wait_s(truth: GroundTruth, pool: JSON, node: JSON) -> float:
+    """Return an upper bound on how long an expiring node waits for its turn beside Karpenter.
+
+    It assumes that the nodes go one at a time, and is infinite if a window, a scheduled budget or a
+    gang sets the time.
+    """
+    pools = {name_of(p): p for p in truth.all("NodePool") if _take_turns(truth, pool, p)}
+    claims = [c for c in truth.all("NodeClaim") if c["spec"]["expireAfter"] != "Never"]
+    if not (claims := [claim for claim in claims if pool_name(claim) in pools]):
+        return 0.0
+    pods = (pod for c in claims for pod in truth.pods_on(get_status(c).get("nodeName", "-")))
+    budgets = (budget for member in pools.values() for budget in list_budgets(member))
+    labels = (pod["metadata"].get("labels") or {} for pod in truth.pods_on(name_of(node)))
+    if (
+        any(names.MAINTENANCE_WINDOWS in get_annotations(obj) for obj in (*pools.values(), *pods))
+        or any("schedule" in budget and _limits_expiration(budget) for budget in budgets)
+        or any(key in own for own in labels for key in names.GANG_LABELS)
+    ):
+        return inf
+    paces_s = sum(_get_pace_s(pools[pool_name(claim)]) for claim in claims)
+    return paces_s + (len(claims) - 1) * _get_turn_s(truth)
+
+
+def _take_turns(truth: GroundTruth, pool: JSON, other: JSON) -> bool:
+    settings = (truth.get("ConfigMap", CONFIG_MAP_NAME, NAMESPACE) or {}).get("data") or {}
+    if pool == other or any(limit in settings for limit in _CLUSTER_LIMITS):
+        return True
+    key, other_key = (get_annotations(p).get(names.ROLLOUT_TOPOLOGY_KEY) for p in (pool, other))
+    return key is not None and key == other_key
+
+
+def _limits_expiration(limit: JSON) -> bool:
+    return "reasons" not in limit or "Expired" in limit["reasons"]
+
+
+def _get_pace_s(pool: JSON) -> float:
+    text = get_annotations(pool).get(names.PACE, "[]")
+    paces: list[JSON] = json.loads(text) if text.startswith("[") else [{"interval": text}]
+    return max((duration.parse(p["interval"]) for p in paces if _limits_expiration(p)), default=0.0)
+
+
+def _get_turn_s(truth: GroundTruth) -> float:
+    """A turn may be expected to take as long as any earlier command, rounded up."""
+    lengths_s = (
+        (datetime.fromisoformat(end) - created_at(command)).total_seconds()
+        for command in truth.all("Disruption")
+        if (end := get_status(command).get("finishedAt"))
+    )
+    return _EXPIRY_TURN_S * ceil(max([_EXPIRY_TURN_S, *lengths_s]) / _EXPIRY_TURN_S)
 
 
 def explain_needless(truth: GroundTruth, node: JSON) -> str:

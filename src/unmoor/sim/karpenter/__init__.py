@@ -2,8 +2,8 @@
 
 ``process`` holds Karpenter's Lease and runs the controllers. ``provisioning`` launches nodes for
 pending pods, ``node_claims`` marks drift and deletes expired nodes, and ``termination`` drains
-them. ``disruption`` tries the ``methods`` within each pool's budgets, unless ``idle`` knows that
-nothing has changed. While any NodeClaim has no instance, the model neither provisions nor disrupts.
+them. ``disruption`` tries the ``methods`` within each pool's budgets, unless nothing has changed.
+While any NodeClaim has no instance, the model neither provisions nor disrupts.
 
 It reuses unmoor's engine, and through ``translation`` its controllers for launches and drains. Of
 unmoor's settings it reads ``aws.*``, and ``unmoor.spotToSpot`` and ``unmoor.preferencePolicy``

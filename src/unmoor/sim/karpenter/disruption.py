@@ -14,9 +14,12 @@ from typing import NamedTuple
 import msgspec
 from msgspec.structs import replace
 
+from unmoor.engine.cluster_state import Exclusions
 from unmoor.lifecycle import live_reads
+from unmoor.lifecycle.disruption.idle import EARLY_S, MAX_SKIPPED_S, MIN_UNCHANGED_S
 from unmoor.lifecycle.effects import AnyEffect, Delete, Patch, patch_if_unchanged
 from unmoor.lifecycle.provisioning import node_claim_template
+from unmoor.lifecycle.provisioning.exclusions import find_exclusions
 from unmoor.lifecycle.step import Step, join
 from unmoor.model import kinds
 from unmoor.model.core import taint
@@ -27,7 +30,7 @@ from unmoor.model.state.snapshot import View
 from unmoor.policy.disruption.capacity.simulation import SimulationCache
 from unmoor.policy.disruption.schedules import budgets
 from unmoor.policy.disruption.worth.removal import Removal
-from unmoor.sim.karpenter import idle
+from unmoor.policy.methods import timers
 from unmoor.sim.karpenter.methods import METHODS, KarpenterPass, validate
 from unmoor.sim.karpenter.provisioning import SYNC_RETRY_S, is_synced
 
@@ -58,6 +61,46 @@ class ProposedRemoval(NamedTuple):
     removal: Removal
 
 
+class EmptySearch(NamedTuple):
+    """The last search, which found nothing, and what it read. Times are monotonic.
+
+    It lets the model skip searches while the cluster stands still, which is most of a quiet replay.
+    A change of an object or a budget is seen at the next poll, and so is the end of a
+    do-not-disrupt duration. No search is skipped while an offering is unavailable, since that ends
+    with time alone.
+    """
+
+    view: View
+    allowed: object
+    unchanged_since: float
+    until: float
+
+    def is_current(self, view: View, moment: Moment) -> bool:
+        """Return whether the search need not be repeated yet."""
+        return moment.mono < self.until and self.has_same_input(view, moment)
+
+    def has_same_input(self, view: View, moment: Moment) -> bool:
+        return view.is_same_as(self.view) and self.allowed == _list_allowed(view, moment)
+
+
+def record_search(view: View, previous: EmptySearch | None, moment: Moment) -> EmptySearch:
+    since, skipped_s = moment.mono, 0.0
+    if previous and previous.has_same_input(view, moment):
+        since = previous.unchanged_since
+    if moment.mono - since >= MIN_UNCHANGED_S and find_exclusions(view, {}, moment) == Exclusions():
+        skipped_s = min(MAX_SKIPPED_S, timers.get_next_unprotected_s(view, moment)) - EARLY_S
+    return EmptySearch(view.freeze(), _list_allowed(view, moment), since, moment.after(skipped_s))
+
+
+def _list_allowed(view: View, moment: Moment) -> object:
+    nodes = len(view.all(kinds.NODES))
+    return [
+        budgets.get_allowed(pool, reason, nodes, moment.wall)
+        for pool in view.sorted(kinds.NODE_POOLS)
+        for reason in budgets.REASONS
+    ]
+
+
 class Memory(msgspec.Struct, frozen=True):
     """The state of the loop. Times are monotonic."""
 
@@ -67,7 +110,7 @@ class Memory(msgspec.Struct, frozen=True):
     """The removal that is validated at ``search_at``."""
     queue: tuple[QueuedCommand, ...] = ()
     nominated_until: Mapping[str, float] = {}
-    last_search: idle.EmptySearch | None = None
+    last_search: EmptySearch | None = None
 
 
 def reconcile(view: View, _key: str, memory: Memory | None, moment: Moment) -> Step[Memory]:
@@ -139,7 +182,7 @@ def _search(view: View, memory: Memory, moment: Moment) -> Step[Memory]:
             memory = replace(memory, proposed=ProposedRemoval(index, removal))
             break
     if not (proposed or memory.proposed):  # After a validation, some methods were not tried.
-        memory = replace(memory, last_search=idle.record_search(view, previous, moment))
+        memory = replace(memory, last_search=record_search(view, previous, moment))
     search_at = moment.after(VALIDATION_DELAY_S if memory.proposed else POLL_S)
     return Step(memory=replace(memory, search_at=search_at), wake_at=search_at)
 

@@ -9,7 +9,7 @@
 3. ``recorder`` collects the figures of ``eviction_counter``, ``workload_meter`` and ``bill_meter``.
    They and the ``violations`` make up the ``report``, which ``expectations`` can check.
 
-``comparison`` runs replays under Karpenter and unmoor in ``parallel``. It splits them where the
+``comparison`` runs replays under Karpenter and unmoor in parallel. It splits them where the
 first ``cleanup`` ends, and ``measures`` judges the differences. ``report_text``,
 ``comparison_output`` and ``price_chart`` render the results. The guide for users is
 docs/evaluate/compare.md.

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from functools import partial
 
 import msgspec
@@ -20,6 +20,7 @@ from unmoor.model.state.snapshot import View
 from unmoor.policy import pause
 from unmoor.policy.beside import permission
 from unmoor.policy.observe_mode import has_observe_annotation
+from unmoor.reports.processes import Job, JobFailure, Progress, start_jobs
 from unmoor.sim import virtual_time
 from unmoor.sim.replay.cleanup import Cleanup
 from unmoor.sim.replay.karpenter_objects import check_provisioners
@@ -30,7 +31,6 @@ from unmoor.sim.replay.measures import (
     list_measures,
 )
 from unmoor.sim.replay.objects import get_replay_scoring, merge_settings
-from unmoor.sim.replay.parallel import run_in_parallel
 from unmoor.sim.replay.report import ReplayReport, ReplayScenario
 from unmoor.sim.replay.run import replay
 from unmoor.snapshot.types import ClusterSnapshot
@@ -125,6 +125,22 @@ def compare_with_packing(
     )
     added = (f"With MostAllocated: {c}" for c in packing.cautions if c not in usual.cautions)
     return replace(usual, packing=packing, cautions=(*usual.cautions, *added))
+
+
+def run_in_parallel(
+    jobs: Mapping[str, Job[ReplayReport]], progress: Progress
+) -> dict[str, ReplayReport]:
+    """Return the report of each job, by the name of its controller.
+
+    A comparison needs all of them, so this raises Failure as soon as one fails.
+    """
+    reports = {}
+    with start_jobs(jobs, progress) as results:
+        for name, result in results:
+            if isinstance(result, JobFailure):
+                raise Failure(f"the replay under {name} {result.problem}", result.traceback)
+            reports[name] = result
+    return reports
 
 
 def _check_cluster(snapshot: ClusterSnapshot) -> str:
