@@ -1,5 +1,6 @@
 """The files and limits that CONTRIBUTING.md and docs/contribute name are real."""
 
+import ast
 import re
 from itertools import chain
 from pathlib import Path
@@ -16,8 +17,6 @@ TESTS_PAGE = tree.ROOT / "tests/README.md"
 PATH = re.compile(r"`([\w.<>/-]+/[\w.<>/-]*|[\w<>-]+\.(?:py|toml|md))`")
 EXAMPLES = {"<method>": "emptiness", "<controller>": "pdb"}
 """An existing example for each placeholder."""
-METHOD_MODULES = {"consolidation": "policy/consolidation/method.py"}
-"""Methods that are not in policy/methods/<method>.py."""
 METHOD_CHECKLIST = "## Adding a disruption method"
 
 
@@ -29,9 +28,9 @@ def section(title: str) -> str:
     return PAGE.read_text().partition(title)[2].partition("\n## ")[0]
 
 
-def resolve_placeholders(path: str, **overrides: str) -> str:
+def resolve_placeholders(path: str) -> str:
     for placeholder, example in EXAMPLES.items():
-        path = path.replace(placeholder, overrides.get(placeholder.strip("<>"), example))
+        path = path.replace(placeholder, example)
     return path
 
 
@@ -57,29 +56,32 @@ def test_each_placeholder_has_an_example_that_is_used() -> None:
     assert used == set(EXAMPLES), "name in EXAMPLES what each placeholder may stand for"
 
 
-@pytest.mark.parametrize("method", [spec.method for spec in METHODS])
-def test_checklist_covers_every_module_that_names_a_method(method: Method) -> None:
-    module = str(method).replace("-", "_")
-    listed = {
-        f"src/unmoor/{resolve_placeholders(path, method=module)}"
-        for path in find_paths(section(METHOD_CHECKLIST))
-    }
-    # As a dict key or table field, the same word means the Provisioner's field.
-    word = rf"(?<!PROVISIONER, )\"{method}\"(?!: {{| in )"
-    pattern = re.compile(rf"\bMethod\.{method.name}\b|{word}|\bimport .*\b{module}\b")
-    mentioning = {
-        source.path
-        for source in tree.sources()
-        if source.path.startswith("src/")
-        for line in source.text.splitlines()
-        if (module in line or method in line or method.name in line) and pattern.search(line)
-    }
+def refers_to(node: ast.AST, method: Method) -> bool:
+    match node:
+        case ast.Attribute(value=ast.Name(id="Method") | ast.Attribute(attr="Method")):
+            return node.attr == method.name
+        case ast.Constant():
+            return node.value == method.value
+        case ast.ImportFrom():
+            imported = {node.module, *(f"{node.module}.{alias.name}" for alias in node.names)}
+            return f"unmoor.policy.methods.{method}" in imported
+    return False
 
-    assert {
-        f"src/unmoor/{METHOD_MODULES.get(module, f'policy/methods/{module}.py')}",
-        "src/unmoor/policy/methods/registry.py",
-    } <= mentioning
-    assert mentioning - listed == set(), "a new method would have to touch them, too"
+
+@pytest.mark.slow
+@pytest.mark.parametrize("method", [spec.method for spec in METHODS])
+def test_documented_search_finds_every_module_that_refers_to_a_method(method: Method) -> None:
+    [example] = re.findall(r"`git grep -nE '(.+)' src`", section(METHOD_CHECKLIST))
+    pattern = re.compile(example.replace("DRIFT", method.name).replace("drift", method))
+    referring = [
+        source
+        for source in tree.sources()
+        if source.path.startswith("src/") and method in source.text.lower()
+        if any(refers_to(node, method) for node in ast.walk(source.module))
+    ]
+
+    assert "src/unmoor/policy/methods/registry.py" in {source.path for source in referring}
+    assert [source.path for source in referring if not pattern.search(source.text)] == []
 
 
 def test_documented_limits_match_enforced_limits() -> None:
