@@ -92,7 +92,13 @@ class HoldCauseChecker:
         pods = self._truth.pods_on(verdict.subject.name)
         if verdict.method in METHODS:  # A workload without a serving pod keeps no node.
             owners = {owner_uid(pod) for pod in pods if is_serving(pod)} - {""}
-            ends = [self._get_shortage_end_s(uid) for uid in owners]
+            # A workload that lacks pods may also compete for the quota of a healthy one.
+            competing = (
+                uid_of(other)
+                for other in self._truth.all("ReplicaSet")
+                if f"/{name_of(other)} waits for a full quota" in verdict.message
+            )
+            ends = [self._get_shortage_end_s(uid) for uid in (*owners, *competing)]
             if verdict.reason != "pods-cannot-start":
                 replicas = (p for p in self._truth.all("Pod") if owner_uid(p) in owners)
                 nodes = {p["spec"].get("nodeName", "") for p in replicas} - {verdict.subject.name}

@@ -9,6 +9,7 @@ It reads raw objects and shares no code with the policy that it checks.
 from __future__ import annotations
 
 import json
+from collections import Counter
 from collections.abc import Iterator
 from datetime import datetime
 from math import ceil, inf
@@ -27,7 +28,6 @@ from unmoor.sim.invariants.ground_truth import (
     has_condition,
     is_active,
     is_deleting,
-    is_observed,
     is_workload,
     kind_of,
     list_budgets,
@@ -37,7 +37,7 @@ from unmoor.sim.invariants.ground_truth import (
     pool_name,
     uid_of,
 )
-from unmoor.sim.invariants.methods import is_cost_driven, parse_seconds
+from unmoor.sim.invariants.methods import parse_seconds
 from unmoor.sim.invariants.repair import is_unhealthy_or_requested
 from unmoor.sim.invariants.tally import Check
 
@@ -160,10 +160,17 @@ def explain_needless(truth: GroundTruth, node: JSON) -> str:
     return _describe_lack(with_room, [other for other in pool if _is_usable(other)])
 
 
-def _moves_single_replica(command: JSON) -> bool:
-    owners = (*command["spec"].get("moved", ()), *get_status(command).get("moved", ()))
-    is_rolling = command["spec"].get("method") in {"drift", "expiration", "repair"}
-    return is_rolling and is_active(command) and any(o.get("ready", 0) <= 1 for o in owners)
+def _moves_single_replica(truth: GroundTruth, command: JSON) -> bool:
+    """Such a pod must land on a node that stays, so all that leave may be tainted meanwhile."""
+    spec = command["spec"]
+    if spec.get("method") not in {"drift", "expiration", "repair"} or not is_active(command):
+        return False
+    owners = (*spec.get("moved", ()), *get_status(command).get("moved", ()))
+    # A pod that became ready after the command was created is not recorded until the drain.
+    pods = (pod for node in spec["nodes"] for pod in truth.pods_on(node["name"]))
+    replicas = Counter(owner_uid(pod) for pod in truth.all("Pod") if is_workload(pod))
+    is_single = any(owner_uid(pod) and replicas[owner_uid(pod)] == 1 for pod in pods)
+    return is_single or any(owner.get("ready", 0) <= 1 for owner in owners)
 
 
 def _expires_soon(truth: GroundTruth, node: JSON, skew_s: float) -> bool:
@@ -266,7 +273,9 @@ class SoftTaintInvariant:
         was_leaving = self._leaving_at.get(name_of(node), -inf) >= since_s
         is_leaving = was_leaving or _is_leaving(truth, node, skew_s)
         commands = truth.all("Disruption")
-        is_steering = self._steered_at >= since_s or any(map(_moves_single_replica, commands))
+        is_steering = self._steered_at >= since_s or any(
+            _moves_single_replica(truth, c) for c in commands
+        )
         if is_steering and (is_leaving or _expires_soon(truth, node, skew_s)):
             return
         if not is_leaving:
@@ -277,18 +286,8 @@ class SoftTaintInvariant:
         peers = (n for uid, n in others.items() if uid != uid_of(node))
         open_nodes = [n for n in peers if not (list_soft_taints(n) and _is_leaving(truth, n))]
         known = [n for n in usable if self._opened_at.get(uid_of(n), inf) < since_s]
-        if (lack := _describe_lack(open_nodes, known)) and not self._moves_single_replica(since_s):
+        if lack := _describe_lack(open_nodes, known):
             yield f"the node is tainted although {lack}"
-
-    def _moves_single_replica(self, since_s: float) -> bool:
-        """Such a pod must land on a node that stays, so all that leave may be tainted meanwhile."""
-        return any(
-            owner.get("ready", 0) <= 1
-            for command in self._truth.all("Disruption")
-            if not (is_cost_driven(command) or is_observed(command))
-            if self._truth.ended_at.get(name_of(command), inf) >= since_s
-            for owner in (*command["spec"].get("moved", ()), *get_status(command).get("moved", ()))
-        )
 
     def record(self, entry: WriteRecord, writer: str) -> None:
         """Note the state before a write, which a process may still see afterwards."""
@@ -308,7 +307,7 @@ class SoftTaintInvariant:
                 self._leaving_at[get_status(old).get("nodeName", "")] = now_s
         elif kind_of(old) == "Node":
             self._record_node(old, entry)
-        elif kind_of(old) == "Disruption" and _moves_single_replica(old):
+        elif kind_of(old) == "Disruption" and _moves_single_replica(truth, old):
             self._steered_at = now_s
 
     def _record_node(self, old: JSON, entry: WriteRecord) -> None:
