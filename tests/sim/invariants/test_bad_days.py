@@ -167,8 +167,20 @@ def test_only_a_serving_pod_of_a_short_workload_keeps_its_node(reason, unready, 
     assert lacks_cause(checker, NODES.ref("a"), reason) == is_reported
 
 
-def lacks_cause(checker, subject, reason):
-    held = Verdict(subject=subject, method=Method.CONSOLIDATION, reason=reason, message="held")
+@pytest.mark.parametrize(("missing", "is_reported"), [(1, False), (0, True)])
+def test_a_hold_for_a_quota_needs_a_workload_that_lacks_pods(missing, is_reported):
+    harness, template = build_cluster(), fixtures.pod_template("api", {})
+    harness.server.create(
+        *fixtures.workload(REPLICA_SETS, "api", "default", template, replicas=missing)
+    )
+    checker = HoldCauseChecker(harness.checker.history)
+    message = "ReplicaSet default/api waits for a full quota"
+
+    assert lacks_cause(checker, NODES.ref("a"), Reason.PODS_CANNOT_START, message) == is_reported
+
+
+def lacks_cause(checker, subject, reason, message="held"):
+    held = Verdict(subject=subject, method=Method.CONSOLIDATION, reason=reason, message=message)
     step = Step(verdicts=(held,))
     return any(checker.check(StepRecord("deprovisioning", ("", ""), moment(), 0, step)))
 

@@ -12,20 +12,25 @@ from unmoor.sim.replay.trace_cluster import TraceCluster, build_snapshot
 from unmoor.sim.traces.objects import send_events
 from unmoor.snapshot.instance_types import PriceSource
 
-SCENARIO = ReplayScenario(trace="services", mode="beside", seed=1, hours=0.2, deployments=8)
-LIMITS = {"searches": 100, "disruption reconciles": 480, "reconciles": 1_000}
-"""About 1.5 times the measured counts, since other commands lead to other counts."""
-SEARCH_METRIC = "deprovisioning_eligible_machines"
-"""Only a step that has searched reports it."""
+SCENARIO = ReplayScenario(trace="services", mode="beside", seed=1, hours=0.2, deployments=16)
+LIMITS = {"searches": 70, "upkeeps": 400, "disruption reconciles": 1_000, "reconciles": 2_900}
+"""These allow for other commands. The first two are exceeded if the controller skips nothing."""
+PASS_METRIC, UPKEEP_METRIC = "deprovisioning_eligible_machines", "deprovisioning_paused"
+"""Only a step that has run that part reports its metric."""
 
 
 async def count_work(snapshot, trace):
-    counts = Counter()
+    counts, backoff = Counter(), None
 
     def count(record):
+        nonlocal backoff
         counts["reconciles"] += 1
         counts["disruption reconciles"] += record.reconciler == "deprovisioning"
-        counts["searches"] += any(sample.name == SEARCH_METRIC for sample in record.step.metrics)
+        metrics = {sample.name for sample in record.step.metrics}
+        counts["upkeeps"] += UPKEEP_METRIC in metrics
+        if PASS_METRIC in metrics:
+            previous, backoff = backoff, record.step.memory.search.backoff
+            counts["searches"] += backoff is None or backoff is not previous
 
     env = TraceCluster(snapshot, seed=SCENARIO.seed, mode=SCENARIO.mode)
     async with env, asyncio.TaskGroup() as tasks:

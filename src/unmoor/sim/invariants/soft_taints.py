@@ -147,7 +147,7 @@ def explain_needless(truth: GroundTruth, node: JSON) -> str:
     """Say why a node of a pool without the ranking must lose its soft taints, or return ""."""
     if names.DISRUPTION in get_annotations(node) or _may_be_stuck(truth, node):
         return ""
-    is_steering = any(map(_moves_single_replica, truth.all("Disruption")))
+    is_steering = any(_moves_single_replica(truth, c) for c in truth.all("Disruption"))
     if is_steering and (_is_leaving(truth, node) or _expires_soon(truth, node, 0.0)):
         return ""
     if not _is_leaving(truth, node):
