@@ -15,11 +15,14 @@ from tests.support.lifecycle.replacements import (
 from tests.support.policy.priced_cluster import LARGE, SMALL, node, pod
 from tests.support.sim.cluster import in_virtual_time
 from tests.support.sim.partial_drains import room_cluster
+from unmoor.analysis.explain.disruption import explain_disruption
+from unmoor.app.observability.log_messages import format_outcome
 from unmoor.lifecycle.effects import Patch
 from unmoor.model import names
 from unmoor.model.config.settings import Settings
 from unmoor.model.disruption import DisruptionPhase
 from unmoor.policy.orchestration.replanning import MAX_REPLANS
+from unmoor.runtime.trace import EffectOutcome
 
 EVENT = "DeprovisioningReplanned"
 FULL, FREE = "1800m", "100m"
@@ -151,3 +154,15 @@ async def test_the_whole_controller_replans_a_partial_drain_that_has_lost_its_ro
         assert cluster.command.phase == "Succeeded", cluster.command.status.message
         assert len(cluster.command.status.launched) == 1
         assert len(cluster.events(EVENT)) == 1
+
+
+def test_the_log_and_explain_show_a_new_plan():
+    env = start_and_change(FREE, FULL)
+    env.run(*RECONCILERS, for_s=VALIDATION_S + 5)
+
+    [patch] = filter(is_spec_patch, env.effects)
+    [(level, message, _)] = format_outcome(EffectOutcome(patch))
+    assert (level, message) == ("info", "planned disruption again")
+    assert (
+        explain_disruption(env.view, env.moment, first_command(env)).facts["replanned"] == "1 time"
+    )

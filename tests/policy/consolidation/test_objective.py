@@ -133,7 +133,6 @@ def test_a_wave_holds_another_pool_only_if_their_pods_can_share_a_node(moving, o
         disruption("first", method="consolidation", phase=DisruptionPhase.DELETING),
         (*node("a", MEDIUM, disruption="first"), pod("api-1", "a", spec=moving)),
         (*node("b", MEDIUM, node_pool="data"), pod("web-1", "b", spec=own)),
-        (*node("c", SMALL), pod("db-1", "c")),
     )
 
     assert disrupted_nodes(proposal) == removed

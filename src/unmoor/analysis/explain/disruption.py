@@ -16,7 +16,7 @@ from unmoor.lifecycle.disruption import orchestration
 from unmoor.model import device_resources
 from unmoor.model.core.node import Node
 from unmoor.model.disruption import NOT_RECOVERED, RECOVERED_LATE, Disruption, DisruptionPhase
-from unmoor.model.formatting import format_cost, format_names, join_limited
+from unmoor.model.formatting import format_cost, format_names, join_limited, pluralize
 from unmoor.model.moment import Moment, add_seconds, rfc3339
 from unmoor.model.state.snapshot import View
 from unmoor.policy.disruption.context import DisruptionContext
@@ -57,6 +57,7 @@ def explain_disruption(view: View, moment: Moment, command: Disruption) -> Expla
         because=tuple(gate for section in sections for gate in section.failures),
         facts={
             "reason": command.spec.reason or "not specified",
+            **({"replanned": pluralize(command.replans, "time")} if command.replans else {}),
             "started": rfc3339(entry.started_at) if entry.started_at else "unknown",
             "predicted": "no saving was predicted" if predicted is None else format_cost(predicted),
             "saved": "not recorded" if actual is None else format_cost(actual),

@@ -174,6 +174,8 @@ def _format_patch(effect: Patch, view: View | None) -> LogLine:
     if effect.ref.kind == DISRUPTIONS.kind and "finishedAt" in status:
         ending = {key: str(status[key]) for key in ("phase", "outcome") if key in status}
         return "info", "disruption ended", {**fields, **ending}
+    if effect.ref.kind == DISRUPTIONS.kind and spec:
+        return "info", "planned disruption again", fields
     if "unschedulable" in spec:
         verb = "cordoned" if spec["unschedulable"] else "uncordoned"
         return "info", f"{verb} {kind}", fields

@@ -10,7 +10,7 @@ from unmoor.model.karpenter.node_pool import NodePool
 from unmoor.model.kinds import NODE_POOLS
 from unmoor.policy import observe_mode, pause
 from unmoor.policy.consolidation.estimate import rank_nodes
-from unmoor.policy.disruption.capacity.node_fit import NodeFit
+from unmoor.policy.disruption.capacity.node_fit import NodeFit, without_command
 from unmoor.policy.disruption.context import DisruptionContext
 from unmoor.policy.disruption.schedules import budgets
 from unmoor.policy.disruption.types import Candidate, CandidateScan
@@ -128,10 +128,12 @@ def _filter_competing(
     ctx: DisruptionContext, wave: Disruption, candidates: Sequence[Candidate]
 ) -> list[Candidate]:
     """Return the nodes that are in a pool that the wave uses, or whose pods may move to one."""
-    view, nodes = ctx.view, ctx.view.present_nodes()
-    pools = {*wave.spec.node_pools, *wave.replacement_pools}
-    if pools - {node.node_pool_name for node in nodes if node.is_ready and not node.is_cordoned}:
-        return list(candidates)  # No node shows which pods the pool's replacements will accept.
+    view, pools = ctx.view, {*wave.spec.node_pools, *wave.replacement_pools}
+    # The wave's own nodes show which pods its replacements will accept.
+    nodes = [without_command(n) if n.disruption else n for n in view.present_nodes()]
+    usable = (n for n in nodes if n.is_ready and not (n.is_cordoned or n.is_deleting))
+    if pools - {node.node_pool_name for node in usable}:
+        return list(candidates)
     others = NodeFit(view, (node for node in nodes if node.node_pool_name not in pools), ctx.usage)
     pods = find_pending_moves(view, [wave]).pods
     pools.update(node.node_pool_name for pod in pods for node in others.list_allowed(pod))

@@ -13,14 +13,12 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from msgspec.structs import replace
-
 from unmoor.model import names
-from unmoor.model.core.meta import with_meta
 from unmoor.model.core.node import Node
 from unmoor.model.disruption import Disruption, DisruptionPhase, ExclusionReason
 from unmoor.model.kinds import DISRUPTIONS
 from unmoor.model.state.snapshot import View
+from unmoor.policy.disruption.capacity.node_fit import without_command
 from unmoor.policy.disruption.capacity.simulation import SimulationCache
 from unmoor.policy.disruption.context import DisruptionContext
 from unmoor.policy.disruption.types import Candidate, Command
@@ -82,17 +80,4 @@ class _ViewWithoutCommand(View):
         self._renewals = dict(view._renewals)  # noqa: SLF001 - a field of the base class
         self._drop(DISRUPTIONS.kind, command.key)
         for node in view.nodes_in(command.name):
-            self._put(_uncordon(node))
-
-
-def _uncordon(node: Node) -> Node:
-    marks = {names.DISRUPTION, names.CORDONED}
-    annotations = {k: v for k, v in node.metadata.annotations.items() if k not in marks}
-    # The node lifecycle controller mirrors a cordon as a taint.
-    keys = {names.DISRUPTED, names.UNSCHEDULABLE} if node.has_managed_cordon else {names.DISRUPTED}
-    spec = replace(
-        node.spec,
-        unschedulable=node.is_cordoned and not node.has_managed_cordon,
-        taints=tuple(taint for taint in node.spec.taints if taint.key not in keys),
-    )
-    return replace(with_meta(node, annotations=annotations), spec=spec)
+            self._put(without_command(node))

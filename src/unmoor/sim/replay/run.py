@@ -11,7 +11,7 @@ import msgspec
 from unmoor.cloud.simulated.provider import SimulatedCloud
 from unmoor.errors import Failure
 from unmoor.model.config import settings
-from unmoor.model.formatting import format_usd_per_h
+from unmoor.model.formatting import format_usd_per_h, pluralize
 from unmoor.model.moment import HOUR
 from unmoor.runtime.clock import monotonic_s
 from unmoor.sim.environment import ControllerProcess, SimDelays
@@ -106,7 +106,8 @@ async def _advance(
             _release_memory(env, recorder, controllers)
         last, step = recorder.samples[-1], step + 1
         progress(
-            f"{estimate.describe(now_s / end_s, monotonic_s())}: {last.nodes:,} nodes, "
+            f"{estimate.describe(now_s / end_s, monotonic_s())}: "
+            f"{pluralize(last.nodes, 'node')}, "
             f"{format_usd_per_h(last.price_per_hour)}, {last.evictions:,} evictions"
         )
         await env.clock.sleep(min(STEP_S, end_s - now_s))

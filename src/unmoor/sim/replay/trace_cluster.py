@@ -12,6 +12,7 @@ from unmoor.cloud.simulated.provider import SimulatedCloud
 from unmoor.errors import Failure
 from unmoor.model import kinds
 from unmoor.model.config import settings
+from unmoor.model.formatting import pluralize
 from unmoor.model.karpenter.api import KarpenterApi
 from unmoor.model.moment import rfc3339
 from unmoor.sim import fixtures, virtual_time
@@ -131,7 +132,7 @@ async def _wait_for_pods(env: Environment, progress: Callable[[str], None]) -> N
     store = env.ctx.store
     for _ in range(MAX_POLLS_PER_BATCH):
         await env.clock.sleep(POLL_S)
-        progress(f"provisioning the cluster: {len(store.all(kinds.NODES)):,} nodes")
+        progress(f"provisioning the cluster: {pluralize(len(store.all(kinds.NODES)), 'node')}")
         if all(pod.is_ready and not pod.is_deleting for pod in store.all(kinds.PODS).values()):
             return
     raise Failure("internal error, please report this bug: the pods of the trace did not start")

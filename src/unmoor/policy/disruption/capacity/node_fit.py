@@ -4,10 +4,13 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
 
+from msgspec.structs import replace
+
 from unmoor.engine.pods.affinity_terms import content_key
 from unmoor.engine.scheduling.filters import filter_daemon_pod
 from unmoor.engine.scheduling.nodes import PodUsageCache
-from unmoor.model import resources
+from unmoor.model import names, resources
+from unmoor.model.core.meta import with_meta
 from unmoor.model.core.node import Node
 from unmoor.model.core.node_selector import NodeSelectorTerm
 from unmoor.model.core.pod import Pod
@@ -69,3 +72,17 @@ class NodeFit:
             used = resources.total(map(self.usage.for_pod, pods))
             self._free[node.name] = resources.subtract(allocatable, used)
         return self._free[node.name]
+
+
+def without_command(node: Node) -> Node:
+    """Return the node as it was before a command cordoned it."""
+    marks = {names.DISRUPTION, names.CORDONED}
+    annotations = {k: v for k, v in node.metadata.annotations.items() if k not in marks}
+    # The node lifecycle controller mirrors a cordon as a taint.
+    keys = {names.DISRUPTED, names.UNSCHEDULABLE} if node.has_managed_cordon else {names.DISRUPTED}
+    spec = replace(
+        node.spec,
+        unschedulable=node.is_cordoned and not node.has_managed_cordon,
+        taints=tuple(taint for taint in node.spec.taints if taint.key not in keys),
+    )
+    return replace(with_meta(node, annotations=annotations), spec=spec)
