@@ -167,7 +167,7 @@ def _moves_single_replica(truth: GroundTruth, command: JSON) -> bool:
         return False
     owners = (*spec.get("moved", ()), *get_status(command).get("moved", ()))
     # A pod that became ready after the command was created is not recorded until the drain.
-    pods = (pod for node in spec["nodes"] for pod in truth.pods_on(node["name"]))
+    pods = (pod for node in spec.get("nodes", ()) for pod in truth.pods_on(node["name"]))
     replicas = Counter(owner_uid(pod) for pod in truth.all("Pod") if is_workload(pod))
     is_single = any(owner_uid(pod) and replicas[owner_uid(pod)] == 1 for pod in pods)
     return is_single or any(owner.get("ready", 0) <= 1 for owner in owners)
