@@ -8,7 +8,7 @@ from click.testing import CliRunner
 from unmoor.app.cli import main
 from unmoor.sim.traces.generator import RolloutEvent, generate_trace
 
-HOURS, DEPLOYMENTS = 0.06, 15
+HOURS, DEPLOYMENTS = 0.08, 15
 
 
 def invoke(*args):
@@ -30,7 +30,7 @@ def test_trace_reports_spend_evictions_and_price_over_time():
     report = replay("services")
 
     figures, series = report["figures"], report["priceSeries"]
-    assert [sample["atSeconds"] for sample in series] == [0, 60, 120, 180, 216]
+    assert [sample["atSeconds"] for sample in series] == [0, 60, 120, 180, 240, 288]
     assert series[0]["pricePerHour"] == figures["pricePerHourBefore"]
     assert (series[-1]["spent"], series[-1]["evictions"]) == (
         figures["spent"],
