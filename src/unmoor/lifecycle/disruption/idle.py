@@ -3,6 +3,8 @@
 A change of an object, a setting or an answer of the cloud is seen at the next pass, and so is the
 end of a wait or a node's expiry. Otherwise only the age of pods changes, which can make a small
 saving worth its evictions. So the time between searches doubles while nothing changes.
+
+After a change, ``search_backoff`` may still delay consolidation by up to a minute.
 """
 
 from __future__ import annotations

@@ -74,7 +74,11 @@ def _list_inputs(ctx: DisruptionContext) -> object:
 
 
 def _get_next_end_s(ctx: DisruptionContext, proposal: Proposal) -> float:
-    """``consolidateAfter`` counts only on empty nodes, since it ends somewhere in most passes."""
+    """Return the seconds until the first timed wait ends.
+
+    ``consolidateAfter`` counts only for empty nodes. In a busy cluster, it would otherwise end the
+    delay in almost every pass.
+    """
     get_pods = ctx.candidate_cache.get_counted_pods
     waits = [
         verdict
