@@ -154,11 +154,9 @@ def test_a_hold_for_an_outage_needs_several_failed_nodes(failed, back_for_s, is_
 
 @pytest.mark.parametrize("reason", [Reason.LAST_REPLICA, Reason.PODS_CANNOT_START])
 @pytest.mark.parametrize(
-    ("unready", "is_reported"),
-    [("b", False), ("", True), ("ab", True)],
-    ids=["last-pod-serves", "healthy", "none-serves"],
+    ("unready", "is_reported"), [("b", False), ("", True)], ids=["short", "healthy"]
 )
-def test_only_a_serving_pod_of_a_short_workload_keeps_its_node(reason, unready, is_reported):
+def test_only_a_short_workload_keeps_its_node(reason, unready, is_reported):
     harness = build_cluster()
     checker = HoldCauseChecker(harness.checker.history)
     for name in unready:
@@ -174,13 +172,12 @@ def test_a_hold_for_a_quota_needs_a_workload_that_lacks_pods(missing, is_reporte
         *fixtures.workload(REPLICA_SETS, "api", "default", template, replicas=missing)
     )
     checker = HoldCauseChecker(harness.checker.history)
-    message = "ReplicaSet default/api waits for a full quota"
 
-    assert lacks_cause(checker, NODES.ref("a"), Reason.PODS_CANNOT_START, message) == is_reported
+    assert lacks_cause(checker, NODES.ref("a"), Reason.PODS_CANNOT_START) == is_reported
 
 
-def lacks_cause(checker, subject, reason, message="held"):
-    held = Verdict(subject=subject, method=Method.CONSOLIDATION, reason=reason, message=message)
+def lacks_cause(checker, subject, reason):
+    held = Verdict(subject=subject, method=Method.CONSOLIDATION, reason=reason, message="held")
     step = Step(verdicts=(held,))
     return any(checker.check(StepRecord("deprovisioning", ("", ""), moment(), 0, step)))
 

@@ -231,23 +231,6 @@ def test_disrupting_nodes_count_against_the_budget() -> None:
     ]
 
 
-@pytest.mark.parametrize(
-    ("has_pod", "down_s", "is_reported"), [(True, 0, True), (True, 300, False), (False, 0, False)]
-)
-def test_not_ready_node_with_pods_is_exempt_after_five_minutes(has_pod, down_s, is_reported):
-    harness = InvariantHarness()
-    set_budgets(harness, {"nodes": "1"})
-    annotate_for_other_command(harness, "b")
-    if has_pod:
-        add_pod(harness)
-    status = {"conditions": [{"type": "Ready", "status": "Unknown"}]}
-    harness.server.patch(NODES.ref("a"), {"status": status}, subresource="status")
-    harness.time_s += down_s
-    disrupt(harness, "a", method="expiration")
-
-    assert bool(harness.messages_for(BUDGET)) == is_reported
-
-
 def test_active_scheduled_budget_applies() -> None:
     harness = InvariantHarness()
     set_budgets(harness, HALF_AN_HOUR)
@@ -431,7 +414,7 @@ def test_replacement_that_is_not_cheaper_is_reported(instance_type: str) -> None
     replace_type(harness, SMALL_TYPE, instance_type)
 
     [message] = harness.messages_for(COST)
-    assert message.startswith("the nodes cost ")
+    assert message.startswith("the nodes add ")
 
 
 @pytest.mark.parametrize(("usd_per_h", "count"), [(0.0001, 0), (100, 1)])

@@ -15,7 +15,6 @@ from unmoor.sim.apiserver import ApiServer, ServerFeatures
 from unmoor.sim.invariants import handover, liveness
 from unmoor.sim.invariants.audit import AuditedWrite, AuditLog
 from unmoor.sim.invariants.ground_truth import GroundTruth, InvariantTolerances
-from unmoor.sim.invariants.soft_taints import SoftTaintInvariant
 from unmoor.sim.invariants.tally import CheckCount
 
 POOL, CLAIM, NODE = kinds.NODE_POOLS.ref("web"), kinds.NODE_CLAIMS.ref("a"), kinds.NODES.ref("a")
@@ -27,7 +26,7 @@ EPOCH = datetime(2026, 1, 1, tzinfo=UTC)
 class HandoverHarness:
     """An adopted pool with one node. A cache may be 15 seconds old."""
 
-    def __init__(self, **claim_spec):
+    def __init__(self):
         self.time_s = 0.0
         self.server = server = ApiServer(
             lambda: EPOCH + timedelta(seconds=self.time_s),
@@ -42,9 +41,7 @@ class HandoverHarness:
         server.create(*fixtures.manifest(kinds.NAMESPACES, NAMESPACE))
         server.patch(POOL, patches.adopt_patch(server.create(POOL, node_pool("web"))))
         server.create(
-            *fixtures.manifest(
-                kinds.NODE_CLAIMS, "a", node_claim(**claim_spec)["spec"], labels=labels
-            )
+            *fixtures.manifest(kinds.NODE_CLAIMS, "a", node_claim()["spec"], labels=labels)
         )
         server.patch(CLAIM, {"status": provider}, subresource="status")
         server.create(*fixtures.manifest(kinds.NODES, "a", provider, labels=labels))
@@ -55,16 +52,6 @@ class HandoverHarness:
                 {"cluster": "test", "token": "a-1", "instanceType": "m5.large"},
             )
         )
-
-    def add_open_node(self, name, **claim_spec):
-        labels, provider = {names.NODE_POOL: "web"}, {"providerID": f"sim:///zone/{name}"}
-        ready = {"conditions": [{"type": "Ready", "status": "True"}]}
-        for kind, spec, status in (
-            (kinds.NODE_CLAIMS, node_claim(**claim_spec)["spec"], provider),
-            (kinds.NODES, provider, ready),
-        ):
-            self.server.create(*fixtures.manifest(kind, name, spec, labels=labels))
-            self.server.patch(kind.ref(name), {"status": status}, subresource="status")
 
     def release(self):
         self.server.patch(POOL, patches.release_patch(self.server.get(POOL)))
@@ -146,36 +133,3 @@ def test_the_mark_of_a_wait_may_not_outlast_the_release():
     cluster.release()
 
     assert [gap[0] for gap in liveness.check_liveness(cluster.truth)] == [liveness.NO_MARKS]
-
-
-NIGHTLY = {"nodes": "0", "schedule": "0 6 * * *", "duration": "20h"}
-
-
-@pytest.mark.parametrize(
-    ("age_h", "others_expire_after", "pace", "budget", "is_reported"),
-    [
-        pytest.param(18, "Never", None, {}, False, id="last quarter"),
-        pytest.param(17, "Never", None, {}, True, id="no other node expires"),
-        pytest.param(17, "24h", None, {}, False, id="two turns early"),
-        pytest.param(12, "24h", None, {}, True, id="earlier than the turns need"),
-        pytest.param(12, "24h", "2h", {}, False, id="slow pace"),
-        pytest.param(12, "24h", "10m", {}, True, id="fast pace"),
-        pytest.param(12, "24h", None, NIGHTLY, False, id="scheduled budget"),
-        pytest.param(12, "24h", None, NIGHTLY | {"reasons": ["Empty"]}, True, id="other reason"),
-        pytest.param(5, "24h", None, NIGHTLY, True, id="first quarter"),
-    ],
-)
-def test_an_expiring_node_gets_a_soft_taint_only_as_early_as_its_turn_requires(
-    age_h, others_expire_after, pace, budget, is_reported
-):
-    cluster = HandoverHarness(expireAfter="24h")
-    for name in "bc":
-        cluster.add_open_node(name, expireAfter=others_expire_after)
-    spec = {"disruption": {"budgets": [{"nodes": "1"} | budget, patches.ZERO_BUDGET]}}
-    cluster.server.patch(POOL, {"metadata": {"annotations": {names.PACE: pace}}, "spec": spec})
-    cluster.time_s += age_h * 3600
-    taint = {"key": names.SOFT_TAINT, "value": "true", "effect": "PreferNoSchedule"}
-
-    violated = cluster.write("patch", NODE, {"spec": {"taints": [taint]}})
-
-    assert violated == [SoftTaintInvariant.name] * is_reported

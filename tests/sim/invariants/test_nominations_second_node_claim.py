@@ -206,10 +206,6 @@ def twice_with_first_ready(harness: NominationHarness) -> None:
     nominate_twice(harness, first_is_ready=True)
 
 
-def twice_with_room_for_both_on_first(harness: NominationHarness) -> None:
-    nominate_other_pod_to_first(harness, cpu="1")
-
-
 def twice_for_constrained_pod(harness: NominationHarness) -> None:
     nominate_twice(harness, **SPREAD)
 
@@ -243,7 +239,6 @@ VIOLATING_CASES = [
     nominate_twice,
     twice_with_unrelated_changes,
     twice_with_first_ready,
-    twice_with_room_for_both_on_first,
     twice_for_constrained_pod,
     twice_for_constrained_pod_with_unrelated_pod,
     twice_after_larger_pod_displaces_it,

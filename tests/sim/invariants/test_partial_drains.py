@@ -257,8 +257,9 @@ async def test_a_proposal_that_forgets_the_workloads_is_found():
         ref, body = cluster.build_command()
         del body["spec"]["moved"]
         await cluster.env.api.create(ref, body)
+        cluster.annotate(WEB, START_SECONDS, "40")
 
-        await cluster.until(lambda: list_violations(cluster, REMEMBERED), 30)
+        await cluster.until(lambda: list_violations(cluster, "a-displaced-workload-is-awaited"), 60)
 
 
 @in_virtual_time

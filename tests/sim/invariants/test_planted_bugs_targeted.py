@@ -275,6 +275,7 @@ async def node_is_briefly_unhealthy(harness: CrashHarness) -> None:
 async def two_nodes_of_one_workload_expire(harness: CrashHarness) -> None:
     """The second node loses its protection while the first is being replaced."""
     await create_two_full_nodes(harness, deployment("web", "1500m", replicas=2))
+    await configure(harness, unmoor__workloadMoveCooldown="30m")
     second = kinds.NODES.ref(harness.all("Node")[1]["metadata"]["name"])
     await annotate(harness, second, names.DO_NOT_DISRUPT, names.TRUE)
     expiration = asyncio.create_task(expire_nodes(harness))

@@ -330,12 +330,12 @@ def more_node_claims_than_constrained_pods(harness: InvariantHarness) -> None:
 
 
 NEED_VIOLATIONS: dict[Case, str] = {
-    node_claim_without_pods: "none, covering 0 pods; created in the same batch: 0",
-    node_claim_for_long_deleted_pod: "none, covering 0 pods; created in the same batch: 0",
-    two_node_claims_for_one_pod: "none, covering 0 pods; created in the same batch: 1",
-    second_for_covered_pods: "m, covering 3 pods; created in the same batch: 0",
-    second_after_other_process_is_seen: "m, covering 1 pods; created in the same batch: 0",
-    more_node_claims_than_constrained_pods: "m, covering 1 pods; created in the same batch: 0",
+    node_claim_without_pods: "1 NodeClaim for 0 pods",
+    node_claim_for_long_deleted_pod: "1 NodeClaim for 0 pods",
+    two_node_claims_for_one_pod: "2 NodeClaims for 1 pod",
+    second_for_covered_pods: "p on m, q on m, r on m",
+    second_after_other_process_is_seen: "p on m",
+    more_node_claims_than_constrained_pods: "p on m",
 }
 
 
@@ -344,5 +344,5 @@ def test_unneeded_node_claim_is_reported(case: Case) -> None:
     harness = InvariantHarness()
     case(harness)
 
-    [message] = harness.messages_for(NEED)
-    assert message.endswith(f"in-flight machines: {NEED_VIOLATIONS[case]}")
+    [violation] = harness.checker.violations
+    assert violation.message.endswith(NEED_VIOLATIONS[case])

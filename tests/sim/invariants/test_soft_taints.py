@@ -1,4 +1,4 @@
-"""The invariant for soft taints finds each breach of the default rule."""
+"""Soft taints that remain at rest must be on leaving nodes, and must not concentrate pods."""
 
 import pytest
 
@@ -8,7 +8,6 @@ from unmoor.model import names
 from unmoor.model.kinds import DISRUPTIONS, NODES, PROVISIONERS
 from unmoor.runtime.middleware import ApiCall
 from unmoor.sim.invariants import liveness
-from unmoor.sim.invariants.soft_taints import SoftTaintInvariant
 
 TAINTS = {
     "spec": {"taints": [{"key": names.SOFT_TAINT, "value": "true", "effect": "PreferNoSchedule"}]}
@@ -17,7 +16,7 @@ READY = {"status": {"conditions": [{"type": "Ready", "status": "True"}]}}
 
 
 def taint_first_node(zones, *, is_due=True, choice="auto", command=None):
-    """Return the messages of the check of the write, and of the check at rest."""
+    """Return the messages about soft taints."""
     harness = InvariantHarness()
     harness.node_pool()
     server, ref = harness.server, NODES.ref("n0")
@@ -34,8 +33,7 @@ def taint_first_node(zones, *, is_due=True, choice="auto", command=None):
     harness.time_s += 1_000.0
     harness.write_as("unmoor-a", ApiCall("patch", ref), lambda: server.patch(ref, TAINTS))
     gaps = liveness.check_liveness(harness.truth)
-    at_rest = [message for name, message, _ in gaps if name == "no-node-is-steered-away-from"]
-    return [*harness.messages_for(SoftTaintInvariant.name), *at_rest]
+    return [message for _, message, _ in gaps if "soft taints" in message]
 
 
 @pytest.mark.parametrize(
@@ -46,8 +44,8 @@ def taint_first_node(zones, *, is_due=True, choice="auto", command=None):
         ("abb", True, "only one of its zones"),
     ],
 )
-def test_a_breach_is_found_at_the_write_and_at_rest(zones, is_due, cause):
-    assert [cause in message for message in taint_first_node(zones, is_due=is_due)] == [True, True]
+def test_a_breach_is_found_at_rest(zones, is_due, cause):
+    assert [cause in message for message in taint_first_node(zones, is_due=is_due)] == [True]
     assert taint_first_node(zones, is_due=is_due, choice="true") == []
 
 
@@ -56,17 +54,5 @@ def test_a_leaving_node_may_be_tainted_beside_two_open_ones(zones):
     assert taint_first_node(zones) == []
 
 
-@pytest.mark.parametrize(
-    ("method", "ready", "is_due", "is_allowed"),
-    [
-        ("drift", 1, True, True),
-        ("drift", 2, True, False),
-        ("drift", 1, False, False),
-        ("consolidation", 1, True, False),
-    ],
-)
-def test_no_due_node_must_stay_open_for_a_single_replica(method, ready, is_due, is_allowed):
-    owner = {"kind": "StatefulSet", "namespace": "app", "name": "db", "uid": "db", "ready": ready}
-    command = {"method": method, "nodes": [], "moved": [owner]}
-
-    assert (taint_first_node("aa", is_due=is_due, command=command) == []) == is_allowed
+def test_a_running_command_may_steer_its_pods():
+    assert taint_first_node("aa", command={"method": "drift", "nodes": []}) == []

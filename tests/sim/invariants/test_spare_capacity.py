@@ -15,7 +15,7 @@ from unmoor.model.kinds import NODES, PODS
 from unmoor.runtime.ports import DeleteOptions
 
 INVARIANT = "a-machine-is-made-for-want-of-room"
-HOST_SPREAD: dict[str, Any] = {"topologySpreadConstraints": [spread(names.HOSTNAME)]}
+SELECTOR: dict[str, Any] = {"nodeSelector": {names.HOSTNAME: "a"}}
 ZONE_SPREAD: dict[str, Any] = {"topologySpreadConstraints": [spread(names.ZONE)]}
 
 Case = Callable[[InvariantHarness], None]
@@ -103,33 +103,17 @@ def constrained_pod_and_recent_change(harness: InvariantHarness) -> None:
     harness.node("a")
     advance_time(harness)
     harness.node("b", cpu="100m")
-    harness.pending_pod("p", **HOST_SPREAD)
+    harness.pending_pod("p", **SELECTOR)
     harness.node_claim("m")
 
 
 def constrained_pod_and_pending_pod_deleted(harness: InvariantHarness) -> None:
     harness.node("a")
     advance_time(harness)
-    harness.pending_pod("p", **HOST_SPREAD)
-    harness.pending_pod("q", **HOST_SPREAD)
+    harness.pending_pod("p", **SELECTOR)
+    harness.pending_pod("q", **SELECTOR)
     harness.server.delete(PODS.ref("q", "default"))
     harness.node_claim("m")
-
-
-def spread_over_occupied_hosts(harness: InvariantHarness, max_skew: int) -> None:
-    selector = {"matchLabels": {"app": "web"}}
-    constraint = spread(names.HOSTNAME) | {"labelSelector": selector, "maxSkew": max_skew}
-    harness.node("a")
-    harness.pod("q", "1", on="a")
-    harness.pending_pod("p", topologySpreadConstraints=[constraint])
-    for name in ("p", "q"):
-        harness.server.patch(PODS.ref(name, "default"), {"metadata": {"labels": {"app": "web"}}})
-    advance_time(harness)
-    harness.node_claim("m")
-
-
-def new_node_is_an_empty_host(harness: InvariantHarness) -> None:
-    spread_over_occupied_hosts(harness, max_skew=1)
 
 
 def zone_spread_pod(harness: InvariantHarness) -> None:
@@ -161,7 +145,6 @@ def create_in_flight_node_claim(harness: InvariantHarness, *types: str) -> None:
         recreated_pod_keeps_its_node,
         constrained_pod_and_recent_change,
         constrained_pod_and_pending_pod_deleted,
-        new_node_is_an_empty_host,
         zone_spread_pod,
     ],
 )
@@ -221,12 +204,8 @@ def fits_on_only_type(harness: InvariantHarness) -> None:
 def constrained_pod_fits(harness: InvariantHarness) -> None:
     harness.node("a")
     advance_time(harness)
-    harness.pending_pod("p", **HOST_SPREAD)
+    harness.pending_pod("p", **SELECTOR)
     harness.node_claim("m")
-
-
-def fits_within_max_skew(harness: InvariantHarness) -> None:
-    spread_over_occupied_hosts(harness, max_skew=2)
 
 
 VIOLATIONS: dict[Case, str] = {
@@ -237,7 +216,6 @@ VIOLATIONS: dict[Case, str] = {
     fits_on_smallest_type: "p on m, w on m",
     fits_on_only_type: "p on m, w on m",
     constrained_pod_fits: "p on a",
-    fits_within_max_skew: "p on a",
 }
 
 

@@ -43,7 +43,7 @@ BUGS: list[tuple[type[Interceptor], str]] = [
     (planted_bugs.WatchTrusted, "no-machine-ended-under-a-pod"),
     (planted_bugs.ClusterTagIgnored, "nothing-that-is-not-ours"),
     (planted_bugs.NodesAssumedEmpty, "a-node-goes-for-a-reason"),
-    (planted_bugs.InFlightNodeClaimsIgnored, "a-machine-is-made-for-a-pod"),
+    (planted_bugs.InFlightNodeClaimsIgnored, "a-machine-is-made-for-want-of-room"),
     (planted_bugs.BatchNeverEnds, "pods-find-a-place"),
     (provisioning_bugs.ExistingCapacityIgnored, "a-machine-is-made-for-want-of-room"),
     (planted_bugs.LimitIgnored, "limits-hold"),

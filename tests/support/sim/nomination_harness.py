@@ -50,6 +50,7 @@ class NominationHarness:
         """Create a node in its own zone."""
         labels = {names.HOSTNAME: name, names.ZONE: f"zone-of-{name}"}
         self.server.create(NODES.ref(name), {"metadata": {"name": name, "labels": labels}})
+        spec.setdefault("taints", None)  # A Ready node has lost the taint that admission adds.
         self.server.patch(NODES.ref(name), {"spec": {"providerID": f"sim:///{name}", **spec}})
         capacity = {"cpu": cpu, "memory": "8Gi", "pods": "10"}
         ready = [{"type": "Ready", "status": "True", "lastTransitionTime": "2025-12-31T00:00:00Z"}]

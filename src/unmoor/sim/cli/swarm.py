@@ -114,7 +114,9 @@ def swarm(
 
     A seed that violates an invariant prints its trace and the command that replays it. A table
     at the end shows how often each invariant was checked, and how many of those checks were
-    excused, for example because a process could not have seen a change yet.
+    excused, for example because a process could not have seen a change yet. It also names each
+    invariant's outcome: no workload went down needlessly (availability), every limit held (limits),
+    or every wait ended (progress).
     """
     from unmoor.sim.invariants.tally import Tally  # noqa: PLC0415  # keeps --help fast
 

@@ -1,4 +1,8 @@
-"""Safety and liveness checks for simulated runs.
+"""Checks of what happened in a simulated run.
+
+Each invariant checks one of three outcomes, which ``outcomes`` assigns: no workload went down
+needlessly, every limit held, and every wait ended. An invariant that repeats a condition of the
+policy also repeats its faults, so tests of the policy check how a decision is made.
 
 ``audit`` attributes each write to a process, and ``ground_truth``, ``change_log`` and
 ``command_history`` keep the server's true state and its history. ``safety`` checks every write

@@ -1,7 +1,4 @@
-"""The invariants that voluntary disruption leaves a replicated workload enough ready pods.
-
-They read raw objects and share no code with the policy that they check.
-"""
+"""The invariants that voluntary disruption leaves a replicated workload enough ready pods."""
 
 from __future__ import annotations
 
@@ -12,14 +9,15 @@ from unmoor.model import names
 from unmoor.model.config.settings import LAST_REPLICA_WAIT
 from unmoor.model.core.meta import JSON
 from unmoor.sim.apiserver.storage import WriteRecord
-from unmoor.sim.invariants.command_history import CommandHistory
+from unmoor.sim.invariants.command_history import CommandHistory, WriteInvariant
 from unmoor.sim.invariants.ground_truth import (
-    controller_ref,
+    CONTROLLER_KINDS,
     deleted_at,
     get_annotations,
-    has_condition,
+    has_taint,
     is_active,
     is_deleting,
+    is_serving,
     is_unschedulable,
     name_of,
     owner_uid,
@@ -29,14 +27,13 @@ from unmoor.sim.invariants.ground_truth import (
 from unmoor.sim.invariants.methods import command_method, is_cost_driven
 from unmoor.sim.invariants.tally import Check
 
-CONTROLLER_KINDS = ("ReplicaSet", "StatefulSet")
 DEADLINE_MARGIN_S = 15.0
 """How much earlier than its grace period requires a pod may be evicted before a drain deadline."""
 SHORTLY_S = 120.0
 """A wait may end this long before its pod has to stop for a deadline."""
 
 
-class LastReplicaInvariant:
+class LastReplicaInvariant(WriteInvariant):
     """A command does not evict the last ready pod of a workload with two or more replicas.
 
     It may do so once the wait has timed out, before a drain deadline, after a spot warning, or if
@@ -46,10 +43,11 @@ class LastReplicaInvariant:
     """
 
     name = "one-replica-stays-ready"
+    checked_kinds = ("Pod",)
+    recorded_kinds = ("Pod", "ReplicaSet", "StatefulSet", "PodDisruptionBudget")
 
     def __init__(self, history: CommandHistory) -> None:
-        self._history = history
-        self._truth = history.truth
+        super().__init__(history)
         self._disturbed_at: dict[str, float] = {}
         """By ReplicaSet or StatefulSet UID: when it was last scaled, or lost a ready pod other than
         to a command.
@@ -62,11 +60,11 @@ class LastReplicaInvariant:
         if not self._must_wait(pod, writer) or not self._is_protected(pod):
             return
         yield Check.APPLIES
-        controllers = self._list_controllers(pod)
+        controllers = self._truth.revisions_of(owner_uid(pod))
         replicas = sum(controller["spec"].get("replicas", 1) for controller in controllers)
         uids = {uid_of(controller) for controller in controllers}
-        others = (p for p in self._truth.all("Pod") if uid_of(p) != uid_of(pod))
-        if replicas <= 1 or any(owner_uid(p) in uids and _is_serving(p) for p in others):
+        others = (p for uid in uids for p in self._truth.pods_of(uid) if uid_of(p) != uid_of(pod))
+        if replicas <= 1 or any(map(is_serving, others)):
             return
         # One stale decision can rely on a pod that another stale decision has evicted.
         known_until_s = self._truth.time_s() - 2 * self._history.tolerances.staleness_s
@@ -83,7 +81,9 @@ class LastReplicaInvariant:
 
     def _is_protected(self, pod: JSON) -> bool:
         """Return False for a pod that has opted out, is unreachable, or is a single replica."""
-        owners = [c for c in self._list_controllers(pod) if uid_of(c) == owner_uid(pod)]
+        owners = [
+            c for c in self._truth.revisions_of(owner_uid(pod)) if uid_of(c) == owner_uid(pod)
+        ]
         values = (get_annotations(obj).get(names.WORKLOAD_PROTECTION) for obj in (pod, *owners))
         parents = {owner_uid(owner) for owner in owners}
         deployments = (d for d in self._truth.all("Deployment") if uid_of(d) in parents)
@@ -98,14 +98,6 @@ class LastReplicaInvariant:
     def _is_foreseen(self, pod: JSON, writer: str) -> bool:
         """Return whether the next eviction must take account of this one, however soon it is."""
         return self._must_wait(pod, writer)
-
-    def _list_controllers(self, pod: JSON) -> list[JSON]:
-        """Return the pod's StatefulSet or ReplicaSet, and the Deployment's other ReplicaSets."""
-        controllers = [obj for kind in CONTROLLER_KINDS for obj in self._truth.all(kind)]
-        own = [obj for obj in controllers if uid_of(obj) == owner_uid(pod)]
-        if not own or controller_ref(own[0]).get("kind") != "Deployment":
-            return own
-        return [obj for obj in controllers if owner_uid(obj) == owner_uid(own[0])]
 
     def _must_wait(self, pod: JSON, writer: str) -> bool:
         """Return whether a command drains the pod's node, and no exemption applies."""
@@ -162,7 +154,7 @@ class UnavailableLimitInvariant(LastReplicaInvariant):
             return
         if not (self._must_wait(pod, writer) and self._is_protected(pod)):
             return
-        controllers = self._list_controllers(pod)
+        controllers = self._truth.revisions_of(owner_uid(pod))
         uids = {uid_of(controller) for controller in controllers}
         parents = uids | {owner_uid(controller) for controller in controllers}
         others = [p for p in self._list_pods(uids) if uid_of(p) != uid_of(pod)]
@@ -170,7 +162,7 @@ class UnavailableLimitInvariant(LastReplicaInvariant):
         for workload in (*self._truth.all("Deployment"), *self._truth.all("StatefulSet")):
             if uid_of(workload) in parents and self._is_limited(pod, others, known_until_s):
                 is_known = all(self._disturbed_at.get(u, -inf) < known_until_s for u in uids)
-                results = self._check_workload(workload, uids, sum(map(_is_serving, others)))
+                results = self._check_workload(workload, uids, sum(map(is_serving, others)))
                 yield from (result for result in results if is_known or result is Check.APPLIES)
 
     def _check_workload(self, workload: JSON, uids: set[str], ready: int) -> Iterator[str]:
@@ -191,11 +183,11 @@ class UnavailableLimitInvariant(LastReplicaInvariant):
         elif old and writer and _loses_ready_pod(entry):
             if found := history.voluntary_drain(old, writer) or history.partial_drain(old):
                 self._away.setdefault(owner_uid(old), []).append(name_of(found[1]))
-        elif old and obj.get("kind") == "Pod" and _is_serving(obj) and not _is_serving(old):
+        elif old and obj.get("kind") == "Pod" and is_serving(obj) and not is_serving(old):
             del self._away.get(owner_uid(obj), [])[-1:]
 
     def _list_pods(self, owners: set[str]) -> list[JSON]:
-        return [pod for pod in self._truth.all("Pod") if owner_uid(pod) in owners]
+        return [pod for uid in sorted(owners) for pod in self._truth.pods_of(uid)]
 
     def _is_limited(self, pod: JSON, others: list[JSON], known_until_s: float) -> bool:
         """Gangs and replicas that share a volume can only move together."""
@@ -255,10 +247,8 @@ def _list_claims(pod: JSON) -> set[str]:
 def is_wait_over(history: CommandHistory, node: JSON, command: JSON, pod: JSON) -> bool:
     """Return whether a deadline forces the pod out, or Karpenter removes its node anyway."""
     truth = history.truth
-    claims = truth.node_claims_for(node["spec"].get("providerID", ""))
-    is_tainted = any(
-        t["key"] == names.KARPENTER_DISRUPTED for t in node["spec"].get("taints") or ()
-    )
+    claims = truth.node_claims_of(node)
+    is_tainted = has_taint(node, names.KARPENTER_DISRUPTED)
     if truth.is_beside and (is_tainted or any(map(is_deleting, claims))):
         return True
     start_s = history.validated_at.get(uid_of(command), inf)
@@ -287,14 +277,10 @@ def is_deadline_near(history: CommandHistory, node: JSON, pod: JSON) -> bool:
     return elapsed_s + grace_s + DEADLINE_MARGIN_S >= deadline_s
 
 
-def _is_serving(pod: JSON) -> bool:
-    return has_condition(pod, "Ready") and not is_deleting(pod)
-
-
 def _loses_ready_pod(entry: WriteRecord) -> bool:
-    if entry.obj.get("kind") != "Pod" or entry.old is None or not _is_serving(entry.old):
+    if entry.obj.get("kind") != "Pod" or entry.old is None or not is_serving(entry.old):
         return False
-    return entry.type == "DELETED" or not _is_serving(entry.obj)
+    return entry.type == "DELETED" or not is_serving(entry.obj)
 
 
 def _tolerates_cordon(pod: JSON) -> bool:

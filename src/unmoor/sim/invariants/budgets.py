@@ -1,7 +1,4 @@
-"""Invariants for a NodePool's disruption budgets: when a command is created, and when it drains.
-
-They read raw objects and share no code with the policy that they check.
-"""
+"""Invariants for a NodePool's disruption budgets: when a command is created, and when it drains."""
 
 from __future__ import annotations
 
@@ -17,9 +14,10 @@ from unmoor.model.cluster import MAINTENANCE, SPOT_WARNING
 from unmoor.model.core.meta import JSON
 from unmoor.sim.apiserver.storage import WriteRecord
 from unmoor.sim.invariants import command_history, surge
-from unmoor.sim.invariants.command_history import CommandHistory
+from unmoor.sim.invariants.command_history import CommandHistory, WriteInvariant
 from unmoor.sim.invariants.ground_truth import (
     get_annotations,
+    get_evicted_pod,
     get_status,
     has_condition,
     is_active,
@@ -35,7 +33,6 @@ from unmoor.sim.invariants.ground_truth import (
     uid_of,
 )
 from unmoor.sim.invariants.methods import METHODS, command_method
-from unmoor.sim.invariants.rollout_controls import get_evicted_pod
 from unmoor.sim.invariants.tally import Check
 
 HOUR_S = 3600.0
@@ -44,28 +41,26 @@ HOURLY_SCHEDULE = re.compile(r"(\d+) \* \* \* \*")
 DURATION_MINUTES = re.compile(r"(\d+)m")
 
 
-class BudgetInvariant:
+class BudgetInvariant(WriteInvariant):
     """No command exceeds a NodePool's disruption budgets.
 
     Checked against ``unmoor.dev/budgets`` when the Disruption is created. Only hourly schedules are
     supported; any other fails an assertion rather than passing unchecked.
 
     A NotReady node counts against the budget whether or not a command removes it. So a command of
-    only such nodes exceeds no budget but one of zero, unless a node's pods may still be serving:
-    for its first five minutes, a NotReady node with pods must itself be within the budget.
+    only such nodes exceeds no budget but one of zero.
     Against a repair, only the nodes that are being removed count. A node whose instance is
     terminating counts neither against a budget nor for the size of its pool.
     """
 
     name = "budgets-of-nodes-hold"
+    checked_kinds: tuple[str, ...] = ("Disruption",)
+    recorded_kinds: tuple[str, ...] = ("Disruption", "NodePool", "Node", "NodeClaim")
 
     def __init__(self, history: CommandHistory) -> None:
-        self._history = history
-        self._truth = history.truth
-        self._disrupting_since: dict[str, float] = {}
-        """By UID: since when a node has continuously counted against the budget."""
+        super().__init__(history)
         self._leaving_since: dict[str, float] = {}
-        """The same, for the nodes that are deleted or in a command."""
+        """By UID: since when a node has continuously been deleted or in a command."""
         self._partly_drained: dict[str, tuple[set[str], float]] = {}
         """By command UID: the UIDs of the nodes on which it is to make room, and since when."""
         self._unready: dict[str, tuple[float, float]] = {}
@@ -77,12 +72,11 @@ class BudgetInvariant:
 
     def check(self, entry: WriteRecord, writer: str) -> Iterator[str]:
         command = entry.obj
-        is_new = command.get("kind") == "Disruption" and entry.type == "ADDED"
+        is_new = entry.type == "ADDED"
         if not is_new or command["spec"].get("observed"):
             return
         yield Check.APPLIES
         requested: dict[str, Counter[str]] = {}
-        may_serve: set[str] = set()
         cutoff_s = self._get_cutoff_s()
         for candidate in list_drained(command):
             node = self._truth.get("Node", candidate["name"])
@@ -91,18 +85,8 @@ class BudgetInvariant:
             if reason := self._reason(command, node):
                 was_ready = self._unready.get(uid_of(node), (-inf, -inf))[1] < cutoff_s
                 requested.setdefault(_budget_node_pool(node), Counter())[reason] += was_ready
-                if self._may_still_serve(node, command):
-                    may_serve.add(_budget_node_pool(node))
         for node_pool, counts in sorted(requested.items()):
-            yield from self._check_node_pool(
-                node_pool, counts, command, writer, may_serve=node_pool in may_serve
-            )
-
-    def _may_still_serve(self, node: JSON, command: JSON) -> bool:
-        """Return whether the node has pods, and cannot seem to be NotReady for five minutes."""
-        start_s, _ = self._unready.get(uid_of(node), (-inf, -inf))
-        age_s = self._truth.time_s() - start_s + self._history.tolerances.skew_s
-        return age_s < POD_EVICTION_DELAY_S and bool(self._history.known_pods(node, command))
+            yield from self._check_node_pool(node_pool, counts, command, writer)
 
     def _reason(self, command: JSON, node: JSON) -> str:
         """Return the budget reason under which the node is disrupted, such as Empty.
@@ -120,13 +104,7 @@ class BudgetInvariant:
         return "" if is_recent else "Empty"
 
     def _check_node_pool(
-        self,
-        node_pool: str,
-        requested: Counter[str],
-        command: JSON,
-        writer: str,
-        *,
-        may_serve: bool,
+        self, node_pool: str, requested: Counter[str], command: JSON, writer: str
     ) -> Iterator[str]:
         cutoff_s = self._get_cutoff_s()
         excluded = {node["uid"] for node in list_drained(command)}
@@ -138,19 +116,24 @@ class BudgetInvariant:
                 excluded |= {node["uid"] for node in list_drained(other)}
         owned, size = self._list_owned(node_pool)
         for reason, count in requested.items():
-            since = self._leaving_since if reason == "Unhealthy" else self._disrupting_since
             disrupting = sum(
-                uid_of(node) not in excluded
-                and (since.get(uid_of(node), cutoff_s) < cutoff_s or self._is_partly_drained(node))
+                self._leaving_since.get(uid_of(node), inf) < cutoff_s
+                or self._is_partly_drained(node)
+                or self._is_unready(node, reason)
                 for node in owned
+                if uid_of(node) not in excluded
             )
             allowed = self._max_allowed(node_pool, reason, size)
-            used = count + disrupting if count or may_serve else 0
+            used = count + disrupting if count else 0
             if allowed is not None and max(used, 1) > allowed:
                 yield (
                     f"the command disrupts {count} nodes of {node_pool} for {reason} with "
                     f"{disrupting} already disrupting, but the budget allows {allowed}"
                 )
+
+    def _is_unready(self, node: JSON, reason: str) -> bool:
+        start_s, end_s = self._unready.get(uid_of(node), (-inf, -inf))
+        return reason != "Unhealthy" and start_s < self._get_cutoff_s() and end_s == inf
 
     def _is_partly_drained(self, node: JSON) -> bool:
         known = (
@@ -216,8 +199,7 @@ class BudgetInvariant:
         since_s = (self._truth.now().timestamp() - early_s - 60.0 * int(minute[1])) % HOUR_S
         return since_s + early_s + skew_s < 60.0 * int(length[1])
 
-    def record(self, entry: WriteRecord, writer: str) -> None:
-        del writer
+    def record(self, entry: WriteRecord, _writer: str) -> None:
         obj = entry.obj
         match kind_of(obj):
             case "Disruption":
@@ -225,7 +207,6 @@ class BudgetInvariant:
             case "NodePool":
                 self._record_budgets(name_of(obj), json.dumps(list_budgets(obj)))
             case "Node" if entry.type == "DELETED":
-                self._disrupting_since.pop(uid_of(obj), None)
                 self._leaving_since.pop(uid_of(obj), None)
                 self._record_gone(obj)
             case "Node":
@@ -262,17 +243,10 @@ class BudgetInvariant:
             self._unready[uid_of(node)] = (start_s, now_s) if end_s == inf else (now_s, inf)
 
     def _record_disrupting(self, node: JSON) -> None:
-        node_claims = self._truth.node_claims_for(node["spec"].get("providerID", ""))
-        is_deleted = is_deleting(node) or any(is_deleting(m) for m in node_claims)
-        is_leaving = is_deleted or names.DISRUPTION in get_annotations(node)
-        for since, is_counted in (
-            (self._leaving_since, is_leaving),
-            (self._disrupting_since, is_leaving or not has_condition(node, "Ready")),
-        ):
-            if is_counted:
-                since.setdefault(uid_of(node), self._truth.time_s())
-            else:
-                since.pop(uid_of(node), None)
+        if self._truth.is_leaving(node):
+            self._leaving_since.setdefault(uid_of(node), self._truth.time_s())
+        else:
+            self._leaving_since.pop(uid_of(node), None)
 
 
 class DrainBudgetInvariant(BudgetInvariant):
@@ -285,6 +259,8 @@ class DrainBudgetInvariant(BudgetInvariant):
     """
 
     name = "no-drain-starts-beyond-its-budget"
+    checked_kinds = ("Pod", "Node", "NodeClaim")
+    recorded_kinds = ("Pod", "Disruption", "NodePool", "Node", "NodeClaim")
 
     def __init__(self, history: CommandHistory) -> None:
         super().__init__(history)
@@ -362,11 +338,9 @@ class DrainBudgetInvariant(BudgetInvariant):
         cutoff_s = self._get_cutoff_s()
         command, drainer, drained_s = self._drains.get(uid_of(node), ("", "", inf))
         is_drained = command and (drainer == writer or drained_s < cutoff_s)
-        if is_drained or self._is_partly_drained(node):
+        if is_drained or self._is_partly_drained(node) or self._is_unready(node, reason):
             return True
-        start_s, end_s = self._unready.get(uid_of(node), (-inf, -inf))
-        is_unready = reason != "Unhealthy" and start_s < cutoff_s and end_s == inf
-        return is_unready or self._deleted_at.get(node["spec"]["providerID"], inf) < cutoff_s
+        return self._deleted_at.get(node["spec"]["providerID"], inf) < cutoff_s
 
     def record(self, entry: WriteRecord, writer: str) -> None:
         obj, now_s = entry.obj, self._truth.time_s()

@@ -125,7 +125,7 @@ class ChangeLog:
             counterparts = self._truth.nodes_for(provider_id)
         else:
             node = self._truth.get("Node", name) or {"spec": {}}
-            counterparts = self._truth.node_claims_for(node["spec"].get("providerID", ""))
+            counterparts = self._truth.node_claims_of(node)
         return [name, *map(name_of, counterparts)]
 
     def topology_changed_at(self, pod_info: PodInfo) -> float:

@@ -91,7 +91,7 @@ class CommandHistory:
             yield from self._pair_with_commands(node) if names.TO_BE_DELETED in added else ()
 
     def _has_live_claim(self, node: JSON) -> bool:
-        claims = self.truth.node_claims_for(node["spec"].get("providerID", ""))
+        claims = self.truth.node_claims_of(node)
         return bool(claims) and not any(map(is_deleting, claims))
 
     def _pair_with_commands(self, node: JSON) -> Iterator[tuple[JSON, JSON]]:
@@ -132,7 +132,7 @@ class CommandHistory:
             return None
         truth, ends = self.truth, [self._get_announced_end_s(node)]
         if truth.is_beside:
-            for claim in truth.node_claims_for(node["spec"].get("providerID", "")):
+            for claim in truth.node_claims_of(node):
                 if (lifetime := claim["spec"]["expireAfter"]) != "Never":
                     left_s = (
                         duration.parse(lifetime) - (truth.now() - created_at(claim)).total_seconds()
@@ -185,7 +185,7 @@ class CommandHistory:
             return None
         draining_s = truth.time_s() - self.validated_at.get(uid_of(command), inf)
         is_own = self._validated_by.get(uid_of(command)) == writer
-        claims = truth.node_claims_for(node["spec"].get("providerID", ""))
+        claims = truth.node_claims_of(node)
         marks = {names.RECLAIM_AT, names.INTERRUPTED}
         is_interrupted = any(marks & get_annotations(claim).keys() for claim in claims)
         is_known = is_own or draining_s > self.tolerances.staleness_s
@@ -255,6 +255,25 @@ class CommandHistory:
                 and new["spec"].get("replacements", ())[1:]
             ):
                 self.coverage["commands repack"] += 1
+
+
+class WriteInvariant:
+    """An invariant with a history of its own. It sees only writes to the kinds that it names."""
+
+    name: str
+    checked_kinds: tuple[str, ...]
+    recorded_kinds: tuple[str, ...] = ()
+
+    def __init__(self, history: CommandHistory) -> None:
+        self._history, self._truth = history, history.truth
+
+    def check(self, entry: WriteRecord, writer: str, /) -> Iterator[str]:
+        """Yield the violations in one of unmoor's writes. Called before ``record``."""
+        raise NotImplementedError
+
+    def record(self, entry: WriteRecord, writer: str, /) -> None:
+        """Record a write. ``writer`` is "" unless unmoor made it."""
+        raise NotImplementedError
 
 
 def command_node_uids(command: JSON) -> list[str]:

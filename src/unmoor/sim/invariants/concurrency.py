@@ -1,7 +1,6 @@
 """Invariants for commands that run at the same time: their number, workloads and capacity.
 
-They read raw objects and share no code with the policy that they check. Each is checked when a
-Disruption is created, against the other commands that its creator must have seen.
+Each is checked when a Disruption is created, against the commands that its creator must have seen.
 """
 
 from __future__ import annotations
@@ -9,10 +8,10 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator
 from math import inf
 
-from unmoor.model import names, quantity
+from unmoor.model import quantity
 from unmoor.model.core.meta import JSON
 from unmoor.sim.apiserver.storage import WriteRecord
-from unmoor.sim.invariants.command_history import CommandHistory, command_phase
+from unmoor.sim.invariants.command_history import CommandHistory, WriteInvariant, command_phase
 from unmoor.sim.invariants.ground_truth import (
     TERMINAL_POD_PHASES,
     get_status,
@@ -21,23 +20,24 @@ from unmoor.sim.invariants.ground_truth import (
     list_drained,
     list_partly_drained,
     name_of,
-    owner_uid,
     uid_of,
 )
 from unmoor.sim.invariants.replacements import get_moves
 from unmoor.sim.invariants.tally import Check
 
 
-class _ConcurrencyInvariant:
+class _ConcurrencyInvariant(WriteInvariant):
+    checked_kinds = ("Disruption",)
+    recorded_kinds = ("Disruption",)
+
     def __init__(self, history: CommandHistory) -> None:
-        self._history = history
-        self._truth = history.truth
+        super().__init__(history)
         self._stalled_until: dict[str, float] = {}
         """By command UID: when its mark as stalled was last removed."""
 
     def check(self, entry: WriteRecord, writer: str) -> Iterator[str]:
         command, staleness_s = entry.obj, self._history.tolerances.staleness_s
-        if command.get("kind") != "Disruption" or entry.type != "ADDED":
+        if entry.type != "ADDED":
             return
         others = [
             other
@@ -55,9 +55,8 @@ class _ConcurrencyInvariant:
     def _check_new(self, command: JSON, others: list[JSON]) -> Iterator[str]:
         raise NotImplementedError
 
-    def record(self, entry: WriteRecord, writer: str) -> None:
-        del writer
-        if entry.obj.get("kind") == "Disruption" and get_status(entry.old).get("stalled"):
+    def record(self, entry: WriteRecord, _writer: str) -> None:
+        if get_status(entry.old).get("stalled"):
             self._stalled_until[uid_of(entry.obj)] = self._truth.time_s()
 
 
@@ -87,8 +86,7 @@ class CommandLimitInvariant(_ConcurrencyInvariant):
 class ReservationInvariant(_ConcurrencyInvariant):
     """A command leaves alone the capacity that is planned for the pods of others.
 
-    It moves a workload that another command moves only from nodes of NodePools, without a workload
-    cooldown, and if the pods neither have a hard topology constraint nor tolerate the cordon.
+    If a user has set a workload cooldown, it also leaves alone the workloads that they move.
     A command whose template has failed keeps no workload, since only another move can repair it.
     """
 
@@ -100,7 +98,7 @@ class ReservationInvariant(_ConcurrencyInvariant):
         for owner in command["spec"].get("moved") or ():
             if owner["uid"] in moved:
                 self._history.coverage["commands share a workload"] += 1
-                if not self._may_share(command, owner["uid"]):
+                if self._history.tolerances.cooldown_s and self._history.tolerances.is_cooldown_set:
                     yield f"another command is still moving {owner['kind']} {owner['name']}"
         launching = [other for other in others if command_phase(other) == "Launching"]
         targets = {target for other in launching for target in get_moves(other)}
@@ -114,18 +112,6 @@ class ReservationInvariant(_ConcurrencyInvariant):
             node = self._truth.get("Node", target.removeprefix("node/"))
             if node is not None:
                 yield from self._check_node(node, command, launching)
-
-    def _may_share(self, command: JSON, uid: str) -> bool:
-        if self._history.tolerances.cooldown_s and self._history.tolerances.is_cooldown_set:
-            return False
-        for ref in command["spec"]["nodes"]:
-            node = self._truth.get("Node", ref["name"])
-            pool = self._truth.node_pool_for(node) if node is not None else None
-            is_provisioner = pool is not None and pool["kind"] == "Provisioner"
-            pods = (pod for pod in self._truth.pods_on(ref["name"]) if owner_uid(pod) == uid)
-            if any(is_provisioner or _could_deadlock(pod["spec"]) for pod in pods):
-                return False
-        return True
 
     def _check_node(self, node: JSON, command: JSON, others: list[JSON]) -> Iterator[str]:
         """Reservations that no longer fit by themselves are exempt: their pods go elsewhere."""
@@ -157,19 +143,6 @@ class ReservationInvariant(_ConcurrencyInvariant):
 def _has_failed_health(command: JSON) -> bool:
     results = (health["result"] for health in (get_status(command).get("health") or {}).values())
     return any(result not in {"Healthy", "Inconclusive"} for result in results)
-
-
-def _could_deadlock(spec: JSON) -> bool:
-    affinity = spec.get("affinity") or {}
-    required = "requiredDuringSchedulingIgnoredDuringExecution"
-    repelling = (affinity.get("podAntiAffinity") or {}).get(required) or ()
-    spreads = spec.get("topologySpreadConstraints") or ()
-    return (
-        bool((affinity.get("podAffinity") or {}).get(required))
-        or any(term["topologyKey"] != names.HOSTNAME for term in repelling)
-        or any(spread.get("whenUnsatisfiable") != "ScheduleAnyway" for spread in spreads)
-        or any(t.get("key", "") in {"", names.UNSCHEDULABLE} for t in spec.get("tolerations") or ())
-    )
 
 
 def _sum_requests(pods: Iterable[JSON], resource: str) -> int:

@@ -104,7 +104,7 @@ class DeadlineTracker:
         return late_s > margin_s
 
     def _get_drift_time(self, node: JSON) -> str:
-        claims = self._truth.node_claims_for(node["spec"].get("providerID", ""))
+        claims = self._truth.node_claims_of(node)
         conditions = (c for claim in claims for c in get_status(claim).get("conditions") or ())
         drifts = (c for c in conditions if (c["type"], c["status"]) == ("Drifted", "True"))
         return next((str(condition["lastTransitionTime"]) for condition in drifts), "")

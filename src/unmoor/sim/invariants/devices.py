@@ -13,45 +13,44 @@ from unmoor.engine.pods.requests import pod_requests
 from unmoor.model.core.meta import JSON
 from unmoor.model.resources import exceeds, parse_resources, total
 from unmoor.sim.apiserver.storage import WriteRecord
-from unmoor.sim.invariants.command_history import CommandHistory
-from unmoor.sim.invariants.ground_truth import get_status, is_deleting, is_workload, uid_of
-from unmoor.sim.invariants.methods import may_end_wait
+from unmoor.sim.invariants.command_history import CommandHistory, WriteInvariant
+from unmoor.sim.invariants.ground_truth import (
+    get_evicted_pod,
+    get_status,
+    is_deleting,
+    is_workload,
+    uid_of,
+)
 from unmoor.sim.invariants.tally import Check
 
 
-class DeviceInvariant:
+class DeviceInvariant(WriteInvariant):
     """A command evicts a pod with claims only if other nodes have published enough free devices.
 
-    A node that has no room for the pod does not count. No command evicts a pod whose claim has
-    constraints before the node's wait has ended. Pods that arrived, and slices that vanished, too
-    late for the command's validation are not held against it.
+    A node that has no room for the pod does not count. Pods that arrived, and slices that
+    vanished, too late for the command's validation are not held against it.
     """
 
     name = "claims-find-devices"
+    checked_kinds = ("Pod",)
+    recorded_kinds = ("ResourceSlice",)
 
     def __init__(self, history: CommandHistory) -> None:
-        self._history, self._truth = history, history.truth
+        super().__init__(history)
         self._slices: dict[str, tuple[str, int, float]] = {}
         """By UID: a slice's node, its number of devices, and when it was deleted."""
 
     def check(self, entry: WriteRecord, writer: str) -> Iterator[str]:
-        pod, history = entry.old, self._history
-        if pod is None or pod.get("kind") != "Pod" or not pod["spec"].get("resourceClaims"):
+        pod, history = get_evicted_pod(entry), self._history
+        if pod is None or not pod["spec"].get("resourceClaims"):
             return
-        if is_deleting(pod) or not (entry.type == "DELETED" or is_deleting(entry.obj)):
-            return
-        if not is_workload(pod) or (found := history.voluntary_drain(pod, writer)) is None:
+        if (found := history.voluntary_drain(pod, writer)) is None:
             return
         yield Check.APPLIES
         node, command = found
         known_s = history.validated_at[uid_of(command)] - history.tolerances.staleness_s
         if self._truth.bound_at.get(uid_of(pod), 0.0) >= known_s:
             return
-        end_s = history.wait_end_s(node)
-        is_over = end_s is not None and self._truth.time_s() + history.tolerances.skew_s >= end_s
-        claims = () if is_over and may_end_wait(command) else self._list_claims(pod)
-        if any(claim["spec"]["devices"].get("constraints") for claim in claims):
-            yield "its resource claim has constraints, which are not simulated"
         name = node["metadata"]["name"]
         left_out = get_status(command).get("leftOut") or {}
         leaving = {ref["name"] for ref in command["spec"]["nodes"] if ref["name"] not in left_out}
@@ -71,8 +70,7 @@ class DeviceInvariant:
         if sum(needed) > sum(free) or sum(count >= size for count in needed) > places:
             yield f"the pods of {name} need {needed} devices, but other nodes have only {free} free"
 
-    def record(self, entry: WriteRecord, writer: str) -> None:
-        del writer
+    def record(self, entry: WriteRecord, _writer: str) -> None:
         if entry.obj.get("kind") == "ResourceSlice":
             spec = entry.obj["spec"]
             deleted_s = self._truth.time_s() if entry.type == "DELETED" else inf

@@ -1,13 +1,9 @@
-"""Invariants for voluntary disruption: cost, protection and workload cooldown.
-
-They read raw objects and share no code with the policy that they check.
-"""
+"""Invariants for voluntary disruption: protection and workload cooldown."""
 
 from __future__ import annotations
 
 from collections.abc import Iterator
 from math import inf
-from typing import Protocol
 
 from unmoor.model import names
 from unmoor.model.core.meta import JSON
@@ -21,108 +17,40 @@ from unmoor.sim.invariants.availability import (
     is_deadline_near,
 )
 from unmoor.sim.invariants.budgets import BudgetInvariant, DrainBudgetInvariant
-from unmoor.sim.invariants.command_history import CommandHistory
-from unmoor.sim.invariants.commitments import BillInvariant, get_commitments
+from unmoor.sim.invariants.command_history import CommandHistory, WriteInvariant
+from unmoor.sim.invariants.cost import CommittedCostInvariant, CostInvariant
 from unmoor.sim.invariants.devices import DeviceInvariant
 from unmoor.sim.invariants.ground_truth import (
     created_at,
     get_annotations,
     get_status,
     has_condition,
-    is_active,
     is_deleting,
     name_of,
     owner_uid,
     pdb_selects,
     uid_of,
 )
-from unmoor.sim.invariants.methods import is_cost_driven
+from unmoor.sim.invariants.methods import command_method, is_cost_driven
 from unmoor.sim.invariants.rollout_controls import (
     DomainInvariant,
     PaceInvariant,
     PodWindowInvariant,
 )
 from unmoor.sim.invariants.running_work import RunningWorkInvariant
-from unmoor.sim.invariants.soft_taints import SoftTaintInvariant
 from unmoor.sim.invariants.surge_undo import SurgeUndoInvariant
 from unmoor.sim.invariants.tally import Check
 from unmoor.sim.invariants.windows import WindowInvariant
 
 
-class CostInvariant:
-    """Consolidation never raises cost.
-
-    When a command passes validation, its replacements exist and cost less than its nodes, at the
-    prices of the offerings actually launched. With commitments, ``BillInvariant`` applies instead.
-    """
-
-    name = "no-bill-rises"
-
-    def __init__(self, history: CommandHistory) -> None:
-        self._truth = history.truth
-        self._prices = {
-            (instance_type.name, offering.zone, offering.capacity_type): offering.price_usd_per_h
-            for instance_type in self._truth.types
-            for offering in instance_type.offerings
-        }
-        self._node_prices: dict[str, float] = {}
-
-    def check(self, entry: WriteRecord, writer: str) -> Iterator[str]:
-        del writer
-        command, old = entry.obj, entry.old
-        if command.get("kind") != "Disruption" or not is_cost_driven(command):
-            return
-        is_validated = (
-            command_history.command_phase(command)
-            == "Deleting"
-            != command_history.command_phase(old or {})
-        )
-        launched = get_status(command).get("launched") or {}
-        if not is_validated or not launched or get_commitments(self._truth):
-            return
-        left_out = get_status(command).get("leftOut") or {}
-        candidates = [c for c in command["spec"].get("nodes") or () if c["name"] not in left_out]
-        nodes = (self._truth.get("Node", c["name"]) for c in candidates)
-        if all(node is None or is_deleting(node) for node in nodes):
-            return  # A user deleted the nodes, so their pods need the replacements at any price.
-        yield Check.APPLIES
-        old_prices = [self._node_prices.get(c["uid"]) for c in candidates]
-        replacements = [m for m in self._truth.all("NodeClaim") if uid_of(m) in launched.values()]
-        new_prices = [self._price(m) for m in replacements]
-        before, after = (sum(p or 0.0 for p in old_prices), sum(p or 0.0 for p in new_prices))
-        if None in old_prices or None in new_prices:
-            yield "the price of a node or replacement is unknown"
-        elif after >= before:
-            yield f"the nodes cost {before:g} USD/h and their replacements cost {after:g} USD/h"
-
-    def record(self, entry: WriteRecord, writer: str) -> None:
-        """Record a node's price, which is needed even after the node is gone."""
-        del writer
-        if entry.obj.get("kind") == "Node" and entry.type != "DELETED":
-            price = self._price(entry.obj)
-            if price is not None:
-                self._node_prices[uid_of(entry.obj)] = price
-
-    def _price(self, obj: JSON) -> float | None:
-        """Return the price of the instance behind a Node or NodeClaim."""
-        holder = obj["spec"] if obj["kind"] == "Node" else obj.get("status") or {}
-        instance = self._truth.instance_for(holder.get("providerID", ""))
-        spec = instance["spec"] if instance is not None else {}
-        keys = ("instanceType", "zone", "capacityType")
-        instance_type, zone, capacity_type = (spec.get(key, "") for key in keys)
-        return self._prices.get((instance_type, zone, capacity_type))
-
-
-class ProtectionInvariant:
+class ProtectionInvariant(WriteInvariant):
     """Commands do not disrupt protected pods or nodes.
 
     A pod is protected by ``karpenter.sh/do-not-evict``, by an exhausted PDB while it is ready, or
     by more than one PDB. A node is protected by ``do-not-disrupt``. Protection counts if it began
-    before validation and still holds when the drain starts. A PDB does not count while a
-    command that has evicted one of its pods is running, since later commands queue behind that one.
-    Nor does it count for a surge that the pod's owner or pool lets pass it, or if a repair moves
-    the unready pods that exhaust it. Several PDBs protect an unready pod from every method but
-    repair.
+    before validation and still holds when the drain starts. The API server enforces PDBs, so the
+    harm is a drain that cannot proceed. An exhausted PDB therefore does not count if another
+    command, a repair or a surge that the user allows may give it room.
 
     Expiration and drift may take a node with protected pods if its NodeClaim has a
     ``terminationGracePeriod``. An annotated pod then stays until it needs the rest of the drain to
@@ -130,10 +58,11 @@ class ProtectionInvariant:
     """
 
     name = "what-is-protected-stays"
+    checked_kinds = ("Pod", "Node")
+    recorded_kinds = ("Pod", "Node", "PodDisruptionBudget")
 
     def __init__(self, history: CommandHistory) -> None:
-        self._history = history
-        self._truth = history.truth
+        super().__init__(history)
         self._ready_at: dict[str, float] = {}
         """By UID: since when a pod has been continuously ready."""
         self._annotated_at: dict[str, float] = {}
@@ -142,10 +71,6 @@ class ProtectionInvariant:
         """By UID: when a PDB's spec last changed."""
         self._pdb_exhausted_at: dict[str, float] = {}
         """By UID: since when a PDB has continuously allowed no disruptions."""
-        self._pdb_users: dict[str, set[str]] = {}
-        """By UID: the commands that have evicted a pod of the PDB."""
-        self._ended_at: dict[str, float] = {}
-        """By UID: when a command ceased to run."""
 
     def check(self, entry: WriteRecord, writer: str) -> Iterator[str]:
         yield from self._check_forced_drain(entry, writer)
@@ -180,30 +105,27 @@ class ProtectionInvariant:
             if pdb_selects(pdb, pod) and self._pdb_changed_at.get(uid_of(pdb), cutoff_s) < cutoff_s
         ]
         is_ready = self._ready_at.get(uid_of(pod), cutoff_s) < cutoff_s
-        if len(pdbs) > 1 and not repair.passes_pdbs(command, is_ready=is_ready):
+        is_repair = command_method(command) == "repair"
+        if len(pdbs) > 1 and (is_ready or not is_repair):
             yield f"pod {name} is covered by {len(pdbs)} PDBs"
-        if not is_ready or surge.is_annotated(self._truth, pod):
+        if is_repair or not is_ready or surge.is_annotated(self._truth, pod):
+            return
+        if not self._runs_alone(command, cutoff_s):
             return
         for pdb in pdbs:
-            if repair.restores_pdb(self._history, command, node, pdb):
-                continue
-            if surge.may_pass_pdb(self._truth, node, pod, pdb):
-                continue
-            users = self._pdb_users.get(uid_of(pdb), set()) - {uid_of(command)}
-            is_in_use = any(self._ended_at.get(uid, cutoff_s) >= cutoff_s for uid in users)
-            if self._pdb_exhausted_at.get(uid_of(pdb), cutoff_s) < cutoff_s and not is_in_use:
+            is_exhausted = self._pdb_exhausted_at.get(uid_of(pdb), cutoff_s) < cutoff_s
+            if is_exhausted and not surge.may_pass_pdb(self._truth, node, pod, pdb):
                 yield f"PDB {name_of(pdb)} of pod {name} allows no disruptions"
 
-    def record(self, entry: WriteRecord, writer: str) -> None:
+    def _runs_alone(self, command: JSON, since_s: float) -> bool:
+        running = self._truth.commands_since(self._truth.time_s() - since_s)
+        has_ended = any(at_s >= since_s for at_s in self._truth.ended_at.values())
+        return not has_ended and all(uid_of(other) == uid_of(command) for other in running)
+
+    def record(self, entry: WriteRecord, _writer: str) -> None:
         obj, exists = entry.obj, entry.type != "DELETED"
         match obj.get("kind"):
-            case "Disruption":
-                self._track(self._ended_at, obj, holds=not (exists and is_active(obj)))
             case "Pod":
-                if writer and (command := _find_evicting(self._history, obj)):
-                    for pdb in self._truth.all("PodDisruptionBudget"):
-                        if pdb_selects(pdb, obj):
-                            self._pdb_users.setdefault(uid_of(pdb), set()).add(uid_of(command))
                 is_annotated = get_annotations(obj).get(names.DO_NOT_EVICT) == names.TRUE
                 self._track(self._annotated_at, obj, holds=exists and is_annotated)
                 self._track(self._ready_at, obj, holds=exists and has_condition(obj, "Ready"))
@@ -227,7 +149,7 @@ class ProtectionInvariant:
             since.pop(uid_of(obj), None)
 
 
-class CooldownInvariant:
+class CooldownInvariant(WriteInvariant):
     """A consolidation that launches replacements does not move a workload again within its
     cooldown. On NodePools, that holds only if a user has set the cooldown.
 
@@ -236,15 +158,15 @@ class CooldownInvariant:
     """
 
     name = "a-workload-is-moved-once"
+    checked_kinds = ("Node",)
+    recorded_kinds = ("Pod", "Disruption")
 
     def __init__(self, history: CommandHistory) -> None:
-        self._history = history
-        self._truth = history.truth
+        super().__init__(history)
         self._moved: dict[str, dict[str, float]] = {}
         """By owner UID, then command UID: when the command last evicted one of its pods."""
 
-    def check(self, entry: WriteRecord, writer: str) -> Iterator[str]:
-        del writer
+    def check(self, entry: WriteRecord, _writer: str) -> Iterator[str]:
         tolerances = self._history.tolerances
         for node, command in self._history.drains_by_command(entry):
             if not command["spec"].get("replacements") or not is_cost_driven(command):
@@ -269,9 +191,10 @@ class CooldownInvariant:
             if entry.type == "DELETED" and not writer:
                 self._forget(uid_of(new))
             return
-        if new.get("kind") != "Pod" or not writer or old is None or is_deleting(old):
+        if not writer or old is None or is_deleting(old):
             return
-        command = _find_evicting(self._history, old)
+        partial = self._history.partial_drain(old)
+        command = partial[1] if partial else command_history.evicting_command(self._truth, old)
         if command is None:
             return
         # Skip a pod that arrived after validation by tolerating the cordon: the command could not
@@ -279,9 +202,7 @@ class CooldownInvariant:
         if created_at(old) > created_at(command) and not _is_in_moved_status(old, command):
             return
         # A command deletes nothing before validation, so this drain follows a user's deletion.
-        if uid_of(command) not in self._history.validated_at and not self._history.partial_drain(
-            old
-        ):
+        if uid_of(command) not in self._history.validated_at and not partial:
             return
         if owner_uid(old):
             by_command = self._moved.setdefault(owner_uid(old), {})
@@ -295,7 +216,7 @@ class CooldownInvariant:
             moved.pop(command, None)
 
 
-class OscillationInvariant:
+class OscillationInvariant(WriteInvariant):
     """Consolidation does not go round in circles.
 
     Every command lowers the price, as ``no-bill-rises`` checks. An earlier state can therefore
@@ -304,15 +225,16 @@ class OscillationInvariant:
     """
 
     name = "consolidation-does-not-oscillate"
+    checked_kinds = ("Node",)
+    recorded_kinds = ("Disruption",)
 
     def __init__(self, history: CommandHistory) -> None:
-        self._history = history
+        super().__init__(history)
         self._stranded: dict[str, tuple[float, list[str]]] = {}
         """By command UID: when it succeeded, and the owners whose pods found no room."""
         self._created_at: dict[str, float] = {}
 
-    def check(self, entry: WriteRecord, writer: str) -> Iterator[str]:
-        del writer
+    def check(self, entry: WriteRecord, _writer: str) -> Iterator[str]:
         history, tolerances = self._history, self._history.tolerances
         for node, command in history.drains_by_command(entry):
             if not is_cost_driven(command):
@@ -327,11 +249,8 @@ class OscillationInvariant:
                 for uid in owners.keys() & uids:
                     yield f"the workload of pod {name_of(owners[uid])} had no room at t={at_s:.0f}s"
 
-    def record(self, entry: WriteRecord, writer: str) -> None:
-        del writer
+    def record(self, entry: WriteRecord, _writer: str) -> None:
         command, now_s = entry.obj, self._history.truth.time_s()
-        if command.get("kind") != "Disruption":
-            return
         self._created_at.setdefault(uid_of(command), now_s)
         if entry.type == "DELETED":
             self._stranded.pop(uid_of(command), None)
@@ -340,30 +259,13 @@ class OscillationInvariant:
             self._stranded.setdefault(uid_of(command), (now_s, owners))
 
 
-def _find_evicting(history: CommandHistory, pod: JSON) -> JSON | None:
-    found = history.partial_drain(pod)
-    return found[1] if found else command_history.evicting_command(history.truth, pod)
-
-
 def _is_in_moved_status(pod: JSON, command: JSON) -> bool:
     """Return whether validation recorded the pod's owner in ``status.moved``."""
     moved = get_status(command).get("moved") or ()
     return owner_uid(pod) in {owner["uid"] for owner in moved}
 
 
-class DisruptionInvariant(Protocol):
-    """A stateful invariant about disruption commands."""
-
-    name: str
-
-    def check(self, entry: WriteRecord, writer: str) -> Iterator[str]:
-        """Yield the violations in one of unmoor's writes. Called before ``record``."""
-
-    def record(self, entry: WriteRecord, writer: str) -> None:
-        """Record a write. ``writer`` is "" unless unmoor made it."""
-
-
-def disruption_invariants(history: CommandHistory) -> tuple[DisruptionInvariant, ...]:
+def disruption_invariants(history: CommandHistory) -> tuple[WriteInvariant, ...]:
     surges = surge.SurgeInvariant(history)
     return (
         ProtectionInvariant(history),
@@ -376,7 +278,7 @@ def disruption_invariants(history: CommandHistory) -> tuple[DisruptionInvariant,
         repair.RepairInvariant(history),
         CooldownInvariant(history),
         CostInvariant(history),
-        BillInvariant(history),
+        CommittedCostInvariant(history),
         OscillationInvariant(history),
         concurrency.CommandLimitInvariant(history),
         concurrency.ReservationInvariant(history),
@@ -389,7 +291,6 @@ def disruption_invariants(history: CommandHistory) -> tuple[DisruptionInvariant,
         surges.recovery,
         SurgeUndoInvariant(history),
         DeviceInvariant(history),
-        SoftTaintInvariant(history),
         partial_drains.SpareReplicaInvariant(history),
         partial_drains.HoldInvariant(history),
         partial_drains.TaintInvariant(history),

@@ -25,7 +25,7 @@ from unmoor.model.core.meta import JSON
 from unmoor.model.karpenter.api import KarpenterApi
 from unmoor.model.kinds import KINDS, to_core
 from unmoor.sim.apiserver.server import ApiServer
-from unmoor.sim.apiserver.storage import WriteRecord
+from unmoor.sim.apiserver.storage import ResourceTable, WriteRecord
 from unmoor.sim.invariants.tally import Tally
 
 
@@ -79,6 +79,7 @@ class InvariantTolerances(msgspec.Struct, kw_only=True):
             self.watch_lag_s, self.staleness_s, self.skew_s, self.invisible_s = saved
 
 
+CONTROLLER_KINDS = ("ReplicaSet", "StatefulSet")
 TERMINAL_POD_PHASES = {"Succeeded", "Failed"}
 FINAL_COMMAND_PHASES = {"Succeeded", "Failed", "Cancelled"}
 _V1_KINDS = {"Machine": "NodeClaim", "Provisioner": "NodePool", "AWSNodeTemplate": "EC2NodeClass"}
@@ -177,25 +178,33 @@ class GroundTruth(msgspec.Struct, eq=False):
     """
     _removed_pods: dict[str, list[tuple[JSON, float]]] = {}
     _devices_by_node: dict[str, int] = {}
+    _indexes: dict[tuple[ResourceTable, object], tuple[int, dict[str, list[JSON]]]] = {}
     _typed: dict[tuple[str, str, str], tuple[JSON, Any]] = {}
 
     # Queries.
 
     def all(self, kind: str) -> Iterator[JSON]:
-        """Yield every object of a kind, in creation order."""
-        yield from self._objects(kind).values()
+        """Iterate over the objects of a kind, in creation order."""
+        return iter(self._table(kind).objects.values())
 
     def get(self, kind: str, name: str, namespace: str = "") -> JSON | None:
-        return self._objects(kind).get((namespace, name))
+        return self._table(kind).objects.get((namespace, name))
 
-    @property
-    def api(self) -> KarpenterApi:
-        is_v1alpha5 = "Machine" in self.server.store.tables
-        return KarpenterApi.V1ALPHA5 if is_v1alpha5 else KarpenterApi.V1
+    def _table(self, kind: str) -> ResourceTable:
+        tables = self.server.store.tables
+        return tables[(_V1ALPHA5_KINDS if "Machine" in tables else _V1_KINDS).get(kind, kind)]
 
-    def _objects(self, kind: str) -> Mapping[tuple[str, str], JSON]:
-        served = _V1_KINDS if self.api is KarpenterApi.V1 else _V1ALPHA5_KINDS
-        return self.server.store.tables[served.get(kind, kind)].objects
+    def _find(self, kind: str, get_key: Callable[[JSON], str], key: str) -> list[JSON]:
+        """Return the objects with this key, from an index that lasts until the kind is written."""
+        table = self._table(kind)
+        writes = table.trimmed + len(table.history)
+        cached = self._indexes.get((table, get_key))
+        if cached is None or cached[0] != writes:
+            index: dict[str, list[JSON]] = {}
+            for obj in table.objects.values():
+                index.setdefault(get_key(obj), []).append(obj)
+            cached = self._indexes[table, get_key] = (writes, index)
+        return [*cached[1].get(key, ())] if key else []
 
     def typed(self, body: JSON) -> Any:
         """Decode a server object into its model type, cached per version."""
@@ -211,16 +220,29 @@ class GroundTruth(msgspec.Struct, eq=False):
         return self.server.store.wall()
 
     def pods_on(self, node: str) -> list[JSON]:
-        return [pod for pod in self.all("Pod") if pod["spec"].get("nodeName") == node]
+        return self._find("Pod", _get_node_name, node)
+
+    def pods_of(self, owner: str) -> list[JSON]:
+        return self._find("Pod", owner_uid, owner)
+
+    def revisions_of(self, uid: str) -> list[JSON]:
+        """Return this StatefulSet or ReplicaSet, and the other ReplicaSets of its Deployment."""
+        own = [obj for kind in CONTROLLER_KINDS for obj in self._find(kind, uid_of, uid)]
+        if not own or controller_ref(own[0]).get("kind") != "Deployment":
+            return own
+        return self._find("ReplicaSet", owner_uid, owner_uid(own[0]))
 
     def node_claims_for(self, provider_id: str) -> list[JSON]:
-        if not provider_id:
-            return []
-        return [m for m in self.all("NodeClaim") if get_status(m).get("providerID") == provider_id]
+        return self._find("NodeClaim", _get_provider_id, provider_id)
+
+    def node_claims_of(self, node: JSON) -> list[JSON]:
+        return self.node_claims_for(_get_provider_id(node))
 
     def nodes_for(self, provider_id: str) -> list[JSON]:
-        nodes = self.all("Node") if provider_id else ()
-        return [node for node in nodes if node["spec"].get("providerID") == provider_id]
+        return self._find("Node", _get_provider_id, provider_id)
+
+    def nodes_of(self, node_claim: JSON) -> list[JSON]:
+        return self.nodes_for(_get_provider_id(node_claim))
 
     def node_pool_for(self, node: JSON) -> JSON | None:
         return self.get("NodePool", pool_name(node))
@@ -249,21 +271,19 @@ class GroundTruth(msgspec.Struct, eq=False):
         owner = None if self.is_beside else self.cluster
         return is_simulated and get_annotations(node_claim).get(names.MANAGED_BY) == owner
 
+    def is_leaving(self, node: JSON) -> bool:
+        """Return whether a command has taken the node, or it or its NodeClaim is deleted."""
+        is_deleted = any(map(is_deleting, (node, *self.node_claims_of(node))))
+        return is_deleted or names.DISRUPTION in get_annotations(node)
+
     def may_disrupt(self, node: JSON) -> bool:
         """Return whether the node is managed and has a pool whose disruption is unmoor's job."""
         pool = self.node_pool_for(node)
         is_served = is_adopted(pool) if self.is_beside else pool is not None
         return is_served and self.is_managed_node(node)
 
-    def uids_needing_capacity(self, window_s: float) -> list[str]:
-        """Return the UIDs of pods that are unschedulable or on a deleted node, or recently were."""
-        uids = [uid_of(pod) for pod in self.all("Pod") if self._needs_capacity(pod)]
-        cutoff = self.time_s() - window_s
-        uids += [key for key, until in self.needed_capacity_until.items() if until >= cutoff]
-        return sorted(set(uids))
-
     def pods_needing_capacity(self, window_s: float) -> list[JSON]:
-        """Return the pods of ``uids_needing_capacity``, in their current or last state."""
+        """Return the pods that are unschedulable or on a deleted node, or recently were."""
         current = [pod for pod in self.all("Pod") if self._needs_capacity(pod)]
         cutoff = self.time_s() - window_s
         current_uids = {uid_of(pod) for pod in current}
@@ -420,10 +440,7 @@ class GroundTruth(msgspec.Struct, eq=False):
             self.cordoned_by[uid_of(node)] = writer or USER
         if is_deleting(node) and self.is_managed_node(node):
             self.deleted_nodes.add(name_of(node))
-        is_announced = any(
-            t["key"] == names.TO_BE_DELETED for t in node["spec"].get("taints") or ()
-        )
-        if is_announced and writer and self.is_managed_node(node):
+        if has_taint(node, names.TO_BE_DELETED) and writer and self.is_managed_node(node):
             self.announced_nodes.add(name_of(node))
             for pod in self.pods_on(name_of(node)):
                 self.displaced_by.pop(uid_of(pod), None)
@@ -517,6 +534,31 @@ def is_workload(pod: JSON) -> bool:
     if names.MIRROR_POD in get_annotations(pod):
         return False
     return get_status(pod).get("phase") not in TERMINAL_POD_PHASES
+
+
+def is_serving(pod: JSON) -> bool:
+    return has_condition(pod, "Ready") and not is_deleting(pod)
+
+
+def get_evicted_pod(entry: WriteRecord) -> JSON | None:
+    pod = entry.old
+    if pod is None or pod.get("kind") != "Pod" or is_deleting(pod) or not is_workload(pod):
+        return None
+    return pod if entry.type == "DELETED" or is_deleting(entry.obj) else None
+
+
+def has_taint(node: JSON, key: str) -> bool:
+    return any(taint["key"] == key for taint in node["spec"].get("taints") or ())
+
+
+def _get_node_name(pod: JSON) -> str:
+    return str(pod["spec"].get("nodeName", ""))
+
+
+def _get_provider_id(obj: JSON) -> str:
+    return str(
+        (obj["spec"] if obj.get("kind") == "Node" else get_status(obj)).get("providerID", "")
+    )
 
 
 def is_unschedulable(pod: JSON) -> bool:

@@ -7,15 +7,12 @@ budget's window, has no such cause: it must end within ``MAX_HOLD_S``.
 
 from __future__ import annotations
 
-from unmoor.model import names
 from unmoor.model.core.meta import JSON, Ref
 from unmoor.runtime.trace import StepRecord
 from unmoor.sim.invariants.ground_truth import (
     GroundTruth,
-    get_annotations,
     get_status,
     has_condition,
-    is_deleting,
     is_workload,
     list_budgets,
     name_of,
@@ -71,15 +68,11 @@ class HoldTracker:
         if reason == BREAKER and subject.kind == "ConfigMap":
             return sum(not has_condition(node, "Ready") for node in nodes) > TOLERATED_NOT_READY
         if reason == LIMIT:
-            return any(map(self._is_leaving, nodes))
+            return any(map(self._truth.is_leaving, nodes))
         if reason == BUDGET:
             node = self._truth.get("Node", subject.name)
             return node is not None and self._is_budget_spent(node, method)
         return reason not in WINDOWS and self._has_failed_again()
-
-    def _is_leaving(self, node: JSON) -> bool:
-        claims = self._truth.node_claims_for(node["spec"].get("providerID", ""))
-        return names.DISRUPTION in get_annotations(node) or any(map(is_deleting, (node, *claims)))
 
     def _is_budget_spent(self, node: JSON, method: str) -> bool:
         """A budget is spent if it always allows nothing, or if another node uses it."""
@@ -93,7 +86,8 @@ class HoldTracker:
             and reason in budget.get("reasons", (reason,))
             for budget in list_budgets(pool)
         ) or any(
-            self._is_leaving(other) or (reason != "Unhealthy" and not has_condition(other, "Ready"))
+            self._truth.is_leaving(other)
+            or (reason != "Unhealthy" and not has_condition(other, "Ready"))
             for other in self._truth.all("Node")
             if pool_name(other) == name_of(pool) and uid_of(other) != uid_of(node)
         )

@@ -1,12 +1,13 @@
 """Liveness properties: what must eventually hold once faults and user actions stop.
 
 Each property yields what has not converged yet. Cases that only a user can resolve are exempt, and
-each exemption is stated. The checks share no code with the policy that they check.
+each exemption is stated.
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator
+from math import inf
 
 from unmoor.engine.scheduling.diagnosis import is_offered
 from unmoor.model import names, quantity
@@ -22,6 +23,7 @@ from unmoor.sim.invariants.ground_truth import (
     USER,
     GroundTruth,
     created_at,
+    deleted_at,
     finalizers,
     get_annotations,
     get_pool_and_type,
@@ -39,7 +41,7 @@ from unmoor.sim.invariants.ground_truth import (
     pool_name,
     uid_of,
 )
-from unmoor.sim.invariants.methods import EMPTY_REMOVAL_SLACK_S, METHODS
+from unmoor.sim.invariants.methods import METHODS, get_empty_ttl_s, get_lifetime_s
 from unmoor.sim.invariants.repair import is_unhealthy_or_requested
 from unmoor.sim.invariants.replacements import list_replacements
 
@@ -90,6 +92,8 @@ def _in_flight_replacements(truth: GroundTruth, command: JSON) -> Iterator[str]:
             yield name_of(node_claim)
 
 
+REMOVAL_S = 120.0
+"""How long the removal of an empty node, or of a pod past its grace period, may take."""
 NO_MARKS = "a-release-leaves-no-marks"
 NO_PARTIAL_COMMAND = "no-command-is-half-done"
 LivenessGap = tuple[str, Ref]
@@ -210,17 +214,22 @@ def _no_marks_are_left(truth: GroundTruth) -> Iterator[LivenessGap]:
 
 
 def _soft_taints_are_removed(truth: GroundTruth) -> Iterator[LivenessGap]:
-    """No soft taint stays on an unmanaged node, in a pool that is released or opted out, or
-    against the rule for pools without the ranking.
-    """
+    """No soft taint stays in a pool that is released or opted out, or concentrates its pods."""
     for node in truth.all("Node"):
-        if is_deleting(node) or not (taints := soft_taints.list_soft_taints(node)):
+        if is_deleting(node):
             continue
-        choice, message = soft_taints.get_choice(truth, node), f"node {name_of(node)} still has"
-        if choice == names.FALSE or not truth.may_disrupt(node):
-            yield from ((f"{message} the {taint['key']} taint", _ref(node)) for taint in taints)
-        elif choice != names.TRUE and (cause := soft_taints.explain_needless(truth, node)):
-            yield f"{message} soft taints, although {cause}", _ref(node)
+        for taint in soft_taints.list_soft_taints(node):
+            if soft_taints.get_choice(truth, node) == names.FALSE or not truth.may_disrupt(node):
+                yield f"node {name_of(node)} still has the {taint['key']} taint", _ref(node)
+    for node in soft_taints.list_lasting(truth):
+        if cause := soft_taints.describe_concentration(truth, pool_name(node)):
+            yield f"node {name_of(node)} still has soft taints, although {cause}", _ref(node)
+
+
+def _only_leaving_nodes_are_tainted(truth: GroundTruth) -> Iterator[LivenessGap]:
+    for node in soft_taints.list_lasting(truth):
+        if not soft_taints.may_leave(truth, node):
+            yield f"node {name_of(node)} has soft taints, although it is not leaving", _ref(node)
 
 
 def _ranking_leaves_no_pod_pending(truth: GroundTruth) -> Iterator[LivenessGap]:
@@ -261,30 +270,31 @@ def _commands_are_finished(truth: GroundTruth) -> Iterator[LivenessGap]:
 
 
 def _no_node_is_overdue(truth: GroundTruth) -> Iterator[LivenessGap]:
-    """Nodes are removed as their NodePool requires, unless they are protected.
+    """An empty node goes when its NodePool says so, unless it is protected.
 
-    Failed replacements excuse nothing: only empty nodes can be overdue, and they need none.
+    Failed replacements excuse nothing, since an empty node needs none.
     """
-    for node in truth.all("Node"):
-        node_pool = truth.node_pool_for(node)
-        if node_pool is None or not truth.may_disrupt(node) or is_deleting(node):
+    for node in filter(truth.may_disrupt, truth.all("Node")):
+        pool, claims = truth.node_pool_for(node), truth.node_claims_of(node)
+        is_exempt = is_deleting(node) or names.DO_NOT_DISRUPT in get_annotations(node)
+        pods = truth.pods_on(name_of(node))
+        if not (pool and claims) or is_exempt or any(_occupies_node(truth, pod) for pod in pods):
             continue
-        is_initialized = (node["metadata"].get("labels") or {}).get(names.INITIALIZED) == names.TRUE
         age_s = (truth.now() - created_at(node)).total_seconds()
-        timeout_s = Timing().registration_timeout_s + EMPTY_REMOVAL_SLACK_S
-        is_starting = not is_initialized and age_s < timeout_s
-        if is_starting or not truth.node_claims_for(node["spec"].get("providerID", "")):
-            continue
-        if names.DO_NOT_DISRUPT in get_annotations(node):
-            continue
-        for method, spec in METHODS.items():
-            applies = spec.is_enabled(node_pool) and (is_initialized or spec.is_eventual)
-            reason = spec.overdue_reason(truth, node, node_pool) if applies else ""
-            if reason:
-                yield (
-                    f"node {name_of(node)} is overdue for removal by {method}: {reason}",
-                    _ref(node),
-                )
+        empty_s = min(age_s, truth.time_s() - truth.pods_changed_at.get(name_of(node), 0.0))
+        ttl_s, lifetime_s = get_empty_ttl_s(pool), get_lifetime_s(pool, claims[0])
+        if (node["metadata"].get("labels") or {}).get(names.INITIALIZED) != names.TRUE:
+            ttl_s, lifetime_s = inf, max(lifetime_s, Timing().registration_timeout_s)
+        overdue = f"node {name_of(node)} is overdue for removal by"
+        if empty_s > ttl_s + REMOVAL_S:
+            yield f"{overdue} emptiness: it has been empty for longer than {ttl_s:g} s", _ref(node)
+        if min(age_s - lifetime_s, empty_s) > REMOVAL_S and METHODS["expiration"].is_enabled(pool):
+            yield f"{overdue} expiration: it is empty and older than {lifetime_s:g} s", _ref(node)
+
+
+def _occupies_node(truth: GroundTruth, pod: JSON) -> bool:
+    is_stuck = is_deleting(pod) and (truth.now() - deleted_at(pod)).total_seconds() >= REMOVAL_S
+    return is_workload(pod) and not is_stuck
 
 
 def _no_pod_is_orphaned(truth: GroundTruth) -> Iterator[LivenessGap]:
@@ -405,6 +415,7 @@ _COMMON_CHECKS: dict[str, LivenessCheck] = {
     "nothing-of-ours-is-left": _nodes_are_released,
     "no-node-is-steered-away-from": _soft_taints_are_removed,
     "the-ranking-leaves-no-pod-pending": _ranking_leaves_no_pod_pending,
+    "only-leaving-nodes-are-tainted": _only_leaving_nodes_are_tainted,
     "only-due-nodes-wait": _only_due_nodes_wait,
     "no-machine-waits-for-a-command": _replacements_are_released,
     "commands-end": _commands_are_finished,

@@ -12,8 +12,8 @@ from unmoor.model.core.meta import JSON
 from unmoor.sim.invariants.ground_truth import (
     GroundTruth,
     controller_ref,
-    has_condition,
     is_deleting,
+    is_serving,
     is_workload,
     name_of,
     owner_uid,
@@ -30,27 +30,15 @@ def has_no_deadline(truth: GroundTruth, node: JSON, *, is_limit_set: bool) -> bo
 
 def awaits_replica(truth: GroundTruth, node: JSON) -> bool:
     """Return whether a workload with data on the node lacks a replica, or is about to lose one."""
-    for pod in (pod for _, users in _list_volumes(truth, node) for pod in users):
-        if not (owner := controller_ref(pod)):
-            continue
-        owned = [other for other in truth.all("Pod") if owner_uid(other) == owner["uid"]]
-        name, namespace = owner["name"], pod["metadata"]["namespace"]
-        has_replicas = owner["kind"] in {"StatefulSet", "ReplicaSet"}
-        controller = truth.get(owner["kind"], name, namespace) if has_replicas else None
-        desired = controller["spec"].get("replicas", len(owned)) if controller else len(owned)
-        if sum(_is_accounted_for(truth, other, node) for other in owned) < desired:
+    for owner in {owner_uid(pod) for _, users in _list_volumes(truth, node) for pod in users}:
+        pods = truth.pods_of(owner)
+        if any(len(pods) < obj["spec"].get("replicas", 1) for obj in truth.revisions_of(owner)):
             return True
+        for pod in (pod for pod in pods if pod["spec"].get("nodeName") != name_of(node)):
+            host = truth.get("Node", pod["spec"].get("nodeName", ""))
+            if host is None or not is_serving(pod) or truth.is_leaving(host):
+                return True
     return False
-
-
-def _is_accounted_for(truth: GroundTruth, pod: JSON, node: JSON) -> bool:
-    """Return whether a replica is on this node, or is ready on one that stays."""
-    if (name := pod["spec"].get("nodeName", "")) == name_of(node):
-        return True
-    if (host := truth.get("Node", name)) is None or is_deleting(host) or is_deleting(pod):
-        return False
-    is_leaving = names.DISRUPTION in (host["metadata"].get("annotations") or {})
-    return has_condition(pod, "Ready") and not is_leaving
 
 
 def _list_volumes(truth: GroundTruth, node: JSON) -> Iterator[tuple[JSON, list[JSON]]]:

@@ -34,7 +34,7 @@ from unmoor.model.kinds import Resource
 from unmoor.model.state.snapshot import View
 from unmoor.runtime.trace import StepRecord
 from unmoor.sim.apiserver.storage import WriteRecord
-from unmoor.sim.invariants import device_counts, replacements, spare_capacity
+from unmoor.sim.invariants import device_counts, spare_capacity
 from unmoor.sim.invariants.change_log import TOPOLOGY_CONSTRAINTS, ChangeLog
 from unmoor.sim.invariants.command_history import command_phase
 from unmoor.sim.invariants.ground_truth import (
@@ -248,59 +248,24 @@ class NominationChecker:
     def _check_second_node_claim(
         self, batch: NominationBatch, pod: JSON, target: str, cutoff: float
     ) -> None:
-        """Report a new NodeClaim for a pod that still fits on its previously nominated one.
-
-        A pod that was bound in between has no nomination to return to.
-        """
-        truth, writer = self._truth, batch.writer
-        truth.tally.count(ONE_NODE_CLAIM_PER_POD)
-        previous, nominated_at = truth.nominations.get(uid_of(pod), (target, 0.0))
-        if truth.bound_at.get(uid_of(pod), -inf) > nominated_at:
-            return
-        name = previous.removeprefix(NODE_CLAIM_PREFIX)
-        node_claim = truth.get("NodeClaim", name)
-        if (
-            previous == target
-            or node_claim is None
-            or is_deleting(node_claim)
-            or name in batch.created
-        ):
-            return  # The NodeClaim is gone, even if a new one has its name.
-        if replacements.is_replacement(node_claim):
-            return  # Other pods have priority on a replacement.
-        creator, created_s = truth.created_node_claims.get(uid_of(node_claim), (writer, 0.0))
-        if creator != writer and created_s >= cutoff:
-            truth.tally[ONE_NODE_CLAIM_PER_POD].excused += 1
-            return  # The writer may not know that NodeClaim yet.
-        if truth.bound_at.get(uid_of(pod), -inf) > created_s:
-            return  # The pod was bound since, so other pods now have priority.
-        if uid_of(node_claim) in truth.initialized_node_claims and self._is_full(
-            batch, pod, previous
-        ):
-            return
-        if not self._is_fit_known(node_claim, pod, cutoff):
-            truth.tally[ONE_NODE_CLAIM_PER_POD].excused += 1
-        elif self._would_fit(batch, node_claim, pod, previous):
-            self._report(
-                ONE_NODE_CLAIM_PER_POD,
-                f"{writer}: pod {name_of(pod)} got {target} although {previous} was in "
-                "flight for it",
-            )
-
-    def _is_full(self, batch: NominationBatch, pod: JSON, previous: str) -> bool:
-        """Return whether pods nominated to the now initialized node leave no room for this one.
-
-        Capacity is reserved for a NodeClaim's pods only while it is starting.
-        """
+        """Report a new NodeClaim for a pod while the one that was created for it is starting."""
         truth = self._truth
-        others = batch.targets.get(
-            f"node/{spare_capacity.scheduling_node_name(truth, previous)}", ()
-        )
-        key = (pod["metadata"].get("namespace", ""), name_of(pod))
-        together = {previous: [*(other for other in others if other != key), key]}
-        return bool(others) and any(
-            n.name == name_of(pod) for n in find_infeasible(truth, together)
-        )
+        truth.tally.count(ONE_NODE_CLAIM_PER_POD)
+        previous, nominated_s = truth.nominations.get(uid_of(pod), (target, 0.0))
+        first = truth.get("NodeClaim", previous.removeprefix(NODE_CLAIM_PREFIX))
+        if first is None or uid_of(pod) not in self._intended_pods.get(uid_of(first), ()):
+            return
+        creator, created_s = truth.created_node_claims.get(uid_of(first), (batch.writer, 0.0))
+        is_starting = not is_deleting(first) and uid_of(first) not in truth.initialized_node_claims
+        was_bound = truth.bound_at.get(uid_of(pod), -inf) >= min(created_s, nominated_s)
+        if was_bound or not is_starting or name_of(first) in batch.created:
+            return
+        is_unseen = creator != batch.writer and created_s >= cutoff
+        if is_unseen or not self._is_fit_known(first, pod, cutoff):
+            truth.tally[ONE_NODE_CLAIM_PER_POD].excused += 1
+        elif self._would_fit(batch, first, pod, previous):
+            message = f"pod {name_of(pod)} got {target} although {previous} was in flight for it"
+            self._report(ONE_NODE_CLAIM_PER_POD, f"{batch.writer}: {message}")
 
     def _is_fit_known(self, node_claim: JSON, pod: JSON, cutoff: float) -> bool:
         """Return whether unmoor could know at ``cutoff`` if the pod fits on the NodeClaim.
@@ -323,37 +288,22 @@ class NominationChecker:
         )
 
     def _would_fit(self, batch: NominationBatch, node_claim: JSON, pod: JSON, target: str) -> bool:
-        """Return whether the pod fits on the NodeClaim.
-
-        If the NodeClaim was created for this pod, the pod competes only with the other pods that it
-        was created for. Otherwise all pods nominated to the NodeClaim must fit. Pods that the batch
-        nominates to other existing targets count for spread and affinity.
-        """
+        """Return whether the pod fits beside the others that the NodeClaim was created for."""
         truth = self._truth
-        intended_uids = self._intended_pods.get(uid_of(node_claim), frozenset())
-        is_intended = uid_of(pod) in intended_uids
         pod_keys = [
             (other["metadata"].get("namespace", ""), name_of(other))
             for other in truth.all("Pod")
             if truth.nominations.get(uid_of(other), ("", 0.0))[0] == target
-            and (uid_of(other) in intended_uids or not is_intended)
+            and uid_of(other) in self._intended_pods[uid_of(node_claim)]
         ]
-        pod_keys += (
-            [] if is_intended else [k for k in batch.targets.get(target, ()) if k not in pod_keys]
-        )
         others = {
             name: [key for key in pods if key not in pod_keys]
             for name, pods in batch.targets.items()
             if name != target and name.removeprefix(NODE_CLAIM_PREFIX) not in batch.created
         }
-        rejected = [
-            n.name
-            for n in find_infeasible(
-                truth, others | {target: pod_keys}, devices=device_counts.find_known(truth)
-            )
-            if n.target == target
-        ]
-        return name_of(pod) not in rejected if is_intended else not rejected
+        devices = device_counts.find_known(truth)
+        rejected = find_infeasible(truth, others | {target: pod_keys}, devices=devices)
+        return all((n.name, n.target) != (name_of(pod), target) for n in rejected)
 
     def _check_capacity(self, node_claim: JSON) -> None:
         """Check that a just launched NodeClaim fits the pods it was created for.
@@ -384,32 +334,6 @@ class NominationChecker:
                     f"machine {name} was created for pod {nomination.name}: {'; '.join(shortfalls)}"
                 )
                 self._report(NODE_CLAIM_FITS_ITS_PODS, message)
-
-
-def count_pods_per_node_claim(truth: GroundTruth, pod_uids: Collection[str]) -> dict[str, int]:
-    """Return, by NodeClaim name, a lower bound on how many of the given pods nominated to it fit.
-
-    Pods with placement constraints are not counted. A NodeClaim that has only such pods gets a
-    count of one, provided that they all fit and none has a zonal spread, which a new NodeClaim in
-    another zone could change.
-    """
-    by_target: dict[str, list[JSON]] = {}
-    for pod in truth.all("Pod"):
-        target, _ = truth.nominations.get(uid_of(pod), ("", 0.0))
-        if uid_of(pod) in pod_uids and target.startswith(NODE_CLAIM_PREFIX):
-            by_target.setdefault(target, []).append(pod)
-    counts = {}
-    for target, pods in by_target.items():
-        keys = [(pod["metadata"].get("namespace", ""), name_of(pod)) for pod in pods]
-        rejected = {nomination.name for nomination in find_infeasible(truth, {target: keys})}
-        unconstrained = [
-            pod
-            for pod in pods
-            if not spare_capacity.has_placement_constraints(pod) and name_of(pod) not in rejected
-        ]
-        if unconstrained or not (rejected or any(map(spare_capacity.has_zonal_spread, pods))):
-            counts[target.removeprefix(NODE_CLAIM_PREFIX)] = max(len(unconstrained), 1)
-    return counts
 
 
 class InfeasibleNomination(msgspec.Struct, frozen=True):

@@ -1,7 +1,6 @@
 """Invariants for the evictions that only make room on a node that stays.
 
-Those of budgets, windows, paces, domains and last replicas cover these evictions too. They all read
-raw objects and share no code with the policy that they check.
+Those of budgets, windows, paces, domains and last replicas cover these evictions too.
 """
 
 from __future__ import annotations
@@ -12,12 +11,14 @@ from math import inf
 from unmoor.model import names
 from unmoor.model.core.meta import JSON
 from unmoor.sim.apiserver.storage import WriteRecord
-from unmoor.sim.invariants.command_history import CommandHistory, command_phase
+from unmoor.sim.invariants.command_history import CommandHistory, WriteInvariant, command_phase
 from unmoor.sim.invariants.ground_truth import (
     get_annotations,
+    get_evicted_pod,
     get_status,
     is_active,
     is_deleting,
+    is_serving,
     is_workload,
     list_marks,
     list_partial_drains,
@@ -26,8 +27,6 @@ from unmoor.sim.invariants.ground_truth import (
     uid_of,
 )
 from unmoor.sim.invariants.replacements import check_replacements_initialized
-from unmoor.sim.invariants.rollout_controls import get_evicted_pod
-from unmoor.sim.invariants.surge import is_serving
 from unmoor.sim.invariants.tally import Check
 
 REPACK_SETTING = "unmoor.repack"
@@ -35,22 +34,22 @@ MIN_BACKOFF_S = 3600.0
 _STATELESS_VOLUME_FIELDS = {"name", "configMap", "secret", "projected", "downwardAPI"}
 
 
-class _EvictionInvariant:
+class _EvictionInvariant(WriteInvariant):
     """Checks each eviction of a partial drain, given the objects whose state forbids one."""
 
+    checked_kinds: tuple[str, ...] = ("Pod",)
+
     def __init__(self, history: CommandHistory) -> None:
-        self._history, self._truth = history, history.truth
+        super().__init__(history)
         self._forbids_since: dict[str, float] = {}
         """By UID: since when an object has continuously been in such a state."""
 
-    def check(self, entry: WriteRecord, writer: str) -> Iterator[str]:
-        del writer
+    def check(self, entry: WriteRecord, _writer: str) -> Iterator[str]:
         if (pod := get_evicted_pod(entry)) and (found := self._history.partial_drain(pod)):
             yield Check.APPLIES
             yield from self._check_eviction(pod, *found)
 
-    def record(self, entry: WriteRecord, writer: str) -> None:
-        del writer
+    def record(self, entry: WriteRecord, _writer: str) -> None:
         if self._forbids(entry):
             self._forbids_since.setdefault(uid_of(entry.obj), self._truth.time_s())
         else:
@@ -71,6 +70,7 @@ class SpareReplicaInvariant(_EvictionInvariant):
     """No single replica, running work or pod with a volume is evicted to make room."""
 
     name = "only-spare-replicas-make-room"
+    recorded_kinds = ("ReplicaSet",)
 
     def _forbids(self, entry: WriteRecord) -> bool:
         obj = entry.obj
@@ -96,6 +96,7 @@ class HoldInvariant(_EvictionInvariant):
     """
 
     name = "a-partial-drain-respects-holds"
+    recorded_kinds = ("Pod", "Node", "NodePool", "Disruption", "ConfigMap")
 
     def _forbids(self, entry: WriteRecord) -> bool:
         if entry.obj.get("kind") == "Disruption":
@@ -123,9 +124,11 @@ class TaintInvariant(_EvictionInvariant):
     """
 
     name = "a-partly-drained-node-is-only-tainted"
+    checked_kinds = ("Pod", "Node")
+    recorded_kinds = ("Node",)
 
     def _forbids(self, entry: WriteRecord) -> bool:
-        return entry.obj.get("kind") == "Node" and not _get_taint_value(entry.obj)
+        return not _get_taint_value(entry.obj)
 
     def _check_eviction(self, pod: JSON, node: JSON, command: JSON) -> Iterator[str]:
         del pod, command
@@ -165,12 +168,13 @@ class TaintInvariant(_EvictionInvariant):
 
 
 class RecordInvariant(_EvictionInvariant):
-    """A command waits for the workloads that it displaces, and a cancelled one is not repeated.
+    """A workload that a cancelled command has displaced in vain is not soon displaced again.
 
     A user who deletes the cancelled Disruption allows another attempt.
     """
 
     name = "a-partial-drain-is-remembered"
+    recorded_kinds = ("Pod", "Disruption")
 
     def __init__(self, history: CommandHistory) -> None:
         super().__init__(history)
@@ -190,9 +194,6 @@ class RecordInvariant(_EvictionInvariant):
 
     def _check_eviction(self, pod: JSON, node: JSON, command: JSON) -> Iterator[str]:
         del node
-        moved = (*command["spec"].get("moved", ()), *get_status(command).get("moved", ()))
-        if all(owner["uid"] != owner_uid(pod) for owner in moved):
-            yield f"{name_of(command)} would not wait for its workload to recover"
         tolerances = self._history.tolerances
         _, created_s = self._truth.command_starts[uid_of(command)]
         for uid, owners in self._owners.items():
@@ -202,7 +203,7 @@ class RecordInvariant(_EvictionInvariant):
                 yield f"a command that was cancelled {gap_s:.0f}s earlier evicted its workload too"
 
 
-class RecoveryInvariant:
+class RecoveryInvariant(WriteInvariant):
     """A command succeeds only once a displaced workload has a new ready pod, or says that it has
     stopped waiting.
 
@@ -211,16 +212,17 @@ class RecoveryInvariant:
     """
 
     name = "a-displaced-workload-is-awaited"
+    checked_kinds = ("Disruption",)
+    recorded_kinds = ("Pod", "ReplicaSet")
 
     def __init__(self, history: CommandHistory) -> None:
-        self._history, self._truth = history, history.truth
+        super().__init__(history)
         self._awaited: dict[str, tuple[str, str, float]] = {}
         """By owner UID: the UID of the command, the name of the evicted pod, and the time."""
 
-    def check(self, entry: WriteRecord, writer: str) -> Iterator[str]:
-        del writer
+    def check(self, entry: WriteRecord, _writer: str) -> Iterator[str]:
         command = entry.obj
-        if command.get("kind") != "Disruption" or not list_partial_drains(command):
+        if not list_partial_drains(command):
             return
         if command_phase(command) == "Succeeded" != command_phase(entry.old or {}):
             yield Check.APPLIES
@@ -243,12 +245,13 @@ class RecoveryInvariant:
             self._awaited.pop(owner_uid(obj), None)
 
     def _leaves_too_few(self, pod: JSON, command: JSON) -> bool:
+        """A command does not owe a workload the pods that were unready before it began."""
         uid = owner_uid(pod)
-        others = (p for p in self._truth.all("Pod") if uid_of(p) != uid_of(pod))
-        serving = sum(owner_uid(other) == uid and is_serving(other) for other in others)
-        before = (o.get("ready", 0) for o in command["spec"].get("moved", ()) if o["uid"] == uid)
+        moved = (*command["spec"].get("moved", ()), *get_status(command).get("moved", ()))
+        before = [owner.get("ready", 0) for owner in moved if owner["uid"] == uid]
         owners = (rs for rs in self._truth.all("ReplicaSet") if uid_of(rs) == uid)
-        return bool(serving < min(sum(before), sum(rs["spec"].get("replicas", 1) for rs in owners)))
+        desired = sum(rs["spec"].get("replicas", 1) for rs in owners)
+        return bool(sum(map(is_serving, self._truth.pods_of(uid))) < min([desired, *before]))
 
 
 def _get_taint_value(node: JSON) -> str:

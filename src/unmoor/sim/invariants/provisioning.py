@@ -1,7 +1,6 @@
 """Invariants for provisioning: each new NodeClaim is needed and within limits.
 
-The checks read raw objects and share no code with the policy. They excuse what unmoor cannot know
-yet because a watch hangs or another process has just acted.
+The checks excuse what unmoor cannot know yet because a watch hangs or another process has acted.
 """
 
 from __future__ import annotations
@@ -12,8 +11,9 @@ import msgspec
 
 from unmoor.model import names, resources
 from unmoor.model.core.meta import JSON
+from unmoor.model.formatting import pluralize
 from unmoor.model.resources import Resources
-from unmoor.sim.invariants import nominations, replacements
+from unmoor.sim.invariants import replacements
 from unmoor.sim.invariants.ground_truth import (
     GroundTruth,
     created_at,
@@ -21,55 +21,22 @@ from unmoor.sim.invariants.ground_truth import (
     get_status,
     is_deleting,
     name_of,
+    pool_name,
     uid_of,
 )
 from unmoor.sim.invariants.tally import Check
 
 
-def check_node_claim_needed(
-    truth: GroundTruth, created: JSON, writer: str, staleness_s: float
-) -> Iterator[str]:
-    """Yield a violation if there are more new NodeClaims than pods that need capacity.
-
-    A pod needs no new NodeClaim if it fits on an in-flight NodeClaim that ``writer`` must have
-    seen. ``nominations.count_pods_per_node_claim`` says how pods with placement constraints are
-    counted.
-    """
-    cutoff = truth.time_s() - staleness_s
-    pending_uids = truth.uids_needing_capacity(staleness_s)
-    pods_per_node_claim = nominations.count_pods_per_node_claim(truth, pending_uids)
-    same_batch, covered, in_flight = 0, 0, []
-    for node_claim in truth.all("NodeClaim"):
-        is_in_flight = not is_deleting(node_claim) and not (node_claim.get("status") or {}).get(
-            "nodeName"
-        )
-        if (
-            node_claim is created
-            or uid_of(node_claim) not in truth.created_node_claims
-            or not is_in_flight
-        ):
-            continue
-        if (
-            replacements.is_replacement(node_claim)
-            and name_of(node_claim) not in pods_per_node_claim
-        ):
-            continue  # Reserved for a command's pods.
-        creator, at = truth.created_node_claims[uid_of(node_claim)]
-        if (
-            creator == writer
-            and at > cutoff
-            and uid_of(node_claim) not in truth.nominated_node_claims
-        ):
-            same_batch += 1
-        elif (creator == writer or at <= cutoff) and name_of(node_claim) in pods_per_node_claim:
-            covered += pods_per_node_claim[name_of(node_claim)]
-            in_flight.append(name_of(node_claim))
-    if covered + same_batch + 1 > len(pending_uids):
-        pods = ", ".join(pending_uids) or "none"
-        message = (
-            f"pods needing capacity: {pods}; in-flight machines: {', '.join(in_flight) or 'none'}"
-        )
-        yield f"{message}, covering {covered} pods; created in the same batch: {same_batch}"
+def check_node_claim_needed(truth: GroundTruth, writer: str, staleness_s: float) -> Iterator[str]:
+    """Yield a violation if one pass creates more NodeClaims than there are pods without a node."""
+    created = 1
+    for claim in truth.all("NodeClaim"):
+        creator, at_s = truth.created_node_claims.get(uid_of(claim), ("", 0.0))
+        is_taken = uid_of(claim) in truth.nominated_node_claims or get_status(claim).get("nodeName")
+        if not (is_taken or is_deleting(claim) or replacements.is_replacement(claim)):
+            created += creator == writer and at_s > truth.time_s() - staleness_s
+    if created > (pods := len(truth.pods_needing_capacity(staleness_s))):
+        yield f"it has created {pluralize(created, 'NodeClaim')} for {pluralize(pods, 'pod')}"
 
 
 class LimitSnapshot(msgspec.Struct, frozen=True):
@@ -111,7 +78,7 @@ class LimitsInvariant:
 
         A NodeClaim created by a user counts only once launched, since its launch may be impossible.
         """
-        truth, owner = self._truth, _node_pool_name(node_claim)
+        truth, owner = self._truth, pool_name(node_claim)
         node_pool = truth.get("NodePool", owner)
         limits = {} if node_pool is None else get_limits(node_pool)
         if not limits:
@@ -123,7 +90,7 @@ class LimitsInvariant:
             provider_id = get_status(other).get("providerID", "")
             creator, at = truth.created_node_claims.get(uid_of(other), ("", truth.time_s()))
             is_unseen = creator != writer and at > truth.time_s() - staleness_s
-            if _node_pool_name(other) != owner or (
+            if pool_name(other) != owner or (
                 is_unseen and not _is_older(truth, other, staleness_s)
             ):
                 continue
@@ -143,6 +110,8 @@ class LimitsInvariant:
 
         NodeClaims in a snapshot still count if they have since begun terminating.
         """
+        if not any(uid_of(node_claim) in s.node_claims for s in self._snapshots.values()):
+            return
         if self._node_claim_capacity(old) == self._node_claim_capacity(node_claim):
             return
         existing = {uid_of(other) for other in self._truth.all("NodeClaim")}
@@ -198,7 +167,7 @@ def _nodes_without_node_claim(truth: GroundTruth, owner: str, staleness_s: float
     cutoff = truth.time_s() - staleness_s
     for node in truth.all("Node"):
         provider_id = node["spec"].get("providerID", "")
-        if not provider_id or _node_pool_name(node) != owner or is_deleting(node):
+        if not provider_id or pool_name(node) != owner or is_deleting(node):
             continue
         changed = (
             truth.capacity_changed_at.get(name_of(node), 0.0),
@@ -214,8 +183,3 @@ def _is_older(truth: GroundTruth, node_claim: JSON, age_s: float) -> bool:
 
 def _is_node_deleting(truth: GroundTruth, provider_id: str) -> bool:
     return any(is_deleting(node) for node in truth.nodes_for(provider_id))
-
-
-def _node_pool_name(obj: JSON) -> str:
-    labels = obj["metadata"].get("labels") or {}
-    return names.get_pool_name(labels)

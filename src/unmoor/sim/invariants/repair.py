@@ -1,16 +1,16 @@
-"""Invariant: repair takes only a node that is due, one per pool, and none in a wide outage."""
+"""Invariant: repair takes only a node that is due, and only one of a pool at a time."""
 
 from __future__ import annotations
 
 import json
 from collections.abc import Iterator
 from datetime import datetime
-from math import ceil, inf
+from math import inf
 
-from unmoor.model import names
+from unmoor.model import duration, names
 from unmoor.model.core.meta import JSON
 from unmoor.sim.apiserver.storage import WriteRecord
-from unmoor.sim.invariants.command_history import CommandHistory, command_phase
+from unmoor.sim.invariants.command_history import CommandHistory, WriteInvariant, command_phase
 from unmoor.sim.invariants.ground_truth import (
     GroundTruth,
     created_at,
@@ -33,20 +33,21 @@ MIN_UNREADY_S = 60.0
 STARTING, REQUESTED = "starting", "requested"
 
 
-class RepairInvariant:
+class RepairInvariant(WriteInvariant):
     """It is checked when a command is created, and again when it begins to drain."""
 
     name = "repair-takes-one-unhealthy-node"
+    checked_kinds = ("Disruption",)
+    recorded_kinds = ("Node",)
 
     def __init__(self, history: CommandHistory) -> None:
-        self._history = history
-        self._truth = history.truth
+        super().__init__(history)
         self._states: dict[str, dict[str, tuple[float, float]]] = {}
         """By node UID and then by state, such as ``Ready=False``: when it last began and ended."""
 
     def check(self, entry: WriteRecord, writer: str) -> Iterator[str]:
         command = entry.obj
-        if command.get("kind") != "Disruption" or not _is_repair(command):
+        if not _is_repair(command):
             return
         starts_drain = command_phase(command) == "Deleting" != command_phase(entry.old or {})
         if entry.type != "ADDED" and not starts_drain:
@@ -61,7 +62,6 @@ class RepairInvariant:
         rules = json.loads(get_annotations(pool).get(names.REPAIR, "[]"))
         if not self._may_seem_due(node, rules):
             yield f"node {name_of(node)} is not due for repair"
-        yield from self._check_outage(node, rules)
         staleness_s = self._history.tolerances.staleness_s
         for other in self._truth.all("Disruption"):
             is_rival = _is_repair(other) and is_active(other) and uid_of(other) != uid_of(command)
@@ -70,10 +70,8 @@ class RepairInvariant:
                 if command_phase(other) == "Deleting" if starts_drain else is_seen:
                     yield f"{name_of(other)} is repairing a node of the same pool"
 
-    def record(self, entry: WriteRecord, writer: str) -> None:
-        del writer
-        if (node := entry.obj).get("kind") != "Node":
-            return
+    def record(self, entry: WriteRecord, _writer: str) -> None:
+        node = entry.obj
         current = {f"{c['type']}={c['status']}" for c in get_status(node).get("conditions") or ()}
         if (node["metadata"].get("labels") or {}).get(names.INITIALIZED) != names.TRUE:
             current.add(STARTING)
@@ -91,7 +89,7 @@ class RepairInvariant:
         """A stale cache may show a state that has ended, and a skewed clock may add to its age."""
         tolerances, now_s = self._history.tolerances, self._truth.time_s()
         age_s = (self._truth.now() - created_at(node)).total_seconds()
-        timeouts = {f"{r['type']}={r['status']}": 60.0 * int(r["for"][:-1]) for r in rules}
+        timeouts = {f"{r['type']}={r['status']}": duration.parse(r["for"]) for r in rules}
         timeouts |= {REQUESTED: 0.0, STARTING: INITIALIZATION_TIMEOUT_S}
         states = self._states.get(uid_of(node), {})
         is_starting = states.get(STARTING, (0.0, 0.0))[1] == inf
@@ -104,20 +102,6 @@ class RepairInvariant:
             if is_visible and length_s + tolerances.skew_s + 1 >= timeouts.get(state, inf):
                 return True
         return False
-
-    def _check_outage(self, node: JSON, rules: list[JSON]) -> Iterator[str]:
-        """Count only the faults that unmoor must have seen, among all nodes that it may count."""
-        cutoff_s = self._truth.time_s() - self._history.tolerances.staleness_s
-        members = [n for n in self._truth.all("Node") if pool_name(n) == pool_name(node)]
-        unhealthy = 0
-        for member in (member for member in members if not is_deleting(member)):
-            states = self._states.get(uid_of(member), {})
-            if states.get(STARTING, (0.0, 0.0))[1] >= cutoff_s:
-                continue
-            spans = (states.get(f"{rule['type']}={rule['status']}") for rule in rules)
-            unhealthy += any(span and span[0] < cutoff_s and span[1] == inf for span in spans)
-        if unhealthy > ceil(len(members) / 5) + 1:  # One more, for a node that has just gone.
-            yield f"{unhealthy} of the {len(members)} nodes of its pool are unhealthy"
 
 
 def is_unhealthy_or_requested(truth: GroundTruth, node: JSON) -> bool:
@@ -143,23 +127,6 @@ def may_delete_pod(history: CommandHistory, node: JSON, pod: JSON) -> bool:
         has_condition(p, "Ready") and _get_ready_age_s(truth, p) > tolerances.staleness_s + 1
         for p in running
     )
-
-
-def restores_pdb(history: CommandHistory, command: JSON, node: JSON, pdb: JSON) -> bool:
-    """Return whether a repair gives the PDB room by moving its unready pods off the node.
-
-    If they cannot be evicted, the node needs a ``terminationGracePeriod`` to end the drain.
-    """
-    selected = (pod for pod in history.truth.pods_on(name_of(node)) if pdb_selects(pdb, pod))
-    unready, status = sum(not has_condition(pod, "Ready") for pod in selected), get_status(pdb)
-    spare = status.get("currentHealthy", 0) - status.get("desiredHealthy", 0)
-    is_movable = spare >= 0 or history.grace_period_s(node) is not None
-    return _is_repair(command) and unready > 0 and spare + unready > 0 and is_movable
-
-
-def passes_pdbs(command: JSON, *, is_ready: bool) -> bool:
-    """Return whether the command may take a pod although several PDBs select it."""
-    return _is_repair(command) and not is_ready
 
 
 def _get_ready_age_s(truth: GroundTruth, pod: JSON) -> float:

@@ -16,7 +16,6 @@ from unmoor.sim.invariants.ground_truth import (
     name_of,
     uid_of,
 )
-from unmoor.sim.invariants.methods import is_cost_driven
 
 
 def replacement_for(node_claim: JSON) -> str:
@@ -75,13 +74,10 @@ def _list_needed(command: JSON) -> list[str]:
 
 
 def list_replacements(command: JSON) -> list[JSON]:
-    """Return the planned replacements, and those that the command may have added.
-
-    Consolidation may add none, and other methods as many as they planned, or two.
-    """
+    """Return the planned replacements, and those that the command has added."""
     planned = command["spec"].get("replacements") or []
     added = (get_status(command).get("added") or {}).get("replacements") or []
-    return [*planned, *added[: 0 if is_cost_driven(command) else max(len(planned), 2)]]
+    return [*planned, *added]
 
 
 def get_moves(command: JSON) -> JSON:

@@ -17,14 +17,14 @@ from unmoor.model import duration, names
 from unmoor.model.core.meta import JSON
 from unmoor.runtime.trace import StepRecord
 from unmoor.sim.apiserver.storage import WriteRecord
-from unmoor.sim.invariants.command_history import CommandHistory, command_phase
+from unmoor.sim.invariants.command_history import CommandHistory, WriteInvariant, command_phase
 from unmoor.sim.invariants.ground_truth import (
     get_annotations,
+    get_evicted_pod,
     get_status,
     has_condition,
     is_active,
     is_deleting,
-    is_workload,
     name_of,
     pool_name,
     starts_partial_drain,
@@ -54,11 +54,14 @@ class _Drain(msgspec.Struct):
     written_s: float = 0.0
 
 
-class _DrainInvariant:
+class _DrainInvariant(WriteInvariant):
     """Compares each drain that begins with the earlier ones."""
 
+    checked_kinds = ("Disruption", "Pod")
+    recorded_kinds = ("Disruption",)
+
     def __init__(self, history: CommandHistory) -> None:
-        self._history, self._truth = history, history.truth
+        super().__init__(history)
         self._drains: dict[str, _Drain] = {}
 
     def check(self, entry: WriteRecord, writer: str) -> Iterator[str]:
@@ -75,8 +78,6 @@ class _DrainInvariant:
 
     def record(self, entry: WriteRecord, writer: str) -> None:
         """A command that a user deletes no longer counts, but one that unmoor prunes still does."""
-        if entry.obj.get("kind") != "Disruption":
-            return
         uid = uid_of(entry.obj)
         if not writer and (entry.type == "DELETED" or is_deleting(entry.obj)):
             self._drains.pop(uid, None)
@@ -184,7 +185,7 @@ class PaceInvariant(_DrainInvariant):
         return (self._truth.now() - datetime.fromisoformat(end)).total_seconds() if end else -inf
 
 
-class PodWindowInvariant:
+class PodWindowInvariant(WriteInvariant):
     """A command evicts a pod only inside its windows, or those of its namespace.
 
     The end of its node's wait excuses an eviction by expiration or drift. So does the deadline of a
@@ -192,9 +193,7 @@ class PodWindowInvariant:
     """
 
     name = "pods-stay-outside-their-windows"
-
-    def __init__(self, history: CommandHistory) -> None:
-        self._history, self._truth = history, history.truth
+    checked_kinds = ("Pod",)
 
     def check(self, entry: WriteRecord, writer: str) -> Iterator[str]:
         pod, history = get_evicted_pod(entry), self._history
@@ -218,9 +217,6 @@ class PodWindowInvariant:
         is_late = is_deleting(node) and self._truth.bound_at.get(uid_of(pod), inf) >= cutoff_s
         if not (is_late or _must_leave(history, pod, node, command)):
             yield f"pod {name_of(pod)} is evicted outside its windows for {reason}"
-
-    def record(self, entry: WriteRecord, writer: str) -> None:
-        """Do nothing, since a scenario only ever removes windows."""
 
 
 class RolloutTracker:
@@ -249,7 +245,7 @@ class RolloutTracker:
             name_of(node)
             for node in truth.all("Node")
             if truth.may_disrupt(node) and not is_deleting(node)
-            for claim in truth.node_claims_for(node["spec"].get("providerID", ""))
+            for claim in truth.node_claims_of(node)
             if has_condition(claim, "Drifted") and not is_deleting(claim)
         }
 
@@ -278,13 +274,6 @@ def _get_eviction_reason(command: JSON) -> str:
 
 def _get_stall_time(command: JSON) -> str:
     return str((get_status(command).get("stalled") or {}).get("since", ""))
-
-
-def get_evicted_pod(entry: WriteRecord) -> JSON | None:
-    pod = entry.old
-    if pod is None or pod.get("kind") != "Pod" or is_deleting(pod) or not is_workload(pod):
-        return None
-    return pod if entry.type == "DELETED" or is_deleting(entry.obj) else None
 
 
 def _must_leave(history: CommandHistory, pod: JSON, node: JSON, command: JSON) -> bool:

@@ -1,7 +1,4 @@
-"""The invariant that voluntary disruption destroys no work that would not run again.
-
-It reads raw objects and shares no code with the policy that it checks.
-"""
+"""The invariant that voluntary disruption destroys no work that would not run again."""
 
 from __future__ import annotations
 
@@ -11,23 +8,19 @@ from unmoor.model import names
 from unmoor.model.core.meta import JSON
 from unmoor.sim.apiserver.storage import WriteRecord
 from unmoor.sim.invariants.availability import DEADLINE_MARGIN_S, is_deadline_near
-from unmoor.sim.invariants.command_history import CommandHistory
+from unmoor.sim.invariants.command_history import CommandHistory, WriteInvariant
 from unmoor.sim.invariants.ground_truth import (
     controller_ref,
-    created_at,
+    get_evicted_pod,
     get_status,
     has_condition,
-    is_deleting,
-    is_workload,
     uid_of,
 )
 from unmoor.sim.invariants.methods import may_end_wait
 from unmoor.sim.invariants.tally import Check
 
-NEVER_STARTED_S = 900.0
 
-
-class RunningWorkInvariant:
+class RunningWorkInvariant(WriteInvariant):
     """On a NodePool, no command evicts a run-once pod that is bare or whose Job has no retries.
 
     The exceptions are a pod that arrived too late for the command's validation, one without work,
@@ -36,19 +29,17 @@ class RunningWorkInvariant:
     """
 
     name = "running-work-finishes"
+    checked_kinds = ("Pod",)
+    recorded_kinds = ("Node",)
 
     def __init__(self, history: CommandHistory) -> None:
-        self._history, self._truth = history, history.truth
+        super().__init__(history)
         self._gang_deadlines_s: dict[str, float] = {}
         """By gang: the earliest time at which the wait of one of its nodes ends."""
 
     def check(self, entry: WriteRecord, writer: str) -> Iterator[str]:
-        pod, history = entry.old, self._history
-        if pod is None or pod.get("kind") != "Pod" or is_deleting(pod) or not is_workload(pod):
-            return
-        if not (entry.type == "DELETED" or is_deleting(entry.obj)):
-            return
-        if (found := history.voluntary_drain(pod, writer)) is None:
+        pod, history = get_evicted_pod(entry), self._history
+        if pod is None or (found := history.voluntary_drain(pod, writer)) is None:
             return
         node, command = found
         if names.NODE_POOL not in node["metadata"].get("labels", {}):
@@ -58,13 +49,16 @@ class RunningWorkInvariant:
         if self._truth.bound_at.get(uid_of(pod), 0.0) >= known_s or not self._is_lost(pod):
             return
         is_over = may_end_wait(command) and self._is_deadline_near(node, pod)
-        if not (is_over or self._has_no_work(node, pod)):
+        if (
+            not is_over
+            and get_status(pod).get("phase") != "Pending"
+            and has_condition(node, "Ready")
+        ):
             yield "it runs to completion and is not retried, but the command did not wait for it"
 
-    def record(self, entry: WriteRecord, writer: str) -> None:
-        del writer
+    def record(self, entry: WriteRecord, _writer: str) -> None:
         node = entry.obj
-        if node.get("kind") == "Node" and (end_s := self._history.wait_end_s(node)) is not None:
+        if (end_s := self._history.wait_end_s(node)) is not None:
             for gang in filter(None, map(_get_gang, self._truth.pods_on(node["metadata"]["name"]))):
                 self._gang_deadlines_s[gang] = min(self._gang_deadlines_s.get(gang, end_s), end_s)
 
@@ -77,13 +71,6 @@ class RunningWorkInvariant:
         if job is None or get_status(job).get("conditions"):
             return False
         return bool(job["spec"].get("backoffLimit") == 0)
-
-    def _has_no_work(self, node: JSON, pod: JSON) -> bool:
-        """A pod has none if its node is down, or if it has not started for a long time."""
-        now, skew_s = self._truth.now(), self._history.tolerances.skew_s
-        if get_status(pod).get("phase") == "Pending":
-            return (now - created_at(pod)).total_seconds() + skew_s >= NEVER_STARTED_S
-        return not has_condition(node, "Ready")
 
     def _is_deadline_near(self, node: JSON, pod: JSON) -> bool:
         ends = (self._history.wait_end_s(node), self._gang_deadlines_s.get(_get_gang(pod)))

@@ -32,7 +32,12 @@ from unmoor.sim.invariants import (
     surge,
 )
 from unmoor.sim.invariants.audit import CLOUD_SUFFIX, AuditedWrite, AuditLog
-from unmoor.sim.invariants.command_history import CommandHistory, command_phase, evicting_command
+from unmoor.sim.invariants.command_history import (
+    CommandHistory,
+    WriteInvariant,
+    command_phase,
+    evicting_command,
+)
 from unmoor.sim.invariants.ground_truth import (
     USER,
     GroundTruth,
@@ -156,9 +161,15 @@ class InvariantChecker:
         """Names of the instances with an interruption notice that requires a drain."""
         self.limits = provisioning.LimitsInvariant(truth)
         self.history = CommandHistory(truth, tolerances)
-        self._disruption_invariants = disruption.disruption_invariants(self.history)
         self._audit_log = audit_log
-        truth.tally.declare(invariant.name for invariant in self._disruption_invariants)
+        self._checking: dict[str, list[WriteInvariant]] = {}
+        self._recording: dict[str, list[WriteInvariant]] = {}
+        for invariant in disruption.disruption_invariants(self.history):
+            truth.tally.declare([invariant.name])
+            for kind in invariant.checked_kinds:
+                self._checking.setdefault(kind, []).append(invariant)
+            for kind in invariant.recorded_kinds:
+                self._recording.setdefault(kind, []).append(invariant)
         truth.tally.declare(name for checks in _CHECKS_BY_KIND.values() for name, _ in checks)
         truth.server.observers.append(self._observe)
         audit_log.add_listener(self._on_applied_write)
@@ -176,7 +187,7 @@ class InvariantChecker:
             self._check_write(write, entry)
         writer = write.writer if write is not None else ""
         self.history.record(entry, writer)
-        for invariant in self._disruption_invariants:
+        for invariant in self._recording.get(kind_of(entry.obj), ()):
             invariant.record(entry, writer)
         self.truth.record(entry, writer)
 
@@ -192,7 +203,7 @@ class InvariantChecker:
             write,
             entry,
         )
-        for invariant in self._disruption_invariants:
+        for invariant in self._checking.get(kind_of(entry.obj), ()):
             self._report_all(
                 invariant.name, partial(invariant.check, entry, write.writer), write, entry
             )
@@ -517,9 +528,7 @@ def _node_claim_deletion_is_justified(
 def _node_claim_is_needed(
     checker: InvariantChecker, write: AuditedWrite, entry: WriteRecord
 ) -> Iterator[str]:
-    """A NodeClaim is created only for pods that no in-flight NodeClaim has room for, or as a
-    command's replacement.
-    """
+    """A NodeClaim is created only for a pod without a node, or as a command's replacement."""
     if entry.type != "ADDED":
         return
     yield Check.APPLIES
@@ -529,7 +538,7 @@ def _node_claim_is_needed(
         )
     else:
         yield from provisioning.check_node_claim_needed(
-            checker.truth, entry.obj, write.writer, checker.tolerances.staleness_s
+            checker.truth, write.writer, checker.tolerances.staleness_s
         )
 
 
@@ -537,11 +546,10 @@ def _no_spare_capacity(
     checker: InvariantChecker, write: AuditedWrite, entry: WriteRecord
 ) -> Iterator[str]:
     """No NodeClaim is created while all pending pods fit on existing capacity."""
-    staleness_s, skew_s = checker.tolerances.staleness_s, checker.tolerances.skew_s
     if entry.type == "ADDED" and not replacements.is_replacement(entry.obj):
         yield Check.APPLIES
         yield from spare_capacity.check_no_spare_capacity(
-            checker.truth, entry.obj, write.writer, staleness_s, skew_s
+            checker.truth, entry.obj, write.writer, checker.tolerances.staleness_s
         )
 
 

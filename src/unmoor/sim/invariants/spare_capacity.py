@@ -7,7 +7,6 @@ that uses the scheduling simulation; the reference scheduler itself is tested in
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Mapping
-from datetime import datetime
 from types import MappingProxyType
 
 import msgspec
@@ -24,18 +23,15 @@ from unmoor.engine.results import SchedulingResult
 from unmoor.engine.scheduling import reference
 from unmoor.engine.snapshot.builder import STATE_KINDS, build_cluster_state
 from unmoor.model import names
-from unmoor.model.config.timing import Timing
 from unmoor.model.core.meta import JSON
 from unmoor.model.core.pod import Pod
-from unmoor.model.core.pod_spec import SCHEDULE_ANYWAY
 from unmoor.model.kinds import NODE_POOLS, NODES, PODS
 from unmoor.model.state.snapshot import View
 from unmoor.sim.invariants import device_counts, ground_truth, replacements
 from unmoor.sim.invariants.ground_truth import (
     DeviceCounts,
     GroundTruth,
-    created_at,
-    get_status,
+    has_condition,
     is_deleting,
     kind_of,
     name_of,
@@ -45,24 +41,21 @@ from unmoor.sim.invariants.tally import Check
 
 SCHEDULING_KINDS = sorted({*STATE_KINDS, *VIEW_KINDS} - {NODE_POOLS.kind})
 """NodePools are omitted, because these checks never launch new capacity."""
-MAX_DOMAINS = 2**31 - 1
 
 
 def check_no_spare_capacity(
-    truth: GroundTruth, created: JSON, writer: str, staleness_s: float, skew_s: float = 0.0
+    truth: GroundTruth, created: JSON, writer: str, staleness_s: float
 ) -> Iterator[str]:
     """Yield a violation if every pending pod would have fit without the NodeClaim ``created``.
 
     Capacity that unmoor may not have seen is ignored: capacity freed within ``staleness_s``,
     NodeClaims of the same batch, and NodeClaims that another process just created. So are nodes
-    that a clock off by ``skew_s`` may see as unready for too long. If the cloud can run out of
-    capacity, an unlaunched NodeClaim counts as its smallest type. Pods nominated to a node that is
-    still starting are placed first.
+    that are not Ready. If the cloud can run out of capacity, an unlaunched NodeClaim counts as its
+    smallest type.
 
-    Nothing is checked if a pod has a zonal spread. Nor is it if pods have placement constraints
-    while some capacity is uncertain or a pod has just stopped being pending. Creating a NodeClaim
-    to satisfy a preference is allowed. A spread over hosts counts a new node as an empty domain.
-    A starting node has the devices that are known for its pool and type.
+    A new node adds a topology domain, so nothing is checked if a pod has a spread constraint. Nor
+    is it if pods have other constraints while some capacity is uncertain or a pod has just stopped
+    being pending. Creating a NodeClaim to satisfy a preference is allowed.
     """
     bodies = truth.pods_needing_capacity(staleness_s)
     cutoff = truth.time_s() - staleness_s
@@ -71,14 +64,15 @@ def check_no_spare_capacity(
         until < cutoff for until in truth.needed_capacity_until.values()
     )
     has_constrained = any(map(has_placement_constraints, bodies))
-    if not bodies or (has_constrained and not is_quiet) or any(map(has_zonal_spread, bodies)):
+    has_spread = any(body["spec"].get("topologySpreadConstraints") for body in bodies)
+    if not bodies or has_spread or (has_constrained and not is_quiet):
         yield Check.UNDECIDED
         return
-    pods = [device_counts.with_requests(truth, _count_empty_host(truth.typed(b))) for b in bodies]
+    pods = [device_counts.with_requests(truth, truth.typed(b)) for b in bodies]
     if truth.devices_changed_at > cutoff and any(pod.spec.resource_claims for pod in pods):
         yield Check.UNDECIDED
         return
-    late = [name_of(n) for n in truth.all("Node") if _is_late(truth, n, staleness_s + skew_s)]
+    late = map(name_of, truth.all("Node"))  # No taint is expected to go away.
     true_state = build_true_state(
         truth, pods, without=[name_of(created)], late=late, devices=device_counts.find_known(truth)
     )
@@ -103,32 +97,8 @@ def check_no_spare_capacity(
     yield f"the pods fit on existing capacity: {summary}"
 
 
-def _count_empty_host(pod: Pod) -> Pod:
-    """Measure the pod's skew over hosts from zero, as if a new node were one of the domains.
-
-    unmoor and Karpenter plan that way wherever a node could be launched. The state of these checks
-    has no NodePools, so an unreachable ``minDomains`` has to give the same minimum.
-    """
-    replace = msgspec.structs.replace
-    spreads = tuple(
-        replace(spread, min_domains=MAX_DOMAINS)
-        if spread.topology_key == names.HOSTNAME
-        else spread
-        for spread in pod.spec.topology_spread_constraints
-    )
-    spec = replace(pod.spec, topology_spread_constraints=spreads)
-    return replace(pod, spec=spec) if spreads else pod
-
-
 def _is_incomplete(result: SchedulingResult) -> bool:
     return bool(result.unschedulable or result.relaxed)
-
-
-def has_zonal_spread(pod: JSON) -> bool:
-    """Return whether the pod has a required spread over a key other than the hostname."""
-    spreads = pod["spec"].get("topologySpreadConstraints") or ()
-    hard = (spread for spread in spreads if spread.get("whenUnsatisfiable") != SCHEDULE_ANYWAY)
-    return any(spread["topologyKey"] != names.HOSTNAME for spread in hard)
 
 
 def _uncertain_targets(truth: GroundTruth, created: JSON, writer: str, cutoff: float) -> set[str]:
@@ -136,20 +106,15 @@ def _uncertain_targets(truth: GroundTruth, created: JSON, writer: str, cutoff: f
     that are reserved as a command's replacements.
     """
     uncertain = {name for name, at in truth.capacity_changed_at.items() if at > cutoff}
+    uncertain |= {name_of(node) for node in truth.all("Node") if not has_condition(node, "Ready")}
     for node_claim in truth.all("NodeClaim"):
         creator, at = truth.created_node_claims.get(uid_of(node_claim), (writer, 0.0))
         is_same_batch = creator == writer and uid_of(node_claim) not in truth.nominated_node_claims
         is_hidden = at > cutoff and (creator != writer or is_same_batch)
         if node_claim is not created and (is_hidden or replacements.is_replacement(node_claim)):
             uncertain.add(name_of(node_claim))
-            uncertain |= {name_of(node) for node in _nodes_for_node_claim(truth, node_claim)}
+            uncertain |= {name_of(node) for node in truth.nodes_of(node_claim)}
     return uncertain
-
-
-def _nodes_for_node_claim(truth: GroundTruth, node_claim: JSON) -> list[JSON]:
-    provider_id = get_status(node_claim).get("providerID", "")
-    nodes = truth.all("Node") if provider_id else ()
-    return [node for node in nodes if node["spec"].get("providerID") == provider_id]
 
 
 def _assume_smallest_type(in_flight: InFlightNodeClaim) -> InFlightNodeClaim:
@@ -176,10 +141,7 @@ def scheduling_node_name(truth: GroundTruth, target: str) -> str:
     """
     kind, _, name = target.partition("/")
     node_claim = truth.get("NodeClaim", name) if kind == "machine" else None
-    provider_id = ((node_claim or {}).get("status") or {}).get("providerID", "")
-    nodes = (n for n in truth.all("Node") if n["spec"].get("providerID") == provider_id)
-    node = next(nodes, None) if provider_id else None
-    if node is not None:
+    for node in truth.nodes_of(node_claim or {}):
         return name_of(node)
     is_namesake = kind == "machine" and truth.get("Node", name) is not None
     return to_state_name(name, has_name_conflict=is_namesake)
@@ -192,19 +154,6 @@ def has_placement_constraints(pod: JSON) -> bool:
     volumes = spec.get("volumes") or ()
     has_claims = any({"persistentVolumeClaim", "ephemeral"} & volume.keys() for volume in volumes)
     return has_claims or any(spec.get(field) for field in fields)
-
-
-def _is_late(truth: GroundTruth, node: JSON, slack_s: float) -> bool:
-    """Return whether the node may have been unready for longer than unmoor waits."""
-    conditions = get_status(node).get("conditions") or ()
-    stamps = [c.get("lastTransitionTime") for c in conditions if c["type"] == "Ready"]
-    since = [datetime.fromisoformat(stamp) for stamp in stamps if stamp]
-    age_s = (truth.now() - max([created_at(node), *since])).total_seconds()
-    was_initialized = (node["metadata"].get("labels") or {}).get(names.INITIALIZED) == names.TRUE
-    timing = Timing()
-    is_booting = truth.is_managed_node(node) and not was_initialized
-    limit_s = timing.registration_timeout_s if is_booting else timing.not_ready_node_timeout_s
-    return age_s + slack_s >= limit_s
 
 
 def build_true_state(
@@ -242,9 +191,7 @@ def build_true_state(
         name_of(node)
         for node in truth.all("Node")
         if not truth.is_managed_node(node)
-        and any(
-            map(is_deleting, (node, *truth.node_claims_for(node["spec"].get("providerID", ""))))
-        )
+        and any(map(is_deleting, (node, *truth.node_claims_of(node))))
     )
     exclusions = Exclusions(overdue_taint_nodes=frozenset(late), externally_drained=lingering)
     state = build_cluster_state(

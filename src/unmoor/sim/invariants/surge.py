@@ -1,4 +1,4 @@
-"""The invariants of surges. They read raw objects and share no code with the policy."""
+"""The invariants of surges."""
 
 from __future__ import annotations
 
@@ -9,13 +9,13 @@ from unmoor.model import names
 from unmoor.model.core.meta import JSON
 from unmoor.sim.apiserver.storage import WriteRecord
 from unmoor.sim.invariants.availability import is_wait_over
-from unmoor.sim.invariants.command_history import CommandHistory, evicting_command
+from unmoor.sim.invariants.command_history import CommandHistory, WriteInvariant, evicting_command
 from unmoor.sim.invariants.ground_truth import (
     GroundTruth,
     get_annotations,
-    has_condition,
     is_active,
     is_deleting,
+    is_serving,
     name_of,
     owner_uid,
     uid_of,
@@ -117,7 +117,7 @@ class ReadyBeforeRelease:
             )
 
 
-class SurgeInvariant:
+class SurgeInvariant(WriteInvariant):
     """A pod that a command has released is evicted only while its Deployment has as many ready pods
     without it as it had before, or all its replicas. That also holds after the pod is restored.
 
@@ -131,9 +131,11 @@ class SurgeInvariant:
     """
 
     name = "a-surge-keeps-its-replicas-ready"
+    checked_kinds = ("Pod",)
+    recorded_kinds = ("Pod", "Deployment")
 
     def __init__(self, history: CommandHistory) -> None:
-        self._history, self._truth = history, history.truth
+        super().__init__(history)
         self._disturbed_at: dict[str, float] = {}
         """By UID: when a Deployment was last scaled, or a ReplicaSet last lost a ready pod."""
         self._releases: dict[str, tuple[float, str]] = {}
@@ -187,8 +189,7 @@ class SurgeInvariant:
         is_elsewhere = other["spec"]["nodeName"] != evicted["spec"]["nodeName"]
         return is_elsewhere and replica_set in replica_sets and released_at >= since_s
 
-    def record(self, entry: WriteRecord, writer: str) -> None:
-        del writer
+    def record(self, entry: WriteRecord, _writer: str) -> None:
         self._before.record(entry)
         obj, old, now_s = entry.obj, entry.old, self._truth.time_s()
         if old is None:
@@ -207,16 +208,18 @@ class SurgeInvariant:
             self._history.coverage["surges undone"] += 1
 
 
-class SurgeRecoveryInvariant:
+class SurgeRecoveryInvariant(WriteInvariant):
     """A Deployment whose surge was given up without a deadline has a new ready pod soon afterwards.
 
     It is exempt once a user or an injected fault changes it.
     """
 
     name = "an-evicted-workload-serves-again"
+    checked_kinds = ("Pod", "Node", "NodeClaim", "Disruption", "ConfigMap", "Event", "Lease")
+    recorded_kinds = ("Pod", "Deployment")
 
     def __init__(self, history: CommandHistory) -> None:
-        self._truth = history.truth
+        super().__init__(history)
         self._awaited: dict[str, tuple[str, float]] = {}
         """By Deployment UID: the name of the evicted pod, and when its successor is due."""
 
@@ -234,8 +237,7 @@ class SurgeRecoveryInvariant:
             if self._truth.time_s() > due_s:
                 yield f"no pod is ready {RECOVERY_S:.0f}s after {name} was evicted to make room"
 
-    def record(self, entry: WriteRecord, writer: str) -> None:
-        del writer
+    def record(self, entry: WriteRecord, _writer: str) -> None:
         obj, old = entry.obj, entry.old
         if not self._awaited or old is None:
             return
@@ -266,10 +268,6 @@ def _is_binding(entry: WriteRecord) -> bool:
 
 def _list_owner_uids(pod: JSON) -> set[str]:
     return {owner["uid"] for owner in pod["metadata"].get("ownerReferences") or ()}
-
-
-def is_serving(pod: JSON) -> bool:
-    return has_condition(pod, "Ready") and not is_deleting(pod)
 
 
 def stops_serving(entry: WriteRecord) -> bool:

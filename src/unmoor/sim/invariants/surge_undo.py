@@ -11,22 +11,23 @@ from math import inf
 from unmoor.model import names
 from unmoor.model.core.meta import JSON
 from unmoor.sim.apiserver.storage import WriteRecord
-from unmoor.sim.invariants.command_history import CommandHistory
+from unmoor.sim.invariants.command_history import CommandHistory, WriteInvariant
 from unmoor.sim.invariants.ground_truth import (
     get_annotations,
     is_deleting,
+    is_serving,
     name_of,
     owner_uid,
     uid_of,
 )
-from unmoor.sim.invariants.surge import ReadyBeforeRelease, is_released, is_serving, stops_serving
+from unmoor.sim.invariants.surge import ReadyBeforeRelease, is_released, stops_serving
 from unmoor.sim.invariants.tally import Check
 
 REACTION_S = 1.0
 """A pod that goes within this time of an undo has gone because of it."""
 
 
-class SurgeUndoInvariant:
+class SurgeUndoInvariant(WriteInvariant):
     """No undo lowers a Deployment's ready pods below its replicas less ``maxUnavailable``.
 
     An undo restores a released pod, or evicts it from a node that stays. A ReplicaSet deletes the
@@ -36,9 +37,11 @@ class SurgeUndoInvariant:
     """
 
     name = "an-undo-keeps-needed-pods-ready"
+    checked_kinds = ("Pod",)
+    recorded_kinds = ("Pod", "ReplicaSet", "Deployment")
 
     def __init__(self, history: CommandHistory) -> None:
-        self._history, self._truth = history, history.truth
+        super().__init__(history)
         self._disturbed_at: dict[str, float] = {}
         """By Deployment UID: when it or one of its ReplicaSets last changed or lost a ready pod."""
         self._undone_at: dict[str, float] = {}
@@ -66,8 +69,7 @@ class SurgeUndoInvariant:
             if is_known and after < needed:
                 yield f"Deployment {name_of(deployment)} keeps {after} of {needed} needed pods"
 
-    def record(self, entry: WriteRecord, writer: str) -> None:
-        del writer
+    def record(self, entry: WriteRecord, _writer: str) -> None:
         self._before.record(entry)
         obj, old, now_s = entry.obj, entry.old, self._truth.time_s()
         if old is None:
@@ -84,7 +86,7 @@ class SurgeUndoInvariant:
         history, node = self._history, self._truth.get("Node", pod["spec"]["nodeName"])
         if node is None or is_deleting(node) or history.voluntary_drain(pod, writer):
             return True
-        claims = self._truth.node_claims_for(node["spec"].get("providerID", ""))
+        claims = self._truth.node_claims_of(node)
         marks = {names.RECLAIM_AT, names.INTERRUPTED}
         is_leaving = any(is_deleting(c) or marks & get_annotations(c).keys() for c in claims)
         return is_leaving or any(

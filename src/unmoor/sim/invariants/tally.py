@@ -12,6 +12,8 @@ from enum import StrEnum
 
 import msgspec
 
+from unmoor.sim.invariants.outcomes import OUTCOMES
+
 
 class Check(StrEnum):
     """What the check of a write yields besides the messages of its violations."""
@@ -48,6 +50,7 @@ class Tally(dict[str, CheckCount]):
 
     def format_table(self) -> Iterator[str]:
         width = max(map(len, self), default=0)
-        yield f"{'INVARIANT':{width}}  {'CHECKED':>11}  {'EXCUSED':>9}"
+        yield f"{'INVARIANT':{width}}  {'CHECKED':>11}  {'EXCUSED':>9}  OUTCOME"
         for invariant, count in sorted(self.items()):
-            yield f"{invariant:{width}}  {count.checked:11,}  {count.excused:9,}"
+            counts = f"{count.checked:11,}  {count.excused:9,}"
+            yield f"{invariant:{width}}  {counts}  {OUTCOMES[invariant]}"

@@ -14,7 +14,7 @@ from zoneinfo import ZoneInfo
 from unmoor.model import names
 from unmoor.model.core.meta import JSON
 from unmoor.sim.apiserver.storage import WriteRecord
-from unmoor.sim.invariants.command_history import CommandHistory, command_phase
+from unmoor.sim.invariants.command_history import CommandHistory, WriteInvariant, command_phase
 from unmoor.sim.invariants.ground_truth import (
     GroundTruth,
     get_annotations,
@@ -31,19 +31,15 @@ ALL_REASONS = ("Underutilized", "Empty", "Drifted", "Expired")
 """What a window without reasons names. No window limits repair."""
 
 
-class WindowInvariant:
+class WindowInvariant(WriteInvariant):
     """A reason that a window names acts only inside its windows. A started drain may finish."""
 
     name = "maintenance-windows-hold"
+    checked_kinds = ("Disruption",)
 
-    def __init__(self, history: CommandHistory) -> None:
-        self._history = history
-        self._truth = history.truth
-
-    def check(self, entry: WriteRecord, writer: str) -> Iterator[str]:
-        del writer
+    def check(self, entry: WriteRecord, _writer: str) -> Iterator[str]:
         command = entry.obj
-        if command.get("kind") != "Disruption" or command["spec"].get("observed"):
+        if command["spec"].get("observed"):
             return
         starts_drain = command_phase(command) == "Deleting" != command_phase(entry.old or {})
         starts_drain = starts_drain or starts_partial_drain(entry)
@@ -62,9 +58,6 @@ class WindowInvariant:
                     f"{' and '.join(reasons)}"
                 )
 
-    def record(self, entry: WriteRecord, writer: str) -> None:
-        """Do nothing, since no scenario edits a pool's windows."""
-
     def _list_reasons(self, command: JSON, node: JSON) -> tuple[str, ...]:
         """Return the reasons under which unmoor may see the node's removal."""
         if (method := METHODS.get(command_method(command))) and method.budget_reason:
@@ -79,7 +72,7 @@ def list_live_nodes(truth: GroundTruth, command: JSON) -> Iterator[JSON]:
     for listed in list_drained(command):
         node = truth.get("Node", listed["name"])
         if node is not None and uid_of(node) == listed["uid"] and listed["name"] not in left_out:
-            claims = truth.node_claims_for(node["spec"].get("providerID", ""))
+            claims = truth.node_claims_of(node)
             if not any(map(is_deleting, (node, *claims))):
                 yield node
 

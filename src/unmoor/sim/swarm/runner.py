@@ -424,13 +424,16 @@ class SwarmRun:
     async def _wait_for_lost_zone(self) -> None:
         """A zone that has lost its nodes counts as down for hours, unless it gets a new one."""
         remaining_s = self._chaos.hold_causes.get_outage_end_s() - self._time_s()
-        if 0 < remaining_s <= hold_causes.LOST_ZONE_S and not self._is_quiet():
+        if 0 < remaining_s <= holds.MAX_HOLD_S and not self._is_quiet():
             await self._until(lambda: bool(self._checker.violations), remaining_s)
             await self._until_quiet()
 
     async def _check_holds(self) -> None:
         """Wait for each hold without a cause to end, and for the commands that then start."""
         self._truth.tally.count(holds.INVARIANT)
+        if not (self._checker.violations or self._chaos.hold_causes.is_settled()):
+            await self._until(self._chaos.hold_causes.is_settled, 2 * hold_causes.RECOVERY_S)
+            await self._until_quiet()
         if self._checker.violations or not (remaining := self._chaos.holds.find_without_cause()):
             return
 

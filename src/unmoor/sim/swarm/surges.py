@@ -21,8 +21,8 @@ from unmoor.runtime.ports import ApiError
 from unmoor.sim import fixtures
 from unmoor.sim.apiserver.storage import WriteRecord
 from unmoor.sim.fixtures import Manifest
-from unmoor.sim.invariants.ground_truth import GroundTruth, name_of
-from unmoor.sim.invariants.surge import is_release, is_released, is_serving
+from unmoor.sim.invariants.ground_truth import GroundTruth, is_serving, name_of
+from unmoor.sim.invariants.surge import is_release, is_released
 from unmoor.sim.node.kubelet import READY
 from unmoor.sim.swarm.scenario import APPS_NAMESPACE, SwarmScenario
 from unmoor.sim.swarm.user_actions import UserClient, name_ref

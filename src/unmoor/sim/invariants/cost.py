@@ -1,4 +1,4 @@
-"""The invariant for Savings Plans and Reserved Instances. It shares no code with the policy."""
+"""The invariants that consolidation lowers the bill, with or without commitments."""
 
 from __future__ import annotations
 
@@ -6,11 +6,12 @@ import csv
 from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping
 from datetime import datetime
+from functools import cached_property
 
 from unmoor.model import names
 from unmoor.model.core.meta import JSON
 from unmoor.sim.apiserver.storage import WriteRecord
-from unmoor.sim.invariants.command_history import CommandHistory, command_phase
+from unmoor.sim.invariants.command_history import CommandHistory, WriteInvariant, command_phase
 from unmoor.sim.invariants.ground_truth import GroundTruth, get_status, is_deleting, name_of, uid_of
 from unmoor.sim.invariants.methods import is_cost_driven
 from unmoor.sim.invariants.replacements import list_replacements
@@ -50,36 +51,44 @@ def sum_uncovered(
     return sum(left.values())
 
 
-class BillInvariant:
-    """With commitments, a consolidation command that launches nodes lowers the cluster's bill.
+class CostInvariant(WriteInvariant):
+    """A consolidation command that launches nodes lowers the cluster's bill.
 
-    What nodes add to the bill grows with the usage of the others. The controller counts other
-    commands as finished and may have a stale cache, so the old nodes are priced beside every
-    instance that it may have counted, and the replacements beside those that it must have counted.
+    With commitments, what nodes add to the bill grows with the usage of the others. The controller
+    counts other commands as finished and may have a stale cache, so the old nodes are priced beside
+    every instance that it may have counted, and the replacements beside those that it must have.
     """
 
-    name = "no-committed-bill-rises"
+    name = "no-bill-rises"
+    checked_kinds = ("Disruption",)
+    recorded_kinds = ("Node",)
+    _has_commitments = False
 
     def __init__(self, history: CommandHistory) -> None:
-        self._truth, self._tolerances = history.truth, history.tolerances
-        self._prices = {
-            (it.name, offering.zone, offering.capacity_type): offering.price_usd_per_h or 0.0
-            for it in self._truth.types
-            for offering in it.offerings
-        }
+        super().__init__(history)
         self._offerings: dict[str, Offering] = {}
         """The offering of each node that has ever existed, by name."""
         self._created_at_s: dict[str, float] = {}
         self._gone_at_s: dict[str, float] = {}
 
-    def check(self, entry: WriteRecord, writer: str) -> Iterator[str]:
-        del writer
+    @cached_property
+    def _prices(self) -> dict[Offering, float]:
+        return {
+            (it.name, offering.zone, offering.capacity_type): offering.price_usd_per_h
+            for it in self._truth.types
+            for offering in it.offerings
+            if offering.price_usd_per_h is not None
+        }
+
+    def check(self, entry: WriteRecord, _writer: str) -> Iterator[str]:
         command, truth = entry.obj, self._truth
-        if command.get("kind") != "Disruption" or not is_cost_driven(command):
+        if not is_cost_driven(command):
             return
         is_validated = command_phase(command) == "Deleting" != command_phase(entry.old or {})
         launched = get_status(command).get("launched") or {}
-        if not (is_validated and launched and (commitments := get_commitments(truth))):
+        if not (is_validated and launched):
+            return
+        if bool(commitments := get_commitments(truth)) != self._has_commitments:
             return
         left_out = get_status(command).get("leftOut") or {}
         old = [n["name"] for n in command["spec"]["nodes"] if n["name"] not in left_out]
@@ -89,15 +98,18 @@ class BillInvariant:
         claims = [claim for claim in truth.all("NodeClaim") if uid_of(claim) in launched.values()]
         provider_ids = [get_status(claim).get("providerID", "") for claim in claims]
         new = [name_of(node) for i in provider_ids for node in truth.nodes_for(i)]
-        possible, certain = self._list_others(command, {*old, *new})
-        saved = self._get_cost(commitments, possible, map(self._offerings.__getitem__, old))
-        added = self._get_cost(commitments, certain, map(self._get_offering, provider_ids))
-        if added >= saved:
+        before, after = [self._offerings[n] for n in old], [*map(self._get_offering, provider_ids)]
+        possible, certain = self._list_others(command, {*old, *new}) if commitments else ([], [])
+        saved = self._get_cost(commitments, possible, before)
+        added = self._get_cost(commitments, certain, after)
+        if not (commitments or self._prices.keys() >= {*before, *after}):
+            yield "the price of a node or replacement is unknown"
+        elif added >= saved:
             yield f"the nodes add {saved:g} USD/h to the bill, and their replacements {added:g}"
 
     def _list_others(self, command: JSON, own: set[str]) -> tuple[list[Offering], list[Offering]]:
         """Return the other instances that the controller may have counted, and must have."""
-        truth, window_s = self._truth, self._tolerances.staleness_s
+        truth, window_s = self._truth, self._history.tolerances.staleness_s
         since_s = truth.time_s() - window_s
         others = [c for c in truth.commands_since(window_s) if uid_of(c) != uid_of(command)]
         leaving = {node["name"] for other in others for node in other["spec"].get("nodes") or ()}
@@ -122,12 +134,9 @@ class BillInvariant:
             for node in truth.all("Node")
             if name_of(node) not in own | leaving
             and self._created_at_s[name_of(node)] < since_s
-            and not any(map(is_deleting, [node, *self._get_claims(node)]))
+            and not any(map(is_deleting, [node, *truth.node_claims_of(node)]))
         ]
         return possible, certain
-
-    def _get_claims(self, node: JSON) -> list[JSON]:
-        return self._truth.node_claims_for(node["spec"].get("providerID", ""))
 
     def _get_offering(self, provider_id: str) -> Offering:
         spec = (self._truth.instance_for(provider_id) or {}).get("spec", {})
@@ -140,10 +149,7 @@ class BillInvariant:
         before = sum_uncovered(commitments, others, self._prices)
         return round(sum_uncovered(commitments, [*others, *added], self._prices) - before, 9)
 
-    def record(self, entry: WriteRecord, writer: str) -> None:
-        del writer
-        if entry.obj.get("kind") != "Node":
-            return
+    def record(self, entry: WriteRecord, _writer: str) -> None:
         name, now_s = name_of(entry.obj), self._truth.time_s()
         if entry.type == "DELETED":
             self._gone_at_s[name] = now_s
@@ -156,3 +162,10 @@ class BillInvariant:
         self._offerings[name] = (
             offering if offering[0] else (*labelled, names.get_capacity_type(labels))
         )
+
+
+class CommittedCostInvariant(CostInvariant):
+    """The same, counted separately for clusters with Savings Plans or Reserved Instances."""
+
+    name = "no-committed-bill-rises"
+    _has_commitments = True
