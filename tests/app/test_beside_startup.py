@@ -94,9 +94,9 @@ async def test_it_starts_without_the_aws_kinds_and_says_that_nothing_is_handed_o
     async with serve_cluster(tmp_path, "v1") as cluster:
         cluster.unserved_kinds |= {"EC2NodeClass", "NodeOverlay", "Instance"}
         async with run_controller(cluster, "--mode=beside", "--cloud=none") as controller:
-            started = await controller.wait_for_log(cluster, "starting")
+            started = await controller.wait_for_log("starting")
             warning = "no NodePool is handed over yet, so no node is disrupted"
-            await controller.wait_for_log(cluster, warning)
+            await controller.wait_for_log(warning)
 
     assert (started["mode"], started["prices"]) == ("beside", "Karpenter's metrics, if available")
 
@@ -110,7 +110,7 @@ async def test_it_names_its_settings_and_those_that_it_ignores(tmp_path):
         flags = ("--mode=beside", "--cloud=none", "--namespace=ops")
         async with run_controller(cluster, *flags) as controller:
             absent, started, ignored = [
-                await controller.wait_for_log(cluster, message)
+                await controller.wait_for_log(message)
                 for message in (
                     "settings ConfigMap not found, using defaults",
                     "starting",

@@ -354,6 +354,6 @@ async def test_run_reports_the_source_of_its_prices(tmp_path):
         serve_cluster(tmp_path) as cluster,
         run_controller(cluster, f"--karpenter-metrics={server.url}") as controller,
     ):
-        line = await controller.wait_for_log(cluster, "starting")
+        line = await controller.wait_for_log("starting")
 
     assert line["prices"] == "Karpenter's metrics"

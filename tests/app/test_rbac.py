@@ -11,6 +11,7 @@ from tests.support.app import loopback_cluster
 from tests.support.app.loopback_cluster import LoopbackCluster
 from tests.support.app.rbac import DEPLOY, is_allowed, read_rules
 from tests.support.app.run import run_controller
+from tests.support.real_time import wait_until
 from unmoor.model.core.meta import Ref
 from unmoor.model.kinds import KINDS
 from unmoor.runtime.operator import WATCHED_KINDS
@@ -37,13 +38,13 @@ async def test_node_lifecycle_requests_are_allowed(cluster: LoopbackCluster) -> 
     await cluster.create_node_claim("m1", cluster_name="shop")
     await cluster.create_deployment("web", 1, available=1)
     async with run_controller(cluster) as unmoor:
-        await unmoor.wait_for_log(cluster, "machine initialized")
+        await unmoor.wait_for_log("machine initialized")
         node = cluster.server.get(Ref("Machine", "m1"))["status"]["nodeName"]
-        await cluster.wait_until("the pod runs", lambda: cluster.running_pods(node))
+        await wait_until("the pod runs", lambda: cluster.running_pods(node))
         await cluster.api.delete(Ref("Node", node))
-        await unmoor.wait_for_log(cluster, "eviction blocked, retrying")
+        await unmoor.wait_for_log("eviction blocked, retrying")
         await cluster.api.delete(Ref("PodDisruptionBudget", "web", namespace="default"))
-        await unmoor.wait_for_log(cluster, "removed finalizer from machine")
+        await unmoor.wait_for_log("removed finalizer from machine")
         await unmoor.stop()
 
     simulated = ("rbac.yaml", "rbac-simulated.yaml")

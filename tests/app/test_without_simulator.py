@@ -13,6 +13,7 @@ import pytest
 
 from tests.support.app.loopback_cluster import UNMOOR, LoopbackCluster, serve_cluster
 from tests.support.app.run import run_controller
+from tests.support.real_time import wait_until
 from unmoor.model.core.meta import Ref
 
 pytestmark = pytest.mark.slow
@@ -37,7 +38,7 @@ def list_imported(stderr: str) -> set[str]:
 
 async def test_controller_leads_without_the_simulator(cluster: LoopbackCluster) -> None:
     async with run_controller(cluster) as controller:
-        await controller.wait_for_log(cluster, "leading")
+        await controller.wait_for_log("leading")
         await controller.stop()
 
     imported = list_imported("\n".join(controller.messages()))
@@ -69,7 +70,7 @@ async def test_agent_runs_without_the_simulator(
             stderr=output,
         )
     try:
-        await cluster.wait_until(
+        await wait_until(
             "an attempt to connect", lambda: "cannot connect to the system bus" in log.read_text()
         )
     finally:

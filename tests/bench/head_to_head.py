@@ -25,7 +25,7 @@ from typing import Any
 from tests.bench.harness import ROOT, Benchmark, BenchSize, Figure
 from tests.bench.instruments import cpu_s, memory_mb
 from tests.bench.projected_cluster import get_node_price
-from tests.support.controlplane import ControlPlane, NodeMonitor, eventually
+from tests.support.controlplane import ControlPlane, NodeMonitor
 from tests.support.e2e.beside import Beside, get_phase
 from tests.support.e2e.deployment import UNMOOR
 from tests.support.e2e.karpenter import (
@@ -37,6 +37,7 @@ from tests.support.e2e.karpenter import (
     requirement,
 )
 from tests.support.e2e.watching import watch
+from tests.support.real_time import eventually
 from unmoor.cloud.catalog.instance_types import ec2_types
 from unmoor.model import kinds, names
 from unmoor.model.core.pod import Pod

@@ -14,6 +14,7 @@ from tests.bench.disruption_pass import RejectingSimulation
 from tests.bench.instruments import Stopwatch, memory_mb
 from tests.bench.interrupted_cluster import SPARE, WARNED
 from tests.support.aws import events
+from tests.support.real_time import wait_until
 from unmoor.app.observability.logging import LogObserver, configure_logging
 from unmoor.app.observability.metrics import Metrics
 from unmoor.cloud.aws.client import AwsClient
@@ -39,7 +40,6 @@ from unmoor.runtime.reconcile.executor import ThreadExecutor
 from unmoor.runtime.reconcile.registry import RECONCILERS
 from unmoor.runtime.recorder import EventRecorder
 
-POLL_S = 0.05
 QUIET_S = 3.0
 LIMIT_S = 600
 
@@ -87,15 +87,11 @@ class StepObserver:
         )
 
 
-async def _until(condition):
-    async with asyncio.timeout(LIMIT_S):
-        while not condition():  # noqa: ASYNC110
-            await asyncio.sleep(POLL_S)
-
-
 async def _flood(instances, observed):
     watch = Stopwatch()
-    await _until(lambda: len(observed.acknowledged) >= len(instances))
+    await wait_until(
+        "acknowledgements", lambda: len(observed.acknowledged) >= len(instances), timeout_s=LIMIT_S
+    )
     lost = len(instances) - len(observed.deleted)
     return {"messages": len(instances), "wall_s": watch.wall_s, "cpu_s": watch.cpu_s, "lost": lost}
 
@@ -152,7 +148,9 @@ async def measure(scenario, queue, url, endpoint):
             *map(tasks.create_task, (controller.run(reconcilers), controller.ports.recorder.run()))
         ]
         await pause_gc_until_synced(controller.informer)
-        await _until(lambda: _has_started(observed, len(instances)))
+        await wait_until(
+            "the start", lambda: _has_started(observed, len(instances)), timeout_s=LIMIT_S
+        )
         print(f"  {scenario}: the controller has started", file=sys.stderr)
         ref = kinds.CONFIG_MAPS.ref(settings.CONFIG_MAP_NAME, settings.NAMESPACE)
         await api.patch(ref, {"data": {"aws.interruptionQueueName": queue}})
@@ -161,7 +159,9 @@ async def measure(scenario, queue, url, endpoint):
         else:
             # A settings change reconciles every key again.
             observed.steps.clear()
-            await _until(lambda: _has_started(observed, len(instances)))
+            await wait_until(
+                "the start", lambda: _has_started(observed, len(instances)), timeout_s=LIMIT_S
+            )
             figures = await _warnings(
                 instances,
                 controller.ports.cloud,

@@ -17,6 +17,7 @@ from click.testing import CliRunner
 from tests.compatibility.record import new_section
 from tests.support.app import loopback_cluster
 from tests.support.model.v1_manifests import hashed_node_pool
+from tests.support.real_time import wait_until
 from unmoor.app.cli import main
 from unmoor.app.redfish.config import RedfishConfig
 from unmoor.model.core.meta import Ref
@@ -142,7 +143,7 @@ async def _live(release, directory):
     async with loopback_cluster.serve_cluster(directory) as cluster:
         await cluster.create_node("a")
         await cluster.create_deployment("web", 1)
-        await cluster.wait_until("the pod runs", lambda: cluster.running_pods("a"))
+        await wait_until("the pod runs", lambda: cluster.running_pods("a"))
         await cluster.create_node("b")
         agent = ("--node-name", "a", "--host-root", directory, "--shutdown-grace-period", "30s")
         for command, arguments in {

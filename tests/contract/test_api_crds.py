@@ -10,10 +10,10 @@ from tests.support.contract.custom_resources import (
     DEFAULTED_SPEC,
     CustomKind,
     build_crd,
-    eventually,
     unique_kind,
 )
 from tests.support.contract.raw_client import CRDS, RawClient, RawResponse, fields
+from tests.support.real_time import wait_until
 from unmoor.model.core.meta import JSON
 
 
@@ -134,7 +134,7 @@ async def test_conflicting_names_are_not_accepted(env: ApiEnv) -> None:
     async def has_conditions() -> bool:
         return bool(condition_states(await second.client.get(second.crd_ref)))
 
-    await eventually(has_conditions)
+    await wait_until("the CRD has conditions", has_conditions)
     fetched = await second.client.get(second.crd_ref)
     assert condition_states(fetched) == {
         "NamesAccepted": ("False", "ListKindConflict"),
@@ -229,7 +229,7 @@ async def test_added_schema_field_takes_effect(env: ApiEnv) -> None:
         response = await custom.client.patch(custom.ref("a"), patch, dryRun="All")
         return "fresh" in response.body["spec"]
 
-    await eventually(is_known)
+    await wait_until("the change is served", is_known)
     assert (await custom.create("b", {})).body["spec"] == {**DEFAULTED_SPEC, "fresh": "new"}
 
 
@@ -249,11 +249,11 @@ async def test_deleting_crd_deletes_its_objects(env: ApiEnv) -> None:
     async def is_gone() -> bool:
         return (await custom.client.get(custom.crd_ref)).code == 404
 
-    await eventually(is_emptied)
+    await wait_until("no objects", is_emptied)
     rejected = await custom.create("c", {})
     terminating_crd = await custom.client.get(custom.crd_ref)
     await custom.client.patch(custom.ref("a"), {"metadata": {"finalizers": None}})
-    await eventually(is_gone)
+    await wait_until("the deletion", is_gone)
 
     assert deleted.body["metadata"]["finalizers"] == ["customresourcecleanup.apiextensions.k8s.io"]
     assert condition_states(deleted)["Terminating"] == ("True", "InstanceDeletionPending")
@@ -276,4 +276,4 @@ async def test_crd_without_objects_is_deleted_immediately(env: ApiEnv) -> None:
         is_served = await custom.client.is_served(custom.resource)
         return not is_served and (await custom.client.get(custom.crd_ref)).code == 404
 
-    await eventually(is_gone)
+    await wait_until("the deletion", is_gone)

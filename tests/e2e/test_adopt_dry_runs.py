@@ -3,8 +3,9 @@
 from click.testing import CliRunner
 
 from tests.support.app.kubectl_dumps import POOL_LABELS, node
-from tests.support.controlplane import ControlPlane, eventually
+from tests.support.controlplane import ControlPlane
 from tests.support.model.v1_manifests import node_pool
+from tests.support.real_time import eventually
 from unmoor.app.cli import main
 from unmoor.model import names
 

@@ -9,6 +9,7 @@ from tests.support.app import loopback_cluster
 from tests.support.app.run import run_controller
 from tests.support.docs.maintenance import HEARTBEAT, QUERY
 from tests.support.e2e.prometheus import run_prometheus
+from tests.support.real_time import wait_until
 from tests.support.scenarios import objects
 from unmoor.app.operator.prometheus import PrometheusClient
 from unmoor.model import names
@@ -23,12 +24,12 @@ FIRING = 'ALERTS{alertname="CheckoutDown",alertstate="firing",severity="critical
 
 async def wait_for_alerts(url):
     client = PrometheusClient(url)
-    async with asyncio.timeout(120):
-        while True:
-            with suppress(Unreachable):
-                if await client.query(QUERY) and await client.query(HEARTBEAT):
-                    return
-            await asyncio.sleep(0.25)
+
+    async def are_firing():
+        with suppress(Unreachable):
+            return await client.query(QUERY) and await client.query(HEARTBEAT)
+
+    await wait_until("the alerts", are_firing, timeout_s=120, poll_s=0.25)
 
 
 @pytest.fixture(scope="module")
@@ -79,7 +80,7 @@ async def test_the_controller_records_the_alert_and_never_the_token(url, tmp_pat
             def has_event():
                 return any("DeprovisioningHeld" in w and "CheckoutDown" in w for w in written)
 
-            await cluster.wait_until("the event", has_event)
+            await wait_until("the event", has_event)
             _, metrics = await unmoor.get("metrics_port", "/metrics")
             await unmoor.stop()
         status = cluster.server.get(ref)["metadata"]["annotations"][names.ALERT_STATUS]

@@ -10,11 +10,12 @@ from typing import Any
 import pytest
 
 from tests.support import certificates, controlplane
-from tests.support.controlplane import ADMIN_TOKEN, UNPRIVILEGED_TOKEN, ControlPlane, eventually
+from tests.support.controlplane import ADMIN_TOKEN, UNPRIVILEGED_TOKEN, ControlPlane
 from tests.support.e2e.auth_client import OffsetClock, get_user_info, get_username, make_client
 from tests.support.kube.certificates import CertificateAuthority
 from tests.support.kube.exec_plugins import V1, V1BETA1, FakePlugin, credential_output
 from tests.support.kube.oidc_issuer import CLIENT_ID, FakeIssuer
+from tests.support.real_time import eventually
 from unmoor.kube.client import KubeApi
 from unmoor.kube.config import loader as config_loader
 from unmoor.model.kinds import NODES

@@ -11,9 +11,9 @@ from tests.support.app.metrics import FakeClock
 from tests.support.app.running_work import after, pool
 from tests.support.app.v1_dumps import member
 from tests.support.app.workloads import owner, replica, unready
-from tests.support.controlplane import eventually
 from tests.support.e2e.prometheus import watching_alerts
 from tests.support.local_volumes import BOUND, LOCAL, claim_spec, mount, term, volume_spec
+from tests.support.real_time import eventually
 from unmoor.app.observability.metrics import Metrics
 from unmoor.lifecycle.disruption import controller
 from unmoor.lifecycle.effects import MetricSample

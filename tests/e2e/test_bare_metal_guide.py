@@ -20,6 +20,7 @@ from tests.support.docs import guides
 from tests.support.docs.guide_shell import run_in_bash
 from tests.support.e2e.chart import find_tool
 from tests.support.e2e.processes import run_rescue_deployment
+from tests.support.real_time import eventually
 from tests.support.sim import storage
 from unmoor.app.connect import connect
 from unmoor.model import kinds, names
@@ -94,8 +95,8 @@ def set_power(bmcs, node, state):
     bmcs[node].replies[node] = lambda _: build_reply(node, state)
 
 
-async def wait_until(description, condition):
-    await asyncio.to_thread(controlplane.eventually, description, condition, timeout_s=120)
+async def wait_in_thread(description, condition):
+    await asyncio.to_thread(eventually, description, condition, timeout_s=120)
 
 
 async def test_guide_rescues_a_stateful_set(plane, kubelets, bmcs, follow, tmp_path):
@@ -110,7 +111,7 @@ async def test_guide_rescues_a_stateful_set(plane, kubelets, bmcs, follow, tmp_p
     with run_rescue_deployment(plane, log) as urls:
         # At first the machine is only cut off from the network.
         kubelets.crash(node, storage.FOREVER_S)
-        await wait_until("the BMC is queried", lambda: "power as on" in log.read_text())
+        await wait_in_thread("the BMC is queried", lambda: "power as on" in log.read_text())
         assert not view.node(node).has_taint(names.OUT_OF_SERVICE)
 
         set_power(bmcs, node, "Off")
@@ -121,7 +122,9 @@ async def test_guide_rescues_a_stateful_set(plane, kubelets, bmcs, follow, tmp_p
         set_power(bmcs, node, "On")
         kubelets.crash(node, 0)
         await follow(recover, node=node)
-        await wait_until("no taint", lambda: not view.node(node).has_taint(names.OUT_OF_SERVICE))
+        await wait_in_thread(
+            "no taint", lambda: not view.node(node).has_taint(names.OUT_OF_SERVICE)
+        )
         for url in urls:
             async with aiohttp.request("GET", url) as response:
                 assert response.status == 200, await response.text()

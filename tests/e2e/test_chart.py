@@ -9,7 +9,7 @@ import pytest
 import yaml
 
 from hack.release.manifests import CHART, MANIFESTS, render_manifest
-from tests.support.controlplane import ControlPlane, eventually
+from tests.support.controlplane import ControlPlane
 from tests.support.docs.commitments import EXAMPLE
 from tests.support.docs.maintenance import ALERT_VALUES
 from tests.support.e2e.chart import (
@@ -23,6 +23,7 @@ from tests.support.e2e.chart import (
 )
 from tests.support.e2e.deployment import DEPLOY, UNMOOR
 from tests.support.lifecycle.usage import RecordedCluster
+from tests.support.real_time import eventually
 from unmoor.app.operator import permissions
 from unmoor.lifecycle.beside import prices
 from unmoor.lifecycle.termination import surge_patches

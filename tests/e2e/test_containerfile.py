@@ -90,7 +90,7 @@ async def test_installed_controller_launches_a_node_without_root(image):
         unmoor = ControllerProcess(process)
         try:
             unmoor.ports = json.loads(await asyncio.wait_for(process.stdout.readline(), TIMEOUT_S))
-            await unmoor.wait_for_log(cluster, "machine initialized")
+            await unmoor.wait_for_log("machine initialized")
             assert (await asyncio.to_thread(os.stat, f"/proc/{process.pid}")).st_uid != 0
             assert await unmoor.get("health_port", "/readyz") == (200, "ok\n")
             _, metrics = await unmoor.get("metrics_port", "/metrics")

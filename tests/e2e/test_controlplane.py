@@ -14,6 +14,7 @@ import pytest
 
 from tests.support import controlplane
 from tests.support.controlplane import ControlPlane
+from tests.support.real_time import WaitTimeoutError, eventually
 
 pytestmark = pytest.mark.e2e
 
@@ -84,7 +85,7 @@ def test_server_and_client_are_the_pinned_version(plane: ControlPlane) -> None:
 def test_ready_node_loses_not_ready_taint(plane: ControlPlane) -> None:
     plane.create(ready_node("fresh"))
 
-    controlplane.eventually("node without taints", lambda: not taints(plane, "fresh"))
+    eventually("node without taints", lambda: not taints(plane, "fresh"))
 
     plane.kubectl("delete", "node", "fresh")
 
@@ -96,7 +97,7 @@ def test_deployment_pods_are_bound_and_counted_by_pdb(plane: ControlPlane) -> No
         disruption_budget("web", min_available=2),
     )
 
-    pods = controlplane.eventually(
+    pods = eventually(
         "three bound pods",
         lambda: bound if len(bound := bound_pods(plane, "web")) == 3 else None,
     )
@@ -108,7 +109,7 @@ def test_deployment_pods_are_bound_and_counted_by_pdb(plane: ControlPlane) -> No
     for pod in pods:
         name = pod["metadata"]["name"]
         plane.kubectl("patch", "pod", name, "--subresource=status", f"--patch={ready}")
-    controlplane.eventually(
+    eventually(
         "budget that allows one disruption",
         lambda: plane.get("pdb", "web").get("status", {}).get("disruptionsAllowed") == 1,
     )
@@ -135,8 +136,8 @@ def test_namespace_gets_no_service_account_without_controller_manager(plane: Con
     plane.stop_component("kube-controller-manager")
     plane.kubectl("create", "namespace", "orphan")
 
-    with pytest.raises(controlplane.ControlPlaneError, match="no service account orphan/default"):
-        controlplane.eventually(
+    with pytest.raises(WaitTimeoutError, match="service account orphan/default: not within"):
+        eventually(
             "service account orphan/default",
             lambda: plane.get("serviceaccounts", "--namespace=orphan")["items"],
             timeout_s=1,
@@ -175,7 +176,7 @@ def test_node_without_heartbeat_is_tainted_after_configured_grace() -> None:
         plane.create(ready_node("silent"))
 
         # NoExecute would need a second node that is ready.
-        controlplane.eventually(
+        eventually(
             "unreachable taint",
             lambda: "node.kubernetes.io/unreachable:NoSchedule" in taints(plane, "silent"),
         )
@@ -223,9 +224,7 @@ def test_a_killed_test_run_leaves_no_process(tmp_path: Path) -> None:
 
         os.kill(run.pid, signal.SIGKILL)
 
-    controlplane.eventually(
-        "exit of all processes", lambda: not any(is_alive(p) for p in pids.values())
-    )
+    eventually("exit of all processes", lambda: not any(is_alive(p) for p in pids.values()))
     shutil.rmtree(tmp_path / "etcd")  # 128 MB that pytest would keep for three runs
 
 

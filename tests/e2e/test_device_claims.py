@@ -20,7 +20,7 @@ from tests.support.devices import (
     selectors,
 )
 from tests.support.e2e.raw_client import RawClient
-from tests.support.sim.sim_up import wait_until
+from tests.support.real_time import wait_until
 from unmoor.engine.pods.pod_info import build_required_pod_info
 from unmoor.engine.scheduling.filters import filter_resources
 from unmoor.engine.scheduling.nodes import PodUsageCache

@@ -14,12 +14,12 @@ from datetime import UTC, datetime
 
 import pytest
 
-from tests.support.controlplane import eventually
 from tests.support.e2e.account import Account, audited_plane
 from tests.support.e2e.deployment import DEPLOY, UNMOOR
 from tests.support.e2e.karpenter import conditions, requirement
 from tests.support.e2e.observe_mode import for_node_pool, settings, web_deployment
 from tests.support.e2e.processes import machine, provisioner
+from tests.support.real_time import eventually
 from unmoor.model import names
 from unmoor.model.crds.definitions import all_crds
 

@@ -11,8 +11,8 @@ from typing import Any
 import pytest
 
 from tests.support import controlplane
-from tests.support.controlplane import ControlPlane, eventually
-from tests.support.real_time import TIMEOUT_S
+from tests.support.controlplane import ControlPlane
+from tests.support.real_time import TIMEOUT_S, eventually
 from unmoor.kube.client import ClientSettings, KubeApi
 from unmoor.kube.config import loader as config_loader
 from unmoor.lifecycle.effects import Publish

@@ -14,7 +14,6 @@ from pathlib import Path
 
 import pytest
 
-from tests.support import controlplane
 from tests.support.controlplane import ControlPlane
 from tests.support.e2e import kubectl, kubectl_clusters
 from tests.support.e2e.kubectl_clusters import Script
@@ -26,6 +25,7 @@ from tests.support.e2e.kubectl_scripts import (
     reading,
     writing,
 )
+from tests.support.real_time import eventually
 from unmoor.model.crds.definitions import all_crds
 from unmoor.model.kinds import INSTANCES
 from unmoor.sim.apiserver.passive_kinds import SERVED_KINDS
@@ -103,7 +103,7 @@ def plane(tmp_path_factory: pytest.TempPathFactory) -> Iterator[ControlPlane]:
         started.wait_for_crds()
         for definition in all_crds():
             name = definition["metadata"]["name"]
-            controlplane.eventually(f"served {name}", partial(_is_served, started, name))
+            eventually(f"served {name}", partial(_is_served, started, name))
         yield started
 
 

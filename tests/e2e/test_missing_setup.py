@@ -7,11 +7,12 @@ from contextlib import closing
 import pytest
 
 from tests.support import ports
-from tests.support.controlplane import ControlPlane, eventually
+from tests.support.controlplane import ControlPlane
 from tests.support.e2e.account import Account
 from tests.support.e2e.chart import MODES
 from tests.support.e2e.deployment import DEPLOY
 from tests.support.e2e.processes import TIMEOUT_S, run_process
+from tests.support.real_time import eventually
 from unmoor.model.config.settings import CONFIG_MAP_NAME
 from unmoor.model.crds.definitions import all_crds
 

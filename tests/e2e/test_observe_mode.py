@@ -15,7 +15,6 @@ from typing import Any
 import pytest
 
 from tests.support import ports
-from tests.support.controlplane import eventually
 from tests.support.e2e.observe_mode import (
     CLUSTERS,
     RUN,
@@ -26,6 +25,7 @@ from tests.support.e2e.observe_mode import (
 )
 from tests.support.e2e.processes import TIMEOUT_S, provisioner, run_process
 from tests.support.e2e.recording_proxy import OBSERVER_WRITABLE, RecordingProxy, WriteRequest
+from tests.support.real_time import eventually
 from unmoor.model import names
 
 pytestmark = pytest.mark.e2e

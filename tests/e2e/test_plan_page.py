@@ -234,7 +234,7 @@ async def test_live_page_fits_a_phone_and_flags_an_outdated_plan(
     async with serve_cluster(tmp_path) as cluster, await browser.new_page() as page:
         await cluster.api.create(Ref("Namespace", "karpenter"), {"metadata": {"name": "karpenter"}})
         async with run_controller(cluster, "--ui-port=0", "--observe") as unmoor:
-            await unmoor.wait_for_log(cluster, "read the cluster")
+            await unmoor.wait_for_log("read the cluster")
             await page.goto(f"http://127.0.0.1:{unmoor.ports['ui_port']}/")
             # The planner runs at the lowest priority.
             await expect(page.locator("#age")).to_contain_text("The plan below", timeout=300_000)

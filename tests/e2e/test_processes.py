@@ -15,9 +15,10 @@ from typing import Any
 
 import pytest
 
-from tests.support.controlplane import ControlPlane, binaries_or_skip, eventually
+from tests.support.controlplane import ControlPlane, binaries_or_skip
 from tests.support.e2e.deployment import DEPLOY, UNMOOR, service_account_kubeconfig
 from tests.support.e2e.processes import TIMEOUT_S, machine, provisioner, run_process, wait_for_node
+from tests.support.real_time import eventually
 from unmoor.model import names
 
 FAST_POLLING = {"timing.disruptionInterval": "500ms", "timing.drainPollInterval": "200ms"}

@@ -16,7 +16,6 @@ import pytest
 import yaml
 
 from tests.support.app.loopback_cluster import UNMOOR
-from tests.support.controlplane import eventually
 from tests.support.e2e.deployment import DEPLOY
 from tests.support.e2e.observe_mode import (
     CLUSTERS,
@@ -29,6 +28,7 @@ from tests.support.e2e.observe_mode import (
 )
 from tests.support.e2e.processes import provisioner, run_process
 from tests.support.e2e.recording_proxy import RecordingProxy, WriteRequest
+from tests.support.real_time import eventually
 
 pytestmark = pytest.mark.e2e
 

@@ -9,9 +9,9 @@ import pytest
 from click.testing import CliRunner
 
 from tests.support.app.node_group_dumps import READY, pod, protected_node, write_dump
-from tests.support.controlplane import eventually
 from tests.support.e2e.chart import run_tool
 from tests.support.e2e.prometheus import run_prometheus
+from tests.support.real_time import eventually
 from unmoor.app.cli import main
 from unmoor.app.operator.prometheus import PrometheusClient
 from unmoor.model.moment import HOUR

@@ -12,8 +12,8 @@ from typing import Any
 
 import pytest
 
-from tests.support.controlplane import eventually
 from tests.support.e2e.sim_up import SimCluster, start_sim
+from tests.support.real_time import eventually
 from unmoor.app.bundled import find_example
 
 SHOP = find_example("quickstart") / "3-shop.yaml"

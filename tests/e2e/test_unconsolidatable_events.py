@@ -12,7 +12,6 @@ from typing import Any
 
 import pytest
 
-from tests.support.controlplane import eventually
 from tests.support.e2e.observe_mode import (
     RUN,
     KubectlCluster,
@@ -23,6 +22,7 @@ from tests.support.e2e.observe_mode import (
     web_deployment,
 )
 from tests.support.e2e.processes import TIMEOUT_S, machine, provisioner, run_process, wait_for_node
+from tests.support.real_time import eventually
 from unmoor.model import names
 
 pytestmark = pytest.mark.e2e

@@ -18,17 +18,14 @@ import signal
 import ssl
 import subprocess
 import tempfile
-import time
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 from types import TracebackType
-from typing import Any, Final, Literal, Self, TypeVar
+from typing import Any, Final, Literal, Self
 
 from tests.support import certificates, ports, tools
-from tests.support.real_time import TIMEOUT_S
-
-T = TypeVar("T")
+from tests.support.real_time import TIMEOUT_S, WaitTimeoutError, eventually
 
 Component = Literal["etcd", "kube-apiserver", "kube-controller-manager", "kube-scheduler"]
 ALL: Final[tuple[Component, ...]] = (
@@ -48,7 +45,6 @@ UNPRIVILEGED: Final = "unprivileged"
 ADMIN_TOKEN: Final = "admin-token"
 UNPRIVILEGED_TOKEN: Final = "unprivileged-token"
 
-POLL_S: Final = 0.05
 KUBECTL_POLL_S: Final = 0.5  # Each of these probes starts a process.
 TERMINATE_S: Final = 10.0  # then a component is killed
 LOG_TAIL_LINES: Final = 15
@@ -69,24 +65,6 @@ def binaries_or_skip(
         tools.skip_or_fail(what, f"{go}run {command} (about 5 minutes the first time)")
     result = subprocess.run([build, *args, "--where"], check=True, capture_output=True, text=True)
     return Path(result.stdout.strip())
-
-
-def eventually(
-    description: str,
-    probe: Callable[[], T],
-    *,
-    timeout_s: float = TIMEOUT_S,
-    poll_s: float = POLL_S,
-) -> T:
-    """Poll until the result is truthy, and return it. Uses real time."""
-    deadline = time.monotonic() + timeout_s  # noqa: TID251 - see the docstring
-    while not (result := probe()):
-        if time.monotonic() > deadline:  # noqa: TID251
-            raise ControlPlaneError(
-                f"no {description} within {timeout_s:g} s; last answer: {result!r}"
-            )
-        time.sleep(poll_s)  # noqa: TID251
-    return result
 
 
 @dataclass(frozen=True)
@@ -298,7 +276,7 @@ class ControlPlane:
         def ready_or_dead() -> bool:
             return process.poll() is not None or self._is_ready(component)
 
-        with contextlib.suppress(ControlPlaneError):
+        with contextlib.suppress(WaitTimeoutError):
             eventually(f"ready {component}", ready_or_dead)
             if process.returncode is None:
                 return

@@ -12,6 +12,7 @@ from tests.support.app import loopback_cluster
 from tests.support.app.drain import TIMEOUT_S, drain, start, wait_for_exit
 from tests.support.app.loopback_cluster import LoopbackCluster
 from tests.support.kube.listener import Listener, pump
+from tests.support.real_time import wait_until
 from unmoor.model.core.meta import Ref
 
 
@@ -29,7 +30,7 @@ async def wait_for_pods(cluster: LoopbackCluster, count: int, node: str = "a") -
         pdbs = list(cluster.server.store.tables["PodDisruptionBudget"].objects.values())
         return all(b.get("status", {}).get("currentHealthy") == count for b in pdbs)
 
-    await cluster.wait_until(f"{count} pods run and are counted", is_ready)
+    await wait_until(f"{count} pods run and are counted", is_ready)
 
 
 def is_cordoned(cluster: LoopbackCluster, node: str) -> bool:
@@ -84,7 +85,7 @@ async def test_interrupt_prints_state_and_next_steps(cluster: LoopbackCluster) -
     await cluster.create_deployment("web", 2, available=2)
     await wait_for_pods(cluster, 2)
     process = await start(cluster, "a")
-    await cluster.wait_until("the cordon", lambda: is_cordoned(cluster, "a"))
+    await wait_until("the cordon", lambda: is_cordoned(cluster, "a"))
     assert process.stdout is not None
     seen = await asyncio.wait_for(process.stdout.readuntil(b" is blocked"), TIMEOUT_S)
 
@@ -104,7 +105,7 @@ async def test_interrupt_prints_state_and_next_steps(cluster: LoopbackCluster) -
 async def test_interrupted_dry_run_exits_1(cluster: LoopbackCluster) -> None:
     cluster.hanging_kinds.add("Node")
     process = await start(cluster, "a", "--dry-run")
-    await cluster.wait_until("a request hangs", lambda: cluster.hanging_requests > 0)
+    await wait_until("a request hangs", lambda: cluster.hanging_requests > 0)
 
     process.send_signal(signal.SIGINT)
 
@@ -238,7 +239,7 @@ async def test_risky_pods_are_listed_before_first_eviction(
     }
     bare_pod = Ref("Pod", "lonely", namespace="default")
     await cluster.api.create(bare_pod, {"metadata": meta, "spec": spec})
-    await cluster.wait_until("the pod runs", lambda: cluster.running_pods("a") == ["lonely"])
+    await wait_until("the pod runs", lambda: cluster.running_pods("a") == ["lonely"])
 
     _, dry_run, _ = await drain(cluster, "a", "--dry-run")
     code, lines, _ = await drain(cluster, "a", "-o", "json")

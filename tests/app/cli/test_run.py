@@ -13,6 +13,7 @@ from tests.support import ports
 from tests.support.app import loopback_cluster
 from tests.support.app.loopback_cluster import LoopbackCluster
 from tests.support.app.run import TIMEOUT_S, run_controller, start
+from tests.support.real_time import wait_until
 from unmoor.app.cli.run import CLUSTER_NAME_PLACEHOLDER
 from unmoor.model import names
 from unmoor.model.core.meta import Ref
@@ -47,7 +48,7 @@ def lease_holder(cluster: LoopbackCluster) -> str | None:
 
 async def test_serves_probes_and_metrics_and_releases_lease(cluster: LoopbackCluster) -> None:
     async with run_controller(cluster, "--identity=one") as unmoor:
-        await unmoor.wait_for_log(cluster, "leading")
+        await unmoor.wait_for_log("leading")
 
         assert lease_holder(cluster) == "one"
         assert await unmoor.get("health_port", "/healthz") == (200, "ok\n")
@@ -66,14 +67,14 @@ async def test_serves_probes_and_metrics_and_releases_lease(cluster: LoopbackClu
 
 async def test_second_replica_waits_and_takes_over(cluster: LoopbackCluster) -> None:
     async with run_controller(cluster, "--identity=one") as first:
-        await first.wait_for_log(cluster, "leading")
+        await first.wait_for_log("leading")
         async with run_controller(cluster, "--identity=two") as second:
             assert await second.get("health_port", "/readyz") == (200, "ok\n")
-            await second.wait_for_log(cluster, "waiting for the lease")
+            await second.wait_for_log("waiting for the lease")
             assert "leading" not in second.messages()
 
             await first.stop()
-            await second.wait_for_log(cluster, "leading")
+            await second.wait_for_log("leading")
 
             assert lease_holder(cluster) == "two"
 
@@ -82,15 +83,15 @@ async def test_node_claim_is_launched_and_deleted_node_is_drained(cluster: Loopb
     await cluster.create_node_claim("m1", cluster_name="shop")
     await cluster.create_deployment("web", 1)
     async with run_controller(cluster, "--no-leader-election") as unmoor:
-        await unmoor.wait_for_log(cluster, "launched machine")
-        await unmoor.wait_for_log(cluster, "machine initialized")
+        await unmoor.wait_for_log("launched machine")
+        await unmoor.wait_for_log("machine initialized")
         name = cluster.server.get(Ref("Machine", "m1"))["status"]["nodeName"]
-        await cluster.wait_until("the pod runs", lambda: cluster.running_pods(name))
+        await wait_until("the pod runs", lambda: cluster.running_pods(name))
         await cluster.api.delete(Ref("Node", name))
-        await unmoor.wait_for_log(cluster, "removed finalizer from machine")
-        await unmoor.wait_for_log(cluster, "created machine")
+        await unmoor.wait_for_log("removed finalizer from machine")
+        await unmoor.wait_for_log("created machine")
         messages = unmoor.messages()
-        launched = await unmoor.wait_for_log(cluster, "launched machine")
+        launched = await unmoor.wait_for_log("launched machine")
         _, metrics = await unmoor.get("metrics_port", "/metrics")
         await unmoor.stop()
 
@@ -174,10 +175,8 @@ async def test_settings_are_read_and_invalid_value_is_logged_once(cluster: Loopb
         },
     )
     async with run_controller(cluster, "--cluster-name=") as unmoor:
-        starting = await unmoor.wait_for_log(cluster, "starting")
-        await cluster.wait_until(
-            "an InvalidSetting event", lambda: _has_event(cluster, "InvalidSetting")
-        )
+        starting = await unmoor.wait_for_log("starting")
+        await wait_until("an InvalidSetting event", lambda: _has_event(cluster, "InvalidSetting"))
 
     assert starting["cluster"] == "from-settings"
     (logged,) = (line for line in unmoor.log if "batchMaxDuration" in str(line))
@@ -199,9 +198,9 @@ async def test_custom_prices_are_recorded_on_launched_node_claim(
         return current
 
     async with run_controller(cluster, "--cluster-name=test", f"--prices={file}") as unmoor:
-        starting = await unmoor.wait_for_log(cluster, "starting")
-        warning = await unmoor.wait_for_log(cluster, "some prices were ignored")
-        await cluster.wait_until("a price", lambda: names.PRICE in annotations())
+        starting = await unmoor.wait_for_log("starting")
+        warning = await unmoor.wait_for_log("some prices were ignored")
+        await wait_until("a price", lambda: names.PRICE in annotations())
 
     assert starting["prices"] == "mine.json"
     assert warning["problem"].endswith("ignored m5.lrage * spot (not in the instance catalog)")
@@ -221,11 +220,11 @@ async def test_missing_cloud_and_cluster_name_are_warned_about(cluster: Loopback
 async def test_cluster_name_mismatch_is_warned_about_once(cluster: LoopbackCluster) -> None:
     await cluster.create_node_claim("m1", cluster_name="shop")
     async with run_controller(cluster, "--cluster-name=shpo") as unmoor:
-        await unmoor.wait_for_log(cluster, "leading")
-        warning = await unmoor.wait_for_log(cluster, "no node is managed under this cluster name")
+        await unmoor.wait_for_log("leading")
+        warning = await unmoor.wait_for_log("no node is managed under this cluster name")
         messages = unmoor.messages()
     async with run_controller(cluster) as unmoor:
-        await unmoor.wait_for_log(cluster, "launched machine")
+        await unmoor.wait_for_log("launched machine")
         messages_with_correct_name = unmoor.messages()
 
     assert warning["level"] == "warning"
@@ -254,7 +253,7 @@ async def test_hanging_lease_release_does_not_prevent_a_clean_exit(
     cluster: LoopbackCluster,
 ) -> None:
     async with run_controller(cluster) as unmoor:
-        await unmoor.wait_for_log(cluster, "leading")
+        await unmoor.wait_for_log("leading")
         cluster.hanging_kinds.add("Lease")
 
         code = await unmoor.stop()
@@ -265,7 +264,7 @@ async def test_hanging_lease_release_does_not_prevent_a_clean_exit(
 
 async def test_duplicate_signal_still_releases_lease(cluster: LoopbackCluster) -> None:
     async with run_controller(cluster, "--identity=one") as unmoor:
-        await unmoor.wait_for_log(cluster, "leading")
+        await unmoor.wait_for_log("leading")
 
         unmoor.process.send_signal(signal.SIGINT)
         code = await unmoor.stop(signal.SIGTERM)
@@ -289,12 +288,12 @@ async def test_systemd_is_notified_of_readiness_and_stop(
         monkeypatch.setenv("NOTIFY_SOCKET", str(address))
         monkeypatch.setenv("WATCHDOG_USEC", "500000")
         async with run_controller(cluster) as unmoor:
-            await cluster.wait_until(
+            await wait_until(
                 "a second watchdog ping", lambda: notifications.count("WATCHDOG=1") >= 2
             )
-            await cluster.wait_until("the lease", lambda: "STATUS=leading" in notifications)
+            await wait_until("the lease", lambda: "STATUS=leading" in notifications)
             await unmoor.stop()
-        await cluster.wait_until("the stop notification", lambda: notifications[-1] == "STOPPING=1")
+        await wait_until("the stop notification", lambda: notifications[-1] == "STOPPING=1")
         asyncio.get_running_loop().remove_reader(manager.fileno())
 
     assert notifications.index("READY=1") < notifications.index("STATUS=leading")

@@ -8,6 +8,7 @@ import pytest
 from tests.support.app import loopback_cluster
 from tests.support.app.run import TIMEOUT_S, run_controller, start
 from tests.support.model import v1_manifests
+from tests.support.real_time import wait_until
 from unmoor.app.connect import detect_api
 from unmoor.model import kinds
 from unmoor.model.core.meta import Ref
@@ -75,7 +76,7 @@ async def test_an_observer_suggests_beside_mode_while_karpenter_is_running(clust
 
     async with run_controller(cluster, "--observe") as unmoor:
         message = "Karpenter is running, but unmoor observes in standalone mode"
-        warning = await unmoor.wait_for_log(cluster, message)
+        warning = await unmoor.wait_for_log(message)
 
     assert "--mode beside" in warning["remedy"]
 
@@ -87,9 +88,7 @@ async def test_provisions_until_karpenter_comes_back(cluster):
     await cluster.api.create(*NODE_POOL)
     await cluster.create_deployment("web", 1)
     async with run_controller(cluster) as unmoor:
-        await cluster.wait_until(
-            "a node has joined", lambda: cluster.server.list(kinds.NODES).items
-        )
+        await wait_until("a node has joined", lambda: cluster.server.list(kinds.NODES).items)
 
         await cluster.api.patch(LEASE, lease_spec(cluster, 8_000))  # Karpenter's clock is behind.
 

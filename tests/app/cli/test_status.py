@@ -10,6 +10,7 @@ from tests.support.app.loopback_cluster import LoopbackCluster
 from tests.support.app.rollouts import drift_command
 from tests.support.app.run import run_controller
 from tests.support.model.v1_manifests import hashed_node_pool
+from tests.support.real_time import wait_until
 from unmoor.app.cli import main
 from unmoor.app.operator.beside import BesideOptions
 from unmoor.model import handover, names
@@ -178,7 +179,7 @@ async def test_a_real_controller_publishes_its_mode_and_prices(tmp_path):
     await cluster.api.create(Ref("Namespace", "karpenter"), {"metadata": {"name": "karpenter"}})
     leases = cluster.server.store.tables["Lease"].objects
     async with cluster.serve(), run_controller(cluster):
-        await cluster.wait_until("the Lease is renewed", lambda: names.MODE in str(leases), 60)
+        await wait_until("the Lease is renewed", lambda: names.MODE in str(leases), timeout_s=60)
         controller = (await read(cluster))["controller"]
 
     assert controller["mode"] == "standalone"

@@ -18,6 +18,7 @@ from tests.support.app.redfish import (
     run_rescue_mode,
     serve_redfish,
 )
+from tests.support.real_time import wait_until
 from tests.support.sim.cluster import in_virtual_time
 from unmoor.app.redfish.config import RedfishConfig
 from unmoor.app.redfish.fencing import CONFIRMATION_DELAY_S, LOGIN_RETRY_S, RedfishFencing
@@ -241,8 +242,7 @@ async def test_taint_is_withdrawn_if_the_machine_starts_before_its_pod_is_gone(b
     await env.api.create(*fixtures.bare_pod("db", "default", fixtures.pod_spec(nodeName="a")))
 
     async with run_rescue_mode(env, load(bmc), "1s"):
-        while not await list_tainted(env):
-            await env.clock.sleep(POLL_S)
+        await wait_until("the taint", lambda: list_tainted(env))
         bmc.replies["a"] = reply("PoweringOn")
         while await list_tainted(env):
             await env.clock.sleep(POLL_S)

@@ -17,6 +17,7 @@ from tests.support.app.kubectl_dumps import load_snapshot
 from tests.support.app.loopback_cluster import LoopbackCluster
 from tests.support.app.rollouts import busy_node, node_class, rolled_pool
 from tests.support.app.run import ControllerProcess, run_controller
+from tests.support.real_time import wait_until
 from unmoor.analysis.plan.build import build_plan
 from unmoor.analysis.plan.planner import PlanScope
 from unmoor.app.bundled import find_example
@@ -111,7 +112,7 @@ async def test_page_shows_why_a_node_is_blocked(
     async with run_controller(cluster, "--identity=one") as leader:
         assert "ui_port" not in leader.ports
         nodes = cluster.server.store.tables["Node"].objects
-        await cluster.wait_until(
+        await wait_until(
             "the node is initialized",
             lambda: any(names.INITIALIZED in n["metadata"]["labels"] for n in nodes.values()),
         )
@@ -146,7 +147,7 @@ async def test_status_has_the_record_of_each_pool(
     await cluster.api.create(ref, {"metadata": {"name": ref.name}, "data": data})
 
     async with run_controller(cluster, "--ui-port=0") as unmoor:
-        await unmoor.wait_for_log(cluster, "read the cluster")
+        await unmoor.wait_for_log("read the cluster")
         [pool] = (await get_status(unmoor))["pools"]
 
     assert expected in pool["text"]

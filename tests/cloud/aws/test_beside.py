@@ -11,6 +11,7 @@ from tests.support.app.loopback_cluster import UNMOOR, serve_cluster
 from tests.support.app.run import run_controller
 from tests.support.aws.karpenter_fleet import POOL, ZONE, Fleet
 from tests.support.e2e.recording_proxy import RecordingProxy
+from tests.support.real_time import wait_until
 from unmoor.app.karpenter import PRICE_METRIC
 from unmoor.model import handover, names
 from unmoor.model.kinds import EVENTS, LEASES, NODE_CLAIMS, PODS
@@ -50,13 +51,13 @@ async def fleet(aws, tmp_path):
         server.create(LEASE, {"metadata": {"name": LEASE_NAME}, "spec": spec})
         fleet.add_node("old", conditions=["Consolidatable"])
         fleet.deploy("web")
-        await cluster.wait_until("the pod runs", lambda: cluster.running_pods("old"))
+        await wait_until("the pod runs", lambda: cluster.running_pods("old"))
         yield fleet
 
 
 async def wait_for_replacement(fleet, key=names.INSTANCE_TYPE):
     """Return the instance types of the NodeClaim that unmoor creates, or its values of ``key``."""
-    await fleet.cluster.wait_until("a replacement", lambda: len(fleet.names(NODE_CLAIMS)) > 1)
+    await wait_until("a replacement", lambda: len(fleet.names(NODE_CLAIMS)) > 1)
     [name] = fleet.names(NODE_CLAIMS) - {"old"}
     requirements = fleet.server.get(NODE_CLAIMS.ref(name))["spec"]["requirements"]
     return next(r["values"] for r in requirements if r["key"] == key)
@@ -69,12 +70,12 @@ async def test_with_cloud_aws_it_uses_the_accounts_prices_and_only_reads(fleet, 
         assert await wait_for_replacement(fleet) == ["m5.4xlarge"]
         [new] = fleet.names(NODE_CLAIMS) - {"old"}
         fleet.register(new, "m5.4xlarge")
-        await fleet.cluster.wait_until(
+        await wait_until(
             "the deletion of the old claim",
             lambda: "deletionTimestamp" in fleet.server.get(NODE_CLAIMS.ref("old"))["metadata"],
         )
-        await fleet.cluster.wait_until("the pod moves", lambda: fleet.cluster.running_pods(new))
-        loaded = await unmoor.wait_for_log(fleet.cluster, "instance types loaded")
+        await wait_until("the pod moves", lambda: fleet.cluster.running_pods(new))
+        loaded = await unmoor.wait_for_log("instance types loaded")
         await unmoor.stop()
 
     assert loaded["prices"].startswith("AWS us-east-1")
@@ -107,7 +108,7 @@ async def test_by_default_it_reads_the_leaders_metrics(fleet, tmp_path):
         kubeconfig = f"--kubeconfig={proxy.kubeconfig(tmp_path / 'proxied')}"
         async with run_controller(cluster, "--mode=beside", "--cloud=none", kubeconfig) as unmoor:
             assert await wait_for_replacement(fleet) == ["m5.4xlarge"]
-            loaded = await unmoor.wait_for_log(cluster, "instance types loaded")
+            loaded = await unmoor.wait_for_log("instance types loaded")
             assert await wait_for_spot_prices(fleet) == "real"
 
     assert "Karpenter's metrics" in loaded["prices"]
@@ -146,5 +147,5 @@ async def wait_for_spot_prices(fleet):
         lease = fleet.server.get(LEASES.ref("unmoor", "karpenter"))
         return lease["metadata"].get("annotations", {}).get(names.SPOT_PRICES)
 
-    await fleet.cluster.wait_until("the annotation of the Lease", read)
+    await wait_until("the annotation of the Lease", read)
     return read()

@@ -15,6 +15,7 @@ from tests.support.aws.karpenter_fleet import (
     TAGS,
     Fleet,
 )
+from tests.support.real_time import wait_until
 from unmoor.cloud.aws import tags
 from unmoor.model import names
 from unmoor.model.kinds import NODE_CLAIMS, NODES
@@ -45,8 +46,8 @@ async def wait_for_rounds(fleet):
         return lists, len(fleet.aws.calls_to("ec2:DescribeSubnets"))
 
     lists, lookups = count()
-    await fleet.cluster.wait_until(
-        "three rounds", lambda: count()[0] >= lists + 3 and count()[1] >= lookups + 3, 60
+    await wait_until(
+        "three rounds", lambda: count()[0] >= lists + 3 and count()[1] >= lookups + 3, timeout_s=60
     )
 
 
@@ -62,7 +63,7 @@ async def test_takeover_keeps_the_fleet_and_can_terminate_its_nodes(fleet):
     cluster, server = fleet.cluster, fleet.server
     fleet.add_node("a")
     fleet.deploy("web")
-    await cluster.wait_until("the pod runs", lambda: cluster.running_pods("a"))
+    await wait_until("the pod runs", lambda: cluster.running_pods("a"))
     for name in ("b", "dies", "leaving"):
         fleet.add_node(name)
     fleet.add_node("outdated", hashes=POOL_HASHES | {names.KARPENTER_POOL_HASH: "10"})
@@ -72,9 +73,9 @@ async def test_takeover_keeps_the_fleet_and_can_terminate_its_nodes(fleet):
     kept = {"a", "b", "dies", "outdated", "joining"}
 
     async with run_controller(cluster, "--cloud=aws") as unmoor:
-        await unmoor.wait_for_log(cluster, "leading")
+        await unmoor.wait_for_log("leading")
         fleet.take_over()
-        await cluster.wait_until("the claims", lambda: fleet.claims_with("Ready").keys() == kept)
+        await wait_until("the claims", lambda: fleet.claims_with("Ready").keys() == kept)
         await wait_for_rounds(fleet)
 
         assert fleet.claims_with("Drifted") == {"outdated": "NodePoolDrifted"}
@@ -90,18 +91,20 @@ async def test_takeover_keeps_the_fleet_and_can_terminate_its_nodes(fleet):
         server.delete(NODE_CLAIMS.ref("b"))
         fleet.aws.boto("ec2").terminate_instances(InstanceIds=[fleet.ids["dies"]])
         kept -= {"a", "b", "dies"}
-        await cluster.wait_until(
-            "the removal", lambda: fleet.names(NODES) == fleet.names(NODE_CLAIMS) == kept, 40
+        await wait_until(
+            "the removal",
+            lambda: fleet.names(NODES) == fleet.names(NODE_CLAIMS) == kept,
+            timeout_s=40,
         )
         assert fleet.live() == {*kept, "no-claim"}
-        await cluster.wait_until("the pod moves", lambda: any(map(cluster.running_pods, kept)))
+        await wait_until("the pod moves", lambda: any(map(cluster.running_pods, kept)))
         assert not fleet.aws.fleets.launches
 
         fleet.account.publish_images()
-        await cluster.wait_until("real drift", lambda: fleet.claims_with("Drifted").keys() == kept)
+        await wait_until("real drift", lambda: fleet.claims_with("Drifted").keys() == kept)
 
         fleet.deploy("large", cpu="12")
-        await cluster.wait_until("a launch", lambda: fleet.aws.fleets.launches)
+        await wait_until("a launch", lambda: fleet.aws.fleets.launches)
 
     [launch] = fleet.aws.fleets.launches.values()
     assert launch.template["IamInstanceProfile"] == {"Name": PROFILE}

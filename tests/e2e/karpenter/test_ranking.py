@@ -6,8 +6,8 @@ spot warning.
 
 import pytest
 
-from tests.support.controlplane import eventually
 from tests.support.e2e.karpenter import deployment, node_pool, requirement
+from tests.support.real_time import eventually
 from unmoor.model import names
 from unmoor.sim import fixtures
 

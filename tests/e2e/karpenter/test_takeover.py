@@ -7,9 +7,9 @@ from random import Random
 
 import pytest
 
-from tests.support.controlplane import eventually
 from tests.support.e2e.deployment import UNMOOR
 from tests.support.e2e.karpenter import POLL_S, TIMEOUT_S, conditions, deployment, node_pool
+from tests.support.real_time import eventually
 from unmoor.app.connect import connect
 from unmoor.cloud.simulated.provider import SimulatedCloud
 from unmoor.model import kinds, names

@@ -8,8 +8,9 @@ from typing import Any
 import msgspec
 import pytest
 
-from tests.support.controlplane import ControlPlane, ControlPlaneError, eventually
+from tests.support.controlplane import ControlPlane, ControlPlaneError
 from tests.support.model import v1_manifests
+from tests.support.real_time import eventually
 from unmoor.model.crds import definitions
 from unmoor.model.karpenter.machine import Machine
 from unmoor.model.karpenter.provisioner import Provisioner

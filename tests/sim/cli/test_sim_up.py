@@ -14,8 +14,9 @@ from pathlib import Path
 import pytest
 
 from tests.support.app.loopback_cluster import UNMOOR
+from tests.support.real_time import TIMEOUT_S, wait_until
 from tests.support.sim import sim_up
-from tests.support.sim.sim_up import TIMEOUT_S, SimProcess, run_expecting_failure, wait_until
+from tests.support.sim.sim_up import SimProcess, run_expecting_failure
 from unmoor.app.bundled import find_example
 from unmoor.model import names
 from unmoor.model.core.meta import JSON

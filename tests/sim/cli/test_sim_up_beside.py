@@ -6,7 +6,8 @@ import json
 import pytest
 
 from tests.support import karpenter_dump
-from tests.support.sim.sim_up import start_sim, wait_until
+from tests.support.real_time import wait_until
+from tests.support.sim.sim_up import start_sim
 from unmoor.app.bundled import find_example
 from unmoor.model import kinds, names
 

@@ -7,6 +7,7 @@ import pytest
 import yaml
 from click.testing import CliRunner
 
+from tests.support.real_time import wait_until
 from tests.support.sim import sim_up
 from unmoor.model.kinds import PODS
 from unmoor.policy.shutdown.controller_manager import ControllerManagerOptions
@@ -49,7 +50,7 @@ async def test_pods_over_the_threshold_are_deleted_and_counted(tmp_path: Path) -
         async def is_one_left() -> bool:
             return len(await cluster.list_all(PODS)) == 1
 
-        await sim_up.wait_until("one pod", is_one_left)
+        await wait_until("one pod", is_one_left)
         token = yaml.safe_load(path.read_text())["users"][0]["user"]["token"]
         url, headers = f"{cluster.up_event['server']}/metrics", {"Authorization": f"Bearer {token}"}
         async with aiohttp.request("GET", url, headers=headers, ssl=False) as response:

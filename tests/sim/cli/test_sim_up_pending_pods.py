@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from pathlib import Path
 
+from tests.support.real_time import wait_until
 from tests.support.sim import sim_up
-from tests.support.sim.sim_up import wait_until
 from unmoor.model.core.meta import JSON
 from unmoor.model.kinds import EVENTS, PODS
 

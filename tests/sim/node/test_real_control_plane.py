@@ -3,13 +3,14 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable, Iterator
+from collections.abc import Iterator
 from random import Random
 from typing import Any
 
 import pytest
 
 from tests.support import controlplane
+from tests.support.real_time import wait_until
 from unmoor.cloud.catalog.instance_types import ec2_types
 from unmoor.cloud.simulated.provider import SimulatedCloud
 from unmoor.kube.client import KubeApi
@@ -30,7 +31,6 @@ KUBELETS = KubeletDelays(
     boot_s=(0.1, 0.3), ready_s=(0.1, 0.3), start_s=(0.1, 0.3), stop_s=(0.1, 0.3)
 )
 TIMEOUT_S = 60.0
-POLL_INTERVAL_S = 0.1
 CLOSING_S = 0.1
 
 
@@ -84,13 +84,6 @@ def workloads() -> list[dict[str, Any]]:
     ]
 
 
-async def eventually(probe: Callable[[], Awaitable[bool]]) -> None:
-    clock = SystemClock()
-    async with asyncio.timeout(TIMEOUT_S):
-        while not await probe():
-            await clock.sleep(POLL_INTERVAL_S)
-
-
 async def pods(api: Api, app: str) -> list[Any]:
     return list((await api.list(PODS, Query("default", labels=f"app={app}"))).items)
 
@@ -108,7 +101,7 @@ async def run_scenario(api: Api, cloud: SimulatedCloud, plane: controlplane.Cont
             instance.provider_id for instance in instances
         )
 
-    await eventually(nodes_are_ready)
+    await wait_until("ready nodes", nodes_are_ready, timeout_s=TIMEOUT_S)
     plane.create(*workloads())
 
     async def everything_runs() -> bool:
@@ -117,7 +110,7 @@ async def run_scenario(api: Api, cloud: SimulatedCloud, plane: controlplane.Cont
         is_done = job.get("status", {}).get("succeeded") == 2
         return is_done and [pod.is_ready for pod in (*web, *log)] == [True] * 6
 
-    await eventually(everything_runs)
+    await wait_until("running pods", everything_runs, timeout_s=TIMEOUT_S)
     deleted = (await pods(api, "web"))[0]
     await api.delete(PODS.ref(deleted.name, "default"))
 
@@ -128,7 +121,7 @@ async def run_scenario(api: Api, cloud: SimulatedCloud, plane: controlplane.Cont
             and [pod.is_ready for pod in web] == [True] * 4
         )
 
-    await eventually(is_replaced)
+    await wait_until("a replacement", is_replaced, timeout_s=TIMEOUT_S)
     lease = await api.get(
         LEASES.ref(instances[0].provider_id.rpartition("/")[2], "kube-node-lease")
     )

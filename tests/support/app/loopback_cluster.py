@@ -18,7 +18,6 @@ from typing import Any
 
 from click.testing import CliRunner, Result
 
-from tests.support.real_time import TIMEOUT_S
 from unmoor.app.cli import main
 from unmoor.cloud.catalog.instance_types import ec2_types
 from unmoor.model import names
@@ -161,15 +160,6 @@ class LoopbackCluster:
         return [
             p["metadata"]["name"] for p in pods if p.get("status", {}).get("phase") == "Running"
         ]
-
-    async def wait_until(
-        self, description: str, condition: Any, timeout_s: float = TIMEOUT_S
-    ) -> None:
-        deadline_s = self.clock.now().mono + timeout_s
-        interval_s = 0.05
-        while not condition():
-            assert self.clock.now().mono < deadline_s, f"{description}: not within {timeout_s:g} s"
-            await asyncio.sleep(interval_s)
 
 
 @asynccontextmanager

@@ -10,7 +10,7 @@ from typing import Any
 import aiohttp
 
 from tests.support.app.loopback_cluster import UNMOOR, LoopbackCluster
-from tests.support.real_time import TIMEOUT_S
+from tests.support.real_time import TIMEOUT_S, wait_until
 
 
 class ControllerProcess:
@@ -33,8 +33,8 @@ class ControllerProcess:
         async with aiohttp.ClientSession() as session, session.get(url) as response:
             return response.status, await response.text()
 
-    async def wait_for_log(self, cluster: LoopbackCluster, message: str) -> dict[str, Any]:
-        await cluster.wait_until(message, lambda: message in self.messages())
+    async def wait_for_log(self, message: str) -> dict[str, Any]:
+        await wait_until(message, lambda: message in self.messages())
         return next(line for line in self.log if line["message"] == message)
 
     def messages(self) -> list[str]:
@@ -74,7 +74,7 @@ async def run_controller(cluster: LoopbackCluster, *args: str) -> AsyncIterator[
         assert controller.process.stdout is not None
         line = await asyncio.wait_for(controller.process.stdout.readline(), TIMEOUT_S)
         controller.ports = json.loads(line)
-        await controller.wait_for_log(cluster, "ready")
+        await controller.wait_for_log("ready")
         yield controller
     finally:
         if controller.process.returncode is None:

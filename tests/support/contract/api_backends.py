@@ -17,10 +17,9 @@ from typing import Any, TypeAlias, TypeVar
 
 import pytest
 
-from tests.support import controlplane
 from tests.support.builders import V1ALPHA5_KINDS
 from tests.support.controlplane import ControlPlane
-from tests.support.real_time import TIMEOUT_S
+from tests.support.real_time import TIMEOUT_S, eventually
 from unmoor.kube.auth.types import Secret, TokenAuth
 from unmoor.kube.client import KubeApi
 from unmoor.kube.config import loader as config_loader
@@ -141,7 +140,7 @@ def real_plane(*, collects_garbage: bool = False) -> Iterator[ControlPlane]:
         plane.create(*all_crds())
         plane.wait_for_crds()
         for crd in all_crds():
-            controlplane.eventually("served kind", functools.partial(_is_served, plane, crd))
+            eventually("served kind", functools.partial(_is_served, plane, crd))
         if collects_garbage:  # It discovers kinds at startup and then every 30 s.
             plane.start_component("kube-controller-manager")
         yield plane

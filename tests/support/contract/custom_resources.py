@@ -1,16 +1,14 @@
 """CRDs and custom resources for the contract tests."""
 
-import asyncio
 import itertools
-from collections.abc import Awaitable, Callable
 from typing import Any
 
-from tests.support.contract.api_backends import TIMEOUT_S, ApiEnv
+from tests.support.contract.api_backends import ApiEnv
 from tests.support.contract.raw_client import CRDS, DYNAMIC_KINDS, RawClient, RawResponse
+from tests.support.real_time import wait_until
 from unmoor.model.core.meta import JSON, Ref
 from unmoor.model.kinds import Resource
 
-POLL_S = 0.1
 GROUP = "contract.example.com"
 SPEC: JSON = {
     "type": "object",
@@ -95,15 +93,6 @@ def build_crd(kind: str, plural: str, **version: Any) -> JSON:
     }
 
 
-async def eventually(predicate: Callable[[], Awaitable[bool]]) -> None:
-    """Poll until true; a real server processes CRDs asynchronously."""
-    for _ in range(int(TIMEOUT_S / POLL_S)):
-        if await predicate():
-            return
-        await asyncio.sleep(POLL_S)
-    raise AssertionError("the condition was not met in time")
-
-
 class CustomKind:
     """One custom kind, used in the test's namespace."""
 
@@ -120,7 +109,7 @@ class CustomKind:
     async def install(self, **version: Any) -> RawResponse:
         response = await self.client.create(CRDS, self.crd(**version))
         assert response.code in {201, 409}, response.message
-        await eventually(lambda: self.client.is_served(self.resource))
+        await wait_until("the kind is served", lambda: self.client.is_served(self.resource))
         return response
 
     async def wait_until_rejected(self, spec: JSON) -> None:
@@ -131,7 +120,7 @@ class CustomKind:
         async def is_rejected() -> bool:
             return (await self.create(f"probe-{next(numbers)}", spec)).code == 422
 
-        await eventually(is_rejected)
+        await wait_until("a rejection", is_rejected)
 
     def ref(self, name: str) -> Ref:
         return self.resource.ref(name, self.namespace)

@@ -5,16 +5,14 @@ Each case gets a fresh host with the default ``InhibitDelayMaxSec`` of 5 s.
 
 from __future__ import annotations
 
-import asyncio
-from collections.abc import AsyncIterator
 from typing import Protocol
 
 import pytest
 
+from tests.support.real_time import wait_until
 from unmoor.runtime.shutdown.ports import Logind, LogindError
 
 TIMEOUT_S = 20.0
-POLL_S = 0.02
 
 
 class Host(Protocol):
@@ -31,31 +29,20 @@ class Host(Protocol):
         """Restart D-Bus and wait until logind responds again."""
 
 
-async def _polls() -> AsyncIterator[None]:
-    for _ in range(int(TIMEOUT_S / POLL_S)):
-        yield
-        await asyncio.sleep(POLL_S)
-    pytest.fail(f"not within {TIMEOUT_S} s")
-
-
 async def _connect(host: Host) -> Logind:
     client = host.client()
     await client.connect()
     return client
 
 
-async def _wait_for_shutdown(host: Host) -> None:
-    async for _ in _polls():
-        if await host.is_shutting_down():
-            return
-
-
 async def _set_delay_limit(client: Logind, limit_s: int) -> None:
     await client.override(limit_s)
     await client.reload()
-    async for _ in _polls():
-        if await client.delay_limit_s() == limit_s:
-            return
+
+    async def is_in_force() -> bool:
+        return await client.delay_limit_s() == limit_s
+
+    await wait_until("the new limit", is_in_force, timeout_s=TIMEOUT_S)
 
 
 async def drop_in_takes_effect_after_reload(host: Host) -> None:
@@ -72,9 +59,11 @@ async def lock_outlives_connection(host: Host) -> None:
     client.disconnect()
     assert await host.count_locks() == 1
     client.release(lock)
-    async for _ in _polls():
-        if await host.count_locks() == 0:
-            return
+
+    async def is_released() -> bool:
+        return await host.count_locks() == 0
+
+    await wait_until("no locks", is_released, timeout_s=TIMEOUT_S)
 
 
 async def reboot_waits_for_last_lock_and_rejects_new_locks(host: Host) -> None:
@@ -91,7 +80,7 @@ async def reboot_waits_for_last_lock_and_rejects_new_locks(host: Host) -> None:
     for lock in locks:
         assert not await host.is_shutting_down()
         client.release(lock)
-    await _wait_for_shutdown(host)
+    await wait_until("the shutdown", host.is_shutting_down, timeout_s=TIMEOUT_S)
     assert await client.is_preparing()
     client.disconnect()
 
@@ -101,7 +90,7 @@ async def lock_delays_at_most_the_limit(host: Host) -> None:
     await _set_delay_limit(client, 1)
     lock = await client.inhibit()
     await host.request_reboot()
-    await _wait_for_shutdown(host)
+    await wait_until("the shutdown", host.is_shutting_down, timeout_s=TIMEOUT_S)
     client.release(lock)
     client.disconnect()
 
@@ -110,7 +99,7 @@ async def cancel_is_signalled_and_allows_locks_again(host: Host) -> None:
     client = await _connect(host)
     signals = await client.subscribe()
     await host.request_reboot()
-    await _wait_for_shutdown(host)
+    await wait_until("the shutdown", host.is_shutting_down, timeout_s=TIMEOUT_S)
     await host.cancel()
     assert [await anext(signals), await anext(signals)] == [True, False]
     assert not await client.is_preparing()

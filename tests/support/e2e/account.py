@@ -5,9 +5,10 @@ from contextlib import suppress
 
 import yaml
 
-from tests.support.controlplane import ControlPlane, ControlPlaneError, eventually
+from tests.support.controlplane import ControlPlane
 from tests.support.e2e import chart
 from tests.support.e2e.deployment import DEPLOY, service_account_kubeconfig
+from tests.support.real_time import WaitTimeoutError, eventually
 
 READS = {"get", "list", "watch"}
 V1_RESOURCES = ("nodepools", "nodeclaims", "ec2nodeclasses")
@@ -145,7 +146,7 @@ class Account:
         """Nothing was forbidden, and soon every write permission but `unused` has been used."""
         # Only a change during the validation wait makes a command patch its spec.
         unused = {*unused, "patch disruptions"}
-        with suppress(ControlPlaneError):
+        with suppress(WaitTimeoutError):
             eventually("use of all", lambda: self.find_unused_writes() <= unused)
         assert self.find_forbidden() == set()
         assert self.find_unused_writes() - unused == set()

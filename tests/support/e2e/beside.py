@@ -5,11 +5,10 @@ import os
 import subprocess
 from contextlib import contextmanager
 
-from tests.support.controlplane import eventually
 from tests.support.e2e.account import Account, list_evicted_pods
 from tests.support.e2e.deployment import UNMOOR
 from tests.support.e2e.karpenter import NAMESPACE, POLL_S, Karpenter, conditions
-from tests.support.real_time import TIMEOUT_S
+from tests.support.real_time import TIMEOUT_S, eventually
 from unmoor.cloud.catalog.instance_types import ec2_types
 from unmoor.model import names
 from unmoor.model.cloudprovider.price_status import REAL

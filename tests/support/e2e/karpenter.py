@@ -15,16 +15,10 @@ from contextlib import contextmanager
 from datetime import UTC, datetime, timedelta
 
 from tests.support import ports
-from tests.support.controlplane import (
-    GO_GC_ENV,
-    MODULES,
-    ControlPlane,
-    binaries_or_skip,
-    eventually,
-)
+from tests.support.controlplane import GO_GC_ENV, MODULES, ControlPlane, binaries_or_skip
 from tests.support.e2e.account import audited_plane
 from tests.support.e2e.deployment import UNMOOR
-from tests.support.real_time import TIMEOUT_S
+from tests.support.real_time import TIMEOUT_S, eventually
 from unmoor.cloud.catalog.instance_types import ec2_types
 from unmoor.model import names, resources
 from unmoor.model.crds.definitions import all_crds
@@ -256,7 +250,7 @@ class Karpenter:
         return self.until("ready NodePool", ready_pool)
 
     def until(self, what: str, probe):
-        return eventually(what, probe, timeout_s=TIMEOUT_S, poll_s=POLL_S)
+        return eventually(what, probe, poll_s=POLL_S)
 
     def wait(self, *args) -> None:
         """Run ``kubectl wait``, which watches and so costs less CPU time than polling."""

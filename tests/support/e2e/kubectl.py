@@ -17,7 +17,7 @@ from collections.abc import AsyncIterator, Awaitable, Callable
 from pathlib import Path
 from typing import Any, NamedTuple
 
-from tests.support.real_time import TIMEOUT_S
+from tests.support.real_time import TIMEOUT_S, WaitTimeoutError, wait_until
 
 POLL_INTERVAL_S = 0.1
 EDITOR = "sed -i s/before/after/"
@@ -144,14 +144,16 @@ class Kubectl:
 
     async def wait_for_output(self, expected: str, line: str) -> None:
         """Repeat a command, unrecorded, until it prints ``expected``."""
-        result = await self.run(line)
+        results = []
+
+        async def is_printed() -> bool:
+            results.append(await self.run(line))
+            return expected in results[-1].out
+
         try:
-            async with asyncio.timeout(TIMEOUT_S):
-                while expected not in result.out:
-                    await asyncio.sleep(POLL_INTERVAL_S)
-                    result = await self.run(line)
-        except TimeoutError:
-            raise AssertionError(f"never printed {expected!r}: {result}") from None
+            await wait_until(line, is_printed, poll_s=POLL_INTERVAL_S)
+        except WaitTimeoutError:
+            raise AssertionError(f"never printed {expected!r}: {results[-1:]}") from None
 
     async def follow(
         self, line: str, *, lines: int, action: Callable[[], Awaitable[Any]], after: int = 2

@@ -10,10 +10,11 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
-from tests.support.controlplane import ControlPlane, binaries_or_skip, eventually
+from tests.support.controlplane import ControlPlane, binaries_or_skip
 from tests.support.e2e.deployment import DEPLOY, service_account_kubeconfig
 from tests.support.e2e.processes import TIMEOUT_S, machine, provisioner, run_process, wait_for_node
 from tests.support.e2e.sim_up import start_sim
+from tests.support.real_time import eventually
 from unmoor.model import names
 from unmoor.model.crds.definitions import all_crds
 

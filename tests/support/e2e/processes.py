@@ -11,9 +11,8 @@ from pathlib import Path
 from typing import Any, Protocol
 
 from tests.support import ports
-from tests.support.controlplane import eventually
 from tests.support.e2e.deployment import UNMOOR, service_account_kubeconfig
-from tests.support.real_time import TIMEOUT_S
+from tests.support.real_time import TIMEOUT_S, eventually
 from unmoor.model import names
 
 

@@ -17,8 +17,9 @@ from pathlib import Path
 import pytest
 
 from tests.support.certificates import SERVICE_ADDRESS
-from tests.support.controlplane import ADMIN_TOKEN, ControlPlane, NodeMonitor, eventually
+from tests.support.controlplane import ADMIN_TOKEN, ControlPlane, NodeMonitor
 from tests.support.e2e import karpenter
+from tests.support.real_time import eventually
 from unmoor.model import names
 
 BOOT = Path(__file__).parents[3] / "hack/nodes/boot.sh"

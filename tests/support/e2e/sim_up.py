@@ -10,9 +10,9 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import Any
 
-from tests.support.controlplane import binaries_or_skip, eventually
+from tests.support.controlplane import binaries_or_skip
 from tests.support.e2e.deployment import UNMOOR
-from tests.support.real_time import TIMEOUT_S
+from tests.support.real_time import TIMEOUT_S, eventually
 
 
 class SimCluster:

@@ -8,7 +8,7 @@ from itertools import filterfalse
 from tests.support.e2e.beside import Beside, get_phase
 from tests.support.e2e.karpenter import conditions, deployment, node_pool
 from tests.support.e2e.raw_client import RawClient, RequestError
-from tests.support.real_time import TIMEOUT_S
+from tests.support.real_time import wait_until
 from unmoor.model import handover, names
 from unmoor.sim.node.kubelet import READY
 
@@ -44,12 +44,7 @@ class SurgeCase:
         return {owner["kind"] for owner in self.pods[pod]["metadata"]["ownerReferences"]}
 
     async def until(self, what: str, probe):
-        for _ in range(int(TIMEOUT_S / POLL_S)):
-            result = probe()
-            if result := await result if asyncio.iscoroutine(result) else result:
-                return result
-            await asyncio.sleep(POLL_S)
-        raise AssertionError(f"timed out waiting for {what}")
+        return await wait_until(what, probe, poll_s=POLL_S)
 
     def describe(self) -> str:
         log = [line for line in self.beside.log_file.read_text().splitlines() if self.name in line]

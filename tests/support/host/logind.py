@@ -7,19 +7,20 @@ It runs on a private dbus-daemon, on which this module stubs systemd: a reboot i
 
 from __future__ import annotations
 
-import asyncio
 import os
 import signal
 import subprocess
 import tempfile
-from collections.abc import AsyncIterator, Awaitable, Callable
+from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager, suppress
+from functools import partial
 from pathlib import Path
 from typing import Any
 
 from dbus_fast import Message, MessageType, Variant
 from dbus_fast.aio import MessageBus
 
+from tests.support.real_time import wait_until
 from tests.support.tools import require, skip_or_fail
 from unmoor.host.drop_ins import DropIns
 from unmoor.host.logind import DbusLogind
@@ -28,7 +29,7 @@ LOGIN, SYSTEMD, DBUS = (f"org.freedesktop.{name}" for name in ("login1", "system
 POLKIT = "org.freedesktop.PolicyKit1"
 """logind calls it when the tests do not run as root."""
 JOB = "/org/freedesktop/systemd1/job/1"
-TIMEOUT_S, POLL_S = 40.0, 0.02
+until = partial(wait_until, "the expected state of the host", timeout_s=40, poll_s=0.02)
 KILL_WITH_PARENT = ("setpriv", "--pdeathsig", "KILL")
 UNSHARE = ("unshare", "--map-root-user", "--mount", "--net", "--pid", "--kill-child")
 BUS_CONFIG = """<busconfig><listen>{address}</listen><auth>EXTERNAL</auth>
@@ -43,16 +44,6 @@ for hidden in /var /dev /usr/lib/systemd/logind.conf.d /usr/local/lib/systemd; d
 done
 exec "$2"
 """
-
-
-async def until(probe: Callable[[], Any]) -> Any:
-    """Poll until the probe's result, awaited if necessary, is true; return it."""
-    async with asyncio.timeout(TIMEOUT_S):
-        while True:
-            result = probe()
-            if result := (await result if isinstance(result, Awaitable) else result):
-                return result
-            await asyncio.sleep(POLL_S)
 
 
 def object_path(service: str) -> str:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import json
 import signal
-from collections.abc import AsyncIterator, Awaitable, Callable
+from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from pathlib import Path
 from typing import Any
@@ -17,8 +17,6 @@ from unmoor.model.core.meta import JSON
 from unmoor.model.kinds import Resource
 from unmoor.runtime.clock import SystemClock
 from unmoor.runtime.ports import Api
-
-POLL_INTERVAL_S = 0.05
 
 
 class SimProcess:
@@ -95,14 +93,3 @@ async def start_sim(
         if process.returncode is None:
             process.kill()
             await process.wait()
-
-
-async def wait_until(description: str, condition: Callable[[], Awaitable[Any]]) -> Any:
-    """Poll until the result is truthy, and return it."""
-    loop = asyncio.get_running_loop()
-    deadline_s = loop.time() + TIMEOUT_S
-    interval_s = POLL_INTERVAL_S
-    while not (result := await condition()):
-        assert loop.time() < deadline_s, f"{description}: not within {TIMEOUT_S:g} s"
-        await asyncio.sleep(interval_s)
-    return result

@@ -9,8 +9,9 @@ from http import HTTPStatus
 
 import pytest
 
-from tests.support.controlplane import Component, ControlPlane, eventually
+from tests.support.controlplane import Component, ControlPlane
 from tests.support.e2e.raw_client import RawClient, RequestError
+from tests.support.real_time import eventually
 from tests.support.sim.generated_clusters import generate, without_server_fields
 from unmoor.model.core.meta import JSON
 from unmoor.model.crds import definitions

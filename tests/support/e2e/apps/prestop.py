@@ -3,7 +3,8 @@
 import json
 from pathlib import Path
 
-from tests.support.controlplane import KUBECTL_POLL_S, eventually
+from tests.support.controlplane import KUBECTL_POLL_S
+from tests.support.real_time import eventually
 
 EXAMPLE = Path(__file__).parents[4] / "examples/prestop-sleep.yaml"
 NAMESPACE = "prestop"

@@ -20,6 +20,7 @@ from tests.support.e2e.karpenter import NO_LEADER_ELECTION, Karpenter, karpenter
 from tests.support.e2e.random_clusters.generator import CLOSED, Case, build_shared_objects
 from tests.support.e2e.random_clusters.outcome import CaseWatcher, Outcome
 from tests.support.e2e.watching import watch
+from tests.support.real_time import wait_until
 from unmoor.model import kinds, names
 from unmoor.runtime.cache.store import Store
 from unmoor.runtime.clock import SystemClock
@@ -118,10 +119,11 @@ async def _watch_cases(karpenter: Karpenter, cases):
 
 
 async def _until(karpenter: Karpenter, is_done) -> None:
-    async with asyncio.timeout(TIMEOUT_S):
-        while not is_done():
-            assert karpenter.process.poll() is None, f"Karpenter exited; see {karpenter.log_file}"
-            await asyncio.sleep(POLL_S)
+    def checked():
+        assert karpenter.process.poll() is None, f"Karpenter exited; see {karpenter.log_file}"
+        return is_done()
+
+    await wait_until("the clusters are at rest", checked, timeout_s=TIMEOUT_S, poll_s=POLL_S)
 
 
 @contextmanager
