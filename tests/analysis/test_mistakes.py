@@ -25,7 +25,7 @@ def pool(own=None, template=None, labels=None, **spec):
     return merge(node_pool(**spec), changes)
 
 
-def node(annotations=None, on_claim=None):
+def annotated(annotations=None, on_claim=None):
     own, claim = member("a", annotations=annotations)
     return [own, merge(claim, {"metadata": {"annotations": on_claim or {}}})]
 
@@ -56,7 +56,7 @@ def check(items, *flags):
 @pytest.mark.parametrize(
     ("items", "rule", "text"),
     [
-        ([pool(template=WINDOWS), *node(WINDOWS, WINDOWS)], ON_POOL, "of the pool itself"),
+        ([pool(template=WINDOWS), *annotated(WINDOWS, WINDOWS)], ON_POOL, "of the pool itself"),
         ([pool({"unmoor.dev/window": "x"})], ON_POOL, "did you mean unmoor.dev/windows?"),
         ([pool({"unmoor.dev/maintenance-windows": "x"})], ON_POOL, "mean unmoor.dev/windows?"),
         ([pool({"unmoor.io/Paused": "true"})], ON_POOL, "did you mean unmoor.dev/paused?"),
@@ -75,10 +75,14 @@ def check(items, *flags):
         ([pool({"unmoor.dev/eviction-cost": "1h"})], "key-ignored", "setting unmoor.evictionCost"),
         ([pool({"unmoor.dev/team": "shop"})], "key-ignored", "unknown annotation"),
         ([pool({names.PAUSED: "no"})], "pause-invalid", 'use "false"'),
-        ([pool(), *node({names.PAUSED: "reason=x, until=2027-01-01"})], "pause-invalid", "order"),
-        ([pool(), *node(on_claim=PAUSE)], VOID, "nodeclaim/"),
-        ([pool(), *node({names.DO_NOT_REPAIR: "True"})], "do-not-disrupt-invalid", "node/a"),
-        ([pool(), *node({names.DRAIN_DEADLINE: "soon"})], "key-ignored", "such as 10m"),
+        (
+            [pool(), *annotated({names.PAUSED: "reason=x, until=2027-01-01"})],
+            "pause-invalid",
+            "order",
+        ),
+        ([pool(), *annotated(on_claim=PAUSE)], VOID, "nodeclaim/"),
+        ([pool(), *annotated({names.DO_NOT_REPAIR: "True"})], "do-not-disrupt-invalid", "node/a"),
+        ([pool(), *annotated({names.DRAIN_DEADLINE: "soon"})], "key-ignored", "such as 10m"),
         (workload(KEEP), VOID, "deployment/shop/web: metadata.annotations"),
         (workload(template={"karpenter.sh/do-not-distrupt": "true"}), VOID, "spec.template"),
         (workload(template={names.DO_NOT_DISRUPT: "1d"}), "do-not-disrupt-invalid", "24h"),
@@ -103,9 +107,9 @@ def test_a_mistake_is_reported_once(items, rule, text):
 @pytest.mark.parametrize(
     "items",
     [
-        [pool(WINDOWS, PAUSE), *node(PAUSE, PAUSE)],
-        [pool(template=KEEP), *node(on_claim=KEEP)],
-        [pool(), *node({names.DRAIN_DEADLINE: "1 day", names.REPLACEMENT: "true"})],
+        [pool(WINDOWS, PAUSE), *annotated(PAUSE, PAUSE)],
+        [pool(template=KEEP), *annotated(on_claim=KEEP)],
+        [pool(), *annotated({names.DRAIN_DEADLINE: "1 day", names.REPLACEMENT: "true"})],
         [pool({"example.com/paused": "1", "paused": "1", "karpenter.sh/disruption": "1"})],
         [*workload(KEEP, KEEP), obj("Service", "web", {"annotations": KEEP})],
         workload({names.SURGE: "Best-Effort"}),
@@ -137,11 +141,11 @@ def test_check_fails_on_a_manifest_that_freezes_a_pool_or_voids_a_protection(ite
 
 
 def test_the_short_plan_shows_a_mistake():
-    assert "of the pool itself" in read_report([pool(template=WINDOWS), *node()], "plan")
+    assert "of the pool itself" in read_report([pool(template=WINDOWS), *annotated()], "plan")
 
 
 def test_settings_without_a_namespace_apply():
-    result = plan([pool(), *node(), config(PAUSE_ALL, None)])
+    result = plan([pool(), *annotated(), config(PAUSE_ALL, None)])
 
     assert result["commands"] == []
     assert any("has no namespace" in warning for warning in result["warnings"])
@@ -153,7 +157,7 @@ def test_a_dump_keeps_the_mistakes(tmp_path, flags):
         "unmoor.io/paused": "true",
         names.REPAIR: "{type: ready, status: false, for: 1d}",
     }
-    items = [pool(own), *node(), config({"paused": "acme"}), config(PAUSE_ALL, "kube-system")]
+    items = [pool(own), *annotated(), config({"paused": "acme"}), config(PAUSE_ALL, "kube-system")]
     path = tmp_path / "dump.json"
 
     result = CliRunner().invoke(
@@ -189,7 +193,7 @@ def test_an_unquoted_value_gets_advice(item, advice):
 def test_json_escapes_control_characters():
     name = "w\u009b\u202e\x7f\U000e0001"
 
-    text = run([pool(), *node(), pod(name, "a")], "plan", "-o", "json")
+    text = run([pool(), *annotated(), pod(name, "a")], "plan", "-o", "json")
 
     assert text.strip().isprintable()
     assert name in json.dumps(json.loads(text), ensure_ascii=False)

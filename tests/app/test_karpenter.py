@@ -12,6 +12,7 @@ from click.testing import CliRunner
 from tests.support.app.kubectl_dumps import encode_list, node_with_claim, obj, pod, pool
 from tests.support.app.loopback_cluster import UNMOOR, serve_cluster
 from tests.support.app.run import run_controller
+from tests.support.builders import pod_manifest
 from tests.support.kube.fake_server import (
     FakeServer,
     ManualClock,
@@ -65,10 +66,9 @@ def leases(renewed="2026-01-01T00:00:00.000000Z", namespaces=("infra",), host="k
 
 
 def leader_pod(*ports, address=""):
-    meta = {"name": "karpenter-1", "namespace": "infra", "resourceVersion": "1", "uid": "1"}
+    meta = {"namespace": "infra", "resourceVersion": "1", "uid": "1"}
     spec = {"containers": [{"ports": ports}]}
-    body = {"metadata": meta, "spec": spec, "status": {"podIP": address}}
-    return respond(200, {"apiVersion": "v1", "kind": "Pod", **body})
+    return respond(200, pod_manifest("karpenter-1", meta, status={"podIP": address}, **spec))
 
 
 def pod_list(*pods):

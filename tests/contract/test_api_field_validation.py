@@ -5,6 +5,7 @@ from typing import Any
 
 import pytest
 
+from tests.support.builders import pod_manifest
 from tests.support.contract.api_backends import TEMPLATE, WORKLOAD, ApiEnv
 from tests.support.contract.raw_client import RawClient, RawResponse
 from unmoor.model.core.meta import JSON
@@ -38,17 +39,8 @@ async def dry_run_create(
     return await client.create(resource, body, namespace=namespace, dryRun="All", **options)
 
 
-def pod(**spec: object) -> JSON:
-    containers = [{"name": "main", "image": "img:1"}]
-    return {"metadata": {"name": "x"}, "spec": {"containers": containers, **spec}}
-
-
 def deployment(**spec: object) -> JSON:
     return {"metadata": {"name": "x"}, "spec": {**WORKLOAD, **spec}}
-
-
-def node(**parts: object) -> JSON:
-    return {"metadata": {"name": "x"}, **parts}
 
 
 # Wrong types
@@ -99,7 +91,7 @@ async def test_non_int32_replicas_are_rejected(
 async def test_wrong_types_in_a_pod(
     env: ApiEnv, client: RawClient, spec: JSON, problem: str
 ) -> None:
-    response = await dry_run_create(env, client, PODS, pod(**spec))
+    response = await dry_run_create(env, client, PODS, pod_manifest("x", **spec))
 
     assert response.code == 400
     assert (

@@ -9,6 +9,7 @@ import pytest
 import yaml
 
 from hack.release.manifests import CHART, MANIFESTS, render_manifest
+from tests.support.builders import node_manifest
 from tests.support.controlplane import ControlPlane
 from tests.support.docs.commitments import EXAMPLE
 from tests.support.docs.maintenance import ALERT_VALUES
@@ -443,7 +444,7 @@ def test_aws_kustomization_runs_what_the_chart_runs(plane):
 
 def test_release_replaces_plain_manifests_and_leaves_nodes_and_crds_behind(plane):
     options = (f"--kubeconfig={plane.kubeconfig}", "--namespace=karpenter")
-    plane.create({"apiVersion": "v1", "kind": "Node", "metadata": {"name": "a"}})
+    plane.create(node_manifest("a"))
     plane.kubectl("apply", f"--filename={DEPLOY}/rbac.yaml", f"--filename={DEPLOY}/deployment.yaml")
     takeover = ("--take-ownership", "--server-side=false")
 

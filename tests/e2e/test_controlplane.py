@@ -13,6 +13,7 @@ from typing import Any
 import pytest
 
 from tests.support import controlplane
+from tests.support.builders import node_manifest
 from tests.support.controlplane import ControlPlane
 from tests.support.real_time import WaitTimeoutError, eventually
 
@@ -32,12 +33,8 @@ def ready_node(name: str) -> dict[str, object]:
     """Build a Ready node as a kubelet would register it."""
     capacity = {"cpu": "4", "memory": "8Gi", "pods": "110"}
     condition = {"type": "Ready", "status": "True", "reason": "KubeletReady"}
-    return {
-        "apiVersion": "v1",
-        "kind": "Node",
-        "metadata": {"name": name, "labels": {"kubernetes.io/hostname": name}},
-        "status": {"capacity": capacity, "allocatable": capacity, "conditions": [condition]},
-    }
+    meta = {"labels": {"kubernetes.io/hostname": name}}
+    return node_manifest(name, meta, capacity=capacity, conditions=[condition])
 
 
 def deployment(name: str, *, replicas: int) -> dict[str, object]:

@@ -11,6 +11,7 @@ from typing import Any
 import pytest
 
 from tests.support import controlplane
+from tests.support.builders import pod_manifest
 from tests.support.controlplane import ControlPlane
 from tests.support.real_time import TIMEOUT_S, eventually
 from unmoor.kube.client import ClientSettings, KubeApi
@@ -77,13 +78,6 @@ async def api(plane: ControlPlane) -> AsyncIterator[KubeApi]:
 
 def config_map(name: str, **data: str) -> JSON:
     return {"metadata": {"name": name, "labels": {"made-for": "paging"}}, "data": data}
-
-
-def pod(name: str) -> JSON:
-    return {
-        "metadata": {"name": name, "labels": {"app": name}},
-        "spec": {"containers": [{"name": "main", "image": "none"}], "nodeName": "nowhere"},
-    }
 
 
 # ------------------------------------------------------------------------------------ credentials
@@ -289,7 +283,8 @@ async def test_stopped_server_is_unreachable(plane: ControlPlane, api: KubeApi) 
 
 async def test_eviction_blocked_by_pdb(api: KubeApi) -> None:
     ref = PODS.ref("guarded", "default")
-    created = await api.create(ref, pod("guarded"))
+    pod = pod_manifest("guarded", {"labels": {"app": "guarded"}}, on="nowhere")
+    created = await api.create(ref, pod)
     ready = {"phase": "Running", "conditions": [{"type": "Ready", "status": "True"}]}
     await api.patch(ref, {"status": ready}, patch_type="strategic", subresource="status")
     pdb = PDBS.ref("guard", "default")

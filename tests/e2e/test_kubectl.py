@@ -131,7 +131,7 @@ async def test_output_matches_real_cluster(
 async def test_unsupported_commands_fail_with_clear_error(tmp_path: Path) -> None:
     async with kubectl_clusters.embedded_cluster(tmp_path, "refused") as k:
         await objects.create_ready_nodes(k, "node-refused")
-        manifests = (objects.pod("one"), objects.workload("Deployment", "web", replicas=1))
+        manifests = (objects.fast_pod("one"), objects.workload("Deployment", "web", replicas=1))
         await k.run("create -f -", stdin=objects.to_documents(*manifests))
         await k.run("wait pod/one --for=condition=Ready --timeout=20s")
         await objects.wait_for_count(k, "deployment web", "availableReplicas", 1)

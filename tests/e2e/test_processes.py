@@ -15,6 +15,7 @@ from typing import Any
 
 import pytest
 
+from tests.support.builders import node_manifest
 from tests.support.controlplane import ControlPlane, binaries_or_skip
 from tests.support.e2e.deployment import DEPLOY, UNMOOR, service_account_kubeconfig
 from tests.support.e2e.processes import TIMEOUT_S, machine, provisioner, run_process, wait_for_node
@@ -129,8 +130,7 @@ def test_controller_and_hollow_nodes_work_with_bundled_rbac(plane: ControlPlane)
 def test_drain_command_works_on_any_cluster(plane: ControlPlane) -> None:
     labels = {"sim.unmoor.dev/hollow": "true", names.INSTANCE_TYPE: "m5.large"}
     for name in ("a", "b"):
-        node = {"apiVersion": "v1", "kind": "Node", "metadata": {"name": name, "labels": labels}}
-        plane.create(node)
+        plane.create(node_manifest(name, {"labels": labels}))
     with run_process(plane.kubeconfig, plane.directory / "sim.log", "sim", "nodes", "--speed=20"):
         # Otherwise all pods go to the node that is ready first, and a may have none to drain.
         plane.kubectl("cordon", "b")

@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.kube.fake_server import FakeServer, ManualClock, node, respond
+from tests.support.kube.fake_server import FakeServer, ManualClock, raw_node, respond
 from tests.support.kube.kubeconfigs import KEY, PEM, write
 
 
@@ -23,7 +23,7 @@ def file(tmp_path: Path) -> Path:
 async def server() -> AsyncIterator[FakeServer]:
     """A server that returns a node for every request."""
     async with FakeServer() as running:
-        running.default_handler = respond(200, node("a"))
+        running.default_handler = respond(200, raw_node("a"))
         yield running
 
 

@@ -11,7 +11,7 @@ from tests.support.kube.fake_server import (
     ManualClock,
     RecordedRequest,
     list_body,
-    node,
+    raw_node,
     respond,
     respond_status,
 )
@@ -27,7 +27,7 @@ POD = PODS.ref("cart-0", "shop", uid="u1")
 
 async def send_get(server: FakeServer, **config: Any) -> RecordedRequest:
     """Send one GET and return it as the server received it."""
-    server.handlers.append(respond(200, node("a")))
+    server.handlers.append(respond(200, raw_node("a")))
     async with server.api(**config) as api:
         await api.get(NODES.ref("a"))
     return server.requests[-1]
@@ -40,7 +40,7 @@ def test_client_implements_api_port() -> None:
 
 
 async def test_list_is_paginated() -> None:
-    first, last = list_body(node("a"), **{"continue": "t1"}), list_body(node("b"))
+    first, last = list_body(raw_node("a"), **{"continue": "t1"}), list_body(raw_node("b"))
     async with FakeServer(respond(200, first), respond(200, last)) as server, server.api() as api:
         query = Query(namespace="shop", labels="app=web,tier!=x", fields="spec.nodeName=a")
         page = await api.list(PODS, query, limit=1)
@@ -116,7 +116,7 @@ async def test_patch_sets_content_type(
     patch_type: PatchType, content_type: str, query: dict[str, str]
 ) -> None:
     async with FakeServer() as server, server.api() as api:
-        server.default_handler = respond(200, node("a"))
+        server.default_handler = respond(200, raw_node("a"))
         await api.patch(NODES.ref("a"), {"spec": {}}, patch_type=patch_type)
         await api.patch(
             NODES.ref("a"), {}, patch_type=patch_type, subresource="status", dry_run=True
@@ -132,11 +132,11 @@ async def test_patch_sets_content_type(
 
 
 async def test_replace_puts_the_whole_object() -> None:
-    async with FakeServer(respond(200, node("a"))) as server, server.api() as api:
+    async with FakeServer(respond(200, raw_node("a"))) as server, server.api() as api:
         response = await api.replace(NODES.ref("a"), {"spec": {}}, subresource="status")
 
     assert (server.requests[0].method, server.requests[0].path) == ("PUT", "/api/v1/nodes/a/status")
-    assert response == node("a")
+    assert response == raw_node("a")
 
 
 @pytest.mark.parametrize(
@@ -193,7 +193,7 @@ async def test_token_file_is_reloaded_periodically(tmp_path: Path) -> None:
     file, clock = tmp_path / "token", ManualClock()
     file.write_text("first\n")
     async with FakeServer() as server, server.api(clock=clock, auth=TokenFileAuth(file)) as api:
-        server.default_handler = respond(200, node("a"))
+        server.default_handler = respond(200, raw_node("a"))
         for elapsed_s in (0, 59, 61, 200):
             clock.elapsed_s = elapsed_s
             await api.get(NODES.ref("a"))
@@ -215,10 +215,10 @@ async def test_rotated_token_is_retried_once_after_401(tmp_path: Path) -> None:
     file.write_text("old")
     unauthorized = respond_status(401, "Unauthorized", "Unauthorized")
     async with FakeServer() as server, server.api(auth=TokenFileAuth(file)) as api:
-        server.default_handler = respond(200, node("a"))
+        server.default_handler = respond(200, raw_node("a"))
         await api.get(NODES.ref("a"))
         file.write_text("new")
-        server.handlers.extend([unauthorized, respond(201, node("a"))])
+        server.handlers.extend([unauthorized, respond(201, raw_node("a"))])
 
         await api.create(NODES.ref("a"), {"metadata": {"name": "a"}})
 
@@ -233,7 +233,7 @@ async def test_second_401_is_final(tmp_path: Path, rotated: bool) -> None:  # no
     file = tmp_path / "token"
     file.write_text("old")
     async with FakeServer() as server, server.api(auth=TokenFileAuth(file)) as api:
-        server.default_handler = respond(200, node("a"))
+        server.default_handler = respond(200, raw_node("a"))
         await api.get(NODES.ref("a"))
         server.default_handler = respond_status(401, "Unauthorized")
         if rotated:
@@ -275,7 +275,7 @@ async def test_redirect_is_not_followed() -> None:
 async def test_requests_beyond_burst_are_throttled() -> None:
     clock, settings = ManualClock(), ClientSettings(rate_per_s=10, burst=3)
     async with FakeServer() as server, server.api(clock=clock, settings=settings) as api:
-        server.default_handler = respond(200, node("a"))
+        server.default_handler = respond(200, raw_node("a"))
         for _ in range(5):
             await api.get(NODES.ref("a"))
 
@@ -286,7 +286,7 @@ async def test_requests_beyond_burst_are_throttled() -> None:
 async def test_throttling_does_not_count_toward_timeout() -> None:
     settings = ClientSettings(rate_per_s=0.001, burst=1, timeout_s=1)
     async with FakeServer() as server, server.api(settings=settings) as api:
-        server.default_handler = respond(200, node("a"))
+        server.default_handler = respond(200, raw_node("a"))
 
         await asyncio.gather(*(api.get(NODES.ref("a")) for _ in range(3)))
 
@@ -294,7 +294,7 @@ async def test_throttling_does_not_count_toward_timeout() -> None:
 
 
 async def test_a_closed_client_sends_nothing() -> None:
-    async with FakeServer(respond(200, node("a"))) as server, server.api() as api:
+    async with FakeServer(respond(200, raw_node("a"))) as server, server.api() as api:
         await api.get(NODES.ref("a"))
         await api.close()
 
@@ -310,7 +310,7 @@ async def test_a_throttled_request_is_not_sent_after_the_client_was_closed() -> 
             await api.close()
 
     async with (
-        FakeServer(respond(200, node("a"))) as server,
+        FakeServer(respond(200, raw_node("a"))) as server,
         server.api(clock=ClosingClock(), settings=ClientSettings(burst=1)) as api,
     ):
         await api.get(NODES.ref("a"))
@@ -351,7 +351,7 @@ async def test_invalid_name_is_not_found_without_request(name: str) -> None:
 
 
 async def test_special_characters_in_name_are_escaped() -> None:
-    async with FakeServer(respond(200, node("a?b=c#d e"))) as server, server.api() as api:
+    async with FakeServer(respond(200, raw_node("a?b=c#d e"))) as server, server.api() as api:
         await api.get(NODES.ref("a?b=c#d e"))
 
     assert (server.requests[0].path, server.requests[0].query) == ("/api/v1/nodes/a?b=c#d e", {})

@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from tests.support.kube.fake_server import event, node
+from tests.support.kube.fake_server import event, raw_node
 from tests.support.kube.raw_server import RawServer
 from unmoor.kube.client import ClientSettings, KubeApi
 from unmoor.model.kinds import NODES
@@ -32,7 +32,7 @@ VERBS: dict[str, Callable[[KubeApi], Coroutine[Any, Any, Any]]] = {
 PARTIAL_RESPONSES = {
     "nothing": b"",
     "headers": HEAD,
-    "a line": HEAD + b"%x\r\n" % 1000 + event("ADDED", node("a")),
+    "a line": HEAD + b"%x\r\n" % 1000 + event("ADDED", raw_node("a")),
 }
 
 

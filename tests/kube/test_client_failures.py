@@ -13,7 +13,7 @@ from tests.support.kube.fake_server import (
     Handler,
     hang,
     list_body,
-    node,
+    raw_node,
     reset_connection,
     respond,
     respond_status,
@@ -210,7 +210,7 @@ async def test_unreadable_response_is_unreachable(verb: str, case: str) -> None:
 
 
 async def test_wrong_content_type_is_ignored() -> None:
-    response = respond(200, list_body(node("a")), content_type="text/plain")
+    response = respond(200, list_body(raw_node("a")), content_type="text/plain")
     async with FakeServer(response) as server, server.api() as api:
         page = await api.list(NODES)
 
@@ -251,7 +251,7 @@ def new_unresolvable_client(server: FakeServer) -> KubeApi:
 async def test_client_recovers_after_server_restart() -> None:
     ref = NODES.ref("a")
     async with FakeServer() as server, server.api() as api:
-        server.default_handler = respond(200, node("a"))
+        server.default_handler = respond(200, raw_node("a"))
         await api.get(ref)
         await server.stop()
         with pytest.raises(Unreachable):
@@ -259,7 +259,7 @@ async def test_client_recovers_after_server_restart() -> None:
 
         await server.start()
 
-        assert await api.patch(ref, {}) == node("a")
+        assert await api.patch(ref, {}) == raw_node("a")
 
 
 @in_idle_time

@@ -12,7 +12,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from tests.support.kube.fake_server import event, list_body, node, status
+from tests.support.kube.fake_server import event, list_body, raw_node, status
 from tests.support.kube.raw_server import RawServer, chunked, raw_response
 from tests.support.real_time import TIMEOUT_S
 from unmoor.kube.client import ClientSettings, KubeApi
@@ -37,14 +37,18 @@ VERBS: dict[str, Callable[[KubeApi], Any]] = {
     "watch": collect_watch,
 }
 RESPONSES = [
-    raw_response(list_body(node("a"), node("b")) | {"kind": "NodeList"}),
-    raw_response(node("a"), 200, "Content-Type: application/json", "Audit-Id: x"),
+    raw_response(list_body(raw_node("a"), raw_node("b")) | {"kind": "NodeList"}),
+    raw_response(raw_node("a"), 200, "Content-Type: application/json", "Audit-Id: x"),
     raw_response(status(409, "Conflict"), 409, "Retry-After: 1"),
     raw_response(b"moved", 307, "Location: http://127.0.0.1:1/"),
     raw_response(b"x", 200, "Content-Encoding: gzip"),
     raw_response(b"", 101, "Upgrade: websocket", "Connection: Upgrade"),
-    chunked(event("ADDED", node("a")), event("BOOKMARK", node("")), event("DELETED", node("a"))),
-    chunked(json.dumps(list_body(node("a"))).encode()),
+    chunked(
+        event("ADDED", raw_node("a")),
+        event("BOOKMARK", raw_node("")),
+        event("DELETED", raw_node("a")),
+    ),
+    chunked(json.dumps(list_body(raw_node("a"))).encode()),
 ]
 FRAGMENTS = [
     b"",

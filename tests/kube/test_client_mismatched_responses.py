@@ -13,7 +13,7 @@ from tests.support.kube.fake_server import (
     FakeServer,
     event,
     list_body,
-    node,
+    raw_node,
     respond,
     status,
     stream_body,
@@ -41,11 +41,11 @@ VERBS: dict[str, Any] = {
 MISMATCHED_BODIES: dict[str, Any] = {
     "nothing": {},
     "a page of a portal": {"login": "required"},
-    "another object": node("b"),
-    "of another kind": node("a") | {"kind": "Pod"},
+    "another object": raw_node("b"),
+    "of another kind": raw_node("a") | {"kind": "Pod"},
     "of a namespace": {"metadata": {"name": "a", "namespace": "shop"}},
     "malformed metadata": {"metadata": [1]},
-    "a list": list_body(node("a")) | {"kind": "NodeList"},
+    "a list": list_body(raw_node("a")) | {"kind": "NodeList"},
     "a failure": status(404, "NotFound"),
 }
 
@@ -61,13 +61,13 @@ async def test_mismatched_response_is_unreachable(verb: str, case: str) -> None:
 @pytest.mark.parametrize("kind", [{}, {"kind": "Node"}])
 @pytest.mark.parametrize("verb", VERBS)
 async def test_matching_response_is_accepted(verb: str, kind: dict[str, str]) -> None:
-    async with FakeServer(respond(200, node("a") | kind)) as server, server.api() as api:
-        assert await VERBS[verb](api) == node("a") | kind
+    async with FakeServer(respond(200, raw_node("a") | kind)) as server, server.api() as api:
+        assert await VERBS[verb](api) == raw_node("a") | kind
 
 
 async def test_generated_name_is_accepted() -> None:
     body = {"metadata": {"generateName": "a-"}}
-    async with FakeServer(respond(201, node("a-x7k2p"))) as server, server.api() as api:
+    async with FakeServer(respond(201, raw_node("a-x7k2p"))) as server, server.api() as api:
         assert (await api.create(A, body))["metadata"]["name"] == "a-x7k2p"
 
 
@@ -81,9 +81,9 @@ async def test_success_status_is_accepted_for_eviction_and_binding(subresource: 
 @pytest.mark.parametrize(
     ("body", "message"),
     [
-        (list_body(node("a")) | {"kind": "PodList"}, "expected a Node list, got PodList"),
+        (list_body(raw_node("a")) | {"kind": "PodList"}, "expected a Node list, got PodList"),
         (list_body() | {"kind": "MachineList"}, "expected a Node list, got MachineList"),
-        (list_body(node("odd", spec=7)) | {"kind": "PodList"}, "got PodList"),
+        (list_body(raw_node("odd", spec=7)) | {"kind": "PodList"}, "got PodList"),
         (list_body(version=""), "has no resourceVersion"),
         ({"items": []}, "has no resourceVersion"),
     ],
@@ -96,7 +96,7 @@ async def test_mismatched_or_unversioned_list_is_rejected(body: Any, message: st
 
 @pytest.mark.parametrize("kind", ["NodeList", "List"])
 async def test_list_of_requested_kind_is_accepted(kind: str) -> None:
-    body = list_body(node("a")) | {"kind": kind}
+    body = list_body(raw_node("a")) | {"kind": kind}
     async with FakeServer(respond(200, body)) as server, server.api() as api:
         assert len((await api.list(NODES)).items) == 1
 
@@ -104,7 +104,7 @@ async def test_list_of_requested_kind_is_accepted(kind: str) -> None:
 @pytest.mark.parametrize("first", [True, False])
 async def test_watch_of_other_kind_is_rejected(*, first: bool) -> None:
     extra = {"spec": 7} if first else {}
-    pod = event("ADDED", node("a") | {"kind": "Pod"} | extra)
+    pod = event("ADDED", raw_node("a") | {"kind": "Pod"} | extra)
     async with FakeServer(stream_body(pod)) as server, server.api() as api:
         with pytest.raises(Unreachable, match="expected Node watch events, got Pod"):
             await anext(api.watch(NODES, since="1"))
@@ -116,7 +116,7 @@ async def test_watch_of_other_kind_is_rejected(*, first: bool) -> None:
 IDLE_408 = raw_response(b"<html>Request Time-out</html>", 408)
 UNSOLICITED = {
     "a good-bye": IDLE_408,
-    "the same again": raw_response(node("a")),
+    "the same again": raw_response(raw_node("a")),
     "the begin of something": b"HTTP/1.1 200 OK\r\nContent-Length: 1000\r\n\r\n{",
 }
 
@@ -130,7 +130,8 @@ async def test_connection_with_unsolicited_data_is_not_reused(
         name = head.split(b" ")[1].partition(b"?")[0].rpartition(b"/")[2].decode()
         writers.append(writer)
         writer.write(
-            raw_response(node(name)) + (UNSOLICITED[case] if is_immediate and name == "a" else b"")
+            raw_response(raw_node(name))
+            + (UNSOLICITED[case] if is_immediate and name == "a" else b"")
         )
         return True
 
@@ -143,7 +144,7 @@ async def test_connection_with_unsolicited_data_is_not_reused(
             async with server.api() as other:  # a round trip, so that the data has arrived
                 await other.get(A)
 
-        assert await api.patch(B, {}) == node("b")
+        assert await api.patch(B, {}) == raw_node("b")
         assert writers[-1] is not writers[0]
 
 

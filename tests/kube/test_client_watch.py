@@ -13,7 +13,7 @@ from tests.support.kube.fake_server import (
     ManualClock,
     event,
     hang,
-    node,
+    raw_node,
     reset_connection,
     respond,
     respond_status,
@@ -25,7 +25,7 @@ from unmoor.kube.client import ClientSettings, KubeApi
 from unmoor.model.kinds import NODES
 from unmoor.runtime.ports import ApiError, Bookmark, ObjectChange, Query, Undecodable, Unreachable
 
-A, B = event("ADDED", node("a", "2")), event("MODIFIED", node("b", "3"))
+A, B = event("ADDED", raw_node("a", "2")), event("MODIFIED", raw_node("b", "3"))
 
 
 async def collect_events(api: KubeApi) -> list[str]:
@@ -75,8 +75,8 @@ async def test_watch_timeouts_are_jittered() -> None:
 @pytest.mark.parametrize("size", [1, 7, 64, 10_000])
 async def test_events_are_independent_of_chunk_boundaries(size: int) -> None:
     bookmark = event("BOOKMARK", {"metadata": {"resourceVersion": "9"}})
-    broken = event("MODIFIED", node("odd") | {"spec": 7})
-    stream = A + b"\n" + B + broken + bookmark + event("DELETED", node("a", "4"))
+    broken = event("MODIFIED", raw_node("odd") | {"spec": 7})
+    stream = A + b"\n" + B + broken + bookmark + event("DELETED", raw_node("a", "4"))
     chunks = [stream[i : i + size] for i in range(0, len(stream), size)]
     async with FakeServer(stream_body(*chunks)) as server, server.api() as api:
         events = await collect_events(api)
@@ -85,7 +85,7 @@ async def test_events_are_independent_of_chunk_boundaries(size: int) -> None:
 
 
 async def test_five_megabyte_event() -> None:
-    big = event("ADDED", node("big") | {"data": "x" * 5 * 2**20})
+    big = event("ADDED", raw_node("big") | {"data": "x" * 5 * 2**20})
     async with FakeServer(stream_body(A, big, B)) as server, server.api() as api:
         events = await collect_events(api)
 
@@ -103,7 +103,7 @@ BROKEN_STREAMS = {
     "truncated line": stream_body(A, B[:30]),
     "truncated line and reset": stream_body(A, B[:30], then="cut"),
     "reset between lines": stream_body(A, then="cut"),
-    "unknown type": stream_body(A, event("NEWS", node("b"))),
+    "unknown type": stream_body(A, event("NEWS", raw_node("b"))),
     "no object": stream_body(A, b'{"type":"ADDED"}\n'),
     "invalid UTF-8": stream_body(A, b'{"type":"\xff"}\n'),
     "silence": stream_body(A, then="hang"),
@@ -190,9 +190,9 @@ async def test_closing_watch_releases_connection() -> None:
         events = api.watch(NODES, since="1")
         await anext(events)
         await events.aclose()
-        server.default_handler = respond(200, node("a"))
+        server.default_handler = respond(200, raw_node("a"))
 
-        assert await api.get(NODES.ref("a")) == node("a")
+        assert await api.get(NODES.ref("a")) == raw_node("a")
         assert api._session is not None
         assert api._session.connector is not None
         assert len(api._session.connector._acquired) == 0
@@ -213,7 +213,7 @@ def test_event_helper_encodes_watch_event() -> None:
 
 
 async def test_slow_reader_applies_backpressure() -> None:
-    line, count, sent = event("MODIFIED", node("big") | {"data": "x" * 2**16}), 1_000, 0
+    line, count, sent = event("MODIFIED", raw_node("big") | {"data": "x" * 2**16}), 1_000, 0
 
     async def flood(request: web.Request) -> web.StreamResponse:
         nonlocal sent

@@ -5,7 +5,7 @@ from typing import Any
 
 import pytest
 
-from tests.support.kube.fake_server import event, list_body, node
+from tests.support.kube.fake_server import event, list_body, raw_node
 from unmoor.kube.codec import MalformedResponseError, WatchStatusError, get_codec
 from unmoor.model.kinds import CSI_NODES, NODES, PODS, Resource
 from unmoor.runtime.ports import Bookmark, ObjectChange, Undecodable
@@ -16,7 +16,9 @@ def decode_items(resource: Resource[Any], *items: Any) -> Any:
 
 
 def test_page_is_decoded() -> None:
-    text = json.dumps(list_body(node("a"), node("b"), version="7", **{"continue": "more"})).encode()
+    text = json.dumps(
+        list_body(raw_node("a"), raw_node("b"), version="7", **{"continue": "more"})
+    ).encode()
 
     page = get_codec(NODES).decode_page(text)
 
@@ -81,7 +83,7 @@ def test_non_list_is_malformed(text: bytes) -> None:
     ids=json.dumps,
 )
 def test_null_is_treated_as_absent(body: dict[str, Any]) -> None:
-    page = decode_items(NODES, body, node("b"))
+    page = decode_items(NODES, body, raw_node("b"))
 
     assert page.undecodable == ()
     assert [item.name for item in page.items] == ["a", "b"]
@@ -107,7 +109,7 @@ def test_csi_node_with_null_drivers() -> None:
     ],
 )
 def test_undecodable_item_does_not_hide_others(body: dict[str, Any], problem: str) -> None:
-    page = decode_items(NODES, node("a"), node("odd", "5") | body, node("b"))
+    page = decode_items(NODES, raw_node("a"), raw_node("odd", "5") | body, raw_node("b"))
 
     assert [item.name for item in page.items] == ["a", "b"]
     (broken,) = page.undecodable
@@ -116,7 +118,7 @@ def test_undecodable_item_does_not_hide_others(body: dict[str, Any], problem: st
 
 
 def test_undecodable_item_is_identified() -> None:
-    (broken,) = decode_items(PODS, {**node("odd", "5"), "spec": 7}).undecodable
+    (broken,) = decode_items(PODS, {**raw_node("odd", "5"), "spec": 7}).undecodable
 
     assert broken.ref == PODS.ref("odd", uid="uid-odd")
     assert broken.resource_version == "5"
@@ -124,14 +126,14 @@ def test_undecodable_item_is_identified() -> None:
 
 @pytest.mark.parametrize("body", [None, 7, [], {}, {"metadata": 7}, {"metadata": {"name": 7}}])
 def test_non_object_item_does_not_hide_others(body: Any) -> None:
-    page = decode_items(NODES, node("a"), body)
+    page = decode_items(NODES, raw_node("a"), body)
 
     assert page.items[0].name == "a"
     assert len(page.items) + len(page.undecodable) == 2
 
 
 def test_invalid_utf8_breaks_one_object_only() -> None:
-    text = json.dumps(list_body(node("a"), node("bad", spoilt="X"), node("b"))).encode()
+    text = json.dumps(list_body(raw_node("a"), raw_node("bad", spoilt="X"), raw_node("b"))).encode()
     text = text.replace(b'"uid": "uid-bad"', b'"uid": "\xff"')
 
     page = get_codec(NODES).decode_page(text)
@@ -143,7 +145,7 @@ def test_invalid_utf8_breaks_one_object_only() -> None:
 def test_watch_events_are_decoded() -> None:
     codec = get_codec(NODES)
 
-    added = codec.decode_event(event("ADDED", node("a")))
+    added = codec.decode_event(event("ADDED", raw_node("a")))
     deleted = codec.decode_event(event("DELETED", {"metadata": {"name": "a", "labels": None}}))
     bookmark = codec.decode_event(
         event("BOOKMARK", {"metadata": {"resourceVersion": "12"}, "spec": None})
@@ -160,7 +162,7 @@ def test_watch_events_are_decoded() -> None:
 
 
 def test_undecodable_deletion_is_still_a_deletion() -> None:
-    decoded = get_codec(NODES).decode_event(event("DELETED", {**node("a"), "spec": 1}))
+    decoded = get_codec(NODES).decode_event(event("DELETED", {**raw_node("a"), "spec": 1}))
 
     assert isinstance(decoded, Undecodable)
     assert decoded.is_deleted

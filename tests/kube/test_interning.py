@@ -8,6 +8,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from tests.support.builders import pod_manifest
 from tests.support.kube.fake_server import event, list_body
 from unmoor.kube import interning
 from unmoor.kube.codec import Codec
@@ -18,32 +19,19 @@ from unmoor.model.kinds import KINDS, NODES, PODS
 from unmoor.runtime.ports import ObjectChange
 
 
-def pod(name: str, **overrides: Any) -> JSON:
+def web_pod(name: str, **overrides: Any) -> JSON:
     """Build a workload pod as the server sends it."""
-    changed_at = f"2026-01-01T00:00:0{len(name)}Z"
-    return {
-        "metadata": {
-            "name": name,
-            "namespace": "shop",
-            "uid": f"uid-{name}",
-            "labels": {"app": "web"},
-            "ownerReferences": [{"kind": "ReplicaSet", "name": "web", "uid": "u"}],
-        }
-        | overrides.get("metadata", {}),
-        "spec": {
-            "nodeName": "a",
-            "containers": [{"name": "main", "resources": {"requests": {"cpu": "1"}}}],
-            "tolerations": [{"key": "spot", "operator": "Exists"}],
-        }
-        | overrides.get("spec", {}),
-        "status": {
-            "phase": "Running",
-            "conditions": [
-                {"type": kind, "status": "True", "lastTransitionTime": changed_at}
-                for kind in ("PodScheduled", "Ready")
-            ],
-        },
-    }
+    owners = [{"kind": "ReplicaSet", "name": "web", "uid": "u"}]
+    meta = {"namespace": "shop", "uid": f"uid-{name}", "labels": {"app": "web"}}
+    meta |= {"ownerReferences": owners, **overrides.get("metadata", {})}
+    spec = {
+        "containers": [{"name": "main", "resources": {"requests": {"cpu": "1"}}}],
+        "tolerations": [{"key": "spot", "operator": "Exists"}],
+    } | overrides.get("spec", {})
+    met = {"status": "True", "lastTransitionTime": f"2026-01-01T00:00:0{len(name)}Z"}
+    conditions = [{"type": kind, **met} for kind in ("PodScheduled", "Ready")]
+    status = {"phase": "Running", "conditions": conditions}
+    return pod_manifest(name, meta, on="a", status=status, **spec)
 
 
 def page(*bodies: JSON) -> tuple[Pod, ...]:
@@ -51,7 +39,7 @@ def page(*bodies: JSON) -> tuple[Pod, ...]:
 
 
 def test_equal_parts_are_shared() -> None:
-    first, second = page(pod("a"), pod("bcd"))
+    first, second = page(web_pod("a"), web_pod("bcd"))
 
     assert first.metadata.labels is second.metadata.labels
     assert first.metadata.owner_references is second.metadata.owner_references
@@ -66,7 +54,7 @@ def test_equal_parts_are_shared() -> None:
 
 
 def test_different_parts_are_not_shared() -> None:
-    first, second = page(pod("a"), pod("b", metadata={"labels": {"app": "api"}}))
+    first, second = page(web_pod("a"), web_pod("b", metadata={"labels": {"app": "api"}}))
 
     assert first.metadata.labels == {"app": "web"}
     assert second.metadata.labels == {"app": "api"}
@@ -74,7 +62,7 @@ def test_different_parts_are_not_shared() -> None:
 
 def test_same_encoding_in_different_fields_is_not_shared() -> None:
     """Both encode to the same bytes, but one is a map and the other a struct."""
-    [first] = page(pod("a", metadata={"labels": {"nodeAffinity": ""}}, spec={"affinity": {}}))
+    [first] = page(web_pod("a", metadata={"labels": {"nodeAffinity": ""}}, spec={"affinity": {}}))
 
     assert first.metadata.labels == {"nodeAffinity": ""}
     assert first.spec.affinity == msgspec.convert({}, type(first.spec.affinity))
@@ -82,8 +70,8 @@ def test_same_encoding_in_different_fields_is_not_shared() -> None:
 
 def test_watch_events_share_with_lists() -> None:
     codec = Codec(PODS)
-    [listed] = codec.decode_page(json.dumps(list_body(pod("a"))).encode()).items
-    change = codec.decode_event(event("MODIFIED", pod("b")))
+    [listed] = codec.decode_page(json.dumps(list_body(web_pod("a"))).encode()).items
+    change = codec.decode_event(event("MODIFIED", web_pod("b")))
 
     assert isinstance(change, ObjectChange)
     assert change.object.metadata.labels is listed.metadata.labels
@@ -91,7 +79,7 @@ def test_watch_events_share_with_lists() -> None:
 
 def test_struct_defaults_are_not_modified() -> None:
     bare = {"metadata": {"name": "bare"}}
-    page(bare, pod("a"), bare)
+    page(bare, web_pod("a"), bare)
 
     assert Pod().spec == PodSpec()
     assert Pod().status.conditions == ()
@@ -100,7 +88,9 @@ def test_struct_defaults_are_not_modified() -> None:
 
 def test_plain_json_is_not_interned() -> None:
     [first, second] = (
-        Codec(PODS.raw()).decode_page(json.dumps(list_body(pod("a"), pod("b"))).encode()).items
+        Codec(PODS.raw())
+        .decode_page(json.dumps(list_body(web_pod("a"), web_pod("b"))).encode())
+        .items
     )
 
     assert first["metadata"]["labels"] is not second["metadata"]["labels"]
@@ -116,7 +106,7 @@ def test_full_table_is_cleared() -> None:
         if field.name == "labels"
     )
     pods = [
-        msgspec.convert(pod("a", metadata={"labels": {"n": str(number)}}), Pod)
+        msgspec.convert(web_pod("a", metadata={"labels": {"n": str(number)}}), Pod)
         for number in range(interning.MAX_INTERNED_VALUES + 10)
     ]
     for decoded in pods:

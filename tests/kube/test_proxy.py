@@ -17,7 +17,7 @@ from tests.support.kube.fake_server import (
     FakeServer,
     ManualClock,
     event,
-    node,
+    raw_node,
     respond,
     stream_body,
 )
@@ -157,7 +157,7 @@ def server_tls_context(tmp_path: Path, name: str) -> ssl.SSLContext:
 @pytest.fixture
 async def tls_server(tmp_path: Path) -> AsyncIterator[FakeServer]:
     async with FakeServer(tls=server_tls_context(tmp_path, "api.internal")) as running:
-        running.default_handler = respond(200, node("a"))
+        running.default_handler = respond(200, raw_node("a"))
         yield running
 
 
@@ -180,8 +180,8 @@ async def test_requests_and_watches_use_connect_tunnel(tls_server: FakeServer, f
         new_client(proxied_config(file, proxy.url)) as api,
     ):
         for _ in range(2):
-            assert await api.get(NODES.ref("a")) == node("a")
-        tls_server.handlers.append(stream_body(event("ADDED", node("b"))))
+            assert await api.get(NODES.ref("a")) == raw_node("a")
+        tls_server.handlers.append(stream_body(event("ADDED", raw_node("b"))))
         events = [change async for change in api.watch(NODES, since="1")]
 
     assert len(events) == 1
@@ -225,7 +225,7 @@ async def test_https_proxy(tls_server: FakeServer, file: Path, tmp_path: Path) -
         FakeProxy(tls_server.port, tls=server_tls_context(tmp_path, "proxy.internal")) as proxy,
         new_client(proxied_config(file, proxy.url)) as api,
     ):
-        assert await api.get(NODES.ref("a")) == node("a")
+        assert await api.get(NODES.ref("a")) == raw_node("a")
 
     assert proxy.request_lines == ["CONNECT api.internal:6443 HTTP/1.1"]
 
@@ -238,7 +238,7 @@ async def test_tls_server_name_applies_through_tunnel(tls_server: FakeServer, fi
                 await api.get(NODES.ref("a"))
         cluster["tls-server-name"] = "api.internal"
         async with new_client(proxied_config(file, proxy.url, **cluster)) as api:
-            assert await api.get(NODES.ref("a")) == node("a")
+            assert await api.get(NODES.ref("a")) == raw_node("a")
 
 
 async def test_plain_http_uses_proxy(server: FakeServer, file: Path) -> None:
@@ -247,6 +247,6 @@ async def test_plain_http_uses_proxy(server: FakeServer, file: Path) -> None:
         plain = {"server": "http://api:8080", "proxy-url": url}
         config = load_file(write(file, kubeconfig({"token": "t"}, plain)))
         async with new_client(config) as api:
-            assert await api.get(NODES.ref("a")) == node("a")
+            assert await api.get(NODES.ref("a")) == raw_node("a")
 
     assert proxy.request_lines == ["GET http://api:8080/api/v1/nodes/a HTTP/1.1"]

@@ -22,7 +22,7 @@ from tests.support.kube.exec_plugins import FakePlugin, credential_output
 from tests.support.kube.fake_server import (
     FakeServer,
     ManualClock,
-    node,
+    raw_node,
     reset_connection,
     respond,
     respond_status,
@@ -158,7 +158,7 @@ async def test_secret_does_not_leak_on_request_errors(
                 with pytest.raises(PortError) as failed:
                     await api.patch(NODES.ref("a"), {})
                 outputs.append(format_error(failed.value))
-            server.default_handler = respond(200, node("a"))
+            server.default_handler = respond(200, raw_node("a"))
             outputs += [repr(api), repr(vars(api)), repr(vars(api._credential_source))]
 
 

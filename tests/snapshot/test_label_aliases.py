@@ -20,7 +20,7 @@ def pool(*requirements):
     return node_pool(requirements=requirements or [ON_DEMAND], template=AKS_CLASS)
 
 
-def node(name, zone, labels, *conditions, topology_keys=None):
+def zonal_node(name, zone, labels, *conditions, topology_keys=None):
     driver = {"name": "csi.example.com", "nodeID": name, "topologyKeys": topology_keys}
     return [
         *member(name, *conditions, labels={names.ZONE: zone, **labels}),
@@ -46,8 +46,8 @@ def cluster(key, zone, value, topology_keys):
     """Node "b" is drifted and has a volume. The zone of node "a" would be chosen otherwise."""
     return [
         pool(),
-        *node("a", "+", {}),
-        *node("b", zone, {key: value}, "Drifted", topology_keys=topology_keys),
+        *zonal_node("a", "+", {}),
+        *zonal_node("b", zone, {key: value}, "Drifted", topology_keys=topology_keys),
         *with_volume("db", "b", key, value),
     ]
 
@@ -81,7 +81,7 @@ def test_a_label_that_no_driver_derives_from_the_zone_is_no_alias(value, topolog
 
 
 def test_one_node_that_disagrees_rules_an_alias_out():
-    items = [*node("a", "x", {GKE: "x"}), *node("b", "y", {GKE: "x"})]
+    items = [*zonal_node("a", "x", {GKE: "x"}), *zonal_node("b", "y", {GKE: "x"})]
 
     assert load_snapshot(*items).store.label_aliases == {}
     assert list(load_snapshot(*items[:3]).store.label_aliases) == [GKE]
@@ -98,9 +98,9 @@ def test_in_a_plan_the_alias_outlasts_the_node_that_showed_it():
 
 def test_a_pool_and_a_pod_may_name_the_alias():
     items = [pool(ON_DEMAND, requirement(AZURE, "z-2", "z-3"))]
-    items += [*node("a", "z-1", {AZURE: "z-1"}), *node("c", "z-2", {AZURE: "z-2"})]
+    items += [*zonal_node("a", "z-1", {AZURE: "z-1"}), *zonal_node("c", "z-2", {AZURE: "z-2"})]
     items += [
-        *node("b", "z-3", {AZURE: "z-3"}, "Drifted"),
+        *zonal_node("b", "z-3", {AZURE: "z-3"}, "Drifted"),
         pod("p", "b", nodeSelector={AZURE: "z-3"}),
     ]
 
@@ -109,7 +109,7 @@ def test_a_pool_and_a_pod_may_name_the_alias():
 
 def test_the_priority_of_an_azure_node_is_its_capacity_type():
     items = [pool(requirement(PRIORITY, "regular", "spot"))]
-    items += node("a", "z", {PRIORITY: "regular"}, "Drifted")
+    items += zonal_node("a", "z", {PRIORITY: "regular"}, "Drifted")
     items += [pod("p", "a", nodeSelector={PRIORITY: "regular"})]
 
     assert get_replacements(plan(items), "capacityType") == [names.ON_DEMAND]
@@ -118,7 +118,7 @@ def test_the_priority_of_an_azure_node_is_its_capacity_type():
 @pytest.mark.parametrize(("bound", "count"), [("7", 1), ("8", 0)])
 def test_a_bound_on_azures_cpu_label_selects_instance_types(bound, count):
     items = [pool(requirement("kubernetes.azure.com/sku-cpu", bound, operator="Gt"))]
-    items += [*node("a", "z", {}, "Drifted"), pod("p", "a")]
+    items += [*zonal_node("a", "z", {}, "Drifted"), pod("p", "a")]
     items[0]["spec"]["template"]["spec"]["requirements"] += [
         requirement(names.INSTANCE_TYPE, "m5.large", "m5.2xlarge")
     ]
@@ -153,7 +153,10 @@ def spread_over(key, *, labelled="abc"):
         conditions = ["Drifted"] if name == "c" else []
         web = pod(name, name, cpu="7", topologySpreadConstraints=[spread])
         web["metadata"]["labels"] = {"app": "web"}
-        items += [*node(name, zone, {key: zone} if name in labelled else {}, *conditions), web]
+        items += [
+            *zonal_node(name, zone, {key: zone} if name in labelled else {}, *conditions),
+            web,
+        ]
     return items
 
 
@@ -173,7 +176,11 @@ def test_an_alias_that_a_node_lacks_divides_the_nodes_in_another_way_than_the_zo
 
 @pytest.mark.parametrize("key", ["karpenter.azure.com/sku-family", "kubernetes.azure.com/os-sku"])
 def test_a_pod_may_select_a_providers_label_that_its_pool_does_not_name(key):
-    items = [pool(), *node("a", "z", {key: "x"}, "Drifted"), pod("p", "a", nodeSelector={key: "x"})]
+    items = [
+        pool(),
+        *zonal_node("a", "z", {key: "x"}, "Drifted"),
+        pod("p", "a", nodeSelector={key: "x"}),
+    ]
 
     result = plan(items)
 
@@ -183,6 +190,10 @@ def test_a_pod_may_select_a_providers_label_that_its_pool_does_not_name(key):
 
 def test_a_providers_label_is_not_predicted_if_nodes_of_one_kind_differ():
     key = "kubernetes.azure.com/os-sku"
-    items = [pool(), *node("a", "z", {key: "x"}, "Drifted"), *node("b", "z", {key: "y"})]
+    items = [
+        pool(),
+        *zonal_node("a", "z", {key: "x"}, "Drifted"),
+        *zonal_node("b", "z", {key: "y"}),
+    ]
 
     assert get_replacements(plan([*items, pod("p", "a", nodeSelector={key: "x"})])) == []

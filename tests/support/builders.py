@@ -3,6 +3,9 @@
 The defaults are a Ready managed node of a NodePool, a running ReplicaSet pod and an initialized
 NodeClaim. ``pool_kinds`` explains how a test asks for Provisioners instead.
 ``moment(30)`` is thirty seconds after NOW.
+
+``node`` and ``pod`` return model objects. ``node_manifest`` and ``pod_manifest`` return the API
+form, for servers and dumps. A subject that needs other defaults calls one of these.
 """
 
 from __future__ import annotations
@@ -19,7 +22,7 @@ from unmoor.model import kinds, names
 from unmoor.model.cloudprovider.types import CloudInstance, InstanceState
 from unmoor.model.config.settings import Settings
 from unmoor.model.core.label_selector import LabelSelector
-from unmoor.model.core.meta import Condition, ObjectMeta, OwnerReference, TimedCondition
+from unmoor.model.core.meta import JSON, Condition, ObjectMeta, OwnerReference, TimedCondition
 from unmoor.model.core.node import Node, NodeSpec, NodeStatus
 from unmoor.model.core.pdb import (
     PodDisruptionBudget,
@@ -83,6 +86,41 @@ def owner(kind: str, name: str, uid: str = "") -> OwnerReference:
 
 REPLICA_SET = owner("ReplicaSet", "web")
 DAEMON_SET = owner("DaemonSet", "agent")
+
+
+def node_manifest(
+    name: str,
+    meta: Mapping = {},
+    *,
+    capacity: JSON | None = None,
+    conditions: Any = (),
+    **spec: Any,
+) -> JSON:
+    """A node in API form, with only the given fields. All of its capacity is allocatable."""
+    body = {"apiVersion": "v1", "kind": "Node", "metadata": {"name": name, **meta}}
+    if spec:
+        body["spec"] = spec
+    if capacity is not None:
+        body["status"] = {
+            "capacity": capacity,
+            "allocatable": capacity,
+            "conditions": [*conditions],
+        }
+    return body
+
+
+def pod_manifest(
+    name: str, meta: Mapping = {}, *, on: str = "", status: JSON | None = None, **spec: Any
+) -> JSON:
+    """A pod in API form, with the given fields and by default one container."""
+    if "containers" not in spec:
+        spec["containers"] = [{"name": "main", "image": "img:1"}]
+    if on:
+        spec.setdefault("nodeName", on)
+    body = {"apiVersion": "v1", "kind": "Pod", "metadata": {"name": name, **meta}, "spec": spec}
+    if status is not None:
+        body["status"] = status
+    return body
 
 
 class NodeFields(TypedDict, total=False):

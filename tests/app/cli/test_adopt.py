@@ -10,6 +10,7 @@ import yaml
 
 from tests.support.app import kubectl_dumps
 from tests.support.app.loopback_cluster import LoopbackCluster
+from tests.support.builders import node_manifest
 from tests.support.kube.fake_server import FakeServer, ManualClock, respond, status
 from tests.support.model.v1_manifests import node_claim, node_pool
 from unmoor.analysis.apply.next_action import ApplyMode
@@ -201,8 +202,7 @@ async def test_declining_surges_after_the_adoption_gives_the_command_for_it(clus
 async def test_release_names_the_nodes_that_a_stopped_controller_left_tainted(cluster, key):
     taints = [{"key": key, "effect": "NoSchedule"}]
     for name, pool, spec in (("a", "web", taints), ("b", "web", []), ("c", "batch", taints)):
-        metadata = {"name": name, "labels": {names.NODE_POOL: pool}}
-        node = {"apiVersion": "v1", "kind": "Node", "metadata": metadata, "spec": {"taints": spec}}
+        node = node_manifest(name, {"labels": {names.NODE_POOL: pool}}, taints=spec)
         await cluster.api.create(Ref("Node", name), node)
     await cluster.run("adopt", "web")
 

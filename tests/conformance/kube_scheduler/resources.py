@@ -10,71 +10,71 @@ CPU = "Insufficient cpu"
 GPU = "example.com/gpu"
 
 
-def _node(name: str, cpu: str, **extra: str) -> JSON:
+def _sized(name: str, cpu: str, **extra: str) -> JSON:
     return node(name, allocatable={"cpu": cpu, **extra})
 
 
 def requests_of_containers_add_up() -> ConformanceCase:
     both = [container(cpu="600m"), container(cpu="600m")]
-    return ConformanceCase([_node("a", "1"), _node("b", "1200m")], pod(containers=both), "b", CPU)
+    return ConformanceCase([_sized("a", "1"), _sized("b", "1200m")], pod(containers=both), "b", CPU)
 
 
 def bound_pod_requests_count() -> ConformanceCase:
-    cluster = [_node("a", "2"), _node("b", "2"), pod("old", on="a", cpu="1500m")]
+    cluster = [_sized("a", "2"), _sized("b", "2"), pod("old", on="a", cpu="1500m")]
     return ConformanceCase(cluster, pod(cpu="1"), "b", CPU)
 
 
 def limit_defaults_request() -> ConformanceCase:
     """The API server fills it in before kube-scheduler sees the pod."""
     pod_spec = [container(limits={"cpu": "2"})]
-    return ConformanceCase([_node("a", "1"), _node("b", "2")], pod(containers=pod_spec), "b", CPU)
+    return ConformanceCase([_sized("a", "1"), _sized("b", "2")], pod(containers=pod_spec), "b", CPU)
 
 
 def request_wins_over_limit() -> ConformanceCase:
     pod_spec = [container(cpu="1", limits={"cpu": "64"})]
     return ConformanceCase(
-        [_node("a", "900m"), _node("b", "1")], pod(containers=pod_spec), "b", CPU
+        [_sized("a", "900m"), _sized("b", "1")], pod(containers=pod_spec), "b", CPU
     )
 
 
 def largest_init_container_counts() -> ConformanceCase:
     pod_spec = pod(cpu="1", initContainers=[container(cpu="3"), container(cpu="2")])
-    return ConformanceCase([_node("a", "2900m"), _node("b", "3")], pod_spec, "b", CPU)
+    return ConformanceCase([_sized("a", "2900m"), _sized("b", "3")], pod_spec, "b", CPU)
 
 
 def sidecar_adds_to_containers() -> ConformanceCase:
     pod_spec = pod(cpu="1", initContainers=[container(cpu="1", always=True)])
-    return ConformanceCase([_node("a", "1900m"), _node("b", "2")], pod_spec, "b", CPU)
+    return ConformanceCase([_sized("a", "1900m"), _sized("b", "2")], pod_spec, "b", CPU)
 
 
 def sidecar_adds_to_later_init_containers() -> ConformanceCase:
     before = [container(cpu="1", always=True), container(cpu="2")]
     return ConformanceCase(
-        [_node("a", "2900m"), _node("b", "3")], pod(cpu="1", initContainers=before), "b", CPU
+        [_sized("a", "2900m"), _sized("b", "3")], pod(cpu="1", initContainers=before), "b", CPU
     )
 
 
 def sidecar_does_not_add_to_earlier_init_containers() -> ConformanceCase:
     before = [container(cpu="2"), container(cpu="1", always=True)]
     return ConformanceCase(
-        [_node("a", "1900m"), _node("b", "2")], pod(cpu="500m", initContainers=before), "b", CPU
+        [_sized("a", "1900m"), _sized("b", "2")], pod(cpu="500m", initContainers=before), "b", CPU
     )
 
 
 def overhead_adds_to_effective_request() -> ConformanceCase:
     pod_spec = pod(cpu="1", initContainers=[container(cpu="2")], overhead={"cpu": "500m"})
-    return ConformanceCase([_node("a", "2400m"), _node("b", "2500m")], pod_spec, "b", CPU)
+    return ConformanceCase([_sized("a", "2400m"), _sized("b", "2500m")], pod_spec, "b", CPU)
 
 
 def pod_level_request_replaces_containers() -> ConformanceCase:
     pod_spec = pod(cpu="500m", resources={"requests": {"cpu": "2"}})
-    return ConformanceCase([_node("a", "1900m"), _node("b", "2")], pod_spec, "b", CPU)
+    return ConformanceCase([_sized("a", "1900m"), _sized("b", "2")], pod_spec, "b", CPU)
 
 
 def pod_level_request_replaces_init_containers() -> ConformanceCase:
     pod_spec = pod(cpu="500m", resources={"requests": {"cpu": "2"}})
     pod_spec["spec"]["initContainers"] = [container(cpu="2")]
-    return ConformanceCase([_node("a", "1900m"), _node("b", "2")], pod_spec, "b", CPU)
+    return ConformanceCase([_sized("a", "1900m"), _sized("b", "2")], pod_spec, "b", CPU)
 
 
 def pod_level_request_leaves_other_resources() -> ConformanceCase:
@@ -88,25 +88,25 @@ def pod_level_request_leaves_other_resources() -> ConformanceCase:
 
 def overhead_adds_to_pod_level_request() -> ConformanceCase:
     pod_spec = pod(resources={"requests": {"cpu": "2"}}, overhead={"cpu": "1"})
-    return ConformanceCase([_node("a", "2900m"), _node("b", "3")], pod_spec, "b", CPU)
+    return ConformanceCase([_sized("a", "2900m"), _sized("b", "3")], pod_spec, "b", CPU)
 
 
 def pod_level_limit_defaults_request() -> ConformanceCase:
     pod_spec = pod(resources={"limits": {"cpu": "2"}})
-    return ConformanceCase([_node("a", "1900m"), _node("b", "2")], pod_spec, "b", CPU)
+    return ConformanceCase([_sized("a", "1900m"), _sized("b", "2")], pod_spec, "b", CPU)
 
 
 def container_requests_win_over_pod_level_limit() -> ConformanceCase:
     """The API server takes their sum for the request of the pod."""
     pod_spec = pod(resources={"limits": {"cpu": "3"}})
     pod_spec["spec"]["containers"] = [container(cpu="1"), container(cpu="500m")]
-    return ConformanceCase([_node("a", "1400m"), _node("b", "1500m")], pod_spec, "b", CPU)
+    return ConformanceCase([_sized("a", "1400m"), _sized("b", "1500m")], pod_spec, "b", CPU)
 
 
 def one_container_request_wins_over_pod_level_limit() -> ConformanceCase:
     pod_spec = pod(resources={"limits": {"cpu": "3"}})
     pod_spec["spec"]["containers"] = [container(cpu="1"), container()]
-    return ConformanceCase([_node("a", "900m"), _node("b", "1")], pod_spec, "b", CPU)
+    return ConformanceCase([_sized("a", "900m"), _sized("b", "1")], pod_spec, "b", CPU)
 
 
 def shrinking_pod_keeps_actual_requests() -> ConformanceCase:
@@ -120,7 +120,7 @@ def shrinking_pod_keeps_actual_requests() -> ConformanceCase:
 
 
 def every_pod_uses_one_pod_slot() -> ConformanceCase:
-    cluster = [_node("a", "4", pods="1"), _node("b", "4", pods="2"), pod("x", on="a")]
+    cluster = [_sized("a", "4", pods="1"), _sized("b", "4", pods="2"), pod("x", on="a")]
     return ConformanceCase([*cluster, pod("y", on="b")], pod(), "b", "Too many pods")
 
 
@@ -148,7 +148,7 @@ def ephemeral_storage_is_a_resource() -> ConformanceCase:
 
 
 def pod_without_requests_fits_full_node() -> ConformanceCase:
-    return ConformanceCase([_node("a", "1"), pod("old", on="a", cpu="1")], pod(), "a")
+    return ConformanceCase([_sized("a", "1"), pod("old", on="a", cpu="1")], pod(), "a")
 
 
 def overcommitted_node_fits_other_resources() -> ConformanceCase:
@@ -165,15 +165,15 @@ def overcommitted_resource_fits_no_request() -> ConformanceCase:
 
 def terminal_pod_frees_resources() -> ConformanceCase:
     old = as_terminal(pod("old", on="a", cpu="1"))
-    return ConformanceCase([_node("a", "1"), old], pod(cpu="1"), "a")
+    return ConformanceCase([_sized("a", "1"), old], pod(cpu="1"), "a")
 
 
 def terminating_pod_keeps_resources() -> ConformanceCase:
     old = as_terminating(pod("old", on="a", cpu="1"))
-    return ConformanceCase([_node("a", "1"), old, _node("b", "1")], pod(cpu="1"), "b", CPU)
+    return ConformanceCase([_sized("a", "1"), old, _sized("b", "1")], pod(cpu="1"), "b", CPU)
 
 
 def cpu_is_rounded_up_to_millicores() -> ConformanceCase:
     """Each container is rounded separately."""
     pod_spec = pod(containers=[container(cpu="500100u"), container(cpu="500100u")])
-    return ConformanceCase([_node("a", "1001m"), _node("b", "1002m")], pod_spec, "b", CPU)
+    return ConformanceCase([_sized("a", "1001m"), _sized("b", "1002m")], pod_spec, "b", CPU)

@@ -12,6 +12,7 @@ from typing import NamedTuple
 
 import pytest
 
+from tests.support.builders import pod_manifest
 from tests.support.e2e.karpenter import conditions, deployment, node_claim, node_pool
 from tests.support.e2e.random_clusters import real_runs
 from unmoor.model import names
@@ -66,8 +67,7 @@ def build_pods(name, claims):
         node = claims[f"{name}-{index}"]["status"]["nodeName"]
         for number, cpu in enumerate(requests):
             spec = deployment(name, pool=name, cpu=cpu, nodeName=node)["spec"]["template"]["spec"]
-            metadata = {"name": f"{name}-{index}-{number}", "annotations": annotations}
-            yield {"apiVersion": "v1", "kind": "Pod", "metadata": metadata, "spec": spec}
+            yield pod_manifest(f"{name}-{index}-{number}", {"annotations": annotations}, **spec)
 
 
 @pytest.fixture(scope="module")

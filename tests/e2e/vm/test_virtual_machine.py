@@ -13,6 +13,7 @@ import pytest
 
 from hack.release.manifests import CHART
 from tests.support.app.redfish import PASSWORD
+from tests.support.builders import pod_manifest
 from tests.support.controlplane import NodeMonitor
 from tests.support.docs import guides
 from tests.support.docs.guide_shell import run_in_bash
@@ -149,8 +150,7 @@ def start_pods(machine, prefix, *roles):
             "terminationGracePeriodSeconds": 3600,
             "priorityClassName": names.SYSTEM_NODE_CRITICAL if role == "dns" else "",
         }
-        pod = {"apiVersion": "v1", "kind": "Pod", "metadata": {"name": name}, "spec": spec}
-        machine.cluster.plane.create(pod)
+        machine.cluster.plane.create(pod_manifest(name, **spec))
     machine.cluster.wait_for_pods(prefix, len(roles))
 
 

@@ -2,15 +2,16 @@ from collections.abc import Iterable, Mapping
 
 import pytest
 
+from tests.support.builders import node_manifest, pod_manifest
+from tests.support.conformance.decoding import read
 from unmoor.engine.pods import requests
 from unmoor.engine.reasons import Constraint
 from unmoor.engine.scheduling import filters
 from unmoor.engine.scheduling.nodes import ExistingNode
 from unmoor.engine.snapshot.state_node import NodeSources, build_state_node
-from unmoor.model.core.meta import ObjectMeta
-from unmoor.model.core.node import Node, NodeSpec, NodeStatus
+from unmoor.model.core.node import Node
 from unmoor.model.core.node_selector import NodeSelector, NodeSelectorTerm
-from unmoor.model.core.pod import Pod, PodSpec, PodStatus
+from unmoor.model.core.pod import Pod, PodSpec
 from unmoor.model.core.pod_spec import Affinity, Container, NodeAffinity, ResourceRequirements
 from unmoor.model.core.taint import Taint, Toleration
 from unmoor.model.quantity import QuantityError
@@ -24,14 +25,12 @@ SOFT_TAINT = Taint(key="old", effect="PreferNoSchedule")
 ANY_TAINT = Toleration(operator="Exists")
 
 
-def node(
+def ssd_node(
     *, cordoned: bool = False, taints: tuple[Taint, ...] = (), cpu: str = "4", pods: int = 10
 ) -> Node:
-    return Node(
-        metadata=ObjectMeta(name="a", labels={"disk": "ssd", "cores": "4"}),
-        spec=NodeSpec(unschedulable=cordoned, taints=taints),
-        status=NodeStatus(allocatable={"cpu": cpu, "memory": "8Gi", "pods": pods}),
-    )
+    meta = {"labels": {"disk": "ssd", "cores": "4"}}
+    capacity = {"cpu": cpu, "memory": "8Gi", "pods": pods}
+    return read(node_manifest("a", meta, capacity=capacity, unschedulable=cordoned, taints=taints))
 
 
 def container(cpu: str = "", *, limit: str = "", restart_policy: str | None = None) -> Container:
@@ -44,8 +43,8 @@ def container(cpu: str = "", *, limit: str = "", restart_policy: str | None = No
     )
 
 
-def pod(spec: PodSpec = PodSpec(containers=(container("1"),)), phase: str = "Running") -> Pod:
-    return Pod(metadata=ObjectMeta(name="p"), spec=spec, status=PodStatus(phase=phase))
+def pod_with(spec: PodSpec = PodSpec(containers=(container("1"),)), phase: str = "Running") -> Pod:
+    return read(pod_manifest("p", status={"phase": phase}) | {"spec": spec})
 
 
 def free_on(target: Node, existing: Iterable[Pod]) -> Mapping[str, int]:
@@ -71,8 +70,8 @@ def with_node_affinity(*terms: tuple[tuple[str, str, tuple[str, ...]], ...]) -> 
 
 
 def run_filters(spec: PodSpec, target: Node, *existing: Pod) -> list[tuple[Constraint, str]]:
-    amounts = requests.pod_requests(pod(spec))
-    failures = filters.filter_daemon_pod(pod(spec), target)
+    amounts = requests.pod_requests(pod_with(spec))
+    failures = filters.filter_daemon_pod(pod_with(spec), target)
     failures += filters.filter_resources(amounts, free_on(target, existing))
     return [(failure.constraint, failure.subject) for failure in failures]
 
@@ -80,74 +79,74 @@ def run_filters(spec: PodSpec, target: Node, *existing: Pod) -> list[tuple[Const
 @pytest.mark.parametrize(
     ("spec", "target", "expected"),
     [
-        pytest.param(PodSpec(), node(), [], id="an unconstrained node accepts any pod"),
+        pytest.param(PodSpec(), ssd_node(), [], id="an unconstrained node accepts any pod"),
         pytest.param(
-            PodSpec(), node(cordoned=True), [(Constraint.UNSCHEDULABLE, "a")], id="cordoned"
+            PodSpec(), ssd_node(cordoned=True), [(Constraint.UNSCHEDULABLE, "a")], id="cordoned"
         ),
         pytest.param(
             PodSpec(),
-            node(cordoned=True, taints=(CORDON,)),
+            ssd_node(cordoned=True, taints=(CORDON,)),
             [(Constraint.UNSCHEDULABLE, "a")],
             id="cordon and its taint are one reason",
         ),
         pytest.param(
             PodSpec(),
-            node(taints=(CORDON,)),
+            ssd_node(taints=(CORDON,)),
             [(Constraint.TAINT, "node.kubernetes.io/unschedulable:NoSchedule")],
             id="the cordon taint alone rejects",
         ),
         pytest.param(
             PodSpec(tolerations=(ANY_TAINT,)),
-            node(cordoned=True, taints=(CORDON, DEDICATED, ROTTEN)),
+            ssd_node(cordoned=True, taints=(CORDON, DEDICATED, ROTTEN)),
             [],
             id="a wildcard toleration matches every taint",
         ),
         pytest.param(
             PodSpec(),
-            node(taints=(DEDICATED, SOFT_TAINT, ROTTEN)),
+            ssd_node(taints=(DEDICATED, SOFT_TAINT, ROTTEN)),
             [(Constraint.TAINT, "dedicated:NoSchedule"), (Constraint.TAINT, "rotten:NoExecute")],
             id="hard taints are reported, soft taints are not",
         ),
-        pytest.param(PodSpec(node_selector={"disk": "ssd"}), node(), [], id="selector matches"),
+        pytest.param(PodSpec(node_selector={"disk": "ssd"}), ssd_node(), [], id="selector matches"),
         pytest.param(
             PodSpec(node_selector={"disk": "hdd", "gpu": "yes"}),
-            node(),
+            ssd_node(),
             [(Constraint.NODE_SELECTOR, "disk"), (Constraint.NODE_SELECTOR, "gpu")],
             id="two selector mismatches",
         ),
         pytest.param(
             with_node_affinity((("disk", "In", ("hdd",)),), (("cores", "Gt", ("3",)),)),
-            node(),
+            ssd_node(),
             [],
             id="one term of the affinity is enough",
         ),
         pytest.param(
             with_node_affinity((("disk", "In", ("ssd",)), ("cores", "Gt", ("4",)))),
-            node(),
+            ssd_node(),
             [(Constraint.NODE_AFFINITY, "a")],
             id="all expressions of a term must hold",
         ),
         pytest.param(
             with_node_affinity(),
-            node(),
+            ssd_node(),
             [(Constraint.NODE_AFFINITY, "a")],
             id="no terms match no node",
         ),
         pytest.param(
             with_node_affinity((("disk", "Sounds", ("good",)),)),
-            node(),
+            ssd_node(),
             [(Constraint.NODE_AFFINITY, "a")],
             id="invalid affinity",
         ),
         pytest.param(
             PodSpec(containers=(container("4001m"),)),
-            node(),
+            ssd_node(),
             [(Constraint.RESOURCES, "cpu")],
             id="too large",
         ),
-        pytest.param(PodSpec(containers=(container("4"),)), node(), [], id="exactly full"),
+        pytest.param(PodSpec(containers=(container("4"),)), ssd_node(), [], id="exactly full"),
         pytest.param(
-            PodSpec(), node(pods=0), [(Constraint.RESOURCES, "pods")], id="pod limit reached"
+            PodSpec(), ssd_node(pods=0), [(Constraint.RESOURCES, "pods")], id="pod limit reached"
         ),
     ],
 )
@@ -156,10 +155,10 @@ def test_node_filters(spec: PodSpec, target: Node, expected: list[tuple[Constrai
 
 
 def test_resource_failure_reports_shortfall() -> None:
-    existing = pod(PodSpec(containers=(container("3"),)))
-    free = free_on(node(), [existing])
+    existing = pod_with(PodSpec(containers=(container("3"),)))
+    free = free_on(ssd_node(), [existing])
 
-    amounts = requests.pod_requests(pod(PodSpec(containers=(container("1500m"),))))
+    amounts = requests.pod_requests(pod_with(PodSpec(containers=(container("1500m"),))))
 
     (failure,) = filters.filter_resources(amounts, free)
 
@@ -229,7 +228,7 @@ def test_resource_failure_reports_shortfall() -> None:
     ],
 )
 def test_requests(spec: PodSpec, cpu_milli: int) -> None:
-    assert requests.pod_requests(pod(spec)) == {"cpu": cpu_milli, "pods": 1}
+    assert requests.pod_requests(pod_with(spec)) == {"cpu": cpu_milli, "pods": 1}
 
 
 @pytest.mark.parametrize(
@@ -243,16 +242,16 @@ def test_requests(spec: PodSpec, cpu_milli: int) -> None:
 )
 def test_negative_requests_are_rejected(spec: PodSpec) -> None:
     with pytest.raises(QuantityError, match=r"'-\w+' .* resource cpu; must be 0 or more"):
-        requests.pod_requests(pod(spec))
+        requests.pod_requests(pod_with(spec))
 
 
 def test_terminal_pods_use_no_resources() -> None:
-    done = pod(PodSpec(containers=(container("3"),)), phase="Succeeded")
+    done = pod_with(PodSpec(containers=(container("3"),)), phase="Succeeded")
 
-    assert free_on(node(), [done])["cpu"] == 4000
+    assert free_on(ssd_node(), [done])["cpu"] == 4000
 
 
 def test_daemon_filter_ignores_resources() -> None:
-    large = pod(PodSpec(containers=(container("64"),)))
+    large = pod_with(PodSpec(containers=(container("64"),)))
 
-    assert filters.filter_daemon_pod(large, node()) == ()
+    assert filters.filter_daemon_pod(large, ssd_node()) == ()

@@ -12,7 +12,7 @@ from cryptography import x509
 from tests.support.kube.certificates import CertificateAuthority
 from tests.support.kube.clients import get, new_client, sent_tokens
 from tests.support.kube.exec_plugins import V1, V1BETA1, FakePlugin, credential_output, timestamp_at
-from tests.support.kube.fake_server import FakeServer, ManualClock, node, respond
+from tests.support.kube.fake_server import FakeServer, ManualClock, raw_node, respond
 from tests.support.kube.kubeconfigs import SECRET_MARKER, inline, write
 from unmoor.kube.auth.exec_plugin import MAX_OUTPUT_BYTES
 from unmoor.kube.client import CredentialsUnavailable
@@ -45,7 +45,7 @@ async def test_plugin_certificate_is_rotated(clock: ManualClock, tmp_path: Path)
     async def record_client(request: Any) -> Any:
         peer = request.transport.get_extra_info("peercert")
         client_names.append(dict(part[0] for part in peer["subject"])["commonName"])
-        return await respond(200, node("a"))(request)
+        return await respond(200, raw_node("a"))(request)
 
     async with FakeServer(tls=context) as server:
         server.default_handler = record_client

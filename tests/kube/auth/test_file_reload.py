@@ -11,7 +11,13 @@ import pytest
 from cryptography import x509
 
 from tests.support.kube.certificates import CertificateAuthority, IssuedCertificate
-from tests.support.kube.fake_server import FakeServer, ManualClock, node, respond, respond_status
+from tests.support.kube.fake_server import (
+    FakeServer,
+    ManualClock,
+    raw_node,
+    respond,
+    respond_status,
+)
 from tests.support.kube.kubeconfigs import inline, kubeconfig, load_file, write
 from unmoor.kube.auth.file_reload import MAX_FILE_BYTES, RELOAD_INTERVAL_S, read_small_file
 from unmoor.kube.client import KubeApi
@@ -51,7 +57,7 @@ class MutualTlsServer(FakeServer):
         reply = (
             respond_status(401, "Unauthorized")
             if name in self.rejected_names
-            else respond(200, node("a"))
+            else respond(200, raw_node("a"))
         )
         return await reply(request)
 

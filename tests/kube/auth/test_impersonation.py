@@ -6,7 +6,7 @@ from typing import Any
 import pytest
 
 from tests.support.kube.clients import new_client
-from tests.support.kube.fake_server import FakeServer, ManualClock, event, node, stream_body
+from tests.support.kube.fake_server import FakeServer, ManualClock, event, raw_node, stream_body
 from tests.support.kube.kubeconfigs import kubeconfig, load_file, write
 from unmoor.kube.auth.types import Impersonation
 from unmoor.model.kinds import NODES
@@ -26,7 +26,7 @@ async def test_every_request_has_impersonation_headers(
     async with new_client(server, FULL_IMPERSONATION, clock, file) as api:
         await api.get(NODES.ref("a"))
         await api.patch(NODES.ref("a"), {})
-        server.handlers.append(stream_body(event("ADDED", node("b"))))
+        server.handlers.append(stream_body(event("ADDED", raw_node("b"))))
         [_ async for _ in api.watch(NODES, since="1")]
 
     assert len(server.requests) == 3

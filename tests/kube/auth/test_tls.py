@@ -16,7 +16,7 @@ from tests.support.kube.fake_server import (
     FakeServer,
     ManualClock,
     event,
-    node,
+    raw_node,
     respond,
     stream_body,
 )
@@ -43,7 +43,7 @@ def new_tls_server(
         context.verify_mode = ssl.CERT_REQUIRED
         context.load_verify_locations(cadata=CA.certificate)
     server = FakeServer(tls=context)
-    server.default_handler = respond(200, node("a"))
+    server.default_handler = respond(200, raw_node("a"))
     return server
 
 
@@ -54,14 +54,14 @@ async def get_node(server: FakeServer, **config: Any) -> dict[str, Any]:
 
 async def test_server_signed_by_ca_is_trusted(tmp_path: Path) -> None:
     async with new_tls_server(tmp_path, SERVER) as server:
-        assert await get_node(server, ca_data=CA.certificate) == node("a")
+        assert await get_node(server, ca_data=CA.certificate) == raw_node("a")
 
 
 async def test_intermediate_ca_is_trusted_without_its_root(tmp_path: Path) -> None:
     intermediate, sibling = CertificateAuthority("one", CA), CertificateAuthority("two", CA)
     identity = intermediate.issue("server", x509.IPAddress(ip_address("127.0.0.1")))
     async with new_tls_server(tmp_path, identity) as server:
-        assert await get_node(server, ca_data=intermediate.certificate) == node("a")
+        assert await get_node(server, ca_data=intermediate.certificate) == raw_node("a")
         with pytest.raises(Unreachable, match="CERTIFICATE_VERIFY_FAILED"):
             await get_node(server, ca_data=sibling.certificate)
 
@@ -81,12 +81,12 @@ async def test_tls_server_name_overrides_host(tmp_path: Path) -> None:
             await get_node(server, ca_data=CA.certificate)
 
         named = await get_node(server, ca_data=CA.certificate, tls_server_name="api.internal")
-        assert named == node("a")
+        assert named == raw_node("a")
 
 
 async def test_insecure_skips_verification(tmp_path: Path) -> None:
     async with new_tls_server(tmp_path, DNS_ONLY_SERVER) as server:
-        assert await get_node(server, is_insecure=True) == node("a")
+        assert await get_node(server, is_insecure=True) == raw_node("a")
 
 
 @pytest.mark.parametrize("source", ["inline", "by path"])
@@ -106,7 +106,7 @@ async def test_client_certificate_from_kubeconfig(tmp_path: Path, source: str) -
         async with KubeApi(config, clock=ManualClock(), random=Random(1)) as api:
             response = await api.get(NODES.ref("a"))
 
-    assert response == node("a")
+    assert response == raw_node("a")
 
 
 @pytest.mark.parametrize("case", ["nobody", "a stranger"])
@@ -162,7 +162,7 @@ def test_invalid_pem_is_rejected_at_construction(fields: dict[str, Any], problem
 
 async def test_closed_watch_leaves_no_connection(tmp_path: Path) -> None:
     async with new_tls_server(tmp_path, SERVER) as server:
-        server.default_handler = stream_body(event("ADDED", node("a")), then="hang")
+        server.default_handler = stream_body(event("ADDED", raw_node("a")), then="hang")
         api = server.api(ca_data=CA.certificate)
         events = api.watch(NODES, since="1")
         await anext(events)

@@ -10,6 +10,7 @@ import pytest
 from tests.support import builders
 from tests.support.builders import disruption
 from tests.support.lifecycle.environment import FakeEnvironment, FakeReconciler
+from tests.support.lifecycle.scenarios import get_node
 from tests.support.policy.priced_cluster import (
     SMALL,
     consolidating_pool,
@@ -21,7 +22,6 @@ from unmoor.lifecycle.effects import Patch, RecordRanks
 from unmoor.model.config.settings import Settings
 from unmoor.model.core import taint
 from unmoor.model.core.meta import Object
-from unmoor.model.core.node import Node
 from unmoor.model.core.taint import Rank, Taint
 from unmoor.model.disruption import Disruption, DisruptionPhase
 from unmoor.model.kinds import DISRUPTIONS, NODES, PODS
@@ -75,12 +75,6 @@ def tainted_names(env: FakeEnvironment) -> str:
 
 def patched_names(env: FakeEnvironment) -> list[str]:
     return [effect.ref.name for effect in env.effects_by_type(Patch)]
-
-
-def get_node(env: FakeEnvironment, name: str) -> Node:
-    current = env.view.node(name)
-    assert current is not None
-    return current
 
 
 def finish_commands(

@@ -8,8 +8,9 @@ from tests.support import builders
 from tests.support.builders import IDENTITY, NOW, moment, replace_fields
 from tests.support.lifecycle import lost_node
 from tests.support.lifecycle.environment import FakeEnvironment, FakeReconciler
-from tests.support.lifecycle.lost_node import ON, get_node, is_tainted
+from tests.support.lifecycle.lost_node import ON, is_tainted
 from tests.support.lifecycle.out_of_service import RECONCILER, tainted_env
+from tests.support.lifecycle.scenarios import get_node
 from unmoor.lifecycle.effects import Observe, Patch
 from unmoor.lifecycle.shutdown import forced_detach, out_of_service
 from unmoor.lifecycle.termination import controller as termination_controller
@@ -48,13 +49,13 @@ def test_only_stopped_and_terminated_are_proof(state: str | None) -> None:
 @pytest.mark.parametrize(
     ("node", "settings"),
     [
-        pytest.param(lost_node.node("True"), ON, id="ready"),
-        pytest.param(lost_node.node(), Settings(), id="off by default"),
-        pytest.param(lost_node.node(is_ours=False), ON, id="unmanaged"),
-        pytest.param(lost_node.node(provider_id="gce://a"), ON, id="another cloud"),
-        pytest.param(lost_node.node(provider_id=""), ON, id="no provider id"),
+        pytest.param(lost_node.lost_node("True"), ON, id="ready"),
+        pytest.param(lost_node.lost_node(), Settings(), id="off by default"),
+        pytest.param(lost_node.lost_node(is_ours=False), ON, id="unmanaged"),
+        pytest.param(lost_node.lost_node(provider_id="gce://a"), ON, id="another cloud"),
+        pytest.param(lost_node.lost_node(provider_id=""), ON, id="no provider id"),
         pytest.param(
-            lost_node.node(taints=(replace_fields(TAINT, effect="NoSchedule"),)),
+            lost_node.lost_node(taints=(replace_fields(TAINT, effect="NoSchedule"),)),
             ON,
             id="tainted manually",
         ),
@@ -97,8 +98,8 @@ def test_proof_age_counts_from_its_request(took_s: float, *, is_proof: bool) -> 
     [
         pytest.param(lost_node.lease(1), id="lease renewed"),
         pytest.param(lost_node.lease(-3600), id="lease renewed by a slow clock"),
-        pytest.param(lost_node.node("True"), id="ready"),
-        pytest.param(replace_fields(lost_node.node(), metadata__uid="another"), id="namesake"),
+        pytest.param(lost_node.lost_node("True"), id="ready"),
+        pytest.param(replace_fields(lost_node.lost_node(), metadata__uid="another"), id="namesake"),
     ],
 )
 def test_node_activity_invalidates_proof(update: Object) -> None:
@@ -125,7 +126,7 @@ def test_a_kubelet_that_reports_before_the_patch_arrives_makes_it_fail() -> None
 
 @pytest.mark.parametrize("skew_s", [0, 3600])
 def test_new_instance_with_old_name_is_not_tainted_while_lease_renews(skew_s: int) -> None:
-    env = lost_node.make_env(lost_node.node("False"), state="terminated")
+    env = lost_node.make_env(lost_node.lost_node("False"), state="terminated")
     for second in range(0, 100, 10):
         env.put(lost_node.lease(second + skew_s))
         env.run(RECONCILER, for_s=10)
@@ -160,12 +161,12 @@ def test_either_source_proves_and_either_vetoes(
 @pytest.mark.parametrize(
     ("obj", "overrides"),
     [
-        (lost_node.node(annotations={names.PAUSED: "true"}), {}),
+        (lost_node.lost_node(annotations={names.PAUSED: "true"}), {}),
         (builders.node_pool(annotations={names.PAUSED: "true"}), {}),
         (builders.node_pool(annotations={names.OBSERVE: "true"}), {}),
-        (lost_node.node(), {"settings": replace_fields(ON, paused="true")}),
-        (lost_node.node(), {"settings": replace_fields(ON, observe=METHODS)}),
-        (lost_node.node(), {"identity": replace_fields(IDENTITY, is_observing=True)}),
+        (lost_node.lost_node(), {"settings": replace_fields(ON, paused="true")}),
+        (lost_node.lost_node(), {"settings": replace_fields(ON, observe=METHODS)}),
+        (lost_node.lost_node(), {"identity": replace_fields(IDENTITY, is_observing=True)}),
     ],
 )
 def test_paused_or_observing_only_reports(obj: Object, overrides: dict[str, Any]) -> None:
@@ -181,7 +182,9 @@ def test_own_taint_is_removed_when_node_is_ready_and_clean(settings: Settings) -
     """Covers F05."""
     other = Taint(key="team", effect="NoSchedule")
     stale = builders.pod(tolerations=(Toleration(operator="Exists"),))
-    env = tainted_env(lost_node.node(taints=(other,)), stale, lost_node.db(), *lost_node.VOLUME)
+    env = tainted_env(
+        lost_node.lost_node(taints=(other,)), stale, lost_node.db(), *lost_node.VOLUME
+    )
     env.view.settings = settings
     env.restart()
     lost_node.set_ready(env, "True")
@@ -291,7 +294,7 @@ def test_a_node_outlives_its_node_claim_for_a_bounded_time_to_free_volumes(
 ) -> None:
     """Covers R20."""
     env = lost_node.make_env(
-        lost_node.node(deleted_at=NOW), *volume, state=state, settings=settings
+        lost_node.lost_node(deleted_at=NOW), *volume, state=state, settings=settings
     )
     env.settle(TERMINATION, RECONCILER)
     assert bool(env.names("Node")) == is_held
@@ -305,7 +308,7 @@ def test_a_node_outlives_its_node_claim_for_a_bounded_time_to_free_volumes(
 @pytest.mark.parametrize("state", ["stopped", "terminated", None])
 def test_user_taint_frees_volumes_before_node_is_removed(state: str | None) -> None:
     """Covers R20."""
-    node = lost_node.node(deleted_at=NOW, taints=(TAINT,))
+    node = lost_node.lost_node(deleted_at=NOW, taints=(TAINT,))
     env = lost_node.make_env(node, *lost_node.VOLUME, state=state, settings=Settings())
     env.run(TERMINATION, for_s=30)
     assert env.names("Node")
@@ -318,7 +321,7 @@ def test_user_taint_frees_volumes_before_node_is_removed(state: str | None) -> N
 @pytest.mark.parametrize("state", ["stopped", "running"])
 def test_stopped_instance_is_not_awaited_to_unmount(state: str) -> None:
     env = lost_node.make_env(
-        lost_node.node(deleted_at=NOW), *lost_node.VOLUME, state=state, settings=Settings()
+        lost_node.lost_node(deleted_at=NOW), *lost_node.VOLUME, state=state, settings=Settings()
     )
     env.run(TERMINATION, for_s=30)
 
@@ -343,9 +346,9 @@ def test_a_forced_detach_is_warned_of_before_and_after() -> None:
 @pytest.mark.parametrize(
     "node",
     [
-        lost_node.node("True"),
-        lost_node.node(taints=(TAINT,)),
-        replace_fields(lost_node.node(), status__volumes_in_use=("another",)),
+        lost_node.lost_node("True"),
+        lost_node.lost_node(taints=(TAINT,)),
+        replace_fields(lost_node.lost_node(), status__volumes_in_use=("another",)),
     ],
     ids=["ready", "out of service", "unmounted"],
 )
@@ -361,7 +364,7 @@ def test_other_detaches_are_not_warned_of(node: Object) -> None:
 
 @pytest.mark.parametrize("is_unmounted", [True, False])
 def test_an_unmount_may_be_seen_after_its_detach(*, is_unmounted: bool) -> None:
-    env = lost_node.make_env(lost_node.node("False"), *lost_node.VOLUME)
+    env = lost_node.make_env(lost_node.lost_node("False"), *lost_node.VOLUME)
     env.run(FORCED, for_s=12)
     env.drop(lost_node.ATTACHMENT)
     env.run(FORCED, for_s=2)

@@ -48,20 +48,24 @@ def test_refuses_running_restarting_or_unknown_instance(state: str | None) -> No
 
 
 def test_no_check_can_be_skipped() -> None:
-    assert run(lost_node.make_env(lost_node.node("True"))) == "refused node-not-ready"
+    assert run(lost_node.make_env(lost_node.lost_node("True"))) == "refused node-not-ready"
     assert run(lost_node.make_env(lost_node.lease(-1))) == "checking kubelet-silent"
     assert (
         run(lost_node.make_env(), heartbeat=power_state.LeaseHeartbeat(NOW, 0))
         == "refused kubelet-silent"
     )
-    assert run(lost_node.make_env(lost_node.node(provider_id="gce://a"))) == "refused powered-off"
+    assert (
+        run(lost_node.make_env(lost_node.lost_node(provider_id="gce://a"))) == "refused powered-off"
+    )
     assert run(lost_node.make_env(), REMOVE) == "untainted taint-removed"
 
 
 def test_the_taint_is_removed_on_request_after_pods_moved_and_the_node_recovered() -> None:
     meta = ObjectMeta(name="db", namespace="shop", uid="db")
     db = StatefulSet(metadata=meta, spec=StatefulSetSpec(replicas=1))
-    env = lost_node.make_env(lost_node.node(is_ours=False), db, lost_node.db(), *lost_node.VOLUME)
+    env = lost_node.make_env(
+        lost_node.lost_node(is_ours=False), db, lost_node.db(), *lost_node.VOLUME
+    )
 
     assert run(env) == run(env, REMOVE) == "moving pods-gone"
     assert out_of_service_taint.get_controller_taint(lost_node.get_node(env)) is None
@@ -79,14 +83,14 @@ def test_the_taint_is_removed_on_request_after_pods_moved_and_the_node_recovered
 
 @pytest.mark.parametrize("renewed_s", [-60, -1])
 def test_stops_when_tainted_instance_is_running(renewed_s: int) -> None:
-    node = lost_node.node(taints=(TAINT,))
+    node = lost_node.lost_node(taints=(TAINT,))
     env = lost_node.make_env(node, lost_node.db(), lost_node.lease(renewed_s), state="running")
 
     assert run(env) == "refused powered-off"
 
 
 def test_stops_when_tainted_node_renews_its_lease() -> None:
-    env = lost_node.make_env(lost_node.node(taints=(TAINT,)), lost_node.db())
+    env = lost_node.make_env(lost_node.lost_node(taints=(TAINT,)), lost_node.db())
 
     assert run(env, heartbeat=power_state.LeaseHeartbeat(NOW, 0)) == "refused powered-off"
 
@@ -148,7 +152,7 @@ def test_outlook_for_pods_and_volumes(taint: Taint, pod: Pod, of_pod: str, of_vo
 
     Covers R25.
     """
-    env = lost_node.make_env(lost_node.node(taints=(taint,)), pod, *lost_node.VOLUME)
+    env = lost_node.make_env(lost_node.lost_node(taints=(taint,)), pod, *lost_node.VOLUME)
 
     first, second = describe_next_steps(
         get_lost_node_status(env.view, lost_node.get_node(env), env.moment)

@@ -166,7 +166,7 @@ def test_node_claim_is_collected_once_node_is_not_ready() -> None:
 
 
 def test_kubelet_reporting_not_ready_counts_as_alive() -> None:
-    env = FakeEnvironment(node_claim(), lost_node.node("False"), LIVE_LEASE)
+    env = FakeEnvironment(node_claim(), lost_node.lost_node("False"), LIVE_LEASE)
     env.run(GARBAGE_COLLECTION, MACHINE, TERMINATION, for_s=30)
 
     assert env.effects_by_type(Delete) == []
@@ -174,7 +174,7 @@ def test_kubelet_reporting_not_ready_counts_as_alive() -> None:
 
 @pytest.mark.parametrize("power", PowerState)
 def test_unresponsive_node_is_kept_while_fencing_reports_power_on(power: PowerState) -> None:
-    env = FakeEnvironment(node_claim(), lost_node.node(deleted_at=builders.NOW))
+    env = FakeEnvironment(node_claim(), lost_node.lost_node(deleted_at=builders.NOW))
     env.view._observations[QueryKind.POWER]["uid-node-a"] = Observation(env.moment, power)
     env.run(TERMINATION, for_s=HEARTBEAT_TIMEOUT_S - 10, tick_s=10)
     assert bool(env.names("Node")) == (power is PowerState.ON)

@@ -5,6 +5,7 @@ from datetime import timedelta
 import msgspec
 import pytest
 
+from tests.support.builders import pod_manifest
 from unmoor.model import names
 from unmoor.model.core.node import Node
 from unmoor.model.core.pod import Pod
@@ -36,7 +37,7 @@ def build(struct, name, metadata, **fields):
     return msgspec.convert({"metadata": metadata, **fields}, struct)
 
 
-def pod(name, annotations=None, *, revision="v1", ready=True, age_s=10, **metadata):
+def replica(name, annotations=None, *, revision="v1", ready=True, age_s=10, **metadata):
     metadata = {
         "labels": {names.POD_TEMPLATE_HASH: revision},
         "annotations": annotations or {},
@@ -44,14 +45,14 @@ def pod(name, annotations=None, *, revision="v1", ready=True, age_s=10, **metada
         "creationTimestamp": ago(age_s),
     } | metadata
     status = {"phase": "Running", "conditions": [{"type": "Ready", "status": str(ready)}]}
-    return build(Pod, name, metadata, spec={"nodeName": "a"}, status=status)
+    return build(Pod, name, **pod_manifest(name, metadata, on="a", status=status, containers=[]))
 
 
 def released(name="old", annotations=None, *, since_s=60, restored=False, adopted=False, **options):
     marks = {names.SURGE_HASH: "v1", names.SURGE_SINCE: ago(since_s)} | (annotations or {})
     labels = {names.SURGING: "command"} | ({names.POD_TEMPLATE_HASH: "v1"} if restored else {})
     owners = [owner("Deployment", "web", controller=False), *[owner("ReplicaSet", "v1")] * adopted]
-    return pod(name, marks, age_s=9000, labels=labels, ownerReferences=owners, **options)
+    return replica(name, marks, age_s=9000, labels=labels, ownerReferences=owners, **options)
 
 
 def build_view(pods, sizes, replicas=1, rejected=None):
@@ -70,14 +71,14 @@ def build_view(pods, sizes, replicas=1, rejected=None):
     return View.from_objects(node, deployment, *replica_sets, *pods, observations=writes)
 
 
-OLD, STARTING, NEW = released(), pod("new", ready=False), pod("new")
-ROLLED, ROLLING = pod("next", revision="v2"), pod("next", revision="v2", ready=False)
-SIBLING = pod("sibling", age_s=9000)
+OLD, STARTING, NEW = released(), replica("new", ready=False), replica("new")
+ROLLED, ROLLING = replica("next", revision="v2"), replica("next", revision="v2", ready=False)
+SIBLING = replica("sibling", age_s=9000)
 CASES = {
     "the new pod is not ready": ("RESTORE old", [OLD, STARTING], {"v1": 1}),
     "the new pod was never created": ("RESTORE old", [OLD], {"v1": 1}),
     "the new pod is ready": ("MARK_SURPLUS new", [OLD, NEW, SIBLING], {"v1": 2}, 2),
-    "the new pod is marked": ("RESTORE old", [OLD, pod("new", SURPLUS)], {"v1": 1}),
+    "the new pod is marked": ("RESTORE old", [OLD, replica("new", SURPLUS)], {"v1": 1}),
     "the pod is protected, and the new one may become ready": (
         "MARK_SURPLUS new",
         [released(annotations=PROTECTED), STARTING],
@@ -90,7 +91,7 @@ CASES = {
     ),
     "a protected sibling is not ready": (
         "KEEP old",
-        [OLD, NEW, pod("sibling", PROTECTED, ready=False, age_s=9000)],
+        [OLD, NEW, replica("sibling", PROTECTED, ready=False, age_s=9000)],
         {"v1": 2},
         2,
     ),
@@ -165,7 +166,7 @@ def test_a_surge_needs_as_many_pods_as_were_ready_before_it(recorded, replicas, 
     assert surge.get_needed(build_view([old], {"v1": replicas}, replicas), old) == needed
 
 
-MARKED = pod("new", SURPLUS | {names.SURGE_DELETION_COST: ""})
+MARKED = replica("new", SURPLUS | {names.SURGE_DELETION_COST: ""})
 
 
 @pytest.mark.parametrize(

@@ -6,7 +6,7 @@ import pytest
 import yaml
 
 from tests.support import builders
-from tests.support.runtime.shutdown_harness import periods, pod, table
+from tests.support.runtime.shutdown_harness import local_pod, periods, table
 from unmoor.model.core.meta import with_meta
 from unmoor.policy.shutdown import status
 from unmoor.policy.shutdown.config import Bucket, Config, parse
@@ -41,7 +41,7 @@ SPARSE = table({100000: 300, 1000: 120, 0: 60})
 def test_pod_joins_highest_bucket_not_above_its_priority(
     config: Config, phases: list[list[int]]
 ) -> None:
-    pods = [pod(str(priority), priority) for phase in reversed(phases) for priority in phase]
+    pods = [local_pod(str(priority), priority) for phase in reversed(phases) for priority in phase]
 
     assert [
         [entry.priority for entry in p.pods] for p in build_schedule(config, pods).phases
@@ -57,7 +57,7 @@ def test_dense_priority_table() -> None:
     expected |= {10000: 180, 9999: 120, 1000: 120, 999: 60, 0: 60, -5: 60, None: 60}
 
     result = build_schedule(
-        parse(yaml.safe_load(DENSE)).config, [pod(str(entry), entry) for entry in expected]
+        parse(yaml.safe_load(DENSE)).config, [local_pod(str(entry), entry) for entry in expected]
     )
 
     assert {entry.name: entry.grace_s for entry in result.pods} == {
@@ -71,21 +71,21 @@ def test_sparse_priority_table() -> None:
     """A pod between two listed priorities joins the phase of the lower one. Covers GRP-4."""
     expected = {100000: 300, 10000: 120, 1000: 120, 0: 60}
 
-    result = build_schedule(SPARSE, [pod(str(entry), entry) for entry in expected])
+    result = build_schedule(SPARSE, [local_pod(str(entry), entry) for entry in expected])
 
     assert {entry.priority: entry.grace_s for entry in result.pods} == expected
     assert [len(entry.pods) for entry in result.phases] == [1, 2, 1]
 
 
 def test_phase_with_only_finished_pods_takes_no_time() -> None:
-    result = build_schedule(SPARSE, [pod("done", phase="Succeeded"), pod("b", 10000)])
+    result = build_schedule(SPARSE, [local_pod("done", phase="Succeeded"), local_pod("b", 10000)])
 
     assert (result.requested_s, result.total_s, result.phases[1].starts_by_s) == (480, 120, 0)
 
 
 def test_pod_keeps_shorter_grace_period() -> None:
     """Covers S03."""
-    result = build_schedule(table({0: 60}), [pod("a", 0, 30), pod("b", 0, 300)])
+    result = build_schedule(table({0: 60}), [local_pod("a", 0, 30), local_pod("b", 0, 300)])
 
     assert [(entry.grace_s, entry.is_shortened) for entry in result.pods] == [
         (30, False),
@@ -97,7 +97,7 @@ def test_static_pod_with_critical_class_name_goes_last() -> None:
     """Covers S05."""
     static = builders.pod("etcd", priority_class="system-node-critical", owners=())
 
-    result = build_schedule(periods(30, 10), [static, pod("csi", CRITICAL)])
+    result = build_schedule(periods(30, 10), [static, local_pod("csi", CRITICAL)])
 
     assert [len(entry.pods) for entry in result.phases] == [0, 2]
 
@@ -106,7 +106,7 @@ def test_static_pod_with_critical_class_name_goes_last() -> None:
 def test_logind_limit_cuts_off_pods(limit_s: int | None, cut: str) -> None:
     """Covers S06."""
     result = build_schedule(
-        periods(45, 15), [pod("a", 0, 5), pod("b"), pod("c", CRITICAL)], limit_s
+        periods(45, 15), [local_pod("a", 0, 5), local_pod("b"), local_pod("c", CRITICAL)], limit_s
     )
 
     assert "".join(entry.name for entry in result.pods if entry.is_cut_off) == cut
@@ -126,7 +126,7 @@ def test_logind_limit_cuts_off_pods(limit_s: int | None, cut: str) -> None:
 def test_effective_grace_period(
     deletion_s: int | None, override_s: int | None, expected_s: int
 ) -> None:
-    deleted = with_meta(pod("a", 0, 30), deletion_grace_period_seconds=deletion_s)
+    deleted = with_meta(local_pod("a", 0, 30), deletion_grace_period_seconds=deletion_s)
 
     assert get_effective_grace_s(deleted, override_s) == expected_s
 
@@ -141,7 +141,7 @@ def test_terminated_pod_is_failed_unless_succeeded(phase: str) -> None:
     """Covers MGR-1."""
     message = "Pod was terminated in response to imminent node shutdown."
 
-    result = status.terminated(pod("a", phase=phase), EPOCH)["status"]
+    result = status.terminated(local_pod("a", phase=phase), EPOCH)["status"]
 
     target, *others = result.pop("conditions")
     after = phase if phase == "Succeeded" else "Failed"

@@ -15,7 +15,7 @@ from unmoor.model.kinds import MACHINES, NODES, Resource
 Setup = Callable[[InformerHarness], Any]
 
 
-def node(name: str, provider_id: str = "") -> Setup:
+def put_node(name: str, provider_id: str = "") -> Setup:
     spec = {"providerID": provider_id} if provider_id else {}
     return lambda env: env.api.put("Node", name, spec=spec)
 
@@ -44,21 +44,21 @@ def state_node_names(env: InformerHarness) -> list[str]:
     ("before", "expected"),
     [
         pytest.param(  # T195
-            all_of(node("a", "sim:///a"), node("b", "sim:///b")), ["a", "b"], id="T195"
+            all_of(put_node("a", "sim:///a"), put_node("b", "sim:///b")), ["a", "b"], id="T195"
         ),
-        pytest.param(all_of(node("a"), node("b")), ["a", "b"], id="T196"),  # T196
+        pytest.param(all_of(put_node("a"), put_node("b")), ["a", "b"], id="T196"),  # T196
         pytest.param(  # T198
             all_of(machine("m-a", "sim:///a"), machine("m-b", "sim:///b")),
             ["m-a", "m-b"],
             id="T198",
         ),
         pytest.param(  # T199
-            all_of(node("a", "sim:///a"), node("b"), machine("m-c", "sim:///c")),
+            all_of(put_node("a", "sim:///a"), put_node("b"), machine("m-c", "sim:///c")),
             ["a", "b", "m-c"],
             id="T199",
         ),
         pytest.param(  # T200
-            all_of(node("a", "sim:///a"), machine("m-a", "sim:///a")), ["a"], id="T200"
+            all_of(put_node("a", "sim:///a"), machine("m-a", "sim:///a")), ["a"], id="T200"
         ),
     ],
 )
@@ -75,12 +75,12 @@ def test_it_stays_synced_while_nodes_get_their_provider_ids() -> None:
 
     async def scenario(env: InformerHarness) -> None:
         await env.informer.wait_synced()
-        node("a", "sim:///a")(env)
+        put_node("a", "sim:///a")(env)
         await advance_time(0.1)
         assert env.informer.is_synced
         assert state_node_names(env) == ["a"]
 
-    before = all_of(node("a"), machine("m-a", "sim:///a"))
+    before = all_of(put_node("a"), machine("m-a", "sim:///a"))
     run_informer(scenario, resources=(NODES, MACHINES), before=before)
 
 
@@ -92,7 +92,7 @@ def test_synced_with_a_node_claim_without_provider_id() -> None:
         assert [key[1] for key in env.store.all(MACHINES)] == ["m-b"]
         assert state_node_names(env) == ["a"]
 
-    before = all_of(node("a", "sim:///a"), machine("m-b", ""))
+    before = all_of(put_node("a", "sim:///a"), machine("m-b", ""))
     run_informer(scenario, resources=(NODES, MACHINES), before=before)
 
 
@@ -116,5 +116,5 @@ def test_not_synced_until_both_kinds_are_listed(
         await env.informer.wait_synced()
         assert state_node_names(env) == ["a"]
 
-    existing = all_of(node("a", "sim:///a"), machine("m-a", "sim:///a"))
+    existing = all_of(put_node("a", "sim:///a"), machine("m-a", "sim:///a"))
     run_informer(scenario, resources=resources, before=all_of(existing, second_list_is_slow))

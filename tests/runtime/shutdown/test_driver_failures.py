@@ -9,7 +9,13 @@ from hypothesis import given
 from hypothesis import strategies as st
 from msgspec.structs import replace
 
-from tests.support.runtime.shutdown_harness import FAULTS, ShutdownHarness, periods, pod, table
+from tests.support.runtime.shutdown_harness import (
+    FAULTS,
+    ShutdownHarness,
+    local_pod,
+    periods,
+    table,
+)
 from tests.support.sim.cluster import in_virtual_time
 from unmoor.lifecycle.shutdown import graceful, protocol
 from unmoor.lifecycle.shutdown.protocol import (
@@ -39,7 +45,7 @@ async def run_scenario(faults: dict[str | tuple[str, int], str]) -> ShutdownHarn
         await env.wait(0.5)
         env.logind.cancel()
         await env.wait(8)
-        env.node.pods["new"] = pod("new")
+        env.node.pods["new"] = local_pod("new")
         env.logind.request_shutdown()
         await env.wait(LIMIT_S + 0.001)
         assert not env.logind.locks, faults
@@ -64,7 +70,7 @@ def test_the_lock_is_released_whichever_call_fails(fault: str) -> None:
 
 @in_virtual_time
 async def test_a_bug_in_the_state_machine_is_raised_and_frees_the_lock() -> None:
-    env = ShutdownHarness(pods=[replace(pod("broken"), spec=None)])
+    env = ShutdownHarness(pods=[replace(local_pod("broken"), spec=None)])
 
     with pytest.raises(AttributeError):
         await env.shut_down()
@@ -123,7 +129,9 @@ async def test_after_any_events_the_manager_agrees_with_logind(
     processes: list[list[tuple[str, float]]],
     faults: dict[str | tuple[str, int], str],
 ) -> None:
-    env = ShutdownHarness(table(seconds), [pod(str(n), n) for n in range(len(stops_s))], limit_s=5)
+    env = ShutdownHarness(
+        table(seconds), [local_pod(str(n), n) for n in range(len(stops_s))], limit_s=5
+    )
     env.node.stop_s = dict(zip(env.node.pods, stops_s, strict=True))
     env.faults = faults
     for number, steps in enumerate(processes, 1):

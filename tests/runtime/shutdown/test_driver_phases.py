@@ -7,7 +7,7 @@ import asyncio
 import pytest
 
 from tests.support import builders
-from tests.support.runtime.shutdown_harness import BOTH, ShutdownHarness, periods, pod, table
+from tests.support.runtime.shutdown_harness import BOTH, ShutdownHarness, local_pod, periods, table
 from tests.support.sim.cluster import in_virtual_time
 from unmoor.lifecycle.shutdown.phases import MAX_LATE_PODS
 from unmoor.lifecycle.shutdown.protocol import Record
@@ -18,8 +18,8 @@ from unmoor.policy.shutdown.config import CRITICAL_PRIORITY, Bucket, Config
 from unmoor.sim.virtual_time import EPOCH
 
 UNMOUNT = "Failed while waiting for all the volumes belonging to Pods in this group to unmount"
-FOUR = (*BOTH, pod("a", 0, 2), pod("b", CRITICAL_PRIORITY, 2))
-ANY_PHASE = tuple(pod(phase, phase=phase) for phase in ("Running", "Failed", "Succeeded"))
+FOUR = (*BOTH, local_pod("a", 0, 2), local_pod("b", CRITICAL_PRIORITY, 2))
+ANY_PHASE = tuple(local_pod(phase, phase=phase) for phase in ("Running", "Failed", "Succeeded"))
 
 
 @pytest.mark.parametrize(
@@ -27,10 +27,10 @@ ANY_PHASE = tuple(pod(phase, phase=phase) for phase in ("Running", "Failed", "Su
     [
         (periods(30, 10), BOTH, [20, 10]),  # MGR-2
         (periods(30, 10), FOUR, [20, 2, 10, 2]),  # MGR-3
-        (periods(30, 10), (*FOUR, pod("c", 0, 1000)), [20, 2, 20, 10, 2]),  # MGR-4
+        (periods(30, 10), (*FOUR, local_pod("c", 0, 1000)), [20, 2, 20, 10, 2]),  # MGR-4
         (periods(30, 0), BOTH, [30, 0]),  # MGR-5
         (periods(5, 5), BOTH, [0, 5]),  # MGR-9
-        (periods(30, 10), (pod("a", 0, 20), pod("b", 0, 0)), [20, 0]),  # MGR-15
+        (periods(30, 10), (local_pod("a", 0, 20), local_pod("b", 0, 0)), [20, 0]),  # MGR-15
     ],
 )
 @in_virtual_time
@@ -89,7 +89,7 @@ async def test_30_and_10_seconds_give_regular_pods_20_and_critical_pods_10() -> 
 )
 @in_virtual_time
 async def test_a_priority_table_is_run_as_written(seconds: dict[int, int], kills: object) -> None:
-    pods = [pod("a", 100000), pod("b", 10000), pod("c", 1000), pod("unset")]
+    pods = [local_pod("a", 100000), local_pod("b", 10000), local_pod("c", 1000), local_pod("unset")]
     total_s = sum(seconds.values())
     async with ShutdownHarness(table(seconds), pods, total_s).running() as env:
         env.node.stop_s = dict.fromkeys(env.node.pods, 999)
@@ -101,7 +101,7 @@ async def test_a_priority_table_is_run_as_written(seconds: dict[int, int], kills
 @in_virtual_time
 async def test_a_kill_that_overruns_does_not_hold_the_next_bucket() -> None:
     """Covers SHD-1."""
-    env = ShutdownHarness(table({1: 10, 2: 20}), [pod("a", 1), pod("b", 2)])
+    env = ShutdownHarness(table({1: 10, 2: 20}), [local_pod("a", 1), local_pod("b", 2)])
     env.node.stop_s = {"a": 60, "b": 60}
     await env.shut_down()
 
@@ -126,7 +126,9 @@ async def test_the_volume_wait_adds_no_time(fault: str, released_at: int) -> Non
 @in_virtual_time
 async def test_empty_buckets_are_skipped() -> None:
     """Covers SHD-3."""
-    env = await ShutdownHarness(table({0: 3600, 5: 10, 9: 3600}), [pod("a", 5)], 8000).shut_down()
+    env = await ShutdownHarness(
+        table({0: 3600, 5: 10, 9: 3600}), [local_pod("a", 5)], 8000
+    ).shut_down()
 
     assert (env.kills, env.times("release")) == ([(0, "a", 10)], [1])
 
@@ -232,7 +234,7 @@ async def test_a_second_signal_after_the_end_runs_again() -> None:
         await env.signal(0.5)
         env.logind.emit(True)  # R71: this one is part of the run
         await env.wait(9.5)
-        env.node.pods["late"] = pod("late")
+        env.node.pods["late"] = local_pod("late")
         env.logind.emit(True)
         await env.wait(10)
 
@@ -269,7 +271,7 @@ async def test_one_error_for_each_pod_still_mounted(
     count: int, unmount_at: int, errors: int
 ) -> None:
     names = [f"p{number}" for number in range(count)]
-    env = ShutdownHarness(table({0: 1}), [pod(name) for name in names])
+    env = ShutdownHarness(table({0: 1}), [local_pod(name) for name in names])
     env.node.stop_s, env.node.unmount_at = dict.fromkeys(names, 0), dict.fromkeys(names, unmount_at)
     await env.shut_down()
 
@@ -329,10 +331,10 @@ async def test_each_lock_is_closed_once() -> None:
 )
 @in_virtual_time
 async def test_a_late_pod_holds_the_lock_in_any_stage(at: float, killed: object) -> None:
-    async with ShutdownHarness(pods=[pod("web")]).running() as env:
+    async with ShutdownHarness(pods=[local_pod("web")]).running() as env:
         env.node.write_s, env.node.unmount_at, env.node.stop_s = 3, {"web": 2}, {"late": 10}
         await env.signal(at)
-        env.driver.pod_bound(pod("late"))
+        env.driver.pod_bound(local_pod("late"))
         await env.wait(60)
 
         assert env.kills[1:] == [killed]
@@ -377,9 +379,9 @@ async def test_exit_after_cancel_waits_for_mark_removal(fault: str, exit_at: flo
 @in_virtual_time
 async def test_a_late_pod_waits_for_its_phase_when_a_priority_is_listed_twice() -> None:
     config = Config(by_priority=(Bucket(0, 5), Bucket(0, 5), Bucket(9, 5)))
-    async with ShutdownHarness(config, [pod("a", 0), pod("b", 1)]).running() as env:
+    async with ShutdownHarness(config, [local_pod("a", 0), local_pod("b", 1)]).running() as env:
         await env.signal(0.5)
-        env.driver.pod_bound(pod("late", 9))
+        env.driver.pod_bound(local_pod("late", 9))
         await env.wait(60)
 
         assert env.kills == [(0, "a", 5), (1, "b", 5), (2, "late", 5)]
@@ -390,7 +392,7 @@ async def test_a_late_pod_after_the_last_phase_gets_the_time_that_is_left() -> N
     async with ShutdownHarness().running() as env:
         env.node.write_s, env.node.stop_s["web"] = 3, 20
         await env.signal(22)
-        env.driver.pod_bound(pod("late"))
+        env.driver.pod_bound(local_pod("late"))
         await env.wait(60)
 
         assert env.kills[2:] == [(22, "late", 8)]

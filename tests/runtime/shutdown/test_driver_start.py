@@ -7,7 +7,7 @@ from datetime import timedelta
 import pytest
 from msgspec.structs import replace
 
-from tests.support.runtime.shutdown_harness import ShutdownHarness, periods, pod, table
+from tests.support.runtime.shutdown_harness import ShutdownHarness, local_pod, periods, table
 from tests.support.sim.cluster import in_virtual_time
 from unmoor.lifecycle.shutdown.protocol import Record
 from unmoor.policy.shutdown.config import Config
@@ -214,7 +214,7 @@ async def test_the_end_time_goes_into_the_end_gauge() -> None:
 async def test_a_restart_after_the_phases_keeps_their_times(lasts_s: float) -> None:
     async with ShutdownHarness().running() as env:
         await env.signal(50)
-    env.node.pods["replacement"] = pod("replacement")
+    env.node.pods["replacement"] = local_pod("replacement")
     async with env.running():
         await env.wait(lasts_s)
 

@@ -14,6 +14,7 @@ from pathlib import Path
 import pytest
 
 from tests.support.app.loopback_cluster import UNMOOR
+from tests.support.builders import node_manifest
 from tests.support.real_time import TIMEOUT_S, wait_until
 from tests.support.sim import sim_up
 from tests.support.sim.sim_up import SimProcess, run_expecting_failure
@@ -149,10 +150,7 @@ async def test_duplicate_signal_is_ignored(tmp_path: Path) -> None:
 async def test_forced_exit_removes_kubeconfig(tmp_path: Path) -> None:
     """The process blocks on a full stdout pipe; a later second signal ends it."""
     path, nodes = tmp_path / "kubeconfig", tmp_path / "nodes.json"
-    items = [
-        {"apiVersion": "v1", "kind": "Node", "metadata": {"name": f"n{number}"}}
-        for number in range(100)
-    ]
+    items = [node_manifest(f"n{number}") for number in range(100)]
     nodes.write_text(json.dumps({"apiVersion": "v1", "kind": "List", "items": items}))
     read_fd, write_fd = os.pipe()
     fcntl.fcntl(write_fd, fcntl.F_SETPIPE_SZ, 4096)

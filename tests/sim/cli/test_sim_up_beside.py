@@ -6,6 +6,7 @@ import json
 import pytest
 
 from tests.support import karpenter_dump
+from tests.support.builders import pod_manifest
 from tests.support.real_time import wait_until
 from tests.support.sim.sim_up import start_sim
 from unmoor.app.bundled import find_example
@@ -17,10 +18,9 @@ SAMPLE = find_example("sample-eks.json.gz")
 
 
 def pod_for(instance_type):
-    containers, selector = [{"name": "a", "image": "a"}], {names.INSTANCE_TYPE: instance_type}
     # Otherwise Karpenter may evict the pod, and remove its node, before the test has read them.
-    metadata = {"name": "a", "annotations": {names.DO_NOT_DISRUPT: "true"}}
-    return {"metadata": metadata, "spec": {"containers": containers, "nodeSelector": selector}}
+    meta = {"annotations": {names.DO_NOT_DISRUPT: "true"}}
+    return pod_manifest("a", meta, nodeSelector={names.INSTANCE_TYPE: instance_type})
 
 
 def list_conditions(obj):

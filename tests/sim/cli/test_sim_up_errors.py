@@ -10,6 +10,7 @@ from typing import Any
 import pytest
 from click.testing import CliRunner
 
+from tests.support.builders import node_manifest, pod_manifest
 from unmoor.app.bundled import find_example
 from unmoor.app.cli import main
 from unmoor.sim import fault_catalog
@@ -98,16 +99,14 @@ def test_faults_are_listed() -> None:
     assert all(f"  {name} " in output for name in fault_catalog.FAULT_DESCRIPTIONS)
 
 
-def pod(**metadata: Any) -> dict[str, Any]:
-    meta = {"name": "web-1", "namespace": "default", "uid": "u-1", **metadata}
-    spec = {"containers": [{"name": "c", "image": "c"}], "nodeName": "a"}
-    return {"apiVersion": "v1", "kind": "Pod", "metadata": meta, "spec": spec}
+def web_pod(**metadata: Any) -> dict[str, Any]:
+    return pod_manifest("web-1", {"namespace": "default", "uid": "u-1", **metadata}, on="a")
 
 
 def test_dump_without_owners_is_rejected(tmp_path: Path) -> None:
     """The garbage collector would delete its pods immediately."""
     owner = {"apiVersion": "apps/v1", "kind": "ReplicaSet", "name": "web", "uid": "u-0"}
-    dump = {"kind": "List", "apiVersion": "v1", "items": [pod(ownerReferences=[owner])]}
+    dump = {"kind": "List", "apiVersion": "v1", "items": [web_pod(ownerReferences=[owner])]}
 
     code, output = call("--load=-", f"--kubeconfig={tmp_path / 'k'}", stdin=json.dumps(dump))
 
@@ -127,9 +126,8 @@ def test_all_missing_owners_are_reported_together(tmp_path: Path) -> None:
         "name": "m",
         "uid": "u-9",
     }
-    meta = {"name": "a", "uid": "u-2", "ownerReferences": [node_claim]}
-    node = {"apiVersion": "v1", "kind": "Node", "metadata": meta}
-    items = [pod(ownerReferences=[web]), node]
+    node = node_manifest("a", {"uid": "u-2", "ownerReferences": [node_claim]})
+    items = [web_pod(ownerReferences=[web]), node]
     dump = {"kind": "List", "apiVersion": "v1", "items": items}
 
     code, output = call("--load=-", f"--kubeconfig={tmp_path / 'k'}", stdin=json.dumps(dump))
@@ -166,7 +164,7 @@ def test_invalid_object_is_reported(
     tmp_path: Path, overrides: dict[str, Any], expected: str
 ) -> None:
     file = tmp_path / "pod.json"
-    file.write_text(json.dumps({**pod(), **overrides}))
+    file.write_text(json.dumps({**web_pod(), **overrides}))
 
     code, output = call(f"--load={file}", f"--kubeconfig={tmp_path / 'k'}")
 

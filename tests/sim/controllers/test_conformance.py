@@ -15,6 +15,7 @@ from typing import Any
 import pytest
 
 from tests.support import controlplane
+from tests.support.builders import node_manifest
 from tests.support.sim.cluster import TYPES_BY_NAME, workload
 from tests.support.sim.storage import FOREVER_S
 from unmoor.kube.client import KubeApi
@@ -64,10 +65,8 @@ class ConformanceHarness:
     async def node(self, name: str) -> None:
         capacity = {"cpu": "8", "memory": "16Gi", "pods": "100"}
         conditions = [{"type": "Ready", "status": "True", "reason": "KubeletReady"}]
-        status = {"capacity": capacity, "allocatable": capacity, "conditions": conditions}
-        labels = {HOLLOW_LABEL: "true", "case": self.namespace}
-        meta = {"name": name, "labels": labels}
-        body = {"apiVersion": "v1", "kind": "Node", "metadata": meta, "status": status}
+        meta = {"labels": {HOLLOW_LABEL: "true", "case": self.namespace}}
+        body = node_manifest(name, meta, capacity=capacity, conditions=conditions)
         await self.api.create(kinds.NODES.ref(name), body)
 
     async def create(self, resource: Resource[Any], name: str, spec: JSON) -> None:

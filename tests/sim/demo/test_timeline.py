@@ -302,7 +302,7 @@ def test_finished_command_reports_moved_pods(
 def test_out_of_service_taint_is_reported_with_proof() -> None:
     recorder, untainted, self_tainted = (
         TimelineHarness(),
-        lost_node.node(),
+        lost_node.lost_node(),
         lost_node.get_node(tainted_env()),
     )
     for old, new in (

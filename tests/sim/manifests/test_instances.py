@@ -7,6 +7,7 @@ from typing import Any
 
 import pytest
 
+from tests.support.builders import node_manifest
 from unmoor.model import kinds, names
 from unmoor.model.core.meta import JSON
 from unmoor.sim.manifests.instances import add_simulated_instances
@@ -26,8 +27,8 @@ def machine(name: str = "m", provider_id: str = "aws:///us-east-1b/i-1", **meta:
     }
 
 
-def node(provider_id: str = "aws:///us-east-1b/i-1", **meta: Any) -> JSON:
-    return {"metadata": {"name": "ip-1.internal", **meta}, "spec": {"providerID": provider_id}}
+def ec2_node(provider_id: str = "aws:///us-east-1b/i-1", **meta: Any) -> JSON:
+    return node_manifest("ip-1.internal", meta, providerID=provider_id)
 
 
 def dump(*bodies: JSON) -> ManifestList:
@@ -47,7 +48,7 @@ def instances_in(objects: ManifestList) -> list[JSON]:
 
 def test_foreign_node_claim_and_node_get_matching_simulated_instance() -> None:
     linked = {names.LINKED: "aws:///us-east-1b/i-1", names.MANAGED_BY: "prod"}
-    original = dump(machine(annotations=linked, creationTimestamp="2024"), node(labels=LABELS))
+    original = dump(machine(annotations=linked, creationTimestamp="2024"), ec2_node(labels=LABELS))
 
     objects, replaced = add_simulated_instances(original, cluster="sim")
 
@@ -71,7 +72,7 @@ def test_foreign_node_claim_and_node_get_matching_simulated_instance() -> None:
 
 
 def test_a_simulated_node_claim_keeps_its_id() -> None:
-    original = dump(machine(provider_id="sim:///a/i-1"), node(provider_id="sim:///a/i-1"))
+    original = dump(machine(provider_id="sim:///a/i-1"), ec2_node(provider_id="sim:///a/i-1"))
 
     objects, replaced = add_simulated_instances(original, cluster="sim")
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 from typing import Any
 
+from tests.support.builders import node_manifest, pod_manifest
 from unmoor.model import names
 from unmoor.model.core.meta import JSON
 from unmoor.model.moment import Moment
@@ -49,9 +50,10 @@ def true_conditions(*types: str) -> list[JSON]:
 def node(
     name: str, labels: JSON = NODE_LABELS, annotations: JSON | None = None, **spec: Any
 ) -> JSON:
-    meta = {"labels": labels | {names.HOSTNAME: name}, "annotations": annotations}
-    status = {"capacity": CAPACITY, "allocatable": CAPACITY, "conditions": true_conditions("Ready")}
-    return obj("Node", name, meta, spec={"providerID": f"aws:///z/{name}", **spec}, status=status)
+    meta = {"uid": f"Node-{name}", "creationTimestamp": CREATED_AT}
+    meta |= {"labels": labels | {names.HOSTNAME: name}, "annotations": annotations}
+    spec.setdefault("providerID", f"aws:///z/{name}")
+    return node_manifest(name, meta, capacity=CAPACITY, conditions=true_conditions("Ready"), **spec)
 
 
 def pod(
@@ -67,8 +69,9 @@ def pod(
         "uid": name,
         "controller": True,
     }
-    meta = {"annotations": annotations, "ownerReferences": [owner]}
-    return obj("Pod", name, meta, spec=spec, status=status)
+    meta = {"uid": f"Pod-{name}", "creationTimestamp": CREATED_AT, "namespace": "shop"}
+    meta |= {"annotations": annotations, "ownerReferences": [owner]}
+    return pod_manifest(name, meta, status=status, **spec)
 
 
 def pool(template: JSON | None = None, **disruption: Any) -> JSON:

@@ -18,6 +18,7 @@ from typing import Any
 
 from click.testing import CliRunner, Result
 
+from tests.support.builders import node_manifest
 from unmoor.app.cli import main
 from unmoor.cloud.catalog.instance_types import ec2_types
 from unmoor.model import names
@@ -100,8 +101,7 @@ class LoopbackCluster:
 
     async def create_node(self, name: str) -> None:
         labels = {HOLLOW_LABEL: names.TRUE, names.INSTANCE_TYPE: "m5.large"}
-        body: dict[str, Any] = {"metadata": {"name": name, "labels": labels}}
-        await self.api.create(Ref("Node", name), body)
+        await self.api.create(Ref("Node", name), node_manifest(name, {"labels": labels}))
 
     async def create_node_claim(self, name: str, *, cluster_name: str) -> None:
         """Create a Machine, and the Provisioner "default" if it is missing."""

@@ -6,6 +6,7 @@ import json
 from pathlib import Path
 from typing import Any
 
+from tests.support.builders import node_manifest, pod_manifest
 from unmoor.model import names
 from unmoor.model.core.meta import JSON
 from unmoor.snapshot.loader import SnapshotOptions, from_files
@@ -31,9 +32,9 @@ def node(name: str, kind: str = "m5.large", **meta: Any) -> JSON:
         names.HOSTNAME: name,
     }
     capacity = {"cpu": str(CORES[kind]), "memory": "7Gi", "pods": "29"}
-    status = {"capacity": capacity, "allocatable": capacity, "conditions": NODE_READY}
+    meta = {"uid": f"Node-{name}", "creationTimestamp": CREATED_AT, "labels": labels, **meta}
     spec = {"providerID": f"aws:///us-east-1a/i-{name}"}
-    return make_object("Node", name, spec, status, labels=labels, **meta)
+    return node_manifest(name, meta, capacity=capacity, conditions=NODE_READY, **spec)
 
 
 def protected_node(name: str, kind: str = "m5.large") -> JSON:
@@ -47,15 +48,10 @@ def pod(
     app = name.partition("-")[0]
     owners = [{"apiVersion": "apps/v1", "kind": owner, "name": app, "uid": app, "controller": True}]
     containers = [{"name": "c", "image": "c", "resources": {"requests": {"cpu": cpu}}}]
-    return make_object(
-        "Pod",
-        name,
-        {"nodeName": node_name, "containers": containers, **spec},
-        {"phase": "Running", "conditions": READY},
-        namespace="default",
-        labels={"app": app},
-        ownerReferences=owners if owner else [],
-    )
+    meta = {"uid": f"Pod-{name}", "creationTimestamp": CREATED_AT, "namespace": "default"}
+    meta |= {"labels": {"app": app}, "ownerReferences": owners if owner else []}
+    spec = {"nodeName": node_name, "containers": containers, **spec}
+    return pod_manifest(name, meta, status={"phase": "Running", "conditions": READY}, **spec)
 
 
 def pod_affinity(app: str, key: str = names.HOSTNAME) -> JSON:

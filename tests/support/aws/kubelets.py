@@ -6,6 +6,7 @@ from random import Random
 
 from tests.support.aws import bootstrap_parser
 from tests.support.aws.fake import REGION
+from tests.support.builders import node_manifest
 from tests.support.scenarios.virtual_cluster import FAST_DELAYS
 from unmoor.cloud.catalog.instance_types import branch_interfaces
 from unmoor.model import names
@@ -106,12 +107,7 @@ class Kubelets:
             {"key": taint.key, "value": taint.value, "effect": taint.effect}
             for taint in bootstrap.taints
         ]
-        return {
-            "apiVersion": "v1",
-            "kind": "Node",
-            "metadata": {"name": launch.instance_id, "labels": labels},
-            "spec": {"providerID": f"aws:///{zone}/{launch.instance_id}", "taints": taints},
-            **kubelet_status.initial_node_status(
-                launch.instance_id, hardware, self._clock.now().wall
-            ),
-        }
+        host, now = launch.instance_id, self._clock.now().wall
+        spec = {"providerID": f"aws:///{zone}/{host}", "taints": taints}
+        status = kubelet_status.initial_node_status(host, hardware, now)
+        return node_manifest(host, {"labels": labels}, **spec) | status

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from typing import Final
 
+from tests.support.builders import node_manifest, pod_manifest
 from unmoor.model.core.meta import JSON
 
 HOSTNAME: Final = "kubernetes.io/hostname"
@@ -22,13 +23,9 @@ def node(
     **spec: object,
 ) -> JSON:
     """A node with 4 CPUs and its hostname; ``taints`` as ``key=value:Effect key:Effect``."""
-    base = {HOSTNAME: name} | ({ZONE: zone} if zone else {})
-    return {
-        "kind": "Node",
-        "metadata": {"name": name, "labels": {**base, **labels}},
-        "spec": {"taints": [_taint(text) for text in taints.split()], **spec},
-        "status": {"allocatable": {**ALLOCATABLE, **allocatable}},
-    }
+    meta = {"labels": {HOSTNAME: name, **({ZONE: zone} if zone else {}), **labels}}
+    body = node_manifest(name, meta, taints=[_taint(text) for text in taints.split()], **spec)
+    return body | {"status": {"allocatable": {**ALLOCATABLE, **allocatable}}}
 
 
 def _taint(text: str) -> JSON:
@@ -47,13 +44,8 @@ def pod(
     **spec: object,
 ) -> JSON:
     """A pending pod, or one bound ``on`` a node; other spec fields are in API spelling."""
-    binding = {"nodeName": on} if on else {}
-    containers = [container(cpu=cpu) if cpu else {}]
-    return {
-        "kind": "Pod",
-        "metadata": {"name": name, "namespace": namespace, "labels": dict(labels)},
-        "spec": {"containers": containers, **binding, **spec},
-    }
+    spec.setdefault("containers", [container(cpu=cpu) if cpu else {}])
+    return pod_manifest(name, {"namespace": namespace, "labels": dict(labels)}, on=on, **spec)
 
 
 def as_terminal(body: JSON) -> JSON:

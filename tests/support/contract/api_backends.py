@@ -17,7 +17,7 @@ from typing import Any, TypeAlias, TypeVar
 
 import pytest
 
-from tests.support.builders import V1ALPHA5_KINDS
+from tests.support.builders import V1ALPHA5_KINDS, node_manifest, pod_manifest
 from tests.support.controlplane import ControlPlane
 from tests.support.real_time import TIMEOUT_S, eventually
 from unmoor.kube.auth.types import Secret, TokenAuth
@@ -178,7 +178,7 @@ class ApiEnv:
 
     async def node(self, stem: str = "node", **parts: Any) -> Ref:
         meta = {"name": self.name(stem), "labels": self.labels, **parts.pop("metadata", {})}
-        await self.create(NODES, {"metadata": meta, **parts})
+        await self.create(NODES, node_manifest(meta["name"], meta) | parts)
         return NODES.ref(meta["name"])
 
     async def config_map(self, name: str = "config", **meta: Any) -> Ref:
@@ -199,11 +199,9 @@ class ApiEnv:
 
     async def pod(self, name: str = "pod", *, phase: str = "", **parts: Any) -> Ref:
         """Create a pod. With a phase it is also bound, and Ready if Running."""
-        meta = {"name": name, "labels": self.labels, **parts.pop("metadata", {})}
-        spec = {"containers": [{"name": "main", "image": "img:1"}], **parts.pop("spec", {})}
-        if phase:
-            spec.setdefault("nodeName", "somewhere")
-        await self.create(PODS, {"metadata": meta, "spec": spec})
+        meta = {"labels": self.labels, **parts.pop("metadata", {})}
+        body = pod_manifest(name, meta, on="somewhere" if phase else "", **parts.pop("spec", {}))
+        await self.create(PODS, body)
         ref = self.ref(PODS, name)
         if phase:
             ready = "True" if phase == "Running" else "False"

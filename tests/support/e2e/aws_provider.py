@@ -16,6 +16,7 @@ from contextlib import contextmanager
 from tests.support.aws import fake
 from tests.support.aws.account import CLUSTER, SELECTOR, Account
 from tests.support.aws.kubelets import Kubelets
+from tests.support.builders import node_manifest, pod_manifest
 from tests.support.e2e.karpenter import NAMESPACE, Karpenter, build_plane, deployment, requirement
 from tests.support.model import v1_manifests
 from unmoor.app.connect import connect
@@ -71,14 +72,12 @@ class AwsProvider(Karpenter):
     def install(self) -> None:
         self._install_crds()
         self.plane.wait_for_service_account(NAMESPACE)
-        node = {"name": SYSTEM_NODE, "labels": {HOLLOW_LABEL: names.TRUE}}
+        node = node_manifest(SYSTEM_NODE, {"labels": {HOLLOW_LABEL: names.TRUE}})
         daemons = deployment("aws-node", pool="", cpu="50m", tolerations=[{"operator": "Exists"}])
         del daemons["spec"]["replicas"]
         daemons["spec"]["template"]["spec"]["nodeSelector"] = {names.OS: "linux"}
         daemons["metadata"]["namespace"] = NAMESPACE
-        self.plane.create(
-            {"apiVersion": "v1", "kind": "Node", "metadata": node}, daemons | {"kind": "DaemonSet"}
-        )
+        self.plane.create(node, daemons | {"kind": "DaemonSet"})
 
     def create_pod(self, *, is_host_network=False) -> None:
         """Create or replace the pod. The next process to start has the pod's host name."""
@@ -91,8 +90,8 @@ class AwsProvider(Karpenter):
             "hostNetwork": is_host_network,
             "containers": [{"name": "controller", "image": "none", "ports": [port]}],
         }
-        metadata = {"name": "karpenter", "namespace": NAMESPACE, "labels": labels}
-        self.plane.create({"apiVersion": "v1", "kind": "Pod", "metadata": metadata, "spec": spec})
+        metadata = {"namespace": NAMESPACE, "labels": labels}
+        self.plane.create(pod_manifest("karpenter", metadata, **spec))
         self.wait(*pod, "--for=condition=Ready")
         patch = json.dumps({"status": {"podIP": POD_ADDRESS, "podIPs": [{"ip": POD_ADDRESS}]}})
         self.plane.kubectl("patch", *pod, "--subresource=status", "--type=merge", "--patch", patch)

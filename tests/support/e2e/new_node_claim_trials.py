@@ -14,6 +14,7 @@ from random import Random
 
 import msgspec
 
+from tests.support.builders import node_manifest
 from tests.support.conformance import decoding
 from tests.support.e2e import existing_node_trials
 from tests.support.e2e.existing_node_trials import Objects
@@ -133,9 +134,6 @@ def _launch(
 
 
 def _node(state_node: StateNode) -> JSON:
-    return {
-        "kind": NODES.kind,
-        "metadata": {"name": state_node.name, "labels": state_node.labels},
-        "spec": {"taints": [msgspec.to_builtins(taint) for taint in state_node.taints]},
-        "status": {"allocatable": resources.render(state_node.allocatable)},
-    }
+    taints = [msgspec.to_builtins(taint) for taint in state_node.taints]
+    body = node_manifest(state_node.name, {"labels": state_node.labels}, taints=taints)
+    return body | {"status": {"allocatable": resources.render(state_node.allocatable)}}

@@ -13,6 +13,7 @@ from typing import Any
 
 import msgspec
 
+from tests.support.builders import pod_manifest
 from tests.support.engine import feasibility
 from unmoor.engine.binpacking import scheduler
 from unmoor.engine.cluster_state import ClusterState, NodeClaimTemplate, StateNode
@@ -86,20 +87,10 @@ def pod(name: str, *, labels: Mapping[str, str] = {}, cpu: str = "", **extra: An
     memory, node = extra.pop("memory", ""), extra.pop("node", "")
     requested = {key: value for key, value in (("cpu", cpu), ("memory", memory)) if value}
     requested |= extra.pop("requests", {})
-    body = {
-        "metadata": {
-            "name": name,
-            "namespace": extra.pop("namespace", "default"),
-            "uid": f"uid-{name}",
-            "labels": dict(labels),
-        },
-        "spec": {
-            "nodeName": node,
-            "containers": [{"name": "main", "resources": {"requests": requested}}],
-            **extra,
-        },
-        "status": {"phase": "Running" if node else "Pending"},
-    }
+    meta = {"namespace": extra.pop("namespace", "default"), "uid": f"uid-{name}", "labels": labels}
+    extra.setdefault("containers", [{"name": "main", "resources": {"requests": requested}}])
+    status = {"phase": "Running" if node else "Pending"}
+    body = pod_manifest(name, meta, on=node, status=status, **extra)
     return msgspec.convert(body, Pod, strict=False)
 
 

@@ -14,6 +14,7 @@ from typing import Any
 
 import aiohttp
 
+from tests.support.builders import node_manifest, pod_manifest
 from tests.support.host.logind import KILL_WITH_PARENT, LogindHarness, real_logind, until
 from unmoor.model.core.meta import JSON
 from unmoor.model.core.node import Node
@@ -88,14 +89,11 @@ class AgentHost:
 
     async def add_node(self, name: str) -> None:
         """With a label: the API server keeps no managedFields for an object created empty."""
-        meta = {"name": name, "labels": {"kubernetes.io/hostname": name}}
-        body = {"apiVersion": "v1", "kind": "Node", "metadata": meta}
-        await self.api.create(NODES.ref(name), body)
+        meta = {"labels": {"kubernetes.io/hostname": name}}
+        await self.api.create(NODES.ref(name), node_manifest(name, meta))
 
     async def add_pod(self, name: str, **extra: Any) -> None:
-        spec = {"nodeName": "a", "containers": [{"name": "main", "image": "none"}], **extra}
-        body = {"apiVersion": "v1", "kind": "Pod", "metadata": {"name": name}, "spec": spec}
-        await self.api.create(PODS.ref(name, "default"), body)
+        await self.api.create(PODS.ref(name, "default"), pod_manifest(name, on="a", **extra))
 
     async def node(self) -> Node:
         return (await self.api.list(NODES)).items[0]

@@ -14,6 +14,7 @@ from typing import Any, Self
 
 from aiohttp import web
 
+from tests.support.builders import node_manifest
 from unmoor.kube.client import ClientSettings, KubeApi
 from unmoor.kube.rest_config import RestConfig
 from unmoor.model.moment import Moment
@@ -213,17 +214,11 @@ async def _wait_forever() -> None:
 # Objects
 
 
-def node(name: str, version: str = "1", **spec: Any) -> dict[str, Any]:
-    return {
-        "metadata": {
-            "name": name,
-            "uid": f"uid-{name}",
-            "resourceVersion": version,
-            "creationTimestamp": "2026-01-01T00:00:00Z",
-        },
-        "spec": spec,
-        "status": {},
-    }
+def raw_node(name: str, version: str = "1", **spec: Any) -> dict[str, Any]:
+    """A node as an item of a list, which has no kind or API version."""
+    meta = {"uid": f"uid-{name}", "resourceVersion": version}
+    body = node_manifest(name, meta | {"creationTimestamp": "2026-01-01T00:00:00Z"}, **spec)
+    return {part: body.get(part, {}) for part in ("metadata", "spec", "status")}
 
 
 def list_body(*items: Any, version: str = "9", **meta: Any) -> dict[str, Any]:

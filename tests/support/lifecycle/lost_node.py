@@ -9,6 +9,7 @@ import msgspec
 from tests.support import builders
 from tests.support.builders import at, condition, replace_fields
 from tests.support.lifecycle.environment import FakeEnvironment
+from tests.support.lifecycle.scenarios import get_node
 from unmoor.model import names
 from unmoor.model.cloudprovider.types import InstanceState
 from unmoor.model.cluster import Lease
@@ -23,7 +24,7 @@ from unmoor.policy.shutdown.out_of_service_taint import get_out_of_service_taint
 ON = Settings(out_of_service=True)
 
 
-def node(ready: str = "Unknown", **overrides: Any) -> Node:
+def lost_node(ready: str = "Unknown", **overrides: Any) -> Node:
     return replace_fields(
         builders.node(**overrides),
         status__conditions=(condition("Ready", ready, since=at(-10)),),
@@ -69,16 +70,12 @@ def db(**overrides: Any) -> Pod:
 def make_env(*objects: Object, state: str | None = "stopped", **overrides: Any) -> FakeEnvironment:
     """``objects`` replace the node and the Lease. With ``state=None`` the instance is missing."""
     instances = [builders.instance(state=InstanceState(state))] if state else []
-    env = FakeEnvironment(node(), lease(-60), instances=instances, **{"settings": ON, **overrides})
+    env = FakeEnvironment(
+        lost_node(), lease(-60), instances=instances, **{"settings": ON, **overrides}
+    )
     for obj in objects:
         env.put(obj)
     return env
-
-
-def get_node(env: FakeEnvironment) -> Node:
-    current = env.view.node("a")
-    assert current is not None
-    return current
 
 
 def is_tainted(env: FakeEnvironment) -> bool:

@@ -43,32 +43,21 @@ SINGLE = instance_type("single-pod-instance-type", pods=1)
 def pending_pod(name: str = "web-1", *, cpu: str = "1", **fields: Any) -> Pod:
     """An unschedulable ReplicaSet pod. ``fields``: annotations, labels, on, spec, status."""
     on = fields.pop("on", "")
-    owner = msgspec.to_builtins(builders.REPLICA_SET)
-    body = {
-        "metadata": {
-            "name": name,
-            "namespace": "shop",
-            "uid": f"uid-{name}",
-            "resourceVersion": "1",
-            "creationTimestamp": rfc3339(builders.LONG_AGO),
-            "labels": fields.pop("labels", {"app": "web"}),
-            "annotations": fields.pop("annotations", {}),
-            "ownerReferences": fields.pop("owners", [owner]),
-        },
-        "spec": {
-            "nodeName": on,
-            "containers": [
-                {"name": "main", "resources": {"requests": {"cpu": cpu} if cpu else {}}}
-            ],
-            **fields.pop("spec", {}),
-        },
-        "status": {
-            "phase": "Running" if on else "Pending",
-            "conditions": [] if on else [UNSCHEDULABLE],
-            **fields.pop("status", {}),
-        },
+    meta = {
+        "namespace": "shop",
+        "uid": f"uid-{name}",
+        "resourceVersion": "1",
+        "creationTimestamp": builders.LONG_AGO,
+        "labels": fields.pop("labels", {"app": "web"}),
+        "annotations": fields.pop("annotations", {}),
+        "ownerReferences": fields.pop("owners", [builders.REPLICA_SET]),
     }
+    container = {"name": "main", "resources": {"requests": {"cpu": cpu} if cpu else {}}}
+    spec = {"containers": [container], **fields.pop("spec", {})}
+    status = {"phase": "Running"} if on else {"phase": "Pending", "conditions": [UNSCHEDULABLE]}
+    status |= fields.pop("status", {})
     assert not fields, f"put {sorted(fields)} into spec"
+    body = builders.pod_manifest(name, meta, on=on, status=status, **spec)
     return msgspec.convert(body, Pod, strict=False)
 
 

@@ -9,9 +9,10 @@ from collections.abc import AsyncIterator, Callable, Sequence
 from contextlib import asynccontextmanager, suppress
 from typing import Any, NamedTuple
 
+from tests.support import builders
 from unmoor.lifecycle.shutdown.protocol import Mounts, Notice
-from unmoor.model.core.meta import JSON, ObjectMeta
-from unmoor.model.core.pod import Pod, PodSpec, PodStatus
+from unmoor.model.core.meta import JSON
+from unmoor.model.core.pod import Pod
 from unmoor.policy.shutdown import status
 from unmoor.policy.shutdown.config import CRITICAL_PRIORITY, Bucket, Config
 from unmoor.runtime.ports import Unreachable
@@ -26,14 +27,11 @@ FAULTS = ("error", "bug", "cancelled", "hang", "deaf")
 _RAISED = {"error": Unreachable, "bug": ZeroDivisionError, "cancelled": asyncio.CancelledError}
 
 
-def pod(
+def local_pod(
     name: str, priority: int | None = None, grace_s: int | None = None, phase: str = "Running"
 ) -> Pod:
-    return Pod(
-        metadata=ObjectMeta(name=name, namespace="shop", uid=name),
-        spec=PodSpec(priority=priority, termination_grace_period_seconds=grace_s),
-        status=PodStatus(phase=phase),
-    )
+    base = builders.pod(name, uid=name, grace_s=grace_s, phase=phase, owners=(), conditions=())
+    return builders.replace_fields(base, spec__priority=priority)
 
 
 def periods(total_s: float, critical_s: float) -> Config:
@@ -44,7 +42,7 @@ def table(seconds: dict[int, int]) -> Config:
     return Config(by_priority=tuple(Bucket(*row) for row in seconds.items()))
 
 
-BOTH = (pod("web", 0), pod("dns", CRITICAL_PRIORITY))
+BOTH = (local_pod("web", 0), local_pod("dns", CRITICAL_PRIORITY))
 
 
 class RecordedCall(NamedTuple):

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from typing import Any
 
+from tests.support.builders import pod_manifest
 from unmoor.model import kinds, names
 from unmoor.model.core.meta import JSON, Ref
 
@@ -139,15 +140,11 @@ def pod(
     **spec: Any,
 ) -> tuple[Ref, JSON]:
     """A pod without a controller."""
-    ref, body = _object(kinds.PODS, name, namespace=namespace, annotations=annotations)
-    template = pod_template(namespace, name, **spec)
-    body["metadata"]["labels"] = template["metadata"]["labels"]
-    if finalizers:
-        body["metadata"]["finalizers"] = list(finalizers)
-    if owners:
-        body["metadata"]["ownerReferences"] = list(owners)
-    body["spec"] = template["spec"]
-    return ref, body
+    meta = {"namespace": namespace, "labels": {"app": name}, "annotations": annotations}
+    meta |= {"finalizers": list(finalizers), "ownerReferences": list(owners)}
+    meta = {key: value for key, value in meta.items() if value}
+    body = pod_manifest(name, meta, **pod_template(namespace, name, **spec)["spec"])
+    return kinds.PODS.ref(name, namespace), body
 
 
 def claimed_volume(name: str, *, namespace: str, node: str) -> tuple[tuple[Ref, JSON], ...]:

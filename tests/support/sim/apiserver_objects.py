@@ -3,6 +3,7 @@
 from datetime import UTC, datetime
 from typing import Any
 
+from tests.support.builders import node_manifest, pod_manifest
 from unmoor.model.core.meta import JSON, Ref
 from unmoor.model.kinds import NODES, PODS
 from unmoor.sim.apiserver import ApiServer
@@ -22,16 +23,13 @@ class FakeWallClock:
 
 
 def add_node(server: ApiServer, name: str, **parts: Any) -> Ref:
-    server.create(NODES.ref(name), {"metadata": {"name": name}, **parts})
+    server.create(NODES.ref(name), node_manifest(name) | parts)
     return NODES.ref(name)
 
 
 def add_pod(server: ApiServer, name: str, node: str = "") -> Ref:
     ref = PODS.ref(name, "default")
-    spec: JSON = {"containers": [CONTAINER]}
-    if node:
-        spec["nodeName"] = node
-    server.create(ref, {"metadata": {"name": name}, "spec": spec})
+    server.create(ref, pod_manifest(name, on=node))
     return ref
 
 

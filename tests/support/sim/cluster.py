@@ -9,6 +9,7 @@ from contextlib import asynccontextmanager
 from random import Random
 from typing import Any, ParamSpec
 
+from tests.support.builders import node_manifest
 from unmoor.cloud.catalog.instance_types import ec2_types
 from unmoor.cloud.simulated.provider import SimulatedCloud
 from unmoor.model import kinds
@@ -97,19 +98,10 @@ class Cluster:
     async def add_node(self, name: str, cpu: str = "4", **labels: str) -> None:
         """Create a ready hollow node."""
         capacity = {"cpu": cpu, "memory": "16Gi", "pods": "20"}
-        await self.api.create(
-            kinds.NODES.ref(name),
-            {
-                "apiVersion": "v1",
-                "kind": "Node",
-                "metadata": {"name": name, "labels": {HOLLOW_LABEL: "true", **labels}},
-                "status": {
-                    "capacity": capacity,
-                    "allocatable": capacity,
-                    "conditions": [{"type": "Ready", "status": "True"}],
-                },
-            },
-        )
+        meta = {"labels": {HOLLOW_LABEL: "true", **labels}}
+        ready = [{"type": "Ready", "status": "True"}]
+        body = node_manifest(name, meta, capacity=capacity, conditions=ready)
+        await self.api.create(kinds.NODES.ref(name), body)
         # The server adds the not-ready taint to every new node.
         await self.patch(kinds.NODES.ref(name), {"spec": {"taints": None}})
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 from datetime import UTC, datetime, timedelta
 from typing import Any
 
+from tests.support.builders import node_manifest, pod_manifest
 from tests.support.engine.states import TYPES, required, spread, term
 from unmoor.model import names
 from unmoor.model.core.meta import JSON, Key
@@ -49,7 +50,7 @@ class NominationHarness:
     def node(self, name: str, cpu: str = "4", **spec: Any) -> None:
         """Create a node in its own zone."""
         labels = {names.HOSTNAME: name, names.ZONE: f"zone-of-{name}"}
-        self.server.create(NODES.ref(name), {"metadata": {"name": name, "labels": labels}})
+        self.server.create(NODES.ref(name), node_manifest(name, {"labels": labels}))
         spec.setdefault("taints", None)  # A Ready node has lost the taint that admission adds.
         self.server.patch(NODES.ref(name), {"spec": {"providerID": f"sim:///{name}", **spec}})
         capacity = {"cpu": cpu, "memory": "8Gi", "pods": "10"}
@@ -64,8 +65,8 @@ class NominationHarness:
         ports = overrides.pop("ports", None)
         if ports:
             container["ports"] = ports
-        spec = {"containers": [container], **({"nodeName": on} if on else {}), **overrides}
-        body = {"metadata": {"name": name, "labels": labels}, "spec": spec}
+        spec = {"containers": [container], **overrides}
+        body = pod_manifest(name, {"labels": labels}, on=on, **spec)
         self.server.create(PODS.ref(name, "default"), body)
 
     def bind(self, name: str, node: str) -> None:

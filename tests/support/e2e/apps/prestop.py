@@ -3,6 +3,7 @@
 import json
 from pathlib import Path
 
+from tests.support.builders import pod_manifest
 from tests.support.controlplane import KUBECTL_POLL_S
 from tests.support.real_time import eventually
 
@@ -12,12 +13,7 @@ CONTAINER = {"name": "main", "image": "none"}
 
 
 def build_pod(labels=None, **spec):
-    return {
-        "apiVersion": "v1",
-        "kind": "Pod",
-        "metadata": {"name": "dry-run", "labels": labels or {}},
-        "spec": {"containers": [CONTAINER], **spec},
-    }
+    return pod_manifest("dry-run", {"labels": labels or {}}, **{"containers": [CONTAINER], **spec})
 
 
 def admit(plane, namespace=NAMESPACE, **spec):

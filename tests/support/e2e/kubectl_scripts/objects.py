@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 from typing import Any
 
+from tests.support.builders import node_manifest, pod_manifest
 from tests.support.e2e.kubectl import Kubectl
 
 HOLLOW = {"sim.unmoor.dev/hollow": "true", "node.kubernetes.io/instance-type": "m5.large"}
@@ -30,16 +31,12 @@ def config_map(name: str, **data: str) -> dict[str, Any]:
     return manifest("ConfigMap", name, metadata={"labels": {"tier": "web"}}, data=data)
 
 
-def node(name: str, **meta: Any) -> dict[str, Any]:
-    return manifest("Node", name, metadata={"labels": HOLLOW, **meta})
+def hollow_node(name: str, **meta: Any) -> dict[str, Any]:
+    return node_manifest(name, {"labels": HOLLOW, **meta})
 
 
-def pod(name: str, **spec: Any) -> dict[str, Any]:
-    containers = [{"name": "main", "image": "img:1"}]
-    meta = {"labels": {"app": "one"}}
-    return manifest(
-        "Pod", name, metadata=meta, spec={"containers": containers, **FAST_POD_SPEC, **spec}
-    )
+def fast_pod(name: str, **spec: Any) -> dict[str, Any]:
+    return pod_manifest(name, {"labels": {"app": "one"}}, **FAST_POD_SPEC | spec)
 
 
 def workload(kind: str, name: str, **spec: Any) -> dict[str, Any]:
@@ -90,7 +87,7 @@ def disruption(name: str) -> dict[str, Any]:
 
 async def create_ready_nodes(k: Kubectl, *names: str) -> None:
     """Create nodes and wait until ready. Names differ per script, as pods may outlive one."""
-    await k.run("create -f -", stdin=to_documents(*(node(name) for name in names)))
+    await k.run("create -f -", stdin=to_documents(*(hollow_node(name) for name in names)))
     for name in names:
         await k.wait_for_output("True", f"get node {name} -o=jsonpath='{READY}'")
         await k.wait_for_output("[]", f"get node {name} -o=jsonpath=[{{.spec.taints}}]")

@@ -64,9 +64,9 @@ async def drain(k: Kubectl) -> None:
     manifests = (
         workload("DaemonSet", "agent"),
         workload("Deployment", "web", replicas=2),
-        objects.pod("lonely"),
-        objects.pod("writer", **scratch),
-        objects.pod("other"),
+        objects.fast_pod("lonely"),
+        objects.fast_pod("writer", **scratch),
+        objects.fast_pod("other"),
     )
     await k("cordon node-other")
     await k("create -f -", stdin=to_documents(*manifests))

@@ -87,7 +87,7 @@ async def get_workloads(k: Kubectl) -> None:
     await objects.create_ready_nodes(k, "node-whole")
     await k("annotate node node-whole a.example/first=yes")
     manifests = (
-        objects.pod("one"),
+        objects.fast_pod("one"),
         objects.workload("Deployment", "web", replicas=1),
         objects.workload("StatefulSet", "db", replicas=1, serviceName="db"),
         objects.workload("DaemonSet", "agent"),
@@ -142,7 +142,7 @@ async def _create_sample_objects(k: Kubectl) -> None:
         "env": [{"name": "A", "value": "b"}],
     }
     manifests = (
-        objects.pod("one", containers=[container]),
+        objects.fast_pod("one", containers=[container]),
         objects.workload("Deployment", "web", replicas=2),
         objects.workload("StatefulSet", "db", replicas=1, serviceName="db"),
         objects.workload("DaemonSet", "agent"),

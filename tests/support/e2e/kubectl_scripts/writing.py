@@ -384,7 +384,7 @@ async def delete_pods(k: Kubectl) -> None:
     """Gracefully, by force, now, and without waiting."""
     await objects.create_ready_nodes(k, "node-delete")
     pods = ("a", "b", "c", "d")
-    await k("create -f -", stdin=to_documents(*(objects.pod(name) for name in pods)))
+    await k("create -f -", stdin=to_documents(*(objects.fast_pod(name) for name in pods)))
     await k(
         """
         wait pod/a pod/b pod/c pod/d --for=condition=Ready --timeout=20s
