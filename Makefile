@@ -231,7 +231,7 @@ e2e-vm: $(STAMP) $(if $(IS_ROOT),chart-tools) ## Reboot a virtual machine with a
 
 .PHONY: ci-slow
 ci-slow: $(STAMP) ## The slow tests of .ci/run
-	@$(PYTEST_PARALLEL) -m ci_slow
+	@$(PYTEST_PARALLEL) -m ci_slow --durations=10
 
 .PHONY: ci-swarm
 ci-swarm: $(STAMP) ## The swarm seeds of .ci/run beyond those of swarm-twice (CI_SEEDS=7-18)

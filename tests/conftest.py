@@ -3,14 +3,17 @@
 import gc
 import os
 from collections.abc import Generator
+from functools import cache
 from itertools import takewhile
 from pathlib import Path
 
 import pytest
 import structlog
 from hypothesis import HealthCheck, settings
+from xdist.scheduler import LoadFileScheduling
 
 from tests.support import pool_kinds, tiers, tools
+from tests.support.cpu_times import ModuleCpuTimes
 from unmoor.model.karpenter.api import Origin
 
 # Tests create little garbage, and collecting at the default thresholds costs a third of the CPU
@@ -44,13 +47,34 @@ pytest.register_assert_rewrite(
 )
 
 
+def pytest_configure(config: pytest.Config) -> None:
+    config.pluginmanager.register(ModuleCpuTimes())
+
+
 def pytest_ignore_collect(collection_path: Path, config: pytest.Config) -> bool | None:
-    """Spare `make test` the import of modules without quick tests. Other stages import them all."""
+    """Spare a stage the import of the modules that have none of its tests."""
     is_module = collection_path.match("test_*.py") and collection_path.is_relative_to(HERE)
-    if not is_module or config.getoption("markexpr") != "quick":
+    selected = set(config.getoption("markexpr").split(" or "))
+    if not is_module or not selected.issubset(tiers.STAGES):
         return None
-    module, source = collection_path.relative_to(HERE), collection_path.read_text()
-    return None if tiers.may_have_quick_tests(module, source) else True
+    return None if selected & list_possible_stages(collection_path) else True
+
+
+@cache
+def list_possible_stages(path: Path) -> set[str]:
+    return tiers.list_possible_stages(path.relative_to(HERE), path.read_text())
+
+
+class ControlPlaneScheduling(LoadFileScheduling):
+    """Keeps the tests that share a control plane on one worker."""
+
+    def _split_scope(self, nodeid: str) -> str:
+        return "shared" if tiers.shares_karpenter(nodeid) else super()._split_scope(nodeid)
+
+
+@pytest.hookimpl(optionalhook=True)
+def pytest_xdist_make_scheduler(config: pytest.Config, log) -> ControlPlaneScheduling | None:
+    return ControlPlaneScheduling(config, log) if config.getvalue("dist") == "loadfile" else None
 
 
 def pytest_generate_tests(metafunc: pytest.Metafunc) -> None:
@@ -106,7 +130,13 @@ def mark_stages(items: list[pytest.Item]) -> None:
         if "e2e" in module.parts:
             item.add_marker("e2e")
         markers = {marker.name for marker in item.iter_markers()}
-        item.add_marker(tiers.resolve_stage(module, item.name.partition("[")[0], markers))
+        stage = tiers.resolve_stage(module, item.name.partition("[")[0], markers)
+        if stage not in list_possible_stages(item.path):
+            raise pytest.UsageError(
+                f"{item.nodeid} belongs to stage {stage}, which would not import its module; "
+                "write the mark in the module itself, or list the test in tests/tiers.toml"
+            )
+        item.add_marker(stage)
 
 
 def pytest_collection_finish() -> None:

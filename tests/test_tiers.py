@@ -75,15 +75,17 @@ def test_stage_follows_markers_and_the_most_specific_entry(test, markers, stage)
 
 
 @pytest.mark.parametrize(
-    ("module", "source", "is_imported"),
+    ("module", "source", "stages"),
     [
-        ("new/test_new.py", "", True),
-        ("new/test_new.py", "@pytest.mark.slow\ndef test_new(): ...\n", True),
-        ("new/test_new.py", "pytestmark = pytest.mark.slow\n", False),
-        ("new/e2e/test_new.py", "", False),
-        ("sim/http/test_new.py", "", False),
-        ("analysis/plan/test_plan_validity.py", "pytestmark = pytest.mark.slow\n", True),
+        ("new/test_new.py", "", "quick"),
+        ("new/test_new.py", "@pytest.mark.slow\ndef test_new(): ...\n", "quick ci_slow"),
+        ("new/test_new.py", "pytestmark = pytest.mark.slow\n", "ci_slow"),
+        ("new/test_new.py", "param(1, marks=pytest.mark.soak_slow)", "quick soak_slow"),
+        ("new/e2e/test_new.py", "", "ci_e2e"),
+        ("contract/test_new.py", "", "quick ci_e2e"),
+        ("sim/http/test_new.py", "", "soak_slow"),
+        ("analysis/plan/test_plan_validity.py", "", "quick ci_slow"),
     ],
 )
-def test_make_test_imports_only_modules_that_may_have_quick_tests(module, source, is_imported):
-    assert tiers.may_have_quick_tests(PurePosixPath(module), source) is is_imported
+def test_a_stage_imports_only_modules_that_may_have_its_tests(module, source, stages):
+    assert tiers.list_possible_stages(PurePosixPath(module), source) == set(stages.split())

@@ -4,6 +4,7 @@
 #   hack/ci/stages.sh [--keep-going] <target>...    without --keep-going, stops at the first failure
 #
 # A +<target> runs in the background at the lowest priority; its output is printed at the end.
+# A ++<target> also runs in the background, but at a higher priority than the targets after it.
 set -uo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/../.." || exit
 exec </dev/null
@@ -22,6 +23,7 @@ logs=$(mktemp -d)
 report=""
 failed=""
 background=()
+niceness=0
 
 row() { printf '%-21s %5d s %5d CPU s  %s' "$@"; }
 
@@ -53,12 +55,14 @@ trap 'trap "" INT TERM; failed+=" (interrupted)"; exit 130' INT TERM
 
 for target in "$@"; do
   if [[ $target == +* ]]; then
-    background+=("${target#+}")
+    name=${target##*+} own=19
+    [[ $target != ++* ]] || own=0 niceness=7
+    background+=("$name")
     set -m # a process group of its own, so that finish can stop all of it
-    run "${target#+}" nice -n 19 >"$logs/${target#+}.log" 2>&1 &
+    run "$name" nice -n "$own" >"$logs/$name.log" 2>&1 &
     set +m
   else
-    run "$target"
+    run "$target" nice -n "$niceness"
     record "$target"
   fi
   [ -z "$failed" ] || $keep_going || exit 1

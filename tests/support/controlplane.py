@@ -23,6 +23,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from types import TracebackType
 from typing import Any, Final, Literal, Self
+from urllib.parse import urlencode
 
 from tests.support import certificates, ports, tools
 from tests.support.real_time import TIMEOUT_S, WaitTimeoutError, eventually
@@ -49,6 +50,14 @@ KUBECTL_POLL_S: Final = 0.5  # Each of these probes starts a process.
 TERMINATE_S: Final = 10.0  # then a component is killed
 LOG_TAIL_LINES: Final = 15
 GO_GC_ENV: Final = {"GOGC": "400"}  # The heaps are small, and several control planes share the CPU.
+_POLLED_LISTS: Final = {
+    ("disruptions",): "/apis/unmoor.dev/v1alpha1/disruptions",
+    ("events", "--all-namespaces"): "/api/v1/events",
+    ("nodeclaims",): "/apis/karpenter.sh/v1/nodeclaims",
+    ("nodes",): "/api/v1/nodes",
+    ("pods",): "/api/v1/namespaces/default/pods",
+}
+_SELECTORS: Final = {"--selector": "labelSelector", "--field-selector": "fieldSelector"}
 
 
 class ControlPlaneError(RuntimeError):
@@ -65,6 +74,22 @@ def binaries_or_skip(
         tools.skip_or_fail(what, f"{go}run {command} (about 5 minutes the first time)")
     result = subprocess.run([build, *args, "--where"], check=True, capture_output=True, text=True)
     return Path(result.stdout.strip())
+
+
+def _build_list_path(*args: str) -> str | None:
+    """Return the request for these arguments of `kubectl get`, if they name a polled list."""
+    flags = dict(arg.partition("=")[::2] for arg in args)
+    query = {name: flags.pop(flag) for flag, name in _SELECTORS.items() if flag in flags}
+    path = _POLLED_LISTS.get(tuple(flags))
+    return path and f"{path}?{urlencode(query)}"
+
+
+def _complete_items(listed: dict[str, Any]) -> dict[str, Any]:
+    """Give each item its kind and drop its managed fields, as kubectl does."""
+    for item in listed["items"]:
+        item.update(apiVersion=listed["apiVersion"], kind=listed["kind"].removesuffix("List"))
+        item["metadata"].pop("managedFields", None)
+    return listed
 
 
 @dataclass(frozen=True)
@@ -232,7 +257,11 @@ class ControlPlane:
         return result
 
     def get(self, *args: str) -> dict[str, Any]:
-        """`kubectl get`, decoded."""
+        """`kubectl get`, decoded. The lists that tests poll are read without a process."""
+        if path := _build_list_path(*args):
+            status, body = self._request("kube-apiserver", path, TIMEOUT_S)
+            if status == http.HTTPStatus.OK:
+                return _complete_items(json.loads(body))
         decoded: dict[str, Any] = json.loads(self.kubectl("get", *args, "--output=json").stdout)
         return decoded
 
@@ -289,21 +318,25 @@ class ControlPlane:
         raise ControlPlaneError(f"{component} is {state}; the end of {log}:\n{tail}")
 
     def _is_ready(self, component: Component) -> bool:
-        port = self.ports[component]
+        path = "/healthz" if component == "kube-controller-manager" else "/readyz"
+        return self._request(component, path, 5)[0] == http.HTTPStatus.OK
+
+    def _request(self, component: Component, path: str, timeout_s: float) -> tuple[int, bytes]:
+        """Return the status and the body of a GET. Without an answer, the status is 0."""
+        address = f"127.0.0.1:{self.ports[component]}"
         connection: http.client.HTTPConnection
         if component == "etcd":
-            connection = http.client.HTTPConnection("127.0.0.1", port, timeout=5)
+            connection = http.client.HTTPConnection(address, timeout=timeout_s)
         else:
             trust = ssl.create_default_context(cafile=self.ca_file)
-            connection = http.client.HTTPSConnection("127.0.0.1", port, timeout=5, context=trust)
+            connection = http.client.HTTPSConnection(address, timeout=timeout_s, context=trust)
         with contextlib.closing(connection):
             try:
-                path = "/healthz" if component == "kube-controller-manager" else "/readyz"
-                bearer = {"Authorization": f"Bearer {ADMIN_TOKEN}"}
-                connection.request("GET", path, headers=bearer)
-                return connection.getresponse().status == http.HTTPStatus.OK
+                connection.request("GET", path, headers={"Authorization": f"Bearer {ADMIN_TOKEN}"})
+                response = connection.getresponse()
+                return response.status, response.read()
             except (OSError, http.client.HTTPException):
-                return False
+                return 0, b""
 
     def _kill_all(self) -> None:
         if self._watchdog is None:

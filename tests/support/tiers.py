@@ -18,14 +18,27 @@ STAGES = (
 )
 TABLE = tomllib.loads((Path(__file__).parents[1] / "tiers.toml").read_text())
 LISTED = {entry: stage for stage, entries in TABLE.items() for entry in entries}
+SHARING_KARPENTER = ("beside_faults", "beside_jobs", "beside_waves", "handover")
+"""These modules change nothing outside their own NodePools, so one cluster serves them all."""
 
 
-def may_have_quick_tests(module, source):
-    """Tell from a module's path and source, without importing it, whether `make test` needs it."""
-    markers = set(re.findall(r"^pytestmark = pytest\.mark\.(slow|e2e)$", source, re.MULTILINE))
-    markers |= {"e2e"} & set(module.parts)
+def shares_karpenter(nodeid):
+    return any(nodeid.startswith(f"tests/e2e/karpenter/test_{m}.py") for m in SHARING_KARPENTER)
+
+
+def list_possible_stages(module, source):
+    """Tell from a module's path and source, without importing it, which stages may need it."""
+    certain = set(re.findall(r"^pytestmark = pytest\.mark\.(slow|e2e)$", source, re.MULTILINE))
+    certain |= {"e2e"} & set(module.parts)
+    possible = set(re.findall(r"mark\.(slow|e2e|soak_slow)\b", source))
+    if "contract" in module.parts or "api_backends" in source:  # One backend is a real server.
+        possible.add("e2e")
     listed = [entry.partition("::")[2] for entry in LISTED if entry.startswith(f"{module}::")]
-    return any(resolve_stage(module, function, markers) == "quick" for function in ("", *listed))
+    return {
+        resolve_stage(module, function, {*certain, marker})
+        for function in ("", *listed)
+        for marker in ("", *possible)
+    }
 
 
 def resolve_stage(module, function, markers):

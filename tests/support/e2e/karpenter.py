@@ -268,6 +268,12 @@ class Karpenter:
         """Pods can run on a node before Karpenter has initialized it."""
         self.wait("nodeclaims", f"--selector={names.NODE_POOL}={pool}", "--for=condition=Ready")
 
+    def delete_workloads_and_pools(self) -> None:
+        """Remove what earlier tests left, and wait until its nodes are gone."""
+        workloads = "deployments,replicasets,jobs,pods"
+        self.plane.kubectl("delete", workloads, "--all", "--force", "--grace-period=0")
+        self.plane.kubectl("delete", "nodepools,nodeclaims,disruptions", "--all")
+
     def describe(self) -> str:
         """Return the state of the cluster and the end of its logs, for the report of a failure."""
         queries = (
