@@ -13,6 +13,7 @@ ROOT = Path(__file__).parents[3]
 FILES = ROOT / "charts/unmoor/files"
 DASHBOARD = json.loads((FILES / "dashboard.json").read_text())
 ALERTS = yaml.safe_load((FILES / "alerts.yaml").read_text())["groups"][0]["rules"]
+ALERT_TESTS = yaml.safe_load((ROOT / "tests/e2e/alerts_test.yaml").read_text())["tests"]
 QUERIES = [
     *((alert["expr"], alert["annotations"]["summary"]) for alert in ALERTS),
     *((t["expr"], t.get("legendFormat", "")) for p in DASHBOARD["panels"] for t in p["targets"]),
@@ -70,8 +71,7 @@ def test_unknown_name_is_found(query, legend):
 @pytest.mark.parametrize("alert", ALERTS, ids=lambda alert: alert["alert"])
 def test_alert_has_a_runbook_and_unit_tests_that_fire_and_stay_quiet(alert):
     name = alert["alert"]
-    tests = yaml.safe_load((ROOT / "tests/e2e/alerts_test.yaml").read_text())["tests"]
-    cases = [case for test in tests for case in test["alert_rule_test"]]
+    cases = [case for test in ALERT_TESTS for case in test["alert_rule_test"]]
 
     assert alert["annotations"]["runbook"] == f"docs/operate/monitoring.md#{name.lower()}"
     assert f"\n### {name}\n" in (ROOT / "docs/operate/monitoring.md").read_text()

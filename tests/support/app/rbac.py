@@ -1,6 +1,7 @@
 """Shared setup for the rbac tests."""
 
 from collections.abc import Iterator
+from functools import cache
 from pathlib import Path
 from typing import Any
 
@@ -11,10 +12,15 @@ from unmoor.sim.http import RequestInfo
 DEPLOY = Path(__file__).parents[3] / "deploy"
 
 
+@cache
+def _read_documents(file: str) -> list[dict[str, Any]]:
+    return list(yaml.safe_load_all((DEPLOY / file).read_text()))
+
+
 def read_rules(*files: str) -> Iterator[tuple[str, dict[str, Any]]]:
     """Yield each rule with its namespace, or "" if it is cluster-wide."""
     for file in files:
-        for document in yaml.safe_load_all((DEPLOY / file).read_text()):
+        for document in _read_documents(file):
             if document["kind"] in {"ClusterRole", "Role"}:
                 for rule in document["rules"]:
                     yield document["metadata"].get("namespace", ""), rule
