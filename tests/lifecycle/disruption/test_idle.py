@@ -108,6 +108,13 @@ def test_an_observing_controller_skips_searches_while_its_nodes_have_not_expired
     assert list_searches(observe(full_env(pool)), 300)[-2:] == [130, 250]
 
 
+def test_an_observing_controller_searches_at_the_first_poll_after_a_node_expires():
+    age_s = builders.moment().since_s(node("a")[1].created_at)
+    pool = consolidating_pool(ttlSecondsUntilExpired=round(age_s) + 200)
+
+    assert list_searches(observe(full_env(pool)), 210)[-2:] == [130, 200]
+
+
 def test_an_observing_controller_reports_a_drifted_node_that_a_pods_window_keeps():
     env = observe(FakeEnvironment(consolidating_pool(), *drifted("a", annotations=CLOSED)))
     env.types = TYPES

@@ -10,16 +10,19 @@ from unmoor.model.config import settings as config
 from unmoor.model.core.meta import with_meta
 from unmoor.model.core.workload import Deployment, ReplicaSet, StatefulSet
 from unmoor.model.disruption import (
+    DisruptedNode,
     DisruptionPhase,
     ExclusionReason,
     Health,
     HealthResult,
     MovedOwner,
     NodeExclusion,
+    PartialDrain,
 )
 from unmoor.model.moment import HOUR, rfc3339
 from unmoor.model.state.observations import Observation, QueryKind
 from unmoor.policy.disruption.workloads import held_drains
+from unmoor.policy.orchestration import partial_drains
 from unmoor.policy.pod_moves import decision
 from unmoor.policy.pod_moves.types import MoveContext, VoluntaryDrain
 
@@ -186,6 +189,7 @@ RESTARTED = {"containerStatuses": [{"restartCount": 1}]}
 TOLERATED = failed(health={"default": Health(HealthResult.INCONCLUSIVE, pod="shop/web-1")})
 RETRIES = [with_meta(TOLERATED[0], name=name, uid=name) for name in ("retry-1", "retry-2")]
 PROOF = [builders.node_claim("m-stays", node_name="stays"), pod("other", on="stays", owners=())]
+WAIT = {"unmoor.lastReplicaWait": "2m"}
 BEST_EFFORT = {"minutes": 11, "replicas": 2, "surge": "best-effort"}
 
 CASES = [
@@ -207,6 +211,7 @@ CASES = [
     case("no majority, no candidate", LIMITED, NO_SPARE, is_candidate=True),
     case("a starting member holds no candidate", "evict", stateful_set(MOVING), is_candidate=True),
     case("a majority keeps the node", LIMITED, NO_SPARE, waited_s=601),
+    case("a majority despite lastReplicaWait", LIMITED, NO_SPARE, waited_s=601, settings=WAIT),
     case("a majority at maxWait", "evict max-unavailable", NO_SPARE, waited_s=601, overdue=True),
     case(
         "a failure does not prolong the last replica's wait",
@@ -332,3 +337,16 @@ CASES = [
 @pytest.mark.parametrize(("objects", "options", "expected"), CASES)
 def test_the_move_of_a_pod(objects, options, expected):
     assert decide(objects, **options) == expected
+
+
+@pytest.mark.parametrize("max_unavailable", [1, 2])
+def test_the_pods_of_a_partial_drain_share_their_workloads_limit(max_unavailable):
+    objects, host = deployment(FOUR, strategy=unavailable(max_unavailable)), node("stays")
+    displaced = {"/".join(p.key): p.uid for p in objects[1:4]}
+    command = replace_fields(
+        builders.disruption(nodes=("b",), method="consolidation", phase=DisruptionPhase.LAUNCHING),
+        spec__partial_drains=(PartialDrain(DisruptedNode(host.name, host.uid), displaced),),
+    )
+    view = builders.make_view(*objects, command, host, node("a"), node("b"), builders.node_pool())
+
+    assert len(partial_drains.select_evictions(view, command, moment())) == max_unavailable

@@ -153,6 +153,14 @@ STAGES = {
         [command(ended_s=9000, result=FAILED), web(is_ready=False)],
         Stage.HALTED,
     ),
+    "the pod of only one of two failed commands is still down": (
+        [
+            command("a", 9001, FAILED, spec__moved=()),
+            command(ended_s=9000, result=FAILED),
+            web(is_ready=False),
+        ],
+        Stage.HALTED,
+    ),
     "a failed drain goes on": ([command(ended_s=9000, result=FAILED, **RUNNING)], Stage.HALTED),
     "a second failure doubles the delay": (
         [command("a", 9000, FAILED), command(ended_s=2579, result=FAILED), web()],

@@ -3,6 +3,8 @@
 A plan takes its commands from the controller's methods, and skips the time between them.
 """
 
+from collections import Counter
+
 import pytest
 
 from tests.support.builders import IDENTITY, NOW, at, moment, pdb, replace_fields, with_budgets
@@ -180,6 +182,16 @@ def test_pools_that_share_a_limit_are_replaced_in_time(limit):
     pools = [cohort(4, 200, "2", annotations=short, name=name) for name in "abc"]
 
     assert_replaced_in_time(beside(*pools, **limit))
+
+
+@pytest.mark.parametrize("limit", [3, 4, 5])
+def test_no_more_nodes_are_due_in_one_short_window_than_the_cluster_allows(limit):
+    short = window("01:00", "01:01")
+    pools = [cohort(4, 200, "2", annotations=short, name=name) for name in "abc"]
+
+    expiries = list_expiries(beside(*pools, max_disrupted_nodes=limit))
+
+    assert max(Counter(expiry.due_at.date() for expiry in expiries).values()) == limit
 
 
 def test_the_nodes_of_a_gang_are_due_together():

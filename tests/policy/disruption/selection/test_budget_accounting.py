@@ -23,7 +23,10 @@ from tests.support.pool_kinds import BOTH_KINDS, PROVISIONER_ONLY
 from unmoor.model import names
 from unmoor.model.config.settings import Settings
 from unmoor.model.core.meta import Object
+from unmoor.model.disruption import DisruptionPhase
 from unmoor.policy.consolidation import method as consolidation_method
+from unmoor.policy.disruption.holds.find import find_holds
+from unmoor.policy.disruption.holds.types import HoldContext, Stage
 from unmoor.policy.disruption.types import Proposal
 from unmoor.policy.verdict import Reason
 
@@ -70,6 +73,19 @@ def test_disrupted_or_unready_node_consumes_budget(state: dict[str, Any]) -> Non
     removed = disrupted_nodes(consolidate(budgeted_pool({"nodes": "2"}), *empty_nodes(3), busy))
 
     assert removed == (["n0", "z"] if "is_ready" in state else ["n0"])
+
+
+@pytest.mark.parametrize(("nodes", "reasons"), [("1", [Reason.BUDGET_EXHAUSTED]), ("2", [])])
+def test_a_draining_node_consumes_the_budget_of_its_own_command(nodes: str, reasons: list) -> None:
+    command = builders.disruption(nodes=("a", "b"), method="drift", phase=DisruptionPhase.DELETING)
+    draining = node("a", SMALL, disruption=command.name, deleted_at=at(0))
+    waiting = node("b", SMALL, disruption=command.name)
+    view = make_context(budgeted_pool({"nodes": nodes}), command, draining, waiting).view
+    ctx = HoldContext.for_command(view, command, builders.moment(), Stage.DRAIN_START)
+
+    [candidate] = ctx.nodes
+
+    assert [hold.reason for hold in find_holds(ctx, candidate)] == reasons
 
 
 def test_uninitialized_nodes_do_not_increase_percentage_budget() -> None:
