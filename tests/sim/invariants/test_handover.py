@@ -99,6 +99,7 @@ def test_a_controller_ends_only_the_commands_of_an_observer_that_is_gone(silent_
     cluster, lease = HandoverHarness(), {"renewTime": rfc3339_micro(EPOCH)}
     cluster.server.create(*fixtures.manifest(kinds.LEASES, names.OBSERVER_LEASE, lease, NAMESPACE))
     cluster.create_command(observed=True)
+    cluster.server.patch(COMMAND, {"metadata": {"labels": {names.OBSERVER: names.TRUE}}})
     cluster.time_s += silent_s
 
     assert cluster.write("delete", COMMAND) == violated

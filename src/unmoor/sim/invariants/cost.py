@@ -27,8 +27,13 @@ def get_commitments(truth: GroundTruth) -> list[dict[str, str]]:
     now, config_maps = truth.now(), truth.all("ConfigMap")
     texts = ((config.get("data") or {}).get(SETTING, "") for config in config_maps)
     rows = (row for text in texts for row in csv.DictReader(text.splitlines()))
+    rows = (row for row in rows if row.get("state", "active") == "active")
     active = (row for row in rows if not row["until"] or now < datetime.fromisoformat(row["until"]))
     return sorted(active, key=lambda row: (KINDS.index(row["kind"]), not row["zone"]))
+
+
+def _parse_ratio(text: str) -> float:
+    return float(text[:-1]) / 100 if text.endswith("%") else float(text)
 
 
 def sum_uncovered(
@@ -42,7 +47,7 @@ def sum_uncovered(
             listed = (p for o, p in prices.items() if o[::2] == (name, names.ON_DEMAND))
             cover = float(row["count"]) * min(listed)
         else:
-            cover = float(row["USD per hour"]) / (1 - float(row["discount"]))
+            cover = float(row["USD per hour"]) / (1 - _parse_ratio(row["discount"]))
         for offering in (o for o in left if o[2] == names.ON_DEMAND):
             family = offering[0].split(".")[0]
             if offering[:2] == (name, zone) if zone else name.split(".")[0] in {"", family}:
@@ -92,7 +97,8 @@ class CostInvariant(WriteInvariant):
             return
         left_out = get_status(command).get("leftOut") or {}
         old = [n["name"] for n in command["spec"]["nodes"] if n["name"] not in left_out]
-        if all(node is None or is_deleting(node) for node in (truth.get("Node", n) for n in old)):
+        nodes = filter(None, (truth.get("Node", name) for name in old))
+        if all(any(map(is_deleting, [node, *truth.node_claims_of(node)])) for node in nodes):
             return  # A user deleted the nodes, so their pods need the replacements at any price.
         yield Check.APPLIES
         claims = [claim for claim in truth.all("NodeClaim") if uid_of(claim) in launched.values()]
@@ -102,7 +108,8 @@ class CostInvariant(WriteInvariant):
         possible, certain = self._list_others(command, {*old, *new}) if commitments else ([], [])
         saved = self._get_cost(commitments, possible, before)
         added = self._get_cost(commitments, certain, after)
-        if not (commitments or self._prices.keys() >= {*before, *after}):
+        billed = {offering for offering in (*before, *after) if offering[2] != names.RESERVED}
+        if not (commitments or self._prices.keys() >= billed):
             yield "the price of a node or replacement is unknown"
         elif added >= saved:
             yield f"the nodes add {saved:g} USD/h to the bill, and their replacements {added:g}"

@@ -24,7 +24,12 @@ from unmoor.sim.invariants.ground_truth import (
     name_of,
     pool_name,
 )
-from unmoor.sim.invariants.safety import InvariantChecker, SafetyCheck, check_commands_allow_removal
+from unmoor.sim.invariants.safety import (
+    InvariantChecker,
+    SafetyCheck,
+    check_commands_allow_removal,
+    records_alert_status,
+)
 from unmoor.sim.invariants.tally import Check
 
 OBSERVER = "unmoor-observer"
@@ -79,7 +84,8 @@ def _check_observed_command(
     proposed = [
         other
         for other in (command, *checker.truth.all("Disruption"))
-        if is_observed(other) and not get_status(other).get("finishedAt")
+        if names.OBSERVER in other["metadata"].get("labels", ())
+        and not get_status(other).get("finishedAt")
     ]
     if proposed:
         yield Check.APPLIES
@@ -171,6 +177,8 @@ def _check_karpenters_work(
     yield Check.APPLIES
     if kind == "NodeClaim":
         is_allowed = not call.subresource if entry.old else replacements.is_replacement(entry.obj)
+    elif kind == "ConfigMap":
+        is_allowed = records_alert_status(entry)
     else:
         is_allowed = call.subresource == "eviction" or (
             kind in {"Node", "Pod"} and call.verb == "patch"

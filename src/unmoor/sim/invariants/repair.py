@@ -29,6 +29,7 @@ from unmoor.sim.invariants.methods import command_method
 from unmoor.sim.invariants.tally import Check
 
 INITIALIZATION_TIMEOUT_S = 1800.0
+STATUS_CHECK_TIMEOUT_S = 300.0
 MIN_UNREADY_S = 60.0
 STARTING, REQUESTED = "starting", "requested"
 
@@ -77,7 +78,14 @@ class RepairInvariant(WriteInvariant):
             current.add(STARTING)
         if get_annotations(node).get(names.REPLACE) == names.TRUE:
             current.add(REQUESTED)
+        if names.STATUS_CHECK_FAILED in get_annotations(node):
+            current.add(names.STATUS_CHECK_FAILED)
         states, now_s = self._states.setdefault(uid_of(node), {}), self._truth.time_s()
+        for condition in get_status(node).get("conditions") or ():
+            # The conditions of a restored node began before its first write.
+            if entry.old is None and (since := condition.get("lastTransitionTime")):
+                age_s = (self._truth.now() - datetime.fromisoformat(since)).total_seconds()
+                states[f"{condition['type']}={condition['status']}"] = (now_s - age_s, inf)
         for state in sorted(current | states.keys()):
             start_s, end_s = states.get(state, (now_s, inf))
             if state not in current:
@@ -91,6 +99,7 @@ class RepairInvariant(WriteInvariant):
         age_s = (self._truth.now() - created_at(node)).total_seconds()
         timeouts = {f"{r['type']}={r['status']}": duration.parse(r["for"]) for r in rules}
         timeouts |= {REQUESTED: 0.0, STARTING: INITIALIZATION_TIMEOUT_S}
+        timeouts[names.STATUS_CHECK_FAILED] = STATUS_CHECK_TIMEOUT_S
         states = self._states.get(uid_of(node), {})
         is_starting = states.get(STARTING, (0.0, 0.0))[1] == inf
         for state, (start_s, end_s) in states.items():
@@ -105,21 +114,32 @@ class RepairInvariant(WriteInvariant):
 
 
 def is_unhealthy_or_requested(truth: GroundTruth, node: JSON) -> bool:
+    return _is_unhealthy(truth, node) or get_annotations(node).get(names.REPLACE) == names.TRUE
+
+
+def _is_unhealthy(truth: GroundTruth, node: JSON) -> bool:
     pool = truth.node_pool_for(node) or {"metadata": {}}
     rules = json.loads(get_annotations(pool).get(names.REPAIR, "[]"))
     conditions = {(c["type"], c["status"]) for c in get_status(node).get("conditions") or ()}
-    is_unhealthy = any((rule["type"], rule["status"]) in conditions for rule in rules)
-    return is_unhealthy or get_annotations(node).get(names.REPLACE) == names.TRUE
+    return any((rule["type"], rule["status"]) in conditions for rule in rules)
 
 
 def may_delete_pod(history: CommandHistory, node: JSON, pod: JSON) -> bool:
     """Return whether a repair may delete the pod: it is under a PDB, it has been unready for a
     minute, and no pod on the node is ready that unmoor must have seen so.
+
+    On an unhealthy node, the ``terminationGracePeriod`` also ends the wait for a ready pod.
     """
     truth, tolerances = history.truth, history.tolerances
     commands = (c for c in history.commands_for_node(node) if uid_of(c) in history.validated_at)
     has_pdb = any(pdb_selects(pdb, pod) for pdb in truth.all("PodDisruptionBudget"))
-    if has_condition(pod, "Ready") or not (has_pdb and any(map(_is_repair, commands))):
+    starts = [history.validated_at[uid_of(c)] for c in commands if _is_repair(c)]
+    if not (has_pdb and starts):
+        return False
+    draining_s = truth.time_s() - min(starts) + 2 * tolerances.skew_s + 1
+    if draining_s >= (history.grace_period_s(node) or inf) and _is_unhealthy(truth, node):
+        return True
+    if has_condition(pod, "Ready"):
         return False
     wait_s = min(MIN_UNREADY_S, history.grace_period_s(node) or inf)
     running = (p for p in truth.pods_on(name_of(node)) if is_workload(p) and not is_deleting(p))

@@ -97,7 +97,8 @@ class _DrainInvariant(WriteInvariant):
             pool = self._truth.node_pool_for(node) or {"metadata": {}}
             has_pods = bool(self._history.known_pods(node, command))
             if has_pods and (key := get_annotations(pool).get(names.ROLLOUT_TOPOLOGY_KEY)):
-                value = node["metadata"]["labels"].get(key, name_of(node))
+                label = names.ZONE if key == "zone" else key
+                value = node["metadata"]["labels"].get(label, name_of(node))
                 drain.domains.setdefault(key, set()).add(value)
             if has_pods or METHODS[command_method(command)].budget_reason:
                 drain.reasons.setdefault(pool_name(node), set()).add(_get_eviction_reason(command))

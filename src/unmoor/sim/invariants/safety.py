@@ -45,6 +45,7 @@ from unmoor.sim.invariants.ground_truth import (
     deleted_at,
     finalizers,
     get_annotations,
+    get_status,
     has_condition,
     is_deleting,
     is_terminating,
@@ -82,7 +83,7 @@ def check_ownership(truth: GroundTruth, write: AuditedWrite, entry: WriteRecord)
         case "NodeClaim":
             is_managed = truth.is_managed_node_claim(obj)
         case "Instance":
-            is_managed = obj["spec"].get("cluster") == truth.cluster
+            is_managed = obj["spec"].get("cluster") == truth.cluster or _is_taken_over(truth, obj)
         case "Pod":
             node = obj["spec"].get("nodeName", "")
             is_drained = node in truth.deleted_nodes or node in truth.announced_nodes
@@ -101,9 +102,24 @@ def check_ownership(truth: GroundTruth, write: AuditedWrite, entry: WriteRecord)
             ) == user_owned_fields(entry.obj)
         case _:
             is_record = (kind, name_of(obj)) == ("ConfigMap", usage_record.CONFIG_MAP_NAME)
-            is_managed = is_record or kind in {"Disruption", "Event"}
+            is_managed = is_record or records_alert_status(entry) or kind in {"Disruption", "Event"}
     if not is_managed:
         yield f"{kind} {name_of(obj)} is not managed by unmoor"
+
+
+def records_alert_status(entry: WriteRecord) -> bool:
+    """Return whether the write changes the alert status on a ConfigMap, and no setting."""
+    old, new = entry.old, entry.obj
+    if old is None or new["kind"] != "ConfigMap" or old.get("data") != new.get("data"):
+        return False
+    changed = get_annotations(old).items() ^ get_annotations(new).items()
+    return {key for key, _ in changed} == {names.ALERT_STATUS}
+
+
+def _is_taken_over(truth: GroundTruth, instance: JSON) -> bool:
+    """Return whether a user has given unmoor the NodeClaim of an instance that has no cluster."""
+    claims = truth.node_claims_for(truth.typed(instance).provider_id)
+    return not instance["spec"].get("cluster") and any(map(truth.is_managed_node_claim, claims))
 
 
 def _is_unclaimed(truth: GroundTruth, node: JSON) -> bool:
@@ -491,12 +507,23 @@ def _is_deletion(entry: WriteRecord) -> bool:
     return entry.type == "DELETED" or is_deleting(entry.obj)
 
 
+def _count_missing_replicas(truth: GroundTruth, claim: JSON) -> int | None:
+    """Return how many NodeClaims a static pool lacks without this one, or None for other pools."""
+    pool = truth.node_pool_for(claim)
+    if pool is None or pool["spec"].get("replicas") is None:
+        return None
+    others = (c for c in truth.all("NodeClaim") if uid_of(c) != uid_of(claim))
+    live = (c for c in others if get_status(c).get("nodeName") not in truth.deleted_nodes)
+    size = sum(pool_name(c) == name_of(pool) and not is_deleting(c) for c in live)
+    return max(int(pool["spec"]["replicas"]) - size, 0)
+
+
 def _node_claim_deletion_is_justified(
     checker: InvariantChecker, write: AuditedWrite, entry: WriteRecord
 ) -> Iterator[str]:
     """A NodeClaim is deleted only if its node or instance is terminating, or never came up.
 
-    Beside Karpenter, a command deletes it too.
+    Beside Karpenter, a command deletes it too. A static pool deletes those beyond its replicas.
     """
     del write
     old = entry.old
@@ -513,6 +540,8 @@ def _node_claim_deletion_is_justified(
         return
     if name_of(instance) in checker.interrupted or any(checker.history.deletions_by_command(entry)):
         return
+    if _count_missing_replicas(checker.truth, old) == 0:
+        return
     if replacements.is_abandoned(checker.truth, old):
         pods = [
             pod
@@ -528,7 +557,7 @@ def _node_claim_deletion_is_justified(
 def _node_claim_is_needed(
     checker: InvariantChecker, write: AuditedWrite, entry: WriteRecord
 ) -> Iterator[str]:
-    """A NodeClaim is created only for a pod without a node, or as a command's replacement."""
+    """A NodeClaim is created only for a pod without a node, a command or a static pool."""
     if entry.type != "ADDED":
         return
     yield Check.APPLIES
@@ -536,7 +565,7 @@ def _node_claim_is_needed(
         yield from replacements.check_replacement_created(
             checker.truth, entry.obj, write.writer, checker.tolerances.staleness_s
         )
-    else:
+    elif not _count_missing_replicas(checker.truth, entry.obj):
         yield from provisioning.check_node_claim_needed(
             checker.truth, write.writer, checker.tolerances.staleness_s
         )
@@ -587,6 +616,9 @@ def _method_is_enabled(
         if deleted_at_s > checker.truth.time_s() - checker.tolerances.staleness_s:
             continue  # unmoor may not have seen the NodePool's deletion yet.
         is_requested = get_annotations(node).get(contract.request_annotation) == names.TRUE
+        if node_pool is not None and method == "expiration":  # A NodeClaim has its own lifetime.
+            claims = checker.truth.node_claims_of(node)
+            is_requested = any(methods.get_lifetime_s(node_pool, c) < inf for c in claims)
         if node_pool is None or not (contract.is_enabled(node_pool) or is_requested):
             yield f"no Provisioner enables {method} for node {candidate['name']}"
 

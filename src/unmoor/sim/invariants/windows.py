@@ -77,9 +77,10 @@ def list_live_nodes(truth: GroundTruth, command: JSON) -> Iterator[JSON]:
                 yield node
 
 
-def may_seem_allowed(history: CommandHistory, windows: list[JSON], reason: str) -> bool:
+def may_seem_allowed(history: CommandHistory, windows: list[JSON] | JSON, reason: str) -> bool:
     """Allow for a skewed clock, and for the time between a decision and its write."""
-    naming = [window for window in windows if reason in window.get("reasons", ALL_REASONS)]
+    listed = windows if isinstance(windows, list) else [windows]
+    naming = [window for window in listed if reason in window.get("reasons", ALL_REASONS)]
     late_s = ceil(history.tolerances.skew_s)
     early_s = ceil(history.tolerances.staleness_s) + late_s
     offsets = (*range(-early_s, late_s, 60), late_s)
