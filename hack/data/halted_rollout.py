@@ -11,9 +11,8 @@ import gzip
 from pathlib import Path
 
 from tests.support.model.v1_manifests import node_pool
-from tests.support.scenarios import objects
-from tests.support.scenarios.standalone import standalone_cluster
-from tests.support.scenarios.virtual_cluster import NAMESPACE
+from tests.support.sim.cluster import TYPES_BY_NAME
+from tests.support.sim.simulated_cluster import STANDALONE, SimulatedCluster
 from unmoor.model import kinds
 from unmoor.model.moment import MINUTE
 from unmoor.reports.dump.writer import encode_dump
@@ -27,10 +26,11 @@ NODES = 5
 
 
 async def dump() -> bytes:
-    settings = objects.settings(NAMESPACE, aws__clusterName="demo")
-    async with standalone_cluster(settings, fixtures.node_class("demo")) as cluster:
-        cluster.create(node_pool("shop", disruption={"consolidateAfter": "Never"}))
-        cluster.deploy("web", 0, cpu="1500m")
+    async with SimulatedCluster(STANDALONE, types=TYPES_BY_NAME) as cluster:
+        pool = node_pool("shop", disruption={"consolidateAfter": "Never"})
+        cluster.create(fixtures.node_class("demo"), (kinds.NODE_POOLS.ref("shop"), pool))
+        cluster.deploy(replicas=0, cpu="1500m")
+        await cluster.start(aws__clusterName="demo")
         for replicas in range(1, NODES + 1):
             cluster.scale("web", replicas)
             await cluster.run_for(20)
@@ -38,7 +38,7 @@ async def dump() -> bytes:
         cluster.server.patch(kinds.NODE_POOLS.ref("shop"), {"spec": {"template": bad}})
         await cluster.run_for(12 * MINUTE)
         inventory = SnapshotOptions(keeps_raw=True).inventory(lambda _: None)
-        await live.read_cluster(cluster.api, cluster.env.clock, inventory)
+        await live.read_cluster(cluster.env.api, cluster.env.clock, inventory)
     return encode_dump(inventory)
 
 

@@ -4,7 +4,7 @@ import asyncio
 
 import pytest
 
-from tests.support.sim.cluster import in_virtual_time
+from tests.support.virtual_time import in_virtual_time
 from unmoor.app.connect import check_served
 from unmoor.errors import Failure
 from unmoor.model.kinds import MACHINES, NODES, PODS

@@ -1,6 +1,5 @@
 """What ``unmoor pause`` says of a running command is what the controller then does."""
 
-import asyncio
 from datetime import timedelta
 
 import msgspec
@@ -9,13 +8,13 @@ import pytest
 from tests.compatibility.clusters import (
     CONSOLIDATE,
     MODES,
+    OPTIONS,
     RUNNING,
     get_phase,
-    open_cluster,
     start_pool,
 )
 from tests.support.lifecycle.beside import add_oversized, reach, untaint
-from tests.support.sim.beside import POOL, in_virtual_time
+from tests.support.sim.simulated_cluster import BESIDE, POOL, SimulatedCluster, with_cluster
 from unmoor.analysis import history
 from unmoor.app import pause_report
 from unmoor.app.pause import Pauser, PauseRequest
@@ -37,27 +36,15 @@ async def pause(cluster, pools, wanted=Pause(reason="incident")):
 
 
 def get_all(cluster, resource):
-    return {item["metadata"]["name"]: item for item in cluster.server.list(resource).items}
-
-
-async def wait_for_phase(cluster, phase):
-    reached = asyncio.Event()
-
-    def observe(*_):
-        if phase in map(get_phase, get_all(cluster, kinds.DISRUPTIONS).values()):
-            reached.set()
-
-    cluster.server.observers.append(observe)
-    await asyncio.wait_for(reached.wait(), 600)
-    cluster.server.observers.remove(observe)
+    return {item["metadata"]["name"]: item for item in cluster.get_all(resource)}
 
 
 @pytest.mark.slow
 @pytest.mark.parametrize("phase", [phase.title() for phase in RUNNING])
 @pytest.mark.parametrize("mode", MODES)
-def test_the_report_comes_true_in_every_phase(mode, phase, tmp_path):
+def test_the_report_comes_true_in_every_phase(mode, phase):
     async def play():
-        async with open_cluster(mode, tmp_path) as cluster:
+        async with SimulatedCluster(mode, **OPTIONS[mode]) as cluster:
             await start_pool(cluster, 1, "1")
             [old] = get_all(cluster, kinds.NODES)
             types = ["m5.large", "m5.2xlarge"] if mode == "standalone" else ["small", "large"]
@@ -67,7 +54,7 @@ def test_the_report_comes_true_in_every_phase(mode, phase, tmp_path):
             ]
             cluster.server.patch(POOL, {"spec": {"template": {"spec": {"requirements": wider}}}})
             cluster.server.patch(POOL, CONSOLIDATE)
-            await wait_for_phase(cluster, phase)
+            await cluster.until(lambda: phase in cluster.phases(), 600)
             if (mode, phase) == ("standalone", "Deleting"):
                 await cluster.run_for(0.5)  # The node's deletion follows the change of phase.
             [report] = await pause(cluster, ["default"] * (mode == "beside"))
@@ -87,7 +74,7 @@ def test_the_report_comes_true_in_every_phase(mode, phase, tmp_path):
         assert len(nodes) == 1
 
 
-@in_virtual_time
+@with_cluster(BESIDE)
 async def test_a_command_across_pools_goes_on_in_the_pool_that_is_not_paused(cluster):
     for name in ("default", "batch"):
         cluster.add_pool(name)
@@ -105,11 +92,11 @@ async def test_a_command_across_pools_goes_on_in_the_pool_that_is_not_paused(clu
 
 
 @pytest.mark.parametrize("pools", [[], ["default"]], ids=["cluster", "pool"])
-@in_virtual_time
+@with_cluster(BESIDE)
 async def test_events_give_the_reason_and_disruption_continues_after_the_end(cluster, pools):
     add_oversized(cluster)
     await reach(cluster, "Launching")
-    cluster.launches, until = True, cluster.env.clock.now().wall + timedelta(minutes=3)
+    cluster.karpenter.launches, until = True, cluster.env.clock.now().wall + timedelta(minutes=3)
 
     await pause(cluster, pools, Pause("ops", "incident", until))
     await cluster.run_for(170)
@@ -121,7 +108,7 @@ async def test_events_give_the_reason_and_disruption_continues_after_the_end(clu
 
 
 @pytest.mark.parametrize("cause", ["pause", "uncordon"])
-@in_virtual_time
+@with_cluster(BESIDE)
 async def test_a_cancelled_drain_counts_its_moved_pods_and_a_pause_is_no_warning(cluster, cause):
     add_oversized(cluster)
     await reach(cluster, "Deleting")

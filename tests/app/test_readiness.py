@@ -4,7 +4,7 @@ import asyncio
 
 from structlog.testing import capture_logs
 
-from tests.support.sim.cluster import in_virtual_time
+from tests.support.virtual_time import in_virtual_time
 from unmoor.app.operator.process import _make_leadership_callback
 from unmoor.app.operator.readiness import POLL_S, ReadinessLog
 from unmoor.host.systemd import SystemdNotifier

@@ -9,7 +9,8 @@ from tests.support.app.v1_dumps import ALL, ON_DEMAND, SIZES
 from tests.support.model import v1_manifests
 from tests.support.scenarios import objects
 from tests.support.scenarios.virtual_cluster import FAST_DELAYS
-from tests.support.sim.cluster import TYPES_BY_NAME, in_virtual_time
+from tests.support.sim.cluster import TYPES_BY_NAME
+from tests.support.virtual_time import in_virtual_time
 from unmoor.app.rescue import RescuePorts, RescueRunner
 from unmoor.cloud.simulated.provider import SimulatedCloud
 from unmoor.lifecycle.shutdown.rescue import RescueRequest

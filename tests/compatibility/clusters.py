@@ -7,7 +7,6 @@ import asyncio
 import functools
 import gzip
 import json
-from contextlib import asynccontextmanager
 from datetime import datetime
 from pathlib import Path
 
@@ -17,25 +16,33 @@ from tests.support.app import usage_dumps
 from tests.support.app.kubectl_dumps import encode_list
 from tests.support.lifecycle.usage import RecordedCluster
 from tests.support.scenarios import objects
-from tests.support.sim.beside import POOL, beside_cluster
-from tests.support.sim.partial_drains import RoomCluster, room_cluster
+from tests.support.scenarios.surge import keep_new_pods_unready
+from tests.support.sim.cluster import TYPES_BY_NAME
+from tests.support.sim.partial_drains import (
+    add_three_nodes,
+    list_evicted,
+    start_command,
+)
+from tests.support.sim.simulated_cluster import (
+    BESIDE,
+    BESIDE_MODEL,
+    POOL,
+    STANDALONE,
+    V1ALPHA5,
+    SimulatedCluster,
+)
 from unmoor.app.drain.runner import DrainPorts, NodeDrainer
 from unmoor.app.pause import Pauser, PauseRequest
-from unmoor.cloud.catalog.instance_types import ec2_types
-from unmoor.cloud.simulated.provider import SimulatedCloud
 from unmoor.model import kinds, names
 from unmoor.model.core.meta import Ref
 from unmoor.model.moment import rfc3339
 from unmoor.policy.pause import make_pause
-from unmoor.runtime.operator import OperatorOptions
 from unmoor.runtime.recorder import EventRecorder
-from unmoor.sim.apiserver.options import ServerFeatures
-from unmoor.sim.environment import ControllerProcess, Environment
-from unmoor.sim.node.kubelet import READY
-from unmoor.sim.swarm.chaos import Interceptor
+from unmoor.sim.apiserver.storage import WriteRecord
+from unmoor.sim.environment import SimDelays
 from unmoor.sim.virtual_time import run
 
-MODES = ("standalone", "beside")
+MODES = (STANDALONE, BESIDE)
 RUNNING = ("pending", "launching", "deleting", "settling")
 CONSOLIDATE = {"spec": {"disruption": {"consolidateAfter": "0s"}}}
 SETTLE_S = 900
@@ -54,51 +61,12 @@ reserved,r6i.large,us-east-1a,2,0.16,,2028-03-31
 REPAIR_RULES = [{"type": "KernelReady", "status": "False", "for": "1m"}]
 WINDOW = {"days": ["mon"], "start": "09:20", "end": "04:00", "timeZone": "Europe/Berlin"}
 """It opens 20 minutes after the start of simulated time."""
-
-
-class StandaloneCluster:
-    """Offers what the scenarios use of a BesideCluster."""
-
-    def __init__(self, api) -> None:
-        types = {instance_type.name: instance_type for instance_type in ec2_types()}
-        features = ServerFeatures(karpenter_api=api)
-        self.env = Environment(1, cloud=SimulatedCloud, types=types, features=features)
-        self.server = self.env.server
-        self.process = ControllerProcess(self.env, OperatorOptions(lease=None))
-
-    async def start(self) -> None:
-        await self.process.start()
-
-    async def run_for(self, duration_s) -> None:
-        await self.env.clock.sleep(duration_s)
-
-
-@asynccontextmanager
-async def open_cluster(mode, directory, api="v1"):
-    if mode == "beside":
-        async with beside_cluster(directory) as cluster:
-            yield cluster
-        return
-    cluster = StandaloneCluster(api)
-    async with cluster.env:
-        cluster.server.create(*objects.namespace("karpenter"))
-        yield cluster
-        await cluster.process.stop()
-
-
-@asynccontextmanager
-async def open_room_cluster(mode, stored):
-    """Yield a stored cluster with a partial drain, with today's controller running."""
-    cluster = RoomCluster(is_beside=mode == "beside", interceptor=Interceptor())
-    async with cluster.env:
-        await restore(cluster, stored)
-        if mode == "beside":
-            await cluster.karpenter.start()
-        await cluster.process.start()
-        yield cluster
-        await cluster.process.kill()
-        await cluster.karpenter.kill()
-    assert cluster.crashes == []
+OPTIONS = {BESIDE: {}} | {
+    mode: {"types": TYPES_BY_NAME, "delays": SimDelays()} for mode in (STANDALONE, V1ALPHA5)
+}
+"""By mode, the options of the cluster in which a state is stored and restored."""
+ROOM_MODES = {BESIDE: BESIDE_MODEL, STANDALONE: STANDALONE}
+"""A partial drain runs beside the model of Karpenter, and with the default options."""
 
 
 def get_ref(item):
@@ -129,6 +97,10 @@ async def restore(cluster, stored):
     items = sorted(stored["items"], key=lambda item: item["kind"] != "Namespace")
     missing = (item for item in items if not cluster.server.has(get_ref(item)))
     restored = [(item, cluster.server.restore(get_ref(item), item)) for item in missing]
+    for obj in (obj for _, obj in restored if obj["kind"] in {"Node", "Disruption"}):
+        # The invariants must know that the cordons and the drains are those of unmoor.
+        blank = obj | {"spec": {}, "status": {}}
+        cluster.truth.record(WriteRecord(0, "MODIFIED", obj, blank), "the release")
     for pod in (item for item in items if item["kind"] == "Pod"):
         await _repeat_unanswered_relabelling(cluster, pod)
     return restored
@@ -150,7 +122,7 @@ def _encode(cluster):
     """Return the cluster as a List with one object on each line."""
     lines = []
     for resource in cluster.server.resources():
-        for item in cluster.server.list(resource).items if resource.kind != "Event" else ():
+        for item in cluster.get_all(resource) if resource.kind != "Event" else ():
             metadata = {k: v for k, v in item["metadata"].items() if k != "managedFields"}
             body = item | {"apiVersion": resource.api_version, "kind": resource.kind}
             body["metadata"] = metadata
@@ -161,7 +133,7 @@ def _encode(cluster):
 
 
 def _get_command_state(cluster):
-    commands = cluster.server.list(kinds.DISRUPTIONS).items
+    commands = cluster.get_all(kinds.DISRUPTIONS)
     commands = sorted(commands, key=lambda command: command["metadata"]["creationTimestamp"])
     phases = [get_phase(command).lower() for command in commands]
     if phases == ["succeeded", "launching"]:
@@ -195,7 +167,7 @@ def _deploy(cluster, name, cpu, pool="default", namespace="default", **options):
     spec = {"containers": [container], "nodeSelector": {names.NODE_POOL: pool}}
     spec["tolerations"] = [{"key": "example.com/dedicated", "operator": "Exists"}]
     options = {"replicas": 1, **spec, **options}
-    cluster.server.create(*objects.deployment(name, namespace=namespace, **options))
+    cluster.create(objects.deployment(name, namespace=namespace, **options))
 
 
 def _create(cluster, *object_names):
@@ -206,8 +178,7 @@ def _create(cluster, *object_names):
 
 async def start_pool(cluster, nodes, *cpus):
     """Run a pod of each size on nodes of 8 CPUs, in a pool that does not consolidate yet."""
-    if isinstance(cluster, StandaloneCluster):
-        cluster.server.create(*objects.settings("karpenter"))
+    if not cluster.is_beside:
         _create(cluster, "minimal", "default")
     else:
         cluster.add_pool(disruption={"consolidateAfter": "Never", "budgets": [{"nodes": "100%"}]})
@@ -217,13 +188,13 @@ async def start_pool(cluster, nodes, *cpus):
         _deploy(cluster, f"app-{index}", cpu)
     await cluster.start()
     await cluster.run_for(180)
-    assert len(cluster.server.list(kinds.NODES).items) == nodes
+    assert len(cluster.get_all(kinds.NODES)) == nodes
 
 
 def _edit_template(cluster, **template):
     cluster.server.patch(POOL, {"spec": {"template": template}})
-    if not isinstance(cluster, StandaloneCluster):
-        cluster.server.patch(POOL, {"metadata": {"annotations": {names.KARPENTER_POOL_HASH: "2"}}})
+    if cluster.is_beside:
+        cluster.annotate(POOL, {names.KARPENTER_POOL_HASH: "2"})
         for name in cluster.get_names(kinds.NODE_CLAIMS):
             cluster.set_conditions(kinds.NODE_CLAIMS.ref(name), "Drifted")
 
@@ -232,15 +203,8 @@ def _drift(cluster):
     _edit_template(cluster, metadata={"labels": {"version": "2"}})
 
 
-def _configure(cluster, settings):
-    ref, body = objects.settings("karpenter")
-    if not cluster.server.has(ref):
-        cluster.server.create(ref, body)
-    cluster.server.patch(ref, {"data": settings})
-
-
 def _annotate_pool(cluster, key, value):
-    cluster.server.patch(POOL, {"metadata": {"annotations": {key: json.dumps(value)}}})
+    cluster.annotate(POOL, {key: json.dumps(value)})
 
 
 async def _repack(cluster):
@@ -250,14 +214,14 @@ async def _repack(cluster):
     _deploy(cluster, "app-1", "1500m", nodeSelector=selector)
     await cluster.run_for(30)
     values = {names.CAPACITY_TYPE: [names.ON_DEMAND, names.SPOT]}
-    if isinstance(cluster, StandaloneCluster):
+    if not cluster.is_beside:
         values[names.INSTANCE_TYPE] = ["m5.large", "m5.xlarge", "m5.2xlarge"]
     requirements = cluster.server.get(POOL)["spec"]["template"]["spec"]["requirements"]
     widened = [r | {"values": values.get(r["key"], r["values"])} for r in requirements]
     cluster.server.patch(POOL, {"spec": {"template": {"spec": {"requirements": widened}}}})
     cluster.server.patch(POOL, CONSOLIDATE)
     states = await _record_states(cluster, RUNNING)
-    [command] = cluster.server.list(kinds.DISRUPTIONS).items
+    [command] = cluster.get_all(kinds.DISRUPTIONS)
     assert len(command["spec"]["replacements"]) == 2
     return states
 
@@ -286,23 +250,19 @@ async def _adopted_pool(cluster):
 async def _start_surging_pod(cluster, *, becomes_ready=True):
     """Run one annotated replica under a PDB that allows nothing. Return its name."""
     await start_pool(cluster, 1, "3")
-    _configure(cluster, {"timing.surgeTimeout": f"{SURGE_TIMEOUT_S}s"})
+    cluster.configure(timing__surgeTimeout=f"{SURGE_TIMEOUT_S}s")
     deployment = kinds.DEPLOYMENTS.ref("app-0", "default")
-    cluster.server.patch(deployment, {"metadata": {"annotations": {names.SURGE: "true"}}})
-    cluster.server.create(*objects.pdb("app-0", namespace="default", app="app-0", minAvailable=1))
+    cluster.annotate(deployment, {names.SURGE: "true"})
+    cluster.create(objects.pdb("app-0", namespace="default", app="app-0", minAvailable=1))
     if not becomes_ready:
-        # Both templates change alike, so that no rollout starts.
-        [replica_set] = cluster.server.list(kinds.REPLICA_SETS).items
-        for ref in (kinds.REPLICA_SETS.ref(replica_set["metadata"]["name"], "default"), deployment):
-            template = {"metadata": {"annotations": {READY: "false"}}}
-            cluster.server.patch(ref, {"spec": {"template": template}})
+        keep_new_pods_unready(cluster)
     await cluster.run_for(5)
-    [pod] = cluster.server.list(kinds.PODS).items
+    [pod] = cluster.get_all(kinds.PODS)
     return pod["metadata"]["name"]
 
 
 def _get_surge_state(old_name, cluster):
-    pods = {pod["metadata"]["name"]: pod for pod in cluster.server.list(kinds.PODS).items}
+    pods = {pod["metadata"]["name"]: pod for pod in cluster.get_all(kinds.PODS)}
     if (old := pods.pop(old_name, {}).get("metadata")) is None:
         return ""
     if "deletionTimestamp" in old:
@@ -332,21 +292,24 @@ async def _default_surge(cluster):
 
 async def _single_replica_with_pdb(cluster):
     await start_pool(cluster, 1, "3")
-    cluster.server.create(*objects.pdb("app-0", namespace="default", app="app-0", minAvailable=1))
+    cluster.create(objects.pdb("app-0", namespace="default", app="app-0", minAvailable=1))
     await cluster.run_for(5)
     _drift(cluster)
     return {"drifted": _encode(cluster)}
 
 
 def _get_partial_drain_state(cluster):
-    progress = cluster.command.status.partial_drain
+    progress = cluster.last_command.status.partial_drain
     if progress.finished_at or not progress.tainted_at:
         return ""
-    return "scheduled" if progress.scheduled_at else "evicting" if cluster.evicted else "tainted"
+    return (
+        "scheduled" if progress.scheduled_at else "evicting" if list_evicted(cluster) else "tainted"
+    )
 
 
 async def _partial_drain(cluster):
-    await cluster.start()
+    await add_three_nodes(cluster)
+    await start_command(cluster)
     states = ("tainted", "evicting", "scheduled")
     return await _record_states(cluster, states, _get_partial_drain_state, 60)
 
@@ -377,9 +340,9 @@ async def _waiting_node(cluster, settings=None):
     """A drifted node waits for a pod that nothing would run again."""
     await start_pool(cluster, 1, "3")
     if settings:
-        _configure(cluster, settings)
+        cluster.configure(**settings)
     spec = {"nodeSelector": {names.NODE_POOL: "default"}, "restartPolicy": "Never"}
-    cluster.server.create(*objects.pod("work", namespace="default", **spec))
+    cluster.create(objects.pod("work", namespace="default", **spec))
     await cluster.run_for(30)
     _drift(cluster)
     await cluster.run_for(60)
@@ -394,21 +357,21 @@ async def _wait_with_deadline(cluster):
 async def _ranked_nodes(cluster):
     """Leave a node of each rank: a spot node, an on-demand node, and an empty one."""
     await start_pool(cluster, 2, "7", "7")
-    _configure(cluster, {"unmoor.softTaints": "true"})
+    cluster.configure(unmoor__softTaints="true")
     requirements = cluster.server.get(POOL)["spec"]["template"]["spec"]["requirements"]
     for requirement in (r for r in requirements if r["key"] == names.CAPACITY_TYPE):
         requirement["values"] = [names.ON_DEMAND, names.SPOT]
     spec = {"template": {"spec": {"requirements": requirements}}}
     cluster.server.patch(POOL, {"spec": spec | {"disruption": {"consolidateAfter": "1h"}}})
     spot = {names.CAPACITY_TYPE: names.SPOT}
-    if not isinstance(cluster, StandaloneCluster):
-        cluster.launch_labels = spot
+    if cluster.is_beside:
+        cluster.karpenter.launch_labels = spot
         cluster.add_node("spot")
     _deploy(cluster, "spot", "3", nodeSelector={names.NODE_POOL: "default", **spot})
     await cluster.run_for(120)
     cluster.server.delete(kinds.DEPLOYMENTS.ref("app-1", "default"))
     await cluster.run_for(300)
-    nodes = cluster.server.list(kinds.NODES).items
+    nodes = cluster.get_all(kinds.NODES)
     assert sorted(len(node["spec"].get("taints", ())) for node in nodes) == [0, 1, 2]
     return {"ranked": _encode(cluster)}
 
@@ -416,7 +379,7 @@ async def _ranked_nodes(cluster):
 async def _repair(cluster):
     await start_pool(cluster, 1, "3")
     _annotate_pool(cluster, names.REPAIR, REPAIR_RULES)
-    [node] = cluster.server.list(kinds.NODES).items
+    [node] = cluster.get_all(kinds.NODES)
     since = rfc3339(cluster.env.clock.now().wall.replace(microsecond=0))
     broken = {"type": "KernelReady", "status": "False", "lastTransitionTime": since}
     status = {"conditions": [*node["status"]["conditions"], broken]}
@@ -429,15 +392,14 @@ async def _repair(cluster):
 
 async def _requested_repair(cluster):
     await start_pool(cluster, 1, "3")
-    request = {"metadata": {"annotations": {names.REPLACE: "true"}}}
-    cluster.server.patch(kinds.NODES.ref("old-0"), request)
+    cluster.annotate(kinds.NODES.ref("old-0"), {names.REPLACE: "true"})
     return await _record_states(cluster, ("launching", "deleting"), duration_s=300)
 
 
 async def _closed_window(cluster):
     """A drifted node waits for its window, in a pool with repair rules and commitments."""
     await start_pool(cluster, 1, "3")
-    _configure(cluster, {"unmoor.commitments": COMMITMENTS})
+    cluster.configure(unmoor__commitments=COMMITMENTS)
     _annotate_pool(cluster, names.REPAIR, REPAIR_RULES)
     _annotate_pool(cluster, names.MAINTENANCE_WINDOWS, [{"reasons": ["Drifted"], **WINDOW}])
     await cluster.run_for(5)
@@ -449,7 +411,7 @@ async def _closed_window(cluster):
 async def _paused_rollout(cluster):
     """A drifted node waits for a pause of the cluster, and for a longer one of its pool."""
     await start_pool(cluster, 1, "3")
-    _configure(cluster, {})
+    cluster.configure()
     api, clock = cluster.env.api, cluster.env.clock
     for pools, until in PAUSE_ENDS.items():
         pause = make_pause("ops", "migration, part 2", datetime.fromisoformat(until))
@@ -463,17 +425,15 @@ async def _paused_rollout(cluster):
 
 async def _paced_rollout(cluster):
     """One of four nodes in two zones has been replaced, and the next waits for the pace."""
-    cluster.offer_zones("zone-a", "zone-b")
+    cluster.karpenter.offer_zones("zone-a", "zone-b")
     cluster.add_pool(disruption={"consolidateAfter": "Never", "budgets": [{"nodes": "1"}]})
     for index, zone in enumerate("abab"):
-        cluster.launch_labels = {names.ZONE: f"zone-{zone}"}
+        cluster.karpenter.launch_labels = {names.ZONE: f"zone-{zone}"}
         cluster.add_node(f"old-{index}")
         _deploy(cluster, f"app-{index}", "7")
-    cluster.launch_labels = {}
+    cluster.karpenter.launch_labels = {}
     _annotate_pool(cluster, names.PACE, [{"interval": f"{PACE_S}s", "reasons": ["Drifted"]}])
-    cluster.server.patch(
-        POOL, {"metadata": {"annotations": {names.ROLLOUT_TOPOLOGY_KEY: names.ZONE}}}
-    )
+    cluster.annotate(POOL, {names.ROLLOUT_TOPOLOGY_KEY: names.ZONE})
     await cluster.start()
     await cluster.run_for(180)
     _drift(cluster)
@@ -503,8 +463,8 @@ async def _mixed_pools(cluster):
     await _repack(cluster)
     full = kinds.NODE_POOLS.ref("full")
     _create(cluster, "full")
-    cluster.server.create(*objects.namespace("batch"))
-    cluster.server.create(*objects.pdb("batch", namespace="batch", app="batch", maxUnavailable=0))
+    cluster.create(objects.namespace("batch"))
+    cluster.create(objects.pdb("batch", namespace="batch", app="batch", maxUnavailable=0))
     _deploy(cluster, "batch", "1", namespace="batch", annotations={names.DO_NOT_DISRUPT: "true"})
     _deploy(cluster, "unschedulable", "1", "missing")
     _deploy(cluster, "filler", "10", "full")
@@ -518,7 +478,7 @@ async def _mixed_pools(cluster):
         await cluster.run_for(600)
     idle = _encode(cluster)
     await cluster.process.stop()
-    cluster.server.patch(full, {"metadata": {"annotations": {"unmoor.dev/observe": None}}})
+    cluster.annotate(full, {"unmoor.dev/observe": None})
     return {"idle": idle, "to-dump": _encode(cluster)}
 
 
@@ -545,14 +505,14 @@ SCENARIOS = (
 )
 
 
-def write_clusters(release, directory):
+def write_clusters(release):
     """Write every state into ``release``, and return the cluster of which to take a dump."""
 
     async def play(mode, scenario):
         if scenario is _partial_drain:
-            opening = room_cluster(is_beside=mode == "beside")
+            opening = SimulatedCluster(ROOM_MODES[mode])
         else:
-            opening = open_cluster(mode, directory)
+            opening = SimulatedCluster(mode, **OPTIONS[mode])
         async with opening as cluster:
             return await scenario(cluster)
 

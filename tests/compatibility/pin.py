@@ -103,7 +103,7 @@ def main(version):
     release.mkdir()  # a pinned release is never rewritten
     with tempfile.TemporaryDirectory() as temporary:
         directory = Path(temporary)
-        (directory / "cluster.json").write_text(write_clusters(release, directory))
+        (directory / "cluster.json").write_text(write_clusters(release))
         outputs.invoke("dump", release / "dump.json", "--from", directory / "cluster.json")
         dump = (release / "dump.json").read_text()
         plan = CliRunner().invoke(cli, ["plan", "--from", "-", "-o", "json"], input=dump)

@@ -1,6 +1,5 @@
 """What each release stored loads whole, and an upgrade disturbs nothing."""
 
-import functools
 import json
 from datetime import UTC, datetime
 
@@ -9,14 +8,13 @@ import pytest
 
 from tests.compatibility.clusters import (
     MAX_WAIT_S,
+    OPTIONS,
     PACE_S,
     PAUSE_ENDS,
+    ROOM_MODES,
     RUNNING,
     get_phase,
-    get_ref,
     is_ready,
-    open_cluster,
-    open_room_cluster,
     read_cluster,
     restore,
 )
@@ -28,7 +26,8 @@ from tests.compatibility.outputs import (
     read_redfish_systems,
 )
 from tests.compatibility.record import DIRECTORY, RELEASES, find_breaks, new_section
-from tests.support.scenarios import objects
+from tests.support.sim.partial_drains import expect_end
+from tests.support.sim.simulated_cluster import BESIDE, STANDALONE, V1ALPHA5, SimulatedCluster
 from unmoor.analysis.apply.next_action import ApplyMode
 from unmoor.app.apply import plan_file
 from unmoor.app.apply.cluster import TargetCluster
@@ -37,7 +36,7 @@ from unmoor.app.replay.world import Restored
 from unmoor.host.state_file import StateFile
 from unmoor.model import handover, names, usage_record
 from unmoor.model.config.settings import Settings
-from unmoor.model.kinds import KINDS, PODS
+from unmoor.model.kinds import KINDS
 from unmoor.sim.virtual_time import run
 from unmoor.snapshot.loader import SnapshotOptions, from_files
 
@@ -51,6 +50,8 @@ CUSTOM_KINDS = (
 )
 OBSERVED_S = 600
 """Long enough for several drift polls."""
+AFTERMATH_S = 30
+"""Long enough for a few passes of the disruption controller."""
 
 
 def each_cluster(*patterns):
@@ -92,46 +93,40 @@ def list_drifted(items):
     return {name for name, c in claims.items() if has_condition(c, "Drifted", "MachineDrifted")}
 
 
-def upgrade(path, directory, stored, duration_s=OBSERVED_S, *, stays_ready=False, **settings):
+def has_finished(cluster):
+    return cluster.commands and cluster.last_command.is_finished
+
+
+def upgrade(path, stored, duration_s=OBSERVED_S, *, stays_ready=False, is_done=None, **settings):
     """Run today's controller. Return the final objects, the phases seen and what ever drifted.
 
-    With ``stays_ready``, a pod must be ready after every write.
+    With ``stays_ready``, a pod must be ready after every write. With ``is_done``, the duration
+    counts from the time at which that function of the cluster returns True.
     """
-    phases, drifted, outages = {}, set(), []
-    mode = "beside" if path.name.startswith("beside") else "standalone"
-    api = "v1" if by_name(stored["items"], "NodePool") else "v1alpha5"
-
-    def list_items(server, *kind_names):
-        served = (resource for resource in server.resources() if resource.kind in kind_names)
-        return [item | {"kind": r.kind} for r in served for item in server.list(r).items]
-
-    def observe(server, resource, _record):
-        if resource.kind == PODS.kind and not any(map(is_ready, server.list(PODS).items)):
-            outages.append(server.list(PODS).items)
-        if resource.kind not in CUSTOM_KINDS:
-            return
-        for name, disruption in by_name(list_items(server, "Disruption"), "Disruption").items():
-            phases.setdefault(name, []).append(get_phase(disruption))
-        drifted.update(list_drifted(list_items(server, *CLAIM_KINDS)))
+    mode = STANDALONE if by_name(stored["items"], "NodePool") else V1ALPHA5
+    mode = BESIDE if path.name.startswith("beside") else mode
 
     async def play():
-        async with open_cluster(mode, directory, api) as cluster:
+        async with SimulatedCluster(mode, **OPTIONS[mode]) as cluster:
             if "-zones-" in path.name:
-                cluster.offer_zones("zone-a", "zone-b")
+                cluster.karpenter.offer_zones("zone-a", "zone-b")
             for item, restored in await restore(cluster, stored):
                 assert set(find_lost_paths(item, restored)) <= {".metadata.resourceVersion"}
-            cluster.server.observers.append(functools.partial(observe, cluster.server))
-            observe(cluster.server, KINDS["Disruption"], None)
-            if settings:
-                ref, config = objects.settings("karpenter", **settings)
-                is_stored = by_name(stored["items"], ref.kind)
-                (cluster.server.patch if is_stored else cluster.server.create)(ref, config)
-            await cluster.start()
+            cluster.watch_ready()
+            await cluster.start(**settings)
+            if is_done is not None:
+                await cluster.until(lambda: is_done(cluster), 1200)
             await cluster.run_for(duration_s)
-            assert not (stays_ready and outages)
-            return list_items(cluster.server, *CUSTOM_KINDS, "Node", "Pod", "ConfigMap")
+            assert cluster.fewest_ready or not stays_ready
+        return cluster
 
-    return run(play()), phases, drifted
+    cluster, phases = run(play()), {}
+    for record in cluster.history["Disruption"]:
+        phases.setdefault(record.obj["metadata"]["name"], []).append(get_phase(record.obj))
+    claims = (record.obj for kind in CLAIM_KINDS for record in cluster.history[kind])
+    drifted = {name for claim in claims for name in list_drifted([claim])}
+    items = [item for resource in cluster.server.resources() for item in cluster.get_all(resource)]
+    return items, phases, drifted
 
 
 @each_cluster("*-*.json*")
@@ -148,10 +143,10 @@ def test_custom_resources_decode_whole(path):
 
 
 @each_cluster("*-idle.json*")
-def test_an_upgrade_drifts_no_node_and_changes_no_record(path, tmp_path):
+def test_an_upgrade_drifts_no_node_and_changes_no_record(path):
     stored = read_cluster(path)
 
-    after, _, drifted = upgrade(path, tmp_path, stored)
+    after, _, drifted = upgrade(path, stored)
 
     assert drifted == list_drifted(stored["items"])
     for kind in CUSTOM_KINDS:
@@ -164,24 +159,24 @@ def test_an_upgrade_drifts_no_node_and_changes_no_record(path, tmp_path):
 
 
 @each_cluster("cluster-idle.json", "standalone-*-idle.json.gz")
-def test_an_edit_after_the_upgrade_still_drifts_the_stored_nodes(path, tmp_path):
+def test_an_edit_after_the_upgrade_still_drifts_the_stored_nodes(path):
     stored, edit = read_cluster(path), {"annotations": {"example.com/edited": "true"}}
     for provisioner in by_name(stored["items"], "Provisioner").values():
         provisioner["spec"] |= edit
     for pool in by_name(stored["items"], "NodePool").values():
         pool["spec"]["template"].setdefault("metadata", {}).update(edit)
 
-    _, _, drifted = upgrade(path, tmp_path, stored)
+    _, _, drifted = upgrade(path, stored, AFTERMATH_S)
 
     assert drifted == by_name(stored["items"], *CLAIM_KINDS).keys()
 
 
 @each_cluster("*-halted.json.gz")
-def test_a_halted_rollout_starts_no_canary_before_its_retry_is_due(path, tmp_path):
+def test_a_halted_rollout_starts_no_canary_before_its_retry_is_due(path):
     stored = read_cluster(path)
     [failed] = by_name(stored["items"], "Disruption").values()
 
-    after, _, drifted = upgrade(path, tmp_path, stored)
+    after, _, drifted = upgrade(path, stored)
 
     commands = by_name(after, "Disruption")
     assert commands.pop(failed["metadata"]["name"])["status"] == failed["status"]
@@ -193,12 +188,12 @@ def test_a_halted_rollout_starts_no_canary_before_its_retry_is_due(path, tmp_pat
 
 
 @each_cluster("beside-adopted-idle.json.gz")
-def test_an_adopted_pool_is_still_adopted_and_can_be_released(path, tmp_path):
+def test_an_adopted_pool_is_still_adopted_and_can_be_released(path):
     stored = read_cluster(path)
     [deployment] = by_name(stored["items"], "Deployment").values()
     deployment["spec"]["replicas"] = 0
 
-    after, phases, _ = upgrade(path, tmp_path, stored)
+    after, phases, _ = upgrade(path, stored, AFTERMATH_S, is_done=has_finished)
 
     assert [seen[-1] for seen in phases.values()] == ["Succeeded"]
     assert by_name(after, "NodeClaim") == {}
@@ -207,7 +202,7 @@ def test_an_adopted_pool_is_still_adopted_and_can_be_released(path, tmp_path):
 
 
 @pytest.mark.parametrize("has_asked", [False, True])
-def test_a_pool_that_0_6_0_adopted_passes_a_pdb_only_once_the_user_asks(has_asked, tmp_path):
+def test_a_pool_that_0_6_0_adopted_passes_a_pdb_only_once_the_user_asks(has_asked):
     path = DIRECTORY / "0.6.0" / "beside-pdb-drifted.json.gz"
     stored = read_cluster(path)
     [pool] = by_name(stored["items"], "NodePool").values()
@@ -216,7 +211,7 @@ def test_a_pool_that_0_6_0_adopted_passes_a_pdb_only_once_the_user_asks(has_aske
     if has_asked:
         pool["metadata"]["annotations"][names.SURGE_PASSES_PDBS] = "true"
 
-    after, phases, _ = upgrade(path, tmp_path, stored, 180, stays_ready=True)
+    after, phases, _ = upgrade(path, stored, 180, stays_ready=True)
 
     assert [seen[-1] for seen in phases.values()] == ["Succeeded"] * has_asked
     assert ("old-0" in by_name(after, "Node")) is not has_asked
@@ -225,14 +220,14 @@ def test_a_pool_that_0_6_0_adopted_passes_a_pdb_only_once_the_user_asks(has_aske
 @each_cluster("*-room-*.json.gz")
 def test_a_partial_drain_continues_and_evicts_no_pod_twice(path):
     stored = read_cluster(path)
-    [command] = by_name(stored["items"], "Disruption").values()
 
     async def play():
-        async with open_room_cluster(path.name.partition("-")[0], stored) as cluster:
-            cluster.ref, cluster.goes = get_ref(command), command["spec"]["nodes"][0]["name"]
-            await cluster.expect("Succeeded")
-            assert cluster.command.status.partial_drain.pods_moved == 2
-            assert cluster.pods("big", on=cluster.get("NodeClaim", "stays").node_name)
+        async with SimulatedCluster(ROOM_MODES[path.name.partition("-")[0]]) as cluster:
+            await restore(cluster, stored)
+            await cluster.start()
+            await expect_end(cluster, "Succeeded")
+            assert cluster.last_command.status.partial_drain.pods_moved == 2
+            assert cluster.pods("big", on=cluster.node_names["stays"])
             return {call.ref.name for call in cluster.writes if call.subresource == "eviction"}
 
     evicted = run(play())
@@ -242,14 +237,18 @@ def test_a_partial_drain_continues_and_evicts_no_pod_twice(path):
 
 
 @each_cluster(*(f"*-{state}.json*" for state in (*RUNNING, "baking", "wave")))
-def test_a_running_command_continues_where_it_was(path, tmp_path):
+def test_a_running_command_continues_where_it_was(path):
     stored = read_cluster(path)
     before = by_name(stored["items"], "Disruption")
+    count = 2 if "rollout" in path.name else 1  # A rollout has a canary and a wave.
 
-    after, phases, drifted = upgrade(path, tmp_path, stored)
+    def is_done(cluster):
+        return cluster.phases() == ["Succeeded"] * count
+
+    after, phases, drifted = upgrade(path, stored, AFTERMATH_S, is_done=is_done)
 
     commands, claims = by_name(after, "Disruption"), by_name(after, *CLAIM_KINDS)
-    assert len(phases) == (2 if "rollout" in path.name else 1), "a rollout has a canary and a wave"
+    assert len(phases) == count
     for seen in phases.values():
         assert (seen[-1], seen) == ("Succeeded", sorted(seen, key=PHASES.index))
     for name, command in before.items():
@@ -266,13 +265,13 @@ def test_a_running_command_continues_where_it_was(path, tmp_path):
 
 
 @each_cluster("beside-*-launching.json.gz", "beside-*-deleting.json.gz")
-def test_a_cancelled_command_removes_the_taint_of_the_release(path, tmp_path):
+def test_a_cancelled_command_removes_the_taint_of_the_release(path):
     stored = read_cluster(path)
     assert any(node["spec"].get("taints") for node in by_name(stored["items"], "Node").values())
     [pool] = by_name(stored["items"], "NodePool").values()
     pool["spec"] |= handover.release_patch(pool)["spec"]
 
-    after, phases, _ = upgrade(path, tmp_path, stored)
+    after, phases, _ = upgrade(path, stored, AFTERMATH_S, is_done=has_finished)
 
     assert [seen[-1] for seen in phases.values()] == ["Cancelled"]
     assert [node for node in by_name(after, "Node").values() if node["spec"].get("taints")] == []
@@ -285,12 +284,14 @@ def list_surge_marks(items):
 
 
 @each_cluster("*-surge-*.json.gz")
-def test_a_surge_continues_and_its_workload_stays_ready(path, tmp_path):
+def test_a_surge_continues_and_its_workload_stays_ready(path):
     stored = read_cluster(path)
     [(name, command)] = by_name(stored["items"], "Disruption").items()
     assert list_surge_marks(stored["items"])
 
-    after, phases, drifted = upgrade(path, tmp_path, stored, 120, stays_ready=True)
+    after, phases, drifted = upgrade(
+        path, stored, AFTERMATH_S, is_done=has_finished, stays_ready=True
+    )
 
     assert {name: seen[-1] for name, seen in phases.items()} == {name: "Succeeded"}
     assert list(by_name(after, "NodeClaim")) == [command["spec"]["replacements"][0]["name"]]
@@ -299,11 +300,11 @@ def test_a_surge_continues_and_its_workload_stays_ready(path, tmp_path):
 
 
 @each_cluster("*-undo-*.json.gz", "*-drain-killed.json.gz")
-def test_a_surge_that_cannot_finish_is_undone_and_not_tried_again_at_once(path, tmp_path):
+def test_a_surge_that_cannot_finish_is_undone_and_not_tried_again_at_once(path):
     stored = read_cluster(path)
     [old] = filter(is_ready, by_name(stored["items"], "Pod").values())
 
-    after, phases, drifted = upgrade(path, tmp_path, stored, 300, stays_ready=True)
+    after, phases, drifted = upgrade(path, stored, 300, stays_ready=True)
 
     [pod] = by_name(after, "Pod").values()
     node = by_name(after, "Node")[pod["spec"]["nodeName"]]
@@ -316,12 +317,12 @@ def test_a_surge_that_cannot_finish_is_undone_and_not_tried_again_at_once(path, 
 
 
 @each_cluster("*-waiting.json.gz")
-def test_a_waiting_node_keeps_its_pods_and_the_start_of_its_wait(path, tmp_path):
+def test_a_waiting_node_keeps_its_pods_and_the_start_of_its_wait(path):
     stored = read_cluster(path)
     [(name, node)] = by_name(stored["items"], "Node").items()
     [taint] = node["spec"]["taints"]
 
-    after, phases, drifted = upgrade(path, tmp_path, stored)
+    after, phases, drifted = upgrade(path, stored)
 
     assert (taint["key"], by_name(after, "Node")[name]["spec"]["taints"]) == (
         names.WAITING,
@@ -332,24 +333,24 @@ def test_a_waiting_node_keeps_its_pods_and_the_start_of_its_wait(path, tmp_path)
 
 
 @each_cluster("*-waiting.json.gz")
-def test_a_waiting_node_is_replaced_when_its_work_is_gone(path, tmp_path):
+def test_a_waiting_node_is_replaced_when_its_work_is_gone(path):
     stored = read_cluster(path)
     stored["items"].remove(by_name(stored["items"], "Pod")["work"])
 
-    after, phases, _ = upgrade(path, tmp_path, stored, 180)
+    after, phases, _ = upgrade(path, stored, AFTERMATH_S, is_done=has_finished)
 
     assert [seen[-1] for seen in phases.values()] == ["Succeeded"]
     assert not by_name(after, "Node").keys() & by_name(stored["items"], "Node").keys()
 
 
 @each_cluster("*-deadline.json.gz")
-def test_a_wait_ends_at_the_deadline_that_was_announced(path, tmp_path):
+def test_a_wait_ends_at_the_deadline_that_was_announced(path):
     stored = read_cluster(path)
     [node] = by_name(stored["items"], "Node").values()
     since = datetime.fromisoformat(node["metadata"]["annotations"][names.WAITING_SINCE])
     waited_s = (datetime.fromisoformat(stored["takenAt"]) - since).total_seconds()
 
-    after, _, drifted = upgrade(path, tmp_path, stored, MAX_WAIT_S + 120)
+    after, _, drifted = upgrade(path, stored, AFTERMATH_S, is_done=has_finished)
 
     [command] = by_name(after, "Disruption").values()
     started_at = datetime.fromisoformat(command["metadata"]["creationTimestamp"])
@@ -364,12 +365,12 @@ def list_taint_keys(items):
 
 
 @each_cluster("*-ranked.json.gz")
-def test_with_the_ranking_on_the_first_and_last_node_keep_their_rank(path, tmp_path):
+def test_with_the_ranking_on_the_first_and_last_node_keep_their_rank(path):
     stored = read_cluster(path)
     before = list_taint_keys(stored["items"])
     first, _, last = sorted(before, key=lambda name: len(before[name]))
 
-    after, phases, drifted = upgrade(path, tmp_path, stored, 300, unmoor__softTaints="true")
+    after, phases, drifted = upgrade(path, stored, 300, unmoor__softTaints="true")
 
     now = list_taint_keys(after)
     assert (now.keys(), phases, drifted) == (before.keys(), {}, set())
@@ -379,22 +380,22 @@ def test_with_the_ranking_on_the_first_and_last_node_keep_their_rank(path, tmp_p
 
 @each_cluster("*-ranked.json.gz")
 @pytest.mark.parametrize("annotations", [{}, {names.SOFT_TAINTS: "false"}], ids=["default", "off"])
-def test_without_the_ranking_an_upgrade_removes_its_taints(path, annotations, tmp_path):
+def test_without_the_ranking_an_upgrade_removes_its_taints(path, annotations):
     stored = read_cluster(path)
     [pool] = by_name(stored["items"], "NodePool").values()
     pool["metadata"].setdefault("annotations", {}).update(annotations)
     for config in by_name(stored["items"], "ConfigMap").values():
         config.get("data", {}).pop("unmoor.softTaints", None)  # Since 0.5.0, ranks need it.
 
-    after, phases, drifted = upgrade(path, tmp_path, stored, 120)
+    after, phases, drifted = upgrade(path, stored, 120)
 
     assert (phases, drifted) == ({}, set())
     assert list_taint_keys(after) == {name: set() for name in by_name(stored["items"], "Node")}
 
 
 @each_cluster("*-unhealthy.json.gz")
-def test_a_repair_rule_still_replaces_its_node(path, tmp_path):
-    after, _, drifted = upgrade(path, tmp_path, read_cluster(path), 240)
+def test_a_repair_rule_still_replaces_its_node(path):
+    after, _, drifted = upgrade(path, read_cluster(path), AFTERMATH_S, is_done=has_finished)
 
     [command] = by_name(after, "Disruption").values()
     assert (command["spec"]["method"], get_phase(command), drifted) == (
@@ -405,10 +406,10 @@ def test_a_repair_rule_still_replaces_its_node(path, tmp_path):
 
 
 @each_cluster("*-closed.json.gz")
-def test_a_drifted_node_is_replaced_when_its_window_opens(path, tmp_path):
+def test_a_drifted_node_is_replaced_when_its_window_opens(path):
     stored = read_cluster(path)
 
-    after, _, drifted = upgrade(path, tmp_path, stored, 1100)
+    after, _, drifted = upgrade(path, stored, AFTERMATH_S, is_done=has_finished)
 
     [command] = by_name(after, "Disruption").values()
     assert command["metadata"]["creationTimestamp"].startswith("2026-01-05T08:20:")
@@ -417,12 +418,12 @@ def test_a_drifted_node_is_replaced_when_its_window_opens(path, tmp_path):
 
 @each_cluster("*-paused.json.gz")
 @pytest.mark.parametrize("pools", PAUSE_ENDS, ids=["cluster", "pool"])
-def test_a_pause_holds_until_its_end(path, pools, tmp_path):
+def test_a_pause_holds_until_its_end(path, pools):
     stored = read_cluster(path)
     if not pools:
         del by_name(stored["items"], "NodePool")["default"]["metadata"]["annotations"][names.PAUSED]
 
-    after, _, drifted = upgrade(path, tmp_path, stored, 480)
+    after, _, drifted = upgrade(path, stored, AFTERMATH_S, is_done=has_finished)
 
     [command] = by_name(after, "Disruption").values()
     assert command["metadata"]["creationTimestamp"][:16] == PAUSE_ENDS[pools][:16]
@@ -430,13 +431,13 @@ def test_a_pause_holds_until_its_end(path, pools, tmp_path):
 
 
 @each_cluster("*-paced.json.gz")
-def test_a_paced_rollout_keeps_its_interval_and_its_zone(path, tmp_path):
+def test_a_paced_rollout_keeps_its_interval_and_its_zone(path):
     stored = read_cluster(path)
     [(name, first)] = by_name(stored["items"], "Disruption").items()
     nodes = by_name(stored["items"], "Node")
     zones = {n: nodes[n]["metadata"]["labels"][names.ZONE] for n in list_drifted(stored["items"])}
 
-    after, _, drifted = upgrade(path, tmp_path, stored, 300)
+    after, _, drifted = upgrade(path, stored, 300)
 
     [second] = (c for key, c in by_name(after, "Disruption").items() if key != name)
     started_at = datetime.fromisoformat(second["metadata"]["creationTimestamp"])
@@ -453,10 +454,10 @@ def read_record(items):
 
 
 @each_cluster("*-paced.json.gz")
-def test_the_daily_record_continues(path, tmp_path):
+def test_the_daily_record_continues(path):
     stored = read_cluster(path)
 
-    after, _, _ = upgrade(path, tmp_path, stored, 400)
+    after, _, _ = upgrade(path, stored, 400)
 
     old, new = (read_record(items).pools["default"] for items in (stored["items"], after))
     before, now = (usage_record.sum_usage(day.usage for day in p.days) for p in (old, new))

@@ -5,7 +5,8 @@ from itertools import count
 import pytest
 
 from tests.support.contract.interruption_cases import CASES, QUEUE, Sender
-from tests.support.sim.cluster import TYPES_BY_NAME, in_virtual_time
+from tests.support.sim.cluster import TYPES_BY_NAME
+from tests.support.virtual_time import in_virtual_time
 from unmoor.cloud.simulated.interruptions import NOTICE_LABELS
 from unmoor.cloud.simulated.provider import SimulatedCloud
 from unmoor.model.cloudprovider.interruption import InterruptionKind as Kind

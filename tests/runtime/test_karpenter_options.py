@@ -5,7 +5,7 @@ import asyncio
 import msgspec
 
 from tests.support.app.v1_dumps import SPOT_TO_SPOT, karpenter_deployment
-from tests.support.sim.beside import in_virtual_time
+from tests.support.sim.simulated_cluster import BESIDE, with_cluster
 from unmoor.model import kinds
 from unmoor.runtime.cache.store import Store
 from unmoor.runtime.karpenter_options import RETRY_S, KarpenterOptionsReader
@@ -20,11 +20,11 @@ async def install(cluster):
     await cluster.until(lambda: cluster.get_all(kinds.REPLICA_SETS))
 
 
-@in_virtual_time
+@with_cluster(BESIDE)
 async def test_a_change_applies_without_a_restart_and_a_setting_wins(cluster):
     await install(cluster)
     await cluster.start(unmoor__preferencePolicy="Respect")
-    store = cluster.process.controller.store
+    store = cluster.view
     await cluster.until(lambda: store.settings.allows_spot_to_spot, 5)
 
     changed = karpenter_deployment({"PREFERENCE_POLICY": "Ignore"})
@@ -37,7 +37,7 @@ async def test_a_change_applies_without_a_restart_and_a_setting_wins(cluster):
     await cluster.until(lambda: store.settings.ignores_preferences, 5)
 
 
-@in_virtual_time
+@with_cluster(BESIDE)
 async def test_a_missing_permission_is_reported_and_tried_again(cluster):
     await install(cluster)
     store, problems = Store(), []

@@ -5,7 +5,7 @@ from contextlib import asynccontextmanager
 
 import pytest
 
-from tests.support.sim.beside import in_virtual_time
+from tests.support.sim.simulated_cluster import BESIDE, with_cluster
 from unmoor.model import kinds, names
 from unmoor.policy.pod_moves import allowance, surge_eligibility
 from unmoor.runtime.middleware import ApiMiddleware
@@ -62,7 +62,7 @@ def get_pod(view):
     return view.sorted(kinds.PODS)[0]
 
 
-@in_virtual_time
+@with_cluster(BESIDE)
 async def test_deployments_are_watched_although_nothing_surges(cluster):
     api = RestrictedApi(cluster.env.api, kinds.SERVICES, kinds.NETWORK_POLICIES)
 
@@ -71,7 +71,7 @@ async def test_deployments_are_watched_although_nothing_surges(cluster):
         assert not surge_eligibility.is_possible(view)
 
 
-@in_virtual_time
+@with_cluster(BESIDE)
 async def test_an_older_role_gives_one_warning_and_the_default_limit(cluster):
     api = RestrictedApi(cluster.env.api, *kinds.SURGE_RESOURCES)
 
@@ -85,13 +85,12 @@ async def test_an_older_role_gives_one_warning_and_the_default_limit(cluster):
 
 
 @pytest.mark.parametrize("resource", kinds.SURGE_RESOURCES, ids=lambda resource: resource.plural)
-@in_virtual_time
+@with_cluster(BESIDE)
 async def test_no_surge_starts_before_each_kind_is_listed(cluster, resource):
     api = RestrictedApi(cluster.env.api, resource)
 
     async with run_operator(cluster, api) as (view, _):
-        body = {"metadata": {"annotations": {names.SURGE: "true"}}}
-        cluster.server.patch(kinds.NAMESPACES.ref("default"), body)
+        cluster.annotate(kinds.NAMESPACES.ref("default"), {names.SURGE: "true"})
         await cluster.run_for(5)
         assert surge_eligibility.decide(view, get_pod(view)).keeps_node
 

@@ -4,9 +4,11 @@ from __future__ import annotations
 
 import pytest
 
-from tests.support.sim.cluster import in_virtual_time
-from tests.support.sim.crash_harness import CrashHarness, machine
+from tests.support.scenarios.settings import SETTINGS
+from tests.support.sim.machines import create_nodes, machine
 from tests.support.sim.planted_bugs import CloudWrapper
+from tests.support.sim.simulated_cluster import V1ALPHA5, with_cluster
+from unmoor.model import kinds
 from unmoor.runtime.ports import CloudError
 from unmoor.sim.swarm.chaos import Interceptor
 
@@ -30,32 +32,34 @@ class InstancesNotFound(Interceptor):
         return NotFoundCloud(cloud)
 
 
-def is_collected(harness):
-    return all("deletionTimestamp" in claim["metadata"] for claim in harness.all("Machine"))
+def is_collected(cluster):
+    return all(
+        "deletionTimestamp" in claim["metadata"] for claim in cluster.get_all(kinds.MACHINES)
+    )
 
 
 @pytest.mark.parametrize("is_restarted", [False, True], ids=["new-leader", "restart"])
-@in_virtual_time
-async def test_a_node_claim_is_kept_only_while_its_node_heartbeats(is_restarted):
-    harness = CrashHarness(None, InstancesNotFound())
-    async with harness.env as env:
-        process = harness.process
-        await process.start()
-        await harness.create_nodes(machine("m1"))
+@with_cluster(V1ALPHA5)
+async def test_a_node_claim_is_kept_only_while_its_node_heartbeats(cluster, is_restarted):
+    cluster.interceptor = InstancesNotFound()
+    await cluster.start(**SETTINGS)
+    env, process = cluster.env, cluster.process
+    await create_nodes(cluster, machine("m1"))
 
-        process.clock.skew_s = AHEAD_S
-        if is_restarted:
-            await process.kill()
-            await process.start()
-        else:
-            process.controller.loop.start_leading()
-        await env.clock.sleep(INVISIBLE_S)
-        assert not is_collected(harness)
-
-        env.kubelets.crash(harness.all("Node")[0]["metadata"]["name"], 3600)
-        await env.clock.sleep(UNTIL_UNKNOWN_S)
+    process.clock.skew_s = AHEAD_S
+    if is_restarted:
         await process.kill()
         await process.start()
-        await env.clock.sleep(FIRST_COLLECTION_S)
-        assert is_collected(harness)
-        await process.stop()
+    else:
+        process.controller.loop.start_leading()
+    await env.clock.sleep(INVISIBLE_S)
+    assert not is_collected(cluster)
+
+    [name] = cluster.get_names(kinds.INSTANCES)
+    env.kubelets.crash(name, 3600)
+    cluster.server.patch(kinds.INSTANCES.ref(name), {"spec": {"terminate": True}})
+    await env.clock.sleep(UNTIL_UNKNOWN_S)
+    await process.kill()
+    await process.start()
+    await env.clock.sleep(FIRST_COLLECTION_S)
+    assert is_collected(cluster)

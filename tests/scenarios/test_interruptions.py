@@ -14,7 +14,8 @@ from tests.support.aws import events
 from tests.support.scenarios import objects
 from tests.support.scenarios.cluster import ScenarioCluster
 from tests.support.scenarios.virtual_cluster import FAST_DELAYS, NAMESPACE
-from tests.support.sim.cluster import TYPES_BY_NAME, in_virtual_time
+from tests.support.sim.cluster import TYPES_BY_NAME
+from tests.support.virtual_time import in_virtual_time
 from unmoor.app.observability.logging import LogObserver, configure_logging
 from unmoor.app.observability.metrics import Metrics
 from unmoor.cloud.aws.interruptions import parse_message

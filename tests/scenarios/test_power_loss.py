@@ -13,7 +13,8 @@ from tests.support.scenarios import objects
 from tests.support.scenarios.cluster import ScenarioCluster
 from tests.support.scenarios.stateful_database import Database, create_database
 from tests.support.scenarios.virtual_cluster import FAST_DELAYS, NAMESPACE
-from tests.support.sim.cluster import TYPES_BY_NAME, in_virtual_time
+from tests.support.sim.cluster import TYPES_BY_NAME
+from tests.support.virtual_time import in_virtual_time
 from unmoor.app.rescue import RescuePorts, RescueRunner
 from unmoor.cloud.simulated.provider import SimulatedCloud
 from unmoor.lifecycle.shutdown.rescue import RescueRequest, RescueState

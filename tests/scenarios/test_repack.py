@@ -13,7 +13,7 @@ from tests.support.scenarios import objects
 from tests.support.scenarios.cluster import ScenarioCluster
 from tests.support.scenarios.disruption import enable_consolidation, single_zone_spec
 from tests.support.scenarios.virtual_cluster import FAST_DELAYS, NAMESPACE
-from tests.support.sim.cluster import in_virtual_time
+from tests.support.virtual_time import in_virtual_time
 from unmoor.cloud.catalog.instance_types import ec2_types
 from unmoor.cloud.simulated.provider import SimulatedCloud
 from unmoor.model import kinds, names

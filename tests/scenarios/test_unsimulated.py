@@ -2,59 +2,55 @@
 
 import pytest
 
-from tests.support.scenarios.fleet import CRASHING, POOL, REPLICAS, TIMEOUT_S, running_fleet
+from tests.support.scenarios import fleet
+from tests.support.scenarios.fleet import CRASHING, REPLICAS, TIMEOUT_S
+from tests.support.sim.simulated_cluster import STANDALONE, with_cluster
 from unmoor.model import kinds
-from unmoor.sim.virtual_time import run
 
 pytestmark = pytest.mark.slow
 
 PRIORITY = kinds.PRIORITY_CLASSES.ref("web"), {"metadata": {"name": "web"}, "value": 1}
 
 
-def count_ready(fleet):
-    return sum(pod.is_ready for pod in fleet.store.sorted(kinds.PODS))
-
-
-async def _expect_one_command(fleet):
+async def _expect_one_command(cluster):
     """Return the name of the only command, which took one pod, and survives a restart."""
-    await fleet.wait(lambda: any(c.phase.is_final for c in fleet.commands.values()))
-    await fleet.idle(2 * TIMEOUT_S)
-    await fleet.restart()
-    await fleet.idle(2 * TIMEOUT_S)
+    await cluster.until(lambda: any(c.phase.is_final for c in cluster.commands.values()))
+    await cluster.run_for(2 * TIMEOUT_S)
+    await cluster.start()
+    await cluster.run_for(TIMEOUT_S)
 
-    moving = [command for command in fleet.commands.values() if command.moved]
-    assert (len(moving), count_ready(fleet)) == (1, REPLICAS - 1)
-    kept = next(pod.node_name for pod in fleet.store.sorted(kinds.PODS) if pod.is_ready)
-    events = await fleet.cluster.events("DeprovisioningBlocked", kept)
+    moving = [command for command in cluster.commands.values() if command.moved]
+    assert (len(moving), cluster.count_ready()) == (1, REPLICAS - 1)
+    kept = next(pod.node_name for pod in cluster.view.sorted(kinds.PODS) if pod.is_ready)
+    events = cluster.list_events("DeprovisioningBlocked", kept)
     assert any("has 4 of 5 pods ready; fix the workload" in event for event in events), events
     return moving[0].name
 
 
-def test_expiration_stops_while_admission_refuses_new_pods_and_then_goes_on():
-    async def main():
-        async with running_fleet(PRIORITY, pod_spec={"priorityClassName": "web"}) as fleet:
-            old = fleet.nodes
-            await fleet.env.api.delete(PRIORITY[0])
-            for claim in fleet.store.sorted(kinds.NODE_CLAIMS):
-                await fleet.env.api.patch(kinds.object_ref(claim), {"spec": {"expireAfter": "1s"}})
-            await _expect_one_command(fleet)
+@with_cluster(STANDALONE)
+async def test_expiration_stops_while_admission_refuses_new_pods_and_then_goes_on(cluster):
+    cluster.create(PRIORITY)
+    await fleet.start(cluster, pod_spec={"priorityClassName": "web"})
+    old = fleet.get_nodes(cluster)
+    cluster.server.delete(PRIORITY[0])
+    for claim in cluster.view.sorted(kinds.NODE_CLAIMS):
+        cluster.server.patch(kinds.object_ref(claim), {"spec": {"expireAfter": "1s"}})
+    await _expect_one_command(cluster)
 
-            await fleet.cluster.apply(PRIORITY)
-            await fleet.wait(lambda: not old & fleet.nodes, within_s=2400)
-            await fleet.cluster.wait_for_pods(POOL, "web", REPLICAS)
-
-    run(main())
+    cluster.create(PRIORITY)
+    await cluster.until(lambda: not old & fleet.get_nodes(cluster), 2400)
+    await cluster.until(lambda: cluster.count_ready() == REPLICAS, 60)
 
 
-def test_drift_without_a_canary_stops_at_crashing_pods_even_if_the_command_is_deleted():
-    async def main():
-        async with running_fleet(unmoor__driftCanary="false") as fleet:
-            await fleet.edit("bad", **CRASHING)
-            name = await _expect_one_command(fleet)
+@with_cluster(STANDALONE)
+async def test_drift_without_a_canary_stops_at_crashing_pods_even_if_the_command_is_deleted(
+    cluster,
+):
+    await fleet.start(cluster, unmoor__driftCanary="false")
+    fleet.edit(cluster, "bad", **CRASHING)
+    name = await _expect_one_command(cluster)
 
-            await fleet.env.api.delete(kinds.DISRUPTIONS.ref(name))
-            await fleet.idle(2 * TIMEOUT_S)
+    cluster.server.delete(kinds.DISRUPTIONS.ref(name))
+    await cluster.run_for(2 * TIMEOUT_S)
 
-            assert count_ready(fleet) == REPLICAS - 1
-
-    run(main())
+    assert cluster.count_ready() == REPLICAS - 1

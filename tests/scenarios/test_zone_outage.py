@@ -4,9 +4,10 @@ import pytest
 
 from tests.support.e2e.karpenter import requirement
 from tests.support.lifecycle.beside import release
-from tests.support.sim.beside import POOL, in_virtual_time
+from tests.support.sim.simulated_cluster import BESIDE, POOL, with_cluster
 from unmoor.model import names
 from unmoor.model.kinds import DISRUPTIONS, NODE_CLAIMS, NODES, PODS
+from unmoor.policy.ranking.ranks import read_ranks
 from unmoor.sim.node.kubelet import STOP_SECONDS
 
 ZONES = ("zone-a", "zone-b", "zone-c")
@@ -19,12 +20,12 @@ async def build(cluster, nodes, *, budget="1"):
 
     A node's name starts with the letter of its zone.
     """
-    cluster.offer_zones(*ZONES)
+    cluster.karpenter.offer_zones(*ZONES)
     cluster.add_pool(disruption={"consolidateAfter": "Never", "budgets": [{"nodes": budget}]})
     for name in nodes:
-        cluster.launch_labels = {names.ZONE: f"zone-{name[0]}"}
+        cluster.karpenter.launch_labels = {names.ZONE: f"zone-{name[0]}"}
         cluster.add_node(name)
-    cluster.launch_labels = {}
+    cluster.karpenter.launch_labels = {}
     apart = {"labelSelector": {"matchLabels": {"app": "web"}}, "topologyKey": names.HOSTNAME}
     cluster.deploy(
         replicas=len(nodes),
@@ -73,19 +74,19 @@ def allow_consolidation(cluster):
 
 
 @pytest.mark.slow
-@in_virtual_time
+@with_cluster(BESIDE)
 async def test_an_outage_ends_without_a_drain_and_consolidation_then_resumes(cluster):
     await build(cluster, [f"{zone}{n}" for zone in "abc" for n in range(3)])
     before = get_pods(cluster)
     stop(cluster, ["a0", "a1", "a2"])
     await cluster.run_for(60)
     allow_consolidation(cluster)
-    cluster.launches = False
+    cluster.karpenter.launches = False
     await cluster.start()
 
     await cluster.run_for(DOWN_S - 60)
     during = get_down_zones(cluster)
-    cluster.launches = True
+    cluster.karpenter.launches = True
     await cluster.run_for(240)
 
     assert count_drained(cluster, before) == 0
@@ -96,14 +97,13 @@ async def test_an_outage_ends_without_a_drain_and_consolidation_then_resumes(clu
     assert {len(c["spec"]["nodes"]) for c in cluster.get_all(DISRUPTIONS)} == {1}
 
 
-@in_virtual_time
+@with_cluster(BESIDE)
 async def test_an_outage_elsewhere_cancels_a_consolidation_that_is_launching(cluster):
     await build(cluster, ["b0", "b1", "c0"], budget="100%")
     for name in ("b0", "b1"):
-        patch = {"metadata": {"annotations": {names.DO_NOT_DISRUPT: "true"}}}
-        cluster.server.patch(NODES.ref(name), patch)
+        cluster.annotate(NODES.ref(name), {names.DO_NOT_DISRUPT: "true"})
     allow_consolidation(cluster)
-    cluster.launches = False
+    cluster.karpenter.launches = False
     await cluster.start(timing__karpenterLaunchTimeout="5m")
     await cluster.until(lambda: cluster.created)
 
@@ -115,17 +115,17 @@ async def test_an_outage_elsewhere_cancels_a_consolidation_that_is_launching(clu
     assert cluster.get_names(NODE_CLAIMS) == ["b0", "b1", "c0"]
 
 
-@in_virtual_time
+@with_cluster(BESIDE)
 async def test_drift_plans_again_when_the_zone_of_its_replacement_goes_down(cluster):
     await build(cluster, ["a0", "a1", "b0", "b1"], budget="100%")
     drift(cluster, ["b0"])
-    cluster.launches = False
+    cluster.karpenter.launches = False
     await cluster.start(timing__karpenterLaunchTimeout="5m")
     await cluster.until(lambda: cluster.created)
 
     stop(cluster, ["a0", "a1"])
     await cluster.until(lambda: len(cluster.created) == 2, 90)
-    cluster.launches = True
+    cluster.karpenter.launches = True
     await cluster.until(lambda: "Deleting" in cluster.phases(), 60)
 
     assert get_claim_zone(cluster, cluster.created[-1]) != "zone-a"
@@ -133,7 +133,7 @@ async def test_drift_plans_again_when_the_zone_of_its_replacement_goes_down(clus
 
 
 @pytest.mark.parametrize(("zones", "expected"), [(ZONES, "zone-b"), (ZONES[:1], "zone-a")])
-@in_virtual_time
+@with_cluster(BESIDE)
 async def test_repair_avoids_a_zone_that_is_down_but_does_not_wait_for_it(cluster, zones, expected):
     await build(cluster, ["a0", "a1", "a2"])
     template = cluster.server.get(POOL)["spec"]["template"]
@@ -141,7 +141,7 @@ async def test_repair_avoids_a_zone_that_is_down_but_does_not_wait_for_it(cluste
     cluster.server.patch(POOL, {"spec": {"template": template}})
     stop(cluster, ["a0", "a1"])
     await cluster.run_for(60)
-    cluster.server.patch(NODES.ref("a2"), {"metadata": {"annotations": {names.REPLACE: "true"}}})
+    cluster.annotate(NODES.ref("a2"), {names.REPLACE: "true"})
 
     await cluster.start()
     await cluster.until(lambda: cluster.phases() == ["Deleting"], 60)
@@ -157,19 +157,19 @@ async def take_dead_nodes(cluster, down_s):
     stop(cluster, ["a0", "b0"], down_s)
     await cluster.run_for(400)
     allow_consolidation(cluster)
-    cluster.launches = False
+    cluster.karpenter.launches = False
     await cluster.start(timing__karpenterLaunchTimeout="5m", unmoor__softTaints="true")
     await cluster.until(lambda: cluster.phases() == ["Launching"])
     assert cluster.tainted() == ["a0", "b0"]
     return before
 
 
-@in_virtual_time
+@with_cluster(BESIDE)
 async def test_nodes_that_recover_while_replacements_launch_count_again(cluster):
     before = await take_dead_nodes(cluster, DOWN_S)
     await cluster.run_for(90)
 
-    cluster.launches = True
+    cluster.karpenter.launches = True
     await cluster.until(lambda: count_drained(cluster, before))
     await cluster.run_for(1)
 
@@ -178,12 +178,12 @@ async def test_nodes_that_recover_while_replacements_launch_count_again(cluster)
 
 
 @pytest.mark.parametrize("has_announced", [False, True])
-@in_virtual_time
+@with_cluster(BESIDE)
 async def test_nodes_that_recover_after_the_last_validation_count_again(cluster, has_announced):
     before = await take_dead_nodes(cluster, DOWN_S)
-    await cluster.until(lambda: len(cluster.created) == 2)
+    await cluster.until(lambda: len(cluster.last_command.status.launched) == 2)
     await cluster.process.kill()
-    cluster.launches = True
+    cluster.karpenter.launches = True
     status = {"phase": "Deleting", "phaseSince": cluster.now()}
     [command] = cluster.get_names(DISRUPTIONS)
     cluster.server.patch(DISRUPTIONS.ref(command), {"status": status}, subresource="status")
@@ -196,8 +196,7 @@ async def test_nodes_that_recover_after_the_last_validation_count_again(cluster,
         }
         cluster.server.patch(NODES.ref(name), {"spec": {"taints": [*taints, signal]}})
     for pod in before.values():
-        patch = {"metadata": {"annotations": {STOP_SECONDS: "100"}}}
-        cluster.server.patch(PODS.ref(pod, "default"), patch)
+        cluster.annotate(PODS.ref(pod, "default"), {STOP_SECONDS: "100"})
     await cluster.run_for(90)
 
     cluster.process = None
@@ -208,27 +207,27 @@ async def test_nodes_that_recover_after_the_last_validation_count_again(cluster,
     assert cluster.tainted() == ["a0"]
 
 
-@in_virtual_time
+@with_cluster(BESIDE)
 async def test_ready_replacements_wait_for_a_deleted_node_that_uses_the_budget(cluster):
     await build(cluster, ["a0", "b0"])
     before = get_pods(cluster)
     drift(cluster, ["a0"])
-    cluster.launches = cluster.terminates = False
+    cluster.karpenter.launches = cluster.karpenter.terminates = False
     await cluster.start(timing__karpenterLaunchTimeout="5m")
     await cluster.until(lambda: cluster.created)
 
     cluster.add_node("spare")
     cluster.server.delete(NODE_CLAIMS.ref("spare"))
-    cluster.launches = True
+    cluster.karpenter.launches = True
     await cluster.run_for(60)
     assert (cluster.phases(), count_drained(cluster, before)) == (["Launching"], 0)
 
-    cluster.terminates = True
+    cluster.karpenter.terminates = True
     await cluster.until(lambda: cluster.phases() == ["Deleting"], 30)
     assert len(cluster.created) == 1
 
 
-@in_virtual_time
+@with_cluster(BESIDE)
 async def test_soft_taints_are_lifted_during_an_outage(cluster):
     await build(cluster, ["a0", "a1", "b0"], budget="100%")
     cluster.add_node("spare", "small")
@@ -236,17 +235,17 @@ async def test_soft_taints_are_lifted_during_an_outage(cluster):
     cluster.server.patch(POOL, {"spec": {"disruption": disruption}})
     cluster.server.patch(NODES.ref("spare"), {"metadata": {"labels": {names.ZONE: "zone-c"}}})
     await cluster.start(unmoor__softTaints="true")
-    await cluster.until(lambda: "spare" in cluster.ranks())
+    await cluster.until(lambda: "spare" in read_ranks(cluster.env.ctx.store))
 
     stop(cluster, ["a0", "a1"], 120)
-    await cluster.until(lambda: not cluster.ranks(), 90)
+    await cluster.until(lambda: not read_ranks(cluster.env.ctx.store), 90)
 
     assert get_down_zones(cluster) == {"zone-a"}
-    await cluster.until(lambda: "spare" in cluster.ranks(), 600)
+    await cluster.until(lambda: "spare" in read_ranks(cluster.env.ctx.store), 600)
     assert get_down_zones(cluster) == set()
 
 
-@in_virtual_time
+@with_cluster(BESIDE)
 async def test_an_observer_withdraws_its_consolidation_and_reports_the_outage(cluster):
     await build(cluster, ["a0", "a1", "b0", "c0"], budget="100%")
     allow_consolidation(cluster)

@@ -7,8 +7,9 @@ from typing import Any
 import msgspec
 import pytest
 
-from tests.support.sim.cluster import TYPES_BY_NAME, Cluster, in_virtual_time, workload
+from tests.support.sim.cluster import TYPES_BY_NAME, Cluster, workload
 from tests.support.sim.components import API_FAULTS
+from tests.support.virtual_time import in_virtual_time
 from unmoor.model import names
 from unmoor.model.cloudprovider.types import LaunchRequest
 from unmoor.model.kinds import DAEMON_SETS, DEPLOYMENTS, PDBS, STATEFUL_SETS, Resource

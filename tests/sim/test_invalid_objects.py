@@ -6,7 +6,6 @@ crash.
 
 from __future__ import annotations
 
-from collections.abc import Callable
 from typing import Any
 
 import pytest
@@ -15,6 +14,7 @@ from tests.support.scenarios import objects
 from tests.support.scenarios.settings import SETTINGS
 from tests.support.scenarios.virtual_cluster import FAST_DELAYS, NAMESPACE
 from tests.support.sim import planted_bugs
+from tests.support.virtual_time import until
 from unmoor.model import kinds
 from unmoor.model.core.meta import JSON, Ref
 from unmoor.runtime.operator import OperatorOptions
@@ -24,8 +24,6 @@ from unmoor.sim.environment import ControllerProcess, Environment
 from unmoor.sim.virtual_time import run
 
 POOL = "apps"
-TIMEOUT_S = 120.0
-POLL_INTERVAL_S = 0.5
 SETTLE_S = 10.0
 REPORTED_WITHIN_S = 70.0
 
@@ -138,12 +136,6 @@ class InvalidObjectHarness:
         for ref, body in manifests:
             await self.env.api.create(ref, body)
 
-    async def until(self, predicate: Callable[[], bool]) -> None:
-        end = self.env.clock.now().mono + TIMEOUT_S
-        while not predicate():
-            assert self.env.clock.now().mono < end, "the valid Machine makes no progress"
-            await self.env.clock.sleep(POLL_INTERVAL_S)
-
     def has(self, kind: str, name: str) -> bool:
         return any(obj["metadata"]["name"] == name for obj in self.all(kind))
 
@@ -161,8 +153,8 @@ async def _run_with(bad: tuple[Ref, JSON], kind: str) -> InvalidObjectHarness:
         )
         await harness.process.start()
         await harness.apply(objects.machine("good", node_pool="red", pool=POOL))
-        await harness.until(lambda: bool(_good_node_claim_owners(harness)))
-        await harness.until(lambda: not harness.has("Machine", "good"))
+        await until(harness.env.server, lambda: bool(_good_node_claim_owners(harness)))
+        await until(harness.env.server, lambda: not harness.has("Machine", "good"))
         await harness.env.clock.sleep(REPORTED_WITHIN_S)
         harness.messages = harness.messages_about("bad")
         await harness.env.api.delete(kinds.KINDS[kind].ref(bad[0].name), DeleteOptions())
@@ -215,20 +207,20 @@ def test_undecodable_pod_blocks_only_its_own_node() -> None:
             )
             await harness.process.start()
             await harness.apply(objects.machine("held", node_pool="red", pool=POOL))
-            await harness.until(lambda: bool(harness.all("Node")))
+            await until(harness.env.server, lambda: bool(harness.all("Node")))
             (node,) = harness.all("Node")
             ref, body = objects.pod("odd", namespace=POOL)
             spec = {**body["spec"], "nodeName": node["metadata"]["name"], "hostNetwork": "yes"}
             await harness.apply((ref, {**body, "spec": spec}))
             await harness.apply(objects.machine("good", node_pool="red", pool=POOL))
-            await harness.until(lambda: bool(_good_node_claim_owners(harness)))
-            await harness.until(lambda: not harness.has("Machine", "good"))
+            await until(harness.env.server, lambda: bool(_good_node_claim_owners(harness)))
+            await until(harness.env.server, lambda: not harness.has("Machine", "good"))
             await harness.env.api.delete(kinds.NODES.ref(node["metadata"]["name"]))
             await harness.env.clock.sleep(REPORTED_WITHIN_S)
             assert harness.has("Node", node["metadata"]["name"])
             harness.messages = harness.messages_about(node["metadata"]["name"])
             await harness.env.api.delete(bad_pod, DeleteOptions(grace_s=0))
-            await harness.until(lambda: not harness.all("Node"))
+            await until(harness.env.server, lambda: not harness.all("Node"))
             await harness.process.stop()
         return harness
 

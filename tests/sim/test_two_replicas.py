@@ -8,6 +8,7 @@ from tests.support.scenarios import objects
 from tests.support.scenarios.settings import SETTINGS
 from tests.support.scenarios.virtual_cluster import FAST_DELAYS, NAMESPACE
 from tests.support.sim import planted_bugs
+from tests.support.virtual_time import until
 from unmoor.model import kinds
 from unmoor.model.core.meta import JSON
 from unmoor.runtime.leader_election import LeaseTimes
@@ -23,7 +24,6 @@ from unmoor.sim.virtual_time import run
 POOL = "apps"
 TIMEOUT_S = 600.0
 LEASE = LeaseTimes()
-POLL_INTERVAL_S = 0.5
 START_S = 5.0
 SETTLE_S = 60.0
 """Any harm by a second process shows within this time."""
@@ -70,13 +70,11 @@ class Pair:
         return list(self.truth.all(kind))
 
     async def until_nodes(self, count: int) -> None:
-        end = self.now_s() + TIMEOUT_S
-        while self.now_s() < end:
+        def count_initialized() -> int:
             labels = [node["metadata"].get("labels") or {} for node in self.all("Node")]
-            if sum("karpenter.sh/initialized" in node_labels for node_labels in labels) == count:
-                return
-            await self.env.clock.sleep(POLL_INTERVAL_S)
-        raise AssertionError(f"not {count} nodes in time")
+            return sum("karpenter.sh/initialized" in node_labels for node_labels in labels)
+
+        await until(self.env.server, lambda: count_initialized() == count, TIMEOUT_S)
 
     async def run_scenario(self) -> None:
         """Start three Machines, delete one node, then let the others become empty."""

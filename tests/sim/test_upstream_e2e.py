@@ -10,7 +10,7 @@ from tests.support.scenarios.disruption import (
     single_zone_spec,
     wait_for_commands,
 )
-from tests.support.sim.cluster import in_virtual_time
+from tests.support.virtual_time import in_virtual_time
 from unmoor.model import kinds, names
 from unmoor.model.cloudprovider.types import LaunchRequest
 from unmoor.model.cluster import SIMULATED_CLOUD_CONFIG
@@ -66,11 +66,12 @@ async def configure(cluster, data):
 
 async def wait_for_node_claims(cluster, predicate, pool=POOL, within_s=600):
     """Wait until ``predicate`` holds for the list of the pool's Machines, and return the list."""
-    deadline = cluster.clock.now().mono + within_s
-    while not predicate(node_claims := await list_node_claims(cluster, pool)):
-        assert cluster.clock.now().mono < deadline, [node_claim.name for node_claim in node_claims]
-        await cluster.clock.sleep(2)
-    return node_claims
+
+    async def holds():
+        return predicate(await list_node_claims(cluster, pool))
+
+    await cluster.eventually(f"the Machines of {pool}", holds, within_s)
+    return await list_node_claims(cluster, pool)
 
 
 async def expect_replaced_once_unprotected(cluster, pod, condition):

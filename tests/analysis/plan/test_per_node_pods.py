@@ -9,7 +9,7 @@ from tests.support.app import kubectl_dumps as dumps
 from tests.support.app.kubectl_dumps import obj
 from tests.support.e2e.karpenter import requirement
 from tests.support.model.v1_manifests import ec2_node_class
-from tests.support.sim.beside import beside_cluster
+from tests.support.sim.simulated_cluster import BESIDE, with_cluster
 from unmoor.engine.pods.requests import pod_requests
 from unmoor.engine.snapshot.builder import ClusterStateBuilder
 from unmoor.model import kinds, names
@@ -122,20 +122,18 @@ def test_a_replay_gives_the_new_node_a_pod_of_that_size(kind, tmp_path):
     ]
 
 
-def test_a_node_claim_for_karpenter_requests_the_pod_of_a_custom_controller(tmp_path):
-    async def replace_node():
-        async with beside_cluster(tmp_path) as cluster:
-            cluster.add_pool()
-            cluster.add_node("a")
-            cluster.deploy(cpu="1500m")
-            [pod] = per_node("custom")
-            pod["metadata"] |= {"namespace": "default"}
-            cluster.server.create(kinds.PODS.ref("agent-a", "default"), json.loads(json.dumps(pod)))
-            await cluster.start()
-            await cluster.until(lambda: cluster.created)
-            return cluster.created[0]["spec"]["resources"]["requests"]["cpu"]
+@with_cluster(BESIDE)
+async def test_a_node_claim_for_karpenter_requests_the_pod_of_a_custom_controller(cluster):
+    cluster.add_pool()
+    cluster.add_node("a")
+    cluster.deploy(cpu="1500m")
+    [pod] = per_node("custom")
+    pod["metadata"] |= {"namespace": "default"}
+    cluster.server.create(kinds.PODS.ref("agent-a", "default"), json.loads(json.dumps(pod)))
+    await cluster.start()
+    await cluster.until(lambda: cluster.created)
 
-    assert run(replace_node()) == "2500m"
+    assert cluster.created[0]["spec"]["resources"]["requests"]["cpu"] == "2500m"
 
 
 @pytest.mark.parametrize(("owner", "is_empty"), [("NodeAgent", True), ("StatefulSet", False)])

@@ -2,7 +2,9 @@
 
 import pytest
 
-from tests.support.scenarios.fleet import POOL, running_fleet
+from tests.support.scenarios import fleet
+from tests.support.scenarios.fleet import POOL
+from tests.support.sim.simulated_cluster import STANDALONE, SimulatedCluster
 from unmoor.analysis.rollout.schema import build_report
 from unmoor.analysis.rollout.status import get_status
 from unmoor.analysis.status.report import build_status
@@ -17,11 +19,12 @@ pytestmark = pytest.mark.slow
 async def follow(labels, last_state):
     """Return the text of the status every 20 seconds, until it has this state."""
     texts = []
-    async with running_fleet(timing__workloadRecoveryTimeout="200s") as fleet:
-        await fleet.edit("2", labels)
+    async with SimulatedCluster(STANDALONE) as cluster:
+        await fleet.start(cluster, timing__workloadRecoveryTimeout="200s")
+        fleet.edit(cluster, "2", labels)
         for _ in range(60):
-            await fleet.idle(20)
-            view, now = fleet.store.freeze(), fleet.env.clock.now()
+            await cluster.run_for(20)
+            view, now = cluster.view.freeze(), cluster.env.clock.now()
             report = build_report([get_status(view, now, view.node_pool(POOL))])
             texts.append(" ".join(map(str.strip, format_report(report, now.wall))))
             if report.state == last_state:
@@ -51,11 +54,12 @@ def test_the_cluster_status_advises_the_revert_instead_of_lifting_a_protection()
     setup = Setup(ControllerStatus(ControllerState.RUNNING, ""), UNMOOR)
 
     async def wait_for_failure():
-        async with running_fleet() as fleet:
-            await fleet.edit("2", {"sim.unmoor.dev/stuck": "ImagePullBackOff"})
+        async with SimulatedCluster(STANDALONE) as cluster:
+            await fleet.start(cluster)
+            fleet.edit(cluster, "2", {"sim.unmoor.dev/stuck": "ImagePullBackOff"})
             for _ in range(30):
-                await fleet.idle(20)
-                status = build_status(fleet.store.freeze(), fleet.env.clock.now(), setup)
+                await cluster.run_for(20)
+                status = build_status(cluster.view.freeze(), cluster.env.clock.now(), setup)
                 if any(problem.kind == "rollout" for problem in status.problems):
                     break
             return status

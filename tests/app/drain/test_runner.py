@@ -6,9 +6,9 @@ from contextlib import asynccontextmanager
 
 import pytest
 
-from tests.support.lifecycle.rollout_pool import count_ready
 from tests.support.local_volumes import BOUND, LOCAL, claim_spec, mount, term, volume_spec
 from tests.support.scenarios.virtual_cluster import FAST_DELAYS
+from tests.support.virtual_time import until
 from unmoor.app.drain import surges
 from unmoor.app.drain.dry_run import dry_run_drain
 from unmoor.app.drain.progress import format_event, format_result
@@ -159,7 +159,11 @@ def test_surge_moves_the_members_of_a_quorum_one_at_a_time(surge, fewest) -> Non
         await env.clock.sleep(10)
         await harness.create_node("b")
         preview = await dry_run_drain(harness.api, "a", env.clock.now(), surge=surge)
-        env.ctx.store.subscribe(lambda *_: counts.add(count_ready(harness)))
+
+        def count_ready(*_):
+            counts.add(sum(p.is_ready and not p.is_deleting for p in env.ctx.store.sorted(PODS)))
+
+        env.ctx.store.subscribe(count_ready)
 
         result = await harness.drain(surge=surge, timeout_s=120)
 
@@ -565,9 +569,7 @@ def test_dry_run_names_a_failing_job_and_a_pinned_template() -> None:
         }
         spec = {"backoffLimit": 0, "template": {"spec": pod}}
         await harness.api.create(*fixtures.manifest(JOBS, "run", spec, "default"))
-        async with asyncio.timeout(60):
-            while not await harness.ready_pods():
-                await harness.env.clock.sleep(1)
+        await until(harness.env.server, harness.ready_pods, 60)
 
         dry_run = await dry_run_drain(harness.api, "a", harness.env.clock.now())
 

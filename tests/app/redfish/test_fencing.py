@@ -19,7 +19,7 @@ from tests.support.app.redfish import (
     serve_redfish,
 )
 from tests.support.real_time import wait_until
-from tests.support.sim.cluster import in_virtual_time
+from tests.support.virtual_time import in_virtual_time
 from unmoor.app.redfish.config import RedfishConfig
 from unmoor.app.redfish.fencing import CONFIRMATION_DELAY_S, LOGIN_RETRY_S, RedfishFencing
 from unmoor.cloud.simulated.provider import SimulatedCloud

@@ -7,7 +7,8 @@ import pytest
 from msgspec.structs import replace
 
 from tests.support.builders import V1ALPHA5_KINDS
-from tests.support.sim.cluster import Cluster, in_virtual_time
+from tests.support.sim.cluster import Cluster
+from tests.support.virtual_time import in_virtual_time
 from unmoor.cloud.simulated.provider import SimulatedCloud, instance_name
 from unmoor.model import names
 from unmoor.model.cloudprovider.types import LaunchRequest

@@ -7,11 +7,11 @@ from tests.support.builders import make_view, replace_fields
 from tests.support.lifecycle.rollout_pool import (
     add_nodes,
     annotate,
-    count_ready,
     edit_template,
     list_old,
+    use_recreate,
 )
-from tests.support.sim.beside import POOL, in_virtual_time
+from tests.support.sim.simulated_cluster import BESIDE, POOL, with_cluster
 from unmoor.model import names
 from unmoor.model.config.commitments import HEADER
 from unmoor.model.disruption import Disruption
@@ -37,7 +37,7 @@ async def start_rollout(cluster):
 
 async def take_room(cluster):
     cluster.deploy("other", cpu="7")
-    await cluster.until(lambda: count_ready(cluster) == 2)
+    await cluster.until(lambda: cluster.count_ready() == 2)
 
 
 def get_command(cluster):
@@ -45,7 +45,7 @@ def get_command(cluster):
     return command
 
 
-@in_virtual_time
+@with_cluster(BESIDE)
 async def test_the_launch_does_not_wait_for_the_scheduler_but_the_drain_does(cluster):
     await add_nodes(cluster, "a")
     edit_template(cluster, "true")
@@ -60,7 +60,7 @@ async def test_the_launch_does_not_wait_for_the_scheduler_but_the_drain_does(clu
 
 
 @pytest.mark.parametrize("restarts", [False, True])
-@in_virtual_time
+@with_cluster(BESIDE)
 async def test_a_command_adds_a_node_if_its_room_is_taken(cluster, restarts):
     await start_rollout(cluster)
     await take_room(cluster)
@@ -78,20 +78,20 @@ async def test_a_command_adds_a_node_if_its_room_is_taken(cluster, restarts):
     assert (list_old(cluster), len(cluster.get_all(NODE_CLAIMS))) == ("", 2)
 
 
-@in_virtual_time
+@with_cluster(BESIDE)
 async def test_a_cancellation_deletes_the_added_node_claim(cluster):
     await start_rollout(cluster)
-    claims, cluster.launches = cluster.get_names(NODE_CLAIMS), False
+    claims, cluster.karpenter.launches = cluster.get_names(NODE_CLAIMS), False
     await take_room(cluster)
     await cluster.until(lambda: len(cluster.created) == 2)
 
-    cluster.server.patch(POOL, {"metadata": {"annotations": {names.PAUSED: "true"}}})
+    cluster.annotate(POOL, {names.PAUSED: "true"})
 
     await cluster.until(lambda: cluster.get_names(NODE_CLAIMS) == claims, 15)
     assert cluster.phases() == ["Cancelled"]
 
 
-@in_virtual_time
+@with_cluster(BESIDE)
 async def test_a_command_is_cancelled_if_its_room_is_taken_again_and_again(cluster):
     await start_rollout(cluster)
 
@@ -103,16 +103,16 @@ async def test_a_command_is_cancelled_if_its_room_is_taken_again_and_again(clust
 
 
 @pytest.mark.parametrize("obstacle", ["cpu", "nodes", "plan", "crd", "taint"])
-@in_virtual_time
+@with_cluster(BESIDE)
 async def test_no_node_is_added(cluster, obstacle):
     if obstacle == "crd":
-        cluster.api = OutdatedCrd(cluster.env.api)
+        cluster.api = OutdatedCrd(cluster.api)
     await start_rollout(cluster)
     if limit := {"cpu": "16", "nodes": "2"}.get(obstacle):
         cluster.server.patch(POOL, {"spec": {"limits": {obstacle: limit}}})
     if obstacle == "plan":
         ref = DISRUPTIONS.ref(*cluster.get_names(DISRUPTIONS))
-        cluster.server.patch(ref, {"metadata": {"annotations": {names.PLAN: "digest"}}})
+        cluster.annotate(ref, {names.PLAN: "digest"})
 
     if obstacle == "taint":
         taints = [{"key": "example.com/other", "effect": "NoSchedule"}]
@@ -134,20 +134,20 @@ async def start_deletion(cluster):
     assert get_command(cluster)["spec"]["action"] == "delete"
 
 
-@in_virtual_time
+@with_cluster(BESIDE)
 async def test_a_command_without_a_replacement_adds_one(cluster):
     await start_deletion(cluster)
 
     await take_room(cluster)
 
     await cluster.until(lambda: cluster.phases() == ["Succeeded"])
-    assert (list_old(cluster), count_ready(cluster), len(cluster.created)) == ("", 2, 1)
+    assert (list_old(cluster), cluster.count_ready(), len(cluster.created)) == ("", 2, 1)
     assert msgspec.convert(get_command(cluster), Disruption).action == "drift/replace"
 
 
-@in_virtual_time
+@with_cluster(BESIDE)
 async def test_a_command_that_could_not_add_its_first_node_starts_no_cooldown(cluster):
-    cluster.api = OutdatedCrd(cluster.env.api)
+    cluster.api = OutdatedCrd(cluster.api)
     await start_deletion(cluster)
 
     await take_room(cluster)
@@ -156,10 +156,10 @@ async def test_a_command_that_could_not_add_its_first_node_starts_no_cooldown(cl
     assert not any(c.get("status", {}).get("leftOut") for c in cluster.get_all(DISRUPTIONS))
 
 
-@in_virtual_time
+@with_cluster(BESIDE)
 async def test_the_failure_of_that_replacement_counts_against_its_pool(cluster):
     await start_deletion(cluster)
-    cluster.launches = False
+    cluster.karpenter.launches = False
     await take_room(cluster)
     await cluster.until(lambda: get_command(cluster).get("status", {}).get("launched"))
 
@@ -174,7 +174,7 @@ async def test_the_failure_of_that_replacement_counts_against_its_pool(cluster):
     assert make_view(broken).failures(FailureCause.LAUNCH, POOL.name) == (broken,)
 
 
-@in_virtual_time
+@with_cluster(BESIDE)
 async def test_no_node_is_added_from_a_template_that_the_command_has_not_recorded(cluster):
     await start_deletion(cluster)
     await take_room(cluster)
@@ -185,13 +185,13 @@ async def test_no_node_is_added_from_a_template_that_the_command_has_not_recorde
     assert not any("added" in c.get("status", {}) for c in cluster.get_all(DISRUPTIONS))
 
 
-@in_virtual_time
+@with_cluster(BESIDE)
 async def test_a_command_that_loses_room_before_its_launch_goes_on(cluster):
     class TakingRoom(ApiMiddleware):
         async def create(self, kind, body, **options):
             if body["kind"] == DISRUPTIONS.kind and not cluster.phases():
                 cluster.deploy("other", cpu="1500m", nodeName="spare")
-                await cluster.until(lambda: count_ready(cluster) == 3)
+                await cluster.until(lambda: cluster.count_ready() == 3)
             return await super().create(kind, body, **options)
 
     cluster.add_pool(disruption={"consolidateAfter": "Never"})
@@ -200,14 +200,14 @@ async def test_a_command_that_loses_room_before_its_launch_goes_on(cluster):
     await cluster.run_for(60)
     edit_template(cluster, "true")
     cluster.add_node("spare", "small")
-    cluster.api = TakingRoom(cluster.env.api)
+    cluster.api = TakingRoom(cluster.api)
 
     await cluster.start()
 
     await cluster.until(lambda: {"Succeeded", "Cancelled"} & {*cluster.phases()})
     assert cluster.phases() == ["Succeeded"]
     assert "node/spare" in get_command(cluster)["spec"]["moves"]
-    assert (list_old(cluster), count_ready(cluster), len(cluster.created)) == ("", 3, 2)
+    assert (list_old(cluster), cluster.count_ready(), len(cluster.created)) == ("", 3, 2)
 
 
 def list_required(cluster, key):
@@ -216,14 +216,14 @@ def list_required(cluster, key):
     return [[v for r in claim if r["key"] == key for v in r["values"]] for claim in claims]
 
 
-@in_virtual_time
+@with_cluster(BESIDE)
 async def test_an_added_node_avoids_the_zone_of_the_other_replica(cluster):
-    cluster.offer_zones("zone-a", "zone-b")
+    cluster.karpenter.offer_zones("zone-a", "zone-b")
     cluster.add_pool(disruption={"consolidateAfter": "Never"})
     for name in "ab":
-        cluster.launch_labels = {names.ZONE: f"zone-{name}"}
+        cluster.karpenter.launch_labels = {names.ZONE: f"zone-{name}"}
         cluster.add_node(name)
-    cluster.launch_labels = {}
+    cluster.karpenter.launch_labels = {}
     cluster.deploy(replicas=2, cpu="7")
     await cluster.run_for(60)
     cluster.set_conditions(NODE_CLAIMS.ref("b"), "Drifted")
@@ -237,7 +237,7 @@ async def test_an_added_node_avoids_the_zone_of_the_other_replica(cluster):
 
 
 @pytest.mark.parametrize("count", [1, 2])
-@in_virtual_time
+@with_cluster(BESIDE)
 async def test_an_added_node_uses_a_commitment_that_the_first_has_left(cluster, count):
     await add_nodes(cluster, "a")
     either = {"key": names.CAPACITY_TYPE, "operator": "In", "values": [names.ON_DEMAND, names.SPOT]}
@@ -253,7 +253,7 @@ async def test_an_added_node_uses_a_commitment_that_the_first_has_left(cluster, 
     assert list_required(cluster, names.CAPACITY_TYPE).count([names.ON_DEMAND]) == count
 
 
-@in_virtual_time
+@with_cluster(BESIDE)
 async def test_concurrent_commands_in_a_quiet_pool_are_not_cancelled(cluster):
     """kube-scheduler spreads the two pods of "a" over the replacements of both commands."""
     await add_nodes(cluster, "a", (1, 1), budget="100%")
@@ -268,10 +268,10 @@ async def test_concurrent_commands_in_a_quiet_pool_are_not_cancelled(cluster):
     await cluster.until(lambda: set(cluster.phases()) <= {"Succeeded", "Cancelled"})
 
     assert cluster.phases() == ["Succeeded", "Succeeded"]
-    assert (list_old(cluster), count_ready(cluster), len(cluster.created)) == ("", 3, 3)
+    assert (list_old(cluster), cluster.count_ready(), len(cluster.created)) == ("", 3, 3)
 
 
-@in_virtual_time
+@with_cluster(BESIDE)
 async def test_a_quiet_rollout_moves_each_pod_once(cluster):
     await add_nodes(cluster, "abcd", (1, 2), budget="2")
     store, uids = cluster.env.ctx.store, set()
@@ -280,15 +280,15 @@ async def test_a_quiet_rollout_moves_each_pod_once(cluster):
 
     await cluster.start(unmoor__driftBakeTime="10s")
 
-    await cluster.until(lambda: not list_old(cluster) and count_ready(cluster) == 12)
+    await cluster.until(lambda: not list_old(cluster) and cluster.count_ready() == 12)
     assert "Cancelled" not in cluster.phases()
     assert len(uids) == 2 * 12
 
 
-@in_virtual_time
+@with_cluster(BESIDE)
 async def test_the_next_command_starts_as_soon_as_a_node_has_gone(cluster):
     await add_nodes(cluster, "ab")
-    cluster.use_recreate()
+    use_recreate(cluster)
     annotate(cluster, "a0", {START_SECONDS: "50"})
     edit_template(cluster, "true")
     await cluster.start(timing__disruptionInterval="1m", unmoor__driftCanary="false")
@@ -300,12 +300,12 @@ async def test_the_next_command_starts_as_soon_as_a_node_has_gone(cluster):
 
 
 @pytest.mark.parametrize(("grace_s", "canary"), [(60, "a"), (300, "b")])
-@in_virtual_time
+@with_cluster(BESIDE)
 async def test_a_node_whose_pod_stops_slowly_is_not_the_canary(cluster, grace_s, canary):
     await add_nodes(cluster, "ab")
     cluster.server.patch(NODES.ref("b"), {"spec": {"unschedulable": True}})
     cluster.deploy("slow", cpu="1m", terminationGracePeriodSeconds=grace_s)
-    await cluster.until(lambda: count_ready(cluster) == 3)
+    await cluster.until(lambda: cluster.count_ready() == 3)
     cluster.server.patch(NODES.ref("b"), {"spec": {"unschedulable": None}})
     await cluster.run_for(60)
     edit_template(cluster, "true")

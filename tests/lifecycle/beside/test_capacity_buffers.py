@@ -3,7 +3,7 @@
 import pytest
 
 from tests.support.capacity_buffers import capacity_buffer, pod_template
-from tests.support.sim.beside import in_virtual_time
+from tests.support.sim.simulated_cluster import BESIDE, with_cluster
 from unmoor.model import kinds, names
 
 
@@ -15,7 +15,7 @@ def add_buffer(cluster, replicas):
 
 
 @pytest.mark.parametrize("replicas", [2, 50])
-@in_virtual_time
+@with_cluster(BESIDE)
 async def test_a_drifted_node_with_only_a_buffer_is_replaced_once(cluster, replicas):
     cluster.add_pool()
     cluster.add_node("old")
@@ -28,10 +28,10 @@ async def test_a_drifted_node_with_only_a_buffer_is_replaced_once(cluster, repli
 
     [node] = cluster.get_all(kinds.NODES)
     assert node["metadata"]["labels"][names.INSTANCE_TYPE] == "large"
-    assert (len(cluster.created), cluster.phases(), cluster.crashes) == (1, ["Succeeded"], [])
+    assert (len(cluster.created), cluster.phases()) == (1, ["Succeeded"])
 
 
-@in_virtual_time
+@with_cluster(BESIDE)
 async def test_a_buffer_that_appears_before_validation_keeps_its_node(cluster):
     cluster.add_pool()
     cluster.add_node("old")

@@ -6,7 +6,8 @@ import pytest
 from tests.support.app.kubectl_dumps import load_snapshot, pod, propose
 from tests.support.app.v1_dumps import ON_DEMAND, member, node_pool, requirement
 from tests.support.e2e.karpenter import NODE_CLASS
-from tests.support.sim.beside import HASHES, ZONE, in_virtual_time
+from tests.support.sim.simulated_cluster import BESIDE, with_cluster
+from tests.support.sim.stand_in import HASHES, ZONE
 from unmoor.lifecycle.beside import claims
 from unmoor.lifecycle.disruption import record
 from unmoor.lifecycle.provisioning.node_claim_template import NodeClaimPurpose
@@ -163,16 +164,16 @@ async def drift(cluster, **settings):
 
 
 @pytest.mark.parametrize("has_room", [True, False])
-@in_virtual_time
+@with_cluster(BESIDE)
 async def test_the_pods_of_a_drifted_reserved_node_end_in_the_reservation(cluster, has_room):
     cluster.add_pool(edit=allow_reserved)
-    cluster.launch_labels = {names.CAPACITY_TYPE: names.RESERVED}
+    cluster.karpenter.launch_labels = {names.CAPACITY_TYPE: names.RESERVED}
     cluster.add_node("old")
-    cluster.launch_labels = {} if has_room else {names.CAPACITY_TYPE: names.ON_DEMAND}
+    cluster.karpenter.launch_labels = {} if has_room else {names.CAPACITY_TYPE: names.ON_DEMAND}
     cluster.deploy(cpu="7")
     await drift(cluster, unmoor__workloadMoveCooldown="1m", unmoor__driftBakeTime="0s")
     await cluster.until(lambda: cluster.phases() == ["Succeeded"])
-    cluster.launch_labels = {}
+    cluster.karpenter.launch_labels = {}
 
     await cluster.until(lambda: get_capacity_types(cluster) == [names.RESERVED], 600)
 
@@ -209,7 +210,7 @@ def need_zonal_volume(cluster):
 @pytest.mark.parametrize(
     ("need", "provide"), [(need_fuse, advertise_fuse), (need_zonal_volume, label_zone)]
 )
-@in_virtual_time
+@with_cluster(BESIDE)
 async def test_a_command_waits_for_what_the_agents_of_a_replacement_add(cluster, need, provide):
     cluster.add_pool()
     cluster.add_node("old")

@@ -16,7 +16,14 @@ from tests.support.lifecycle.beside import (
     release,
     untaint,
 )
-from tests.support.sim.beside import HASHES, LEASE, POOL, ZONE, beside_cluster, in_virtual_time
+from tests.support.sim.simulated_cluster import (
+    BESIDE,
+    LONG_DRAINS,
+    POOL,
+    SimulatedCluster,
+    with_cluster,
+)
+from tests.support.sim.stand_in import HASHES, LEASE, ZONE
 from unmoor.analysis.explain.disruption import explain_disruption
 from unmoor.app.observability.log_messages import format_verdict
 from unmoor.model import kinds, names
@@ -29,7 +36,7 @@ from unmoor.snapshot.loader import from_files
 PERIOD = timedelta(minutes=10)
 
 
-@in_virtual_time
+@with_cluster(BESIDE)
 async def test_the_claim_is_deleted_only_after_the_evicted_pod_is_gone(cluster):
     add_oversized(cluster)
     await reach(cluster, "Deleting")
@@ -42,10 +49,10 @@ async def test_the_claim_is_deleted_only_after_the_evicted_pod_is_gone(cluster):
     assert claim["metadata"]["labels"][names.INSTANCE_TYPE] == "small"
 
 
-@in_virtual_time
+@with_cluster(BESIDE)
 async def test_a_slow_termination_is_not_reported_as_an_early_deletion(cluster):
     add_oversized(cluster)
-    cluster.terminates = False
+    cluster.karpenter.terminates = False
     await reach(cluster, "Deleting")
     await cluster.until(lambda: "deletionTimestamp" in cluster.server.get(OLD)["metadata"])
 
@@ -58,7 +65,7 @@ async def test_a_slow_termination_is_not_reported_as_an_early_deletion(cluster):
     assert cluster.events("DeletedBeforeDrain") == ""
 
 
-@in_virtual_time
+@with_cluster(BESIDE)
 async def test_a_replacement_carries_the_pools_template_and_karpenters_hash(cluster):
     def edit(pool):
         get_template(pool)["metadata"]["annotations"] = {"example.com/owner": "shop"}
@@ -72,12 +79,12 @@ async def test_a_replacement_carries_the_pools_template_and_karpenters_hash(clus
         ]
 
     cluster.add_pool(edit=edit)
-    cluster.launch_labels = {"karpenter.azure.com/sku-family": "D"}
+    cluster.karpenter.launch_labels = {"karpenter.azure.com/sku-family": "D"}
     for name, kind in (("old", "large"), ("a", "small"), ("b", "medium")):
         cluster.add_node(name, kind)  # Only nodes show which types are of that family.
     for name in ("a", "b"):
         cluster.server.patch(NODES.ref(name), {"spec": {"unschedulable": True}})
-        cluster.server.patch(NODES.ref(name), {"metadata": {"annotations": {names.PAUSED: "true"}}})
+        cluster.annotate(NODES.ref(name), {names.PAUSED: "true"})
     cluster.deploy()
     await cluster.start()
     await cluster.until(lambda: cluster.created)
@@ -106,7 +113,7 @@ async def test_a_replacement_carries_the_pools_template_and_karpenters_hash(clus
 
 
 def stop_karpenter(cluster):
-    cluster.is_up = False
+    cluster.karpenter.is_up = False
 
 
 def delete_pool(cluster):
@@ -114,8 +121,7 @@ def delete_pool(cluster):
 
 
 def protect(cluster):
-    body = {"metadata": {"annotations": {names.DO_NOT_DISRUPT: "true"}}}
-    cluster.server.patch(NODES.ref("old"), body)
+    cluster.annotate(NODES.ref("old"), {names.DO_NOT_DISRUPT: "true"})
 
 
 @pytest.mark.parametrize("phase", ["Pending", "Launching", "Deleting"])
@@ -128,7 +134,7 @@ def protect(cluster):
         (untaint, "a user uncordoned old"),
     ],
 )
-@in_virtual_time
+@with_cluster(BESIDE)
 async def test_a_command_is_cancelled_in_every_phase(cluster, phase, fault, message):
     add_oversized(cluster)
     await reach(cluster, phase)
@@ -144,7 +150,7 @@ def remove_zero_budget(cluster):
 
 @pytest.mark.parametrize("phase", ["Pending", "Launching", "Deleting"])
 @pytest.mark.parametrize(("change", "warns"), [(release, False), (remove_zero_budget, True)])
-@in_virtual_time
+@with_cluster(BESIDE)
 async def test_a_release_logs_no_warning_but_a_reverted_budget_does(cluster, phase, change, warns):
     add_oversized(cluster)
     await reach(cluster, phase)
@@ -158,7 +164,7 @@ async def test_a_release_logs_no_warning_but_a_reverted_budget_does(cluster, pha
     assert bool(warnings) is warns, warnings
 
 
-@in_virtual_time
+@with_cluster(BESIDE)
 async def test_a_node_that_becomes_protected_during_the_drain_stays(cluster):
     add_oversized(cluster)
     await reach(cluster, "Deleting")
@@ -172,7 +178,7 @@ async def test_a_node_that_becomes_protected_during_the_drain_stays(cluster):
     ("phase", "reason"),
     [("Launching", "ReplacementFailed"), ("Deleting", "DeprovisioningCancelled")],
 )
-@in_virtual_time
+@with_cluster(BESIDE)
 async def test_karpenter_deletes_the_replacement(cluster, phase, reason):
     add_oversized(cluster)
     await reach(cluster, phase)
@@ -182,19 +188,19 @@ async def test_karpenter_deletes_the_replacement(cluster, phase, reason):
     await expect_cancelled(cluster, reason, "was deleted")
 
 
-@in_virtual_time
+@with_cluster(BESIDE)
 async def test_a_lost_replacement_is_named_and_not_the_budget_that_it_consumes(cluster):
     add_oversized(cluster, disruption={"budgets": [{"nodes": "10%"}]})
     await reach(cluster, "Launching")
     await cluster.process.kill()
-    cluster.launches = True
+    cluster.karpenter.launches = True
     await cluster.until(lambda: len(cluster.get_all(NODES)) == 2)
     # The interruption arrives after the last validation, and before the drain begins.
     [command], [new] = cluster.get_names(DISRUPTIONS), cluster.created
     cluster.server.patch(
         DISRUPTIONS.ref(command), {"status": {"phase": "Deleting"}}, subresource="status"
     )
-    cluster.terminates, cluster.process = False, None
+    cluster.karpenter.terminates, cluster.process = False, None
     cluster.server.delete(NODE_CLAIMS.ref(new["metadata"]["name"]))
     await cluster.start()
     await cluster.until(lambda: "Cancelled" in cluster.phases())
@@ -204,7 +210,7 @@ async def test_a_lost_replacement_is_named_and_not_the_budget_that_it_consumes(c
     assert "budget" not in str(status)
 
 
-@in_virtual_time
+@with_cluster(BESIDE)
 async def test_an_edit_of_the_pool_drifts_the_replacement(cluster):
     add_oversized(cluster)
     await reach(cluster, "Launching")
@@ -215,11 +221,11 @@ async def test_an_edit_of_the_pool_drifts_the_replacement(cluster):
 
 
 @pytest.mark.parametrize("is_edited", [True, False])
-@in_virtual_time
+@with_cluster(BESIDE)
 async def test_a_second_edit_during_a_launch_is_not_a_failure(cluster, is_edited):
     add_oversized(cluster, disruption={"consolidateAfter": "Never"})
     cluster.set_conditions(OLD, "Drifted")
-    cluster.launches = False
+    cluster.karpenter.launches = False
     await cluster.start(timing__replacementBackoff="30m")
     await cluster.until(lambda: cluster.created)
 
@@ -236,7 +242,7 @@ async def test_a_second_edit_during_a_launch_is_not_a_failure(cluster, is_edited
 
 @pytest.mark.parametrize("has_canary", ["true", "false"])
 @pytest.mark.parametrize("is_edited", [True, False])
-@in_virtual_time
+@with_cluster(BESIDE)
 async def test_a_drifted_replacement_is_replaced_only_after_an_edit(cluster, is_edited, has_canary):
     add_oversized(cluster, disruption={"consolidateAfter": "Never"})
     cluster.set_conditions(OLD, "Drifted")
@@ -244,7 +250,7 @@ async def test_a_drifted_replacement_is_replaced_only_after_an_edit(cluster, is_
     await cluster.until(lambda: cluster.phases() == ["Succeeded"])
 
     if is_edited:
-        cluster.server.patch(POOL, {"metadata": {"annotations": {names.KARPENTER_POOL_HASH: "2"}}})
+        cluster.annotate(POOL, {names.KARPENTER_POOL_HASH: "2"})
     cluster.set_conditions(NODE_CLAIMS.ref(cluster.created[0]["metadata"]["name"]), "Drifted")
     await cluster.run_for(90)
 
@@ -252,7 +258,7 @@ async def test_a_drifted_replacement_is_replaced_only_after_an_edit(cluster, is_
     assert ("in the same way" in cluster.events("DeprovisioningBlocked")) != is_edited
 
 
-@in_virtual_time
+@with_cluster(BESIDE)
 async def test_no_canary_starts_before_karpenter_has_had_time_to_hash_an_edit(cluster):
     add_oversized(cluster, disruption={"consolidateAfter": "Never"})
     await cluster.start(timing__nodePoolHashDelay="60s")
@@ -266,7 +272,7 @@ async def test_no_canary_starts_before_karpenter_has_had_time_to_hash_an_edit(cl
     await cluster.until(cluster.phases)
 
 
-@in_virtual_time
+@with_cluster(BESIDE)
 async def test_no_claim_is_created_right_after_the_template_changes(cluster):
     add_oversized(cluster)
     await reach(cluster, "Pending")
@@ -280,7 +286,7 @@ async def test_no_claim_is_created_right_after_the_template_changes(cluster):
     assert cluster.created[0]["metadata"]["labels"]["version"] == "19"
 
 
-@in_virtual_time
+@with_cluster(BESIDE)
 async def test_an_unlaunched_claim_is_withdrawn_and_on_demand_is_tried_after_a_backoff(cluster):
     add_oversized(
         cluster,
@@ -299,21 +305,21 @@ async def test_an_unlaunched_claim_is_withdrawn_and_on_demand_is_tried_after_a_b
     assert requested == [[names.SPOT], [names.ON_DEMAND]]
 
 
-@in_virtual_time
+@with_cluster(BESIDE)
 async def test_a_claim_launched_as_something_else_is_not_used(cluster):
     add_oversized(cluster)
-    cluster.launch_labels = {names.INSTANCE_TYPE: "large"}
+    cluster.karpenter.launch_labels = {names.INSTANCE_TYPE: "large"}
     await cluster.start()
 
     await expect_cancelled(cluster, "ReplacementFailed", "=large, which was not requested")
 
 
-@in_virtual_time
+@with_cluster(BESIDE)
 async def test_a_restart_removes_what_a_deleted_command_left_behind(cluster):
     add_oversized(cluster)
     await reach(cluster, "Launching")
     await cluster.process.kill()
-    cluster.launches = True
+    cluster.karpenter.launches = True
     cluster.server.delete(kinds.DISRUPTIONS.ref(cluster.get_names(kinds.DISRUPTIONS)[0]))
     release(cluster)
     await cluster.until(lambda: len(cluster.get_all(NODES)) == 2)
@@ -324,15 +330,15 @@ async def test_a_restart_removes_what_a_deleted_command_left_behind(cluster):
 
 
 @pytest.mark.parametrize("phase", ["Pending", "Launching"])
-@in_virtual_time
+@with_cluster(BESIDE)
 async def test_karpenter_expires_the_node_meanwhile(cluster, phase):
     add_oversized(cluster)
     await reach(cluster, phase)
-    cluster.is_up = False
+    cluster.karpenter.is_up = False
 
     cluster.server.delete(OLD)
     await cluster.run_for(6)
-    cluster.is_up = True
+    cluster.karpenter.is_up = True
 
     await cluster.until(lambda: cluster.phases() in (["Succeeded"], ["Cancelled"]), 900)
     await cluster.run_for(5)
@@ -340,7 +346,7 @@ async def test_karpenter_expires_the_node_meanwhile(cluster, phase):
     assert cluster.get_all(NODE_CLAIMS) == []
 
 
-@in_virtual_time
+@with_cluster(BESIDE)
 async def test_an_unlaunched_claim_is_withdrawn_while_karpenter_drains_the_node(cluster):
     add_oversized(cluster)
     await reach(cluster, "Launching")
@@ -353,7 +359,7 @@ async def test_an_unlaunched_claim_is_withdrawn_while_karpenter_drains_the_node(
     assert "did not launch it within 45s" in cluster.events("DeprovisioningCancelled")
 
 
-@in_virtual_time
+@with_cluster(BESIDE)
 async def test_a_replica_on_a_node_that_karpenter_removes_does_not_count_as_staying(cluster):
     add_oversized(cluster, disruption={"consolidateAfter": "Never", "budgets": [{"nodes": "2"}]})
     cluster.add_node("karpenters")
@@ -368,7 +374,7 @@ async def test_a_replica_on_a_node_that_karpenter_removes_does_not_count_as_stay
     assert "another replica of Deployment default/pair" in cluster.events("AwaitingReadyReplica")
 
 
-@in_virtual_time
+@with_cluster(BESIDE)
 async def test_a_pod_that_tolerates_every_taint_does_not_keep_its_node(cluster):
     cluster.add_pool()
     cluster.add_node("old")
@@ -395,7 +401,7 @@ def lose_hash(pool):
         ({"limits": {"nodes": "1"}}, "Unconsolidatable", "leaves no room for a replacement"),
     ],
 )
-@in_virtual_time
+@with_cluster(BESIDE)
 async def test_the_pool_is_left_alone(cluster, pool, reason, message):
     add_oversized(cluster, **pool)
     await cluster.start()
@@ -406,7 +412,7 @@ async def test_the_pool_is_left_alone(cluster, pool, reason, message):
 
 
 @pytest.mark.parametrize("limits", [{"cpu": "9"}, {"nodes": "1"}])
-@in_virtual_time
+@with_cluster(BESIDE)
 async def test_a_pool_without_room_beside_the_old_node_gives_way_to_the_next(cluster, limits):
     add_oversized(cluster, limits=limits, weight=50)
     cluster.add_pool("other")
@@ -416,7 +422,7 @@ async def test_a_pool_without_room_beside_the_old_node_gives_way_to_the_next(clu
     assert cluster.created[0]["metadata"]["labels"][names.NODE_POOL] == "other"
 
 
-@in_virtual_time
+@with_cluster(BESIDE)
 async def test_only_types_that_fit_the_limits_beside_the_old_node_are_requested(cluster):
     add_oversized(cluster, limits={"cpu": "11"})
     await cluster.start()
@@ -425,7 +431,7 @@ async def test_only_types_that_fit_the_limits_beside_the_old_node_are_requested(
     assert get_requirements(cluster.created[0])[names.INSTANCE_TYPE, "In"]["values"] == ["small"]
 
 
-@in_virtual_time
+@with_cluster(BESIDE)
 async def test_no_pod_is_planned_onto_a_new_node_of_another_pool_or_one_not_ready(cluster):
     add_oversized(cluster)
     cluster.add_pool("karpenters", is_adopted=False, weight=100)
@@ -441,7 +447,7 @@ async def test_no_pod_is_planned_onto_a_new_node_of_another_pool_or_one_not_read
     assert cluster.created[0]["metadata"]["labels"][names.NODE_POOL] == "default"
 
 
-@in_virtual_time
+@with_cluster(BESIDE)
 async def test_without_a_lease_nothing_starts_until_the_setting_allows_it(cluster):
     add_oversized(cluster)
     await cluster.start()
@@ -456,7 +462,7 @@ async def test_without_a_lease_nothing_starts_until_the_setting_allows_it(cluste
     await cluster.until(lambda: cluster.phases() == ["Succeeded"])
 
 
-@in_virtual_time
+@with_cluster(BESIDE)
 async def test_an_empty_node_goes_consolidate_after_karpenters_last_pod_event(cluster):
     cluster.add_pool(disruption={"consolidationPolicy": "WhenEmpty", "consolidateAfter": "2m"})
     cluster.add_node("old")
@@ -471,7 +477,7 @@ async def test_an_empty_node_goes_consolidate_after_karpenters_last_pod_event(cl
     assert [c["spec"]["method"] for c in cluster.get_all(kinds.DISRUPTIONS)] == ["emptiness"]
 
 
-@in_virtual_time
+@with_cluster(BESIDE)
 async def test_a_node_is_replaced_ahead_of_its_expiry(cluster):
     cluster.add_pool()
     cluster.add_node("old", "small", expireAfter="10m")
@@ -485,7 +491,7 @@ async def test_a_node_is_replaced_ahead_of_its_expiry(cluster):
     assert command["spec"]["reason"].startswith("within 2m of expireAfter (10m)")
 
 
-@in_virtual_time
+@with_cluster(BESIDE)
 async def test_karpenters_own_disruptions_use_the_budget(cluster):
     cluster.add_pool(disruption={"budgets": [{"nodes": "1"}]})
     cluster.add_node("old")
@@ -501,17 +507,17 @@ async def test_karpenters_own_disruptions_use_the_budget(cluster):
     await cluster.until(lambda: not cluster.server.has(OLD))
 
 
-@in_virtual_time
+@with_cluster(BESIDE)
 async def test_observing_needs_neither_a_handover_nor_karpenter(cluster):
     add_oversized(cluster, is_adopted=False)
-    cluster.is_up = False
+    cluster.karpenter.is_up = False
     await cluster.start(is_observing=True)
     await cluster.run_for(90)
 
     assert (cluster.phases(), cluster.tainted(), cluster.created) == (["Observed"], [], [])
 
 
-@in_virtual_time
+@with_cluster(BESIDE)
 async def test_observed_command_is_matched_when_karpenter_disrupts_its_node(cluster):
     add_oversized(cluster, is_adopted=False)
     await cluster.start(is_observing=True)
@@ -533,7 +539,7 @@ async def test_observed_command_is_matched_when_karpenter_disrupts_its_node(clus
 )
 def test_a_report_explains_what_a_running_command_waits_for(tmp_path, phase, expected):
     async def dump():
-        async with beside_cluster(tmp_path) as cluster:
+        async with SimulatedCluster(BESIDE) as cluster:
             add_oversized(cluster)
             await reach(cluster, phase)
             listed = (kinds.NODE_POOLS, NODE_CLAIMS, NODES, PODS, kinds.DISRUPTIONS)
@@ -564,10 +570,10 @@ async def start_blocked_drain(cluster, blocker, *, is_drifted=True, **claim):
         cluster.server.create(ref, pdb)
     else:
         pod = PODS.ref(cluster.get_names(PODS)[0], "default")
-        cluster.server.patch(pod, {"metadata": {"annotations": {names.DO_NOT_DISRUPT: "true"}}})
+        cluster.annotate(pod, {names.DO_NOT_DISRUPT: "true"})
     if is_drifted:
         cluster.set_conditions(OLD, "Drifted")
-    await cluster.start()
+    await cluster.start(**LONG_DRAINS)
     await cluster.until(lambda: cluster.phases() == ["Deleting"], timeout_s=3600)
     return datetime.fromisoformat(cluster.now())
 
@@ -578,7 +584,7 @@ def get_metadata(cluster):
 
 @pytest.mark.slow
 @pytest.mark.parametrize("blocker", ["pdb", "annotation"])
-@in_virtual_time
+@with_cluster(BESIDE)
 async def test_a_blocked_pod_gets_the_grace_period_once(cluster, blocker):
     started_at = await start_blocked_drain(cluster, blocker)
     pods = cluster.get_names(PODS)
@@ -591,26 +597,26 @@ async def test_a_blocked_pod_gets_the_grace_period_once(cluster, blocker):
     assert "deletionTimestamp" not in get_metadata(cluster)
     assert names.KARPENTER_TERMINATION_TIME not in get_metadata(cluster).get("annotations", {})
 
-    cluster.terminates = False
+    cluster.karpenter.terminates = False
     await cluster.until(lambda: "deletionTimestamp" in get_metadata(cluster), timeout_s=30)
     late = {names.KARPENTER_TERMINATION_TIME: "2999-01-01T00:00:00Z"}
-    cluster.server.patch(OLD, {"metadata": {"annotations": late}})
+    cluster.annotate(OLD, late)
     await cluster.run_for(2)
     written = get_metadata(cluster)["annotations"][names.KARPENTER_TERMINATION_TIME]
     assert abs(datetime.fromisoformat(written) - started_at - PERIOD) <= timedelta(seconds=2)
 
-    cluster.terminates = True
+    cluster.karpenter.terminates = True
     await cluster.until(lambda: cluster.phases() == ["Succeeded"])
     assert cluster.events("DeletedBeforeDrain") == ""
 
 
 @pytest.mark.slow
-@in_virtual_time
+@with_cluster(BESIDE)
 async def test_a_pod_gets_time_to_stop_after_a_deadline_that_passed_while_unmoor_was_down(cluster):
     await start_blocked_drain(cluster, "pdb")
     await cluster.process.kill()
     await cluster.run_for(2 * PERIOD.total_seconds())
-    cluster.terminates = False
+    cluster.karpenter.terminates = False
 
     await cluster.start()
 
@@ -623,7 +629,7 @@ async def test_a_pod_gets_time_to_stop_after_a_deadline_that_passed_while_unmoor
 
 
 @pytest.mark.slow
-@in_virtual_time
+@with_cluster(BESIDE)
 async def test_a_node_that_is_replaced_early_keeps_its_pod_until_it_expires(cluster):
     await start_blocked_drain(cluster, "annotation", is_drifted=False, expireAfter="1h")
     pods = cluster.get_names(PODS)
@@ -639,7 +645,7 @@ async def test_a_node_that_is_replaced_early_keeps_its_pod_until_it_expires(clus
 
 
 @pytest.mark.parametrize("phase", ["Pending", "Launching", "Deleting"])
-@in_virtual_time
+@with_cluster(BESIDE)
 async def test_a_zonal_shift_takes_the_node_out_of_a_running_command(cluster, phase):
     add_oversized(cluster)
     await reach(cluster, phase)
@@ -655,7 +661,7 @@ async def test_a_zonal_shift_takes_the_node_out_of_a_running_command(cluster, ph
     )
 
 
-@in_virtual_time
+@with_cluster(BESIDE)
 async def test_no_replacement_is_launched_into_a_zone_that_is_shifted_meanwhile(cluster):
     add_oversized(cluster)
     await reach(cluster, "Pending")

@@ -4,7 +4,7 @@ import msgspec
 
 from tests.support.lifecycle.beside import OLD, add_oversized, reach
 from tests.support.scenarios import objects
-from tests.support.sim.beside import in_virtual_time
+from tests.support.sim.simulated_cluster import BESIDE, with_cluster
 from unmoor.analysis.history import build_entry
 from unmoor.model import kinds, names
 from unmoor.model.config.commitments import HEADER, SETTING
@@ -31,7 +31,7 @@ def list_capacity_types(cluster):
     return [n["metadata"]["labels"][names.CAPACITY_TYPE] for n in cluster.get_all(kinds.NODES)]
 
 
-@in_virtual_time
+@with_cluster(BESIDE)
 async def test_pods_return_from_spot_to_a_new_commitment_and_stay(cluster):
     add_oversized(cluster, "small", edit=allow_spot)
     await cluster.start()
@@ -39,7 +39,7 @@ async def test_pods_return_from_spot_to_a_new_commitment_and_stay(cluster):
     assert list_capacity_types(cluster) == [names.SPOT]
 
     commit(cluster, 0.15)
-    cluster.launch_labels = {names.INSTANCE_TYPE: "small"}
+    cluster.karpenter.launch_labels = {names.INSTANCE_TYPE: "small"}
     await cluster.until(lambda: cluster.phases() == ["Succeeded"] * 2)
     await cluster.run_for(120)
 
@@ -55,20 +55,20 @@ async def test_pods_return_from_spot_to_a_new_commitment_and_stay(cluster):
     )
 
 
-@in_virtual_time
+@with_cluster(BESIDE)
 async def test_a_launched_replacement_that_would_raise_the_bill_is_given_up(cluster):
     add_oversized(cluster, edit=allow_spot)
     await reach(cluster, "Launching")
 
     commit(cluster, 1)
-    cluster.launches = True
+    cluster.karpenter.launches = True
     await cluster.until(lambda: "Cancelled" in cluster.phases())
 
     assert "would raise the bill by 0.06667 USD/h" in str(cluster.get_all(kinds.DISRUPTIONS))
     assert "deletionTimestamp" not in cluster.server.get(OLD)["metadata"]
 
 
-@in_virtual_time
+@with_cluster(BESIDE)
 async def test_a_drifted_prepaid_node_is_replaced_on_demand(cluster):
     add_oversized(cluster, "small", edit=allow_spot)
     commit(cluster, 0.1)
@@ -81,12 +81,12 @@ async def test_a_drifted_prepaid_node_is_replaced_on_demand(cluster):
     assert ANY_CAPACITY | {"values": [names.ON_DEMAND]} in claim["spec"]["requirements"]
 
 
-@in_virtual_time
+@with_cluster(BESIDE)
 async def test_drift_falls_back_to_spot_if_the_covered_capacity_is_sold_out(cluster):
     add_oversized(cluster, "small", edit=allow_spot)
     commit(cluster, 0.1)
     cluster.set_conditions(OLD, "Drifted")
-    cluster.sold_out = {names.ON_DEMAND}
+    cluster.karpenter.sold_out = {names.ON_DEMAND}
     await cluster.until(lambda: cluster.get_all(kinds.PODS))
     await cluster.start()
     await cluster.until(lambda: "Succeeded" in cluster.phases())
@@ -94,7 +94,7 @@ async def test_drift_falls_back_to_spot_if_the_covered_capacity_is_sold_out(clus
     assert list_capacity_types(cluster) == [names.SPOT]
 
 
-@in_virtual_time
+@with_cluster(BESIDE)
 async def test_a_retired_plan_keeps_no_node_on_demand_and_is_reported(cluster):
     add_oversized(cluster, "small", edit=allow_spot)
     commit(cluster, 1, "retired")

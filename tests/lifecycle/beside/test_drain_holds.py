@@ -5,7 +5,7 @@ import pytest
 from tests.support import builders
 from tests.support.builders import at, moment
 from tests.support.policy.hold_stages import StagedCluster
-from tests.support.sim.beside import in_virtual_time
+from tests.support.sim.simulated_cluster import BESIDE, with_cluster
 from unmoor.lifecycle import effects
 from unmoor.lifecycle.beside import drain
 from unmoor.lifecycle.disruption import orchestration
@@ -85,7 +85,7 @@ def test_a_hold_on_the_whole_node_marks_its_drain_as_stalled():
     assert "Lease" in patch.body["status"]["stalled"]["message"]
 
 
-@in_virtual_time
+@with_cluster(BESIDE)
 async def test_a_large_command_removes_all_its_nodes(cluster):
     cluster.add_pool()
     for index in range(MANY):

@@ -2,13 +2,13 @@
 
 import pytest
 
-from tests.support.sim.beside import POOL, in_virtual_time
+from tests.support.sim.simulated_cluster import BESIDE, POOL, with_cluster
 from unmoor.model import kinds, names
 
 
 def add_paced_pool(cluster, interval):
     cluster.add_pool(disruption={"budgets": [{"nodes": "1"}], "consolidateAfter": "Never"})
-    cluster.server.patch(POOL, {"metadata": {"annotations": {names.PACE: interval}}})
+    cluster.annotate(POOL, {names.PACE: interval})
     for name in "abc":
         cluster.add_node(name, "small", expireAfter="1h")
     cluster.deploy(replicas=3, cpu="1500m")
@@ -19,7 +19,7 @@ def list_missed(cluster):
 
 
 @pytest.mark.slow
-@in_virtual_time
+@with_cluster(BESIDE)
 async def test_commands_that_start_before_the_lead_time_finish(cluster):
     add_paced_pool(cluster, "10m")
     await cluster.start()
@@ -33,14 +33,14 @@ async def test_commands_that_start_before_the_lead_time_finish(cluster):
     assert set(list_missed(cluster)) == {None}
 
 
-@in_virtual_time
+@with_cluster(BESIDE)
 async def test_a_gauge_counts_the_nodes_until_the_pace_leaves_enough_time(cluster):
     add_paced_pool(cluster, "1h")
     await cluster.start()
     await cluster.run_for(20)
     assert list_missed(cluster)[-1] == 2
 
-    cluster.server.patch(POOL, {"metadata": {"annotations": {names.PACE: "1m"}}})
+    cluster.annotate(POOL, {names.PACE: "1m"})
     await cluster.run_for(310)
 
     assert list_missed(cluster)[-1] is None

@@ -3,7 +3,7 @@
 import pytest
 
 from tests.support.app.metrics import FakeClock, parse_metrics
-from tests.support.sim.beside import POOL, in_virtual_time
+from tests.support.sim.simulated_cluster import BESIDE, POOL, with_cluster
 from unmoor.app.observability.metrics import Metrics
 from unmoor.model import kinds, names
 from unmoor.runtime.reconcile.loop import InlineExecutor
@@ -15,7 +15,7 @@ REVERTS = {
 
 
 async def scrape_states(cluster, metrics):
-    metrics.view = cluster.process.controller.store
+    metrics.view = cluster.view
     samples = parse_metrics((await metrics.scrape(InlineExecutor())).decode())
     return sorted(name for name in samples if name.startswith("unmoor_nodepool_handover"))
 
@@ -26,7 +26,7 @@ def series(**states):
 
 
 @pytest.mark.parametrize("state", REVERTS)
-@in_virtual_time
+@with_cluster(BESIDE)
 async def test_a_half_reverted_pool_is_reported_and_waits_for_its_patch(cluster, state):
     for name in ("default", "other"):
         cluster.add_pool(name)
@@ -36,7 +36,7 @@ async def test_a_half_reverted_pool_is_reported_and_waits_for_its_patch(cluster,
     cluster.server.patch(POOL, REVERTS[state])
     await cluster.start()
 
-    await cluster.run_for(600)
+    await cluster.run_for(180)
 
     assert cluster.get_names(kinds.NODES) == ["empty-default"]
     warnings = [e for e in cluster.get_all(kinds.EVENTS) if e["type"] == "Warning"]
@@ -52,7 +52,7 @@ async def test_a_half_reverted_pool_is_reported_and_waits_for_its_patch(cluster,
     assert await scrape_states(cluster, metrics) == series(default="served", other="served")
 
 
-@in_virtual_time
+@with_cluster(BESIDE)
 async def test_an_observer_does_not_claim_to_serve_a_pool(cluster):
     cluster.add_pool()
     await cluster.start(is_observing=True)
@@ -62,7 +62,7 @@ async def test_an_observer_does_not_claim_to_serve_a_pool(cluster):
 
 
 @pytest.mark.parametrize("replicas", [1, 2])
-@in_virtual_time
+@with_cluster(BESIDE)
 async def test_a_controller_that_evicts_itself_finishes_the_command(cluster, replicas):
     def list_running():
         pods = (p for p in cluster.get_all(kinds.PODS) if "deletionTimestamp" not in p["metadata"])

@@ -3,7 +3,7 @@
 import pytest
 
 from tests.support.local_volumes import BOUND, CSI, LOCAL, claim_spec, term, volume_spec
-from tests.support.sim.beside import in_virtual_time
+from tests.support.sim.simulated_cluster import BESIDE, with_cluster
 from unmoor.model import names
 from unmoor.model.config.settings import CONFIG_MAP_NAME
 from unmoor.model.kinds import CONFIG_MAPS, DISRUPTIONS, NODE_CLAIMS, NODES, PODS, PVCS, VOLUMES
@@ -27,7 +27,7 @@ async def add_database(cluster, source=LOCAL):
     for ordinal, name in enumerate(OLD):
         cluster.add_node(name)
         add_volume(cluster, ordinal, name, source)
-    cluster.server.create(*fixtures.stateful_set("db", "default", len(OLD)))
+    cluster.create(fixtures.stateful_set("db", "default", len(OLD)))
     await cluster.until(lambda: list_running(cluster) == OLD)
     for name in OLD:
         cluster.set_conditions(NODE_CLAIMS.ref(name), "Drifted")
@@ -51,7 +51,7 @@ def list_alerting(cluster):
 @pytest.mark.parametrize(
     ("source", "settings"), [(LOCAL, {}), (CSI, {"unmoor__maxWait": "1s"})], ids=["local", "CSI"]
 )
-@in_virtual_time
+@with_cluster(BESIDE)
 async def test_the_nodes_stay_although_an_earlier_release_began_their_wait(
     cluster, source, settings
 ):
@@ -72,7 +72,7 @@ async def test_the_nodes_stay_although_an_earlier_release_began_their_wait(
 
 
 @pytest.mark.slow
-@in_virtual_time
+@with_cluster(BESIDE)
 async def test_the_next_node_waits_for_the_replica_through_a_restart_without_history(cluster):
     await add_database(cluster)
     await cluster.start(
@@ -99,7 +99,7 @@ async def test_the_next_node_waits_for_the_replica_through_a_restart_without_his
     assert (list_running(cluster), list_alerting(cluster)) == (["n2", "restored"], ["n2"])
 
 
-@in_virtual_time
+@with_cluster(BESIDE)
 async def test_a_drain_that_has_begun_keeps_its_node_if_the_limit_is_removed(cluster):
     await add_database(cluster)
     stops_slowly = {"metadata": {"finalizers": ["example.com/backup"]}}

@@ -6,15 +6,15 @@ from types import SimpleNamespace
 
 from tests.support.docs.maintenance import HEARTBEAT, POOL_ANNOTATIONS, QUERY, WINDOWS
 from tests.support.lifecycle.beside import OLD, add_oversized, expect_cancelled, reach
-from tests.support.sim.beside import POOL, in_virtual_time
+from tests.support.sim.simulated_cluster import BESIDE, POOL, with_cluster
 from unmoor.model import kinds, names
 
 
 def set_windows(cluster, text):
-    cluster.server.patch(POOL, {"metadata": {"annotations": {names.MAINTENANCE_WINDOWS: text}}})
+    cluster.annotate(POOL, {names.MAINTENANCE_WINDOWS: text})
 
 
-@in_virtual_time
+@with_cluster(BESIDE)
 async def test_a_drifted_node_waits_for_its_window(cluster):
     cluster.add_pool()
     cluster.add_node("old", "small")
@@ -31,7 +31,7 @@ async def test_a_drifted_node_waits_for_its_window(cluster):
     await cluster.until(lambda: cluster.phases() == ["Succeeded"])
 
 
-@in_virtual_time
+@with_cluster(BESIDE)
 async def test_a_command_that_has_not_drained_is_cancelled_when_the_window_closes(cluster):
     add_oversized(cluster)
     await reach(cluster, "Launching")
@@ -41,7 +41,7 @@ async def test_a_command_that_has_not_drained_is_cancelled_when_the_window_close
     await expect_cancelled(cluster, "DeprovisioningCancelled", "no maintenance window")
 
 
-@in_virtual_time
+@with_cluster(BESIDE)
 async def test_an_alert_holds_a_command_and_is_recorded(cluster):
     series = ['ALERTS{alertname="CheckoutDown"}']
 
@@ -63,7 +63,7 @@ async def test_an_alert_holds_a_command_and_is_recorded(cluster):
     await cluster.until(lambda: cluster.phases() == ["Succeeded"])
 
 
-@in_virtual_time
+@with_cluster(BESIDE)
 async def test_an_empty_answer_counts_only_with_a_heartbeat(cluster):
     results = {QUERY: (), HEARTBEAT: ()}
 
@@ -82,7 +82,7 @@ async def test_an_empty_answer_counts_only_with_a_heartbeat(cluster):
     await cluster.until(lambda: cluster.phases() == ["Succeeded"])
 
 
-@in_virtual_time
+@with_cluster(BESIDE)
 async def test_a_drifted_node_waits_for_the_window_of_its_namespace_and_has_a_gauge(cluster):
     cluster.add_pool()
     cluster.add_node("old", "small")
@@ -103,15 +103,15 @@ async def test_a_drifted_node_waits_for_the_window_of_its_namespace_and_has_a_ga
     await cluster.until(lambda: cluster.phases() == ["Succeeded"])
 
 
-@in_virtual_time
+@with_cluster(BESIDE)
 async def test_the_pace_and_the_topology_key_of_the_guide_are_recorded_and_hold(cluster):
     cluster.add_pool(edit=lambda pool: pool["metadata"]["annotations"].update(POOL_ANNOTATIONS))
-    cluster.offer_zones("z1", "z2")
+    cluster.karpenter.offer_zones("z1", "z2")
     for zone in ("z1", "z2"):
-        cluster.launch_labels = {names.ZONE: zone}
+        cluster.karpenter.launch_labels = {names.ZONE: zone}
         cluster.add_node(f"in-{zone}", "small")
         cluster.set_conditions(kinds.NODE_CLAIMS.ref(f"in-{zone}"), "Drifted")
-    cluster.launch_labels = {}
+    cluster.karpenter.launch_labels = {}
     cluster.deploy(replicas=2, cpu="1500m")
     await cluster.until(lambda: cluster.get_all(kinds.PODS))
     await cluster.start(unmoor__driftBakeTime="0s")

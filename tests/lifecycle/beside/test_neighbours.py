@@ -10,7 +10,8 @@ from tests.support.lifecycle.beside import (
     release,
     untaint,
 )
-from tests.support.sim.beside import LEASE, in_virtual_time
+from tests.support.sim.simulated_cluster import BESIDE, with_cluster
+from tests.support.sim.stand_in import LEASE
 from unmoor.model import names
 from unmoor.model.kinds import NODES, PODS
 
@@ -36,7 +37,7 @@ async def reach_load_balancer_wait(cluster):
     return cluster.get_names(PODS)
 
 
-@in_virtual_time
+@with_cluster(BESIDE)
 async def test_a_drain_is_announced_and_waits_for_load_balancers_before_it_evicts(cluster):
     pods = await reach_load_balancer_wait(cluster)
 
@@ -47,7 +48,7 @@ async def test_a_drain_is_announced_and_waits_for_load_balancers_before_it_evict
     assert cluster.get_names(PODS) != pods
 
 
-@in_virtual_time
+@with_cluster(BESIDE)
 async def test_a_node_serves_traffic_and_is_not_cordoned_while_its_replacement_starts(cluster):
     add_oversized(cluster)
     await reach(cluster, "Launching")
@@ -63,7 +64,7 @@ def remove_own_taint(cluster):
 
 
 @pytest.mark.parametrize("cancel", [release, untaint, remove_own_taint])
-@in_virtual_time
+@with_cluster(BESIDE)
 async def test_a_cancelled_drain_returns_the_node_to_its_load_balancers(cluster, cancel):
     await reach_load_balancer_wait(cluster)
 
@@ -73,7 +74,7 @@ async def test_a_cancelled_drain_returns_the_node_to_its_load_balancers(cluster,
     assert get_signals(cluster) == (None, None)
 
 
-@in_virtual_time
+@with_cluster(BESIDE)
 async def test_a_users_own_exclusion_from_load_balancers_stays(cluster):
     add_oversized(cluster)
     cluster.server.patch(NODE, {"metadata": {"labels": {LABEL: "true"}}})
@@ -86,7 +87,7 @@ async def test_a_users_own_exclusion_from_load_balancers_stays(cluster):
     assert get_signals(cluster) == ("true", None)
 
 
-@in_virtual_time
+@with_cluster(BESIDE)
 async def test_signals_without_a_command_are_removed(cluster):
     add_oversized(cluster, disruption={"consolidateAfter": "Never"})
     signal = {"key": names.TO_BE_DELETED, "value": "unmoor", "effect": "NoSchedule"}
@@ -100,17 +101,17 @@ async def test_signals_without_a_command_are_removed(cluster):
 
 def release_lease(cluster):
     """An orderly shutdown, as client-go writes it."""
-    cluster.is_up = False
+    cluster.karpenter.is_up = False
     cluster.server.patch(LEASE, {"spec": {"holderIdentity": "", "leaseDurationSeconds": 1}})
 
 
 def crash(cluster):
-    cluster.is_up = False
+    cluster.karpenter.is_up = False
 
 
 @pytest.mark.parametrize("stop", [release_lease, crash])
 @pytest.mark.parametrize("phase", ["Pending", "Launching", "Deleting"])
-@in_virtual_time
+@with_cluster(BESIDE)
 async def test_a_command_pauses_while_karpenter_restarts(cluster, phase, stop):
     add_oversized(cluster)
     await reach(cluster, phase)
@@ -119,16 +120,16 @@ async def test_a_command_pauses_while_karpenter_restarts(cluster, phase, stop):
     await cluster.run_for(55)
     assert cluster.phases() == [phase]
     cluster.server.patch(LEASE, {"spec": {"leaseDurationSeconds": 15}})
-    cluster.restart_karpenter()
+    cluster.karpenter.restart()
     await cluster.run_for(10)
-    cluster.launches = True
+    cluster.karpenter.launches = True
 
     await cluster.until(lambda: cluster.phases() == ["Succeeded"])
     assert cluster.events("DeprovisioningPaused").count("Karpenter is restarting") == 1
     assert not cluster.server.has(OLD)
 
 
-@in_virtual_time
+@with_cluster(BESIDE)
 async def test_no_pod_is_evicted_while_karpenter_restarts(cluster):
     pods = await reach_load_balancer_wait(cluster)
 

@@ -2,7 +2,7 @@
 
 import pytest
 
-from tests.support.sim.beside import POOL, in_virtual_time
+from tests.support.sim.simulated_cluster import BESIDE, POOL, with_cluster
 from unmoor.lifecycle.disruption.observe_mode import OBSERVER_TIMEOUT_S
 from unmoor.model import handover, kinds, names
 
@@ -35,7 +35,7 @@ def add_unadopted_pool(cluster):
     cluster.add_node("a")
 
 
-@in_virtual_time
+@with_cluster(BESIDE)
 async def test_each_process_keeps_to_its_pools_and_an_adoption_moves_a_pool(cluster):
     add_unadopted_pool(cluster)
     cluster.add_pool("batch")
@@ -50,17 +50,17 @@ async def test_each_process_keeps_to_its_pools_and_an_adoption_moves_a_pool(clus
     await observer.stop()
 
 
-@in_virtual_time
+@with_cluster(BESIDE)
 async def test_a_pool_that_both_observe_gets_one_command(cluster):
     add_unadopted_pool(cluster)
-    cluster.server.patch(POOL, {"metadata": {"annotations": {names.OBSERVE: "true"}}})
+    cluster.annotate(POOL, {names.OBSERVE: "true"})
     observer = await start_both(cluster)
     await cluster.run_for(90)
     assert list_commands(cluster) == [("a", "Observed", True)]
     await observer.stop()
 
 
-@in_virtual_time
+@with_cluster(BESIDE)
 async def test_the_observer_leaves_what_the_controller_observes_in_an_adopted_pool(cluster):
     cluster.add_pool()
     cluster.add_node("a")
@@ -73,7 +73,7 @@ async def test_the_observer_leaves_what_the_controller_observes_in_an_adopted_po
 @pytest.mark.parametrize(
     ("lease", "phase"), [("own", "Cancelled"), ("earlier", "Observed"), ("none", "Observed")]
 )
-@in_virtual_time
+@with_cluster(BESIDE)
 async def test_commands_end_once_the_lease_shows_that_their_observer_stopped(cluster, lease, phase):
     add_unadopted_pool(cluster)
     await (await start_both(cluster)).stop()

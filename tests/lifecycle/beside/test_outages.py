@@ -3,7 +3,7 @@
 import pytest
 
 from tests.support.lifecycle.beside import get_requirements, get_template
-from tests.support.sim.beside import in_virtual_time
+from tests.support.sim.simulated_cluster import BESIDE, with_cluster
 from unmoor.model import kinds, names
 from unmoor.model.kinds import DISRUPTIONS, EVENTS, NODE_CLAIMS
 
@@ -39,11 +39,11 @@ def list_pool_warnings(cluster):
     return [(e["involvedObject"]["name"], e["reason"]) for e in events if e["type"] == "Warning"]
 
 
-@in_virtual_time
+@with_cluster(BESIDE)
 async def test_after_a_spot_shortage_other_nodes_ask_for_on_demand_too(cluster):
     await add_drifted(cluster, "a")
     await add_drifted(cluster, "b")
-    cluster.sold_out = {names.SPOT}
+    cluster.karpenter.sold_out = {names.SPOT}
     await cluster.start(unmoor__maxConcurrentCommands="1", **SETTINGS)
 
     await until_gone(cluster, "a", 300)
@@ -55,10 +55,10 @@ async def test_after_a_spot_shortage_other_nodes_ask_for_on_demand_too(cluster):
     assert "insufficient capacity: the NodeClaim was deleted" in cluster.events("ReplacementFailed")
 
 
-@in_virtual_time
+@with_cluster(BESIDE)
 async def test_a_claim_that_is_deleted_before_a_step_sees_it_is_not_created_again(cluster):
     await add_drifted(cluster, "a")
-    cluster.launches = False
+    cluster.karpenter.launches = False
     create = cluster.server.create
 
     def create_and_delete(ref, *args, **options):
@@ -66,7 +66,7 @@ async def test_a_claim_that_is_deleted_before_a_step_sees_it_is_not_created_agai
         if ref.kind == NODE_CLAIMS.kind:
             names_created.append(ref.name)
             cluster.server.delete(ref)
-            cluster.process.controller.store.forget(ref.kind, ref.key, created["metadata"]["uid"])
+            cluster.view.forget(ref.kind, ref.key, created["metadata"]["uid"])
         return created
 
     names_created, cluster.server.create = [], create_and_delete
@@ -92,10 +92,10 @@ async def test_a_claim_that_is_deleted_before_a_step_sees_it_is_not_created_agai
         ("Unauthorized", "not allowed to call ec2:CreateFleet", False),
     ],
 )
-@in_virtual_time
+@with_cluster(BESIDE)
 async def test_the_launched_condition_can_report_a_shortage(cluster, reason, message, is_shortage):
     await add_drifted(cluster, "a")
-    cluster.launches = False
+    cluster.karpenter.launches = False
     await cluster.start(**SETTINGS)
     await cluster.until(lambda: cluster.created)
     launched = {"type": "Launched", "status": "Unknown", "reason": reason, "message": message}
@@ -112,10 +112,10 @@ async def test_the_launched_condition_can_report_a_shortage(cluster, reason, mes
 
 @pytest.mark.slow
 @pytest.mark.parametrize("recovered", [names.SPOT, names.ON_DEMAND])
-@in_virtual_time
+@with_cluster(BESIDE)
 async def test_no_capacity_for_hours(cluster, recovered):
     await add_drifted(cluster, "a")
-    cluster.sold_out = {names.SPOT, names.ON_DEMAND}
+    cluster.karpenter.sold_out = {names.SPOT, names.ON_DEMAND}
     await cluster.start(**SETTINGS)
     await cluster.run_for(2 * HOUR_S)
 
@@ -125,7 +125,7 @@ async def test_no_capacity_for_hours(cluster, recovered):
     cluster.add_node("empty", pool="a")
     await until_gone(cluster, "empty", 300)
 
-    cluster.sold_out.remove(recovered)
+    cluster.karpenter.sold_out.remove(recovered)
     await until_gone(cluster, "a", HOUR_S)
     assert list_capacity_types(cluster)[-1] == recovered
 
@@ -134,10 +134,10 @@ async def test_no_capacity_for_hours(cluster, recovered):
 @pytest.mark.parametrize(
     ("has_canary", "reason"), [("true", "RolloutHalted"), ("false", "DeprovisioningHeld")]
 )
-@in_virtual_time
+@with_cluster(BESIDE)
 async def test_a_pool_whose_nodes_never_initialize(cluster, has_canary, reason):
     await add_drifted(cluster, "a")
-    cluster.broken_pools = {"a"}
+    cluster.karpenter.broken_pools = {"a"}
     await cluster.start(unmoor__driftCanary=has_canary, timing__replacementTimeout="2m", **SETTINGS)
     await cluster.run_for(2400)
 
@@ -146,5 +146,5 @@ async def test_a_pool_whose_nodes_never_initialize(cluster, has_canary, reason):
     await add_drifted(cluster, "b")
     await until_gone(cluster, "b", 300)
 
-    cluster.broken_pools = set()
+    cluster.karpenter.broken_pools = set()
     await until_gone(cluster, "a", 2400)

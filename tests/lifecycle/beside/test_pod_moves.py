@@ -7,11 +7,10 @@ from tests.support.lifecycle.rollout_pool import (
     SHORT,
     add_nodes,
     annotate,
-    count_ready,
     edit_template,
     list_old,
 )
-from tests.support.sim.beside import in_virtual_time
+from tests.support.sim.simulated_cluster import BESIDE, LONG_DRAINS, with_cluster
 from unmoor.analysis.status.report import build_status
 from unmoor.analysis.status.schema import ControllerState, ControllerStatus
 from unmoor.analysis.status.setup import UNMOOR, Setup
@@ -24,106 +23,97 @@ from unmoor.sim.node.pod_start import LOCK, START_SECONDS, STUCK
 pytestmark = pytest.mark.slow
 
 
-def watch_ready(cluster):
-    """Return the numbers of ready pods from now on."""
-    counts = {count_ready(cluster)}
-    cluster.env.ctx.store.subscribe(lambda *_: counts.add(count_ready(cluster)))
-    return counts
-
-
 async def add_workload(cluster, kind, replicas, cpu="100m", start_s=20):
     template, ready = (
         fixtures.pod_template("db", {START_SECONDS: str(start_s)}),
-        count_ready(cluster),
+        cluster.count_ready(),
     )
     template["spec"]["containers"][0]["resources"] = {"requests": {"cpu": cpu}}
-    cluster.server.create(*fixtures.workload(kind, "db", "default", template, replicas=replicas))
-    await cluster.until(lambda: count_ready(cluster) == ready + replicas)
+    cluster.create(fixtures.workload(kind, "db", "default", template, replicas=replicas))
+    await cluster.until(lambda: cluster.count_ready() == ready + replicas)
 
 
 async def add_lock_holder(cluster, state):
     template = fixtures.pod_template("web", {LOCK: state})
-    cluster.server.create(
-        *fixtures.workload(kinds.DEPLOYMENTS, "web", "default", template, replicas=1)
-    )
-    await cluster.until(lambda: count_ready(cluster))
+    cluster.create(fixtures.workload(kinds.DEPLOYMENTS, "web", "default", template, replicas=1))
+    await cluster.until(cluster.count_ready)
 
 
 async def expect_replaced(cluster, ready, timeout_s=10 * MINUTE):
-    await cluster.until(lambda: not list_old(cluster) and count_ready(cluster) == ready, timeout_s)
+    await cluster.until(lambda: not list_old(cluster) and cluster.count_ready() == ready, timeout_s)
 
 
 @pytest.mark.parametrize(("nodes", "cpu"), [("abc", "5"), ("a", "1")], ids=["apart", "together"])
-@in_virtual_time
+@with_cluster(BESIDE)
 async def test_a_rollout_keeps_the_majority_of_a_quorum(cluster, nodes, cpu):
     await add_nodes(cluster, nodes, (), budget="3")
     await add_workload(cluster, kinds.STATEFUL_SETS, 3, cpu)
-    counts = watch_ready(cluster)
+    cluster.watch_ready()
     edit_template(cluster, "true")
 
     await cluster.start(**SHORT)
 
     await expect_replaced(cluster, 3)
-    assert min(counts) == 2
+    assert cluster.fewest_ready == 2
 
 
-@in_virtual_time
+@with_cluster(BESIDE)
 async def test_consolidation_keeps_the_majority_of_a_quorum(cluster):
     cluster.add_pool()
     cluster.add_node("a")
     await add_workload(cluster, kinds.STATEFUL_SETS, 3)
     cluster.set_conditions(kinds.NODE_CLAIMS.ref("a"), "Consolidatable")
-    counts = watch_ready(cluster)
+    cluster.watch_ready()
 
     await cluster.start()
 
     await expect_replaced(cluster, 3)
-    assert min(counts) == 2
+    assert cluster.fewest_ready == 2
 
 
-@in_virtual_time
+@with_cluster(BESIDE)
 async def test_a_drain_that_moves_one_replica_at_a_time_does_not_stall(cluster):
     await add_nodes(cluster, "a", ())
     await add_workload(cluster, kinds.DEPLOYMENTS, 7)
-    counts = watch_ready(cluster)
+    cluster.watch_ready()
     edit_template(cluster, "true")
 
     await cluster.start(timing__drainStallTimeout="40s", timing__workloadRecoveryTimeout="40s")
 
     await expect_replaced(cluster, 7)
-    assert (min(counts), len(cluster.phases())) == (6, 1)
+    assert (cluster.fewest_ready, len(cluster.phases())) == (6, 1)
     assert not any("stalled" in verdict.reason for verdict in cluster.verdicts)
 
 
-@in_virtual_time
+@with_cluster(BESIDE)
 async def test_a_bad_template_takes_nothing_down_under_a_grace_period(cluster):
     cluster.add_pool(disruption={"consolidateAfter": "Never"})
     cluster.add_node("a", terminationGracePeriod="24h")
     for name in ("web", "api"):
         cluster.deploy(name)
-    await cluster.until(lambda: count_ready(cluster) == 2)
+    await cluster.until(lambda: cluster.count_ready() == 2)
     await add_workload(cluster, kinds.STATEFUL_SETS, 1)
-    counts = watch_ready(cluster)
+    cluster.watch_ready()
     edit_template(cluster, "false")
 
     await cluster.start(**SHORT)
 
     await cluster.run_for(6 * MINUTE)
     assert cluster.events("RolloutHalted")
-    assert (list_old(cluster), min(counts)) == ("a", 3)
+    assert (list_old(cluster), cluster.fewest_ready) == ("a", 3)
 
 
-@in_virtual_time
+@with_cluster(BESIDE)
 async def test_the_deletion_of_a_slow_blocked_pod_waits_for_a_neighbouring_quorum(cluster):
     cluster.add_pool(disruption={"consolidateAfter": "Never"})
     cluster.add_node("a", terminationGracePeriod="10m")
     cluster.deploy("web", terminationGracePeriodSeconds=600)
-    cluster.server.create(*fixtures.pdb("web", "default", "web", maxUnavailable=0))
-    await cluster.until(lambda: count_ready(cluster))
+    cluster.create(fixtures.pdb("web", "default", "web", maxUnavailable=0))
+    await cluster.until(cluster.count_ready)
     await add_workload(cluster, kinds.STATEFUL_SETS, 3)
-    counts = watch_ready(cluster)
+    cluster.watch_ready()
     edit_template(cluster, "true")
-    cluster.terminates = False
+    cluster.karpenter.terminates = False
     await cluster.start()
 
     claim = kinds.NODE_CLAIMS.ref("a")
@@ -131,29 +121,29 @@ async def test_the_deletion_of_a_slow_blocked_pod_waits_for_a_neighbouring_quoru
 
     pods = [p["metadata"] for p in cluster.get_all(kinds.PODS) if p["spec"].get("nodeName") == "a"]
     assert [pod["labels"]["app"] for pod in pods if "deletionTimestamp" not in pod] == ["web"]
-    assert min(counts) == 3
+    assert cluster.fewest_ready == 3
 
 
-@in_virtual_time
+@with_cluster(BESIDE)
 async def test_pods_whose_successors_stay_unready_keep_serving(cluster):
     await add_nodes(cluster, "abc")
     for name in ("b0", "c0"):
         annotate(cluster, name, {STUCK: "Unready"})
-    counts = watch_ready(cluster)
+    cluster.watch_ready()
     edit_template(cluster, "true")
 
     await cluster.start(**SHORT | {"timing__surgeTimeout": "40s"})
 
     await cluster.until(lambda: cluster.phases().count("Cancelled") == 4, 15 * MINUTE)
-    assert (list_old(cluster), min(counts)) == ("bc", 3)
+    assert (list_old(cluster), cluster.fewest_ready) == ("bc", 3)
 
 
-@in_virtual_time
+@with_cluster(BESIDE)
 async def test_one_failure_does_not_use_up_the_attempt_of_another_pod(cluster):
     await add_nodes(cluster, "a", (1, 1))
     annotate(cluster, "a0", {REFUSE_PODS: "the webhook is down"})
     annotate(cluster, "a1", {STUCK: "Unready"})
-    counts = watch_ready(cluster)
+    cluster.watch_ready()
     edit_template(cluster, "true")
     await cluster.start(**SHORT)
     await cluster.until(lambda: cluster.events("SurgeFailed"))
@@ -162,33 +152,33 @@ async def test_one_failure_does_not_use_up_the_attempt_of_another_pod(cluster):
     annotate(cluster, "a1", {REFUSE_PODS: FULL_QUOTA})
 
     await cluster.until(lambda: "pod default/a1" in cluster.events("SurgeFailed"))
-    assert (list_old(cluster), min(counts)) == ("a", 2)
+    assert (list_old(cluster), cluster.fewest_ready) == ("a", 2)
 
 
 @pytest.mark.parametrize("state", ["Unready", "CrashLoopBackOff"])
-@in_virtual_time
+@with_cluster(BESIDE)
 async def test_a_lock_keeps_the_node_until_the_wait_ends(cluster, state):
     await add_nodes(cluster, "a", ())
     await add_lock_holder(cluster, state)
-    counts = watch_ready(cluster)
+    cluster.watch_ready()
     edit_template(cluster, "true")
 
     await cluster.start(timing__surgeTimeout="40s", unmoor__maxWait="3m")
 
     await cluster.run_for(3 * MINUTE)
-    assert min(counts) == 1
+    assert cluster.fewest_ready == 1
     assert "deployment/web unmoor.dev/surge=false" in cluster.events("SurgeFailed")
     await expect_replaced(cluster, 1, 4 * MINUTE)
 
 
-@in_virtual_time
+@with_cluster(BESIDE)
 async def test_failed_surges_do_not_take_a_neighbouring_database_down(cluster):
     cluster.add_pool()
     cluster.add_node("a")
     await add_lock_holder(cluster, "Unready")
     await add_workload(cluster, kinds.STATEFUL_SETS, 1, cpu="1")
     cluster.set_conditions(kinds.NODE_CLAIMS.ref("a"), "Consolidatable")
-    counts = watch_ready(cluster)
+    cluster.watch_ready()
 
     await cluster.start(
         timing__surgeTimeout="40s",
@@ -197,29 +187,27 @@ async def test_failed_surges_do_not_take_a_neighbouring_database_down(cluster):
     )
 
     await cluster.until(lambda: cluster.phases().count("Cancelled") == 2, 30 * MINUTE)
-    assert (list_old(cluster), min(counts)) == ("a", 2)
+    assert (list_old(cluster), cluster.fewest_ready) == ("a", 2)
 
 
-@in_virtual_time
+@with_cluster(BESIDE)
 async def test_a_surge_outlasts_a_cold_image_pull(cluster):
     await add_nodes(cluster, "a")
     annotate(cluster, "a0", {START_SECONDS: "960"})
-    counts = watch_ready(cluster)
+    cluster.watch_ready()
     edit_template(cluster, "true")
 
-    await cluster.start()
+    await cluster.start(**LONG_DRAINS)
 
     await expect_replaced(cluster, 1, 20 * MINUTE)
-    assert (min(counts), cluster.events("SurgeFailed")) == (1, "")
+    assert (cluster.fewest_ready, cluster.events("SurgeFailed")) == (1, "")
 
 
-@in_virtual_time
+@with_cluster(BESIDE)
 async def test_the_status_gives_the_remedy_during_a_surge_and_after_its_failure(cluster):
     def get_status():
         setup = Setup(ControllerStatus(ControllerState.RUNNING, ""), UNMOOR)
-        return build_status(
-            cluster.process.controller.store.freeze(), cluster.env.clock.now(), setup
-        )
+        return build_status(cluster.view.freeze(), cluster.env.clock.now(), setup)
 
     await add_nodes(cluster, "a", ())
     await add_lock_holder(cluster, "CrashLoopBackOff")

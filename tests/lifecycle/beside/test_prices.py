@@ -8,7 +8,8 @@ import pytest
 from msgspec.structs import replace
 
 from tests.support.e2e.karpenter import requirement
-from tests.support.sim.beside import TYPES, in_virtual_time
+from tests.support.sim.simulated_cluster import BESIDE, with_cluster
+from tests.support.sim.stand_in import TYPES
 from unmoor.app.operator.beside import BesideOptions
 from unmoor.app.operator.live_prices import MAX_STALE_S, LiveCatalog
 from unmoor.cloud.simulated.provider import SimulatedCloud
@@ -69,9 +70,9 @@ def add_pool(cluster, *capacity_types, name="default", **options):
 
 
 def add_node(cluster, name, instance_type="large", capacity_type=ON_DEMAND):
-    cluster.launch_labels = {names.CAPACITY_TYPE: capacity_type}
+    cluster.karpenter.launch_labels = {names.CAPACITY_TYPE: capacity_type}
     cluster.add_node(name, instance_type)
-    cluster.launch_labels = {}
+    cluster.karpenter.launch_labels = {}
 
 
 def list_offerings(cluster):
@@ -84,7 +85,7 @@ def list_events(cluster):
 
 
 @pytest.mark.parametrize("has_spot_pool", [False, True])
-@in_virtual_time
+@with_cluster(BESIDE)
 async def test_a_node_is_replaced_with_a_cheaper_on_demand_one(cluster, has_spot_pool):
     if has_spot_pool:
         add_pool(cluster, SPOT, name="spot", weight=50)
@@ -98,7 +99,7 @@ async def test_a_node_is_replaced_with_a_cheaper_on_demand_one(cluster, has_spot
     assert [capacity_type for _, capacity_type in list_offerings(cluster)] == [ON_DEMAND]
 
 
-@in_virtual_time
+@with_cluster(BESIDE)
 async def test_a_move_to_spot_waits_for_real_prices_and_one_event_says_why(cluster):
     add_pool(cluster, ON_DEMAND, SPOT)
     add_pool(cluster, SPOT, name="karpenters", is_adopted=False)
@@ -117,7 +118,7 @@ async def test_a_move_to_spot_waits_for_real_prices_and_one_event_says_why(clust
         await cluster.until(lambda: [c for _, c in list_offerings(cluster)] == [SPOT])
 
 
-@in_virtual_time
+@with_cluster(BESIDE)
 async def test_a_spot_node_is_deleted_but_not_replaced(cluster):
     add_pool(cluster, ON_DEMAND, SPOT)
     for name in ("a", "b"):
@@ -131,7 +132,7 @@ async def test_a_spot_node_is_deleted_but_not_replaced(cluster):
 
 
 @pytest.mark.parametrize("delay_s", [0, 10_000], ids=["blocked", "hanging"])
-@in_virtual_time
+@with_cluster(BESIDE)
 async def test_drift_goes_on_in_a_spot_pool(cluster, delay_s):
     add_pool(cluster, SPOT)
     add_node(cluster, "old", capacity_type=SPOT)
@@ -148,7 +149,7 @@ async def test_drift_goes_on_in_a_spot_pool(cluster, delay_s):
 
 
 @pytest.mark.slow
-@in_virtual_time
+@with_cluster(BESIDE)
 async def test_an_observer_states_how_long_the_last_prices_apply(cluster):
     add_pool(cluster, ON_DEMAND, SPOT, is_adopted=False)
 

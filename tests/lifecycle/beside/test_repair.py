@@ -6,7 +6,7 @@ import pytest
 
 from tests.support.docs.maintenance import QUERY
 from tests.support.scenarios import objects
-from tests.support.sim.beside import POOL, in_virtual_time
+from tests.support.sim.simulated_cluster import BESIDE, POOL, with_cluster
 from unmoor.model import kinds, names
 from unmoor.runtime.ports import Unreachable
 from unmoor.sim.node.kubelet import READY
@@ -18,12 +18,12 @@ async def start(cluster):
     cluster.add_pool()
     cluster.add_node("old", "small")
     cluster.deploy()
-    cluster.server.patch(NODE, {"metadata": {"annotations": {names.REPLACE: "true"}}})
+    cluster.annotate(NODE, {names.REPLACE: "true"})
     await cluster.until(lambda: cluster.get_all(kinds.PODS))
     await cluster.start()
 
 
-@in_virtual_time
+@with_cluster(BESIDE)
 async def test_a_requested_node_is_replaced_first(cluster):
     await start(cluster)
 
@@ -33,18 +33,18 @@ async def test_a_requested_node_is_replaced_first(cluster):
     assert (command["spec"]["method"], command["spec"]["action"]) == ("repair", "replace")
 
 
-@in_virtual_time
+@with_cluster(BESIDE)
 async def test_a_request_can_be_withdrawn_during_the_launch(cluster):
     await start(cluster)
     await cluster.until(lambda: cluster.phases() == ["Launching"])
 
-    cluster.server.patch(NODE, {"metadata": {"annotations": {names.REPLACE: None}}})
+    cluster.annotate(NODE, {names.REPLACE: None})
 
     await cluster.until(lambda: cluster.phases()[0] == "Cancelled")
     assert "deletionTimestamp" not in cluster.server.get(NODE)["metadata"]
 
 
-@in_virtual_time
+@with_cluster(BESIDE)
 async def test_a_node_that_fails_a_status_check_is_replaced(cluster):
     failed = {"old": None, "recovers": None}
 
@@ -57,7 +57,7 @@ async def test_a_node_that_fails_a_status_check_is_replaced(cluster):
 
     cluster.status_checks = SimpleNamespace(list_failed_status_checks=list_failed)
     cluster.add_pool(disruption={"budgets": [{"nodes": "10%"}], "consolidateAfter": "Never"})
-    cluster.server.patch(POOL, {"metadata": {"annotations": {names.REPAIR: "[]"}}})
+    cluster.annotate(POOL, {names.REPAIR: "[]"})
     for name in (*failed, "a", "b", "c"):
         cluster.add_node(name, "small")
     cluster.deploy(replicas=5, cpu="1500m")
@@ -73,17 +73,17 @@ async def test_a_node_that_fails_a_status_check_is_replaced(cluster):
     assert "status check" in command["spec"]["reason"]
 
 
-@in_virtual_time
+@with_cluster(BESIDE)
 async def test_an_event_says_that_status_checks_are_not_read(cluster):
     cluster.add_pool()
-    cluster.server.patch(POOL, {"metadata": {"annotations": {names.REPAIR: "[]"}}})
+    cluster.annotate(POOL, {names.REPAIR: "[]"})
     await cluster.start()
 
     await cluster.until(lambda: "aws.statusChecks" in cluster.events("StatusChecksNotRead"))
 
 
 @pytest.mark.parametrize("is_reachable", [True, False])
-@in_virtual_time
+@with_cluster(BESIDE)
 async def test_the_alert_query_holds_everything_but_a_repair(cluster, is_reachable):
     async def query(_expression):
         if not is_reachable:
@@ -94,7 +94,7 @@ async def test_the_alert_query_holds_everything_but_a_repair(cluster, is_reachab
     cluster.add_pool()
     for name in ("old", "empty"):
         cluster.add_node(name, "small")
-    cluster.server.patch(NODE, {"metadata": {"annotations": {names.REPLACE: "true"}}})
+    cluster.annotate(NODE, {names.REPLACE: "true"})
     await cluster.start(unmoor__alertQuery=QUERY)
     await cluster.run_for(90)
 
@@ -109,12 +109,12 @@ def list_pods(cluster):
 
 async def start_with_unready_pods(cluster, ready, unready, **claim_spec):
     """Put replicas of ``web``, whose PDB allows one to be unavailable, and ``db`` on the node."""
-    cluster.terminates = False
+    cluster.karpenter.terminates = False
     cluster.add_pool()
     cluster.add_node("old", "medium", **claim_spec)
     cluster.deploy("db", priorityClassName=names.SYSTEM_CLUSTER_CRITICAL)
     cluster.deploy(replicas=ready)
-    cluster.server.create(*objects.pdb("web", namespace="default", app="web", maxUnavailable=1))
+    cluster.create(objects.pdb("web", namespace="default", app="web", maxUnavailable=1))
     await cluster.run_for(10)
     meta = {"labels": {READY: "false"}, "annotations": {names.REPLACE: "true"}}
     cluster.server.patch(NODE, {"metadata": meta})
@@ -124,7 +124,7 @@ async def start_with_unready_pods(cluster, ready, unready, **claim_spec):
     await cluster.start()
 
 
-@in_virtual_time
+@with_cluster(BESIDE)
 async def test_karpenter_gets_a_deadline_once_only_unready_pods_are_left(cluster):
     def get_meta():
         return cluster.server.get(kinds.NODE_CLAIMS.ref("old"))["metadata"]
@@ -142,18 +142,17 @@ async def test_karpenter_gets_a_deadline_once_only_unready_pods_are_left(cluster
     assert not cluster.events("DeletedBeforeDrain")
 
 
-@in_virtual_time
+@with_cluster(BESIDE)
 async def test_the_grace_period_ends_a_deadlock_of_ready_and_unready_pods(cluster):
     def get_meta():
         return cluster.server.get(kinds.NODE_CLAIMS.ref("old"))["metadata"]
 
     await start_with_unready_pods(cluster, 1, 2, terminationGracePeriod="3m")
     cluster.add_node("spare")
-    protected = {"metadata": {"annotations": {"karpenter.sh/do-not-disrupt": "true"}}}
-    cluster.server.patch(kinds.NODE_CLAIMS.ref("spare"), protected)
+    cluster.annotate(kinds.NODE_CLAIMS.ref("spare"), {"karpenter.sh/do-not-disrupt": "true"})
     await cluster.run_for(10)
     rules = '[{"type": "KernelDeadlock", "status": "True", "for": "10m"}]'
-    cluster.server.patch(POOL, {"metadata": {"annotations": {names.REPAIR: rules}}})
+    cluster.annotate(POOL, {names.REPAIR: rules})
     cluster.set_conditions(NODE, "KernelDeadlock")
 
     await cluster.until(lambda: "Deleting" in cluster.phases())
@@ -166,10 +165,10 @@ async def test_the_grace_period_ends_a_deadlock_of_ready_and_unready_pods(cluste
     assert not cluster.events("DeletedBeforeDrain")
 
 
-@in_virtual_time
+@with_cluster(BESIDE)
 async def test_a_ready_pod_is_evicted_once_its_unready_sibling_is_replaced(cluster):
     await start_with_unready_pods(cluster, 1, 1)
-    cluster.terminates = True
+    cluster.karpenter.terminates = True
 
     await cluster.until(lambda: cluster.phases() == ["Succeeded"])
 
@@ -177,7 +176,7 @@ async def test_a_ready_pod_is_evicted_once_its_unready_sibling_is_replaced(clust
 
 
 @pytest.mark.parametrize("is_ready", [True, False])
-@in_virtual_time
+@with_cluster(BESIDE)
 async def test_a_node_that_fills_its_pools_limits_goes_first_if_no_pod_is_ready(cluster, is_ready):
     cluster.add_pool(limits={"cpu": "2"})
     cluster.add_node("old", "small")

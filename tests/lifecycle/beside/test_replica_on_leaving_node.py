@@ -1,6 +1,6 @@
 """Consolidation does not wait without end for a replica whose node something else is removing."""
 
-from tests.support.sim.beside import POOL, in_virtual_time
+from tests.support.sim.simulated_cluster import BESIDE, POOL, with_cluster
 from unmoor.model import kinds, names
 from unmoor.policy.verdict import Reason
 
@@ -23,7 +23,7 @@ def set_karpenter_taint(cluster, *, is_set):
     cluster.server.patch(kinds.NODES.ref("theirs"), {"spec": {"taints": taints}})
 
 
-@in_virtual_time
+@with_cluster(BESIDE)
 async def test_no_command_starts_until_the_other_replica_stays(cluster):
     await start_two_replicas(cluster)
     set_karpenter_taint(cluster, is_set=True)
@@ -36,7 +36,7 @@ async def test_no_command_starts_until_the_other_replica_stays(cluster):
     await cluster.until(lambda: cluster.phases() == ["Succeeded"], 900)
 
 
-@in_virtual_time
+@with_cluster(BESIDE)
 async def test_a_running_command_is_cancelled_and_evicts_nothing(cluster):
     await start_two_replicas(cluster)
     pods = cluster.get_names(kinds.PODS)

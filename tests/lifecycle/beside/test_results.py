@@ -1,6 +1,6 @@
 """Beside Karpenter, the controller records what its commands achieved."""
 
-from tests.support.sim.beside import in_virtual_time
+from tests.support.sim.simulated_cluster import BESIDE, with_cluster
 from unmoor.analysis import history, pool_history
 from unmoor.model import kinds
 from unmoor.policy.disruption.worth.savings import NodePricer
@@ -16,7 +16,7 @@ async def start_with_oversized_node(cluster):
     return cluster.process.controller
 
 
-@in_virtual_time
+@with_cluster(BESIDE)
 async def test_moved_pods_are_counted_by_where_they_land(cluster):
     await start_with_oversized_node(cluster)
     await cluster.until(lambda: cluster.phases() == ["Succeeded"])
@@ -26,7 +26,7 @@ async def test_moved_pods_are_counted_by_where_they_land(cluster):
     assert landed == [({"where": "planned"}, 1)]
 
 
-@in_virtual_time
+@with_cluster(BESIDE)
 async def test_the_saving_follows_the_price_of_the_pool_through_a_scale_up(cluster):
     def check_saving():
         now = cluster.env.clock.now()

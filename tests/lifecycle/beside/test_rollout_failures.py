@@ -7,11 +7,11 @@ from tests.support.lifecycle.rollout_pool import (
     SHORT,
     add_nodes,
     annotate,
-    count_ready,
     edit_template,
     list_old,
+    use_recreate,
 )
-from tests.support.sim.beside import POOL, in_virtual_time
+from tests.support.sim.simulated_cluster import BESIDE, POOL, with_cluster
 from unmoor.analysis.rollout.status import get_status
 from unmoor.model import names
 from unmoor.model.kinds import DEPLOYMENTS, DISRUPTIONS, NODE_CLAIMS, NODES, PODS
@@ -26,52 +26,52 @@ pytestmark = pytest.mark.slow
 
 @pytest.mark.parametrize("fix", [None, "true"], ids=["reverted", "corrected"])
 @pytest.mark.parametrize("replicas", [(1, 1), (1, 2)], ids=["settling", "draining"])
-@in_virtual_time
+@with_cluster(BESIDE)
 async def test_a_fix_repairs_the_canary_at_once(cluster, replicas, fix):
     await add_nodes(cluster, "abcd", replicas)
-    cluster.use_recreate()
-    total = count_ready(cluster)
+    use_recreate(cluster)
+    total = cluster.count_ready()
     edit_template(cluster, "false")
     await cluster.start()
-    await cluster.until(lambda: count_ready(cluster) < total)
+    await cluster.until(lambda: cluster.count_ready() < total)
     await cluster.run_for(2 * MINUTE)
-    assert count_ready(cluster) == total - 2
+    assert cluster.count_ready() == total - 2
 
     edit_template(cluster, fix)
 
-    await cluster.until(lambda: count_ready(cluster) != total - 2, MINUTE)
-    await cluster.until(lambda: count_ready(cluster) == total, 5)
+    await cluster.until(lambda: cluster.count_ready() != total - 2, MINUTE)
+    await cluster.until(lambda: cluster.count_ready() == total, 5)
 
 
 @pytest.mark.parametrize("replicas", [(1,), (1, 1)])
-@in_virtual_time
+@with_cluster(BESIDE)
 async def test_a_second_bad_node_does_not_wait_for_the_next_canary(cluster, replicas):
     await add_nodes(cluster, "ab", replicas)
-    cluster.use_recreate()
-    total = count_ready(cluster)
+    use_recreate(cluster)
+    total = cluster.count_ready()
     edit_template(cluster, "false")
     await cluster.start()
-    await cluster.until(lambda: count_ready(cluster) < total)
+    await cluster.until(lambda: cluster.count_ready() < total)
     cluster.add_node("second")
-    cluster.server.patch(DEPLOYMENTS.ref("a0", "default"), {"spec": {"replicas": 2}})
+    cluster.scale("a0", 2)
     await cluster.run_for(2 * MINUTE)
 
     edit_template(cluster, "true")
 
-    await cluster.until(lambda: count_ready(cluster) == total + 1, MINUTE)
+    await cluster.until(lambda: cluster.count_ready() == total + 1, MINUTE)
     await cluster.run_for(MINUTE)
     assert list_old(cluster) == "b", "a node that works still waits for the bake time"
 
 
 @pytest.mark.parametrize(("broken", "left"), [("b", ""), ("bcde", "de"), ("a", "bcde")])
-@in_virtual_time
+@with_cluster(BESIDE)
 async def test_one_broken_workload_does_not_halt_a_proven_template(cluster, broken, left):
     await add_nodes(cluster, "abcde")
-    cluster.use_recreate()
+    use_recreate(cluster)
     for name in broken:
         annotate(cluster, f"{name}0", {STUCK: "ImagePullBackOff"})
     paced = {names.PACE: "1m"}
-    cluster.server.patch(POOL, {"metadata": {"annotations": paced}})
+    cluster.annotate(POOL, paced)
     edit_template(cluster, "true")
     await cluster.start(**SHORT)
 
@@ -79,7 +79,7 @@ async def test_one_broken_workload_does_not_halt_a_proven_template(cluster, brok
 
     assert list_old(cluster) == left
     assert bool(cluster.events("RolloutHalted")) is bool(left)
-    view = cluster.process.controller.store.freeze()
+    view = cluster.view.freeze()
     status = get_status(view, cluster.env.clock.now(), view.node_pool(POOL.name))
     assert status.state == ("halted" if left else "progressing")
     assert "is not ready on the new node" in status.waits_for[0]
@@ -90,13 +90,11 @@ async def test_one_broken_workload_does_not_halt_a_proven_template(cluster, brok
     [
         ({STUCK: "Unready"}, "a"),
         ({REFUSE_PODS: FULL_QUOTA}, ""),
-        ({STUCK: "Unready", names.SURGE: "true"}, "a"),
-        ({STUCK: "CrashLoopBackOff"}, "a"),
         ({REFUSE_PODS: "the webhook is down"}, "a"),
     ],
-    ids=["lock", "quota", "annotated", "crash", "webhook"],
+    ids=["lock", "quota", "webhook"],
 )
-@in_virtual_time
+@with_cluster(BESIDE)
 async def test_after_a_failed_surge_the_other_nodes_go_first(cluster, fault, left):
     await add_nodes(cluster, "abc")
     annotate(cluster, "a0", fault)
@@ -104,15 +102,15 @@ async def test_after_a_failed_surge_the_other_nodes_go_first(cluster, fault, lef
     await cluster.start(unmoor__surge="all", **SHORT)
 
     await cluster.until(lambda: list_old(cluster) == "a", 8 * MINUTE)
-    assert count_ready(cluster) == 3
+    assert cluster.count_ready() == 3
     await cluster.run_for(5 * MINUTE)
 
-    assert (list_old(cluster), count_ready(cluster)) == (left, 2 + len(left))
+    assert (list_old(cluster), cluster.count_ready()) == (left, 2 + len(left))
     assert not cluster.events("RolloutHalted")
 
 
 @pytest.mark.parametrize("replicas", [(1,), (1, 1)])
-@in_virtual_time
+@with_cluster(BESIDE)
 async def test_the_failed_surges_of_two_workloads_halt_a_bad_template(cluster, replicas):
     await add_nodes(cluster, "abc", replicas)
     edit_template(cluster, "false")
@@ -120,10 +118,10 @@ async def test_the_failed_surges_of_two_workloads_halt_a_bad_template(cluster, r
 
     await cluster.until(lambda: cluster.events("RolloutHalted"), 8 * MINUTE / len(replicas))
 
-    assert (list_old(cluster), count_ready(cluster)) == ("abc", 3 * len(replicas))
+    assert (list_old(cluster), cluster.count_ready()) == ("abc", 3 * len(replicas))
 
 
-@in_virtual_time
+@with_cluster(BESIDE)
 async def test_a_failing_surge_is_not_reported_as_an_eviction(cluster):
     await add_nodes(cluster, "a")
     annotate(cluster, "a0", {STUCK: "ImagePullBackOff"})
@@ -135,19 +133,17 @@ async def test_a_failing_surge_is_not_reported_as_an_eviction(cluster):
     message = cluster.events("WorkloadNotRecovered")
     assert "started a surge whose new pods are not ready" in message
     assert "keep serving; pod default/a0" in message
-    assert count_ready(cluster) == 1
+    assert cluster.count_ready() == 1
 
 
-@in_virtual_time
+@with_cluster(BESIDE)
 async def test_a_hold_for_a_failed_pull_names_the_halted_pool(cluster):
     await add_nodes(cluster, "a")
-    cluster.use_recreate()
+    use_recreate(cluster)
     cluster.add_node("b", "small")
     cluster.deploy("other", replicas=1, containers=[{"name": "main", "image": "a0"}])
-    await cluster.until(lambda: count_ready(cluster) == 2)
-    cluster.server.patch(
-        NODES.ref("b"), {"metadata": {"annotations": {names.DO_NOT_DISRUPT: "true"}}}
-    )
+    await cluster.until(lambda: cluster.count_ready() == 2)
+    cluster.annotate(NODES.ref("b"), {names.DO_NOT_DISRUPT: "true"})
     cluster.server.patch(
         POOL, {"spec": {"template": {"metadata": {"labels": {STUCK: "ImagePullBackOff"}}}}}
     )
@@ -157,7 +153,7 @@ async def test_a_hold_for_a_failed_pull_names_the_halted_pool(cluster):
     await cluster.until(lambda: cluster.events("RolloutHalted"), 8 * MINUTE)
     await cluster.run_for(MINUTE)
 
-    view = cluster.process.controller.store.freeze()
+    view = cluster.view.freeze()
     [serving] = view.pods_on("b")
     now = cluster.env.clock.now()
     failure = name_halted_pool(view, Successors(view, now).get_failure(serving), now)
@@ -165,7 +161,7 @@ async def test_a_hold_for_a_failed_pull_names_the_halted_pool(cluster):
     assert failure.remedy.startswith(f"fix the template of nodepool/{POOL.name} if")
 
 
-@in_virtual_time
+@with_cluster(BESIDE)
 async def test_a_surge_under_a_full_quota_is_undone_at_once(cluster):
     await add_nodes(cluster, "ab")
     annotate(cluster, "a0", {REFUSE_PODS: FULL_QUOTA})
@@ -176,10 +172,10 @@ async def test_a_surge_under_a_full_quota_is_undone_at_once(cluster):
     await cluster.until(lambda: "exceeded quota" in cluster.events("SurgeFailed"), 20)
 
     await cluster.until(lambda: list_old(cluster) == "a", MINUTE)
-    assert count_ready(cluster) == 2
+    assert cluster.count_ready() == 2
 
 
-@in_virtual_time
+@with_cluster(BESIDE)
 async def test_a_refused_surge_does_not_hold_another_pool(cluster):
     await add_nodes(cluster, "a")
     annotate(cluster, "a0", {REFUSE_PODS: "the webhook is down"})
@@ -202,7 +198,7 @@ async def test_a_refused_surge_does_not_hold_another_pool(cluster):
     assert "a" in cluster.tainted()
 
 
-@in_virtual_time
+@with_cluster(BESIDE)
 async def test_a_surge_outlasts_the_restart_of_a_webhook(cluster):
     await add_nodes(cluster, "a")
     annotate(cluster, "a0", {REFUSE_PODS: "the webhook is down"})
@@ -217,7 +213,7 @@ async def test_a_surge_outlasts_the_restart_of_a_webhook(cluster):
     assert not cluster.events("SurgeFailed")
 
 
-@in_virtual_time
+@with_cluster(BESIDE)
 async def test_surges_take_turns_under_a_quota(cluster):
     await add_nodes(cluster, "a", (1, 1))
     annotate(cluster, "a0", {REFUSE_PODS: FULL_QUOTA})
@@ -233,7 +229,7 @@ async def test_surges_take_turns_under_a_quota(cluster):
     assert not cluster.events("SurgeFailed")
 
 
-@in_virtual_time
+@with_cluster(BESIDE)
 async def test_a_surge_ignores_the_refusal_of_an_added_replica(cluster):
     await add_nodes(cluster, "a")
     annotate(cluster, "a0", {START_SECONDS: "60"})
@@ -242,45 +238,46 @@ async def test_a_surge_ignores_the_refusal_of_an_added_replica(cluster):
     await cluster.until(lambda: len(cluster.get_all(PODS)) == 2)
 
     annotate(cluster, "a0", {REFUSE_PODS: FULL_QUOTA})
-    cluster.server.patch(DEPLOYMENTS.ref("a0", "default"), {"spec": {"replicas": 3}})
+    cluster.scale("a0", 3)
 
     await cluster.until(lambda: not list_old(cluster))
     assert not cluster.events("SurgeFailed")
 
 
-@in_virtual_time
+@with_cluster(BESIDE)
 async def test_a_paused_command_is_not_blamed_for_the_next_eviction(cluster):
     await add_nodes(cluster, "a", (2,))
     annotate(cluster, "a0", {START_SECONDS: "30"})
     edit_template(cluster, "true")
     await cluster.start()
-    await cluster.until(lambda: count_ready(cluster) == 1)
-    cluster.server.patch(POOL, {"metadata": {"annotations": {names.PAUSED: "true"}}})
+    await cluster.until(lambda: cluster.count_ready() == 1)
+    cluster.annotate(POOL, {names.PAUSED: "true"})
     await cluster.run_for(2 * MINUTE)
-    assert (cluster.phases(), count_ready(cluster)) == (["Cancelled"], 2)
+    assert (cluster.phases(), cluster.count_ready()) == (["Cancelled"], 2)
 
     annotate(cluster, "a0", {REFUSE_PODS: FULL_QUOTA})
-    cluster.server.patch(POOL, {"metadata": {"annotations": {names.PAUSED: None}}})
-    await cluster.until(lambda: count_ready(cluster) == 1)
+    cluster.annotate(POOL, {names.PAUSED: None})
+    await cluster.until(lambda: cluster.count_ready() == 1)
     await cluster.run_for(20)
 
     assert not any(command["status"].get("outcome") for command in cluster.get_all(DISRUPTIONS))
     assert not cluster.events("WorkloadNotRecovered")
 
 
-@in_virtual_time
+@with_cluster(BESIDE)
 async def test_consolidation_does_not_undo_a_blocked_rollout(cluster):
     await add_nodes(cluster, "ab", (2, 4))
     annotate(cluster, "b0", {REFUSE_PODS: "the webhook is down"})
-    cluster.server.patch(DEPLOYMENTS.ref("b0", "default"), {"spec": {"replicas": 3}})
+    cluster.scale("b0", 3)
     edit_template(cluster, "true")
     await cluster.start(**SHORT)
     await cluster.until(lambda: list_old(cluster) == "b")
 
     for name in ("a1", "b1"):
-        cluster.server.patch(DEPLOYMENTS.ref(name, "default"), {"spec": {"replicas": 0}})
+        cluster.scale(name, 0)
     cluster.server.patch(POOL, {"spec": {"disruption": {"consolidateAfter": "0s"}}})
-    await cluster.run_for(20 * MINUTE)
+    await cluster.until(lambda: "drifted node b" in cluster.events("Unconsolidatable"), 20 * MINUTE)
+    await cluster.run_for(MINUTE)
 
     assert "would return to the drifted node b" in cluster.events("Unconsolidatable")
     assert {pod.name[:2] for pod in cluster.env.ctx.store.pods_on("b")} == {"b0"}

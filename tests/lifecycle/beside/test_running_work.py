@@ -4,7 +4,7 @@ from datetime import datetime, timedelta
 
 import pytest
 
-from tests.support.sim.beside import POOL, in_virtual_time
+from tests.support.sim.simulated_cluster import BESIDE, LONG_DRAINS, POOL, with_cluster
 from unmoor.model import names
 from unmoor.model.kinds import DAEMON_SETS, DEPLOYMENTS, EVENTS, NODE_CLAIMS, NODES, PODS
 from unmoor.model.moment import rfc3339
@@ -33,7 +33,7 @@ def submit(cluster, name, run_s, **spec):
 
 def protect(cluster, node_name):
     spec, annotations = fixtures.pod_spec(nodeName=node_name), {names.DO_NOT_DISRUPT: "true"}
-    cluster.server.create(*fixtures.bare_pod("keep", "default", spec, annotations=annotations))
+    cluster.create(fixtures.bare_pod("keep", "default", spec, annotations=annotations))
 
 
 def list_waiting(cluster):
@@ -49,7 +49,7 @@ def get_outcome(cluster, job):
     return status["succeeded"], status["failed"]
 
 
-@in_virtual_time
+@with_cluster(BESIDE)
 async def test_a_waiting_node_takes_no_new_job_and_goes_when_its_own_has_finished(cluster):
     add_drifted(cluster, "old")
     first = submit(cluster, "first", 200)
@@ -69,7 +69,7 @@ async def test_a_waiting_node_takes_no_new_job_and_goes_when_its_own_has_finishe
     assert get_outcome(cluster, first) == (1, 0)
 
 
-@in_virtual_time
+@with_cluster(BESIDE)
 async def test_the_wait_ends_at_the_deadline_across_a_restart(cluster):
     add_drifted(cluster, "old", terminationGracePeriod="4m")
     job = submit(cluster, "long", 9000)
@@ -93,12 +93,12 @@ def get_start(cluster):
     [{"restartPolicy": "Never"}, {"schedulerName": "volcano"}, {"resourceClaims": [SHARED_CLAIM]}],
     ids=["work", "scheduler", "device"],
 )
-@in_virtual_time
+@with_cluster(BESIDE)
 async def test_max_wait_counts_from_its_event_across_a_restart(cluster, spec):
     add_drifted(cluster, "old")
     owner = {"apiVersion": "a.io/v1", "kind": "Stream", "name": "s", "uid": "s", "controller": True}
     spec = fixtures.pod_spec(nodeName="old", **spec)
-    cluster.server.create(*fixtures.bare_pod("worker", "default", spec, ownerReferences=[owner]))
+    cluster.create(fixtures.bare_pod("worker", "default", spec, ownerReferences=[owner]))
     await cluster.start(unmoor__maxWait="4m")
     await cluster.until(lambda: get_start(cluster))
     start = get_start(cluster)
@@ -108,14 +108,14 @@ async def test_max_wait_counts_from_its_event_across_a_restart(cluster, spec):
     assert (cluster.phases(), get_start(cluster)) == ([], start)
     deadline = rfc3339(datetime.fromisoformat(start) + timedelta(minutes=4))
     assert f"drift waits for node old until {deadline}" in cluster.events("WaitDeadlineSet")
-    cluster.launches = False
+    cluster.karpenter.launches = False
     await cluster.until(lambda: cluster.phases() == ["Launching"], 90)
     assert cluster.get_names(PODS) == ["worker"]
-    cluster.launches = True
+    cluster.karpenter.launches = True
     await cluster.until(lambda: "old" not in cluster.get_names(NODES))
 
 
-@in_virtual_time
+@with_cluster(BESIDE)
 async def test_a_node_that_is_no_longer_due_forgets_its_wait(cluster):
     add_drifted(cluster, "old")
     submit(cluster, "long", 9000)
@@ -127,7 +127,7 @@ async def test_a_node_that_is_no_longer_due_forgets_its_wait(cluster):
     await cluster.until(lambda: not (get_start(cluster) or list_waiting(cluster)), 60)
 
 
-@in_virtual_time
+@with_cluster(BESIDE)
 async def test_an_expiring_node_waits_until_shortly_before_karpenter_deletes_it(cluster):
     cluster.add_pool(disruption=NO_CONSOLIDATION)
     cluster.add_node("old", expireAfter="1h", terminationGracePeriod="1m")
@@ -140,13 +140,13 @@ async def test_an_expiring_node_waits_until_shortly_before_karpenter_deletes_it(
     await cluster.until(lambda: get_outcome(cluster, job) == (0, 1), 180)
 
 
-@in_virtual_time
+@with_cluster(BESIDE)
 async def test_a_forced_drain_lets_work_finish_while_it_waits_for_a_protected_pod(cluster):
     add_drifted(cluster, "old", terminationGracePeriod="6m")
     job = submit(cluster, "short", 240)
     protect(cluster, "old")
     await cluster.run_for(20)
-    await cluster.start()
+    await cluster.start(**LONG_DRAINS)
 
     await cluster.until(lambda: cluster.phases() == ["Deleting"])
     assert get_outcome(cluster, job) == (0, 0)
@@ -154,7 +154,7 @@ async def test_a_forced_drain_lets_work_finish_while_it_waits_for_a_protected_po
     assert get_outcome(cluster, job) == (1, 0)
 
 
-@in_virtual_time
+@with_cluster(BESIDE)
 async def test_work_that_ends_gets_the_last_place_and_a_pause_removes_the_taint(cluster):
     add_drifted(cluster, "a", "b")
     protect(cluster, "a")
@@ -164,16 +164,16 @@ async def test_work_that_ends_gets_the_last_place_and_a_pause_removes_the_taint(
     await cluster.run_for(90)
     assert list_waiting(cluster) == ["b"]
 
-    cluster.server.patch(POOL, {"metadata": {"annotations": {names.PAUSED: "true"}}})
+    cluster.annotate(POOL, {names.PAUSED: "true"})
     await cluster.until(lambda: not list_waiting(cluster), 30)
 
 
-@in_virtual_time
+@with_cluster(BESIDE)
 async def test_a_malformed_restart_cost_gives_one_event_for_its_workload(cluster):
     cluster.add_pool(disruption=NO_CONSOLIDATION)
     cluster.add_node("a")
     pod = fixtures.pod_template("web", {names.RESTART_COST: "5 USD"})
-    cluster.server.create(*fixtures.workload(DEPLOYMENTS, "web", "default", pod, replicas=3))
+    cluster.create(fixtures.workload(DEPLOYMENTS, "web", "default", pod, replicas=3))
     await cluster.start()
     await cluster.run_for(200)
 
@@ -198,7 +198,7 @@ def add_agent(cluster):
     return ref
 
 
-@in_virtual_time
+@with_cluster(BESIDE)
 async def test_a_daemon_set_is_updated_on_a_waiting_node_whose_deadline_stays(cluster):
     add_drifted(cluster, "old")
     submit(cluster, "long", 9000)
@@ -236,7 +236,7 @@ NEAR_JOB = {"topologyKey": names.HOSTNAME, "labelSelector": {"matchLabels": {"ap
     ],
     ids=["pod affinity", "hostname", "no new node"],
 )
-@in_virtual_time
+@with_cluster(BESIDE)
 async def test_a_pod_that_can_run_only_on_a_waiting_node_is_let_in(cluster, spec, delay_s):
     add_drifted(cluster, "old")
     submit(cluster, "long", 9000)
@@ -253,7 +253,7 @@ async def test_a_pod_that_can_run_only_on_a_waiting_node_is_let_in(cluster, spec
     assert (get_outcome(cluster, task), get_waiting_taint(cluster)) == ((1, 0), taint)
 
 
-@in_virtual_time
+@with_cluster(BESIDE)
 async def test_a_daemon_set_that_creates_no_pod_opens_a_waiting_node_once(cluster):
     add_drifted(cluster, "old")
     submit(cluster, "long", 9000)
@@ -264,7 +264,7 @@ async def test_a_daemon_set_that_creates_no_pod_opens_a_waiting_node_once(cluste
 
     # The API server refuses a pod whose PriorityClass does not exist.
     pod = fixtures.pod_template("logs", {}, priorityClassName="missing")
-    cluster.server.create(*fixtures.workload(DAEMON_SETS, "logs", "default", pod))
+    cluster.create(fixtures.workload(DAEMON_SETS, "logs", "default", pod))
     await cluster.run_for(30)
     assert get_waiting_taint(cluster) == taint | {"effect": "PreferNoSchedule"}
 
@@ -274,10 +274,10 @@ async def test_a_daemon_set_that_creates_no_pod_opens_a_waiting_node_once(cluste
     assert "DaemonSet default/logs has no pod" in cluster.events("DaemonSetPodMissing")
 
 
-@in_virtual_time
+@with_cluster(BESIDE)
 async def test_an_unhealthy_node_goes_after_max_wait_although_a_pod_fits_nowhere(cluster):
     cluster.add_pool(disruption=NO_CONSOLIDATION)
-    cluster.server.patch(POOL, {"metadata": {"annotations": {names.REPAIR: BROKEN_RULE}}})
+    cluster.annotate(POOL, {names.REPAIR: BROKEN_RULE})
     cluster.add_node("old")
     for name in "abcd":  # The stand-in's new nodes start NotReady, which holds a small pool.
         cluster.add_node(name)

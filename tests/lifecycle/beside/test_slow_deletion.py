@@ -3,7 +3,7 @@
 import pytest
 
 from tests.support.lifecycle.rollout_pool import add_nodes, edit_template, list_old
-from tests.support.sim.beside import POOL, in_virtual_time
+from tests.support.sim.simulated_cluster import BESIDE, POOL, with_cluster
 from unmoor.model import names
 from unmoor.model.kinds import NODE_CLAIMS
 from unmoor.runtime.middleware import ApiMiddleware
@@ -23,16 +23,16 @@ class SlowDeletion(ApiMiddleware):
 
 
 @pytest.mark.parametrize(("is_lost", "left"), [(False, ""), (True, "a")])
-@in_virtual_time
+@with_cluster(BESIDE)
 async def test_the_taint_stays_until_the_deletion_has_a_result(cluster, is_lost, left):
-    cluster.api = SlowDeletion(cluster.env.api)
+    cluster.api = SlowDeletion(cluster.api)
     cluster.api.env, cluster.api.is_lost = cluster.env, is_lost
     await add_nodes(cluster, "a")
     edit_template(cluster, "true")
     await cluster.start()
     await cluster.until(lambda: cluster.api.is_sent)
 
-    cluster.server.patch(POOL, {"metadata": {"annotations": {names.PAUSED: "true"}}})
+    cluster.annotate(POOL, {names.PAUSED: "true"})
 
     await cluster.run_for(8)
     assert cluster.tainted() == ["a"]

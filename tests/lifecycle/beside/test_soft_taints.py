@@ -3,8 +3,9 @@
 import pytest
 
 from tests.support.capacity_buffers import capacity_buffer
-from tests.support.sim.beside import POOL, in_virtual_time
+from tests.support.sim.simulated_cluster import BESIDE, POOL, with_cluster
 from unmoor.model import handover, kinds, names
+from unmoor.policy.ranking.ranks import read_ranks
 from unmoor.sim import fixtures
 
 
@@ -12,40 +13,40 @@ async def start_ranked(cluster, **claim):
     """Node "used" is protected, and only one of the two empty nodes has room for its pod."""
     cluster.add_pool(disruption={"consolidateAfter": "1h"})
     cluster.add_node("used", "medium", **claim)
-    protected = {"metadata": {"annotations": {names.DO_NOT_DISRUPT: "true"}}}
-    cluster.server.patch(kinds.NODES.ref("used"), protected)
+    cluster.annotate(kinds.NODES.ref("used"), {names.DO_NOT_DISRUPT: "true"})
     cluster.deploy(cpu="3")
     await cluster.run_for(5)
     cluster.add_node("large", "large")
     cluster.add_node("small", "small")
     await cluster.start(unmoor__softTaints="true")
     await cluster.run_for(50)
-    assert cluster.ranks() == {}
-    await cluster.until(lambda: cluster.ranks() == {"large": 2, "small": 2})
+    assert read_ranks(cluster.env.ctx.store) == {}
+    await cluster.until(lambda: read_ranks(cluster.env.ctx.store) == {"large": 2, "small": 2})
+    await cluster.run_for(1)  # The pass that follows those writes ends.
 
 
-@in_virtual_time
+@with_cluster(BESIDE)
 async def test_room_for_the_pods_of_a_deleted_claim_is_opened_within_karpenters_batch(cluster):
     await start_ranked(cluster)
-    cluster.terminates = False
+    cluster.karpenter.terminates = False
 
     cluster.server.delete(kinds.NODE_CLAIMS.ref("used"))
     await cluster.run_for(0.5)
 
-    assert cluster.ranks() == {"small": 2}
+    assert read_ranks(cluster.env.ctx.store) == {"small": 2}
 
 
-@in_virtual_time
+@with_cluster(BESIDE)
 async def test_room_is_opened_before_an_expiry(cluster):
     await start_ranked(cluster, expireAfter="4m")
 
     await cluster.run_for(230 - cluster.env.clock.now().mono)
 
-    assert cluster.ranks() == {"small": 2}
+    assert read_ranks(cluster.env.ctx.store) == {"small": 2}
 
 
 @pytest.mark.parametrize("change", ["release", "opt-out", "buffer"])
-@in_virtual_time
+@with_cluster(BESIDE)
 async def test_all_taints_are_removed(cluster, change):
     await start_ranked(cluster)
 
@@ -55,14 +56,14 @@ async def test_all_taints_are_removed(cluster, change):
     elif change == "release":
         cluster.server.patch(POOL, handover.release_patch(cluster.server.get(POOL)))
     else:
-        cluster.server.patch(POOL, {"metadata": {"annotations": {names.SOFT_TAINTS: "false"}}})
+        cluster.annotate(POOL, {names.SOFT_TAINTS: "false"})
     await cluster.run_for(31)
 
-    assert (cluster.ranks(), cluster.events("SoftTaintRemoved")) == ({}, "")
+    assert (read_ranks(cluster.env.ctx.store), cluster.events("SoftTaintRemoved")) == ({}, "")
 
 
 @pytest.mark.parametrize("count", [3, pytest.param(8, marks=pytest.mark.slow)])
-@in_virtual_time
+@with_cluster(BESIDE)
 async def test_a_rollout_takes_each_database_down_once_and_lifts_the_taints_between(cluster, count):
     cluster.add_pool(disruption={"consolidateAfter": "Never", "budgets": [{"nodes": "1"}]})
     old, bindings = [f"old-{index}" for index in range(count)], set()
@@ -77,14 +78,14 @@ async def test_a_rollout_takes_each_database_down_once_and_lifts_the_taints_betw
         cluster.add_node(name)
         await cluster.run_for(5)
         pod = {"metadata": {"labels": {"app": name}}, "spec": {"containers": [container]}}
-        cluster.server.create(*fixtures.workload(kinds.STATEFUL_SETS, name, "default", pod))
+        cluster.create(fixtures.workload(kinds.STATEFUL_SETS, name, "default", pod))
         cluster.set_conditions(kinds.NODE_CLAIMS.ref(name), "Drifted")
     await cluster.run_for(70)
 
     await cluster.start()
     await cluster.until(lambda: cluster.phases() == ["Succeeded"])
     await cluster.run_for(5)
-    assert cluster.ranks() == {}
+    assert read_ranks(cluster.env.ctx.store) == {}
     await cluster.until(lambda: cluster.phases() == ["Succeeded"] * count, 1200)
 
     assert len(bindings) == 2 * count

@@ -11,7 +11,8 @@ from tests.support.app.rollouts import node_class, rolled_pool
 from tests.support.app.running_work import after
 from tests.support.app.v1_dumps import member, plan, plan_commands, read_report, requirement
 from tests.support.lifecycle.beside import OLD
-from tests.support.sim.beside import POOL, TYPES_JSON, in_virtual_time
+from tests.support.sim.simulated_cluster import BESIDE, POOL, with_cluster
+from tests.support.sim.stand_in import TYPES_JSON
 from unmoor.analysis.apply.preconditions import validate_command
 from unmoor.analysis.check.runner import run_checks
 from unmoor.analysis.plan.schema import PlanDocument
@@ -202,7 +203,7 @@ def test_an_observed_replacement_does_not_seem_to_block_other_nodes():
 
 async def move_pool(cluster, instance_type, replicas=3, cpu="1", **spec):
     """Move the pool to a type that only the stand-in for Karpenter knows."""
-    cluster.types_file.write_text(json.dumps(json.loads(TYPES_JSON)[-1:]))
+    cluster.karpenter.types_file.write_text(json.dumps(json.loads(TYPES_JSON)[-1:]))
     cluster.add_pool(**spec)
     cluster.add_node("old")
     cluster.deploy(replicas=replicas, cpu=cpu)
@@ -214,9 +215,9 @@ async def move_pool(cluster, instance_type, replicas=3, cpu="1", **spec):
     await cluster.start()
 
 
-@in_virtual_time
+@with_cluster(BESIDE)
 async def test_the_pods_move_once_the_unknown_node_is_ready(cluster):
-    cluster.launches = False
+    cluster.karpenter.launches = False
     await move_pool(cluster, "medium")
     pods = cluster.get_names(PODS)
     await cluster.until(lambda: cluster.created)
@@ -224,7 +225,7 @@ async def test_the_pods_move_once_the_unknown_node_is_ready(cluster):
     await cluster.run_for(10)
     assert cluster.get_names(PODS) == pods
 
-    cluster.launches = True
+    cluster.karpenter.launches = True
     await cluster.until(lambda: cluster.phases() == ["Succeeded"])
 
     [new] = cluster.get_names(NODES)
@@ -238,7 +239,7 @@ async def test_the_pods_move_once_the_unknown_node_is_ready(cluster):
         ("medium", {"limits": {"cpu": 11}}, "limits.cpu"),
     ],
 )
-@in_virtual_time
+@with_cluster(BESIDE)
 async def test_no_pod_is_evicted_if_the_real_node_does_not_suit(
     cluster, instance_type, spec, cause
 ):
@@ -253,12 +254,12 @@ async def test_no_pod_is_evicted_if_the_real_node_does_not_suit(
     assert cluster.get_names(PODS) == pods
 
 
-@in_virtual_time
+@with_cluster(BESIDE)
 async def test_the_pods_are_divided_if_karpenter_has_no_type_for_them_all(cluster):
-    cluster.sold_out = {names.ON_DEMAND}
+    cluster.karpenter.sold_out = {names.ON_DEMAND}
     await move_pool(cluster, "small", replicas=4)
     await cluster.until(lambda: {"Cancelled", "Failed"} & set(cluster.phases()))
-    cluster.sold_out = set()
+    cluster.karpenter.sold_out = set()
 
     await cluster.until(lambda: "old" not in cluster.get_names(NODES))
 

@@ -6,7 +6,8 @@ and no unused replacement is left, and the cluster costs no more than before.
 
 import pytest
 
-from tests.support.sim.beside import POOL, TYPES, in_virtual_time
+from tests.support.sim.simulated_cluster import BESIDE, POOL, with_cluster
+from tests.support.sim.stand_in import TYPES
 from unmoor.model import names
 from unmoor.model.cloudprovider.types import price_for_labels
 from unmoor.model.handover import ZERO_BUDGET
@@ -63,7 +64,7 @@ def set_budget(cluster, nodes):
 
 
 @pytest.mark.parametrize("phase", ["Pending", "Launching", "Deleting"])
-@in_virtual_time
+@with_cluster(BESIDE)
 async def test_a_restart_resumes_the_wave(cluster, phase):
     await start_wave(cluster, phase)
 
@@ -75,18 +76,18 @@ async def test_a_restart_resumes_the_wave(cluster, phase):
 
 
 @pytest.mark.parametrize("restarts", [False, True])
-@in_virtual_time
+@with_cluster(BESIDE)
 async def test_a_stock_out_after_the_first_launch_rolls_the_wave_back(cluster, restarts):
     await start_wave(cluster, "Pending")
-    launch = cluster._launch
+    launch = cluster.karpenter.launch
 
     def launch_the_last_one(claim):
-        cluster.sold_out = {names.ON_DEMAND, names.SPOT}
+        cluster.karpenter.sold_out = {names.ON_DEMAND, names.SPOT}
         launch(claim)
 
-    cluster._launch = launch_the_last_one
+    cluster.karpenter.launch = launch_the_last_one
     if restarts:
-        await cluster.until(lambda: cluster.sold_out)
+        await cluster.until(lambda: cluster.karpenter.sold_out)
         await cluster.start()
 
     await expect_outcome(cluster, "Cancelled", OLD)
@@ -97,7 +98,7 @@ async def test_a_stock_out_after_the_first_launch_rolls_the_wave_back(cluster, r
     ("phase", "outcome", "kept"),
     [("Pending", "Cancelled", OLD), ("Launching", "Cancelled", OLD), ("Deleting", "Succeeded", [])],
 )
-@in_virtual_time
+@with_cluster(BESIDE)
 async def test_a_closed_budget_stops_only_a_wave_that_has_not_begun_to_drain(
     cluster, phase, outcome, kept
 ):
@@ -110,7 +111,7 @@ async def test_a_closed_budget_stops_only_a_wave_that_has_not_begun_to_drain(
 
 
 @pytest.mark.parametrize("phase", ["Pending", "Launching"])
-@in_virtual_time
+@with_cluster(BESIDE)
 async def test_demand_that_returns_costs_no_more_than_without_the_wave(cluster, phase):
     """The new pods would have fitted on the old nodes, so they must not add to the bill."""
     await start_wave(cluster, phase)
@@ -126,7 +127,7 @@ async def test_demand_that_returns_costs_no_more_than_without_the_wave(cluster, 
     assert len(pods) == 2 * len(OLD)
 
 
-@in_virtual_time
+@with_cluster(BESIDE)
 async def test_demand_that_returns_during_the_drain_gets_new_nodes(cluster):
     await start_wave(cluster, "Deleting")
 
@@ -145,7 +146,7 @@ def record_pod_event(cluster, name):
     cluster.server.patch(NODE_CLAIMS.ref(name), status, subresource="status")
 
 
-@in_virtual_time
+@with_cluster(BESIDE)
 async def test_a_pod_event_before_the_launch_drops_one_node_and_its_replacement(cluster):
     await start_wave(cluster, "Pending")
 
@@ -159,7 +160,7 @@ async def test_a_pod_event_before_the_launch_drops_one_node_and_its_replacement(
     assert len(get_wave(cluster)["status"]["skipped"]) == 1
 
 
-@in_virtual_time
+@with_cluster(BESIDE)
 async def test_a_pod_event_after_the_launch_drops_no_node(cluster):
     await start_wave(cluster, "Launching")
 
@@ -168,7 +169,7 @@ async def test_a_pod_event_after_the_launch_drops_no_node(cluster):
     await expect_outcome(cluster, "Succeeded", [])
 
 
-@in_virtual_time
+@with_cluster(BESIDE)
 async def test_nodes_that_share_a_pdb_are_emptied_and_released_in_turn(cluster):
     cluster.add_pool(disruption={"budgets": [{"nodes": "100%"}], "consolidateAfter": "Never"})
     for name in OLD:
@@ -181,7 +182,7 @@ async def test_nodes_that_share_a_pdb_are_emptied_and_released_in_turn(cluster):
         cluster.set_conditions(NODE_CLAIMS.ref(name), "Drifted")
     await cluster.start(unmoor__driftCanary="false", unmoor__driftBakeTime="0s")
     await cluster.until(lambda: cluster.phases() == ["Deleting"])
-    cluster.terminates = False
+    cluster.karpenter.terminates = False
     first, _, last = (node["name"] for node in get_wave(cluster)["spec"]["nodes"])
 
     await cluster.until(

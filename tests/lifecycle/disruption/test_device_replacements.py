@@ -10,15 +10,10 @@ from tests.support.devices import (
     resource_slice,
     selectors,
 )
-from tests.support.scenarios import objects
-from tests.support.sim.beside import in_virtual_time
-from unmoor.cloud.simulated.provider import SimulatedCloud
+from tests.support.sim.simulated_cluster import BESIDE, STANDALONE, with_cluster
 from unmoor.model import kinds, names
-from unmoor.runtime.operator import OperatorOptions
-from unmoor.sim import fixtures, virtual_time
-from unmoor.sim.apiserver.options import ServerFeatures
-from unmoor.sim.environment import ControllerProcess, Environment
-from unmoor.sim.swarm import versions
+from unmoor.sim import fixtures
+from unmoor.sim.environment import SimDelays
 
 
 def install_driver(server, node, spec=None):
@@ -57,7 +52,7 @@ async def start_drift(cluster):
 
 
 @pytest.mark.slow
-@in_virtual_time
+@with_cluster(BESIDE)
 async def test_beside_karpenter_the_drain_waits_for_the_devices(cluster):
     claim = await start_drift(cluster)
     await cluster.run_for(630)
@@ -72,7 +67,7 @@ async def test_beside_karpenter_the_drain_waits_for_the_devices(cluster):
 
 
 @pytest.mark.slow
-@in_virtual_time
+@with_cluster(BESIDE)
 async def test_the_drain_starts_if_the_replacement_has_a_device_plugin_in_place_of_dra(cluster):
     server, gpu = cluster.server, {"example.com/gpu": "1"}
     await start_pod(cluster)  # The first claim starts the simulated driver.
@@ -95,7 +90,7 @@ async def test_the_drain_starts_if_the_replacement_has_a_device_plugin_in_place_
 
 
 @pytest.mark.slow
-@in_virtual_time
+@with_cluster(BESIDE)
 async def test_a_command_with_the_resource_names_of_release_0_3_finishes(cluster):
     name = (await start_drift(cluster))["metadata"]["name"]
     [command] = cluster.get_all(kinds.DISRUPTIONS)
@@ -117,7 +112,7 @@ async def test_a_command_with_the_resource_names_of_release_0_3_finishes(cluster
 
 
 @pytest.mark.slow
-@in_virtual_time
+@with_cluster(BESIDE)
 async def test_a_failing_selector_keeps_a_drifted_node_and_one_event_gives_its_deadline(cluster):
     await start_pod(cluster)
     failing = selectors(f"device.attributes['{DRIVER}'].profile == '1g.5gb'")
@@ -133,7 +128,7 @@ async def test_a_failing_selector_keeps_a_drifted_node_and_one_event_gives_its_d
 
 
 @pytest.mark.slow
-@in_virtual_time
+@with_cluster(BESIDE)
 async def test_a_replacement_whose_pool_stays_incomplete_fails_its_command(cluster):
     await start_drift(cluster)
 
@@ -144,12 +139,11 @@ async def test_a_replacement_whose_pool_stays_incomplete_fails_its_command(clust
 
 
 @pytest.mark.slow
-@in_virtual_time
+@with_cluster(BESIDE)
 async def test_a_node_without_its_slices_is_replaced_once_the_new_one_has_devices(cluster):
     await start_pod(cluster)
     cluster.server.delete(kinds.RESOURCE_SLICES.ref("old-1"))
-    request = {"metadata": {"annotations": {names.REPLACE: "true"}}}
-    cluster.server.patch(kinds.NODES.ref("old"), request)
+    cluster.annotate(kinds.NODES.ref("old"), {names.REPLACE: "true"})
     await cluster.start()
     await cluster.until(lambda: len(cluster.get_names(kinds.NODES)) == 2)
     new = cluster.created[0]["metadata"]["name"]
@@ -164,77 +158,57 @@ async def test_a_node_without_its_slices_is_replaced_once_the_new_one_has_device
 
 
 @pytest.mark.slow
-def test_standalone_replaces_a_node_whose_claim_is_not_simulated_when_its_wait_ends():
-    async def scenario():
-        types = {it.name: it for it in await SimulatedCloud(None).instance_types()}
-        features = ServerFeatures(karpenter_api="v1")
-        async with Environment(0, cloud=SimulatedCloud, types=types, features=features) as env:
-            server, first = env.server, fixtures.pod_template("first", {})
-            server.create(*objects.namespace("karpenter"))
-            server.create(*objects.settings("karpenter", unmoor__maxWait="5m"))
-            server.create(*versions.NODE_CLASS)
-            server.create(*versions.translate(fixtures.provisioner("gpu")))
-            server.create(*fixtures.workload(kinds.DEPLOYMENTS, "first", "default", first))
-            process = ControllerProcess(env, OperatorOptions(cluster="test", lease=None))
-            await process.start()
-            await env.clock.sleep(180)
-            (old,) = get_pod_nodes(server)
-            spec = claim_template()["spec"]["spec"]
-            spec["devices"]["constraints"] = [{"matchAttribute": f"{DRIVER}/index"}]
-            install_driver(server, old, spec)
-            pod = fixtures.pod_template("gpu", {}, resourceClaims=POD_CLAIMS)
-            server.create(*fixtures.workload(kinds.DEPLOYMENTS, "gpu", "default", pod))
-            await env.clock.sleep(30)
-            edit = {"spec": {"template": {"metadata": {"labels": {"edition": "2"}}}}}
-            server.patch(kinds.NODE_POOLS.ref("gpu"), edit)
+@with_cluster(STANDALONE, delays=SimDelays())
+async def test_standalone_replaces_a_node_whose_claim_is_not_simulated_when_its_wait_ends(cluster):
+    server = cluster.server
+    cluster.add_pool("gpu", disruption={"consolidateAfter": "Never"})
+    cluster.deploy("first")
+    await cluster.start(unmoor__maxWait="5m")
+    await cluster.run_for(180)
+    (old,) = get_pod_nodes(server)
+    spec = claim_template()["spec"]["spec"]
+    spec["devices"]["constraints"] = [{"matchAttribute": f"{DRIVER}/index"}]
+    install_driver(server, old, spec)
+    pod = fixtures.pod_template("gpu", {}, resourceClaims=POD_CLAIMS)
+    server.create(*fixtures.workload(kinds.DEPLOYMENTS, "gpu", "default", pod))
+    await cluster.run_for(30)
+    edit = {"spec": {"template": {"metadata": {"labels": {"edition": "2"}}}}}
+    server.patch(kinds.NODE_POOLS.ref("gpu"), edit)
 
-            await env.clock.sleep(290)
-            assert len(server.list(kinds.NODES).items) == 1
-            await env.clock.sleep(400)
+    await cluster.run_for(290)
+    assert len(server.list(kinds.NODES).items) == 1
+    await cluster.run_for(400)
 
-            (new,) = (node["metadata"]["name"] for node in server.list(kinds.NODES).items)
-            assert new != old
-            assert get_pod_nodes(server) == [new, new]
-            await process.stop()
-
-    virtual_time.run(scenario())
+    (new,) = (node["metadata"]["name"] for node in server.list(kinds.NODES).items)
+    assert new != old
+    assert get_pod_nodes(server) == [new, new]
 
 
 @pytest.mark.slow
-def test_standalone_launches_one_node_for_a_pending_pod_and_waits_for_its_devices():
-    async def scenario():
-        types = {it.name: it for it in await SimulatedCloud(None).instance_types()}
-        features = ServerFeatures(karpenter_api="v1")
-        async with Environment(0, cloud=SimulatedCloud, types=types, features=features) as env:
-            server = env.server
-            first = fixtures.pod_template("first", {})
-            server.create(*versions.NODE_CLASS)
-            server.create(*versions.translate(fixtures.provisioner("gpu")))
-            server.create(*fixtures.workload(kinds.DEPLOYMENTS, "first", "default", first))
-            process = ControllerProcess(env, OperatorOptions(cluster="test", lease=None))
-            await process.start()
-            await env.clock.sleep(180)
-            install_driver(server, *get_pod_nodes(server))
-            pod = fixtures.pod_template("gpu", {}, resourceClaims=POD_CLAIMS)
-            server.create(*fixtures.workload(kinds.DEPLOYMENTS, "gpu", "default", pod, replicas=2))
+@with_cluster(STANDALONE, delays=SimDelays())
+async def test_standalone_launches_one_node_for_a_pending_pod_and_waits_for_its_devices(cluster):
+    server = cluster.server
+    cluster.add_pool("gpu", disruption={"consolidateAfter": "Never"})
+    cluster.deploy("first")
+    await cluster.start()
+    await cluster.run_for(180)
+    install_driver(server, *get_pod_nodes(server))
+    pod = fixtures.pod_template("gpu", {}, resourceClaims=POD_CLAIMS)
+    server.create(*fixtures.workload(kinds.DEPLOYMENTS, "gpu", "default", pod, replicas=2))
 
-            while len(nodes := server.list(kinds.NODES).items) < 2:
-                await env.clock.sleep(1)
-            [new] = {node["metadata"]["name"] for node in nodes} - set(get_pod_nodes(server))
-            publish(server, new, 1)
-            await env.clock.sleep(600)
-            assert get_pod_nodes(server).count(None) == 1
-            publish(server, new, 0)
-            await env.clock.sleep(120)
-            assert None not in get_pod_nodes(server)
-            assert len(server.list(kinds.NODE_CLAIMS).items) == 2
-            await process.stop()
-
-    virtual_time.run(scenario())
+    await cluster.until(lambda: len(cluster.get_all(kinds.NODES)) == 2)
+    [new] = set(cluster.get_names(kinds.NODES)) - set(get_pod_nodes(server))
+    publish(server, new, 1)
+    await cluster.run_for(600)
+    assert get_pod_nodes(server).count(None) == 1
+    publish(server, new, 0)
+    await cluster.run_for(120)
+    assert None not in get_pod_nodes(server)
+    assert len(server.list(kinds.NODE_CLAIMS).items) == 2
 
 
 @pytest.mark.slow
-@in_virtual_time
+@with_cluster(BESIDE)
 async def test_beside_karpenter_a_pending_pod_gets_the_replacement_of_an_empty_node(cluster):
     cluster.add_pool()
     cluster.add_node("old")

@@ -13,8 +13,8 @@ from tests.support.lifecycle.replacements import (
     register_replacement_node,
 )
 from tests.support.policy.priced_cluster import LARGE, SMALL, node, pod
-from tests.support.sim.cluster import in_virtual_time
-from tests.support.sim.partial_drains import room_cluster
+from tests.support.sim.partial_drains import add_three_nodes, start_command
+from tests.support.sim.simulated_cluster import BESIDE_MODEL, STANDALONE, with_cluster
 from unmoor.analysis.explain.disruption import explain_disruption
 from unmoor.app.observability.log_messages import format_outcome
 from unmoor.lifecycle.effects import Patch
@@ -141,19 +141,18 @@ def test_a_command_that_cannot_change_is_cancelled(obstacle):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("is_beside", [True, False], ids=["beside", "standalone"])
-@in_virtual_time
-async def test_the_whole_controller_replans_a_partial_drain_that_has_lost_its_room(is_beside):
-    async with room_cluster(is_beside=is_beside) as cluster:
-        await cluster.start()
-        cluster.server.patch(cluster.settings, {"data": {"unmoor.applyOnly": "false"}})
-        cluster.deploy("filler", "1300m", nodeName=cluster.other)
+@with_cluster(BESIDE_MODEL, STANDALONE)
+async def test_the_whole_controller_replans_a_partial_drain_that_has_lost_its_room(cluster):
+    await add_three_nodes(cluster)
+    await start_command(cluster)
+    cluster.configure(unmoor__applyOnly="false")
+    cluster.deploy("filler", cpu="1300m", nodeName=cluster.node_names["other"])
 
-        await cluster.until(lambda: cluster.command.is_finished)
+    await cluster.until(lambda: cluster.last_command.is_finished)
 
-        assert cluster.command.phase == "Succeeded", cluster.command.status.message
-        assert len(cluster.command.status.launched) == 1
-        assert len(cluster.events(EVENT)) == 1
+    assert cluster.last_command.phase == "Succeeded", cluster.last_command.status.message
+    assert len(cluster.last_command.status.launched) == 1
+    assert len(cluster.list_events(EVENT)) == 1
 
 
 def test_the_log_and_explain_show_a_new_plan():

@@ -8,10 +8,10 @@ import pytest
 
 from tests.support import builders
 from tests.support.engine.states import instance_type
-from tests.support.lifecycle.rollout_pool import add_nodes
+from tests.support.lifecycle.rollout_pool import add_nodes, use_recreate
 from tests.support.lifecycle.usage import RecordedCluster, Recorder
 from tests.support.policy.priced_cluster import LARGE
-from tests.support.sim.beside import POOL, in_virtual_time
+from tests.support.sim.simulated_cluster import BESIDE, POOL, with_cluster
 from unmoor.lifecycle.usage import meter
 from unmoor.model import handover, kinds, names, usage_record
 from unmoor.model.cluster import ConfigMap
@@ -240,12 +240,12 @@ def test_pools_with_500_instance_types_keep_all_their_days(pools, max_bytes):
         assert sum(usd for _, usd in day.offerings["spot"].values()) == pytest.approx(1e5, 1e-3)
 
 
-@in_virtual_time
+@with_cluster(BESIDE)
 async def test_the_controller_agrees_with_an_independent_count(cluster):
     cluster.add_pool(is_adopted=False)
     cluster.add_node("old")
     cluster.deploy()
-    cluster.use_recreate()
+    use_recreate(cluster)
     await cluster.run_for(20)
     store = cluster.env.ctx.store
     watcher, seconds = WorkloadMeter(store, cluster.env.clock), Counter()
@@ -258,7 +258,6 @@ async def test_the_controller_agrees_with_an_independent_count(cluster):
         seconds.update(n.metadata.labels[names.INSTANCE_TYPE] for n in store.sorted(kinds.NODES))
         await cluster.run_for(1)
     await cluster.run_for(5)
-    assert not cluster.crashes
 
     days = usage_record.read(msgspec.convert(cluster.server.get(ref), ConfigMap)).pools["default"]
     total = usage_record.sum_usage(day.usage for day in days.days)
@@ -271,7 +270,7 @@ async def test_the_controller_agrees_with_an_independent_count(cluster):
     assert watcher.get_downtime().single_replica_s > 0
 
 
-@in_virtual_time
+@with_cluster(BESIDE)
 async def test_a_leader_that_regains_its_lease_keeps_the_unsaved_minutes(cluster):
     await add_nodes(cluster, "a")
     await cluster.start()

@@ -7,7 +7,7 @@ from msgspec import Raw
 from msgspec.structs import replace
 
 from tests.support.capacity_buffers import capacity_buffer
-from tests.support.sim.beside import in_virtual_time
+from tests.support.sim.simulated_cluster import BESIDE, with_cluster
 from unmoor.model.kinds import CAPACITY_BUFFERS, NODES, POD_GROUPS
 from unmoor.policy.provisioning.buffers import read_buffers
 from unmoor.runtime.cache.informer import FORBIDDEN_GRACE_S, OPTIONAL_KIND_RETRY_S, Informer
@@ -39,7 +39,7 @@ class BufferGate:
 
 @pytest.mark.parametrize("code", [403, 404])
 @pytest.mark.parametrize("version", ["v1alpha1", "v1beta1"])
-@in_virtual_time
+@with_cluster(BESIDE)
 async def test_the_informer_starts_without_buffers_and_finds_them_later(cluster, code, version):
     api, store, reports = BufferGate(cluster, code), Store(), []
     informer = Informer(
@@ -103,7 +103,7 @@ def add_buffer(cluster):
 
 
 @pytest.mark.parametrize("resource", [CAPACITY_BUFFERS, NODES], ids=lambda r: r.plural)
-@in_virtual_time
+@with_cluster(BESIDE)
 async def test_a_brief_403_holds_nothing_and_gives_no_advice(cluster, resource):
     api = RestartingApi(cluster)
     task, store, reports = await start_informer(cluster, api, resource)
@@ -123,7 +123,7 @@ async def test_a_brief_403_holds_nothing_and_gives_no_advice(cluster, resource):
 
 
 @pytest.mark.parametrize("resource", [CAPACITY_BUFFERS, NODES], ids=lambda r: r.plural)
-@in_virtual_time
+@with_cluster(BESIDE)
 async def test_a_lasting_403_names_the_permission(cluster, resource):
     api = RestartingApi(cluster)
     task, store, reports = await start_informer(cluster, api, resource)
@@ -139,7 +139,7 @@ async def test_a_lasting_403_names_the_permission(cluster, resource):
     assert bool(store.decode_errors(resource)) == (api.refusals == refusals) == is_optional
 
 
-@in_virtual_time
+@with_cluster(BESIDE)
 async def test_a_403_at_the_start_is_retried_soon(cluster):
     api = RestartingApi(cluster)
     api.restart()
@@ -157,7 +157,7 @@ async def test_a_403_at_the_start_is_retried_soon(cluster):
 @pytest.mark.parametrize(
     ("code", "version", "count"), [(404, "v1alpha1", 1), (404, "", 0), (403, "", 0)]
 )
-@in_virtual_time
+@with_cluster(BESIDE)
 async def test_a_report_reads_buffers_or_says_that_it_may_not(cluster, code, version, count):
     inventory = Inventory()
     await live.read_cluster(BufferGate(cluster, code, version), cluster.env.clock, inventory)
@@ -171,7 +171,7 @@ async def test_a_report_reads_buffers_or_says_that_it_may_not(cluster, code, ver
 
 
 @pytest.mark.parametrize("version", ["v1alpha2", "v1alpha3", "v1beta1"])
-@in_virtual_time
+@with_cluster(BESIDE)
 async def test_pod_groups_are_read_in_the_version_that_is_served(cluster, version):
     class GroupApi:
         async def list(self, resource, *args, **options):

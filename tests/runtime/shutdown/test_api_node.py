@@ -12,7 +12,8 @@ from hypothesis import strategies as st
 from tests.support import builders
 from tests.support.runtime.api_node import CONFIG, SETTLED_S, booted, marks_on, populated
 from tests.support.scenarios import virtual_cluster
-from tests.support.sim.cluster import Cluster, in_virtual_time
+from tests.support.sim.cluster import Cluster
+from tests.support.virtual_time import in_virtual_time
 from unmoor.lifecycle import effects
 from unmoor.lifecycle.shutdown import node_patches
 from unmoor.lifecycle.shutdown.pod_deletion import MAX_CONCURRENT_PODS

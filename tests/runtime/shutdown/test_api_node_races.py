@@ -7,7 +7,8 @@ from typing import TypeVar
 import pytest
 
 from tests.support.runtime.api_node import SETTLED_S, booted, marks_on, populated
-from tests.support.sim.cluster import Cluster, in_virtual_time
+from tests.support.sim.cluster import Cluster
+from tests.support.virtual_time import in_virtual_time
 from unmoor.model import names
 from unmoor.model.kinds import PODS
 from unmoor.runtime.middleware import ApiCall, ApiMiddleware

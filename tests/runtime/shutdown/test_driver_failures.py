@@ -16,7 +16,7 @@ from tests.support.runtime.shutdown_harness import (
     periods,
     table,
 )
-from tests.support.sim.cluster import in_virtual_time
+from tests.support.virtual_time import in_virtual_time
 from unmoor.lifecycle.shutdown import graceful, protocol
 from unmoor.lifecycle.shutdown.protocol import (
     BusLost,

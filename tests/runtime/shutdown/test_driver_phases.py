@@ -8,7 +8,7 @@ import pytest
 
 from tests.support import builders
 from tests.support.runtime.shutdown_harness import BOTH, ShutdownHarness, local_pod, periods, table
-from tests.support.sim.cluster import in_virtual_time
+from tests.support.virtual_time import in_virtual_time
 from unmoor.lifecycle.shutdown.phases import MAX_LATE_PODS
 from unmoor.lifecycle.shutdown.protocol import Record
 from unmoor.model.core.meta import Condition

@@ -8,7 +8,7 @@ import pytest
 from msgspec.structs import replace
 
 from tests.support.runtime.shutdown_harness import ShutdownHarness, local_pod, periods, table
-from tests.support.sim.cluster import in_virtual_time
+from tests.support.virtual_time import in_virtual_time
 from unmoor.lifecycle.shutdown.protocol import Record
 from unmoor.policy.shutdown.config import Config
 from unmoor.sim.virtual_time import EPOCH

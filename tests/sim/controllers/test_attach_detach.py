@@ -9,8 +9,8 @@ from typing import Any
 
 import pytest
 
-from tests.support.sim.cluster import in_virtual_time
 from tests.support.sim.storage import RecordedCluster, add_node, add_volume, set_taint
+from tests.support.virtual_time import in_virtual_time
 from unmoor.model.kinds import ATTACHMENTS, NODES, PODS, PVCS
 from unmoor.sim.controller import ControllerContext
 from unmoor.sim.controllers.attach_detach import AttachDetachController

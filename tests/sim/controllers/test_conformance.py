@@ -18,6 +18,7 @@ from tests.support import controlplane
 from tests.support.builders import node_manifest
 from tests.support.sim.cluster import TYPES_BY_NAME, workload
 from tests.support.sim.storage import FOREVER_S
+from tests.support.virtual_time import wait_in_any_time
 from unmoor.kube.client import KubeApi
 from unmoor.kube.config import loader as config_loader
 from unmoor.lifecycle.effects import Patch
@@ -108,12 +109,10 @@ class ConformanceHarness:
     async def until(
         self, description: str, probe: Callable[[], Awaitable[Any]], expected: Any
     ) -> None:
-        deadline = self.clock.now().mono + TIMEOUT_S
-        while (actual := await probe()) != expected:
-            assert self.clock.now().mono < deadline, (
-                f"{description} is {actual!r}, not {expected!r}"
-            )
-            await self.clock.sleep(POLL_INTERVAL_S)
+        async def is_expected() -> bool:
+            return await probe() == expected
+
+        await wait_in_any_time(self.api, f"{description} is {expected!r}", is_expected, TIMEOUT_S)
 
 
 Case = Callable[[ConformanceHarness], Awaitable[None]]

@@ -6,7 +6,8 @@ from typing import Any
 
 import pytest
 
-from tests.support.sim.cluster import TYPES_BY_NAME, Cluster, in_virtual_time, workload
+from tests.support.sim.cluster import TYPES_BY_NAME, Cluster, workload
+from tests.support.virtual_time import in_virtual_time
 from unmoor.model.core.meta import JSON
 from unmoor.model.kinds import (
     DAEMON_SETS,

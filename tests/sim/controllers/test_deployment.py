@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from tests.support.sim.cluster import TYPES_BY_NAME, Cluster, in_virtual_time, workload
+from tests.support.sim.cluster import TYPES_BY_NAME, Cluster, workload
+from tests.support.virtual_time import in_virtual_time
 from unmoor.model.kinds import DEPLOYMENTS, REPLICA_SETS
 from unmoor.sim.controller import SimController
 from unmoor.sim.controllers.deployment import (

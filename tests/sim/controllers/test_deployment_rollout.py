@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from tests.support.sim.cluster import TYPES_BY_NAME, Cluster, in_virtual_time, workload
+from tests.support.sim.cluster import TYPES_BY_NAME, Cluster, workload
+from tests.support.virtual_time import in_virtual_time
 from unmoor.model.core.meta import JSON
 from unmoor.model.kinds import DEPLOYMENTS
 from unmoor.sim.controller import SimController

@@ -4,7 +4,8 @@ from typing import Any
 
 import pytest
 
-from tests.support.sim.cluster import TYPES_BY_NAME, Cluster, in_virtual_time
+from tests.support.sim.cluster import TYPES_BY_NAME, Cluster
+from tests.support.virtual_time import in_virtual_time
 from unmoor.model import names
 from unmoor.model.core.meta import JSON, find_condition
 from unmoor.model.kinds import NODES, PODS

@@ -9,9 +9,10 @@ from typing import Any
 
 import pytest
 
-from tests.support.sim.cluster import Cluster, in_virtual_time, workload
+from tests.support.sim.cluster import Cluster, workload
 from tests.support.sim.components import API_FAULTS
 from tests.support.sim.storage import FOREVER_S, RecordedCluster, add_node, add_volume, set_taint
+from tests.support.virtual_time import in_virtual_time
 from unmoor.model import names
 from unmoor.model.core.meta import find_condition
 from unmoor.model.kinds import ATTACHMENTS, DAEMON_SETS, DEPLOYMENTS, NODES, PODS, Resource

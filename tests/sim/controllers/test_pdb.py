@@ -1,6 +1,7 @@
 import pytest
 
-from tests.support.sim.cluster import TYPES_BY_NAME, Cluster, in_virtual_time, workload
+from tests.support.sim.cluster import TYPES_BY_NAME, Cluster, workload
+from tests.support.virtual_time import in_virtual_time
 from unmoor.model.core.meta import JSON
 from unmoor.model.kinds import DEPLOYMENTS, PDBS, PODS
 from unmoor.runtime.ports import ApiError

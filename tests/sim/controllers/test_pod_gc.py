@@ -8,8 +8,8 @@ from __future__ import annotations
 import msgspec
 import pytest
 
-from tests.support.sim.cluster import in_virtual_time
 from tests.support.sim.storage import RecordedCluster, set_taint
+from tests.support.virtual_time import in_virtual_time
 from unmoor.model.core.meta import JSON, ConditionState
 from unmoor.model.core.pod import Pod
 from unmoor.model.kinds import NODES, PODS

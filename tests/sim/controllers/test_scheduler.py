@@ -1,4 +1,5 @@
-from tests.support.sim.cluster import Cluster, in_virtual_time
+from tests.support.sim.cluster import Cluster
+from tests.support.virtual_time import in_virtual_time
 from unmoor.lifecycle.effects import Publish
 from unmoor.model.kinds import NODES, PODS
 from unmoor.sim.controllers.scheduler import SimScheduler

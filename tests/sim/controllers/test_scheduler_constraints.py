@@ -7,7 +7,8 @@ from typing import Any
 import pytest
 
 from tests.support.conformance import decoding, objects
-from tests.support.sim.cluster import Cluster, in_virtual_time, workload
+from tests.support.sim.cluster import Cluster, workload
+from tests.support.virtual_time import in_virtual_time
 from unmoor.engine.kube_scheduler import schedule_one
 from unmoor.engine.kube_scheduler.cache import Cache
 from unmoor.engine.kube_scheduler.score import ScorePlugin

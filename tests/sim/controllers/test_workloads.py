@@ -1,10 +1,10 @@
 from tests.support.sim.cluster import (
     TYPES_BY_NAME,
     Cluster,
-    in_virtual_time,
     pod_template,
     workload,
 )
+from tests.support.virtual_time import in_virtual_time
 from unmoor.model import names
 from unmoor.model.core.meta import JSON
 from unmoor.model.kinds import (

@@ -8,16 +8,25 @@ from functools import partial
 import pytest
 
 from tests.support.scenarios import objects
-from tests.support.scenarios.surge import prepare_standalone
-from tests.support.scenarios.virtual_cluster import NAMESPACE
-from tests.support.sim.crash_harness import (
-    POOL,
-    CrashHarness,
-    CrashScenario,
-    create_node_with_pod,
-    machine,
-    run_scenario,
+from tests.support.scenarios.surge import (
+    add_single_replica,
+    count_most_released,
+    edit_template,
+    keep_new_pods_unready,
+    list_released,
+    make_due,
 )
+from tests.support.scenarios.virtual_cluster import NAMESPACE
+from tests.support.sim.crashes import CrashScenario, run_scenario
+from tests.support.sim.machines import (
+    POOL,
+    apply_node_claims,
+    create_node_with_pod,
+    create_nodes,
+    list_running,
+    machine,
+)
+from tests.support.sim.simulated_cluster import SimulatedCluster
 from unmoor.model import kinds, names
 from unmoor.model.core.meta import JSON, Ref
 from unmoor.model.core.taint import SOFT_TAINT
@@ -40,8 +49,8 @@ EMPTY_FOR_S = 3
 EDITION = {"edition": "2"}
 
 
-async def delete_node(harness: CrashHarness, name: str) -> None:
-    await harness.env.api.delete(kinds.NODES.ref(name), DeleteOptions())
+def delete_node(cluster: SimulatedCluster, name: str) -> None:
+    cluster.server.delete(kinds.NODES.ref(name), DeleteOptions())
 
 
 def node_name(pod: JSON) -> str:
@@ -52,206 +61,213 @@ def is_terminating(instance: JSON) -> bool:
     return bool(instance["spec"].get("terminate"))
 
 
-def has_node_count(harness: CrashHarness, nodes: int) -> bool:
-    return len(harness.all("Node")) == len(harness.all("Machine")) == nodes
+def has_node_count(cluster: SimulatedCluster, nodes: int) -> bool:
+    return len(cluster.get_all(kinds.NODES)) == len(cluster.get_all(kinds.MACHINES)) == nodes
 
 
 # Node lifecycle.
 
 
-async def launch(harness: CrashHarness) -> None:
+async def launch(cluster: SimulatedCluster) -> None:
     """Launch and initialize two Machines."""
-    harness.arm()
-    await harness.apply_node_claims(machine("m1"), machine("m2"))
+    cluster.interceptor.arm()
+    apply_node_claims(cluster, machine("m1"), machine("m2"))
 
 
-def is_launched(harness: CrashHarness) -> bool:
+def is_launched(cluster: SimulatedCluster) -> bool:
     conditions = [
         condition["type"]
-        for claim_body in harness.all("Machine")
+        for claim_body in cluster.get_all(kinds.MACHINES)
         for condition in (claim_body.get("status") or {}).get("conditions") or ()
         if condition["status"] == "True"
     ]
     return all(conditions.count(kind) == 2 for kind in ("MachineInitialized", "Ready"))
 
 
-async def empty(harness: CrashHarness) -> None:
+async def empty(cluster: SimulatedCluster) -> None:
     """Delete two empty nodes."""
-    await harness.create_nodes(machine("m1"), machine("m2"))
-    harness.arm()
-    await harness.env.api.patch(kinds.PROVISIONERS.ref("red"), _spec(ttlSecondsAfterEmpty=3))
+    await create_nodes(cluster, machine("m1"), machine("m2"))
+    cluster.interceptor.arm()
+    cluster.server.patch(kinds.PROVISIONERS.ref("red"), _spec(ttlSecondsAfterEmpty=3))
 
 
-def is_emptied(harness: CrashHarness) -> bool:
-    phases = {(obj.get("status") or {}).get("phase") for obj in harness.all("Disruption")}
-    return has_node_count(harness, 0) and phases == {"Succeeded"}
+def is_emptied(cluster: SimulatedCluster) -> bool:
+    phases = {(obj.get("status") or {}).get("phase") for obj in cluster.get_all(kinds.DISRUPTIONS)}
+    return has_node_count(cluster, 0) and phases == {"Succeeded"}
 
 
-async def soft_taint(harness: CrashHarness) -> None:
+async def soft_taint(cluster: SimulatedCluster) -> None:
     """Two empty nodes get soft taints while they wait, and are then deleted one at a time."""
     red = kinds.PROVISIONERS.ref("red")
-    await harness.create_nodes(
-        machine("m1"), machine("m2"), unmoor__maxDisruptedNodes="1", unmoor__softTaints="true"
+    await create_nodes(
+        cluster,
+        machine("m1"),
+        machine("m2"),
+        unmoor__maxDisruptedNodes="1",
+        unmoor__softTaints="true",
     )
-    await harness.env.api.patch(red, _spec(ttlSecondsAfterEmpty=10 * EXPIRATION_S))
-    await harness.until(lambda: all("MachineEmpty" in str(obj) for obj in harness.all("Machine")))
-    harness.arm()
-    await harness.until(lambda: all(map(_has_soft_taint, harness.all("Node"))))
-    await harness.env.api.patch(red, _spec(ttlSecondsAfterEmpty=EMPTY_FOR_S))
+    cluster.server.patch(red, _spec(ttlSecondsAfterEmpty=10 * EXPIRATION_S))
+    await cluster.until(
+        lambda: all("MachineEmpty" in str(obj) for obj in cluster.get_all(kinds.MACHINES))
+    )
+    cluster.interceptor.arm()
+    await cluster.until(lambda: all(map(_has_soft_taint, cluster.get_all(kinds.NODES))))
+    cluster.server.patch(red, _spec(ttlSecondsAfterEmpty=EMPTY_FOR_S))
 
 
 def _has_soft_taint(node: JSON) -> bool:
     return any(taint["key"] == SOFT_TAINT.key for taint in node["spec"].get("taints") or ())
 
 
-async def observe(harness: CrashHarness) -> None:
+async def observe(cluster: SimulatedCluster) -> None:
     """Record a command in observe-only mode, then execute it."""
-    await harness.create_nodes(machine("m1"), machine("m2"), unmoor__observe="emptiness")
-    harness.arm()
-    await harness.env.api.patch(kinds.PROVISIONERS.ref("red"), _spec(ttlSecondsAfterEmpty=1))
-    await harness.until(lambda: "Observed" in _phases(harness))
+    await create_nodes(cluster, machine("m1"), machine("m2"), unmoor__observe="emptiness")
+    cluster.interceptor.arm()
+    cluster.server.patch(kinds.PROVISIONERS.ref("red"), _spec(ttlSecondsAfterEmpty=1))
+    await cluster.until(lambda: "Observed" in _phases(cluster))
     settings, _ = objects.settings(NAMESPACE)
-    await harness.env.api.patch(settings, {"data": {"unmoor.observe": None}})
+    cluster.server.patch(settings, {"data": {"unmoor.observe": None}})
 
 
-def is_done_as_observed(harness: CrashHarness) -> bool:
-    return has_node_count(harness, 0) and _phases(harness) == {"Cancelled", "Succeeded"}
+def is_done_as_observed(cluster: SimulatedCluster) -> bool:
+    return has_node_count(cluster, 0) and _phases(cluster) == {"Cancelled", "Succeeded"}
 
 
-def _phases(harness: CrashHarness) -> set[str]:
-    return {(obj.get("status") or {}).get("phase", "") for obj in harness.all("Disruption")}
+def _phases(cluster: SimulatedCluster) -> set[str]:
+    return {
+        (obj.get("status") or {}).get("phase", "") for obj in cluster.get_all(kinds.DISRUPTIONS)
+    }
 
 
-async def replace(harness: CrashHarness) -> None:
+async def replace(cluster: SimulatedCluster) -> None:
     """Replace an oversized node with a smaller one."""
-    await create_node_with_pod(harness, "m5.2xlarge", "m5.large")
-    harness.arm()
+    await create_node_with_pod(cluster, "m5.2xlarge", "m5.large")
+    cluster.interceptor.arm()
     patch = _spec(consolidation={"enabled": True})
-    await harness.env.api.patch(kinds.PROVISIONERS.ref("red"), patch)
+    cluster.server.patch(kinds.PROVISIONERS.ref("red"), patch)
 
 
-def is_replaced(harness: CrashHarness) -> bool:
-    types = [obj["metadata"]["labels"].get(names.INSTANCE_TYPE) for obj in harness.all("Node")]
-    phases = {(obj.get("status") or {}).get("phase") for obj in harness.all("Disruption")}
+def is_replaced(cluster: SimulatedCluster) -> bool:
+    types = [
+        obj["metadata"]["labels"].get(names.INSTANCE_TYPE) for obj in cluster.get_all(kinds.NODES)
+    ]
+    phases = {(obj.get("status") or {}).get("phase") for obj in cluster.get_all(kinds.DISRUPTIONS)}
     is_done = phases == {"Succeeded"} and types == ["m5.large"]
-    return is_done and has_node_count(harness, 1) and len(harness.running()) == 1
+    return is_done and has_node_count(cluster, 1) and len(list_running(cluster)) == 1
 
 
 async def surge(
-    harness: CrashHarness, *, is_failing: bool = False, stops_slowly: bool = False
+    cluster: SimulatedCluster, *, is_failing: bool = False, stops_slowly: bool = False
 ) -> None:
     """Replace the node of a single replica whose PDB allows nothing."""
-    cluster = await prepare_standalone(harness)
+    await add_single_replica(cluster)
     if is_failing:
-        cluster.keep_new_pods_unready()
-        cluster.configure({"timing.surgeTimeout": "8s"})
+        keep_new_pods_unready(cluster)
+        cluster.configure(timing__surgeTimeout="8s")
     if stops_slowly:
         # The failed pod outlasts a restart, so a second command always removes its node.
         grace = {"terminationGracePeriodSeconds": 6}
-        cluster.edit_template({"metadata": {"annotations": SLOW}, "spec": grace})
-    harness.arm()
-    cluster.expire()
-    await cluster.until(lambda: cluster.most_released and not cluster.released())
-    if cluster.fewest_ready < 1:
-        harness.failures.append("the workload had no ready pod")
+        edit_template(cluster, {"metadata": {"annotations": SLOW}, "spec": grace})
+    cluster.interceptor.arm()
+    make_due(cluster)
+    await cluster.until(lambda: count_most_released(cluster) and not list_released(cluster))
+    assert cluster.fewest_ready == 1, "the workload had no ready pod"
 
 
-def is_surge_undone(harness: CrashHarness) -> bool:
-    return has_node_count(harness, 1) and len(harness.all("Pod")) == 1
+def is_surge_undone(cluster: SimulatedCluster) -> bool:
+    return has_node_count(cluster, 1) and len(cluster.get_all(kinds.PODS)) == 1
 
 
-async def expire(harness: CrashHarness) -> None:
+async def expire(cluster: SimulatedCluster) -> None:
     """Replace an expired node."""
-    await create_node_with_pod(harness, "m5.large")
-    await harness.env.clock.sleep(EXPIRATION_S)
-    harness.arm()
-    await harness.env.api.patch(
-        kinds.PROVISIONERS.ref("red"), _spec(ttlSecondsUntilExpired=EXPIRATION_S)
-    )
+    await create_node_with_pod(cluster, "m5.large")
+    await cluster.run_for(EXPIRATION_S)
+    cluster.interceptor.arm()
+    cluster.server.patch(kinds.PROVISIONERS.ref("red"), _spec(ttlSecondsUntilExpired=EXPIRATION_S))
 
 
-async def drift(harness: CrashHarness) -> None:
+async def drift(cluster: SimulatedCluster) -> None:
     """Drift a node by adding an annotation to its Provisioner."""
-    await create_node_with_pod(harness, "m5.large")
-    harness.arm()
-    await harness.env.api.patch(kinds.PROVISIONERS.ref("red"), _spec(annotations=EDITION))
+    await create_node_with_pod(cluster, "m5.large")
+    cluster.interceptor.arm()
+    cluster.server.patch(kinds.PROVISIONERS.ref("red"), _spec(annotations=EDITION))
 
 
 def _spec(**fields: object) -> JSON:
     return {"spec": fields}
 
 
-def is_renewed(harness: CrashHarness) -> bool:
-    phases = {(obj.get("status") or {}).get("phase") for obj in harness.all("Disruption")}
-    is_done = phases == {"Succeeded"} and harness.truth.get("NodeClaim", "m1") is None
-    return is_done and has_node_count(harness, 1) and len(harness.running()) == 1
+def is_renewed(cluster: SimulatedCluster) -> bool:
+    phases = {(obj.get("status") or {}).get("phase") for obj in cluster.get_all(kinds.DISRUPTIONS)}
+    is_done = phases == {"Succeeded"} and cluster.truth.get("NodeClaim", "m1") is None
+    return is_done and has_node_count(cluster, 1) and len(list_running(cluster)) == 1
 
 
 # Drains.
 
 
-async def pdb(harness: CrashHarness) -> None:
+async def pdb(cluster: SimulatedCluster) -> None:
     """Delete a node with a bare pod and a workload that has a PDB."""
-    await harness.create_nodes(machine("m1"), machine("m2"))
-    await harness.apply(
+    await create_nodes(cluster, machine("m1"), machine("m2"))
+    cluster.create(
         objects.deployment("web", namespace=POOL, replicas=3),
         objects.pdb("web", namespace=POOL, app="web", maxUnavailable=1),
         objects.pod("naked", namespace=POOL),
     )
-    await harness.until(lambda: len(harness.running()) == 4)
-    [bare] = harness.running("naked")
-    harness.arm()
-    await delete_node(harness, node_name(bare))
+    await cluster.until(lambda: len(list_running(cluster)) == 4)
+    [bare] = list_running(cluster, "naked")
+    cluster.interceptor.arm()
+    delete_node(cluster, node_name(bare))
 
 
-async def deadline(harness: CrashHarness) -> None:
+async def deadline(cluster: SimulatedCluster) -> None:
     """Drain past an exhausted PDB and a slow pod at the deadline."""
-    await harness.create_nodes(
-        machine("m1"), timing__evictionBackoff="1s", timing__maxEvictionBackoff="4s"
+    await create_nodes(
+        cluster, machine("m1"), timing__evictionBackoff="1s", timing__maxEvictionBackoff="4s"
     )
-    await harness.apply(
+    cluster.create(
         objects.deployment("web", namespace=POOL, replicas=2),
         objects.pdb("web", namespace=POOL, app="web", minAvailable=2),
         objects.pod("slow", namespace=POOL, terminationGracePeriodSeconds=60, annotations=SLOW),
     )
-    await harness.until(lambda: len(harness.running()) == 3)
-    [node] = harness.all("Node")
-    patch = {"metadata": {"annotations": {names.DRAIN_DEADLINE: "8s"}}}
-    await harness.env.api.patch(kinds.NODES.ref(node["metadata"]["name"]), patch)
-    harness.arm()
-    await delete_node(harness, node["metadata"]["name"])
+    await cluster.until(lambda: len(list_running(cluster)) == 3)
+    [node] = cluster.get_all(kinds.NODES)
+    cluster.annotate(kinds.NODES.ref(node["metadata"]["name"]), {names.DRAIN_DEADLINE: "8s"})
+    cluster.interceptor.arm()
+    delete_node(cluster, node["metadata"]["name"])
 
 
-async def volume(harness: CrashHarness) -> None:
+async def volume(cluster: SimulatedCluster) -> None:
     """Terminate the instance only after its volume has detached."""
-    await harness.create_nodes(machine("m1"), timing__volumeDetachTimeout="60s")
-    [node] = [obj["metadata"]["name"] for obj in harness.all("Node")]
-    await harness.apply(
+    await create_nodes(cluster, machine("m1"), timing__volumeDetachTimeout="60s")
+    [node] = [obj["metadata"]["name"] for obj in cluster.get_all(kinds.NODES)]
+    cluster.create(
         objects.pod("db", namespace=POOL), *objects.claimed_volume("v", namespace=POOL, node=node)
     )
     ref = kinds.ATTACHMENTS.ref("v")
-    await harness.env.api.patch(ref, {"status": {"attached": True}}, subresource="status")
-    await harness.until(lambda: len(harness.running("db")) == 1)
-    harness.arm()
-    await delete_node(harness, node)
-    await harness.until(lambda: not harness.all("Pod"))
-    await harness.env.clock.sleep(ATTACHED_FOR_S)
-    if any(is_terminating(obj) for obj in harness.all("Instance")):
-        harness.failures.append("the instance was terminated with a volume attached")
-    await harness.env.api.delete(ref, DeleteOptions())
+    cluster.server.patch(ref, {"status": {"attached": True}}, subresource="status")
+    await cluster.until(lambda: len(list_running(cluster, "db")) == 1)
+    cluster.interceptor.arm()
+    delete_node(cluster, node)
+    await cluster.until(lambda: not cluster.get_all(kinds.PODS))
+    await cluster.run_for(ATTACHED_FOR_S)
+    assert not any(is_terminating(obj) for obj in cluster.get_all(kinds.INSTANCES)), (
+        "the instance was terminated with a volume attached"
+    )
+    cluster.server.delete(ref, DeleteOptions())
 
 
-async def tiers(harness: CrashHarness) -> None:
+async def tiers(cluster: SimulatedCluster) -> None:
     """Evict each priority tier only after the previous one is gone."""
-    await harness.create_nodes(machine("m1"))
+    await create_nodes(cluster, machine("m1"))
     for number in range(2):
         for tier in TIERS:
-            await harness.apply(_tier_pod(tier, number))
-    await harness.until(lambda: len(harness.running()) == 2 * len(TIERS))
-    harness.env.server.observers.append(lambda _resource, entry: _check_order(harness, entry))
-    [node] = harness.all("Node")
-    harness.arm()
-    await delete_node(harness, node["metadata"]["name"])
+            cluster.create(_tier_pod(tier, number))
+    await cluster.until(lambda: len(list_running(cluster)) == 2 * len(TIERS))
+    cluster.server.observers.append(lambda _resource, entry: _check_order(cluster, entry))
+    [node] = cluster.get_all(kinds.NODES)
+    cluster.interceptor.arm()
+    delete_node(cluster, node["metadata"]["name"])
 
 
 def _tier_pod(tier: str, number: int) -> tuple[Ref, JSON]:
@@ -263,32 +279,35 @@ def _tier_index(pod: JSON) -> int:
     return TIERS.index(pod["spec"].get("priorityClassName", ""))
 
 
-def _check_order(harness: CrashHarness, entry: WriteRecord) -> None:
+def _check_order(cluster: SimulatedCluster, entry: WriteRecord) -> None:
     pod, old = entry.obj, entry.old
     if pod["kind"] != "Pod" or old is None or "deletionTimestamp" in old["metadata"]:
         return
-    before = [other for other in harness.all("Pod") if _tier_index(other) < _tier_index(pod)]
+    before = [
+        other for other in cluster.get_all(kinds.PODS) if _tier_index(other) < _tier_index(pod)
+    ]
     if "deletionTimestamp" in pod["metadata"] and before:
-        harness.failures.append(
-            f"{pod['metadata']['name']} was evicted before {len(before)} pods of earlier groups"
+        cluster.checker.report(
+            "eviction-order",
+            f"{pod['metadata']['name']} was evicted before {len(before)} pods of earlier groups",
         )
 
 
-async def returning(harness: CrashHarness) -> None:
+async def returning(cluster: SimulatedCluster) -> None:
     """Drain a node whose pods tolerate the cordon and keep returning (R1)."""
-    await harness.create_nodes(machine("m1"))
+    await create_nodes(cluster, machine("m1"))
     anything = [{"operator": "Exists"}]
-    await harness.apply(objects.deployment("web", namespace=POOL, replicas=1, tolerations=anything))
-    await harness.until(lambda: len(harness.running()) == 1)
-    [node] = harness.all("Node")
-    harness.arm()
-    await delete_node(harness, node["metadata"]["name"])
+    cluster.create(objects.deployment("web", namespace=POOL, replicas=1, tolerations=anything))
+    await cluster.until(lambda: len(list_running(cluster)) == 1)
+    [node] = cluster.get_all(kinds.NODES)
+    cluster.interceptor.arm()
+    delete_node(cluster, node["metadata"]["name"])
 
 
-def is_gone_with_its_pods(harness: CrashHarness) -> bool:
+def is_gone_with_its_pods(cluster: SimulatedCluster) -> bool:
     """Kubernetes collects the pods that stayed to the end."""
-    return has_node_count(harness, 0) and not any(
-        "nodeName" in obj["spec"] for obj in harness.all("Pod")
+    return has_node_count(cluster, 0) and not any(
+        "nodeName" in obj["spec"] for obj in cluster.get_all(kinds.PODS)
     )
 
 
@@ -301,15 +320,15 @@ SCENARIOS: dict[str, CrashScenario] = {
     "expiration": CrashScenario(expire, is_renewed, 30),
     "drift": CrashScenario(drift, is_renewed, 30),
     "budget": CrashScenario(
-        pdb, lambda harness: has_node_count(harness, 1) and len(harness.running()) >= 3, 10
+        pdb, lambda cluster: has_node_count(cluster, 1) and len(list_running(cluster)) >= 3, 10
     ),
-    "deadline": CrashScenario(deadline, lambda harness: has_node_count(harness, 0), 17),
-    "volume": CrashScenario(volume, lambda harness: has_node_count(harness, 0), 10),
+    "deadline": CrashScenario(deadline, lambda cluster: has_node_count(cluster, 0), 17),
+    "volume": CrashScenario(volume, lambda cluster: has_node_count(cluster, 0), 10),
     "surge": CrashScenario(surge, is_replaced, 25),
     "failed surge": CrashScenario(
         partial(surge, is_failing=True, stops_slowly=True), is_surge_undone, 25
     ),
-    "tiers": CrashScenario(tiers, lambda harness: has_node_count(harness, 0), 13),
+    "tiers": CrashScenario(tiers, lambda cluster: has_node_count(cluster, 0), 13),
     "returning": CrashScenario(returning, is_gone_with_its_pods, 13),
 }
 
@@ -349,7 +368,6 @@ def test_the_spare_node_of_a_failed_surge_goes_after_any_crash() -> None:
 def run_with_each_crash(scenario: CrashScenario) -> Iterator[tuple[str, dict]]:
     """Yield the label and the final state of each run. The first one has no crash."""
     expected = run_scenario(scenario)
-    assert expected.problems == []
     assert len(expected.crash_points) >= scenario.min_crash_points
     yield "no crash", expected.state
 
@@ -358,5 +376,5 @@ def run_with_each_crash(scenario: CrashScenario) -> Iterator[tuple[str, dict]]:
             actual = run_scenario(scenario, (number, timing))
 
             label = f"stopped {timing.value} write {number} of {expected.crash_points[-1]}"
-            assert (actual.has_crashed, actual.problems) == (True, []), label
+            assert actual.has_crashed, label
             yield label, actual.state

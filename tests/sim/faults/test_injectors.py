@@ -7,7 +7,8 @@ from typing import Any
 import msgspec
 import pytest
 
-from tests.support.sim.cluster import Cluster, in_virtual_time
+from tests.support.sim.cluster import Cluster
+from tests.support.virtual_time import in_virtual_time
 from unmoor.model.cloudprovider.types import InstanceState, LaunchRequest
 from unmoor.model.core.meta import JSON
 from unmoor.model.kinds import CONFIG_MAPS

@@ -6,9 +6,8 @@ import pytest
 from msgspec.structs import replace
 
 from tests.support.scenarios import objects
-from tests.support.scenarios.virtual_cluster import NAMESPACE
 from tests.support.sim import disruption_bugs
-from tests.support.sim.partial_drains import TYPES, RoomCluster
+from tests.support.sim.simulated_cluster import BESIDE_MODEL, STANDALONE, SimulatedCluster
 from unmoor.model import handover, kinds
 from unmoor.model.karpenter.api import KarpenterApi
 from unmoor.sim.apiserver.pod_admission import REFUSE_PODS
@@ -23,6 +22,7 @@ from unmoor.sim.swarm.scenario import generate_scenario
 from unmoor.sim.swarm.user_actions import UserClient
 from unmoor.sim.virtual_time import run
 
+TYPES = ("m5.large", "m5.xlarge")
 SETTINGS = {
     "timing__surgeTimeout": "90s",
     "timing__drainPollInterval": "10s",
@@ -67,7 +67,7 @@ async def neighbour_needs_the_whole_grace_period(cluster, user):
 
 async def quorum_lacks_a_member(cluster, user):
     ref = await deploy(cluster, user, QUORUM, replicas=3, podManagementPolicy="Parallel")
-    cluster.annotate(ref, pod_start.STUCK, pod_start.UNREADY)
+    cluster.annotate(ref, {pod_start.STUCK: pod_start.UNREADY})
     await user.api.delete(kinds.PODS.ref(f"{QUORUM}-2", NAME))
     await cluster.run_for(30)
     await drift(user)
@@ -76,19 +76,18 @@ async def quorum_lacks_a_member(cluster, user):
 
 async def image_is_bad_long_before_the_deadline(cluster, user):
     user.grace_periods[NAME] = "24h"
-    cluster.annotate(await deploy(cluster, user, GUARDED), pod_start.STUCK, pod_start.IMAGE_PULL)
+    cluster.annotate(await deploy(cluster, user, GUARDED), {pod_start.STUCK: pod_start.IMAGE_PULL})
     await drift(user)
     await cluster.run_for(300)
 
 
 async def new_pods_are_refused(cluster, user):
-    cluster.annotate(await deploy(cluster, user, GUARDED), REFUSE_PODS, "denied by a policy")
+    cluster.annotate(await deploy(cluster, user, GUARDED), {REFUSE_PODS: "denied by a policy"})
     await drift(user)
     await cluster.run_for(RECOVERY_S + 200)
 
 
 async def lock_outlasts_max_wait(cluster, user):
-    cluster.checker.tolerances.max_wait_s = 400
     await work.set_max_wait(user, "400s")
     await deploy(cluster, user, LOCK)
     await roll_out(cluster, user)
@@ -146,7 +145,8 @@ def test_a_pod_that_must_stop_at_once_does_not_hurry_its_neighbours(is_beside):
 
 
 async def list_violations(scenario, interceptor, *, is_beside):
-    cluster = RoomCluster(is_beside=is_beside, interceptor=interceptor)
+    cluster = SimulatedCluster(BESIDE_MODEL if is_beside else STANDALONE, types=TYPES)
+    cluster.plant(interceptor)
     drawn = replace(
         generate_scenario(1, sorted(TYPES)),
         settings={},
@@ -155,14 +155,8 @@ async def list_violations(scenario, interceptor, *, is_beside):
         surge_marks=handover.get_new_marks({}),
     )
     user = UserClient(cluster.env.api, cluster.env.clock, drawn, cluster.checker.tolerances)
-    async with cluster.env:
-        await user.apply(*map(objects.namespace, (NAMESPACE, NAME)), versions.NODE_CLASS)
-        await user.apply(objects.settings(NAMESPACE, **SETTINGS))
-        if is_beside:
-            await cluster.karpenter.start()
-        await cluster.process.start()
+    async with cluster:
+        await user.apply(objects.namespace(NAME), versions.NODE_CLASS)
+        await cluster.start(**SETTINGS)
         await scenario(cluster, user)
-        await cluster.process.kill()
-        await cluster.karpenter.kill()
-    assert cluster.crashes == []
     return cluster.checker.violations

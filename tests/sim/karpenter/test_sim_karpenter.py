@@ -7,6 +7,7 @@ import pytest
 
 from tests.support.e2e.karpenter import deployment, node_pool
 from tests.support.scenarios.virtual_cluster import FAST_DELAYS
+from tests.support.virtual_time import until
 from unmoor.cloud.catalog.instance_types import ec2_types
 from unmoor.cloud.simulated.provider import SimulatedCloud
 from unmoor.model import handover, kinds, names
@@ -53,11 +54,9 @@ class KarpenterModelCluster:
 
     async def until(self, condition):
         """Return the seconds that it took."""
-        for tick in range(1200):
-            if condition():
-                return tick / 4
-            await self.env.clock.sleep(0.25)
-        raise AssertionError("the condition was not met in five minutes")
+        start_s = self.env.clock.now().mono
+        await until(self.server, condition)
+        return self.env.clock.now().mono - start_s
 
 
 @asynccontextmanager

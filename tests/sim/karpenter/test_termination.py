@@ -8,6 +8,7 @@ from msgspec.structs import replace
 
 from tests.support.e2e.karpenter import deployment, node_pool
 from tests.support.scenarios.virtual_cluster import FAST_DELAYS
+from tests.support.virtual_time import until
 from unmoor.cloud.catalog.instance_types import ec2_types
 from unmoor.cloud.simulated.provider import SimulatedCloud
 from unmoor.model import handover, kinds, names
@@ -57,14 +58,15 @@ async def running(mode, *, nodes, shut_down_s, steps=None):
 async def await_terminations(env, count):
     """Return the second at which the cloud was asked for each termination."""
     seen = {}
-    for second in range(900):
+
+    def has_all():
         for instance in env.ctx.store.sorted(kinds.INSTANCES):
             if instance.spec.is_terminating:
-                seen.setdefault(instance.name, second)
-        if len(seen) == count:
-            return sorted(seen.values())
-        await env.clock.sleep(1)
-    raise AssertionError(seen)
+                seen.setdefault(instance.name, env.clock.now().mono)
+        return len(seen) == count
+
+    await until(env.server, has_all, 900)
+    return sorted(seen.values())
 
 
 def test_the_model_keeps_a_silent_node_until_its_instance_has_terminated():

@@ -10,9 +10,10 @@ from typing import Any
 import pytest
 
 from tests.support.runtime.shutdown_harness import periods, table
-from tests.support.sim.cluster import Cluster, in_virtual_time, workload
+from tests.support.sim.cluster import Cluster, workload
 from tests.support.sim.kubelet import kubelets
 from tests.support.sim.storage import add_volume
+from tests.support.virtual_time import in_virtual_time
 from unmoor.lifecycle.effects import Publish
 from unmoor.model import kinds
 from unmoor.model.cloudprovider.types import LaunchRequest

@@ -1,4 +1,5 @@
-from tests.support.sim.cluster import Cluster, in_virtual_time
+from tests.support.sim.cluster import Cluster
+from tests.support.virtual_time import in_virtual_time
 from unmoor.model.cloudprovider.types import LaunchRequest
 from unmoor.model.kinds import INSTANCES
 from unmoor.sim.node.instances import InstanceController, InstanceDelays

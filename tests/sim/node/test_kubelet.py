@@ -3,8 +3,9 @@ from random import Random
 
 import pytest
 
-from tests.support.sim.cluster import Cluster, in_virtual_time
+from tests.support.sim.cluster import Cluster
 from tests.support.sim.kubelet import kubelets
+from tests.support.virtual_time import in_virtual_time
 from unmoor.model import names
 from unmoor.model.cloudprovider.types import LaunchRequest
 from unmoor.model.kinds import INSTANCES, LEASES, NODES, PODS

@@ -4,8 +4,9 @@ from datetime import datetime
 
 import pytest
 
-from tests.support.sim.cluster import Cluster, in_virtual_time, workload
+from tests.support.sim.cluster import Cluster, workload
 from tests.support.sim.kubelet import kubelets
+from tests.support.virtual_time import in_virtual_time
 from unmoor.model.kinds import DEPLOYMENTS, NAMESPACES, NODES, PODS, REPLICA_SETS
 from unmoor.sim.apiserver.pod_admission import POD_QUOTA, REFUSE_PODS
 from unmoor.sim.controllers.deployment import DeploymentController, ReplicaSetController

@@ -4,6 +4,7 @@ import asyncio
 
 import pytest
 
+from tests.support.virtual_time import until
 from unmoor.engine.pods.requests import pod_requests
 from unmoor.model import kinds, names
 from unmoor.sim import virtual_time
@@ -77,13 +78,13 @@ def test_a_slow_workload_needs_its_start_time_after_a_rollout(small):
             await send_events(
                 trace._replace(events=[RolloutEvent(0, slow.name, 2)]), env.api, env.clock
             )
-            while not (
-                new := [
+            new = await until(
+                env.server,
+                lambda: [
                     p for p in list_pods(env.ctx.store, slow) if p.is_ready and p.uid not in old
-                ]
-            ):
-                assert env.clock.now().mono < slow.start_s + 300
-                await env.clock.sleep(1)
+                ],
+                slow.start_s + 300,
+            )
             return env.clock.now().since_s(new[0].status.start_time)
 
     assert virtual_time.run(roll_out()) == pytest.approx(slow.start_s, abs=3)
@@ -160,8 +161,7 @@ def test_a_pod_that_needs_minutes_to_stop_has_the_grace_period_for_it():
         async with TraceCluster(snapshot) as env:
             deployment = kinds.DEPLOYMENTS.ref(slow.name, NAMESPACE)
             await env.api.patch(deployment, {"spec": {"replicas": 0}})
-            while list_pods(env.ctx.store, slow) and env.clock.now().mono < 300:
-                await env.clock.sleep(1)
+            await until(env.server, lambda: not list_pods(env.ctx.store, slow))
             return env.clock.now().mono
 
     assert virtual_time.run(scale_to_zero()) == pytest.approx(200, abs=3)

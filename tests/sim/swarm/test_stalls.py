@@ -3,34 +3,32 @@
 from msgspec.structs import asdict
 
 from tests.support.scenarios import objects
-from tests.support.sim.crash_harness import CrashHarness, machine
-from unmoor.model import names
+from tests.support.scenarios.settings import SETTINGS
+from tests.support.sim.machines import create_nodes, machine
+from tests.support.sim.simulated_cluster import V1ALPHA5, with_cluster
+from unmoor.model import kinds, names
 from unmoor.model.moment import rfc3339
 from unmoor.sim.swarm import stalls
-from unmoor.sim.swarm.scenario import SwarmScenario, generate_scenario
+from unmoor.sim.swarm.scenario import APPS_NAMESPACE, SwarmScenario, generate_scenario
 from unmoor.sim.swarm.user_actions import UserClient
-from unmoor.sim.virtual_time import run
 
 
 class HarnessScenario(SwarmScenario):
     claim_owner = objects.CLUSTER
 
 
-def test_a_zone_that_was_lost_earlier_does_not_keep_the_empty_node():
+@with_cluster(V1ALPHA5)
+async def test_a_zone_that_was_lost_earlier_does_not_keep_the_empty_node(cluster):
     settings = {"aws.clusterName": objects.CLUSTER, "timing.drainStallTimeout": "20s"}
 
-    async def check():
-        harness = CrashHarness(None)
-        scenario = HarnessScenario(**asdict(generate_scenario(1, ["m5.large"])))
-        user = UserClient(harness.env.api, harness.env.clock, scenario, harness.checker.tolerances)
-        injector = stalls.StallInjector(user, harness.checker, scenario.seed)
-        async with harness.env:
-            await harness.process.start()
-            await harness.create_nodes(machine("m1"))
-            record = {names.ZONE_OUTAGES: f"us-east-1z={rfc3339(harness.truth.now())}"}
-            await user.patch(harness.all("Node")[0], {"metadata": {"annotations": record}})
-            await injector.check_stalled_drain(settings)
-            await harness.process.kill()
-        return injector.counts["checked"], harness.checker.violations
+    scenario = HarnessScenario(**asdict(generate_scenario(1, ["m5.large"])))
+    user = UserClient(cluster.env.api, cluster.env.clock, scenario, cluster.checker.tolerances)
+    injector = stalls.StallInjector(user, cluster.checker, scenario.seed)
+    cluster.create(objects.namespace(APPS_NAMESPACE))
+    await cluster.start(**SETTINGS)
+    await create_nodes(cluster, machine("m1"))
+    record = {names.ZONE_OUTAGES: f"us-east-1z={rfc3339(cluster.truth.now())}"}
+    await user.patch(cluster.get_all(kinds.NODES)[0], {"metadata": {"annotations": record}})
+    await injector.check_stalled_drain(settings)
 
-    assert run(check()) == (1, [])
+    assert injector.counts["checked"] == 1

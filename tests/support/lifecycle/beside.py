@@ -1,6 +1,6 @@
 """Sets up the replacement of node "old" beside Karpenter, and interferes with it."""
 
-from tests.support.sim.beside import POOL
+from tests.support.sim.simulated_cluster import POOL
 from unmoor.model import handover
 from unmoor.model.kinds import NODE_CLAIMS, NODES, PODS
 from unmoor.sim.node.kubelet import STOP_SECONDS
@@ -24,10 +24,10 @@ def get_template(pool):
 
 async def reach(cluster, phase):
     """Run the replacement of node "old" up to a phase, in which it then stays for a while."""
-    cluster.launches = phase != "Launching"
+    cluster.karpenter.launches = phase != "Launching"
     await cluster.until(lambda: cluster.get_all(PODS))
     pod = PODS.ref(cluster.get_names(PODS)[0], "default")
-    cluster.server.patch(pod, {"metadata": {"annotations": {STOP_SECONDS: "100"}}})
+    cluster.annotate(pod, {STOP_SECONDS: "100"})
     await cluster.start(timing__consolidationValidationDelay="30s")
     await cluster.until(lambda: cluster.phases() == [phase] and cluster.tainted())
     await cluster.run_for(3)
@@ -37,7 +37,7 @@ async def expect_cancelled(cluster, reason, message):
     await cluster.until(lambda: "Cancelled" in cluster.phases())
     await cluster.run_for(1)
     assert cluster.tainted() == []
-    cluster.is_up = True
+    cluster.karpenter.is_up = True
     await cluster.run_for(8)
     assert message in cluster.events(reason)
     assert "deletionTimestamp" not in cluster.server.get(OLD)["metadata"]

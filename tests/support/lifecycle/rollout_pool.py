@@ -1,11 +1,11 @@
 """A pool beside Karpenter whose nodes are full of small workloads, for tests of its rollout."""
 
-from tests.support.sim.beside import POOL
-from unmoor.model.kinds import DEPLOYMENTS, NODE_CLAIMS, NODES, PODS
+from tests.support.sim.simulated_cluster import LONG_DRAINS, POOL
+from unmoor.model.kinds import DEPLOYMENTS, NODE_CLAIMS, NODES
 from unmoor.model.moment import MINUTE
 from unmoor.sim.node.kubelet import READY
 
-SHORT = {
+SHORT = LONG_DRAINS | {
     "unmoor__driftBakeTime": "20s",
     "timing__workloadRecoveryTimeout": "150s",
     "timing__surgeTimeout": "150s",
@@ -13,10 +13,6 @@ SHORT = {
     "unmoor__disruptionHistoryLimit": "0",
 }
 FULL_QUOTA = "exceeded quota: pods, requested: pods=1, used: pods=1, limited: pods=1"
-
-
-def count_ready(cluster):
-    return sum(p.is_ready and not p.is_deleting for p in cluster.env.ctx.store.sorted(PODS))
 
 
 def list_old(cluster):
@@ -41,7 +37,7 @@ async def add_nodes(cluster, nodes, replicas=(1,), budget="1"):
                 "resources": {"requests": requests},
             }
             cluster.deploy(f"{name}{index}", replicas=size, containers=[container])
-        await cluster.until(lambda count=count: count_ready(cluster) == count * sum(replicas))
+        await cluster.until(lambda count=count: cluster.count_ready() == count * sum(replicas))
     await cluster.run_for(MINUTE)
 
 
@@ -51,3 +47,10 @@ def edit_template(cluster, ready):
     for meta in (claim["metadata"] for claim in cluster.get_all(NODE_CLAIMS)):
         status = str(meta["labels"].get(READY) != ready)
         cluster.set_conditions(NODE_CLAIMS.ref(meta["name"]), "Drifted", status=status)
+
+
+def use_recreate(cluster):
+    """Give every Deployment the strategy Recreate, so that its pods cannot surge."""
+    spec = {"strategy": {"type": "Recreate", "rollingUpdate": None}}
+    for name in cluster.get_names(DEPLOYMENTS):
+        cluster.server.patch(DEPLOYMENTS.ref(name, "default"), {"spec": spec})

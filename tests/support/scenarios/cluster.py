@@ -1,7 +1,6 @@
 """The cluster, cloud and unmoor process that a scenario runs against.
 
-The interface is the same in virtual and in real time. ``eventually`` polls on the cluster's own
-clock.
+The interface is the same in virtual and in real time.
 """
 
 from __future__ import annotations
@@ -10,6 +9,7 @@ from collections.abc import Awaitable, Callable
 from typing import Any, Protocol, TypeAlias, TypeVar
 
 from tests.support.scenarios import objects
+from tests.support.virtual_time import wait_in_any_time
 from unmoor.model import kinds, names
 from unmoor.model.core.meta import JSON, Ref
 from unmoor.model.core.node import Node
@@ -89,20 +89,15 @@ class ScenarioCluster:
         within_s: float | None = None,
     ) -> T:
         """Wait until ``probe`` is truthy; on timeout, fail with its last value."""
-        within_s = self.timeout_s if within_s is None else within_s
-        deadline = self.clock.now().mono + within_s
-        while True:
+
+        async def probe_if_reachable() -> T | None:
             try:
-                value = await probe()
-            except Unreachable as error:
-                value, problem = None, f"last: {error}"
-            else:
-                problem = f"last: {value!r}"
-            if value:
-                return value
-            if self.clock.now().mono >= deadline:
-                raise AssertionError(f"{description}: not within {within_s:g} s ({problem})")
-            await self.clock.sleep(POLL_INTERVAL_S)
+                return await probe()
+            except Unreachable:
+                return None
+
+        within_s = self.timeout_s if within_s is None else within_s
+        return await wait_in_any_time(self.api, description, probe_if_reachable, within_s)
 
     async def consistently(
         self, description: str, probe: Callable[[], Awaitable[bool]], for_s: float = 3.0

@@ -1,26 +1,16 @@
-"""A NodePool with one workload in virtual time, for tests that replace its nodes."""
+"""A standalone NodePool with one workload, for tests that replace its nodes."""
 
-from contextlib import asynccontextmanager
-
-import msgspec
-
+from tests.support.e2e.karpenter import requirement
 from tests.support.model import v1_manifests
 from tests.support.scenarios import objects
-from tests.support.scenarios.cluster import ScenarioCluster
-from tests.support.scenarios.virtual_cluster import FAST_DELAYS, NAMESPACE
-from unmoor.cloud.catalog.instance_types import ec2_types
-from unmoor.cloud.simulated.provider import SimulatedCloud
-from unmoor.model import kinds
-from unmoor.model.disruption import Disruption
+from tests.support.sim.simulated_cluster import LONG_DRAINS
+from unmoor.model import kinds, names
 from unmoor.policy.disruption.health import rollout
 from unmoor.policy.disruption.health.rollout import Stage
-from unmoor.runtime.operator import OperatorOptions
-from unmoor.sim.apiserver import ServerFeatures
-from unmoor.sim.environment import ControllerProcess, Environment
 from unmoor.sim.node.kubelet import READY
 
 POOL, REPLICAS, BAKE_S, TIMEOUT_S = "shop", 5, 60, 120
-SETTINGS = {
+SETTINGS = LONG_DRAINS | {
     "unmoor__driftBakeTime": f"{BAKE_S}s",
     "unmoor__disruptionHistoryLimit": "0",
     "unmoor__workloadMoveCooldown": "0s",
@@ -31,109 +21,63 @@ CRASHING = {"labels": {READY: "false"}}
 NEVER_READY = {"taints": [{"key": "example.com/booting", "effect": "NoSchedule"}]}
 
 
-class RolloutFleet:
-    """A NodePool with one pod on each node, and a budget of two nodes."""
-
-    def __init__(self, env, cluster):
-        self.env, self.cluster = env, cluster
-        self.commands = {}
-        env.server.observers.append(self._record)
-
-    def _record(self, resource, write):
-        if resource.kind == "Disruption":
-            command = msgspec.convert(write.obj, Disruption)
-            self.commands[command.uid] = command
-
-    @property
-    def store(self):
-        return self.cluster.unmoor.controller.store
-
-    @property
-    def sizes(self):
-        return [len(command.spec.nodes) for command in self.commands.values()]
-
-    @property
-    def nodes(self):
-        return {node.name for node in self.store.sorted(kinds.NODES)}
-
-    @property
-    def stage(self):
-        pool = self.store.node_pool(POOL)
-        state = rollout.get_rollout(self.store, pool, self.env.clock.now())
-        return state and state.stage
-
-    async def idle(self, delay_s):
-        await self.env.clock.sleep(delay_s)
-
-    async def patch(self, body):
-        await self.env.api.patch(kinds.NODE_POOLS.ref(POOL), body)
-
-    async def edit(self, edition, labels=(), taints=()):
-        metadata = {"labels": {"edition": edition, READY: None} | dict(labels)}
-        template = {"metadata": metadata, "spec": {"startupTaints": list(taints)}}
-        await self.patch({"spec": {"template": template}})
-
-    async def wait(self, is_done, within_s=1200):
-        for _ in range(within_s):
-            if is_done():
-                return
-            await self.idle(1)
-            self.cluster.unmoor.raise_if_crashed()
-        raise AssertionError((self.stage, [c.status for c in self.commands.values()]))
-
-    async def wait_until_rolled(self, edition):
-        def get_editions():
-            return [n.metadata.labels.get("edition") for n in self.store.sorted(kinds.NODES)]
-
-        await self.wait(lambda: get_editions() == [edition] * REPLICAS)
-        await self.cluster.wait_for_pods(POOL, "web", REPLICAS)
-
-    async def restart(self):
-        await self.cluster.unmoor.kill()
-        await self.cluster.unmoor.start()
-        await self.idle(1)
-
-    async def halt(self, **template):
-        await self.edit("bad", **template)
-        await self.wait(lambda: self.stage is Stage.HALTED)
-        return await self.cluster.eventually(
-            "the event", lambda: self.cluster.events("RolloutHalted", POOL)
-        )
+async def start(cluster, pod_spec=None, **settings):
+    """Run unmoor on a pool with one pod on each node, and a budget of two nodes."""
+    disruption = {"budgets": [{"nodes": "2"}], "consolidateAfter": "0s"}
+    pool = v1_manifests.node_pool(POOL, disruption=disruption)
+    pool["spec"]["template"]["spec"]["requirements"] = [
+        requirement(names.INSTANCE_TYPE, "m5.large")
+    ]
+    ref, web = objects.deployment("web", namespace=POOL, replicas=REPLICAS)
+    container = {"name": "web", "image": "web", "resources": {"requests": {"cpu": "1500m"}}}
+    web["spec"]["template"]["spec"] = {"containers": [container], **(pod_spec or {})}
+    cluster.create(
+        objects.namespace(POOL),
+        (kinds.NODE_CLASSES.ref("default"), v1_manifests.ec2_node_class()),
+        (kinds.NODE_POOLS.ref(POOL), pool),
+        (ref, web),
+    )
+    await cluster.start(**SETTINGS | settings)
+    await cluster.until(lambda: cluster.count_ready() == REPLICAS)
+    await cluster.run_for(30)
 
 
-@asynccontextmanager
-async def running_fleet(*others, pod_spec=None, **settings):
-    types = {t.name: t for t in ec2_types() if t.name == "m5.large"}
-    async with Environment(
-        0,
-        cloud=lambda api: SimulatedCloud(api, tuple(types.values())),
-        types=types,
-        delays=FAST_DELAYS,
-        features=ServerFeatures(karpenter_api="v1"),
-    ) as env:
-        unmoor = ControllerProcess(env, OperatorOptions(namespace=NAMESPACE, lease=None))
-        cluster = ScenarioCluster(env.api, env.clock, env.cloud, unmoor, None)
-        pool = v1_manifests.node_pool(POOL, disruption={"budgets": [{"nodes": "2"}]})
-        pool["spec"]["disruption"]["consolidateAfter"] = "0s"
-        ref, web = objects.deployment("web", namespace=POOL, replicas=REPLICAS)
-        container = {"name": "web", "image": "web", "resources": {"requests": {"cpu": "1500m"}}}
-        web["spec"]["template"]["spec"] = {"containers": [container], **(pod_spec or {})}
-        await cluster.apply(
-            objects.namespace(NAMESPACE),
-            objects.settings(
-                NAMESPACE, **{k: v for k, v in (SETTINGS | settings).items() if v is not None}
-            ),
-            objects.namespace(POOL),
-            (kinds.NODE_CLASSES.ref("default"), v1_manifests.ec2_node_class()),
-            (kinds.NODE_POOLS.ref(POOL), pool),
-            *others,
-            (ref, web),
-        )
-        await unmoor.start()
-        await cluster.wait_for_pods(POOL, "web", REPLICAS)
-        fleet = RolloutFleet(env, cluster)
-        await fleet.idle(30)
-        try:
-            yield fleet
-        finally:
-            await unmoor.stop()
+def list_sizes(cluster):
+    """Return the number of nodes of each command so far."""
+    return [len(command.spec.nodes) for command in cluster.commands.values()]
+
+
+def get_nodes(cluster):
+    return set(cluster.get_names(kinds.NODES))
+
+
+def get_stage(cluster):
+    pool = cluster.view.node_pool(POOL)
+    state = pool and rollout.get_rollout(cluster.view, pool, cluster.env.clock.now())
+    return state and state.stage
+
+
+def patch(cluster, body):
+    cluster.server.patch(kinds.NODE_POOLS.ref(POOL), body)
+
+
+def edit(cluster, edition, labels=(), taints=()):
+    metadata = {"labels": {"edition": edition, READY: None} | dict(labels)}
+    template = {"metadata": metadata, "spec": {"startupTaints": list(taints)}}
+    patch(cluster, {"spec": {"template": template}})
+
+
+async def expect_rolled(cluster, edition):
+    def list_editions():
+        return [node["metadata"]["labels"].get("edition") for node in cluster.get_all(kinds.NODES)]
+
+    await cluster.until(lambda: list_editions() == [edition] * REPLICAS, 1200)
+    await cluster.until(lambda: cluster.count_ready() == REPLICAS, 60)
+
+
+async def halt(cluster, **template):
+    """Roll out a bad template, and return the messages of the events about the halt."""
+    edit(cluster, "bad", **template)
+    events = await cluster.until(lambda: cluster.list_events("RolloutHalted", POOL), 1200)
+    assert get_stage(cluster) is Stage.HALTED
+    return events

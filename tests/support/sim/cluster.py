@@ -3,13 +3,13 @@
 from __future__ import annotations
 
 import asyncio
-import functools
-from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
+from collections.abc import AsyncIterator, Callable, Sequence
 from contextlib import asynccontextmanager
 from random import Random
-from typing import Any, ParamSpec
+from typing import Any
 
 from tests.support.builders import node_manifest
+from tests.support.virtual_time import until
 from unmoor.cloud.catalog.instance_types import ec2_types
 from unmoor.cloud.simulated.provider import SimulatedCloud
 from unmoor.model import kinds
@@ -24,23 +24,8 @@ from unmoor.sim.apiserver.client import DirectApi
 from unmoor.sim.controller import ControllerContext, SimController
 from unmoor.sim.node.kubelet import HOLLOW_LABEL
 
-P = ParamSpec("P")
 TYPES_BY_NAME = {instance_type.name: instance_type for instance_type in ec2_types()}
 DEFAULT_TIMEOUT_S = 3600.0
-POLL_INTERVAL_S = 0.25
-
-
-def in_virtual_time(test: Callable[P, Awaitable[None]]) -> Callable[P, None]:
-    """Run an async test in virtual time."""
-
-    @functools.wraps(test)
-    def run(*args: P.args, **kwargs: P.kwargs) -> None:
-        async def main() -> None:
-            await test(*args, **kwargs)
-
-        virtual_time.run(main())
-
-    return run
 
 
 class Cluster:
@@ -83,11 +68,7 @@ class Cluster:
 
     async def until(self, probe: Callable[[], Any], within_s: float = DEFAULT_TIMEOUT_S) -> Any:
         """Wait until ``probe`` is truthy, and return its value."""
-        deadline = self.now_s + within_s
-        while not (value := probe()):
-            assert self.now_s < deadline, f"still {value!r} after {within_s} s"
-            await self.wait(POLL_INTERVAL_S)
-        return value
+        return await until(self.server, probe, within_s)
 
     async def create(self, resource: Resource[Any], name: str, spec: JSON, **metadata: Any) -> JSON:
         namespace = "default" if resource.is_namespaced else ""
