@@ -8,13 +8,6 @@ from random import Random
 
 import pytest
 from msgspec.structs import replace
-from tests.support.sim.simulated_cluster import (
-    BESIDE,
-    LONG_DRAINS,
-    POOL,
-    STANDALONE,
-    SimulatedCluster,
-)
 
 from tests.support.builders import moment
 from tests.support.devices import POD_CLAIMS, resource_slice
@@ -29,6 +22,13 @@ from tests.support.sim import (
     replacement_bugs,
 )
 from tests.support.sim.engine_bugs import BuggyEngine
+from tests.support.sim.simulated_cluster import (
+    BESIDE,
+    LONG_DRAINS,
+    POOL,
+    STANDALONE,
+    SimulatedCluster,
+)
 from unmoor.lifecycle.step import Step
 from unmoor.model import handover, kinds, names
 from unmoor.runtime.middleware import ApiMiddleware
