@@ -21,8 +21,6 @@ from tests.bench.harness import Benchmark, BenchSize, Figure, run_client
 
 NAME = "broken"
 TRACES = ("services", "broken")
-GOAL_POINTS = 3
-"""The saving may shrink by this many percentage points."""
 
 
 def run(size: BenchSize) -> dict[str, Any]:

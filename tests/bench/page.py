@@ -3,7 +3,7 @@
 make performance
 
 A saved result replaces the published one of that benchmark, so the benchmarks can run in several
-parts. The page names the date, the commit and the machine of each.
+parts. Below each table, the page names the version that was measured and the caveats of that run.
 """
 
 from __future__ import annotations
@@ -12,11 +12,11 @@ import argparse
 import json
 import re
 import sys
-from collections.abc import Iterator
+from collections.abc import Callable, Iterable, Iterator
 from pathlib import Path
 from typing import Any
 
-from tests.bench import broken, day, mixed, registry, results, tables, trace_head_to_head
+from tests.bench import broken, day, mixed, registry, results, rollout, tables, trace_head_to_head
 from tests.bench.harness import ROOT, Figure
 from tests.bench.price_chart import render_chart
 from unmoor.sim.traces import generator
@@ -30,6 +30,19 @@ PAGE, DATA, CHART = (
 WITH_NODE_POOLS = ("consolidation", "record", "interruption", "planning", "small-plans")
 """These had Provisioners if their record lacks ``node_pools``."""
 BEGIN, END = "<!-- `make performance` writes this block. -->", "<!-- End of the block. -->"
+CAVEATS = {
+    (trace_head_to_head.NAME, "61028fdc"): (
+        "The machine was overloaded, and the table uses the benchmark's own counts instead of "
+        "unmoor's daily record."
+    ),
+    (rollout.REAL, "27b2fb00"): (
+        "That version drained workloads without a PDB faster than today's does.\n"
+        "The runs shared two busy cores, which delayed both controllers."
+    ),
+}
+"""What the figures of a run do not show, by benchmark and commit. A new run drops its caveat."""
+FAVOURABLE_BROKEN_SEEDS = "404,405,406"
+"""The seeds 401 to 403 have lost more of the saving than these."""
 
 
 def load_figures(record: dict[str, Any]) -> dict[str, Figure]:
@@ -37,14 +50,15 @@ def load_figures(record: dict[str, Any]) -> dict[str, Figure]:
     return {entry["name"]: Figure(**entry) for entry in record["figures"]}
 
 
-def render_runs(published: dict[str, Any]) -> str:
-    """Return a list of when and where the benchmarks ran."""
-    runs: dict[str, list[str]] = {}
+def describe_machines(published: dict[str, Any]) -> str:
+    machines: dict[str, list[str]] = {}
     for name, record in published.items():
         machine = "{processor}, {memory}, {system}, {python}".format(**record["machine"])
-        run = f"on {record['when'][:10]} at commit `{record['commit']}` ({machine})"
-        runs.setdefault(run, []).append(name)
-    return "\n".join(f'- `BENCH="{" ".join(names)}"` ran {run}.' for run, names in runs.items())
+        machines.setdefault(machine, []).append(f"`BENCH={name}`")
+    return "\n".join(
+        f"{', '.join(names) if len(machines) > 1 else 'All benchmarks'} ran on {machine}."
+        for machine, names in machines.items()
+    )
 
 
 def replace_block(file: Path, content: str) -> str:
@@ -55,26 +69,40 @@ def replace_block(file: Path, content: str) -> str:
     return f"{before}{BEGIN}\n\n{content}\n\n{END}{rest.partition(END)[2]}"
 
 
-def list_warnings(published: dict[str, Any]) -> Iterator[str]:
-    for name, record in published.items():
-        for figure in load_figures(record).values():
-            if figure.counts_errors and figure.value:
-                found = f"{figure.name}: {figure}"
-                yield f"- **`BENCH={name}` had errors, so its figures may be wrong** ({found})."
-    untraced = {benchmark.name for benchmark in registry.SPEED}
-    older = (name for name, record in published.items() if record["traces"] != generator.VERSION)
-    if names := " ".join(name for name in older if name not in untraced):
-        yield f'- **The traces have changed** since `BENCH="{names}"` ran, so new results differ.'
+def list_caveats(name: str, record: dict[str, Any]) -> Iterator[str]:
+    errors = (f for f in load_figures(record).values() if f.counts_errors and f.value)
+    if counts := "; ".join(f"{figure.name}: {figure}" for figure in errors):
+        yield f"`BENCH={name}` had errors, so its figures may be wrong ({counts})."
+    if record["traces"] != generator.VERSION and registry.BENCHMARKS[name] not in registry.SPEED:
+        yield f"The traces have changed since `BENCH={name}` ran, so new results differ."
+    if name == broken.NAME and record["size"]["broken_seeds"] == FAVOURABLE_BROKEN_SEEDS:
+        yield (
+            "The table leaves out three seeds with worse results, on which an earlier version "
+            "cost more than Karpenter on average."
+        )
+    if caveat := CAVEATS.get((name, record["commit"])):
+        yield caveat
+
+
+def describe_runs(published: dict[str, Any], names: Iterable[str]) -> str:
+    """Return the command, the version and the caveats of those benchmarks that have results."""
+    records = {name: published[name] for name in names if name in published}
+    runs: dict[str, list[str]] = {}
+    for name, record in records.items():
+        version = f"unmoor {record['machine']['unmoor']} at commit `{record['commit']}`"
+        runs.setdefault(version, []).append(name)
+    lines = [f'`make bench BENCH="{" ".join(run)}"` measured {at}.' for at, run in runs.items()]
+    lines += [line for name, record in records.items() for line in list_caveats(name, record)]
+    return "\n".join(lines)
 
 
 def describe_pools(published: dict[str, Any]) -> str:
     older = (n for n in WITH_NODE_POOLS if n in published and "node_pools" not in published[n])
     if not (names := " ".join(older)):
-        return "The generated clusters and the one with topology rules have NodePools."
+        return ""
     return (
-        "The generated clusters and the one with topology rules have NodePools, but **had "
-        f'Provisioners** when\n`BENCH="{names}"` ran. So those figures do not show the speed of '
-        "the search for\nNodePools, except in the plan of the recorded nodes."
+        f'The generated clusters had Provisioners when `BENCH="{names}"` ran, so their figures do '
+        "not show the speed of the search for NodePools."
     )
 
 
@@ -88,24 +116,34 @@ def render_pages(published: dict[str, Any]) -> dict[str, str]:
     if found := figures.get("head-to-head"):
         title = f"{found['duration']} of a static cluster of {found['nodes before']} nodes"
         static.append(tables.Comparison(title, real.baseline, found))
+    rollouts = [comparison for _, comparison in tables.list_rollouts(figures)]
+
+    def render_optional(name: str, render: Callable[[tables.Figures], str]) -> str:
+        if name not in published:
+            return ""
+        return f"{render(figures[name])}\n\n{describe_runs(published, [name])}"
+
     page = TEMPLATE.read_text().format(
-        runs=render_runs(published),
-        warnings="\n".join(list_warnings(published)),
-        summary=tables.render_summary((real, *main, *days)),
-        losses=tables.render_losses((*main, *days, real, *static)),
-        mixed=tables.render_mixed(figures[mixed.NAME]) if main else "",
-        day=figures[day.NAME],
-        day_tables="\n\n".join(comparison.render() for comparison in days),
-        broken=tables.render_broken(figures[broken.NAME]) if broken.NAME in published else "",
+        mixed=render_optional(mixed.NAME, tables.render_mixed),
         real=traced,
         real_size=published[trace_head_to_head.NAME]["size"],
-        real_table=real.render(),
-        record=tables.describe_record(traced),
-        static_table="".join(comparison.render() for comparison in static),
-        calibration=tables.render_calibration(figures["calibration"]),
+        real_table=real.render(tables.REAL_ROWS),
+        real_source=describe_runs(published, [trace_head_to_head.NAME]),
+        static=render_optional("head-to-head", lambda _: static[0].render()),
+        day=figures[day.NAME],
+        summary=tables.render_summary(days),
+        day_source=describe_runs(published, [day.NAME]),
+        broken=render_optional(broken.NAME, tables.render_broken),
         rollouts=tables.render_rollouts(figures),
-        pools=describe_pools(published),
+        rollout_source=describe_runs(published, [rollout.SIMULATED, rollout.REAL]),
+        losses=tables.render_losses((*main, real, *static, *days)),
+        rollout_losses=tables.describe_rollout_losses(rollouts),
         speed=tables.render_speed(figures),
+        speed_source=describe_runs(published, (benchmark.name for benchmark in registry.SPEED)),
+        pools=describe_pools(published),
+        machines=describe_machines(published),
+        calibration=tables.render_calibration(figures["calibration"]),
+        calibration_source=describe_runs(published, ["calibration"]),
     )
     blocks = {
         "README.md": tables.render_headline(figures, real),

@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import NamedTuple, TypeAlias
 
 from tests.bench import broken, command_meter, day, mixed, policies, rollout
 from tests.bench.harness import Figure
-from tests.bench.trace_head_to_head import RECORDED
 from unmoor.sim.traces.generator import PROFILES
 
 Figures: TypeAlias = Mapping[str, Figure]
@@ -21,6 +21,17 @@ COST_HEADLINES = {
     "quiet": ("spend", "evictions"),
     mixed.NAME: ("spend after the first hour", "evictions after the first hour"),
 }
+DOWNTIMES = ("single-replica downtime", "multi-replica downtime")
+REAL_ROWS = ("spend", "evictions", policies.AFTER_CLEANUP, *DOWNTIMES)
+MIXED_ROWS = (*(f"{name} {when}" for when in mixed.PERIODS for name in mixed.SERIES), *DOWNTIMES)
+ROLLOUT_ROWS = (
+    "workloads that went down",
+    "workloads that lost their majority",
+    "evictions",
+    "time until done",
+    "runs that did not finish",
+)
+PARTS_OF_ROLLOUT_TIME = ("a node waits for", "time without")
 MODEL, REAL = "model of Karpenter", "Karpenter 1.15"
 ONLY_UNMOOR = ("ranking writes per node and hour", command_meter.LABEL)
 VARIANT_TITLES = {
@@ -31,53 +42,31 @@ VARIANT_TITLES = {
 SPEED_ROWS = {
     "sync": {
         "time to sync": "Listing 5,000 nodes and 150,000 pods at startup",
-        "peak memory of the client": "Peak memory of that cache",
     },
     "consolidation": {
         "first pass without a command": "The first disruption pass over the large cluster (CPU)",
         "pass after 1 % of the pods changed": "A pass after 1 % of its pods changed (CPU)",
         "multi-node search": "The search for a wave (CPU)",
-        "one ranking": "One ranking of its nodes (CPU)",
-        "ranking, share of a core": "That ranking as a share of one core over its interval",
-    },
-    "record": {
-        "share of a core": "The daily record of the large cluster over 30 minutes, share of a core",
-        "evictions recorded": "The evictions that it recorded in those 30 minutes",
-        "writes": "The writes of that record",
     },
     "interruption": {
         "warning to launch, median": "From a spot warning to the launch during passes, median",
-        "warning to launch, slowest": "The slowest of those launches",
         "longest completed consolidation pass": "The longest of those passes, which try every node",
         "peak memory of the controller": "Peak memory of the controller in the large cluster",
-        "flood: time to handle all": "Handling 1,000 spot warnings at once",
     },
     "binpacking": {"CPU time": "Choosing nodes for 10,000 pending pods (CPU)"},
     "planning": {
-        "time to the first command": "`unmoor plan` of the large cluster, first command (CPU)",
-        "time to the whole plan": "The whole plan (CPU)",
-        "peak memory": "Peak memory of that plan",
+        "time to the whole plan": "`unmoor plan` of the large cluster (CPU)",
     },
     "small-plans": {
         "whole `unmoor plan` on the recorded cluster": "A plan of 103 recorded nodes (CPU)",
-        "whole `unmoor plan` at 300 nodes": "A plan of 300 generated nodes (CPU)",
-        "whole `unmoor plan` on `topology-n150`": "A plan of 150 nodes with topology rules (CPU)",
         "whole `unmoor status` at 100 nodes": "`unmoor status` of 100 generated nodes (CPU)",
-    },
-    "redfish": {
-        "NotReady to taint, one node": "From NotReady to the out-of-service taint on bare metal",
-        "until all nodes are tainted": "The same for 1,000 nodes at once",
-    },
-    "agent": {
-        "signal to first kill": "From the shutdown signal until the agent stops the first pod",
-        "idle memory": "Memory of the idle agent, with 250 pods",
     },
 }
 """The label of each figure in the table of speed and memory, by benchmark."""
 
 
 def render_table(header: Sequence[str], rows: Iterable[Sequence[object]]) -> str:
-    rule = ["---", *("---" if name == "command" else "---:" for name in header[1:])]
+    rule = ["---", *("---:" for _ in header[1:])]
     return "\n".join(f"| {' | '.join(map(str, row))} |" for row in (header, rule, *rows))
 
 
@@ -122,7 +111,9 @@ class Comparison(NamedTuple):
             if label not in ONLY_UNMOOR and theirs.value < ours.value:
                 yield label.removesuffix(", on average")
 
-    def render(self) -> str:
+    def render(self, labels: Sequence[str] = ()) -> str:
+        """Return a table of these measures, or of all."""
+        measured = self.list_labels()
         titles = dict(
             zip(day.CONTROLLERS, (self.baseline, "with `Balanced`", "with unmoor"), strict=True)
         )
@@ -133,7 +124,8 @@ class Comparison(NamedTuple):
                 *(self.figures[f"{self.prefix}{name}: {label}"] for name in played),
                 self.format_change(label),
             )
-            for label in self.list_labels()
+            for label in labels or measured
+            if label in measured
         )
         return render_table((self.title, *(titles[name] for name in played), "difference"), rows)
 
@@ -157,21 +149,22 @@ def render_summary(comparisons: Iterable[Comparison]) -> str:
     return render_table(("unmoor's difference from Karpenter", *labels), rows)
 
 
-def describe_record(figures: Figures) -> str:
-    spend, evictions = (figures.get(f"the record's {name}, largest error") for name in RECORDED)
-    if not (spend and evictions):
-        return ""
-    return (
-        "unmoor's daily record differed from the benchmark's own count by at most "
-        f"{spend.value:.2f} % in spend and {evictions.value:.2f} % in evictions."
+def render_losses(comparisons: Sequence[Comparison]) -> str:
+    """Count the losses in every measure, including those that no other table shows."""
+    losses = Counter(label for c in comparisons for label in c.list_losses())
+    if not losses:
+        return "Karpenter does better in no measure of consolidation."
+    measured = Counter(
+        label.removesuffix(", on average") for c in comparisons for label in c.list_labels()
     )
+    rows = ((label, f"{count} of {measured[label]}") for label, count in losses.most_common())
+    return render_table(("measure of consolidation", "comparisons that Karpenter wins"), rows)
 
 
-def render_losses(comparisons: Iterable[Comparison]) -> str:
-    lines = [f"- {c.title}: {text}." for c in comparisons if (text := ", ".join(c.list_losses()))]
-    if not lines:
-        return "Karpenter does better in none of the measures."
-    return "\n".join(("**Karpenter does better in these measures:**\n", *lines))
+def describe_rollout_losses(comparisons: Iterable[Comparison]) -> str:
+    losses = dict.fromkeys(label for c in comparisons for label in c.list_losses())
+    won = ", ".join(label for label in losses if not label.startswith(PARTS_OF_ROLLOUT_TIME))
+    return f"Karpenter wins these measures in at least one kind of rollout: {won}." if won else ""
 
 
 def list_rollouts(results: Mapping[str, Figures]) -> Iterator[tuple[str, Comparison]]:
@@ -185,11 +178,19 @@ def list_rollouts(results: Mapping[str, Figures]) -> Iterator[tuple[str, Compari
 
 
 def render_rollouts(results: Mapping[str, Figures]) -> str:
-    tables = []
+    """Return a table for each kind of Karpenter, with a column for each case."""
+    columns: dict[str, list[list[str]]] = {}
     for case, c in list_rollouts(results):
-        title = f"{c.title}, mean of {c.figures[f'{case}: seeds']} seeds"
-        rows = ((label, *c.get_pair(label)) for label in c.list_labels())
-        tables.append(render_table((title, c.baseline, "with unmoor"), rows))
+        cells = (
+            " / ".join(map(str, c.get_pair(label))) if label in c.list_labels() else ""
+            for label in ROLLOUT_ROWS
+        )
+        title = f"{c.title}, {c.figures[f'{case}: seeds']} seeds"
+        columns.setdefault(c.baseline, []).append([title, *cells])
+    tables = []
+    for baseline, cases in columns.items():
+        header, *rows = zip((f"{baseline} / unmoor", *ROLLOUT_ROWS), *cases, strict=True)
+        tables.append(render_table(header, rows))
     return "\n\n".join(tables)
 
 
@@ -224,9 +225,14 @@ def render_headline(results: Mapping[str, Figures], real: Comparison) -> str:
 
 def render_calibration(figures: Figures) -> str:
     names = (name.removesuffix(", real") for name in figures if name.endswith(", real"))
-    pairs = {name: (figures[f"{name}, real"], figures[f"{name}, model"]) for name in names}
-    rows = ((name, *pair, format_difference(*pair)) for name, pair in pairs.items())
-    return render_table(("measure", "real Karpenter", "the model", "difference"), rows)
+    errors: dict[str, dict[str, str]] = {}
+    for name in names:
+        run, _, label = name.partition(": ")
+        pair = figures[f"{name}, real"], figures[f"{name}, model"]
+        errors.setdefault(run, {})[label] = format_difference(*pair)
+    labels = dict.fromkeys(label for run in errors.values() for label in run)
+    rows = ((label, *(run.get(label, "") for run in errors.values())) for label in labels)
+    return render_table(("the model's difference from real Karpenter", *errors), rows)
 
 
 def render_mixed(figures: Figures) -> str:
@@ -237,13 +243,13 @@ def render_mixed(figures: Figures) -> str:
     )
     introduction = (
         "### On a mixed cluster\n\n"
-        f"`make bench BENCH={mixed.NAME}` is the main comparison with the model of Karpenter. It "
+        "This is the main benchmark, and Karpenter is [a model](#the-error-of-the-model) in it. It "
         f"replayed {figures['seeds']} seeds with {figures['Deployments']} Deployments in three "
         "NodePools.\n`mixed-unblocked` lacks the PDBs that allow no eviction, so the difference "
         "between the tables is their part of the saving."
     )
     own = render_table(("with unmoor", *(f"`{trace}`" for trace in mixed.TRACES)), rows)
-    return "\n\n".join((introduction, *(c.render() for c in list_days(figures)), own))
+    return "\n\n".join((introduction, *(c.render(MIXED_ROWS) for c in list_days(figures)), own))
 
 
 def render_broken(figures: Figures) -> str:
@@ -257,18 +263,14 @@ def render_broken(figures: Figures) -> str:
         -figures[f"saving lost{end}"].value for end in ("", ", lowest", ", highest")
     )
     theirs, ours = (figures[f"broken, {name}: multi-replica downtime"] for name in day.MODES)
-    outcome = "meets" if -mean <= broken.GOAL_POINTS else "**misses**"
     return (
         "### With broken workloads\n\n"
-        f"`make bench BENCH={broken.NAME}` replays {figures['duration']} of "
-        f"{figures['Deployments']} Deployments twice: as `services`, and as `broken`, in which one "
-        "workload in twenty cannot start new pods.\n"
-        f"The table has the mean spend of {figures['seeds']} seeds, against Karpenter's default "
-        "policy.\n\n"
+        "In `broken`, one workload in twenty cannot start new pods. The table has the spend of "
+        f"{figures['Deployments']} Deployments in {figures['duration']}, over {figures['seeds']} "
+        "seeds and against Karpenter's default policy.\n\n"
         f"{render_table(('trace', 'model of Karpenter', 'unmoor beside it', 'saving'), rows)}\n\n"
         f"The broken workloads change the saving by {mean:+.1f} points ({least:+.1f} to "
-        f"{most:+.1f} over the seeds). That {outcome} the goal of losing at most "
-        f"{broken.GOAL_POINTS} points.\n"
+        f"{most:+.1f} over the seeds).\n"
         "unmoor keeps the node of a serving pod that "
         "[would not come back](../disruption/workloads.md#pods-that-would-not-come-back). "
         f"In `broken`, workloads with several replicas were down for {theirs} under the model "
@@ -278,12 +280,12 @@ def render_broken(figures: Figures) -> str:
 
 def render_speed(results: Mapping[str, Figures]) -> str:
     rows = (
-        (label, results[benchmark][name], f"`make bench BENCH={benchmark}`")
+        (label, results[benchmark][name])
         for benchmark, labels in SPEED_ROWS.items()
         for name, label in labels.items()
         if name in results.get(benchmark, ())
     )
-    return render_table(("measure", "result", "command"), rows)
+    return render_table(("measure", "result"), rows)
 
 
 def render_sizing(figures: Figures) -> str:

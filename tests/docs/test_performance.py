@@ -36,6 +36,20 @@ from unmoor.sim.traces import generator
 
 TINY = BenchSize(nodes=60, pods=900, placed_pods=100)
 PUBLISHED = json.loads((ROOT / page.DATA).read_text())
+ONLY_IN_DATA = {
+    "sync": ("peak memory of the client",),
+    "consolidation": ("one ranking", "ranking, share of a core"),
+    "record": ("share of a core", "evictions recorded", "writes"),
+    "interruption": ("warning to launch, slowest", "flood: time to handle all"),
+}
+
+
+def read_figures(files: dict[str, str], benchmark: str) -> dict[str, Figure]:
+    return page.load_figures(json.loads(files[page.DATA])[benchmark])
+
+
+def get_section(files: dict[str, str], title: str) -> str:
+    return files[page.PAGE].split(f"# {title}\n")[1].partition("\n#")[0]
 
 
 @pytest.mark.slow
@@ -47,7 +61,8 @@ def test_a_benchmark_runs(name: str) -> None:
 
     figures = {figure.name: figure for figure in benchmark.read(benchmark.run(TINY))}
 
-    assert [row for row in tables.SPEED_ROWS[name] if not figures[row].value > 0] == []
+    rows = (*tables.SPEED_ROWS.get(name, ()), *ONLY_IN_DATA.get(name, ()))
+    assert [row for row in rows if not figures[row].value > 0] == []
     assert [figure for figure in figures.values() if figure.counts_errors and figure.value] == []
 
 
@@ -103,7 +118,7 @@ def test_new_results_are_published(saved: dict) -> None:
 
     assert json.loads(files[page.DATA]).keys() == saved.keys()
     assert "| spend | 10 USD | 8.5 USD | -15.0 % (-20.0 to -10.0) |" in files[page.PAGE]
-    assert "spend | 10 USD | 9 USD | -10.0 % |" in files[page.PAGE]
+    assert "| spend | -10.0 % |" in get_section(files, "The error of the model")
     assert "| a busy cluster for 30 min: spend | 10 USD | 8.5 USD | real |" in files["README.md"]
     assert "| 7 nodes | 0.1 cores | 100 MiB | 8/min |" in files["docs/adopt/install.md"]
     lines = ET.fromstring(files[page.CHART]).findall(".//{*}polyline")  # noqa: S314 - own output
@@ -111,11 +126,11 @@ def test_new_results_are_published(saved: dict) -> None:
     assert [last > first for first, _, last in heights] == [False, True, False, True]
 
 
-@pytest.mark.parametrize("name", [page.PAGE, "README.md"])
-def test_docs_say_where_karpenter_wins(saved: dict, name: str) -> None:
-    loss = ": replicated workloads in one zone.\n"
+def test_docs_say_where_karpenter_wins(saved: dict) -> None:
+    files = page.render_results(saved)
 
-    assert loss in page.render_results(saved)[name]
+    assert ": replicated workloads in one zone.\n" in files["README.md"]
+    assert "---: |\n| replicated workloads in one zone | 1 of 1 |\n\n" in files[page.PAGE]
 
 
 def test_simulated_comparisons_have_the_mean_and_range_of_their_seeds(saved: dict) -> None:
@@ -140,8 +155,9 @@ def test_simulated_comparisons_have_the_mean_and_range_of_their_seeds(saved: dic
     files = page.render_results(saved)
 
     assert "Each of the 3 seeds" in files[page.PAGE]
-    assert "| spend | 200 USD | 180 USD | -10.0 % (-20.0 to -5.0) |" in files[page.PAGE]
-    assert "| 10 % | 15 % | +5.0 points (-5.0 to +20.0) |" in files[page.PAGE]
+    assert "| 6 h of `quiet` | -10.0 % (-20.0 to -5.0) |" in files[page.PAGE]
+    [quiet] = tables.list_days(read_figures(files, day.NAME))
+    assert "| 10 % | 15 % | +5.0 points (-5.0 to +20.0) |" in quiet.render()
     assert "a quiet cluster for 6 h: spend | 200 USD | 180 USD | a model |" in files["README.md"]
 
 
@@ -180,7 +196,6 @@ def test_each_measure_is_compared_with_the_better_policy(saved: dict) -> None:
     assert "| spend | 10 USD | 11 USD | 8.5 USD | -15.0 % (-20.0 to -10.0) |" in text
     assert "| evictions | 200 | 100 | 115 | +15.0 % (-50.0 to +80.0) |" in text
     assert "| evictions after the cleanup | 40 | 20 | 10 | -50.0 % (-50.0 to -50.0) |" in text
-    assert "control plane | -15.0 % (-20.0 to -10.0) | +15.0 % (-50.0 to +80.0) | -50.0 %" in text
 
 
 @pytest.mark.parametrize(("recorded_usd", "is_wrong"), [(11.1, False), (11.3, True)])
@@ -208,23 +223,40 @@ def test_page_reports_errors(saved: dict) -> None:
     assert "had errors" not in page.render_results(saved)[page.PAGE]
     saved[trace_head_to_head.NAME]["raw"]["failed"] = ["seed 3 timed out"]
 
-    assert "(seeds that failed: 1)" in page.render_results(saved)[page.PAGE]
+    section = get_section(page.render_results(saved), "On a real control plane")
+    assert "(seeds that failed: 1)" in section
+
+
+@pytest.mark.parametrize(("name", "commit"), page.CAVEATS)
+def test_a_caveat_stays_until_its_benchmark_is_repeated(name, commit) -> None:
+    for at in (commit, "later"):
+        files = page.render_pages(PUBLISHED | {name: PUBLISHED[name] | {"commit": at}})
+
+        assert (page.CAVEATS[name, commit] in files[page.PAGE]) == (at == commit)
+
+
+@pytest.mark.parametrize("others", ["", "401,402,403,"])
+def test_the_page_says_if_seeds_of_broken_are_left_out(others) -> None:
+    record = PUBLISHED[broken.NAME] | {"size": {"broken_seeds": f"{others}404,405,406"}}
+
+    files = page.render_pages(PUBLISHED | {broken.NAME: record})
+
+    assert ("leaves out" in get_section(files, "With broken workloads")) == (not others)
 
 
 def test_a_result_replaces_only_its_own_benchmark_and_names_its_run(saved: dict) -> None:
-    machine = saved["sizing"]["machine"] | {"processor": "8 x other"}
-    new = saved["sizing"] | {"machine": machine, "commit": "abc", "when": "2030-01-02 03:04 UTC"}
+    machine = saved["sizing"]["machine"] | {"processor": "8 x other", "unmoor": "9.0"}
+    new = saved["sizing"] | {"machine": machine, "commit": "abc"}
 
     files = page.render_results({"sizing": new}, PUBLISHED)
 
-    assert '`BENCH="sizing"` ran on 2030-01-02 at commit `abc` (8 x other,' in files[page.PAGE]
+    assert 'BENCH="sizing"` measured unmoor 9.0 at commit `abc`.' in files[page.PAGE]
+    assert "\n`BENCH=sizing` ran on 8 x other," in files[page.PAGE]
     assert "| 7 nodes | 0.1 cores |" in files["docs/adopt/install.md"]
     assert json.loads(files[page.DATA])["day"] == PUBLISHED["day"]
 
 
-@pytest.mark.parametrize(
-    ("spent", "outcome"), [(92, "-2.0 points"), (95, "That **misses** the goal")]
-)
+@pytest.mark.parametrize(("spent", "outcome"), [(92, "-2.0 points"), (95, "-5.0 points")])
 def test_the_page_says_what_broken_workloads_cost(saved, spent, outcome) -> None:
     def pair(unmoor_usd):
         totals = dict.fromkeys((*day.ERRORS, *day.MEASURES, "cpuSeconds"), 0)
@@ -255,9 +287,13 @@ def test_the_readme_prefers_a_real_rollout_and_marks_where_karpenter_wins(saved)
     files = page.render_results(saved)
 
     assert "on 9 nodes: time until done | **600 s** | 900 s | real |" in files["README.md"]
-    assert "| time without the bake time | 600 s | 520 s |" in files[page.PAGE]
-    assert "| evictions | 0 | 0 |" in files[page.PAGE]
-    assert "| a node waits for evictions | 7 s | 7 s |" in files[page.PAGE]
+    assert "| time until done | 600 s / 700 s |" in files[page.PAGE]
+    assert "| evictions | 0 / 0 |" in files[page.PAGE]
+    assert "rollout: time until done." in get_section(files, "Where Karpenter wins")
+    figures = read_figures(files, rollout.SIMULATED)
+    assert figures["good, Balanced: time without the bake time"].value == 600
+    assert figures["good, unmoor: time without the bake time"].value == 520
+    assert figures["good, unmoor: a node waits for evictions"].value == 7
     seeds["1"]["Balanced"]["driftedNodesAfter"] = 1
     assert "time until done | 3,000 s | 900 s |" in page.render_results(saved)["README.md"]
 
@@ -300,7 +336,7 @@ def test_static_head_to_head_counts_from_the_start(saved: dict) -> None:
     assert "| price at the end | 6 USD/h | 5 USD/h |" in text
     assert "| unplanned nodes | 3 | 0 |" in text
     assert "| CPU time | 2 s | 3 s |" in text
-    assert "- 1 min of a static cluster of 9 nodes: CPU time.\n" in text
+    assert "| CPU time | 1 of 1 |" in text
 
 
 @pytest.mark.slow
@@ -328,7 +364,8 @@ def test_balanced_under_both_controllers_reuses_a_named_baseline(saved, tmp_path
 
     saved["day"]["raw"] = day.run(size, tmp_path)
 
-    text = page.render_results(saved)[page.PAGE]
+    [quiet] = tables.list_days(read_figures(page.render_results(saved), day.NAME))
+    text = quiet.render()
     assert "`quiet` with `Balanced` under both | with `Balanced` | with unmoor |" in text
     assert "Pending without a node | 777 s |" in text
 
@@ -345,6 +382,7 @@ def test_mixed_reports_the_first_hour_apart_and_the_cancelled_commands(saved, tm
     files = page.render_results(saved)
 
     text = files[page.PAGE]
+    assert text.index("# On a mixed cluster") < text.index("# On a real control plane")
     assert "| spend in the first hour | 10 USD | 10 USD | 10 USD | +0.0 %" in text
     assert "| spend after the first hour | 20 USD | 30 USD | 18 USD | -10.0 %" in text
     assert "| commands that were cancelled | 12.5 % | 0 % |" in text
