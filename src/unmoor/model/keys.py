@@ -109,6 +109,12 @@ STATE_KEYS = (
     KeySpec(names.SHUTTING_DOWN, NODE, "The machine is shutting down.", _TAINT),
     KeySpec(names.DISRUPTION, NODE, "It names the command that acts on the node."),
     KeySpec(names.CORDONED, NODE, "It names the command or the operation that cordoned the node."),
+    KeySpec(
+        names.VOLUNTARY_DISRUPTION,
+        NODE,
+        "In standalone mode, it says that the node is `expired` or `drifted`. Any other value "
+        "counts as another controller's, and blocks expiration, drift and repair.",
+    ),
     KeySpec(names.ZONE_OUTAGES, NODE, "It records when zones failed. Remove it to forget that."),
     KeySpec(names.WAITING_SINCE, NODE, "The deadline of a wait was announced at this time."),
     KeySpec(names.STATUS_CHECK_FAILED, NODE, "A status check has been failing since this time."),

@@ -2,6 +2,11 @@
 
 A partial drain ends the phase Launching. The nodes that go have lost no pod by then, so their drain
 can still be validated or cancelled once the room has been made.
+
+The command is cancelled if its other pods no longer fit, if the partial drain outlasts
+``TIMEOUT_S``, or if the taint is removed. For the next six hours, no room is made for the pods of
+the nodes that were to go. For one hour, the evicted workloads and the partly drained nodes are left
+out of partial drains too.
 """
 
 from __future__ import annotations

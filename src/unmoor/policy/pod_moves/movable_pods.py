@@ -2,6 +2,11 @@
 
 Such an eviction removes no node by itself, and the command may still be cancelled afterwards. So it
 takes only a stateless replica that stops quickly, and whose workload keeps serving without it.
+
+A pod stays if it has running work, a grace period of over two minutes, a finalizer, a resource
+claim, a required pod affinity or topology spread, or any volume other than a ConfigMap, Secret,
+projected or downward API volume. Critical pods stay too, as do those that should surge or that
+tolerate the cordon.
 """
 
 from __future__ import annotations

@@ -8,6 +8,10 @@ Real commands take fewer nodes or more time than assumed. In the last quarter of
 round therefore gets twice its time. A node goes before that quarter only if the plain rounds need
 it, and never before ``lifetime.get_max_lead_s``, so a pool that cannot keep up does not replace
 its new nodes at once. The schedule only makes nodes due, and every limit still applies to them.
+
+Pools take turns if they have the same topology key, and otherwise only as far as
+``unmoor.maxDisruptedNodes`` or ``unmoor.maxConcurrentCommands`` requires. A node that goes before
+its last quarter is never in its first quarter or its first 30 minutes.
 """
 
 from __future__ import annotations
