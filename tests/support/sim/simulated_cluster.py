@@ -54,6 +54,7 @@ BESIDE_MODEL = "beside-model"
 STANDALONE = "standalone"
 V1ALPHA5 = "v1alpha5"
 """Standalone, with Provisioners and Machines."""
+MODES = (BESIDE, BESIDE_MODEL, STANDALONE, V1ALPHA5)
 
 POOL = kinds.NODE_POOLS.ref("default")
 CONFIG_MAP = kinds.CONFIG_MAPS.ref(config.CONFIG_MAP_NAME, NAMESPACE)
@@ -70,6 +71,7 @@ class SimulatedCluster:
 
     def __init__(self, mode, *, types=EC2_TYPES, delays=FAST_DELAYS, evaluates_cel=False):
         """``types`` names the cloud's instance types. The stand-in has its own."""
+        assert mode in MODES, f"the mode {mode!r} is not one of {MODES}"
         self.mode, self.is_beside = mode, mode in {BESIDE, BESIDE_MODEL}
         self.types = stand_in.TYPES if mode == BESIDE else {n: TYPES_BY_NAME[n] for n in types}
         api = "v1alpha5" if mode == V1ALPHA5 else "v1"
@@ -130,11 +132,15 @@ class SimulatedCluster:
         if error is None:
             assert not problems, problems
             return
-        error.add_note(problems)
+        if problems:
+            error.add_note(problems)
+        if self.process is None:
+            error.add_note("unmoor had not started yet; it runs only after `await cluster.start()`")
         for command in self.get_all(kinds.DISRUPTIONS):
             error.add_note(f"{name_of(command)}: {get_status(command)}")
         for event in self.truth.all("Event"):
-            error.add_note(f"{event['reason']}: {event['message']}")
+            subject = "{kind} {name}".format_map(event["involvedObject"])
+            error.add_note(f"{event['reason']} on {subject}: {event['message']}")
 
     # The controller.
 
@@ -161,10 +167,15 @@ class SimulatedCluster:
         await process.start()
 
     def configure(self, **settings):
-        """Change settings, or remove those that are None. Write "__" for "." in the keys."""
+        """Change settings, or remove those that are None. Write "__" for "." in the keys.
+
+        A mistake fails the test. To give unmoor an invalid setting, patch ``CONFIG_MAP``.
+        """
         if not self.server.has(CONFIG_MAP):
             self.create(objects.settings(NAMESPACE))
         data = {key.replace("__", "."): value for key, value in settings.items()}
+        _, errors = config.read({key: value for key, value in data.items() if value is not None})
+        assert not errors, "\n".join(map(str, errors))
         self.server.patch(CONFIG_MAP, {"data": data})
 
     def plant(self, bug):
@@ -230,9 +241,10 @@ class SimulatedCluster:
 
         The stand-in launches it at once, and gives its node the same name.
         """
+        instance_type = instance_type or [*self.types][-1]
+        assert instance_type in self.types, f"{instance_type!r} is not one of {[*self.types]}"
         template = self.server.get(kinds.NODE_POOLS.ref(pool))["spec"]["template"]
-        offering = {names.INSTANCE_TYPE: instance_type or [*self.types][-1]}
-        offering[names.CAPACITY_TYPE] = names.ON_DEMAND
+        offering = {names.INSTANCE_TYPE: instance_type, names.CAPACITY_TYPE: names.ON_DEMAND}
         labels = template.get("metadata", {}).get("labels", {}) | {names.NODE_POOL: pool}
         meta = {"name": name, "labels": labels | offering}
         if self.mode != BESIDE:
@@ -362,6 +374,7 @@ class SimulatedCluster:
 
 def with_cluster(*modes, **options):
     """Run an async test in each of these modes, with a new cluster as its first argument."""
+    assert any(isinstance(mode, str) for mode in modes), "name a mode, as in @with_cluster(BESIDE)"
 
     def decorate(test):
         @virtual_time.in_virtual_time
