@@ -2,7 +2,7 @@
 
 Each invariant checks one of three outcomes, which ``outcomes`` assigns: no workload went down
 needlessly, every limit held, and every wait ended. An invariant that repeats a condition of the
-policy also repeats its faults, so tests of the policy check how a decision is made.
+policy also repeats its faults, so those conditions are left to the policy's own tests.
 
 ``audit`` attributes each write to a process, and ``ground_truth``, ``change_log`` and
 ``command_history`` keep the server's true state and its history. ``safety`` checks every write

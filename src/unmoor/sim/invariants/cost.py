@@ -61,7 +61,8 @@ class CostInvariant(WriteInvariant):
 
     With commitments, what nodes add to the bill grows with the usage of the others. The controller
     counts other commands as finished and may have a stale cache, so the old nodes are priced beside
-    every instance that it may have counted, and the replacements beside those that it must have.
+    every instance that it may have counted, and the replacements beside those that it must have
+    counted.
     """
 
     name = "no-bill-rises"

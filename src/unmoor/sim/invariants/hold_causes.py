@@ -1,7 +1,7 @@
 """A wait for failed nodes or pods ends soon after they have recovered.
 
 Unlike ``holds``, this is checked on every step, also while faults are injected. Which failures
-justify a hold is the policy's decision. Here, a hold is wrong only if nothing near it has failed.
+justify a hold is the policy's decision. A hold is reported only if no recent failure explains it.
 """
 
 from __future__ import annotations
@@ -75,7 +75,7 @@ class HoldCauseChecker:
                 yield f"{verdict.subject} is held without a cause: {verdict.message}"
 
     def is_settled(self) -> bool:
-        """Return False while a hold is reported whose failure is over."""
+        """Return False while unmoor still reports a hold for a failure that has ended."""
         return self._truth.time_s() - self._outlasted_at > REPORT_INTERVAL_S
 
     def _get_shortage_end_s(self, name: str) -> float:

@@ -270,7 +270,7 @@ def _commands_are_finished(truth: GroundTruth) -> Iterator[LivenessGap]:
 
 
 def _no_node_is_overdue(truth: GroundTruth) -> Iterator[LivenessGap]:
-    """An empty node goes when its NodePool says so, unless it is protected.
+    """An empty node is removed after its NodePool's TTL or lifetime, unless it is protected.
 
     Failed replacements excuse nothing, since an empty node needs none.
     """

@@ -168,7 +168,7 @@ class TaintInvariant(_EvictionInvariant):
 
 
 class RecordInvariant(_EvictionInvariant):
-    """A workload that a cancelled command has displaced in vain is not soon displaced again.
+    """After a command is cancelled, its workloads are not displaced again for an hour.
 
     A user who deletes the cancelled Disruption allows another attempt.
     """
@@ -245,7 +245,7 @@ class RecoveryInvariant(WriteInvariant):
             self._awaited.pop(owner_uid(obj), None)
 
     def _leaves_too_few(self, pod: JSON, command: JSON) -> bool:
-        """A command does not owe a workload the pods that were unready before it began."""
+        """Pods that were unready before the command began do not count as missing."""
         uid = owner_uid(pod)
         moved = (*command["spec"].get("moved", ()), *get_status(command).get("moved", ()))
         before = [owner.get("ready", 0) for owner in moved if owner["uid"] == uid]

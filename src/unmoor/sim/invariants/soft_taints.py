@@ -1,4 +1,4 @@
-"""Soft taints do not outlast their purpose, and do not steer new pods to one node or zone.
+"""Soft taints stay only on leaving nodes, and do not steer new pods to one node or zone.
 
 A soft taint evicts no pod, so only those that remain once the cluster is at rest are checked.
 """
