@@ -9,11 +9,12 @@ from tests.support.builders import moment, node, node_pool
 from tests.support.lifecycle.disruption_controller import empty_node_claim
 from tests.support.lifecycle.environment import FakeEnvironment
 from tests.support.lifecycle.reconcilers import DISRUPTION
-from unmoor.lifecycle.disruption.events import describe_no_candidates
+from unmoor.lifecycle.disruption.events import describe_no_candidates, unreplaced_exclusion
 from unmoor.lifecycle.effects import Publish, publish
 from unmoor.lifecycle.node_claim import lease_gc
 from unmoor.lifecycle.status import settings
 from unmoor.lifecycle.step import MAX_EFFECTS, Step, join
+from unmoor.model import kinds
 from unmoor.model.cluster import ConfigMap, Lease
 from unmoor.model.config.settings import CONFIG_MAP_NAME, Settings
 from unmoor.model.core.meta import ObjectMeta, Ref
@@ -114,3 +115,15 @@ def test_circuit_breaker_is_reported_on_the_configured_config_map() -> None:
 
     refs = {event.regarding for event in env.events("DeprovisioningHeld")}
     assert {(ref.kind, ref.namespace, ref.name) for ref in refs} == {("ConfigMap", "ops", "ours")}
+
+
+def test_an_exclusion_keeps_the_cause_that_follows_long_names() -> None:
+    message = f"the surge of pod {'p' * 253} failed: an admission policy denied its replacement"
+    verdict = Verdict(
+        subject=kinds.NODES.ref("a"),
+        method=Method.LIFECYCLE,
+        reason=Reason.REPLACEMENT_FAILED,
+        message=message,
+    )
+
+    assert unreplaced_exclusion(verdict, ExclusionReason.REPLACEMENT_FAILED).message == message

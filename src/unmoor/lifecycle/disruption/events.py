@@ -114,7 +114,7 @@ def _pool_verdict(pool: NodePool, reason: Reason, message: str, event: str) -> V
 
 
 def unreplaced_exclusion(verdict: Verdict, reason: ExclusionReason) -> NodeExclusion:
-    return NodeExclusion(reason=reason, message=truncate_text(verdict.message))
+    return NodeExclusion(reason=reason, message=truncate_text(verdict.message, MAX_EXCLUSION_CHARS))
 
 
 def recovery_abandoned_verdict(command: Disruption, message: str) -> Verdict:
