@@ -52,7 +52,7 @@ class BenchSize(NamedTuple):
     mixed_deployments: int = 240
     baseline: str = "fd5f88e9"
     """The commit with which ``plan-speed`` and ``replay-speed`` compare this tree."""
-    broken_seeds: str = "404,405,406"
+    broken_seeds: str = "401,402,403,404,405,406"
     """Do not tune on these either."""
     broken_hours: float = 2.0
     broken_deployments: int = 40
