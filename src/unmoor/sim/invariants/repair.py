@@ -128,16 +128,19 @@ def may_delete_pod(history: CommandHistory, node: JSON, pod: JSON) -> bool:
     """Return whether a repair may delete the pod: it is under a PDB, it has been unready for a
     minute, and no pod on the node is ready that unmoor must have seen so.
 
-    On an unhealthy node, the ``terminationGracePeriod`` also ends the wait for a ready pod.
+    On an unhealthy node, the ``terminationGracePeriod`` also ends the wait for a ready pod, if its
+    PDB lacks healthy pods.
     """
     truth, tolerances = history.truth, history.tolerances
     commands = (c for c in history.commands_for_node(node) if uid_of(c) in history.validated_at)
-    has_pdb = any(pdb_selects(pdb, pod) for pdb in truth.all("PodDisruptionBudget"))
+    pdbs = [get_status(pdb) for pdb in truth.all("PodDisruptionBudget") if pdb_selects(pdb, pod)]
     starts = [history.validated_at[uid_of(c)] for c in commands if _is_repair(c)]
-    if not (has_pdb and starts):
+    if not (pdbs and starts):
         return False
     draining_s = truth.time_s() - min(starts) + 2 * tolerances.skew_s + 1
-    if draining_s >= (history.grace_period_s(node) or inf) and _is_unhealthy(truth, node):
+    is_overdue = draining_s >= (history.grace_period_s(node) or inf)
+    lacks_pods = all(pdb.get("currentHealthy", 0) < pdb.get("expectedPods", 0) for pdb in pdbs)
+    if is_overdue and lacks_pods and _is_unhealthy(truth, node):
         return True
     if has_condition(pod, "Ready"):
         return False

@@ -18,6 +18,7 @@ from typing import Any
 import msgspec
 
 from unmoor.model import names, usage_record
+from unmoor.model.config.settings import CONFIG_MAP_NAME
 from unmoor.model.config.timing import Timing
 from unmoor.model.core.meta import JSON, Ref
 from unmoor.model.kinds import Resource
@@ -108,9 +109,11 @@ def check_ownership(truth: GroundTruth, write: AuditedWrite, entry: WriteRecord)
 
 
 def records_alert_status(entry: WriteRecord) -> bool:
-    """Return whether the write changes the alert status on a ConfigMap, and no setting."""
+    """Return whether the write changes the alert status on the settings, and nothing else."""
     old, new = entry.old, entry.obj
     if old is None or new["kind"] != "ConfigMap" or old.get("data") != new.get("data"):
+        return False
+    if name_of(new) != CONFIG_MAP_NAME:
         return False
     changed = get_annotations(old).items() ^ get_annotations(new).items()
     return {key for key, _ in changed} == {names.ALERT_STATUS}
@@ -540,7 +543,9 @@ def _node_claim_deletion_is_justified(
         return
     if name_of(instance) in checker.interrupted or any(checker.history.deletions_by_command(entry)):
         return
-    if _count_missing_replicas(checker.truth, old) == 0:
+    # The node of a command is not beyond the replicas merely because its replacement exists.
+    is_in_command = any(names.DISRUPTION in get_annotations(node) for node in nodes)
+    if not is_in_command and _count_missing_replicas(checker.truth, old) == 0:
         return
     if replacements.is_abandoned(checker.truth, old):
         pods = [
