@@ -19,7 +19,7 @@ STAGES = (
 TABLE = tomllib.loads((Path(__file__).parents[1] / "tiers.toml").read_text())
 LISTED = {entry: stage for stage, entries in TABLE.items() for entry in entries}
 SHARING_KARPENTER = ("beside_faults", "beside_jobs", "beside_waves", "handover")
-"""These modules change nothing outside their own NodePools, so one cluster serves them all."""
+"""These modules leave nothing behind but workloads and NodePools, so one cluster serves them."""
 
 
 def shares_karpenter(nodeid):

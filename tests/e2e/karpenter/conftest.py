@@ -39,6 +39,8 @@ def shared_karpenter(tmp_path_factory):
 def karpenter(request, tmp_path_factory, has_node_lifecycle):
     if shares_karpenter(request.node.nodeid):
         shared, stop = request.getfixturevalue("shared_karpenter")
+        if shared.process.poll() is not None:  # A test has failed after it had stopped Karpenter.
+            shared.start()
         shared.delete_workloads_and_pools()
         yield shared
         *_, last = (item for item in request.session.items if shares_karpenter(item.nodeid))

@@ -27,7 +27,8 @@ def test_karpenter_keeps_an_empty_node_from_adopt_until_release(karpenter):
     assert adopted.returncode == 0, adopted.stderr
     plane.kubectl("delete", "deployment", "web")
 
-    query = ("events", "--field-selector=reason=DisruptionBlocked,involvedObject.name=web")
+    subject = "involvedObject.kind=NodePool,involvedObject.name=web"
+    query = ("events", f"--field-selector=reason=DisruptionBlocked,{subject}")
     karpenter.until(
         "event on the budget",
         lambda: any("Empty" in event["message"] for event in plane.get(*query)["items"]),

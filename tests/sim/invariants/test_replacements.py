@@ -168,10 +168,14 @@ def test_only_a_command_that_dropped_a_node_may_skip_a_replacement() -> None:
         assert len(harness.messages_for(NODE)) == violations
 
 
-@pytest.mark.parametrize(("name", "violations"), [("x", 0), ("y", 1)])
-def test_an_added_replacement_must_be_recorded_first(name, violations) -> None:
+@pytest.mark.parametrize(
+    ("method", "name", "violations"),
+    [("drift", "y", 0), ("drift", "z", 1), ("consolidation", "x", 1)],
+)
+def test_only_a_rollout_may_add_a_few_replacements(method, name, violations) -> None:
     harness = InvariantHarness()
-    create_command(harness, added={"replacements": [{"name": "x"}]})
+    create_command(harness, added={"replacements": [{"name": added} for added in "xyz"]})
+    harness.server.patch(DISRUPTIONS.ref("c"), {"spec": {"method": method}})
 
     create_replacement(harness, name)
 

@@ -51,6 +51,8 @@ class HoldCauseChecker:
         """By UID of a Ready node: its zone, and when it became Ready."""
         self._changed_at: dict[str, float] = {}
         """By workload UID or node name: when its pods, replicas or taints last changed."""
+        self._refused: set[str] = set()
+        """The UIDs of the workloads whose new pods were ever refused."""
         self._outlasted_at = -inf
         self._truth.tally.declare([INVARIANT])
         self._truth.server.observers.append(self._observe)
@@ -95,6 +97,8 @@ class HoldCauseChecker:
             ends += (self._changed_at.get(key, -inf) for key in (owner_uid(pod), name_of(node)))
             ends.append(self._failures.get(uid_of(node), ("", -inf))[1])
         for owner in (obj for kind in CONTROLLER_KINDS for obj in truth.all(kind)):
+            if uid_of(owner) not in owners | self._refused:
+                continue
             existing = (p for p in truth.pods_of(uid_of(owner)) if not is_deleting(p))
             if sum(map(is_workload, existing)) < owner["spec"].get("replicas", 1):
                 return inf
@@ -132,6 +136,8 @@ class HoldCauseChecker:
             self._changed_at |= dict.fromkeys(keys, now_s)
         elif obj.get("kind") in CONTROLLER_KINDS:
             self._changed_at[uid_of(obj)] = now_s
+            if has_condition(obj, "ReplicaFailure"):
+                self._refused.add(uid_of(obj))
         elif obj.get("kind") == "Node":
             self._record_node(entry, now_s)
 

@@ -1,11 +1,11 @@
-"""Invariant: repair takes only a node that is due, and only one of a pool at a time."""
+"""Invariant: repair takes only a node that is due, one per pool, and none in a wide outage."""
 
 from __future__ import annotations
 
 import json
 from collections.abc import Iterator
 from datetime import datetime
-from math import inf
+from math import ceil, inf
 
 from unmoor.model import duration, names
 from unmoor.model.core.meta import JSON
@@ -63,6 +63,7 @@ class RepairInvariant(WriteInvariant):
         rules = json.loads(get_annotations(pool).get(names.REPAIR, "[]"))
         if not self._may_seem_due(node, rules):
             yield f"node {name_of(node)} is not due for repair"
+        yield from self._check_outage(node, rules)
         staleness_s = self._history.tolerances.staleness_s
         for other in self._truth.all("Disruption"):
             is_rival = _is_repair(other) and is_active(other) and uid_of(other) != uid_of(command)
@@ -92,6 +93,20 @@ class RepairInvariant(WriteInvariant):
                 states[state] = (start_s, min(end_s, now_s))
             else:
                 states[state] = (start_s if end_s == inf else now_s, inf)
+
+    def _check_outage(self, node: JSON, rules: list[JSON]) -> Iterator[str]:
+        """Count only the faults that unmoor must have seen, among all nodes that it may count."""
+        cutoff_s = self._truth.time_s() - self._history.tolerances.staleness_s
+        members = [n for n in self._truth.all("Node") if pool_name(n) == pool_name(node)]
+        unhealthy = 0
+        for member in (member for member in members if not is_deleting(member)):
+            states = self._states.get(uid_of(member), {})
+            if states.get(STARTING, (0.0, 0.0))[1] >= cutoff_s:
+                continue
+            spans = (states.get(f"{rule['type']}={rule['status']}") for rule in rules)
+            unhealthy += any(span and span[0] < cutoff_s and span[1] == inf for span in spans)
+        if unhealthy > ceil(len(members) / 5) + 1:  # One more, for a node that has just gone.
+            yield f"{unhealthy} of the {len(members)} nodes of its pool are unhealthy"
 
     def _may_seem_due(self, node: JSON, rules: list[JSON]) -> bool:
         """A stale cache may show a state that has ended, and a skewed clock may add to its age."""

@@ -16,6 +16,7 @@ from unmoor.sim.invariants.ground_truth import (
     name_of,
     uid_of,
 )
+from unmoor.sim.invariants.methods import is_cost_driven
 
 
 def replacement_for(node_claim: JSON) -> str:
@@ -74,10 +75,13 @@ def _list_needed(command: JSON) -> list[str]:
 
 
 def list_replacements(command: JSON) -> list[JSON]:
-    """Return the planned replacements, and those that the command has added."""
+    """Return the planned replacements, and those that the command may have added.
+
+    Consolidation may add none, and other methods as many as they planned, or two.
+    """
     planned = command["spec"].get("replacements") or []
     added = (get_status(command).get("added") or {}).get("replacements") or []
-    return [*planned, *added]
+    return [*planned, *added[: 0 if is_cost_driven(command) else max(len(planned), 2)]]
 
 
 def get_moves(command: JSON) -> JSON:
