@@ -368,6 +368,6 @@ def test_a_replacement_leaves_its_zone_to_a_pod_that_waits_for_a_starting_node()
 
 
 def test_explain_says_why_a_node_passes_a_pdb_that_allows_nothing():
-    report = v1_dumps.read_report([*cluster(), strict_pdb()], "explain", "node/b")
+    report = v1_dumps.read_report([*cluster(), strict_pdb()], "explain", "node/b", "-v")
 
     assert "default/web allows the eviction once the pod's replacement is ready" in report

@@ -13,6 +13,7 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
+from unmoor.analysis import surge_advice
 from unmoor.policy.disruption.context import DisruptionContext
 from unmoor.policy.disruption.holds import table
 from unmoor.policy.disruption.holds.find import find_holds
@@ -21,6 +22,7 @@ from unmoor.policy.disruption.schedules import max_wait
 from unmoor.policy.disruption.selection import eligibility
 from unmoor.policy.disruption.types import Candidate
 from unmoor.policy.methods.registry import select_methods
+from unmoor.policy.termination import pdb_advice
 from unmoor.policy.verdict import NOT_APPLICABLE_REASONS, Ends, Hold, Method, Reason, Scope, Verdict
 
 _ENDS_OUTSIDE_TABLE = {
@@ -74,6 +76,20 @@ def list_node_holds(
             shared = {_get_key(h): h for h in find_holds(context, candidate.node_pool, table.RULES)}
             holds = [shared.get(_get_key(hold), hold) for hold in holds]
         yield NodeHolds(candidate, method, (*holds, *own), not trigger.is_blocking)
+
+
+def offer_surges(ctx: DisruptionContext, found: NodeHolds) -> NodeHolds:
+    """Give each PDB the remedy of the reports. That of the controller does not mention a surge."""
+
+    def advise(hold: Hold) -> Hold:
+        node, name = found.candidate.node.name, hold.evidence.get("budget")
+        if not name or not (blocked := surge_advice.find_blocked_pod(ctx, node, name)):
+            return hold
+        plain = pdb_advice.get_remedy(ctx.view, *blocked)
+        full = surge_advice.describe_pdb_remedy(ctx.view, *blocked)
+        return replace(hold, remedy=hold.remedy.replace(plain, full, 1))
+
+    return found._replace(holds=tuple(map(advise, found.holds)))
 
 
 def _get_key(hold: Hold) -> tuple[object, ...]:

@@ -8,8 +8,9 @@ from unmoor.model import handover, names
 from unmoor.model.core.pdb import PodDisruptionBudget
 from unmoor.model.core.pod import Pod
 from unmoor.model.state.snapshot import View
+from unmoor.policy.disruption.context import DisruptionContext
 from unmoor.policy.pod_moves import surge_eligibility
-from unmoor.policy.termination import pdb_advice
+from unmoor.policy.termination import drain, pdb_advice
 
 ACTION = f"annotate the Deployment with {names.SURGE}=true to start the new pod first"
 
@@ -48,6 +49,25 @@ def advise_on_pdb(view: View, pod: Pod, pdb: PodDisruptionBudget) -> tuple[str, 
     if not would_pass or pdb_advice.selects_leader(view, pod, pdb):
         return "", ""
     return describe_refusal(view, pod), (f", or {ACTION}" if can_offer(view, pod) else "")
+
+
+def describe_pdb_remedy(view: View, pod: Pod, pdb: PodDisruptionBudget) -> str:
+    """Return the remedy that every report gives for a PDB that keeps a node."""
+    return pdb_advice.get_remedy(view, pod, pdb) + advise_on_pdb(view, pod, pdb)[1]
+
+
+def find_blocked_pod(
+    ctx: DisruptionContext, node: str, pdb_name: object
+) -> tuple[Pod, PodDisruptionBudget] | None:
+    """Return the node's first pod that the PDB with this ``namespace/name`` keeps, and the PDB."""
+    blocked = (
+        (pod, pdb)
+        for pod in ctx.candidate_cache.get_counted_pods(node)
+        for pdb in ctx.candidate_cache.get_pdbs(pod)
+        if "/".join(pdb.key) == pdb_name and drain.is_pdb_exhausted(pdb, pod)
+        if not surge_eligibility.passes_pdb(ctx.view, pod, pdb)
+    )
+    return next(blocked, None)
 
 
 def describe_remedy(view: View, pod: Pod, decision: surge_eligibility.SurgeDecision) -> str:

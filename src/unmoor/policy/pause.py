@@ -101,7 +101,7 @@ def parse_end(text: str, now: datetime) -> datetime:
         end = _parse_local_time(text, now) or add_seconds(now, duration.parse_lenient(text))
     except duration.DurationError as error:
         if error.hint == duration.TOO_LONG_HINT:
-            remedy = "leave the option out to pause until you run `unmoor resume`"
+            remedy = "leave the option out to pause until you resume"
             raise ValueError(f"{shown} is too far away: {remedy}") from None
         hint = "use a value such as 2h, 18:00, '18:00 Europe/Berlin' or 2026-12-01T18:00:00Z"
         hint = error.hint if error.hint == duration.MONTH_HINT else hint

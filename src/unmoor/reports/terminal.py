@@ -15,6 +15,9 @@ import click
 
 from unmoor.model.formatting import escape_unprintable
 
+HEIGHT = 39
+"""One screen leaves a line for the next prompt in a terminal of 80 by 40."""
+
 
 def echo(text: str, *, err: bool = False) -> None:
     """Print a message of one or more lines to stdout, or with ``err`` to stderr."""

@@ -66,6 +66,7 @@ def test_the_cluster_status_advises_the_revert_instead_of_lifting_a_protection()
 
     status = run(wait_for_failure())
 
-    assert status.answer.startswith(f"The rollout of pool {POOL} is failing.")
+    assert status.answer.startswith(f"The rollout of pool {POOL} is failing: pod ")
+    assert "soon" not in {hold.ends for hold in status.holds if hold.rule == "rollout"}
     [hold] = (hold for hold in status.holds if hold.rule == "replicas")
     assert "revert it" in hold.remedy

@@ -16,7 +16,7 @@ from hack.data import halted_rollout
 from hack.docs import holds as holds_page
 from tests.support.app.kubectl_dumps import NOW, load_snapshot, obj
 from tests.support.app.kubectl_dumps import pod as running_pod
-from tests.support.app.rollouts import annotated, busy_node, drift_command, node_class, rolled_pool
+from tests.support.app.rollouts import annotated, busy_node, drift_command, dump, rolled_pool
 from tests.support.app.running_work import PROTECTED, after, settings
 from tests.support.app.v1_dumps import plan, run
 from tests.support.app.workloads import replica, unready
@@ -31,13 +31,6 @@ from unmoor.sim.apiserver.json_patch import merge
 
 POOL, OLD = rolled_pool(), busy_node("old", "Drifted")
 SATURDAY = '[{"days": ["sat"], "start": "02:00", "end": "04:00"}]'
-
-
-def dump(*items, listed=()):
-    header = {"takenAt": NOW, "listed": ["PodDisruptionBudget", *listed]}
-    done = obj("Pod", "done", {"namespace": "other"}, status={"phase": "Succeeded"})
-    items = [node_class(), done, *items]
-    return json.dumps({"apiVersion": "v1", "kind": "List", "unmoor": header, "items": items})
 
 
 def read(items, *command):

@@ -212,7 +212,7 @@ def test_json_has_every_fact_of_the_text(kind: str) -> None:
     for metadata in subjects[:: max(len(subjects) // 3, 1)]:
         path = filter(None, (kind.lower(), metadata.get("namespace"), metadata["name"]))
         call = f"explain {'/'.join(path)}"
-        text, document = run(call), json.loads(run(f"{call} -o json"))
+        text, document = run(f"{call} -v"), json.loads(run(f"{call} -o json"))
 
         # The time until a timestamp follows from the timestamp.
         facts = split_words(re.sub(r"Z \((in \w+|\w+ ago)\)", "Z", text)) - split_words(LABELS)

@@ -128,6 +128,13 @@ async def test_the_reason_stays_text_and_shows_in_explain_and_check(cluster, tar
     assert get_value(cluster, target).isprintable()
 
 
+@pytest.mark.parametrize("target", ["--all", "nodepool/default"])
+async def test_a_pause_names_the_command_that_ends_it(cluster, target):
+    paused = await run(cluster, "pause", target)
+
+    assert f"until you run `unmoor resume {target}`." in paused.stdout
+
+
 async def test_resume_lists_what_still_holds_disruption(cluster):
     add_pool(cluster, "batch")
     add_pool(cluster, "karpenters", is_adopted=False)

@@ -160,7 +160,7 @@ def test_a_bad_template_halts_its_rollout_until_it_is_resumed_or_fixed(karpenter
     set_template(beside, "halt", {"metadata": {"labels": {READY: "false"}}})
     resume = halt_rollout(beside, "halt", old)
     left = next(c for c in karpenter.claims("halt") if is_drifted(c))["status"]["nodeName"]
-    assert "is halted" in beside.cli("explain", f"node/{left}", f"--namespace={NAMESPACE}")
+    assert "is halted" in beside.cli("explain", "-v", f"node/{left}", f"--namespace={NAMESPACE}")
     assert (len(beside.commands(old)), count_old()) == (1, 2)
 
     beside.plane.kubectl(*resume)

@@ -45,6 +45,13 @@ def node_class(*images):
     return with_ready(obj("EC2NodeClass", "class", meta, spec=spec, status=status))
 
 
+def dump(*items, listed=()):
+    header = {"takenAt": NOW, "listed": ["PodDisruptionBudget", *listed]}
+    done = obj("Pod", "done", {"namespace": "other"}, status={"phase": "Succeeded"})
+    items = [node_class(), done, *items]
+    return json.dumps({"apiVersion": "v1", "kind": "List", "unmoor": header, "items": items})
+
+
 def busy_node(name, *conditions, pod_annotations=None, claim=None, **arguments):
     """Return a node, its NodeClaim with the current hashes and image, and a pod."""
     node, base = member(name, *conditions, **arguments)

@@ -117,9 +117,8 @@ def check_spent_budgets(cluster: CheckContext) -> Iterator[Finding]:
             message = (
                 f"NotReady nodes use up its {allowed[spent[0]].message} for: {join_limited(spent)}"
             )
-            fix = (
-                f"{budget_accounting.describe_not_ready(not_ready)}; or raise {pool.terms.budgets}"
-            )
+            fix = budget_accounting.describe_not_ready(cluster.view, not_ready)
+            fix += f"; or raise {pool.terms.budgets}"
             yield cluster.make_finding("node-budget-spent", pool.display_ref, message, fix, ready)
 
 

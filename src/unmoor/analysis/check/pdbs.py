@@ -115,7 +115,7 @@ def _check_exhausted(
     held = [pod for pod in ready if not surge_eligibility.passes_pdb(view, pod, pdb)]
     if not held and (ready or any(pod.is_released for pod in pods)):
         return
-    refusal, option = surge_advice.advise_on_pdb(view, held[0], pdb) if held else ("", "")
+    refusal = surge_advice.advise_on_pdb(view, held[0], pdb)[0] if held else ""
     if error := drain.get_sync_error(pdb, pods):
         message = f"its status cannot be computed ({error})"
         yield cluster.make_finding(
@@ -128,12 +128,21 @@ def _check_exhausted(
         message = f"minAvailable is {spec.min_available}, and {pods[0].name} is its only pod"
         relaxed = "maxUnavailable=1" if _has_scale(pods) else "minAvailable=0"
         fix = f"run 2 replicas with minAvailable=1, or accept downtime with {relaxed}"
-        fix = pdb_advice.through_manager(pdb, fix) + option
+        fix = _describe_fix(view, held, pdb, fix)
         yield cluster.make_finding("pdb-single-replica", name, message + refusal, fix, nodes)
     elif diagnosis := _explain_never_allows(pdb, pods, replicas):
         message, fix = diagnosis
-        fix = pdb_advice.through_manager(pdb, fix) + option
+        fix = _describe_fix(view, held, pdb, fix)
         yield cluster.make_finding("pdb-never-allows", name, message + refusal, fix, nodes)
+
+
+def _describe_fix(view: View, held: Sequence[Pod], pdb: PodDisruptionBudget, edit: str) -> str:
+    """Return the remedy of the other reports, followed by the values that would do."""
+    if not (held and pdb.needs_all_pods and pdb.status.expected_pods):
+        return pdb_advice.through_manager(pdb, edit)
+    remedy = surge_advice.describe_pdb_remedy(view, held[0], pdb)
+    link = "without a surge" if surge_advice.ACTION in remedy else "for example"
+    return f"{remedy}; {link}, {edit}"
 
 
 def _explain_never_allows(

@@ -4,11 +4,19 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
 
+from msgspec.structs import replace
+
 from unmoor.analysis import released_pods
 from unmoor.analysis.explain import gates, timing
 from unmoor.analysis.explain.schema import GateCheck, GateResult, GateSection
 from unmoor.lifecycle.termination import volume_detach
-from unmoor.lifecycle.termination.events import describe_eviction_priority, describe_stuck_pod
+from unmoor.lifecycle.termination.controller import drain_options
+from unmoor.lifecycle.termination.events import (
+    STALLED_S,
+    STRICT_PDB_STALLED_S,
+    describe_eviction_priority,
+    describe_stuck_pod,
+)
 from unmoor.model.config.settings import LAST_REPLICA_WAIT, RECOVERY_TIMEOUT
 from unmoor.model.core.meta import Key
 from unmoor.model.core.node import Node
@@ -28,7 +36,8 @@ from unmoor.policy.pod_moves.types import (
     MoveAction,
 )
 from unmoor.policy.rescheduling import eviction_order
-from unmoor.policy.termination import drain, forced_drain, voluntary_drain
+from unmoor.policy.termination import drain, forced_drain, reclaim, voluntary_drain
+from unmoor.policy.termination.pod_protection import check_do_not_disrupt, get_pod_protection
 from unmoor.policy.verdict import Reason
 
 
@@ -58,12 +67,14 @@ def _describe_surge(pdb: Key) -> str:
     return f"{'/'.join(pdb)} allows the eviction once the pod's replacement is ready (surge)"
 
 
-def build_pdb_gate(view: View, pod: Pod, *, offers_surge: bool = False) -> GateCheck:
+def build_pdb_gate(
+    view: View, pod: Pod, *, offers_surge: bool = False, may_surge: bool = True
+) -> GateCheck:
     """Return whether the pod's PDBs allow its eviction, directly or after a surge."""
     pdbs = drain.get_pdbs(view, pod)
     if not drain.is_blocked_by_pdbs(pod, pdbs):
         return GateCheck(gates.PDBS, GateResult.PASS, describe_allowed_evictions(view, [pod]))
-    if len(pdbs) == 1 and surge_eligibility.passes_pdb(view, pod, pdbs[0]):
+    if may_surge and len(pdbs) == 1 and surge_eligibility.passes_pdb(view, pod, pdbs[0]):
         return GateCheck(gates.PDBS, GateResult.PASS, _describe_surge(pdbs[0].key))
     message = drain.describe_pdb_block(view, pod, pdbs)
     if len(pdbs) > 1:
@@ -137,17 +148,65 @@ def list_start_gates(ctx: DisruptionContext, node: Node) -> Iterator[GateCheck]:
         yield build_start_gate(view, slowest)
 
 
-def _drain_gates(ctx: DisruptionContext, node: Node) -> Iterator[GateCheck]:
+def _plan_drain(ctx: DisruptionContext, node: Node) -> tuple[drain.DrainPlan, drain.DrainDeadline]:
     view = ctx.view
     deadline = drain.find_deadline(view, node)
     if deadline.at is None:
         deadline = forced_drain.get_deadline(view, node)
-    plan = drain.plan_drain(
-        view.pods_on(node.name),
-        ctx.moment,
-        timeouts=pods.get_stuck_timeouts(view),
-        deadline=deadline,
+    node_pods, timeouts = view.pods_on(node.name), pods.get_stuck_timeouts(view)
+    return drain.plan_drain(node_pods, ctx.moment, timeouts=timeouts, deadline=deadline), deadline
+
+
+def _list_pod_blockers(ctx: DisruptionContext, node: Node, pod: Pod) -> Iterator[GateCheck]:
+    view, options = ctx.view, drain_options(ctx.view, node)
+    is_reclaimed = reclaim.get_remaining_s(view, node, ctx.moment) is not None
+    if (options.is_node_claim or options.is_forced) and not is_reclaimed:
+        get_protection = get_pod_protection if options.is_forced else check_do_not_disrupt
+        if kept := get_protection(pod, ctx.moment):
+            name, reason = "pod annotations", str(Reason.DO_NOT_EVICT)
+            message = f'pod {"/".join(pod.key)} has the annotation "{kept.annotation}"'
+            yield GateCheck(name, GateResult.REFUSE, message, reason, kept.remedy, until=kept.until)
+    # No pod surges after a plain `kubectl delete node`.
+    may_surge = bool(node.disruption) or pod.is_released or not node.is_deleting
+    if (gate := build_pdb_gate(view, pod, may_surge=may_surge)).result is GateResult.REFUSE:
+        yield gate
+
+
+def find_drain_blocker(ctx: DisruptionContext, node: Node) -> GateCheck | None:
+    """Return what keeps a drain from finishing, or None while it is only waiting as usual."""
+    view, deleted_at = ctx.view, node.metadata.deletion_timestamp
+    command = view.disruption(node.disruption) if node.disruption else None
+    is_stalled = bool(command and command.stall)
+    age_s = ctx.moment.since_s(deleted_at) if deleted_at else 0.0
+    if not is_stalled and age_s < STRICT_PDB_STALLED_S:
+        return None
+    plan, deadline = _plan_drain(ctx, node)
+    # A command measures its own progress. In any other drain, a pod that is stopping shows it.
+    is_late = age_s >= STALLED_S and not (command or any(p.is_deleting for p in plan.waiting))
+    for pod in (pod for pod in plan.waiting if not pod.is_deleting):
+        is_strict = any(pdb.needs_all_pods for pdb in drain.get_pdbs(view, pod))
+        for gate in _list_pod_blockers(ctx, node, pod):
+            if is_stalled or is_late or is_strict or gate.reason != Reason.PDB_BLOCKED:
+                ends = [at for at in (gate.until, deadline.at) if at]
+                return replace(gate, until=min(ends, default=None))
+    if not is_late:
+        return None
+    if plan.waiting:
+        message = f"pod {'/'.join(plan.waiting[0].key)} has not been evicted"
+    elif volumes := volume_detach.pending_volumes(view, node):
+        message = f"its volumes are still attached ({join_limited(volumes)})"
+    else:
+        message = f"its finalizers remain ({join_limited(node.metadata.finalizers)})"
+    remedy = (
+        f"see the events in `kubectl describe node {node.name}`, and check that the controllers "
+        "of its finalizers are running"
     )
+    return GateCheck("drain", GateResult.REFUSE, message, remedy=remedy)
+
+
+def _drain_gates(ctx: DisruptionContext, node: Node) -> Iterator[GateCheck]:
+    view = ctx.view
+    plan, deadline = _plan_drain(ctx, node)
     yield GateCheck(
         "remaining pods",
         GateResult.REFUSE if plan.waiting else GateResult.PASS,
@@ -162,8 +221,8 @@ def _drain_gates(ctx: DisruptionContext, node: Node) -> Iterator[GateCheck]:
     for pod in plan.waiting:
         if pod.is_deleting:
             yield GateCheck("terminating", GateResult.INFO, "/".join(pod.key), until=pod.stops_by)
-        elif (gate := build_pdb_gate(view, pod)).result is GateResult.REFUSE:
-            yield gate
+        else:
+            yield from _list_pod_blockers(ctx, node, pod)
     yield from list_surge_gates(ctx, node)
     yield from _list_waiting_pods(ctx, node, plan.waiting)
     for unreadable in view.unreadable_pods_on(node.name):

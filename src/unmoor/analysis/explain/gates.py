@@ -31,8 +31,7 @@ from unmoor.policy.disruption.holds.types import Gate, HoldContext, Rule
 from unmoor.policy.disruption.schedules import budgets, windows
 from unmoor.policy.disruption.worth import objective
 from unmoor.policy.disruption.worth.removal import MIN_SAVINGS_SETTING
-from unmoor.policy.pod_moves import surge_eligibility
-from unmoor.policy.termination import drain, pdb_advice
+from unmoor.policy.termination import pdb_advice
 from unmoor.policy.verdict import Hold, Reason, Verdict
 
 # The trigger gate checks whether a method applies to the node, for example because it drifted.
@@ -163,8 +162,8 @@ def _get_budget_remedy(ctx: DisruptionContext, pool: NodePool, *, names_nodes: b
     if budgets.parse_budgets(pool)[1]:
         return ""  # The message says how to correct the budget.
     not_ready = budget_accounting.list_not_ready(ctx, pool.name) if names_nodes else []
-    note = f"; {budget_accounting.describe_not_ready(not_ready)}" if not_ready else ""
-    return f"raise the budget in {pool.terms.budgets}{note}"
+    first = f"{budget_accounting.describe_not_ready(ctx.view, not_ready)}; or " if not_ready else ""
+    return f"{first}raise the budget in {pool.terms.budgets}"
 
 
 def _get_window_remedy(pool: NodePool) -> str:
@@ -200,15 +199,8 @@ def add_pdb_remedy(
 
 
 def _explain_pdb(ctx: DisruptionContext, node: Node, gate: GateCheck) -> GateCheck:
-    view, cache = ctx.view, ctx.candidate_cache
-    explained = (
-        add_pdb_remedy(gate, view, pod, pdb)
-        for pod in cache.get_counted_pods(node.name)
-        for pdb in cache.get_pdbs(pod)
-        if "/".join(pdb.key) == gate.evidence.get("budget") and drain.is_pdb_exhausted(pdb, pod)
-        if not surge_eligibility.passes_pdb(view, pod, pdb)
-    )
-    return next(explained, gate)
+    blocked = surge_advice.find_blocked_pod(ctx, node.name, gate.evidence.get("budget"))
+    return add_pdb_remedy(gate, ctx.view, *blocked) if blocked else gate
 
 
 def build_gate(ctx: DisruptionContext, node: Node, name: str, verdict: Verdict) -> GateCheck:

@@ -253,6 +253,10 @@ def _explain_ineligible(ctx: DisruptionContext, node: Node, report: Explanation)
         report = replace(report, because=because, sections=(*report.sections, drain))
     if node.is_deleting or reasons & {Reason.BEING_DELETED, Reason.IN_DISRUPTION}:
         suffix = f": see unmoor explain disruption/{node.disruption}" if node.disruption else "."
+        if blocker := eviction.find_drain_blocker(ctx, node):
+            suffix = f", but its drain is stuck: {gates.summarize(blocker)}."
+            others = (gate for gate in report.because if gate.message != blocker.message)
+            report = replace(report, because=(blocker, *others))
         return replace(
             report, outcome="leaving", answer=f"Node {node.name} is being removed{suffix}"
         )

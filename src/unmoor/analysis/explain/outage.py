@@ -19,8 +19,8 @@ from unmoor.model.state.snapshot import View
 from unmoor.policy.shutdown import out_of_service_taint
 from unmoor.policy.shutdown.non_graceful import (
     LostNodeStatus,
+    describe_lost_remedy,
     describe_next_steps,
-    format_rescue_command,
     get_lost_node_status,
 )
 from unmoor.policy.shutdown.status import is_announced_by_kubelet
@@ -48,7 +48,7 @@ NOT_READY = OutageState(
 UNREACHABLE = OutageState(
     "lost",
     "is NotReady, and its kubelet has stopped reporting",
-    "bring the machine back, or power it off and run `{rescue}`",
+    "{rescue}",
 )
 OUT_OF_SERVICE = OutageState(
     "out-of-service",
@@ -98,7 +98,7 @@ def get_outage_state(node: Node) -> OutageState | None:
     else:
         state = NOT_READY
     return state._replace(
-        remedy=state.remedy.format(node=node.name, rescue=format_rescue_command(node))
+        remedy=state.remedy.format(node=node.name, rescue=describe_lost_remedy(node))
     )
 
 

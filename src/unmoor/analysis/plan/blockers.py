@@ -29,8 +29,7 @@ from unmoor.analysis.plan.schema import PlanBlocker, PlanDocument
 from unmoor.model import kinds, names
 from unmoor.model.config.settings import EVICT, SETTINGS
 from unmoor.model.core.meta import Key, Object
-from unmoor.model.core.pdb import PodDisruptionBudget, ignores_pdbs
-from unmoor.model.core.pod import Pod
+from unmoor.model.core.pdb import ignores_pdbs
 from unmoor.model.karpenter import node_pool
 from unmoor.model.karpenter.api import Origin
 from unmoor.model.karpenter.node_pool import NodePool
@@ -51,7 +50,7 @@ from unmoor.policy.disruption.worth import cooldown, objective, removal
 from unmoor.policy.disruption.worth.pool_limits import ALL_LIMITS
 from unmoor.policy.disruption.worth.savings import sum_usd
 from unmoor.policy.pod_moves import surge_eligibility
-from unmoor.policy.termination import drain, pdb_advice
+from unmoor.policy.termination import drain
 from unmoor.policy.verdict import Method, Reason, Verdict
 
 WORK_BUDGET = 50_000
@@ -336,11 +335,6 @@ def _collect_causes(
     return blocked, edits
 
 
-def _describe_pdb_remedy(view: Projection, pod: Pod, pdb: PodDisruptionBudget) -> str:
-    _, option = surge_advice.advise_on_pdb(view, pod, pdb)
-    return pdb_advice.get_remedy(view, pod, pdb) + option
-
-
 def _surge_causes(view: Projection, candidate: Candidate) -> Iterator[tuple[_Cause, _Edit]]:
     for pod in candidate.pods:
         if (decision := surge_eligibility.decide(view, pod)) and decision.keeps_node:
@@ -385,7 +379,9 @@ def _pod_causes(
             elif drain.is_pdb_exhausted(pdb, pod):
                 if surge_eligibility.passes_pdb(view, pod, pdb):
                     continue
-                remedy = remedies.setdefault(pdb.key, _describe_pdb_remedy(view, pod, pdb))
+                remedy = remedies.setdefault(
+                    pdb.key, surge_advice.describe_pdb_remedy(view, pod, pdb)
+                )
                 details = (Reason.PDB_BLOCKED, remedy)
             elif pdb in deadlocked:
                 details = (Reason.PDB_BLOCKED, "let the PDB allow more evictions at a time")
@@ -460,7 +456,7 @@ def _describe_budget_remedy(view: Projection, pool: NodePool) -> str:
     can_wait = closed and budgets.find_gap(closed, view.moment.wall)
     ctx = DisruptionContext(view, view.moment)
     if not closed and (not_ready := budget_accounting.list_not_ready(ctx, pool.name)):
-        return f"raise its budgets; {budget_accounting.describe_not_ready(not_ready)}"
+        return f"raise its budgets; {budget_accounting.describe_not_ready(view, not_ready)}"
     return "raise its budgets" + (", or wait for their schedule" if can_wait else "")
 
 

@@ -46,10 +46,11 @@ class RolloutFailure(NamedTuple):
         cause = f"it stays while the rollout is {self.state}"
         return [Hold(reason, cause, self.remedy, Ends.WITH_CAUSE), *others]
 
-
-def correct_remedy(hold: Hold) -> Hold:
-    """Advise a revert for a hold that follows from a failing rollout, instead of lifting it."""
-    return replace(hold, remedy=REVERT) if hold.rule != "rollout" and _is_symptom(hold) else hold
+    def correct(self, hold: Hold) -> Hold:
+        """Give a hold that follows from the failure the same remedy and end as the failure."""
+        is_caused = _is_symptom(hold) or hold.reason is Reason.COMMAND_RUNNING
+        ends = Ends.WITH_CAUSE if hold.ends is Ends.SOON else hold.ends
+        return replace(hold, remedy=self.remedy, ends=ends) if is_caused else hold
 
 
 def _is_symptom(hold: Hold) -> bool:

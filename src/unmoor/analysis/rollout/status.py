@@ -16,7 +16,7 @@ from unmoor.analysis.check.adoption import NO_CONTROLLER, START_CONTROLLER
 from unmoor.analysis.explain import gates
 from unmoor.analysis.explain.disruption import describe_state, describe_without_controller
 from unmoor.analysis.explain.focus import FocusedContext
-from unmoor.analysis.node_holds import list_node_holds, may_last, to_hold
+from unmoor.analysis.node_holds import list_node_holds, may_last, offer_surges, to_hold
 from unmoor.analysis.rollout import unmarked_drift
 from unmoor.analysis.rollout.failure import REVERT, RolloutFailure, find_failure
 from unmoor.analysis.rollout.schema import (
@@ -45,10 +45,11 @@ from unmoor.policy.disruption.holds.types import HoldContext
 from unmoor.policy.disruption.schedules import domains
 from unmoor.policy.methods import drift
 from unmoor.policy.pod_moves import workload_health
+from unmoor.policy.shutdown.non_graceful import describe_lost_remedy, needs_rescue
 from unmoor.policy.verdict import Ends, Hold, Method, Reason, Scope
 
 UNMOOR, KARPENTER = "unmoor", "karpenter"
-_REPAIR_REMEDY = f"{REVERT}; otherwise repair the node, or remove it with kubectl delete node"
+_REPAIR_REMEDY = "repair the node, or remove it with kubectl delete node"
 _AWAITING_TURN = (RolloutHold("it is waiting for its turn"),)
 _KARPENTERS_RULES = {
     rule.name for rule in table.select("do-not-disrupt", "pod-annotations", "pdbs")
@@ -207,7 +208,8 @@ def _list_nodes(
             state, found = progress
             if state is NodeProgress.DONE and name in faults:
                 message = f"it has the current template, but {faults[name]}"
-                hold = RolloutHold(message, remedy=failure.remedy if failure else _REPAIR_REMEDY)
+                remedy = failure.remedy if failure else _describe_repair(node)
+                hold = RolloutHold(message, remedy=remedy)
                 state, found = NodeProgress.BLOCKED, (hold,)
             listed.append(
                 RolloutNode(
@@ -219,11 +221,17 @@ def _list_nodes(
     return tuple(sorted(counted, key=lambda node: (node.zone, node.name)))
 
 
+def _describe_repair(node: Node | None) -> str:
+    remedy = describe_lost_remedy(node) if node and needs_rescue(node) else _REPAIR_REMEDY
+    return f"{REVERT}; otherwise {remedy}"
+
+
 def _find_own_holds(ctx: DisruptionContext, _pool: NodePool) -> dict[str, list[Hold]]:
     """Return what keeps unmoor from replacing each drifted node, by name, the widest first."""
     held = defaultdict[str, list[Hold]](list)
     for found in list_node_holds(ctx, Method.DRIFT):
-        by_scope = (hold for scope in Scope for hold in found.holds if hold.scope is scope)
+        holds = offer_surges(ctx, found).holds
+        by_scope = (hold for scope in Scope for hold in holds if hold.scope is scope)
         held[found.candidate.node.name] += by_scope
     # Only the search shows whether the pods fit elsewhere. Its command is not running, so the nodes
     # that it leaves out are only waiting for their turn.

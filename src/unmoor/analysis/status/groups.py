@@ -2,18 +2,20 @@
 
 from __future__ import annotations
 
-from collections.abc import Container, Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from math import inf
 from typing import NamedTuple
 
-from unmoor.analysis.node_holds import NodeHolds, list_node_holds, may_last
-from unmoor.analysis.rollout.failure import correct_remedy
+from msgspec.structs import replace
+
+from unmoor.analysis.node_holds import NodeHolds, list_node_holds, may_last, offer_surges
+from unmoor.analysis.rollout.failure import RolloutFailure
 from unmoor.analysis.status import limits
 from unmoor.analysis.status.schema import HoldGroup
 from unmoor.model.karpenter.node_pool import NodePool
 from unmoor.model.moment import MAX_TIME
 from unmoor.policy.disruption.context import DisruptionContext
-from unmoor.policy.disruption.holds import table
+from unmoor.policy.disruption.holds import pauses, table
 from unmoor.policy.disruption.holds.find import find_holds
 from unmoor.policy.disruption.holds.types import HoldContext
 from unmoor.policy.methods.registry import METHODS
@@ -59,12 +61,13 @@ def summarize_holds(
     ctx: DisruptionContext,
     pools: Sequence[NodePool],
     started_at: float = -inf,
-    failing: Container[str] = (),
+    failures: Mapping[str, RolloutFailure] = {},
+    broken_nodes: Mapping[str, str] = {},
 ) -> HoldSummary:
-    """``failing`` names the pools whose rollouts are failing or halted."""
+    """Both mappings are by pool. ``broken_nodes`` names a node that is down or does not drain."""
     names = {pool.name for pool in pools}
     nodes = [
-        limits.add_hold(ctx, found)
+        limits.add_hold(ctx, offer_surges(ctx, found))
         for spec in METHODS
         for found in list_node_holds(ctx, spec.method, started_at)
         if found.candidate.node_pool.name in names
@@ -74,12 +77,28 @@ def summarize_holds(
         for found in nodes
         for hold in found.holds
     ]
+    entries += _list_pool_entries(ctx, pools, started_at)
+    # The table reports only the narrowest pause, but the user has to end each of them.
+    for pause in pauses.check_cluster(HoldContext.for_pass(ctx)):
+        paused = [entry for entry in entries if entry.hold.reason is Reason.PAUSED]
+        entries += (e._replace(hold=replace(pause, rule=e.hold.rule)) for e in paused)
     grouped: dict[tuple[object, ...], list[_Entry]] = {}
-    for entry in (*entries, *_list_pool_entries(ctx, pools, started_at)):
-        hold = correct_remedy(entry.hold) if entry.pool in failing else entry.hold
-        key = hold.rule, hold.reason, hold.scope, hold.ends
+    for entry in entries:
+        hold = _correct(entry.hold, failures.get(entry.pool), broken_nodes.get(entry.pool))
+        is_pool_pause = hold.reason is Reason.PAUSED and hold.scope is Scope.POOL
+        key = hold.rule, hold.reason, hold.scope, hold.ends, is_pool_pause and entry.pool
         grouped.setdefault(key, []).append(entry._replace(hold=hold))
     return HoldSummary(nodes, tuple(map(_build_group, sorted(grouped.values(), key=_rank))))
+
+
+def _correct(hold: Hold, failure: RolloutFailure | None, broken_node: str | None) -> Hold:
+    """A budget that an incident uses up is not freed soon, and raising it is no remedy."""
+    is_budget = hold.reason in {Reason.BUDGET_EXHAUSTED, Reason.CONCURRENCY_LIMIT}
+    if is_budget and hold.ends in {Ends.SOON, Ends.WITH_CAUSE} and (failure or broken_node):
+        remedy = failure.remedy if failure else f"first solve the problem of node {broken_node}"
+        cause = hold.cause.partition("; ")[0]
+        return replace(hold, cause=cause, remedy=remedy, ends=Ends.WITH_CAUSE)
+    return failure.correct(hold) if failure else hold
 
 
 def _list_pool_entries(

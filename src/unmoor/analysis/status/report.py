@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterator, Sequence
 from math import inf
 
 from msgspec import UNSET
@@ -14,6 +14,7 @@ from unmoor.analysis.node_holds import NodeHolds
 from unmoor.analysis.partial_drains import list_recorded
 from unmoor.analysis.rollout.failure import RolloutFailure, find_failure
 from unmoor.analysis.status.groups import HoldSummary, describe_cause, summarize_holds
+from unmoor.analysis.status.incidents import WORKLOAD, find_node_incidents, list_incidents
 from unmoor.analysis.status.schema import (
     Activity,
     CommandStatus,
@@ -32,8 +33,6 @@ from unmoor.model.state.snapshot import View
 from unmoor.policy import observe_mode, ownership
 from unmoor.policy.disruption import expiry_forecast
 from unmoor.policy.methods.registry import METHODS
-from unmoor.policy.pod_moves import surge, workload_health
-from unmoor.policy.termination import stuck_instances
 from unmoor.policy.verdict import Ends, Reason, Scope
 
 _NOT_ACTING = {Reason.NOT_MANAGED, Reason.OBSERVED}
@@ -51,11 +50,13 @@ def build_status(view: View, moment: Moment, setup: Setup) -> StatusReport:
     since = setup.controller.leader_since
     started_at = moment.mono - moment.since_s(since) if since else -inf
     failures = dict(_find_rollout_failures(ctx, owned))
-    summary = summarize_holds(ctx, [*evaluated.values()], started_at, failures)
+    of_nodes = find_node_incidents(ctx)
+    broken = {node.node_pool_name: node.name for node, _ in reversed(of_nodes)}
+    summary = summarize_holds(ctx, [*evaluated.values()], started_at, failures, broken)
+    incidents = list_incidents(ctx, of_nodes, failures, summary.nodes)
     commands = tuple(_list_commands(view, setup.controller.state))
     problems = list_problems(view, moment.wall, setup)
-    problems += _list_node_problems(ctx, owned, failures)
-    problems += _list_late_surges(view, moment)
+    problems += _list_missed_expiries(view, moment, owned)
     statuses = sorted(
         _list_pools(view, setup, summary, set(evaluated)),
         key=lambda pool: (pool.owner != NO_OWNER, pool.owner != UNMOOR, -pool.nodes),
@@ -66,12 +67,18 @@ def build_status(view: View, moment: Moment, setup: Setup) -> StatusReport:
         # Karpenter ignores the holds that were found in its pools.
         groups = summary.groups if owned else ()
         state, answer = Activity.DISRUPTING, _answer_running(commands, groups)
-        if failing := next((name for name, failure in failures.items() if not failure.halt), ""):
-            answer = f"The rollout of pool {failing} is failing. {answer}"
     elif not owned:
         state, answer = Activity.INACTIVE, _answer_inactive(setup, statuses)
     else:
         state, answer = _answer_waiting(summary, owned)
+    if incidents:
+        headline = _answer_incidents(incidents)
+        if found:  # Nothing else may recover, or be true, until this problem is solved.
+            answer = f"{answer} {headline}"
+        else:  # A workload that is down does not explain what unmoor does.
+            answer = f"{headline} {answer}" if incidents[0].kind == WORKLOAD else headline
+        position = 1 if found else 0
+        problems[position:position] = incidents
     return StatusReport(
         state=state,
         answer=answer,
@@ -94,34 +101,12 @@ def _find_rollout_failures(
             yield pool.name, failure
 
 
-def _list_node_problems(
-    ctx: FocusedContext, owned: Sequence[NodePool], failures: Mapping[str, RolloutFailure]
+def _list_missed_expiries(
+    view: View, moment: Moment, owned: Sequence[NodePool]
 ) -> Iterator[SetupProblem]:
-    """Yield the broken nodes and those that will expire. No hold shows a node that is not due."""
-    view, moment = ctx.view, ctx.moment
-    for pool in owned:
-        if failure := failures.get(pool.name):
-            cause = f"the rollout of {pool.display_name} is {failure.state}: {failure.cause}"
-            yield SetupProblem("rollout", cause, failure.remedy)
-    for name, evidence in workload_health.StuckNodes(view, moment).find_all().items():
-        cause = f"node {name} is Ready, but {evidence}"
-        yield SetupProblem("node", cause, workload_health.STUCK_NODE_REMEDY)
-    for _, stuck in (
-        *stuck_instances.find_stuck(view, moment),
-        *stuck_instances.find_recorded(view),
-    ):
-        yield SetupProblem("termination", stuck.cause, stuck.remedy)
     for missed in expiry_forecast.find_missed(view, moment):
         if any(pool.name == missed.pool.name for pool in owned):
             yield SetupProblem("expiry", missed.cause, missed.remedy)
-
-
-def _list_late_surges(view: View, moment: Moment) -> Iterator[SetupProblem]:
-    """Give the remedy long before the surge times out."""
-    nodes = (node for node in view.present_nodes() if node.disruption)
-    for pod in (pod for node in nodes for pod in surge.list_released(view, node.name)):
-        if cause := surge.describe_problem(view, pod, moment):
-            yield SetupProblem("surge", cause, surge.describe_remedy(view, pod))
 
 
 def _list_commands(view: View, controller: ControllerState) -> Iterator[CommandStatus]:
@@ -188,11 +173,15 @@ def _answer_problems(problems: Sequence[SetupProblem]) -> tuple[Activity, str] |
     return None
 
 
+def _answer_incidents(incidents: Sequence[SetupProblem]) -> str:
+    cause, others = incidents[0].cause.partition("; ")[0].rstrip("."), len(incidents) - 1
+    more = f" See below for {pluralize(others, 'more problem')}." if others else ""
+    return f"{cause[0].upper()}{cause[1:]}.{more}"
+
+
 def _answer_running(commands: Sequence[CommandStatus], groups: Sequence[HoldGroup]) -> str:
     nodes = pluralize(sum(len(command.nodes) for command in commands), "node")
     answer = f"unmoor is running {pluralize(len(commands), 'command')} on {nodes}."
-    if commands[0].is_stalled:
-        return f"{answer} {commands[0].name}{commands[0].message.removeprefix('it')}."
     wide = (g for g in groups if g.nodes and g.scope != Scope.NODE and g.ends != Ends.SOON)
     group = next(wide, None)
     return f"{answer} Other nodes are held: {describe_cause(group)}." if group else answer

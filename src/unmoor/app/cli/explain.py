@@ -40,6 +40,12 @@ MAX_SUGGESTION_CANDIDATES = 5_000
     ),
 )
 @click.argument("target", metavar="OBJECT", nargs=-1, required=True)
+@click.option(
+    "-v",
+    "--verbose",
+    is_flag=True,
+    help="For a node, list every check, not only what fits one screen.",
+)
 @source_options
 @set_option
 @override_options
@@ -50,12 +56,14 @@ def explain(
     edits: tuple[str, ...],
     overrides: ShutdownOverrides,
     output: str,
+    *,
+    verbose: bool,
 ) -> None:
     """Explain why a node is kept or removed, or why a pod is unschedulable. Read-only.
 
     OBJECT is node/NAME, nodeclaim/NAME (or machine/NAME), pod/[NAMESPACE/]NAME, nodepool/NAME (or
-    provisioner/NAME), or disruption/NAME. The conclusion comes first, then every check in the
-    controller's order, with the fix and the expiry time of each blocker.
+    provisioner/NAME), or disruption/NAME. The conclusion comes first, then each blocker with its
+    fix and its expiry time.
 
     "shutdown node/NAME" shows the phases of the node's graceful shutdown and the pods that may be
     cut off, using the configuration that its agent reports or --config and the shutdown flags. For
@@ -98,7 +106,8 @@ def explain(
         if not is_shutdown:
             problems = list_problems(view, moment.wall, get_setup(snapshot))
             explanation = add_problems(explanation, subject, problems)
-        reports.print_explanation(snapshot, output, explanation)
+        is_brief = explanation.object.startswith("node/") and not (verbose or is_shutdown)
+        reports.print_explanation(snapshot, output, explanation, is_brief=is_brief)
         gc.freeze()  # This avoids a full collection just before exit.
 
 

@@ -150,7 +150,8 @@ def _format_change(change: PauseChange, now: datetime, *, is_dry_run: bool) -> l
     else:
         lines = [f"{subject} {be} {'already ' if is_unchanged else ''}{change.pause}"]
         if change.pause.until is None:
-            lines.append(f"  The pause {last} until you run unmoor resume.")
+            target = "--all" if change.target == CLUSTER else change.target
+            lines.append(f"  The pause {last} until you run `unmoor resume {target}`.")
         else:
             left_s = max((change.pause.until - now).total_seconds(), 0)
             lines.append(f"  The pause {end} in {format_rounded(left_s)}.")

@@ -22,7 +22,7 @@ from unmoor.app.cli.source_options import SourceOptions, read_snapshot, set_opti
     "--all",
     "shows_all",
     is_flag=True,
-    help="Print every pool, command and hold, not only what fits one screen.",
+    help="Print every problem, pool, command and hold, not only what fits one screen.",
 )
 @source_options
 @set_option
@@ -30,8 +30,8 @@ from unmoor.app.cli.source_options import SourceOptions, read_snapshot, set_opti
 def status(source: SourceOptions, edits: tuple[str, ...], output: str, *, shows_all: bool) -> None:
     """Show what unmoor is doing, and why nothing is happening. Read-only.
 
-    The answer comes first. Then follow the controller and its prices, the owner of each pool, the
-    running commands, and the holds with their ends and remedies, the most important first.
+    Problems come first, such as lost nodes, stuck drains and workloads that are down. Then follow
+    the owner of each pool, the running commands, the holds with their remedies, and the controller.
 
     It does not simulate where pods would go or what that would save: `unmoor explain node/NAME`
     and `unmoor plan` do. It exits with 0 whatever it finds, unless it cannot read the nodes.

@@ -119,6 +119,18 @@ def describe_next_steps(status: LostNodeStatus) -> tuple[str, ...]:
     return (*_describe_pods(status), *_describe_volumes(status))
 
 
+def needs_rescue(node: Node) -> bool:
+    return node.is_unreachable and not get_out_of_service_taints(node)
+
+
+def describe_lost_remedy(node: Node) -> str:
+    """Deleting the node first could start a second copy of a pod that is still running."""
+    return (
+        f"bring the machine back, or power it off and run `{format_rescue_command(node)}` before "
+        "you delete the node"
+    )
+
+
 def format_rescue_command(node: Node) -> str:
     """Return the ``unmoor rescue`` command for this node, with a suitable flag for confirming that
     it is powered off.

@@ -8,7 +8,7 @@ import textwrap
 from collections import Counter
 from collections.abc import Iterable, Iterator, Sequence
 from datetime import datetime
-from itertools import groupby
+from itertools import accumulate, chain, groupby
 
 import msgspec
 
@@ -40,6 +40,8 @@ MIN_WIDTH = 60
 MAX_WIDTH = 100
 MAX_FINDINGS_PER_RULE = 5
 """Applies unless ``--all`` is given."""
+MIN_BRIEF_LINES = 26
+"""Notes on the input leave at least this much of the screen to the explanation of a node."""
 _BAR_WIDTH = 30
 
 
@@ -47,28 +49,52 @@ def print_report(
     snapshot: ClusterSnapshot, output: str, report: object, lines: Iterable[str]
 ) -> None:
     """Print ``report`` as JSON or ``lines`` as text, followed by notes on the input."""
-    prices, warnings = format_price_book(snapshot.prices), snapshot.warnings()
-    if isinstance(report, ShutdownExplanation):
-        prices, warnings = ("", [w for w in warnings if w not in snapshot.price_notes])
-    source = snapshot.summary() | {"pricesText": prices, "warnings": warnings}
+    source = _describe_source(snapshot, report)
     if output == "json":
         print_json(msgspec.to_builtins(report) | {"input": source})
     else:
-        _print_text(source, lines)
+        head, foot = _format_source(source)
+        terminal.echo_lines(chain(head, lines, *foot))
 
 
-def print_explanation(snapshot: ClusterSnapshot, output: str, explanation: Explanation) -> None:
+def _describe_source(snapshot: ClusterSnapshot, report: object) -> JSON:
+    prices, warnings = format_price_book(snapshot.prices), snapshot.warnings()
+    if isinstance(report, ShutdownExplanation):
+        prices, warnings = ("", [w for w in warnings if w not in snapshot.price_notes])
+    return snapshot.summary() | {"pricesText": prices, "warnings": warnings}
+
+
+def print_explanation(
+    snapshot: ClusterSnapshot, output: str, explanation: Explanation, *, is_brief: bool = False
+) -> None:
     """Print an explanation. The text is rendered from the JSON, so it can hold no other facts."""
     decoded = msgspec.convert(msgspec.to_builtins(explanation), type(explanation))
-    print_report(snapshot, output, explanation, format_explanation(decoded, snapshot.moment.wall))
+    now = snapshot.moment.wall
+    if output == "json" or not is_brief:
+        print_report(snapshot, output, explanation, format_explanation(decoded, now))
+        return
+    head, foot = _format_source(_describe_source(snapshot, explanation))
+    blocks = [*_list_brief_blocks(decoded, now)]
+    height = terminal.HEIGHT - len(head) - 2  # The hint takes two lines.
+    body = _take_blocks(blocks, max(height - sum(map(len, foot)), MIN_BRIEF_LINES))
+    notes = _take_blocks(foot, height - len(body))
+    omitted = sum(map(len, (*blocks, *foot))) - len(body) - len(notes)
+    more = f"{pluralize(omitted, 'more line')} and " if omitted else ""
+    terminal.echo_lines((*head, *body, "", f"Add -v to see {more}the checks that passed.", *notes))
 
 
-def _print_text(source: JSON, lines: Iterable[str]) -> None:
+def _take_blocks(blocks: Sequence[list[str]], height: int) -> list[str]:
+    """Return the lines of the leading blocks that fit, and always those of the first."""
+    count = sum(total <= height for total in accumulate(map(len, blocks)))
+    return [*chain.from_iterable(blocks[: max(count, 1)])]
+
+
+def _format_source(source: JSON) -> tuple[list[str], list[list[str]]]:
+    """Return the lines before a report, and the paragraphs after it."""
     head = [] if source["isSafe"] else ["The input is incomplete: see the notes at the end.", ""]
     prices = f"; prices: {source['pricesText']}" if source["pricesText"] else ""
     origin = f"As of {source['at']}, from {source['source']}{prices}."
-    notes = [line for warning in source["warnings"] for line in wrap("Note: ", warning)]
-    terminal.echo_lines((*head, *lines, "", *wrap("", origin), *notes))
+    return head, [["", *wrap("", origin)], *(wrap("Note: ", note) for note in source["warnings"])]
 
 
 def wrap(prefix: str, text: str) -> list[str]:
@@ -87,22 +113,52 @@ def format_explanation(explanation: Explanation, now: datetime) -> Iterator[str]
     yield from wrap("", explanation.answer)
     if isinstance(explanation, ShutdownExplanation) and explanation.schedule is not None:
         yield from ("", *_format_shutdown_timeline(explanation.schedule))
-    if explanation.because:
-        yield from ("", "Why")
-    for gate in explanation.because:
-        yield from _format_gate("  - ", f"[{gate.name}] {gate.message}", gate, now)
+    yield from chain.from_iterable(_format_reasons("Why", explanation.because, now))
     for pod in explanation.unplaced:
         yield from _format_unschedulable(pod)
-    yield from ("", f"About {explanation.object}") if explanation.facts else ()
-    for name, text in explanation.facts.items():
-        yield from wrap(f"  {name:<13} ", text)
+    yield from _format_facts(explanation)
     width = max((len(g.name) for s in explanation.sections for g in s.gates), default=0)
     for section in (section for section in explanation.sections if section.gates):
         yield from _format_section(section, width, now)
+    yield from _format_moves(explanation)
+
+
+def _list_brief_blocks(explanation: Explanation, now: datetime) -> Iterator[list[str]]:
+    """Yield all but the passed checks, the most important first and each message once."""
+    yield wrap("", explanation.answer)
+    reasons = {(gate.message, gate.remedy): gate for gate in reversed(explanation.because)}
+    distinct = [gate for gate in explanation.because if reasons[gate.message, gate.remedy] is gate]
+    yield from _format_reasons("Why", sorted(distinct, key=lambda g: g.status == "n/a"), now)
+    shown = {gate.message for gate in distinct}
+    others = {
+        gate.message: gate
+        for section in explanation.sections
+        for gate in section.gates
+        if gate.status in {"BLOCKED", GateResult.INFO} and gate.message not in shown
+    }
+    yield from _format_reasons("Also", others.values(), now)
+    yield from ([*_format_unschedulable(pod)] for pod in explanation.unplaced)
+    yield [*_format_facts(explanation)]
+    yield [*_format_moves(explanation)]
+
+
+def _format_reasons(title: str, gates: Iterable[GateCheck], now: datetime) -> Iterator[list[str]]:
+    for index, gate in enumerate(gates):
+        lines = _format_gate("  - ", f"[{gate.name}] {gate.message}", gate, now)
+        yield [*lines] if index else ["", title, *lines]
+
+
+def _format_facts(explanation: Explanation) -> Iterator[str]:
+    yield from ("", f"About {explanation.object}") if explanation.facts else ()
+    for name, text in explanation.facts.items():
+        yield from wrap(f"  {name:<13} ", text)
+
+
+def _format_moves(explanation: Explanation) -> Iterator[str]:
     if explanation.moves:
         yield from ("", "Planned pod destinations")
     for dest in sorted(set(explanation.moves.values())):
-        yield f"  {dest}"
+        yield from wrap("  ", dest)
         yield from wrap(
             "    ", join_limited(pod for pod, target in explanation.moves.items() if target == dest)
         )
@@ -135,11 +191,11 @@ def _format_gate(prefix: str, text: str, gate: GateCheck, now: datetime) -> Iter
 
 def _format_unschedulable(pod: UnschedulablePod) -> Iterator[str]:
     if not pod.destinations:
-        yield f"  Closest destinations: unmoor explain pod/{pod.pod}"
+        yield from wrap("  ", f"Closest destinations: unmoor explain pod/{pod.pod}")
         return
-    yield from ("", f"Closest destinations for {pod.pod}, and why each does not fit")
+    yield from ("", *wrap("", f"Closest destinations for {pod.pod}, and why each does not fit"))
     for option in pod.destinations:
-        yield f"  {option.destination}"
+        yield from wrap("  ", option.destination)
         for missing in option.missing:
             yield from wrap("    - ", missing.message)
     counts = (f"{count:,} by {name}" for name, count in pod.nodes_refusing.items())

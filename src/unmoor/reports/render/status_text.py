@@ -15,14 +15,16 @@ from unmoor.analysis.status.setup import KARPENTER, UNMOOR
 from unmoor.model.duration import format_rounded
 from unmoor.model.formatting import escape_unprintable, format_names, pluralize
 from unmoor.model.moment import rfc3339
-from unmoor.policy.verdict import Ends
+from unmoor.policy.verdict import Ends, Reason, Scope
 from unmoor.reports import terminal
 from unmoor.reports.render.json_output import print_json
 from unmoor.snapshot.types import ClusterSnapshot
 
-WIDTH, HEIGHT = 80, 39
-"""The screen leaves a line for the next prompt in a terminal of 80 by 40."""
-MAX_PARAGRAPH_LINES = 4
+WIDTH = 80
+MAX_PARAGRAPH_LINES = 5
+MAX_ORDINARY_WAIT_S = 15 * 60
+"""A node's hold that ends by itself within this time needs no attention."""
+PROBLEMS = "Problems"
 MAX_NAME_CHARS = 24
 _ENDS: dict[str, str] = {
     Ends.SOON: "ends soon",
@@ -56,31 +58,52 @@ def format_status(
     limit = None if shows_all else MAX_PARAGRAPH_LINES
     controller, since = report.controller, report.controller.leader_since
     uptime = f", for {_format_span(since, now)}" if since else ""
-    head = [*_wrap("", report.answer, limit), ""]
-    head += _wrap("Controller: ", controller.message + uptime, limit and 2)
-    head += _wrap("Prices:     ", controller.prices or "not reported by a controller", limit)
+    head = _wrap("", report.answer, limit)
+    facts = ["", *_wrap("Controller: ", controller.message + uptime, limit and 2)]
+    facts += _wrap("Prices:     ", controller.prices or "not reported by a controller", limit)
     as_of = f"As of {rfc3339(now.replace(microsecond=0))}, from {source}."
-    foot = ["", *_wrap("", as_of, limit)]
+    waits = [group for group in report.holds if not shows_all and _is_ordinary(group, now)]
+    foot = [*_format_waits(waits), *facts, *_wrap("", as_of, limit)]
+    holds = describe_holds(report, now, without=waits)
     header, *rows = _format_pools(report.pools, None if shows_all else MAX_NAME_CHARS)
     commands = (_describe_command(command, now) for command in report.commands)
     sections = {
-        "Problems": [_format_item(item, limit) for item in describe_problems(report)],
+        PROBLEMS: [_format_item(item, limit) for item in describe_problems(report)],
         header: [[row] for row in rows],
         "Running commands": [_format_item(item, limit) for item in commands],
-        get_holds_title(report): [_format_item(i, limit) for i in describe_holds(report, now)],
+        get_holds_title(report): [_format_item(i, limit) for i in holds],
     }
     sections = {title: blocks for title, blocks in sections.items() if blocks}
     counts = {title: len(blocks) for title, blocks in sections.items()}
     if not shows_all:
-        counts = _fit(sections, HEIGHT - len(head) - len(foot))
+        counts = _fit(sections, terminal.HEIGHT - len(head) - len(foot))
     return [*head, *_format_sections(sections, counts), *foot]
 
 
+def _is_ordinary(group: HoldGroup, now: datetime) -> bool:
+    if group.ends != Ends.AT_TIME or group.scope != Scope.NODE or group.reason == Reason.PAUSED:
+        return group.ends == Ends.SOON
+    return group.until is not None and (group.until - now).total_seconds() <= MAX_ORDINARY_WAIT_S
+
+
+def _format_waits(groups: Sequence[HoldGroup]) -> list[str]:
+    count = len({node for group in groups for node in group.nodes})
+    subject = f"{pluralize(count, 'node')} {'has' if count == 1 else 'have'}"
+    return (
+        ["", f"{subject} an ordinary wait that needs no action; --all shows it."] if count else []
+    )
+
+
 def _fit(sections: dict[str, list[list[str]]], height: int) -> dict[str, int]:
-    """Return how many blocks of each section fit. The shortest section gets the next one."""
+    """Return how many blocks of each section fit.
+
+    Problems may fill half of the height first. Then the shortest section gets the next block.
+    """
     counts, growing = dict.fromkeys(sections, 0), [*sections]
     while growing:
-        title = min(growing, key=lambda t: sum(map(len, sections[t][: counts[t]])))
+        used = {title: sum(map(len, sections[title][: counts[title]])) for title in growing}
+        is_reserved = PROBLEMS in used and used[PROBLEMS] < height // 2
+        title = PROBLEMS if is_reserved else min(used, key=used.__getitem__)
         more = counts | {title: counts[title] + 1}
         if more[title] > len(sections[title]) or len([*_format_sections(sections, more)]) > height:
             growing.remove(title)
@@ -105,8 +128,13 @@ def describe_problems(report: StatusReport) -> list[Item]:
     return [Item(problem.cause, remedy=problem.remedy) for problem in report.problems]
 
 
-def describe_holds(report: StatusReport, now: datetime) -> list[Item]:
-    return [_describe_hold(group, now) for group in report.holds]
+def describe_holds(
+    report: StatusReport, now: datetime, without: Sequence[HoldGroup] = ()
+) -> list[Item]:
+    """A long remedy is not repeated if a problem already has it."""
+    given = {problem.remedy for problem in report.problems if len(problem.remedy) > WIDTH}
+    items = (_describe_hold(group, now) for group in report.holds if group not in without)
+    return [i._replace(remedy=f"see {PROBLEMS}") if i.remedy in given else i for i in items]
 
 
 def _describe_hold(group: HoldGroup, now: datetime) -> Item:
@@ -118,7 +146,8 @@ def _describe_hold(group: HoldGroup, now: datetime) -> Item:
         at = f"{group.until.astimezone(UTC):%Y-%m-%d %H:%M} UTC"
         latest = "" if group.ends == Ends.AT_TIME else " at the latest"
         end = f"ends in {_format_span(now, group.until)}{latest} ({at})"
-    needs_place = group.scope == "node" and f"node {group.nodes[0]} " not in group.cause
+    words = group.cause.replace(":", " ")
+    needs_place = group.scope == "node" and f"node {group.nodes[0]} " not in words
     place = f"on {group.nodes[0]}, " if needs_place else ""
     example = "for example, " if group.is_example else ""
     heading = f"{group.rule}: {subject}{methods}, {end}"
@@ -127,9 +156,9 @@ def _describe_hold(group: HoldGroup, now: datetime) -> Item:
 
 def _describe_command(command: CommandStatus, now: datetime) -> Item:
     age = f", for {_format_span(command.started_at, now)}" if command.started_at else ""
-    heading = f"{command.name}: {command.action} of {pluralize(len(command.nodes), 'node')}{age}"
+    heading = f"{command.name}: {command.action} of {format_names(command.nodes) or 'no node'}{age}"
     remedy = f"see unmoor explain disruption/{command.name}" if command.is_stalled else ""
-    return Item(heading, f"{command.message} ({format_names(command.nodes)})", remedy)
+    return Item(heading, command.message, remedy)
 
 
 def describe_owner(pool: PoolStatus) -> str:

@@ -91,7 +91,7 @@ class Outage(NamedTuple):
                 f"wait until a new node works there or until {rfc3339(self.until)}, or run {forget}"
             )
         return (
-            "wait for those nodes, or use kubectl delete node if they are lost; they count as "
+            "wait for those nodes, or rescue and then delete them if they are lost; they count as "
             f"an outage until {rfc3339(self.until)} at the latest"
         )
 

@@ -44,6 +44,7 @@ from unmoor.policy.disruption.types import (
 )
 from unmoor.policy.disruption.workloads import held_drains
 from unmoor.policy.ownership import is_managed_node
+from unmoor.policy.shutdown.non_graceful import describe_lost_remedy, needs_rescue
 from unmoor.policy.verdict import Ends, Hold, Reason, Scope
 
 RULE = "budgets"
@@ -225,12 +226,15 @@ def list_not_ready(ctx: DisruptionContext, node_pool: str) -> list[str]:
     return _count_nodes(ctx).not_ready[node_pool]
 
 
-def describe_not_ready(node_names: Sequence[str]) -> str:
+def describe_not_ready(view: View, node_names: Sequence[str]) -> str:
     """Name the NotReady nodes that consume a budget, and the remedy."""
+    lost = next((node for node in map(view.node, node_names) if node and needs_rescue(node)), None)
     if len(node_names) == 1:
         (name,) = node_names
-        return f"node {name} is NotReady, so repair it, or run kubectl delete node {name}"
-    return f"nodes {format_names(node_names)} are NotReady, so repair or delete them"
+        remedy = f"repair it, or run kubectl delete node {name}"
+        return f"node {name} is NotReady, so {describe_lost_remedy(lost) if lost else remedy}"
+    remedy = f"start with {lost.name}: {describe_lost_remedy(lost)}" if lost else ""
+    return f"nodes {format_names(node_names)} are NotReady, so {remedy or 'repair or delete them'}"
 
 
 def is_free_to_remove(candidate: Candidate) -> bool:
@@ -258,7 +262,7 @@ class _BudgetTracker:
         *,
         ignored: Collection[str] = (),
     ) -> None:
-        self._settings, self._now = ctx.view.settings, ctx.moment.wall
+        self._view, self._now = ctx.view, ctx.moment.wall
         counts = _count_nodes(ctx, ignored) if ignored else ctx.get_cached(_count_nodes)
         self.counts = replace(
             counts, unavailable=counts.unavailable.copy(), disrupting=counts.disrupting.copy()
@@ -277,7 +281,7 @@ class _BudgetTracker:
         return self.check_limits(pool.name)
 
     def check_limits(self, pool: str = "") -> Hold | None:
-        settings, disrupting = self._settings, self.counts.disrupting
+        settings, disrupting = self._view.settings, self.counts.disrupting
         per_pool = settings.max_disrupted_nodes_per_provisioner if pool else None
         for key, limit, count, scope in (
             (NODE_POOL_LIMIT_KEY, per_pool, disrupting[pool], Scope.POOL),
@@ -324,7 +328,7 @@ class _BudgetTracker:
             return build(allowed.message, "" if is_invalid else remedy, ends)
         cause = f"{allowed.message}; {counts.unavailable[name]} disrupted now"
         if len(not_ready := counts.not_ready[name]) >= allowed.max_nodes:
-            cause += f"; {describe_not_ready(not_ready)}"
+            cause += f"; {describe_not_ready(self._view, not_ready)}"
             return build(cause, remedy, Ends.WITH_CAUSE, has_event=True)
         if consumers := counts.consumers[name]:
             cause += f", including {format_names(consumers)}"

@@ -168,7 +168,7 @@ def _check_outage(
             f"{len(unhealthy)} {share} are unhealthy ({format_names(unhealthy)}), which is more "
             f"than {MAX_UNHEALTHY_PERCENT}%"
         )
-        remedy = "look for a common cause, or use kubectl delete node"
+        remedy = "look for a common cause, or delete the nodes after rescuing any that are lost"
         return Hold(Reason.REPAIR_OUTAGE, message, remedy, Ends.WITH_CAUSE)
     until = add_seconds(sorted(recovered)[len(unhealthy) - limit - 1], RECOVERY_S)
     message = (
