@@ -25,7 +25,7 @@ NO_PODS = {"spec": {"replicas": 0}}
 
 
 @asynccontextmanager
-async def running(mode, *, nodes, shut_down_s, steps=None):
+async def running(mode, *, nodes, shut_down_s, steps=None, **pod_spec):
     """Yield a cluster with one pod on each node, and a budget of one."""
     machine = replace(FAST_DELAYS.machine, shut_down_s=(shut_down_s, shut_down_s))
     env = Environment(
@@ -44,7 +44,7 @@ async def running(mode, *, nodes, shut_down_s, steps=None):
     pool["spec"]["template"] = {"spec": pool["spec"]["template"]["spec"]}
     async with env, AsyncExitStack() as stack:
         env.server.create(POOL, pool)
-        env.server.create(WEB, deployment("web", pool="default", replicas=nodes))
+        env.server.create(WEB, deployment("web", pool="default", replicas=nodes, **pod_spec))
         if mode == "beside":
             env.server.patch(POOL, handover.adopt_patch(env.server.get(POOL)))
         for process in processes:
@@ -81,6 +81,21 @@ def test_the_model_keeps_a_silent_node_until_its_instance_has_terminated():
             await env.clock.sleep(25)
             assert not env.ctx.store.all(kinds.NODES)
             assert not env.server.list(kinds.NODE_CLAIMS).items
+
+    run(scenario())
+
+
+@pytest.mark.parametrize(("key", "stays"), [("", True), (names.UNSCHEDULABLE, False)])
+def test_the_model_does_not_evict_a_pod_that_tolerates_its_taint(key, stays):
+    async def scenario():
+        tolerations = [{"key": key, "operator": "Exists", "effect": "NoSchedule"}]
+        async with running("karpenter", nodes=1, shut_down_s=90, tolerations=tolerations) as env:
+            store = env.ctx.store
+            [node], [pod] = store.sorted(kinds.NODES), store.sorted(kinds.PODS)
+            env.server.delete(kinds.NODES.ref(node.name))
+            await await_terminations(env, 1)
+            left = [p.uid for p in store.pods_on(node.name) if not p.is_deleting]
+            assert left == ([pod.uid] if stays else [])
 
     run(scenario())
 

@@ -140,7 +140,7 @@ def determine_phase(
     timing = view.settings.timing
     cordoned_at = memory.cordoned_at if memory.cordoned_at is not None else moment.mono
     returning = eviction.returning_uids(view, node, memory)
-    skipped = eviction.skipped_uids(view, node, memory, returning)
+    skipped = eviction.skipped_uids(view, node, memory, returning) | _find_tolerating(view, node)
     if unready_pods.is_being_repaired(view, node):  # These go last, like returning pods.
         returning |= unready_pods.find_deletable_now(view, node, moment)
     plan = drain.plan_drain(
@@ -178,6 +178,13 @@ def determine_phase(
     skipped_pods = (pod for pod in view.pods_on(node.name) if pod.uid in skipped)
     skipped_names = dict.fromkeys("/".join(pod.key) for pod in (*plan.stuck, *skipped_pods))
     return Drained(skipped=tuple(skipped_names))
+
+
+def _find_tolerating(view: View, node: Node) -> set[str]:
+    """Return the UIDs of the pods that the model of Karpenter leaves on the node."""
+    pods = view.pods_on(node.name) if view.identity.skips_tolerating_pods else ()
+    taints = (taint.KARPENTER_DISRUPTED,)
+    return {pod.uid for pod in pods if taint.tolerates_all(pod.spec.tolerations, taints)}
 
 
 def _list_exited(view: View, node: Node, moment: Moment) -> tuple[Pod, ...]:

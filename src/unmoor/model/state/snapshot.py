@@ -105,6 +105,8 @@ class OperatorIdentity(msgspec.Struct, frozen=True):
     """A moved pod is planned with its own requests, whatever its template, as Karpenter does."""
     plans_bare_pods: bool = False
     """A removal needs room for bare pods, as under Karpenter, although nothing recreates them."""
+    skips_tolerating_pods: bool = False
+    """A drain leaves the pods that tolerate ``karpenter.sh/disrupted``, as Karpenter's does."""
 
 
 class DecodeFailure(msgspec.Struct, frozen=True):

@@ -119,4 +119,5 @@ class SimKarpenter(ControllerProcess):
             return translate_object(obj, self._options.cluster)
 
         controller.store.prepare_object = prepare
-        controller.store.identity = with_karpenters_planning(controller.store.identity)
+        identity = with_karpenters_planning(controller.store.identity)
+        controller.store.identity = replace(identity, skips_tolerating_pods=True)

@@ -1,4 +1,7 @@
-"""Drains a node as unmoor does, but always keeps it until its instance has terminated."""
+"""Drains a node as unmoor does, but always keeps it until its instance has terminated.
+
+The identity of the model's process also makes the drain skip pods that tolerate Karpenter's taint.
+"""
 
 from __future__ import annotations
 
