@@ -10,6 +10,7 @@ from tests.support.app.v1_dumps import member, node_pool
 from unmoor.sim.replay.comparison import compare_reports
 from unmoor.sim.replay.comparison_output import render_text
 from unmoor.sim.replay.report import PriceSample, ReplayReport, ReplayScenario, ReplayStats
+from unmoor.sim.replay.rollout import RolloutStats
 
 NO_EVICTIONS = (0,) * 20
 
@@ -135,3 +136,27 @@ def test_the_policy_that_wins_is_named():
 
     assert comparison.summary == ("Karpenter with Balanced wins on nodes launched.",)
     assert "+33.3%  Balanced" in "".join(render_text(comparison, snapshot))
+
+
+def build_rollout(*, count, is_finished):
+    """``count`` is the number of evictions, and of workloads that went down."""
+    figures = {"is_finished": is_finished, "workloads_down": count}
+    stats = RolloutStats(**dict.fromkeys(RolloutStats.__struct_fields__, 0) | figures)
+    scenario = ReplayScenario(mode="beside", rollout="bad")
+    return replace(build_report((count,)), scenario=scenario, rollout=stats)
+
+
+@pytest.mark.parametrize("better", ["karpenter", "unmoor"])
+@pytest.mark.parametrize("is_better_finished", [False, True])
+@pytest.mark.parametrize("is_worse_finished", [False, True])
+def test_an_unfinished_rollout_can_lose_on_outages_but_its_totals_have_no_winner(
+    better, is_better_finished, is_worse_finished
+):
+    low = build_rollout(count=1, is_finished=is_better_finished)
+    high = build_rollout(count=9, is_finished=is_worse_finished)
+
+    measures, _ = compare(low, high) if better == "karpenter" else compare(high, low)
+
+    are_finished = is_better_finished and is_worse_finished
+    assert measures["workloadsDown"].winner == (better if is_better_finished else None)
+    assert measures["evictions"].winner == (better if are_finished else None)

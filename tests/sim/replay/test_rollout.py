@@ -51,6 +51,7 @@ def test_an_unfinished_rollout_has_no_time():
     text = invoke(*flags, "--compare").stdout
 
     assert re.search(r"rollout time \(s\) +unknown +unknown +not compared", text)
+    assert "No measure can be compared." in text
     assert "Caution: The replay ended before the rollout was over" in text
     assert "2 nodes left drifted; 0 workloads went down" in invoke(*flags).stdout
 

@@ -188,6 +188,8 @@ def _summarize(measures: Sequence[ComparedMeasure], other_policy: str) -> Iterat
         yield f"{winner} wins on {join_with_and(won)}."
     if uncertain := [m.name for m in measures if m.is_shown and m.is_uncertain]:
         yield f"The model cannot tell which is better on {join_with_and(uncertain)}."
+    elif not any(measure.winner for measure in measures):
+        yield "No measure can be compared."
     elif not winners:
         yield "The controllers are about the same in every measure that was compared."
 
@@ -224,10 +226,10 @@ def _list_cautions(
         )
     elif count := unmoor.stats.unpriced_nodes:
         yield f"All costs leave out {pluralize(count, 'node')} without a price."
-    if unfinished := [n for n, r in reports.items() if r.rollout and not r.rollout.is_finished]:
+    if unfinished := [n for n, r in reports.items() if r.has_unfinished_rollout]:
         yield (
             f"The replay ended before the rollout was over under {join_with_and(unfinished)}, so "
-            "those figures may grow with --hours."
+            "the totals have no winner, and outages may still grow. Raise --hours."
         )
     fewest_lost = min(report.stats.lost_pods for report in reports.values())
     for name, report in reports.items():

@@ -72,6 +72,7 @@ _ROLLOUT_MEASURES = {
     "bad": {**_OUTAGES, "recoverySeconds": ("recovery after the revert", "s", _DURATION), **_MOVES},
 }
 """The replays of a rollout end at different times, so their spend cannot be compared."""
+_OUTAGE_KEYS = frozenset((*_OUTAGES, "recoverySeconds"))
 _ONLY_IN_JSON = frozenset(("singleNodeWorkloadShare", "singleZoneWorkloadShare"))
 """Release 0.4.0 has these keys. The last moment of a replay is mostly chance."""
 _RUNNING_TOTALS = ("evictions", "spent")
@@ -146,7 +147,12 @@ def list_measures(
         other = others[0].get(key) if others else None
         measure = ComparedMeasure(key, name, unit, theirs[key], ours[key], other_policy=other)
         own, baseline = measure.unmoor, measure.baseline
-        if own is None or baseline is None or (unit.startswith("USD") and not has_costs):
+        if (
+            own is None
+            or baseline is None
+            or (unit.startswith("USD") and not has_costs)
+            or not _is_decided(measure, tolerance, (unmoor, *karpenters))
+        ):
             yield measure
         elif tolerance.covers(own, baseline):
             is_uncertain = not tolerance.is_small(own, baseline)
@@ -154,6 +160,24 @@ def list_measures(
         else:
             winner = "karpenter" if baseline < own else "unmoor"
             yield msgspec.structs.replace(measure, winner=winner)
+
+
+def _is_decided(
+    measure: ComparedMeasure, tolerance: Tolerance, reports: Sequence[ReplayReport]
+) -> bool:
+    """Return whether the measure can be judged. ``reports`` begins with that of unmoor.
+
+    Unfinished rollouts have done different parts of the work, so their totals have no winner. An
+    outage can only grow, so it loses to a clearly smaller one in a finished rollout. A rollout time
+    is known only once it is final.
+    """
+    if measure.key == "rolloutSeconds" or not any(r.has_unfinished_rollout for r in reports):
+        return True
+    own, baseline = measure.unmoor or 0, measure.baseline or 0
+    if measure.key not in _OUTAGE_KEYS or tolerance.covers(own, baseline):
+        return False
+    values = zip((own, measure.karpenter, measure.other_policy), reports, strict=False)
+    return any(v == min(own, baseline) and not r.has_unfinished_rollout for v, r in values)
 
 
 def analyze_cleanup(unmoor: ReplayReport, karpenters: Sequence[ReplayReport]) -> cleanup.Cleanup:

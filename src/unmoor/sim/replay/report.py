@@ -115,3 +115,7 @@ class ReplayReport(msgspec.Struct, frozen=True, kw_only=True, rename="camel"):
     bill: ReplayBill | msgspec.UnsetType = msgspec.UNSET
     demand: DemandCoverage | msgspec.UnsetType = msgspec.UNSET
     rollout: RolloutStats | msgspec.UnsetType = msgspec.UNSET
+
+    @property
+    def has_unfinished_rollout(self) -> bool:
+        return isinstance(self.rollout, RolloutStats) and not self.rollout.is_finished
