@@ -247,6 +247,27 @@ def test_a_plan_that_costs_more_than_the_estimate_names_its_protections() -> Non
     assert "than Karpenter. unmoor keeps 1 node to avoid evictions that save too little" in output
 
 
+@pytest.mark.parametrize(("price", "is_explained"), [(0.1, True), (0.01, False)])
+def test_holds_are_named_by_cost_and_packing_only_if_they_cost_too_little(price, is_explained):
+    plan, estimate = halving_plan(4), PlanOutcome(PlanTotals(3, 0, 0.3, 219), 7, is_complete=True)
+    holds = (
+        [Reason.RUNNING_WORK],
+        [Reason.RUNNING_WORK, Reason.PDB_BLOCKED],
+        [Reason.DRIFTED_TARGET],
+        [Reason.DRIFTED_TARGET, Reason.PACE],
+    )
+    skips = (tuple(PlanSkipReason("consolidation", r, "it stays") for r in own) for own in holds)
+    held = (
+        replace(node, skip_reasons=own, price_per_hour=price)
+        for node, own in zip(plan.nodes[-4:], skips, strict=True)
+    )
+
+    text = render_flat(replace(plan, karpenter_estimate=estimate, nodes=(*plan.nodes[:-4], *held)))
+
+    assert "2 nodes whose pods would move to a drifted node, and 1 node for running work." in text
+    assert ("packs pods tightly" not in text) is is_explained
+
+
 def test_a_shortened_summary_still_names_the_protections() -> None:
     plan, estimate = halving_plan(4), PlanOutcome(PlanTotals(3, 0, 0.3, 219), 7, True, ())
     reasons = (Reason.LOW_SAVINGS_OR_COOLDOWN, Reason.SPOT_TO_SPOT)

@@ -6,10 +6,10 @@ Karpenter then moves many of them again, which only a replay shows.
 
 from __future__ import annotations
 
-from collections import Counter
+from collections.abc import Iterator, Sequence
 from typing import NamedTuple
 
-from unmoor.analysis.plan.schema import PlanDocument, PlanOutcome, list_workloads
+from unmoor.analysis.plan.schema import PlanDocument, PlanNode, PlanOutcome, list_workloads
 from unmoor.model.formatting import HOURS_PER_MONTH, format_monthly, pluralize
 from unmoor.policy.verdict import Reason
 from unmoor.reports.render.plan_wording import subtract_prices
@@ -31,6 +31,24 @@ OWN_PROTECTIONS = {
     Reason.PACE: "for the pace of a pool",
 }
 """Why a plan keeps nodes that Karpenter's rules may remove."""
+OWN_HOLDS = OWN_PROTECTIONS | {
+    Reason.DRIFTED_TARGET: "whose pods would move to a drifted node",
+    Reason.TOO_MANY_DRIFTED: "while too many nodes have drifted",
+    Reason.ROLLOUT_WAITING: "while a rollout waits",
+    Reason.ROLLOUT_HALTED: "for a halted rollout",
+    Reason.SURGE_BLOCKED: "for a pod that cannot surge yet",
+    Reason.SURGE_FAILED: "after a failed surge",
+    Reason.REPLICAS_LOST: "until evicted pods have come back",
+    Reason.DESTINATION_STUCK: "while a node with room cannot start pods",
+    Reason.RETURNING_PODS: "to which all replicas of a workload could return",
+    Reason.GANG: "for the pods of a gang",
+    Reason.OBSERVED: "in observe mode",
+}
+"""Those protections, and the other holds that Karpenter does not have."""
+SHARED_HOLDS = frozenset(
+    (Reason.DO_NOT_DISRUPT, Reason.DO_NOT_EVICT, Reason.PDB_BLOCKED, Reason.MULTIPLE_PDBS)
+)
+"""Karpenter keeps such a node too, so its other holds explain no difference."""
 TIGHT_PACKING_NOTE = (
     "The estimate packs pods tightly, whereas unmoor expects kube-scheduler to spread them, and "
     "keeps a node if one of its pods might stay Pending."
@@ -90,20 +108,34 @@ def compare_with_karpenter(plan: PlanDocument) -> str:
         amount = "about as much as" if is_similar else _format_difference(-gain)
         text = f"would end at an estimated {_format(other_price)}. "
         text += f"unmoor's result costs {amount} Karpenter's"
-    note = _explain_higher_cost(plan) if gain < 0 and not is_similar else ""
+    note = _explain_higher_cost(plan, -gain) if gain < 0 and not is_similar else ""
     return f"{subject} {text}{_compare_outages(own, other)}.{note}{_compare_nodes(own, other)}"
 
 
-def _explain_higher_cost(plan: PlanDocument) -> str:
-    nodes = plan.nodes if plan.karpenter_estimate else ()
-    kept = Counter(reason for node in nodes for reason in {s.reason for s in node.skip_reasons})
-    causes = [
-        f"{pluralize(kept[reason], 'node')} {cause}"
-        for reason, cause in OWN_PROTECTIONS.items()
-        if kept[reason]
-    ]
-    protections = f" unmoor keeps {', and '.join(causes)}." if causes else ""
-    return f"{protections} {TIGHT_PACKING_NOTE}"
+def _explain_higher_cost(plan: PlanDocument, extra_usd_per_h: float) -> str:
+    """Name the holds. Packing is a cause only if their nodes cost less than the difference."""
+    held = dict(_group_by_hold(plan.nodes if plan.karpenter_estimate else ()))
+    causes = [f"{pluralize(len(held[reason]), 'node')} {OWN_HOLDS[reason]}" for reason in held]
+    text = f" unmoor keeps {', and '.join(causes)}." if causes else ""
+    held_usd_per_h = sum(map(_sum_prices, held.values()))
+    is_explained = held_usd_per_h >= (1 - SIMILAR_SAVING_SHARE) * extra_usd_per_h
+    return text if is_explained else f"{text} {TIGHT_PACKING_NOTE}"
+
+
+def _group_by_hold(nodes: Sequence[PlanNode]) -> Iterator[tuple[Reason, list[PlanNode]]]:
+    """Yield the nodes that only unmoor holds, each once, starting with the costliest hold."""
+    reasons = {node.name: {skip.reason for skip in node.skip_reasons} for node in nodes}
+    left = [node for node in nodes if SHARED_HOLDS.isdisjoint(reasons[node.name])]
+    while groups := {
+        hold: held for hold in OWN_HOLDS if (held := [n for n in left if hold in reasons[n.name]])
+    }:
+        reason, group = max(groups.items(), key=lambda item: _sum_prices(item[1]))
+        yield reason, group
+        left = [node for node in left if reason not in reasons[node.name]]
+
+
+def _sum_prices(nodes: Sequence[PlanNode]) -> float:
+    return sum(node.price_per_hour or 0.0 for node in nodes)
 
 
 def _format(usd_per_h: float) -> str:
