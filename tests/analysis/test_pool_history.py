@@ -22,6 +22,8 @@ from unmoor.model import names
 from unmoor.model.disruption import (
     ActualCosts,
     DisruptionPhase,
+    Health,
+    HealthResult,
     PoolShare,
     PricedNode,
     ReplacementSpec,
@@ -264,3 +266,14 @@ def test_an_observed_command_that_ran_later_is_not_called_withdrawn(pools, chang
     assert re.search(rf"last Observed [^A-Z]+ {outcome}, started", text)
     assert (web.executed, web.withdrawn) == (has_run, 2 - has_run)
     assert ("did not run" in text) != has_run
+
+
+@pytest.mark.parametrize("result", [HealthResult.POD_NOT_READY, HealthResult.HEALTHY])
+def test_a_canary_that_removed_its_node_but_failed_is_named_with_the_cause(result):
+    health = {"web": Health(result, "pod shop/cart-1 is in ImagePullBackOff")}
+
+    _, text = report(replace_fields(succeeded("canary", "1", -HOUR), status__health=health))
+
+    has_failed = result is HealthResult.POD_NOT_READY
+    assert ("The health check of a rollout failed for canary." in text) is has_failed
+    assert ("health check: pod shop/cart-1 is in ImagePullBackOff" in text) is has_failed

@@ -205,9 +205,7 @@ async def test_the_report_shows_the_change_and_the_last_day_without_scrolling(
         await page.emulate_media(color_scheme=scheme)
 
         await expect(page.locator("h2")).to_have_text(["web", name])
-        await expect(page.get_by_role("columnheader", name="Other pools")).to_be_in_viewport(
-            ratio=1
-        )
+        await expect(page.get_by_role("columnheader", name="Change")).to_be_in_viewport(ratio=1)
         await expect(page.locator("rect.after").nth(2)).to_be_in_viewport(ratio=0.99)
         overflows = "cards => cards.map((card) => card.scrollWidth - card.clientWidth)"
         assert await page.locator(".card").evaluate_all(overflows) == [0, 0]

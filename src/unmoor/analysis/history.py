@@ -31,6 +31,7 @@ class HistoryEntry(ReportStruct):
     bill, and it also has the actual saving at list prices and the commitment that it left unused.
     ``run_by`` names the commands that later did what an observed command had proposed.
     The nodes of ``partial_drains`` stay, and the pods that left them count in ``pods_moved``.
+    ``rollout_failure`` says what did not become healthy on a new template, whatever the phase.
     """
 
     name: str
@@ -54,6 +55,7 @@ class HistoryEntry(ReportStruct):
     unused_commitment_per_hour: float | UnsetType | None = UNSET
     run_by: tuple[str, ...] = ()
     partial_drains: tuple[PlanPartialDrain, ...] | UnsetType = UNSET
+    rollout_failure: str | UnsetType = UNSET
 
 
 class HistoryTotals(ReportStruct):
@@ -150,6 +152,7 @@ def build_entry(command: Disruption) -> HistoryEntry:
     saving, pods = _get_actual_result(command)
     if (displaced := status.partial_drain.pods_moved) and (pods is not None or command.is_finished):
         pods = (pods or 0) + displaced
+    failures = [h for _, h in sorted(status.health.items()) if h.is_failure or h.is_tolerated]
     entry = HistoryEntry(
         name=command.name,
         action=command.action,
@@ -171,6 +174,7 @@ def build_entry(command: Disruption) -> HistoryEntry:
         outcome=command.status.outcome,
         pools=tuple(sorted(spec.node_pools)),
         partial_drains=list_recorded(command) or UNSET,
+        rollout_failure="; ".join(h.message or h.result for h in failures) or UNSET,
     )
     if saving is None or status.actual is None or (bill := status.actual.bill) is None:
         return entry

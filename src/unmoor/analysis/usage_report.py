@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from datetime import date, datetime, timedelta
+from datetime import UTC, date, datetime, time, timedelta
 
 from msgspec.structs import replace
 
@@ -25,9 +25,10 @@ from unmoor.analysis.usage_prices import MIN_AMOUNT
 from unmoor.model import usage_record
 from unmoor.model.formatting import format_names
 from unmoor.model.kinds import CONFIG_MAPS, NODE_POOLS
-from unmoor.model.moment import MINUTE
+from unmoor.model.moment import HOUR, MINUTE, to_utc
 from unmoor.model.state.snapshot import View
 from unmoor.model.usage_record import Day, PoolRecord, Record, Stage, Usage, sum_usage
+from unmoor.policy.modes import get_mode
 
 MAX_SPAN_DAYS = 366
 """Days without a record are listed only this far back."""
@@ -80,7 +81,9 @@ class PoolReport(ReportStruct, kw_only=True):
     """One pool. ``changes`` has the keys of MEASURES, and is empty if it was never adopted.
 
     ``saving_per_day`` is what the days after the adoption would have cost in addition without the
-    net change of the cost. ``unpriced_days`` are left out of the costs.
+    net change of the cost. ``unpriced_days`` are left out of the costs. ``missing_hours`` have
+    passed since ``adopted_at`` without being recorded. With ``is_standalone``, there was no
+    adoption, and that time is when unmoor began to act on the pool.
     """
 
     pool: str
@@ -93,6 +96,13 @@ class PoolReport(ReportStruct, kw_only=True):
     saving_per_day: float | None
     unpriced_days: int
     days: tuple[ReportDay, ...]
+    missing_hours: float = 0.0
+    is_standalone: bool = False
+
+    @property
+    def is_compared(self) -> bool:
+        """A pool that standalone mode has managed from the start has no days to compare with."""
+        return bool(self.changes) and not (self.is_standalone and self.before is None)
 
 
 class UsageReport(ReportStruct):
@@ -148,6 +158,8 @@ def build_report(
             replace(pool, days=days),
             {} if name in control else _compare_pool(pool, days, [*control.values()]),
             exists=name in existing,
+            missing_hours=_count_missing_hours(pool, record.until) if name in existing else 0.0,
+            is_standalone=not get_mode(view.identity).karpenter_launches,
         )
         for name, pool in recorded.items()
         if (days := _select_days(pool.days, since, until))
@@ -155,6 +167,16 @@ def build_report(
     max_age_s = 3 * view.settings.timing.record_interval_s + 5 * MINUTE
     is_current = record.until is not None and (now - record.until).total_seconds() <= max_age_s
     return UsageReport(record.until, is_current, tuple(pools), tuple(control))
+
+
+def _count_missing_hours(pool: PoolRecord, until: datetime | None) -> float:
+    """Only an adoption has a recorded time, so earlier gaps show only in the hours of each day."""
+    if pool.adopted_at is None or until is None:
+        return 0.0
+    start = to_utc(max(pool.adopted_at, datetime.combine(pool.days[0].date, time.min, UTC)))
+    days = (d for d in pool.days if d.stage is not Stage.BEFORE and d.date >= start.date())
+    missing = (until - start).total_seconds() / HOUR - sum(day.usage.hours for day in days)
+    return round(max(missing, 0.0), 3)
 
 
 def _select_days(days: Sequence[Day], since: date, until: date) -> tuple[Day, ...]:
@@ -184,7 +206,13 @@ def _compute_saving(cost: Change | None, after: Figures | None) -> float | None:
 
 
 def _build_pool(
-    name: str, pool: PoolRecord, changes: dict[str, Change], *, exists: bool
+    name: str,
+    pool: PoolRecord,
+    changes: dict[str, Change],
+    *,
+    exists: bool,
+    missing_hours: float,
+    is_standalone: bool,
 ) -> PoolReport:
     figures = {s: _build_figures([day for day in pool.days if day.stage is s]) for s in Stage}
     return PoolReport(
@@ -198,6 +226,8 @@ def _build_pool(
         saving_per_day=_compute_saving(changes.get("cost"), figures[Stage.AFTER]),
         unpriced_days=len({day.date for day in pool.days if not is_priced(day.usage)}),
         days=_list_days(pool.days),
+        missing_hours=missing_hours,
+        is_standalone=is_standalone,
     )
 
 

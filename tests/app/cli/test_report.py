@@ -3,6 +3,7 @@
 import asyncio
 import csv
 import json
+import re
 from math import ceil, pi, sin
 
 import pytest
@@ -15,7 +16,7 @@ from tests.support.app.usage_dumps import ADOPTED, BEFORE, days, dump, encode
 from tests.support.lifecycle.usage import RecordedCluster, Recorder
 from unmoor.app.bundled import find_example
 from unmoor.app.cli import main
-from unmoor.model import usage_record
+from unmoor.model import names, usage_record
 from unmoor.model.core.meta import Ref
 from unmoor.model.usage_record import Day, Stage
 
@@ -112,7 +113,7 @@ def test_the_report_and_the_history_give_the_same_result():
         ((80, 80), "cannot be judged: that needs 3 whole days"),
         ((100, 101, 100), "costs about the same"),
         ((80, 115, 90), "too early to tell whether"),
-        ((40, 115, 90), "changed by -18.3%, but the days vary"),
+        ((40, 115, 90), "unit varies so much from day to day"),
         ((120, 121, 119), "costs 20.0 USD a day more"),
     ],
 )
@@ -134,7 +135,7 @@ def test_days_with_nodes_but_no_requests_count_in_the_cost():
 
     text = v1_dumps.read_report(dump(encode(web=BEFORE + ADOPTED + idle)), "report")
 
-    assert "+33.3%" in text
+    assert "USD per unit hour 0.0417 0.0396 0.0556" in text
     assert "a day less" not in text
 
 
@@ -241,7 +242,7 @@ def test_a_document_of_the_sample_says_that_it_is_made_up(output):
     document = CliRunner().invoke(main, ["report", "--sample", "-o", output]).stdout
 
     assert document.index("made up") < document.index("a day less")
-    assert "what remains of the adjusted change" in document
+    assert "allows for the change in the other pools" in document
 
 
 def test_other_prices_are_refused_instead_of_ignored():
@@ -362,3 +363,29 @@ def test_an_anonymized_dump_withholds_a_damaged_record():
 
     assert "payments" not in text
     assert "is damaged" in CliRunner().invoke(main, ["report", "--from=-"], input=text).stderr
+
+
+def test_a_measure_has_one_figure_and_none_while_it_is_uncertain():
+    batch = days(Stage.BEFORE, 1, *[50] * 4, *[45] * 4)
+    steady, erratic = (
+        v1_dumps.read_report(dump(encode(web=BEFORE + after, batch=batch)), "report")
+        for after in (ADOPTED, days(Stage.AFTER, 6, 40, 115, 90))
+    )
+
+    assert "unit is 11.1% lower" in steady
+    assert re.search(r"USD per unit hour [\d. ]+ -11.1% Evictions", steady)
+    assert "unit varies so much from day to day that it is too early to tell." in erratic
+    assert re.search(r"USD per unit hour [-\d. ]+ uncertain Evictions", erratic)
+
+
+@pytest.mark.parametrize("recorded", [BEFORE, ADOPTED, BEFORE + ADOPTED])
+@pytest.mark.parametrize("command", ["report", "history"])
+def test_standalone_mode_has_no_adoption(command, recorded):
+    items = dump(encode(web=recorded))
+    [claim] = (item for item in items if item["kind"] == "NodeClaim")
+    claim["metadata"]["annotations"] = {names.MANAGED_BY: "cluster"}
+
+    text = v1_dumps.read_report(items, command)
+
+    assert "USD" in text
+    assert not re.search("adopt|released|cannot be judged", text)

@@ -12,11 +12,14 @@ from tests.support.lifecycle.rollout_pool import add_nodes, use_recreate
 from tests.support.lifecycle.usage import RecordedCluster, Recorder
 from tests.support.policy.priced_cluster import LARGE
 from tests.support.sim.simulated_cluster import BESIDE, POOL, with_cluster
-from unmoor.lifecycle.usage import meter
+from unmoor.lifecycle.usage import controller, meter
 from unmoor.model import handover, kinds, names, usage_record
 from unmoor.model.cluster import ConfigMap
 from unmoor.model.offering_usage import OfferingUsage
+from unmoor.model.state.observations import Observation, QueryKind
 from unmoor.model.usage_record import Day, PoolRecord, Record, Stage, Usage
+from unmoor.reports.render.usage_wording import describe_pool
+from unmoor.runtime.cache.store import Store
 from unmoor.sim.replay.workload_meter import WorkloadMeter
 
 HOUR = 3600
@@ -88,6 +91,32 @@ def test_a_process_that_was_suspended_does_not_fill_in_that_time(cluster):
     cluster.run(HOUR)
 
     assert cluster.get_total().hours == pytest.approx(2)
+
+
+@pytest.mark.parametrize(("lost_s", "evictions", "has_gap"), [(3, 2, False), (300, 1, True)])
+def test_a_lost_lease_keeps_the_counts_or_shows_a_gap(cluster, lost_s, evictions, has_gap):
+    [recorder] = cluster.recorders
+    cluster.set_pool("web", is_adopted=True)
+    cluster.remove_pod(cluster.start_pod("web-1", "a"), is_evicted=True)
+    cluster.run(20, step_s=20)
+    cluster.remove_pod(cluster.start_pod("web-2", "a"), is_evicted=True)
+
+    cluster.now_s += lost_s
+    recorder.memory = controller.keep_unsaved_samples(recorder.memory)
+    cluster.run(HOUR)
+
+    text = " ".join(describe_pool(*cluster.build_report().pools))
+    assert cluster.get_total().evictions == evictions
+    assert ("lacks" in text, "The record lacks 5 minutes" in text) == (has_gap, has_gap)
+
+
+def test_evictions_outlast_the_observations_of_an_earlier_term():
+    store, seen = Store(), Observation(builders.moment(0), "eviction")
+    store.record(QueryKind.EVICTED_PODS, "uid", seen)
+
+    store.forget_observations()
+
+    assert store.observation(QueryKind.EVICTED_PODS, "uid") == seen
 
 
 def test_an_observer_writes_only_while_the_acting_controller_does_not(cluster):

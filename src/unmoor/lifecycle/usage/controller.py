@@ -34,6 +34,8 @@ NAME = "record"
 SAMPLE_S = MINUTE
 MAX_STEP_S = evictions.TTL_S
 """A longer time between two steps is a gap, since its evictions may have been forgotten."""
+MAX_STEP_BETWEEN_TERMS_S = 2 * SAMPLE_S
+"""The limit if the Lease was lost meanwhile, since another leader may have recorded that time."""
 MAX_UNSAVED_SAMPLES = 24 * 60
 """While the record cannot be written, this many samples are kept: those of one day."""
 METRICS = {
@@ -69,7 +71,7 @@ class Memory(msgspec.Struct, frozen=True, kw_only=True):
 
 
 def keep_unsaved_samples(memory: Memory) -> Memory:
-    """Make the next step start a new sample, since another leader may have recorded the gap."""
+    """Keep the counts when the Lease is regained. The next step decides if there is a gap."""
     return replace(memory, is_from_earlier_term=True)
 
 
@@ -83,7 +85,8 @@ def reconcile(view: View, key: object, memory: Memory | None, moment: Moment) ->
     is_starting = memory is None or memory.is_from_earlier_term
     if is_starting and queries and offerings.get_observed_types(view) is None:
         return Step(queries, memory=memory)  # Otherwise the first sample would have no prices.
-    if memory is None or is_starting or moment.mono - memory.at.mono > MAX_STEP_S:
+    max_step_s = MAX_STEP_BETWEEN_TERMS_S if is_starting else MAX_STEP_S
+    if memory is None or moment.mono - memory.at.mono > max_step_s:
         memory = _start(view, memory, moment)
     else:
         memory = _measure(view, memory, moment)
@@ -126,7 +129,7 @@ def _start(view: View, earlier: Memory | None, moment: Moment) -> Memory:
         counted=frozenset(uid for uid, _ in view.observations(QueryKind.EVICTED_PODS)),
         current=Sample(moment.wall, moment.wall, {}, {}),
         sample_at=_get_sample_end(view, moment),
-        unsaved=earlier.unsaved if earlier else (),
+        unsaved=_list_samples(earlier) if earlier else (),
         write_at=moment.after(view.settings.timing.record_interval_s),
     )
 
@@ -160,6 +163,7 @@ def _measure(view: View, memory: Memory, moment: Moment) -> Memory:
         types=types,
         counted=frozenset(known),
         outages=outages,
+        is_from_earlier_term=False,
         current=Sample(moment.plus(-_get_age_s(memory, moment)), moment.wall, pools, adopted),
     )
 
@@ -181,15 +185,21 @@ def _find_adopted(view: View) -> dict[str, bool]:
     }
 
 
-def _end_sample(view: View, memory: Memory, moment: Moment) -> tuple[Memory, Step[Memory]]:
-    """Start the next sample, and request the record if a write is due."""
+def _list_samples(memory: Memory) -> tuple[Sample, ...]:
+    """Return the unsaved samples, followed by the current one as far as it has been measured."""
     seconds = (memory.current.end - memory.current.start).total_seconds()
     sample = replace(memory.current, offerings=meter.measure_offerings(memory.loads, seconds))
+    return (*memory.unsaved, sample)[-MAX_UNSAVED_SAMPLES:]
+
+
+def _end_sample(view: View, memory: Memory, moment: Moment) -> tuple[Memory, Step[Memory]]:
+    """Start the next sample, and request the record if a write is due."""
+    sample = memory.current
     memory = replace(
         memory,
         current=Sample(moment.wall, moment.wall, {}, {}),
         sample_at=_get_sample_end(view, moment),
-        unsaved=(*memory.unsaved, sample)[-MAX_UNSAVED_SAMPLES:],
+        unsaved=_list_samples(memory),
     )
     metrics = tuple(
         MetricSample(metric, {"provisioner": name}, getattr(usage, field))

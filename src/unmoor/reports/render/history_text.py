@@ -51,7 +51,10 @@ def format_history(
     if measured is not None:
         for pool in measured.pools:
             yield from ("", *format_summary(pool))
-        notes = [*describe_end(measured)] or ["`unmoor report` has the figures of each day."]
+        end = (
+            f"The record was last written at {rfc3339(measured.until)}. " if measured.until else ""
+        )
+        notes = [*describe_end(measured)] or [f"{end}`unmoor report` has the figures of each day."]
         yield from ("", *(line for note in notes for line in wrap("", note)))
     current = [pool for pool in pools.observed if not pool.has_ended]
     for observed in current:
@@ -73,6 +76,8 @@ def _format_totals(
             f"{pluralize(totals.nodes_removed, 'node')} removed, "
             f"{pluralize(totals.pods_moved, 'pod')} moved."
         )
+    if failed := [entry.name for entry in entries if entry.rollout_failure]:
+        yield f"The health check of a rollout failed for {format_names(failed)}."
     if unrecovered := sum(entry.outcome == NOT_RECOVERED for entry in entries):
         yield f"The workloads that {pluralize(unrecovered, 'command')} moved have not recovered."
     if running := len(entries) - observed - finished:
@@ -170,6 +175,8 @@ def _format_commands(entries: Sequence[HistoryEntry]) -> Iterator[str]:
         started = f"started {rfc3339(entry.started_at)}" if entry.started_at else ""
         details = ", ".join(filter(None, (entry.outcome, started, _name_nodes(entry))))
         yield from (row, *wrap("  ", details))
+        if entry.rollout_failure:
+            yield from wrap("  ", f"failed the rollout's health check: {entry.rollout_failure}")
         for drain in entry.partial_drains or ():
             action = describe_partial_drain(drain.node, drain.pods, drain.room_for)
             yield from wrap("  ", f"its plan {action}")

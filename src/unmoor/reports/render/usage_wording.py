@@ -16,7 +16,7 @@ from unmoor.analysis.usage_comparison import (
 )
 from unmoor.analysis.usage_report import Figures, PoolReport, UsageReport
 from unmoor.model.formatting import format_names, pluralize
-from unmoor.model.moment import rfc3339
+from unmoor.model.moment import HOUR, rfc3339
 
 TITLE = "Cost, evictions and downtime before and after adoption"
 NO_RECORD = (
@@ -36,6 +36,7 @@ CONFOUNDERS = {
     Confounder.ACCELERATORS: "the share of GPUs in the requests has changed",
 }
 MIN_PRICE_CHANGE = 0.005
+MIN_GAP_HOURS = 10 / HOUR
 ROWS = (
     ("USD a day", "spend_per_day", ""),
     ("Nodes", "nodes", ""),
@@ -65,22 +66,35 @@ def describe_pool(pool: PoolReport) -> Iterator[str]:
     """Yield the sentences that sum up a pool."""
     confounders = {change.confounder for change in pool.changes.values()}
     if not pool.changes:
-        yield f"Pool {pool.pool} has not been adopted in the time on record."
+        state = "only been observed" if pool.is_standalone else "not been adopted"
+        yield f"Pool {pool.pool} has {state} in the time on record."
         yield from _describe_figures(pool.before)
+    elif not pool.is_compared:
+        yield f"unmoor manages pool {pool.pool} in standalone mode."
+        yield from _describe_figures(pool.after or pool.cleanup)
     elif len(confounders) == 1 and (confounder := confounders.pop()):
         yield f"Pool {pool.pool} cannot be judged, because {CONFOUNDERS[confounder]}."
         yield "To compare only the days that are alike, pass --since or --until."
     elif all(change.judgement is Judgement.TOO_FEW_DAYS for change in pool.changes.values()):
         yield (
             f"Pool {pool.pool} cannot be judged: that needs {MIN_DAYS} whole days with pods before "
-            f"the adoption and {MIN_DAYS} like days of the week after its first day, and the "
-            f"record has {_describe_record(pool)}."
+            f"{_name_start(pool)} and {MIN_DAYS} like days of the week after the first day, and "
+            f"the record has {_describe_record(pool)}."
         )
         yield from _describe_figures(pool.after or pool.cleanup)
     else:
         yield _describe_saving(pool)
         yield from (_describe_change(key, change) for key, change in pool.changes.items())
         yield from _describe_prices(pool)
+    yield from _describe_coverage(pool)
+
+
+def _describe_coverage(pool: PoolReport) -> Iterator[str]:
+    if pool.missing_hours >= MIN_GAP_HOURS:
+        yield (
+            f"The record lacks {_format_hours(pool.missing_hours)} since {_name_start(pool)}, so "
+            "the costs and evictions of that time are not counted."
+        )
     if pool.unpriced_days:
         yield (
             f"The costs leave out {pluralize(pool.unpriced_days, 'day')} on which nodes had no "
@@ -88,10 +102,16 @@ def describe_pool(pool: PoolReport) -> Iterator[str]:
         )
     if not pool.exists:
         yield f"The pool no longer exists. If it has a new name, pass --renamed {pool.pool}=NAME."
+    elif pool.is_standalone:
+        return
     elif pool.changes and pool.adopted_at is None:
         yield "The pool has been released, so later days count as days before the adoption."
     elif pool.changes and pool.adopted_at:
         yield f"The pool was adopted on {pool.adopted_at:%Y-%m-%d}."
+
+
+def _name_start(pool: PoolReport) -> str:
+    return "unmoor took it over" if pool.is_standalone else "its adoption"
 
 
 def _describe_record(pool: PoolReport) -> str:
@@ -123,11 +143,11 @@ def _describe_figures(figures: Figures | None) -> Iterator[str]:
 
 def _describe_saving(pool: PoolReport) -> str:
     cost = pool.changes["cost"]
-    judgement = cost.judgement
+    judgement, start = cost.judgement, _name_start(pool)
     if pool.saving_per_day is None:
         return f"The saving in pool {pool.pool} is unknown."
     if judgement is Judgement.UNCERTAIN:
-        return f"It is too early to tell whether pool {pool.pool} costs less since its adoption."
+        return f"It is too early to tell whether pool {pool.pool} costs less since {start}."
     basis = "for the same requests at the same prices"
     if cost.price_change is None:
         basis = "for the same requests, but prices may have changed too"
@@ -135,7 +155,7 @@ def _describe_saving(pool: PoolReport) -> str:
     if judgement is not Judgement.SAME:
         direction = "less" if judgement is Judgement.LOWER else "more"
         amount = f"{format_number(abs(pool.saving_per_day))} USD a day {direction}"
-    return f"Pool {pool.pool} costs {amount} since its adoption, {basis}."
+    return f"Pool {pool.pool} costs {amount} since {start}, {basis}."
 
 
 def _describe_change(key: str, change: Change) -> str:
@@ -144,11 +164,10 @@ def _describe_change(key: str, change: Change) -> str:
         return f"{name} cannot be judged, because {CONFOUNDERS[change.confounder]}."
     if change.judgement is Judgement.TOO_FEW_DAYS:
         return f"{name} is known for too few days."
+    if change.judgement is Judgement.UNCERTAIN:
+        return f"{name} varies so much from day to day that it is too early to tell."
     if change.control_change is not None:
         control = f", allowing for {_format_change(change.control_change)} in the other pools"
-    if change.judgement is Judgement.UNCERTAIN:
-        moved = "changed" if net is None else f"changed by {_format_change(net)}"
-        return f"{name} {moved}{control}, but the days vary so much that it is too early to tell."
     size = "" if net is None or change.judgement is Judgement.SAME else f"{abs(net):.1%} "
     return f"{name} is {size}{change.judgement}{control}."
 
@@ -167,14 +186,26 @@ def _describe_prices(pool: PoolReport) -> Iterator[str]:
         yield f"Prices are not held constant, because {cause}."
 
 
-def _format_change(change: float | None) -> str:
-    return "" if change is None else f"{round(change, 3) + 0.0:+,.1%}"
+def _format_change(change: float) -> str:
+    return f"{change:+z,.1%}"
+
+
+def _format_judgement(change: Change | None) -> str:
+    """Return the figure that the measure's sentence has, or a word if that has none."""
+    if change is None or change.judgement is Judgement.TOO_FEW_DAYS:
+        return ""
+    if change.judgement is Judgement.SAME:
+        return "same"
+    if change.judgement is Judgement.UNCERTAIN or change.net_change is None:
+        return str(change.judgement)
+    return _format_change(change.net_change)
 
 
 def _format_span(figures: Figures | None) -> str:
-    if figures is None:
-        return "nothing"
-    hours = figures.hours
+    return "nothing" if figures is None else _format_hours(figures.hours)
+
+
+def _format_hours(hours: float) -> str:
     if 60 * hours < 1:
         return pluralize(round(3600 * hours), "second")
     if covers_days(hours):
@@ -196,10 +227,12 @@ def build_table(pool: PoolReport) -> list[tuple[str, ...]]:
     """Return the header and the rows. A pool that was never adopted has one column of figures."""
     stages = {"Before": pool.before, "First day": pool.cleanup, "After": pool.after}
     if not pool.changes:
-        stages = {"Not adopted": pool.before}
+        stages = {"Observed" if pool.is_standalone else "Not adopted": pool.before}
+    elif not pool.is_compared:
+        stages = {"First day": pool.cleanup, "Later": pool.after}
     rows = [
-        ("", *stages, "Adjusted", "Other pools"),
-        ("Recorded", *(_format_span(f) if f else "-" for f in stages.values()), "", ""),
+        ("", *stages, "Change"),
+        ("Recorded", *(_format_span(f) if f else "-" for f in stages.values()), ""),
     ]
     for label, field, key in ROWS:
         if field == "requested_accelerators" and not any(
@@ -207,8 +240,7 @@ def build_table(pool: PoolReport) -> list[tuple[str, ...]]:
         ):
             continue
         values = (_format_cell(f, field) for f in stages.values())
-        change = pool.changes.get(key, Change(Judgement.TOO_FEW_DAYS))
-        rows.append((label, *values, *map(_format_change, (change.change, change.control_change))))
+        rows.append((label, *values, _format_judgement(pool.changes.get(key))))
     used = [index for index, column in enumerate(zip(*rows[1:], strict=True)) if any(column)]
     return [tuple(row[index] for index in used) for row in rows]
 
@@ -229,14 +261,14 @@ def list_notes(report: UsageReport) -> Iterator[str]:
         "pods. Costs are at the controller's prices when they were recorded, without commitments. "
         "Hours without a controller are left out."
     )
-    if any(pool.changes for pool in report.pools):
+    if any(pool.is_compared for pool in report.pools):
         control = (
-            f"The column of other pools covers {format_names(report.control)}, where comparable. "
-            "The sentences give what remains of the adjusted change after allowing for that column."
+            f"It allows for the change in the other pools ({format_names(report.control)}), where "
+            "they are comparable."
         )
         yield (
-            "The first day after an adoption is a cleanup, and is not compared. The adjusted "
-            "change compares whole days with like days of the week, at constant prices where the "
-            "record allows it. "
+            "The first day under unmoor is a cleanup, and is not compared. The change is not the "
+            "ratio of the columns: it compares whole days with like days of the week, at constant "
+            "prices where the record allows it. "
             + (control if report.control else "There is no other pool to serve as a control.")
         )

@@ -309,8 +309,10 @@ class Store(View):
         self._observations[query_kind].pop(subject, None)
 
     def forget_observations(self) -> None:
-        """Drop all observations. Safe at any time, since they are only a cache."""
+        """Drop the observations that are only a cache. No query could restore past evictions."""
+        evicted = self._observations[QueryKind.EVICTED_PODS]
         self._observations.clear()
+        self._observations[QueryKind.EVICTED_PODS] = evicted
 
     def record_renewal(self, old: Lease | None, new: Lease | None, now_s: float) -> None:
         """Note when a Lease appeared or was renewed. Unlike an observation, this is never dropped
