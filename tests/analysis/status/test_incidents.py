@@ -137,6 +137,19 @@ def test_ordinary_states_are_no_problems(items):
     assert "Problems" not in run(cluster(*items), "status")
 
 
+@pytest.mark.parametrize(
+    ("items", "expected"),
+    [
+        ([deleted(NODE, -600), GAME], "is stuck: pod shop/game-0"),
+        ([*LOST[:2], deleted(LOST[2], -600)], "pod shop/db-0 is stuck"),
+        ([*LOST[:2], replica("db-0", NAME, kind="StatefulSet")], "shop/db has no ready pod"),
+        ([merge(LOST[0], {"metadata": {"creationTimestamp": NOW}})], "has stopped reporting"),
+    ],
+)
+def test_an_incident_is_named_early_and_with_a_clock_that_is_ahead(items, expected):
+    assert expected in json.loads(run(cluster(*items), "status", "-o", "json"))["answer"]
+
+
 def test_an_incident_in_karpenters_pool_comes_first_too():
     text = cluster(deleted(NODE), GAME, pool=rolled_pool(is_adopted=False))
 

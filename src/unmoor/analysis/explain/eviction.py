@@ -178,7 +178,9 @@ def find_drain_blocker(ctx: DisruptionContext, node: Node) -> GateCheck | None:
     command = view.disruption(node.disruption) if node.disruption else None
     is_stalled = bool(command and command.stall)
     age_s = ctx.moment.since_s(deleted_at) if deleted_at else 0.0
-    if not is_stalled and age_s < STRICT_PDB_STALLED_S:
+    # The age is unknown if the cluster's clock is ahead, as in a simulation that runs faster.
+    is_ahead = deleted_at is not None and deleted_at > ctx.moment.wall
+    if not (is_stalled or is_ahead) and age_s < STRICT_PDB_STALLED_S:
         return None
     plan, deadline = _plan_drain(ctx, node)
     # A command measures its own progress. In any other drain, a pod that is stopping shows it.

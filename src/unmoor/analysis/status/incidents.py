@@ -66,7 +66,8 @@ def _list_workload_pods(view: View, node: Node) -> list[Pod]:
 
 def _list_stuck_pods(ctx: DisruptionContext, node: Node) -> list[str]:
     """A StatefulSet's pod comes first, since it is not replaced while it exists."""
-    stuck = [p for p in _list_workload_pods(ctx.view, node) if p.is_stuck(ctx.moment.wall, 0)]
+    deleted = (pod for pod in _list_workload_pods(ctx.view, node) if pod.is_deleting)
+    stuck = [pod for pod in deleted if node.is_unreachable or pod.is_stuck(ctx.moment.wall, 0)]
     stuck.sort(key=lambda pod: all(o.kind != "StatefulSet" for o in pod.metadata.owner_references))
     return ["/".join(pod.key) for pod in stuck]
 
@@ -77,7 +78,7 @@ def _check_outage(ctx: DisruptionContext, node: Node) -> SetupProblem | None:
         return None
     pods, is_lost = _list_workload_pods(view, node), state.outcome == outage.UNREACHABLE.outcome
     is_new = ctx.moment.is_recent(node.metadata.creation_timestamp, MIN_FAILING_S)
-    if not pods and (node.is_deleting or is_new):
+    if not pods and (node.is_deleting or (is_new and not is_lost)):
         return None  # Every node is NotReady at its start and at its end.
     cause = f"node {node.name} {state.description}"
     if stuck := _list_stuck_pods(ctx, node):
@@ -85,7 +86,8 @@ def _check_outage(ctx: DisruptionContext, node: Node) -> SetupProblem | None:
         cause += f": {subject} stuck in Terminating"
     workloads = {workload_health.get_workload(view, p) for p in pods if not p.runs_to_completion}
     if down := sorted(str(w) for w in workloads if w and _is_down(view, w)):
-        cause += f"; {format_names(down)} {'have' if down[1:] else 'has'} no ready pod"
+        cause += "; " if stuck else ": "
+        cause += f"{format_names(down)} {'have' if down[1:] else 'has'} no ready pod"
     return SetupProblem(LOST_NODE if is_lost and pods else "node", cause, state.remedy)
 
 
