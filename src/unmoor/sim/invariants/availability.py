@@ -43,8 +43,8 @@ class LastReplicaInvariant(WriteInvariant):
     """
 
     name = "one-replica-stays-ready"
-    checked_kinds = ("Pod",)
-    recorded_kinds = ("Pod", "ReplicaSet", "StatefulSet", "PodDisruptionBudget")
+    checked_kinds: tuple[str, ...] = ("Pod",)
+    recorded_kinds: tuple[str, ...] = ("Pod", "ReplicaSet", "StatefulSet", "PodDisruptionBudget")
 
     def __init__(self, history: CommandHistory) -> None:
         super().__init__(history)

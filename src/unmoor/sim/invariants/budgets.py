@@ -259,8 +259,8 @@ class DrainBudgetInvariant(BudgetInvariant):
     """
 
     name = "no-drain-starts-beyond-its-budget"
-    checked_kinds = ("Pod", "Node", "NodeClaim")
-    recorded_kinds = ("Pod", "Disruption", "NodePool", "Node", "NodeClaim")
+    checked_kinds: tuple[str, ...] = ("Pod", "Node", "NodeClaim")
+    recorded_kinds: tuple[str, ...] = ("Pod", "Disruption", "NodePool", "Node", "NodeClaim")
 
     def __init__(self, history: CommandHistory) -> None:
         super().__init__(history)

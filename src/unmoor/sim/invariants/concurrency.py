@@ -27,8 +27,8 @@ from unmoor.sim.invariants.tally import Check
 
 
 class _ConcurrencyInvariant(WriteInvariant):
-    checked_kinds = ("Disruption",)
-    recorded_kinds = ("Disruption",)
+    checked_kinds: tuple[str, ...] = ("Disruption",)
+    recorded_kinds: tuple[str, ...] = ("Disruption",)
 
     def __init__(self, history: CommandHistory) -> None:
         super().__init__(history)

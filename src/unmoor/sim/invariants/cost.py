@@ -66,8 +66,8 @@ class CostInvariant(WriteInvariant):
     """
 
     name = "no-bill-rises"
-    checked_kinds = ("Disruption",)
-    recorded_kinds = ("Node",)
+    checked_kinds: tuple[str, ...] = ("Disruption",)
+    recorded_kinds: tuple[str, ...] = ("Node",)
     _has_commitments = False
 
     def __init__(self, history: CommandHistory) -> None:

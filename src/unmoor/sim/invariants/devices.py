@@ -32,8 +32,8 @@ class DeviceInvariant(WriteInvariant):
     """
 
     name = "claims-find-devices"
-    checked_kinds = ("Pod",)
-    recorded_kinds = ("ResourceSlice",)
+    checked_kinds: tuple[str, ...] = ("Pod",)
+    recorded_kinds: tuple[str, ...] = ("ResourceSlice",)
 
     def __init__(self, history: CommandHistory) -> None:
         super().__init__(history)

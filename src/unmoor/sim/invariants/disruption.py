@@ -58,8 +58,8 @@ class ProtectionInvariant(WriteInvariant):
     """
 
     name = "what-is-protected-stays"
-    checked_kinds = ("Pod", "Node")
-    recorded_kinds = ("Pod", "Node", "PodDisruptionBudget")
+    checked_kinds: tuple[str, ...] = ("Pod", "Node")
+    recorded_kinds: tuple[str, ...] = ("Pod", "Node", "PodDisruptionBudget")
 
     def __init__(self, history: CommandHistory) -> None:
         super().__init__(history)
@@ -158,8 +158,8 @@ class CooldownInvariant(WriteInvariant):
     """
 
     name = "a-workload-is-moved-once"
-    checked_kinds = ("Node",)
-    recorded_kinds = ("Pod", "Disruption")
+    checked_kinds: tuple[str, ...] = ("Node",)
+    recorded_kinds: tuple[str, ...] = ("Pod", "Disruption")
 
     def __init__(self, history: CommandHistory) -> None:
         super().__init__(history)
@@ -225,8 +225,8 @@ class OscillationInvariant(WriteInvariant):
     """
 
     name = "consolidation-does-not-oscillate"
-    checked_kinds = ("Node",)
-    recorded_kinds = ("Disruption",)
+    checked_kinds: tuple[str, ...] = ("Node",)
+    recorded_kinds: tuple[str, ...] = ("Disruption",)
 
     def __init__(self, history: CommandHistory) -> None:
         super().__init__(history)

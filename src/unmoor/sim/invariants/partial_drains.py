@@ -70,7 +70,7 @@ class SpareReplicaInvariant(_EvictionInvariant):
     """No single replica, running work or pod with a volume is evicted to make room."""
 
     name = "only-spare-replicas-make-room"
-    recorded_kinds = ("ReplicaSet",)
+    recorded_kinds: tuple[str, ...] = ("ReplicaSet",)
 
     def _forbids(self, entry: WriteRecord) -> bool:
         obj = entry.obj
@@ -96,7 +96,7 @@ class HoldInvariant(_EvictionInvariant):
     """
 
     name = "a-partial-drain-respects-holds"
-    recorded_kinds = ("Pod", "Node", "NodePool", "Disruption", "ConfigMap")
+    recorded_kinds: tuple[str, ...] = ("Pod", "Node", "NodePool", "Disruption", "ConfigMap")
 
     def _forbids(self, entry: WriteRecord) -> bool:
         if entry.obj.get("kind") == "Disruption":
@@ -124,8 +124,8 @@ class TaintInvariant(_EvictionInvariant):
     """
 
     name = "a-partly-drained-node-is-only-tainted"
-    checked_kinds = ("Pod", "Node")
-    recorded_kinds = ("Node",)
+    checked_kinds: tuple[str, ...] = ("Pod", "Node")
+    recorded_kinds: tuple[str, ...] = ("Node",)
 
     def _forbids(self, entry: WriteRecord) -> bool:
         return not _get_taint_value(entry.obj)
@@ -174,7 +174,7 @@ class RecordInvariant(_EvictionInvariant):
     """
 
     name = "a-partial-drain-is-remembered"
-    recorded_kinds = ("Pod", "Disruption")
+    recorded_kinds: tuple[str, ...] = ("Pod", "Disruption")
 
     def __init__(self, history: CommandHistory) -> None:
         super().__init__(history)
@@ -212,8 +212,8 @@ class RecoveryInvariant(WriteInvariant):
     """
 
     name = "a-displaced-workload-is-awaited"
-    checked_kinds = ("Disruption",)
-    recorded_kinds = ("Pod", "ReplicaSet")
+    checked_kinds: tuple[str, ...] = ("Disruption",)
+    recorded_kinds: tuple[str, ...] = ("Pod", "ReplicaSet")
 
     def __init__(self, history: CommandHistory) -> None:
         super().__init__(history)

@@ -38,8 +38,8 @@ class RepairInvariant(WriteInvariant):
     """It is checked when a command is created, and again when it begins to drain."""
 
     name = "repair-takes-one-unhealthy-node"
-    checked_kinds = ("Disruption",)
-    recorded_kinds = ("Node",)
+    checked_kinds: tuple[str, ...] = ("Disruption",)
+    recorded_kinds: tuple[str, ...] = ("Node",)
 
     def __init__(self, history: CommandHistory) -> None:
         super().__init__(history)

@@ -57,8 +57,8 @@ class _Drain(msgspec.Struct):
 class _DrainInvariant(WriteInvariant):
     """Compares each drain that begins with the earlier ones."""
 
-    checked_kinds = ("Disruption", "Pod")
-    recorded_kinds = ("Disruption",)
+    checked_kinds: tuple[str, ...] = ("Disruption", "Pod")
+    recorded_kinds: tuple[str, ...] = ("Disruption",)
 
     def __init__(self, history: CommandHistory) -> None:
         super().__init__(history)
@@ -194,7 +194,7 @@ class PodWindowInvariant(WriteInvariant):
     """
 
     name = "pods-stay-outside-their-windows"
-    checked_kinds = ("Pod",)
+    checked_kinds: tuple[str, ...] = ("Pod",)
 
     def check(self, entry: WriteRecord, writer: str) -> Iterator[str]:
         pod, history = get_evicted_pod(entry), self._history

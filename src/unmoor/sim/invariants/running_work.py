@@ -29,8 +29,8 @@ class RunningWorkInvariant(WriteInvariant):
     """
 
     name = "running-work-finishes"
-    checked_kinds = ("Pod",)
-    recorded_kinds = ("Node",)
+    checked_kinds: tuple[str, ...] = ("Pod",)
+    recorded_kinds: tuple[str, ...] = ("Node",)
 
     def __init__(self, history: CommandHistory) -> None:
         super().__init__(history)

@@ -131,8 +131,8 @@ class SurgeInvariant(WriteInvariant):
     """
 
     name = "a-surge-keeps-its-replicas-ready"
-    checked_kinds = ("Pod",)
-    recorded_kinds = ("Pod", "Deployment")
+    checked_kinds: tuple[str, ...] = ("Pod",)
+    recorded_kinds: tuple[str, ...] = ("Pod", "Deployment")
 
     def __init__(self, history: CommandHistory) -> None:
         super().__init__(history)
@@ -215,8 +215,16 @@ class SurgeRecoveryInvariant(WriteInvariant):
     """
 
     name = "an-evicted-workload-serves-again"
-    checked_kinds = ("Pod", "Node", "NodeClaim", "Disruption", "ConfigMap", "Event", "Lease")
-    recorded_kinds = ("Pod", "Deployment")
+    checked_kinds: tuple[str, ...] = (
+        "Pod",
+        "Node",
+        "NodeClaim",
+        "Disruption",
+        "ConfigMap",
+        "Event",
+        "Lease",
+    )
+    recorded_kinds: tuple[str, ...] = ("Pod", "Deployment")
 
     def __init__(self, history: CommandHistory) -> None:
         super().__init__(history)

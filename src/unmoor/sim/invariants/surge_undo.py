@@ -37,8 +37,8 @@ class SurgeUndoInvariant(WriteInvariant):
     """
 
     name = "an-undo-keeps-needed-pods-ready"
-    checked_kinds = ("Pod",)
-    recorded_kinds = ("Pod", "ReplicaSet", "Deployment")
+    checked_kinds: tuple[str, ...] = ("Pod",)
+    recorded_kinds: tuple[str, ...] = ("Pod", "ReplicaSet", "Deployment")
 
     def __init__(self, history: CommandHistory) -> None:
         super().__init__(history)

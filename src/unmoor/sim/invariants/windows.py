@@ -35,7 +35,7 @@ class WindowInvariant(WriteInvariant):
     """A reason that a window names acts only inside its windows. A started drain may finish."""
 
     name = "maintenance-windows-hold"
-    checked_kinds = ("Disruption",)
+    checked_kinds: tuple[str, ...] = ("Disruption",)
 
     def check(self, entry: WriteRecord, _writer: str) -> Iterator[str]:
         command = entry.obj
