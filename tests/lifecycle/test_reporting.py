@@ -118,7 +118,7 @@ def test_circuit_breaker_is_reported_on_the_configured_config_map() -> None:
 
 
 def test_an_exclusion_keeps_the_cause_that_follows_long_names() -> None:
-    message = f"the surge of pod {'p' * 253} failed: an admission policy denied its replacement"
+    message = f"the replacement of node {'n' * 253} failed: an admission policy denied it"
     verdict = Verdict(
         subject=kinds.NODES.ref("a"),
         method=Method.LIFECYCLE,
