@@ -34,6 +34,7 @@ from tests.support.lifecycle.reconcilers import (
     TERMINATION,
 )
 from tests.support.policy import priced_cluster
+from unmoor.lifecycle.disruption.due import LastRun
 from unmoor.lifecycle.disruption.idle import IdleSearch
 from unmoor.lifecycle.effects import AnyEffect, Evict, Launch, Publish
 from unmoor.lifecycle.step import Step
@@ -72,6 +73,8 @@ def _without_caches(value: Any) -> Any:
         return type(value), _without_caches(fields)
     if isinstance(value, IdleSearch):
         return value._replace(view=None)  # Views are compared by identity.
+    if isinstance(value, LastRun):
+        return value._replace(step=_without_caches(value.step))
     if isinstance(value, dict):
         return {key: _without_caches(item) for key, item in value.items()}
     return value
