@@ -210,6 +210,29 @@ async def test_a_command_that_loses_room_before_its_launch_goes_on(cluster):
     assert (list_old(cluster), cluster.count_ready(), len(cluster.created)) == ("", 3, 2)
 
 
+@with_cluster(BESIDE)
+async def test_a_command_whose_node_gains_a_pod_before_its_launch_gives_way_to_a_new_one(cluster):
+    class AddingPod(ApiMiddleware):
+        async def create(self, kind, body, **options):
+            if body["kind"] == DISRUPTIONS.kind and not cluster.phases():
+                cluster.deploy("other", cpu="4")
+                await cluster.until(lambda: cluster.count_ready() == 2)
+            return await super().create(kind, body, **options)
+
+    cluster.add_pool(disruption={"consolidateAfter": "Never"})
+    cluster.add_node("a")
+    cluster.deploy()
+    await cluster.run_for(60)
+    edit_template(cluster, "true")
+    cluster.api = AddingPod(cluster.api)
+
+    await cluster.start()
+
+    await cluster.until(lambda: "Succeeded" in cluster.phases())
+    assert sorted(cluster.phases()) == ["Cancelled", "Succeeded"]
+    assert (list_old(cluster), cluster.count_ready(), len(cluster.created)) == ("", 2, 1)
+
+
 def list_required(cluster, key):
     """Return the values that each of unmoor's NodeClaims allows for a label."""
     claims = (claim["spec"]["requirements"] for claim in cluster.created)

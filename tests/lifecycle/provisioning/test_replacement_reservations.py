@@ -22,7 +22,7 @@ from unmoor.model import names
 from unmoor.model.disruption import DisruptionPhase
 from unmoor.model.kinds import PODS
 from unmoor.model.state.observations import QueryKind
-from unmoor.policy.provisioning.reservations import Reservations
+from unmoor.policy.provisioning.reservations import Reservations, find_pending_moves
 
 ALL = (PROVISIONING, *RECONCILERS)
 
@@ -52,6 +52,15 @@ def test_no_node_claim_is_created_for_pods_with_a_replacement() -> None:
     env = launching()
 
     assert created_names(env) == [last_command(env).spec.replacements[0].name]
+
+
+def test_nothing_is_reserved_for_a_daemon_pod() -> None:
+    env = launching()
+
+    env.put(builders.daemon_pod(on=last_command(env).nodes[0].name))
+
+    moves = find_pending_moves(env.view, [last_command(env)])
+    assert [pod.name for pod in moves.pods] == reserved_pods(env) == ["web-1"]
 
 
 def test_pending_pod_gets_another_node_claim_if_replacement_is_full() -> None:
