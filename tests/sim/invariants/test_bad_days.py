@@ -165,13 +165,14 @@ def test_only_a_short_workload_keeps_its_node(reason, unready, is_reported):
     assert lacks_cause(checker, NODES.ref("a"), reason) == is_reported
 
 
-@pytest.mark.parametrize(("missing", "is_reported"), [(1, False), (0, True)])
-def test_a_hold_for_a_quota_needs_a_workload_that_lacks_pods(missing, is_reported):
+@pytest.mark.parametrize(("refused", "is_reported"), [("True", False), ("False", True)])
+def test_a_hold_for_a_quota_needs_a_workload_whose_pods_are_refused(refused, is_reported):
     harness, template = build_cluster(), fixtures.pod_template("api", {})
-    harness.server.create(
-        *fixtures.workload(REPLICA_SETS, "api", "default", template, replicas=missing)
-    )
     checker = HoldCauseChecker(harness.checker.history)
+    ref, body = fixtures.workload(REPLICA_SETS, "api", "default", template, replicas=1)
+    harness.server.create(ref, body)
+    status = {"conditions": [{"type": "ReplicaFailure", "status": refused}]}
+    harness.server.patch(ref, {"status": status}, subresource="status")
 
     assert lacks_cause(checker, NODES.ref("a"), Reason.PODS_CANNOT_START) == is_reported
 
