@@ -69,3 +69,19 @@ def test_options_that_would_be_ignored_are_refused(args, message):
 
     assert result.exit_code == 2
     assert message in result.output
+
+
+@pytest.mark.parametrize(
+    ("edit", "error"),
+    [
+        ("nodepool/typo.spec.weight=1", 'unknown nodepool "typo"'),
+        ("settings.typo=1", 'unknown setting "typo"'),
+    ],
+)
+def test_a_wrong_edit_fails_before_the_workloads_are_provisioned(edit, error, monkeypatch):
+    monkeypatch.delattr("unmoor.sim.traces.objects.build_batches")
+
+    result = invoke("--trace=services", "--set", edit)
+
+    assert result.exit_code == 2
+    assert error in result.output

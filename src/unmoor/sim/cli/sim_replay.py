@@ -293,7 +293,7 @@ def _read_input(
     options |= {"churn": 0.0} if options["rollout"] else {"rollout": ""}
     if options["trace"]:
         scenario = ReplayScenario(**options | {"churn": 0.0, "mode": source.mode or "beside"})
-        return apply_edits(_provision_trace(source, scenario), edits), scenario
+        return _provision_trace(source, scenario, edits), scenario
     scenario = ReplayScenario(**options | {"trace": "", "mode": source.mode})
     snapshot = read_snapshot(source, keeps_raw=True, edits=edits)
     if scenario.rollout and not list_pools(snapshot.store):
@@ -328,11 +328,18 @@ def _check_combinations(context: click.Context) -> None:
         raise click.UsageError(f"--trace generates its own cluster and demand: remove {others[0]}")
 
 
-def _provision_trace(source: SourceOptions, scenario: ReplayScenario) -> ClusterSnapshot:
+def _provision_trace(
+    source: SourceOptions, scenario: ReplayScenario, edits: tuple[str, ...]
+) -> ClusterSnapshot:
     from unmoor.sim.replay import trace_cluster  # noqa: PLC0415 - heavy
+    from unmoor.sim.traces.objects import SetupBatch  # noqa: PLC0415 - heavy
 
     prices, trace = read_prices(source), scenario.generate_trace()
+    # Provisioning is slow, so first try the edits that need no workloads on the empty cluster.
+    if early := [e for e in edits if not e.lower().startswith(("node/", "pod/", "pdb/"))]:
+        empty = trace_cluster.build_snapshot(trace, scenario.seed, prices, batches=[SetupBatch(0)])
+        apply_edits(empty, early)
     with status_line() as progress:
         snapshot = trace_cluster.build_snapshot(trace, scenario.seed, prices, progress)
     name = f"trace {scenario.trace} from {trace.start_hour:02}:00"
-    return msgspec.structs.replace(snapshot, source=name)
+    return apply_edits(replace(snapshot, source=name), edits)
