@@ -379,13 +379,13 @@ def test_a_measure_has_one_figure_and_none_while_it_is_uncertain():
 
 
 @pytest.mark.parametrize("recorded", [BEFORE, ADOPTED, BEFORE + ADOPTED])
-@pytest.mark.parametrize("command", ["report", "history"])
+@pytest.mark.parametrize("command", ["report", "report -o markdown", "report -o html", "history"])
 def test_standalone_mode_has_no_adoption(command, recorded):
     items = dump(encode(web=recorded))
     [claim] = (item for item in items if item["kind"] == "NodeClaim")
     claim["metadata"]["annotations"] = {names.MANAGED_BY: "cluster"}
 
-    text = v1_dumps.read_report(items, command)
+    text = v1_dumps.read_report(items, *command.split())
 
     assert "USD" in text
     assert not re.search("adopt|released|cannot be judged", text)

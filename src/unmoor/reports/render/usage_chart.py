@@ -19,7 +19,11 @@ CHARTS = {
     "evictions_per_pod_day": "Evictions per pod and day",
     "downtime_seconds_per_pod_day": "Seconds down per pod and day",
 }
-STAGE_NAMES = {Stage.BEFORE: "not adopted", Stage.CLEANUP: "first day", Stage.AFTER: "adopted"}
+STAGE_NAMES = {
+    Stage.BEFORE: "without unmoor",
+    Stage.CLEANUP: "first day",
+    Stage.AFTER: "with unmoor",
+}
 
 
 def render_charts(days: Sequence[ReportDay]) -> str:

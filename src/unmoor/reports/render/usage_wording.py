@@ -18,7 +18,7 @@ from unmoor.analysis.usage_report import Figures, PoolReport, UsageReport
 from unmoor.model.formatting import format_names, pluralize
 from unmoor.model.moment import HOUR, rfc3339
 
-TITLE = "Cost, evictions and downtime before and after adoption"
+TITLE = "Cost, evictions and downtime by pool"
 NO_RECORD = (
     "There is no daily record yet. A controller that observes or acts starts it within a few "
     "minutes, in its own namespace, which --namespace selects."
