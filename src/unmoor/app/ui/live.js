@@ -12,7 +12,10 @@ const COLUMNS = {
   Nodes: (command) => [...command.nodes, ...(command.partialDrains ?? []).map(({ node }) => `${node} (partly drained, stays)`)].join(", "),
   "Predicted USD/h": (command) => usd(command.predictedSavingPerHour),
   "Actual USD/h": (command) => usd(command.realSavingPerHour),
-  Message: (command) => (command.stalled ? `stalled: ${command.stalled.message}` : command.message),
+  Message: ({ stalled, message, rolloutFailure }) =>
+    [rolloutFailure && `failed the rollout's health check: ${rolloutFailure}`, stalled ? `stalled: ${stalled.message}` : message]
+      .filter(Boolean)
+      .join("; "),
 };
 const drawn = {};
 
@@ -66,9 +69,10 @@ function drawItems(id, title, items) {
   byId(id).lastElementChild.replaceChildren(...items.map(draw));
 }
 
-function drawOverview({ answer, facts = "", holdsTitle = "", problems = [], holds = [] }) {
+function drawOverview({ answer, facts = "", waits = "", holdsTitle = "", problems = [], holds = [] }) {
   if (hasChanged("answer", answer)) byId("answer").textContent = answer;
-  if (hasChanged("facts", facts)) byId("facts").textContent = facts;
+  const notes = waits ? `${waits}. ${facts}` : facts;
+  if (hasChanged("facts", notes)) byId("facts").textContent = notes;
   drawItems("problems", "Problems", problems);
   drawItems("holds", holdsTitle, holds);
 }

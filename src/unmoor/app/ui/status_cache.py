@@ -82,6 +82,7 @@ def build_overview(
         "state": report.state,
         "answer": escape_unprintable(report.answer),
         "facts": escape_unprintable(f"Pools: {owners or 'none'}. Prices: {prices}."),
+        "waits": status_text.describe_waits(report, moment.wall),
         "holdsTitle": status_text.get_holds_title(report),
         **{key: [[*map(escape_unprintable, i)] for i in found] for key, found in items.items()},
     }

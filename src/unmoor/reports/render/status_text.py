@@ -62,9 +62,10 @@ def format_status(
     facts = ["", *_wrap("Controller: ", controller.message + uptime, limit and 2)]
     facts += _wrap("Prices:     ", controller.prices or "not reported by a controller", limit)
     as_of = f"As of {rfc3339(now.replace(microsecond=0))}, from {source}."
-    waits = [group for group in report.holds if not shows_all and _is_ordinary(group, now)]
-    foot = [*_format_waits(waits), *facts, *_wrap("", as_of, limit)]
-    holds = describe_holds(report, now, without=waits)
+    waits = "" if shows_all else describe_waits(report, now)
+    foot = ["", f"{waits}; --all shows it."] if waits else []
+    foot += (*facts, *_wrap("", as_of, limit))
+    holds = describe_holds(report, now, shows_all=shows_all)
     header, *rows = _format_pools(report.pools, None if shows_all else MAX_NAME_CHARS)
     commands = (_describe_command(command, now) for command in report.commands)
     sections = {
@@ -86,12 +87,11 @@ def _is_ordinary(group: HoldGroup, now: datetime) -> bool:
     return group.until is not None and (group.until - now).total_seconds() <= MAX_ORDINARY_WAIT_S
 
 
-def _format_waits(groups: Sequence[HoldGroup]) -> list[str]:
-    count = len({node for group in groups for node in group.nodes})
+def describe_waits(report: StatusReport, now: datetime) -> str:
+    """Sum up the holds that ``describe_holds`` leaves out, or return "" if there are none."""
+    count = len({node for g in report.holds if _is_ordinary(g, now) for node in g.nodes})
     subject = f"{pluralize(count, 'node')} {'has' if count == 1 else 'have'}"
-    return (
-        ["", f"{subject} an ordinary wait that needs no action; --all shows it."] if count else []
-    )
+    return f"{subject} an ordinary wait that needs no action" if count else ""
 
 
 def _fit(sections: dict[str, list[list[str]]], height: int) -> dict[str, int]:
@@ -128,12 +128,10 @@ def describe_problems(report: StatusReport) -> list[Item]:
     return [Item(problem.cause, remedy=problem.remedy) for problem in report.problems]
 
 
-def describe_holds(
-    report: StatusReport, now: datetime, without: Sequence[HoldGroup] = ()
-) -> list[Item]:
+def describe_holds(report: StatusReport, now: datetime, *, shows_all: bool = False) -> list[Item]:
     """A long remedy is not repeated if a problem already has it."""
     given = {problem.remedy for problem in report.problems if len(problem.remedy) > WIDTH}
-    items = (_describe_hold(group, now) for group in report.holds if group not in without)
+    items = (_describe_hold(g, now) for g in report.holds if shows_all or not _is_ordinary(g, now))
     return [i._replace(remedy=f"see {PROBLEMS}") if i.remedy in given else i for i in items]
 
 
