@@ -14,6 +14,7 @@ from typing import NamedTuple
 from msgspec.structs import replace
 
 from unmoor.analysis import surge_advice
+from unmoor.model.kinds import PODS
 from unmoor.policy.disruption.context import DisruptionContext
 from unmoor.policy.disruption.holds import table
 from unmoor.policy.disruption.holds.find import find_holds
@@ -22,7 +23,12 @@ from unmoor.policy.disruption.schedules import max_wait
 from unmoor.policy.disruption.selection import eligibility
 from unmoor.policy.disruption.types import Candidate
 from unmoor.policy.methods.registry import select_methods
-from unmoor.policy.termination import pdb_advice
+from unmoor.policy.pod_moves.workload_health import (
+    describe_failure,
+    get_start_limit_s,
+    has_new_error,
+)
+from unmoor.policy.termination import drain, pdb_advice
 from unmoor.policy.verdict import NOT_APPLICABLE_REASONS, Ends, Hold, Method, Reason, Scope, Verdict
 
 _ENDS_OUTSIDE_TABLE = {
@@ -128,9 +134,24 @@ def to_hold(ctx: DisruptionContext, verdict: Verdict) -> Hold:
 
 
 def _correct_end(ctx: DisruptionContext, hold: Hold) -> Hold:
-    """The unready pods of a PDB are expected to recover soon only while nodes are being drained."""
-    is_unexplained = hold.reason is Reason.PDB_BLOCKED and not ctx.get_cached(_is_busy)
-    return replace(hold, ends=Ends.WITH_CAUSE) if is_unexplained and not may_last(hold) else hold
+    """A PDB is expected to recover soon only during a drain, and if none of its pods is failing."""
+    if hold.reason is not Reason.PDB_BLOCKED or may_last(hold):
+        return hold
+    pdb = hold.evidence.get("budget")
+    recovers = ctx.get_cached(_is_busy) and pdb not in ctx.get_cached(_find_failing_pdbs)
+    return hold if recovers else replace(hold, ends=Ends.WITH_CAUSE)
+
+
+def _find_failing_pdbs(ctx: DisruptionContext) -> set[str]:
+    view = ctx.view
+    return {
+        "/".join(pdb.key)
+        for pod in view.all(PODS).values()
+        if not (pod.is_ready or pod.is_deleting or pod.is_terminal)
+        for pdb in drain.get_pdbs(view, pod)
+        if not has_new_error(pod, ctx.moment)
+        if describe_failure(pod, get_start_limit_s(view, pod), ctx.moment)
+    }
 
 
 def _is_busy(ctx: DisruptionContext) -> bool:

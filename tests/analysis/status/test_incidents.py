@@ -4,12 +4,13 @@ import json
 
 import pytest
 
-from tests.support.app.kubectl_dumps import NOW, obj
+from tests.support.app.kubectl_dumps import NOW, load_snapshot, obj
 from tests.support.app.rollouts import annotated, busy_node, drift_command, dump, rolled_pool
 from tests.support.app.running_work import PROTECTED, after, settings
 from tests.support.app.v1_dumps import read_report, run
 from tests.support.app.workloads import owner, replica, unready
 from unmoor.analysis.surge_advice import ACTION
+from unmoor.app.ui.status_cache import build_overview
 from unmoor.model import names
 from unmoor.sim.apiserver.json_patch import merge
 
@@ -64,6 +65,13 @@ def failed_surge():
     return [NODE, *deployment({names.SURGE: "true"}), command]
 
 
+def lost_zone():
+    members = (busy_node(name)[:2] for name in "abc")
+    return LOST + [
+        i for n, claim in members for i in (with_condition(n, "Ready", "Unknown"), claim)
+    ]
+
+
 def running(phase, **status):
     return [
         annotated(NODE, {names.DISRUPTION: "c"}),
@@ -82,6 +90,7 @@ PENDING["status"]["phase"] = "Pending"
 REJECTED = {"reason": "EvictionRejected", "message": "a webhook denies the eviction"}
 INCIDENTS = {
     "a lost node": (LOST, "stopped reporting: pod shop/db-0 is stuck", "unmoor rescue node/"),
+    "a lost zone": (lost_zone, "is down, with 4 of its 5 nodes NotReady", "unmoor rescue"),
     "a protected pod on a deleted node": (
         [deleted(NODE), GAME],
         f'shop/game-0 has the annotation "{names.DO_NOT_DISRUPT}"',
@@ -190,6 +199,37 @@ def test_a_healthy_command_names_its_nodes_and_takes_one_line_for_the_others():
     assert "1 node has an ordinary wait" in status
     assert "budget" not in status
     assert "budget" in run(text, "status", "--all")
+
+
+def test_the_live_page_sums_up_ordinary_waits_too():
+    snapshot = load_snapshot(*json.loads(cluster(*running("Launching")))["items"])
+
+    overview = build_overview(snapshot.store, snapshot.moment, "catalog")
+
+    assert overview["holds"] == []
+    assert "1 node has an ordinary wait" in overview["waits"]
+
+
+@pytest.mark.parametrize(
+    ("pod", "is_listed"),
+    [
+        (unready("cart-2", "other", age_s=20), False),
+        (unready("cart-2", "other", "CrashLoopBackOff"), True),
+    ],
+)
+def test_a_pdb_with_a_failing_pod_is_no_ordinary_wait(pod, is_listed):
+    text = cluster(*running("Launching"), replica("cart-1", "other"), pod, pdb(expected=2))
+
+    assert ("PDB shop/cart" in read_report(text, "status")) is is_listed
+
+
+def test_no_remedy_in_a_zone_outage_deletes_a_node_without_a_rescue():
+    report = json.loads(run(cluster(*lost_zone()), "status", "-o", "json"))
+
+    assert [problem["kind"] for problem in report["problems"][:2]] == ["zone", "lost-node"]
+    assert any("maxNotReadyRatio" in hold["cause"] for hold in report["holds"])
+    for item in (*report["problems"], *report["holds"]):
+        assert "delete" not in item["remedy"] or "unmoor rescue" in item["remedy"]
 
 
 def test_every_pause_is_listed():

@@ -456,7 +456,7 @@ def _describe_budget_remedy(view: Projection, pool: NodePool) -> str:
     can_wait = closed and budgets.find_gap(closed, view.moment.wall)
     ctx = DisruptionContext(view, view.moment)
     if not closed and (not_ready := budget_accounting.list_not_ready(ctx, pool.name)):
-        return f"raise its budgets; {budget_accounting.describe_not_ready(view, not_ready)}"
+        return f"{budget_accounting.describe_not_ready(view, not_ready)}; or raise its budgets"
     return "raise its budgets" + (", or wait for their schedule" if can_wait else "")
 
 

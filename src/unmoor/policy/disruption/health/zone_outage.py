@@ -42,6 +42,8 @@ from unmoor.policy.disruption.health.node_recovery import get_recovery_time, has
 from unmoor.policy.pods import tolerates_cordon
 from unmoor.policy.shutdown.status import is_announced_by_kubelet
 
+DELETE_AFTER_RESCUE = "delete them after running unmoor rescue on any that are lost"
+"""The last resort for several failed nodes. A deleted node can no longer be rescued."""
 MIN_FAILED_NODES = 2
 CALM_S = 5 * MINUTE
 MAX_OUTAGE_S = 4 * HOUR
@@ -91,7 +93,7 @@ class Outage(NamedTuple):
                 f"wait until a new node works there or until {rfc3339(self.until)}, or run {forget}"
             )
         return (
-            "wait for those nodes, or rescue and then delete them if they are lost; they count as "
+            f"wait for those nodes, or {DELETE_AFTER_RESCUE}; they count as "
             f"an outage until {rfc3339(self.until)} at the latest"
         )
 

@@ -27,6 +27,7 @@ from unmoor.model.moment import add_seconds, rfc3339
 from unmoor.model.state.snapshot import View
 from unmoor.policy.beside import permission
 from unmoor.policy.disruption.health import alerts
+from unmoor.policy.disruption.health.zone_outage import DELETE_AFTER_RESCUE
 from unmoor.policy.disruption.holds.types import HoldContext
 from unmoor.policy.modes import get_mode
 from unmoor.policy.pod_moves import failed_workloads, workload_recovery
@@ -88,7 +89,7 @@ def check_not_ready(ctx: HoldContext) -> Iterator[Hold]:
             f"{len(not_ready)} of {pluralize(len(initialized), 'node')} are NotReady "
             f"({format_names(not_ready)}), more than unmoor.maxNotReadyRatio ({max_ratio:g}) "
             "allows",
-            "repair or delete them",
+            f"repair them, or {DELETE_AFTER_RESCUE}",
             Ends.WITH_CAUSE,
         )
 

@@ -32,6 +32,7 @@ from unmoor.model.state.snapshot import View
 from unmoor.policy.disruption.health import node_health
 from unmoor.policy.disruption.health.node_health import Fault
 from unmoor.policy.disruption.health.node_recovery import get_recovery_time, has_started
+from unmoor.policy.disruption.health.zone_outage import DELETE_AFTER_RESCUE
 from unmoor.policy.disruption.holds.types import HoldContext, describe_until
 from unmoor.policy.disruption.types import Candidate
 from unmoor.policy.verdict import Ends, Hold, Method, Reason, Scope
@@ -168,7 +169,7 @@ def _check_outage(
             f"{len(unhealthy)} {share} are unhealthy ({format_names(unhealthy)}), which is more "
             f"than {MAX_UNHEALTHY_PERCENT}%"
         )
-        remedy = "look for a common cause, or delete the nodes after rescuing any that are lost"
+        remedy = f"look for a cause that those nodes share, or {DELETE_AFTER_RESCUE}"
         return Hold(Reason.REPAIR_OUTAGE, message, remedy, Ends.WITH_CAUSE)
     until = add_seconds(sorted(recovered)[len(unhealthy) - limit - 1], RECOVERY_S)
     message = (
