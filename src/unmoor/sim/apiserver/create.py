@@ -91,7 +91,7 @@ def restore(store: ApiStorage, table: ResourceTable, body: JSON) -> JSON:
 
 def _prune_and_default(table: ResourceTable, obj: JSON) -> JSON:
     if table.crd_schema is not None:
-        return table.crd_schema.prune(obj)
+        obj = table.crd_schema.prune(obj)
     return obj if table.defaulter is None else table.defaulter(obj, True)
 
 

@@ -85,7 +85,7 @@ class UpdateRequest:
             return old
         if table.crd_schema is not None:
             desired = table.crd_schema.prune(desired)
-        elif table.defaulter is not None:
+        if table.defaulter is not None:
             desired = table.defaulter(desired, False)
         meta = self._build_metadata(desired.get("metadata"))
         new = self._merge_writable_parts(desired, meta)

@@ -450,7 +450,7 @@ class _TextPrinter:
         echo(f"Prices: {format_price_book(info.prices)}.")
         if info.api is KarpenterApi.V1ALPHA5:
             echo("This is the API of Karpenter 0.30. For NodePools, use --mode beside or --api v1.")
-            echo("Node templates are optional: any providerRef is accepted.")
+            echo("Node templates are optional: a Provisioner may have any providerRef, or none.")
         echo("Press Ctrl-C to stop. Events follow (negative times are from startup):\n")
 
     def print_entry(self, entry: TimelineEntry, at: datetime) -> None:

@@ -70,6 +70,19 @@ async def seed_cluster(
             _store_object(server, ref, body, report)
 
 
+def make_provider_ref_optional(server: ApiServer) -> None:
+    """Default a Provisioner's ``providerRef``, since the simulated cloud needs no node template."""
+    if table := server.store.tables.get(kinds.PROVISIONERS.kind):
+        table.defaulter = lambda body, _is_new: _default_provider_ref(body)
+
+
+def _default_provider_ref(body: JSON) -> JSON:
+    spec = body.get("spec", {})
+    if not isinstance(spec, dict) or spec.keys() & {"provider", "providerRef"}:
+        return body
+    return {**body, "spec": {**spec, "providerRef": {"name": "default"}}}
+
+
 def missing_namespaces(objects: ManifestList) -> Iterator[tuple[Ref, JSON]]:
     """Yield the Namespaces that the objects use but do not include."""
     present = {ref.name for ref, _ in objects if ref.kind == kinds.NAMESPACES.kind}

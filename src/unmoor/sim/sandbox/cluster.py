@@ -185,6 +185,7 @@ class Sandbox:
             features=msgspec.structs.replace(CONFORMANT, karpenter_api=options.api),
             epoch=self._host_clock.now().wall - timedelta(seconds=self._warmup_s),
         )
+        seed.make_provider_ref_optional(self._env.server)
         self._env.kubelets.images.is_throttled = True
         self._env.ctx.options = options.controller_manager
         self._store = Store()
