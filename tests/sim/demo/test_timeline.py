@@ -211,6 +211,22 @@ def test_unneeded_node_claim_is_reported(harness: TimelineHarness) -> None:
     ]
 
 
+@pytest.mark.parametrize(
+    ("status", "message", "state"),
+    [
+        ("False", "node is shutting down", "is shutting down"),
+        ("False", "container runtime is down", "is not ready"),
+        ("Unknown", "Kubelet stopped posting node status.", "is not ready: no heartbeat"),
+    ],
+)
+def test_unready_node_is_reported_with_its_cause(harness, status, message, state) -> None:
+    ready = Condition(type="Ready", status=status, reason="KubeletNotReady", message=message)
+
+    harness.timeline.on_change(node("a"), replace_fields(node("a"), status__conditions=(ready,)))
+
+    assert harness.texts() == [f"node a {state}"]
+
+
 def test_startup_taint_is_reported_once(
     harness: TimelineHarness,
 ) -> None:

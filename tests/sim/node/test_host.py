@@ -319,6 +319,36 @@ async def test_annotations_power_a_node_off_and_on() -> None:
         assert cluster.ready_condition()[0] == "True"
 
 
+@in_virtual_time
+async def test_a_reboot_annotation_waits_for_the_inhibitor_lock() -> None:
+    async with ShutdownCluster().start(Config()) as cluster:
+        await cluster.add_stubborn_pod("web", 5)
+        cluster.host.drop_bus(2)
+        await cluster.annotate({KUBELET_CONFIG: "shutdownGracePeriod: 9s", SHUTDOWN: "reboot"}, 30)
+
+        assert cluster.status(PODS, "web").get("reason") == "Terminated"
+
+
+@in_virtual_time
+async def test_a_reboot_annotation_during_a_boot_is_not_lost() -> None:
+    async with ShutdownCluster().start() as cluster:
+        await cluster.reboot(5)
+        assert not cluster.host.is_up
+        await cluster.annotate({SHUTDOWN: "reboot"}, 120)
+
+        assert cluster.host.boots == 2
+
+
+@pytest.mark.parametrize(("first", "warning"), [("cancel", "not graceful"), ("poweroff", "is off")])
+@in_virtual_time
+async def test_a_reboot_annotation_without_a_visible_effect_warns(first: str, warning: str) -> None:
+    async with ShutdownCluster().start(Config()) as cluster:
+        await cluster.annotate({SHUTDOWN: first}, 20)
+        await cluster.annotate({SHUTDOWN: "reboot"}, 5)
+
+        assert any(warning in event.message for event in cluster.events)
+
+
 @pytest.mark.parametrize(
     ("key", "value"),
     [(SHUTDOWN, "now"), (KUBELET_CONFIG, "{"), (KUBELET_CONFIG, "shutdownGracePeriod: 1ms")],

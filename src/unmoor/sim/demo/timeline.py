@@ -29,6 +29,7 @@ from unmoor.model.formatting import format_names, format_usd_per_h, pluralize
 from unmoor.model.karpenter.node_claim import CLAIM_DRIFTED, CLAIM_INITIALIZED, NodeClaim
 from unmoor.model.state.observations import Problem, ProblemKind
 from unmoor.policy.shutdown.out_of_service_taint import get_out_of_service_taints, read_taint_record
+from unmoor.policy.shutdown.status import is_announced_by_kubelet
 from unmoor.policy.verdict import Method, Reason, Verdict
 from unmoor.runtime.ports import ApiError, Clock
 from unmoor.runtime.trace import EffectOutcome, StepRecord
@@ -192,7 +193,7 @@ class Timeline:
             self.add("cluster", f"node {new.name} in {zone} is initialized")
         elif old and old.is_initialized and old.is_ready != new.is_ready and not new.is_deleting:
             # A deleted node turns NotReady while its instance terminates, which is no fault.
-            state = "is ready again" if new.is_ready else "is not ready: no heartbeat"
+            state = "is ready again" if new.is_ready else _describe_not_ready(new)
             self.add("cluster", f"node {new.name} {state}", is_warning=not new.is_ready)
         if old is not None:
             self._report_out_of_service(old, new)
@@ -406,6 +407,13 @@ class Timeline:
             if pod not in self._blocked_pods:
                 self.add(actor, f"eviction of {pod} blocked by a PDB; retrying")
             self._blocked_pods.add(pod)
+
+
+def _describe_not_ready(node: Node) -> str:
+    if node.has_shutdown_taint or is_announced_by_kubelet(node):
+        return "is shutting down"
+    ready = find_condition(node.status.conditions, "Ready")
+    return "is not ready: no heartbeat" if ready and ready.status == "Unknown" else "is not ready"
 
 
 def _describe_result(command: Disruption) -> str:

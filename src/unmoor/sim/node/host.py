@@ -4,7 +4,7 @@ A host is created only when a node is configured or shut down, either from Pytho
 (``env.host(name).reboot()``) or through Node annotations:
 
 - ``sim.unmoor.dev/kubelet-config``: a KubeletConfiguration, as YAML or JSON
-- ``sim.unmoor.dev/shutdown``: one of ``ACTIONS``; removed once it is applied
+- ``sim.unmoor.dev/shutdown``: one of ``ACTIONS``; applied and removed once the host has started
 """
 
 from __future__ import annotations
@@ -38,6 +38,7 @@ KUBELET_CONFIG = f"{names.SIM_GROUP}/kubelet-config"
 SHUTDOWN = f"{names.SIM_GROUP}/shutdown"
 HALT_S = 2.0
 """Time from the end of logind's delay until the kubelet and the network are down."""
+ACTION_POLL_S = 1.0
 MAX_LOG_LINES = 200
 
 Agent: TypeAlias = Callable[[Config, ShutdownPorts], Coroutine[None, None, None]]
@@ -116,6 +117,15 @@ class SimHost:
         """True while the kubelet is shutting down, or has not yet determined that it is not."""
         return self._driver is not None and self._driver.state.marks.desired is not False
 
+    @property
+    def _is_starting(self) -> bool:
+        """True while a shutdown would be ignored or not delayed, because the host is booting or the
+        kubelet has yet to take its inhibitor lock.
+        """
+        if self._boots_at is not None:
+            return self._boots_at < math.inf
+        return self._driver is not None and self._driver.state.is_starting
+
     def handles(self, pod: Pod) -> bool:
         """Return whether ``pods.sync`` is responsible for this pod."""
         is_shutting_down = self._driver is not None and self._driver.state.is_shutting_down
@@ -186,10 +196,14 @@ class SimHost:
         elif self._process is None and moment.mono >= self._starts_at:
             self._process = tasks.create_task(self._start_process(), name=f"agent {self.name}")
             self._starts_at = moment.mono
-        # An action set together with the config waits until the manager has its lock.
-        action_at = self._starts_at + 1.0 if SHUTDOWN in node.metadata.annotations else None
+        action_at = (
+            self._starts_at + ACTION_POLL_S if SHUTDOWN in node.metadata.annotations else None
+        )
         if action_at is not None and moment.mono >= action_at:
-            await self._apply_action(node)
+            if self._is_starting:
+                action_at = moment.after(ACTION_POLL_S)
+            else:
+                await self._apply_action(node)
         times = (self._halts_at, self._boots_at, self._starts_at, action_at)
         return earliest(*(at for at in times if at is not None and moment.mono < at < math.inf))
 
@@ -269,6 +283,13 @@ class SimHost:
         action = node.metadata.annotations[SHUTDOWN]
         body = {"metadata": {"annotations": {SHUTDOWN: None}}}
         await self._ctx.patch(node, body, precondition="this version")
+        if action == "reboot" and not self.is_up:
+            await self._warn(f"{SHUTDOWN}: the node is off and cannot reboot; use poweron")
+        elif action == "reboot" and not self.config.is_active:
+            await self._warn(
+                f"{SHUTDOWN}: this reboot is not graceful, and may end before the node is "
+                f"NotReady; set shutdownGracePeriod in {KUBELET_CONFIG}"
+            )
         if action in ACTIONS:
             ACTIONS[action](self)
         else:
