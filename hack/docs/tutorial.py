@@ -1,4 +1,4 @@
-"""Runs docs/adopt/rehearse.md and checks the output that it shows.
+"""Runs a tutorial, by default docs/adopt/rehearse.md, and checks the output that it shows.
 
 The `sh` blocks of a section run in order, in one bash, from the project directory. A block fails
 when one of its commands does. A `text` block is the expected output of the preceding block: its
@@ -62,11 +62,11 @@ class TutorialError(Exception):
     """The tutorial failed."""
 
 
-def extract_section(text: str, section: str = SECTION) -> str:
+def extract_section(text: str) -> str:
     """Return the tutorial section of a page, without its heading."""
-    _, heading, body = text.partition(f"{section}\n")
+    _, heading, body = text.partition(f"{SECTION}\n")
     if not heading:
-        raise TutorialError(f"there is no section {section!r}")
+        raise TutorialError(f"there is no section {SECTION!r}")
     return re.split(r"^## ", body, maxsplit=1, flags=re.MULTILINE)[0]
 
 
@@ -203,14 +203,16 @@ def env_with_kubectl() -> dict[str, str]:
     return {**os.environ, "PATH": f"{os.environ['PATH']}:{built}"}
 
 
-def run_tutorial(page: Path, timeout_s: float, section: str = SECTION) -> int:
+def run_tutorial(page: Path) -> int:
     """Run the tutorial of a page and return its number of blocks."""
     if STALE_KUBECONFIG.exists():
         raise TutorialError(
             f"{STALE_KUBECONFIG} exists: stop the `unmoor sim up` that uses it, or remove it"
         )
-    parsed = parse_blocks(extract_section(page.read_text(), section))
-    run_blocks(parsed, env_with_kubectl(), timeout_s)
+    parsed = parse_blocks(extract_section(page.read_text()))
+    environment = env_with_kubectl()
+    environment["PATH"] = f"{Path(sys.executable).parent}:{environment['PATH']}"
+    run_blocks(parsed, environment, BLOCK_TIMEOUT_S)
     return len(parsed)
 
 
@@ -218,7 +220,7 @@ def main() -> int:
     argparse.ArgumentParser(description="Run docs/adopt/rehearse.md.").parse_args()
     started_at = perf_counter()
     try:
-        count = run_tutorial(PAGE, BLOCK_TIMEOUT_S)
+        count = run_tutorial(PAGE)
     except TutorialError as failure:
         print(f"tutorial: {failure}", file=sys.stderr)
         return 1

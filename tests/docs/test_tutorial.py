@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import os
-from pathlib import Path
 
 import pytest
 
@@ -120,21 +119,18 @@ def test_varying_parts_are_normalized() -> None:
     )
 
 
-def test_tutorial_files_exist() -> None:
-    parsed = [
-        block
-        for page, section in guides.TUTORIALS.items()
-        for block in parse_blocks(extract_section((tree.ROOT / page).read_text(), section))
-    ]
-    named = [
-        word
-        for entry in parsed
-        for line in entry.commands.splitlines()
-        for before, word in zip(line.split(), line.split()[1:], strict=False)
-        if before == "-f" and word != "-"
-    ]
+@pytest.mark.parametrize("page", guides.TUTORIALS)
+def test_every_block_of_a_tutorial_is_introduced_and_run(page: str) -> None:
+    text = (tree.ROOT / page).read_text()
+    parsed = parse_blocks(extract_section(text))
 
-    assert [entry for entry in parsed if not entry.description] == []
-    assert [entry for entry in parsed if entry.expected] != []
-    assert named != []
-    assert [name for name in named if not (tree.ROOT / Path(name)).exists()] == []
+    assert len(parsed) == len(guides.parse_blocks(text))
+    assert all(entry.description for entry in parsed)
+
+
+def test_the_tour_fits_a_terminal_and_needs_no_clone() -> None:
+    for entry in parse_blocks((tree.ROOT / guides.TOUR).read_text()):
+        lines = (*entry.commands.splitlines(), *entry.expected)
+
+        assert len(lines) <= 40
+        assert [line for line in lines if len(line) > 80 or "examples/" in line] == []

@@ -18,14 +18,12 @@ def run(commands, environment):
     tutorial.run_blocks([tutorial.Block("", commands, ())], environment, timeout_s=500)
 
 
-@pytest.mark.parametrize(
-    ("page", "blocks"),
-    [("docs/without-karpenter/shutdown.md", 3), ("docs/without-karpenter/standalone.md", 3)],
-)
-def test_every_block_runs_and_prints_documented_output(page, blocks):
+@pytest.mark.timeout(1200)
+def test_the_tour_runs_and_prints_what_it_shows(tmp_path, monkeypatch):
+    monkeypatch.setenv("TMPDIR", str(tmp_path))
     controlplane.binaries_or_skip()  # for kubectl
 
-    assert tutorial.run_tutorial(tree.ROOT / page, 240, guides.TUTORIALS[page]) == blocks
+    assert tutorial.run_tutorial(tree.ROOT / guides.TOUR) == 13
 
 
 def test_readme_installs_a_command_that_works_outside_the_clone(tmp_path, capsys):

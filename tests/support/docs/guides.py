@@ -10,12 +10,9 @@ BLOCK = re.compile(
     r"(?:^ *<!-- (?P<note>[^\n]*) -->\n)?^ *```(?:sh|bash|console)\n(?P<commands>.*?)^ *```$",
     re.MULTILINE | re.DOTALL,
 )
-TUTORIALS = {
-    "docs/adopt/rehearse.md": "# Tutorial",
-    "docs/without-karpenter/shutdown.md": "# Tutorial",
-    "docs/without-karpenter/standalone.md": "# Try it",
-}
-"""The last section of these pages starts a simulated cluster, and hack/docs/tutorial.py runs it."""
+TOUR = "docs/tour.md"
+TUTORIALS = ("docs/adopt/rehearse.md", TOUR)
+"""These pages start a simulated cluster, and hack/docs/tutorial.py runs them."""
 EXITS_WITH_1 = "test: exits with 1"
 INSTALLS = "test: installs from the package index"
 SIGNS = "test: needs a cluster that signs certificates"
@@ -33,7 +30,7 @@ class ShellBlock(NamedTuple):
 
 def list_pages():
     """Return the README and the guides. The commands in performance.md are benchmarks."""
-    pages = (tree.ROOT / "README.md", *sorted(tree.ROOT.glob("docs/*/*.md")))
+    pages = (tree.ROOT / "README.md", *sorted(tree.ROOT.glob("docs/**/*.md")))
     return [tree.relative(page) for page in pages if page.name != "performance.md"]
 
 
@@ -46,7 +43,5 @@ def parse_blocks(text):
 
 def find_blocks(page, *notes):
     """Return the page's blocks that have one of these comments and are not part of a tutorial."""
-    text = (tree.ROOT / page).read_text()
-    if page in TUTORIALS:
-        text = text.partition(f"{TUTORIALS[page]}\n")[0]
+    text = "" if page in TUTORIALS else (tree.ROOT / page).read_text()
     return [block for block in parse_blocks(text) if block.note in notes]

@@ -2,7 +2,9 @@
 
 An Instance produces a message when it stops or terminates, and for each of ``NOTICE_LABELS``:
 
-    kubectl label instance NAME sim.unmoor.dev/spot-warning=$(date +%s)
+    kubectl label instance NAME sim.unmoor.dev/spot-warning=now
+
+A Unix time as the value dates the notice.
 
 All queue names refer to one in-memory queue. After a restart it delivers the notices of all
 existing Instances again, which at-least-once delivery allows.
