@@ -1,4 +1,4 @@
-# A worker on spot capacity. The demo scales it up at the end, and the cloud then reclaims its node. The
+# A worker on spot capacity. The demo scales it up, and the cloud then reclaims its node. The
 # replacement is launched at once, and the pods keep running until it is ready.
 apiVersion: apps/v1
 kind: Deployment

@@ -8,7 +8,7 @@ import os
 import re
 import subprocess
 import sys
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable
 from functools import cache
 from pathlib import Path
 
@@ -22,8 +22,6 @@ SHUTDOWN_HEADING = "Graceful reboot"
 TIMEOUT_S = 60
 COLUMNS = 100
 MAX_BYTES = 74_000
-LINE_PREFIX = re.compile(r" *\d+:\d\d\.\d  \w+ +")
-"""The timestamp and source of a timeline line; continuation lines are indented past it."""
 EXTERNAL_REFERENCES = re.compile(r"\s*@font-face \{.*?\}|\s*<!--.*?-->", re.DOTALL)
 
 
@@ -49,7 +47,7 @@ def _run_demo() -> Text:
             "FORCE_COLOR": "1",
             "COLORTERM": "truecolor",
             "TERM": "xterm",
-            "COLUMNS": "200",
+            "COLUMNS": str(COLUMNS),
         },
         stdin=subprocess.DEVNULL,
         capture_output=True,
@@ -71,16 +69,7 @@ def _render_svg(lines: Iterable[Text]) -> str:
     )
     console.print()
     for line in lines:
-        for part in _wrap_line(console, line):
-            console.print(part, no_wrap=True)
+        console.print(line, no_wrap=True)
     svg = EXTERNAL_REFERENCES.sub("", console.export_svg(title="unmoor demo", unique_id="demo"))
     assert len(svg) <= MAX_BYTES, f"the image has {len(svg)} bytes: show fewer lines"
     return svg
-
-
-def _wrap_line(console: Console, line: Text) -> Iterator[Text]:
-    prefix = LINE_PREFIX.match(line.plain)
-    indent = prefix.end() if prefix else 0
-    parts = line[indent:].wrap(console, COLUMNS - indent) if len(line) > indent else [Text()]
-    for number, part in enumerate(parts):
-        yield Text.assemble(line[:indent] if number == 0 else " " * indent, part)

@@ -6,6 +6,7 @@ import re
 import shutil
 from pathlib import Path
 
+import click
 import pytest
 import yaml
 
@@ -25,8 +26,8 @@ def test_bundled_demo_passes_and_reports_cost() -> None:
     assert all(check["held"] for check in report["checks"])
     assert [check["held"] for check in report["shutdowns"]["checks"]] == 5 * [True]
     assert [check["held"] for check in report["beside"]["checks"]] == 6 * [True]
-    assert len(report["nodes_removed"]) == 12
-    assert report["evictions"] == 18
+    assert len(report["nodes_removed"]) == 13
+    assert report["evictions"] == 19
     assert report["refusals"] > 0, "the PDB must have blocked an eviction"
     assert 0 < report["usd_per_h_after"] < report["usd_per_h_before"]
     assert report["spent_usd"] > 0
@@ -35,11 +36,12 @@ def test_bundled_demo_passes_and_reports_cost() -> None:
     by_method = {summary.pop("method"): summary for summary in report["done"]}
     assert by_method["drift"] == {"commands": 5, "nodes": 5, "moved_pods": 12}
     assert by_method["emptiness"] == {"commands": 1, "nodes": 1, "moved_pods": 0}
-    assert saved["moved_pods"] + 12 + 3 + 2 == report["evictions"], "no pod moved more than once"
+    assert by_method["expiration"] == {"commands": 1, "nodes": 1, "moved_pods": 1}
+    assert saved["moved_pods"] + 12 + 3 + 2 + 1 == report["evictions"], "no pod moved twice"
     # The other two nodes that are gone cost less.
     cost_drop = report["usd_per_h_before"] - report["usd_per_h_after"]
-    mailer_usd_per_h = 0.02907  # the spot node that is added last
-    assert 0 < saved["usd_per_h"] <= cost_drop + mailer_usd_per_h
+    added_usd_per_h = 0.02907 + 0.0765  # the nodes of the mailer and the game
+    assert 0 < saved["usd_per_h"] <= cost_drop + added_usd_per_h
 
 
 def test_timeline_is_printed_in_order() -> None:
@@ -84,6 +86,8 @@ def test_timeline_is_printed_in_order() -> None:
         *3 * ("ami-al2023-2; launching 1 replacement", "is Launching", "is ready", "is Succeeded"),
         *("Spot interruption", "interruption warning:", "created NodeClaim batch-"),
         *("is initialized", "evicted shop/mailer-", "terminating instance"),
+        *("Expiration and a protected pod", "has expired", "the node stays: shop/game-"),
+        *("karpenter.sh/do-not-evict", "evicted shop/game-", "expiration: replaced"),
         "consolidation: 2 commands save 0.5355 USD/h and moved 1 pod",
         "drift: 5 commands removed 5 nodes and moved 12 pods",
         "PASS  every node runs the new image",
@@ -105,18 +109,28 @@ def test_timeline_is_printed_in_order() -> None:
 def test_default_output_is_short() -> None:
     short, full = run_demo().stdout.splitlines(), run_demo("-v").stdout.splitlines()
 
-    assert len(short) <= 115
+    assert len(short) <= 130
     assert max(map(len, short)) <= 100
-    assert [line for line in short if line not in full] == ["12 nodes removed"]
+    assert [line for line in short if line not in full] == ["13 nodes removed"]
     assert [line for line in short if line.startswith("PASS")] == [
         line for line in full if line.startswith("PASS")
     ]
     text = "\n".join(short)
-    assert text.count("; now ") == 6, "each stage ends with its outcome"
+    assert text.count("; now ") == 7, "each stage ends with its outcome"
     assert "launched 1 node, evicted 3 pods, removed 1 node; now 9 nodes, 1.0517 USD/h" in text
     assert "consolidation: deleted 3 nodes, saves 0.459 USD/h" in text
     assert text.count("drift: replaced ") == 5
     assert "surge: pod shop/gallery-" in text
+
+
+def test_lines_wrap_on_a_terminal(monkeypatch: pytest.MonkeyPatch) -> None:
+    for name, value in {"FORCE_COLOR": "1", "TERM": "xterm", "COLUMNS": "80"}.items():
+        monkeypatch.setenv(name, value)
+
+    lines = click.unstyle(run_demo("--only=shutdown", "--pace=0").stdout).splitlines()
+
+    assert max(map(len, lines)) <= 80
+    assert 20 * " " + "shutdown phase 2" in lines
 
 
 def test_same_seed_gives_same_output() -> None:

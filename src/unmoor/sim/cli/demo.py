@@ -29,6 +29,10 @@ DEFAULT_PACE = 150.0
 VERBOSE_PACE = 25.0
 """Simulated seconds per real second, on a terminal."""
 
+INTRODUCTION = """\
+This demo is simulated, and touches no cluster of yours. Each line gives the
+simulated minutes and seconds, the actor, and what happened. The lines marked
+"you" are a user's steps, which the demo takes for you."""
 BASELINE_LABEL = "before any node was removed"
 """Describes the point in time that the final cost is compared with."""
 
@@ -80,7 +84,8 @@ def demo(folder: Path | None, seed: int, only: str | None, output: str, **option
     sim.unmoor.dev/evening-replicas are scaled to that value, and consolidation reduces the cost. If
     a node class has sim.unmoor.dev/evening-image, that image is published and the drifted nodes
     are replaced. A Deployment with sim.unmoor.dev/evening-spot-interruption is scaled to that
-    value, and its spot node is interrupted. A summary of savings and cost follows.
+    value, and its spot node is interrupted. One with sim.unmoor.dev/evening-expiration is scaled
+    too, and its do-not-evict pods keep their expired node for a minute. A summary follows.
 
     Without FOLDER, a third cluster shows a graceful reboot and a power loss. The exit code is 1 if
     any check fails.
@@ -95,6 +100,7 @@ def demo(folder: Path | None, seed: int, only: str | None, output: str, **option
         )
     console = Console(highlight=False, quiet=output == "json")
     printer = _DemoPrinter(console, options["pace"], is_verbose=options["verbose"])
+    console.print(INTRODUCTION)
     beside = result = shutdowns = None
     if only in {None, "beside"} and not is_customized:
         beside = _run_beside_demo(printer, seed)
@@ -114,6 +120,7 @@ def demo(folder: Path | None, seed: int, only: str | None, output: str, **option
         print_json({**body, **cost, "shutdowns": to_builtins(shutdowns), "held": not failed})
     if failed:
         raise Failure(f"failed checks: {failed}")
+    console.print("\nAll checks passed. To take such steps yourself, follow docs/tour.md.")
 
 
 def _run_beside_demo(printer: _DemoPrinter, seed: int) -> BesideDemoResult:
@@ -199,7 +206,7 @@ class _DemoPrinter:
 
 
 def _print_summary(console: Console, result: DemoResult, *, is_verbose: bool) -> None:
-    echo = partial(console.print, soft_wrap=True)
+    echo = partial(console.print, soft_wrap=not console.is_terminal)
     minutes, seconds = divmod(result.duration_s, 60)
     removed = result.nodes_removed
     echo(
@@ -224,8 +231,12 @@ def _print_summary(console: Console, result: DemoResult, *, is_verbose: bool) ->
 
 
 def _print_checks(console: Console, checks: list[DemoCheck]) -> None:
-    echo = partial(console.print, soft_wrap=True)
-    echo()
+    from rich.text import Text  # noqa: PLC0415
+
+    from unmoor.sim.cli.timeline_format import print_wrapped  # noqa: PLC0415
+
+    console.print()
     for check in checks:
-        status = "[green]PASS[/green]" if check.passed else "[red]FAIL[/red]"
-        echo(f"{status}  {check.description}" + (f" ({check.detail})" if check.detail else ""))
+        status = Text.assemble(("PASS", "green") if check.passed else ("FAIL", "red"), "  ")
+        detail = f" ({check.detail})" if check.detail else ""
+        print_wrapped(console, status, check.description + detail)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import textwrap
 from typing import TYPE_CHECKING
 
 from rich.text import Text
@@ -30,12 +31,16 @@ def print_entry(console: Console, entry: TimelineEntry) -> None:
     """
     minutes, seconds = divmod(abs(entry.at_s), 60)
     timestamp = f"{'-' if entry.at_s < 0 else ''}{minutes:.0f}:{seconds:04.1f}"
-    console.print(
-        Text.assemble(
-            (f"{timestamp:>8}", "dim"),
-            "  ",
-            (f"{entry.actor:<10}", STYLES[entry.actor]),
-            (escape_unprintable(entry.text), WARNING_STYLE if entry.is_warning else ""),
-        ),
-        soft_wrap=True,
+    prefix = Text.assemble(
+        (f"{timestamp:>8}", "dim"), "  ", (f"{entry.actor:<10}", STYLES[entry.actor])
     )
+    print_wrapped(console, prefix, entry.text, WARNING_STYLE if entry.is_warning else "")
+
+
+def print_wrapped(console: Console, prefix: Text, text: str, style: str = "") -> None:
+    """Wrap the text to the right of its prefix. In a pipe, it stays on one line for ``grep``."""
+    lines, width = [escape_unprintable(text)], console.width - len(prefix)
+    if console.is_terminal and width > 0:
+        lines = textwrap.wrap(lines[0], width, break_long_words=False, break_on_hyphens=False)
+    wrapped = ("\n" + " " * len(prefix)).join(lines)
+    console.print(Text.assemble(prefix, (wrapped, style)), soft_wrap=True)

@@ -98,7 +98,7 @@ class BesideDemo:
     async def _run_stages(self) -> None:
         pool_spec = (await self._env.api.get(POOL))["spec"]
         predicted_usd_per_h = await self._observe()
-        self._on_stage("Adopt and save")
+        self._on_stage("Adopt the NodePool, so that unmoor decides which of its nodes go")
         await self._hand_over("adopt")
         async with self._run_unmoor(is_observing=False):
             await self._save(predicted_usd_per_h)
@@ -132,7 +132,7 @@ class BesideDemo:
         )
 
     async def _surge(self) -> None:
-        self._on_stage("Surge")
+        self._on_stage("Surge: start the new pod before the old one is evicted")
         old_nodes = {pod.node_name for pod in self._list_ready_checkout_pods()}
         for node in sorted(old_nodes):
             self._timeline.highlight("cluster", f"checkout has one replica; its PDB keeps {node}")
@@ -150,7 +150,7 @@ class BesideDemo:
         )
 
     async def _release(self, pool_spec: object) -> None:
-        self._on_stage("Release")
+        self._on_stage("Release the NodePool to Karpenter")
         await self._hand_over("release")
         is_restored = (await self._env.api.get(POOL))["spec"] == pool_spec
         commands = len(self._list_commands())

@@ -1,7 +1,7 @@
 """The deprovisioning demo: applies manifests to a simulated cluster, then removes nodes.
 
 The stages are startup, deletion of the busiest node, removal of empty nodes, scale-down with
-consolidation, image drift, a spot interruption, and the final checks.
+consolidation, image drift, a spot interruption, an expiration, and the final checks.
 """
 
 from __future__ import annotations
@@ -23,6 +23,7 @@ from unmoor.model.config import settings
 from unmoor.model.core.meta import JSON, Ref
 from unmoor.model.core.pod import Pod
 from unmoor.model.formatting import format_names, pluralize
+from unmoor.model.karpenter.node_claim import CLAIM_EXPIRED
 from unmoor.runtime.cache.informer import Informer
 from unmoor.runtime.cache.store import Store
 from unmoor.runtime.operator import OperatorOptions
@@ -36,7 +37,11 @@ from unmoor.sim.demo.timeline import Timeline, TimelineEntry
 from unmoor.sim.environment import ControllerProcess, Environment
 from unmoor.sim.fixtures import settings_config_map as settings_manifest
 from unmoor.sim.manifests.reader import ManifestList, ManifestReport, infer_api, infer_cluster_name
-from unmoor.sim.manifests.seed import INFRASTRUCTURE_KINDS, missing_namespaces
+from unmoor.sim.manifests.seed import (
+    INFRASTRUCTURE_KINDS,
+    make_provider_ref_optional,
+    missing_namespaces,
+)
 from unmoor.sim.node.kubelet import RUN_SECONDS
 from unmoor.snapshot.pricing import PricedCatalog
 
@@ -51,6 +56,10 @@ QUIET_S = 20.0
 """After this long without a change, the cluster is considered stable."""
 SPOT_INTERRUPTION = "sim.unmoor.dev/evening-spot-interruption"
 """Annotation that gives a Deployment's replica count in the spot interruption stage."""
+EXPIRATION = "sim.unmoor.dev/evening-expiration"
+"""The same for the expiration stage."""
+PROTECTED_S = 60.0
+"""How long a pod keeps its annotation after its node has expired."""
 NO_NODE_CLAIMS = (
     "the manifests contain no NodePool or Provisioner, so there are no nodes to disrupt: add one, "
     "as in examples/shop/1-nodepools.yaml"
@@ -121,6 +130,7 @@ class Demo:
             types=catalog.types_by_name,
             features=msgspec.structs.replace(LENIENT_ALL_KINDS, karpenter_api=infer_api(objects)),
         )
+        make_provider_ref_optional(self._env.server)
         self._terms = infer_api(objects).terms
         self._store = Store()
         self._timeline = Timeline(self._env.clock, catalog.types_by_name, self._record_entry)
@@ -174,6 +184,7 @@ class Demo:
         checks += await self._scale_down()
         checks += await self._roll_image()
         checks += await self._interrupt_spot_node()
+        checks += await self._expire_protected_node()
         await self._wait_for_scheduling()
         checks = [*self._check_scheduling(), *checks, *self._run_final_checks()]
         return DemoResult(
@@ -353,10 +364,7 @@ class Demo:
         timeline, before = self._timeline, stages.summarize_consolidation(self._store)
         cost_before = timeline.costs.hourly_cost()
         timeline.add("cluster", f"cluster cost: {cost_before.describe('USD/h')}")
-        for ref, replicas in scale_targets:
-            timeline.highlight("you", stages.format_scale(ref, replicas))
-            await self._env.api.patch(ref, {"spec": {"replicas": replicas}})
-        self._changed_at = timeline.at_s
+        await self._scale(scale_targets)
         is_done = await self._wait_until(self._is_idle, EMPTINESS_TIMEOUT_S)
         timeline.add("cluster", f"cluster cost: {timeline.costs.hourly_cost().describe('USD/h')}")
         summary = stages.summarize_consolidation(self._store)
@@ -367,6 +375,12 @@ class Demo:
                 "consolidation reduced the cost", summary.commands > before.commands and has_fallen
             ),
         ]
+
+    async def _scale(self, targets: tuple[tuple[Ref, int], ...]) -> None:
+        for ref, replicas in targets:
+            self._timeline.highlight("you", stages.format_scale(ref, replicas))
+            await self._env.api.patch(ref, {"spec": {"replicas": replicas}})
+        self._changed_at = self._timeline.at_s
 
     # Stage 5: drift.
 
@@ -401,10 +415,7 @@ class Demo:
         self._next_stage("Spot interruption")
         timeline, store = self._timeline, self._store
         await self._enable_interruptions()
-        for ref, replicas in scaled:
-            timeline.highlight("you", stages.format_scale(ref, replicas))
-            await self._env.api.patch(ref, {"spec": {"replicas": replicas}})
-        self._changed_at = timeline.at_s
+        await self._scale(scaled)
         await self._wait_for_scheduling()
         await self._wait_until_quiet()
         spot = [m for m in store.sorted(kinds.NODE_CLAIMS) if m.capacity_type == names.SPOT]
@@ -436,7 +447,42 @@ class Demo:
         await self._env.api.patch(ref, {"data": data})
         self._timeline.add("you", f"set {', '.join(data)} in {ref}")
 
-    # Stage 7: final checks.
+    # Stage 7: expiration.
+
+    async def _expire_protected_node(self) -> list[DemoCheck]:
+        if not (scaled := stages.find_scale_targets(self._objects, EXPIRATION)):
+            return []
+        self._next_stage("Expiration and a protected pod")
+        timeline, store = self._timeline, self._store
+        await self._scale(scaled)
+        if not await self._wait_until(lambda: bool(self._list_protected()), STARTUP_TIMEOUT_S):
+            description = f"the node of a pod with {names.DO_NOT_EVICT} expired"
+            return [DemoCheck(description, passed=False, detail=f"waited {STARTUP_TIMEOUT_S:g} s")]
+        name = self._list_protected()[0].node_name
+        timeline.highlight("unmoor", f"node {name} has expired")
+        await self._env.clock.sleep(PROTECTED_S)
+        ready, kept = stages.count_ready_by_owner(store), self._list_protected()
+        for pod in kept:
+            timeline.highlight("unmoor", f"the node stays: {'/'.join(pod.key)} has do-not-evict")
+            timeline.highlight("you", f"remove the pod's annotation {names.DO_NOT_EVICT}")
+            body = {"metadata": {"annotations": {names.DO_NOT_EVICT: None}}}
+            await self._env.api.patch(kinds.object_ref(pod), body)
+        is_replaced = await self._wait_until(
+            lambda: store.node(name) is None and self._is_idle(), DRAIN_TIMEOUT_S
+        )
+        missing = ", ".join(stages.describe_unrecovered(store, ready))
+        return [
+            DemoCheck("the expired node stayed while its pod was protected", bool(kept)),
+            DemoCheck("the expired node was then replaced", is_replaced and not missing, missing),
+        ]
+
+    def _list_protected(self) -> list[Pod]:
+        """Return the do-not-evict pods on expired nodes."""
+        expired = (c for c in self._store.sorted(kinds.NODE_CLAIMS) if c.has(CLAIM_EXPIRED))
+        pods = (pod for claim in expired for pod in self._store.pods_on(claim.node_name))
+        return [pod for pod in pods if pod.is_do_not_evict and not pod.is_deleting]
+
+    # Stage 8: final checks.
 
     def _run_final_checks(self) -> list[DemoCheck]:
         self._next_stage("Summary")
