@@ -17,6 +17,7 @@ from tests.support import tools
 from tests.support.real_time import TIMEOUT_S
 from unmoor.app.cli import COMMANDS, main
 from unmoor.app.cli.options import DURATION
+from unmoor.app.cli.plan import plan
 from unmoor.model.crds.definitions import all_crds
 
 HEAVY_PACKAGES = (
@@ -97,6 +98,15 @@ def test_overview_lists_every_command_once_and_the_everyday_ones_first() -> None
     rest = ", ".join(re.findall(r":  +(.+)", others)).split(", ")
     assert sorted(first + rest) == sorted(COMMANDS)
     assert first[:3] == ["plan", "explain", "check"]
+
+
+def test_the_help_of_plan_lists_every_option_once_and_the_usual_ones_first() -> None:
+    _, out, _ = invoke("plan", "--help")
+
+    flags = re.findall(r"^  (-[\w-]+)", out, re.MULTILINE)
+    assert sorted(flags) == sorted(["-h", *(param.opts[0] for param in plan.params)])
+    assert flags[:5] == ["--sample", "--from", "--context", "-v", "-o"]
+    assert "Usual options:\n  --sample" in out
 
 
 def test_overview_and_the_next_prompt_fit_a_terminal_of_80_by_40(monkeypatch) -> None:

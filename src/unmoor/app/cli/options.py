@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import errno
 import sys
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import contextmanager
 from math import isfinite
 from typing import TYPE_CHECKING, Any, TypeVar
@@ -29,6 +29,9 @@ PLUGIN_NAME = "kubectl unmoor"
 DISK_ERRNOS = {errno.ENOSPC, errno.EDQUOT, errno.EFBIG, errno.EIO}
 """Errors from writing the output to a full or broken disk."""
 
+MAX_FLAG_COLUMNS = 21
+"""In grouped help, a longer flag has its description on the next line."""
+
 F = TypeVar("F", bound=Callable[..., Any])
 
 
@@ -36,11 +39,20 @@ class CliCommand(click.Command):
     """A command whose help ends with examples and the exit codes."""
 
     def __init__(
-        self, *args: Any, examples: tuple[str, ...], more_exit_codes: str = "", **kwargs: Any
+        self,
+        *args: Any,
+        examples: tuple[str, ...],
+        more_exit_codes: str = "",
+        option_groups: Mapping[str, tuple[str, ...]] | None = None,
+        **kwargs: Any,
     ) -> None:
-        """``examples`` are command lines without a prompt."""
+        """``examples`` are command lines without a prompt.
+
+        ``option_groups`` lists the flags under each heading of the help. Any others come last.
+        """
         super().__init__(*args, **kwargs)
         self.examples, self.more_exit_codes = examples, more_exit_codes
+        self.option_groups = option_groups
         for kind in (param.type for param in self.params):
             # Without case, click's help would show a choice such as NoExecute in lower case.
             if isinstance(kind, click.Choice) and all(str(c).islower() for c in kind.choices):
@@ -54,6 +66,20 @@ class CliCommand(click.Command):
         if (stray := super().parse_args(ctx, args)) and not ctx.resilient_parsing:
             ctx.fail(f"unexpected argument {stray[0]!r}; to read a dump, use --from {stray[0]}")
         return stray
+
+    def format_options(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
+        """Print the options, in their groups if the command has any."""
+        if not self.option_groups:
+            super().format_options(ctx, formatter)
+            return
+        params = self.get_params(ctx)
+        by_flag = {flag: param for param in params for flag in param.opts}
+        groups = {name: [by_flag[f] for f in flags] for name, flags in self.option_groups.items()}
+        groups["Other options"] = [p for p in params if not any(p in g for g in groups.values())]
+        for heading, group in groups.items():
+            rows = [row for param in group if (row := param.get_help_record(ctx))]
+            with formatter.section(heading):
+                formatter.write_dl(rows, col_max=MAX_FLAG_COLUMNS)
 
     def format_epilog(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
         """Print the examples without wrapping, then the exit codes."""
@@ -105,9 +131,8 @@ def karpenter_metrics_option(function: F) -> F:
         default="",
         metavar="leader|URL",
         help=(
-            "Use the prices in the metrics of Karpenter on AWS. leader reads them from the pod "
-            "that holds Karpenter's Lease, which from outside the cluster needs get on pods/proxy. "
-            "It is the default of `unmoor run --mode beside` without --prices and --cloud."
+            "Use the prices of Karpenter on AWS. leader is the default of `unmoor run --mode "
+            "beside` without --prices and --cloud."
         ),
     )(function)
 

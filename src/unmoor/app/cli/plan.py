@@ -65,13 +65,17 @@ def _repeatable_option(flag: str, name: str, metavar: str, description: str) -> 
     cls=CliCommand,
     examples=(
         "unmoor plan",
-        "unmoor plan --cloud aws",
-        "unmoor plan -v -o markdown > plan.md",
+        "unmoor plan --cloud aws -v -o markdown > plan.md",
         "unmoor plan --sample -o html > plan.html",
         "unmoor plan --from dump.json --image ami-new --method drift",
         "unmoor plan --set nodepool/default.spec.template.spec.expireAfter=24h --at +2d",
-        "unmoor plan --set nodepool/default.spec.disruption.consolidateAfter=5m",
     ),
+    option_groups={
+        "Usual options": ("--sample", "--from", "--context", "--verbose", "--output"),
+        "What if": ("--set", "--delete", "--image", "--consolidate", "--at"),
+        "Scope": ("--nodepool", "--node", "--method", "--steps", "--wait", "--all-blockers"),
+        "Prices": ("--cloud", "--karpenter-metrics", "--prices", "--keep-rest", "--commitments"),
+    },
 )
 @source_options
 @click.option(
@@ -102,18 +106,15 @@ def _repeatable_option(flag: str, name: str, metavar: str, description: str) -> 
     type=DURATION,
     default=format_duration(DEFAULT_WAIT_S),
     show_default=True,
-    help=(
-        "Continue the plan through idle periods up to this long, such as an empty node's TTL, "
-        "consolidateAfter, or the 30-minute cooldown of moved workloads."
-    ),
+    help="Plan through waits up to this long.",
 )
 @click.option(
     "--all-blockers",
     is_flag=True,
-    help="Replan without each blocker to compute its exact saving. This takes longer.",
+    help="Compute each blocker's exact saving, which is slower.",
 )
 @click.option(
-    "--consolidate", is_flag=True, help="Simulate turning consolidation on wherever it is off."
+    "--consolidate", is_flag=True, help="Simulate turning consolidation on in every pool."
 )
 @set_option
 @_repeatable_option(
@@ -127,7 +128,7 @@ def _repeatable_option(flag: str, name: str, metavar: str, description: str) -> 
     "-v",
     "--verbose",
     is_flag=True,
-    help="In text and markdown output, also list every command, blocker and node.",
+    help="Also list every command, blocker and node.",
 )
 @click.option(
     "-o",
@@ -135,14 +136,12 @@ def _repeatable_option(flag: str, name: str, metavar: str, description: str) -> 
     type=click.Choice(["text", "markdown", "json", "html"]),
     default="text",
     show_default=True,
-    help="Set the output format. Use markdown for a pull request, and html for a single page.",
+    help="Output format.",
 )
 def plan(source: SourceOptions, output: str, *, verbose: bool, **kwargs: Any) -> None:
-    """Show which nodes would be removed, the savings, and what blocks further savings.
+    """Show which nodes would be removed, the savings, and what blocks more.
 
-    Reads a live cluster or a dump, and changes nothing. The first command is what `unmoor run`
-    would do now. Later commands are estimates, since the cluster's scheduler places the evicted
-    pods.
+    Reads a live cluster or a dump, and changes nothing.
     """
     with without_gc():
         snapshot = read_snapshot(source)

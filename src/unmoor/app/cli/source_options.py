@@ -78,7 +78,7 @@ _DUMP_OPTIONS: tuple[Callable[[Any], Any], ...] = (
     click.option(
         "--sample",
         is_flag=True,
-        help="Read the bundled sample, an EKS cluster with Karpenter, instead of a live cluster.",
+        help="Read the bundled sample, a small EKS cluster.",
     ),
     click.option(
         "--from",
@@ -86,8 +86,8 @@ _DUMP_OPTIONS: tuple[Callable[[Any], Any], ...] = (
         multiple=True,
         metavar="PATH",
         help=(
-            "Read a dump instead of a live cluster: JSON or YAML, a directory, .gz, .tar.gz, or - "
-            "for standard input. May be repeated; for an object in several, the last one wins."
+            "Read a dump: JSON, YAML, a directory, .gz, .tar.gz, or - for standard input. May be "
+            "repeated."
         ),
     ),
 )
@@ -97,24 +97,18 @@ _LIVE_OPTIONS: tuple[Callable[[Any], Any], ...] = (
         "--prices",
         default="",
         metavar="FILE|PERCENT",
-        help=(
-            "Override the catalog prices: a percentage or price file as for `unmoor run`, or a "
-            "JSON list of instance types with their offerings."
-        ),
+        help="Override the catalog prices, as for `unmoor run`.",
     ),
     click.option(
         "--keep-rest",
         is_flag=True,
-        help="Keep the catalog prices of offerings that the --prices file omits.",
+        help="Keep the catalog prices that the --prices file omits.",
     ),
     click.option(
         "--cloud",
         default="",
         metavar="NAME",
-        help=(
-            "Read the instance types and prices of the cluster's region from this cloud provider, "
-            "such as aws, instead of the catalog. Uses your credentials; read-only."
-        ),
+        help="Read instance types and prices from this cloud, such as aws, with your credentials.",
     ),
     click.option(
         "--cluster-name",
@@ -131,8 +125,8 @@ _commitments_option = click.option(
     default="",
     metavar="FILE",
     help=(
-        "A CSV file with this cluster's share of Savings Plans and Reserved Instances. Replaces "
-        "the setting unmoor.commitments."
+        "The cluster's Savings Plans and Reserved Instances, as CSV. Replaces the setting "
+        "unmoor.commitments."
     ),
 )
 
@@ -140,8 +134,8 @@ _mode_option = click.option(
     "--mode",
     type=click.Choice(["beside", "standalone"]),
     help=(
-        "Use the rules of this mode of `unmoor run`. The default is beside wherever Karpenter v1 "
-        "manages the cluster, also before any pool is adopted."
+        "Use the rules of this mode of `unmoor run`. The default is beside if Karpenter v1 "
+        "manages the nodes."
     ),
 )
 
@@ -151,8 +145,8 @@ set_option = click.option(
     multiple=True,
     metavar="KIND/NAME.PATH=VALUE",
     help=(
-        "Simulate setting a field (JSON or text; null removes it). Also accepts "
-        "settings.KEY=VALUE. May be repeated."
+        "Simulate setting a field, or settings.KEY, to JSON or text. null removes it. May be "
+        "repeated."
     ),
 )
 
