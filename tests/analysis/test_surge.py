@@ -181,6 +181,17 @@ def test_plan_prices_the_pdb_that_a_surge_would_pass(tmp_path):
     assert blocker["savingPerHour"] == command["savingPerHour"] > 0
 
 
+@pytest.mark.parametrize("output", ["text", "html"])
+@pytest.mark.parametrize("is_deleted", [False, True])
+def test_plan_says_that_a_surge_passes_the_pdb_unless_the_node_is_deleted(output, is_deleted):
+    options = ["-v", "-o", output, *["--delete=node/b"] * is_deleted]
+
+    report = v1_dumps.read_report([*cluster(), strict_pdb()], "plan", *options)
+
+    assert ("web: allows the eviction once the new pod is ready" in report) is not is_deleted
+    assert ("web: 1 disruption needed, 0 allowed" in report) is is_deleted
+
+
 def test_plan_names_the_outage_that_a_surge_would_remove(tmp_path):
     [exposed] = plan(tmp_path, cluster({}))["commands"]
     [surging] = plan(tmp_path, cluster({}), "--set", "settings.unmoor.surge=all")["commands"]

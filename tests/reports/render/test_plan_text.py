@@ -210,7 +210,8 @@ def test_every_format_compares_money_and_outages_but_not_moves(price, expected) 
     for output in (text, render_markdown(plan, is_verbose=False), page.render_page(plan)):
         assert f"{expected}, with 1 fewer workload going down." in output
     assert ("might stay Pending" in text) == (price == 0.3)
-    assert f"Karpenter alone (estimate) 3 {price * 730:.0f} in replay 1" in text
+    assert f"Karpenter alone (estimate) 3 {price * 730:.0f} unknown 1" in text
+    assert "To estimate Karpenter's pod moves, run `unmoor sim replay --compare`." in text
     assert "to avoid evictions" not in text
     assert "Only Karpenter would take down Job shop/a." in text
     assert "saves" not in render_flat(replace(plan, is_safe=False))

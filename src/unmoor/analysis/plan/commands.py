@@ -87,7 +87,7 @@ def execute_and_describe(
     candidates = _build_candidates(projection, displaced | pods_by_node)
     held = [*forced_drains.find_deleted_unready(projection, command, candidates)]
     deleted = {parse_key(pod.risk.pod) for pod in held if pod.risk}
-    pdb_use = _get_pdb_use(projection, (p for p in evicted.values() if p.key not in deleted))
+    pdb_use = _get_pdb_use(projection, command, [p for k, p in evicted.items() if k not in deleted])
     budgets = (*_get_node_budget_use(projection, command, candidates), *pdb_use)
     evictions = [(n, pod) for pod in evicted.values() if (n := projection.node(pod.node_name))]
     held += forced_drains.find_held_pods(projection, command, candidates, deadlocked_pdb)
@@ -270,9 +270,16 @@ def _get_node_budget_use(
             yield BudgetUse(projection.pool_terms(name).kind, name, used[name], allowed)
 
 
-def _get_pdb_use(view: View, evicted: Iterable[Pod]) -> Iterator[BudgetUse]:
+def _get_pdb_use(view: View, command: Command, evicted: Sequence[Pod]) -> Iterator[BudgetUse]:
     for pdb, used in count_pdb_use(view, evicted):
-        yield BudgetUse(kinds.PDBS.kind, "/".join(pdb.key), used, pdb.status.disruptions_allowed)
+        allowed = pdb.status.disruptions_allowed
+        covered = (pod for pod in evicted if pdb in drain.get_consumed_pdbs(view, pod))
+        needs_surge = (
+            allowed <= 0
+            and command.method is not Method.TERMINATION
+            and all(surge_eligibility.passes_pdb(view, pod, pdb) for pod in covered)
+        )
+        yield BudgetUse(kinds.PDBS.kind, "/".join(pdb.key), used, allowed, needs_surge or UNSET)
 
 
 def _waits_for_replicas(view: View, command: Command) -> bool:

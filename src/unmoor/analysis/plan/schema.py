@@ -92,13 +92,15 @@ class BudgetUse(ReportStruct):
     """A PodDisruptionBudget (in pods) or a NodePool's budget (in nodes) that a command uses.
 
     Up to allowed may be disrupted at once. If a PodDisruptionBudget allows fewer than are used, the
-    drain evicts the pods in batches.
+    drain evicts the pods in batches. needsSurge is true if it allows none now, but will once a
+    surge has started the new pod.
     """
 
     kind: str
     name: str
     used: int
     allowed: int
+    needs_surge: bool | msgspec.UnsetType = msgspec.UNSET
 
 
 class RiskKind(StrEnum):

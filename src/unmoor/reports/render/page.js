@@ -281,7 +281,9 @@ function drawSummary() {
   byId("title").append(...keepNamesWhole(plan.title));
   byId("headline").append(...keepNamesWhole(plan.headline));
   byId("versus").append(plan.comparison);
-  const warningNote = plan.warnings.length ? [`See ${pluralize(plan.warnings.length, "warning")} at the end.`] : [];
+  const warningNote = plan.warnings.length > 1
+    ? [`See ${pluralize(plan.warnings.length, "warning")} at the end.`]
+    : plan.warnings.filter((text) => !plan.cautions.includes(text)).map((text) => `Note: ${text}`);
   list(byId("cautions"), [...plan.cautions, ...warningNote], (text) => prose("p", "caution", text));
   drawCosts();
   byId("summary").append(...plan.sections.map(sectionCard));

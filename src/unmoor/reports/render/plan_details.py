@@ -134,6 +134,8 @@ def _describe_replacement(new: PlanReplacement) -> str:
 
 
 def _describe_budget(budget: BudgetUse) -> str:
+    if budget.needs_surge:
+        return f"{budget.kind} {budget.name}: allows the eviction once the new pod is ready (surge)"
     suffix = ", so in batches" if budget.used > budget.allowed > 0 else ""
     return (
         f"{budget.kind} {budget.name}: {pluralize(budget.used, 'disruption')} needed, "

@@ -93,6 +93,7 @@ OUTAGES: dict[str, tuple[str, str]] = {
     ),
 }
 """The risks that take a workload down, worst first, each worded for one and for several."""
+MOVES_NOTE = "To estimate Karpenter's pod moves, run `unmoor sim replay --compare`."
 LONG_WAIT_S = 3600
 """The summary mentions a wait of this length before the first command."""
 
@@ -115,7 +116,7 @@ class CostRow(NamedTuple):
             self.label,
             f"{self.totals.nodes:,}",
             "unknown" if price is None else format_dollars(price * HOURS_PER_MONTH),
-            moves if self.shows_moves else "in replay",
+            moves if self.shows_moves else "unknown",
             f"{len(down):,}" if isinstance(down, tuple) else "",
         )
 
@@ -158,8 +159,13 @@ def summarize(plan: PlanDocument, limit: int | None = None, max_fixes: int = MAX
         plan_cautions.list_cautions(plan, 1 if limit == 0 else limit),
         list_costs(plan),
         [section for section in sections if section.text or section.entries],
-        _describe_manager(plan) + _describe_prices(plan),
+        format_footer(plan),
     )
+
+
+def format_footer(plan: PlanDocument) -> str:
+    note = "" if all(row.shows_moves for row in list_costs(plan)) else f" {MOVES_NOTE}"
+    return _describe_manager(plan) + _describe_prices(plan) + note
 
 
 def _describe_manager(plan: PlanDocument) -> str:

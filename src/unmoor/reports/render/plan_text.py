@@ -208,7 +208,8 @@ def _fit_summary(layout: _Layout, plan: PlanDocument) -> list[Text]:
     count, total = 0, sum(warning not in summary.cautions for warning in all_warnings)
     while count < total and fits(summary, count + 1):
         count += 1
-    return lay_out(layout, summary, count)
+    whole = summary._replace(footer=plan_summary.format_footer(plan))
+    return lay_out(layout, whole if fits(whole, count) else summary, count)
 
 
 def _shorten_summary(plan: PlanDocument, limits: _Limits) -> plan_summary.Summary:
@@ -228,7 +229,10 @@ def _shorten_summary(plan: PlanDocument, limits: _Limits) -> plan_summary.Summar
     if limits.fixes < plan_summary.MAX_FIXES:
         # Only the general note may go, since the protections explain this plan's higher cost.
         comparison = comparison.removesuffix(f" {plan_comparison.TIGHT_PACKING_NOTE}")
-    return summary._replace(comparison=comparison, sections=sections, cautions=cautions)
+    footer = summary.footer.removesuffix(f" {plan_summary.MOVES_NOTE}")
+    return summary._replace(
+        comparison=comparison, sections=sections, cautions=cautions, footer=footer
+    )
 
 
 def _lay_out_summary(
