@@ -1,4 +1,20 @@
-"""Write the cluster of ``--sample``: a synthetic web shop on EKS with Karpenter v1, after a sale.
+"""Write the cluster of ``--sample``: a small, synthetic web shop on EKS with Karpenter v1.
+
+It is meant to be typical, so do not change it or its seed for the sake of a plan's result. Its
+proportions are a judgement, and not a survey of real clusters:
+
+- Of its 16 nodes, two are a managed node group for Karpenter and CoreDNS. Ten are in one general
+  pool, three run workers on spot, and one runs a Job that must not be interrupted. The main
+  database is outside the cluster.
+- Pods request about two thirds of the CPU of the general and the spot pool, as they do when a peak
+  has passed. They are placed at random, and no node is empty or made too large on purpose.
+- Of its 32 Deployments and StatefulSets, 12 have a single replica. Most of those are the usual
+  add-ons, and one has a volume. Most of the others have two or three replicas, and half have a PDB.
+- It has four common mistakes: a PDB that needs all three members of a StatefulSet, a PDB that needs
+  a single replica, a PDB whose workload is gone, and a forgotten pod without a controller.
+
+The examples of released versions name the pools default and batch, the PDBs shop/cart and
+search/query, and the nodes in ``DOCUMENTED_NODES``, so those names must stay.
 
 The v1alpha5 sample, examples/sample-cluster.json.gz, is kept as it was released and is not written.
 
@@ -69,76 +85,72 @@ POOLS = {
         taints=dedicated_taints("spot"),
         spec=disruption(after="1m"),
     ),
-    "database": Pool(
-        requirements=allow("r6i"), taints=dedicated_taints("database"), spec=disruption(after="1h")
-    ),
     "batch": Pool(
         requirements=allow("c6i"),
         taints=dedicated_taints("batch"),
         spec=disruption("WhenEmpty", "5m") | {"limits": {"cpu": "64"}},
     ),
 }
-NODE_GROUPS = {  # Group name -> (count, node).
-    "system": (2, Node("system", "m6i.large")),
-    "apps-compute": (6, Node("default", "c6i.2xlarge")),
-    "apps-large": (6, Node("default", "m6i.2xlarge")),
-    "apps-small": (6, Node("default", "m6i.xlarge")),
-    "cart": (3, Node("database", "r6i.2xlarge")),
-    "legacy": (1, Node("default", "m6i.xlarge")),
-    "export": (1, Node("default", "c6i.4xlarge")),
-    "debug": (1, Node("default", "c6i.xlarge", annotations=PROTECTED, is_cordoned=True)),
-    "workers": (6, Node("spot", "c6i.2xlarge")),
-    "postgres": (3, Node("database", "r6i.2xlarge")),
-    "jobs": (4, Node("batch", "c6i.2xlarge")),
-    "idle": (1, Node("batch", "c6i.2xlarge", empty_minutes=6)),
+NODE_TYPES = {
+    "system": ["m6i.large"] * 2,
+    "default": ["c6i.2xlarge"] * 2 + ["m6i.2xlarge"] + ["m6i.xlarge"] * 5 + ["c6i.xlarge"] * 2,
+    "spot": ["c6i.xlarge"] * 3,
+    "batch": ["c6i.xlarge"],
 }
+DOCUMENTED_NODES = {
+    "shop/cart": "ip-10-0-29-153.ec2.internal",
+    "analytics/export": "ip-10-0-13-200.ec2.internal",
+}
+"""The name of the node that runs the first pod of each of these workloads."""
 DAEMONS = {
     "kube-system/aws-node": Workload(50, 64, kind="DaemonSet"),
     "kube-system/kube-proxy": Workload(100, 64, kind="DaemonSet"),
     "kube-system/ebs-csi-node": Workload(30, 120, kind="DaemonSet"),
     "monitoring/fluent-bit": Workload(100, 128, kind="DaemonSet"),
 }
-CART = Workload(
-    2000,
-    16384,
-    kind="StatefulSet",
-    pool="database",
-    pdb={"minAvailable": 3},
-    spec=host_anti_affinity("cart"),
-)
-POSTGRES = Workload(6000, 49152, kind="StatefulSet", pool="database", pdb=ONE_AT_A_TIME)
+CART = Workload(500, 4096, kind="StatefulSet", pdb={"minAvailable": 3})
 GUARDED = Workload(1000, 2048, pdb=ONE_AT_A_TIME)
 KARPENTER = replace(GUARDED, memory=1024, pool="system", spec=host_anti_affinity("karpenter"))
+ADD_ON = Workload(100, 128)
 SLOW = {"terminationGracePeriodSeconds": 120}
-WORKLOADS = (  # name, replicas, prefix of the groups that they run on
-    # Blockers: PDBs that allow no disruptions, and a Job that must not be interrupted. Other
-    # pods can use the room beside the invoicer and the export, so those two cost little. No pod can
-    # use the cart's oversized nodes or the cordoned node, so those blockers cost money.
-    ("shop/cart", 3, "cart", CART),
-    ("billing/invoicer", 1, "legacy", Workload(250, 1024, pdb={"minAvailable": 1})),
-    ("analytics/export", 1, "export", Workload(4000, 8192, kind="Job", annotations=PROTECTED)),
-    ("default/profiler", 1, "debug", Workload(500, kind="Pod")),
-    # Risks: a volume, single replicas and a long grace period.
-    ("monitoring/prometheus", 1, "apps", Workload(1000, 12288, kind="StatefulSet")),
-    ("monitoring/grafana", 1, "apps", Workload(250)),
-    ("shop/admin", 1, "apps", Workload(250)),
-    ("shop/order-worker", 6, "workers", Workload(1000, 2048, pool="spot", spec=SLOW)),
-    # The rest has no findings.
-    ("kube-system/karpenter", 2, "system", KARPENTER),
-    ("kube-system/coredns", 2, "system", Workload(100, 128, pool="system", pdb=ONE_AT_A_TIME)),
-    ("data/postgres", 3, "postgres", POSTGRES),
-    ("media/transcode", 6, "jobs", Workload(2400, 4096, kind="Job", pool="batch")),
-    ("media/thumbnails", 24, "workers", Workload(750, 1024, pool="spot")),
-    ("search/query", 6, "apps", Workload(2000, 8192, pdb={"maxUnavailable": 2})),
-    ("shop/recommender", 3, "apps", Workload(1500, 6144)),
-    ("shop/storefront", 18, "apps", Workload(1000, 2048, pdb={"maxUnavailable": 4})),
-    ("shop/catalog", 12, "apps", Workload(750, 3072, pdb={"maxUnavailable": 3})),
-    ("shop/checkout", 6, "apps", replace(GUARDED, spec=zone_spread("checkout"))),
-    ("ingress/nginx", 3, "apps", replace(GUARDED, spec=host_anti_affinity("nginx"))),
-    ("billing/payments", 6, "apps", Workload(500, 1536, spec=zone_spread("payments"))),
-    ("shop/inventory", 9, "apps", Workload(500, 2048)),
-    ("shop/accounts", 9, "apps", Workload(500, 1536)),
-    ("shop/reviews", 9, "apps", Workload(250, 1024)),
+WORKLOADS = (  # Each has a name and a number of replicas. They are placed in this order.
+    ("shop/cart", 3, replace(CART, spec=host_anti_affinity("cart"))),
+    ("monitoring/prometheus", 1, Workload(1000, 6144, kind="StatefulSet")),
+    # Applications.
+    ("search/query", 4, replace(GUARDED, memory=4096)),
+    ("shop/recommender", 2, Workload(1500, 4096)),
+    ("shop/storefront", 8, Workload(1000, 2048, pdb={"maxUnavailable": 2})),
+    ("shop/checkout", 3, replace(GUARDED, spec=zone_spread("checkout"))),
+    ("shop/catalog", 5, replace(GUARDED, cpu=750)),
+    ("billing/payments", 2, Workload(500, 1024, pdb={"minAvailable": 1})),
+    ("shop/inventory", 3, Workload(500, 1024)),
+    ("shop/accounts", 2, Workload(500, 1024)),
+    ("shop/reviews", 2, Workload(250)),
+    ("shop/shipping", 2, Workload(250)),
+    ("shop/notifications", 2, Workload(100, 256)),
+    ("shop/cms", 1, Workload(500, 1024)),
+    ("billing/invoicer", 1, Workload(250, 1024, pdb={"minAvailable": 1})),
+    ("shop/admin", 1, Workload(250)),
+    ("shop/mailer", 1, Workload(100, 256)),
+    ("default/profiler", 1, Workload(100, 256, kind="Pod")),
+    # Background work.
+    ("shop/order-worker", 3, Workload(1000, 2048, pool="spot", spec=SLOW)),
+    ("media/thumbnails", 6, Workload(500, pool="spot")),
+    ("search/indexer", 2, Workload(500, 1024, pool="spot")),
+    ("analytics/export", 1, Workload(3000, 4096, kind="Job", pool="batch", annotations=PROTECTED)),
+    # Add-ons.
+    ("kube-system/karpenter", 2, KARPENTER),
+    ("kube-system/coredns", 2, replace(ADD_ON, pool="system", pdb=ONE_AT_A_TIME)),
+    ("ingress/nginx", 3, Workload(500, pdb=ONE_AT_A_TIME, spec=host_anti_affinity("nginx"))),
+    ("kube-system/ebs-csi-controller", 2, replace(ADD_ON, pdb=ONE_AT_A_TIME)),
+    ("kube-system/aws-load-balancer-controller", 2, ADD_ON),
+    ("kube-system/metrics-server", 1, ADD_ON),
+    ("kube-system/external-dns", 1, ADD_ON),
+    ("cert-manager/cert-manager", 1, ADD_ON),
+    ("cert-manager/cainjector", 1, ADD_ON),
+    ("cert-manager/webhook", 1, ADD_ON),
+    ("monitoring/kube-state-metrics", 1, ADD_ON),
+    ("monitoring/grafana", 1, Workload(250)),
 )
 
 
@@ -147,36 +159,43 @@ def node_name(zone: int, rng: Random) -> str:
 
 
 def build_cluster(rng: Random) -> Sketch:
-    """Assign replicas to zones round-robin, each to a random node with enough capacity."""
-    nodes, groups, free = {}, {}, {}
-    for group, (count, node) in NODE_GROUPS.items():
-        for number in range(count):
+    """Put each replica on a random node with room, in the next zone if that has such a node."""
+    nodes, free = {}, {}
+    for pool, types in NODE_TYPES.items():
+        for number, instance_type in enumerate(types):
             name = node_name(number % 3, rng)
-            hours = rng.randrange(3, 12 if node.pool == "batch" or group == "export" else 650)
-            nodes[name] = replace(node, zone="abc"[number % 3], days=hours / 24)
-            groups[name] = group
-            allocatable = sketch.TYPES[node.type].allocatable
+            hours = rng.randrange(3, 12 if pool == "batch" else 650)
+            nodes[name] = Node(pool, instance_type, "abc"[number % 3], days=hours / 24)
+            allocatable = sketch.TYPES[instance_type].allocatable
             free[name] = (
                 allocatable["cpu"] - sum(daemon.cpu for daemon in DAEMONS.values()),
                 allocatable["memory"] // objects.MIB
                 - sum(daemon.memory for daemon in DAEMONS.values()),
             )
-    workloads = dict(DAEMONS)
-    for key, replicas, group, workload in WORKLOADS:
-        chosen: list[str] = []
-        for number in range(replicas):
+    placements: dict[str, list[str]] = {}
+    for offset, (key, replicas, workload) in enumerate(WORKLOADS):
+        pool = workload.pool or "default"
+        chosen = placements.setdefault(key, [])
+        for number in range(offset, offset + replicas):
             fitting = [
                 name
                 for name, (cpu, memory) in free.items()
-                if groups[name].startswith(group) and nodes[name].zone == "abc"[number % 3]
+                if nodes[name].pool == pool
                 if cpu >= workload.cpu and memory >= workload.memory
                 if name not in chosen or "affinity" not in workload.spec
             ]
+            fitting = [name for name in fitting if nodes[name].zone == "abc"[number % 3]] or fitting
             (name,) = rng.choices(fitting, [free[candidate][0] for candidate in fitting])
             free[name] = (free[name][0] - workload.cpu, free[name][1] - workload.memory)
             chosen.append(name)
-        workloads[key] = replace(workload, nodes=tuple(chosen))
-    return Sketch("karpenter", POOLS, nodes, workloads)
+    renamed = {name: name for name in nodes}
+    renamed |= {placements[key][0]: name for key, name in DOCUMENTED_NODES.items()}
+    workloads = {
+        key: replace(workload, nodes=tuple(renamed[name] for name in placements[key]))
+        for key, _, workload in WORKLOADS
+    }
+    nodes = {renamed[name]: node for name, node in nodes.items()}
+    return Sketch("karpenter", POOLS, nodes, DAEMONS | workloads)
 
 
 def dump() -> bytes:

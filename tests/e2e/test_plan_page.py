@@ -169,16 +169,17 @@ async def test_one_of_100000_pods_on_5000_nodes_is_found(browser: Browser, tmp_p
 
 
 @pytest.mark.parametrize("scheme", ["light", "dark"])
-@pytest.mark.parametrize("width", [1280, 400])
+@pytest.mark.parametrize("width", [1280, 390])
 async def test_sample_is_readable(
     browser: Browser, sample: str, tmp_path: Path, width: int, scheme: Literal["light", "dark"]
 ) -> None:
     async with open_page(browser, sample, tmp_path) as page:
         await page.set_viewport_size({"width": width, "height": 1190})
         await page.emulate_media(color_scheme=scheme)
-        await expect(page.locator("#position")).to_contain_text("Now: 40 nodes")
-        await expect(page.locator(".tile b", has_text="ip-10-0-28-77")).to_have_text(
-            "ip-10-0-28-77"
+        await expect(page.locator("#position")).to_contain_text("Now: 16 nodes")
+        await expect(page.locator("#cautions")).to_contain_text("assumed to surge")
+        await expect(page.locator(".tile b", has_text="ip-10-0-29-153")).to_have_text(
+            "ip-10-0-29-153"
         )
         await page.locator("#step").fill("2")
         await page.locator("#step").blur()
