@@ -60,6 +60,7 @@ def is_current(text: str) -> bool:
     return text.startswith(VERSION)
 
 
+@memoize_object
 def node_pool_fields(node_pool: NodePool) -> StaticFields:
     meta, spec = node_pool.spec.template.metadata, node_pool.spec.template.spec
     static: dict[str, Any] = {
@@ -78,6 +79,7 @@ def node_pool_fields(node_pool: NodePool) -> StaticFields:
     return _without_empty(static)
 
 
+@memoize_object
 def node_class_fields(node_class: NodeClass) -> StaticFields:
     """The fields that an AWSNodeTemplate lacks are empty for it, and so do not affect its hash."""
     spec, kubelet = node_class.spec, parse_kubelet(node_class.spec)

@@ -22,6 +22,7 @@ from unmoor.model.karpenter.ec2 import (
 )
 from unmoor.model.karpenter.kubelet import KubeletConfiguration
 from unmoor.model.karpenter.node_template import AWSNodeTemplateSpec, AWSNodeTemplateStatus
+from unmoor.model.memo import memoize_object
 from unmoor.model.validation import ErrorList, FieldError
 
 EC2_NODE_CLASS = "EC2NodeClass"
@@ -224,6 +225,7 @@ def find_unsupported_fields(node_class: NodeClass) -> Iterator[str]:
     yield from (f"spec.kubelet.{path}" for path in paths)
 
 
+@memoize_object
 def validate(node_class: NodeClass) -> tuple[FieldError, ...]:
     """Return all validation errors, () if the node class is valid."""
     errs, spec = ErrorList(node_class.subject), node_class.spec
