@@ -1,11 +1,12 @@
 """Runs the benchmarks and saves the results, which ``make performance`` then publishes.
 
-make bench                          all but those in ON_REQUEST of registry.py, in two hours
+make bench                          all but those in ON_REQUEST of registry.py
 make bench BENCH=speed              those of speed and memory
 make bench BENCH=rollout            rollouts in the simulator and beside real Karpenter
 make bench BENCH="sync planning"    the named ones
 
-``BenchSize`` in tests/bench/harness.py describes the options.
+``BenchSize`` in tests/bench/harness.py describes the options. The comparisons take hours. If one is
+interrupted or has errors, the same command repeats only the runs that are missing.
 """
 
 from __future__ import annotations
@@ -40,7 +41,7 @@ def run_benchmark(benchmark: Benchmark, size: BenchSize) -> bool:
     for figure in figures:
         print(f"  {figure.name:72} {figure!s:>14}")
     print(f"{benchmark.name} took {watch.wall_s:.0f} s, and is saved in {directory}", flush=True)
-    return not any(figure.counts_errors and figure.value for figure in figures)
+    return not any(figure.is_error for figure in figures)
 
 
 def main() -> None:

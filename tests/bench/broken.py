@@ -9,15 +9,14 @@ Karpenter. The two traces differ only in the broken workloads.
 
 from __future__ import annotations
 
-import sys
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from itertools import product
 from statistics import fmean
 from typing import Any
 
-from tests.bench import day
-from tests.bench.harness import Benchmark, BenchSize, Figure, run_client
+from tests.bench import day, results
+from tests.bench.harness import Benchmark, BenchSize, Figure
 
 NAME = "broken"
 TRACES = ("services", "broken")
@@ -26,13 +25,12 @@ TRACES = ("services", "broken")
 def run(size: BenchSize) -> dict[str, Any]:
     """Return the totals of each replay, by seed, trace and controller."""
     sizes = {"hours": size.broken_hours, "deployments": size.broken_deployments}
-    seeds = size.broken_seeds.split(",")
+    seeds, directory = size.broken_seeds.split(","), results.get_run_directory()
 
     def measure(replay: tuple[str, str, str]) -> dict[str, Any]:
         name, trace, seed = replay
-        print(f"seed {seed}, {trace}, {name}: started", file=sys.stderr)
         args = (trace, name, seed, *map(str, sizes.values()))
-        return run_client(day.__name__, *args, limit_s=day.LIMIT_S)
+        return results.run_once(directory, day.__name__, *args, limit_s=day.LIMIT_S)
 
     replays = [*product(reversed(day.MODES), TRACES, seeds)]  # The longest come first.
     with ThreadPoolExecutor(size.broken_jobs) as pool:

@@ -11,8 +11,6 @@ unmoor has the optional ranking by price, and Karpenter's replays are those of t
 With ``-balanced``, the pool has the policy Balanced under both controllers. These variants and
 ``wide-on-demand`` run only when ``--day-traces`` names them.
 
-Each replay is saved in ``.benchmarks/day`` as soon as it is done. A trace that ``--day-traces``
-leaves out is read from there if ``src/`` is the same, so a run can be continued or extended.
 Runs with the same ``--day-baselines NAME`` share Karpenter's replays even if ``src/`` has changed.
 Choose another name after a change to the simulator or to the engine, which the model uses too.
 """
@@ -32,7 +30,7 @@ from typing import Any
 import msgspec
 
 from tests.bench import command_meter, policies, results, scheduling_meter
-from tests.bench.harness import GIB, ROOT, Benchmark, BenchSize, Figure, run_client
+from tests.bench.harness import GIB, Benchmark, BenchSize, Figure
 from tests.bench.instruments import memory_mb
 from unmoor.model.config.settings import MOST_ALLOCATED
 from unmoor.model.karpenter.node_pool import BALANCED
@@ -45,7 +43,6 @@ from unmoor.sim.traces.generator import PROFILES, VERSION
 from unmoor.snapshot.instance_types import PriceSource
 
 NAME = "day"
-DIRECTORY = ROOT / ".benchmarks" / NAME
 LIMIT_S, PROGRESS_S = 6 * 3600, 60
 MODES = {"Karpenter": "karpenter", "unmoor": "beside"}
 CONTROLLERS = (*policies.BASELINES, "unmoor")
@@ -144,45 +141,29 @@ def list_halves(traces: list[str]) -> list[tuple[str, str]]:
     return sorted(dict.fromkeys(halves), key=lambda half: half[0].startswith("quiet"))
 
 
-def run(size: BenchSize, directory: Path = DIRECTORY) -> dict[str, Any]:
-    """Measure the selected traces, and return them with the saved results of the others.
-
-    The result has a list with the totals of each seed, by trace and controller.
-    """
+def run(size: BenchSize, directory: Path | None = None) -> dict[str, Any]:
+    """Return a list with the totals of each seed, by trace and controller."""
     seeds = [*dict.fromkeys(str(int(seed)) for seed in size.day_seeds.split(","))]
     sizes = {"hours": size.day_hours, "deployments": size.day_deployments}
-    args = [*map(str, sizes.values())]
-    baselines = directory / "-".join(("baselines", size.day_baselines, f"v{VERSION}", *args))
-    directory /= "-".join((results.get_revision("HEAD:src"), *args))
+    selected = size.day_traces.split(",")
+    directory = directory or results.get_run_directory()
+    baselines = directory.with_name(f"baselines-{size.day_baselines}-v{VERSION}")
 
-    def get_file(trace: str, name: str, seed: str) -> Path:
-        parent = baselines if size.day_baselines and name != "unmoor" else directory
-        return parent / f"{'-'.join(get_half(trace, name))}-{seed}.json"
-
-    def save(trace: str, name: str, seed: str) -> None:
-        label, file = f"{trace}, {name}, seed {seed}", get_file(trace, name, seed)
-        if file.parent == baselines and file.exists():
-            return
-        print(f"{label}: started", file=sys.stderr)
-        results.write_json(file, run_client(__name__, trace, name, seed, *args, limit_s=LIMIT_S))
-        print(f"{label}: saved {file}", file=sys.stderr)
+    def run_half(half: tuple[str, str], seed: str) -> dict[str, Any]:
+        parent = baselines if size.day_baselines and half[1] != "unmoor" else directory
+        args = (*half, seed, *map(str, sizes.values()))
+        return results.run_once(parent, __name__, *args, limit_s=LIMIT_S)
 
     with ThreadPoolExecutor(size.day_jobs) as pool:
-        halves = list_halves(size.day_traces.split(","))
-        jobs = [pool.submit(save, *half, seed) for half in halves for seed in seeds]
-    for job in jobs:
-        job.result()
+        jobs = {
+            h: [pool.submit(run_half, h, seed) for seed in seeds] for h in list_halves(selected)
+        }
     traces = {
         trace: {
-            name: [json.loads(get_file(trace, name, seed).read_text()) for seed in seeds]
+            name: [job.result() for job in jobs[get_half(trace, name)]]
             for name in list_controllers(trace)
         }
-        for trace in RUNS
-        if all(
-            get_file(trace, name, seed).exists()
-            for name in list_controllers(trace)
-            for seed in seeds
-        )
+        for trace in selected
     }
     return sizes | {"seeds": seeds, "traces": traces}
 

@@ -34,8 +34,8 @@ class BenchSize(NamedTuple):
     """Tune on other seeds, so that the published figures are not fitted to these."""
     trace_minutes: int = 60
     trace_deployments: int = 30
-    trace_jobs: int = 3
-    """How many seeds run at the same time."""
+    trace_jobs: int = 1
+    """How many seeds run at the same time. The control planes of each need two cores."""
     day_traces: str = "services,openb,quiet,wide"
     day_seeds: str = "701,702,703,704,705,706"
     """Do not tune on these seeds either."""
@@ -63,7 +63,7 @@ class BenchSize(NamedTuple):
     rollout_deployments: int = 30
     rollout_minutes: int = 50
     """A rollout that is not over by then counts as unfinished. A bad image gets half of that."""
-    rollout_jobs: int = 2
+    rollout_jobs: int = 1
 
 
 class Figure(NamedTuple):
@@ -73,6 +73,10 @@ class Figure(NamedTuple):
     value: float
     unit: str
     counts_errors: bool = False
+
+    @property
+    def is_error(self) -> bool:
+        return self.counts_errors and bool(self.value)
 
     def __str__(self) -> str:
         """Format the value with three significant digits and its unit."""

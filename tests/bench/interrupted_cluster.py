@@ -8,6 +8,7 @@ import gc
 import json
 import sys
 from datetime import UTC, datetime
+from functools import partial
 
 from msgspec.structs import replace
 
@@ -30,7 +31,7 @@ SLOT = "example.com/slot"
 """Each warned pod needs its own value, so it cannot use a replacement that another has left."""
 
 
-def _pod_needing_new_node(index, node):
+def build_warned_pod(index, node):
     """A pod on ``node`` that fits no existing node, nor the replacement of another such pod."""
     spec = fixtures.pod_spec(
         nodeName=node, nodeSelector={names.PROVISIONER_NAME: SPARE, SLOT: str(index)}
@@ -39,6 +40,21 @@ def _pod_needing_new_node(index, node):
     name = f"warned-{index}"
     owner = {"apiVersion": "v1", "kind": "Custom", "name": name, "uid": name, "controller": True}
     return fixtures.bare_pod(name, "default", spec, ownerReferences=[owner])
+
+
+def recreate_evicted_pod(server, resource, change):
+    """Act as the owner and the scheduler, since a pod is evicted if its launch takes too long."""
+    if resource is not kinds.PODS or not change.old or not change.obj:
+        return
+    pod, old = change.obj, change.old["metadata"]
+    slot = pod["spec"].get("nodeSelector", {}).get(SLOT)
+    if slot and "deletionTimestamp" in pod["metadata"].keys() - old.keys():
+        spec, owners = pod["spec"] | {"nodeName": ""}, old["ownerReferences"]
+        name = f"successor-{slot}"
+        ref, body = fixtures.bare_pod(name, "default", spec, ownerReferences=owners, uid=name)
+        condition = {"type": "PodScheduled", "status": "False", "reason": "Unschedulable"}
+        body["status"] = {"phase": "Pending", "conditions": [condition]}
+        asyncio.get_running_loop().call_soon(server.restore, ref, body)
 
 
 async def serve(scenario, nodes, pods):
@@ -63,11 +79,12 @@ async def serve(scenario, nodes, pods):
     slots = {"key": SLOT, "operator": "In", "values": [str(index) for index in range(WARNED)]}
     taint = {"key": SPARE, "effect": "NoSchedule"}
     objects.append(fixtures.provisioner(SPARE, taints=[taint], requirements=[slots]))
-    objects += [_pod_needing_new_node(index, node) for index, node in enumerate(instances[:WARNED])]
+    objects += [build_warned_pod(index, node) for index, node in enumerate(instances[:WARNED])]
     objects = [*translate_cluster(objects, mix.cluster)]
     features = replace(LENIENT_ALL_KINDS, karpenter_api=KarpenterApi.V1)
     server = ApiServer(lambda: datetime.now(UTC), seed=1, features=features)
     await seed.seed_cluster(server, objects, cluster=mix.cluster)
+    server.observers.append(partial(recreate_evicted_pod, server))
     del objects, bodies
     gc.freeze()
     gc.enable()

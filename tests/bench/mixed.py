@@ -29,7 +29,7 @@ CANCELLED = "commands that were cancelled"
 LOST_SEEDS = "seeds with more spend and more evictions than `Balanced`"
 
 
-def run(size: BenchSize, directory: Path = day.DIRECTORY.with_name(NAME)) -> dict[str, Any]:
+def run(size: BenchSize, directory: Path | None = None) -> dict[str, Any]:
     size = size._replace(
         day_traces=",".join(TRACES),
         day_seeds=size.mixed_seeds,

@@ -36,6 +36,7 @@ CAVEATS = {
         "unmoor's daily record."
     ),
     (rollout.REAL, "27b2fb00"): (
+        "Karpenter ran only with `Balanced`.\n"
         "That version drained workloads without a PDB faster than today's does.\n"
         "The runs shared two busy cores, which delayed both controllers."
     ),
@@ -69,9 +70,12 @@ def replace_block(file: Path, content: str) -> str:
     return f"{before}{BEGIN}\n\n{content}\n\n{END}{rest.partition(END)[2]}"
 
 
+def describe_errors(record: dict[str, Any]) -> str:
+    return "; ".join(f"{f.name}: {f}" for f in load_figures(record).values() if f.is_error)
+
+
 def list_caveats(name: str, record: dict[str, Any]) -> Iterator[str]:
-    errors = (f for f in load_figures(record).values() if f.counts_errors and f.value)
-    if counts := "; ".join(f"{figure.name}: {figure}" for figure in errors):
+    if counts := describe_errors(record):
         yield f"`BENCH={name}` had errors, so its figures may be wrong ({counts})."
     if record["traces"] != generator.VERSION and registry.BENCHMARKS[name] not in registry.SPEED:
         yield f"The traces have changed since `BENCH={name}` ran, so new results differ."
@@ -161,6 +165,9 @@ def render_results(saved: dict[str, Any], earlier: dict[str, Any] | None = None)
         for name, benchmark in registry.BENCHMARKS.items()
         if name in saved
     }
+    for name in saved:
+        if name in published and (errors := describe_errors(published[name])):
+            sys.exit(f"{name} had errors ({errors}): repeat it with `make bench BENCH={name}`")
     rows = (f"{json.dumps(name)}: {json.dumps(record)}" for name, record in published.items())
     files = render_pages(published) | {DATA: "{\n" + ",\n".join(rows) + "\n}\n"}
     if traced := saved.get(trace_head_to_head.NAME):

@@ -1,4 +1,9 @@
-"""Saves raw results. Each benchmark has its own file, so several can run at the same time."""
+"""Saves raw results. Each benchmark has its own file, so several can run at the same time.
+
+A comparison takes hours, so each of its runs is saved too. The same command continues after the
+last finished run, unless ``src/`` has changed. Delete ``.benchmarks/runs`` to measure them again,
+as is necessary after a change to what a benchmark measures.
+"""
 
 from __future__ import annotations
 
@@ -6,15 +11,20 @@ import json
 import os
 import platform
 import subprocess
+import sys
+import time
+from collections.abc import Callable
 from datetime import UTC, datetime
 from importlib import metadata
 from pathlib import Path
 from typing import Any
 
-from tests.bench.harness import ROOT, Benchmark, BenchSize
+from tests.bench.harness import ROOT, Benchmark, BenchSize, run_client
 from unmoor.sim.traces import generator
 
 DIRECTORY = ROOT / ".benchmarks" / "results"
+RUNS = ROOT / ".benchmarks" / "runs"
+MODIFIED = "-modified"
 
 
 def describe_machine() -> dict[str, str]:
@@ -39,7 +49,7 @@ def get_revision(name: str = "HEAD") -> str:
         )
         return process.stdout.strip()
 
-    suffix = "-modified" if git("status", "--porcelain", "src") else ""
+    suffix = MODIFIED if git("status", "--porcelain", "src") else ""
     return (git("rev-parse", "--short=8", name) or "unknown") + suffix
 
 
@@ -49,6 +59,28 @@ def write_json(file: Path, value: Any) -> None:
     temporary = file.with_suffix(f".{os.getpid()}.tmp")
     temporary.write_text(json.dumps(value))
     temporary.replace(file)
+
+
+def get_run_directory() -> Path:
+    """Return where the runs of this source are saved. Uncommitted source shares none of them."""
+    revision = get_revision("HEAD:src")
+    is_committed = not revision.endswith((MODIFIED, "unknown"))
+    return RUNS / (revision if is_committed else f"{revision}-{time.time_ns()}")
+
+
+def run_once(
+    directory: Path,
+    *arguments: str,
+    limit_s: float,
+    has_errors: Callable[[dict[str, Any]], bool] = lambda _: False,
+) -> dict[str, Any]:
+    """Return the saved result of a client process. Run it if there is none without errors."""
+    file = directory / f"{'-'.join(arguments)}.json"
+    if not file.exists() or has_errors(json.loads(file.read_text())):
+        print(f"{file.stem}: started", file=sys.stderr)
+        write_json(file, run_client(*arguments, limit_s=limit_s))
+    print(f"{file.stem}: saved in {directory}", file=sys.stderr)
+    return json.loads(file.read_text())
 
 
 def run_and_save(benchmark: Benchmark, size: BenchSize, directory: Path) -> dict[str, Any]:

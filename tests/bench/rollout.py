@@ -5,7 +5,7 @@ make bench BENCH=rollout-simulated     beside the model, as `unmoor sim replay -
 make bench BENCH=rollout-real          beside real Karpenter; logs stay in .benchmarks/rollout-real
 
 The clusters are those of the traces, with a budget of 10 %, and their workloads stand still.
-Karpenter has the policy Balanced, and unmoor has the defaults of a new adoption.
+Karpenter runs with both of its policies, and unmoor has the defaults of a new adoption.
 """
 
 from __future__ import annotations
@@ -25,8 +25,8 @@ from typing import Any
 
 import msgspec
 
-from tests.bench import head_to_head, trace_head_to_head
-from tests.bench.harness import ROOT, Benchmark, BenchSize, Figure, run_client
+from tests.bench import head_to_head, results, trace_head_to_head
+from tests.bench.harness import ROOT, Benchmark, BenchSize, Figure
 from tests.bench.head_to_head import BESIDE, POOL
 from tests.support.e2e.karpenter import Karpenter
 from tests.support.e2e.watching import watch
@@ -42,7 +42,7 @@ from unmoor.sim.replay.run import replay
 from unmoor.snapshot.instance_types import PriceSource
 
 SIMULATED, REAL = "rollout-simulated", "rollout-real"
-CONTROLLERS = (BALANCED, BESIDE)
+CONTROLLERS = trace_head_to_head.RUNS
 CASES = {
     "good": ("services", "good", "a good image"),
     "on-demand": ("wide-on-demand", "good", "a good image without spot"),
@@ -93,13 +93,13 @@ _REAL_TOTALS = {
 
 def measure_simulated(scenario: ReplayScenario) -> dict[str, Any]:
     snapshot = trace_cluster.build_snapshot(scenario.generate_trace(), scenario.seed, PriceSource())
-    alone = msgspec.structs.replace(scenario, mode="karpenter", policy=BALANCED)
-    results = {}
-    for name, own in zip(CONTROLLERS, (alone, scenario), strict=True):
+    alone = (msgspec.structs.replace(scenario, mode="karpenter", policy=p) for p in ("", BALANCED))
+    totals = {}
+    for name, own in zip(CONTROLLERS, (*alone, scenario), strict=True):
         report = virtual_time.run(replay(snapshot, own))
         assert not report.crashes, report.crashes
-        results[name] = msgspec.to_builtins(report.stats) | msgspec.to_builtins(report.rollout)
-    return results
+        totals[name] = msgspec.to_builtins(report.stats) | msgspec.to_builtins(report.rollout)
+    return totals
 
 
 def measure_real(scenario: ReplayScenario) -> dict[str, Any]:
@@ -112,9 +112,7 @@ def measure_real(scenario: ReplayScenario) -> dict[str, Any]:
         return await asyncio.gather(*(_play(name, clusters[name], scenario) for name in clusters))
 
     with head_to_head.run_copies(database, trace, CONTROLLERS) as (clusters, _):
-        result = dict(zip(clusters, asyncio.run(play_all()), strict=True))
-    (directory / "result.json").write_text(json.dumps(result))
-    return result
+        return dict(zip(clusters, asyncio.run(play_all()), strict=True))
 
 
 async def _play(name: str, karpenter: Karpenter, scenario: ReplayScenario) -> dict[str, Any]:
@@ -147,11 +145,12 @@ def run(name: str, size: BenchSize) -> dict[str, Any]:
     """Measure each case and seed in a process of its own. One that fails is counted."""
     sizes = (str(size.rollout_deployments), str(size.rollout_minutes))
     limit_s = trace_head_to_head.SETUP_LIMIT_S + size.rollout_minutes * 60
+    run_case = partial(results.run_once, results.get_run_directory(), limit_s=limit_s)
     jobs = {}
     with ThreadPoolExecutor(size.rollout_jobs) as pool:
         for key in product(size.rollout_cases.split(","), size.rollout_seeds.split(",")):
-            jobs[key] = pool.submit(run_client, __name__, name, *key, *sizes, limit_s=limit_s)
-            time.sleep(START_INTERVAL_S if name == REAL else 0)
+            jobs[key] = pool.submit(run_case, __name__, name, *key, *sizes)
+            time.sleep(START_INTERVAL_S if name == REAL and size.rollout_jobs > 1 else 0)
     cases: dict[str, Any] = {}
     for (case, seed), job in jobs.items():
         if not job.exception():
@@ -169,7 +168,7 @@ def read(raw: dict[str, Any]) -> Iterator[Figure]:
         yield Figure(f"{case}: seeds", len(seeds), "")
         nodes = fmean(seed[BESIDE]["nodesBefore"] for seed in seeds.values())
         yield Figure(f"{case}: nodes before", nodes, "")
-        for name, bake_s in zip(CONTROLLERS, (0, raw["bake_s"]), strict=True):
+        for name, bake_s in zip(CONTROLLERS, (0, 0, raw["bake_s"]), strict=True):
             runs = [_flatten(seed[name], bake_s, raw["limit_s"]) for seed in seeds.values()]
             for key, (label, unit) in MEASURES[CASES[case][1]].items():
                 if None not in (values := [run.get(key) for run in runs]):
@@ -190,6 +189,5 @@ BENCHMARKS = tuple(Benchmark(name, partial(run, name), read) for name in (SIMULA
 
 if __name__ == "__main__":
     _, benchmark, case, *numbers = sys.argv
-    print(f"{benchmark}, {case}, seed {numbers[0]}: started", file=sys.stderr)
     measure = measure_real if benchmark == REAL else measure_simulated
     print(json.dumps(measure(build_scenario(case, *map(int, numbers)))))

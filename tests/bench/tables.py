@@ -14,7 +14,7 @@ Figures: TypeAlias = Mapping[str, Figure]
 
 ROLLOUT_HEADLINES = {
     "bad": ("workloads that went down",),
-    "good": ("workloads that went down", "time until done"),
+    "good": ("workloads that went down", "time until done", "runs that did not finish"),
 }
 COST_HEADLINES = {
     "busy": ("spend", "evictions", "single-replica downtime"),
@@ -22,6 +22,22 @@ COST_HEADLINES = {
     mixed.NAME: ("spend after the first hour", "evictions after the first hour"),
 }
 DOWNTIMES = ("single-replica downtime", "multi-replica downtime")
+NOTICEABLE_LOSSES = {
+    "costs more": ("spend",),
+    "has more downtime": DOWNTIMES,
+    "launches more nodes": ("nodes launched",),
+    "leaves pods Pending for longer": ("time that pods were Pending without a node",),
+    "takes more workloads below a majority of their replicas": (
+        "workloads that lost their majority",
+    ),
+    "spreads replicas less evenly": (
+        "replicated workloads on one node",
+        "replicated workloads in one zone",
+        "pods that share a node despite anti-affinity",
+        "workloads above their soft zone skew",
+    ),
+}
+"""The README's words for the losses that its table may not show, with their measures."""
 REAL_ROWS = ("spend", "evictions", policies.AFTER_CLEANUP, *DOWNTIMES)
 MIXED_ROWS = (*(f"{name} {when}" for when in mixed.PERIODS for name in mixed.SERIES), *DOWNTIMES)
 ROLLOUT_ROWS = (
@@ -197,30 +213,31 @@ def render_rollouts(results: Mapping[str, Figures]) -> str:
 def render_headline(results: Mapping[str, Figures], real: Comparison) -> str:
     """Return the README's table. It shows real Karpenter wherever that has been measured."""
     rollouts, days = dict(list_rollouts(results)), results[day.NAME]
-    shown = [(rollouts[k], labels) for k, labels in ROLLOUT_HEADLINES.items() if k in rollouts]
-    for kind, c in (("busy", real), *(("quiet", c) for c in list_days(days, ["quiet"]))):
-        title = f"a {kind} cluster for {c.figures['duration']}"
-        shown.append((c._replace(title=title), COST_HEADLINES[kind]))
     main = [*list_days(results.get(mixed.NAME, {}), [mixed.NAME])]
-    shown += [(c, COST_HEADLINES[mixed.NAME]) for c in main]
+    clusters = {"busy": [real], "quiet": list_days(days, ["quiet"]), mixed.NAME: main}
+    shown = [
+        (c._replace(title=f"a {kind} cluster for {c.figures['duration']}"), labels)
+        for kind, labels in COST_HEADLINES.items()
+        for c in clusters[kind]
+    ]
+    shown += [(rollouts[k], labels) for k, labels in ROLLOUT_HEADLINES.items() if k in rollouts]
     rows = []
     for c, labels in shown:
+        source = "a model of" if c.baseline == MODEL else "real"
+        rows.append((f"**{c.title.capitalize()}**, against {source} Karpenter", "", "", ""))
         for label in labels:
-            theirs, ours = c.get_pair(label)
-            cell = f"**{theirs}**" if theirs.value < ours.value else theirs
-            source = "a model" if c.baseline == MODEL else "real"
-            rows.append((f"{c.title}: {label}", cell, ours, source))
-    table = render_table(("measure", "Karpenter", "unmoor", "Karpenter was"), rows)
-    losses = dict.fromkeys(
-        label
-        for c in (real, *main, *list_days(days, PROFILES))
-        for label in c.list_losses()
-        if label != policies.AFTER_CLEANUP
-    )
-    if not losses:
-        return table
-    won = ", ".join(losses)
-    return f"{table}\n\nKarpenter wins these measures of consolidation in some runs: {won}."
+            keys = (f"{c.prefix}{name}: {label}" for name in day.CONTROLLERS)
+            rows.append((label, *(c.figures.get(key, "not run") for key in keys)))
+    header = ("lower is better", "Karpenter's default", "Karpenter's `Balanced`", "with unmoor")
+    compared = (real, *main, *list_days(days, PROFILES), *rollouts.values())
+    return f"{render_table(header, rows)}\n\n{describe_other_losses(compared)}".strip()
+
+
+def describe_other_losses(comparisons: Iterable[Comparison]) -> str:
+    lost = {label for c in comparisons for label in c.list_losses()}
+    effects = [effect for effect, labels in NOTICEABLE_LOSSES.items() if lost.intersection(labels)]
+    listed = " or ".join(filter(None, (", ".join(effects[:-1]), *effects[-1:])))
+    return f"In some comparisons, unmoor also {listed}." if effects else ""
 
 
 def render_calibration(figures: Figures) -> str:

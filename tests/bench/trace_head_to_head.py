@@ -18,13 +18,14 @@ import sys
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import AsyncExitStack
+from functools import partial
 from operator import sub
 from pathlib import Path
 from statistics import mean
 from typing import Any
 
-from tests.bench import head_to_head, policies, scheduling_meter
-from tests.bench.harness import ROOT, Benchmark, BenchSize, Figure, run_client
+from tests.bench import head_to_head, policies, results, scheduling_meter
+from tests.bench.harness import ROOT, Benchmark, BenchSize, Figure
 from tests.bench.head_to_head import ALONE, BESIDE
 from tests.bench.projected_cluster import get_node_price
 from tests.support.e2e.karpenter import NO_LEADER_ELECTION, NODE_CLASS, Karpenter
@@ -217,25 +218,25 @@ async def start_consolidation(api: Api, name: str) -> None:
 
 
 def measure(name: str, seed: int, minutes: int, deployments: int) -> dict[str, Any]:
-    """Measure one seed. The result is also saved, so that an interrupted run keeps it."""
+    """Measure one seed."""
     trace, directory = generate_trace(name, seed, minutes * 60, deployments), DIRECTORY / str(seed)
     shutil.rmtree(directory, ignore_errors=True)
     database = directory / "database"
     print(f"seed {seed}: provisioning {deployments} Deployments", file=sys.stderr)
     prepare_database(trace, database)
     with head_to_head.run_copies(database, trace, RUNS) as (clusters, _):
-        result = asyncio.run(play(trace, clusters, minutes, f"seed {seed}"))
-    (directory / "result.json").write_text(json.dumps(result))
-    return result
+        return asyncio.run(play(trace, clusters, minutes, f"seed {seed}"))
 
 
 def run(size: BenchSize) -> dict[str, Any]:
     """Measure each seed in a process of its own. A seed that fails is counted and left out."""
     sizes = (str(size.trace_minutes), str(size.trace_deployments))
     limit_s = SETUP_LIMIT_S + size.trace_minutes * 60
+    directory = results.get_run_directory()
+    run_seed = partial(results.run_once, directory, limit_s=limit_s, has_errors=_has_wrong_record)
     with ThreadPoolExecutor(size.trace_jobs) as pool:
         jobs = {
-            seed: pool.submit(run_client, __name__, size.trace, seed, *sizes, limit_s=limit_s)
+            seed: pool.submit(run_seed, __name__, size.trace, seed, *sizes)
             for seed in dict.fromkeys(str(int(seed)) for seed in size.trace_seeds.split(","))
         }
     seeds = {seed: job.result() for seed, job in jobs.items() if not job.exception()}
@@ -268,6 +269,10 @@ def read(raw: dict[str, Any]) -> Iterator[Figure]:
         yield Figure(f"{label}, lowest", min(ratios.values()), "")
         yield Figure(f"{label}, highest", max(ratios.values()), "")
         yield from (Figure(f"{label}, seed {seed}", ratio, "") for seed, ratio in ratios.items())
+
+
+def _has_wrong_record(run: dict[str, Any]) -> bool:
+    return any(figure.is_error for figure in _compare_record([run[BESIDE]["record_writes"]]))
 
 
 def _compare_record(seeds: list[list[dict[str, list[float]]]]) -> Iterator[Figure]:

@@ -2,9 +2,12 @@
 
 from __future__ import annotations
 
+import asyncio
 import json
 import subprocess
 import sys
+from datetime import UTC, datetime
+from functools import partial
 from pathlib import Path
 from types import SimpleNamespace
 from xml.etree import ElementTree as ET
@@ -18,6 +21,7 @@ from tests.bench import (
     command_meter,
     day,
     head_to_head,
+    interrupted_cluster,
     mixed,
     page,
     registry,
@@ -32,6 +36,8 @@ from tests.support import builders
 from unmoor.model import kinds, names, quantity
 from unmoor.model.core.meta import with_meta
 from unmoor.runtime.cache.store import Store
+from unmoor.sim.apiserver import LENIENT_ALL_KINDS, ApiServer
+from unmoor.sim.manifests.seed import seed_cluster
 from unmoor.sim.traces import generator
 
 TINY = BenchSize(nodes=60, pods=900, placed_pods=100)
@@ -63,7 +69,7 @@ def test_a_benchmark_runs(name: str) -> None:
 
     rows = (*tables.SPEED_ROWS.get(name, ()), *ONLY_IN_DATA.get(name, ()))
     assert [row for row in rows if not figures[row].value > 0] == []
-    assert [figure for figure in figures.values() if figure.counts_errors and figure.value] == []
+    assert [figure for figure in figures.values() if figure.is_error] == []
 
 
 @pytest.mark.parametrize(
@@ -119,7 +125,8 @@ def test_new_results_are_published(saved: dict) -> None:
     assert json.loads(files[page.DATA]).keys() == saved.keys()
     assert "| spend | 10 USD | 8.5 USD | -15.0 % (-20.0 to -10.0) |" in files[page.PAGE]
     assert "| spend | -10.0 % |" in get_section(files, "The error of the model")
-    assert "| a busy cluster for 30 min: spend | 10 USD | 8.5 USD | real |" in files["README.md"]
+    assert "**A busy cluster for 30 min**, against real Karpenter" in files["README.md"]
+    assert "| spend | 10 USD | not run | 8.5 USD |" in files["README.md"]
     assert "| 7 nodes | 0.1 cores | 100 MiB | 8/min |" in files["docs/adopt/install.md"]
     lines = ET.fromstring(files[page.CHART]).findall(".//{*}polyline")  # noqa: S314 - own output
     heights = [[float(p.split(",")[1]) for p in line.get("points").split()] for line in lines]
@@ -129,7 +136,7 @@ def test_new_results_are_published(saved: dict) -> None:
 def test_docs_say_where_karpenter_wins(saved: dict) -> None:
     files = page.render_results(saved)
 
-    assert ": replicated workloads in one zone.\n" in files["README.md"]
+    assert "unmoor also spreads replicas less evenly.\n" in files["README.md"]
     assert "---: |\n| replicated workloads in one zone | 1 of 1 |\n\n" in files[page.PAGE]
 
 
@@ -158,7 +165,8 @@ def test_simulated_comparisons_have_the_mean_and_range_of_their_seeds(saved: dic
     assert "| 6 h of `quiet` | -10.0 % (-20.0 to -5.0) |" in files[page.PAGE]
     [quiet] = tables.list_days(read_figures(files, day.NAME))
     assert "| 10 % | 15 % | +5.0 points (-5.0 to +20.0) |" in quiet.render()
-    assert "a quiet cluster for 6 h: spend | 200 USD | 180 USD | a model |" in files["README.md"]
+    assert "**A quiet cluster for 6 h**, against a model of" in files["README.md"]
+    assert "| spend | 200 USD | not run | 180 USD |" in files["README.md"]
 
 
 def test_every_comparison_on_a_trace_has_three_seeds_by_default() -> None:
@@ -205,10 +213,10 @@ def test_a_record_that_differs_from_the_real_run_is_an_error(saved, recorded_usd
         {"spend": (recorded_usd, 10), "evictions": (51, 50)},
     ]
 
-    text = page.render_results(saved)[page.PAGE]
+    figures = trace_head_to_head.read(saved[trace_head_to_head.NAME]["raw"])
 
-    assert ("wrong spend in the record: 1" in text) == is_wrong
-    assert "wrong evictions" not in text
+    errors = [figure.name for figure in figures if figure.is_error]
+    assert errors == ["seeds with wrong spend in the record"] * is_wrong
 
 
 @pytest.mark.parametrize("status", [{}, {"status_s": 2}])
@@ -219,12 +227,18 @@ def test_the_speed_of_status_has_a_row_once_it_is_measured(saved, status) -> Non
     assert ("| `unmoor status` of 100" in page.render_results(saved)[page.PAGE]) == bool(status)
 
 
-def test_page_reports_errors(saved: dict) -> None:
-    assert "had errors" not in page.render_results(saved)[page.PAGE]
+def test_a_run_with_errors_is_not_published(saved: dict) -> None:
     saved[trace_head_to_head.NAME]["raw"]["failed"] = ["seed 3 timed out"]
 
-    section = get_section(page.render_results(saved), "On a real control plane")
-    assert "(seeds that failed: 1)" in section
+    with pytest.raises(SystemExit, match=r"\(seeds that failed: 1\): repeat it"):
+        page.render_results(saved)
+
+
+def test_the_losses_of_the_readme_are_measures_of_the_benchmarks() -> None:
+    measures = (*day.MEASURES.values(), *rollout.MEASURES["good"].values())
+    measured = {label.removesuffix(", on average") for label, _ in measures}
+
+    assert set().union(*tables.NOTICEABLE_LOSSES.values()) <= measured
 
 
 @pytest.mark.parametrize(("name", "commit"), page.CAVEATS)
@@ -273,20 +287,21 @@ def test_the_page_says_what_broken_workloads_cost(saved, spent, outcome) -> None
     assert "down for 70 s under the model of Karpenter, and for 0 s" in files[page.PAGE]
 
 
-def test_the_readme_prefers_a_real_rollout_and_marks_where_karpenter_wins(saved) -> None:
+def test_the_readme_prefers_a_real_rollout_and_has_a_column_for_each_policy(saved) -> None:
     def make_result(seconds):
         others = {"nodesBefore": 9, "isFinished": True, "secondsPerNode": {"evictions": 7}}
         return dict.fromkeys(rollout.MEASURES["good"], 0) | others | {"rolloutSeconds": seconds}
 
     for name, seconds in ((rollout.SIMULATED, 700), (rollout.REAL, 900)):
-        seeds = {"1": {"Balanced": make_result(600), "unmoor": make_result(seconds)}}
+        times = {"Karpenter": 650, "Balanced": 600, "unmoor": seconds}
+        seeds = {"1": {controller: make_result(s) for controller, s in times.items()}}
         saved[name] = saved["day"] | {
             "raw": {"cases": {"good": seeds}, "failed": [], "bake_s": 180, "limit_s": 3000}
         }
 
     files = page.render_results(saved)
 
-    assert "on 9 nodes: time until done | **600 s** | 900 s | real |" in files["README.md"]
+    assert "| time until done | 650 s | 600 s | 900 s |" in files["README.md"]
     assert "| time until done | 600 s / 700 s |" in files[page.PAGE]
     assert "| evictions | 0 / 0 |" in files[page.PAGE]
     assert "rollout: time until done." in get_section(files, "Where Karpenter wins")
@@ -295,7 +310,7 @@ def test_the_readme_prefers_a_real_rollout_and_marks_where_karpenter_wins(saved)
     assert figures["good, unmoor: time without the bake time"].value == 520
     assert figures["good, unmoor: a node waits for evictions"].value == 7
     seeds["1"]["Balanced"]["driftedNodesAfter"] = 1
-    assert "time until done | 3,000 s | 900 s |" in page.render_results(saved)["README.md"]
+    assert "| 650 s | 3,000 s | 900 s |" in page.render_results(saved)["README.md"]
 
 
 @pytest.mark.slow
@@ -343,7 +358,9 @@ def test_static_head_to_head_counts_from_the_start(saved: dict) -> None:
 def test_day_is_continued_trace_by_trace(saved: dict, tmp_path: Path) -> None:
     size = BenchSize(day_seeds="1", day_hours=0.02, day_deployments=3)
     day.run(size._replace(day_traces="openb-packing"), tmp_path)
-    saved["day"]["raw"] = day.run(size._replace(day_traces="quiet,quiet-ranking"), tmp_path)
+    written = {file: file.stat().st_mtime_ns for file in tmp_path.iterdir()}
+    size = size._replace(day_traces="openb-packing,quiet,quiet-ranking")
+    saved["day"]["raw"] = day.run(size, tmp_path)
 
     text = page.render_results(saved)[page.PAGE]
 
@@ -351,18 +368,30 @@ def test_day_is_continued_trace_by_trace(saved: dict, tmp_path: Path) -> None:
     assert "| 0.02 h of `quiet` |" in text
     assert "| 0.02 h of `quiet` with the ranking |" in text
     assert " of `services` |" not in text
-    assert "had errors" not in text
+    assert [file.stat().st_mtime_ns == at for file, at in written.items()] == [True] * 3
+
+
+@pytest.mark.slow
+def test_a_saved_run_is_repeated_only_if_it_had_errors(tmp_path: Path) -> None:
+    arguments = (day.__name__, "quiet", "Karpenter", "1", "0.01", "2")
+    file = tmp_path / f"{'-'.join(arguments)}.json"
+
+    for crashes in (0, 1):
+        results.write_json(file, {"crashes": crashes})
+        run = results.run_once(tmp_path, *arguments, limit_s=600, has_errors=lambda r: r["crashes"])
+
+        assert ("spent" in run) == bool(crashes)
 
 
 @pytest.mark.slow
 def test_balanced_under_both_controllers_reuses_a_named_baseline(saved, tmp_path) -> None:
     size = BenchSize(day_seeds="1", day_hours=0.02, day_deployments=3, day_jobs=1)
     size = size._replace(day_traces="quiet-balanced", day_baselines="tuning")
-    day.run(size, tmp_path)
+    day.run(size, tmp_path / "source")
     [file] = tmp_path.glob("baselines-tuning-*/*")
     results.write_json(file, json.loads(file.read_text()) | {"pendingSeconds": 777})
 
-    saved["day"]["raw"] = day.run(size, tmp_path)
+    saved["day"]["raw"] = day.run(size, tmp_path / "changed-source")
 
     [quiet] = tables.list_days(read_figures(page.render_results(saved), day.NAME))
     text = quiet.render()
@@ -386,8 +415,7 @@ def test_mixed_reports_the_first_hour_apart_and_the_cancelled_commands(saved, tm
     assert "| spend in the first hour | 10 USD | 10 USD | 10 USD | +0.0 %" in text
     assert "| spend after the first hour | 20 USD | 30 USD | 18 USD | -10.0 %" in text
     assert "| commands that were cancelled | 12.5 % | 0 % |" in text
-    assert "had errors" not in text
-    assert "`mixed`: spend after the first hour | 20 USD | 18 USD |" in files["README.md"]
+    assert "| spend after the first hour | 20 USD | 30 USD | 18 USD |" in files["README.md"]
 
 
 def test_pending_time_and_broken_preferences_are_measured() -> None:
@@ -435,3 +463,20 @@ def test_an_eviction_is_wasted_if_its_command_removes_no_node(removed, wasted) -
         command_meter.FINISHED: 1,
         command_meter.CANCELLED: wasted,
     }
+
+
+def test_a_warned_pod_that_is_evicted_before_its_launch_gets_a_successor() -> None:
+    server = ApiServer(lambda: datetime(2030, 1, 1, tzinfo=UTC), seed=1, features=LENIENT_ALL_KINDS)
+    ref, body = interrupted_cluster.build_warned_pod(3, "node")
+
+    async def evict():
+        await seed_cluster(server, [(ref, body)], cluster="test")
+        server.observers.append(partial(interrupted_cluster.recreate_evicted_pod, server))
+        server.delete(ref)
+        await asyncio.sleep(0)
+
+    asyncio.run(evict())
+
+    pod = msgspec.convert(server.get(kinds.PODS.ref("successor-3", "default")), kinds.PODS.type)
+    assert (pod.is_unschedulable, pod.node_name) == (True, "")
+    assert pod.spec.node_selector == body["spec"]["nodeSelector"]

@@ -23,7 +23,7 @@ from unmoor.model.moment import HOUR
 from unmoor.sim.clusters.sizes import PodSize, get_pod_sizes
 from unmoor.sim.traces import spot_market
 
-VERSION = 3
+VERSION = 4
 """Raise it when a seed gives another trace, so that the performance page says what is outdated."""
 DEFAULT_DEPLOYMENTS = 120
 PDB_SHARE = 0.5
