@@ -214,6 +214,7 @@ def test_every_format_compares_money_and_outages_but_not_moves(price, expected) 
     assert "To estimate Karpenter's pod moves, run `unmoor sim replay --compare`." in text
     assert "to avoid evictions" not in text
     assert "Only Karpenter would take down Job shop/a." in text
+    assert "Only unmoor" not in text
     assert "saves" not in render_flat(replace(plan, is_safe=False))
 
 

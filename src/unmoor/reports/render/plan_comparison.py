@@ -61,9 +61,13 @@ class ComparedOutcomes(NamedTuple):
     own: PlanOutcome
     karpenter: PlanOutcome
 
-    def list_spared_workloads(self) -> list[str]:
-        """Return the workloads that go down only under Karpenter."""
-        return sorted({*(self.karpenter.workloads_down or ())} - {*(self.own.workloads_down or ())})
+    def find_differing_outages(self) -> dict[str, list[str]]:
+        """Return the workloads that go down under only one controller, by that controller."""
+        if self.own.workloads_down is None or self.karpenter.workloads_down is None:
+            return {}
+        ours, theirs = set(self.own.workloads_down), set(self.karpenter.workloads_down)
+        differences = {"unmoor": ours - theirs, "Karpenter": theirs - ours}
+        return {name: sorted(workloads) for name, workloads in differences.items() if workloads}
 
 
 def build_outcome(plan: PlanDocument) -> PlanOutcome:

@@ -499,8 +499,8 @@ def _build_outages(plan: PlanDocument, limit: int | None) -> Section:
     # The estimate must assume the same pools as the list above.
     is_comparable = bool(plan.commands) == bool(plan.karpenter_estimate)
     outcomes = plan_comparison.find_outcomes(plan) if is_comparable and limit != 0 else None
-    if outcomes and (spared := outcomes.list_spared_workloads()):
-        entries.append(Entry(f"Only Karpenter would take down {join_names(spared, limit)}."))
+    for controller, down in outcomes.find_differing_outages().items() if outcomes else ():
+        entries.append(Entry(f"Only {controller} would take down {join_names(down, limit)}."))
     others = [
         f"{phrase} ({pluralize(count, 'pod')})"
         for kind, phrase in RISK_PHRASES.items()
