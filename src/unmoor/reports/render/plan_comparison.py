@@ -9,6 +9,8 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from typing import NamedTuple
 
+from msgspec import UNSET
+
 from unmoor.analysis.plan.schema import PlanDocument, PlanNode, PlanOutcome, list_workloads
 from unmoor.model.formatting import HOURS_PER_MONTH, format_monthly, pluralize
 from unmoor.policy.verdict import Reason
@@ -63,7 +65,7 @@ class ComparedOutcomes(NamedTuple):
 
     def find_differing_outages(self) -> dict[str, list[str]]:
         """Return the workloads that go down under only one controller, by that controller."""
-        if self.own.workloads_down is None or self.karpenter.workloads_down is None:
+        if self.own.workloads_down is UNSET or self.karpenter.workloads_down is UNSET:
             return {}
         ours, theirs = set(self.own.workloads_down), set(self.karpenter.workloads_down)
         differences = {"unmoor": ours - theirs, "Karpenter": theirs - ours}
