@@ -19,7 +19,8 @@ UNMOOR = Path(sys.executable).with_name("unmoor")
 FIRST_HEADING = "Consolidation"
 END_HEADING = "Spot interruption"
 SHUTDOWN_HEADING = "Graceful reboot"
-TIMEOUT_S = 60
+TIMEOUT_S = 1800
+"""Only detects a hang, so it allows for a busy machine."""
 COLUMNS = 100
 MAX_BYTES = 74_000
 EXTERNAL_REFERENCES = re.compile(r"\s*@font-face \{.*?\}|\s*<!--.*?-->", re.DOTALL)

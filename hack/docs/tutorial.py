@@ -31,7 +31,7 @@ SECTION = "# Tutorial"
 """Matches the heading at any level."""
 BUILD = ROOT / "hack/controlplane/build.sh"
 STALE_KUBECONFIG = ROOT / "unmoor-sim.kubeconfig"
-BLOCK_TIMEOUT_S = 300.0
+BLOCK_TIMEOUT_S = 900.0
 POLL_S = 0.1
 GRACE_S = 2.0
 END_MARKER = "--- block ended"

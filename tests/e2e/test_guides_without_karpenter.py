@@ -11,14 +11,17 @@ from tests.support.docs import guides
 from tests.tidy import tree
 from unmoor import __version__
 
+TIMEOUT_S = 1800
+"""Only detects a hang. One block of the README both installs unmoor and runs the demo."""
+
 pytestmark = pytest.mark.e2e
 
 
 def run(commands, environment):
-    tutorial.run_blocks([tutorial.Block("", commands, ())], environment, timeout_s=500)
+    tutorial.run_blocks([tutorial.Block("", commands, ())], environment, TIMEOUT_S)
 
 
-@pytest.mark.timeout(1200)
+@pytest.mark.timeout(TIMEOUT_S)
 def test_the_tour_runs_and_prints_what_it_shows(tmp_path, monkeypatch):
     monkeypatch.setenv("TMPDIR", str(tmp_path))
     controlplane.binaries_or_skip()  # for kubectl
@@ -26,6 +29,7 @@ def test_the_tour_runs_and_prints_what_it_shows(tmp_path, monkeypatch):
     assert tutorial.run_tutorial(tree.ROOT / guides.TOUR) == 13
 
 
+@pytest.mark.timeout(TIMEOUT_S)
 def test_readme_installs_a_command_that_works_outside_the_clone(tmp_path, capsys):
     [block] = guides.find_blocks("README.md", guides.INSTALLS)
     # HOME stays as it is, because pip's configuration is there.
