@@ -498,9 +498,11 @@ def _build_outages(plan: PlanDocument, limit: int | None) -> Section:
         entries.append(Entry(f"{owners} {verb} majority of ready replicas."))
     # The estimate must assume the same pools as the list above.
     is_comparable = bool(plan.commands) == bool(plan.karpenter_estimate)
-    outcomes = plan_comparison.find_outcomes(plan) if is_comparable and limit != 0 else None
-    for controller, down in outcomes.find_differing_outages().items() if outcomes else ():
-        entries.append(Entry(f"Only {controller} would take down {join_names(down, limit)}."))
+    if is_comparable and limit != 0 and (outcomes := plan_comparison.find_outcomes(plan)):
+        entries += (
+            Entry(f"Only {controller} would take down {join_names(down, limit)}.")
+            for controller, down in outcomes.find_differing_outages().items()
+        )
     others = [
         f"{phrase} ({pluralize(count, 'pod')})"
         for kind, phrase in RISK_PHRASES.items()
