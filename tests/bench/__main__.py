@@ -6,7 +6,7 @@ make bench BENCH=rollout            rollouts in the simulator and beside real Ka
 make bench BENCH="sync planning"    the named ones
 
 ``BenchSize`` in tests/bench/harness.py describes the options. The comparisons take hours. If one is
-interrupted or has errors, the same command repeats only the runs that are missing.
+interrupted, the same command repeats only the runs that are missing or have failed.
 """
 
 from __future__ import annotations

@@ -167,7 +167,7 @@ def render_results(saved: dict[str, Any], earlier: dict[str, Any] | None = None)
     }
     for name in saved:
         if name in published and (errors := describe_errors(published[name])):
-            sys.exit(f"{name} had errors ({errors}): repeat it with `make bench BENCH={name}`")
+            sys.exit(f"`BENCH={name}` had errors ({errors}): fix their cause, and repeat it")
     rows = (f"{json.dumps(name)}: {json.dumps(record)}" for name, record in published.items())
     files = render_pages(published) | {DATA: "{\n" + ",\n".join(rows) + "\n}\n"}
     if traced := saved.get(trace_head_to_head.NAME):

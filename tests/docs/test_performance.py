@@ -230,7 +230,7 @@ def test_the_speed_of_status_has_a_row_once_it_is_measured(saved, status) -> Non
 def test_a_run_with_errors_is_not_published(saved: dict) -> None:
     saved[trace_head_to_head.NAME]["raw"]["failed"] = ["seed 3 timed out"]
 
-    with pytest.raises(SystemExit, match=r"\(seeds that failed: 1\): repeat it"):
+    with pytest.raises(SystemExit, match=r"\(seeds that failed: 1\): fix their cause"):
         page.render_results(saved)
 
 

@@ -22,6 +22,7 @@ from unmoor.analysis.plan.schema import (
 )
 from unmoor.policy.verdict import Reason
 from unmoor.reports.render import page, plan_summary, plan_text, plan_wording
+from unmoor.reports.render.plan_comparison import ComparedOutcomes
 from unmoor.reports.render.plan_markdown import quote, render_markdown
 
 
@@ -39,6 +40,13 @@ def render_flat(plan: PlanDocument, *, is_verbose: bool = True) -> str:
 
 def with_risks(plan: PlanDocument, *risks: PlanRisk) -> PlanDocument:
     return replace(plan, commands=(replace(plan.commands[0], risks=risks), *plan.commands[1:]))
+
+
+def test_an_outage_that_karpenter_avoids_is_named() -> None:
+    plan = halving_plan(4)
+    own, theirs = (PlanOutcome(plan.after, 4, True, down) for down in (("a", "b"), ("b",)))
+
+    assert ComparedOutcomes(own=own, karpenter=theirs).find_differing_outages() == {"unmoor": ["a"]}
 
 
 def test_summary_precedes_details() -> None:
