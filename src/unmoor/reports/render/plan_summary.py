@@ -36,6 +36,7 @@ from unmoor.model.formatting import (
     pluralize,
 )
 from unmoor.model.moment import MAX_TIME
+from unmoor.model.names import DO_NOT_DISRUPT
 from unmoor.policy.disruption.health.node_health import DELETED_BY_KARPENTER
 from unmoor.policy.disruption.holds import table
 from unmoor.policy.disruption.worth.savings import sum_usd
@@ -487,6 +488,8 @@ def _build_outages(plan: PlanDocument, limit: int | None) -> Section:
             else:
                 several = f"{counted}: {join_names(names, limit)}."
                 entries.append(Entry(several if names[1:] else f"{names[0]} {singular}."))
+    if limit != 0 and list_workloads(risks, {RiskKind.BARE_POD}):
+        entries.append(Entry(f"To keep a bare pod, annotate it with {DO_NOT_DISRUPT}=true."))
     if surging := list_workloads(risk for risk in risks if risk.can_surge):
         action = "set unmoor.surge to all, which starts the new pod first"
         entries.append(Entry(f"To keep {len(surging):,} of them running, {action}."))

@@ -20,8 +20,9 @@ from unmoor.model.moment import HOUR, rfc3339
 
 TITLE = "Cost, evictions and downtime by pool"
 NO_RECORD = (
-    "There is no daily record yet. A controller that observes or acts starts it within a few "
-    "minutes, in its own namespace, which --namespace selects."
+    "There is no daily record yet. A controller that observes or acts first writes it after "
+    "running for timing.recordInterval (5m by default), in its own namespace, which --namespace "
+    "selects."
 )
 MEASURE_NAMES = {
     "cost": "The cost per requested unit",
