@@ -9,10 +9,12 @@ from msgspec.structs import replace
 from tests.support.builders import replace_fields, with_budgets
 from tests.support.capacity_buffers import capacity_buffer, pod_template
 from tests.support.engine.states import instance_type
+from tests.support.policy.backoff import cancelled_command
 from tests.support.policy.priced_cluster import (
     consolidate,
     consolidating_pool,
     disrupted_nodes,
+    get_verdict,
     make_context,
     node,
     pod,
@@ -23,7 +25,7 @@ from unmoor.lifecycle import conditions
 from unmoor.lifecycle.disruption.record import build_create_effect
 from unmoor.model import names
 from unmoor.model.config.settings import Settings
-from unmoor.model.disruption import Disruption
+from unmoor.model.disruption import Disruption, ReplacementSpec
 from unmoor.model.karpenter.api import Origin
 from unmoor.model.kinds import KINDS
 from unmoor.policy.consolidation import method
@@ -31,6 +33,7 @@ from unmoor.policy.disruption.selection import eligibility
 from unmoor.policy.disruption.worth import objective
 from unmoor.policy.orchestration.validation import validate_command
 from unmoor.policy.rescheduling.eviction_order import order_workloads
+from unmoor.policy.verdict import Reason
 
 pytestmark = BOTH_KINDS
 
@@ -68,6 +71,17 @@ def test_replaces_nodes_with_several_cheaper_node_claims_in_several_zones():
     assert [len(node_claim.pods) for node_claim in command.replacements] == [1] * 6
     assert len({m.requirements.labels()[names.ZONE] for m in command.replacements}) == 3
     assert command.saving_usd_per_h == pytest.approx(3.0 - 6 * 0.3)
+
+
+def test_a_repack_that_waits_for_its_retry_says_so():
+    cancelled = cancelled_command(
+        "a", replacements=(ReplacementSpec(name="r", node_pool="default"),)
+    )
+
+    verdict = get_verdict(propose(*full_nodes("a"), cancelled), "a")
+
+    assert verdict.reason is Reason.VALIDATION_BACKOFF
+    assert "trying again at" in verdict.message
 
 
 def isolated_pool(name, types, **fields):

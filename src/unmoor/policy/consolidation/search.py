@@ -46,6 +46,8 @@ class Search:
         self._ctx = ctx
         self.rejections: dict[str, RemovalRejection] = {}
         self.rejected_merges: list[tuple[Suggestion, RemovalRejection]] = []
+        self.delayed: dict[str, RemovalRejection] = {}
+        """The nodes of trials that wait for a retry after the same command was cancelled."""
         self.undrainable: frozenset[str] = frozenset()
         """The nodes of the last tier's trial that cannot be drained now."""
         self._queue: list[_Entry] = []
@@ -123,6 +125,8 @@ class Search:
             rest = [c for c in suggestion.nodes if c.node.name not in rejection.nodes]
             if len(rest) > 1:  # The tiers have the single nodes already, in their proper order.
                 self._add(replace(suggestion, nodes=rest))
+        elif rejection.reason is Reason.VALIDATION_BACKOFF and not rejection.nodes:
+            self.delayed |= dict.fromkeys(suggestion.names, rejection)
 
     def _add(self, suggestion: Suggestion) -> None:
         if suggestion.source != "order":  # Its source has already found it promising.

@@ -83,9 +83,13 @@ def find_causes(
             others = format_names([other for other in merge.names if other != name])
             message = f"it could be removed together with {others}; however, {rejection.message}"
             merged[name] = replace(rejection, message=message)
-    return {
+    causes_by_node = {
         c.node.name: _find_cause(ctx, c, alone.get(c.node.name), merged.get(c.node.name))
         for c in nodes
+    }
+    return {
+        name: search.delayed.get(name, cause) if cause.reason in STRANDED_POD_REASONS else cause
+        for name, cause in causes_by_node.items()
     }
 
 

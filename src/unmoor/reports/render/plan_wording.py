@@ -101,7 +101,7 @@ REASON_PHRASES: dict[str, str] = {
     Reason.MANUALLY_UNCORDONED: "a user has uncordoned the node during a command",
     Reason.NODE_UPDATE_REJECTED: "the API server has rejected an update of the node",
     Reason.REPLACEMENT_FAILED: "an earlier replacement has failed",
-    Reason.VALIDATION_BACKOFF: "an earlier command has failed its validation",
+    Reason.VALIDATION_BACKOFF: "an earlier command was recently cancelled",
     Reason.FAULT_RECENT: "the fault is too recent for a repair",
     Reason.REPAIR_INVALID: "an annotation for repair is invalid",
     Reason.DO_NOT_REPAIR: "an annotation keeps the node from being repaired",
