@@ -88,15 +88,15 @@ class Pauser:
     async def change(self) -> AsyncIterator[PauseChange]:
         """Yield each change once it is made. An unknown pool prevents all of them."""
         if not self.request.pool_names:
-            await self._find_controllers(is_early=True)
+            self._controllers = await self._find_holders(LEASE_NAME, is_early=True)
             yield await self._change(self.request.settings, CLUSTER)
         else:
             self.pools = await self._select_pools()
             for pool in self.pools:
                 ref = self.pool_kind.ref(pool["metadata"]["name"])
                 yield await self._change(ref, f"{ref.kind.lower()}/{ref.name}")
-            await self._find_controllers(is_early=False)
-        self._check_controller()
+            self._controllers = await self._find_holders(LEASE_NAME)
+        await self._check_controller()
 
     async def read_all_pools(self) -> None:
         if not self.request.pool_names:
@@ -212,22 +212,32 @@ class Pauser:
             "--settings-name does not read it"
         )
 
-    async def _find_controllers(self, *, is_early: bool) -> None:
-        query = Query(fields=f"metadata.name={LEASE_NAME}")
+    async def _find_holders(self, name: str, *, is_early: bool = False) -> list[str] | None:
+        """Return the namespaces in which this Lease is held, or None if that is unknown."""
+        query = Query(fields=f"metadata.name={name}")
         leases = await self.try_list(LEASES, "whether a controller runs", query, is_early=is_early)
-        if leases is not None:
-            now = self.clock.now().wall
-            held = (lease for lease in leases if judge_leases([lease], now).state == "alive")
-            self._controllers = sorted(lease.namespace for lease in held)
+        if leases is None:
+            return None
+        now = self.clock.now().wall
+        held = (lease for lease in leases if judge_leases([lease], now).state == "alive")
+        return sorted(lease.namespace for lease in held)
 
-    def _check_controller(self) -> None:
+    async def _describe_effect_without_controller(self) -> str:
+        if not self.request.pause:
+            return "nothing is disrupted"
+        observers = await self._find_holders(names.OBSERVER_LEASE)
+        if observers and (self.request.pool_names or self.request.settings.namespace in observers):
+            return "the pause only stops the observer's proposals"
+        return "nothing reads the pause"
+
+    async def _check_controller(self) -> None:
         if self._controllers is None:
             return
         if not self._controllers:
-            effect = "nothing reads the pause" if self.request.pause else "nothing is disrupted"
+            effect = await self._describe_effect_without_controller()
             self.warnings.append(
-                f"no controller holds the Lease {LEASE_NAME}, so {effect} until one starts; one "
-                "with --no-leader-election cannot be detected"
+                f"no controller holds the Lease {LEASE_NAME}, so {effect} until a controller "
+                "starts; one with --no-leader-election cannot be detected"
             )
         elif (
             not self.request.pool_names and self.request.settings.namespace not in self._controllers

@@ -171,6 +171,17 @@ async def test_a_pause_without_effect_says_so(cluster, target):
     assert get_value(cluster, target) == VALUE
 
 
+@each_target
+async def test_an_observer_reads_the_pause(cluster, target):
+    spec = cluster.server.get(LEASE)["spec"]
+    cluster.server.delete(LEASE)
+    create(cluster, kinds.LEASES.ref(names.OBSERVER_LEASE, LEASE.namespace), spec=spec)
+
+    [warning] = (await run_json(cluster, "pause", target, *WHY))["warnings"]
+
+    assert "the pause only stops the observer's proposals" in warning
+
+
 async def test_a_standalone_pool_needs_no_adoption(cluster):
     cluster.server.patch(POOL, handover.release_patch(cluster.server.get(POOL)))
     own = {"labels": {names.NODE_POOL: "default"}, "annotations": {names.MANAGED_BY: "test"}}
