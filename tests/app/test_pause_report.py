@@ -1,5 +1,6 @@
 """What ``unmoor pause`` says of a running command is what the controller then does."""
 
+import json
 from datetime import timedelta
 
 import msgspec
@@ -13,6 +14,9 @@ from tests.compatibility.clusters import (
     get_phase,
     start_pool,
 )
+from tests.support.app.kubectl_dumps import load_snapshot
+from tests.support.app.rollouts import annotated, busy_node, dump, rolled_pool
+from tests.support.app.running_work import PROTECTED, after
 from tests.support.lifecycle.beside import add_oversized, reach, untaint
 from tests.support.sim.simulated_cluster import BESIDE, POOL, SimulatedCluster, with_cluster
 from unmoor.analysis import history
@@ -126,3 +130,22 @@ async def test_a_cancelled_drain_counts_its_moved_pods_and_a_pause_is_no_warning
     assert history.sum_entries([entry]).pods_moved == 1
     warnings = {v.needs_attention for v in cluster.verdicts if "is paused" in v.message}
     assert warnings == ({False} if cause == "pause" else set())
+
+
+@pytest.mark.parametrize(
+    ("budget", "protection", "remedy"),
+    [
+        ("1", PROTECTED, "first solve the problem of node a"),
+        ("0", PROTECTED, "raise the budget"),
+        ("1", {}, "raise the budget"),
+    ],
+)
+def test_resume_names_the_stuck_node_that_uses_the_budget(budget, protection, remedy):
+    node, claim, pod = busy_node("a")
+    node["metadata"]["deletionTimestamp"] = after(seconds=-90)
+    pool, pod = rolled_pool(budgets=[budget]), annotated(pod, protection)
+    snapshot = load_snapshot(*json.loads(dump(pool, node, claim, pod, *busy_node("b")))["items"])
+
+    holds = pause_report.list_remaining_holds(snapshot, ())
+
+    assert {remedy in message for _, message in holds} == {True}

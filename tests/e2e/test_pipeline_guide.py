@@ -19,7 +19,7 @@ SETTINGS = {
     "timing.discoveryTTL": "1s",
     "timing.nodeTemplateRefreshInterval": "5s",
 }
-"""The command's clock is ten times slower than the cluster's, so these shorten its own waits."""
+"""The command's timers are ten times slower than the cluster's, so these shorten its waits."""
 PRINT_IMAGES = "echo images: $(kubectl get nodeclaims -o jsonpath='{.items[*].status.imageID}')\n"
 
 

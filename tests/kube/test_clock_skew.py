@@ -7,7 +7,7 @@ from datetime import UTC, datetime, timedelta
 import pytest
 
 from tests.support.kube.fake_server import FakeServer, ManualClock, respond
-from unmoor.kube.clock_skew import ClockSkewDetector, estimate_min_skew_s
+from unmoor.kube.clock_skew import ClockSkewDetector, ServerClock, estimate_min_skew_s
 from unmoor.model.kinds import NODES
 from unmoor.runtime.ports import PortError
 
@@ -84,3 +84,13 @@ def test_date_without_zone_is_utc() -> None:
 
     detector.observe(after(0), after(0), "Mon, 05 Jan 2026 11:00:00 -0000")
     assert len(messages) == 1
+
+
+@pytest.mark.parametrize(("second", "shift_s"), [(4, 0), (30, 30)])
+def test_the_server_clock_ignores_a_small_difference(second: int, shift_s: int) -> None:
+    clock, detector = ManualClock(), ClockSkewDetector()
+    now = clock.now()
+
+    detector.observe(now.wall, now.wall, f"Thu, 01 Jan 2026 00:00:{second:02} GMT")
+
+    assert ServerClock(clock, detector).now().wall == now.plus(shift_s)

@@ -26,7 +26,7 @@ from unmoor.kube.auth.credentials import new_credential_source
 from unmoor.kube.auth.refresh import RequestCredentials
 from unmoor.kube.auth.tls import TlsContextCache
 from unmoor.kube.auth.types import AuthError
-from unmoor.kube.clock_skew import ClockSkewDetector
+from unmoor.kube.clock_skew import ClockSkewDetector, ServerClock
 from unmoor.kube.codec import MalformedResponseError, WatchStatusError, decode_object, get_codec
 from unmoor.kube.connection import (
     MAX_LINE_BYTES,
@@ -129,6 +129,7 @@ class KubeApi:
         self._session: aiohttp.ClientSession | None = None
         self._is_closed = False
         self.clock_skew = ClockSkewDetector()
+        self.server_clock = ServerClock(clock, self.clock_skew)
 
     @property
     def server(self) -> str:

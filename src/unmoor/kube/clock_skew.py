@@ -1,7 +1,8 @@
 """Detects clock skew against the API server from the Date header (RFC 9110).
 
 A response is generated between sending the request and receiving it, so one response gives a lower
-bound on the skew regardless of latency. Skew is reported, never corrected.
+bound on the skew regardless of latency. Reports correct it with ``ServerClock``. The controller
+only logs it.
 
 A controller clock that is behind only delays things. One that is ahead has these effects:
 
@@ -24,6 +25,9 @@ from collections.abc import Callable
 from datetime import UTC, datetime, timedelta
 from email.utils import parsedate_to_datetime
 
+from unmoor.model.moment import Moment
+from unmoor.runtime.ports import Clock
+
 SKEW_THRESHOLD_S = 5.0
 """Smaller differences are ignored."""
 _ONE_SECOND = timedelta(seconds=1)
@@ -34,7 +38,8 @@ class ClockSkewDetector:
 
     def __init__(self) -> None:
         self.on_skew: Callable[[str], None] = lambda _: None
-        self._is_skewed = False
+        self.ahead_s = 0.0
+        """How far the local clock was ahead at the last response, or 0 below the threshold."""
 
     def observe(self, sent_at: datetime, received_at: datetime, date: str) -> None:
         try:
@@ -42,14 +47,29 @@ class ClockSkewDetector:
         except (TypeError, ValueError):
             return  # Proxies and broken servers may omit or garble the header.
         ahead_s = estimate_min_skew_s(sent_at, received_at, server_time)
-        was_skewed, self._is_skewed = self._is_skewed, abs(ahead_s) >= SKEW_THRESHOLD_S
-        if self._is_skewed and not was_skewed:
+        was_skewed = bool(self.ahead_s)
+        self.ahead_s = ahead_s if abs(ahead_s) >= SKEW_THRESHOLD_S else 0.0
+        if self.ahead_s and not was_skewed:
             direction, effect = ("ahead of", "early") if ahead_s > 0 else ("behind", "late")
             self.on_skew(
                 f"local clock is at least {abs(ahead_s):.0f} s {direction} the API server: "
                 f"deadlines and schedules will fire {effect}; check time synchronization on both "
                 "hosts"
             )
+
+
+class ServerClock:
+    """A ``Clock`` with the API server's wall time. It can jump, so it is only for reports."""
+
+    def __init__(self, local: Clock, skew: ClockSkewDetector) -> None:
+        self._local, self._skew = local, skew
+
+    def now(self) -> Moment:
+        local = self._local.now()
+        return Moment(wall=local.plus(-self._skew.ahead_s), mono=local.mono)
+
+    async def sleep(self, delay_s: float) -> None:
+        await self._local.sleep(delay_s)
 
 
 def estimate_min_skew_s(sent_at: datetime, received_at: datetime, server_time: datetime) -> float:

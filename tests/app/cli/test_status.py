@@ -184,3 +184,15 @@ async def test_a_real_controller_publishes_its_mode_and_prices(tmp_path):
 
     assert controller["mode"] == "standalone"
     assert controller["prices"].startswith("catalog us-east-1")
+
+
+@pytest.mark.parametrize(
+    ("server_ahead_s", "age_s", "state"), [(3600, 0, "stopped"), (-3600, 3600, "running")]
+)
+async def test_it_uses_the_time_of_the_api_server(cluster, server_ahead_s, age_s, state):
+    await add_lease(cluster, age_s=age_s)
+    date = cluster.clock.now().plus(server_ahead_s)
+
+    result = await cluster.run("status", "-o", "json", get_date=lambda: date)
+
+    assert json.loads(result.stdout)["controller"]["state"] == state

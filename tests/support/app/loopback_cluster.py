@@ -34,6 +34,7 @@ from unmoor.sim.apiserver.server import ApiServer
 from unmoor.sim.components import all_components
 from unmoor.sim.controller import ControllerContext
 from unmoor.sim.http import HttpApiServer, RequestInfo
+from unmoor.sim.http.server import ServingOptions
 from unmoor.sim.node.instances import InstanceController, InstanceDelays
 from unmoor.sim.node.kubelet import HOLLOW_LABEL, HollowKubelets, KubeletDelays
 
@@ -87,15 +88,18 @@ class LoopbackCluster:
             await self.before_patch.pop()()
 
     @asynccontextmanager
-    async def serve(self) -> AsyncIterator[None]:
+    async def serve(self, **options: Any) -> AsyncIterator[None]:
         """Serve the API on loopback, and write the kubeconfig."""
-        async with HttpApiServer(self.server, before_request=self.intercept) as http_server:
+        settings = ServingOptions(**options)
+        async with HttpApiServer(
+            self.server, before_request=self.intercept, settings=settings
+        ) as http_server:
             self.kubeconfig.write_text(json.dumps(http_server.kubeconfig()))
             yield
 
-    async def run(self, *args: str) -> Result:
+    async def run(self, *args: str, **options: Any) -> Result:
         """Run one command of unmoor against this server."""
-        async with self.serve():
+        async with self.serve(**options):
             arguments = [*args, f"--kubeconfig={self.kubeconfig}"]
             return await asyncio.to_thread(CliRunner().invoke, main, arguments)
 

@@ -91,11 +91,18 @@ def summarize_holds(
     return HoldSummary(nodes, tuple(map(_build_group, sorted(grouped.values(), key=_rank))))
 
 
+def get_incident_remedy(failure: RolloutFailure | None, broken_node: str | None) -> str:
+    """Return what frees a budget that an incident uses up, or "" if there is no incident."""
+    if failure:
+        return failure.remedy
+    return f"first solve the problem of node {broken_node}" if broken_node else ""
+
+
 def _correct(hold: Hold, failure: RolloutFailure | None, broken_node: str | None) -> Hold:
     """A budget that an incident uses up is not freed soon, and raising it is no remedy."""
     is_budget = hold.reason in {Reason.BUDGET_EXHAUSTED, Reason.CONCURRENCY_LIMIT}
-    if is_budget and hold.ends in {Ends.SOON, Ends.WITH_CAUSE} and (failure or broken_node):
-        remedy = failure.remedy if failure else f"first solve the problem of node {broken_node}"
+    remedy = get_incident_remedy(failure, broken_node)
+    if is_budget and hold.ends in {Ends.SOON, Ends.WITH_CAUSE} and remedy:
         cause = hold.cause.partition("; ")[0]
         return replace(hold, cause=cause, remedy=remedy, ends=Ends.WITH_CAUSE)
     return failure.correct(hold) if failure else hold

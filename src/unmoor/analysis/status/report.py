@@ -49,7 +49,7 @@ def build_status(view: View, moment: Moment, setup: Setup) -> StatusReport:
     )
     since = setup.controller.leader_since
     started_at = moment.mono - moment.since_s(since) if since else -inf
-    failures = dict(_find_rollout_failures(ctx, owned))
+    failures = dict(find_rollout_failures(ctx, owned))
     of_nodes = find_node_incidents(ctx)
     broken = {node.node_pool_name: node.name for node, _ in reversed(of_nodes)}
     summary = summarize_holds(ctx, [*evaluated.values()], started_at, failures, broken)
@@ -91,7 +91,7 @@ def build_status(view: View, moment: Moment, setup: Setup) -> StatusReport:
     )
 
 
-def _find_rollout_failures(
+def find_rollout_failures(
     ctx: FocusedContext, owned: Sequence[NodePool]
 ) -> Iterator[tuple[str, RolloutFailure]]:
     # An error in judging a rollout is already reported as a hold, and would be raised again here.

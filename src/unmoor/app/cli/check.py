@@ -156,8 +156,7 @@ def _read_handover_facts(source: SourceOptions, snapshot: ClusterSnapshot) -> Ha
     from unmoor.runtime.clock import SystemClock  # noqa: PLC0415
 
     async def read() -> HandoverFacts:
-        clock = SystemClock()
-        async with connect(source.kubeconfig, source.context, clock) as api:
-            return await read_facts(api, clock, snapshot)
+        async with connect(source.kubeconfig, source.context, SystemClock()) as api:
+            return await read_facts(api, api.server_clock, snapshot)
 
     return asyncio.run(read())

@@ -19,6 +19,7 @@ if TYPE_CHECKING:
 
     from unmoor.app.pause import PauseChange, Pauser
     from unmoor.policy.pause import Pause
+    from unmoor.runtime.ports import Clock
 
 _NOT_STOPPED = (
     "A pause does not stop interruptions, deletions by hand, or Karpenter's own expiration and "
@@ -86,7 +87,9 @@ async def _run(wanted: Pause | None, pool_names: list[str], options: PauseOption
             "warnings": pauser.warnings,
         }
         try:
-            await _change_and_report(pauser, report, is_text=options.output == "text")
+            await _change_and_report(
+                pauser, api.server_clock, report, is_text=options.output == "text"
+            )
         finally:
             if report["changes"]:
                 for warning in pauser.warnings:
@@ -95,7 +98,9 @@ async def _run(wanted: Pause | None, pool_names: list[str], options: PauseOption
                     print_json(msgspec.to_builtins(report))
 
 
-async def _change_and_report(pauser: Pauser, report: dict[str, Any], *, is_text: bool) -> None:
+async def _change_and_report(
+    pauser: Pauser, server_clock: Clock, report: dict[str, Any], *, is_text: bool
+) -> None:
     from unmoor.app import pause_report  # noqa: PLC0415
 
     request = pauser.request
@@ -115,7 +120,7 @@ async def _change_and_report(pauser: Pauser, report: dict[str, Any], *, is_text:
         lines = [_NOT_STOPPED] if commands is None else [*lines, _NOT_STOPPED]
     else:
         with status_line() as progress:
-            holds = report["holds"] = await pause_report.find_holds(pauser, progress)
+            holds = report["holds"] = await pause_report.find_holds(pauser, server_clock, progress)
         found = [f"{format_names(hold.objects)}: {hold.message}" for hold in holds or ()]
         lines = _format_list("Still held:", found, "No other hold on a whole pool was found.")
         lines = [] if holds is None else lines

@@ -197,9 +197,9 @@ async def _wait(
     from unmoor.app.rollout import RolloutWaiter, with_server_version  # noqa: PLC0415
     from unmoor.runtime.clock import SystemClock  # noqa: PLC0415
 
-    clock = SystemClock()
     log_to_stderr()
-    async with connect(source.kubeconfig, source.context, clock) as api:
+    async with connect(source.kubeconfig, source.context, SystemClock()) as api:
+        clock = api.server_clock
 
         async def read() -> ClusterSnapshot:
             return await with_server_version(api, await _read(api, clock, source, prices))

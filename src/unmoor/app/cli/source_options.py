@@ -289,11 +289,10 @@ async def _read_live(source: SourceOptions, objects: Inventory) -> None:
     from unmoor.snapshot.sources import live  # noqa: PLC0415
 
     log_to_stderr()
-    clock = SystemClock()
     objects.source = f"context {source.context}" if source.context else "the live cluster"
     try:
-        async with connect(source.kubeconfig, source.context, clock) as api:
-            await live.read_cluster(api, clock, objects)
+        async with connect(source.kubeconfig, source.context, SystemClock()) as api:
+            await live.read_cluster(api, api.server_clock, objects)
     except ConfigError as error:
         raise Failure(f"{error}. Without a cluster, use --from FILE or --sample") from None
 

@@ -10,8 +10,10 @@ import asyncio
 import hmac
 import secrets
 import ssl
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from contextlib import suppress
+from datetime import datetime
+from email.utils import formatdate
 from typing import Any, Self
 
 import msgspec
@@ -73,6 +75,8 @@ class ServingOptions(msgspec.Struct, frozen=True, kw_only=True):
     """The current value of each metric series. The mapping is read on every request to
     ``/metrics``.
     """
+    get_date: Callable[[], datetime] | None = None
+    """Returns the time for the Date header, which is otherwise the host's."""
 
 
 class HttpApiServer:
@@ -142,6 +146,7 @@ class HttpApiServer:
         """Start listening. Raises OSError if the port is in use."""
         pace = self._settings.pace
         app = web.Application()
+        app.on_response_prepare.append(self._set_date)
         app.router.add_route("*", r"/{path:[\s\S]*}", self._handle)
         self._runner = web.AppRunner(
             app,
@@ -181,6 +186,10 @@ class HttpApiServer:
             self._runner = None
 
     # Request handling
+
+    async def _set_date(self, _: web.Request, response: web.StreamResponse) -> None:
+        if get_date := self._settings.get_date:
+            response.headers["Date"] = formatdate(get_date().timestamp(), usegmt=True)
 
     async def _handle(self, request: web.Request) -> web.StreamResponse:
         try:

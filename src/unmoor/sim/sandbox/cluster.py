@@ -260,6 +260,7 @@ class Sandbox:
             names=(*ServingOptions().names, "127.0.0.1", "::1"),
             pace=options.speed,
             metrics=self._env.ctx.metrics,
+            get_date=self._env.clock.wall,
         )
         server = HttpApiServer(self._env.server, after_write=self._on_request, settings=settings)
         try:
