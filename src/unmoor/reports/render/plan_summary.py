@@ -499,13 +499,7 @@ def _build_outages(plan: PlanDocument, limit: int | None) -> Section:
         )
         verb = "loses its" if len(quorums) == 1 else "lose their"
         entries.append(Entry(f"{owners} {verb} majority of ready replicas."))
-    # The estimate must assume the same pools as the list above.
-    is_comparable = bool(plan.commands) == bool(plan.karpenter_estimate)
-    if is_comparable and limit != 0 and (outcomes := plan_comparison.find_outcomes(plan)):
-        entries += (
-            Entry(f"Only {controller} would take down {join_names(down, limit)}.")
-            for controller, down in outcomes.find_differing_outages().items()
-        )
+    entries += _compare_outages(plan, limit)
     others = [
         f"{phrase} ({pluralize(count, 'pod')})"
         for kind, phrase in RISK_PHRASES.items()
@@ -515,6 +509,17 @@ def _build_outages(plan: PlanDocument, limit: int | None) -> Section:
     if others:
         entries.append(Entry(f"Other risks: {join_names(others, 1 if limit == 0 else limit)}."))
     return Section(heading, "" if listed else "No workload loses its last ready pod.", entries)
+
+
+def _compare_outages(plan: PlanDocument, limit: int | None) -> list[Entry]:
+    # The estimate must assume the same pools as the plan's own list of outages.
+    is_comparable = bool(plan.commands) == bool(plan.karpenter_estimate)
+    if limit == 0 or not is_comparable or not (outcomes := plan_comparison.find_outcomes(plan)):
+        return []
+    return [
+        Entry(f"Only {controller} would take down {join_names(down, limit)}.")
+        for controller, down in outcomes.find_differing_outages().items()
+    ]
 
 
 def _describe_lost_data(risks: Sequence[PlanRisk], limit: int | None) -> list[Entry]:
