@@ -84,6 +84,9 @@ LOST = [
     owner("db", 1, "StatefulSet"),
     deleted(replica("db-0", NAME, kind="StatefulSet"), 90),
 ]
+TAINTED = merge(
+    NODE, {"spec": {"taints": [{"key": names.KARPENTER_DISRUPTED, "effect": "NoSchedule"}]}}
+)
 GAME = annotated(replica("game-0", NAME), PROTECTED)
 PENDING = with_condition(unready("cart-0", ""), "PodScheduled", "False", reason="Unschedulable")
 PENDING["status"]["phase"] = "Pending"
@@ -133,7 +136,7 @@ def test_the_first_three_lines_name_the_cause(items, cause, remedy, monkeypatch)
 @pytest.mark.parametrize(
     "items",
     [
-        [deleted(NODE, 5), GAME],
+        [deleted(NODE, 5), *deployment(), pdb()],
         [deleted(NODE, 60), annotated(replica("game-0", NAME), {names.DO_NOT_EVICT: "true"})],
         [deleted(NODE, 60), *deployment(), pdb(expected=2)],
         [deleted(NODE), deleted(replica("slow-0", NAME), -600)],
@@ -149,6 +152,7 @@ def test_ordinary_states_are_no_problems(items):
 @pytest.mark.parametrize(
     ("items", "expected"),
     [
+        ([deleted(NODE, 1), GAME], "is stuck: pod shop/game-0"),
         ([deleted(NODE, -600), GAME], "is stuck: pod shop/game-0"),
         ([*LOST[:2], deleted(LOST[2], -600)], "pod shop/db-0 is stuck"),
         ([*LOST[:2], replica("db-0", NAME, kind="StatefulSet")], "shop/db has no ready pod"),
@@ -157,6 +161,78 @@ def test_ordinary_states_are_no_problems(items):
 )
 def test_an_incident_is_named_early_and_with_a_clock_that_is_ahead(items, expected):
     assert expected in json.loads(run(cluster(*items), "status", "-o", "json"))["answer"]
+
+
+@pytest.mark.parametrize("mode", ["--mode=beside", "--mode=standalone"])
+@pytest.mark.parametrize("annotations", [{}, {names.SURGE: "true"}])
+def test_no_surge_is_expected_on_a_node_that_a_user_has_deleted(mode, annotations):
+    strict = merge(pdb(), {"spec": {"minAvailable": None, "maxUnavailable": 0}})
+    text = cluster(deleted(TAINTED, 1), *deployment(annotations), strict)
+
+    for command in ("status", f"explain node/{NAME}", "explain pod/shop/cart-0"):
+        report = read_report(text, *command.split(), mode)
+
+        assert "blocked by PDB shop/cart" in report[:240]
+        assert "`kubectl rollout restart -n shop deploy/cart`" in report
+        assert ACTION not in report
+
+
+@pytest.mark.parametrize(("mode", "is_stuck"), [("beside", True), ("standalone", False)])
+def test_only_a_standalone_command_surges_on_a_deleted_node(mode, is_stuck):
+    node, command = running("Deleting")
+    text = cluster(deleted(node, 60), command, *deployment({names.SURGE: "true"}), pdb())
+
+    assert ("is stuck" in read_report(text, "status", "--mode", mode)) is is_stuck
+
+
+def test_a_removal_by_karpenter_refers_to_no_disruption():
+    report = read_report(cluster(deleted(TAINTED, 5)), "explain", f"node/{NAME}")
+
+    assert report.startswith(f"Node {NAME} is being removed.")
+
+
+@pytest.mark.parametrize(
+    ("mode", "value", "is_offered"),
+    [("standalone", "false", True), ("standalone", "true", False), ("beside", "false", False)],
+)
+def test_the_automatic_rescue_is_offered_where_it_would_apply(mode, value, is_offered):
+    text = cluster(*LOST, settings(outOfService=value))
+
+    for command in (["status"], ["explain", f"node/{NAME}"]):
+        assert ("unmoor.outOfService" in run(text, *command, "--mode", mode)) is is_offered
+
+
+def provisioned(node, *items, **spec):
+    """Return a cluster in which the node belongs to a Provisioner, as in the tour."""
+    labels = {names.NODE_POOL: None, names.PROVISIONER_NAME: "default"}
+    node = merge(node, {"metadata": {"labels": labels}})
+    spec["providerRef"] = {"name": "class"}
+    return dump(obj("Provisioner", "default", spec=spec), node, *items)
+
+
+def test_a_lost_node_is_explained_without_the_methods_that_do_not_apply():
+    report = json.loads(run(provisioned(*LOST), "explain", f"node/{NAME}", "-o", "json"))
+
+    assert report["answer"].endswith("its kubelet has stopped reporting.")
+    assert "consolidation" not in str(report["because"])
+
+
+def test_the_headline_of_an_expired_node_names_what_blocks_expiration():
+    node = annotated(NODE, {names.DO_NOT_CONSOLIDATE: "true"})
+    pods = (annotated(replica(f"game-{n}", NAME), {names.DO_NOT_EVICT: "true"}) for n in "01")
+    text = provisioned(node, *pods, ttlSecondsUntilExpired=120, consolidation={"enabled": True})
+
+    answer = json.loads(run(text, "explain", f"node/{NAME}", "-o", "json"))["answer"]
+
+    cause = f'pod shop/game-0 has the annotation "{names.DO_NOT_EVICT}"'
+    assert answer.endswith(f"expiration is blocked ({cause}).")
+
+
+def test_a_misspelled_surge_annotation_holds_until_the_user_acts():
+    report = read_report(cluster(NODE, *deployment({names.SURGE: "ture"})), "status")
+
+    assert "until you act" in report
+    assert "ends with its cause" not in report
 
 
 def test_an_incident_in_karpenters_pool_comes_first_too():

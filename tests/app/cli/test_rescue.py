@@ -86,6 +86,24 @@ async def test_fencing_plugin_confirmation_taints_and_recovery_offers_removal(
         os.close(terminal)
 
 
+async def test_a_terminal_gets_lines_that_fit_its_width(
+    cluster: LoopbackCluster, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setenv("COLUMNS", "40")
+    screen, terminal = os.openpty()
+    try:
+        argv = ("rescue", "node/a", "--kubeconfig", str(cluster.kubeconfig))
+        await (await asyncio.create_subprocess_exec(UNMOOR, *argv, stdout=terminal)).wait()
+        os.set_blocking(screen, False)
+        lines = os.read(screen, 4096).decode().splitlines()
+    finally:
+        os.close(screen)
+        os.close(terminal)
+
+    assert len(lines) > 3
+    assert max(map(len, lines)) <= 40
+
+
 async def test_unexpected_plugin_output_is_explained(
     cluster: LoopbackCluster, tmp_path: Path
 ) -> None:

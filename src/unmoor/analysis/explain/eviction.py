@@ -6,7 +6,7 @@ from collections.abc import Iterable, Iterator
 
 from msgspec.structs import replace
 
-from unmoor.analysis import released_pods
+from unmoor.analysis import released_pods, surge_advice
 from unmoor.analysis.explain import gates, timing
 from unmoor.analysis.explain.schema import GateCheck, GateResult, GateSection
 from unmoor.lifecycle.termination import volume_detach
@@ -26,6 +26,7 @@ from unmoor.model.state.snapshot import View
 from unmoor.policy import pods
 from unmoor.policy.disruption.context import DisruptionContext
 from unmoor.policy.disruption.workloads import held_drains
+from unmoor.policy.modes import STANDALONE, get_mode
 from unmoor.policy.pod_moves import (
     decision,
     surge,
@@ -67,13 +68,21 @@ def _describe_surge(pdb: Key) -> str:
     return f"{'/'.join(pdb)} allows the eviction once the pod's replacement is ready (surge)"
 
 
-def build_pdb_gate(
-    view: View, pod: Pod, *, offers_surge: bool = False, may_surge: bool = True
-) -> GateCheck:
+def _may_still_surge(view: View, pod: Pod) -> bool:
+    """On a deleted node, a pod surges only if unmoor itself drains the node for a command."""
+    node = view.node(pod.node_name)
+    if node is None or pod.is_released or not node.is_deleting:
+        return True
+    is_standalone = get_mode(view.identity) is STANDALONE
+    return is_standalone and voluntary_drain.get_draining_command(view, node) is not None
+
+
+def build_pdb_gate(view: View, pod: Pod, *, offers_surge: bool = False) -> GateCheck:
     """Return whether the pod's PDBs allow its eviction, directly or after a surge."""
     pdbs = drain.get_pdbs(view, pod)
     if not drain.is_blocked_by_pdbs(pod, pdbs):
         return GateCheck(gates.PDBS, GateResult.PASS, describe_allowed_evictions(view, [pod]))
+    may_surge = _may_still_surge(view, pod)
     if may_surge and len(pdbs) == 1 and surge_eligibility.passes_pdb(view, pod, pdbs[0]):
         return GateCheck(gates.PDBS, GateResult.PASS, _describe_surge(pdbs[0].key))
     message = drain.describe_pdb_block(view, pod, pdbs)
@@ -81,7 +90,20 @@ def build_pdb_gate(
         return GateCheck(gates.PDBS, GateResult.REFUSE, message, str(Reason.MULTIPLE_PDBS))
     since = timing.get_exhausted_since(pdbs[0])
     gate = GateCheck(gates.PDBS, GateResult.REFUSE, message, str(Reason.PDB_BLOCKED), since=since)
-    return gates.add_pdb_remedy(gate, view, pod, pdbs[0], offers_surge=offers_surge)
+    gate = gates.add_pdb_remedy(gate, view, pod, pdbs[0], offers_surge=offers_surge and may_surge)
+    return gate if may_surge else _offer_restart(view, pod, gate)
+
+
+def _offer_restart(view: View, pod: Pod, gate: GateCheck) -> GateCheck:
+    """A rolling update also starts the new pod first, and no PDB blocks it."""
+    if surge_eligibility.will_surge(view, pod):
+        gate = replace(gate, message=f"{gate.message}; no pod surges on a deleted node")
+    deployment = surge_eligibility.get_deployment(view, pod)
+    is_strict = all(pdb.needs_all_pods for pdb in drain.get_pdbs(view, pod))
+    if not (deployment and is_strict and gate.remedy and surge_advice.can_offer(view, pod)):
+        return gate
+    restart = f"kubectl rollout restart -n {pod.namespace} deploy/{deployment.name}"
+    return replace(gate, remedy=f"{gate.remedy}, or move the pod with `{restart}`")
 
 
 def build_drain_section(ctx: DisruptionContext, node: Node) -> GateSection:
@@ -166,9 +188,7 @@ def _list_pod_blockers(ctx: DisruptionContext, node: Node, pod: Pod) -> Iterator
             name, reason = "pod annotations", str(Reason.DO_NOT_EVICT)
             message = f'pod {"/".join(pod.key)} has the annotation "{kept.annotation}"'
             yield GateCheck(name, GateResult.REFUSE, message, reason, kept.remedy, until=kept.until)
-    # No pod surges after a plain `kubectl delete node`.
-    may_surge = bool(node.disruption) or pod.is_released or not node.is_deleting
-    if (gate := build_pdb_gate(view, pod, may_surge=may_surge)).result is GateResult.REFUSE:
+    if (gate := build_pdb_gate(view, pod)).result is GateResult.REFUSE:
         yield gate
 
 
@@ -180,13 +200,18 @@ def find_drain_blocker(ctx: DisruptionContext, node: Node) -> GateCheck | None:
     age_s = ctx.moment.since_s(deleted_at) if deleted_at else 0.0
     # The age is unknown if the cluster's clock is ahead, as in a simulation that runs faster.
     is_ahead = deleted_at is not None and deleted_at > ctx.moment.wall
-    if not (is_stalled or is_ahead) and age_s < STRICT_PDB_STALLED_S:
+    is_early = not (is_stalled or is_ahead) and age_s < STRICT_PDB_STALLED_S
+    if is_early and (command or not deleted_at):
         return None
     plan, deadline = _plan_drain(ctx, node)
     # A command measures its own progress. In any other drain, a pod that is stopping shows it.
     is_late = age_s >= STALLED_S and not (command or any(p.is_deleting for p in plan.waiting))
     for pod in (pod for pod in plan.waiting if not pod.is_deleting):
-        is_strict = any(pdb.needs_all_pods for pdb in drain.get_pdbs(view, pod))
+        # With a number as minAvailable, a PDB may need all its pods only until one is recreated.
+        is_strict = any(
+            pdb.needs_all_pods and not (is_early and isinstance(pdb.spec.min_available, int))
+            for pdb in drain.get_pdbs(view, pod)
+        )
         for gate in _list_pod_blockers(ctx, node, pod):
             if is_stalled or is_late or is_strict or gate.reason != Reason.PDB_BLOCKED:
                 ends = [at for at in (gate.until, deadline.at) if at]

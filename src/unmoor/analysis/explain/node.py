@@ -76,10 +76,14 @@ def explain_node(view: View, moment: Moment, node: Node) -> Explanation:
     report = explain_in_context(FocusedContext(view, moment, [node]), node)
     if (state := outage.get_outage_state(node)) is None:
         return report
-    because = (*outage.explain_node_outage(view, moment, node), *report.because)
-    return replace(
-        report, answer=f"Node {node.name} {state.description}. {report.answer}", because=because
-    )
+    # The methods that do not apply would only distract from the outage.
+    relevant = [gate for gate in report.because if gate.reason not in NOT_APPLICABLE_REASONS]
+    triggers = [section.gates[0] for section in report.sections if section.method]
+    answer = f"Node {node.name} {state.description}."
+    if not triggers or any(gate.reason not in NOT_APPLICABLE_REASONS for gate in triggers):
+        answer += f" {report.answer}"
+    because = (*outage.explain_node_outage(view, moment, node), *relevant)
+    return replace(report, answer=answer, because=because)
 
 
 def explain_in_context(ctx: FocusedContext, node: Node) -> Explanation:
@@ -252,7 +256,8 @@ def _explain_ineligible(ctx: DisruptionContext, node: Node, report: Explanation)
         because = (*report.because, *drain.failures)
         report = replace(report, because=because, sections=(*report.sections, drain))
     if node.is_deleting or reasons & {Reason.BEING_DELETED, Reason.IN_DISRUPTION}:
-        suffix = f": see unmoor explain disruption/{node.disruption}" if node.disruption else "."
+        command = ctx.view.disruption(node.disruption)  # Karpenter's removals have none.
+        suffix = f": see unmoor explain disruption/{command.name}" if command else "."
         if blocker := eviction.find_drain_blocker(ctx, node):
             suffix = f", but its drain is stuck: {gates.summarize(blocker)}."
             others = (gate for gate in report.because if gate.message != blocker.message)
@@ -410,9 +415,10 @@ def _explain_blocked(
         answer = f"Node {node.name} stays: no disruption method applies to it now ({cause})."
         return replace(report, answer=answer, because=(*method_failures, *report.because))
     failed_gates = {gate.name for gate in triggered[0].failures}
-    blockers = join_limited(
-        sorted({*map(_name_blocker, (*triggered[0].failures, *report.because))})
-    )
+    # One protected pod stands for all, so that the headline stays short.
+    failures = reversed((*triggered[0].failures, *report.because))
+    first = {(gate.name, gate.reason): gate for gate in failures}
+    blockers = join_limited(sorted({*map(_name_blocker, first.values())}))
     answer = f"Node {node.name} stays: {triggered[0].method} is blocked ({blockers})."
     is_low = any(gate.reason == Reason.LOW_SAVINGS_OR_COOLDOWN for gate in method_failures)
     noted = {WAITING_GATE, HORIZON_GATE} if is_low else {WAITING_GATE}
@@ -465,7 +471,8 @@ def _describe_staying_alone(ctx: DisruptionContext, node: Node, cause: str) -> s
 
 
 def _name_blocker(gate: GateCheck) -> str:
-    return gates.summarize(gate) if gate.name == gates.SAFEGUARD else gate.name
+    is_specific = gate.name == gates.SAFEGUARD or gate.reason == Reason.DO_NOT_EVICT
+    return gates.summarize(gate) if is_specific else gate.name
 
 
 def _drop_remedies(report: Explanation, message: str) -> Explanation:

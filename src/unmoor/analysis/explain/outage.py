@@ -16,6 +16,7 @@ from unmoor.model.core.pod import Pod
 from unmoor.model.karpenter.node_claim import CLAIM_INSTANCE_TERMINATING, NodeClaim
 from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
+from unmoor.policy.modes import STANDALONE, get_mode
 from unmoor.policy.shutdown import out_of_service_taint
 from unmoor.policy.shutdown.non_graceful import (
     LostNodeStatus,
@@ -102,6 +103,15 @@ def get_outage_state(node: Node) -> OutageState | None:
     )
 
 
+def describe_remedy(view: View, node: Node, state: OutageState) -> str:
+    """Return the state's remedy, and the setting that automates it where that would apply."""
+    is_manual = state.outcome == UNREACHABLE.outcome and not view.settings.out_of_service
+    is_standalone = get_mode(view.identity) is STANDALONE
+    if is_manual and is_standalone and out_of_service_taint.is_taint_managed(view, node):
+        return f"{state.remedy}; the setting unmoor.outOfService automates the rescue"
+    return state.remedy
+
+
 def get_drain_notes(node: Node | None) -> tuple[str, ...]:
     """Return a note for the drain of an unreachable node, and nothing for other nodes."""
     state = get_outage_state(node) if node else None
@@ -115,7 +125,9 @@ def explain_node_outage(view: View, moment: Moment, node: Node) -> tuple[GateChe
     if gone := [c for c in view.node_claims_by_provider_id(node.provider_id) if c.is_gone]:
         return (explain_termination(view, moment, gone[0]),)
     state = get_outage_state(node)
-    return _build_gates(node, state, get_lost_node_status(view, node, moment)) if state else ()
+    return (
+        _build_gates(view, node, state, get_lost_node_status(view, node, moment)) if state else ()
+    )
 
 
 def explain_pod_outage(view: View, moment: Moment, node: Node, pod: Pod) -> tuple[GateCheck, ...]:
@@ -130,10 +142,12 @@ def explain_pod_outage(view: View, moment: Moment, node: Node, pod: Pod) -> tupl
     status = get_lost_node_status(view, node, moment)
     pods = tuple(stuck_pod for stuck_pod in status.pods if stuck_pod.name == name)
     volumes = tuple(volume for volume in status.volumes if name in volume.pods)
-    return _build_gates(node, state, replace(status, pods=pods, volumes=volumes))
+    return _build_gates(view, node, state, replace(status, pods=pods, volumes=volumes))
 
 
-def _build_gates(node: Node, state: OutageState, status: LostNodeStatus) -> tuple[GateCheck, ...]:
+def _build_gates(
+    view: View, node: Node, state: OutageState, status: LostNodeStatus
+) -> tuple[GateCheck, ...]:
     since, message = None, f"node {node.name} {state.description}"
     if taints := out_of_service_taint.get_out_of_service_taints(node):
         since, message = taints[0].time_added, f"{message} ({', '.join(status.taint_effects)})"
@@ -142,7 +156,8 @@ def _build_gates(node: Node, state: OutageState, status: LostNodeStatus) -> tupl
             message += f", set by {author}: {record.proof}"
     elif not node.is_ready and (ready := find_condition(node.status.conditions, "Ready")):
         since = ready.last_transition_time
-    first = GateCheck("state", GateResult.INFO, message, remedy=state.remedy, since=since)
+    remedy = describe_remedy(view, node, state)
+    first = GateCheck("state", GateResult.INFO, message, remedy=remedy, since=since)
     if state.outcome in {SHUTTING_DOWN.outcome, NOT_READY.outcome}:
         return (first,)  # A running kubelet stops its pods and unmounts their volumes.
     next_steps = list(describe_next_steps(status))

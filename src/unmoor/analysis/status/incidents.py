@@ -88,7 +88,8 @@ def _check_outage(ctx: DisruptionContext, node: Node) -> SetupProblem | None:
     if down := sorted(str(w) for w in workloads if w and _is_down(view, w)):
         cause += "; " if stuck else ": "
         cause += f"{format_names(down)} {'have' if down[1:] else 'has'} no ready pod"
-    return SetupProblem(LOST_NODE if is_lost and pods else "node", cause, state.remedy)
+    remedy = outage.describe_remedy(view, node, state)
+    return SetupProblem(LOST_NODE if is_lost and pods else "node", cause, remedy)
 
 
 def _check_drain(ctx: DisruptionContext, node: Node) -> SetupProblem | None:

@@ -128,7 +128,7 @@ def _run_once(options: RescueOptions) -> str:
         reason = next(check.detail for check in runner.checks.values() if check.result == "failed")
         raise Failure(f"node/{options.node}: refused: {reason}")
     if options.output == "text":
-        terminal.echo(_FINAL_MESSAGES[runner.state].format(options.node))
+        terminal.echo_wrapped(_FINAL_MESSAGES[runner.state].format(options.node))
     return runner.state
 
 
@@ -146,7 +146,7 @@ async def _run(options: RescueOptions) -> RescueRunner:
             line = f"{update.result:<8} {update.name}"
         else:
             line = f"{update.result:<8} {update.name:<17} {update.detail}"
-        terminal.echo(line, err=options.output == "json")
+        terminal.echo_wrapped(line, err=options.output == "json")
 
     clock = SystemClock()
     async with connect(options.kubeconfig, options.context, clock) as api:

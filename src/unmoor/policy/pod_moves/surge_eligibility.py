@@ -256,6 +256,11 @@ def is_marked_best_effort(view: View, pod: Pod) -> bool:
     return value == BEST_EFFORT
 
 
+def is_misspelled(view: View, pod: Pod) -> bool:
+    annotation = get_annotation(view, pod)
+    return annotation is not None and annotation[0] not in VALUES
+
+
 def must_surge(view: View, pod: Pod) -> bool:
     """Return whether the pod surges, and keeps its node if that fails."""
     return will_surge(view, pod) and (

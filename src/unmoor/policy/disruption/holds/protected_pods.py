@@ -58,7 +58,7 @@ def check_surges(ctx: HoldContext, candidate: Candidate) -> Iterator[Hold]:
             Reason.SURGE_BLOCKED,
             move.cause,
             "",
-            Ends.WITH_CAUSE,
+            Ends.BY_USER if surge_eligibility.is_misspelled(ctx.view, pod) else Ends.WITH_CAUSE,
             pods=(pod.key,),
             yields_to_max_wait=move.yields_to_max_wait,
         )
