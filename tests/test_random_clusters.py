@@ -91,3 +91,27 @@ def test_a_drifted_node_may_stay_only_if_adopt_named_it(node, named_by):
     causes = [Cause("adopt-pod-keeps-node", [node])]
 
     assert compare(causes, nodes={"old": ""}) == [("drift", named_by)]
+
+
+@pytest.mark.parametrize(
+    ("zone", "app", "price", "is_excused"),
+    [
+        ("b", "web", 1.04, True),
+        ("b", "web", 1.1, False),
+        ("a", "web", 1.04, False),
+        ("b", "api", 1.04, False),
+    ],
+)
+def test_the_rule_on_spot_zones_excuses_only_what_another_zone_adds(zone, app, price, is_excused):
+    def build(zone, price):
+        nodes = {
+            "x": "pool m5.xlarge us-east-1a spot web",
+            "y": f"pool m5.xlarge us-east-1{zone} spot {app}",
+        }
+        return Outcome(price, nodes, [], 0, [], node_prices={"x": 0.5, "y": price - 0.5})
+
+    runs = Runs(START, build("a", 1.0), build(zone, price), [Cause("adopt-spot-zones", ["old"])])
+
+    [found] = compare_unmoor(runs, lambda: Prediction(1.0))
+
+    assert bool(found.named_by) == is_excused

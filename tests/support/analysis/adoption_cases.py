@@ -63,6 +63,15 @@ def with_template(**pod_spec):
     return cluster(member, obj("ReplicaSet", "db", spec={"template": template}))
 
 
+def with_replicas(count, capacity_type=names.SPOT, zones=("eu-west-1a", "eu-west-1b")):
+    objects, facts = with_template()
+    main, node, *_, replica_set = objects
+    main["spec"]["template"]["spec"]["requirements"] = [requirement(names.ZONE, *zones)]
+    node["metadata"]["labels"][names.CAPACITY_TYPE] = capacity_type
+    replica_set["spec"]["replicas"] = count
+    return objects, facts
+
+
 def with_surge(value, **options):
     def owned_by(kind):
         owner = {"apiVersion": "apps/v1", "kind": kind, "name": "api", "uid": f"{kind}-api"}
@@ -226,6 +235,9 @@ CASES = [
         with_template(containers=pod("db-0", "a", cpu="2")["spec"]["containers"]),
         with_template(),
     ),
+    ("adopt-spot-zones", with_replicas(2), with_replicas(1)),
+    ("adopt-spot-zones", with_replicas(2), with_replicas(2, names.ON_DEMAND)),
+    ("adopt-spot-zones", with_replicas(2), with_replicas(2, zones=["eu-west-1a"])),
     ("adopt-small-pool", cluster(*node_with_claim("b")), cluster()),
     ("adopt-no-prices", cluster(template=AZURE), cluster()),
     ("adopt-no-prices", cluster(template=AZURE), cluster(template=AZURE, has_price_list=True)),

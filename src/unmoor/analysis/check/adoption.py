@@ -33,12 +33,14 @@ from unmoor.model.karpenter.api import Origin
 from unmoor.model.karpenter.ignored_fields import describe_ignored_values
 from unmoor.model.karpenter.node_pool import NodePool, validate
 from unmoor.model.kinds import NODE_POOLS, NODES, PODS
+from unmoor.model.requirement import IN
 from unmoor.model.state.snapshot import View
 from unmoor.model.validation import truncate_text
 from unmoor.policy import observe_mode, pause
 from unmoor.policy.beside import handover_state, limits, permission
 from unmoor.policy.disruption.holds import circuit_breakers
 from unmoor.policy.disruption.schedules import max_wait
+from unmoor.policy.disruption.selection.availability import MAX_ZONE_MARKUP, find_spread_workload
 from unmoor.policy.disruption.types import Candidate
 from unmoor.policy.disruption.workloads import do_not_disrupt, running_work, unsimulated
 from unmoor.policy.disruption.worth import estimated_prices
@@ -117,6 +119,7 @@ def list_differences(cluster: CheckContext, facts: HandoverFacts, name: str) -> 
         *_check_claims(nodes),
         *_check_sizes(cluster, nodes),
         *_check_node_count(written, nodes),
+        *_check_spot_zones(cluster, written, nodes),
         *_check_limits(cluster, facts, pool, nodes),
         *_check_deletion_costs(cluster.view, written, nodes),
         *_check_prices(cluster.view, facts, written, nodes),
@@ -289,6 +292,23 @@ def _check_node_count(pool: NodePool, nodes: Sequence[Candidate]) -> Iterator[Di
             "unmoor.evictionCost",
             "run `unmoor plan` to compare the two results",
         )
+
+
+def _check_spot_zones(
+    cluster: CheckContext, pool: NodePool, nodes: Iterable[Candidate]
+) -> Iterator[Difference]:
+    """Karpenter launches in the cheapest zone, and only spot prices differ between zones."""
+    pins = (r.values for r in pool.requirements if r.key == names.ZONE and r.operator == IN)
+    if permission.is_handed_over(pool) or any(len(zones) == 1 for zones in pins):
+        return
+    spot = (c for c in nodes if c.node.metadata.labels.get(names.CAPACITY_TYPE) == names.SPOT)
+    if replicas := [pod for c in spot for pod in c.pods if find_spread_workload(cluster.view, pod)]:
+        cause = (
+            f"unmoor pays up to {MAX_ZONE_MARKUP - 1:.0%} more for a spot node in another zone if "
+            f"that separates the replicas of {join_limited(cluster.group_by_workload(replicas))}"
+        )
+        remedy = "run `unmoor plan` with real spot prices to see the cost"
+        yield make_difference("adopt-spot-zones", cause, remedy, (p.node_name for p in replicas))
 
 
 def is_kept_by_karpenter(cluster: CheckContext, candidate: Candidate) -> bool:

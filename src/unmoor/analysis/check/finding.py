@@ -195,6 +195,7 @@ RULES: Mapping[str, tuple[Severity, str]] = {
     "adopt-surge-keeps-node": (Severity.INFO, "once the pool is adopted, drift waits for a surge"),
     "adopt-claims-pending": (Severity.INFO, "a pod that loses its device may stay Pending"),
     "adopt-larger-pods": (Severity.INFO, "once the pool is adopted, its nodes may cost more"),
+    "adopt-spot-zones": (Severity.INFO, "once the pool is adopted, its spot nodes may cost more"),
     "adopt-small-pool": (
         Severity.INFO,
         "once the pool is adopted, it may cost up to one node more or less",

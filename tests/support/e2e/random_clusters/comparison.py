@@ -161,6 +161,10 @@ def _explain_price(runs: Runs, plan: Prediction) -> str:
         causes += plan.causes
     prices = plan.node_prices | runs.start.node_prices
     excused = sum(prices.get(node, 0.0) for node in sorted(_get_nodes(causes)))
+    if zonal := [cause for cause in runs.adopt if cause.rule == "adopt-spot-zones"]:
+        # This rule explains only the difference between zones, and not the price of a node.
+        excused += max(runs.unmoor.get_zone_premium() - runs.karpenter.get_zone_premium(), 0.0)
+        causes += zonal
     excess = runs.unmoor.usd_per_h - MAX_PRICE_RATIO * runs.karpenter.usd_per_h
     return _join_rules(causes) if excess <= excused else ""
 

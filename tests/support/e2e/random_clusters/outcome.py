@@ -1,5 +1,7 @@
 """What a controller has made of a case, read from a real or a simulated cluster."""
 
+from collections import Counter
+
 import msgspec
 
 from tests.support.e2e.random_clusters.generator import CASE, Case
@@ -25,6 +27,19 @@ class Outcome(msgspec.Struct, frozen=True):
     launched_pools: list[str]
     is_settled: bool = True
     node_prices: dict[str, float] = {}
+
+    def get_zone_premium(self) -> float:
+        """Return how much less the nodes with replicas would cost in their cheapest zone."""
+        rows = {name: description.split() for name, description in self.nodes.items()}
+        nodes_by_app = Counter(app for row in rows.values() for app in set(row[len(_LABELS) :]))
+        premium = 0.0
+        for name, (_, kind, zone, capacity_type, *apps) in rows.items():
+            if any(nodes_by_app[app] > 1 for app in apps):
+                prices = {
+                    z: p for (k, z, c), p in _PRICES.items() if (k, c) == (kind, capacity_type)
+                }
+                premium += self.node_prices[name] * (1 - min(prices.values()) / prices[zone])
+        return premium
 
 
 class CaseWatcher:

@@ -26,6 +26,7 @@ from unmoor.model.disruption import DisruptionPhase
 from unmoor.model.kinds import DISRUPTIONS, PODS
 from unmoor.model.names import CAPACITY_TYPE, HOSTNAME, ZONE
 from unmoor.model.requirement import IN, Requirement, Requirements
+from unmoor.model.state.snapshot import View
 from unmoor.policy.disruption.context import DisruptionContext
 from unmoor.policy.disruption.types import RemovalRejection
 from unmoor.policy.disruption.worth.removal import MIN_SPOT_TO_SPOT_TYPES, Removal
@@ -69,6 +70,13 @@ def _find_concentrated(ctx: DisruptionContext, removal: Removal) -> Collection[t
     return availability.find_concentrated(removal.plan)
 
 
+def find_spread_workload(view: View, pod: Pod) -> Workload | None:
+    """Return the pod's workload, unless it has one replica or is placed by pod affinity."""
+    is_colocated = pod.spec.affinity and pod.spec.affinity.pod_affinity
+    workload = None if is_colocated or is_opted_out(view, pod) else get_workload(view, pod)
+    return workload if workload and workload.has_several_replicas(view) else None
+
+
 class _Locations:
     """Caches for one pass where the replicas of each workload run."""
 
@@ -84,23 +92,20 @@ class _Locations:
         self._workloads: dict[str, str] = {}
 
     def find_workload(self, key: Key) -> str:
-        """Return the pod's workload, or "" if it has one replica or is placed by pod affinity."""
+        """Return the pod's workload, or "" if its replicas are not kept apart."""
         if (pod := self._view.all(PODS).get(key)) is None or not (owner := pod.metadata.controller):
             return ""
         if owner.uid not in self._workloads:
-            is_colocated = pod.spec.affinity and pod.spec.affinity.pod_affinity
-            is_exempt = is_colocated or is_opted_out(self._view, pod)
-            workload = None if is_exempt else get_workload(self._view, pod)
+            workload = find_spread_workload(self._view, pod)
             self._workloads[owner.uid] = self._add(workload) if workload else ""
         return self._workloads[owner.uid]
 
     def _add(self, workload: Workload) -> str:
-        name = str(workload) if workload.has_several_replicas(self._view) else ""
-        if name:
-            for pod in workload.list_pods(self._view):
-                if (node := pod.node_name) in self.zones:
-                    self.domains[name, HOSTNAME][node] = {node}
-                    self.domains[name, ZONE].setdefault(self.zones[node], set()).add(node)
+        name = str(workload)
+        for pod in workload.list_pods(self._view):
+            if (node := pod.node_name) in self.zones:
+                self.domains[name, HOSTNAME][node] = {node}
+                self.domains[name, ZONE].setdefault(self.zones[node], set()).add(node)
         return name
 
 
