@@ -20,6 +20,7 @@ from tests.support.app.running_work import PROTECTED, after
 from tests.support.lifecycle.beside import add_oversized, reach, untaint
 from tests.support.sim.simulated_cluster import BESIDE, POOL, SimulatedCluster, with_cluster
 from unmoor.analysis import history
+from unmoor.analysis.explain.node import explain_node
 from unmoor.app import pause_report
 from unmoor.app.pause import Pauser, PauseRequest
 from unmoor.model import kinds, names
@@ -27,6 +28,7 @@ from unmoor.model.config.settings import CONFIG_MAP_NAME
 from unmoor.model.disruption import Disruption
 from unmoor.model.moment import rfc3339
 from unmoor.policy.pause import Pause
+from unmoor.policy.verdict import Reason
 from unmoor.sim.virtual_time import run
 
 SETTINGS = kinds.CONFIG_MAPS.ref(CONFIG_MAP_NAME, "karpenter")
@@ -140,7 +142,7 @@ async def test_a_cancelled_drain_counts_its_moved_pods_and_a_pause_is_no_warning
         ("1", {}, "raise the budget"),
     ],
 )
-def test_resume_names_the_stuck_node_that_uses_the_budget(budget, protection, remedy):
+def test_resume_and_explain_name_the_stuck_node_that_uses_the_budget(budget, protection, remedy):
     node, claim, pod = busy_node("a")
     node["metadata"]["deletionTimestamp"] = after(seconds=-90)
     pool, pod = rolled_pool(budgets=[budget]), annotated(pod, protection)
@@ -149,3 +151,7 @@ def test_resume_names_the_stuck_node_that_uses_the_budget(budget, protection, re
     holds = pause_report.list_remaining_holds(snapshot, ())
 
     assert {remedy in message for _, message in holds} == {True}
+    because = explain_node(snapshot.store, snapshot.moment, snapshot.store.node("b")).because
+    assert {
+        remedy in gate.remedy for gate in because if gate.reason == Reason.BUDGET_EXHAUSTED
+    } == {True}

@@ -8,11 +8,7 @@ from typing import Literal
 import msgspec
 from msgspec.structs import replace
 
-from unmoor.analysis.explain.focus import FocusedContext
 from unmoor.analysis.explain.node_pool import list_holds
-from unmoor.analysis.status.groups import get_incident_remedy
-from unmoor.analysis.status.incidents import find_node_incidents
-from unmoor.analysis.status.report import find_rollout_failures
 from unmoor.app.pause import Pauser
 from unmoor.errors import Failure
 from unmoor.model import handover, names
@@ -23,8 +19,6 @@ from unmoor.model.formatting import format_names
 from unmoor.model.kinds import DISRUPTIONS, NODE_CLAIMS, NODE_POOLS, NODES
 from unmoor.policy import pause
 from unmoor.policy.beside import permission
-from unmoor.policy.disruption.holds.budget_accounting import get_budget_counts
-from unmoor.policy.disruption.schedules import budgets
 from unmoor.runtime.ports import Clock, PortError
 from unmoor.snapshot import loader
 from unmoor.snapshot.instance_types import PriceSource
@@ -164,22 +158,6 @@ async def find_holds(
     ]
 
 
-def _find_incident_remedies(snapshot: ClusterSnapshot) -> dict[tuple[str, str], str]:
-    """Return the remedies of ``unmoor status`` for the budgets above zero, by pool and gate."""
-    ctx = FocusedContext(snapshot.store, snapshot.moment, ())
-    pools, now = ctx.view.sorted(NODE_POOLS), ctx.moment.wall
-    failures = dict(find_rollout_failures(ctx, pools))
-    broken = {node.node_pool_name: node.name for node, _ in reversed(find_node_incidents(ctx))}
-    remedies = {}
-    for pool in pools:
-        remedy = get_incident_remedy(failures.get(pool.name), broken.get(pool.name))
-        for reason in budgets.list_reasons(pool):
-            nodes, _ = get_budget_counts(ctx, pool.name, reason)
-            if budgets.get_allowed(pool, reason, nodes, now).max_nodes:
-                remedies[pool.name, f"budget {reason}"] = remedy
-    return remedies
-
-
 def list_remaining_holds(
     snapshot: ClusterSnapshot, selected: Collection[str]
 ) -> Iterator[tuple[str, str]]:
@@ -187,7 +165,6 @@ def list_remaining_holds(
     # After a dry run, the pause that was to be removed is still there.
     if not selected:
         view.settings = replace(view.settings, paused="")
-    remedies = _find_incident_remedies(snapshot)
     for pool in view.sorted(NODE_POOLS):
         if selected and pool.name not in selected:
             continue
@@ -200,8 +177,7 @@ def list_remaining_holds(
             continue
         annotations = pool.metadata.annotations | ({names.PAUSED: ""} if selected else {})
         for gate in list_holds(view, moment, with_meta(pool, annotations=annotations)):
-            remedy = remedies.get((pool.name, gate.name)) or gate.remedy
-            yield pool.display_ref, "; ".join(filter(None, (gate.message, remedy)))
+            yield pool.display_ref, "; ".join(filter(None, (gate.message, gate.remedy)))
     for node in view.present_nodes():
         is_selected = not selected or node.node_pool_name in selected
         if is_selected and (paused := pause.get_annotated_pause(node, moment)):

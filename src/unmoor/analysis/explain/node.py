@@ -22,6 +22,7 @@ from unmoor.analysis.explain.schema import (
     UnschedulablePod,
 )
 from unmoor.analysis.plan.preferences import describe_extra_nodes
+from unmoor.analysis.status.budget_remedy import correct_budget_remedy
 from unmoor.engine.pods import replacement
 from unmoor.engine.results import SchedulingResult
 from unmoor.engine.scheduling.nodes import PodUsageCache
@@ -299,7 +300,10 @@ def _build_method_section(
     spec: methods_registry.MethodSpec,
     proposal: Proposal,
 ) -> GateSection:
-    checks = tuple(_method_gates(ctx, candidate, spec, proposal))
+    checks = tuple(
+        correct_budget_remedy(ctx, candidate.node_pool, spec.budget_reason(candidate), gate)
+        for gate in _method_gates(ctx, candidate, spec, proposal)
+    )
     return GateSection(f"Method: {spec.method}", checks, str(spec.method))
 
 

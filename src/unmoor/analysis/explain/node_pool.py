@@ -14,6 +14,7 @@ from unmoor.analysis.explain import calendar, gates
 from unmoor.analysis.explain.focus import FocusedContext
 from unmoor.analysis.explain.schema import Explanation, GateCheck, GateResult, GateSection
 from unmoor.analysis.rollout_estimate import estimate_drift
+from unmoor.analysis.status.budget_remedy import correct_budget_remedy
 from unmoor.analysis.status.groups import describe_cause, summarize_holds
 from unmoor.analysis.status.limits import describe_usage
 from unmoor.engine.cluster_state import NodeClaimTemplate
@@ -222,7 +223,7 @@ def _disruption_gates(ctx: DisruptionContext, pool: NodePool) -> Iterator[GateCh
         yield GateCheck("rollout", GateResult.PASS, f"its next command is a {state.stage}")
     yield from _control_gates(ctx, pool)
     for kind in budgets.list_reasons(pool):
-        gate = gates.build_budget_gate(ctx, pool, kind)
+        gate = correct_budget_remedy(ctx, pool, kind, gates.build_budget_gate(ctx, pool, kind))
         if windows.parse_windows(pool)[1]:
             yield replace(gate, name=gates.WINDOW)  # The error is the same for every reason.
             return

@@ -11,6 +11,7 @@ from msgspec.structs import replace
 from unmoor.analysis.node_holds import NodeHolds, list_node_holds, may_last, offer_surges
 from unmoor.analysis.rollout.failure import RolloutFailure
 from unmoor.analysis.status import limits
+from unmoor.analysis.status.budget_remedy import get_incident_remedy
 from unmoor.analysis.status.schema import HoldGroup
 from unmoor.model.karpenter.node_pool import NodePool
 from unmoor.model.moment import MAX_TIME
@@ -89,13 +90,6 @@ def summarize_holds(
         key = hold.rule, hold.reason, hold.scope, hold.ends, is_pool_pause and entry.pool
         grouped.setdefault(key, []).append(entry._replace(hold=hold))
     return HoldSummary(nodes, tuple(map(_build_group, sorted(grouped.values(), key=_rank))))
-
-
-def get_incident_remedy(failure: RolloutFailure | None, broken_node: str | None) -> str:
-    """Return what frees a budget that an incident uses up, or "" if there is no incident."""
-    if failure:
-        return failure.remedy
-    return f"first solve the problem of node {broken_node}" if broken_node else ""
 
 
 def _correct(hold: Hold, failure: RolloutFailure | None, broken_node: str | None) -> Hold:

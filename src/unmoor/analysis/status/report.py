@@ -12,7 +12,7 @@ from unmoor.analysis.explain.disruption import describe_state, describe_without_
 from unmoor.analysis.explain.focus import FocusedContext
 from unmoor.analysis.node_holds import NodeHolds
 from unmoor.analysis.partial_drains import list_recorded
-from unmoor.analysis.rollout.failure import RolloutFailure, find_failure
+from unmoor.analysis.status.budget_remedy import find_rollout_failures
 from unmoor.analysis.status.groups import HoldSummary, describe_cause, summarize_holds
 from unmoor.analysis.status.incidents import WORKLOAD, find_node_incidents, list_incidents
 from unmoor.analysis.status.schema import (
@@ -89,16 +89,6 @@ def build_status(view: View, moment: Moment, setup: Setup) -> StatusReport:
         # Without a pool of its own, the answer already says that unmoor does not act.
         holds=tuple(g for g in summary.groups if owned or g.reason not in _NOT_ACTING),
     )
-
-
-def find_rollout_failures(
-    ctx: FocusedContext, owned: Sequence[NodePool]
-) -> Iterator[tuple[str, RolloutFailure]]:
-    # An error in judging a rollout is already reported as a hold, and would be raised again here.
-    reasons = {state.rejection.reason for state in ctx.rollouts.values() if state.rejection}
-    for pool in (p for p in owned if p.name in ctx.rollouts and Reason.RULE_FAILED not in reasons):
-        if failure := find_failure(ctx.view, ctx.moment, pool):
-            yield pool.name, failure
 
 
 def _list_missed_expiries(

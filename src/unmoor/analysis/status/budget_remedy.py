@@ -1,0 +1,48 @@
+"""Gives the remedy for a budget that an incident uses up, since raising it would not help."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+
+from msgspec.structs import replace
+
+from unmoor.analysis.explain.schema import GateCheck
+from unmoor.analysis.rollout.failure import RolloutFailure, find_failure
+from unmoor.analysis.status.incidents import find_node_incidents
+from unmoor.model.karpenter.node_pool import NodePool
+from unmoor.policy.disruption.context import DisruptionContext
+from unmoor.policy.disruption.holds.budget_accounting import get_budget_counts
+from unmoor.policy.disruption.schedules import budgets
+from unmoor.policy.verdict import Reason
+
+
+def find_rollout_failures(
+    ctx: DisruptionContext, owned: Sequence[NodePool]
+) -> Iterator[tuple[str, RolloutFailure]]:
+    # An error in judging a rollout is already reported as a hold, and would be raised again here.
+    reasons = {state.rejection.reason for state in ctx.rollouts.values() if state.rejection}
+    for pool in (p for p in owned if p.name in ctx.rollouts and Reason.RULE_FAILED not in reasons):
+        if failure := find_failure(ctx.view, ctx.moment, pool):
+            yield pool.name, failure
+
+
+def get_incident_remedy(failure: RolloutFailure | None, broken_node: str | None) -> str:
+    """Return what frees a budget that an incident uses up, or "" if there is no incident."""
+    if failure:
+        return failure.remedy
+    return f"first solve the problem of node {broken_node}" if broken_node else ""
+
+
+def correct_budget_remedy(
+    ctx: DisruptionContext, pool: NodePool, reason: str, gate: GateCheck
+) -> GateCheck:
+    """Give the gate of an exhausted budget the remedy of ``unmoor status``, unless it is zero."""
+    if gate.reason != Reason.BUDGET_EXHAUSTED:
+        return gate
+    nodes, _ = get_budget_counts(ctx, pool.name, reason)
+    if not budgets.get_allowed(pool, reason, nodes, ctx.moment.wall).max_nodes:
+        return gate
+    failure = dict(find_rollout_failures(ctx, [pool])).get(pool.name)
+    incidents = ctx.get_cached(find_node_incidents)
+    broken = next((node.name for node, _ in incidents if node.node_pool_name == pool.name), None)
+    return replace(gate, remedy=get_incident_remedy(failure, broken) or gate.remedy)
