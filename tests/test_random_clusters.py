@@ -1,12 +1,20 @@
 """The generator and the verdicts of `make random-clusters`, without a control plane."""
 
 import json
+from itertools import combinations
 
 import pytest
 from msgspec.structs import replace
 
 from tests.support.e2e.random_clusters.batch import split_into_batches
-from tests.support.e2e.random_clusters.comparison import Cause, Prediction, Runs, compare_unmoor
+from tests.support.e2e.random_clusters.comparison import (
+    MODEL_SEEDS,
+    Cause,
+    Prediction,
+    Runs,
+    compare_unmoor,
+    rename_workloads,
+)
 from tests.support.e2e.random_clusters.generator import draw_case
 from tests.support.e2e.random_clusters.outcome import Outcome
 
@@ -115,3 +123,13 @@ def test_the_rule_on_spot_zones_excuses_only_what_another_zone_adds(zone, app, p
     [found] = compare_unmoor(runs, lambda: Prediction(1.0))
 
     assert bool(found.named_by) == is_excused
+
+
+@pytest.mark.parametrize("count", range(2, 10))
+def test_the_model_evicts_each_pair_of_workloads_in_both_orders(count):
+    workloads = [f"app-{index}" for index in range(count)]
+
+    runs = [rename_workloads(workloads, seed) for seed in MODEL_SEEDS]
+
+    for first, second in combinations(workloads, 2):
+        assert {names[first] < names[second] for names in runs} == {True, False}

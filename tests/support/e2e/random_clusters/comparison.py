@@ -105,11 +105,19 @@ def _shuffle_names(dump: Path, seed: int) -> Path:
     for index, name in enumerate(nodes):
         text = text.replace(name, f"node-{index:02}")
     workloads = sorted(set(_WORKLOAD_NAME.findall(text)))
-    renamed = dict(zip(workloads, Random(seed).sample(workloads, len(workloads)), strict=True))
+    renamed = rename_workloads(workloads, seed)
     text = _WORKLOAD_NAME.sub(lambda match: renamed[match[0]], text)
     shuffled = dump.with_name(f"model-{seed}.json")
     shuffled.write_text(text)
     return shuffled
+
+
+def rename_workloads(workloads: list[str], seed: int) -> dict[str, str]:
+    """An even seed reverses the order of the one before it, so each pair runs in both orders."""
+    if seed % 2:
+        return dict(zip(workloads, Random(seed).sample(workloads, len(workloads)), strict=True))
+    opposite = dict(zip(workloads, reversed(workloads), strict=True))
+    return {old: opposite[new] for old, new in rename_workloads(workloads, seed - 1).items()}
 
 
 def _list_model_differences(model: Outcome, real: Outcome) -> Iterator[Difference]:
