@@ -155,3 +155,16 @@ def test_resume_and_explain_name_the_stuck_node_that_uses_the_budget(budget, pro
     assert {
         remedy in gate.remedy for gate in because if gate.reason == Reason.BUDGET_EXHAUSTED
     } == {True}
+
+
+def test_a_budget_that_a_lost_node_uses_has_the_remedy_for_that_node():
+    node, claim, pod = busy_node("a")
+    ready = {"type": "Ready", "status": "Unknown", "lastTransitionTime": after(seconds=-600)}
+    node["status"]["conditions"] = [ready]
+    objects = (rolled_pool(budgets=["1"]), node, claim, pod, *busy_node("b"))
+    snapshot = load_snapshot(*json.loads(dump(*objects))["items"])
+
+    (_, message), *_ = pause_report.list_remaining_holds(snapshot, ())
+
+    assert "node a is NotReady" in message
+    assert "raise the budget" not in message

@@ -307,7 +307,7 @@ def _check_spot_zones(
             f"unmoor pays up to {MAX_ZONE_MARKUP - 1:.0%} more for a spot node in another zone if "
             f"that separates the replicas of {join_limited(cluster.group_by_workload(replicas))}"
         )
-        remedy = "run `unmoor plan` with real spot prices to see the cost"
+        remedy = "run `unmoor plan --prices FILE` with real spot prices to see the cost"
         yield make_difference("adopt-spot-zones", cause, remedy, (p.node_name for p in replicas))
 
 

@@ -11,7 +11,11 @@ from unmoor.analysis.rollout.failure import RolloutFailure, find_failure
 from unmoor.analysis.status.incidents import find_node_incidents
 from unmoor.model.karpenter.node_pool import NodePool
 from unmoor.policy.disruption.context import DisruptionContext
-from unmoor.policy.disruption.holds.budget_accounting import get_budget_counts
+from unmoor.policy.disruption.holds.budget_accounting import (
+    describe_not_ready,
+    get_budget_counts,
+    list_not_ready,
+)
 from unmoor.policy.disruption.schedules import budgets
 from unmoor.policy.verdict import Reason
 
@@ -36,13 +40,19 @@ def get_incident_remedy(failure: RolloutFailure | None, broken_node: str | None)
 def correct_budget_remedy(
     ctx: DisruptionContext, pool: NodePool, reason: str, gate: GateCheck
 ) -> GateCheck:
-    """Give the gate of an exhausted budget the remedy of ``unmoor status``, unless it is zero."""
-    if gate.reason != Reason.BUDGET_EXHAUSTED:
+    """Use the same remedy as ``unmoor status`` when a nonzero budget is exhausted.
+
+    Broken nodes do not count against the budget for repairs, so its remedy stays.
+    """
+    if gate.reason != Reason.BUDGET_EXHAUSTED or reason == budgets.UNHEALTHY:
         return gate
     nodes, _ = get_budget_counts(ctx, pool.name, reason)
     if not budgets.get_allowed(pool, reason, nodes, ctx.moment.wall).max_nodes:
         return gate
     failure = dict(find_rollout_failures(ctx, [pool])).get(pool.name)
+    if not failure and (not_ready := list_not_ready(ctx, pool.name)):
+        # Unlike status, explain lists no incidents above the budget, so it gives their remedy here.
+        return replace(gate, remedy=describe_not_ready(ctx.view, not_ready))
     incidents = ctx.get_cached(find_node_incidents)
     broken = next((node.name for node, _ in incidents if node.node_pool_name == pool.name), None)
     return replace(gate, remedy=get_incident_remedy(failure, broken) or gate.remedy)

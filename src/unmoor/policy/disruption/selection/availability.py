@@ -71,7 +71,7 @@ def _find_concentrated(ctx: DisruptionContext, removal: Removal) -> Collection[t
 
 
 def find_spread_workload(view: View, pod: Pod) -> Workload | None:
-    """Return the pod's workload, unless it has one replica or is placed by pod affinity."""
+    """Return the pod's workload, unless it has one replica, has opted out or uses pod affinity."""
     is_colocated = pod.spec.affinity and pod.spec.affinity.pod_affinity
     workload = None if is_colocated or is_opted_out(view, pod) else get_workload(view, pod)
     return workload if workload and workload.has_several_replicas(view) else None
