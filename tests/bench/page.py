@@ -27,8 +27,6 @@ PAGE, DATA, CHART = (
     "docs/evaluate/performance.json",
     "docs/evaluate/price-over-time.svg",
 )
-WITH_NODE_POOLS = ("consolidation", "record", "interruption", "planning", "small-plans")
-"""These had Provisioners if their record lacks ``node_pools``."""
 BEGIN, END = "<!-- `make performance` writes this block. -->", "<!-- End of the block. -->"
 CAVEATS = {
     (trace_head_to_head.NAME, "61028fdc"): (
@@ -100,16 +98,6 @@ def describe_runs(published: dict[str, Any], names: Iterable[str]) -> str:
     return "\n".join(lines)
 
 
-def describe_pools(published: dict[str, Any]) -> str:
-    older = (n for n in WITH_NODE_POOLS if n in published and "node_pools" not in published[n])
-    if not (names := " ".join(older)):
-        return ""
-    return (
-        f'The generated clusters had Provisioners when `BENCH="{names}"` ran, so their figures do '
-        "not show the speed of the search for NodePools."
-    )
-
-
 def render_pages(published: dict[str, Any]) -> dict[str, str]:
     """Return the text of each file that has measured figures."""
     figures = {name: load_figures(record) for name, record in published.items()}
@@ -144,7 +132,6 @@ def render_pages(published: dict[str, Any]) -> dict[str, str]:
         rollout_losses=tables.describe_rollout_losses(rollouts),
         speed=tables.render_speed(figures),
         speed_source=describe_runs(published, (benchmark.name for benchmark in registry.SPEED)),
-        pools=describe_pools(published),
         machines=describe_machines(published),
         calibration=tables.render_calibration(figures["calibration"]),
         calibration_source=describe_runs(published, ["calibration"]),

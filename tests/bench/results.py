@@ -90,7 +90,6 @@ def run_and_save(benchmark: Benchmark, size: BenchSize, directory: Path) -> dict
         "commit": get_revision(),
         "machine": describe_machine(),
         "traces": generator.VERSION,
-        "node_pools": True,
         "size": size._asdict(),
     }
     raw = benchmark.run(size)

@@ -185,13 +185,6 @@ def test_the_page_says_if_the_traces_have_changed(saved: dict, age: int) -> None
     assert ("traces have changed" in page.render_results(saved)[page.PAGE]) == bool(age)
 
 
-def test_the_page_says_which_figures_were_measured_with_provisioners() -> None:
-    current = {"planning": {"node_pools": True}}
-
-    assert "Provisioners" not in page.describe_pools(current)
-    assert '`BENCH="record"` ran' in page.describe_pools(current | {"record": {}})
-
-
 def test_each_measure_is_compared_with_the_better_policy(saved: dict) -> None:
     for seed in saved[trace_head_to_head.NAME]["raw"]["seeds"].values():
         seed["Balanced"] = make_totals(11, 100)
