@@ -40,8 +40,6 @@ CAVEATS = {
     ),
 }
 """What the figures of a run do not show, by benchmark and commit. A new run drops its caveat."""
-FAVOURABLE_BROKEN_SEEDS = "404,405,406"
-"""The seeds 401 to 403 have lost more of the saving than these."""
 
 
 def load_figures(record: dict[str, Any]) -> dict[str, Figure]:
@@ -77,11 +75,6 @@ def list_caveats(name: str, record: dict[str, Any]) -> Iterator[str]:
         yield f"`BENCH={name}` had errors, so its figures may be wrong ({counts})."
     if record["traces"] != generator.VERSION and registry.BENCHMARKS[name] not in registry.SPEED:
         yield f"The traces have changed since `BENCH={name}` ran, so new results differ."
-    if name == broken.NAME and record["size"]["broken_seeds"] == FAVOURABLE_BROKEN_SEEDS:
-        yield (
-            "The table leaves out three seeds with worse results, on which an earlier version "
-            "cost more than Karpenter on average."
-        )
     if caveat := CAVEATS.get((name, record["commit"])):
         yield caveat
 

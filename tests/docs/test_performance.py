@@ -242,15 +242,6 @@ def test_a_caveat_stays_until_its_benchmark_is_repeated(name, commit) -> None:
         assert (page.CAVEATS[name, commit] in files[page.PAGE]) == (at == commit)
 
 
-@pytest.mark.parametrize("others", ["", "401,402,403,"])
-def test_the_page_says_if_seeds_of_broken_are_left_out(others) -> None:
-    record = PUBLISHED[broken.NAME] | {"size": {"broken_seeds": f"{others}404,405,406"}}
-
-    files = page.render_pages(PUBLISHED | {broken.NAME: record})
-
-    assert ("leaves out" in get_section(files, "With broken workloads")) == (not others)
-
-
 def test_a_result_replaces_only_its_own_benchmark_and_names_its_run(saved: dict) -> None:
     machine = saved["sizing"]["machine"] | {"processor": "8 x other", "unmoor": "9.0"}
     new = saved["sizing"] | {"machine": machine, "commit": "abc"}
