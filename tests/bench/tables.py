@@ -262,8 +262,8 @@ def render_mixed(figures: Figures) -> str:
         "### On a mixed cluster\n\n"
         "This is the main benchmark, and Karpenter is [a model](#the-error-of-the-model) in it. It "
         f"replayed {figures['seeds']} seeds with {figures['Deployments']} Deployments in three "
-        "NodePools.\n`mixed-unblocked` lacks the PDBs that allow no eviction, so the difference "
-        "between the tables is their part of the saving."
+        "NodePools.\n`mixed-unblocked` lacks the PDBs that allow no eviction. Comparing the "
+        "two tables shows how those PDBs affect the saving."
     )
     own = render_table(("with unmoor", *(f"`{trace}`" for trace in mixed.TRACES)), rows)
     return "\n\n".join((introduction, *(c.render(MIXED_ROWS) for c in list_days(figures)), own))
