@@ -17,7 +17,7 @@ from pathlib import Path
 from typing import Any
 
 from tests.bench import broken, day, mixed, registry, results, rollout, tables, trace_head_to_head
-from tests.bench.harness import ROOT, Figure
+from tests.bench.harness import ROOT, BenchSize, Figure
 from tests.bench.price_chart import render_chart
 from unmoor.sim.traces import generator
 
@@ -29,9 +29,9 @@ PAGE, DATA, CHART = (
 )
 BEGIN, END = "<!-- `make performance` writes this block. -->", "<!-- End of the block. -->"
 CAVEATS = {
-    (trace_head_to_head.NAME, "61028fdc"): (
-        "The machine was overloaded, and the table uses the benchmark's own counts instead of "
-        "unmoor's daily record."
+    ("calibration", "1dcaa0cf"): (
+        "The model evicted more than real Karpenter in every run, so comparisons with it favour "
+        "unmoor in evictions."
     ),
     (rollout.REAL, "27b2fb00"): (
         "Karpenter ran only with `Balanced`.\n"
@@ -52,10 +52,9 @@ def describe_machines(published: dict[str, Any]) -> str:
     for name, record in published.items():
         machine = "{processor}, {memory}, {system}, {python}".format(**record["machine"])
         machines.setdefault(machine, []).append(f"`BENCH={name}`")
-    return "\n".join(
-        f"{', '.join(names) if len(machines) > 1 else 'All benchmarks'} ran on {machine}."
-        for machine, names in machines.items()
-    )
+    usual = max(machines, key=lambda machine: len(machines[machine]))
+    others = [f"{', '.join(names)} ran on {m}." for m, names in machines.items() if m != usual]
+    return "\n".join((*others, f"All {'other ' if others else ''}benchmarks ran on {usual}."))
 
 
 def replace_block(file: Path, content: str) -> str:
@@ -70,10 +69,20 @@ def describe_errors(record: dict[str, Any]) -> str:
     return "; ".join(f"{f.name}: {f}" for f in load_figures(record).values() if f.is_error)
 
 
+def has_outdated_traces(name: str, record: dict[str, Any]) -> bool:
+    return record["traces"] != generator.VERSION and registry.BENCHMARKS[name] not in registry.SPEED
+
+
+def list_options(name: str, record: dict[str, Any]) -> Iterator[str]:
+    """Yield the options that repeat a run. Those of a benchmark start with a word of its name."""
+    for key, default in BenchSize()._asdict().items():
+        value = record["size"].get(key, default)
+        if value != default and key.partition("_")[0] in name.split("-"):
+            yield f"--{key.replace('_', '-')} {value}"
+
+
 def list_caveats(name: str, record: dict[str, Any]) -> Iterator[str]:
-    if counts := describe_errors(record):
-        yield f"`BENCH={name}` had errors, so its figures may be wrong ({counts})."
-    if record["traces"] != generator.VERSION and registry.BENCHMARKS[name] not in registry.SPEED:
+    if has_outdated_traces(name, record):
         yield f"The traces have changed since `BENCH={name}` ran, so new results differ."
     if caveat := CAVEATS.get((name, record["commit"])):
         yield caveat
@@ -85,7 +94,7 @@ def describe_runs(published: dict[str, Any], names: Iterable[str]) -> str:
     runs: dict[str, list[str]] = {}
     for name, record in records.items():
         version = f"unmoor {record['machine']['unmoor']} at commit `{record['commit']}`"
-        runs.setdefault(version, []).append(name)
+        runs.setdefault(version, []).extend((name, *list_options(name, record)))
     lines = [f'`make bench BENCH="{" ".join(run)}"` measured {at}.' for at, run in runs.items()]
     lines += [line for name, record in records.items() for line in list_caveats(name, record)]
     return "\n".join(lines)
@@ -129,6 +138,9 @@ def render_pages(published: dict[str, Any]) -> dict[str, str]:
         calibration=tables.render_calibration(figures["calibration"]),
         calibration_source=describe_runs(published, ["calibration"]),
     )
+    # The README has no caveats, so it shows the model's rollouts while the real ones are outdated.
+    if rollout.REAL in published and has_outdated_traces(rollout.REAL, published[rollout.REAL]):
+        del figures[rollout.REAL]
     blocks = {
         "README.md": tables.render_headline(figures, real),
         "docs/adopt/install.md": tables.render_sizing(figures["sizing"]),

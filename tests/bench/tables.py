@@ -254,19 +254,18 @@ def render_calibration(figures: Figures) -> str:
 
 def render_mixed(figures: Figures) -> str:
     """Return the section on the main benchmark."""
-    rows = (
-        (label, *(figures[f"{trace}: {label}"] for trace in mixed.TRACES))
-        for label in (mixed.CANCELLED, mixed.LOST_SEEDS)
-    )
-    introduction = (
+    main, unblocked = list_days(figures, mixed.TRACES)
+    spend, evictions = map(unblocked.format_change, COST_HEADLINES[mixed.NAME])
+    return (
         "### On a mixed cluster\n\n"
         "This is the main benchmark, and Karpenter is [a model](#the-error-of-the-model) in it. It "
         f"replayed {figures['seeds']} seeds with {figures['Deployments']} Deployments in three "
-        "NodePools.\n`mixed-unblocked` lacks the PDBs that allow no eviction. Comparing the "
-        "two tables shows how those PDBs affect the saving."
+        "NodePools.\n\n"
+        f"{main.render(MIXED_ROWS)}\n\n"
+        f"unmoor cancelled {figures[f'{mixed.NAME}: {mixed.CANCELLED}']} of its commands. "
+        "Without the PDBs that allow no eviction, the difference after the first hour is "
+        f"{spend} in spend and {evictions} in evictions."
     )
-    own = render_table(("with unmoor", *(f"`{trace}`" for trace in mixed.TRACES)), rows)
-    return "\n\n".join((introduction, *(c.render(MIXED_ROWS) for c in list_days(figures)), own))
 
 
 def render_broken(figures: Figures) -> str:

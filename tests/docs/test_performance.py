@@ -254,6 +254,18 @@ def test_a_result_replaces_only_its_own_benchmark_and_names_its_run(saved: dict)
     assert json.loads(files[page.DATA])["day"] == PUBLISHED["day"]
 
 
+def test_the_command_of_a_result_has_its_own_changed_options(saved: dict) -> None:
+    size = BenchSize(trace_minutes=30, day_hours=24.0)._asdict()
+    for record in saved.values():
+        record["size"] = size
+
+    text = page.render_results(saved)[page.PAGE]
+
+    assert 'BENCH="head-to-head-trace --trace-minutes 30"' in text
+    assert 'BENCH="day --day-hours 24.0"' in text
+    assert 'BENCH="sizing"' in text
+
+
 @pytest.mark.parametrize(("spent", "outcome"), [(92, "-2.0 points"), (95, "-5.0 points")])
 def test_the_page_says_what_broken_workloads_cost(saved, spent, outcome) -> None:
     def pair(unmoor_usd):
@@ -295,6 +307,8 @@ def test_the_readme_prefers_a_real_rollout_and_has_a_column_for_each_policy(save
     assert figures["good, unmoor: a node waits for evictions"].value == 7
     seeds["1"]["Balanced"]["driftedNodesAfter"] = 1
     assert "| 650 s | 3,000 s | 900 s |" in page.render_results(saved)["README.md"]
+    saved[rollout.REAL]["traces"] = generator.VERSION - 1
+    assert "| 650 s | 600 s | 700 s |" in page.render_results(saved)["README.md"]
 
 
 @pytest.mark.slow
@@ -398,7 +412,7 @@ def test_mixed_reports_the_first_hour_apart_and_the_cancelled_commands(saved, tm
     assert text.index("# On a mixed cluster") < text.index("# On a real control plane")
     assert "| spend in the first hour | 10 USD | 10 USD | 10 USD | +0.0 %" in text
     assert "| spend after the first hour | 20 USD | 30 USD | 18 USD | -10.0 %" in text
-    assert "| commands that were cancelled | 12.5 % | 0 % |" in text
+    assert "unmoor cancelled 12.5 % of its commands." in text
     assert "| spend after the first hour | 20 USD | 30 USD | 18 USD |" in files["README.md"]
 
 
