@@ -112,6 +112,14 @@ def test_a_tenth_fewer_is_not_called_about_the_same():
     assert "about the same in every measure" not in text
 
 
+@pytest.mark.parametrize(("ours", "winner"), [(58, "unmoor"), (59, "tie"), (121, "karpenter")])
+def test_the_models_excess_of_evictions_puts_only_a_lead_of_unmoor_in_doubt(ours, winner):
+    measures, _ = compare(build_report((100,)), build_report((ours,)))
+
+    evictions = measures["evictions"]
+    assert (evictions.winner, evictions.is_uncertain) == (winner, winner == "tie")
+
+
 def test_the_cleanup_names_the_policy_that_it_is_compared_with():
     snapshot = load_snapshot(node_pool(), *member("a"))
     own, balanced, unmoor = (build_report((count, *NO_EVICTIONS)) for count in (41, 20, 29))

@@ -16,17 +16,21 @@ class Tolerance(NamedTuple):
     """A difference up to ``share`` or ``amount`` is within the error of the model.
 
     It is also too small to matter if it is at most ``small_share`` or ``amount``.
+    The model's figure may also exceed real Karpenter's by the share ``excess``. That puts a lead of
+    unmoor in doubt, but never one of Karpenter.
     """
 
     share: float
     amount: float = 0.0
     small_share: float = 0.05
+    excess: float = 0.0
 
     def covers(self, own: float, other: float) -> bool:
-        return abs(own - other) <= max(self.share * other, self.amount)
+        is_close = abs(own - other) <= max(self.share * other, self.amount)
+        return is_close or own <= other <= own * (1 + self.excess)
 
     def is_small(self, own: float, other: float) -> bool:
-        return self._replace(share=min(self.share, self.small_share)).covers(own, other)
+        return Tolerance(min(self.share, self.small_share), self.amount).covers(own, other)
 
 
 # The shares are the larger errors of `make bench BENCH=calibration` with 30 and 60 Deployments,
@@ -34,6 +38,7 @@ class Tolerance(NamedTuple):
 _COST = Tolerance(0.02, small_share=0.01)
 _PRICE = Tolerance(0.06, small_share=0.01)
 _COUNT = Tolerance(0.2, 2)
+_EVICTIONS = _COUNT._replace(excess=0.7)
 _DOWNTIME = Tolerance(0.6, 10)
 _SHARE = Tolerance(0, 0.03)
 _MEASURES = {
@@ -42,8 +47,8 @@ _MEASURES = {
     "spentAfterCleanup": ("spend after the cleanup", "USD", _COST),
     "pricePerHourAfter": ("final price", "USD/h", _PRICE),
     "nodeHours": ("node hours", "", _COST),
-    "evictions": ("evictions", "", _COUNT),
-    "evictionsAfterCleanup": ("evictions after the cleanup", "", _COUNT),
+    "evictions": ("evictions", "", _EVICTIONS),
+    "evictionsAfterCleanup": ("evictions after the cleanup", "", _EVICTIONS),
     "singleReplicaDowntimeSeconds": ("single-replica downtime", "s", _DOWNTIME),
     "multiReplicaDowntimeSeconds": ("multi-replica downtime", "s", _DOWNTIME),
     "launchedNodes": ("nodes launched", "", _COUNT),
