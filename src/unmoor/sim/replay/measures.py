@@ -16,8 +16,8 @@ class Tolerance(NamedTuple):
     """A difference up to ``share`` or ``amount`` is within the error of the model.
 
     It is also too small to matter if it is at most ``small_share`` or ``amount``.
-    The model's figure may also exceed real Karpenter's by the share ``excess``. That puts a lead of
-    unmoor in doubt, but never one of Karpenter.
+    The model's figure may also exceed real Karpenter's by the share ``excess``. That matters only
+    when unmoor's figure is the lower one.
     """
 
     share: float
