@@ -112,8 +112,10 @@ def test_a_tenth_fewer_is_not_called_about_the_same():
     assert "about the same in every measure" not in text
 
 
-@pytest.mark.parametrize(("ours", "winner"), [(58, "unmoor"), (59, "tie"), (121, "karpenter")])
-def test_the_models_excess_of_evictions_puts_only_a_lead_of_unmoor_in_doubt(ours, winner):
+@pytest.mark.parametrize(
+    ("ours", "winner"), [(57, "unmoor"), (58, "tie"), (97, "tie"), (121, "karpenter")]
+)
+def test_evictions_allow_for_the_excess_of_the_model(ours, winner):
     measures, _ = compare(build_report((100,)), build_report((ours,)))
 
     evictions = measures["evictions"]
@@ -152,6 +154,13 @@ def build_rollout(*, count, is_finished):
     stats = RolloutStats(**dict.fromkeys(RolloutStats.__struct_fields__, 0) | figures)
     scenario = ReplayScenario(mode="beside", rollout="bad")
     return replace(build_report((count,)), scenario=scenario, rollout=stats)
+
+
+@pytest.mark.parametrize(("ours", "winner"), [(75, "unmoor"), (97, "tie")])
+def test_the_model_has_no_excess_of_evictions_in_a_rollout(ours, winner):
+    measures, _ = compare(*(build_rollout(count=n, is_finished=True) for n in (100, ours)))
+
+    assert (measures["evictions"].winner, measures["evictions"].is_uncertain) == (winner, False)
 
 
 @pytest.mark.parametrize("better", ["karpenter", "unmoor"])

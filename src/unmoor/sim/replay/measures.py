@@ -16,8 +16,8 @@ class Tolerance(NamedTuple):
     """A difference up to ``share`` or ``amount`` is within the error of the model.
 
     It is also too small to matter if it is at most ``small_share`` or ``amount``.
-    The model's figure may also exceed real Karpenter's by the share ``excess``. That matters only
-    when unmoor's figure is the lower one.
+    The model's figure may exceed real Karpenter's by the share ``excess``, so unmoor wins only if
+    the model's figure exceeds its own by more than that.
     """
 
     share: float
@@ -33,12 +33,14 @@ class Tolerance(NamedTuple):
         return Tolerance(min(self.share, self.small_share), self.amount).covers(own, other)
 
 
-# The shares are the larger errors of `make bench BENCH=calibration` with 30 and 60 Deployments,
-# rounded. The amounts keep one pod or one node from deciding the result in a small cluster.
+# The tolerances cover the errors that `make bench BENCH=calibration` measures, which leaves out
+# launches and pending pods. The amounts keep one pod or one node from deciding the result in a
+# small cluster.
 _COST = Tolerance(0.02, small_share=0.01)
 _PRICE = Tolerance(0.06, small_share=0.01)
 _COUNT = Tolerance(0.2, 2)
-_EVICTIONS = _COUNT._replace(excess=0.7)
+_EVICTIONS = _COUNT._replace(small_share=0, excess=0.75)
+"""Evicting about as many pods as the model can mean evicting far more than real Karpenter."""
 _DOWNTIME = Tolerance(0.6, 10)
 _SHARE = Tolerance(0, 0.03)
 _MEASURES = {
@@ -64,7 +66,9 @@ _OUTAGES = {
     **{key: measure for key, measure in _MEASURES.items() if measure[2] is _DOWNTIME},
 }
 _MOVES = {
-    **{key: _MEASURES[key] for key in ("evictions", "launchedNodes")},
+    # In `make bench BENCH=rollout`, the model evicts about as many pods as real Karpenter.
+    "evictions": ("evictions", "", _COUNT),
+    "launchedNodes": _MEASURES["launchedNodes"],
     "driftedNodesAfter": ("nodes left drifted", "", Tolerance(0)),
 }
 _ROLLOUT_MEASURES = {
