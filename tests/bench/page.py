@@ -30,13 +30,12 @@ PAGE, DATA, CHART = (
 BEGIN, END = "<!-- `make performance` writes this block. -->", "<!-- End of the block. -->"
 CAVEATS = {
     ("calibration", "1dcaa0cf"): (
-        "The model evicted more than real Karpenter in every run, so comparisons with it favour "
-        "unmoor in evictions."
+        "The model caused more evictions and downtime than real Karpenter, so comparisons with it "
+        "favour unmoor in both."
     ),
-    (rollout.REAL, "27b2fb00"): (
-        "Karpenter ran only with `Balanced`.\n"
-        "That version drained workloads without a PDB faster than today's does.\n"
-        "The runs shared two busy cores, which delayed both controllers."
+    (rollout.REAL, "1dcaa0cf"): (
+        "The two real cases of each seed ran at the same time. On the largest seed, they kept both "
+        "cores busy for 13 minutes, which may have delayed every controller."
     ),
 }
 """What the figures of a run do not show, by benchmark and commit. A new run drops its caveat."""
@@ -69,20 +68,17 @@ def describe_errors(record: dict[str, Any]) -> str:
     return "; ".join(f"{f.name}: {f}" for f in load_figures(record).values() if f.is_error)
 
 
-def has_outdated_traces(name: str, record: dict[str, Any]) -> bool:
-    return record["traces"] != generator.VERSION and registry.BENCHMARKS[name] not in registry.SPEED
-
-
 def list_options(name: str, record: dict[str, Any]) -> Iterator[str]:
-    """Yield the options that repeat a run. Those of a benchmark start with a word of its name."""
+    """Yield the options that repeat a run. Most start with a word of their benchmark's name."""
+    prefixes = {"head-to-head": ["real"], rollout.REAL: ["rollout"]}.get(name, name.split("-"))
     for key, default in BenchSize()._asdict().items():
         value = record["size"].get(key, default)
-        if value != default and key.partition("_")[0] in name.split("-"):
+        if value != default and key.partition("_")[0] in prefixes:
             yield f"--{key.replace('_', '-')} {value}"
 
 
 def list_caveats(name: str, record: dict[str, Any]) -> Iterator[str]:
-    if has_outdated_traces(name, record):
+    if record["traces"] != generator.VERSION and registry.BENCHMARKS[name] not in registry.SPEED:
         yield f"The traces have changed since `BENCH={name}` ran, so new results differ."
     if caveat := CAVEATS.get((name, record["commit"])):
         yield caveat
@@ -91,11 +87,15 @@ def list_caveats(name: str, record: dict[str, Any]) -> Iterator[str]:
 def describe_runs(published: dict[str, Any], names: Iterable[str]) -> str:
     """Return the command, the version and the caveats of those benchmarks that have results."""
     records = {name: published[name] for name in names if name in published}
-    runs: dict[str, list[str]] = {}
+    # An option applies to every benchmark of its command, so other options need another command.
+    runs: dict[tuple[str, ...], list[str]] = {}
     for name, record in records.items():
         version = f"unmoor {record['machine']['unmoor']} at commit `{record['commit']}`"
-        runs.setdefault(version, []).extend((name, *list_options(name, record)))
-    lines = [f'`make bench BENCH="{" ".join(run)}"` measured {at}.' for at, run in runs.items()]
+        runs.setdefault((version, *list_options(name, record)), []).append(name)
+    lines = [
+        f'`make bench BENCH="{" ".join((*benchmarks, *options))}"` measured {version}.'
+        for (version, *options), benchmarks in runs.items()
+    ]
     lines += [line for name, record in records.items() for line in list_caveats(name, record)]
     return "\n".join(lines)
 
@@ -138,9 +138,6 @@ def render_pages(published: dict[str, Any]) -> dict[str, str]:
         calibration=tables.render_calibration(figures["calibration"]),
         calibration_source=describe_runs(published, ["calibration"]),
     )
-    # The README has no caveats, so it shows the model's rollouts while the real ones are outdated.
-    if rollout.REAL in published and has_outdated_traces(rollout.REAL, published[rollout.REAL]):
-        del figures[rollout.REAL]
     blocks = {
         "README.md": tables.render_headline(figures, real),
         "docs/adopt/install.md": tables.render_sizing(figures["sizing"]),

@@ -263,7 +263,7 @@ def render_mixed(figures: Figures) -> str:
         "NodePools.\n\n"
         f"{main.render(MIXED_ROWS)}\n\n"
         f"unmoor cancelled {figures[f'{mixed.NAME}: {mixed.CANCELLED}']} of its commands. "
-        "Without the PDBs that allow no eviction, the difference after the first hour is "
+        "Five PDBs allow no eviction. Without them, the difference after the first hour is "
         f"{spend} in spend and {evictions} in evictions."
     )
 

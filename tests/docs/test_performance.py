@@ -264,6 +264,10 @@ def test_the_command_of_a_result_has_its_own_changed_options(saved: dict) -> Non
     assert 'BENCH="head-to-head-trace --trace-minutes 30"' in text
     assert 'BENCH="day --day-hours 24.0"' in text
     assert 'BENCH="sizing"' in text
+    static = {"size": size | {"real_nodes": 7}}
+    assert list(page.list_options("head-to-head", static)) == ["--real-nodes 7"]
+    assert list(page.list_options(rollout.REAL, static)) == []
+    assert 'BENCH="day --day-hours 24.0"' in page.describe_runs(saved, ["sizing", "day"])
 
 
 @pytest.mark.parametrize(("spent", "outcome"), [(92, "-2.0 points"), (95, "-5.0 points")])
@@ -307,8 +311,6 @@ def test_the_readme_prefers_a_real_rollout_and_has_a_column_for_each_policy(save
     assert figures["good, unmoor: a node waits for evictions"].value == 7
     seeds["1"]["Balanced"]["driftedNodesAfter"] = 1
     assert "| 650 s | 3,000 s | 900 s |" in page.render_results(saved)["README.md"]
-    saved[rollout.REAL]["traces"] = generator.VERSION - 1
-    assert "| 650 s | 600 s | 700 s |" in page.render_results(saved)["README.md"]
 
 
 @pytest.mark.slow
