@@ -30,12 +30,12 @@ PAGE, DATA, CHART = (
 BEGIN, END = "<!-- `make performance` writes this block. -->", "<!-- End of the block. -->"
 CAVEATS = {
     ("calibration", "1dcaa0cf"): (
-        "The model caused more evictions and downtime than real Karpenter, so comparisons with it "
-        "favour unmoor in both."
+        "The model caused more evictions and downtime than real Karpenter, which favours unmoor "
+        "in simulated consolidation."
     ),
     (rollout.REAL, "1dcaa0cf"): (
-        "The two real cases of each seed ran at the same time. On the largest seed, they kept both "
-        "cores busy for 13 minutes, which may have delayed every controller."
+        "The two real cases of each seed ran at the same time. With the largest cluster, they kept "
+        "both cores busy for 13 minutes, which may have delayed every controller."
     ),
 }
 """What the figures of a run do not show, by benchmark and commit. A new run drops its caveat."""
@@ -87,7 +87,7 @@ def list_caveats(name: str, record: dict[str, Any]) -> Iterator[str]:
 def describe_runs(published: dict[str, Any], names: Iterable[str]) -> str:
     """Return the command, the version and the caveats of those benchmarks that have results."""
     records = {name: published[name] for name in names if name in published}
-    # An option applies to every benchmark of its command, so other options need another command.
+    # An option applies to every benchmark of its command, so each set of options has its own.
     runs: dict[tuple[str, ...], list[str]] = {}
     for name, record in records.items():
         version = f"unmoor {record['machine']['unmoor']} at commit `{record['commit']}`"

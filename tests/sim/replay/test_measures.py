@@ -113,7 +113,7 @@ def test_a_tenth_fewer_is_not_called_about_the_same():
 
 
 @pytest.mark.parametrize(
-    ("ours", "winner"), [(57, "unmoor"), (58, "tie"), (97, "tie"), (121, "karpenter")]
+    ("ours", "winner"), [(57, "unmoor"), (58, "tie"), (97, "tie"), (103, "karpenter")]
 )
 def test_evictions_allow_for_the_excess_of_the_model(ours, winner):
     measures, _ = compare(build_report((100,)), build_report((ours,)))

@@ -39,8 +39,8 @@ class Tolerance(NamedTuple):
 _COST = Tolerance(0.02, small_share=0.01)
 _PRICE = Tolerance(0.06, small_share=0.01)
 _COUNT = Tolerance(0.2, 2)
-_EVICTIONS = _COUNT._replace(small_share=0, excess=0.75)
-"""Evicting about as many pods as the model can mean evicting far more than real Karpenter."""
+_EVICTIONS = Tolerance(0, _COUNT.amount, excess=0.75)
+"""The model evicts more than real Karpenter, so its error cannot explain a loss of unmoor."""
 _DOWNTIME = Tolerance(0.6, 10)
 _SHARE = Tolerance(0, 0.03)
 _MEASURES = {
