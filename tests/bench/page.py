@@ -87,7 +87,7 @@ def list_caveats(name: str, record: dict[str, Any]) -> Iterator[str]:
 def describe_runs(published: dict[str, Any], names: Iterable[str]) -> str:
     """Return the command, the version and the caveats of those benchmarks that have results."""
     records = {name: published[name] for name in names if name in published}
-    # An option applies to every benchmark of its command, so each set of options has its own.
+    # An option applies to the whole command, so only benchmarks with the same options share one.
     runs: dict[tuple[str, ...], list[str]] = {}
     for name, record in records.items():
         version = f"unmoor {record['machine']['unmoor']} at commit `{record['commit']}`"

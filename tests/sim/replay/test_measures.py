@@ -157,7 +157,7 @@ def build_rollout(*, count, is_finished):
 
 
 @pytest.mark.parametrize(("ours", "winner"), [(75, "unmoor"), (97, "tie")])
-def test_the_model_has_no_excess_of_evictions_in_a_rollout(ours, winner):
+def test_evictions_in_a_rollout_have_the_usual_tolerance(ours, winner):
     measures, _ = compare(*(build_rollout(count=n, is_finished=True) for n in (100, ours)))
 
     assert (measures["evictions"].winner, measures["evictions"].is_uncertain) == (winner, False)

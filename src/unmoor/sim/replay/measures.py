@@ -17,7 +17,7 @@ class Tolerance(NamedTuple):
 
     It is also too small to matter if it is at most ``small_share`` or ``amount``.
     The model's figure may exceed real Karpenter's by the share ``excess``, so unmoor wins only if
-    the model's figure exceeds its own by more than that.
+    the model's figure exceeds unmoor's by more than that share.
     """
 
     share: float
@@ -34,13 +34,13 @@ class Tolerance(NamedTuple):
 
 
 # The tolerances cover the errors that `make bench BENCH=calibration` measures, which leaves out
-# launches and pending pods. The amounts keep one pod or one node from deciding the result in a
-# small cluster.
+# node hours, launches and pending pods. The amounts keep one pod or one node from deciding the
+# result in a small cluster.
 _COST = Tolerance(0.02, small_share=0.01)
 _PRICE = Tolerance(0.06, small_share=0.01)
 _COUNT = Tolerance(0.2, 2)
 _EVICTIONS = Tolerance(0, _COUNT.amount, excess=0.75)
-"""The model evicts more than real Karpenter, so its error cannot explain a loss of unmoor."""
+"""The model evicts more than real Karpenter, so unmoor loses if it evicts even more."""
 _DOWNTIME = Tolerance(0.6, 10)
 _SHARE = Tolerance(0, 0.03)
 _MEASURES = {
