@@ -10,6 +10,7 @@ from tests.support.app.kubectl_dumps import encode_list
 from tests.support.app.node_group_dumps import pod
 from tests.support.app.v1_dumps import member, node_pool
 from unmoor.app.cli import main
+from unmoor.model import names
 
 POOL = node_pool(disruption={"consolidationPolicy": "WhenEmpty", "consolidateAfter": "0s"})
 CLUSTER = (POOL, *member("a"), *member("b"), pod("web-0", "a", "6"), pod("db-0", "b", "6"))
@@ -70,3 +71,34 @@ def test_a_cluster_without_a_pool_to_change_is_refused(flags):
     assert result.exit_code == 1
     assert "remove --rollout" in result.stderr
     assert "Traceback" not in result.stderr
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("target_type", "is_down"), [("instance", False), ("ip", True)])
+def test_a_dump_keeps_whether_a_load_balancer_reaches_an_excluded_node(target_type, is_down):
+    """With node targets, the workload is cut off from the start, so the drain costs it nothing."""
+    key = "service.beta.kubernetes.io/aws-load-balancer-nlb-target-type"
+    web = pod("web-0", "a", "6")
+    web["metadata"]["labels"] = {"app": "web"}
+    metadata = {"name": "web", "namespace": web["metadata"]["namespace"]}
+    service = {
+        "apiVersion": "v1",
+        "kind": "Service",
+        "metadata": metadata | {"annotations": {key: target_type}},
+        "spec": {
+            "type": "LoadBalancer",
+            "externalTrafficPolicy": "Local",
+            "selector": {"app": "web"},
+        },
+    }
+    items = [POOL, *member("a"), web, service]
+    [node] = (item for item in items if item["kind"] == "Node")
+    node["metadata"]["labels"] = node["metadata"]["labels"] | {
+        names.EXCLUDE_FROM_LOAD_BALANCERS: "true"
+    }
+    dump = CliRunner().invoke(main, ["dump", "--from=-", "--anonymize"], input=encode_list(*items))
+
+    args = ["sim", "replay", "--from=-", "--rollout=good", "-ojson"]
+    report = json.loads(CliRunner().invoke(main, args, input=dump.stdout).stdout)
+
+    assert report["rollout"]["workloadsDown"] == is_down

@@ -1,4 +1,4 @@
-"""The meter tells nodes that evictions made necessary from nodes for new demand."""
+"""The meter measures outages, and the nodes that evictions made necessary."""
 
 from types import SimpleNamespace
 
@@ -8,6 +8,8 @@ import pytest
 from tests.support import builders
 from unmoor.model import kinds, names
 from unmoor.model.core.meta import Condition
+from unmoor.model.core.network import Service
+from unmoor.model.core.node import Node
 from unmoor.model.core.workload import ReplicaSet, StatefulSet
 from unmoor.runtime.cache.store import Store
 from unmoor.sim.replay.workload_meter import WorkloadMeter
@@ -107,3 +109,89 @@ def test_the_majorities_of_stateful_sets_are_also_counted_alone(replicas, lost, 
         put(number, version="2")
 
     assert len(meter.lost_quorum) == len(meter.lost_majority) == count
+
+
+EXCLUSIONS = {
+    "label": {"labels": {names.EXCLUDE_FROM_LOAD_BALANCERS: ""}},
+    "taint": {"taints": [{"key": names.TO_BE_DELETED, "effect": "NoSchedule"}]},
+}
+
+
+class Ingress:
+    """A workload behind a load balancer, with a ready pod on each of these nodes."""
+
+    def __init__(self, nodes, metadata=(), **spec):
+        self.store = Store()
+        self.now_s = 0
+        self.version = 0
+        for name in nodes:
+            self.put_node(name)
+            self.put_pod(name)
+        defaults = {"type": "LoadBalancer", "externalTrafficPolicy": "Local"}
+        body = {
+            "metadata": {"name": "web", "namespace": web_pod("web").namespace, **dict(metadata)},
+            "spec": defaults | {"selector": {"app": "web"}} | spec,
+        }
+        clock = SimpleNamespace(now=lambda: SimpleNamespace(mono=self.now_s))
+        self.meter = WorkloadMeter(self.store, clock, [msgspec.convert(body, Service)])
+
+    def put_node(self, name, labels=(), taints=()):
+        self.version += 1
+        metadata = {"name": name, "labels": dict(labels), "resourceVersion": str(self.version)}
+        body = {"metadata": metadata, "spec": {"taints": taints}}
+        self.store.put(kinds.NODES, msgspec.convert(body, Node))
+
+    def put_pod(self, node, ready="True"):
+        self.version += 1
+        condition = Condition(type="Ready", status=ready)
+        pod = web_pod(f"web-{node}", node, condition, version=str(self.version))
+        self.store.put(kinds.PODS, builders.replace_fields(pod, metadata__labels={"app": "web"}))
+
+
+@pytest.mark.parametrize("exclusion", EXCLUSIONS)
+def test_a_workload_is_down_while_load_balancers_leave_out_all_its_nodes(exclusion):
+    ingress = Ingress("ab")
+    ingress.put_node("a", **EXCLUSIONS[exclusion])
+    ingress.now_s += 10
+    ingress.put_node("b", **EXCLUSIONS[exclusion])
+    ingress.now_s += 20
+    ingress.put_node("a")
+    ingress.now_s += 40
+
+    assert ingress.meter.get_downtime() == (0, 20, 1)
+
+
+def test_the_time_outside_and_the_restart_of_the_pod_add_up():
+    ingress = Ingress("a")
+    ingress.put_node("a", **EXCLUSIONS["label"])
+    ingress.now_s += 180
+    ingress.put_pod("a", ready="False")
+    ingress.now_s += 14
+    ingress.put_node("b")
+    ingress.put_pod("b")
+    ingress.now_s += 40
+
+    assert ingress.meter.get_downtime() == (180 + 14, 0, 0)
+
+
+IP_TARGETS = {"service.beta.kubernetes.io/aws-load-balancer-nlb-target-type": "ip"}
+
+
+@pytest.mark.parametrize(
+    "service",
+    [
+        {"externalTrafficPolicy": "Cluster"},
+        {"type": "ClusterIP"},
+        {"selector": {"app": "other"}},
+        {"selector": {}},
+        {"metadata": {"namespace": "other"}},
+        {"metadata": {"annotations": IP_TARGETS}},
+    ],
+    ids=str,
+)
+def test_other_services_do_not_depend_on_the_node_of_the_pod(service):
+    ingress = Ingress("a", **service)
+
+    ingress.put_node("a", **EXCLUSIONS["label"])
+
+    assert not ingress.meter.list_down()

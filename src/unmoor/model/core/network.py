@@ -7,6 +7,13 @@ import msgspec
 from unmoor.model.core.label_selector import LabelSelector
 from unmoor.model.core.meta import Object, Struct
 
+IP_TARGET_ANNOTATIONS = {
+    "service.beta.kubernetes.io/aws-load-balancer-nlb-target-type": "ip",
+    "service.beta.kubernetes.io/aws-load-balancer-type": "nlb-ip",
+    "alb.ingress.kubernetes.io/target-type": "ip",
+}
+"""With any of these, a Service's load balancer sends its traffic directly to the pods."""
+
 
 class ServiceSpec(Struct):
     """API reference: v1.ServiceSpec."""

@@ -31,6 +31,7 @@ from unmoor.model.config.parsers import parse_names
 from unmoor.model.core.admission import POD_RESOURCES
 from unmoor.model.core.devices import Device
 from unmoor.model.core.meta import JSON, ObjectMeta
+from unmoor.model.core.network import IP_TARGET_ANNOTATIONS
 from unmoor.model.core.node import Node
 from unmoor.model.core.pod_spec import (
     CDI_DIRECTORY,
@@ -239,6 +240,7 @@ _SYSTEM_KEY = re.compile(
     r"(not-ready|unreachable|unschedulable|out-of-service|network-unavailable|\w+-pressure)"
 )
 _VERBATIM_ANNOTATIONS = {
+    *IP_TARGET_ANNOTATIONS,
     names.ADOPTED,
     names.STATUS_CHECK_FAILED,
     names.WAITING_SINCE,

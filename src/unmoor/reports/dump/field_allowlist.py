@@ -15,6 +15,7 @@ from msgspec import inspect
 from unmoor.model import names, usage_record
 from unmoor.model.config import settings
 from unmoor.model.core.meta import JSON, Object
+from unmoor.model.core.network import IP_TARGET_ANNOTATIONS
 from unmoor.model.core.storage import PersistentVolumeClaim
 from unmoor.model.core.workload import TemplateMeta
 from unmoor.model.karpenter.node_template import AWSNodeTemplateSpec
@@ -34,6 +35,7 @@ ANNOTATION_PREFIXES = (
     "cluster-autoscaler.kubernetes.io/",
     "deployment.kubernetes.io/",
     *names.DESIRED_REPLICAS,
+    *IP_TARGET_ANNOTATIONS,
     names.JOB_INDEX_FAILURES,
     names.VOLCANO_GROUP,
     names.VOLCANO_MIN_MEMBER,

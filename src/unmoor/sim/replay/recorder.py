@@ -42,7 +42,8 @@ class ReplayRecorder:
 
     def __init__(self, env: Restored, overrides: Mapping[str, str]) -> None:
         self._env, self._costs = env, CostTracker()
-        self._meter = WorkloadMeter(env.ctx.store, env.clock)
+        services = env.survey.store.sorted(kinds.SERVICES)
+        self._meter = WorkloadMeter(env.ctx.store, env.clock, services)
         is_trace = isinstance(env, TraceCluster)
         self._origins = self._meter.origins if is_trace else env.successors.origin
         self.watcher = ViolationWatcher(env, self._origins)

@@ -3,17 +3,19 @@
 from __future__ import annotations
 
 from collections import Counter, defaultdict
-from collections.abc import Container
+from collections.abc import Container, Iterable
 from typing import Any, NamedTuple
 
 from unmoor.model import kinds, names
 from unmoor.model.core.meta import find_condition
+from unmoor.model.core.network import Service
 from unmoor.model.core.pod import Pod
 from unmoor.model.karpenter.node_claim import NodeClaim
 from unmoor.policy.pod_moves.workload_health import Workload, get_workload
 from unmoor.runtime.cache.store import Store
 from unmoor.runtime.ports import Clock
 from unmoor.sim.controller import Key
+from unmoor.sim.replay.load_balancers import LoadBalancers, is_excluded
 
 REPLACEMENT_WINDOW_S = 30.0
 """A pod that its controller creates this soon after an eviction replaces the evicted pod."""
@@ -21,7 +23,7 @@ MIN_QUORUM_REPLICAS = 3
 
 
 class Downtime(NamedTuple):
-    """Seconds without a ready pod, summed over workloads, and the multi-replica ones affected."""
+    """The seconds of all outages, and the number of multi-replica workloads that had one."""
 
     single_replica_s: float
     multi_replica_s: float
@@ -31,12 +33,14 @@ class Downtime(NamedTuple):
 class WorkloadMeter:
     """Follows evictions, replacement pods and outages. DaemonSet and static pods do not count.
 
-    The store must have the nodes, NodeClaims, pods and the owners of those pods. A workload that
-    has no ready pod at the start is not down until it has had one.
+    The store must have the nodes, NodeClaims, pods and the owners of those pods. A workload is down
+    while it has no ready pod that the load balancers of ``services`` can reach. If it has none at
+    the start, it is not down until it has had one.
     """
 
-    def __init__(self, store: Store, clock: Clock) -> None:
+    def __init__(self, store: Store, clock: Clock, services: Iterable[Service] = ()) -> None:
         self._store, self._clock = store, clock
+        self._load_balancers = LoadBalancers(services)
         self.evicted: set[str] = set()
         """The UIDs of the pods that the API server marked as evicted."""
         self.origins: dict[Key, Key] = {}
@@ -55,6 +59,8 @@ class WorkloadMeter:
         self._used_nodes = {name for _, name in store.all(kinds.NODES)}
         self._unreplaced: defaultdict[str, list[tuple[float, Key]]] = defaultdict(list)
         self._ready: defaultdict[str, set[str]] = defaultdict(set)
+        self._reachable: defaultdict[str, set[str]] = defaultdict(set)
+        """By workload: the UIDs of the ready pods that clients can reach."""
         self._workloads: dict[str, Workload] = {}
         """The workload of each ready pod, by UID. A released pod no longer names it."""
         self._released: set[str] = set()
@@ -139,6 +145,10 @@ class WorkloadMeter:
     def _on_change(self, kind: str, old: Any, new: Any) -> None:
         if isinstance(new, NodeClaim) and old is None and self._are_only_moves_waiting():
             self.launched_for_moves.add(new.name)
+        if kind == kinds.NODES.kind and is_excluded(old) != is_excluded(new):
+            for hosted in self._store.pods_on((new or old).name):
+                if workload := self._workloads.get(hosted.uid):
+                    self._track_outage(hosted, get_workload(self._store, hosted) or workload)
         if kind != kinds.PODS.kind or (pod := new or old).is_daemon_or_static:
             return
         if old is not None and new is not None and old.uid != new.uid:
@@ -185,27 +195,45 @@ class WorkloadMeter:
                 self._unreplaced[owner.uid] = recent[1:]
 
     def _track_readiness(self, pod: Pod, *, is_ready: bool) -> None:
-        now_s = self._clock.now().mono
         if is_ready == (pod.uid in self._workloads):
             return
         self._shares = {}
         workload = get_workload(self._store, pod) or self._workloads.get(pod.uid)
-        if is_ready and workload is not None:
-            self._workloads[pod.uid], name = workload, str(workload)
+        if workload is None:
+            return
+        name = str(self._workloads.setdefault(pod.uid, workload))
+        if is_ready:
             self._ready[name].add(pod.uid)
             if len(self._ready[name]) > 1:
                 self._replicated.add(name)
-            if outage := self._down_since.pop(name, None):
-                self._down_s[name, outage[1]] += now_s - outage[0]
-        elif workload is not None:
-            name = str(self._workloads.pop(pod.uid))
+            self._track_outage(pod, workload)
+        else:
             self._ready[name].discard(pod.uid)
-            ready, replicas = len(self._ready[name]), self._count_replicas(workload)
-            if replicas >= MIN_QUORUM_REPLICAS and ready <= replicas / 2:
-                self.lost_majority.add(name)
-                if workload.kind == kinds.STATEFUL_SETS.kind:
-                    self.lost_quorum.add(name)
-            if replicas and not ready:
+            self._track_majority(name, workload)
+            self._track_outage(pod, workload)
+            del self._workloads[pod.uid]
+
+    def _track_majority(self, name: str, workload: Workload) -> None:
+        replicas = self._count_replicas(workload)
+        if replicas >= MIN_QUORUM_REPLICAS and len(self._ready[name]) <= replicas / 2:
+            self.lost_majority.add(name)
+            if workload.kind == kinds.STATEFUL_SETS.kind:
+                self.lost_quorum.add(name)
+
+    def _track_outage(self, pod: Pod, workload: Workload) -> None:
+        """Start or end an outage, after a change to the pod's readiness or to its node."""
+        now_s = self._clock.now().mono
+        name = str(self._workloads[pod.uid])
+        reachable = self._reachable[name]
+        is_cut_off = self._load_balancers.is_cut_off(pod, self._store.node(pod.node_name))
+        if pod.uid in self._ready[name] and not is_cut_off:
+            reachable.add(pod.uid)
+            if name in self._down_since:
+                since_s, is_replicated = self._down_since.pop(name)
+                self._down_s[name, is_replicated] += now_s - since_s
+        elif pod.uid in reachable:
+            reachable.remove(pod.uid)
+            if not reachable and (replicas := self._count_replicas(workload)):
                 self._down_since[name] = (now_s, replicas > 1)
 
     def _count_replicas(self, workload: Workload) -> int:

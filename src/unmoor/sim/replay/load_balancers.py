@@ -1,0 +1,46 @@
+"""Models which ready pods the clients of a load balancer can reach.
+
+With ``externalTrafficPolicy: Local``, a node forwards traffic only to its own pods. A load balancer
+that targets nodes therefore loses the pods of each node that it leaves out.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+
+from unmoor.model import names
+from unmoor.model.core.network import IP_TARGET_ANNOTATIONS, Service
+from unmoor.model.core.node import Node
+from unmoor.model.core.pod import Pod
+
+
+class LoadBalancers:
+    """The load balancers of a fixed set of Services. They follow a node's change at once."""
+
+    def __init__(self, services: Iterable[Service]) -> None:
+        self._services = list(filter(_has_local_node_targets, services))
+
+    def is_cut_off(self, pod: Pod, node: Node | None) -> bool:
+        """Return whether a load balancer needs this node to reach the pod, but leaves it out."""
+        return is_excluded(node) and any(_selects(service, pod) for service in self._services)
+
+
+def is_excluded(node: Node | None) -> bool:
+    """Return whether the service controller of Kubernetes takes the node out of load balancers."""
+    if node is None or node.has_taint(names.TO_BE_DELETED):
+        return True
+    return names.EXCLUDE_FROM_LOAD_BALANCERS in node.metadata.labels
+
+
+def _has_local_node_targets(service: Service) -> bool:
+    """A NodePort counts too, since the load balancer of an Ingress may target it."""
+    has_ip_targets = IP_TARGET_ANNOTATIONS.items() & service.metadata.annotations.items()
+    has_node_ports = service.spec.type in {"LoadBalancer", "NodePort"}
+    return service.spec.external_traffic_policy == "Local" and has_node_ports and not has_ip_targets
+
+
+def _selects(service: Service, pod: Pod) -> bool:
+    selector = service.spec.selector
+    if not selector or service.namespace != pod.namespace:
+        return False
+    return selector.items() <= pod.metadata.labels.items()
