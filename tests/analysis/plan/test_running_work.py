@@ -245,3 +245,31 @@ def test_no_pod_is_planned_onto_a_waiting_node_while_it_admits_a_daemon():
 
     assert found
     assert not any(move["to"] == "a" for command in found for move in command["moves"])
+
+
+def safe_to_evict(body, value="true"):
+    meta = {"annotations": {names.SAFE_TO_EVICT: value}}
+    return merge(body, {"metadata": meta, "status": {"startTime": after(days=-10)}})
+
+
+def test_a_pod_that_its_custom_owner_declares_safe_to_evict_is_no_running_work():
+    items = [pool(), *member("a"), safe_to_evict(step("game", "a")), *SPARE]
+
+    (command,) = commands(items)
+    assert command["nodes"] == ["a"]
+    assert not {"job-fails", "work-lost"} & set(risks(command))
+    assert "eviction-loses-work" not in read_report(items, "check")
+
+
+@pytest.mark.parametrize(
+    "work",
+    [
+        [safe_to_evict(step("s", "a"), "false")],
+        [safe_to_evict(step("s", "a")), settings(runningJobs="wait")],
+        [merge(safe_to_evict(step("s", "a")), {"metadata": {"ownerReferences": None}})],
+        [*map(safe_to_evict, job("a", backoffLimit=0))],
+    ],
+    ids=["false", "setting", "bare", "job"],
+)
+def test_other_pods_with_the_annotation_safe_to_evict_keep_their_node(work):
+    assert removed([pool(), *member("a"), *work, *SPARE]) == []

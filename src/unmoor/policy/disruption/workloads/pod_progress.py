@@ -10,6 +10,7 @@ from collections.abc import Sequence
 from datetime import datetime
 
 from unmoor.engine.pods.replacement import get_owner
+from unmoor.model import kinds, names
 from unmoor.model.core.meta import find_condition
 from unmoor.model.core.node import Node
 from unmoor.model.core.pod import Pod
@@ -48,11 +49,23 @@ def has_work(view: View, pod: Pod, moment: Moment) -> bool:
     return since is None or moment.since_s(since) < IDLE_TIMEOUT_S
 
 
+def is_safe_to_evict(pod: Pod) -> bool:
+    """Return whether the pod's custom owner declares that an eviction loses nothing.
+
+    That is otherwise unknown for such an owner. A Job's own spec shows what an eviction costs.
+    """
+    owner = pod.metadata.controller
+    is_declared = pod.metadata.annotations.get(names.SAFE_TO_EVICT) == names.TRUE
+    return is_declared and owner is not None and owner.qualified_kind not in kinds.KINDS
+
+
 def has_work_to_lose(view: View, pod: Pod, moment: Moment) -> bool:
     """Return whether the pod is working now, and would have to do that work again.
 
     A container that waits for its restart after a crash starts from the beginning anyway.
     """
+    if is_safe_to_evict(pod):
+        return False
     own = _list_own_statuses(view, pod)
     if own and not any(container.state.may_be_running for container in own):
         return False

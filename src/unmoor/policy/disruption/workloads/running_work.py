@@ -8,6 +8,7 @@
 | belongs to a gang, and runs to completion | waits | wait until the deadline |
 | belongs to a gang on several nodes, and keeps running | waits | replace the nodes together |
 | terminating, and the drain deadline would cut it off | waits | wait, unless the drain is forced |
+| its custom owner declares it safe to evict | evicts it | evict it |
 | any other pod that runs to completion | counts the lost work | evict it |
 
 ``max_wait`` sets the deadline. No rule applies to a pod that has no work, by ``pod_progress``.
@@ -114,7 +115,7 @@ def describe_malformed_cost(pod: Pod) -> str:
 
 def describe_no_retry(view: View, pod: Pod) -> str:
     """Return a message if the pod runs to completion and no known Job would run it again, or ""."""
-    if not pod.runs_to_completion:
+    if not pod.runs_to_completion or pod_progress.is_safe_to_evict(pod):
         return ""
     if isinstance(job := get_owner(view, pod), Job):
         return job_failure.describe_last_workers(view, job)
@@ -217,7 +218,7 @@ class RunningWork:
     def _describe_loss(self, node: Node, pod: Pod, evictions: int) -> str:
         if not pod.runs_to_completion:
             return ""
-        if self.list_members(pod):
+        if not all(map(pod_progress.is_safe_to_evict, self.list_members(pod))):
             return f"it runs to completion in {get_group(pod)}, which loses its work with any pod"
         evictions += self._count_earlier_evictions(node, pod)
         return (
