@@ -199,3 +199,35 @@ def test_a_crash_is_put_down_to_the_node_only_if_a_daemon_set_fails_there_too(ki
     failure = find_failure(owner("web", 2), WEB, *stuck("web-1", reason="CrashLoopBackOff"), *other)
 
     assert (failure == "") is is_excused
+
+
+def with_claim(body, claim_name=""):
+    claim = {"claimName": claim_name or f"data-{body['metadata']['name']}"}
+    return merge(body, {"spec": {"volumes": [{"name": "data", "persistentVolumeClaim": claim}]}})
+
+
+def failed_member(reason="CrashLoopBackOff", name="db-3", **container):
+    return with_claim(unready(name, "b", reason, kind="StatefulSet", **container))
+
+
+NEW_REVISION = {"metadata": {"labels": {"controller-revision-hash": "new"}}}
+FAILED_MEMBERS = {
+    "crash": ([failed_member()], False),
+    "never-ready": ([failed_member("")], False),
+    "two": ([failed_member(), failed_member(name="db-4")], True),
+    "pull": ([failed_member("ImagePullBackOff")], True),
+    "configuration": ([failed_member("CreateContainerConfigError")], True),
+    "mount": ([failed_member("ContainerCreating")], True),
+    "revision": ([merge(failed_member(), NEW_REVISION)], True),
+    "image": ([failed_member(image="db:2")], True),
+    "shared-volume": ([with_claim(failed_member(), "data-db-1")], True),
+    "no-volume": ([merge(failed_member(), {"spec": {"volumes": None}})], True),
+}
+
+
+@pytest.mark.parametrize(("failed", "is_kept"), FAILED_MEMBERS.values(), ids=FAILED_MEMBERS)
+def test_one_member_that_may_fail_because_of_its_volume_keeps_no_other(failed, is_kept):
+    database = owner("db", 3 + len(failed), "StatefulSet", podManagementPolicy="Parallel")
+    working = [with_claim(replica(f"db-{n}", "a", kind="StatefulSet")) for n in range(3)]
+
+    assert bool(find_failure(database, *working, *failed, name="db-0")) is is_kept

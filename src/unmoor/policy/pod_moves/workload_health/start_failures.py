@@ -9,7 +9,7 @@ from unmoor.engine.pods.replacement import get_owner
 from unmoor.model.core.pod import Pod
 from unmoor.model.core.pod_spec import PULL_ERRORS
 from unmoor.model.core.quota import QuotaRefusal
-from unmoor.model.core.workload import ReplicaSet, StatefulSet
+from unmoor.model.core.workload import REVISION_HASH, ReplicaSet, StatefulSet
 from unmoor.model.memo import by_identity, memoize
 from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
@@ -124,6 +124,8 @@ class StartFailures:
             siblings = [s for s in siblings if controller.keeps_old_revision(s.name)]
         failed = [s for s in siblings if s.name in failures and not self._nodes.is_at_fault(s)]
         working = [s for s in siblings if s.is_ready and s.name not in failures]
+        if len(failed) == 1 and _may_fail_for_own_volume(failed[0], working):
+            return ""
         found = _find_typical_failure(failed, working)
         return failures[found.name] if found else ""
 
@@ -176,6 +178,29 @@ def _describe_earlier_ordinal(view: View, pod: Pod, suspects: Iterable[Pod], mom
         if failure:
             return f"{failure}, and {name} creates no later pod until that one is ready"
     return ""
+
+
+def _may_fail_for_own_volume(failed: Pod, working: Sequence[Pod]) -> bool:
+    """Return whether the pod differs from a working sibling only in its persistent data.
+
+    A full disk or a corrupt log fails every restart of that member, and of no other.
+    """
+    if get_start_error(failed) in PULL_ERRORS or _may_lack_configuration(failed):
+        return False
+    own_claims = _get_claim_names(failed).difference(*map(_get_claim_names, working))
+    return bool(own_claims) and any(_is_same_revision(failed, sibling) for sibling in working)
+
+
+def _get_claim_names(pod: Pod) -> set[str]:
+    sources = (volume.persistent_volume_claim for volume in pod.spec.volumes)
+    return {source.claim_name for source in sources if source}
+
+
+def _is_same_revision(pod: Pod, other: Pod) -> bool:
+    """A custom owner may not label its revisions, so the images are compared too."""
+    if pod.metadata.labels.get(REVISION_HASH) != other.metadata.labels.get(REVISION_HASH):
+        return False
+    return [c.image for c in pod.spec.containers] == [c.image for c in other.spec.containers]
 
 
 def _find_typical_failure(failed: Sequence[Pod], working: Sequence[Pod]) -> Pod | None:
