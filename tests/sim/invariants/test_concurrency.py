@@ -16,7 +16,8 @@ def start_command(harness: InvariantHarness, node: str, cpu: str = "1", **status
     create_ready_node(harness, node)
     harness.pod(f"on-{node}", cpu, on=node)
     nodes = [{"name": node, "uid": harness.truth.get("Node", node)["metadata"]["uid"]}]
-    spec = {"method": "drift", "nodes": nodes, "moves": {"node/target": [f"default/on-{node}"]}}
+    moves = {status.pop("target", "node/target"): [f"default/on-{node}"]}
+    spec = {"method": "drift", "nodes": nodes, "moves": moves}
     spec["moved"] = status.pop("owners", [])
     ref, body = DISRUPTIONS.ref(node), {"metadata": {"name": node}, "spec": spec}
     call = ApiCall("create", ref, body=body)
@@ -67,5 +68,24 @@ def test_a_workload_is_shared_only_without_a_cooldown(cooldown_s: float, violati
     owners = [{"kind": "ReplicaSet", "namespace": "default", "name": "web", "uid": "web"}]
     start_command(harness, "a", owners=owners)
     start_command(harness, "b", owners=owners)
+
+    assert len(harness.messages_for("no-capacity-is-promised-twice")) == violations
+
+
+@pytest.mark.parametrize("subresource", ["", "status"], ids=["new spec", "added replacement"])
+@pytest.mark.parametrize(("cpu", "violations"), [("1", 0), ("2", 1)])
+def test_a_new_plan_must_respect_reservations_too(subresource, cpu, violations):
+    harness = InvariantHarness()
+    harness.node("target", cpu="4")
+    start_command(harness, "a", "3")
+    start_command(harness, "b", cpu, target="node/other")
+    ref = DISRUPTIONS.ref("b")
+    plan = {"moves": {"node/other": None, "node/target": ["default/on-b"]}}
+    body = {"status": {"added": plan}} if subresource else {"spec": plan}
+
+    call = ApiCall("patch", ref, subresource)
+    harness.write_as(
+        "unmoor-a", call, lambda: harness.server.patch(ref, body, subresource=subresource)
+    )
 
     assert len(harness.messages_for("no-capacity-is-promised-twice")) == violations

@@ -163,6 +163,31 @@ def test_disrupting_an_unprotected_object_is_not_reported(case: Case) -> None:
     assert harness.messages_for(PROTECTED) == []
 
 
+@pytest.mark.parametrize(
+    ("moved_app", "phase", "is_reported"),
+    [("web", "Settling", False), ("web", "Succeeded", True), ("other", "Settling", True)],
+)
+def test_only_a_running_command_that_uses_a_pdb_excuses_it(moved_app, phase, is_reported):
+    harness = InvariantHarness()
+    for name in "ab":
+        create_ready_node(harness, name)
+    exhausted_pdb(harness)
+    harness.pod("moved", on="b", app=moved_app)
+    ref = DISRUPTIONS.ref("earlier")
+    node = harness.server.patch(
+        NODES.ref("b"), {"metadata": {"annotations": {names.DISRUPTION: ref.name}}}
+    )
+    spec = {"method": "drift", "nodes": [{"name": "b", "uid": node["metadata"]["uid"]}]}
+    harness.server.create(ref, {"metadata": {"name": ref.name}, "spec": spec})
+    harness.server.delete(PODS.ref("moved", "default"))
+    harness.server.patch(ref, {"status": {"phase": phase}}, subresource="status")
+    advance_time(harness)
+
+    delete_for_command(harness)
+
+    assert bool(harness.messages_for(PROTECTED)) == is_reported
+
+
 def test_user_deletion_is_not_checked() -> None:
     harness = InvariantHarness()
     create_ready_node(harness)

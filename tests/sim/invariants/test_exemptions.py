@@ -121,3 +121,32 @@ async def test_a_repair_deletes_a_ready_pod_only_if_all_conditions_are_met(clust
     write = cluster.api.delete(kinds.object_ref(pod))
 
     assert await violates(cluster, "a-pod-leaves-by-eviction", write) is bool(unmet)
+
+
+@pytest.mark.parametrize(
+    ("policy", "annotations", "invariant", "is_reported"),
+    [
+        ("Local", {}, "nothing-that-is-not-ours", False),
+        ("Cluster", {}, "nothing-that-is-not-ours", True),
+        ("Local", {}, "what-is-protected-stays", False),
+        ("Local", {names.DO_NOT_EVICT: names.TRUE}, "what-is-protected-stays", True),
+    ],
+)
+@with_cluster(BESIDE)
+async def test_only_a_node_that_a_load_balancer_needs_drains_unannounced(
+    cluster, policy, annotations, invariant, is_reported
+):
+    await add_repairable_node(cluster)
+    cluster.deploy(annotations=annotations)
+    spec = {"type": "LoadBalancer", "selector": {"app": "web"}, "ports": [{"port": 80}]}
+    service = {"metadata": {"name": "web"}, "spec": spec | {"externalTrafficPolicy": policy}}
+    cluster.server.create(kinds.SERVICES.ref("web", "default"), service)
+    await cluster.run_for(30)
+    ref, body = build_repair(cluster)
+    cluster.server.create(ref, body)
+    cluster.server.patch(ref, {"status": {"phase": "Deleting"}}, subresource="status")
+    [pod] = cluster.pods()
+
+    write = cluster.api.delete(kinds.object_ref(pod))
+
+    assert await violates(cluster, invariant, write) is is_reported

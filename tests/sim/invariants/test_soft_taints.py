@@ -1,4 +1,4 @@
-"""Soft taints that remain at rest must be on leaving nodes, and must not concentrate pods."""
+"""Soft taints must be on leaving nodes, and must not concentrate pods."""
 
 import pytest
 
@@ -8,6 +8,7 @@ from unmoor.model import names
 from unmoor.model.kinds import DISRUPTIONS, NODES, PROVISIONERS
 from unmoor.runtime.middleware import ApiCall
 from unmoor.sim.invariants import liveness
+from unmoor.sim.invariants.soft_taints import SoftTaintInvariant
 
 TAINTS = {
     "spec": {"taints": [{"key": names.SOFT_TAINT, "value": "true", "effect": "PreferNoSchedule"}]}
@@ -16,7 +17,7 @@ READY = {"status": {"conditions": [{"type": "Ready", "status": "True"}]}}
 
 
 def taint_first_node(zones, *, is_due=True, choice="auto", command=None):
-    """Return the messages about soft taints."""
+    """Return the messages of the check of the write, and of the check at rest."""
     harness = InvariantHarness()
     harness.node_pool()
     server, ref = harness.server, NODES.ref("n0")
@@ -33,7 +34,8 @@ def taint_first_node(zones, *, is_due=True, choice="auto", command=None):
     harness.time_s += 1_000.0
     harness.write_as("unmoor-a", ApiCall("patch", ref), lambda: server.patch(ref, TAINTS))
     gaps = liveness.check_liveness(harness.truth)
-    return [message for _, message, _ in gaps if "soft taints" in message]
+    at_rest = [message for _, message, _ in gaps if "soft taints" in message]
+    return [*harness.messages_for(SoftTaintInvariant.name), *at_rest]
 
 
 @pytest.mark.parametrize(
@@ -44,8 +46,8 @@ def taint_first_node(zones, *, is_due=True, choice="auto", command=None):
         ("abb", True, "only one of its zones"),
     ],
 )
-def test_a_breach_is_found_at_rest(zones, is_due, cause):
-    assert [cause in message for message in taint_first_node(zones, is_due=is_due)] == [True]
+def test_a_breach_is_found_at_the_write_and_at_rest(zones, is_due, cause):
+    assert [cause in message for message in taint_first_node(zones, is_due=is_due)] == [True, True]
     assert taint_first_node(zones, is_due=is_due, choice="true") == []
 
 
@@ -56,3 +58,8 @@ def test_a_leaving_node_may_be_tainted_beside_two_open_ones(zones):
 
 def test_a_running_command_may_steer_its_pods():
     assert taint_first_node("aa", command={"method": "drift", "nodes": []}) == []
+
+
+@pytest.mark.parametrize(("method", "is_due"), [("drift", False), ("consolidation", True)])
+def test_only_a_rollout_may_steer_and_only_away_from_leaving_nodes(method, is_due):
+    assert taint_first_node("aa", is_due=is_due, command={"method": method, "nodes": []})

@@ -16,7 +16,6 @@ from unmoor.runtime.ports import DeleteOptions
 
 INVARIANT = "a-machine-is-made-for-want-of-room"
 SELECTOR: dict[str, Any] = {"nodeSelector": {names.HOSTNAME: "a"}}
-ZONE_SPREAD: dict[str, Any] = {"topologySpreadConstraints": [spread(names.ZONE)]}
 
 Case = Callable[[InvariantHarness], None]
 
@@ -116,13 +115,6 @@ def constrained_pod_and_pending_pod_deleted(harness: InvariantHarness) -> None:
     harness.node_claim("m")
 
 
-def zone_spread_pod(harness: InvariantHarness) -> None:
-    harness.node("a")
-    advance_time(harness)
-    harness.pending_pod("p", **ZONE_SPREAD)
-    harness.node_claim("m")
-
-
 def create_in_flight_node_claim(harness: InvariantHarness, *types: str) -> None:
     """Create an in-flight NodeClaim with a nominated pod."""
     harness.pending_pod("w")
@@ -145,7 +137,6 @@ def create_in_flight_node_claim(harness: InvariantHarness, *types: str) -> None:
         recreated_pod_keeps_its_node,
         constrained_pod_and_recent_change,
         constrained_pod_and_pending_pod_deleted,
-        zone_spread_pod,
     ],
 )
 def test_node_claim_without_certain_spare_capacity_is_not_reported(case: Case) -> None:
@@ -227,3 +218,18 @@ def test_node_claim_despite_spare_capacity_is_reported(case: Case) -> None:
     assert harness.messages_for(INVARIANT)[-1:] == [
         f"the pods fit on existing capacity: {VIOLATIONS[case]}"
     ]
+
+
+@pytest.mark.parametrize("key", [names.HOSTNAME, names.ZONE])
+@pytest.mark.parametrize(("max_skew", "is_reported"), [(1, False), (2, True)])
+def test_a_spread_excuses_a_node_claim_only_beyond_its_skew(key, max_skew, is_reported):
+    harness = InvariantHarness()
+    harness.node("a")
+    harness.pod("q", on="a", app="web")
+    advance_time(harness)
+    constraint = spread(key, max_skew, {"app": "web"})
+    harness.pending_pod("p", app="web", topologySpreadConstraints=[constraint])
+
+    harness.node_claim("m")
+
+    assert bool(harness.messages_for(INVARIANT)) == is_reported

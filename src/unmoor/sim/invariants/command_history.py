@@ -20,6 +20,7 @@ from unmoor.sim.invariants.ground_truth import (
     InvariantTolerances,
     created_at,
     get_annotations,
+    get_evicted_pod,
     get_status,
     is_active,
     is_deleting,
@@ -54,6 +55,8 @@ class CommandHistory:
         """By provider ID: the NodeClaim's ``terminationGracePeriod``, in seconds."""
         self._validated_by: dict[str, str] = {}
         """By command UID: the process that validated it."""
+        self._started_drains: set[tuple[str, str]] = set()
+        """The UIDs of the node and the command, for each drain that has started."""
         self.coverage: Counter[str] = Counter()
         """Number of commands that reached each phase, keyed as ``METHOD/delete PHASE``."""
 
@@ -80,9 +83,21 @@ class CommandHistory:
         """Yield (node, command) if unmoor's write starts a command's drain of a node.
 
         That write is the node's deletion, or beside Karpenter the taint that announces the drain.
+        A node that stays in its load balancers gets that taint after its first eviction.
         """
-        find = self.announcements_by_command if self.truth.is_beside else self.deletions_by_command
-        return find(entry)
+        if not self.truth.is_beside:
+            yield from self.deletions_by_command(entry)
+            return
+        for node, command in (*self.announcements_by_command(entry), *self._early_evictions(entry)):
+            if (uid_of(node), uid_of(command)) not in self._started_drains:
+                yield node, command
+
+    def _early_evictions(self, entry: WriteRecord) -> Iterator[tuple[JSON, JSON]]:
+        pod = get_evicted_pod(entry)
+        name = pod["spec"].get("nodeName", "") if pod else ""
+        node = self.truth.get("Node", name) if name in self.truth.load_balancer_nodes else None
+        if node is not None and self._has_live_claim(node):
+            yield from self._pair_with_commands(node)
 
     def announcements_by_command(self, entry: WriteRecord) -> Iterator[tuple[JSON, JSON]]:
         """Yield (node, command) if unmoor's write announces a drain before the node's deletion."""
@@ -211,12 +226,18 @@ class CommandHistory:
         at_s = self.validated_at.get(uid_of(command), self.truth.time_s())
         return at_s - self.tolerances.staleness_s
 
-    def known_pods(self, node: JSON, command: JSON) -> list[JSON]:
-        """Return the node's non-terminating workload pods that the command must have seen."""
+    def known_pods(self, node: JSON, command: JSON, entry: WriteRecord | None = None) -> list[JSON]:
+        """Return the node's non-terminating workload pods that the command must have seen.
+
+        They include the pod that the write ``entry`` evicts.
+        """
         cutoff_s = self.knowledge_cutoff_s(command)
+        pods = self.truth.pods_on(name_of(node))
+        if entry is not None and (evicted := get_evicted_pod(entry)):
+            pods.append(evicted)
         return [
             pod
-            for pod in self.truth.pods_on(name_of(node))
+            for pod in pods
             if is_workload(pod)
             and not is_deleting(pod)
             and self.truth.bound_at.get(uid_of(pod), cutoff_s) < cutoff_s
@@ -236,6 +257,8 @@ class CommandHistory:
         if obj.get("kind") == "Node" and entry.type == "DELETED":
             self._deleted_nodes[name_of(obj)] = (obj, self.truth.time_s())
         if writer:
+            for node, command in self.drains_by_command(entry):
+                self._started_drains.add((uid_of(node), uid_of(command)))
             for node, command in self.deletions_by_command(entry):
                 self.deleted_for[uid_of(node)] = uid_of(command)
                 if self.is_forced(node, command):

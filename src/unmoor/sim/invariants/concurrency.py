@@ -1,6 +1,7 @@
 """Invariants for commands that run at the same time: their number, workloads and capacity.
 
 Each is checked when a Disruption is created, against the commands that its creator must have seen.
+Reservations are checked again whenever the command gets a new plan.
 """
 
 from __future__ import annotations
@@ -37,7 +38,7 @@ class _ConcurrencyInvariant(WriteInvariant):
 
     def check(self, entry: WriteRecord, writer: str) -> Iterator[str]:
         command, staleness_s = entry.obj, self._history.tolerances.staleness_s
-        if entry.type != "ADDED":
+        if not self._is_checked(entry):
             return
         others = [
             other
@@ -51,6 +52,9 @@ class _ConcurrencyInvariant(WriteInvariant):
         if others:
             yield Check.APPLIES
             yield from self._check_new(command, others)
+
+    def _is_checked(self, entry: WriteRecord) -> bool:
+        return entry.type == "ADDED"
 
     def _check_new(self, command: JSON, others: list[JSON]) -> Iterator[str]:
         raise NotImplementedError
@@ -91,6 +95,13 @@ class ReservationInvariant(_ConcurrencyInvariant):
     """
 
     name = "no-capacity-is-promised-twice"
+
+    def _is_checked(self, entry: WriteRecord) -> bool:
+        """A new plan replaces the spec, and an added replacement changes only the moves."""
+        if entry.old is None:
+            return True
+        has_new_spec = entry.old["spec"] != entry.obj["spec"]
+        return has_new_spec or get_moves(entry.old) != get_moves(entry.obj)
 
     def _check_new(self, command: JSON, others: list[JSON]) -> Iterator[str]:
         moving = (other for other in others if not _has_failed_health(other))

@@ -23,6 +23,7 @@ from unmoor.sim.invariants.devices import DeviceInvariant
 from unmoor.sim.invariants.ground_truth import (
     created_at,
     get_annotations,
+    get_evicted_pod,
     get_status,
     has_condition,
     is_deleting,
@@ -38,6 +39,7 @@ from unmoor.sim.invariants.rollout_controls import (
     PodWindowInvariant,
 )
 from unmoor.sim.invariants.running_work import RunningWorkInvariant
+from unmoor.sim.invariants.soft_taints import SoftTaintInvariant
 from unmoor.sim.invariants.surge_undo import SurgeUndoInvariant
 from unmoor.sim.invariants.tally import Check
 from unmoor.sim.invariants.windows import WindowInvariant
@@ -49,8 +51,8 @@ class ProtectionInvariant(WriteInvariant):
     A pod is protected by ``karpenter.sh/do-not-evict``, by an exhausted PDB while it is ready, or
     by more than one PDB. A node is protected by ``do-not-disrupt``. Protection counts if it began
     before validation and still holds when the drain starts. The API server enforces PDBs, so the
-    harm is a drain that cannot proceed. An exhausted PDB therefore does not count if another
-    command, a repair or a surge that the user allows may give it room.
+    harm is a drain that cannot proceed. An exhausted PDB therefore does not count if a repair, a
+    surge that the user allows, or another command that has moved one of its pods may give it room.
 
     Expiration and drift may take a node with protected pods if its NodeClaim has a
     ``terminationGracePeriod``. An annotated pod then stays until it needs the rest of the drain to
@@ -71,6 +73,8 @@ class ProtectionInvariant(WriteInvariant):
         """By UID: when a PDB's spec last changed."""
         self._pdb_exhausted_at: dict[str, float] = {}
         """By UID: since when a PDB has continuously allowed no disruptions."""
+        self._pdb_users: dict[str, set[str]] = {}
+        """By UID: the names of the commands that have moved a pod of the PDB."""
 
     def check(self, entry: WriteRecord, writer: str) -> Iterator[str]:
         yield from self._check_forced_drain(entry, writer)
@@ -80,7 +84,7 @@ class ProtectionInvariant(WriteInvariant):
             if self._annotated_at.get(uid_of(node), cutoff_s) < cutoff_s:
                 yield f'the node has the annotation "{names.DO_NOT_DISRUPT}"'
             if not self._history.is_forced(node, command):
-                for pod in self._history.known_pods(node, command):
+                for pod in self._history.known_pods(node, command, entry):
                     yield from self._check_pod(node, pod, command, cutoff_s)
 
     def _check_forced_drain(self, entry: WriteRecord, writer: str) -> Iterator[str]:
@@ -110,22 +114,30 @@ class ProtectionInvariant(WriteInvariant):
             yield f"pod {name} is covered by {len(pdbs)} PDBs"
         if is_repair or not is_ready or surge.is_annotated(self._truth, pod):
             return
-        if not self._runs_alone(command, cutoff_s):
-            return
         for pdb in pdbs:
+            if self._is_used_by_other(pdb, command, cutoff_s):
+                continue
             is_exhausted = self._pdb_exhausted_at.get(uid_of(pdb), cutoff_s) < cutoff_s
             if is_exhausted and not surge.may_pass_pdb(self._truth, node, pod, pdb):
                 yield f"PDB {name_of(pdb)} of pod {name} allows no disruptions"
 
-    def _runs_alone(self, command: JSON, since_s: float) -> bool:
-        running = self._truth.commands_since(self._truth.time_s() - since_s)
-        has_ended = any(at_s >= since_s for at_s in self._truth.ended_at.values())
-        return not has_ended and all(uid_of(other) == uid_of(command) for other in running)
+    def _is_used_by_other(self, pdb: JSON, command: JSON, since_s: float) -> bool:
+        others = self._pdb_users.get(uid_of(pdb), set()) - {name_of(command)}
+        return any(self._truth.ended_at.get(name, inf) >= since_s for name in others)
+
+    def _record_move(self, pod: JSON) -> None:
+        partial = self._history.partial_drain(pod)
+        command = partial[1] if partial else command_history.evicting_command(self._truth, pod)
+        for pdb in self._truth.all("PodDisruptionBudget"):
+            if command is not None and pdb_selects(pdb, pod):
+                self._pdb_users.setdefault(uid_of(pdb), set()).add(name_of(command))
 
     def record(self, entry: WriteRecord, _writer: str) -> None:
         obj, exists = entry.obj, entry.type != "DELETED"
         match obj.get("kind"):
             case "Pod":
+                if get_evicted_pod(entry) or surge.is_release(entry):
+                    self._record_move(obj)
                 is_annotated = get_annotations(obj).get(names.DO_NOT_EVICT) == names.TRUE
                 self._track(self._annotated_at, obj, holds=exists and is_annotated)
                 self._track(self._ready_at, obj, holds=exists and has_condition(obj, "Ready"))
@@ -158,7 +170,7 @@ class CooldownInvariant(WriteInvariant):
     """
 
     name = "a-workload-is-moved-once"
-    checked_kinds: tuple[str, ...] = ("Node",)
+    checked_kinds: tuple[str, ...] = ("Pod", "Node")
     recorded_kinds: tuple[str, ...] = ("Pod", "Disruption")
 
     def __init__(self, history: CommandHistory) -> None:
@@ -177,7 +189,7 @@ class CooldownInvariant(WriteInvariant):
             yield Check.APPLIES
             validated_s = self._history.knowledge_cutoff_s(command) + tolerances.staleness_s
             after_s = validated_s - max(tolerances.cooldown_s - tolerances.skew_s, 0.0)
-            for pod in self._history.known_pods(node, command):
+            for pod in self._history.known_pods(node, command, entry):
                 yield from self._check_pod(pod, command, after_s)
 
     def _check_pod(self, pod: JSON, command: JSON, after_s: float) -> Iterator[str]:
@@ -225,7 +237,7 @@ class OscillationInvariant(WriteInvariant):
     """
 
     name = "consolidation-does-not-oscillate"
-    checked_kinds: tuple[str, ...] = ("Node",)
+    checked_kinds: tuple[str, ...] = ("Pod", "Node")
     recorded_kinds: tuple[str, ...] = ("Disruption",)
 
     def __init__(self, history: CommandHistory) -> None:
@@ -240,7 +252,7 @@ class OscillationInvariant(WriteInvariant):
             if not is_cost_driven(command):
                 continue
             yield Check.APPLIES
-            owners = {owner_uid(pod): pod for pod in history.known_pods(node, command)}
+            owners = {owner_uid(pod): pod for pod in history.known_pods(node, command, entry)}
             known_until_s = self._created_at.get(uid_of(command), -inf) - tolerances.staleness_s
             since_s = history.truth.time_s() - tolerances.cooldown_s + tolerances.skew_s
             for at_s, uids in self._stranded.values():
@@ -291,6 +303,7 @@ def disruption_invariants(history: CommandHistory) -> tuple[WriteInvariant, ...]
         surges.recovery,
         SurgeUndoInvariant(history),
         DeviceInvariant(history),
+        SoftTaintInvariant(history),
         partial_drains.SpareReplicaInvariant(history),
         partial_drains.HoldInvariant(history),
         partial_drains.TaintInvariant(history),

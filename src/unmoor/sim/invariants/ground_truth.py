@@ -170,6 +170,8 @@ class GroundTruth(msgspec.Struct, eq=False):
     """When a ResourceSlice or claim template was last written, or a ResourceClaim removed."""
     announced_nodes: set[str] = set()
     """Names of the nodes that a command has drained before their deletion, for a surge."""
+    load_balancer_nodes: set[str] = set()
+    """Names of the nodes that a command may drain unannounced, as a load balancer needs them."""
     displaced_by: dict[str, JSON] = {}
     """By pod UID: the command that lists the pod, as it was when its partial drain started."""
     deleted_nodes: set[str] = set()
@@ -419,6 +421,9 @@ class GroundTruth(msgspec.Struct, eq=False):
                 node = self.get("Node", drain["node"]["name"])
                 if node is not None and self.is_managed_node(node):
                     self.displaced_by |= dict.fromkeys(drain["pods"].values(), new)
+        if get_status(new).get("phase") == "Deleting":
+            drained = (node["name"] for node in new["spec"].get("nodes") or ())
+            self.load_balancer_nodes.update(filter(self._has_local_target, drained))
         for name in get_status(new).get("launched") or ():
             self.recorded_replacements.setdefault((uid_of(new), name), (writer, self.time_s()))
         if entry.type == "DELETED" or not is_active(new):
@@ -426,6 +431,15 @@ class GroundTruth(msgspec.Struct, eq=False):
         is_deleted = entry.type == "DELETED" or is_deleting(new)
         if old is not None and is_active(old) and is_deleted and not writer:
             self.user_deleted_commands[uid_of(new)] = (old, self.time_s())
+
+    def _has_local_target(self, node: str) -> bool:
+        """Return whether a Service reaches one of the node's pods only through that node."""
+        return any(
+            _selects(service, service["spec"].get("selector") or {}, pod)
+            for service in self.all("Service")
+            if service["spec"].get("externalTrafficPolicy") == "Local"
+            for pod in self.pods_on(node)
+        )
 
     def _record_node(self, entry: WriteRecord, writer: str) -> None:
         node = entry.obj
@@ -676,7 +690,10 @@ def has_condition(obj: JSON | None, condition: str) -> bool:
 
 def pdb_selects(pdb: JSON, pod: JSON) -> bool:
     """Return whether the PDB selects the pod. Simulated users' PDBs use only matchLabels."""
-    match_labels = (pdb["spec"].get("selector") or {}).get("matchLabels") or {}
+    return _selects(pdb, (pdb["spec"].get("selector") or {}).get("matchLabels") or {}, pod)
+
+
+def _selects(obj: JSON, match_labels: JSON, pod: JSON) -> bool:
     labels = pod["metadata"].get("labels") or {}
-    is_same_namespace = pdb["metadata"]["namespace"] == pod["metadata"]["namespace"]
+    is_same_namespace = obj["metadata"]["namespace"] == pod["metadata"]["namespace"]
     return is_same_namespace and bool(match_labels) and match_labels.items() <= labels.items()

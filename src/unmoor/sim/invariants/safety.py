@@ -87,7 +87,8 @@ def check_ownership(truth: GroundTruth, write: AuditedWrite, entry: WriteRecord)
             is_managed = obj["spec"].get("cluster") == truth.cluster or _is_taken_over(truth, obj)
         case "Pod":
             node = obj["spec"].get("nodeName", "")
-            is_drained = node in truth.deleted_nodes or node in truth.announced_nodes
+            drained = (truth.deleted_nodes, truth.announced_nodes, truth.load_balancer_nodes)
+            is_drained = any(node in nodes for nodes in drained)
             is_undo = surge.is_released(obj) or surge.marks_surplus(entry)
             is_displaced = (
                 uid_of(obj) in truth.displaced_by and write.call.subresource == "eviction"

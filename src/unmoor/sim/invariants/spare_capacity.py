@@ -41,6 +41,7 @@ from unmoor.sim.invariants.tally import Check
 
 SCHEDULING_KINDS = sorted({*STATE_KINDS, *VIEW_KINDS} - {NODE_POOLS.kind})
 """NodePools are omitted, because these checks never launch new capacity."""
+MAX_DOMAINS = 2**31 - 1
 
 
 def check_no_spare_capacity(
@@ -53,9 +54,8 @@ def check_no_spare_capacity(
     that are not Ready. If the cloud can run out of capacity, an unlaunched NodeClaim counts as its
     smallest type.
 
-    A new node adds a topology domain, so nothing is checked if a pod has a spread constraint. Nor
-    is it if pods have other constraints while some capacity is uncertain or a pod has just stopped
-    being pending. Creating a NodeClaim to satisfy a preference is allowed.
+    Nothing is checked if pods have placement constraints while some capacity is uncertain or a pod
+    has just stopped being pending. Creating a NodeClaim to satisfy a preference is allowed.
     """
     bodies = truth.pods_needing_capacity(staleness_s)
     cutoff = truth.time_s() - staleness_s
@@ -64,11 +64,10 @@ def check_no_spare_capacity(
         until < cutoff for until in truth.needed_capacity_until.values()
     )
     has_constrained = any(map(has_placement_constraints, bodies))
-    has_spread = any(body["spec"].get("topologySpreadConstraints") for body in bodies)
-    if not bodies or has_spread or (has_constrained and not is_quiet):
+    if not bodies or (has_constrained and not is_quiet):
         yield Check.UNDECIDED
         return
-    pods = [device_counts.with_requests(truth, truth.typed(b)) for b in bodies]
+    pods = [device_counts.with_requests(truth, _with_empty_domain(truth.typed(b))) for b in bodies]
     if truth.devices_changed_at > cutoff and any(pod.spec.resource_claims for pod in pods):
         yield Check.UNDECIDED
         return
@@ -95,6 +94,18 @@ def check_no_spare_capacity(
     placements = sorted(result.placements.items())
     summary = ", ".join(f"{name} on {target}" for (_, name), target in placements)
     yield f"the pods fit on existing capacity: {summary}"
+
+
+def _with_empty_domain(pod: Pod) -> Pod:
+    """Measure the skew of the pod's spreads from zero, since a new node may add an empty domain.
+
+    kube-scheduler does so whenever there are fewer domains than ``minDomains``.
+    """
+    replace = msgspec.structs.replace
+    spreads = tuple(
+        replace(spread, min_domains=MAX_DOMAINS) for spread in pod.spec.topology_spread_constraints
+    )
+    return replace(pod, spec=replace(pod.spec, topology_spread_constraints=spreads))
 
 
 def _is_incomplete(result: SchedulingResult) -> bool:
