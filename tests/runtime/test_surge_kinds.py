@@ -7,7 +7,7 @@ import pytest
 
 from tests.support.sim.simulated_cluster import BESIDE, with_cluster
 from unmoor.model import kinds, names
-from unmoor.policy.pod_moves import allowance, surge_eligibility
+from unmoor.policy.pod_moves import batches, surge_eligibility
 from unmoor.runtime.middleware import ApiMiddleware
 from unmoor.runtime.operator import Operator, OperatorOptions, OperatorPorts
 from unmoor.runtime.ports import ApiError
@@ -67,7 +67,7 @@ async def test_deployments_are_watched_although_nothing_surges(cluster):
     api = RestrictedApi(cluster.env.api, kinds.SERVICES, kinds.NETWORK_POLICIES)
 
     async with run_operator(cluster, api) as (view, warnings):
-        assert (allowance.get_limit(view, get_pod(view)), warnings) == (3, [])
+        assert (batches.get_batch_size(view, get_pod(view)), warnings) == (3, [])
         assert not surge_eligibility.is_possible(view)
 
 
@@ -77,10 +77,10 @@ async def test_an_older_role_gives_one_warning_and_the_default_limit(cluster):
 
     async with run_operator(cluster, api) as (view, warnings):
         await cluster.run_for(120)
-        assert allowance.get_limit(view, get_pod(view)) == 1
+        assert batches.get_batch_size(view, get_pod(view)) == 1
 
         api.forbidden.clear()
-        await cluster.until(lambda: allowance.get_limit(view, get_pod(view)) == 3)
+        await cluster.until(lambda: batches.get_batch_size(view, get_pod(view)) == 3)
         assert warnings == [DEPLOYMENTS_NOT_PERMITTED]
 
 

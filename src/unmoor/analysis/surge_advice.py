@@ -22,7 +22,7 @@ def describe_assumption(view: View, node_names: Iterable[str]) -> Iterator[str]:
         if pool and handover.would_mark(pool.metadata.annotations):
             decisions = (surge_eligibility.decide(view, pod) for pod in view.pods_on(node.name))
             if any(decision.is_default for decision in decisions if decision):
-                yield "single replicas are assumed to surge, as they do after `unmoor adopt`"
+                yield "Deployments are assumed to surge, as they do after `unmoor adopt`"
                 return
 
 

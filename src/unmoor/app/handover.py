@@ -283,8 +283,9 @@ def _plan_change(action: Action, pool: JSON, *, is_named: bool, surge: bool = Tr
     )
     if patch is None:
         if not surge and handover.is_marked(handover.get_annotations(pool)):
-            command = f"kubectl annotate nodepool/{name} {names.SURGE_SINGLE_REPLICAS}-"
-            return replace(unchanged, note=f"its single replicas surge until you run `{command}`")
+            marks = handover.list_marks(handover.get_annotations(pool))
+            command = f"kubectl annotate nodepool/{name} " + " ".join(f"{mark}-" for mark in marks)
+            return replace(unchanged, note=f"its Deployments surge until you run `{command}`")
         return unchanged
     if action == "release":
         return replace(unchanged, result="released", patch=patch, budgets_after=own)

@@ -63,6 +63,11 @@ class Patch(Effect, frozen=True, kw_only=True):
     expires_at: float | None = None
     dry_run: QueryKind | None = None
 
+    @property
+    def excludes_from_load_balancers(self) -> bool:
+        labels = self.body.get("metadata", {}).get("labels") or {}
+        return bool(labels.get(names.EXCLUDE_FROM_LOAD_BALANCERS))
+
 
 class Create(Effect, frozen=True, kw_only=True):
     """Create an object under a deterministic name; AlreadyExists counts as success.
@@ -264,6 +269,8 @@ def uncordon(node: Node, *, was_uncordoned: bool = False, cause: str = "") -> Pa
     ]
     if len(kept) < len(node.spec.taints):
         body.setdefault("spec", {})["taints"] = msgspec.to_builtins(kept) or None
+    if names.DRAINING in node.metadata.annotations:
+        body["metadata"]["annotations"][names.DRAINING] = None
     if node.has_drain_label:
         body["metadata"]["labels"] = {names.EXCLUDE_FROM_LOAD_BALANCERS: None}
     return patch_if_unchanged(node, body, cause=cause)

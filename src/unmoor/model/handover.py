@@ -7,9 +7,9 @@ budget counts as the user's.
 A user may have a budget that is identical to unmoor's. The annotation records how many there were,
 so that none is mistaken for unmoor's after a user has reverted the list of budgets.
 
-A new handover can also mark the pool so that its single replicas surge, and so that those surges
-pass PDBs. Each mark is an annotation of its own, so users can change it, and an earlier release
-still reads the handover.
+A new handover can also mark the pool so that its Deployments surge by default. The mark is an
+annotation of its own, so users can change it, and an earlier release still reads the handover.
+Releases 0.6.0 and 0.7.0 set two narrower marks, for single replicas and for their PDBs.
 """
 
 from __future__ import annotations
@@ -31,7 +31,7 @@ ZERO_BUDGET: JSON = {"nodes": "0", "reasons": ["Underutilized", "Empty", "Drifte
 DEFAULT_BUDGET: JSON = {"nodes": "10%"}
 DEFAULT_DISRUPTION: JSON = {"consolidateAfter": "0s"}
 MAX_BUDGETS = 50
-SURGE_MARKS = (names.SURGE_SINGLE_REPLICAS, names.SURGE_PASSES_PDBS)
+SURGE_MARKS = (names.SURGE_BY_DEFAULT, names.SURGE_SINGLE_REPLICAS, names.SURGE_PASSES_PDBS)
 AUTO_MODE_POOLS = ("system", "general-purpose")
 
 
@@ -118,27 +118,35 @@ def why_unsupported(pool: JSON) -> str:
 
 def would_mark(annotations: Mapping[str, str]) -> bool:
     """Return whether an adoption turns surges on. One that only repairs a handover does not."""
-    return names.SURGE_SINGLE_REPLICAS in get_new_marks(annotations)
+    return bool(get_new_marks(annotations))
+
+
+def list_marks(annotations: Mapping[str, str]) -> list[str]:
+    return [mark for mark in SURGE_MARKS if spelling.get_word(annotations, mark) == names.TRUE]
 
 
 def is_marked(annotations: Mapping[str, str], mark: str = names.SURGE_SINGLE_REPLICAS) -> bool:
-    """Return whether the pool has the mark, by default the one that lets single replicas surge."""
-    return spelling.get_word(annotations, mark) == names.TRUE
+    """Return whether the pool has the mark, by default the one that lets single replicas surge.
+
+    The current mark implies each narrower one that the pool does not set itself.
+    """
+    deciding = mark if mark in annotations else names.SURGE_BY_DEFAULT
+    return spelling.get_word(annotations, deciding) == names.TRUE
 
 
 def get_new_marks(annotations: Mapping[str, str]) -> dict[str, str]:
     """Return the marks that an adoption with surges adds. A repair of a handover adds none."""
     is_declined = names.SURGE_SINGLE_REPLICAS in annotations and not is_marked(annotations)
-    if names.ADOPTED in annotations or is_declined:
+    if names.ADOPTED in annotations or names.SURGE_BY_DEFAULT in annotations or is_declined:
         return {}
-    return {mark: names.TRUE for mark in SURGE_MARKS if mark not in annotations}
+    return {names.SURGE_BY_DEFAULT: names.TRUE}
 
 
 def get_mark_changes(annotations: Mapping[str, str], *, surge: bool) -> dict[str, str | None]:
     """Return the annotations that add or remove the marks. A user's "false" always stays."""
     if surge:
         return {**get_new_marks(annotations)}
-    return {mark: None for mark in SURGE_MARKS if is_marked(annotations, mark)}
+    return dict.fromkeys(list_marks(annotations))
 
 
 def adopt_patch(pool: JSON, *, surge: bool = True) -> JSON | None:

@@ -66,14 +66,19 @@ USER_KEYS = (
         "`true` ranks the pool's nodes, `auto` taints only leaving ones, and `false` none.",
     ),
     _safeguard(
+        names.SURGE_BY_DEFAULT,
+        POOL,
+        "`true`, which `unmoor adopt` sets, lets Deployments that can spare no pod surge.",
+    ),
+    _safeguard(
         names.SURGE_SINGLE_REPLICAS,
         POOL,
-        "`true`, which `unmoor adopt` sets, lets the single replicas on its nodes surge.",
+        "`true` lets single replicas surge, and `false` turns off the pool's default surges.",
     ),
     _safeguard(
         names.SURGE_PASSES_PDBS,
         POOL,
-        "`true`, which `unmoor adopt` sets, lets those surges pass a PDB with `minAvailable: 1`.",
+        "`true` lets those pass a PDB with `minAvailable: 1`, and `false` lets none pass a PDB.",
     ),
     KeySpec(names.REPLACE, NODE, "`true` has the node replaced."),
     KeySpec(names.DRAIN_DEADLINE, NODE, "The drain is forced at this time or after this duration."),
@@ -108,6 +113,7 @@ STATE_KEYS = (
     KeySpec(names.WAITING, NODE, "The node is replaced once its work has finished.", _TAINT),
     KeySpec(names.SHUTTING_DOWN, NODE, "The machine is shutting down.", _TAINT),
     KeySpec(names.DISRUPTION, NODE, "It names the command that acts on the node."),
+    KeySpec(names.DRAINING, NODE, "This command drains the node while load balancers need it."),
     KeySpec(names.CORDONED, NODE, "It names the command or the operation that cordoned the node."),
     KeySpec(
         names.VOLUNTARY_DISRUPTION,

@@ -28,7 +28,7 @@ from unmoor.policy.pod_moves.types import MoveContext, VoluntaryDrain
 
 HASH = {names.POD_TEMPLATE_HASH: "v1"}
 OLD_ADOPTION = {names.SURGE_SINGLE_REPLICAS: "true"}
-NEW_ADOPTION = OLD_ADOPTION | {names.SURGE_PASSES_PDBS: "true"}
+NEW_ADOPTION = {names.SURGE_BY_DEFAULT: "true"}
 QUOTA = "exceeded quota: pods, requested: pods=1, used: pods=1, limited: pods=1"
 SPREAD = {
     "topologySpreadConstraints": [
@@ -158,11 +158,12 @@ def decide(objects, method="drift", waited_s=0, **options):
     ctx = held_drains.build_context(view, command, drained, moment())
     if options.get("is_candidate"):
         ctx = MoveContext(view, VoluntaryDrain(drained, method), moment())
-    decision.decide(ctx, objects[0])
+    ask = decision.decide if ctx.drain.started else decision.decide_before_drain
+    ask(ctx, objects[0])
     ctx = MoveContext(view, ctx.drain, moment(waited_s), ctx.timers)
     if options.get("evicts_sibling"):
-        decision.record_eviction(ctx, objects[1])
-    move = decision.decide(ctx, objects[0])
+        ctx.evicting.append(objects[1])
+    move = ask(ctx, objects[0])
     return f"{move.action.name.lower()} {move.reason or ''}".strip()
 
 

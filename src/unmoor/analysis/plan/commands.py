@@ -52,8 +52,15 @@ from unmoor.policy.disruption.workloads import (
 from unmoor.policy.disruption.worth.cost import get_disruption_cost
 from unmoor.policy.disruption.worth.savings import compute_saving_usd_per_h, sum_usd
 from unmoor.policy.methods.registry import select_methods
-from unmoor.policy.pod_moves import allowance, last_replica, surge_eligibility, workload_health
+from unmoor.policy.pod_moves import (
+    availability,
+    last_replica,
+    surge_eligibility,
+    workload_health,
+)
+from unmoor.policy.pod_moves.availability import ReplicaState
 from unmoor.policy.pod_moves.decision import goes_down
+from unmoor.policy.pod_moves.floor import MIN_QUORUM_SIZE, get_floor_if_limiting
 from unmoor.policy.termination import drain
 from unmoor.policy.verdict import EVENTUAL_METHODS, Method
 
@@ -343,7 +350,7 @@ def _find_lost_majorities(
     for workload, moved in members.items():
         replicas, serving = workload.replicas or 0, workload.count_serving(view)
         at_once, cause = _count_away(view, command, workload, moved)
-        if replicas >= allowance.MIN_QUORUM_SIZE and serving - at_once <= replicas / 2 < serving:
+        if replicas >= MIN_QUORUM_SIZE and serving - at_once <= replicas / 2 < serving:
             message = (
                 f"{workload} falls to {serving - at_once} of {replicas} ready replicas, because "
                 f"{cause}; for a quorum, give it a PDB with minAvailable: {replicas // 2 + 1}"
@@ -355,16 +362,25 @@ def _count_away(
     view: Projection, command: Command, workload: workload_health.Workload, moved: Sequence[Pod]
 ) -> tuple[int, str]:
     """Return how many of these serving members of a StatefulSet are away at once, and why."""
-    pod = moved[0]
-    if pdbs := drain.get_pdbs(view, pod):
-        allowed = min(pdb.status.disruptions_allowed for pdb in pdbs)
-        return min(allowed, len(moved)), f"PDB {'/'.join(pdbs[0].key)} allows that"
-    cause = _explain_short_wait(view, command, pod)
-    if cause or (limit := allowance.get_limit(view, pod)) is None:
+    by_pdbs = [
+        (pdb.status.disruptions_allowed, f"PDB {'/'.join(pdb.key)} allows that")
+        for pdb in drain.get_pdbs(view, moved[0])
+    ]
+    by_floor = _count_above_floor(view, command, workload, moved)
+    return min([*by_pdbs, by_floor], key=lambda limit: limit[0])
+
+
+def _count_above_floor(
+    view: Projection, command: Command, workload: workload_health.Workload, moved: Sequence[Pod]
+) -> tuple[int, str]:
+    cause = _explain_short_wait(view, command, moved[0])
+    if cause or (floor := get_floor_if_limiting(view, moved[0])) is None:
         return len(moved), cause or "its pods move together"
-    spare = allowance.measure(view, workload, limit, (), view.moment)
-    if spare.remaining > 0 or spare.moving:
-        return min(spare.remaining, len(moved)), f"its maxUnavailable is {limit}"
+    replicas = availability.measure(view, workload, floor.min_ready_s, view.moment)
+    recoverable = availability.count_recoverable(view, workload, replicas, ())
+    spare = replicas.count(ReplicaState.AVAILABLE) - floor.lower_to(recoverable - 1).pods
+    if spare > 0 or replicas.moving:
+        return min(spare, len(moved)), f"its maxUnavailable is {floor.batch_size}"
     return 1, "the command does not wait any longer for its other pods"
 
 

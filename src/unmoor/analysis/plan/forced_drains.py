@@ -56,16 +56,18 @@ def find_held_pods(
     deadlocked = {deadlocked_pdb, *("/".join(pdb.key) for pdb in by_bare_pods)}
     for candidate in forced:
         limit_s = max(drain.get_allowed_duration_s(view, candidate.node, view.moment) or 0, 0)
-        # Pods that need all the time to stop cannot wait for each other.
-        urgent = (pod for pod in candidate.pods if drain.is_urgent(pod, limit_s))
+        period_s = forced_drain.get_grace_period_s(view, candidate.node) or 0
+        max_grace_s = period_s * forced_drain.MAX_GRACE_SHARE
+        # Pods that claim all the time to stop cannot wait for each other.
+        urgent = (pod for pod in candidate.pods if min(pod.grace_s, max_grace_s) >= limit_s)
         deadlocked.update(map("/".join, pdb_deadlock.find_too_strict_pdbs(urgent, get_pdbs)))
         causes = {}
         for found in do_not_disrupt.find_protected_pods(
             view, candidate, candidate.pods, view.moment
         ):
             left_s = (found.until - view.moment.wall).total_seconds() if found.until else inf
-            if left_s < limit_s - found.pod.grace_s:
-                yield HeldPod(left_s + found.pod.grace_s, None)
+            if left_s < limit_s - min(found.pod.grace_s, max_grace_s):
+                yield HeldPod(min(left_s + found.pod.grace_s, limit_s), None)
             else:
                 causes[found.pod.key] = f"its annotation {found.annotation}"
         for pod in candidate.pods:

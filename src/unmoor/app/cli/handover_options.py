@@ -29,13 +29,13 @@ _REFUSED = {"adopt": "is not adopted", "release": "is not released"}
 _UNCHANGED = {"adopt": "is already adopted", "release": "is not adopted"}
 _SURGE_RISKS = (
     "A surge starts the new pod before it evicts the old one. That has these risks:\n"
-    "  Each Deployment must tolerate two pods at once, as in a rolling update.\n"
+    "  Each Deployment must tolerate an extra pod, as in a rolling update.\n"
     "  A HorizontalPodAutoscaler on memory may add replicas and keep them.\n"
-    "  A Deployment whose own rollout is stuck keeps its node for unmoor.maxWait.\n"
+    "  A single replica whose rollout is stuck keeps its node for unmoor.maxWait.\n"
     "  A pod with a required spread over zones may have to change zone, or stay.\n"
     "  Without the chart's permission for surges, the pods are evicted as usual.\n"
     f"To decline, annotate a Deployment with {names.SURGE}=false, or adopt with --no-surge. For a "
-    f"pool that is adopted, remove its annotation {names.SURGE_SINGLE_REPLICAS}."
+    f"pool that is adopted, remove its annotation {names.SURGE_BY_DEFAULT}."
 )
 
 
@@ -240,7 +240,7 @@ def _print_differences(name: str, differences: list[Difference], *, err: bool) -
 
 def _print_surging(change: PoolChange, *, err: bool) -> None:
     lists = {
-        f"In nodepool/{change.name}, these single replicas will surge": change.surging_deployments,
+        f"In nodepool/{change.name}, these Deployments will surge": change.surging_deployments,
         "These PDBs will no longer keep a node, unless the pool has "
         f"{names.SURGE_PASSES_PDBS}=false": change.passed_pdbs,
     }

@@ -33,7 +33,7 @@ from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
 from unmoor.policy import pods
 from unmoor.policy.disruption.workloads import pdb_deadlock
-from unmoor.policy.pod_moves import allowance, decision, surge_eligibility
+from unmoor.policy.pod_moves import batches, decision, surge_eligibility
 from unmoor.policy.pod_moves.surge import awaits_pdb
 from unmoor.policy.pod_moves.types import (
     MoveAction,
@@ -85,7 +85,7 @@ async def dry_run_drain(api: Api, name: str, moment: Moment, *, surge: bool = Fa
         await surges.check_access(api)
         read: list[Resource[Any]] = [NODES, PODS, *surges.KINDS]
         listed = [(await list_all(api, kind, Query()))[0] for kind in read]
-        settings = Settings(surge=ALL, surge_passes_pdbs=True)
+        settings = Settings(surge=ALL, surges_on_every_node=True)
         view = View.from_objects(*pdbs, *chain.from_iterable(listed), settings=settings)
     moves = MoveContext(view, VoluntaryDrain(node, Method.DRAIN), moment)
     semaphore = asyncio.Semaphore(MAX_CONCURRENT_EVICTIONS)
@@ -103,6 +103,8 @@ async def dry_run_drain(api: Api, name: str, moment: Moment, *, surge: bool = Fa
             result = _apply_move(moves, pod, result)
         async with semaphore:
             refusal = await surges.try_patches(api, view, pod, moment)
+        if refusal and surge_eligibility.has_fallback(view, pod):
+            return PodDryRun(pod=result.pod, action="evicted", reason=f"it cannot surge: {refusal}")
         return PodDryRun(pod=result.pod, action="held", reason=refusal) if refusal else result
 
     predictions = await gather_in_order(predict(pod) for pod in view.pods_on(name))
@@ -129,7 +131,7 @@ async def dry_run_drain(api: Api, name: str, moment: Moment, *, surge: bool = Fa
 
 
 def _apply_move(ctx: MoveContext, pod: Pod, result: PodDryRun) -> PodDryRun:
-    view, move = ctx.view, decision.decide(ctx, pod)
+    view, move = ctx.view, decision.decide_before_drain(ctx, pod)
     if move.action is MoveAction.KEEP:
         return PodDryRun(pod=result.pod, action="held", reason=move.message)
     if move.action is MoveAction.SURGE:
@@ -141,7 +143,7 @@ def _apply_move(ctx: MoveContext, pod: Pod, result: PodDryRun) -> PodDryRun:
     notes = [result.reason]
     if request := surge_eligibility.decide(view, pod):
         notes.append(f"it cannot surge: {request.obstacle}")
-    if limit := allowance.get_limit(view, pod):
+    if limit := batches.get_batch_size(view, pod):
         notes.append(f"its workload moves {pluralize(limit, 'pod')} at a time")
     return PodDryRun(pod=result.pod, action=result.action, reason="; ".join(notes))
 

@@ -264,7 +264,7 @@ class NodeDrainer:
                 self._moved_owners = workload_recovery.record_baseline(
                     self._store, drained, clock.now()
                 )
-                self._store.configure(replace(self._store.settings, surge_passes_pdbs=True))
+                self._store.configure(replace(self._store.settings, surges_on_every_node=True))
             await self._report_warnings()
             await self._report_local_volumes()
             self.may_have_written = True

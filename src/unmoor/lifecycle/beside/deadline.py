@@ -24,7 +24,7 @@ from unmoor.model.disruption import Disruption
 from unmoor.model.moment import Moment, add_seconds, rfc3339
 from unmoor.model.state.snapshot import View
 from unmoor.policy.disruption.workloads import held_drains, unready_pods
-from unmoor.policy.pod_moves import decision
+from unmoor.policy.pod_moves.floor_check import check_floor
 from unmoor.policy.pod_moves.types import MoveAction
 from unmoor.policy.termination import forced_drain
 from unmoor.policy.termination.pod_protection import check_do_not_disrupt
@@ -44,18 +44,23 @@ def has_waiting_pods(view: View, command: Disruption, node: Node, moment: Moment
     """
     ctx = held_drains.build_context(view, command, node, moment)
     for pod, move in held_drains.list_moves(ctx):
+        if pod.grace_s > ctx.drain.max_grace_s and not ctx.drain.is_urgent(pod):
+            return True  # Karpenter would let its grace period claim all of the node's period.
         if move.reason is Reason.PDB_BLOCKED or check_do_not_disrupt(pod, moment):
             continue  # Karpenter waits for these too.
-        is_limited = not ctx.drain.is_urgent(pod) and decision.get_allowance(ctx, pod)
-        if is_limited or move.action is not MoveAction.EVICT:
+        floor = check_floor(ctx, pod)
+        if (floor and floor.may_wait) or move.action is not MoveAction.EVICT:
             return True
-    return False
+    # Karpenter would take the node out of its load balancers.
+    return not all(map(ctx.drain.is_urgent, held_drains.list_reachable_targets(view, node)))
 
 
 def pass_on(view: View, node: Node, moment: Moment) -> Step[Memory] | None:
     """Set the deadline on the node's deleted claim. Return None if the drain has no deadline."""
-    at, claim = forced_drain.get_deadline(view, node).at, view.node_claim_for_node(node)
-    grace_s = max((pod.grace_s for pod in view.pods_on(node.name)), default=0)
+    deadline, claim = forced_drain.get_deadline(view, node), view.node_claim_for_node(node)
+    at = deadline.at
+    longest_s = max((pod.grace_s for pod in view.pods_on(node.name)), default=0)
+    grace_s = min(longest_s, deadline.max_grace_s)
     cause = "terminationGracePeriod counts from the start of the drain"
     if unready_pods.list_due(view, node, moment):
         grace_s = min(grace_s, forced_drain.get_grace_period_s(view, node) or grace_s)

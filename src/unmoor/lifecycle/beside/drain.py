@@ -3,7 +3,7 @@
 Karpenter plans for the pods of a deleting claim by its own rules, and may launch nodes that the
 command does not need. So the deletion comes last, and until then the command can be cancelled.
 Karpenter tells load balancers and operators of a drain only at that deletion, so this drain
-announces itself before the first eviction. Only a forced drain and a repair delete the claim while
+makes its own ``announcement``. Only a forced drain and a repair delete the claim while
 pods remain; see ``deadline``.
 """
 
@@ -15,7 +15,7 @@ from unmoor.lifecycle.beside import deadline
 from unmoor.lifecycle.disruption import events
 from unmoor.lifecycle.effects import AnyEffect, Delete, MetricSample, Publish
 from unmoor.lifecycle.step import Step, join
-from unmoor.lifecycle.termination import drain, surge, surge_undo
+from unmoor.lifecycle.termination import announcement, drain, surge_undo
 from unmoor.lifecycle.termination.eviction import Memory
 from unmoor.model.core.node import Node
 from unmoor.model.disruption import Disruption, DisruptionPhase
@@ -27,9 +27,7 @@ from unmoor.policy import ownership, pods
 from unmoor.policy.disruption.workloads import held_drains, unready_pods
 from unmoor.policy.orchestration import eviction_check, held_nodes
 from unmoor.policy.termination.voluntary_drain import get_draining_command
-from unmoor.policy.verdict import Method
 
-OPTIONS = drain.DrainOptions(method=Method.TERMINATION, excludes_from_load_balancers=True)
 MAX_SEPARATE_STARTS = 10
 """The holds at the start of a drain visit every node of the cluster. So in a command with more
 nodes than this, the step of the first node checks them once, and starts all the drains.
@@ -73,7 +71,7 @@ def _get_drained_claim(view: View, command: Disruption, node: Node) -> NodeClaim
 def _start_all(
     view: View, command: Disruption, node: Node, moment: Moment
 ) -> tuple[AnyEffect, ...]:
-    """Announce the command's drains that nothing holds, if ``node`` is the first that remains."""
+    """Begin the command's drains that nothing holds, if ``node`` is the first that remains."""
     members = view.nodes_in(command.name)
     if node is not next((m for m in members if _get_drained_claim(view, command, m)), None):
         return ()
@@ -83,7 +81,7 @@ def _start_all(
         return ()
     held = {v.subject.name for v in held_nodes.check_drains(view, command, nodes, moment)}
     free = (n for n in nodes if n.name not in held)
-    return tuple(effect for n in free for effect in surge.announce(view, command, n, moment) or ())
+    return tuple(effect for n in free for effect in announcement.begin_drain(view, command, n))
 
 
 def _drain_node(
@@ -95,15 +93,15 @@ def _drain_node(
     moment: Moment,
 ) -> Step[Memory]:
     poll_at = moment.after(view.settings.timing.drain_poll_interval_s)
-    if (effects := surge.announce(view, command, node, moment)) is not None:
+    if step := announcement.announce_if_due(view, command, node, memory, moment):
         must_stop = eviction_check.find_stop(view, command, node, moment)
-        return Step(effects=() if must_stop else effects, memory=memory, wake_at=poll_at)
-    options = drain.with_forced_deadline(view, node, OPTIONS)
+        return replace(step, effects=()) if must_stop else step
+    options = announcement.get_drain_options(view, node)
     progress = drain.reconcile(view, node, options, memory, moment)
     if deadline.needs_deletion(progress) and deadline.has_waiting_pods(view, command, node, moment):
         options = replace(options, postpones_deletions=True)
         progress = drain.reconcile(view, node, options, memory, moment)
-    progress = drain.confirm(view, node, OPTIONS.method, progress, moment)
+    progress = drain.confirm(view, node, options.method, progress, moment)
     # The check visits the whole command, and most steps of a large one only wait.
     if (progress.step.effects or progress.is_drained) and eviction_check.find_stop(
         view, command, node, moment

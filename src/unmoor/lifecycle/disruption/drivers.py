@@ -24,7 +24,7 @@ from unmoor.lifecycle.effects import (
 from unmoor.lifecycle.provisioning import node_claim_template
 from unmoor.lifecycle.provisioning.node_claim_template import NodeClaimPurpose
 from unmoor.lifecycle.step import Step, join
-from unmoor.lifecycle.termination.surge import announce
+from unmoor.lifecycle.termination import announcement
 from unmoor.model.core.meta import Object
 from unmoor.model.core.node import Node
 from unmoor.model.disruption import Disruption, ReplacementSpec
@@ -152,7 +152,7 @@ class StandaloneDriver(NodeDriver):
         self, view: View, command: Disruption, node: Node, moment: Moment
     ) -> tuple[AnyEffect, ...]:
         if held_drains.delays_deletion(view, command, node, moment):
-            return announce(view, command, node, moment) or ()
+            return announcement.begin_drain(view, command, node)
         labels = {"reason": command.action, "provisioner": node.node_pool_name}
         count = (MetricSample("machines_terminated", labels),)
         cause = f"{command.name}: {command.spec.reason}"

@@ -10,7 +10,7 @@ from unmoor.policy.disruption.health import stall
 from unmoor.policy.disruption.workloads import held_drains
 from unmoor.policy.methods.registry import get_method
 from unmoor.policy.pod_moves import decision
-from unmoor.policy.pod_moves.allowance import Allowance
+from unmoor.policy.pod_moves.availability import Availability
 from unmoor.policy.pod_moves.successor import Successors
 from unmoor.policy.pod_moves.types import (
     MoveAction,
@@ -30,12 +30,12 @@ def find_kept_nodes(
     if command.phase is not DisruptionPhase.DELETING:
         return (), {}
     verdicts, timers = list[Verdict](), WaitTimers()
-    successors, allowances = Successors(view, moment), dict[Workload, Allowance]()
+    successors, availabilities = Successors(view, moment), dict[Workload, Availability]()
     for node in stall.list_remaining_nodes(view, command):
         ctx = held_drains.build_context(view, command, node, moment, held_since)
         if ctx.is_leaving:
             continue
-        ctx.successors, ctx.allowances = successors, allowances
+        ctx.successors, ctx.availabilities = successors, availabilities
         kept = [
             Verdict(
                 subject=object_ref(node),

@@ -28,7 +28,7 @@ from unmoor.lifecycle.effects import (
     remove_finalizer,
 )
 from unmoor.lifecycle.step import Step, join
-from unmoor.lifecycle.termination import drain, surge_undo, volume_detach
+from unmoor.lifecycle.termination import announcement, drain, surge_undo, volume_detach
 from unmoor.lifecycle.termination.eviction import Memory, memory_for_node
 from unmoor.model import names
 from unmoor.model.core.node import Node
@@ -207,7 +207,7 @@ def drain_options(view: View, node: Node) -> drain.DrainOptions:
     return drain.DrainOptions(
         method=Method.TERMINATION,
         excludes_from_load_balancers=True,
-        deadline=deadline,
+        deadline=msgspec.structs.replace(deadline, max_grace_s=forced.max_grace_s),
         is_node_claim=view.identity.api is KarpenterApi.V1,
         is_forced=forced.at is not None,
     )
@@ -230,8 +230,9 @@ def _drain_before_deletion(
     is_delayed = node.is_cordoned and held_drains.delays_deletion(view, command, node, moment)
     if not is_delayed or eviction_check.find_stop(view, command, node, moment):
         return Step(memory=memory, wake_at=moment.after(view.settings.timing.drain_poll_interval_s))
-    options = drain.DrainOptions(method=Method.TERMINATION, excludes_from_load_balancers=True)
-    options = drain.with_forced_deadline(view, node, options)
+    if step := announcement.announce_if_due(view, command, node, memory, moment):
+        return step
+    options = announcement.get_drain_options(view, node)
     return drain.reconcile(view, node, options, memory, moment).step
 
 

@@ -42,7 +42,7 @@ from unmoor.policy.pod_moves.types import (
 )
 from unmoor.policy.pods import StuckPodTimeouts, get_stuck_timeouts
 from unmoor.policy.rescheduling import eviction_order
-from unmoor.policy.termination import drain, forced_drain, reclaim, voluntary_drain
+from unmoor.policy.termination import drain, reclaim, voluntary_drain
 from unmoor.policy.termination.drain import DrainDeadline, DrainPlan
 from unmoor.policy.termination.pod_protection import check_do_not_disrupt, get_pod_protection
 from unmoor.policy.verdict import Method, Reason, Verdict
@@ -159,7 +159,7 @@ def determine_phase(
         if (
             options.excludes_from_load_balancers
             and moment.mono < until
-            and not _is_deadline_near(plan, left_s)
+            and not _is_deadline_near(plan, options.deadline, moment)
         ):
             reclaim_s = reclaim.get_remaining_s(view, node, moment)
             if reclaim_s is not None:
@@ -199,8 +199,10 @@ def _list_exited(view: View, node: Node, moment: Moment) -> tuple[Pod, ...]:
     return tuple(p for p in exited if not (p.is_daemon_or_static or timeouts.is_stuck(p, moment)))
 
 
-def _is_deadline_near(plan: DrainPlan, left_s: float | None) -> bool:
-    return left_s is not None and left_s <= max((pod.grace_s for pod in plan.waiting), default=0)
+def _is_deadline_near(plan: DrainPlan, deadline: DrainDeadline, moment: Moment) -> bool:
+    left_s = deadline.get_remaining_s(moment.wall)
+    has_passed = left_s is not None and left_s <= 0
+    return has_passed or any(deadline.is_urgent(pod, moment.wall) for pod in plan.waiting)
 
 
 def _has_cutoff_elapsed(view: View, memory: Memory, moment: Moment) -> bool:
@@ -326,19 +328,18 @@ def _list_protected_daemons(
     """Return the DaemonSet and static pods for which a forced drain keeps the node running."""
     if not options.is_forced:
         return []
-    left_s = options.deadline.get_remaining_s(moment.wall)
     return [
         pod
         for pod in view.pods_on(node.name)
         if pod.is_daemon_or_static
-        and not (pod.is_terminal or pod.is_deleting or drain.is_urgent(pod, left_s))
+        and not (pod.is_terminal or pod.is_deleting or options.deadline.is_urgent(pod, moment.wall))
         and check_do_not_disrupt(pod, moment)
     ]
 
 
-def _bypass_pdbs(view: View, plan: DrainPlan, left_s: float | None) -> DrainPlan:
+def _bypass_pdbs(view: View, options: DrainOptions, plan: DrainPlan, moment: Moment) -> DrainPlan:
     """Delete the pods that a PDB holds once their grace period needs all the time that is left."""
-    urgent = (pod for pod in plan.to_evict if drain.is_urgent(pod, left_s))
+    urgent = (pod for pod in plan.to_evict if options.deadline.is_urgent(pod, moment.wall))
     held = {p.uid: p for p in urgent if drain.is_blocked_by_pdbs(p, drain.get_pdbs(view, p))}
     return msgspec.structs.replace(
         plan,
@@ -355,11 +356,11 @@ def _keep_protected(
     if not keeps_pods or reclaim.get_remaining_s(view, node, moment) is not None:
         return plan, ()
     get_protection = get_pod_protection if options.is_forced else check_do_not_disrupt
-    left_s = options.deadline.get_remaining_s(moment.wall)
     kept = {
         pod.uid: protection
         for pod in (*plan.to_evict, *_list_protected_daemons(view, node, options, moment))
-        if not drain.is_urgent(pod, left_s) and (protection := get_protection(pod, moment))
+        if not options.deadline.is_urgent(pod, moment.wall)
+        and (protection := get_protection(pod, moment))
     }
     verdicts = tuple(
         Verdict(
@@ -384,8 +385,7 @@ def _keep_running_work(
     """Let work finish during a forced drain, which has not waited for it beforehand."""
     if not options.is_forced or reclaim.get_remaining_s(view, node, moment) is not None:
         return plan, ()
-    left_s = options.deadline.get_remaining_s(moment.wall)
-    not_urgent = [pod for pod in plan.to_evict if not drain.is_urgent(pod, left_s)]
+    not_urgent = [pod for pod in plan.to_evict if not options.deadline.is_urgent(pod, moment.wall)]
     holds = running_work.RunningWork(view, moment).find_holds(node, not_urgent, Method.DRIFT)
     kept = {hold.pod.uid: hold for hold in holds}
     verdicts = tuple(
@@ -419,8 +419,7 @@ def _keep_until_allowed(
     deleted_at = node.metadata.deletion_timestamp
     if deleted_at and not (options.is_forced and deleted_at >= started_at):
         return plan, ()
-    left_s = options.deadline.get_remaining_s(moment.wall)
-    due = {pod.key for pod in plan.to_evict if not drain.is_urgent(pod, left_s)}
+    due = {pod.key for pod in plan.to_evict if not options.deadline.is_urgent(pod, moment.wall)}
     found = held_nodes.find_pod_holds(view, command, node, moment)
     holds = [hold for hold in found if due.intersection(hold.pods or due)]
     kept = due.intersection(key for hold in holds for key in hold.pods or due)
@@ -453,7 +452,7 @@ def _evict(
     plan, outside = _keep_until_allowed(view, node, options, plan, moment)
     plan = _select_evictions(view, node, plan, memory, left_s, moment)
     if options.is_forced and not options.postpones_deletions:
-        plan = _bypass_pdbs(view, plan, left_s)
+        plan = _bypass_pdbs(view, options, plan, moment)
     plan, wait_step = _keep_serving(view, node, options, plan, memory, moment)
     memory = wait_step.memory or memory
     read_step: Step[Memory] | None = None
@@ -522,12 +521,6 @@ def _keep_serving(
     }
     step = pod_moves.move_pods(ctx, options.method, (*released, *plan.to_evict), allowed, memory)
     return msgspec.structs.replace(plan, to_evict=tuple(ctx.evicting)), step
-
-
-def with_forced_deadline(view: View, node: Node, options: DrainOptions) -> DrainOptions:
-    """Return the options of a command's drain before the node is deleted."""
-    deadline = forced_drain.get_deadline(view, node)
-    return replace(options, deadline=deadline, is_forced=True) if deadline.at else options
 
 
 def _select_evictions(

@@ -25,6 +25,7 @@ from unmoor.policy.pod_moves.types import (
     MoveContext,
     PodMove,
 )
+from unmoor.policy.termination.drain import get_pdbs, is_blocked_by_pdbs
 from unmoor.policy.verdict import Method, Reason, Verdict
 
 _METRICS = {
@@ -42,6 +43,8 @@ def move_pods(
     ``allowed``, that surge starts ahead of its turn.
     """
     view, step, releasing = ctx.view, Step[Memory](), Counter[str]()
+    # A pod that its PDB holds must not take the turn of a replica that could go.
+    due = sorted(due, key=lambda pod: is_blocked_by_pdbs(pod, get_pdbs(view, pod)))
     queue, seen = deque([*due, *(p for p in ctx.retried_surges if p.uid in allowed)]), set[str]()
     reported, metrics = set(memory.reported_waits), list[MetricSample]()
     while queue:
@@ -56,10 +59,10 @@ def move_pods(
                 releasing[deployment.uid] += 1
                 patch = surge_patches.release(view, pod, deployment, method, ctx.moment)
                 step = join(step, Step(effects=(patch,)))
-        elif move.action is MoveAction.EVICT and _must_restore(ctx, pod, move):
+        elif move.action is MoveAction.UNDO_SURGE or _must_restore(ctx, pod, move):
             step = join(step, undo(view, ctx.drain.node, pod, ctx.moment))
         elif move.action is MoveAction.EVICT:
-            decision.record_eviction(ctx, pod)
+            ctx.evicting.append(pod)
         if move.reason is None:
             continue
         if move.reason in _METRICS and (pod.uid, move.reason) not in reported:
@@ -74,7 +77,7 @@ def move_pods(
 def _must_restore(ctx: MoveContext, pod: Pod, move: PodMove) -> bool:
     """Return whether a PDB lets a released pod go only once its ReplicaSet has it again."""
     view = ctx.view
-    if not pod.is_released:
+    if not pod.is_released or move.action is not MoveAction.EVICT:
         return False
     if move.reason is Reason.SURGE_SKIPPED:
         return surge.is_pdb_closed_by_release(view, pod, ctx.moment)

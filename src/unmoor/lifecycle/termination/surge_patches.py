@@ -92,15 +92,22 @@ def _list_own_owners(pod: Pod) -> list[OwnerReference]:
 
 
 def list_dry_runs(view: View, pod: Pod, moment: Moment) -> Iterator[tuple[str, Patch]]:
-    """Yield the dry runs for a pod that must surge, each with what it would do to the pod.
+    """Yield the dry runs for a pod that surges, each with what it would do to the pod.
 
     A pod that is not released cannot be restored. So the second patch takes it straight to the
     state that a restoration leaves: it has its label and the marks, but no controller.
     """
     deployment = surge_eligibility.get_deployment(view, pod)
     # A denied pod is tried again, since the permission or the policy may have changed.
-    if deployment is None or not (
-        surge_eligibility.must_surge(view, pod) or surge_eligibility.is_denied_default(view, pod)
+    request = surge_eligibility.decide(view, pod)
+    if (
+        deployment is None
+        or request is None
+        or not (
+            (request.is_default and not request.obstacle)
+            or surge_eligibility.must_surge(view, pod)
+            or surge_eligibility.is_denied_default(view, pod)
+        )
     ):
         return
     patch = release(view, pod, deployment, Method.TERMINATION, moment)

@@ -189,7 +189,7 @@ class Settings(msgspec.Struct, frozen=True, kw_only=True):
         "unmoor.surge",
         parsers.choice_parser((ANNOTATED, parsers.AUTO, parsers.ALL)),
         "which pods are replaced before their eviction; annotated: those with unmoor.dev/surge; "
-        "auto: also the single replicas in pools with unmoor.dev/surge-single-replicas; all: also "
+        "auto: also those that a pool's unmoor.dev/surge-by-default covers; all: also "
         "every single replica that can be",
     ] = parsers.AUTO
     equivalent_schedulers: Annotated[
@@ -471,7 +471,7 @@ class Settings(msgspec.Struct, frozen=True, kw_only=True):
     """The ``START_TIMEOUTS`` that the user has set to their default values."""
     checks_workload_health: bool = True
     """False only where Karpenter is modelled, which evicts pods whatever becomes of them."""
-    surge_passes_pdbs: bool = False
+    surges_on_every_node: bool = False
     """True only in ``unmoor drain --surge``, which treats every node as a newly adopted one."""
     karpenter: KarpenterOptions = KarpenterOptions()
     """What Karpenter's Deployment says. It does not come from the ConfigMap."""

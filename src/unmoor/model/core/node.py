@@ -77,7 +77,9 @@ class Node(Object):
 
     @property
     def has_drain_signal(self) -> bool:
-        """Whether a command has announced that it drains the node before deleting it."""
+        """Whether a command has begun to drain the node before deleting it."""
+        if self.disruption and self.metadata.annotations.get(names.DRAINING) == self.disruption:
+            return True
         return bool(self.spec.taints) and any(map(is_drain_signal, self.spec.taints))
 
     def has_taint(self, key: str) -> bool:

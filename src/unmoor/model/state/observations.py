@@ -37,6 +37,8 @@ class QueryKind(StrEnum):
     """Pod UID -> True if the eviction was accepted."""
     EVICTION_IN_FLIGHT = "eviction-in-flight"
     """Pod UID -> True from the step that decides an eviction until its outcome is known."""
+    EXCLUSION_IN_FLIGHT = "exclusion-in-flight"
+    """Node UID -> True from the step that decides to take the node out of its load balancers."""
     WRITE = "write"
     """Object UID -> the problem if its last write was rejected, otherwise True.
 

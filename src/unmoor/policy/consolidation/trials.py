@@ -31,7 +31,7 @@ from unmoor.policy.disruption.types import Candidate
 from unmoor.policy.disruption.worth import cooldown
 from unmoor.policy.disruption.worth.objective import OVERLAP_H, Objective, allows_partial_drains
 from unmoor.policy.disruption.worth.removal import get_billed_price
-from unmoor.policy.pod_moves import allowance
+from unmoor.policy.pod_moves.batches import get_batch_size
 from unmoor.policy.pod_moves.movable_pods import is_single_replica
 from unmoor.policy.rescheduling.eviction_order import order_workloads
 
@@ -127,14 +127,14 @@ def _list_moves(
     movable = {pod.uid for pod in partial_drains.list_movable(ctx, candidate)}
     for pod in filter(is_reschedulable, candidate.pods):
         allowed = [pdb.status.disruptions_allowed for pdb in ctx.candidate_cache.get_pdbs(pod)]
-        limit = max(min(allowed), 1) if allowed else allowance.get_limit(ctx.view, pod)
+        limit = max(min([*allowed, get_batch_size(ctx.view, pod) or inf]), 1)
         yield Move(
             pod,
             cost=objective.get_pod_move_cost(candidate, pod) / hours,
             batch=batches.get((pod.metadata.controller or pod).uid, inf),
             may_make_room=pod.uid in movable,
             is_single_replica=pod.uid not in movable and is_single_replica(ctx.view, pod),
-            pdb_share=1 / (limit or inf),
+            pdb_share=1 / limit,
         )
     # The room of a CapacityBuffer has to be found again, but moving it costs nothing.
     for pod in ctx.required_simulation.virtual_pods.get(candidate.node.name, ()):

@@ -144,8 +144,7 @@ def _decide(
     # The node's other pods stay, so none of them surges.
     drain = held_drains.build_drain(view, command, node, moment)._replace(may_surge=False)
     ctx = MoveContext(view, drain, moment)
-    for other in evicting:
-        decision.record_eviction(ctx, other)
+    ctx.evicting += evicting
     return decision.decide(ctx, pod)
 
 

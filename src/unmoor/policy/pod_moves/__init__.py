@@ -1,20 +1,20 @@
 """Decides how a pod leaves its node, so that a drain is as gentle as a rolling update.
 
-Candidates, plans and every voluntary drain call the same two functions:
-
-- ``successor.Successors.assess`` says whether the pod that takes its place is ready, starting,
-  blocked by the old pod, failing or unknown.
-- ``decision.decide`` maps that, the method and the deadline to evict, surge, wait or keep.
+Each workload has a *floor*: the number of its pods that must stay available. A pod is evicted if
+the floor holds without it. Otherwise it surges if it can, or else it waits. Every voluntary drain
+calls ``decision.decide`` for that, and candidates and plans call ``decision.decide_before_drain``.
 
 | subject | modules |
 |---|---|
-| which pods serve, and whether new ones start | ``workload_health`` |
-| how many replicas may be away | ``allowance``, ``last_replica`` |
+| the floor and its exceptions | ``floor``, ``floor_exceptions``, ``floor_check``, ``floor_waits`` |
+| which pods count towards it | ``availability``, ``load_balancers``, ``last_replica`` |
+| whether new pods start | ``workload_health``, ``successor``, ``failing_successors`` |
+| how many pods move at once | ``batches`` |
 | which pods surge | ``surge_eligibility``, ``surge_default`` |
 | how a surge goes on, fails and is undone | ``surge``, ``surge_rule``, ``surge_undo`` |
 | which pods depend on others | ``pod_constraints``, ``pod_groups`` |
 | which pods a partial drain may take | ``movable_pods`` |
 | whether moved pods have come back | ``workload_recovery``, ``failed_workloads`` |
 
-docs/disruption/workloads.md states the rule in one table.
+docs/disruption/workloads.md states the rule in two tables.
 """

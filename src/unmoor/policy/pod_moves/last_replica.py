@@ -1,21 +1,13 @@
-"""Keeps one ready replica of a workload running while commands drain its nodes.
+"""Finds the workloads that must keep a ready replica, and predicts which replica goes last.
 
-Nodes drain in parallel, and the view may not show an eviction that is in flight. So the replicas on
-the nodes of commands are put in an order that does not depend on the progress of any drain: by
-command, then by node, then by age. A pod may be evicted only if a ready replica comes after it in
-that order, or runs on a node that stays. Two evictions therefore never rely on each other's pod.
-
-The rule covers a Deployment with all its ReplicaSets, a ReplicaSet, a StatefulSet and a custom
-owner, but not Jobs, DaemonSets or bare pods. Under another parent, such as an Argo Rollout, each
-ReplicaSet keeps a ready pod of its own, because preview pods get none of the active Service's
-traffic. Nothing waits during an interruption or after a manual deletion.
+They are a Deployment with all its ReplicaSets, a ReplicaSet, a StatefulSet and a custom owner, but
+not Jobs, DaemonSets or bare pods. Under another parent, such as an Argo Rollout, each ReplicaSet
+keeps a ready pod of its own, because preview pods get none of the active Service's traffic.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Sequence
-from datetime import datetime
-from typing import TypeAlias
+from collections.abc import Iterable, Sequence
 
 from unmoor.model import kinds
 from unmoor.model.config.settings import LAST_REPLICA_WAIT
@@ -27,19 +19,13 @@ from unmoor.model.state.observations import QueryKind
 from unmoor.model.state.snapshot import View
 from unmoor.policy.modes import get_mode
 from unmoor.policy.pod_moves import workload_health
-from unmoor.policy.pod_moves.workload_health import StartTime, Workload, is_serving
+from unmoor.policy.pod_moves.workload_health import StartTime, Workload
 from unmoor.policy.termination.voluntary_drain import (
-    get_command,
     get_draining_command,
     is_interrupted,
 )
 
 SETTING = LAST_REPLICA_WAIT
-_Position: TypeAlias = tuple[datetime, str, int]
-"""A node's place in the eviction order: its command's age and name, and its index there.
-
-Partly drained nodes come first, with negative indexes.
-"""
 
 
 @memoize(key=by_identity)
@@ -59,32 +45,6 @@ def get_protected_workload(view: View, pod: Pod) -> Workload | None:
         return workload
     parent = replica_set.metadata.controller
     return workload_health.merge_revisions(view, pod.namespace, parent) if parent else workload
-
-
-def find_kept_workload(
-    view: View, pod: Pod, moved: Iterable[MovedOwner], moment: Moment
-) -> Workload | None:
-    """Return the pod's workload if the pod must keep running until another replica is ready.
-
-    The caller has established that the pod's node is drained voluntarily. ``moved`` are the owners
-    that were recorded before that drain.
-    """
-    if view.settings.last_replica_wait_s is None or not is_serving(view, pod):
-        return None
-    workload = get_protected_workload(view, pod)
-    if workload is None or was_evicted(view, pod):
-        return None
-    others = list_other_replicas(view, pod, workload, moment)
-    if any(_outlasts(view, other, pod) for other in others):
-        return None
-    return workload if can_have_other_replica(view, pod, workload, moved, moment) else None
-
-
-def list_other_replicas(view: View, pod: Pod, workload: Workload, moment: Moment) -> Iterator[Pod]:
-    """Yield the replicas that can take the pod's traffic. They must be as reliable as it is."""
-    is_reliable = workload_health.is_reliable(view, pod, moment)
-    replicas = workload.list_reliable(view, moment) if is_reliable else workload.list_serving(view)
-    return (other for other in replicas if other.uid != pod.uid)
 
 
 def can_have_other_replica(
@@ -116,47 +76,15 @@ def was_evicted(view: View, pod: Pod) -> bool:
     return observation is not None and observation.result is True
 
 
-def _outlasts(view: View, other: Pod, pod: Pod) -> bool:
-    """Return whether ``other`` keeps running after ``pod`` is evicted."""
-    if was_evicted(view, other):
-        return False
-    position, own_position = _get_position(view, other), _get_position(view, pod)
-    if other.node_name == pod.node_name and position == own_position:
-        return _get_age_key(other) > _get_age_key(pod)
-    if may_go_at_any_time(view, other):
-        return False
-    return position is None or (own_position is not None and position > own_position)
-
-
 @memoize(key=lambda pod: pod.spec.node_name)
 def may_go_at_any_time(view: View, pod: Pod) -> bool:
-    """Return whether the pod's node is removed by something that ignores the eviction order."""
+    """Return whether the pod's node is removed by something that ignores the floor."""
     node = view.node(pod.node_name)
     if node is None or is_interrupted(view, node):
         return True
     if get_mode(view.identity).is_disrupted_by_another(view, node):
-        return True  # Karpenter does not follow that order, even on a node of a command.
+        return True  # Karpenter ignores it even on a node of a command.
     return node.is_deleting and get_draining_command(view, node) is None
-
-
-def _get_position(view: View, pod: Pod) -> _Position | None:
-    """Return the pod's place in the eviction order, or None if no command evicts it.
-
-    A newer command comes later, since an older one may already have relied on its pods.
-    """
-    for displacing in view.disruptions_with_partial_drains():
-        drains = displacing.spec.partial_drains
-        for index, drain in enumerate(drains, -len(drains)):
-            if pod.uid in drain.pods.values() and drain in displacing.partial_drains:
-                return displacing.created_at, displacing.name, index
-    node = view.node(pod.node_name)
-    if node is None or (command := get_command(view, node)) is None:
-        return None
-    return command.created_at, command.name, [ref.uid for ref in command.spec.nodes].index(node.uid)
-
-
-def _get_age_key(pod: Pod) -> tuple[datetime, str]:
-    return pod.created_at, pod.name
 
 
 def predict_kept_pods(
@@ -175,7 +103,7 @@ def predict_kept_pods(
         if any(p.node_name not in positions for p in workload.list_reliable(view, moment)):
             continue
         ready = workload.list_reliable(view, moment)
-        last = max(ready, key=lambda p: (positions[p.node_name], _get_age_key(p)), default=None)
+        last = max(ready, key=lambda p: (positions[p.node_name], p.key), default=None)
         if last and can_have_other_replica(view, last, workload, (), moment):
             kept.add(last.uid)
     return kept
@@ -186,11 +114,3 @@ def get_start_time(view: View, pod: Pod, moved: Iterable[MovedOwner]) -> StartTi
     owner = pod.metadata.controller
     recorded = (o.start_seconds for o in moved if owner and o.uid == owner.uid)
     return workload_health.get_start_time(view, pod, max(recorded, default=0))
-
-
-def describe_wait(view: View, pod: Pod, workload: Workload, start: StartTime) -> str:
-    limit = workload_health.describe_timeout(view, SETTING, start)
-    return (
-        f"pod {pod.namespace}/{pod.name} keeps running until another replica of {workload} is "
-        f"ready on a node that stays, which may take {limit}"
-    )

@@ -53,7 +53,7 @@ def find_obstacle(view: View, pod: Pod, moment: Moment, leaving: Container[str] 
     ):
         return f"{workload} would have no serving replica on another node"
     if surge_eligibility.decide(view, pod) is not None:
-        return "a surge is requested for it"
+        return "it should surge"
     is_blocked = drain.is_blocked_by_pdbs(pod, drain.get_pdbs(view, pod))
     return "its PDB allows no eviction" if is_blocked else ""
 

@@ -23,6 +23,7 @@ from unmoor.model.disruption import Disruption, MovedOwner
 from unmoor.model.kinds import DISRUPTIONS, REPLICA_SETS
 from unmoor.model.moment import HOUR, Moment
 from unmoor.model.state.snapshot import View
+from unmoor.policy.disruption.health import node_health
 from unmoor.policy.pod_moves import (
     last_replica,
     pod_constraints,
@@ -31,7 +32,7 @@ from unmoor.policy.pod_moves import (
     workload_recovery,
 )
 from unmoor.policy.pod_moves.workload_health import StartFailure, Workload
-from unmoor.policy.verdict import EVENTUAL_METHODS, Method
+from unmoor.policy.verdict import EVENTUAL_METHODS
 
 MEMORY_S = 4 * HOUR
 """For this long, a finished command is read for what it has shown about its workloads."""
@@ -113,7 +114,8 @@ class Successors:
         single replicas.
         """
         view = self._view
-        if method == Method.REPAIR or not view.settings.checks_workload_health:
+        is_broken = node_health.is_repair_of_broken(view, node, method)
+        if is_broken or not view.settings.checks_workload_health:
             return
         for shared in workload_health.list_shared_volumes(view, node.name):
             is_together = shared.moves_together
@@ -254,6 +256,21 @@ def _is_in_the_way(view: View, pod: Pod, moment: Moment) -> bool:
     # By the timeout, the ReplicaSet has been refused so often that it would not retry for minutes.
     is_retried = not surge.has_timed_out(view, pod, moment)
     return is_retried and workload_health.frees_quota(view, adopter, pod, moment)
+
+
+def lacks_room(view: View, pod: Pod, moment: Moment) -> bool:
+    """Return whether a released pod's successor cannot be created or scheduled beside it."""
+    new = surge.list_new_pods(view, pod)
+    if surge.is_replaced(view, pod) or any(replica.node_name for replica in new):
+        return False
+    if not new:
+        return any(map(workload_health.get_quota_refusal, surge.list_replica_sets(view, pod)))
+    node = view.node(pod.node_name)
+    may_get_node = node is not None and bool(node.node_pool_name)
+    kept_out = filter(_is_pending_for_topology, new)
+    if any(_avoids(view, replica, pod) or not may_get_node for replica in kept_out):
+        return True
+    return not moment.is_recent(surge.get_since(pod), workload_health.MIN_FAILING_S)
 
 
 def _is_pending_for_topology(replica: Pod) -> bool:

@@ -69,9 +69,14 @@ def list_released(view: View, node_name: str) -> list[Pod]:
 
 
 def list_open(view: View, node: Node, moment: Moment) -> list[Pod]:
-    """Return the node's pods whose surges are running, or are yet to start."""
+    """Return the node's pods whose surges are running, or are yet to start.
+
+    A surge with a fallback counts only once it has failed, so that it usually delays no other pod.
+    """
 
     def is_open(pod: Pod) -> bool:
+        if surge_eligibility.has_fallback(view, pod) and not list_failures(view, pod):
+            return False
         if pod.is_released:
             return not (pod.is_deleting or is_replaced(view, pod))
         request = surge_eligibility.decide(view, pod)
@@ -147,18 +152,6 @@ def is_losing_pods(view: View, node: Node) -> bool:
     return is_leaving(view, node) and not is_untouched
 
 
-def is_last_target(view: View, pod: Pod) -> bool:
-    """Return whether load balancers reach the pod's Deployment only through draining nodes."""
-    services = view.local_services_in(pod.namespace)
-    if not any(s.spec.selector.items() <= pod.metadata.labels.items() for s in services):
-        return False
-    if pod.is_released or (deployment := surge_eligibility.get_deployment(view, pod)) is None:
-        return pod.is_released
-    replicas = list_unreleased(view, view.replica_sets_owned_by(deployment.uid))
-    nodes = (view.node(replica.node_name) for replica in replicas if _keeps_serving(view, replica))
-    return all(node.disruption for node in nodes if node)
-
-
 def count_serving_with_released(view: View, deployment: Deployment) -> int:
     """Return how many pods of the Deployment are ready, its released ones included."""
     released = (p for p in view.pods_owned_by(deployment.uid) if p.is_released)
@@ -204,7 +197,19 @@ def is_replaced(view: View, pod: Pod) -> bool:
     replica_sets = list_replica_sets(view, pod)
     if not replica_sets and find_adopter(view, pod):
         return False  # The Deployment was deleted with --cascade=orphan.
-    return count_available(view, pod, replica_sets) >= get_needed(view, pod)
+    available = count_available(view, pod, replica_sets) + _count_released_after(view, pod)
+    return available >= get_needed(view, pod)
+
+
+def _count_released_after(view: View, pod: Pod) -> int:
+    """Released pods go in the order of their release, so each can rely on the later ones."""
+    deployment = surge_eligibility.get_deployment(view, pod)
+    turn = get_since(pod), pod.name
+    return sum(
+        other.is_released and (get_since(other), other.name) > turn and _keeps_serving(view, other)
+        for other in (view.pods_owned_by(deployment.uid) if deployment else ())
+        if not is_restored(other)
+    )
 
 
 def get_since(pod: Pod) -> datetime:
@@ -262,18 +267,23 @@ def _get_start_time(view: View, pod: Pod) -> workload_health.StartTime:
     return extended if limit_s > start.limit_s else start
 
 
+def _get_min_ready_s(view: View, pod: Pod) -> int:
+    deployment = surge_eligibility.get_deployment(view, pod)
+    return deployment.spec.min_ready_seconds if deployment else 0
+
+
 def has_timed_out(view: View, pod: Pod, moment: Moment, margin_s: float = 0.0) -> bool:
     timeout_s = workload_health.get_timeout_s(
         view, SURGE_TIMEOUT, _get_start_time(view, pod).limit_s
     )
-    return not moment.is_recent(get_since(pod), timeout_s + margin_s)
+    return not moment.is_recent(get_since(pod), timeout_s + _get_min_ready_s(view, pod) + margin_s)
 
 
 def is_late(view: View, pod: Pod, moment: Moment, margin_s: float = 0.0) -> bool:
     """Return whether the surge would have timed out without an extension."""
     start_s = workload_health.get_start_time(view, pod).limit_s
     timeout_s = workload_health.get_timeout_s(view, SURGE_TIMEOUT, start_s)
-    return not moment.is_recent(get_since(pod), timeout_s + margin_s)
+    return not moment.is_recent(get_since(pod), timeout_s + _get_min_ready_s(view, pod) + margin_s)
 
 
 def describe_problem(view: View, pod: Pod, moment: Moment) -> str:
@@ -330,7 +340,7 @@ def _is_refused(view: View, pod: Pod, moment: Moment) -> bool:
     if is_leaving(view, node) or surge_eligibility.is_marked_best_effort(view, pod):
         return False
     if any(map(workload_health.get_quota_refusal, refused)):
-        return not _may_get_quota(view, pod)
+        return not (surge_eligibility.has_fallback(view, pod) or _may_get_quota(view, pod))
     return not moment.is_recent(get_since(pod), ADMISSION_GRACE_S)
 
 

@@ -1,7 +1,9 @@
 """Decides whether a pod surges: its replacement is started before it is evicted.
 
-A pod that cannot surge is evicted as usual. If the obstacle is temporary or a mistake, its node is
-kept instead, since the eviction would cause the outage that the surge was meant to prevent.
+By default, it does if its Deployment's floor is all its replicas. A pod that cannot surge is
+evicted as usual. If the obstacle is temporary or a mistake, its node is kept instead, since the
+eviction would cause the outage that the surge was meant to prevent. That is not needed where the
+surge has a *fallback*: a Deployment of several replicas can have one pod away at a time.
 """
 
 from __future__ import annotations
@@ -29,6 +31,7 @@ from unmoor.model.state.snapshot import View
 from unmoor.model.validation import truncate_text
 from unmoor.policy import pods
 from unmoor.policy.pod_moves import surge_default, workload_health
+from unmoor.policy.pod_moves.floor import get_floor_if_limiting
 from unmoor.policy.termination import drain
 
 SETTING = "unmoor.surge"
@@ -37,7 +40,7 @@ BEST_EFFORT = "best-effort"
 VALUES = (names.TRUE, names.FALSE, BEST_EFFORT)
 PERMISSION_REMEDY = "set the chart value surge.enabled=true, or grant the same permissions"
 NOT_PERMITTED = (
-    "unmoor lacks the permission for surges, so it evicts single replicas before their "
+    "unmoor lacks the permission for surges, so it evicts pods before their "
     f"replacements start; {PERMISSION_REMEDY}"
 )
 MAX_REJECTION_CHARS = 400
@@ -118,27 +121,68 @@ def decide(view: View, pod: Pod) -> SurgeDecision | None:
 
 
 def _decide_by_default(view: View, pod: Pod) -> SurgeDecision | None:
-    if not (_is_single_replica(view, pod) and surge_default.applies_to(view, pod.node_name)):
+    if not surge_default.applies_to(view, pod.node_name, _get_default_mark(view, pod)):
         return None
     if not suits_default(view, pod) or find_refusal(view, pod):
         return None
-    problem = _find_denial(view, pod)
-    denial = f"its patch is denied {describe_rejection(problem)}" if problem else ""
-    blocker = "" if denial else _find_blocker(view, pod)
+    if problem := _find_denial(view, pod):
+        denial = f"its patch is denied {describe_rejection(problem)}"
+        return SurgeDecision(is_annotated=False, obstacle=denial, is_default=True)
+    blocker, may_fall_back = _find_blocker(view, pod), has_fallback(view, pod)
     return SurgeDecision(
         is_annotated=False,
-        obstacle=denial or blocker,
-        keeps_node=bool(blocker),
+        obstacle=blocker or (_find_lack_of_room(view, pod) if may_fall_back else ""),
+        keeps_node=bool(blocker) and not may_fall_back,
         is_rollout=bool(blocker) and _is_rolling_out(view, pod),
         is_default=True,
     )
 
 
+def _get_default_mark(view: View, pod: Pod) -> str:
+    return names.SURGE_SINGLE_REPLICAS if _is_single_replica(view, pod) else names.SURGE_BY_DEFAULT
+
+
+def has_fallback(view: View, pod: Pod) -> bool:
+    """Return whether the pod's Deployment may have one pod away if its surge is prevented."""
+    deployment = get_deployment(view, pod)
+    if deployment is None or (replicas := deployment.spec.desired) <= 1:
+        return False
+    pdbs = drain.get_pdbs(view, pod)
+    allows_eviction = all(_allows_eviction(pdb, replicas) for pdb in pdbs)
+    return allows_eviction and get_annotation(view, pod) is None
+
+
+def _allows_eviction(pdb: PodDisruptionBudget, replicas: int) -> bool:
+    # The status of a PDB with an integer minAvailable also expects the extra pods of a surge.
+    return not pdb.needs_all_pods and pdb.spec.min_available != replicas
+
+
+def depends_on_surge(view: View, pod: Pod) -> bool:
+    return will_surge(view, pod) and not has_fallback(view, pod)
+
+
+def _find_lack_of_room(view: View, pod: Pod) -> str:
+    """A pod whose surge was undone keeps its marks, and its Deployment as an owner, in a drain."""
+    deployment = get_deployment(view, pod)
+    marked = view.pods_owned_by(deployment.uid) if deployment else ()
+    if any(other.has_surge_marks and not other.is_released for other in marked):
+        return "a quota, a topology constraint or the nodes had no room for an extra pod"
+    # The extra pod could take the quota that an evicted pod has freed for its own successor.
+    for waiting in view.replica_sets_over_quota(pod.namespace):
+        if any(other.is_deleting for other in view.pods_owned_by(waiting.uid)):
+            return f"ReplicaSet {waiting.name} waits for a full quota"
+    return ""
+
+
 def suits_default(view: View, pod: Pod) -> bool:
-    """Return whether the single replica's own rolling update starts the new pod first.
+    """Return whether the floor of the pod's Deployment is all its replicas.
 
     While a Deployment is unavailable, Knative takes any earlier restart of its pod for a crash.
     """
+    if not _is_single_replica(view, pod):
+        floor = get_floor_if_limiting(view, pod)
+        if floor is None or floor.pods < floor.replicas or get_deployment(view, pod) is None:
+            return False
     has_restarted = any(status.restart_count for status in pod.status.container_statuses)
     deployment = get_deployment(view, pod)
     return not (
@@ -190,7 +234,7 @@ def is_missing_permission(denial: Problem) -> bool:
 def is_denied_default(view: View, pod: Pod) -> bool:
     """Return whether the pod would surge by default, but is evicted because a patch is denied."""
     decision = decide(view, pod)
-    return bool(decision and decision.is_default and decision.obstacle and not decision.keeps_node)
+    return bool(decision and decision.is_default and _find_denial(view, pod))
 
 
 def list_surging_by_default(view: View, pool_name: str) -> Iterator[Pod]:
@@ -199,13 +243,15 @@ def list_surging_by_default(view: View, pool_name: str) -> Iterator[Pod]:
     The mark outlasts this moment, so pods count that are not ready or not bound yet.
     """
     pool = view.node_pool(pool_name)
-    if pool is None or view.identity.is_surge_forbidden or view.settings.surge == ALL:
+    if pool is None or view.identity.is_surge_forbidden:
         return
     if not surge_default.is_wanted(view, pool):
         return
-    singles = (d for d in view.all(kinds.DEPLOYMENTS).values() if d.spec.desired == 1)
-    for replica_set in (rs for d in singles for rs in view.replica_sets_owned_by(d.uid)):
+    deployments = (d for d in view.all(kinds.DEPLOYMENTS).values() if not d.spec.max_unavailable)
+    for replica_set in (rs for d in deployments for rs in view.replica_sets_owned_by(d.uid)):
         for pod in view.pods_owned_by(replica_set.uid):
+            if not surge_default.is_wanted(view, pool, _get_default_mark(view, pod)):
+                continue
             if _may_run_in(view, pod, pool) and _surges_by_default_once_ready(view, pod):
                 yield pod
 
@@ -228,6 +274,7 @@ def _surges_by_default_once_ready(view: View, pod: Pod) -> bool:
     return not (
         pod.is_terminal
         or get_annotation(view, pod)
+        or _is_requested(view, pod, None)
         or not suits_default(view, pod)
         or any(refusal not in {"", _NOT_READY} for refusal in _list_refusals(view, pod))
         or any(
@@ -241,7 +288,8 @@ def may_keep_node(view: View, pod: Pod) -> bool:
     """Return whether ``decide`` may keep a node. Only the pod's owners and annotation matter."""
     value, _ = get_annotation(view, pod) or (None, "")
     may_be_default = value is None and view.settings.surge != ANNOTATED
-    if not (_is_single_replica(view, pod) if may_be_default else _is_requested(view, pod, value)):
+    is_replica = isinstance(get_owner(view, pod), ReplicaSet)
+    if not (is_replica if may_be_default else _is_requested(view, pod, value)):
         return False
     return value not in _REQUESTING_VALUES or bool(_find_blocker(view, pod))
 
@@ -263,7 +311,7 @@ def is_misspelled(view: View, pod: Pod) -> bool:
 
 def must_surge(view: View, pod: Pod) -> bool:
     """Return whether the pod surges, and keeps its node if that fails."""
-    return will_surge(view, pod) and (
+    return depends_on_surge(view, pod) and (
         not is_marked_best_effort(view, pod)
         or drain.is_blocked_by_pdbs(pod, drain.get_pdbs(view, pod))
     )
@@ -278,15 +326,20 @@ def passes_pdb(view: View, pod: Pod, pdb: PodDisruptionBudget) -> bool:
 
 
 def _may_pass(view: View, pod: Pod, pdb: PodDisruptionBudget) -> bool:
-    is_enabled = view.settings.surge_passes_pdbs or surge_default.passes_pdbs(view, pod.node_name)
-    return is_enabled and requires_only_availability(pdb)
+    deployment = get_deployment(view, pod)
+    is_enabled = surge_default.applies_to(view, pod.node_name, names.SURGE_PASSES_PDBS)
+    return is_enabled and requires_only_availability(
+        pdb, deployment.spec.desired if deployment else 1
+    )
 
 
-def requires_only_availability(pdb: PodDisruptionBudget) -> bool:
+def requires_only_availability(pdb: PodDisruptionBudget, replicas: int) -> bool:
     """Owners use ``maxUnavailable: 0`` or ``minAvailable: 100%`` to forbid evictions altogether."""
     minimum, whole = pdb.spec.min_available, 100
     return (
-        scale_int_or_percent(minimum, whole) < whole if isinstance(minimum, str) else minimum == 1
+        scale_int_or_percent(minimum, whole) < whole
+        if isinstance(minimum, str)
+        else minimum == replicas
     )
 
 

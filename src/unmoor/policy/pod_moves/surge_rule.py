@@ -4,6 +4,8 @@ A failed surge keeps the pod and its node. If no annotation has asked for that a
 replaced, a further attempt ends in an eviction once the node's wait is over, or if the old pod is
 in the way. A pod is never given up for a template on which all pods have failed, unless the
 deadline of the drain is near.
+
+A surge with a fallback is undone as soon as the extra pod turns out to have no room.
 """
 
 from __future__ import annotations
@@ -21,7 +23,10 @@ from unmoor.policy.pod_moves import (
     surge_undo,
     workload_health,
 )
-from unmoor.policy.pod_moves.successor import SuccessorState
+from unmoor.policy.pod_moves.availability import ReplicaState
+from unmoor.policy.pod_moves.floor import get_floor
+from unmoor.policy.pod_moves.successor import SuccessorState, lacks_room
+from unmoor.policy.pod_moves.surge_eligibility import SurgeDecision
 from unmoor.policy.pod_moves.types import (
     MoveAction,
     MoveContext,
@@ -30,27 +35,36 @@ from unmoor.policy.pod_moves.types import (
 from unmoor.policy.termination import drain, forced_drain, voluntary_drain
 from unmoor.policy.verdict import Reason
 
+_DEADLINE_IS_NEAR = "the drain's deadline is near"
+_WAIT_IS_OVER = "its surge has failed before, and the node's wait is over"
+
+
+def decide_before_drain(ctx: MoveContext, pod: Pod) -> PodMove | None:
+    """Return None if the pod is not expected to surge."""
+    request = surge_eligibility.decide(ctx.view, pod) if ctx.drain.may_surge else None
+    if request is None or last_replica.was_evicted(ctx.view, pod):
+        return None
+    if request.keeps_node:
+        cause = surge_eligibility.describe_obstacle(pod, request.obstacle)
+        yields = request.yields_to_max_wait
+        return PodMove(MoveAction.KEEP, Reason.SURGE_BLOCKED, cause, yields_to_max_wait=yields)
+    return _report_obstacle(pod, request) if request.obstacle else PodMove(MoveAction.SURGE)
+
 
 def decide(ctx: MoveContext, pod: Pod) -> PodMove | None:
-    """Return None if no surge is requested for the pod."""
-    view, started = ctx.view, ctx.drain.started
+    """Decide during a drain. Return None if the pod is not expected to surge."""
+    view, started = ctx.view, ctx.drain.started or ctx.moment.wall
     if not (ctx.drain.may_surge and surge_eligibility.is_possible(view)):
         return None
     request = surge_eligibility.decide(view, pod)
     if request is None or last_replica.was_evicted(view, pod):
-        return _follow(ctx, pod) if pod.is_released and started else None
-    if started is None and request.keeps_node:
-        cause = surge_eligibility.describe_obstacle(pod, request.obstacle)
-        yields = request.yields_to_max_wait
-        return PodMove(MoveAction.KEEP, Reason.SURGE_BLOCKED, cause, yields_to_max_wait=yields)
-    is_awaited = started and (request.keeps_node or request.is_rollout)
-    if request.obstacle and (
-        not is_awaited or (request.yields_to_max_wait and ctx.drain.is_overdue)
-    ):
-        is_expected = request.is_default or (request.is_annotated and pod.is_ready)
-        return _skip(request.obstacle) if is_expected else None
-    if started is None:
-        return PodMove(MoveAction.SURGE)
+        return _follow(ctx, pod) if pod.is_released else None
+    if surge_eligibility.has_fallback(view, pod):
+        return _start_or_fall_back(ctx, pod, request)
+    is_awaited = request.keeps_node or request.is_rollout
+    is_wait_over = request.yields_to_max_wait and ctx.drain.is_overdue
+    if request.obstacle and (is_wait_over or not is_awaited):
+        return _report_obstacle(pod, request)
     # A drain restores a pod that it has given up, if only that makes its PDB allow the eviction.
     was_given_up = pod.has_surge_marks and surge.get_since(pod) >= started.replace(microsecond=0)
     if was_given_up and (_is_best_effort(ctx, pod) or _may_yield(ctx, pod)):
@@ -58,17 +72,63 @@ def decide(ctx: MoveContext, pod: Pod) -> PodMove | None:
     return _follow(ctx, pod)
 
 
+def _report_obstacle(pod: Pod, request: SurgeDecision) -> PodMove | None:
+    is_expected = request.is_default or (request.is_annotated and pod.is_ready)
+    return _skip(request.obstacle) if is_expected else None
+
+
+def _start_or_fall_back(ctx: MoveContext, pod: Pod, request: SurgeDecision) -> PodMove | None:
+    """Such a pod waits only for a rollout that is making progress, and that replaces it anyway."""
+    view = ctx.view
+    if ctx.is_leaving:
+        return None
+    if ctx.drain.is_urgent(pod):
+        return _skip(_DEADLINE_IS_NEAR)
+    if ctx.drain.is_overdue and surge.list_failures(view, pod):
+        return _skip(_WAIT_IS_OVER)
+    if _is_listing(ctx):
+        return PodMove(MoveAction.WAIT)
+    if request.obstacle and not (request.is_rollout and _is_rollout_progressing(ctx, pod)):
+        return _skip(request.obstacle)
+    problem = surge.find_rejection(view, pod, ctx.moment)
+    if problem and not ctx.moment.is_recent(ctx.drain.started, surge.ADMISSION_GRACE_S):
+        return _skip(f"it cannot be released {surge_eligibility.describe_rejection(problem)}")
+    return _start(view, pod)
+
+
+def _is_rollout_progressing(ctx: MoveContext, pod: Pod) -> bool:
+    floor = get_floor(ctx.view, pod)
+    is_recent = ctx.moment.is_recent(ctx.drain.started, ctx.view.settings.timing.surge_timeout_s)
+    return floor is not None and is_recent and not ctx.measure(floor).counts[ReplicaState.BROKEN]
+
+
+def _is_listing(ctx: MoveContext) -> bool:
+    """After a restart, the Deployments are missing for a moment."""
+    timeout_s = ctx.view.settings.timing.surge_timeout_s
+    return ctx.view.identity.awaits_surge_kinds and ctx.moment.is_recent(
+        ctx.drain.started, timeout_s
+    )
+
+
+def _must_fall_back(ctx: MoveContext, pod: Pod) -> bool:
+    """Return whether a released pod's surge is undone, so that it can be evicted instead."""
+    view, moment = ctx.view, ctx.moment
+    if ctx.is_leaving or not (pod.is_released and surge_eligibility.has_fallback(view, pod)):
+        return False
+    if last_replica.was_evicted(view, pod) or not lacks_room(view, pod, moment):
+        return False
+    return surge_undo.decide(view, pod, moment).action in surge_undo.RESTORING_ACTIONS
+
+
 def _follow(ctx: MoveContext, pod: Pod) -> PodMove:
     """Decide on a surge that a drain is about to start, or has started."""
     view, moment, name = ctx.view, ctx.moment, "/".join(pod.key)
     if ctx.drain.is_urgent(pod):
-        return _skip("the drain's deadline is near")
-    # After a restart, the Deployments are missing for a moment.
-    is_listing = view.identity.awaits_surge_kinds and moment.is_recent(
-        ctx.drain.started, view.settings.timing.surge_timeout_s
-    )
-    if is_listing or surge_undo.is_being_adopted(view, pod, moment):
+        return _skip(_DEADLINE_IS_NEAR)
+    if _is_listing(ctx) or surge_undo.is_being_adopted(view, pod, moment):
         return PodMove(MoveAction.WAIT)
+    if _must_fall_back(ctx, pod):
+        return PodMove(MoveAction.UNDO_SURGE)
     if failed := _check_failure(ctx, pod):
         return failed
     if not pod.is_released:
@@ -101,7 +161,7 @@ def _check_failure(ctx: MoveContext, pod: Pod) -> PodMove | None:
     is_forced = is_overdue and ctx.drain.left_s is not None
     if ctx.is_leaving or is_forced or not surge.is_held_by_pdb(view, pod, moment):
         if (is_overdue or is_blocked) and _may_yield(ctx, pod):
-            return _skip(cause or "its surge has failed before, and the node's wait is over")
+            return _skip(cause or _WAIT_IS_OVER)
         if cause and _is_best_effort(ctx, pod) and not _is_kept_as_last(ctx, pod):
             return _skip(cause)
     return PodMove(MoveAction.KEEP, Reason.SURGE_FAILED, cause) if cause else None

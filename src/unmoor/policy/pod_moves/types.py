@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-from collections import Counter
 from collections.abc import Container, Sequence
 from datetime import datetime
 from enum import Enum, auto
 from functools import cached_property
+from math import inf
 from typing import NamedTuple, TypeAlias
 
 from unmoor.model.core.node import Node
@@ -15,25 +15,45 @@ from unmoor.model.disruption import MovedOwner
 from unmoor.model.failures import FailureCause
 from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
-from unmoor.policy.pod_moves import surge
-from unmoor.policy.pod_moves.allowance import Allowance
+from unmoor.policy.disruption.health import node_health
+from unmoor.policy.pod_moves import availability, surge
+from unmoor.policy.pod_moves.availability import Availability
+from unmoor.policy.pod_moves.floor import Floor
 from unmoor.policy.pod_moves.successor import Successors
 from unmoor.policy.pod_moves.workload_health import StartFailure, Workload
 from unmoor.policy.termination import reclaim
 from unmoor.policy.verdict import EVENTUAL_METHODS, Reason
 
-WaitTimers: TypeAlias = dict[str, dict[str, float]]
-"""By pod UID, the monotonic time at which each of its waits began. The timers are in memory, so a
-restart can lengthen a wait but never cuts it short.
+
+class Wait(Enum):
+    """What a pod is held for."""
+
+    FLOOR = auto()
+    LASTING_FAILURE = auto()
+    ANY_FAILURE = auto()
+
+
+class WaitTimer(NamedTuple):
+    """The monotonic time since which the workload has had this many ``queued`` pods."""
+
+    since: float
+    queued: int
+
+
+WaitTimers: TypeAlias = dict[str, dict[Wait, WaitTimer]]
+"""By pod UID, the timers of its waits. They are in memory, so a restart can lengthen a wait but
+never cuts it short.
 """
 
 
 class MoveAction(Enum):
-    """What happens to a pod now. If two rules apply, the later action in this list wins."""
+    """What happens to a pod now."""
 
     EVICT = auto()
     SURGE = auto()
     """Its successor is started first."""
+    UNDO_SURGE = auto()
+    """Its ReplicaSet gets it back, so that it can be evicted without a surge."""
     WAIT = auto()
     KEEP = auto()
     """Its node is not chosen, or the drain is cancelled."""
@@ -59,7 +79,8 @@ class VoluntaryDrain(NamedTuple):
     """A drain that can wait for workloads. It has not ``started`` while it is only considered.
 
     ``moved`` are the owners of its pods, as they were before it. ``left_s`` is the time until its
-    deadline. With ``is_overdue``, the node has waited for ``unmoor.maxWait``.
+    deadline, of which a pod's grace period may claim ``max_grace_s``. With ``is_overdue``, the node
+    has waited for ``unmoor.maxWait``.
     """
 
     node: Node
@@ -69,6 +90,7 @@ class VoluntaryDrain(NamedTuple):
     left_s: float | None = None
     is_overdue: bool = False
     may_surge: bool = True
+    max_grace_s: float = inf
 
     @property
     def is_optional(self) -> bool:
@@ -76,7 +98,8 @@ class VoluntaryDrain(NamedTuple):
         return self.method not in EVENTUAL_METHODS
 
     def is_urgent(self, pod: Pod) -> bool:
-        return self.left_s is not None and self.left_s <= pod.grace_s + reclaim.MARGIN_S
+        grace_s = min(pod.grace_s, self.max_grace_s)
+        return self.left_s is not None and self.left_s <= grace_s + reclaim.MARGIN_S
 
 
 class MoveContext:
@@ -91,11 +114,20 @@ class MoveContext:
         """The waits that go on, for the next step."""
         self.evicting: list[Pod] = []
         """The pods that the caller evicts in this step."""
-        self.used = Counter[Workload]()
-        """How many of those count against each workload's allowance."""
         self.returning: Container[str] = ()
         """The UIDs of the pods that keep returning to the node, and must be evicted together."""
-        self.allowances: dict[Workload, Allowance] = {}
+        self.availabilities: dict[Workload, Availability] = {}
+
+    def measure(self, floor: Floor) -> Availability:
+        if floor.workload not in self.availabilities:
+            self.availabilities[floor.workload] = availability.measure(
+                self.view, floor.workload, floor.min_ready_s, self.moment
+            )
+        return self.availabilities[floor.workload]
+
+    @cached_property
+    def repairs_unhealthy_node(self) -> bool:
+        return node_health.is_repair_of_broken(self.view, self.drain.node, self.drain.method)
 
     @cached_property
     def successors(self) -> Successors:
@@ -131,8 +163,10 @@ class MoveContext:
                     surging += surge.list_open(view, other, self.moment)
         return [pod for pod in surging if surge.list_failures(view, pod)]
 
-    def has_waited(self, pod: Pod, subject: str, timeout_s: float) -> bool:
-        """Time a wait. It starts again unless every step calls this with the same subject."""
-        since = self._earlier_timers.get(pod.uid, {}).get(subject, self.moment.mono)
-        self.timers.setdefault(pod.uid, {})[subject] = since
-        return self.moment.mono >= since + timeout_s
+    def has_waited(self, pod: Pod, wait: Wait, timeout_s: float, queued: int = 0) -> bool:
+        """Time a wait. It starts again unless every step calls this with the same ``queued``."""
+        timer = self._earlier_timers.get(pod.uid, {}).get(wait)
+        if timer is None or timer.queued != queued:
+            timer = WaitTimer(self.moment.mono, queued)
+        self.timers.setdefault(pod.uid, {})[wait] = timer
+        return self.moment.mono >= timer.since + timeout_s

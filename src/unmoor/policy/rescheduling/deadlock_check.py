@@ -51,7 +51,8 @@ from unmoor.policy.disruption.capacity.simulation import is_reschedulable
 from unmoor.policy.disruption.context import DisruptionContext
 from unmoor.policy.disruption.workloads import pdb_deadlock
 from unmoor.policy.disruption.workloads.pdb_deadlock import Deadlock, PdbLookup
-from unmoor.policy.pod_moves import allowance, last_replica, surge_eligibility
+from unmoor.policy.pod_moves import last_replica, surge_eligibility
+from unmoor.policy.pod_moves.floor import get_floor_if_limiting
 from unmoor.policy.pod_moves.pod_constraints import list_repelled, list_selectors
 from unmoor.policy.rescheduling.drain_simulation import Drain, as_drained, list_nodes
 from unmoor.policy.rescheduling.remaining_pods import make_group_lookup
@@ -102,7 +103,8 @@ def build_replica_waits(view: View, node_names: Sequence[str], moment: Moment) -
     waits: dict[Key, tuple[PodDisruptionBudget, ...]] = {}
     kept = last_replica.predict_kept_pods(view, node_names, pods.values(), moment)
     for uid in sorted(pods, key=lambda uid: (uid not in kept, uid)):
-        limit = allowance.get_limit(view, pods[uid])
+        floor = get_floor_if_limiting(view, pods[uid])
+        limit = floor.batch_size if floor else None
         if uid not in kept and (limit is None or pods[uid].key in waits):
             continue
         workload = last_replica.get_protected_workload(view, pods[uid])

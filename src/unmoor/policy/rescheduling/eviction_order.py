@@ -46,14 +46,15 @@ from unmoor.policy.disruption.capacity.simulation import SchedulingSimulation
 from unmoor.policy.disruption.context import DisruptionContext
 from unmoor.policy.disruption.workloads import held_drains
 from unmoor.policy.pod_moves import (
-    allowance,
     decision,
     last_replica,
+    surge,
     surge_eligibility,
     workload_recovery,
 )
-from unmoor.policy.pod_moves.allowance import Allowance
-from unmoor.policy.pod_moves.types import MoveContext
+from unmoor.policy.pod_moves.availability import Availability
+from unmoor.policy.pod_moves.batches import get_batch_size
+from unmoor.policy.pod_moves.types import MoveAction, MoveContext
 from unmoor.policy.pod_moves.workload_health import Workload
 from unmoor.policy.pods import has_ephemeral_volume, is_stateful, tolerates_cordon
 from unmoor.policy.rescheduling.remaining_pods import (
@@ -148,7 +149,9 @@ def build_eviction_waves(
     for pod in (pod for pod in pods if decision.goes_down(view, pod)):
         turn = groups[pod.key], order[pod.key][0]
         turns[pod.node_name] = min(turn, turns.get(pod.node_name, turn))
-    for pod in (p for p in pods if p.node_name in turns and surge_eligibility.will_surge(view, p)):
+    for pod in (
+        p for p in pods if p.node_name in turns and surge_eligibility.depends_on_surge(view, p)
+    ):
         groups[pod.key], size = min(turns[pod.node_name], (groups[pod.key], order[pod.key][0]))
         order[pod.key] = size, -1
 
@@ -165,9 +168,9 @@ def build_eviction_waves(
             evicted[group, pdb.key] += 1
         # A later turn matters only for a large pod whose room is not kept by a priority.
         is_exposed = group == inf and get_pod_size(pod, requests) > 0
-        limit = allowance.get_limit(view, pod) if is_exposed else None
+        limit = get_batch_size(view, pod) if is_exposed else None
         if limit and (owner := pod.metadata.controller):
-            batch = evicted[group, ("", owner.uid)] // limit
+            batch = max(batch, evicted[group, ("", owner.uid)] // limit)
             evicted[group, ("", owner.uid)] += 1
         batch = max(batch, int(pod.uid in kept))
         waves.setdefault((drain.get_tier(pod), group, batch), []).append(pod)
@@ -369,18 +372,22 @@ def _is_awaited(view: View, is_kept: Callable[[Pod], bool], moment: Moment, pod:
 
 def _make_kept_check(view: View, command: Disruption, moment: Moment) -> Callable[[Pod], bool]:
     """Return a test for the pods that their workloads cannot spare now."""
-    allowances: dict[Workload, Allowance] = {}
+    availabilities: dict[Workload, Availability] = {}
 
     @cache
     def get_context(name: str) -> MoveContext:
         ctx = held_drains.build_context(view, command, view.all(kinds.NODES)["", name], moment)
-        ctx.allowances = allowances
+        ctx.availabilities = availabilities
         return ctx
 
     def is_kept(pod: Pod) -> bool:
         if pod.is_deleting or view.node(pod.node_name) is None:
             return False
-        return decision.decide(get_context(pod.node_name), pod).reason in decision.REPLICA_REASONS
+        move = decision.decide(get_context(pod.node_name), pod)
+        if move.action is MoveAction.SURGE:
+            deployment = surge_eligibility.get_deployment(view, pod)
+            return deployment is not None and not surge.may_release(view, pod, deployment, 0)
+        return move.reason in decision.REPLICA_REASONS
 
     return is_kept
 

@@ -12,6 +12,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 from datetime import datetime
+from math import inf
 
 import msgspec
 
@@ -50,13 +51,19 @@ class DrainDeadline(msgspec.Struct, frozen=True):
     """When a drain is forced to end. ``problem`` describes an ignored invalid value.
 
     ``length_s`` is the time from the node's deletion timestamp. The deadline does not expire before
-    ``not_before`` on the local clock.
+    ``not_before`` on the local clock. A pod's waits end at most ``max_grace_s`` before it.
     """
 
     at: datetime | None = None
     problem: str = ""
     length_s: float | None = None
     not_before: datetime = MIN_TIME
+    max_grace_s: float = inf
+
+    def is_urgent(self, pod: Pod, now: datetime) -> bool:
+        """Return whether the pod must go now, because its grace period claims the time left."""
+        left_s = self.get_remaining_s(now)
+        return left_s is not None and min(pod.grace_s, self.max_grace_s) >= left_s
 
     def get_remaining_s(self, now: datetime) -> float | None:
         """Return the seconds until the deadline, negative if past, or None without one."""
@@ -187,7 +194,9 @@ def plan_drain(
         )
     tier = min((get_tier(pod) for pod in waiting if pod.uid not in returning), default=0)
     to_evict = [
-        p for p in running if get_tier(p) == tier or p.uid in returning or is_urgent(p, left_s)
+        p
+        for p in running
+        if get_tier(p) == tier or p.uid in returning or deadline.is_urgent(p, now)
     ]
     if left_s is not None:
         # The pods with the longest grace period go first, since they need the most time to stop.
@@ -205,13 +214,6 @@ def is_deadline_near(view: View, node_pods: Iterable[Pod], left_s: float | None)
         return False
     grace_s = max((pod.grace_s for pod in node_pods), default=0)
     return left_s <= grace_s + 2 * view.settings.timing.workload_recovery_timeout_s
-
-
-def is_urgent(pod: Pod, left_s: float | None) -> bool:
-    """Return whether the pod must be evicted now, because its grace period needs all the remaining
-    time.
-    """
-    return left_s is not None and pod.grace_s >= left_s
 
 
 def _find_overrunning(

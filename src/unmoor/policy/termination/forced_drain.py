@@ -21,6 +21,11 @@ from unmoor.policy.termination.drain import DrainDeadline
 from unmoor.policy.termination.voluntary_drain import get_draining_command
 from unmoor.policy.verdict import FORCING_METHODS, Method
 
+MAX_GRACE_SHARE = 0.5
+"""A pod's grace period claims at most this share of the node's period. Otherwise a pod with a long
+one would be due from the start of the drain, and nothing would protect it.
+"""
+
 
 def get_grace_period_s(view: View, node: Node) -> int | None:
     """Return the ``terminationGracePeriod`` of the node's NodeClaim, or None without one."""
@@ -60,7 +65,11 @@ def get_deadline(view: View, node: Node) -> DrainDeadline:
     since = command.status.phase_since
     if since and command.spec.method == Method.EXPIRATION:
         since = max(since, get_expiry_time(view, node) or since)
-    return DrainDeadline(since and add_seconds(since, length_s), length_s=length_s)
+    return DrainDeadline(
+        since and add_seconds(since, length_s),
+        length_s=length_s,
+        max_grace_s=length_s * MAX_GRACE_SHARE,
+    )
 
 
 def get_expiry_time(view: View, node: Node) -> datetime | None:

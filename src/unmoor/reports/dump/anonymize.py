@@ -41,6 +41,7 @@ from unmoor.model.core.pod_spec import (
     Volume,
 )
 from unmoor.model.core.quota import parse_quota_refusal
+from unmoor.model.handover import SURGE_MARKS
 from unmoor.model.karpenter.ec2 import ID_FILTERS
 from unmoor.model.karpenter.node_pool import NodePool
 from unmoor.model.kinds import OLDER_VERSIONS
@@ -471,7 +472,7 @@ class Anonymizer:
             return self._key(domains.normalize_key(value)) if value.strip() else ""
         if key in {names.REPLACE, names.SOFT_TAINTS, names.WORKLOAD_PROTECTION}:
             value = value.strip().lower()
-        if key in {names.SURGE, names.SURGE_SINGLE_REPLICAS, names.SURGE_PASSES_PDBS}:
+        if key in {names.SURGE, *SURGE_MARKS}:
             value = spelling.normalize_choice(surge_eligibility.VALUES, value)
         if key in SHUTDOWN_ANNOTATIONS:
             return anonymize_shutdown_annotation(key, value, self.anonymize_name)

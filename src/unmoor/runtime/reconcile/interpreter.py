@@ -177,8 +177,8 @@ class Interpreter:
     def use_interruptions(self, interruptions: Interruptions | None) -> None:
         self._inbox = InterruptionInbox(interruptions, self._store, self._clock)
 
-    def record_evictions(self, effects: tuple[AnyEffect, ...]) -> None:
-        """Show a step's evictions to all later steps, which may run before they are sent.
+    def record_in_flight(self, effects: tuple[AnyEffect, ...]) -> None:
+        """Show a step's evictions and load balancer exclusions to later steps, even if unsent.
 
         Otherwise two drains could both take the one pod that a workload can spare.
         """
@@ -186,6 +186,9 @@ class Interpreter:
             if isinstance(effect, Evict):
                 in_flight = Observation(self._clock.now(), result=True)
                 self._store.record(QueryKind.EVICTION_IN_FLIGHT, effect.ref.uid, in_flight)
+            elif isinstance(effect, Patch) and effect.excludes_from_load_balancers:
+                in_flight = Observation(self._clock.now(), result=True)
+                self._store.record(QueryKind.EXCLUSION_IN_FLIGHT, effect.ref.uid, in_flight)
 
     async def execute(
         self,

@@ -298,7 +298,7 @@ class _Worker:
             self._finish_crashed(key, moment, traceback.format_exc())
             return
         if step.effects:
-            self._loop.interpreter.record_evictions(step.effects)
+            self._loop.interpreter.record_in_flight(step.effects)
             tasks.create_task(
                 self._execute(key, moment, version, step), name=f"{self.reconciler.name} {key}"
             )

@@ -26,6 +26,7 @@ from unmoor.model.moment import Moment, add_seconds, to_utc
 from unmoor.model.state.snapshot import View
 from unmoor.model.validation import FieldError, FieldProblem, truncate_text
 from unmoor.policy.modes import get_mode
+from unmoor.policy.verdict import Method
 
 FIELD = f"metadata.annotations[{names.REPAIR}]"
 INITIALIZATION_TIMEOUT_S = 1800.0
@@ -111,6 +112,11 @@ def find_fault(node: Node, pool: NodePool) -> Fault | None:
 def is_broken(node: Node, pool: NodePool | None) -> bool:
     """Return whether anything is known to be wrong with the node, even without repair rules."""
     return shows_fault(node) or (pool is not None and find_fault(node, pool) is not None)
+
+
+def is_repair_of_broken(view: View, node: Node, method: str) -> bool:
+    """``unmoor replace`` also runs as a repair, but a healthy node justifies no outage."""
+    return method == Method.REPAIR and is_broken(node, view.node_pool(node.node_pool_name))
 
 
 def list_unhealthy(view: View) -> Iterator[str]:

@@ -63,7 +63,7 @@ def check_surges(ctx: HoldContext, candidate: Candidate) -> Iterator[Hold]:
             yields_to_max_wait=move.yields_to_max_wait,
         )
         for pod in filter(ctx.cache.may_surge_keep_node, ctx.list_evictable(candidate))
-        if (move := decision.decide(ctx.build_move_context(candidate), pod)).reason
+        if (move := decision.decide_before_drain(ctx.build_move_context(candidate), pod)).reason
         is Reason.SURGE_BLOCKED
     )
     # Only the first few holds are read, and one without a deadline must be among them.

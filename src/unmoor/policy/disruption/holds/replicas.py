@@ -12,7 +12,7 @@ from unmoor.model.state.snapshot import View
 from unmoor.policy.disruption.health import rollout, rollout_health
 from unmoor.policy.disruption.holds.types import HoldContext
 from unmoor.policy.disruption.types import Candidate
-from unmoor.policy.pod_moves import decision, last_replica, workload_health
+from unmoor.policy.pod_moves import decision, failing_successors, last_replica, workload_health
 from unmoor.policy.pod_moves.types import (
     MoveAction,
     MoveContext,
@@ -75,20 +75,22 @@ def _check_moves(ctx: HoldContext, candidate: Candidate, reported: set[str]) -> 
 
 def _apply_rollouts(ctx: HoldContext, moves: MoveContext, pod: Pod, workload: Workload) -> PodMove:
     """Decide on the pod. A rollout goes on despite one failing workload, but leaves its pods."""
-    view, move = ctx.view, decision.decide(moves, pod)
+    view, move = ctx.view, decision.decide_before_drain(moves, pod)
     if move.reason is Reason.PODS_CANNOT_START:
         if (failure := moves.successors.get_failure(pod)) and failure.pull_node:
-            return decision.keep_for_failure(
+            return failing_successors.keep(
                 pod, workload, name_halted_pool(view, failure, ctx.moment)
             )
         return move
     pool = view.node_pool(moves.drain.node.node_pool_name)
-    if not (pool and workload_health.is_serving(view, pod) and decision.may_keep(moves, workload)):
+    if not (
+        pool and workload_health.is_serving(view, pod) and failing_successors.may_keep(moves, pod)
+    ):
         return move
     find_failing = partial(rollout.find_failing_workloads, view, pool, ctx.moment)
     failing = ctx.get_cached((_apply_rollouts, pool.name), find_failing)
     cause = failing.get(rollout_health.describe_workload(view, pod))
-    return decision.keep_for_failure(pod, workload, StartFailure(cause)) if cause else move
+    return failing_successors.keep(pod, workload, StartFailure(cause)) if cause else move
 
 
 def name_halted_pool(view: View, failure: StartFailure, moment: Moment) -> StartFailure:

@@ -259,7 +259,7 @@ class HoldContext:
         """The table applies the deadlines, so the decisions are made without them."""
         moves = MoveContext(self.view, VoluntaryDrain(candidate.node, self.method), self.moment)
         moves.successors = self.cache.successors
-        moves.allowances = self.get_cached(MoveContext, dict)
+        moves.availabilities = self.get_cached(MoveContext, dict)
         return moves
 
     def get_cached(self, key: object, build: Callable[[], _T]) -> _T:

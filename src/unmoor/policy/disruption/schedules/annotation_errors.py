@@ -9,6 +9,7 @@
 | ``unmoor.dev/repair`` | no node is repaired |
 | ``unmoor.dev/observe`` | treated as ``true`` |
 | ``unmoor.dev/soft-taints`` | treated as ``false`` |
+| ``unmoor.dev/surge-by-default`` | treated as ``false`` |
 | ``unmoor.dev/surge-single-replicas`` | treated as ``false`` |
 | ``unmoor.dev/surge-passes-pdbs`` | treated as ``false`` |
 | ``unmoor.dev/paused`` | paused indefinitely |

@@ -23,8 +23,10 @@ from unmoor.model.state.snapshot import View
 from unmoor.policy.disruption.schedules.rounds import LAUNCH_S
 from unmoor.policy.disruption.types import Candidate
 from unmoor.policy.modes import get_mode
-from unmoor.policy.pod_moves import allowance, last_replica, surge_eligibility, workload_health
+from unmoor.policy.pod_moves import last_replica, surge_eligibility, workload_health
+from unmoor.policy.pod_moves.batches import get_batch_size
 from unmoor.policy.pod_moves.decision import goes_down
+from unmoor.policy.pod_moves.floor import get_floor
 from unmoor.policy.pods import is_stateful
 from unmoor.policy.termination import drain
 
@@ -42,7 +44,7 @@ class Limit(NamedTuple):
     workload: workload_health.Workload
     pods: int
     batch_s: float
-    has_pdb: bool
+    is_from_pdb: bool
 
 
 def count_limited(view: View, evicted: Iterable[Pod]) -> Counter[Limit]:
@@ -54,11 +56,12 @@ def count_limited(view: View, evicted: Iterable[Pod]) -> Counter[Limit]:
     counts = Counter[Limit]()
     for pod, *others in by_owner.values():
         allowed = [max(pdb.status.disruptions_allowed, 1) for pdb in drain.get_pdbs(view, pod)]
-        size = min(allowed) if allowed else allowance.get_limit(view, pod)
+        size = min(filter(None, [*allowed, get_batch_size(view, pod)]), default=None)
         if size and (workload := workload_health.get_workload(view, pod)):
             # A StatefulSet creates a replacement only once the old pod is gone.
             batch_s = _estimate_start_s(view, [pod]) + (pod.grace_s if is_stateful(pod) else 0)
-            counts[Limit(workload, size, batch_s, bool(allowed))] += 1 + len(others)
+            batch_s += floor.min_ready_s if (floor := get_floor(view, pod)) else 0
+            counts[Limit(workload, size, batch_s, size in allowed)] += 1 + len(others)
     return counts
 
 
@@ -205,11 +208,11 @@ def _estimate_queue_s(view: View, evicted: Sequence[Pod], limited: Counter[Limit
     waits_s = [
         (ceil(count / limit.pods) - 1) * limit.batch_s
         for limit, count in limited.items()
-        if not limit.has_pdb
+        if not limit.is_from_pdb
     ]
     waiting = {pod.node_name for pod in evicted if goes_down(view, pod)}
     neighbours = (pod for pod in evicted if pod.node_name in waiting)
-    if surging := [pod for pod in neighbours if surge_eligibility.will_surge(view, pod)]:
+    if surging := [pod for pod in neighbours if surge_eligibility.depends_on_surge(view, pod)]:
         waits_s.append(_estimate_start_s(view, surging))
     return max(waits_s, default=0.0)
 

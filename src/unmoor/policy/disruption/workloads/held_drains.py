@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
-from math import inf
 
 from unmoor.model.core.node import Node
 from unmoor.model.core.pod import Pod
@@ -13,11 +12,15 @@ from unmoor.model.state.snapshot import View
 from unmoor.policy import pods
 from unmoor.policy.disruption.schedules import drain_timing, max_wait
 from unmoor.policy.pod_moves import (
-    allowance,
+    availability,
     decision,
+    last_replica,
+    load_balancers,
     surge,
     surge_rule,
+    workload_health,
 )
+from unmoor.policy.pod_moves.floor_check import check_floor
 from unmoor.policy.pod_moves.types import (
     MoveAction,
     MoveContext,
@@ -26,14 +29,21 @@ from unmoor.policy.pod_moves.types import (
     WaitTimers,
 )
 from unmoor.policy.termination import drain, forced_drain, voluntary_drain
+from unmoor.policy.termination.pod_protection import get_pod_protection
 from unmoor.policy.verdict import EVENTUAL_METHODS, Method, Reason, Verdict
 
 
 def build_drain(view: View, command: Disruption, node: Node, moment: Moment) -> VoluntaryDrain:
     method, since = command.spec.method, command.status.phase_since or moment.wall
-    left_s = forced_drain.get_deadline(view, node).get_remaining_s(moment.wall)
+    deadline = forced_drain.get_deadline(view, node)
     return VoluntaryDrain(
-        node, method, since, command.moved, left_s, is_overdue(view, node, method, moment)
+        node,
+        method,
+        since,
+        command.moved,
+        left_s=deadline.get_remaining_s(moment.wall),
+        is_overdue=is_overdue(view, node, method, moment),
+        max_grace_s=deadline.max_grace_s,
     )
 
 
@@ -91,14 +101,40 @@ def delays_deletion(view: View, command: Disruption, node: Node, moment: Moment)
         is_kept = move.reason in {Reason.LAST_REPLICA, Reason.PODS_CANNOT_START}
         if pod.is_released or (is_kept and is_cancellable and not ctx.drain.is_overdue):
             return True
-        if allowance.has_returned(pod, command):
+        if availability.has_returned(pod, command):
             continue
-        allowed = decision.get_allowance(ctx, pod)
-        # Another member of a quorum may fail before this one is evicted.
-        may_wait = allowed and (allowed.queued > allowed.remaining or allowed.above_majority < inf)
+        floor = check_floor(ctx, pod)
+        may_wait = floor is not None and floor.may_wait
         if not is_due and (may_wait or not (is_kept or move.action is MoveAction.EVICT)):
             return True
-    return False
+    # The deletion takes the node out of its load balancers, so its targets go first.
+    return not is_due and any(
+        not _is_new(pod, command) for pod in list_reachable_targets(view, node)
+    )
+
+
+def list_reachable_targets(view: View, node: Node) -> list[Pod]:
+    """Return the replicas that clients could no longer reach if the node left load balancers."""
+    return [
+        pod
+        for pod in view.pods_on(node.name)
+        if load_balancers.is_local_target(view, pod) and not load_balancers.is_excluded(node)
+        if workload_health.is_serving(view, pod) and not last_replica.was_evicted(view, pod)
+        if pod.is_released or last_replica.get_protected_workload(view, pod)
+    ]
+
+
+def may_leave_load_balancers(view: View, command: Disruption, node: Node, moment: Moment) -> bool:
+    """Return whether all the node's targets could be evicted now, without any downtime."""
+    ctx = build_context(view, command, node, moment)
+    for pod in list_reachable_targets(view, node):
+        is_blocked = drain.is_blocked_by_pdbs(pod, drain.get_pdbs(view, pod))
+        if is_blocked or get_pod_protection(pod, moment) or decision.goes_down(view, pod):
+            return False
+        if decision.decide(ctx, pod).action is not MoveAction.EVICT:
+            return False
+        ctx.evicting.append(pod)
+    return True
 
 
 def _may_need_to_wait(view: View, command: Disruption, node: Node, moment: Moment) -> bool:

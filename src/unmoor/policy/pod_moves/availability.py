@@ -1,0 +1,192 @@
+"""Counts the pods of a workload that are available, to compare them with its floor.
+
+The count includes the evictions that are in flight, so it is the same for all drains, and two of
+them never rely on each other's pod.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Iterable, Iterator, Sequence
+from enum import IntEnum, auto
+from typing import NamedTuple
+
+from unmoor.model import kinds
+from unmoor.model.core.node import Node
+from unmoor.model.core.pod import Pod
+from unmoor.model.disruption import Disruption, MovedOwner
+from unmoor.model.memo import memoize
+from unmoor.model.moment import MINUTE, Moment
+from unmoor.model.state.observations import QueryKind
+from unmoor.model.state.snapshot import View
+from unmoor.policy import pods
+from unmoor.policy.pod_moves import last_replica, load_balancers, surge, workload_health
+from unmoor.policy.pod_moves.workload_health import Workload
+
+MAX_IN_FLIGHT_S = 2 * MINUTE
+"""An eviction whose outcome is unknown may take effect for this long."""
+
+
+class ReplicaState(IntEnum):
+    """How far a workload can depend on one of its pods, from least to most."""
+
+    BROKEN = auto()
+    STARTING = auto()
+    EVICTED = auto()
+    UNPROTECTED = auto()
+    """Its node is interrupted, or is drained by something that ignores the floor."""
+    NOT_SERVING = auto()
+    """It is Ready, but in a shifted zone or on an unreachable node."""
+    UNRELIABLE = auto()
+    """It keeps crashing, or its node is NotReady."""
+    NEWLY_READY = auto()
+    """It has not been ready for ``minReadySeconds``."""
+    ON_DELETED_NODE = auto()
+    """Its command's drain still keeps it if it is the last replica."""
+    EXCLUDED = auto()
+    """Its load balancer cannot reach it, because a user has excluded its node."""
+    EXCLUDED_BY_DRAIN = auto()
+    AVAILABLE = auto()
+
+
+_MOVING_STATES = (
+    ReplicaState.STARTING,
+    ReplicaState.EVICTED,
+    ReplicaState.NEWLY_READY,
+    ReplicaState.ON_DELETED_NODE,
+    ReplicaState.EXCLUDED_BY_DRAIN,
+)
+
+
+class Availability(NamedTuple):
+    """The state of each pod of a workload by UID, and their totals."""
+
+    states: dict[str, ReplicaState]
+    counts: Counter[ReplicaState]
+    """These include the pods that the owner has yet to create."""
+    surplus: int
+    """The ready pods that a scale-down is about to delete."""
+    stalled: int
+    """The pods on nodes that were deleted long ago, and that may therefore stay there."""
+    queued: int
+    """The pods that commands have yet to evict."""
+
+    @property
+    def moving(self) -> int:
+        """How many pods are expected to become available, or to be replaced by one that does."""
+        return sum(self.counts[state] for state in _MOVING_STATES)
+
+    def count(self, at_least: ReplicaState, without: Iterable[Pod] = ()) -> int:
+        total = sum(count for state, count in self.counts.items() if state >= at_least)
+        left_out = sum(self.states.get(pod.uid, 0) >= at_least for pod in without)
+        # A scale-down may take any pod, but leaves the last one that is ready.
+        return max(total - left_out - self.surplus, min(total - left_out, 1))
+
+
+@memoize()
+def measure(view: View, workload: Workload, min_ready_s: int, moment: Moment) -> Availability:
+    states: dict[str, ReplicaState] = {}
+    stalled = queued = 0
+    for pod in workload.list_pods(view):
+        node = view.node(pod.node_name)
+        state = states[pod.uid] = _get_state(view, pod, node, min_ready_s, moment)
+        if node and state in {ReplicaState.UNPROTECTED, ReplicaState.ON_DELETED_NODE}:
+            stalled += _is_removal_stalled(view, node, moment)
+        if node and (command := view.disruption(node.disruption)):
+            queued += not (state is ReplicaState.EVICTED or has_returned(pod, command))
+
+    counts = Counter(states.values())
+    desired = len(states) if workload.replicas is None else workload.replicas
+    ready = len(states) - counts[ReplicaState.BROKEN] - counts[ReplicaState.STARTING]
+    if (uncreated := desired - len(states)) > 0:
+        is_stuck = _cannot_create(view, workload, counts[ReplicaState.BROKEN], moment)
+        counts[ReplicaState.BROKEN if is_stuck else ReplicaState.STARTING] += uncreated
+    # A released pod serves in the place of its successor, and goes once that is available.
+    unready = max(desired - counts[ReplicaState.AVAILABLE], 0)
+    released = sum(
+        _get_state(view, pod, view.node(pod.node_name), 0, moment) is ReplicaState.AVAILABLE
+        for pod in _list_unreplaced(view, workload)
+    )
+    counts[ReplicaState.AVAILABLE] += min(released, unready)
+    return Availability(states, counts, max(ready - desired, 0), stalled, queued)
+
+
+def _get_state(
+    view: View, pod: Pod, node: Node | None, min_ready_s: int, moment: Moment
+) -> ReplicaState:
+    if not pod.is_ready:
+        is_starting = workload_health.is_starting(view, pod, moment)
+        return ReplicaState.STARTING if is_starting else ReplicaState.BROKEN
+    if is_being_evicted(view, pod, moment):
+        return ReplicaState.EVICTED
+    if not workload_health.is_serving(view, pod):
+        return ReplicaState.NOT_SERVING
+    is_removed = node is None or surge.is_losing_pods(view, node)
+    if node is None or (is_removed and last_replica.may_go_at_any_time(view, pod)):
+        return ReplicaState.UNPROTECTED
+    if not workload_health.is_reliable(view, pod, moment):
+        return ReplicaState.UNRELIABLE
+    if min_ready_s and moment.is_recent(pod.ready_changed_at, min_ready_s):
+        return ReplicaState.NEWLY_READY
+    if is_removed:
+        return ReplicaState.ON_DELETED_NODE if node.disruption else ReplicaState.UNPROTECTED
+    if load_balancers.is_local_target(view, pod) and (
+        load_balancers.is_excluded(node) or load_balancers.is_being_excluded(view, node, moment)
+    ):
+        return ReplicaState.EXCLUDED_BY_DRAIN if node.disruption else ReplicaState.EXCLUDED
+    return ReplicaState.AVAILABLE
+
+
+def _list_unreplaced(view: View, workload: Workload) -> Iterator[Pod]:
+    if workload.kind != kinds.DEPLOYMENTS.kind:
+        return
+    deployment = view.get(kinds.DEPLOYMENTS, workload.name, workload.namespace)
+    for pod in view.pods_owned_by(deployment.uid) if deployment else ():
+        is_released = pod.is_released and pod.metadata.controller is None
+        if is_released and pod.is_ready and not (pod.is_deleting or surge.is_replaced(view, pod)):
+            yield pod
+
+
+def count_recoverable(
+    view: View, workload: Workload, now: Availability, moved: Sequence[MovedOwner]
+) -> int:
+    """Return how many available pods a drain can wait for. ``moved`` has the ready pods before it.
+
+    If one pod of five was broken before the drain, that is four. If it has broken since, it is
+    five, because the drain may be the cause.
+    """
+    desired = workload.replicas or 0
+    recorded = {owner.uid: owner.ready for owner in moved}
+    ready_before = sum(
+        recorded.get(uid, workload_health.count_ready(view, uid))
+        for uid in workload.controller_uids
+    )
+    broken_before = min(now.counts[ReplicaState.BROKEN], max(desired - ready_before, 0))
+    unreliable = now.counts[ReplicaState.UNRELIABLE] + now.counts[ReplicaState.NOT_SERVING]
+    return desired - broken_before - unreliable - now.stalled
+
+
+def is_being_evicted(view: View, pod: Pod, moment: Moment) -> bool:
+    sent = view.observation(QueryKind.EVICTION_IN_FLIGHT, pod.uid)
+    is_in_flight = sent is not None and moment.mono < sent.at.after(MAX_IN_FLIGHT_S)
+    return is_in_flight or last_replica.was_evicted(view, pod)
+
+
+def has_returned(pod: Pod, command: Disruption) -> bool:
+    """Such pods may come and go until their node is gone, so their evictions are no progress."""
+    return pods.tolerates_cordon(pod) and pod.created_at >= command.created_at
+
+
+def _is_removal_stalled(view: View, node: Node, moment: Moment) -> bool:
+    deleted_at = node.metadata.deletion_timestamp
+    timeout_s = view.settings.timing.drain_stall_timeout_s
+    return deleted_at is not None and not moment.is_recent(deleted_at, timeout_s)
+
+
+def _cannot_create(view: View, workload: Workload, broken: int, moment: Moment) -> bool:
+    """Return whether a quota, or a member that is broken or stuck, delays the missing pods."""
+    uids = workload.controller_uids
+    if workload.kind == kinds.STATEFUL_SETS.kind:
+        unready = view.unready_pods_owned_by(uids[0])
+        return bool(broken or pods.filter_stuck(unready, moment, pods.get_stuck_timeouts(view)))
+    return any(rs.uid in uids for rs in view.replica_sets_over_quota(workload.namespace))

@@ -1,0 +1,148 @@
+"""Every exception to a workload's floor, as in the table of docs/disruption/workloads.md.
+
+Interruptions and deletions by a user have no row, since their drains never consult the floor.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from enum import Enum, auto
+
+from unmoor.model.config.settings import LAST_REPLICA_WAIT
+from unmoor.model.core.pod import Pod
+from unmoor.model.kinds import DISRUPTIONS
+from unmoor.policy.pod_moves import (
+    last_replica,
+    pod_groups,
+    surge_rule,
+    workload_health,
+)
+from unmoor.policy.pod_moves.availability import ReplicaState
+from unmoor.policy.pod_moves.floor import get_floor
+from unmoor.policy.pod_moves.successor import SuccessorState
+from unmoor.policy.pod_moves.types import MoveAction, MoveContext
+
+
+class Outcome(Enum):
+    """What an exception does."""
+
+    NO_WAIT = auto()
+    """The pod waits for nothing."""
+    NO_FLOOR = auto()
+    """The workload may go down, unless its new pods are known to fail."""
+    LAST_POD = auto()
+    """The floor is one pod."""
+    WITHOUT_BROKEN = auto()
+    """The floor leaves out the pods that were already broken, but keeps a majority."""
+    ONE_AWAY = auto()
+    """The floor lets one pod be away, but keeps the last pod and a majority."""
+    TIMEOUT_EVICTS = auto()
+    """A wait that times out evicts one more batch, instead of keeping the node."""
+    TIMEOUT_EVICTS_ABOVE_MAJORITY = auto()
+
+
+def _cannot_surge(ctx: MoveContext, pod: Pod) -> bool:
+    decide = surge_rule.decide if ctx.drain.started else surge_rule.decide_before_drain
+    move = decide(ctx, pod)
+    return move is None or move.action is MoveAction.EVICT
+
+
+def _lacks_replicas(ctx: MoveContext, pod: Pod) -> bool:
+    floor = get_floor(ctx.view, pod)
+    return floor is not None and ctx.measure(floor).count(ReplicaState.AVAILABLE) < floor.replicas
+
+
+def _is_not_serving(ctx: MoveContext, pod: Pod) -> bool:
+    return not workload_health.is_serving(ctx.view, pod) or last_replica.was_evicted(ctx.view, pod)
+
+
+def _is_unreliable(ctx: MoveContext, pod: Pod) -> bool:
+    return not workload_health.is_reliable(ctx.view, pod, ctx.moment)
+
+
+def _cannot_run_on_two_nodes(ctx: MoveContext, pod: Pod) -> bool:
+    """That is so for a single replica, and for replicas with one ReadWriteOnce volume."""
+    if (workload := last_replica.get_protected_workload(ctx.view, pod)) is None:
+        return True
+    moved = ctx.drain.moved if ctx.drain.started else ctx.successors.list_lost(workload)
+    return not last_replica.can_have_other_replica(ctx.view, pod, workload, moved, ctx.moment)
+
+
+def _is_in_gang(ctx: MoveContext, pod: Pod) -> bool:
+    return pod_groups.get_gang(ctx.view, pod) is not None
+
+
+def _is_deadline_near(ctx: MoveContext, pod: Pod) -> bool:
+    return ctx.drain.is_urgent(pod)
+
+
+def _returns_to_due_node(ctx: MoveContext, pod: Pod) -> bool:
+    return pod.uid in ctx.returning and not ctx.drain.is_optional
+
+
+def _returns_to_node(ctx: MoveContext, pod: Pod) -> bool:
+    return pod.uid in ctx.returning
+
+
+def _is_node_deleted(ctx: MoveContext, _: Pod) -> bool:
+    return ctx.is_leaving
+
+
+def _is_max_wait_over(ctx: MoveContext, _: Pod) -> bool:
+    return ctx.drain.is_overdue
+
+
+def _repairs_unhealthy_node(ctx: MoveContext, _: Pod) -> bool:
+    return ctx.repairs_unhealthy_node
+
+
+def _has_set_wait(ctx: MoveContext, _: Pod) -> bool:
+    return ctx.view.settings.is_set(LAST_REPLICA_WAIT)
+
+
+def _blocks_successor(ctx: MoveContext, pod: Pod) -> bool:
+    return ctx.successors.assess(pod) is SuccessorState.BLOCKED
+
+
+def _runs_to_completion(_: MoveContext, pod: Pod) -> bool:
+    """Its owner need not replace a pod that has finished, so no other may ever become ready."""
+    return pod.runs_to_completion
+
+
+def is_cured_by_removal(ctx: MoveContext, pod: Pod) -> bool:
+    """Return whether the node is the likely reason why a pod of the workload is not ready.
+
+    That is so for an unhealthy node that is being repaired, and for one that has halted a rollout.
+    """
+    view, node = ctx.view, ctx.drain.node
+    workload = last_replica.get_protected_workload(view, pod)
+    if ctx.drain.is_optional or workload is None:
+        return False
+    unready = (p for uid in workload.controller_uids for p in view.unready_pods_owned_by(uid))
+    if not any(other.node_name == node.name and not other.is_deleting for other in unready):
+        return False
+    if ctx.repairs_unhealthy_node:
+        return True
+    claim = view.node_claim_for_node(node)
+    failed = (command for command in view.all(DISRUPTIONS).values() if command.has_failed_health)
+    return claim is not None and any(r.name == claim.name for c in failed for r in c.replacements)
+
+
+EXCEPTIONS: dict[Outcome, tuple[Callable[[MoveContext, Pod], bool], ...]] = {
+    Outcome.ONE_AWAY: (_cannot_surge,),
+    Outcome.WITHOUT_BROKEN: (_lacks_replicas,),
+    Outcome.LAST_POD: (_is_in_gang, _is_unreliable, _returns_to_node, _is_node_deleted),
+    Outcome.NO_FLOOR: (_cannot_run_on_two_nodes,),
+    Outcome.NO_WAIT: (_is_deadline_near, _returns_to_due_node, _is_not_serving),
+    Outcome.TIMEOUT_EVICTS: (
+        _is_max_wait_over,
+        _repairs_unhealthy_node,
+        is_cured_by_removal,
+        _is_node_deleted,
+    ),
+    Outcome.TIMEOUT_EVICTS_ABOVE_MAJORITY: (_has_set_wait, _blocks_successor, _runs_to_completion),
+}
+
+
+def applies(outcome: Outcome, ctx: MoveContext, pod: Pod) -> bool:
+    return any(condition(ctx, pod) for condition in EXCEPTIONS[outcome])

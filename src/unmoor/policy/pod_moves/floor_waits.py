@@ -1,0 +1,137 @@
+"""Times and describes the wait of a pod without which its workload would be below its floor.
+
+A wait that times out keeps the node, unless an exception ends it with an eviction.
+"""
+
+from __future__ import annotations
+
+from math import inf
+
+from unmoor.model.config.settings import LAST_REPLICA_WAIT, RECOVERY_TIMEOUT
+from unmoor.model.core.pod import Pod
+from unmoor.model.formatting import pluralize
+from unmoor.policy.pod_moves import last_replica, workload_health
+from unmoor.policy.pod_moves.availability import ReplicaState
+from unmoor.policy.pod_moves.floor_check import FloorCheck
+from unmoor.policy.pod_moves.floor_exceptions import Outcome, applies
+from unmoor.policy.pod_moves.successor import SuccessorState
+from unmoor.policy.pod_moves.types import MoveAction, MoveContext, PodMove, Wait, WaitTimers
+from unmoor.policy.verdict import Reason
+
+
+def wait(ctx: MoveContext, pod: Pod, check: FloorCheck) -> PodMove:
+    # A timeout frees one batch. Its evictions shorten the queue, which restarts the timers.
+    is_batch_full = check.others - check.left >= check.floor.batch_size
+    if not has_timed_out(ctx, pod, check) or is_batch_full:
+        return _describe_wait(ctx, pod, check)
+    limit = _describe_timeout(ctx, pod, check)
+    if _evicts_at_timeout(ctx, pod, check):
+        return _evict(pod, check, limit)
+    if ctx.is_leaving:
+        return _describe_wait(ctx, pod, check)._replace(is_warning=True)
+    kept = keep(pod, check)
+    cause = f"no other replica became ready within {limit}, and {kept.cause}"
+    return kept._replace(cause=kept.cause if check.left else cause, is_warning=True)
+
+
+def will_end(ctx: MoveContext, pod: Pod, check: FloorCheck) -> bool:
+    """Return whether the wait is expected to end if the pod's node is drained."""
+    if pod.runs_to_completion or _evicts_at_timeout(ctx, pod, check):
+        return True
+    moving = check.replicas.moving
+    if check.replicas.count(ReplicaState.NEWLY_READY, without=[pod]):
+        return moving > 0 and check.others + moving >= check.floor.majority
+    # No saving justifies the drain of a last replica.
+    is_starting = ctx.successors.assess(pod) is SuccessorState.STARTING
+    is_replaced = check.replicas.counts[ReplicaState.EVICTED] > 0
+    return not ctx.drain.is_optional and (is_starting or is_replaced)
+
+
+def keep(pod: Pod, check: FloorCheck) -> PodMove:
+    name, workload = "/".join(pod.key), check.floor.workload
+    remedy = f"wait for the other pods, fix {workload}, or {workload_health.describe_opt_out(pod)}"
+    if check.left:
+        cause = f"pod {name} stays: {_describe_rule(check)}, and {_describe_state(check)}"
+        return PodMove(MoveAction.KEEP, Reason.MAX_UNAVAILABLE, cause, remedy)
+    cause = (
+        f"pod {name} is the last serving replica of {workload}, whose other pods are missing, not "
+        "ready, crashing, in a shifted zone or on nodes that are down or being removed"
+    )
+    if check.replicas.counts[ReplicaState.EXCLUDED]:
+        cause += ", or that are excluded from its load balancer"
+    return PodMove(MoveAction.KEEP, Reason.LAST_REPLICA, cause, remedy)
+
+
+def has_timed_out(ctx: MoveContext, pod: Pod, check: FloorCheck) -> bool:
+    """Time the wait. It begins once the owner can create the pods that it waits for."""
+    view, floor = ctx.view, check.floor
+    if check.others >= check.needed:
+        return False
+    if last_replica.is_replacement_delayed(view, floor.workload, ctx.moment):
+        return False
+    start = last_replica.get_start_time(view, pod, ctx.drain.moved)
+    timeout_s = workload_health.get_timeout_s(view, _get_setting(ctx, pod, check), start.limit_s)
+    return ctx.has_waited(pod, Wait.FLOOR, timeout_s + floor.min_ready_s, check.replicas.queued)
+
+
+def get_progress_time(timers: WaitTimers) -> float:
+    """Return when a pod that waits for its turn last saw a replica of any command leave."""
+    waits = (by_wait[Wait.FLOOR] for by_wait in timers.values() if Wait.FLOOR in by_wait)
+    return max((timer.since for timer in waits), default=-inf)
+
+
+def _evicts_at_timeout(ctx: MoveContext, pod: Pod, check: FloorCheck) -> bool:
+    if ctx.drain.is_optional:
+        return False
+    if applies(Outcome.TIMEOUT_EVICTS, ctx, pod):
+        return True
+    return not check.costs_majority and applies(Outcome.TIMEOUT_EVICTS_ABOVE_MAJORITY, ctx, pod)
+
+
+def _get_setting(ctx: MoveContext, pod: Pod, check: FloorCheck) -> str:
+    is_set = ctx.view.settings.is_set(LAST_REPLICA_WAIT) and _evicts_at_timeout(ctx, pod, check)
+    return LAST_REPLICA_WAIT if is_set or not check.others else RECOVERY_TIMEOUT
+
+
+def _describe_timeout(ctx: MoveContext, pod: Pod, check: FloorCheck) -> str:
+    start = last_replica.get_start_time(ctx.view, pod, ctx.drain.moved)
+    return workload_health.describe_timeout(ctx.view, _get_setting(ctx, pod, check), start)
+
+
+def _describe_wait(ctx: MoveContext, pod: Pod, check: FloorCheck) -> PodMove:
+    name = "/".join(pod.key)
+    if check.left:
+        cause = f"pod {name} waits for its turn, because {_describe_rule(check)}"
+        return PodMove(MoveAction.WAIT, Reason.MAX_UNAVAILABLE, cause)
+    limit = _describe_timeout(ctx, pod, check._replace(others=0))
+    cause = (
+        f"pod {name} keeps running until another replica of {check.floor.workload} is ready on a "
+        f"node that stays, which may take {limit}"
+    )
+    return PodMove(MoveAction.WAIT, Reason.LAST_REPLICA, cause)
+
+
+def _evict(pod: Pod, check: FloorCheck, limit: str) -> PodMove:
+    name, workload = "/".join(pod.key), check.floor.workload
+    if check.left:
+        cause = (
+            f"evicting pod {name} of {workload} after {limit}, although {_describe_state(check)}"
+        )
+        return PodMove(MoveAction.EVICT, Reason.MAX_UNAVAILABLE, cause, is_warning=True)
+    cause = (
+        f"evicting pod {name} although no other replica of {workload} became ready on a node that "
+        f"stays within {limit}"
+    )
+    remedy = f"check its other pods, raise {LAST_REPLICA_WAIT}, or add a PDB"
+    return PodMove(MoveAction.EVICT, Reason.LAST_REPLICA_TIMEOUT, cause, remedy, is_warning=True)
+
+
+def _describe_rule(check: FloorCheck) -> str:
+    floor = check.floor
+    if check.costs_majority:
+        return f"{floor.workload} must keep its majority"
+    return f"{floor.workload} moves {pluralize(floor.batch_size, 'pod')} at a time (maxUnavailable)"
+
+
+def _describe_state(check: FloorCheck) -> str:
+    return f"only {check.others + 1} of its {check.floor.replicas} pods are available"
