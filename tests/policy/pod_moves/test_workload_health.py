@@ -5,7 +5,7 @@ import pytest
 from tests.support.app.kubectl_dumps import load_snapshot
 from tests.support.app.running_work import after, pool
 from tests.support.app.v1_dumps import member
-from tests.support.app.workloads import DAY_S, owner, replica, unready
+from tests.support.app.workloads import DAY_S, owner, replica, unready, with_claim
 from unmoor.model.config import settings
 from unmoor.model.kinds import PODS
 from unmoor.policy.pod_moves import workload_health
@@ -199,11 +199,6 @@ def test_a_crash_is_put_down_to_the_node_only_if_a_daemon_set_fails_there_too(ki
     failure = find_failure(owner("web", 2), WEB, *stuck("web-1", reason="CrashLoopBackOff"), *other)
 
     assert (failure == "") is is_excused
-
-
-def with_claim(body, claim_name=""):
-    claim = {"claimName": claim_name or f"data-{body['metadata']['name']}"}
-    return merge(body, {"spec": {"volumes": [{"name": "data", "persistentVolumeClaim": claim}]}})
 
 
 def failed_member(reason="CrashLoopBackOff", name="db-3", **container):

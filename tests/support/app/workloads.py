@@ -50,6 +50,11 @@ def crashing(name, node_name, *, restarts=200, run_s=90, up_s=10, **more):
     return merge(body, {"status": {"containerStatuses": [status]}})
 
 
+def with_claim(body, claim_name=""):
+    claim = {"claimName": claim_name or f"data-{body['metadata']['name']}"}
+    return merge(body, {"spec": {"volumes": [{"name": "data", "persistentVolumeClaim": claim}]}})
+
+
 def owner(name, replicas, kind="ReplicaSet", refusal="", **spec):
     failure = {"type": "ReplicaFailure", "status": "True", "reason": "FailedCreate"}
     status = {"conditions": [failure | {"message": refusal}]} if refusal else {}

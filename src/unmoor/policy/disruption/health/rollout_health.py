@@ -279,8 +279,29 @@ def _find_unready(
         for pod in view.pods_on(node.name):
             is_down = pod.is_daemon and not pod.is_ready
             is_failing = is_down or workload_health.keeps_crashing(pod, moment)
-            if is_failing and _works_on_old_nodes(view, pod, pool, moment):
+            if not is_failing or _is_volume_at_fault(view, command, pod, pool, moment):
+                continue
+            if _works_on_old_nodes(view, pod, pool, moment):
                 yield _describe_pod(view, command, pod)
+
+
+def _is_volume_at_fault(
+    view: View, command: Disruption, pod: Pod, pool: str, moment: Moment
+) -> bool:
+    """Return whether a member's own data, and not the new template, is why it alone crashes.
+
+    That shows if its workload lacked a pod before the command, or a sibling works on that template.
+    """
+    if (owner := pod.metadata.controller) is None or pod.is_daemon:
+        return False
+    others = [p for p in workload_health.list_replicas(view, owner.uid) if p.uid != pod.uid]
+    if any(workload_health.keeps_crashing(other, moment) for other in others):
+        return False
+    working = [other for other in others if other.is_ready]
+    if not workload_health.may_fail_for_own_volume(pod, working):
+        return False
+    lacked_pod = any(o.uid == owner.uid and o.ready <= len(working) for o in command.moved)
+    return lacked_pod or any(_is_on_current_template(view, other, pool) for other in working)
 
 
 def _list_unready_moved(view: View, command: Disruption) -> Iterator[tuple[MovedOwner, Pod]]:

@@ -55,6 +55,7 @@ from unmoor.policy.pod_moves.workload_health.start_failures import (
     find_start_failure,
     is_starting,
     is_stuck_release,
+    may_fail_for_own_volume,
 )
 from unmoor.policy.pod_moves.workload_health.start_time import (
     MAX_START_S,
@@ -107,6 +108,7 @@ __all__ = [
     "keeps_crashing",
     "list_replicas",
     "list_shared_volumes",
+    "may_fail_for_own_volume",
     "measure_start_s",
     "merge_revisions",
 ]

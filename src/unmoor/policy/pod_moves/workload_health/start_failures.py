@@ -124,7 +124,7 @@ class StartFailures:
             siblings = [s for s in siblings if controller.keeps_old_revision(s.name)]
         failed = [s for s in siblings if s.name in failures and not self._nodes.is_at_fault(s)]
         working = [s for s in siblings if s.is_ready and s.name not in failures]
-        if len(failed) == 1 and _may_fail_for_own_volume(failed[0], working):
+        if len(failed) == 1 and may_fail_for_own_volume(failed[0], working):
             return ""
         found = _find_typical_failure(failed, working)
         return failures[found.name] if found else ""
@@ -180,7 +180,7 @@ def _describe_earlier_ordinal(view: View, pod: Pod, suspects: Iterable[Pod], mom
     return ""
 
 
-def _may_fail_for_own_volume(failed: Pod, working: Sequence[Pod]) -> bool:
+def may_fail_for_own_volume(failed: Pod, working: Sequence[Pod]) -> bool:
     """Return whether the pod differs from a working sibling only in its persistent data.
 
     A full disk or a corrupt log fails every restart of that member, and of no other.
