@@ -15,8 +15,10 @@ from tests.support.lifecycle.reconcilers import TERMINATION
 from tests.support.lifecycle.scenarios import deleted_node_env
 from unmoor.lifecycle.effects import Evict, Patch, Terminate
 from unmoor.lifecycle.termination import volume_detach
+from unmoor.lifecycle.termination.eviction_counts import EvictionCounts
 from unmoor.model import names
 from unmoor.model.config.settings import Settings
+from unmoor.model.config.settings import read as read_settings
 from unmoor.model.config.timing import Timing
 from unmoor.model.core.meta import ConditionState, Key
 from unmoor.model.core.pod_spec import ClaimSource, Volume
@@ -356,9 +358,37 @@ def test_terminating_returning_pod_is_skipped_only_if_evicted(reason, is_skipped
     assert (Reason.DRAINED in verdict_reasons(env, reconciler)) == is_skipped
 
 
+def test_a_pod_does_not_count_as_returning_because_its_sibling_returns() -> None:
+    staying = pod("staying")
+    counts = EvictionCounts().update([staying, pod("web-0")], ())
+    for number in range(8):
+        counts = counts.update([staying, pod(f"web-{number + 1}")], {pod(f"web-{number}").uid})
+
+    assert counts.get_earlier_evictions(pod("web-8")) == 8
+    assert counts.get_earlier_evictions(staying) == 0
+
+
+@pytest.mark.parametrize("allowed", [0, 1])
+def test_a_pod_that_returns_after_its_last_eviction_stays_if_its_pdb_can_spare_it(allowed) -> None:
+    """Covers R1."""
+    reconciler = manual_drain()
+    env = FakeEnvironment(node())
+    for number in range(4):
+        env.put(pod(f"web-{number}"))
+        env.run(reconciler, for_s=15)
+        env.drop(env.view.all(PODS)["shop", f"web-{number}"])
+    env.put(pod("web-4"))
+    env.put(pdb(allowed=allowed))
+    env.run(reconciler, for_s=60)
+
+    assert "web-4" not in [effect.ref.name for effect in env.effects_by_type(Evict)]
+    assert (Reason.DRAINED if allowed else Reason.PDB_BLOCKED) in verdict_reasons(env, reconciler)
+
+
 def returning_pair_env(reconciler: FakeReconciler) -> FakeEnvironment:
     """Two pods have returned for the third time, under a PDB that allows one disruption."""
     env = FakeEnvironment(node())
+    env.view.configure(read_settings({"timing.returningPodRetryInterval": "10m"})[0])
     for number in range(3):
         env.put(pod(f"a-{number}"))
         env.put(pod(f"b-{number}"))

@@ -310,7 +310,7 @@ UNMOOR_TIMINGS = {
     "terminate_retry_interval_s": 5,
     "cordon_propagation_delay_s": 5,
     "unschedulable_timeout_s": 15,
-    "returning_pod_retry_interval_s": 600,
+    "returning_pod_retry_interval_s": 30,
     "accepted_eviction_timeout_s": 10,
     "forced_drain_timeout_s": 10,
     "volume_detach_timeout_s": 360,

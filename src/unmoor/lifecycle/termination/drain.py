@@ -23,6 +23,7 @@ from unmoor.lifecycle.rejected_writes import check_rejected_write
 from unmoor.lifecycle.step import Step, join, report_step
 from unmoor.lifecycle.termination import events, eviction, pod_moves, surge
 from unmoor.lifecycle.termination.eviction import Memory
+from unmoor.lifecycle.termination.returning_pods import ReturningPods
 from unmoor.model import names
 from unmoor.model.core import taint
 from unmoor.model.core.meta import Key
@@ -139,8 +140,9 @@ def determine_phase(
         return Cordoning()
     timing = view.settings.timing
     cordoned_at = memory.cordoned_at if memory.cordoned_at is not None else moment.mono
-    returning = eviction.returning_uids(view, node, memory)
-    skipped = eviction.skipped_uids(view, node, memory, returning) | _find_tolerating(view, node)
+    returning_pods = ReturningPods(view, node, options.deadline, memory, moment)
+    returning = returning_pods.uids
+    skipped = returning_pods.find_skipped() | _find_tolerating(view, node)
     if unready_pods.is_being_repaired(view, node):  # These go last, like returning pods.
         returning |= unready_pods.find_deletable_now(view, node, moment)
     plan = drain.plan_drain(
@@ -453,6 +455,8 @@ def _evict(
     plan = _select_evictions(view, node, plan, memory, left_s, moment)
     if options.is_forced and not options.postpones_deletions:
         plan = _bypass_pdbs(view, options, plan, moment)
+    returning = ReturningPods(view, node, options.deadline, memory, moment)
+    plan = returning.postpone_evictions(plan)
     plan, wait_step = _keep_serving(view, node, options, plan, memory, moment)
     memory = wait_step.memory or memory
     read_step: Step[Memory] | None = None
@@ -474,6 +478,7 @@ def _evict(
         *events.invalid_deadline_verdicts(node, options.method, options.deadline),
         *(verdict for _, verdict in deletions),
         *blocked,
+        *returning.report_blocked(plan, options.method),
         *protected,
         *working,
         *outside,
@@ -511,7 +516,8 @@ def _keep_serving(
         return plan, Step(memory=memory)
     left_s = options.deadline.get_remaining_s(moment.wall)
     ctx = MoveContext(view, voluntary._replace(left_s=left_s), moment, memory.kept_since)
-    ctx.returning = eviction.returning_uids(view, node, memory)
+    returning = ReturningPods(view, node, options.deadline, memory, moment)
+    ctx.returning = returning.find_leaving_together()
     # A released pod has had its turn. If it has become protected, it goes only if the plan has it.
     running = () if plan.to_force_delete else (p for p in plan.waiting if not p.is_deleting)
     released = [p for p in running if p.is_released and not get_pod_protection(p, moment)]

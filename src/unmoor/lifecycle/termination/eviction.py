@@ -3,15 +3,12 @@
 The backoff is keyed by UID, so a replacement pod of the same name starts afresh. It doubles from
 100 ms to 10 s, honours Retry-After, and resets when the pod's PDBs allow disruptions again.
 
-A workload that tolerates the cordon may be scheduled back onto the node. Evicting all its pods
-once is a *round*. After a few rounds its pods count as *returning*: they are reported, and
-*skipped* once each has been evicted one more time. If a PDB does not allow evicting them all at
-once, they are retried only rarely, in case another node fits by then.
+A pod that tolerates the cordon may be scheduled back onto the node. After a few evictions it is
+reported as *returning*, and ``returning_pods`` decides when it is evicted a last time.
 """
 
 from __future__ import annotations
 
-from collections import Counter
 from collections.abc import Mapping
 from typing import TypeAlias
 
@@ -20,6 +17,7 @@ import msgspec
 from unmoor.lifecycle.effects import AnyEffect, Evict, Publish, publish_all
 from unmoor.lifecycle.step import Step
 from unmoor.lifecycle.termination.events import drain_warning, eviction_error_verdict
+from unmoor.lifecycle.termination.eviction_counts import EvictionCounts
 from unmoor.model.core.meta import Key, Ref
 from unmoor.model.core.node import Node
 from unmoor.model.core.pdb import PodDisruptionBudget
@@ -46,33 +44,17 @@ class EvictionAttempt(msgspec.Struct, frozen=True):
     """
 
     ref: Ref
-    owner: str = ""
     count: int = 0
     not_before: float = 0.0
     pdbs: tuple[tuple[str, int], ...] = ()
     is_accepted: bool = False
-    round: int = 0
-    """How many times all its owner's pods had been evicted from the node before this pod's first
-    attempt.
-    """
-
-
-class EvictionRounds(msgspec.Struct, frozen=True):
-    """Counts the evictions of one owner's pods from this node."""
-
-    pods_per_round: int = 0
-    evicted: int = 0
-
-    @property
-    def completed(self) -> int:
-        return self.evicted // max(self.pods_per_round, 1)
 
 
 class Memory(msgspec.Struct, frozen=True):
-    """In-memory state of a drain. Losing it resets the backoffs and the round counts."""
+    """In-memory state of a drain. Losing it resets the backoffs and the eviction counts."""
 
     attempts: dict[str, EvictionAttempt] = {}
-    rounds: dict[str, EvictionRounds] = {}
+    counts: EvictionCounts = msgspec.field(default_factory=EvictionCounts)
     node_uid: str = ""
     """A new node of the same name starts afresh."""
     cordoned_at: float | None = None
@@ -129,7 +111,6 @@ def record_results(
     }
     timeouts = get_stuck_timeouts(view, terminating)
     live = filter_counted(view.pods_on(node.name), moment, timeouts)
-    rounds = _update_round_sizes(live, memory.rounds)
     attempts: dict[str, EvictionAttempt] = {}
     evicted_events: list[Publish] = []
     live_uids = {pod.uid for pod in live}
@@ -143,11 +124,9 @@ def record_results(
                     message=f"evicted from node {node.name}, which is being drained",
                 )
             )
-            if attempt.owner in rounds:
-                old = rounds[attempt.owner]
-                rounds[attempt.owner] = msgspec.structs.replace(old, evicted=old.evicted + 1)
         if uid in live_uids:
             attempts[uid] = attempt
+    evicted_uids = {*accepted, *(pod.uid for pod in live if pod.is_evicted)}
     # An uncordon lets pods bind again, so a new cordon restarts the wait.
     since = moment.mono if memory.cordoned_at is None else memory.cordoned_at
     cordoned_at = since if is_cordoned else None
@@ -155,7 +134,7 @@ def record_results(
     updated = msgspec.structs.replace(
         memory,
         attempts=attempts,
-        rounds=rounds,
+        counts=memory.counts.update(live, evicted_uids),
         cordoned_at=cordoned_at,
         terminating=terminating,
         progressed_at=moment.mono if is_progressing else memory.progressed_at,
@@ -175,59 +154,8 @@ def find_newly_accepted(view: View, memory: Memory) -> dict[str, EvictionAttempt
     return accepted
 
 
-def _update_round_sizes(
-    live: tuple[Pod, ...], rounds: dict[str, EvictionRounds]
-) -> dict[str, EvictionRounds]:
-    """Set each owner's round size to the most pods that it has had on the node at once.
-
-    The size can grow, since some pods bind just before the cordon.
-    """
-    counts = Counter(_owner_uid(pod) for pod in live if not pod.is_deleting)
-    begun = {
-        owner: msgspec.structs.replace(rounds.get(owner, EvictionRounds()), pods_per_round=count)
-        for owner, count in counts.items()
-        if owner and (owner not in rounds or rounds[owner].pods_per_round < count)
-    }
-    return {**rounds, **begun}
-
-
-def _owner_uid(pod: Pod) -> str:
-    owner = pod.metadata.controller
-    return owner.uid if owner is not None else ""
-
-
 def is_returning(view: View, memory: Memory, pod: Pod) -> bool:
-    return _completed_rounds(memory, pod) >= view.settings.returning_pods_threshold
-
-
-def _completed_rounds(memory: Memory, pod: Pod) -> int:
-    if (attempt := memory.attempts.get(pod.uid)) is not None:
-        return attempt.round
-    rounds = memory.rounds.get(_owner_uid(pod))
-    return 0 if rounds is None else rounds.completed
-
-
-def returning_uids(view: View, node: Node, memory: Memory) -> frozenset[str]:
-    return frozenset(pod.uid for pod in view.pods_on(node.name) if is_returning(view, memory, pod))
-
-
-def skipped_uids(
-    view: View, node: Node, memory: Memory, returning: frozenset[str]
-) -> frozenset[str]:
-    """Return the UIDs of ``returning`` pods that were evicted again.
-
-    A pod that was deleted in another way, such as by a scale-down, keeps its grace period.
-    """
-    return frozenset(
-        pod.uid
-        for pod in view.pods_on(node.name)
-        if pod.uid in returning and (pod.is_evicted or _is_accepted(memory, pod))
-    )
-
-
-def _is_accepted(memory: Memory, pod: Pod) -> bool:
-    attempt = memory.attempts.get(pod.uid)
-    return attempt is not None and attempt.is_accepted
+    return memory.counts.get_earlier_evictions(pod) >= view.settings.returning_pods_threshold
 
 
 def _returning_verdicts(
@@ -239,7 +167,7 @@ def _returning_verdicts(
             continue
         owner = pod.metadata.controller
         workload = f"{owner.qualified_kind} {pod.namespace}/{owner.name}" if owner else pod.name
-        rounds = _completed_rounds(memory, pod)
+        rounds = view.settings.returning_pods_threshold
         verdict = drain_warning(
             node,
             method,
@@ -264,9 +192,7 @@ def evict_due(
     due_at = _returning_due_at(view, plan, pdbs_by_pod, memory, moment)
     effects: list[AnyEffect] = []
     wake_times: list[float] = []
-    # Evicting returning pods helps only if the instance can terminate right afterwards.
-    only_returning = all(is_returning(view, memory, pod) for pod in plan.waiting)
-    for pod in (p for p in plan.to_evict if only_returning or not is_returning(view, memory, p)):
+    for pod in plan.to_evict:
         pdbs = _pdb_state(pdbs_by_pod[pod.uid])
         attempt = attempts.get(pod.uid) or _initial_attempt(view, pod, memory, pdbs, moment)
         if attempt is not None:
@@ -290,15 +216,13 @@ def evict_due(
         wake_times.append(moment.after(wait_s))
         attempts[pod.uid] = EvictionAttempt(
             ref=object_ref(pod),
-            owner=_owner_uid(pod),
             count=count + 1,
             not_before=moment.after(wait_s),
             pdbs=pdbs,
             is_accepted=attempt is not None and attempt.is_accepted,
-            round=_completed_rounds(memory, pod),
         )
         if is_returning(view, memory, pod):
-            retry_at = max(retry_at, moment.after(_backoff_s(view, attempts[pod.uid].round)))
+            retry_at = max(retry_at, moment.after(wait_s))
     return Step(
         effects=tuple(effects),
         memory=msgspec.structs.replace(memory, attempts=attempts, returning_retry_at=retry_at),
@@ -309,11 +233,7 @@ def evict_due(
 def _returning_due_at(
     view: View, plan: DrainPlan, pdbs_by_pod: PdbsByPod, memory: Memory, moment: Moment
 ) -> float:
-    """Return when to evict the returning pods, which must all be evicted together.
-
-    Each round waits longer, since a pod that has not started is deleted at once and its replacement
-    may arrive just as fast. While no PDB blocks them, they are evicted on arrival.
-    """
+    """Return when to evict the returning pods, which go together unless a PDB forbids it."""
     if _find_restrictive_pdbs(view, plan, pdbs_by_pod, memory):
         return (
             max(memory.returning_retry_at, memory.started_at)
@@ -341,16 +261,14 @@ def _find_restrictive_pdbs(
 def _initial_attempt(
     view: View, pod: Pod, memory: Memory, pdbs: tuple[tuple[str, int], ...], moment: Moment
 ) -> EvictionAttempt | None:
-    """Delay the first eviction of a replacement pod, longer with each round."""
-    rounds = _completed_rounds(memory, pod)
-    if not rounds:
+    """Delay the first eviction of a replacement pod, longer with each return."""
+    evictions = memory.counts.get_earlier_evictions(pod)
+    if not evictions:
         return None
     return EvictionAttempt(
         ref=object_ref(pod),
-        owner=_owner_uid(pod),
-        not_before=moment.after(_backoff_s(view, rounds)),
+        not_before=moment.after(_backoff_s(view, evictions)),
         pdbs=pdbs,
-        round=rounds,
     )
 
 

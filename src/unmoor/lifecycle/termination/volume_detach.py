@@ -9,9 +9,11 @@ from __future__ import annotations
 
 from unmoor.lifecycle.instance_status import proves_absence
 from unmoor.model.core.node import Node
+from unmoor.model.core.pod import Pod
 from unmoor.model.core.storage import PersistentVolumeClaim
 from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
+from unmoor.policy.pods import tolerates_cordon
 from unmoor.policy.shutdown import out_of_service_taint
 from unmoor.policy.shutdown.non_graceful import get_lost_node_status
 
@@ -29,13 +31,19 @@ def pending_volumes(view: View, node: Node) -> tuple[str, ...]:
     local = {
         (pod.namespace, volume.persistent_volume_claim.claim_name)
         for pod in view.pods_on(node.name)
-        if pod.is_daemon_or_static
+        if _stays_on_node(pod)
         for volume in pod.spec.volumes
         if volume.persistent_volume_claim is not None
     }
     return tuple(
         pv for pv in attached if pv and _blocks_termination(view.pvcs_by_volume(pv), local)
     )
+
+
+def _stays_on_node(pod: Pod) -> bool:
+    """Return whether a pod on a drained node keeps its volumes until the instance terminates."""
+    is_running = not (pod.is_deleting or pod.is_terminal)
+    return pod.is_daemon_or_static or (is_running and tolerates_cordon(pod))
 
 
 def volumes_awaiting_taint(view: View, node: Node, moment: Moment) -> tuple[str, ...]:

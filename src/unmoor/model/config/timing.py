@@ -193,7 +193,7 @@ class Timing(msgspec.Struct, frozen=True, kw_only=True):
     returning_pod_retry_interval_s: Annotated[
         float,
         "interval between evictions of returning pods that a PDB releases only one after another",
-    ] = 600.0
+    ] = 30.0
     accepted_eviction_timeout_s: Annotated[
         float, "an accepted eviction is repeated if the pod is not terminating after this long"
     ] = 10.0

@@ -120,6 +120,8 @@ class GroundTruth(msgspec.Struct, eq=False):
     """UIDs of the pods whose eviction by unmoor was admitted."""
     eviction_counts: Counter[tuple[str, str]] = msgspec.field(default_factory=Counter)
     """Admitted evictions by (node name, owner UID)."""
+    evictions_before_binding: dict[str, int] = {}
+    """By pod UID: that count for its node and owner at the time when it was bound."""
     launch_tokens: dict[str, tuple[str, float]] = {}
     """For every launch token ever written to a NodeClaim: the process and the time."""
     launch_attempts: dict[str, list[str]] = {}
@@ -389,6 +391,8 @@ class GroundTruth(msgspec.Struct, eq=False):
             return
         if pod["spec"].get("nodeName") and uid_of(pod) not in self.bound_at:
             self.bound_at[uid_of(pod)] = self.time_s()
+            if evictions := self.eviction_counts[pod["spec"]["nodeName"], owner_uid(pod)]:
+                self.evictions_before_binding[uid_of(pod)] = evictions
 
     def _record_node_claim(self, entry: WriteRecord, writer: str) -> None:
         attempt = get_annotations(entry.obj).get(names.LAUNCH_ATTEMPT)

@@ -321,7 +321,9 @@ class InvariantChecker:
         rounds = self.truth.eviction_counts[name_of(node), owner_uid(pod)]
         is_returning = bool(owner_uid(pod)) and rounds > self.tolerances.returning_pods_threshold
         is_evicted = uid_of(pod) in self.truth.evicted or is_deleting(pod)
-        return is_returning and is_evicted
+        # A pod that returns even after its last eviction goes with the node.
+        earlier = self.truth.evictions_before_binding.get(uid_of(pod), 0)
+        return is_returning and (is_evicted or earlier > self.tolerances.returning_pods_threshold)
 
 
 # The invariants. Each gets unmoor's API call and the server's record of the write, in which ``old``

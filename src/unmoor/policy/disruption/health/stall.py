@@ -74,13 +74,23 @@ def explain_pod(view: View, pod: Pod) -> _Blocker:
         return StallReason.POD, name, surge.describe_wait(pod)
     pdbs = drain.get_pdbs(view, pod)
     if drain.is_blocked_by_pdbs(pod, pdbs):
-        return StallReason.PDB, "/".join(pdbs[0].key), drain.describe_pdb_block(view, pod, pdbs)
+        message = drain.describe_pdb_block(view, pod, pdbs) + _describe_toleration(pod)
+        return StallReason.PDB, "/".join(pdbs[0].key), message
     eviction = view.observation(QueryKind.EVICTION, pod.uid)
     if eviction is not None and eviction.problem is not None:
         message = f"the eviction of pod {name} fails: {truncate_text(eviction.problem.message)}"
         return StallReason.EVICTION_REJECTED, name, message
     message = f"pod {name} is not evicted yet; see unmoor explain node/{pod.node_name}"
-    return StallReason.POD, name, message
+    return StallReason.POD, name, message + _describe_toleration(pod)
+
+
+def _describe_toleration(pod: Pod) -> str:
+    if not pods.tolerates_cordon(pod):
+        return ""
+    return (
+        "; the pod can return to the node after an eviction, so remove its toleration of "
+        f"{names.UNSCHEDULABLE}"
+    )
 
 
 def _explain_node(view: View, node: Node) -> Iterator[_Blocker]:

@@ -1,0 +1,140 @@
+"""Ends a drain whose pods keep being scheduled back onto the cordoned node.
+
+A pod that has come back ``unmoor.returningPodsThreshold`` times is *returning*. It keeps running
+until only such pods are left and its workload has recovered elsewhere. It is then evicted a last
+time, and the drain no longer waits for it. If it comes back even then, it goes with the node, as
+it would under Karpenter.
+
+A PDB must admit the last eviction of each pod, but may do so for one after another. So the node
+can take more pods with it than the PDB allows at once. Consolidation never accepts that.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from functools import cached_property, partial
+
+from msgspec.structs import replace
+
+from unmoor.lifecycle.termination import eviction
+from unmoor.lifecycle.termination.events import drain_warning
+from unmoor.lifecycle.termination.eviction import Memory
+from unmoor.model.core.meta import Key
+from unmoor.model.core.node import Node
+from unmoor.model.core.pod import Pod
+from unmoor.model.moment import Moment
+from unmoor.model.state.snapshot import View
+from unmoor.policy.disruption.workloads import pdb_deadlock
+from unmoor.policy.pod_moves import last_replica, workload_health, workload_recovery
+from unmoor.policy.pods import tolerates_cordon
+from unmoor.policy.termination import drain, voluntary_drain
+from unmoor.policy.termination.drain import DrainDeadline, DrainPlan
+from unmoor.policy.verdict import EVENTUAL_METHODS, Method, Reason, Verdict
+
+
+class ReturningPods:
+    """The returning pods of a node, in one step of its drain."""
+
+    def __init__(
+        self, view: View, node: Node, deadline: DrainDeadline, memory: Memory, moment: Moment
+    ) -> None:
+        self._view = view
+        self._node = node
+        self._memory = memory
+        self._moment = moment
+        self._left_s = deadline.get_remaining_s(moment.wall)
+        self._pods = [p for p in view.pods_on(node.name) if eviction.is_returning(view, memory, p)]
+        self._running = [p for p in self._pods if not (p.is_deleting or self._is_evicted(p))]
+        self._command = voluntary_drain.get_draining_command(view, node) if self._pods else None
+        self.uids = frozenset(pod.uid for pod in self._pods)
+
+    def find_skipped(self) -> frozenset[str]:
+        """Return the UIDs of those for which the drain no longer waits.
+
+        A pod that was deleted in another way, such as by a scale-down, keeps its grace period.
+        """
+        evicted = filter(self._is_evicted, self._pods)
+        staying = filter(self._has_had_last_eviction, self._running)
+        return frozenset(pod.uid for pod in (*evicted, *filter(self._may_go_with_node, staying)))
+
+    def postpone_evictions(self, plan: DrainPlan) -> DrainPlan:
+        """A last eviction helps only if the node can go right afterwards."""
+        has_other_pods = any(pod.uid not in self.uids for pod in plan.waiting)
+        postponed = {
+            pod.uid
+            for pod in self._running
+            if has_other_pods or self._has_had_last_eviction(pod) or self._awaits_recovery(pod)
+        }
+        return replace(plan, to_evict=tuple(p for p in plan.to_evict if p.uid not in postponed))
+
+    def find_leaving_together(self) -> frozenset[str]:
+        """Return the UIDs of those whose floor cannot hold, as their node takes several at once."""
+        if self._command is None:
+            return frozenset()  # A manual drain leaves the node running.
+        by_owner = Counter(pod.metadata.controller for pod in self._running)
+        return frozenset(pod.uid for pod in self._running if by_owner[pod.metadata.controller] > 1)
+
+    def report_blocked(self, plan: DrainPlan, method: Method) -> list[Verdict]:
+        """Report the PDBs that keep a pod for which no further eviction is sent."""
+        staying = (p for p in plan.waiting if self._has_had_last_eviction(p) and not p.is_deleting)
+        messages = dict.fromkeys(filter(None, map(self._describe_pdb_block, staying)))
+        return [drain_warning(self._node, method, Reason.PDB_BLOCKED, text) for text in messages]
+
+    def _is_evicted(self, pod: Pod) -> bool:
+        attempt = self._memory.attempts.get(pod.uid)
+        return pod.is_evicted or (attempt is not None and attempt.is_accepted)
+
+    def _has_had_last_eviction(self, pod: Pod) -> bool:
+        evictions = self._memory.counts.get_earlier_evictions(pod)
+        return evictions > self._view.settings.returning_pods_threshold
+
+    def _may_wait(self, pod: Pod) -> bool:
+        has_time = self._left_s is None or self._left_s > 0
+        return has_time and workload_health.is_serving(self._view, pod)
+
+    def _may_go_with_node(self, pod: Pod) -> bool:
+        if not self._may_wait(pod):
+            return True
+        if self._awaits_recovery(pod) or self._describe_pdb_block(pod):
+            return False
+        return not (self._is_optional and self._has_no_replica_elsewhere(pod))
+
+    @property
+    def _is_optional(self) -> bool:
+        return self._command is not None and self._command.spec.method not in EVENTUAL_METHODS
+
+    def _has_no_replica_elsewhere(self, pod: Pod) -> bool:
+        node_names = [self._node.name]
+        return bool(last_replica.predict_kept_pods(self._view, node_names, [pod], self._moment))
+
+    def _describe_pdb_block(self, pod: Pod) -> str | None:
+        pdbs = drain.get_pdbs(self._view, pod)
+        if drain.is_blocked_by_pdbs(pod, pdbs):
+            return drain.describe_pdb_block(self._view, pod, pdbs)
+        if tolerates_cordon(pod) and not self._is_optional:
+            return None
+        for pdb in pdbs:
+            if needed := self._too_strict_pdbs.get(pdb.key):
+                return pdb_deadlock.describe_returning_pods(pdb.key, needed)
+        return None
+
+    @cached_property
+    def _too_strict_pdbs(self) -> dict[Key, int]:
+        return pdb_deadlock.find_too_strict_pdbs(self._running, partial(drain.get_pdbs, self._view))
+
+    def _awaits_recovery(self, pod: Pod) -> bool:
+        """Return whether a sibling that the command has moved may yet become ready elsewhere."""
+        view = self._view
+        owner = pod.metadata.controller
+        if self._command is None or owner is None or not self._may_wait(pod):
+            return False
+        moved = [recorded for recorded in self._command.moved if recorded.uid == owner.uid]
+        timeout_s = workload_recovery.get_timeout_s(view, moved)
+        if not moved or self._moment.mono >= self._memory.progressed_at + timeout_s:
+            return False
+        siblings = [p for p in self._pods if p.metadata.controller == owner and not p.is_deleting]
+        if any(map(self._is_evicted, siblings)):
+            return True  # The view still counts that sibling as ready.
+        unready_here = sum(not sibling.is_ready for sibling in siblings)
+        unrecovered = workload_recovery.find_unrecovered(view, moved)
+        return any(workload.ready + unready_here < workload.desired for workload in unrecovered)
