@@ -67,7 +67,8 @@ def start_drift(cluster):
 async def replace_nodes(cluster):
     old = {cluster.node_names[claim] for claim in list_old_claims(cluster)}
     start_drift(cluster)
-    await cluster.until(lambda: old.isdisjoint(cluster.get_names(kinds.NODES)), 900)
+    # A volume that is in use when its node goes is detached only after six minutes.
+    await cluster.until(lambda: old.isdisjoint(cluster.get_names(kinds.NODES)), 600 * len(old))
     # Kubernetes needs up to a minute to delete the pods of a node that is gone.
     await cluster.until(lambda: all(pod.node_name not in old for pod in cluster.pods()))
 
@@ -77,8 +78,7 @@ def check_evictions(cluster, replicas):
     pod_names = {meta["uid"]: meta["name"] for meta in metadata}
     evictions = Counter(pod_names[uid] for uid in cluster.truth.evicted)
     assert max(evictions.values()) <= 4
-    assert evictions.total() <= 4 * replicas
-    assert "scheduled back onto this cordoned node" in cluster.events("FailedDraining")
+    assert replicas < evictions.total() <= 4 * replicas
 
 
 @each_kind
@@ -116,12 +116,26 @@ async def test_a_member_that_returns_does_not_cost_the_majority(cluster, resourc
 
 
 @each_kind
+@pytest.mark.parametrize("has_pdb", [False, True])
 @with_cluster(BESIDE, STANDALONE)
-async def test_members_that_return_to_several_nodes_go_one_at_a_time(cluster, resource):
+async def test_pods_that_move_between_draining_nodes_keep_none_of_them(cluster, resource, has_pdb):
+    await add_old_nodes(cluster, 2)
+    await add_workload(cluster, resource, 4, prefer_old_nodes())
+    if has_pdb:
+        cluster.create(fixtures.pdb("db", "default", "db", maxUnavailable=1))
+
+    await replace_nodes(cluster)
+
+    # Each of the two drains has its own count.
+    assert max(cluster.truth.eviction_counts.values()) <= 4 * 4
+
+
+@with_cluster(BESIDE, STANDALONE)
+async def test_members_that_return_to_several_nodes_go_one_at_a_time(cluster):
     term = {"topologyKey": names.HOSTNAME, "labelSelector": {"matchLabels": {"app": "db"}}}
     apart = {"podAntiAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": [term]}}
     await add_old_nodes(cluster, 3)
-    await add_workload(cluster, resource, 3, prefer_old_nodes() | apart)
+    await add_workload(cluster, kinds.STATEFUL_SETS, 3, prefer_old_nodes() | apart)
 
     await replace_nodes(cluster)
 

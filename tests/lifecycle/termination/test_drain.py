@@ -18,7 +18,6 @@ from unmoor.lifecycle.termination import volume_detach
 from unmoor.lifecycle.termination.eviction_counts import EvictionCounts
 from unmoor.model import names
 from unmoor.model.config.settings import Settings
-from unmoor.model.config.settings import read as read_settings
 from unmoor.model.config.timing import Timing
 from unmoor.model.core.meta import ConditionState, Key
 from unmoor.model.core.pod_spec import ClaimSource, Volume
@@ -387,8 +386,8 @@ def test_a_pod_that_returns_after_its_last_eviction_stays_if_its_pdb_can_spare_i
 
 def returning_pair_env(reconciler: FakeReconciler) -> FakeEnvironment:
     """Two pods have returned for the third time, under a PDB that allows one disruption."""
-    env = FakeEnvironment(node())
-    env.view.configure(read_settings({"timing.returningPodRetryInterval": "10m"})[0])
+    timing = Timing(returning_pod_retry_interval_s=600)
+    env = FakeEnvironment(node(), settings=Settings(timing=timing))
     for number in range(3):
         env.put(pod(f"a-{number}"))
         env.put(pod(f"b-{number}"))
