@@ -67,8 +67,9 @@ def start_drift(cluster):
 async def replace_nodes(cluster):
     old = {cluster.node_names[claim] for claim in list_old_claims(cluster)}
     start_drift(cluster)
-    # A volume that is in use when its node goes is detached only after six minutes.
-    await cluster.until(lambda: old.isdisjoint(cluster.get_names(kinds.NODES)), 600 * len(old))
+    # A volume that is in use when its node goes is detached only after six minutes. Its pod
+    # counts as failing by then, so the command keeps its other nodes, and a later one takes them.
+    await cluster.until(lambda: old.isdisjoint(cluster.get_names(kinds.NODES)), 900 * len(old))
     # Kubernetes needs up to a minute to delete the pods of a node that is gone.
     await cluster.until(lambda: all(pod.node_name not in old for pod in cluster.pods()))
 
@@ -126,8 +127,9 @@ async def test_pods_that_move_between_draining_nodes_keep_none_of_them(cluster, 
 
     await replace_nodes(cluster)
 
-    # Each of the two drains has its own count.
-    assert max(cluster.truth.eviction_counts.values()) <= 4 * 4
+    drains = Counter(node.name for c in cluster.commands.values() for node in c.spec.nodes)
+    for (node_name, _), evictions in cluster.truth.eviction_counts.items():
+        assert evictions <= 4 * 4 * drains[node_name]
 
 
 @with_cluster(BESIDE, STANDALONE)

@@ -42,7 +42,7 @@ class ReturningPods:
         self._node = node
         self._memory = memory
         self._moment = moment
-        self._left_s = deadline.get_remaining_s(moment.wall)
+        self._deadline = deadline
         self._pods = [p for p in view.pods_on(node.name) if eviction.is_returning(view, memory, p)]
         self._running = [p for p in self._pods if not (p.is_deleting or self._is_evicted(p))]
         self._command = voluntary_drain.get_draining_command(view, node) if self._pods else None
@@ -89,7 +89,7 @@ class ReturningPods:
         return evictions > self._view.settings.returning_pods_threshold
 
     def _may_wait(self, pod: Pod) -> bool:
-        has_time = self._left_s is None or self._left_s > 0
+        has_time = not self._deadline.is_urgent(pod, self._moment.wall)
         return has_time and workload_health.is_serving(self._view, pod)
 
     def _may_go_with_node(self, pod: Pod) -> bool:
