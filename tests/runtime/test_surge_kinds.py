@@ -13,7 +13,7 @@ from unmoor.runtime.operator import Operator, OperatorOptions, OperatorPorts
 from unmoor.runtime.ports import ApiError
 from unmoor.runtime.reconcile.loop import InlineExecutor
 from unmoor.runtime.recorder import EventRecorder
-from unmoor.runtime.surge_kinds import DEPLOYMENTS_NOT_PERMITTED
+from unmoor.runtime.surge_kinds import DEPLOYMENTS_NOT_PERMITTED, SERVICES_NOT_PERMITTED
 
 WEB = kinds.DEPLOYMENTS.ref("web", "default")
 
@@ -64,7 +64,7 @@ def get_pod(view):
 
 @with_cluster(BESIDE)
 async def test_deployments_are_watched_although_nothing_surges(cluster):
-    api = RestrictedApi(cluster.env.api, kinds.SERVICES, kinds.NETWORK_POLICIES)
+    api = RestrictedApi(cluster.env.api, kinds.NETWORK_POLICIES)
 
     async with run_operator(cluster, api) as (view, warnings):
         assert (batches.get_batch_size(view, get_pod(view)), warnings) == (3, [])
@@ -72,7 +72,7 @@ async def test_deployments_are_watched_although_nothing_surges(cluster):
 
 
 @with_cluster(BESIDE)
-async def test_an_older_role_gives_one_warning_and_the_default_limit(cluster):
+async def test_an_older_role_gives_one_warning_for_each_kind_and_the_default_limit(cluster):
     api = RestrictedApi(cluster.env.api, *kinds.SURGE_RESOURCES)
 
     async with run_operator(cluster, api) as (view, warnings):
@@ -81,7 +81,7 @@ async def test_an_older_role_gives_one_warning_and_the_default_limit(cluster):
 
         api.forbidden.clear()
         await cluster.until(lambda: batches.get_batch_size(view, get_pod(view)) == 3)
-        assert warnings == [DEPLOYMENTS_NOT_PERMITTED]
+        assert sorted(warnings) == [DEPLOYMENTS_NOT_PERMITTED, SERVICES_NOT_PERMITTED]
 
 
 @pytest.mark.parametrize("resource", kinds.SURGE_RESOURCES, ids=lambda resource: resource.plural)

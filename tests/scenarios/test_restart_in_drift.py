@@ -22,7 +22,7 @@ async def test_the_next_process_finishes_the_same_command(cluster):
     await cluster.until(lambda: cluster.phases() == ["Succeeded"])
     await cluster.until(lambda: len(cluster.get_all(kinds.NODES)) == 1)
 
-    assert cluster.fewest_ready == 2
+    assert cluster.fewest_ready == (3 if cluster.view.identity.is_beside else 2)
     assert len(cluster.pods("single")) == 1
     assert len(cluster.commands) == 1
     assert len(cluster.node_names) == 2, "only one replacement is launched"

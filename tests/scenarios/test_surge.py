@@ -104,7 +104,7 @@ async def test_the_setting_covers_a_single_replica_without_the_annotation(cluste
 
 
 @with_cluster(V1ALPHA5)
-async def test_without_an_adoption_nothing_surges_and_no_service_is_watched(cluster):
+async def test_without_an_adoption_nothing_surges(cluster):
     await add_single_replica(cluster, {}, has_pdb=False)
     add_local_service(cluster)
     make_due(cluster)
@@ -112,7 +112,6 @@ async def test_without_an_adoption_nothing_surges_and_no_service_is_watched(clus
     await cluster.until(lambda: not has_old_node(cluster))
 
     assert (cluster.fewest_ready, count_most_released(cluster)) == (0, 0)
-    assert not cluster.view.all(kinds.SERVICES)
 
 
 @with_cluster(V1ALPHA5, BESIDE)

@@ -11,9 +11,6 @@ metadata:
   name: {{ $name }}
 rules:
   # These show whether a pod can surge.
-  - apiGroups: [""]
-    resources: [services]
-    verbs: [list, watch]
   - apiGroups: [networking.k8s.io]
     resources: [networkpolicies]
     verbs: [list, watch]

@@ -1,8 +1,8 @@
 """Watches the kinds that a surge needs, for which a cluster need not grant the permission.
 
-Deployments are always watched, since their ``maxUnavailable`` limits every drain. The roles of
-earlier releases may forbid that, which is reported once. The other kinds are watched only once a
-pod may surge.
+Deployments and Services are always watched, since every drain reads their ``maxUnavailable`` and
+``externalTrafficPolicy``. The roles of earlier releases may forbid that, which is reported once.
+NetworkPolicies are watched only once a pod may surge.
 
 If a user has asked for surges, a missing permission keeps the nodes and is reported on every retry.
 If only a pool's default asks for them, it is reported once, and the pods are evicted as usual.
@@ -31,7 +31,15 @@ DEPLOYMENTS_NOT_PERMITTED = (
     "unmoor may not list and watch deployments, so drains assume that each has a maxUnavailable "
     "of 25%; upgrade the Helm release, or grant list and watch on deployments"
 )
-_SELECTING_RESOURCES = tuple(r for r in kinds.SURGE_RESOURCES if r is not kinds.DEPLOYMENTS)
+SERVICES_NOT_PERMITTED = (
+    "unmoor may not list and watch services, so a drain may take a node out of a load balancer "
+    "that needs its pods; upgrade the Helm release, or grant list and watch on services"
+)
+_ALWAYS_WATCHED = {
+    kinds.DEPLOYMENTS.kind: DEPLOYMENTS_NOT_PERMITTED,
+    kinds.SERVICES.kind: SERVICES_NOT_PERMITTED,
+}
+"""Each kind has the warning for a role that forbids it."""
 _ANNOTATED_KINDS = {
     r.kind for r in (kinds.PODS, kinds.DEPLOYMENTS, kinds.REPLICA_SETS, kinds.NAMESPACES)
 }
@@ -50,10 +58,11 @@ class SurgeKindsWatcher:
         on_permission_change: Callable[[], None],
     ) -> None:
         self._store, self._report, self._on_permission_change = store, report, on_permission_change
-        self._informer = build_informer(self._handle_error)
-        self._deployments = build_informer(self._handle_error)
-        self._deployments_answered = asyncio.Event()
-        """Set once Deployments are listed, or their list is forbidden."""
+        self._informers = {
+            r.kind: build_informer(self._handle_error) for r in kinds.SURGE_RESOURCES
+        }
+        self._answered = {kind: asyncio.Event() for kind in self._informers}
+        """Each is set once its kind is listed, or the list is forbidden."""
         self._needed, self._listed = asyncio.Event(), asyncio.Event()
         self._is_requested = self._has_settings = False
         self._reported: set[str] = set()
@@ -70,18 +79,22 @@ class SurgeKindsWatcher:
 
     async def run(self) -> None:
         async with asyncio.TaskGroup() as tasks:
-            tasks.create_task(self._deployments.run((kinds.DEPLOYMENTS,)))
-            tasks.create_task(self._run_once_needed())
-            await self._deployments.wait_synced()
-            self._deployments_answered.set()
-            await self._informer.wait_synced()
+            for resource in kinds.SURGE_RESOURCES:
+                tasks.create_task(self._watch(resource))
+            for informer in self._informers.values():
+                await informer.wait_synced()
             self._store.identity = replace(self._store.identity, awaits_surge_kinds=False)
             self._set_forbidden(is_forbidden=False)
             self._listed.set()
 
-    async def _run_once_needed(self) -> None:
-        await self._needed.wait()
-        await self._informer.run(_SELECTING_RESOURCES)
+    async def _watch(self, resource: Resource[Any]) -> None:
+        if resource.kind not in _ALWAYS_WATCHED:
+            await self._needed.wait()
+        informer = self._informers[resource.kind]
+        async with asyncio.TaskGroup() as tasks:
+            tasks.create_task(informer.run((resource,)))
+            await informer.wait_synced()
+            self._answered[resource.kind].set()
 
     async def wait_until_listed(self) -> None:
         """Call this once the other kinds are listed, since the settings decide what a mark means.
@@ -94,7 +107,8 @@ class SurgeKindsWatcher:
             self._start()
         with suppress(TimeoutError):
             async with asyncio.timeout(MAX_WAIT_S):
-                await self._deployments_answered.wait()
+                for kind in _ALWAYS_WATCHED:
+                    await self._answered[kind].wait()
                 if self._needed.is_set():
                     await self._listed.wait()
 
@@ -109,11 +123,10 @@ class SurgeKindsWatcher:
             )
 
     def _handle_error(self, resource: Resource[Any], problem: str) -> None:
-        is_forbidden = resource.plural in self._informer.forbidden | self._deployments.forbidden
-        warning = NOT_PERMITTED
-        if is_forbidden and resource.kind == kinds.DEPLOYMENTS.kind:
-            warning = DEPLOYMENTS_NOT_PERMITTED
-            self._deployments_answered.set()
+        is_forbidden = resource.plural in self._informers[resource.kind].forbidden
+        warning = _ALWAYS_WATCHED.get(resource.kind, NOT_PERMITTED)
+        if is_forbidden:
+            self._answered[resource.kind].set()
         if is_forbidden and self._needed.is_set() and not self._listed.is_set():
             self._set_forbidden(is_forbidden=True)
         if self._is_requested or not is_forbidden:

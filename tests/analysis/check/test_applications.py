@@ -215,12 +215,27 @@ def test_only_a_deployment_is_advised_to_share_nodes(kind):
 
 @pytest.mark.parametrize("value", [None, "true", "false"])
 def test_an_older_adoption_is_told_which_nodes_the_new_annotation_would_free(value):
-    pool = merge(NODES[0], handover.adopt_patch(NODES[0], surge=True))
-    pool = merge(pool, {"metadata": {"annotations": {names.SURGE_PASSES_PDBS: value}}})
+    pool = adopt_as_older_release({names.SURGE_PASSES_PDBS: value})
     pdbs = (strict_pdb(), strict_pdb("neighbor"), strict_pdb("fixed", maxUnavailable=0))
     workloads = (*workload(), *workload("neighbor", "b"), *workload("fixed", "b"))
 
     finding = check([pool, *NODES[1:], *workloads, *pdbs]).get("surge-would-pass-pdb")
 
-    fix = f"run `kubectl annotate nodepool/main {names.SURGE_PASSES_PDBS}=true`"
+    fix = f"run `kubectl annotate nodepool/main {names.SURGE_BY_DEFAULT}=true`"
     assert (finding and (finding["nodes"], finding["fix"])) == (None if value else (["a"], fix))
+
+
+def adopt_as_older_release(marks):
+    pool = merge(NODES[0], handover.adopt_patch(NODES[0], surge=False))
+    return merge(pool, {"metadata": {"annotations": {names.SURGE_SINGLE_REPLICAS: "true"} | marks}})
+
+
+@pytest.mark.parametrize("value", [None, "true", "false"])
+def test_an_older_adoption_is_told_which_deployments_would_keep_all_replicas(value):
+    pool = adopt_as_older_release({names.SURGE_BY_DEFAULT: value})
+    workloads = (*workload("one"), *workload("three", "abc"), *workload("four", "aabc"))
+
+    finding = check([pool, *NODES[1:], *workloads]).get("surge-would-keep-replicas", {})
+
+    named = [name for name in ("one", "three", "four") if f"/{name}" in str(finding)]
+    assert named == ([] if value else ["three"])

@@ -424,7 +424,7 @@ def test_every_rule_is_tested_and_documented() -> None:
     elsewhere |= {"pdb-on-leader", "surge-abandoned", "surge-impossible", "surge-would-help"}
     elsewhere |= {"repair-rule-matches-all", "protection-ignored", "key-ignored", "pause-invalid"}
     elsewhere |= {*applications.TEXTS, "adopt-write-denied", "surge-would-pass-pdb"}
-    elsewhere |= {"setting-invalid", "settings-ignored"}
+    elsewhere |= {"setting-invalid", "settings-ignored", "surge-would-keep-replicas"}
     elsewhere |= {"local-volume-keeps-node", "local-volume-deadline", "local-volume-expires"}
     elsewhere |= {
         "commitments-invalid",

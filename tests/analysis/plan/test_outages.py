@@ -171,7 +171,8 @@ def etcd_pdb(allowed):
         ([], (), ""),
         ([], ("--delete", "node/a"), "waits only for PDBs"),
         ([etcd_pdb(1)], ("--delete", "node/a"), ""),
-        ([etcd_pdb(2)], (), "etcd allows that"),
+        ([etcd_pdb(2)], (), ""),
+        ([etcd_pdb(2)], ("--delete", "node/a"), "etcd allows that"),
         ([settings(lastReplicaWait="off")], (), "unmoor.lastReplicaWait is off"),
     ],
 )

@@ -31,7 +31,7 @@ from unmoor.snapshot.loader import SnapshotOptions
 
 AUTO_MODE = {"group": "eks.amazonaws.com", "kind": "NodeClass", "name": "default"}
 MARK, PDB_MARK = names.SURGE_SINGLE_REPLICAS, names.SURGE_PASSES_PDBS
-MARKS = {MARK: "true", PDB_MARK: "true"}
+MARKS = {names.SURGE_BY_DEFAULT: "true"}
 EMPTY_LIST = {"items": [], "metadata": {"resourceVersion": "1"}}
 POOLS = (
     node_pool("web"),
@@ -95,15 +95,13 @@ async def test_adopt_and_release_show_the_change_and_can_be_repeated(cluster):
     assert "".join(result.stdout for result in results).splitlines() == [
         "nodepool/web adopted",
         "  + annotation unmoor.dev/adopted: true",
-        "  + annotation unmoor.dev/surge-single-replicas: true",
-        "  + annotation unmoor.dev/surge-passes-pdbs: true",
+        "  + annotation unmoor.dev/surge-by-default: true",
         '    budget {"nodes": "10%"}',
         f"  + {zero}",
         "nodepool/web is already adopted",
         "nodepool/web released",
         "  - annotation unmoor.dev/adopted",
-        "  - annotation unmoor.dev/surge-single-replicas",
-        "  - annotation unmoor.dev/surge-passes-pdbs",
+        "  - annotation unmoor.dev/surge-by-default",
         '    budget {"nodes": "10%"}',
         f"  - {zero}",
         "nodepool/web is not adopted",
@@ -171,6 +169,7 @@ async def test_adopt_lists_the_deployments_that_will_surge_and_the_risks(cluster
         ({}, [], MARKS, {}),
         ({}, ["--no-surge"], {}, {}),
         (MARKS, ["--no-surge"], {}, {}),
+        ({MARK: "true", PDB_MARK: "true"}, ["--no-surge"], {}, {}),
         ({MARK: "false"}, [], {MARK: "false"}, {MARK: "false"}),
         ({PDB_MARK: "false"}, [], MARKS | {PDB_MARK: "false"}, {PDB_MARK: "false"}),
         ({names.ADOPTED: "true"}, [], {}, {}),
@@ -182,7 +181,7 @@ async def test_only_a_new_adoption_turns_surges_on(cluster, annotations, flags, 
     async def run(*args):
         assert (await cluster.run(*args)).exit_code == 0
         current = (await get_pool(cluster, "web"))["metadata"]["annotations"]
-        return {key: value for key, value in current.items() if key in MARKS}
+        return {key: value for key, value in current.items() if key in handover.SURGE_MARKS}
 
     await cluster.api.patch(Ref("NodePool", "web"), {"metadata": {"annotations": annotations}})
 
@@ -195,7 +194,9 @@ async def test_declining_surges_after_the_adoption_gives_the_command_for_it(clus
 
     result = await cluster.run("adopt", "web", "--no-surge")
 
-    assert f"kubectl annotate nodepool/web {MARK}-" in " ".join(result.stderr.split())
+    assert f"kubectl annotate nodepool/web {names.SURGE_BY_DEFAULT}-" in " ".join(
+        result.stderr.split()
+    )
 
 
 @pytest.mark.parametrize("key", [names.DISRUPTED, names.MAKING_ROOM])

@@ -61,11 +61,16 @@ def evictions(step) -> list[str]:
     return [effect.ref.name for effect in step.effects if isinstance(effect, Evict)]
 
 
-def evicted(*objects, **settings: Any) -> list[str]:
-    """Reconcile both nodes on the same view and without memory, as after a restart."""
-    view = make_view(*objects, **settings)
-    steps = (controller.reconcile(view, name, None, moment(1)) for name in "ab")
-    return sorted(name for step in steps for name in evictions(step))
+def evicted(*objects, reconcile=controller.reconcile, observations=(), **settings: Any):
+    """Reconcile both nodes without memory. The evictions of the first are then still in flight."""
+    observed, sent = dict(observations), []
+    for name in "ab":
+        view = make_view(*objects, observations=observed, **settings)
+        step = reconcile(view, name, None, moment(1))
+        sent += evictions(step)
+        for effect in (effect for effect in step.effects if isinstance(effect, Evict)):
+            observed[QueryKind.EVICTION_IN_FLIGHT, effect.ref.uid] = Observation(moment(1), True)
+    return sorted(sent)
 
 
 @pytest.mark.parametrize("method", ["drift", "consolidation"])
@@ -75,9 +80,9 @@ def test_parallel_drains_evict_only_one_of_two_replicas(method, second_on):
 
 
 @pytest.mark.parametrize(("first", "second"), list(permutations("ab")))
-def test_the_newer_of_two_commands_keeps_its_replica(first, second):
+def test_two_commands_evict_only_one_of_two_replicas(first, second):
     commands = (*command("x", first), *command("w", second, created_at=at(1)))
-    assert evicted(*commands, *PAIR) == ["web-1" if first == "a" else "web-2"]
+    assert evicted(*commands, *PAIR) == ["web-1"]
 
 
 @pytest.mark.parametrize(
@@ -232,9 +237,8 @@ def test_notices_that_do_not_end_the_wait(kind, pods, effect):
 
 
 def test_the_rule_applies_to_nodes_that_are_not_deleted():
-    view = make_view(*command(deleted_at=None), *PAIR)
-    steps = (drain.manual_drain_step()(view, name, None, moment(1)) for name in "ab")
-    assert [evictions(step) for step in steps] == [["web-1"], []]
+    objects = (*command(deleted_at=None), *PAIR)
+    assert evicted(*objects, reconcile=drain.manual_drain_step()) == ["web-1"]
 
 
 def test_smaller_pods_do_not_wait_for_a_kept_replica():
@@ -264,7 +268,7 @@ def test_the_wait_is_reported_and_times_out_with_a_warning():
 
 
 def test_explain_names_the_pod_its_workload_and_the_setting():
-    view = make_view(*command(), *PAIR)
+    view = make_view(*command(), workload("web", 2), PAIR[1])
     text = str(build_drain_section(DisruptionContext(view, moment(1)), view.node("b")))
     assert "pod shop/web-2 keeps running until another replica of ReplicaSet shop/web" in text
     assert last_replica.SETTING in text

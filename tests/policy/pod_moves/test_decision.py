@@ -147,6 +147,9 @@ def decide(objects, method="drift", waited_s=0, **options):
     command = replace_fields(command, spec__revisions={"default": "1"})
     waiting = {names.WAITING_SINCE: rfc3339(at(-100 * HOUR))} if options.get("overdue") else {}
     drained = node("a", disruption="now", annotations=waiting, deleted_at=options.get("deleted_at"))
+    if options.get("is_unhealthy"):
+        conditions = [*ready()["conditions"], {"type": "DiskPressure", "status": "True"}]
+        drained = edit(drained, status={"conditions": conditions})
     claim = edit(builders.node_claim(), spec={"terminationGracePeriod": options.get("period", "")})
     pool = builders.node_pool(annotations=options.get("pool", NEW_ADOPTION))
     in_flight = (QueryKind.EVICTION_IN_FLIGHT, pod(options.get("in_flight", "none")).uid)
@@ -193,9 +196,26 @@ PROOF = [builders.node_claim("m-stays", node_name="stays"), pod("other", on="sta
 WAIT = {"unmoor.lastReplicaWait": "2m"}
 BEST_EFFORT = {"minutes": 11, "replicas": 2, "surge": "best-effort"}
 
+HALF = pdb(min_available=None, max_unavailable="50%", allowed=1)
+ALL_BUT_ONE = edit(
+    pdb(min_available=None, max_unavailable=1, allowed=1),
+    status={"desiredHealthy": 2, "currentHealthy": 3, "expectedPods": 3},
+)
+THREE = deployment("ready ready ready")
+LONG_GRACE = deployment(MOVING, pod_spec={"terminationGracePeriodSeconds": 604800})
+
 CASES = [
     # A workload with a PDB.
-    case("its PDB replaces the limit", "evict", [*deployment(MOVING), pdb(allowed=2)]),
+    case("a loose PDB does not lift the floor", TURN, [*deployment(MOVING), pdb(allowed=2)]),
+    case("nor that of a StatefulSet", TURN, [*stateful_set(f"{FOUR} {MOVING}"), pdb(allowed=6)]),
+    case("a PDB states the pace", "evict", [*stateful_set(f"{FOUR} {MOVING}"), HALF]),
+    case("but keeps the majority", TURN, [*stateful_set("ready ready starting"), HALF]),
+    case("a PDB enforces the floor", "evict", [*stateful_set("ready ready new"), ALL_BUT_ONE]),
+    case(
+        "but not minReadySeconds",
+        TURN,
+        [*stateful_set("ready ready new", minReadySeconds=120), ALL_BUT_ONE],
+    ),
     case(
         "last despite a PDB", "wait last-replica", [*deployment("ready starting"), pdb(allowed=1)]
     ),
@@ -222,17 +242,43 @@ CASES = [
     ),
     case("the broken member itself", "evict", stateful_set("broken ready ready")),
     # A Deployment without a PDB.
-    case("at least one", "evict", deployment(FOUR, strategy=unavailable(0))),
+    case("no pod to spare", "surge", deployment(FOUR, strategy=unavailable(0))),
+    case("a quarter of three", "surge", THREE),
+    case("three in an older adoption", "evict", THREE, pool=OLD_ADOPTION),
+    case("three that decline", "evict", deployment("ready ready ready", surge="false")),
+    case("one of three starts", TURN, deployment("ready ready starting")),
+    case(
+        "a quota refuses a fourth", "undo_surge", surging("ready ready", 0, replicas=3, quota=True)
+    ),
+    case(
+        "its spread keeps a fourth out",
+        "undo_surge",
+        surging("ready ready kept-out", 0, replicas=3, pod_spec=SPREAD),
+    ),
+    case("a fourth waits for a node", SURGING, surging("ready ready pending", 4, replicas=3)),
+    case("no node comes", "undo_surge", surging("ready ready pending", 6, replicas=3)),
+    case("a fourth crashes", FAILED, surging("ready ready crashing", 11, replicas=3)),
+    case("a long grace period", TURN, LONG_GRACE, period="3h"),
+    case("half of the node's period", "evict", LONG_GRACE, period="2h"),
     case("a quarter of four", TURN, deployment(MOVING)),
     case("a quarter of seven", TURN, deployment(f"ready ready ready {MOVING}")),
     case("a quarter of eight", "evict", deployment(f"{FOUR} {MOVING}")),
     case("Recreate", "evict", deployment(MOVING, strategy={"type": "Recreate"})),
     case("minReadySeconds", TURN, deployment("ready ready new", minReadySeconds=60)),
-    case("a replica was broken", "evict", deployment("ready ready broken")),
+    case("one of three was broken before", "surge", deployment("ready ready broken")),
+    case("one of four was broken", "evict", deployment("ready ready ready broken")),
+    case("broken pods use maxUnavailable", TURN, deployment(f"{MOVING} ready ready broken broken")),
+    case("replace keeps a majority", LIMITED, NO_SPARE, waited_s=601, method="repair"),
     case("a scale-up adds no allowance", TURN, deployment(MOVING), before=2),
     case("the new pod stays Pending", LIMITED, STUCK, before=4, waited_s=601),
     case(
-        "a repair goes on", "evict max-unavailable", STUCK, before=4, waited_s=601, method="repair"
+        "a repair goes on",
+        "evict max-unavailable",
+        STUCK,
+        before=4,
+        waited_s=601,
+        method="repair",
+        is_unhealthy=True,
     ),
     case("this step evicts a sibling", TURN, deployment(FOUR), evicts_sibling=True),
     case(
@@ -242,6 +288,7 @@ CASES = [
         before=4,
         waited_s=601,
         method="repair",
+        is_unhealthy=True,
         evicts_sibling=True,
     ),
     case(
@@ -286,6 +333,7 @@ CASES = [
     case("replaced", "evict surging", surging("new", 1)),
     case("a load balancer lags", SURGING, surging("new", 1), settings=LAG),
     case("a readiness gate", "evict surging", surging("new", 1, pod_spec=GATED), settings=LAG),
+    case("minReadySeconds adds time", SURGING, surging("new", 11, minReadySeconds=600)),
     case("no error, more time", SURGING, surging("starting", 16)),
     case("a set timeout", FAILED, surging("starting", 11), settings={"timing.surgeTimeout": "10m"}),
     case("a restart is an error", FAILED, surging("restarted", 11)),

@@ -62,7 +62,7 @@ GAVE_UP = command(message="stopped waiting")
 
 def build_store(*objects):
     store = Store(identity=IDENTITY)
-    for obj in (node_pool(), node(), node_claim(), *objects):
+    for obj in (node_pool(), node(), node("b", is_ours=False), node_claim(), *objects):
         store.put(KINDS[KIND_BY_TYPE[type(obj)]], obj)
     return store
 

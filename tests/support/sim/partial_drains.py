@@ -46,7 +46,9 @@ async def _add_node(cluster, name):
     await cluster.until(lambda: has_condition(cluster.truth.get("NodeClaim", name), "Initialized"))
     for app, cpu in CPU_BY_APP[name].items():
         if cluster.pods(app):
-            cluster.scale(app, 2)
+            # A pod that must surge never makes room.
+            spec = {"replicas": 2, "strategy": {"rollingUpdate": {"maxUnavailable": "50%"}}}
+            cluster.server.patch(kinds.DEPLOYMENTS.ref(app, "default"), {"spec": spec})
         else:
             cluster.deploy(app, cpu=cpu, terminationGracePeriodSeconds=120)
     await cluster.run_for(2)

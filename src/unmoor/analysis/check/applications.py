@@ -18,9 +18,9 @@ from unmoor.model.core.pod import Pod
 from unmoor.model.formatting import format_names
 from unmoor.model.state.snapshot import View
 from unmoor.policy.pod_moves import surge_eligibility
+from unmoor.policy.pod_moves.floor import MIN_QUORUM_SIZE
 from unmoor.policy.pod_moves.workload_health import get_workload
 
-MIN_QUORUM_REPLICAS = 3
 READINESS_GATE_LABEL = "elbv2.k8s.aws/pod-readiness-gate-inject"
 AUTO_MODE_READINESS_GATE_LABEL = "eks.amazonaws.com/pod-readiness-gate-inject"
 TEXTS = {
@@ -165,7 +165,7 @@ def _check_stateful_sets(view: View, *, knows_probes: bool) -> Iterator[tuple[st
         for pod in members:
             if knows_probes and not (_has_probe(pod) or pod.spec.readiness_gates):
                 yield "statefulset-without-probe", pod
-            if MIN_QUORUM_REPLICAS <= spec.desired < 2 * counts[pod.node_name]:
+            if MIN_QUORUM_SIZE <= spec.desired < 2 * counts[pod.node_name]:
                 yield "majority-on-one-node", pod
 
 

@@ -83,6 +83,7 @@ RULES: Mapping[str, tuple[Severity, str]] = {
     ),
     "surge-impossible": (Severity.WARNING, "its pods are evicted as usual, or keep their nodes"),
     "surge-would-help": (Severity.INFO, "each of them is down while its pod moves"),
+    "surge-would-keep-replicas": (Severity.INFO, "each of them lacks one pod during a drain"),
     "surge-would-pass-pdb": (Severity.INFO, "these nodes are not consolidated or replaced"),
     "descheduler-evicts": (Severity.WARNING, "by default it evicts pods that unmoor waits for"),
     "statefulset-without-probe": (Severity.WARNING, "the next member is evicted too early"),

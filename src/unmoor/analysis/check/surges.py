@@ -13,6 +13,7 @@ from unmoor.model.core.meta import with_meta
 from unmoor.model.core.pod import Pod
 from unmoor.model.formatting import format_names, join_limited, pluralize
 from unmoor.model.state.snapshot import View
+from unmoor.policy.disruption.types import Candidate
 from unmoor.policy.pod_moves import surge_eligibility
 from unmoor.policy.pod_moves.surge_eligibility import SETTING
 from unmoor.policy.termination import drain
@@ -47,28 +48,42 @@ def check_surges(cluster: CheckContext) -> Iterator[Finding]:
 
 
 def check_older_adoptions(cluster: CheckContext) -> Iterator[Finding]:
-    """Find the nodes that would be free to go if their pool's surges passed PDBs."""
-    view, mark = cluster.view, names.SURGE_PASSES_PDBS
+    """Find what the pools that an earlier release adopted would gain from the current mark."""
     for candidates in cluster.managed.values():
         pool = candidates[0].node_pool
         annotations = pool.metadata.annotations
-        if mark in annotations or not handover.is_marked(annotations):
+        if names.SURGE_BY_DEFAULT in annotations or not handover.is_marked(annotations):
             continue
-        marked = Projection(view, cluster.moment)
-        marked.put(with_meta(pool, annotations=annotations | {mark: names.TRUE}))
-        if freed := {
-            c.node.name: blocking
-            for c in candidates
-            if (blocking := _list_strict_pdbs(view, c.pods, is_passed=False))
-            and not _list_strict_pdbs(marked, c.pods, is_passed=False)
-            and not is_kept_by_karpenter(cluster, c)
-        }:
+        marked = Projection(cluster.view, cluster.moment)
+        marked.put(with_meta(pool, annotations=annotations | {names.SURGE_BY_DEFAULT: names.TRUE}))
+        fix = f"run `kubectl annotate {pool.display_ref} {names.SURGE_BY_DEFAULT}=true`"
+        if freed := _find_freed_nodes(cluster, marked, candidates):
             pdbs = format_names(sorted({name for own in freed.values() for name in own}))
             message = f"unlike those of a newly adopted pool, its surges do not pass {pdbs}"
-            fix = f"run `kubectl annotate {pool.display_ref} {mark}=true`"
             yield cluster.make_finding(
                 "surge-would-pass-pdb", pool.display_ref, message, fix, freed
             )
+        surging = (p for c in candidates for p in c.pods if surge_eligibility.will_surge(marked, p))
+        evicted = (pod for pod in surging if not surge_eligibility.will_surge(cluster.view, pod))
+        if workloads := sorted(cluster.group_by_workload(evicted)):
+            message = (
+                "unlike in a newly adopted pool, these Deployments do not surge, although their "
+                f"rolling updates do: {join_limited(workloads)}"
+            )
+            yield cluster.make_finding("surge-would-keep-replicas", pool.display_ref, message, fix)
+
+
+def _find_freed_nodes(
+    cluster: CheckContext, marked: View, candidates: Iterable[Candidate]
+) -> dict[str, list[str]]:
+    """Return the nodes that PDBs keep now but not in the ``marked`` view, with those PDBs."""
+    return {
+        c.node.name: blocking
+        for c in candidates
+        if (blocking := _list_strict_pdbs(cluster.view, c.pods, is_passed=False))
+        and not _list_strict_pdbs(marked, c.pods, is_passed=False)
+        and not is_kept_by_karpenter(cluster, c)
+    }
 
 
 def list_passed_pdbs(cluster: CheckContext, pool: str, surging: list[Pod]) -> tuple[str, ...]:

@@ -33,7 +33,7 @@ from unmoor.policy.disruption.workloads import (
 from unmoor.policy.methods import static_replacement, unknown_types
 from unmoor.policy.pods import tolerates_cordon
 from unmoor.policy.rescheduling.prediction import Drain, may_deadlock, predict_drain
-from unmoor.policy.termination import drain
+from unmoor.policy.termination import drain, forced_drain
 
 SPOT_NOTICE_S = 120.0
 """The notice that EC2 gives before it reclaims a spot instance."""
@@ -157,7 +157,12 @@ def _list_deadlines(cluster: CheckContext, node: Node) -> Iterator[tuple[float, 
         source = "terminationGracePeriod" if length_s == default_s else names.DRAIN_DEADLINE
         if length_s == cluster.view.settings.drain_deadline_s:
             source = "unmoor.drainDeadline"
-        yield max(length_s, 0), "the drain deadline", f"raise {source}"
+        if source == "terminationGracePeriod":
+            # A pod that waits for its turn or for a PDB is left only this share of the period.
+            left_s = length_s * forced_drain.MAX_GRACE_SHARE
+            yield left_s, "half the terminationGracePeriod", f"raise {source} to twice as much"
+        else:
+            yield max(length_s, 0), "the drain deadline", f"raise {source}"
     if node.metadata.labels.get(names.CAPACITY_TYPE) == names.SPOT:
         yield SPOT_NOTICE_S, "the spot interruption notice", "run it on on-demand nodes"
 

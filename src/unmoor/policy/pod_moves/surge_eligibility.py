@@ -19,7 +19,7 @@ from unmoor.model.config.settings import ANNOTATED
 from unmoor.model.core import taint
 from unmoor.model.core.label_selector import LabelSelector, check_selector
 from unmoor.model.core.network import NetworkPolicy
-from unmoor.model.core.pdb import PodDisruptionBudget, scale_int_or_percent
+from unmoor.model.core.pdb import PodDisruptionBudget, compute_pdb_counts, scale_int_or_percent
 from unmoor.model.core.pod import Pod
 from unmoor.model.core.pod_spec import Volume
 from unmoor.model.core.workload import Deployment, ReplicaSet
@@ -71,7 +71,7 @@ class SurgeDecision(NamedTuple):
 
 
 def is_possible(view: View) -> bool:
-    """Return False if no pod can surge. The controller lists Services only once one may."""
+    """Return False if no pod can surge. NetworkPolicies are listed only once one may."""
     if view.identity.skips_surge_kinds:
         return False
     return view.identity.awaits_surge_kinds or bool(view.all(kinds.DEPLOYMENTS))
@@ -153,8 +153,10 @@ def has_fallback(view: View, pod: Pod) -> bool:
 
 
 def _allows_eviction(pdb: PodDisruptionBudget, replicas: int) -> bool:
-    # The status of a PDB with an integer minAvailable also expects the extra pods of a surge.
-    return not pdb.needs_all_pods and pdb.spec.min_available != replicas
+    """Judge by the spec, since the pods that a PDB expects change with each eviction and surge."""
+    expected = max(pdb.status.expected_pods, replicas)
+    _, allowed = compute_pdb_counts(pdb.spec, expected, healthy=expected)
+    return allowed > 0 and pdb.spec.min_available != replicas
 
 
 def depends_on_surge(view: View, pod: Pod) -> bool:

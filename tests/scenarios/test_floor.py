@@ -1,0 +1,258 @@
+"""A drain keeps as many pods available as the workload's own rolling update does.
+
+Kubernetes rounds the default ``maxUnavailable`` of 25 % down, and updates a StatefulSet one member
+at a time, whatever PDBs there are.
+"""
+
+from datetime import datetime
+
+import pytest
+
+from tests.support.sim.simulated_cluster import BESIDE_MODEL, POOL, STANDALONE, with_cluster
+from unmoor.model import kinds, names
+from unmoor.model.moment import MINUTE
+from unmoor.sim import fixtures
+from unmoor.sim.apiserver.pod_admission import REFUSE_PODS
+from unmoor.sim.node.kubelet import READY
+from unmoor.sim.node.pod_start import START_SECONDS, STUCK
+
+pytestmark = pytest.mark.slow
+
+WEB = kinds.DEPLOYMENTS.ref("web", "default")
+WEEK_S = 7 * 24 * 3600
+STOPS_FIRST = {"rollingUpdate": {"maxUnavailable": 1}}
+
+
+def add_workload(cluster, replicas, kind=kinds.DEPLOYMENTS, name="web", pod=None, **spec):
+    template = fixtures.pod_template(name, {START_SECONDS: "20"}, **pod or {})
+    template["spec"]["containers"][0]["resources"] = {"requests": {"cpu": "50m"}}
+    cluster.create(fixtures.workload(kind, name, "default", template, replicas=replicas, **spec))
+
+
+def apart(key):
+    term = {"topologyKey": key, "labelSelector": {"matchLabels": {"app": "web"}}}
+    required = {"requiredDuringSchedulingIgnoredDuringExecution": [term]}
+    return {"affinity": {"podAntiAffinity": required}}
+
+
+async def provision(cluster, ready, period=None, **settings):
+    """Wait for the pods, and return the names of their nodes."""
+    cluster.add_pool(disruption={"consolidateAfter": "Never", "budgets": [{"nodes": "100%"}]})
+    cluster.server.patch(POOL, {"spec": {"template": {"spec": {"terminationGracePeriod": period}}}})
+    cluster.annotate(POOL, {names.SURGE_BY_DEFAULT: "true"})
+    await cluster.start(unmoor__driftBakeTime="10s", **settings)
+    await cluster.until(lambda: cluster.count_ready() == ready, 10 * MINUTE)
+    cluster.watch_ready()
+    return set(cluster.get_names(kinds.NODES))
+
+
+def drift(cluster, ready="true"):
+    cluster.server.patch(POOL, {"spec": {"template": {"metadata": {"labels": {READY: ready}}}}})
+
+
+async def expect_gone(cluster, old, minutes=5):
+    await cluster.until(lambda: old.isdisjoint(cluster.get_names(kinds.NODES)), minutes * MINUTE)
+
+
+async def until_released(cluster):
+    await cluster.until(lambda: any(pod.is_released for pod in cluster.pods()))
+
+
+@pytest.mark.parametrize(
+    ("kind", "replicas", "spec", "fewest"),
+    [
+        (kinds.DEPLOYMENTS, 3, {}, 3),
+        (kinds.DEPLOYMENTS, 8, {}, 6),
+        (kinds.DEPLOYMENTS, 16, {"strategy": {"rollingUpdate": {"maxUnavailable": 0}}}, 16),
+        (kinds.STATEFUL_SETS, 5, {}, 4),
+    ],
+)
+@with_cluster(BESIDE_MODEL, STANDALONE)
+async def test_a_loose_pdb_does_not_lower_the_floor(cluster, kind, replicas, spec, fewest):
+    add_workload(cluster, replicas, kind, **spec)
+    cluster.create(fixtures.pdb("web", "default", "web", minAvailable=1))
+    old = await provision(cluster, replicas)
+
+    drift(cluster)
+
+    await expect_gone(cluster, old)
+    assert cluster.fewest_ready == fewest
+
+
+@pytest.mark.parametrize(
+    ("kind", "replicas", "fewest"),
+    [(kinds.STATEFUL_SETS, 3, 2), (kinds.DEPLOYMENTS, 1, 1), (kinds.DEPLOYMENTS, 5, 4)],
+)
+@with_cluster(BESIDE_MODEL, STANDALONE)
+async def test_a_long_grace_period_does_not_lift_the_floor(cluster, kind, replicas, fewest):
+    add_workload(cluster, replicas, kind, pod={"terminationGracePeriodSeconds": WEEK_S})
+    cluster.create(fixtures.pdb("web", "default", "web", maxUnavailable=1))
+    old = await provision(cluster, replicas, period="24h")
+
+    drift(cluster)
+
+    await expect_gone(cluster, old)
+    assert cluster.fewest_ready == fewest
+
+
+@with_cluster(BESIDE_MODEL)
+async def test_a_long_grace_period_does_not_extend_that_of_the_node(cluster):
+    add_workload(cluster, 1, pod={"terminationGracePeriodSeconds": WEEK_S})
+    cluster.create(fixtures.pdb("web", "default", "web", maxUnavailable=0))
+    await provision(cluster, 1, period="4m")
+    [claim] = map(kinds.NODE_CLAIMS.ref, cluster.get_names(kinds.NODE_CLAIMS))
+
+    def get_end():
+        annotations = cluster.server.get(claim)["metadata"]["annotations"]
+        return annotations.get(names.KARPENTER_TERMINATION_TIME)
+
+    drift(cluster)
+    await cluster.until(lambda: "Deleting" in cluster.phases())
+    started = cluster.env.clock.now().wall
+    await cluster.until(get_end)
+
+    assert (datetime.fromisoformat(get_end()) - started).total_seconds() == pytest.approx(
+        240, abs=5
+    )
+
+
+@with_cluster(BESIDE_MODEL, STANDALONE)
+async def test_replacing_a_healthy_node_costs_no_majority(cluster):
+    add_workload(cluster, 3, kinds.STATEFUL_SETS, pod=apart(names.HOSTNAME))
+    await provision(cluster, 3, timing__workloadRecoveryTimeout="1m")
+    await cluster.run_for(15 * MINUTE)
+    first, _, last = cluster.pods()
+    cluster.annotate(kinds.object_ref(last), {READY: "false"})
+
+    cluster.annotate(kinds.NODES.ref(first.node_name), {names.REPLACE: "true"})
+
+    await cluster.run_for(4 * MINUTE)
+    assert cluster.fewest_ready == 2
+
+
+@with_cluster(BESIDE_MODEL, STANDALONE)
+async def test_a_quota_leaves_one_eviction_at_a_time(cluster):
+    add_workload(cluster, 3)
+    old = await provision(cluster, 3)
+    quota = "exceeded quota: pods, requested: pods=1, used: pods=3, limited: pods=3"
+    cluster.annotate(WEB, {REFUSE_PODS: quota})
+    drift(cluster)
+    await cluster.until(lambda: "Deleting" in cluster.phases())
+
+    await cluster.until(lambda: cluster.count_ready() == 2, 10)
+
+    cluster.annotate(WEB, {REFUSE_PODS: None})
+    await expect_gone(cluster, old)
+    assert (cluster.fewest_ready, cluster.events("SurgeFailed")) == (2, "")
+
+
+@with_cluster(BESIDE_MODEL, STANDALONE)
+async def test_a_replica_in_every_zone_leaves_one_eviction_at_a_time(cluster):
+    add_workload(cluster, 3, pod=apart(names.ZONE))
+    old = await provision(cluster, 3)
+
+    drift(cluster)
+
+    await expect_gone(cluster, old, 6)
+    assert (cluster.fewest_ready, cluster.events("SurgeFailed")) == (2, "")
+
+
+@pytest.mark.parametrize(
+    "spec",
+    [{}, {"template": {"metadata": {"labels": {"version": "2"}}}}, {"replicas": 6}],
+    ids=["restart", "deploy", "scale-up"],
+)
+@with_cluster(BESIDE_MODEL, STANDALONE)
+async def test_a_change_and_a_restart_during_a_surge_cost_no_replica(cluster, spec):
+    add_workload(cluster, 3)
+    old = await provision(cluster, 3)
+    drift(cluster)
+    await until_released(cluster)
+
+    cluster.server.patch(WEB, {"spec": spec})
+    await cluster.start()
+
+    await expect_gone(cluster, old)
+    assert cluster.fewest_ready == 3
+
+
+@with_cluster(BESIDE_MODEL, STANDALONE)
+async def test_a_bad_template_costs_no_replica(cluster):
+    add_workload(cluster, 3)
+    await provision(cluster, 3, timing__surgeTimeout="1m", timing__workloadRecoveryTimeout="1m")
+
+    drift(cluster, ready="false")
+
+    await cluster.until(lambda: cluster.events("RolloutHalted") and cluster.events("SurgeFailed"))
+    await cluster.until(lambda: not any(pod.has_surge_marks for pod in cluster.pods()))
+    assert cluster.fewest_ready == 3
+
+
+@with_cluster(BESIDE_MODEL)
+async def test_a_stuck_rollout_loses_only_one_more_pod(cluster):
+    add_workload(cluster, 8)
+    old = await provision(cluster, 8)
+    template = {"metadata": {"annotations": {STUCK: "CrashLoopBackOff"}}}
+    cluster.server.patch(WEB, {"spec": {"template": template}})
+    await cluster.run_for(2 * MINUTE)
+    assert cluster.fewest_ready == 6
+
+    drift(cluster)
+
+    await expect_gone(cluster, old)
+    assert cluster.fewest_ready == 5
+
+
+async def count_fewest_reachable(cluster, is_done):
+    """Put "web" behind a load balancer, and count its reachable pods whenever one is ready."""
+    spec = {"type": "LoadBalancer", "externalTrafficPolicy": "Local", "selector": {"app": "web"}}
+    service = {"metadata": {"name": "web"}, "spec": spec | {"ports": [{"port": 80}]}}
+    cluster.server.create(kinds.SERVICES.ref("web", "default"), service)
+    counts = []
+
+    def record():
+        nodes = (node["metadata"] for node in cluster.get_all(kinds.NODES))
+        outside = {n["name"] for n in nodes if names.EXCLUDE_FROM_LOAD_BALANCERS in n["labels"]}
+        ready = [pod for pod in cluster.pods("web") if pod.is_ready and not pod.is_deleting]
+        if ready:
+            counts.append(sum(pod.node_name not in outside for pod in ready))
+        return is_done()
+
+    await cluster.until(record, 10 * MINUTE)
+    return min(counts)
+
+
+@pytest.mark.parametrize(
+    ("replicas", "options", "fewest"),
+    [
+        (1, {"strategy": STOPS_FIRST}, 1),
+        (2, {"strategy": STOPS_FIRST}, 1),
+        (3, {}, 3),
+        (4, {"pod": apart(names.HOSTNAME)}, 3),
+        (8, {}, 6),
+    ],
+)
+@with_cluster(BESIDE_MODEL, STANDALONE)
+async def test_a_node_stays_in_the_load_balancer_that_needs_it(cluster, replicas, options, fewest):
+    add_workload(cluster, replicas, **options)
+    add_workload(cluster, 1, name="neighbour")
+    old = await provision(cluster, replicas + 1, unmoor__loadBalancerWait="10s")
+
+    drift(cluster)
+
+    def is_done():
+        return old.isdisjoint(cluster.get_names(kinds.NODES))
+
+    assert await count_fewest_reachable(cluster, is_done) == fewest
+
+
+@with_cluster(BESIDE_MODEL, STANDALONE)
+async def test_a_last_replica_stays_reachable_during_a_bad_rollout(cluster):
+    add_workload(cluster, 2, strategy=STOPS_FIRST)
+    cluster.create(fixtures.pdb("web", "default", "web", minAvailable=1))
+    [old] = await provision(cluster, 2)
+
+    drift(cluster, ready="false")
+
+    assert await count_fewest_reachable(cluster, lambda: "Cancelled" in cluster.phases()) == 1
+    await cluster.until(lambda: names.DRAINING not in cluster.view.node(old).metadata.annotations)
