@@ -13,6 +13,10 @@ rules:
   - apiGroups: [""]
     resources: [nodes, pods]
     verbs: [get, list, watch]
+  # Services show which pods a load balancer reaches only through their own nodes.
+  - apiGroups: [""]
+    resources: [services]
+    verbs: [list, watch]
   # Pod owners and PDBs.
   - apiGroups: [apps]
     resources: [deployments, replicasets, statefulsets, daemonsets]

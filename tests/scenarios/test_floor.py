@@ -179,13 +179,14 @@ async def test_a_change_and_a_restart_during_a_surge_cost_no_replica(cluster, sp
 @with_cluster(BESIDE_MODEL, STANDALONE)
 async def test_a_bad_template_costs_no_replica(cluster):
     add_workload(cluster, 3)
-    await provision(cluster, 3, timing__surgeTimeout="1m", timing__workloadRecoveryTimeout="1m")
+    add_workload(cluster, 2, name="api")
+    await provision(cluster, 5, timing__surgeTimeout="1m", timing__workloadRecoveryTimeout="1m")
 
     drift(cluster, ready="false")
 
     await cluster.until(lambda: cluster.events("RolloutHalted") and cluster.events("SurgeFailed"))
     await cluster.until(lambda: not any(pod.has_surge_marks for pod in cluster.pods()))
-    assert cluster.fewest_ready == 3
+    assert cluster.fewest_ready == 5
 
 
 @with_cluster(BESIDE_MODEL)

@@ -18,7 +18,7 @@ from unmoor.analysis.plan.schema import PlanDocument
 from unmoor.app.adoption_check import read_facts
 from unmoor.app.apply.cluster import TargetCluster
 from unmoor.app.apply.runner import PlanRunner
-from unmoor.model import names
+from unmoor.model import handover, names
 from unmoor.model.core.meta import Ref
 from unmoor.model.gitops import LAST_APPLIED
 from unmoor.model.handover import ZERO_BUDGET

@@ -146,9 +146,12 @@ def decide(objects, method="drift", waited_s=0, **options):
     command = builders.disruption("now", method=method, created_at=at(-HOUR), **status)
     command = replace_fields(command, spec__revisions={"default": "1"})
     waiting = {names.WAITING_SINCE: rfc3339(at(-100 * HOUR))} if options.get("overdue") else {}
-    drained = node("a", disruption="now", annotations=waiting, deleted_at=options.get("deleted_at"))
+    requested = {names.REPLACE: "true"} if method == "repair" else {}
+    drained = node(
+        "a", disruption="now", annotations=waiting | requested, deleted_at=options.get("deleted_at")
+    )
     if options.get("is_unhealthy"):
-        conditions = [*ready()["conditions"], {"type": "DiskPressure", "status": "True"}]
+        conditions = [*ready()["conditions"], {"type": "KernelDeadlock", "status": "True"}]
         drained = edit(drained, status={"conditions": conditions})
     claim = edit(builders.node_claim(), spec={"terminationGracePeriod": options.get("period", "")})
     pool = builders.node_pool(annotations=options.get("pool", NEW_ADOPTION))

@@ -71,7 +71,7 @@ def list_blockers(cache):
     def accept(candidate, _moment):
         return accept_candidate(candidate, Method.DRIFT, Reason.DRIFTED, "it has drifted")
 
-    [result] = eligibility.scan_nodes(cache.view, Method.DRIFT, accept, moment(), cache).results
+    result, _ = eligibility.scan_nodes(cache.view, Method.DRIFT, accept, moment(), cache).results
     return [verdict.reason for verdict in result.verdicts if verdict.is_blocking]
 
 

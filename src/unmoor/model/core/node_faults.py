@@ -34,11 +34,13 @@ HEALTHY_STATUS = {
 
 
 def shows_fault(node: Node) -> bool:
+    """A user who asks for the node's replacement may know of a fault that it does not report."""
+    is_requested = spelling.get_word(node.metadata.annotations, names.REPLACE) == names.TRUE
+    return is_requested or reports_fault(node)
+
+
+def reports_fault(node: Node) -> bool:
     """Resource pressure does not count, because it comes from the node's pods."""
-    annotations = node.metadata.annotations
     conditions = (c for c in node.status.conditions if not c.type.endswith("Pressure"))
-    return (
-        any(c.status != HEALTHY_STATUS.get(c.type, c.status) for c in conditions)
-        or spelling.get_word(annotations, names.REPLACE) == names.TRUE
-        or names.STATUS_CHECK_FAILED in annotations
-    )
+    has_bad_condition = any(c.status != HEALTHY_STATUS.get(c.type, c.status) for c in conditions)
+    return has_bad_condition or names.STATUS_CHECK_FAILED in node.metadata.annotations

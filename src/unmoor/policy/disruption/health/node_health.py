@@ -18,7 +18,7 @@ from unmoor.model import duration, names, spelling
 from unmoor.model.annotation_lists import ListFormat
 from unmoor.model.core.meta import find_condition
 from unmoor.model.core.node import Node
-from unmoor.model.core.node_faults import HEALTHY_STATUS, shows_fault
+from unmoor.model.core.node_faults import HEALTHY_STATUS, reports_fault, shows_fault
 from unmoor.model.device_resources import SERVES_EXTENDED
 from unmoor.model.karpenter.node_pool import NodePool
 from unmoor.model.kinds import NODE_POOLS, NODES
@@ -116,7 +116,10 @@ def is_broken(node: Node, pool: NodePool | None) -> bool:
 
 def is_repair_of_broken(view: View, node: Node, method: str) -> bool:
     """``unmoor replace`` also runs as a repair, but a healthy node justifies no outage."""
-    return method == Method.REPAIR and is_broken(node, view.node_pool(node.node_pool_name))
+    pool = view.node_pool(node.node_pool_name)
+    return method == Method.REPAIR and (
+        reports_fault(node) or bool(pool and find_fault(node, pool))
+    )
 
 
 def list_unhealthy(view: View) -> Iterator[str]:
