@@ -10,8 +10,10 @@ from tests.support.sim import disruption_bugs
 from tests.support.sim.simulated_cluster import BESIDE_MODEL, STANDALONE, SimulatedCluster
 from unmoor.model import handover, kinds
 from unmoor.model.karpenter.api import KarpenterApi
+from unmoor.sim import fixtures
 from unmoor.sim.apiserver.pod_admission import REFUSE_PODS
 from unmoor.sim.invariants.availability import MajorityInvariant, UnavailableLimitInvariant
+from unmoor.sim.invariants.rollout_majority import RolloutMajorityInvariant
 from unmoor.sim.invariants.surge import RECOVERY_S, SurgeInvariant, SurgeRecoveryInvariant
 from unmoor.sim.node import pod_start
 from unmoor.sim.node.kubelet import STOP_SECONDS
@@ -53,6 +55,21 @@ async def roll_out(cluster, user):
 async def quorum_drifts(cluster, user):
     await deploy(cluster, user, QUORUM, replicas=5, podManagementPolicy="Parallel")
     await roll_out(cluster, user)
+
+
+async def quorum_claims_a_week_to_stop(cluster, user):
+    user.grace_periods[NAME] = "20m"
+    _, body = applications.draw_workload(Random(0), QUORUM)
+    template = body["spec"]["template"]
+    template["spec"]["terminationGracePeriodSeconds"] = applications.WEEK_S
+    await deploy(cluster, user, QUORUM, replicas=3, template=template)
+    await roll_out(cluster, user)
+
+
+async def quorum_has_a_loose_pdb_and_a_load_balancer(cluster, user):
+    pdb = fixtures.pdb(QUORUM, NAME, QUORUM, minAvailable=1)
+    await user.apply(pdb, applications.build_load_balancer(QUORUM))
+    await quorum_drifts(cluster, user)
 
 
 async def neighbour_needs_the_whole_grace_period(cluster, user):
@@ -105,6 +122,16 @@ async def old_pod_uses_up_the_quota(cluster, user):
 
 
 BUGS = [
+    (
+        disruption_bugs.WorkloadLimitIgnored,
+        quorum_claims_a_week_to_stop,
+        RolloutMajorityInvariant.name,
+    ),
+    (
+        disruption_bugs.WorkloadLimitIgnored,
+        quorum_has_a_loose_pdb_and_a_load_balancer,
+        UnavailableLimitInvariant.name,
+    ),
     (disruption_bugs.WorkloadLimitIgnored, quorum_drifts, UnavailableLimitInvariant.name),
     (disruption_bugs.WorkloadLimitIgnored, quorum_lacks_a_member, MajorityInvariant.name),
     (disruption_bugs.SurgeGivenUp, image_is_bad_long_before_the_deadline, SurgeInvariant.name),

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
-from math import inf
+from math import ceil, inf
 
 from unmoor.model import names
 from unmoor.model.config.settings import LAST_REPLICA_WAIT
@@ -12,6 +12,7 @@ from unmoor.sim.apiserver.storage import WriteRecord
 from unmoor.sim.invariants.command_history import CommandHistory, WriteInvariant
 from unmoor.sim.invariants.ground_truth import (
     CONTROLLER_KINDS,
+    GroundTruth,
     deleted_at,
     get_annotations,
     has_taint,
@@ -24,7 +25,8 @@ from unmoor.sim.invariants.ground_truth import (
     pdb_selects,
     uid_of,
 )
-from unmoor.sim.invariants.methods import command_method, is_cost_driven
+from unmoor.sim.invariants.methods import is_cost_driven
+from unmoor.sim.invariants.repair import is_for_unhealthy_node
 from unmoor.sim.invariants.tally import Check
 
 DEADLINE_MARGIN_S = 15.0
@@ -57,7 +59,7 @@ class LastReplicaInvariant(WriteInvariant):
         if entry.old is None or not _loses_ready_pod(entry):
             return
         pod = entry.old
-        if not self._must_wait(pod, writer) or not self._is_protected(pod):
+        if not self._must_wait(pod, writer) or not is_protected(self._truth, pod):
             return
         yield Check.APPLIES
         controllers = self._truth.revisions_of(owner_uid(pod))
@@ -79,22 +81,6 @@ class LastReplicaInvariant(WriteInvariant):
         elif old and _loses_ready_pod(entry) and not (writer and self._is_foreseen(old, writer)):
             self._disturbed_at[owner_uid(old)] = self._truth.time_s()
 
-    def _is_protected(self, pod: JSON) -> bool:
-        """Return False for a pod that has opted out, is unreachable, or is a single replica."""
-        owners = [
-            c for c in self._truth.revisions_of(owner_uid(pod)) if uid_of(c) == owner_uid(pod)
-        ]
-        values = (get_annotations(obj).get(names.WORKLOAD_PROTECTION) for obj in (pod, *owners))
-        parents = {owner_uid(owner) for owner in owners}
-        deployments = (d for d in self._truth.all("Deployment") if uid_of(d) in parents)
-        node = self._truth.get("Node", pod["spec"].get("nodeName", "")) or {}
-        states = ((c["type"], c["status"]) for c in node.get("status", {}).get("conditions") or ())
-        return (
-            next(filter(None, values), "") != names.FALSE
-            and ("Ready", "Unknown") not in states
-            and all(deployment["spec"].get("replicas", 1) > 1 for deployment in deployments)
-        )
-
     def _is_foreseen(self, pod: JSON, writer: str) -> bool:
         """Return whether the next eviction must take account of this one, however soon it is."""
         return self._must_wait(pod, writer)
@@ -110,7 +96,7 @@ class LastReplicaInvariant(WriteInvariant):
         return (
             draining_s < tolerances.last_replica_wait_s
             and not (evictions > tolerances.returning_pods_threshold and _tolerates_cordon(pod))
-            and not is_deadline_near(self._history, node, pod)
+            and not overrides_floor(self._history, node, pod)
         )
 
 
@@ -126,7 +112,7 @@ class ConsolidationReplicaInvariant(LastReplicaInvariant):
         if (found := self._history.voluntary_drain(pod, writer)) is None:
             return self._history.partial_drain(pod) is not None
         node, command = found
-        is_cut_off = is_deleting(node) and is_deadline_near(self._history, node, pod)
+        is_cut_off = is_deleting(node) and overrides_floor(self._history, node, pod)
         return is_cost_driven(command) and not is_cut_off
 
     def _is_foreseen(self, pod: JSON, writer: str) -> bool:
@@ -134,8 +120,8 @@ class ConsolidationReplicaInvariant(LastReplicaInvariant):
 
 
 class UnavailableLimitInvariant(LastReplicaInvariant):
-    """All running commands together take no more pods from a workload without a PDB than its own
-    rolling update does, or one.
+    """All running commands together take no more pods from a workload than its own rolling update
+    does, or one. Only a StatefulSet's PDB with ``maxUnavailable`` or a percentage can allow more.
 
     An evicted pod is away until another becomes ready. Pods that something else took do not count.
     """
@@ -152,7 +138,7 @@ class UnavailableLimitInvariant(LastReplicaInvariant):
     def check(self, entry: WriteRecord, writer: str) -> Iterator[str]:
         if (pod := entry.old) is None or not _loses_ready_pod(entry):
             return
-        if not (self._must_wait(pod, writer) and self._is_protected(pod)):
+        if not (self._must_wait(pod, writer) and is_protected(self._truth, pod)):
             return
         controllers = self._truth.revisions_of(owner_uid(pod))
         uids = {uid_of(controller) for controller in controllers}
@@ -160,17 +146,18 @@ class UnavailableLimitInvariant(LastReplicaInvariant):
         others = [p for p in self._list_pods(uids) if uid_of(p) != uid_of(pod)]
         known_until_s = self._truth.time_s() - 2 * self._history.tolerances.staleness_s
         for workload in (*self._truth.all("Deployment"), *self._truth.all("StatefulSet")):
-            if uid_of(workload) in parents and self._is_limited(pod, others, known_until_s):
+            if uid_of(workload) in parents and not moves_with(pod, others):
                 is_known = all(self._disturbed_at.get(u, -inf) < known_until_s for u in uids)
-                results = self._check_workload(workload, uids, sum(map(is_serving, others)))
+                results = self._check_workload(workload, pod, sum(map(is_serving, others)))
                 yield from (result for result in results if is_known or result is Check.APPLIES)
 
-    def _check_workload(self, workload: JSON, uids: set[str], ready: int) -> Iterator[str]:
+    def _check_workload(self, workload: JSON, pod: JSON, ready: int) -> Iterator[str]:
         yield Check.APPLIES
+        uids = map(uid_of, self._truth.revisions_of(owner_uid(pod)))
         running = {name_of(c) for c in self._truth.all("Disruption") if is_active(c)}
         evicted = 1 + sum(name in running for uid in uids for name in self._away.get(uid, ()))
         away = min(evicted, workload["spec"].get("replicas", 1) - ready)
-        if away > (limit := _get_max_unavailable(workload)):
+        if away > (limit := self._get_limit(workload, pod)):
             yield f"{away} pods of {name_of(workload)} are away, and its limit is {limit}"
 
     def record(self, entry: WriteRecord, writer: str) -> None:
@@ -189,43 +176,106 @@ class UnavailableLimitInvariant(LastReplicaInvariant):
     def _list_pods(self, owners: set[str]) -> list[JSON]:
         return [pod for uid in sorted(owners) for pod in self._truth.pods_of(uid)]
 
-    def _is_limited(self, pod: JSON, others: list[JSON], known_until_s: float) -> bool:
-        """Gangs and replicas that share a volume can only move together."""
-        return not (
-            any(pdb_selects(pdb, pod) and at_s > known_until_s for pdb, at_s in self._pdbs.values())
-            or any(label in pod["metadata"].get("labels", ()) for label in names.GANG_LABELS)
-            or any(_list_claims(pod) & _list_claims(other) for other in others)
-        )
+    def _get_limit(self, workload: JSON, pod: JSON) -> int:
+        limit = _get_max_unavailable(workload)
+        if workload["kind"] == "StatefulSet":
+            known_until_s = self._truth.time_s() - 2 * self._history.tolerances.staleness_s
+            for pdb, deleted_at_s in self._pdbs.values():
+                if pdb_selects(pdb, pod) and deleted_at_s > known_until_s:
+                    limit = max(limit, _get_pdb_limit(pdb, workload["spec"].get("replicas", 1)))
+        return limit
 
     def _must_wait(self, pod: JSON, writer: str) -> bool:
-        """Only a repair, a user's limit or a Pending replica ends the wait before its deadline."""
-        history, truth = self._history, self._truth
+        history = self._history
         if (found := history.voluntary_drain(pod, writer)) is None:
             return history.partial_drain(pod) is not None
         if is_wait_over(history, *found, pod):
             return False
-        return super()._must_wait(pod, writer) or not (
-            command_method(found[1]) == "repair"
-            or _tolerates_cordon(pod)
-            or any(LAST_REPLICA_WAIT in (c.get("data") or ()) for c in truth.all("ConfigMap"))
-            or any(map(is_unschedulable, self._list_pods({owner_uid(pod)})))
-        )
+        return super()._must_wait(pod, writer) or not self._may_stop_waiting(*found, pod)
+
+    def _may_stop_waiting(self, node: JSON, command: JSON, pod: JSON) -> bool:
+        """Return whether a wait that has timed out may end with an eviction."""
+        if self._may_cost_majority(node, command, pod):
+            return True
+        configs = self._truth.all("ConfigMap")
+        is_wait_set = any(LAST_REPLICA_WAIT in (config.get("data") or ()) for config in configs)
+        is_pending = any(map(is_unschedulable, self._truth.pods_of(owner_uid(pod))))
+        return (is_wait_set or is_pending) and not is_cost_driven(command)
+
+    def _may_cost_majority(self, node: JSON, command: JSON, pod: JSON) -> bool:
+        is_unhealthy = is_for_unhealthy_node(self._truth, node, command)
+        return is_unhealthy or has_replica_returned(self._history, node, command, pod)
 
 
 class MajorityInvariant(UnavailableLimitInvariant):
-    """No command costs a StatefulSet without a PDB its majority, whatever took the other pods."""
+    """No command costs a StatefulSet its majority, whatever took the other pods.
+
+    Neither a PDB, a Pending member nor ``unmoor.lastReplicaWait`` makes an exception.
+    """
 
     name = "a-quorum-keeps-its-majority"
 
-    def _check_workload(self, workload: JSON, uids: set[str], ready: int) -> Iterator[str]:
-        del uids
-        replicas = workload["spec"].get("replicas", 1)
-        majority = replicas // 2 + 1
-        is_kept_by_updates = replicas - _get_max_unavailable(workload) >= majority
-        if workload["kind"] == "StatefulSet" and is_kept_by_updates:
+    def _check_workload(self, workload: JSON, pod: JSON, ready: int) -> Iterator[str]:
+        del pod
+        if majority := get_kept_majority(workload):
             yield Check.APPLIES
             if ready == majority - 1:
+                replicas = workload["spec"]["replicas"]
                 yield f"StatefulSet {name_of(workload)} has {ready} of {replicas} pods ready"
+
+    def _may_stop_waiting(self, node: JSON, command: JSON, pod: JSON) -> bool:
+        return self._may_cost_majority(node, command, pod)
+
+
+def is_protected(truth: GroundTruth, pod: JSON) -> bool:
+    """Return False for a pod that has opted out, is unreachable, or is a single replica."""
+    owners = [c for c in truth.revisions_of(owner_uid(pod)) if uid_of(c) == owner_uid(pod)]
+    values = (get_annotations(obj).get(names.WORKLOAD_PROTECTION) for obj in (pod, *owners))
+    parents = {owner_uid(owner) for owner in owners}
+    deployments = (d for d in truth.all("Deployment") if uid_of(d) in parents)
+    node = truth.get("Node", pod["spec"].get("nodeName", "")) or {}
+    states = ((c["type"], c["status"]) for c in node.get("status", {}).get("conditions") or ())
+    return (
+        next(filter(None, values), "") != names.FALSE
+        and ("Ready", "Unknown") not in states
+        and all(deployment["spec"].get("replicas", 1) > 1 for deployment in deployments)
+    )
+
+
+def moves_with(pod: JSON, others: list[JSON]) -> bool:
+    """Return whether the pod is in a gang, or shares a volume with one of the other replicas."""
+    is_in_gang = any(label in pod["metadata"].get("labels", ()) for label in names.GANG_LABELS)
+    return is_in_gang or any(_list_claims(pod) & _list_claims(other) for other in others)
+
+
+def has_replica_returned(history: CommandHistory, node: JSON, command: JSON, pod: JSON) -> bool:
+    """Return whether a pod of this pod's owner has been bound to the node during its drain."""
+    truth = history.truth
+    start_s = history.validated_at.get(uid_of(command), inf)
+    return any(
+        owner_uid(other) == owner_uid(pod) and truth.bound_at.get(uid_of(other), -inf) >= start_s
+        for other in (pod, *truth.pods_since(name_of(node), inf))
+    )
+
+
+def get_kept_majority(workload: JSON) -> int:
+    """Return the majority of a StatefulSet whose own rolling update keeps it, or else 0."""
+    replicas: int = workload["spec"].get("replicas", 1)
+    majority = replicas // 2 + 1
+    is_kept = replicas - _get_max_unavailable(workload) >= majority
+    return majority if workload["kind"] == "StatefulSet" and is_kept else 0
+
+
+def _get_pdb_limit(pdb: JSON, replicas: int) -> int:
+    """Return how many pods the PDB lets move at once. An integer ``minAvailable`` states none."""
+    spec = pdb["spec"]
+    if isinstance(spec.get("minAvailable"), str):
+        return replicas - _round_up(spec["minAvailable"], replicas)
+    return _round_up(spec.get("maxUnavailable", 0), replicas)
+
+
+def _round_up(value: int | str, replicas: int) -> int:
+    return ceil(int(value.removesuffix("%")) * replicas / 100) if isinstance(value, str) else value
 
 
 def _get_max_unavailable(workload: JSON) -> int:
@@ -256,14 +306,28 @@ def is_wait_over(history: CommandHistory, node: JSON, command: JSON, pod: JSON) 
     if not is_cost_driven(command):
         wait_end_s = history.wait_end_s(node)
         ends += [start_s + history.wait_limit_s(node), inf if wait_end_s is None else wait_end_s]
-    grace_s: float = pod["spec"].get("terminationGracePeriodSeconds", 30)
-    lead_s = grace_s + SHORTLY_S + 2 * history.tolerances.skew_s
+    lead_s = _get_claimed_grace_s(history, node, pod) + SHORTLY_S + 2 * history.tolerances.skew_s
     return truth.time_s() + lead_s >= min(ends, default=inf)
 
 
 def is_deadline_near(history: CommandHistory, node: JSON, pod: JSON) -> bool:
     """Return whether the pod may need the rest of its node's drain to stop."""
+    return _is_deadline_within(history, node, pod["spec"].get("terminationGracePeriodSeconds", 30))
+
+
+def overrides_floor(history: CommandHistory, node: JSON, pod: JSON) -> bool:
+    """Return whether the node's deadline is so near that the pod need not wait for its replicas."""
+    return _is_deadline_within(history, node, _get_claimed_grace_s(history, node, pod))
+
+
+def _get_claimed_grace_s(history: CommandHistory, node: JSON, pod: JSON) -> float:
+    """A pod's grace period claims at most half of the node's ``terminationGracePeriod``."""
     grace_s: float = pod["spec"].get("terminationGracePeriodSeconds", 30)
+    period_s = history.grace_period_s(node)
+    return grace_s if period_s is None else min(grace_s, period_s / 2)
+
+
+def _is_deadline_within(history: CommandHistory, node: JSON, grace_s: float) -> bool:
     period_s = history.grace_period_s(node) or 0.0
     is_forced_out = history.get_forced_for_s(node) + grace_s + DEADLINE_MARGIN_S >= period_s
     if is_forced_out or history.truth.is_beside:  # There, only a forced drain has a deadline.

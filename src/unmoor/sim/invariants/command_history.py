@@ -286,6 +286,8 @@ class WriteInvariant:
     name: str
     checked_kinds: tuple[str, ...]
     recorded_kinds: tuple[str, ...] = ()
+    checks_other_writers = False
+    """Whether ``check`` also gets the writes that unmoor did not make, with "" as the writer."""
 
     def __init__(self, history: CommandHistory) -> None:
         self._history, self._truth = history, history.truth

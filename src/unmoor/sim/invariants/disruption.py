@@ -38,6 +38,7 @@ from unmoor.sim.invariants.rollout_controls import (
     PaceInvariant,
     PodWindowInvariant,
 )
+from unmoor.sim.invariants.rollout_majority import RolloutMajorityInvariant
 from unmoor.sim.invariants.running_work import RunningWorkInvariant
 from unmoor.sim.invariants.soft_taints import SoftTaintInvariant
 from unmoor.sim.invariants.surge_undo import SurgeUndoInvariant
@@ -298,6 +299,7 @@ def disruption_invariants(history: CommandHistory) -> tuple[WriteInvariant, ...]
         ConsolidationReplicaInvariant(history),
         UnavailableLimitInvariant(history),
         MajorityInvariant(history),
+        RolloutMajorityInvariant(history),
         RunningWorkInvariant(history),
         surges,
         surges.recovery,

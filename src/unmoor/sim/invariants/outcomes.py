@@ -11,6 +11,7 @@ AVAILABILITY = (
     "a-partial-drain-is-remembered",
     "a-partly-drained-node-is-only-tainted",
     "a-quorum-keeps-its-majority",
+    "a-rollout-costs-no-majority",
     "a-surge-keeps-its-replicas-ready",
     "a-taint-needs-proof",
     "a-volume-has-one-live-node",

@@ -132,6 +132,14 @@ def is_unhealthy_or_requested(truth: GroundTruth, node: JSON) -> bool:
     return _is_unhealthy(truth, node) or get_annotations(node).get(names.REPLACE) == names.TRUE
 
 
+def is_for_unhealthy_node(truth: GroundTruth, node: JSON, command: JSON) -> bool:
+    """Return whether the command is a repair, other than ``unmoor replace`` of a healthy node."""
+    annotations = get_annotations(node)
+    is_down = not has_condition(node, "Ready") or names.STATUS_CHECK_FAILED in annotations
+    is_requested = annotations.get(names.REPLACE) == names.TRUE
+    return _is_repair(command) and (not is_requested or is_down or _is_unhealthy(truth, node))
+
+
 def _is_unhealthy(truth: GroundTruth, node: JSON) -> bool:
     pool = truth.node_pool_for(node) or {"metadata": {}}
     rules = json.loads(get_annotations(pool).get(names.REPAIR, "[]"))

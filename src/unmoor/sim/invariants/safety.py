@@ -205,6 +205,12 @@ class InvariantChecker:
         write = self._audit_log.current_write
         if write is not None:
             self._check_write(write, entry)
+        else:
+            for invariant in self._checking.get(kind_of(entry.obj), ()):
+                if invariant.checks_other_writers:
+                    self._report_all(
+                        invariant.name, partial(invariant.check, entry, ""), None, entry
+                    )
         writer = write.writer if write is not None else ""
         self.history.record(entry, writer)
         for invariant in self._recording.get(kind_of(entry.obj), ()):
@@ -234,7 +240,11 @@ class InvariantChecker:
         self._report_all(name, partial(check, self, write, entry), write, entry)
 
     def _report_all(
-        self, name: str, check: Callable[[], Iterable[str]], write: AuditedWrite, entry: WriteRecord
+        self,
+        name: str,
+        check: Callable[[], Iterable[str]],
+        write: AuditedWrite | None,
+        entry: WriteRecord,
     ) -> None:
         if not (results := list(check())):
             return
@@ -242,11 +252,13 @@ class InvariantChecker:
         is_excused = not messages and (Check.UNDECIDED in results or self._needs_margins(check))
         self.truth.tally.count(name, excused=is_excused)
         for message in messages:
-            full_message = f"{write.writer}, {write.call.verb} {write.call.ref}: {message}"
             meta = entry.obj["metadata"]
             kind = str(entry.obj.get("kind", ""))
             ref = Ref(kind, meta["name"], namespace=meta.get("namespace", ""), uid=meta["uid"])
-            self.report(name, full_message, ref)
+            source = f"another client, {ref}"
+            if write is not None:
+                source = f"{write.writer}, {write.call.verb} {write.call.ref}"
+            self.report(name, f"{source}: {message}", ref)
 
     def _needs_margins(self, check: Callable[[], Iterable[str]]) -> bool:
         """Repeat a check that has passed, and return whether it fails without the margins."""

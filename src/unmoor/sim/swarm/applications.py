@@ -12,7 +12,7 @@ from collections.abc import Iterator
 from itertools import count
 from random import Random
 
-from unmoor.model import kinds, names
+from unmoor.model import duration, kinds, names
 from unmoor.model.core.meta import JSON, Ref
 from unmoor.runtime.ports import Clock
 from unmoor.sim import fixtures
@@ -46,11 +46,22 @@ QUORUM, LOCK, REPLICATED, GUARDED, RECREATED, ZONAL, CAPPED = APPS = (
     "capped",
 )
 BROKEN, GRACE_PERIOD = "broken", "with a grace period"
-COVERAGE_POINTS = tuple(f"{NAME} {point}" for point in (*APPS, BROKEN, GRACE_PERIOD))
+LONG_GRACE = "with a longer grace period than their node"
+LOAD_BALANCER = "behind a load balancer"
+COVERAGE_POINTS = tuple(
+    f"{NAME} {point}" for point in (*APPS, BROKEN, GRACE_PERIOD, LONG_GRACE, LOAD_BALANCER)
+)
+WEEK_S = 604_800
+"""The grace period that RabbitMQ's operator gives its pods."""
 GRACE_PERIODS = ("", "", "10m", "20m", "30m")
 """The longer ones outlast the timeout of a surge."""
 SHORT_WAITS = {"timing.surgeTimeout": "3m", "timing.uncordonCooldown": "3m"}
 """With the defaults, the attempts to move a lock take hours, so few seeds keep them."""
+PDB_SPECS: tuple[JSON, ...] = (
+    {"minAvailable": 1},
+    {"maxUnavailable": 1},
+    {"maxUnavailable": "50%"},
+)
 TAINT = {"key": NAME, "effect": "NoSchedule"}
 INSTANCE_TYPES = ("c6i.large", "m5.large", "m6i.large")
 MEMBER_CPU = "650m"
@@ -75,7 +86,27 @@ class Applications:
         if (period := rng.choice(GRACE_PERIODS)) and user.is_v1:
             user.grace_periods[NAME] = period
             self.counts[f"{NAME} {GRACE_PERIOD}"] += 1
+            self._draw_long_grace_periods(int(duration.parse(period)))
+        self._pdbs_and_services = list(self._draw_pdbs_and_services(apps))
         self.settings = SHORT_WAITS if LOCK in apps and rng.randrange(8) else {}
+
+    def _draw_long_grace_periods(self, period_s: int) -> None:
+        """Let most pods claim their node's whole period or more. They still stop within seconds."""
+        rng = Random(f"swarm/long grace periods/{self._user.scenario.seed}")
+        for _, body in self._workloads:
+            if grace_s := rng.choice((None, None, period_s, 2 * period_s, WEEK_S)):
+                body["spec"]["template"]["spec"]["terminationGracePeriodSeconds"] = grace_s
+                self.counts[f"{NAME} {LONG_GRACE}"] += grace_s > period_s
+
+    def _draw_pdbs_and_services(self, apps: list[str]) -> Iterator[Manifest]:
+        """Give some workloads a load balancer, or a PDB that may be looser than their floor."""
+        rng = Random(f"swarm/application PDBs and Services/{self._user.scenario.seed}")
+        for app in apps:
+            if app in {QUORUM, REPLICATED} and rng.randrange(2):
+                yield fixtures.pdb(app, NAME, app, **rng.choice(PDB_SPECS))
+            if rng.randrange(4) == 0:
+                self.counts[f"{NAME} {LOAD_BALANCER}"] += 1
+                yield build_load_balancer(app)
 
     async def run(self) -> None:
         user, rng = self._user, self._rng
@@ -83,6 +114,7 @@ class Applications:
             fixtures.manifest(kinds.NAMESPACES, NAME),
             build_pool(budget=rng.choice((1, 3))),
             fixtures.pdb(GUARDED, NAME, GUARDED, minAvailable=rng.choice((1, "50%"))),
+            *self._pdbs_and_services,
             *self._workloads,
         )
         for edition in count(1):
@@ -154,6 +186,16 @@ def build_pool(budget: int) -> Manifest:
         limits=LIMITS,
         ttlSecondsAfterEmpty=30,
     )
+
+
+def build_load_balancer(app: str) -> Manifest:
+    spec = {
+        "type": "LoadBalancer",
+        "externalTrafficPolicy": "Local",
+        "selector": {"app": app},
+        "ports": [{"port": 80}],
+    }
+    return fixtures.manifest(kinds.SERVICES, app, spec, namespace=NAME)
 
 
 def draw_workload(rng: Random, app: str) -> Manifest:

@@ -1,0 +1,139 @@
+"""The invariants of a workload's floor and majority. The tests remove the pods in unmoor's name."""
+
+import pytest
+
+from tests.support.sim.simulated_cluster import BESIDE, with_cluster
+from unmoor.model import kinds, names
+from unmoor.sim import fixtures
+from unmoor.sim.apiserver.pod_admission import REFUSE_PODS
+from unmoor.sim.invariants.availability import MajorityInvariant, UnavailableLimitInvariant
+from unmoor.sim.invariants.rollout_majority import RolloutMajorityInvariant
+from unmoor.sim.node.pod_start import START_SECONDS
+from unmoor.sim.swarm.applications import WEEK_S
+
+LIMIT = UnavailableLimitInvariant.name
+MAJORITY = MajorityInvariant.name
+ROLLOUT = RolloutMajorityInvariant.name
+START_S = 20
+PERIOD_S = 1200
+
+
+async def start_drain(
+    cluster, *, method="drift", nodes="a", replicas=3, kind=kinds.STATEFUL_SETS, **pod_spec
+):
+    """Run a workload on the nodes, let a command take them, and return the pods."""
+    cluster.add_pool()
+    for name in nodes:
+        cluster.add_node(name, terminationGracePeriod=f"{PERIOD_S}s")
+    await cluster.run_for(5)
+    template = fixtures.pod_template("db", {START_SECONDS: str(START_S)}, **pod_spec)
+    spec = {"podManagementPolicy": "Parallel"} if kind is kinds.STATEFUL_SETS else {}
+    cluster.create(fixtures.workload(kind, "db", "default", template, replicas=replicas, **spec))
+    await cluster.until(lambda: cluster.count_ready() == replicas)
+    cluster.add_node("new")
+    marks = {"metadata": {"annotations": {names.DISRUPTION: "c"}}, "spec": {"unschedulable": True}}
+    drained = [cluster.server.patch(kinds.NODES.ref(name), marks)["metadata"] for name in nodes]
+    listed = [{"name": node["name"], "uid": node["uid"]} for node in drained]
+    ref, body = fixtures.manifest(kinds.DISRUPTIONS, "c", {"method": method, "nodes": listed})
+    cluster.server.create(ref, body)
+    cluster.server.patch(ref, {"status": {"phase": "Deleting"}}, subresource="status")
+    await cluster.run_for(5)
+    return cluster.pods()
+
+
+async def remove(cluster, *pods):
+    """Return which of the three invariants were violated. The bare writes violate others too."""
+    for pod in pods:
+        await cluster.api.delete(kinds.object_ref(pod))
+    violated = {violation.invariant for violation in cluster.checker.violations}
+    cluster.checker.violations.clear()
+    return violated & {LIMIT, MAJORITY, ROLLOUT}
+
+
+@pytest.mark.parametrize(
+    ("kind", "pdb", "allowed"),
+    [
+        (kinds.STATEFUL_SETS, {"minAvailable": 1}, 1),
+        (kinds.STATEFUL_SETS, {"maxUnavailable": 2}, 2),
+        (kinds.STATEFUL_SETS, {"maxUnavailable": "30%"}, 3),
+        (kinds.STATEFUL_SETS, {"minAvailable": "70%"}, 2),
+        (kinds.STATEFUL_SETS, {"maxUnavailable": "100%"}, 3),
+        (kinds.DEPLOYMENTS, {"maxUnavailable": "100%"}, 2),
+    ],
+)
+@with_cluster(BESIDE)
+async def test_the_floor_of_eight_replicas_holds_under_a_pdb(cluster, kind, pdb, allowed):
+    cluster.create(fixtures.pdb("db", "default", "db", **pdb))
+    pods = await start_drain(cluster, kind=kind, replicas=8)
+
+    assert not await remove(cluster, *pods[:allowed])
+    assert await remove(cluster, pods[allowed])
+
+
+@pytest.mark.parametrize(
+    ("waited_s", "expected"),
+    [(0, {LIMIT, MAJORITY, ROLLOUT}), (PERIOD_S / 2 - 30, {ROLLOUT}), (PERIOD_S / 2, set())],
+)
+@with_cluster(BESIDE)
+async def test_a_grace_period_claims_only_half_of_the_period(cluster, waited_s, expected):
+    pods = await start_drain(cluster, terminationGracePeriodSeconds=WEEK_S)
+    await cluster.run_for(waited_s)
+
+    assert await remove(cluster, *pods[:2]) == expected
+
+
+@with_cluster(BESIDE)
+async def test_a_deadline_is_no_excuse_if_the_rollout_made_the_node_wait(cluster):
+    first, *others = await start_drain(cluster, nodes="abc")
+    await remove(cluster, first)
+    await cluster.run_for(PERIOD_S)
+
+    assert await remove(cluster, *others) == {ROLLOUT}
+
+
+@with_cluster(BESIDE)
+async def test_the_evictions_of_karpenter_count_once_unmoor_has_deleted_the_claim(cluster):
+    pods = await start_drain(cluster)
+    await cluster.api.delete(kinds.NODE_CLAIMS.ref("a"))
+    for pod in pods:
+        cluster.server.delete(kinds.object_ref(pod))
+
+    assert await remove(cluster) == {ROLLOUT}
+
+
+@pytest.mark.parametrize(("has_returned", "expected"), [(False, True), (True, False)])
+@with_cluster(BESIDE)
+async def test_a_toleration_is_no_excuse_until_a_member_returns(cluster, has_returned, expected):
+    pinned = {"nodeSelector": {names.HOSTNAME: "a"}} if has_returned else {}
+    pods = await start_drain(cluster, tolerations=[{"operator": "Exists"}], **pinned)
+    await remove(cluster, pods[0])
+    await cluster.run_for(START_S / 2)
+
+    assert (ROLLOUT in await remove(cluster, pods[1])) == expected
+
+
+@pytest.mark.parametrize("cause", ["pending member", "set wait"])
+@with_cluster(BESIDE)
+async def test_a_timeout_may_evict_one_more_member_but_not_the_majority(cluster, cause):
+    pods = await start_drain(cluster, replicas=5, nodeSelector={names.HOSTNAME: "a"})
+    if cause == "set wait":
+        cluster.configure(unmoor__lastReplicaWait="1m")
+        cluster.annotate(kinds.STATEFUL_SETS.ref("db", "default"), {REFUSE_PODS: "denied"})
+    await remove(cluster, pods[0])
+    await cluster.run_for(400)
+
+    assert await remove(cluster, pods[1]) == set()
+    assert await remove(cluster, pods[2]) == {MAJORITY}
+
+
+@pytest.mark.parametrize(
+    ("annotation", "expected"),
+    [(names.REPLACE, {LIMIT, MAJORITY, ROLLOUT}), (names.STATUS_CHECK_FAILED, set())],
+)
+@with_cluster(BESIDE)
+async def test_only_the_repair_of_an_unhealthy_node_is_an_exception(cluster, annotation, expected):
+    pods = await start_drain(cluster, method="repair")
+    cluster.annotate(kinds.NODES.ref("a"), {annotation: names.TRUE})
+    await cluster.run_for(400)
+
+    assert await remove(cluster, *pods[:2]) == expected
