@@ -11,7 +11,7 @@ from tests.support.sim.simulated_cluster import BESIDE_MODEL, STANDALONE, Simula
 from unmoor.model import handover, kinds
 from unmoor.model.karpenter.api import KarpenterApi
 from unmoor.sim import fixtures
-from unmoor.sim.apiserver.pod_admission import REFUSE_PODS
+from unmoor.sim.apiserver.pod_admission import POD_QUOTA, REFUSE_PODS
 from unmoor.sim.invariants.availability import MajorityInvariant, UnavailableLimitInvariant
 from unmoor.sim.invariants.rollout_majority import RolloutMajorityInvariant
 from unmoor.sim.invariants.surge import RECOVERY_S, SurgeInvariant, SurgeRecoveryInvariant
@@ -121,6 +121,25 @@ async def old_pod_uses_up_the_quota(cluster, user):
     await roll_out(cluster, user)
 
 
+async def replicas_surge_behind_a_load_balancer(cluster, user):
+    cluster.checker.tolerances.may_refuse_surges = False
+    app = applications.REPLICATED
+    await user.apply(
+        applications.build_load_balancer(app), fixtures.pdb(app, NAME, app, minAvailable=4)
+    )
+    await deploy(
+        cluster, user, app, strategy={"rollingUpdate": {"maxUnavailable": 0, "maxSurge": 2}}
+    )
+    await roll_out(cluster, user)
+
+
+async def replicas_have_no_quota_for_a_surge(cluster, user):
+    cluster.checker.tolerances.may_refuse_surges = False
+    ref = await deploy(cluster, user, GUARDED, replicas=3)
+    cluster.annotate(ref, {POD_QUOTA: "3"})
+    await roll_out(cluster, user)
+
+
 BUGS = [
     (
         disruption_bugs.WorkloadLimitIgnored,
@@ -156,6 +175,8 @@ def test_a_planted_bug_is_found(bug, scenario, invariant):
         *(row[1] for row in BUGS),
         lock_outlasts_the_grace_period,
         old_pod_uses_up_the_quota,
+        replicas_surge_behind_a_load_balancer,
+        replicas_have_no_quota_for_a_surge,
     ],
 )
 def test_scenario_passes_without_a_bug(scenario, is_beside):

@@ -2,11 +2,12 @@
 
 import pytest
 
-from tests.support.sim.simulated_cluster import BESIDE, with_cluster
+from tests.support.sim.simulated_cluster import BESIDE, POOL, with_cluster
 from unmoor.model import kinds, names
 from unmoor.sim import fixtures
 from unmoor.sim.apiserver.pod_admission import REFUSE_PODS
 from unmoor.sim.invariants.availability import MajorityInvariant, UnavailableLimitInvariant
+from unmoor.sim.invariants.default_surges import DefaultSurgeInvariant
 from unmoor.sim.invariants.rollout_majority import RolloutMajorityInvariant
 from unmoor.sim.node.pod_start import START_SECONDS
 from unmoor.sim.swarm.applications import WEEK_S
@@ -14,6 +15,7 @@ from unmoor.sim.swarm.applications import WEEK_S
 LIMIT = UnavailableLimitInvariant.name
 MAJORITY = MajorityInvariant.name
 ROLLOUT = RolloutMajorityInvariant.name
+SURGE = DefaultSurgeInvariant.name
 START_S = 20
 PERIOD_S = 1200
 
@@ -31,6 +33,7 @@ async def start_drain(
     cluster.create(fixtures.workload(kind, "db", "default", template, replicas=replicas, **spec))
     await cluster.until(lambda: cluster.count_ready() == replicas)
     cluster.add_node("new")
+    await cluster.run_for(5)
     marks = {"metadata": {"annotations": {names.DISRUPTION: "c"}}, "spec": {"unschedulable": True}}
     drained = [cluster.server.patch(kinds.NODES.ref(name), marks)["metadata"] for name in nodes]
     listed = [{"name": node["name"], "uid": node["uid"]} for node in drained]
@@ -42,12 +45,12 @@ async def start_drain(
 
 
 async def remove(cluster, *pods):
-    """Return which of the three invariants were violated. The bare writes violate others too."""
+    """Return which of these invariants were violated. The bare writes violate others too."""
     for pod in pods:
         await cluster.api.delete(kinds.object_ref(pod))
     violated = {violation.invariant for violation in cluster.checker.violations}
     cluster.checker.violations.clear()
-    return violated & {LIMIT, MAJORITY, ROLLOUT}
+    return violated & {LIMIT, MAJORITY, ROLLOUT, SURGE}
 
 
 @pytest.mark.parametrize(
@@ -137,3 +140,17 @@ async def test_only_the_repair_of_an_unhealthy_node_is_an_exception(cluster, ann
     await cluster.run_for(400)
 
     assert await remove(cluster, *pods[:2]) == expected
+
+
+@pytest.mark.parametrize(
+    ("replicas", "mark", "expected"),
+    [(3, names.TRUE, {SURGE}), (4, names.TRUE, set()), (3, None, set())],
+)
+@with_cluster(BESIDE)
+async def test_a_deployment_that_needs_all_its_pods_must_surge(cluster, replicas, mark, expected):
+    """Kubernetes rounds the default ``maxUnavailable`` of 25 % down."""
+    cluster.checker.tolerances.may_refuse_surges = False
+    pods = await start_drain(cluster, kind=kinds.DEPLOYMENTS, replicas=replicas)
+    cluster.annotate(POOL, {names.SURGE_BY_DEFAULT: mark, names.SURGE_SINGLE_REPLICAS: names.TRUE})
+
+    assert await remove(cluster, pods[0]) == expected

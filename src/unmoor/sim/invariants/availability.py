@@ -95,7 +95,7 @@ class LastReplicaInvariant(WriteInvariant):
         evictions = truth.eviction_counts[name_of(node), owner_uid(pod)]
         return (
             draining_s < tolerances.last_replica_wait_s
-            and not (evictions > tolerances.returning_pods_threshold and _tolerates_cordon(pod))
+            and not (evictions > tolerances.returning_pods_threshold and tolerates_cordon(pod))
             and not overrides_floor(self._history, node, pod)
         )
 
@@ -177,7 +177,7 @@ class UnavailableLimitInvariant(LastReplicaInvariant):
         return [pod for uid in sorted(owners) for pod in self._truth.pods_of(uid)]
 
     def _get_limit(self, workload: JSON, pod: JSON) -> int:
-        limit = _get_max_unavailable(workload)
+        limit = max(get_max_unavailable(workload), 1)
         if workload["kind"] == "StatefulSet":
             known_until_s = self._truth.time_s() - 2 * self._history.tolerances.staleness_s
             for pdb, deleted_at_s in self._pdbs.values():
@@ -262,7 +262,7 @@ def get_kept_majority(workload: JSON) -> int:
     """Return the majority of a StatefulSet whose own rolling update keeps it, or else 0."""
     replicas: int = workload["spec"].get("replicas", 1)
     majority = replicas // 2 + 1
-    is_kept = replicas - _get_max_unavailable(workload) >= majority
+    is_kept = replicas - max(get_max_unavailable(workload), 1) >= majority
     return majority if workload["kind"] == "StatefulSet" and is_kept else 0
 
 
@@ -278,7 +278,7 @@ def _round_up(value: int | str, replicas: int) -> int:
     return ceil(int(value.removesuffix("%")) * replicas / 100) if isinstance(value, str) else value
 
 
-def _get_max_unavailable(workload: JSON) -> int:
+def get_max_unavailable(workload: JSON) -> int:
     spec, default = workload["spec"], "25%" if workload["kind"] == "Deployment" else 1
     strategy = spec.get("strategy") or spec.get("updateStrategy") or {}
     value = (strategy.get("rollingUpdate") or {}).get("maxUnavailable", default)
@@ -286,7 +286,7 @@ def _get_max_unavailable(workload: JSON) -> int:
         value = "100%"
     if isinstance(value, str):
         value = int(value.removesuffix("%")) * spec.get("replicas", 1) // 100
-    return max(int(value), 1)
+    return int(value)
 
 
 def _list_claims(pod: JSON) -> set[str]:
@@ -347,6 +347,6 @@ def _loses_ready_pod(entry: WriteRecord) -> bool:
     return entry.type == "DELETED" or not is_serving(entry.obj)
 
 
-def _tolerates_cordon(pod: JSON) -> bool:
+def tolerates_cordon(pod: JSON) -> bool:
     tolerations = pod["spec"].get("tolerations") or ()
     return any(toleration.get("key", "") in {"", names.UNSCHEDULABLE} for toleration in tolerations)

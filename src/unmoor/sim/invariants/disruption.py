@@ -19,6 +19,7 @@ from unmoor.sim.invariants.availability import (
 from unmoor.sim.invariants.budgets import BudgetInvariant, DrainBudgetInvariant
 from unmoor.sim.invariants.command_history import CommandHistory, WriteInvariant
 from unmoor.sim.invariants.cost import CommittedCostInvariant, CostInvariant
+from unmoor.sim.invariants.default_surges import DefaultSurgeInvariant
 from unmoor.sim.invariants.devices import DeviceInvariant
 from unmoor.sim.invariants.ground_truth import (
     created_at,
@@ -303,6 +304,7 @@ def disruption_invariants(history: CommandHistory) -> tuple[WriteInvariant, ...]
         RunningWorkInvariant(history),
         surges,
         surges.recovery,
+        DefaultSurgeInvariant(history),
         SurgeUndoInvariant(history),
         DeviceInvariant(history),
         SoftTaintInvariant(history),

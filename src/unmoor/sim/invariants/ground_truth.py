@@ -61,6 +61,8 @@ class InvariantTolerances(msgspec.Struct, kw_only=True):
     max_wait_s: float = 72 * 3600.0
     """The shortest ``unmoor.maxWait`` ever set."""
     is_max_wait_set: bool = False
+    may_refuse_surges: bool = True
+    """Whether a setting, a missing permission or an admission policy may prevent surges."""
     last_replica_wait_s: float = 300.0
     """How long a command keeps the last ready replica of a workload."""
     returning_pods_threshold: int = 3

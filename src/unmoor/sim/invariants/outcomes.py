@@ -4,6 +4,7 @@ from __future__ import annotations
 
 AVAILABILITY = (
     "a-claim-is-deleted-after-its-drain",
+    "a-deployment-surges-by-default",
     "a-displaced-workload-is-awaited",
     "a-machine-goes-for-a-reason",
     "a-machine-has-room-for-its-pods",

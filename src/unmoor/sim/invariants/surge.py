@@ -40,6 +40,11 @@ def is_release(entry: WriteRecord) -> bool:
     return names.POD_TEMPLATE_HASH in old.keys() - new.keys()
 
 
+def is_restored(pod: JSON) -> bool:
+    """Return whether a released pod has its label back, so that its ReplicaSet adopts it again."""
+    return is_released(pod) and names.POD_TEMPLATE_HASH in pod["metadata"]["labels"]
+
+
 def is_surge_patch(entry: WriteRecord) -> bool:
     """Return whether the write is a step of a surge or of its undo, and leaves the spec alone."""
     old, new = entry.old, entry.obj
@@ -65,16 +70,25 @@ def is_annotated(truth: GroundTruth, pod: JSON) -> bool:
     return any(get_annotations(obj).get(names.SURGE) == names.TRUE for obj in sources)
 
 
+def has_mark(pool: JSON, mark: str) -> bool:
+    """``unmoor.dev/surge-by-default`` implies each narrower annotation that the pool lacks."""
+    annotations = get_annotations(pool)
+    default = annotations.get(names.SURGE_BY_DEFAULT)
+    needed = (mark, names.SURGE_SINGLE_REPLICAS)
+    return all(annotations.get(key, default) == names.TRUE for key in needed)
+
+
 def may_pass_pdb(truth: GroundTruth, node: JSON, pod: JSON, pdb: JSON) -> bool:
-    """Return whether the pool lets the surge of a single replica pass this PDB."""
-    pool, needed = truth.node_pool_for(node), pdb["spec"].get("minAvailable", "100%")
-    owners = (rs for rs in truth.all("ReplicaSet") if uid_of(rs) == owner_uid(pod))
-    return (
-        pool is not None
-        and get_annotations(pool).get(names.SURGE_PASSES_PDBS) == names.TRUE
-        and (needed == 1 or (isinstance(needed, str) and needed != "100%"))
-        and (is_released(pod) or any(rs["spec"].get("replicas", 1) == 1 for rs in owners))
-    )
+    """Return whether the pool lets a surge that no annotation asks for pass this PDB."""
+    pool = truth.node_pool_for(node)
+    if pool is None or not has_mark(pool, names.SURGE_PASSES_PDBS):
+        return False
+    owners = (*truth.all("ReplicaSet"), *truth.all("Deployment"))
+    sizes = {o["spec"].get("replicas", 1) for o in owners if uid_of(o) in _list_owner_uids(pod)}
+    if not has_mark(pool, names.SURGE_BY_DEFAULT):
+        sizes &= {1}
+    needed = pdb["spec"].get("minAvailable", "100%")
+    return bool(sizes) and (needed != "100%" if isinstance(needed, str) else needed in sizes)
 
 
 def list_forgotten_pods(truth: GroundTruth) -> Iterator[JSON]:
@@ -124,10 +138,11 @@ class SurgeInvariant(WriteInvariant):
     The surge may be given up near a deadline, or if the pod's owner asks for that. Earlier, the
     eviction can only help a replacement that has no node, and ``SurgeRecoveryInvariant`` checks
     that it did. Neither consolidation nor a surge that an annotation asks for takes that risk.
+    A default surge of several replicas is undone if its extra pod gets no node, and
+    ``a-drain-is-as-gentle-as-a-rolling-update`` then checks that one pod is away at a time.
 
     A pod that something else took away, or a change of the replica count, is an excuse for as long
-    as unmoor may not know about it. Nodes drain in parallel, so a pod that the drain of another
-    node has released within that time counts too, provided that it is still ready.
+    as unmoor may not know about it. Other released pods count for as long as they are ready.
     """
 
     name = "a-surge-keeps-its-replicas-ready"
@@ -158,11 +173,11 @@ class SurgeInvariant(WriteInvariant):
         if is_deleting(node) and not history.is_forced(node, command):
             return  # Nothing could keep the node any more.
         yield Check.APPLIES
-        deployment = _find_deployment(truth, replica_set)
+        deployment = find_deployment(truth, replica_set)
         if deployment is None or is_wait_over(history, node, command, pod):
             return
         known_until_s = truth.time_s() - history.tolerances.staleness_s
-        request = _get_request(truth, pod, deployment)
+        request = get_request(truth, pod, deployment)
         if request == "best-effort" or not (gap := self._find_gap(pod, deployment, known_until_s)):
             return
         is_placed = self._placed_at.get(replica_set, inf) < known_until_s
@@ -174,22 +189,32 @@ class SurgeInvariant(WriteInvariant):
     def _find_gap(self, pod: JSON, deployment: JSON, known_until_s: float) -> str:
         truth, parent = self._truth, uid_of(deployment)
         uids = {uid_of(rs) for rs in truth.all("ReplicaSet") if owner_uid(rs) == parent}
-        others = (p for p in truth.all("Pod") if self._counts(p, pod, uids, known_until_s))
-        ready = sum(map(is_serving, others))
+        replicas = (p for p in truth.all("Pod") if self._get_replica_set(p) in uids)
+        ready = sum(map(is_serving, replicas))
         desired = self._before.limit(pod, deployment["spec"].get("replicas", 1))
         changed_at = max(self._disturbed_at.get(uid, -inf) for uid in (*uids, parent))
         if ready < desired and changed_at < known_until_s:
             return f"Deployment {name_of(deployment)} has {ready} of {desired} pods ready"
         return ""
 
-    def _counts(self, other: JSON, evicted: JSON, replica_sets: set[str], since_s: float) -> bool:
-        if owner_uid(other):
-            return owner_uid(other) in replica_sets
-        released_at, replica_set = self._releases.get(uid_of(other), (-inf, ""))
-        is_elsewhere = other["spec"]["nodeName"] != evicted["spec"]["nodeName"]
-        return is_elsewhere and replica_set in replica_sets and released_at >= since_s
+    def _get_replica_set(self, pod: JSON) -> str:
+        _, released_from = self._releases.get(uid_of(pod), (-inf, ""))
+        return owner_uid(pod) or released_from
 
-    def record(self, entry: WriteRecord, _writer: str) -> None:
+    def _may_fall_back(self, pod: JSON) -> bool:
+        """Return whether this is a default surge of several replicas that has found no room."""
+        truth = self._truth
+        replica_set = self._get_replica_set(pod)
+        deployment = find_deployment(truth, replica_set)
+        if deployment is None or get_request(truth, pod, deployment):
+            return False
+        known_until_s = truth.time_s() - self._history.tolerances.staleness_s
+        live = (other for other in truth.pods_of(replica_set) if not is_deleting(other))
+        bound = sum(truth.bound_at.get(uid_of(other), inf) < known_until_s for other in live)
+        replicas: int = deployment["spec"].get("replicas", 1)
+        return replicas > 1 and bound < replicas
+
+    def record(self, entry: WriteRecord, writer: str) -> None:
         self._before.record(entry)
         obj, old, now_s = entry.obj, entry.old, self._truth.time_s()
         if old is None:
@@ -199,7 +224,10 @@ class SurgeInvariant(WriteInvariant):
         elif obj.get("kind") == "Deployment" and old["spec"] != obj["spec"]:
             self._disturbed_at[uid_of(obj)] = now_s
         elif obj.get("kind") == "Pod" and is_serving(old) and stops_serving(entry):
-            self._disturbed_at[owner_uid(old)] = now_s
+            if not (writer and is_released(old) and self._history.voluntary_drain(old, writer)):
+                self._disturbed_at[self._get_replica_set(old)] = now_s
+        elif is_restored(obj) and not is_restored(old) and self._may_fall_back(obj):
+            self._releases.pop(uid_of(obj), None)
         elif is_release(entry):
             self._releases[uid_of(obj)] = now_s, owner_uid(old)
             self._placed_at.pop(owner_uid(old), None)
@@ -254,16 +282,16 @@ class SurgeRecoveryInvariant(WriteInvariant):
             if is_edited or entry.type == "DELETED":
                 self._awaited.pop(uid_of(obj), None)
         elif obj.get("kind") == "Pod" and is_serving(obj) and not is_serving(old):
-            deployment = _find_deployment(self._truth, owner_uid(obj))
+            deployment = find_deployment(self._truth, owner_uid(obj))
             self._awaited.pop(uid_of(deployment or obj), None)
 
 
-def _find_deployment(truth: GroundTruth, replica_set: str) -> JSON | None:
+def find_deployment(truth: GroundTruth, replica_set: str) -> JSON | None:
     parents = {owner_uid(rs) for rs in truth.all("ReplicaSet") if uid_of(rs) == replica_set}
     return next((d for d in truth.all("Deployment") if uid_of(d) in parents), None)
 
 
-def _get_request(truth: GroundTruth, pod: JSON, deployment: JSON) -> str:
+def get_request(truth: GroundTruth, pod: JSON, deployment: JSON) -> str:
     sources = filter(None, (pod, deployment, truth.get("Namespace", pod["metadata"]["namespace"])))
     return next(filter(None, (get_annotations(obj).get(names.SURGE) for obj in sources)), "")
 

@@ -218,6 +218,9 @@ class SwarmRun:
             self._disturber = surges.SurgeDisturber(self._user, self._truth, scenario.seed)
             for replica in self._chaos.replicas:
                 replica.api.admit = self._disturber.admit
+        # An injected server error looks like an admission webhook that is down.
+        has_server_errors = scenario.api.server_error != NEVER
+        self._tolerances.may_refuse_surges = self._disturber is not None or has_server_errors
         self._partial_drains: partial_drains.PartialDrainDisturber | None = None
         is_allowed = self._may_stall and self._user.is_v1 and interceptor.allows_partial_drains
         if is_allowed and partial_drains.has_partial_drains(scenario.seed):

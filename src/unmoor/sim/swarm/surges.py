@@ -65,20 +65,30 @@ def draw_request(seed: int) -> SurgeRequest:
 
 
 def with_defaults(scenario: SwarmScenario) -> SwarmScenario:
-    """Give all NodePools the annotations of a new adoption. Provisioners have only a setting.
-
-    A tenth of the seeds decline surges, and another tenth keep them from passing PDBs, as in a pool
-    that release 0.6.0 adopted.
-    """
-    declined = Random(f"swarm/default surges/{scenario.seed}").randrange(10)
-    marks = {
-        mark: names.FALSE if index == declined else names.TRUE
-        for index, mark in enumerate(handover.SURGE_MARKS)
-    }
+    """Give all NodePools the annotations of an adoption. Provisioners have only a setting."""
+    marks = _draw_marks(scenario.seed)
     if scenario.karpenter_api is KarpenterApi.V1:
         return replace(scenario, surge_marks=marks)
     settings = {"unmoor.surge": "all"} if handover.is_marked(marks) else {}
     return replace(scenario, settings=scenario.settings | settings)
+
+
+def _draw_marks(seed: int) -> dict[str, str]:
+    """A tenth of the seeds decline surges, and another tenth keep them from passing PDBs.
+
+    A third have the two annotations of release 0.7.0. Half of those also decline the current one,
+    which a new adoption would add.
+    """
+    declined = Random(f"swarm/default surges/{seed}").randrange(10)
+    released = {
+        mark: names.FALSE if index == declined else names.TRUE
+        for index, mark in enumerate((names.SURGE_SINGLE_REPLICAS, names.SURGE_PASSES_PDBS))
+    }
+    rng = Random(f"swarm/surge annotations/{seed}")
+    if rng.randrange(3) == 0:
+        return released if rng.randrange(2) else released | {names.SURGE_BY_DEFAULT: names.FALSE}
+    opt_outs = {mark: value for mark, value in released.items() if value == names.FALSE}
+    return {names.SURGE_BY_DEFAULT: names.TRUE} | opt_outs
 
 
 def has_disturbances(seed: int) -> bool:
