@@ -83,10 +83,14 @@ async def test_a_loose_pdb_does_not_lower_the_floor(cluster, kind, replicas, spe
     ("kind", "replicas", "fewest"),
     [(kinds.STATEFUL_SETS, 3, 2), (kinds.DEPLOYMENTS, 1, 1), (kinds.DEPLOYMENTS, 5, 4)],
 )
+@pytest.mark.parametrize("has_pdb", [False, True])
 @with_cluster(BESIDE_MODEL, STANDALONE)
-async def test_a_long_grace_period_does_not_lift_the_floor(cluster, kind, replicas, fewest):
+async def test_a_long_grace_period_does_not_lift_the_floor(
+    cluster, kind, replicas, fewest, has_pdb
+):
     add_workload(cluster, replicas, kind, pod={"terminationGracePeriodSeconds": WEEK_S})
-    cluster.create(fixtures.pdb("web", "default", "web", maxUnavailable=1))
+    if has_pdb:
+        cluster.create(fixtures.pdb("web", "default", "web", maxUnavailable=1))
     old = await provision(cluster, replicas, period="24h")
 
     drift(cluster)
@@ -118,16 +122,20 @@ async def test_a_long_grace_period_does_not_extend_that_of_the_node(cluster):
 
 @with_cluster(BESIDE_MODEL, STANDALONE)
 async def test_replacing_a_healthy_node_costs_no_majority(cluster):
-    add_workload(cluster, 3, kinds.STATEFUL_SETS, pod=apart(names.HOSTNAME))
+    add_workload(
+        cluster, 3, kinds.STATEFUL_SETS, pod=apart(names.HOSTNAME), podManagementPolicy="Parallel"
+    )
     await provision(cluster, 3, timing__workloadRecoveryTimeout="1m")
     await cluster.run_for(15 * MINUTE)
     first, _, last = cluster.pods()
     cluster.annotate(kinds.object_ref(last), {READY: "false"})
+    await cluster.until(lambda: cluster.count_ready() == 2)
 
     cluster.annotate(kinds.NODES.ref(first.node_name), {names.REPLACE: "true"})
 
     await cluster.run_for(4 * MINUTE)
     assert cluster.fewest_ready == 2
+    assert "must keep its majority" in cluster.events("DeprovisioningBlocked")
 
 
 @with_cluster(BESIDE_MODEL, STANDALONE)

@@ -227,7 +227,7 @@ class Reason(StrEnum):
     LAST_REPLICA_TIMEOUT = "last-replica-timeout"
     """A workload's last ready pod is evicted, because no other replica became ready in time."""
     MAX_UNAVAILABLE = "max-unavailable"
-    """A workload without a PDB has as many pods unavailable as its rolling update allows."""
+    """A workload has as many pods unavailable as its rolling update allows."""
     SURGING = "surging"
     """A pod keeps running until its replacement is ready, and is then evicted."""
     SURGE_BLOCKED = "surge-blocked"

@@ -23,7 +23,7 @@ from unmoor.app.cli.source_options import settings_options
 @handover_options
 @click.option("--force", is_flag=True, help="Adopt a pool although a difference is unsafe.")
 @click.option(
-    "--no-surge", is_flag=True, help="Evict single replicas without starting their new pods first."
+    "--no-surge", is_flag=True, help="Evict pods without starting their replacements first."
 )
 @settings_options
 def adopt(**kwargs: Any) -> None:
