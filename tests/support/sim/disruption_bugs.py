@@ -12,6 +12,7 @@ from unmoor.lifecycle.effects import AnyEffect, Create, Evict, Patch
 from unmoor.lifecycle.step import Step
 from unmoor.model import device_resources, names
 from unmoor.model.cloudprovider.types import InstanceType
+from unmoor.model.config.settings import LAST_REPLICA_WAIT
 from unmoor.model.core.meta import ConditionState, with_meta
 from unmoor.model.core.node import Node
 from unmoor.model.core.pod import Pod
@@ -372,7 +373,10 @@ class ConsolidationWaitEnds(_ViewBug):
             command = view.disruption(name)
             return command and replace(command, spec=replace(command.spec, method="drift"))
 
-        changes = {"checks_workload_health": False, "max_wait_s": 300.0}
+        changes = {
+            "checks_workload_health": False,
+            "written_defaults": frozenset({LAST_REPLICA_WAIT}),
+        }
         return {"settings": replace(view.settings, **changes), "disruption": as_drift}
 
 
