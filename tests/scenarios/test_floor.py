@@ -129,6 +129,7 @@ async def test_replacing_a_healthy_node_costs_no_majority(cluster):
     await cluster.run_for(15 * MINUTE)
     first, _, last = cluster.pods()
     cluster.annotate(kinds.object_ref(last), {READY: "false"})
+    cluster.set_conditions(kinds.object_ref(last), "Ready", status="False")
     await cluster.until(lambda: cluster.count_ready() == 2)
 
     cluster.annotate(kinds.NODES.ref(first.node_name), {names.REPLACE: "true"})

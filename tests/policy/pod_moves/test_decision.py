@@ -259,6 +259,12 @@ CASES = [
         surging("ready ready kept-out", 0, replicas=3, pod_spec=SPREAD),
     ),
     case("a fourth waits for a node", SURGING, surging("ready ready pending", 4, replicas=3)),
+    case(
+        "a user deletes its node",
+        SKIPPED,
+        surging("ready starting", 1, replicas=2),
+        deleted_at=at(0),
+    ),
     case("no node comes", "undo_surge", surging("ready ready pending", 6, replicas=3)),
     case("a fourth crashes", FAILED, surging("ready ready crashing", 11, replicas=3)),
     case("a long grace period", TURN, LONG_GRACE, period="3h"),

@@ -114,9 +114,9 @@ def _validate_timeout(
     "--surge",
     is_flag=True,
     help=(
-        "Move pods as their rolling updates would. A single replica of a Deployment, or a pod with "
-        "the annotation unmoor.dev/surge, is replaced before its eviction. A workload without a "
-        "PDB loses only its maxUnavailable at a time. If a new pod does not become ready, the "
+        "Move pods as their rolling updates would. A workload loses only its maxUnavailable at a "
+        "time. If a Deployment can spare no pod, has one replica, or has the annotation "
+        "unmoor.dev/surge, each new pod starts first. If a new pod does not become ready, the "
         "remaining ones stay and the drain fails."
     ),
 )

@@ -65,7 +65,8 @@ def keep(pod: Pod, check: FloorCheck) -> PodMove:
 def has_timed_out(ctx: MoveContext, pod: Pod, check: FloorCheck) -> bool:
     """Time the wait. It begins once the owner can create the pods that it waits for."""
     view, floor = ctx.view, check.floor
-    if check.others >= check.needed:
+    # An eviction in flight may be refused, and its retries must not pass for progress.
+    if check.others + check.replicas.counts[ReplicaState.EVICTED] >= check.needed:
         return False
     if last_replica.is_replacement_delayed(view, floor.workload, ctx.moment):
         return False

@@ -110,6 +110,15 @@ def _is_listing(ctx: MoveContext) -> bool:
     )
 
 
+def _goes_with_deleted_node(ctx: MoveContext, pod: Pod) -> bool:
+    """A user may have deleted the node, so one replica of several waits only if it is the last."""
+    view = ctx.view
+    if not (ctx.is_leaving and surge_eligibility.has_fallback(view, pod)):
+        return False
+    has_other = surge.count_available(view, pod, surge.list_replica_sets(view, pod)) > 0
+    return has_other and not surge.is_replaced(view, pod)
+
+
 def _must_fall_back(ctx: MoveContext, pod: Pod) -> bool:
     """Return whether a released pod's surge is undone, so that it can be evicted instead."""
     view, moment = ctx.view, ctx.moment
@@ -127,6 +136,8 @@ def _follow(ctx: MoveContext, pod: Pod) -> PodMove:
         return _skip(_DEADLINE_IS_NEAR)
     if _is_listing(ctx) or surge_undo.is_being_adopted(view, pod, moment):
         return PodMove(MoveAction.WAIT)
+    if _goes_with_deleted_node(ctx, pod):
+        return _skip("its node is going away")
     if _must_fall_back(ctx, pod):
         return PodMove(MoveAction.UNDO_SURGE)
     if failed := _check_failure(ctx, pod):
