@@ -59,6 +59,8 @@ async def add_two_replicas(cluster, *, is_drifted=False):
     cluster.add_pool(disruption={"budgets": [{"nodes": "1"}]})
     cluster.add_node("old")
     cluster.deploy(replicas=2, cpu="500m")
+    # With the default strategy they would surge, and neither would become the last replica.
+    cluster.server.patch(WEB, {"spec": {"strategy": {"rollingUpdate": {"maxUnavailable": 1}}}})
     await cluster.until(lambda: cluster.count_ready() == 2)
     if is_drifted:
         cluster.server.patch(POOL, {"spec": {"disruption": {"consolidateAfter": "Never"}}})
@@ -141,7 +143,7 @@ async def test_the_last_replica_waits_for_as_long_as_its_siblings_needed(cluster
     cluster.watch_ready()
     await cluster.until(lambda: cluster.phases() == ["Succeeded"], 30 * MINUTE)
 
-    assert cluster.fewest_ready == 1
+    assert cluster.fewest_ready == (2 if surges else 1)
     assert list_outcomes(cluster) == [("Succeeded", None)]
     assert not cluster.events("WorkloadNotRecovered") + cluster.events("DeprovisioningStalled")
 

@@ -30,7 +30,7 @@ async def add_workload(cluster, kind, replicas, cpu="100m", start_s=20):
     )
     template["spec"]["containers"][0]["resources"] = {"requests": {"cpu": cpu}}
     cluster.create(fixtures.workload(kind, "db", "default", template, replicas=replicas))
-    await cluster.until(lambda: cluster.count_ready() == ready + replicas)
+    await cluster.until(lambda: cluster.count_ready() == ready + replicas, 10 * MINUTE)
 
 
 async def add_lock_holder(cluster, state):
@@ -110,14 +110,15 @@ async def test_the_deletion_of_a_slow_blocked_pod_waits_for_a_neighbouring_quoru
     cluster.deploy("web", terminationGracePeriodSeconds=600)
     cluster.create(fixtures.pdb("web", "default", "web", maxUnavailable=0))
     await cluster.until(cluster.count_ready)
-    await add_workload(cluster, kinds.STATEFUL_SETS, 3)
+    # The blocked pod is due after five minutes, and the last member has its turn after six.
+    await add_workload(cluster, kinds.STATEFUL_SETS, 3, start_s=180)
     cluster.watch_ready()
     edit_template(cluster, "true")
     cluster.karpenter.terminates = False
     await cluster.start()
 
     claim = kinds.NODE_CLAIMS.ref("a")
-    await cluster.until(lambda: "deletionTimestamp" in cluster.server.get(claim)["metadata"], 300)
+    await cluster.until(lambda: "deletionTimestamp" in cluster.server.get(claim)["metadata"], 500)
 
     pods = [p["metadata"] for p in cluster.get_all(kinds.PODS) if p["spec"].get("nodeName") == "a"]
     assert [pod["labels"]["app"] for pod in pods if "deletionTimestamp" not in pod] == ["web"]

@@ -228,7 +228,7 @@ def test_every_setting_has_a_unique_key_a_description_and_a_parsable_default() -
         "written_defaults",
         "checks_workload_health",
         "karpenter",
-        "surge_passes_pdbs",
+        "surges_on_every_node",
     }
     assert fields | set(Timing.__struct_fields__) == attributes | without_key
 

@@ -138,10 +138,10 @@ def _get_state(
 
 
 def _list_unreplaced(view: View, workload: Workload) -> Iterator[Pod]:
-    if workload.kind != kinds.DEPLOYMENTS.kind:
-        return
     deployment = view.get(kinds.DEPLOYMENTS, workload.name, workload.namespace)
-    for pod in view.pods_owned_by(deployment.uid) if deployment else ():
+    if deployment is None or workload.kind != kinds.DEPLOYMENTS.kind:
+        return
+    for pod in view.pods_owned_by(deployment.uid):
         is_released = pod.is_released and pod.metadata.controller is None
         if is_released and pod.is_ready and not (pod.is_deleting or surge.is_replaced(view, pod)):
             yield pod

@@ -203,11 +203,12 @@ def is_replaced(view: View, pod: Pod) -> bool:
 
 def _count_released_after(view: View, pod: Pod) -> int:
     """Released pods go in the order of their release, so each can rely on the later ones."""
-    deployment = surge_eligibility.get_deployment(view, pod)
+    if (deployment := surge_eligibility.get_deployment(view, pod)) is None:
+        return 0
     turn = get_since(pod), pod.name
     return sum(
         other.is_released and (get_since(other), other.name) > turn and _keeps_serving(view, other)
-        for other in (view.pods_owned_by(deployment.uid) if deployment else ())
+        for other in view.pods_owned_by(deployment.uid)
         if not is_restored(other)
     )
 
