@@ -20,7 +20,7 @@ SHUTDOWN_SEEDS ?= 1-4
 SHUTDOWN_WIDE ?= 1-60
 SEED ?= 1
 # A stage with a + runs in the background, on the CPU time that the later ones leave unused.
-SOAK ?= install system-packages controlplane chart-tools +swarm-fresh +swarm-shutdowns soak-e2e random-clusters-fresh e2e-karpenter-1.14 e2e-kubernetes-1.37 e2e-provider e2e-nodes e2e-apps tutorial soak-slow thorough
+SOAK ?= install system-packages controlplane chart-tools +swarm-fresh +swarm-shutdowns soak-e2e random-clusters-fresh e2e-karpenter-1.15 e2e-kubernetes-1.37 e2e-provider e2e-nodes e2e-apps tutorial soak-slow thorough
 
 # Write bytecode files; otherwise every worker and subprocess compiles its modules again.
 PYTEST := PYTHONDONTWRITEBYTECODE= $(BIN)/pytest
@@ -175,9 +175,9 @@ e2e-aws: $(STAMP) controlplane chart-tools ## Run `unmoor run --cloud aws` on th
 e2e-karpenter: $(STAMP) controlplane chart-tools ## Run unmoor beside real Karpenter on that control plane
 	@$(PYTEST_E2E) -m ci_karpenter tests/e2e/karpenter
 
-.PHONY: e2e-karpenter-1.14
-e2e-karpenter-1.14: export UNMOOR_KARPENTER_VERSION = 1.14
-e2e-karpenter-1.14: $(STAMP) chart-tools ## Run a short part of those tests against Karpenter 1.14
+.PHONY: e2e-karpenter-1.15
+e2e-karpenter-1.15: export UNMOOR_KARPENTER_VERSION = 1.15
+e2e-karpenter-1.15: $(STAMP) chart-tools ## Run a short part of those tests against Karpenter 1.15
 	@hack/controlplane/build.sh
 	@hack/controlplane/karpenter/build.sh
 	@$(PYTEST_E2E) -m ci_karpenter $(CORE_KARPENTER_TESTS)

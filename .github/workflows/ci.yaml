@@ -38,7 +38,7 @@ jobs:
           persist-credentials: false
       - uses: actions/setup-go@v5
         with:
-          go-version-file: hack/controlplane/karpenter/1.15/go.mod
+          go-version-file: hack/controlplane/karpenter/1.16/go.mod
           cache: false
       - uses: mamba-org/setup-micromamba@v2
         with:

@@ -21,7 +21,7 @@ if [ "${1:-}" = --aws ]; then
   # It shares no libraries with the other builds, and compiles faster without optimization.
   flags=(-trimpath "-gcflags=all=-N -l -dwarf=false")
 else
-  name=Karpenter pins=${UNMOOR_KARPENTER_VERSION:-1.15} module=sigs.k8s.io/karpenter
+  name=Karpenter pins=${UNMOOR_KARPENTER_VERSION:-1.16} module=sigs.k8s.io/karpenter
   package=kwok crds="pkg/apis/crds kwok/apis/crds"
   flags=(-trimpath)
 fi

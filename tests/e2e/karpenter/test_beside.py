@@ -42,7 +42,7 @@ def check_record(beside, watcher, pool):
 
 def test_it_deletes_and_replaces_nodes_until_the_pool_is_released(karpenter, beside, watcher):
     beside.configure({"unmoor.workloadMoveCooldown": "0s", "timing.recordInterval": "3s"})
-    budgets = [*ALL_AT_ONCE["budgets"], *karpenter.budgets_for_repair("0")]
+    budgets = [*ALL_AT_ONCE["budgets"], {"nodes": "0", "reasons": ["Unhealthy"]}]
     pool = node_pool("shop", types=["c6a.2xlarge"], disruption={"budgets": budgets})
     template = pool["spec"]["template"]
     template["metadata"]["annotations"] = {"example.com/owner": "shop"}

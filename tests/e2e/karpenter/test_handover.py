@@ -18,7 +18,7 @@ def unmoor(karpenter, *args):
 
 def test_karpenter_keeps_an_empty_node_from_adopt_until_release(karpenter):
     plane = karpenter.plane
-    budgets = [{"nodes": "10%"}, *karpenter.budgets_for_repair("1")]
+    budgets = [{"nodes": "10%"}, {"nodes": "1", "reasons": ["Unhealthy"]}]
     before = karpenter.create_pool(node_pool("web", disruption={"budgets": budgets}))
     karpenter.deploy(deployment("web", pool="web"))
     [claim] = karpenter.claims("web")

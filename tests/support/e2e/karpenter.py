@@ -163,11 +163,6 @@ class Karpenter:
         """The source of the prices that ``install`` gives to Karpenter."""
         self.process = None
 
-    def budgets_for_repair(self, nodes: str):
-        """Return a budget for the reason Unhealthy, or none for 1.14, whose CRD rejects it."""
-        is_supported = not self.directory.name.startswith("karpenter-v1.14.")
-        return [{"nodes": nodes, "reasons": ["Unhealthy"]}] if is_supported else []
-
     def install(self, type_names=TYPES) -> None:
         """Install Karpenter's CRDs, the node class, and those of unmoor's CRDs that are its own."""
         self.types_file.write_text(json.dumps(instance_types(type_names, self.catalog)))
