@@ -3,9 +3,9 @@
 Empty nodes that no CapacityBuffer needs are deleted in one command. Otherwise the node that has
 waited longest is replaced, with as many NodeClaims as its pods need, even if they cost more. A node
 whose pods would be unschedulable gets a verdict, and the next one is tried. If its pool allows
-concurrent commands and has a budget, further nodes join the command, as many as that budget allows.
-The nodes of a static pool are replaced one for one, even if they are empty. Once a plan works,
-``rollout_repack`` looks for cheaper replacements.
+concurrent commands and has a budget, further nodes join the command, as many as that budget and
+``wave_queues`` allow. The nodes of a static pool are replaced one for one, even if they are empty.
+Once a plan works, ``rollout_repack`` looks for cheaper replacements.
 
 Where possible, pods are not planned onto nodes that the same method will replace later, since they
 would have to move again. A PreferNoSchedule (soft) taint steers kube-scheduler the same way, while
@@ -15,7 +15,7 @@ the pool has enough other nodes with room. Turning off ``unmoor.softTaints`` dis
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping, Sequence
-from itertools import groupby, islice
+from itertools import groupby
 from typing import NamedTuple
 
 import msgspec
@@ -68,6 +68,7 @@ from unmoor.policy.methods import (
     wave_order,
 )
 from unmoor.policy.methods.domain_order import DomainOrder
+from unmoor.policy.methods.wave_queues import WaveQueues
 from unmoor.policy.modes import get_mode, is_ranked, uses_soft_taints
 from unmoor.policy.provisioning.reservations import find_over_limits
 from unmoor.policy.rescheduling.prediction import HELD_NODE, Drain, predict_drain
@@ -240,7 +241,7 @@ def propose(
         return build_proposal(scan, empty, f"{spec.annotation_value} and empty")
     non_empty = [c for c in ordered if c.pods or c.node_pool.is_static or c.node.uid in needed]
     scan, allowed = batches.filter_individually_allowed(ctx, scan, non_empty)
-    rejections = order.check(scan, allowed)
+    rejections = _find_queued(ctx, spec, allowed) | order.check(scan, allowed)
     allowed = tuple(c for c in allowed if c.node.uid not in rejections)
     rejections |= _find_unremovable(ctx, spec, [c for c in allowed if not c.node_pool.is_static])
     for candidate in allowed:
@@ -278,6 +279,22 @@ def propose(
             ctx, scan.with_verdicts(rejections), choice, reasons[candidate.node.uid]
         )
     return build_proposal(scan.with_verdicts(rejections), (), "")
+
+
+def _find_queued(
+    ctx: DisruptionContext, spec: RollingMethod, allowed: Sequence[Candidate]
+) -> dict[str, Verdict]:
+    """Return the nodes that wait for the pods of running commands, by UID. A repair cannot wait."""
+    if spec.is_serial or not allowed or not ctx.other_commands:
+        return {}
+    queues = WaveQueues(ctx, spec.method, spec.budget_reason)
+    holds = {candidate.node.name: queues.check_running(candidate) for candidate in allowed}
+    verdicts = {}
+    for candidate in allowed:
+        together = [candidate.node.name, *gangs.list_linked_nodes(ctx, candidate)]
+        if hold := next(filter(None, map(holds.get, together)), None):
+            verdicts[candidate.node.uid] = to_verdict(candidate, spec.method, hold)
+    return verdicts
 
 
 def _to_proposal(
@@ -464,8 +481,8 @@ def _select_batch(
     They must have the same cause, since a command records only one. Without a budget nothing
     says how many nodes may be down at once, so the first node stays alone. So does a canary.
     """
-    first, simulation = ordered[0], ctx.simulation
-    if simulation is None or not allows_concurrency(ctx.view, first.node_pool):
+    first = ordered[0]
+    if ctx.simulation is None or not allows_concurrency(ctx.view, first.node_pool):
         return [first]
     if first.node_pool.is_static:
         return [first]  # Each node needs a replacement of its own.
@@ -480,14 +497,26 @@ def _select_batch(
     cause = get_cause(first)
     elsewhere = find_in_other_domains(ordered, spec.method)
     similar = (c for c in ordered if c.node.uid not in elsewhere and get_cause(c) == cause)
-    feasible = (c for c in similar if simulation.simulate_removal([c.node.name]).is_feasible)
-    # A batch is planned with known types, so it would leave out an overdue pod that needs another.
-    removable = (c for c in feasible if unknown_types.with_placeholders(ctx, [c.node.name]) is ctx)
     # A node that is free to remove is allowed even if the budget is overspent.
     size = min(max(allowed.get(first.node_pool.name, 1), 1), MAX_BATCH_NODES)
-    batch = pdb_deadlock.filter_drainable([*islice(removable, size)], ctx.candidate_cache.get_pdbs)
+    queues = WaveQueues(ctx, spec.method, spec.budget_reason)
+    wave: list[Candidate] = []
+    for candidate in similar:
+        if queues.admits(candidate) and _fits_known_types(ctx, candidate):
+            queues.add(candidate)
+            wave.append(candidate)
+        if len(wave) == size:
+            break
+    batch = pdb_deadlock.filter_drainable(wave, ctx.candidate_cache.get_pdbs)
     _, selected = batches.select_within_budgets(ctx, scan, batch, spec.budget_reason)
     return selected if selected and selected[0] is first else [first]
+
+
+def _fits_known_types(ctx: DisruptionContext, candidate: Candidate) -> bool:
+    """A batch is planned with known types, so it would omit an overdue pod that needs another."""
+    nodes = [candidate.node.name]
+    is_feasible = ctx.required_simulation.simulate_removal(nodes).is_feasible
+    return is_feasible and unknown_types.with_placeholders(ctx, nodes) is ctx
 
 
 def _plan_batch(

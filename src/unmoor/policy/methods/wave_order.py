@@ -1,7 +1,7 @@
 """Orders the nodes of a rollout so that those which drain together share few limited workloads.
 
 A PDB or a rolling update limits a workload across all nodes, so its pods would wait for each other
-while their nodes hold the budget. The order never makes a wave smaller.
+while their nodes hold the budget. ``wave_queues`` leaves out those that would wait too long.
 """
 
 from __future__ import annotations

@@ -39,30 +39,71 @@ MAX_SAMPLED_ROUNDS = 20
 
 
 class Limit(NamedTuple):
-    """A workload of which only some ``pods`` may be away at once. Each batch takes ``batch_s``."""
+    """A workload of which only some ``pods`` may move at once.
+
+    A batch needs up to ``stop_s`` until its successors exist, and ``start_s`` until they are
+    available.
+    """
 
     workload: workload_health.Workload
     pods: int
-    batch_s: float
-    is_from_pdb: bool
+    stop_s: float
+    start_s: float
+    is_from_pdb: bool = False
+
+    @property
+    def batch_s(self) -> float:
+        return self.stop_s + self.start_s
+
+    def cap_stop(self, max_stop_s: float) -> Limit:
+        return self._replace(stop_s=min(self.stop_s, max_stop_s))
+
+    def estimate_moves_s(self, count: int) -> float:
+        return ceil(count / self.pods) * self.batch_s
+
+    def describe(self) -> str:
+        return (
+            f"{self.workload}, whose pods move {'one' if self.pods == 1 else self.pods} at a time"
+        )
+
+
+def find_limit(view: View, pod: Pod, starting: int = 0) -> Limit | None:
+    """Return the limit that a PDB or a rolling update sets for the pod's workload.
+
+    A PDB allows one more disruption for each of the ``starting`` pods, once that is ready.
+    """
+    pdbs = drain.get_pdbs(view, pod)
+    allowed = [max(pdb.status.disruptions_allowed + starting, 1) for pdb in pdbs]
+    size = min(filter(None, [*allowed, get_batch_size(view, pod)]), default=None)
+    if size is None or (workload := workload_health.get_workload(view, pod)) is None:
+        return None
+    return build_limit(view, pod, workload, size)._replace(is_from_pdb=size in allowed)
+
+
+def build_limit(view: View, pod: Pod, workload: workload_health.Workload, size: int) -> Limit:
+    # A StatefulSet creates a replacement only once the old pod is gone.
+    stop_s = pod.grace_s if is_stateful(pod) else 0
+    min_ready_s = floor.min_ready_s if (floor := get_floor(view, pod)) else 0
+    return Limit(workload, size, stop_s, _estimate_start_s(view, [pod]) + min_ready_s)
+
+
+def group_ready(view: View, pods: Iterable[Pod]) -> dict[workload_health.Workload, list[Pod]]:
+    """Return the pods that need a turn to move, by workload."""
+    by_owner: dict[str, list[Pod]] = {}
+    for pod in pods:
+        if pod.is_ready and not pod.is_deleting and (owner := pod.metadata.controller):
+            by_owner.setdefault(owner.uid, []).append(pod)
+    by_workload: dict[workload_health.Workload, list[Pod]] = {}
+    for owned in by_owner.values():
+        if workload := workload_health.get_workload(view, owned[0]):
+            by_workload.setdefault(workload, []).extend(owned)
+    return by_workload
 
 
 def count_limited(view: View, evicted: Iterable[Pod]) -> Counter[Limit]:
     """Count the ready pods of each workload that a PDB or its rolling update limits."""
-    by_owner: dict[str, list[Pod]] = {}
-    for pod in evicted:
-        if pod.is_ready and (owner := pod.metadata.controller):
-            by_owner.setdefault(owner.uid, []).append(pod)
-    counts = Counter[Limit]()
-    for pod, *others in by_owner.values():
-        allowed = [max(pdb.status.disruptions_allowed, 1) for pdb in drain.get_pdbs(view, pod)]
-        size = min(filter(None, [*allowed, get_batch_size(view, pod)]), default=None)
-        if size and (workload := workload_health.get_workload(view, pod)):
-            # A StatefulSet creates a replacement only once the old pod is gone.
-            batch_s = _estimate_start_s(view, [pod]) + (pod.grace_s if is_stateful(pod) else 0)
-            batch_s += floor.min_ready_s if (floor := get_floor(view, pod)) else 0
-            counts[Limit(workload, size, batch_s, size in allowed)] += 1 + len(others)
-    return counts
+    groups = group_ready(view, evicted).values()
+    return Counter({limit: len(pods) for pods in groups if (limit := find_limit(view, pods[0]))})
 
 
 def measure_replacements(view: View) -> tuple[float | None, str]:

@@ -1,0 +1,31 @@
+"""A rollout starts no deadline that the queue of a workload would outlast."""
+
+import pytest
+
+from tests.support.sim.simulated_cluster import BESIDE_MODEL, POOL, STANDALONE, with_cluster
+from unmoor.model import kinds
+from unmoor.model.moment import MINUTE
+from unmoor.sim import fixtures
+from unmoor.sim.node.pod_start import START_SECONDS
+
+pytestmark = pytest.mark.slow
+
+
+@with_cluster(BESIDE_MODEL, STANDALONE)
+async def test_one_member_is_away_at_a_time_despite_a_short_period(cluster):
+    template = fixtures.pod_template("db", {START_SECONDS: "180"})
+    # The port gives each member its own node. An anti-affinity would also keep commands apart.
+    template["spec"]["containers"][0]["ports"] = [{"containerPort": 80, "hostPort": 80}]
+    spec = {"replicas": 5, "podManagementPolicy": "Parallel"}
+    cluster.create(fixtures.workload(kinds.STATEFUL_SETS, "db", "default", template, **spec))
+    cluster.add_pool(disruption={"consolidateAfter": "Never", "budgets": [{"nodes": "100%"}]})
+    cluster.server.patch(POOL, {"spec": {"template": {"spec": {"terminationGracePeriod": "5m"}}}})
+    await cluster.start(unmoor__driftBakeTime="10s")
+    await cluster.until(lambda: cluster.count_ready() == 5, 10 * MINUTE)
+    cluster.watch_ready()
+    old = set(cluster.get_names(kinds.NODES))
+
+    cluster.server.patch(POOL, {"spec": {"template": {"metadata": {"labels": {"image": "2"}}}}})
+
+    await cluster.until(lambda: old.isdisjoint(cluster.get_names(kinds.NODES)), 25 * MINUTE)
+    assert cluster.fewest_ready == 4
