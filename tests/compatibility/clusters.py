@@ -240,6 +240,32 @@ async def _halted_rollout(cluster):
     return {"halted": _encode(cluster)}
 
 
+async def _unused_canary(cluster):
+    """The moved pod prefers a larger node to the canary, and that node then drifts too."""
+    await start_pool(cluster, 1, "3")
+    _drift(cluster)
+    await cluster.until(lambda: cluster.phases() == ["Launching"])
+    cluster.add_node("larger")
+    await cluster.until(lambda: cluster.last_command.status.health)
+    assert cluster.last_command.status.health["default"].result == "Inconclusive"
+    cluster.set_conditions(kinds.NODE_CLAIMS.ref("larger"), "Drifted")
+    return {"unused": _encode(cluster)}
+
+
+async def _replanned_command(cluster):
+    """A new pod takes the room that a deletion needs, so the command launches a replacement."""
+    await start_pool(cluster, 2, "3")
+    [pod] = cluster.get_all(kinds.PODS)
+    [empty] = set(cluster.get_names(kinds.NODES)) - {pod["spec"]["nodeName"]}
+    cluster.annotate(kinds.NODES.ref(empty), {names.DO_NOT_DISRUPT: "true"})
+    await cluster.run_for(5)
+    cluster.server.patch(POOL, CONSOLIDATE)
+    await cluster.until(lambda: cluster.phases() == ["Pending"])
+    _deploy(cluster, "filler", "7")
+    await cluster.until(lambda: cluster.last_command.replans)
+    return {"replanned": _encode(cluster)}
+
+
 async def _adopted_pool(cluster):
     await start_pool(cluster, 1, "7")
     cluster.server.patch(POOL, CONSOLIDATE)
@@ -502,6 +528,8 @@ SCENARIOS = (
     ("beside", "window", _closed_window),
     *((mode, "rollout", _paused_rollout) for mode in MODES),
     ("beside", "zones", _paced_rollout),
+    ("beside", "canary", _unused_canary),
+    ("beside", "command", _replanned_command),
 )
 
 

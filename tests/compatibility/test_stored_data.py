@@ -37,6 +37,7 @@ from unmoor.host.state_file import StateFile
 from unmoor.model import handover, names, usage_record
 from unmoor.model.config.settings import Settings
 from unmoor.model.kinds import KINDS
+from unmoor.policy.disruption.health.rollout_health import UNTESTED
 from unmoor.sim.virtual_time import run
 from unmoor.snapshot.loader import SnapshotOptions, from_files
 
@@ -215,6 +216,29 @@ def test_a_pool_that_0_6_0_adopted_passes_a_pdb_only_once_the_user_asks(has_aske
 
     assert [seen[-1] for seen in phases.values()] == ["Succeeded"] * has_asked
     assert ("old-0" in by_name(after, "Node")) is not has_asked
+
+
+@each_cluster("*-replanned.json.gz")
+def test_a_replanned_command_follows_its_new_plan(path):
+    stored = read_cluster(path)
+    [(name, before)] = by_name(stored["items"], "Disruption").items()
+    [replacement] = before["spec"]["replacements"]
+
+    after, _, _ = upgrade(path, stored, AFTERMATH_S, is_done=has_finished, stays_ready=True)
+
+    command = by_name(after, "Disruption")[name]
+    assert (get_phase(command), command["spec"]) == ("Succeeded", before["spec"])
+    assert command["metadata"]["annotations"]["unmoor.dev/replans"] == "1"
+    assert replacement["name"] in by_name(after, "NodeClaim")
+
+
+@each_cluster("*-canary-unused.json.gz")
+def test_an_unused_canary_is_recognized_by_its_stored_text(path):
+    [stored] = by_name(read_cluster(path)["items"], "Disruption").values()
+
+    command = msgspec.convert(stored, KINDS["Disruption"].type)
+
+    assert command.status.health == {"default": UNTESTED}
 
 
 @each_cluster("*-room-*.json.gz")
