@@ -235,3 +235,13 @@ async def test_slow_reader_applies_backpressure() -> None:
 
     assert sent_meanwhile * len(line) < 16 * 2**20
     assert read == count
+
+
+async def test_a_watch_works_without_the_socket_option_that_macos_lacks(monkeypatch):
+    monkeypatch.delattr("socket.TCP_KEEPIDLE", raising=False)
+    async with FakeServer() as server, server.api() as api:
+        server.default_handler = stream_body(A, then="hang")
+        events = api.watch(NODES, since="1")
+
+        assert describe(await anext(events)) == "ADDED a"
+        await events.aclose()

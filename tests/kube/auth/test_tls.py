@@ -122,6 +122,22 @@ async def test_missing_or_untrusted_client_certificate_fails(tmp_path: Path, cas
     assert server.requests == []
 
 
+async def test_a_client_certificate_works_without_memfd_and_leaves_no_file(tmp_path, monkeypatch):
+    """Python on macOS has no ``os.memfd_create``."""
+    temporary = tmp_path / "temporary"
+    temporary.mkdir()
+    monkeypatch.delattr("os.memfd_create", raising=False)
+    monkeypatch.setattr("tempfile.tempdir", str(temporary))
+    config = {"ca_data": CA.certificate, "certificate": CLIENT.certificate}
+
+    async with new_tls_server(tmp_path, SERVER, requires_client_cert=True) as server:
+        assert await get_node(server, key=Secret(CLIENT.key), **config) == raw_node("a")
+        with pytest.raises(ConfigError, match="do not match"):
+            await get_node(server, key=Secret(SERVER.key), **config)
+
+    assert list(temporary.iterdir()) == []
+
+
 def encrypted(key: str) -> str:
     private = serialization.load_pem_private_key(key.encode(), None)
     return private.private_bytes(

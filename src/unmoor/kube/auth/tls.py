@@ -1,13 +1,16 @@
 """TLS client contexts for one API server.
 
-Inline client keys are never written to disk. Python's ssl module loads keys only from a path, so
-they go through an in-memory file (memfd).
+Python's ssl module loads keys only from a path. On Linux, they go through an in-memory file (memfd)
+and never reach the disk. Other systems use a private temporary file, which is deleted at once.
 """
 
 from __future__ import annotations
 
 import os
 import ssl
+import tempfile
+from collections.abc import Iterator
+from contextlib import contextmanager
 
 from unmoor.kube.auth.file_reload import ReloadingFiles
 from unmoor.kube.errors import ConfigError
@@ -85,11 +88,9 @@ def load_client_certificate(
             "remove the passphrase: openssl pkey -in old.key -out new.key",
         )
 
-    cert_fd, key_fd = _create_memfd(certificate), _create_memfd(key.reveal())
     try:
-        context.load_cert_chain(
-            f"/proc/self/fd/{cert_fd}", f"/proc/self/fd/{key_fd}", password=reject_passphrase
-        )
+        with _private_file(certificate) as cert_path, _private_file(key.reveal()) as key_path:
+            context.load_cert_chain(cert_path, key_path, password=reject_passphrase)
     except ssl.SSLError as error:
         raise ConfigError(
             origin,
@@ -97,9 +98,6 @@ def load_client_certificate(
             f"certificate and key do not match ({error.reason or 'not PEM'})",
             "provide the certificate and its matching key in PEM",
         ) from None
-    finally:
-        os.close(cert_fd)
-        os.close(key_fd)
 
 
 def is_valid_ca(text: str) -> bool:
@@ -127,8 +125,16 @@ def _new_context() -> ssl.SSLContext:
     return context
 
 
-def _create_memfd(text: str) -> int:
-    descriptor = os.memfd_create("unmoor-tls", os.MFD_CLOEXEC)
-    with open(descriptor, "w", encoding="utf-8", closefd=False) as file:
-        file.write(text)
-    return descriptor
+@contextmanager
+def _private_file(text: str) -> Iterator[str]:
+    """Yield a path from which only this user can read the text."""
+    if hasattr(os, "memfd_create"):
+        with os.fdopen(os.memfd_create("unmoor-tls", os.MFD_CLOEXEC), "wb") as in_memory:
+            in_memory.write(text.encode())
+            in_memory.flush()
+            yield f"/proc/self/fd/{in_memory.fileno()}"
+    else:
+        with tempfile.NamedTemporaryFile(prefix="unmoor-tls-") as on_disk:
+            on_disk.write(text.encode())
+            on_disk.flush()
+            yield on_disk.name
