@@ -200,6 +200,20 @@ async def test_the_breaker_stays_open_while_no_pod_can_be_created_and_then_close
     assert ("Succeeded", "RecoveredLate") in list_outcomes(cluster)
 
 
+@pytest.mark.slow
+@with_cluster(BESIDE)
+async def test_the_history_limit_does_not_close_the_breaker(cluster):
+    await add_replicas_that_do_not_surge(cluster)
+    cluster.annotate(DEFAULT, FAULTS["refused"])
+    await cluster.start(unmoor__disruptionHistoryLimit="0", **LONG_DRAINS)
+
+    assert await watch_fewest(cluster, HOUR) == 6
+
+    [failed] = cluster.get_names(DISRUPTIONS)
+    cluster.annotate(DEFAULT, {REFUSE_PODS: None})
+    await cluster.until(lambda: failed not in cluster.get_names(DISRUPTIONS), 2 * HOUR)
+
+
 @with_cluster(BESIDE)
 async def test_a_scale_in_during_a_command_is_no_missing_pod(cluster, surges):
     cluster.surges = surges

@@ -28,7 +28,7 @@ from unmoor.policy.disruption.health import rollout
 from unmoor.policy.disruption.holds import repair_holds
 from unmoor.policy.disruption.schedules import domains, pace
 from unmoor.policy.disruption.worth.cooldown import get_workload_cooldown_s
-from unmoor.policy.pod_moves import successor
+from unmoor.policy.pod_moves import failed_workloads, successor
 from unmoor.policy.pod_moves.workload_recovery import LostReplicas, get_timeout_s
 from unmoor.policy.verdict import Method, Reason, Verdict
 
@@ -114,6 +114,7 @@ def find_prunable(view: View, moment: Moment) -> list[Disruption]:
         rollout.find_needed_history(view),
         long_rollouts.find_needed_history(view, moment),
         LostReplicas(view).list_needed_history(),
+        failed_workloads.find_needed_history(view, moment),
         repair_holds.find_needed_history(view, moment),
         pace.find_needed_history(view),
         domains.find_needed_history(view, moment.wall),
