@@ -88,6 +88,35 @@ def get_start(cluster):
     return meta.get("annotations", {}).get(names.WAITING_SINCE)
 
 
+def set_pause(cluster, scope, value):
+    if scope == "cluster":
+        cluster.configure(unmoor__maxWait="10m", unmoor__paused=value)
+    else:
+        cluster.annotate(POOL if scope == "pool" else NODES.ref("old"), {names.PAUSED: value})
+
+
+@pytest.mark.parametrize("scope", ["cluster", "pool", "node"])
+@with_cluster(BESIDE)
+async def test_a_job_that_arrives_during_a_pause_gets_a_whole_wait(cluster, scope):
+    add_drifted(cluster, "old")
+    submit(cluster, "first", 200)
+    await cluster.run_for(20)
+    await cluster.start(unmoor__maxWait="10m")
+    await cluster.until(lambda: get_start(cluster))
+    set_pause(cluster, scope, "true")
+    await cluster.run_for(1200)
+    second = submit(cluster, "second", 300)
+    await cluster.run_for(30)
+
+    resumed_at = cluster.now()
+    set_pause(cluster, scope, "false")
+    await cluster.until(lambda: any(get_outcome(cluster, second)))
+
+    assert get_outcome(cluster, second) == (1, 0)
+    assert datetime.fromisoformat(get_start(cluster)) >= datetime.fromisoformat(resumed_at)
+    await cluster.until(lambda: "old" not in cluster.get_names(NODES))
+
+
 @pytest.mark.parametrize(
     "spec",
     [{"restartPolicy": "Never"}, {"schedulerName": "volcano"}, {"resourceClaims": [SHARED_CLAIM]}],

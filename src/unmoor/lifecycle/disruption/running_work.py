@@ -66,7 +66,9 @@ def update_deadlines(
         )
     stale = [node for node in deadlines.find_stale(ctx) if node.name not in patched]
     for node in stale[:MAX_WRITES_PER_PASS]:
-        yield patch_metadata(node, annotations={names.WAITING_SINCE: None}, cause="no longer due")
+        yield patch_metadata(
+            node, annotations={names.WAITING_SINCE: None}, cause="paused or no longer due"
+        )
 
 
 def kept_volume_gauges(verdicts: Sequence[Verdict]) -> Iterator[MetricSample]:

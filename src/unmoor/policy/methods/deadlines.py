@@ -1,7 +1,7 @@
 """Selects the nodes whose deadline must be announced, and those whose wait has lost its cause.
 
 The start of a wait stays on the node for as long as the node is due, so that one cause after
-another cannot prolong it.
+another cannot prolong it. Only a pause restarts the wait, because a paused node takes new work.
 """
 
 from __future__ import annotations
@@ -13,7 +13,7 @@ from unmoor.model.core.meta import with_meta
 from unmoor.model.core.node import Node
 from unmoor.model.moment import Moment, rfc3339
 from unmoor.model.state.snapshot import View
-from unmoor.policy import observe_mode
+from unmoor.policy import observe_mode, pause
 from unmoor.policy.disruption.context import DisruptionContext
 from unmoor.policy.disruption.schedules import max_wait
 from unmoor.policy.disruption.types import Candidate, CandidateResult
@@ -48,6 +48,7 @@ def _must_announce(ctx: DisruptionContext, candidate: Candidate, verdict: Verdic
     return not (
         (has_period and verdict.reason is Reason.RUNNING_WORK)
         or max_wait.get_valid_start(candidate.node, ctx.moment.wall)
+        or _is_paused(ctx, candidate.node)
         or observe_mode.get_observe_reason(ctx.view, verdict.method, candidate.node_pool)
     )
 
@@ -63,12 +64,18 @@ def find_kept(verdicts: Sequence[Verdict]) -> dict[str, Verdict]:
 
 
 def find_stale(ctx: DisruptionContext) -> Iterator[Node]:
-    """Yield the nodes that have the start of a wait, but are no longer due or have no limit."""
+    """Yield the nodes that have the start of a wait, but are paused, not due or without a limit."""
     for node in ctx.candidate_cache.nodes:
         if names.WAITING_SINCE not in node.metadata.annotations or node.is_deleting:
             continue
-        if max_wait.get_limit_s(ctx.view, node) is None or not _is_due(ctx, node):
+        has_limit = max_wait.get_limit_s(ctx.view, node) is not None
+        if not has_limit or not _is_due(ctx, node) or _is_paused(ctx, node):
             yield node
+
+
+def _is_paused(ctx: DisruptionContext, node: Node) -> bool:
+    pool = ctx.view.node_pool(node.node_pool_name)
+    return bool(pause.explain_pause(ctx.view, node, pool, ctx.moment))
 
 
 def _is_due(ctx: DisruptionContext, node: Node) -> bool:
