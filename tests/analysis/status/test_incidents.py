@@ -65,11 +65,14 @@ def failed_surge():
     return [NODE, *deployment({names.SURGE: "true"}), command]
 
 
+def lost(node):
+    """Without the termination finalizer, deleting the node would leave its machine running."""
+    return merge(with_condition(node, "Ready", "Unknown"), {"metadata": {"finalizers": []}})
+
+
 def lost_zone():
     members = (busy_node(name)[:2] for name in "abc")
-    return LOST + [
-        i for n, claim in members for i in (with_condition(n, "Ready", "Unknown"), claim)
-    ]
+    return LOST + [i for n, claim in members for i in (lost(n), claim)]
 
 
 def running(phase, **status):
@@ -80,7 +83,7 @@ def running(phase, **status):
 
 
 LOST = [
-    with_condition(NODE, "Ready", "Unknown"),
+    lost(NODE),
     owner("db", 1, "StatefulSet"),
     deleted(replica("db-0", NAME, kind="StatefulSet"), 90),
 ]
@@ -328,3 +331,33 @@ def test_explain_leaves_passed_checks_and_what_does_not_fit_to_the_flag():
     assert "\n  pass " not in brief
     assert "\n  pass " in full
     assert all(f"game-{number} has" in full for number in range(30))
+
+
+@pytest.mark.parametrize(
+    "change",
+    [
+        {"spec": {"strategy": {"rollingUpdate": {"maxUnavailable": 1}}}},
+        {"metadata": {"annotations": {names.SURGE: "false"}}},
+    ],
+    ids=["the old pod stops first", "surges are declined"],
+)
+def test_no_restart_is_offered_if_it_would_harm_the_workload(change):
+    parent, *owned = deployment()
+    text = cluster(deleted(NODE, 60), merge(parent, change), *owned, pdb())
+
+    report = read_report(text, "status")
+
+    assert "blocked by PDB shop/cart" in report
+    assert "rollout restart" not in report
+
+
+@pytest.mark.parametrize("is_deleted", [False, True])
+def test_a_lost_ec2_node_with_the_termination_finalizer_needs_no_rescue(is_deleted):
+    node = deleted(LOST[0]) if is_deleted else LOST[0]
+    node = merge(node, {"metadata": {"finalizers": [names.TERMINATION_FINALIZER]}})
+
+    report = read_report(cluster(node, *LOST[1:]), "status")
+
+    assert "terminate its instance" in report
+    assert (f"`kubectl delete node {NAME}`" in report) is not is_deleted
+    assert "unmoor rescue" not in report

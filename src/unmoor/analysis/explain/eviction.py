@@ -17,6 +17,7 @@ from unmoor.lifecycle.termination.events import (
     describe_eviction_priority,
     describe_stuck_pod,
 )
+from unmoor.model import names
 from unmoor.model.config.settings import LAST_REPLICA_WAIT, RECOVERY_TIMEOUT
 from unmoor.model.core.meta import Key
 from unmoor.model.core.node import Node
@@ -95,12 +96,15 @@ def build_pdb_gate(view: View, pod: Pod, *, offers_surge: bool = False) -> GateC
 
 
 def _offer_restart(view: View, pod: Pod, gate: GateCheck) -> GateCheck:
-    """A rolling update also starts the new pod first, and no PDB blocks it."""
+    """With a ``maxUnavailable`` of zero, a restart starts the new pod first, despite any PDB."""
     if surge_eligibility.will_surge(view, pod):
         gate = replace(gate, message=f"{gate.message}; no pod surges on a deleted node")
     deployment = surge_eligibility.get_deployment(view, pod)
     is_strict = all(pdb.needs_all_pods for pdb in drain.get_pdbs(view, pod))
     if not (deployment and is_strict and gate.remedy and surge_advice.can_offer(view, pod)):
+        return gate
+    annotation, _ = surge_eligibility.get_annotation(view, pod) or (None, "")
+    if deployment.spec.max_unavailable or annotation == names.FALSE:
         return gate
     restart = f"kubectl rollout restart -n {pod.namespace} deploy/{deployment.name}"
     return replace(gate, remedy=f"{gate.remedy}, or move the pod with `{restart}`")

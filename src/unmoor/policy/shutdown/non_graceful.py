@@ -13,7 +13,8 @@ from enum import StrEnum
 import msgspec
 
 from unmoor.engine.pods.volumes import get_claim_names
-from unmoor.model.cluster import SIMULATED_SCHEME, UNKNOWN_SCHEME
+from unmoor.model import names
+from unmoor.model.cluster import AWS_SCHEME, SIMULATED_SCHEME, UNKNOWN_SCHEME
 from unmoor.model.core.node import Node
 from unmoor.model.core.pod import Pod
 from unmoor.model.core.storage import VolumeAttachment
@@ -124,7 +125,15 @@ def needs_rescue(node: Node) -> bool:
 
 
 def describe_lost_remedy(node: Node) -> str:
-    """Deleting the node first could start a second copy of a pod that is still running."""
+    """Deleting the node first could start a second copy of a pod that is still running.
+
+    The termination finalizer prevents that, since it keeps the Node until its instance is gone.
+    """
+    has_finalizer = names.TERMINATION_FINALIZER in node.metadata.finalizers
+    if has_finalizer and get_scheme(node.provider_id) == AWS_SCHEME:
+        if node.is_deleting:
+            return "terminate its instance"
+        return f"run `kubectl delete node {node.name}`, or terminate its instance"
     return (
         f"bring the machine back, or power it off and run `{format_rescue_command(node)}` before "
         "you delete the node"
