@@ -7,6 +7,10 @@
 #
 # Each container without a preStop hook gets a sleep. The pod's grace period grows by the same time,
 # so its programs have as long to stop as before.
+#
+# Admission policies run before webhooks, so a sidecar that a webhook injects may get no sleep. A mesh
+# proxy then stops while the application still serves. Run the proxy as a native sidecar, or give it
+# a preStop hook in the mesh's own configuration.
 apiVersion: admissionregistration.k8s.io/v1
 kind: MutatingAdmissionPolicy
 metadata:
