@@ -187,7 +187,7 @@ def test_explain_does_not_take_another_nodes_command_for_its_own():
 
 def test_a_dead_node_that_no_method_removes_is_named_everywhere():
     items = [small_pool(after="Never"), *dead(member("bad")), *due("a", "drift")]
-    remedy = "node bad is NotReady, so run `kubectl delete node bad`, or terminate its instance"
+    remedy = "node bad is NotReady, so bring the machine back, or terminate its instance"
 
     (verdict,) = (v for v in propose(load_snapshot(*items)).verdicts if v.event)
 

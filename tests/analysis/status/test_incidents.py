@@ -65,14 +65,11 @@ def failed_surge():
     return [NODE, *deployment({names.SURGE: "true"}), command]
 
 
-def lost(node):
-    """Without the termination finalizer, deleting the node would leave its machine running."""
-    return merge(with_condition(node, "Ready", "Unknown"), {"metadata": {"finalizers": []}})
-
-
 def lost_zone():
     members = (busy_node(name)[:2] for name in "abc")
-    return LOST + [i for n, claim in members for i in (lost(n), claim)]
+    return LOST + [
+        i for n, claim in members for i in (with_condition(n, "Ready", "Unknown"), claim)
+    ]
 
 
 def running(phase, **status):
@@ -83,7 +80,7 @@ def running(phase, **status):
 
 
 LOST = [
-    lost(NODE),
+    with_condition(NODE, "Ready", "Unknown"),
     owner("db", 1, "StatefulSet"),
     deleted(replica("db-0", NAME, kind="StatefulSet"), 90),
 ]
@@ -95,8 +92,8 @@ PENDING = with_condition(unready("cart-0", ""), "PodScheduled", "False", reason=
 PENDING["status"]["phase"] = "Pending"
 REJECTED = {"reason": "EvictionRejected", "message": "a webhook denies the eviction"}
 INCIDENTS = {
-    "a lost node": (LOST, "stopped reporting: pod shop/db-0 is stuck", "unmoor rescue node/"),
-    "a lost zone": (lost_zone, "is down, with 4 of its 5 nodes NotReady", "unmoor rescue"),
+    "a lost node": (LOST, "stopped reporting: pod shop/db-0 is stuck", "terminate its instance"),
+    "a lost zone": (lost_zone, "is down, with 4 of its 5 nodes NotReady", "terminate its instance"),
     "a protected pod on a deleted node": (
         [deleted(NODE), GAME],
         f'shop/game-0 has the annotation "{names.DO_NOT_DISRUPT}"',
@@ -259,7 +256,7 @@ def test_every_report_gives_the_same_remedy_for_a_pdb(command):
 @pytest.mark.parametrize(
     "command", ["explain node/other", f"explain shutdown {NAME}", "check", "rollout status"]
 )
-def test_every_report_advises_the_rescue_before_the_deletion(command):
+def test_every_report_gives_the_same_remedy_for_a_lost_node(command):
     [problem] = json.loads(run(cluster(*LOST), "status", "-o", "json"))["problems"]
 
     report = read_report(cluster(*LOST), *command.split())
@@ -359,5 +356,5 @@ def test_a_lost_ec2_node_with_the_termination_finalizer_needs_no_rescue(is_delet
     report = read_report(cluster(node, *LOST[1:]), "status")
 
     assert "terminate its instance" in report
-    assert (f"`kubectl delete node {NAME}`" in report) is not is_deleted
+    assert "kubectl delete" not in report
     assert "unmoor rescue" not in report

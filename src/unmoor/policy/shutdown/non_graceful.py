@@ -127,13 +127,12 @@ def needs_rescue(node: Node) -> bool:
 def describe_lost_remedy(node: Node) -> str:
     """Deleting the node first could start a second copy of a pod that is still running.
 
-    The termination finalizer prevents that, since it keeps the Node until its instance is gone.
+    The termination finalizer would prevent that, but a snapshot adds it to every node that it
+    adopts. Terminating the instance is safe whether or not the real node has it.
     """
     has_finalizer = names.TERMINATION_FINALIZER in node.metadata.finalizers
     if has_finalizer and get_scheme(node.provider_id) == AWS_SCHEME:
-        if node.is_deleting:
-            return "terminate its instance"
-        return f"run `kubectl delete node {node.name}`, or terminate its instance"
+        return "bring the machine back, or terminate its instance, which also removes the node"
     return (
         f"bring the machine back, or power it off and run `{format_rescue_command(node)}` before "
         "you delete the node"
