@@ -175,7 +175,16 @@ async def test_adopt_lists_the_deployments_that_will_surge_and_the_risks(cluster
         ({names.ADOPTED: "true"}, [], {}, {}),
         ({names.ADOPTED: "true", MARK: "true"}, [], {MARK: "true"}, {}),
     ],
-    ids=["new", "declined", "left-over", "set-by-the-user", "pdbs-kept", "repaired", "from-0.6"],
+    ids=[
+        "new",
+        "declined",
+        "left-over",
+        "left-by-0.7",
+        "set-by-the-user",
+        "pdbs-kept",
+        "repaired",
+        "from-0.6",
+    ],
 )
 async def test_only_a_new_adoption_turns_surges_on(cluster, annotations, flags, adopted, released):
     async def run(*args):

@@ -247,7 +247,7 @@ async def test_a_surge_ignores_the_refusal_of_an_added_replica(cluster):
 @with_cluster(BESIDE)
 async def test_a_paused_command_is_not_blamed_for_the_next_eviction(cluster):
     await add_nodes(cluster, "a", (2,))
-    annotate(cluster, "a0", {START_SECONDS: "30"})
+    annotate(cluster, "a0", {START_SECONDS: "30", names.SURGE: "false"})
     edit_template(cluster, "true")
     await cluster.start()
     await cluster.until(lambda: cluster.count_ready() == 1)

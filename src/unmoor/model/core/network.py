@@ -29,6 +29,12 @@ class Service(Object):
     spec: ServiceSpec = ServiceSpec()
 
     @property
+    def has_local_node_targets(self) -> bool:
+        """Whether a load balancer reaches each pod only through the pod's own node."""
+        has_ip_targets = IP_TARGET_ANNOTATIONS.items() & self.metadata.annotations.items()
+        return self.spec.external_traffic_policy == "Local" and not has_ip_targets
+
+    @property
     def selectors(self) -> list[LabelSelector]:
         return [LabelSelector(match_labels=self.spec.selector)]
 

@@ -203,7 +203,7 @@ def _index_pdb_label(pdb: PodDisruptionBudget) -> list[tuple[str, str, str]]:
 
 
 def _index_local_traffic(service: Service) -> tuple[str, ...]:
-    is_local = service.spec.external_traffic_policy == "Local" and service.spec.selector
+    is_local = service.has_local_node_targets and service.spec.selector
     return (service.namespace,) if is_local else ()
 
 

@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 
 from unmoor.model import names
-from unmoor.model.core.network import IP_TARGET_ANNOTATIONS, Service
+from unmoor.model.core.network import Service
 from unmoor.model.core.node import Node
 from unmoor.model.core.pod import Pod
 
@@ -34,9 +34,8 @@ def is_excluded(node: Node | None) -> bool:
 
 def _has_local_node_targets(service: Service) -> bool:
     """A NodePort counts too, since the load balancer of an Ingress may target it."""
-    has_ip_targets = IP_TARGET_ANNOTATIONS.items() & service.metadata.annotations.items()
     has_node_ports = service.spec.type in {"LoadBalancer", "NodePort"}
-    return service.spec.external_traffic_policy == "Local" and has_node_ports and not has_ip_targets
+    return has_node_ports and service.has_local_node_targets
 
 
 def _selects(service: Service, pod: Pod) -> bool:
