@@ -197,3 +197,22 @@ def test_a_providers_label_is_not_predicted_if_nodes_of_one_kind_differ():
     ]
 
     assert get_replacements(plan([*items, pod("p", "a", nodeSelector={key: "x"})])) == []
+
+
+@pytest.mark.parametrize("sign", ["budget", "claim", None])
+def test_nvidia_types_have_the_gpu_label_only_with_a_sign_of_karpenter_1_16(sign):
+    selector = {"nvidia.com/gpu.present": "true"}
+    labels = {names.INSTANCE_TYPE: "g5.2xlarge", names.INSTANCE_GPU_MANUFACTURER: "nvidia"}
+    types = requirement(names.INSTANCE_TYPE, "m5.large", "g5.xlarge")
+    gpu_pool = node_pool(requirements=[ON_DEMAND, types])
+    if sign == "budget":
+        budget = {"nodes": "10%", "reasons": ["Empty", "Drifted", "Underutilized"]}
+        gpu_pool["spec"].setdefault("disruption", {})["budgets"] = [budget]
+    objects = member("a", "Drifted", labels=labels)
+    for item in objects:
+        if item["kind"] == "Node" or sign == "claim":
+            item["metadata"]["labels"] = item["metadata"]["labels"] | selector
+
+    result = plan([gpu_pool, *objects, pod("p", "a", nodeSelector=selector)])
+
+    assert get_replacements(result, "instanceTypes") == ([["g5.xlarge"]] if sign else [])

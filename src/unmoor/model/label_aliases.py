@@ -16,6 +16,8 @@ from msgspec.structs import replace
 from unmoor.model import names
 from unmoor.model.core.node import Node
 from unmoor.model.core.storage import CSINode
+from unmoor.model.handover import DEFAULT_REASONS
+from unmoor.model.karpenter.node_claim import NodeClaim
 from unmoor.model.karpenter.node_pool import NodePool
 from unmoor.model.requirement import DOES_NOT_EXIST, IN, NodeSelectorRequirement, Requirement
 
@@ -65,6 +67,7 @@ _FIXED_TOPOLOGY_ALIASES = {
 _NODE_KIND = (names.NODE_POOL, names.INSTANCE_TYPE, names.CAPACITY_TYPE)
 _PRIORITY_KEYS = (f"{names.AKS_GROUP}/scalesetpriority", f"{names.AKS_GROUP}/priority")
 _PRIORITY_ALIAS = LabelAlias(names.CAPACITY_TYPE, {"regular": names.ON_DEMAND})
+_GPU_PRESENT = DerivedLabel((names.INSTANCE_GPU_MANUFACTURER,), {("nvidia",): names.TRUE})
 
 
 def find_aliases(
@@ -96,7 +99,10 @@ def _holds(key: str, alias: LabelAlias, labelled: Iterable[Mapping[str, str]]) -
 
 
 def learn_labels(
-    nodes: Collection[Node], csi_nodes: Iterable[CSINode], pools: Iterable[NodePool]
+    nodes: Collection[Node],
+    csi_nodes: Iterable[CSINode],
+    pools: Collection[NodePool],
+    claims: Iterable[NodeClaim],
 ) -> LabelAliases:
     """Return what the nodes show about the labels of a new node, by key."""
     # A CSI driver sets its labels late, so a starting node proves nothing.
@@ -110,7 +116,25 @@ def learn_labels(
     defined = {key for pool in pools for key in _list_defined_keys(pool)} | aliases.keys()
     managed = [labels for labels in labelled if names.NODE_POOL in labels]
     keys = filter(_is_unmodelled, sorted(set[str]().union(*managed) - defined))
-    return {**aliases, **same, **{key: _derive(key, managed) for key in keys}}
+    derived = {key: _derive(key, managed) for key in keys}
+    has_gpu_label = any(
+        names.GPU_PRESENT in own and names.INSTANCE_GPU_MANUFACTURER in own for own in managed
+    )
+    if has_gpu_label and names.GPU_PRESENT not in defined and _is_gpu_label_known(pools, claims):
+        derived[names.GPU_PRESENT] = _GPU_PRESENT
+    return {**aliases, **same, **derived}
+
+
+def _is_gpu_label_known(pools: Iterable[NodePool], claims: Iterable[NodeClaim]) -> bool:
+    """Return whether Karpenter gives ``GPU_PRESENT`` to NVIDIA types, as it does since 1.16.
+
+    No object records its version, and a Node may have the label from the GPU Operator. The signs
+    are the reasons that 1.16 writes into budgets, and the label on a NodeClaim.
+    """
+    budgets = (budget for pool in pools for budget in pool.spec.disruption.budgets)
+    if any(budget.reasons == DEFAULT_REASONS for budget in budgets):
+        return True
+    return any(names.GPU_PRESENT in claim.metadata.labels for claim in claims)
 
 
 def _has_same_domains(key: str, alias: LabelAlias, labelled: Sequence[Mapping[str, str]]) -> bool:

@@ -615,7 +615,10 @@ class View:
         if self._aliases is None:
             nodes, csi_nodes = self.all(NODES), self.all(CSI_NODES)
             self._aliases = learn_labels(
-                nodes.values(), csi_nodes.values(), self.all(NODE_POOLS).values()
+                nodes.values(),
+                csi_nodes.values(),
+                self.all(NODE_POOLS).values(),
+                self.all(NODE_CLAIMS).values(),
             )
         return self._aliases
 

@@ -209,6 +209,7 @@ _DESCRIPTIVE_LABELS = {
     *(names.PROVIDER_LABELS - {names.PROVISIONER_NAME}),
     *names.LABEL_ALIASES,
     *names.SPOT_LABELS,
+    names.GPU_PRESENT,
     names.INITIALIZED,
     names.REGISTERED,
     names.OBSERVED,
