@@ -14,7 +14,8 @@ from msgspec.structs import replace
 
 from unmoor.analysis.check.adoption import Difference
 from unmoor.errors import Failure
-from unmoor.model import handover, names
+from unmoor.kube.request import FIELD_MANAGER
+from unmoor.model import gitops, handover, names
 from unmoor.model.core import taint
 from unmoor.model.core.meta import JSON
 from unmoor.model.core.node import Node
@@ -108,7 +109,8 @@ async def change_pools(
         if action == "release":
             risk = handover.describe_release_risk(pool)
             taints = await _remove_soft_taints(api, made.name, dry_run=send != "yes")
-            notes = (made.note, risk, taints, await _describe_leftovers(api, made.name))
+            ownership = await disown_budgets(api, made.name) if send == "yes" else ""
+            notes = (made.note, risk, ownership, taints, await _describe_leftovers(api, made.name))
             made = replace(made, note="; ".join(filter(None, notes)))
         yield replace(made, differences=found[made.name])
     if unsafe:
@@ -125,6 +127,39 @@ def require_released(pools: Sequence[JSON]) -> None:
             f"a budget of 0 still stops Karpenter in {format_names(kept)}",
             ["Apply the fix, and then run this command again."],
         )
+
+
+async def disown_budgets(api: Api, pool_name: str) -> str:
+    """Remove unmoor from a released pool's field managers. Return a warning if that fails.
+
+    The budgets are an atomic list, so a server-side apply that changes them conflicts with their
+    last writer. This needs a patch of its own, because the release writes them too.
+    """
+    ref = NODE_POOLS.ref(pool_name)
+    problem = ""
+    for _ in range(MAX_ATTEMPTS):
+        try:
+            metadata = (await api.get(ref))["metadata"]
+            entries = metadata.get("managedFields") or []
+            kept = [
+                entry
+                for entry in entries
+                if not (entry.get("manager") == FIELD_MANAGER and gitops.owns_budgets(entry))
+            ]
+            # Without any manager, the next apply would conflict with "before-first-apply".
+            if kept and kept != entries:
+                changes = {"resourceVersion": metadata["resourceVersion"], "managedFields": kept}
+                await api.patch(ref, {"metadata": changes})
+        except PortError as error:
+            problem = str(error)
+            if not (isinstance(error, ApiError) and error.code == HTTPStatus.CONFLICT):
+                break
+        else:
+            return ""
+    return (
+        f"may still list unmoor as the manager of its budgets ({problem}): if a server-side "
+        "apply conflicts, release the pool again"
+    )
 
 
 async def _remove_soft_taints(api: Api, pool_name: str, *, dry_run: bool) -> str:

@@ -54,3 +54,17 @@ def is_annotation_applied(metadata: JSON, key: str) -> bool:
         for entry in metadata.get("managedFields") or ()
         if entry.get("operation") == "Apply"
     )
+
+
+def find_budgets_applier(metadata: JSON) -> str:
+    """Return the field manager whose applied manifest has a NodePool's budgets, or ""."""
+    for entry in metadata.get("managedFields") or ():
+        if entry.get("operation") == "Apply" and owns_budgets(entry):
+            return str(entry.get("manager", ""))
+    last_applied = (metadata.get("annotations") or {}).get(LAST_APPLIED, "")
+    return "kubectl" if '"budgets":' in last_applied else ""
+
+
+def owns_budgets(entry: JSON) -> bool:
+    """Return whether an entry of a NodePool's ``managedFields`` includes its budgets."""
+    return "f:budgets" in entry.get("fieldsV1", {}).get("f:spec", {}).get("f:disruption", {})

@@ -272,6 +272,11 @@ CASES = [
     ("adopt-value-ignored", cluster(template={"resources": {"requests": {"cpu": "1"}}}), cluster()),
     (
         "adopt-gitops",
+        cluster(annotations={LAST_APPLIED: '{"spec":{"disruption":{"budgets":[]}}}'}),
+        cluster(annotations={LAST_APPLIED: '{"spec":{"disruption":{}}}'}),
+    ),
+    (
+        "adopt-gitops",
         cluster(annotations=FLUX),
         cluster(annotations=FLUX | {LAST_APPLIED: f'{{"{names.ADOPTED}": "true"}}'}),
     ),

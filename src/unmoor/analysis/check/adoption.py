@@ -547,10 +547,14 @@ def _check_controllers(view: View, facts: HandoverFacts) -> Iterator[Difference]
 
 def _check_source(facts: HandoverFacts, pool: NodePool) -> Iterator[Difference]:
     metadata = facts.metadata.get(pool.name) or msgspec.to_builtins(pool.metadata)
-    tool = gitops.find_tool(metadata)
+    applier = gitops.find_budgets_applier(metadata)
+    tool = gitops.find_tool(metadata) or applier
     if tool and not gitops.is_annotation_applied(metadata, names.ADOPTED):
+        cause = f"{tool} manages the pool, and the handover is not known to be in its source"
+        if applier:
+            cause += "; that has budgets, so the next apply conflicts or ends the handover"
         yield make_difference(
             "adopt-gitops",
-            f"{tool} manages the pool, and the handover is not known to be in its source",
+            cause,
             f"put the output of `unmoor adopt {pool.display_ref} --print-patch` there",
         )

@@ -9,6 +9,7 @@ from typing import Any
 import msgspec
 
 from unmoor.app import karpenter
+from unmoor.app.handover import disown_budgets
 from unmoor.app.surge_undo import SurgeUndoer
 from unmoor.app.uninstall.findings import Finding, Leftovers
 from unmoor.errors import Failure
@@ -163,6 +164,9 @@ class Uninstaller:
                     body.clear()
                     body.update(current)
                 else:
+                    is_pool = resource is kinds.NODE_POOLS
+                    if is_pool and (warning := await disown_budgets(self._api, ref.name)):
+                        return Finding(finding.patch, finding.changes, (*finding.stays, warning))
                     return finding
         except ApiError as error:
             if error.is_not_found(ref):
