@@ -101,9 +101,9 @@ def test_example_settings_are_valid() -> None:
 def test_example_budget_allows_drift_in_working_hours(timestamp: str, expected: int) -> None:
     by_day = to_core(msgspec.convert(BODIES["by-day"], KINDS["NodePool"].type))
     moment = datetime.fromisoformat(timestamp).replace(tzinfo=UTC)
-    parsed, errors = budgets.parse_budgets(by_day)
+    _, errors = budgets.parse_budgets(by_day)
 
     assert validate(by_day) == ()
-    assert (len(parsed), errors) == (3, ())
+    assert (len(by_day.spec.disruption.budgets), errors) == (3, ())
     assert budgets.get_allowed(by_day, budgets.DRIFTED, 100, moment).max_nodes == expected
     assert budgets.get_allowed(by_day, budgets.EMPTY, 100, moment).max_nodes is None

@@ -1,5 +1,7 @@
 """Which budget is unmoor's, and the patches that hand a NodePool over and back."""
 
+import json
+
 import msgspec
 import pytest
 
@@ -94,3 +96,22 @@ def test_budgets_may_be_structs():
     budgets = msgspec.convert([NIGHTS, ZERO_BUDGET, FIVE], list[Budget])
 
     assert handover.user_budgets({names.ADOPTED: "true"}, budgets) == (budgets[0], budgets[2])
+
+
+@pytest.mark.parametrize("budgets", [None, [{"nodes": "10%"}, {"nodes": "0"}]])
+def test_a_handover_survives_the_defaulted_reasons_of_karpenter_1_16(budgets):
+    def upgrade(pool):
+        upgraded = json.loads(json.dumps(pool))
+        for budget in upgraded["spec"]["disruption"].get("budgets", ()):
+            budget.setdefault("reasons", ["Empty", "Drifted", "Underutilized"])
+        return upgraded
+
+    disruption = {"budgets": budgets} if budgets else {}
+    pool = {"metadata": {"name": "web"}, "spec": {"disruption": disruption}}
+    adopted = upgrade(merge(pool, handover.adopt_patch(pool)))
+
+    released = merge(adopted, handover.release_patch(adopted))
+
+    assert handover.is_adopted(adopted)
+    assert released["spec"] == upgrade(pool)["spec"]
+    assert not handover.lacks_annotation(released)

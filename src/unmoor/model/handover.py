@@ -27,7 +27,12 @@ B = TypeVar("B")
 Half = Literal["annotation", "budget"]
 
 ZERO_BUDGET: JSON = {"nodes": "0", "reasons": ["Underutilized", "Empty", "Drifted"]}
-"""It names its reasons, so that it does not cover any that Karpenter adds later."""
+"""It names its reasons, so that it does not cover any that Karpenter adds later.
+
+Their order tells it from a user's budget of zero that has received ``DEFAULT_REASONS``.
+"""
+DEFAULT_REASONS = ("Empty", "Drifted", "Underutilized")
+"""Since Karpenter 1.16, the API server writes these into every budget without reasons."""
 DEFAULT_BUDGET: JSON = {"nodes": "10%"}
 DEFAULT_DISRUPTION: JSON = {"consolidateAfter": "0s"}
 MAX_BUDGETS = 50
@@ -182,7 +187,8 @@ def release_patch(pool: JSON) -> JSON | None:
     if record is None or not is_handed_over(annotations, budgets):
         return patch
     kept = list(user_budgets(annotations, budgets))
-    if not record.absent_field or kept != [DEFAULT_BUDGET]:
+    is_default = kept in ([DEFAULT_BUDGET], [DEFAULT_BUDGET | {"reasons": list(DEFAULT_REASONS)}])
+    if not record.absent_field or not is_default:
         return patch | {"spec": {"disruption": {"budgets": kept}}}
     has_defaults = _get_disruption(pool) == DEFAULT_DISRUPTION | {"budgets": budgets}
     is_removed = record.absent_field == "disruption" and has_defaults

@@ -242,7 +242,7 @@ def test_an_observer_needs_exactly_the_granted_writes(karpenter, beside):
 
 def test_uninstall_in_the_middle_of_a_command_terminates_no_node(karpenter, beside):
     disruption = ALL_AT_ONCE | {"consolidateAfter": "Never"}
-    karpenter.create_pool(node_pool("leave", types=["c6a.large"], disruption=disruption))
+    before = karpenter.create_pool(node_pool("leave", types=["c6a.large"], disruption=disruption))
     beside.cli("adopt", "nodepool/leave")
     karpenter.deploy(deployment("leave", pool="leave"))
     old, plane = karpenter.claims("leave"), karpenter.plane
@@ -262,7 +262,7 @@ def test_uninstall_in_the_middle_of_a_command_terminates_no_node(karpenter, besi
 
     pool = plane.get("nodepool", "leave")
     assert names.ADOPTED not in pool["metadata"]["annotations"]
-    assert pool["spec"]["disruption"]["budgets"] == ALL_AT_ONCE["budgets"]
+    assert pool["spec"]["disruption"]["budgets"] == before["spec"]["disruption"]["budgets"]
     assert "unmoor.dev" not in str([node["spec"] for node in plane.get("nodes")["items"]])
     assert [get_phase(command) for command in beside.commands(old)] == ["Cancelled"]
     assert len(list_live(nodes)) == 2

@@ -1,6 +1,7 @@
 """``unmoor adopt`` and ``unmoor release``, and Karpenter's Lease, with real Karpenter."""
 
 import asyncio
+import json
 import subprocess
 
 from tests.support.e2e.deployment import UNMOOR
@@ -79,3 +80,38 @@ def test_the_kwok_provider_publishes_no_prices(karpenter):
 
     assert result.returncode == 1
     assert "there are no prices" in result.stderr
+
+
+def test_a_server_side_apply_can_change_the_budgets_after_a_release(karpenter):
+    def apply(nodes):
+        pool = node_pool("applied", disruption={"budgets": [{"nodes": nodes}]})
+        karpenter.plane.kubectl("apply", "--server-side", "--filename=-", input=json.dumps(pool))
+
+    apply("1")
+    assert "kubectl manages the pool" in unmoor(karpenter, "adopt", "applied").stdout
+    released = unmoor(karpenter, "release", "applied")
+    assert released.returncode == 0, released.stderr
+
+    apply("2")
+
+    [budget] = handover.get_budgets(karpenter.plane.get("nodepool", "applied"))
+    assert budget["nodes"] == "2"
+
+
+def test_a_budget_written_without_reasons_limits_expiration(karpenter):
+    """Karpenter 1.16 fills in the reasons, and its CRD has none for expiration."""
+    for name, nodes in (("frozen", "0"), ("open", "1")):
+        disruption = {"consolidateAfter": "Never", "budgets": [{"nodes": nodes}]}
+        pool = node_pool(name, disruption=disruption)
+        pool["spec"]["template"]["spec"]["expireAfter"] = "8h"
+        karpenter.create_pool(pool)
+        karpenter.deploy(deployment(name, pool=name))
+    adopted = unmoor(karpenter, "adopt", "frozen", "open")
+    assert adopted.returncode == 0, adopted.stderr
+
+    plan = json.loads(unmoor(karpenter, "plan", "--wait=7h", "--output=json").stdout)
+
+    [claim] = karpenter.claims("open")
+    expirations = [command for command in plan["commands"] if command["method"] == "expiration"]
+    replaced = [node["name"] for command in expirations for node in command["nodes"]]
+    assert replaced == [claim["status"]["nodeName"]]

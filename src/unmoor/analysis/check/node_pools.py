@@ -84,8 +84,6 @@ def check_budget_gaps(cluster: CheckContext) -> Iterator[Finding]:
         gaps, schedules = {}, list[str]()
         if not errors:
             for reason in budgets.REASONS:
-                if reason == budgets.EXPIRED and pool.origin is not Origin.PROVISIONER:
-                    continue  # A NodePool's budgets cannot list this reason.
                 applying = [budget for budget in parsed if budgets.applies_to(budget, reason)]
                 if applying and (gap := budgets.find_gap(applying, cluster.moment.wall)):
                     gaps[reason] = gap

@@ -37,6 +37,7 @@ from unmoor.sim.invariants.tally import Check
 
 HOUR_S = 3600.0
 POD_EVICTION_DELAY_S = 300.0
+DEFAULT_REASONS = frozenset(("Empty", "Drifted", "Underutilized"))
 HOURLY_SCHEDULE = re.compile(r"(\d+) \* \* \* \*")
 DURATION_MINUTES = re.compile(r"(\d+)m")
 
@@ -205,7 +206,7 @@ class BudgetInvariant(WriteInvariant):
             case "Disruption":
                 self._record_partial_drains(entry)
             case "NodePool":
-                self._record_budgets(name_of(obj), json.dumps(list_budgets(obj)))
+                self._record_budgets(name_of(obj), json.dumps(list_effective_budgets(obj)))
             case "Node" if entry.type == "DELETED":
                 self._leaving_since.pop(uid_of(obj), None)
                 self._record_gone(obj)
@@ -361,6 +362,16 @@ def _budget_node_pool(node: JSON) -> str:
     labels = node["metadata"].get("labels") or {}
     is_initialized = labels.get(names.INITIALIZED) == names.TRUE
     return pool_name(node) if is_initialized else ""
+
+
+def list_effective_budgets(pool: JSON) -> list[JSON]:
+    """Return the pool's budgets, and those that they imply for the expiration of a NodePool."""
+    budgets = list_budgets(pool)
+    if pool["kind"] != "NodePool" or not budgets:
+        return budgets
+    general = [b for b in budgets if DEFAULT_REASONS.issubset(b.get("reasons", DEFAULT_REASONS))]
+    implied: list[JSON] = general or [{"nodes": "10%"}]
+    return [*budgets, *(budget | {"reasons": ["Expired"]} for budget in implied)]
 
 
 def _resolve_node_count(nodes: Any, total: int) -> int:

@@ -9,12 +9,12 @@ from __future__ import annotations
 
 from unmoor.model.core.meta import JSON, Ref
 from unmoor.runtime.trace import StepRecord
+from unmoor.sim.invariants.budgets import list_effective_budgets
 from unmoor.sim.invariants.ground_truth import (
     GroundTruth,
     get_status,
     has_condition,
     is_workload,
-    list_budgets,
     name_of,
     pool_name,
     uid_of,
@@ -84,7 +84,7 @@ class HoldTracker:
             budget["nodes"] in {"0", "0%"}
             and "schedule" not in budget
             and reason in budget.get("reasons", (reason,))
-            for budget in list_budgets(pool)
+            for budget in list_effective_budgets(pool)
         ) or any(
             self._truth.is_leaving(other)
             or (reason != "Unhealthy" and not has_condition(other, "Ready"))

@@ -233,3 +233,33 @@ def test_duration_must_be_whole_hours_and_minutes(length: str) -> None:
     _, [error] = budgets.parse_budgets(provisioner(annotations={names.BUDGETS: text}))
 
     assert error.field.endswith("[0].duration")
+
+
+DEFAULTED = {"reasons": ["Empty", "Drifted", "Underutilized"]}
+"""What the CRD of Karpenter 1.16 adds to a budget without reasons."""
+
+
+@pytest.mark.parametrize(
+    ("entries", "expected"),
+    [
+        ([{"nodes": "0"} | DEFAULTED], 0),
+        ([{"nodes": "30"} | DEFAULTED], 30),
+        ([{"nodes": "30", "reasons": ["Unhealthy", "Underutilized", "Drifted", "Empty"]}], 30),
+        ([{"nodes": "30"} | DEFAULTED, window("0 9 * * *", "8h") | DEFAULTED], 5),
+        ([{"nodes": "30"}, {"nodes": "0", "reasons": ["Drifted"]}], 30),
+        ([{"nodes": "0", "reasons": ["Empty", "Drifted"]}], 10),
+        ([], None),
+    ],
+)
+def test_expiration_uses_budgets_with_all_three_reasons_or_else_ten_percent(entries, expected):
+    assert allowed_nodes(*entries, reason=budgets.EXPIRED) == expected
+
+
+def test_defaulted_reasons_do_not_limit_repair():
+    assert allowed_nodes({"nodes": "0"} | DEFAULTED, reason=budgets.UNHEALTHY) is None
+
+
+def test_a_provisioner_can_leave_expiration_out_of_its_budgets():
+    pool = with_budgets(provisioner(), {"nodes": "0"} | DEFAULTED)
+
+    assert budgets.get_allowed(pool, budgets.EXPIRED, 100, MONDAY).max_nodes is None

@@ -233,7 +233,10 @@ def _active_budgets(pool: JSON, reason: str, now: datetime) -> Iterator[str]:
             earliest = now - timedelta(seconds=parse_seconds(budget["duration"]))
             if next(CronSim(_MACROS.get(schedule, schedule), earliest)) > now:
                 continue
-        if reason in (budget.get("reasons") or [reason]):
+        reasons = set(budget.get("reasons") or [reason])
+        if pool["kind"] == "NodePool" and reasons >= {"Empty", "Drifted", "Underutilized"}:
+            reasons.add("Expired")
+        if reason in reasons:
             yield str(budget["nodes"])
 
 

@@ -4,6 +4,10 @@ A budget is a node count or percentage, optionally limited to some reasons and t
 in UTC. The most restrictive active budget applies. An invalid budget allows no disruptions. A
 Provisioner has its budgets in the annotation ``unmoor.dev/budgets``.
 
+A NodePool's budgets cannot list the reason Expired, and since Karpenter 1.16 its CRD fills in the
+three default reasons. So a budget with all three covers expiration. As in Karpenter, it does not
+cover repair.
+
 Forced disruptions (interruptions, ``kubectl delete node``) ignore budgets but consume them.
 """
 
@@ -18,10 +22,11 @@ from types import MappingProxyType
 
 import msgspec
 from cronsim import CronSim, CronSimError
+from msgspec.structs import replace
 
 from unmoor.model import duration, names
 from unmoor.model.formatting import pluralize
-from unmoor.model.handover import user_budgets
+from unmoor.model.handover import DEFAULT_REASONS, user_budgets
 from unmoor.model.karpenter.api import Origin
 from unmoor.model.karpenter.node_pool import Budget, NodePool
 from unmoor.model.karpenter.unknown_values import BUDGET_REASONS, resolve_reason
@@ -40,6 +45,8 @@ budgets.
 """
 UNHEALTHY = "Unhealthy"
 """The reason of a repair."""
+DEFAULT_EXPIRATION_BUDGET = Budget(nodes="10%", reasons=(EXPIRED,))
+"""It applies to a NodePool that has budgets, none of which covers expiration."""
 MAX_BUDGETS = 50
 MAX_WINDOWS = 1_000
 MAX_PERCENT = 100
@@ -84,7 +91,23 @@ def parse_budgets(node_pool: NodePool) -> tuple[tuple[Budget, ...], tuple[FieldE
         for index, budget in enumerate(parsed)
         for field, value, problem, remedy in _validate_budget(budget, node_pool.origin)
     ]
-    return user_budgets(node_pool.metadata.annotations, parsed), tuple(errors)
+    own = user_budgets(node_pool.metadata.annotations, parsed)
+    if own and node_pool.origin is Origin.NODE_POOL:
+        own = _cover_expiration(own)
+    return own, tuple(errors)
+
+
+def _cover_expiration(budgets: Iterable[Budget]) -> tuple[Budget, ...]:
+    """Add Expired to each budget with all default reasons, or else add the default budget."""
+    extended = tuple(
+        replace(budget, reasons=(*budget.reasons, EXPIRED))
+        if budget.reasons and set(budget.reasons).issuperset(DEFAULT_REASONS)
+        else budget
+        for budget in budgets
+    )
+    if any(applies_to(budget, EXPIRED) for budget in extended):
+        return extended
+    return (*extended, DEFAULT_EXPIRATION_BUDGET)
 
 
 def list_reasons(node_pool: NodePool) -> tuple[str, ...]:
@@ -117,7 +140,8 @@ def get_most_restrictive(
     window = f" during the window {tightest.schedule}" if tightest.schedule else ""
     limit = get_node_limit(tightest, nodes)
     allowed = f"{limit} of {pluralize(nodes, 'node')} at once" if limit else "no disruptions"
-    return AllowedDisruptions(limit, f"disruption budget {tightest.nodes} allows {allowed}{window}")
+    kind = "default expiration" if tightest is DEFAULT_EXPIRATION_BUDGET else "disruption"
+    return AllowedDisruptions(limit, f"{kind} budget {tightest.nodes} allows {allowed}{window}")
 
 
 def get_next_allowed_time(
