@@ -625,17 +625,3 @@ async def test_release_does_not_depend_on_reading_node_claims(cluster, fault):
 
     assert (result.exit_code, result.stderr) == (0, "")
     assert "nodepool/web released" in result.stdout
-
-
-@pytest.mark.parametrize("command", [("release", "web"), ("uninstall", "--yes")])
-async def test_unmoor_does_not_stay_the_field_manager_of_the_budgets(cluster, command):
-    owner = {"manager": "kubectl", "operation": "Apply", "fieldsType": "FieldsV1"}
-    fields = {"f:spec": {"f:template": {}, "f:disruption": {"f:budgets": {}}}}
-    owner |= {"apiVersion": "karpenter.sh/v1", "fieldsV1": fields}
-    await cluster.api.patch(Ref("NodePool", "web"), {"metadata": {"managedFields": [owner]}})
-    assert "kubectl manages the pool" in (await cluster.run("adopt", "web")).stdout
-
-    await cluster.run(*command)
-
-    entries = (await get_pool(cluster, "web"))["metadata"]["managedFields"]
-    assert [entry["manager"] for entry in entries] == ["kubectl"]

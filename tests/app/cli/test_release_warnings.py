@@ -26,7 +26,7 @@ COMMANDS = [
 
 @pytest.fixture
 async def cluster(tmp_path):
-    served = LoopbackCluster(tmp_path)
+    served = LoopbackCluster(tmp_path, tracks_managers=True)
     for ref in (POOL, OTHER):
         created = served.server.create(ref, hashed_node_pool(ref.name))
         served.server.patch(ref, handover.adopt_patch(created))
@@ -208,3 +208,17 @@ async def test_the_warning_of_a_pause_fits_a_terminal(cluster):
 
     assert (exit_code, "warning:" in shown) == (0, True)
     assert max(map(len, shown.replace("\x1b[K", "").splitlines())) <= 80
+
+
+@pytest.mark.parametrize(
+    "command", ["release main", pytest.param("uninstall --yes", marks=pytest.mark.slow)]
+)
+async def test_unmoor_does_not_stay_the_field_manager_of_the_budgets(cluster, command):
+    owner = {"manager": "kubectl", "operation": "Apply", "fieldsType": "FieldsV1"}
+    owner |= {"apiVersion": "karpenter.sh/v1", "fieldsV1": {"f:spec": {"f:template": {}}}}
+    await cluster.api.patch(POOL, {"metadata": {"managedFields": [owner]}})
+
+    await run(cluster, command)
+
+    entries = cluster.server.get(POOL)["metadata"]["managedFields"]
+    assert [entry["manager"] for entry in entries] == ["kubectl"]

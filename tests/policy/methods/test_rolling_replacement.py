@@ -215,7 +215,7 @@ def test_node_annotated_by_other_controller_is_skipped(method: Method) -> None:
 def test_budget_applies_by_reason(method: Method) -> None:
     reason = {Method.EXPIRATION: "Expired", Method.DRIFT: "Drifted"}[method]
     for budget_reason, count in ((reason, 1), ("Empty", 3)):
-        pool = with_budgets(EXPIRING_POOL, {"nodes": "1", "reasons": [budget_reason]})
+        pool = with_budgets(EXPIRING_POOL, {"nodes": "1", "reasons": [budget_reason]}, "100%")
         objects = [due_node(name, method) for name in "abc"]
         assert len(disrupted_nodes(PROPOSE[method](make_context(pool, *objects)))) == count
 
