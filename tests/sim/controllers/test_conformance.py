@@ -158,6 +158,24 @@ async def pdb_status_counts(harness: ConformanceHarness) -> None:
 
 
 @case
+async def min_ready_seconds_delay_availability(harness: ConformanceHarness) -> None:
+    await harness.node(f"{harness.namespace}-a")
+    workloads = {"web": kinds.DEPLOYMENTS, "db": kinds.STATEFUL_SETS}
+
+    async def counts() -> list[tuple[int, int]]:
+        statuses = [await harness.status(resource, name) for name, resource in workloads.items()]
+        return [(s.get("readyReplicas", 0), s.get("availableReplicas", 0)) for s in statuses]
+
+    for name, resource in workloads.items():
+        await harness.create(resource, name, harness.workload(name, 2) | {"minReadySeconds": 3600})
+    await harness.until("ready and available pods", counts, [(2, 0), (1, 0)])
+
+    for name, resource in workloads.items():
+        await harness.patch(resource, name, {"spec": {"minReadySeconds": 2}})
+    await harness.until("ready and available pods", counts, [(2, 2), (2, 2)])
+
+
+@case
 async def pdb_over_owner_without_scale(harness: ConformanceHarness) -> None:
     """The sync fails, even if the pod has finished, until minAvailable is an integer."""
     await harness.node(f"{harness.namespace}-a")

@@ -57,6 +57,7 @@ class WorkloadSpec(Struct):
     replicas: int | None = None
     selector: LabelSelector | None = None
     template: ReplicaTemplate | None = None
+    min_ready_seconds: int = 0
 
     @property
     def desired(self) -> int:
@@ -111,7 +112,6 @@ class DeploymentSpec(WorkloadSpec):
 
     template: PodTemplate | None = None
     strategy: DeploymentStrategy = DeploymentStrategy()
-    min_ready_seconds: int = 0
     paused: bool = False
 
     @property
@@ -170,7 +170,6 @@ class StatefulSetSpec(WorkloadSpec):
     update_strategy: UpdateStrategy = UpdateStrategy()
     ordinals: Ordinals = Ordinals()
     pod_management_policy: str = "OrderedReady"
-    min_ready_seconds: int = 0
 
     @property
     def max_unavailable(self) -> int:

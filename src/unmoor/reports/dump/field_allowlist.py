@@ -60,10 +60,10 @@ _REPLAY_FIELDS: dict[str, dict[str, Any]] = {
     "PodSpec": {"preemptionPolicy": Any},
     "ConditionState": {"lastTransitionTime": Any},
     "ReplicaTemplate": {"metadata": TemplateMeta},
-    "WorkloadSpec": dict.fromkeys(("strategy", "minReadySeconds"), Any),
+    "WorkloadSpec": {"strategy": Any},
     "StatefulSetSpec": {
         "volumeClaimTemplates": PersistentVolumeClaim,
-        **dict.fromkeys(("serviceName", "minReadySeconds"), Any),
+        "serviceName": Any,
     },
     "AllocatedDevice": {"request": Any},
     "JobSpec": {"selector": Any, "suspend": Any},

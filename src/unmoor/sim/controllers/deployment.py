@@ -3,7 +3,7 @@
 Pod names are never reused. A new template gets a new ReplicaSet, which grows within ``maxSurge``
 while the old ones shrink within ``maxUnavailable``, unready pods first. Each sync takes one step.
 
-It does not simulate minReadySeconds, progress deadlines and proportional scaling.
+It does not simulate progress deadlines and proportional scaling.
 """
 
 from __future__ import annotations
@@ -27,8 +27,10 @@ from unmoor.sim.controllers.pod_control import (
     AdoptingController,
     WorkloadController,
     controller_reference,
+    find_next_available_at,
     get_failure_patch,
     hash_template,
+    is_available,
     selects,
     with_labels,
 )
@@ -176,7 +178,7 @@ class ReplicaSetController(AdoptingController):
             for pod in self._sort_for_deletion(owner, pods)[: len(pods) - desired]:
                 await self.ctx.delete(pod)
         await self._update_status(owner, None, moment)
-        return None
+        return find_next_available_at(pods, owner.spec.min_ready_seconds, moment)
 
     def _sort_for_deletion(self, owner: ReplicaSet, pods: list[Pod]) -> list[Pod]:
         parent = owner.metadata.controller
@@ -198,11 +200,12 @@ class ReplicaSetController(AdoptingController):
     ) -> None:
         pods = self.active_pods(owner)
         ready = sum(pod.is_ready for pod in pods)
+        available = sum(is_available(pod, owner.spec.min_ready_seconds, moment) for pod in pods)
         status: JSON = {
             "replicas": len(pods),
             "fullyLabeledReplicas": len(pods),
             "readyReplicas": ready,
-            "availableReplicas": ready,
+            "availableReplicas": available,
             "terminatingReplicas": self.count_terminating(owner),
             "observedGeneration": owner.metadata.generation,
         }
@@ -277,9 +280,12 @@ class DeploymentController(WorkloadController):
         size = new_replica_set_size(
             desired, limits, current_size, [_replica_set_state(rs) for rs in old_sets]
         )
+        min_ready_s = owner.spec.min_ready_seconds
         if current is None:
             body = _build_replica_set(owner, name, template_hash, spec)
             body["spec"]["replicas"] = size
+            if min_ready_s:
+                body["spec"]["minReadySeconds"] = min_ready_s
             body["metadata"]["annotations"] = _replica_set_annotations(owner, limits, newest + 1)
             await self.ctx.create(REPLICA_SETS.ref(name, owner.namespace), body)
             return name
@@ -291,6 +297,8 @@ class DeploymentController(WorkloadController):
         if current_size != size or rs_annotations.items() - current.metadata.annotations.items():
             body = {"metadata": {"annotations": rs_annotations}, "spec": {"replicas": size}}
             await self.ctx.patch(current, body)
+        elif current.spec.min_ready_seconds != min_ready_s:
+            await self.ctx.patch(current, {"spec": {"minReadySeconds": min_ready_s or None}})
         else:
             await self._scale_down_old(desired, limits, current, old_sets)
             await self._trim_history(old_sets, spec.get("revisionHistoryLimit", DEFAULT_HISTORY))
@@ -335,13 +343,14 @@ class DeploymentController(WorkloadController):
     ) -> None:
         sets = self._replica_sets(owner)
         ready = sum(rs.status.ready_replicas for rs in sets)
+        available = sum(rs.status.available_replicas for rs in sets)
         updated = sum(rs.status.replicas for rs in sets if rs.name == name)
         status = {
             "replicas": sum(rs.status.replicas for rs in sets),
             "updatedReplicas": updated,
             "readyReplicas": ready,
-            "availableReplicas": ready,
-            "unavailableReplicas": max(owner.spec.desired - ready, 0),
+            "availableReplicas": available,
+            "unavailableReplicas": max(owner.spec.desired - available, 0),
             "observedGeneration": owner.metadata.generation,
             "terminatingReplicas": sum(self.count_terminating(rs) for rs in sets),
             "conditions": self._conditions(owner, spec, name, sets, moment),
@@ -356,13 +365,13 @@ class DeploymentController(WorkloadController):
         self, owner: Deployment, spec: JSON, name: str, sets: list[ReplicaSet], moment: Moment
     ) -> list[JSON]:
         desired = owner.spec.desired
-        ready = sum(rs.status.ready_replicas for rs in sets)
+        count = sum(rs.status.available_replicas for rs in sets)
         available = ("Available", "True", "MinimumReplicasAvailable")
         verb = "has"
-        if ready < desired - resolve_bounds(spec.get("strategy") or {}, desired).unavailable:
+        if count < desired - resolve_bounds(spec.get("strategy") or {}, desired).unavailable:
             available, verb = ("Available", "False", "MinimumReplicasUnavailable"), "does not have"
         newest = [rs.status for rs in sets if rs.name == name]
-        is_done = [rs.ready_replicas for rs in newest] == [desired] and ready == desired
+        is_done = [rs.available_replicas for rs in newest] == [desired] and count == desired
         progress_text = "has successfully progressed." if is_done else "is progressing."
         reason = "NewReplicaSetAvailable" if is_done else "ReplicaSetUpdated"
         progress = ("Progressing", "True", reason, f'ReplicaSet "{name}" {progress_text}')
@@ -429,7 +438,7 @@ def _replica_set_state(rs: ReplicaSet) -> ReplicaSetState:
     the status can be stale.
     """
     size = rs.spec.desired
-    return ReplicaSetState(rs.name, size, min(size, rs.status.ready_replicas))
+    return ReplicaSetState(rs.name, size, min(size, rs.status.available_replicas))
 
 
 def _replica_set_annotations(

@@ -145,6 +145,22 @@ class AdoptingController(WorkloadController):
         await self.ctx.patch(pod, body, precondition="this version")
 
 
+def is_available(pod: Pod, min_ready_s: int, moment: Moment) -> bool:
+    """Return whether the pod has been ready for ``minReadySeconds``, and is not terminating."""
+    is_new = moment.is_recent(pod.ready_changed_at, min_ready_s)
+    return pod.is_ready and not pod.is_deleting and not is_new
+
+
+def find_next_available_at(pods: Iterable[Pod], min_ready_s: int, moment: Moment) -> float | None:
+    """Return when the next ready pod becomes available, which no event announces."""
+    waits_s = [
+        min_ready_s - moment.since_s(pod.ready_changed_at)
+        for pod in pods
+        if pod.is_ready and moment.is_recent(pod.ready_changed_at, min_ready_s)
+    ]
+    return moment.after(min(waits_s)) if waits_s else None
+
+
 def get_failure_patch(owner: ReplicaSet, error: ApiError | None, moment: Moment) -> JSON:
     """Return the status fields that set or clear ReplicaFailure after an attempt to create pods.
 

@@ -1,9 +1,10 @@
 """The StatefulSet controller.
 
 A pod is recreated under the same name once the old one is gone, so a pod stuck on a dead node
-blocks its replacement. With OrderedReady, each ordinal waits for the previous one to be ready.
-After a template change, pods are replaced one at a time from the highest ordinal. Missing claims
-are created from the claim templates before the pod.
+blocks its replacement. With OrderedReady, each ordinal waits for the previous one to be available.
+After a template change, pods are replaced from the highest ordinal and within ``maxUnavailable``,
+as with the feature gate MaxUnavailableStatefulSet. Missing claims are created from the claim
+templates before the pod.
 
 It does not simulate the claim retention policy. A deleted claim is only recreated with the next
 pod.
@@ -24,7 +25,12 @@ from unmoor.sim.controllers.controller_revision import (
     RevisionHistory,
     RevisionStatus,
 )
-from unmoor.sim.controllers.pod_control import WorkloadController, with_labels
+from unmoor.sim.controllers.pod_control import (
+    WorkloadController,
+    find_next_available_at,
+    is_available,
+    with_labels,
+)
 
 POD_NAME = "statefulset.kubernetes.io/pod-name"
 POD_INDEX = "apps.kubernetes.io/pod-index"
@@ -41,7 +47,6 @@ class StatefulSetController(WorkloadController):
         self._revisions = RevisionHistory(ctx, STATEFUL_SETS)
 
     async def sync(self, key: Key, moment: Moment) -> float | None:
-        del moment
         owner = self.store.get(STATEFUL_SETS, key[1], key[0])
         if owner is None or owner.is_deleting:
             return None
@@ -56,28 +61,27 @@ class StatefulSetController(WorkloadController):
                 spec["template"], {REVISION_HASH_LABEL: revision.update_revision}
             ),
         }
-        is_complete = await self._ensure_pods(owner, labelled_spec, desired, is_ordered=is_ordered)
-        if is_complete and not await self._scale_down(owner, pods_by_name, desired):
-            await self._rolling_update(
-                spec, [pods_by_name[f"{owner.name}-{i}"] for i in range(desired)], revision
-            )
-        await self._update_status(owner, desired, revision)
-        return None
+        is_complete = await self._ensure_pods(owner, labelled_spec, moment, is_ordered=is_ordered)
+        is_shrinking = is_complete and await self._scale_down(owner, pods_by_name, desired)
+        if not is_shrinking and (is_complete or not is_ordered):
+            await self._rolling_update(owner, revision, moment)
+        await self._update_status(owner, revision, moment)
+        return find_next_available_at(pods_by_name.values(), owner.spec.min_ready_seconds, moment)
 
     async def _ensure_pods(
-        self, owner: StatefulSet, spec: JSON, desired: int, *, is_ordered: bool
+        self, owner: StatefulSet, spec: JSON, moment: Moment, *, is_ordered: bool
     ) -> bool:
-        """Create missing pods; return True if every ordinal has a ready pod."""
+        """Create missing pods; return True if every ordinal has an available pod."""
         pods_by_name = {pod.name: pod for pod in self.store.pods_owned_by(owner.uid)}
         is_complete = True
-        for ordinal in range(desired):
+        for ordinal in range(owner.spec.desired):
             name = f"{owner.name}-{ordinal}"
             pod = pods_by_name.get(name)
             if pod is None:
                 await self._create_ordinal(owner, name, ordinal, spec)
             elif pod.is_terminal and not pod.is_deleting:
                 await self.ctx.delete(pod)
-            elif pod.is_ready and not pod.is_deleting:
+            elif is_available(pod, owner.spec.min_ready_seconds, moment):
                 continue
             is_complete = False
             if is_ordered:
@@ -125,27 +129,35 @@ class StatefulSetController(WorkloadController):
             await self.ctx.delete(surplus[-1])
         return bool(surplus)
 
-    async def _rolling_update(self, spec: JSON, pods: list[Pod], revision: RevisionStatus) -> None:
-        """Delete the highest outdated pod. Called only when all pods are ready."""
-        strategy = spec.get("updateStrategy") or {}
-        partition = (strategy.get("rollingUpdate") or {}).get("partition", 0)
-        outdated = [pod for pod in pods[partition:] if revision.is_outdated(pod)]
-        if outdated and strategy.get("type") != "OnDelete":
-            await self.ctx.delete(outdated[-1])
+    async def _rolling_update(
+        self, owner: StatefulSet, revision: RevisionStatus, moment: Moment
+    ) -> None:
+        """Delete the highest outdated pods, as far as ``maxUnavailable`` allows."""
+        spec = owner.spec
+        if spec.update_strategy.type == "OnDelete":
+            return
+        pods = [pod for pod in self.active_pods(owner) if _ordinal(pod) < spec.desired]
+        available = sum(is_available(pod, spec.min_ready_seconds, moment) for pod in pods)
+        allowed = max(spec.max_unavailable, 1) - (spec.desired - available)
+        partition = spec.update_strategy.rolling_update.partition
+        outdated = [pod for pod in pods if revision.is_outdated(pod) and _ordinal(pod) >= partition]
+        for pod in sorted(outdated, key=_ordinal, reverse=True)[: max(allowed, 0)]:
+            await self.ctx.delete(pod)
 
     async def _update_status(
-        self, owner: StatefulSet, desired: int, revision: RevisionStatus
+        self, owner: StatefulSet, revision: RevisionStatus, moment: Moment
     ) -> None:
         pods = self.active_pods(owner)
+        available = sum(is_available(pod, owner.spec.min_ready_seconds, moment) for pod in pods)
         ready = sum(pod.is_ready for pod in pods)
         updated = sum(not revision.is_outdated(pod) for pod in pods)
         current = owner.status.current_revision
-        if not current or updated == len(pods) == desired:
+        if not current or updated == len(pods) == owner.spec.desired:
             current = revision.update_revision
         status = {
             "replicas": len(pods),
             "readyReplicas": ready,
-            "availableReplicas": ready,
+            "availableReplicas": available,
             "currentReplicas": updated
             if current == revision.update_revision
             else len(pods) - updated,
