@@ -283,7 +283,7 @@ class Karpenter:
         return "\n".join(parts)
 
 
-def build_plane(directory, *, has_node_lifecycle: bool) -> ControlPlane:
+def build_plane(directory, *, has_node_lifecycle=False, feature_gates=()) -> ControlPlane:
     """Leave out the controllers that act on an outdated state of a new node.
 
     A kwok node runs pods a second after its creation, which kube-controller-manager's caches may
@@ -295,18 +295,22 @@ def build_plane(directory, *, has_node_lifecycle: bool) -> ControlPlane:
         controllers += ",-node-lifecycle-controller"
         # Nothing would remove the not-ready taint that this plugin gives to each new node.
         apiserver_args = ("--disable-admission-plugins=TaintNodesByCondition",)
-    return audited_plane(directory, apiserver_args=apiserver_args, manager_args=[controllers])
+    gates = [f"--feature-gates={gate}=true" for gate in feature_gates]
+    return audited_plane(
+        directory, apiserver_args=[*apiserver_args, *gates], manager_args=[controllers, *gates]
+    )
 
 
 @contextmanager
 def karpenter_cluster(
-    directory, *, args=(), type_names=TYPES, speed=10, has_node_lifecycle=False, database=None
+    directory, *, args=(), type_names=TYPES, speed=10, database=None, **plane_options
 ) -> Iterator[Karpenter]:
     """Run a control plane, hollow kubelets and Karpenter.
 
     ``args`` are flags for Karpenter, and ``database`` is the data of an earlier cluster's etcd.
+    ``plane_options`` are those of ``build_plane``.
     """
-    plane = build_plane(directory, has_node_lifecycle=has_node_lifecycle)
+    plane = build_plane(directory, **plane_options)
     karpenter = Karpenter(plane, args)
     if database:
         shutil.copytree(database, directory / "etcd")
