@@ -113,5 +113,5 @@ def test_a_budget_written_without_reasons_limits_expiration(karpenter):
 
     [claim] = karpenter.claims("open")
     expirations = [command for command in plan["commands"] if command["method"] == "expiration"]
-    replaced = [node["name"] for command in expirations for node in command["nodes"]]
+    replaced = [node for command in expirations for node in command["nodes"]]
     assert replaced == [claim["status"]["nodeName"]]
