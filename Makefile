@@ -20,7 +20,7 @@ SHUTDOWN_SEEDS ?= 1-4
 SHUTDOWN_WIDE ?= 1-60
 SEED ?= 1
 # A stage with a + runs in the background, on the CPU time that the later ones leave unused.
-SOAK ?= install system-packages controlplane chart-tools +swarm-fresh +swarm-shutdowns soak-e2e random-clusters-fresh e2e-karpenter-1.15 e2e-kubernetes-1.37 e2e-provider e2e-nodes e2e-apps tutorial soak-slow thorough
+SOAK ?= install system-packages controlplane chart-tools +swarm-fresh +swarm-shutdowns soak-e2e random-clusters-fresh promise-real e2e-karpenter-1.15 e2e-kubernetes-1.37 e2e-provider e2e-nodes e2e-apps tutorial soak-slow thorough
 
 # Write bytecode files; otherwise every worker and subprocess compiles its modules again.
 PYTEST := PYTHONDONTWRITEBYTECODE= $(BIN)/pytest
@@ -135,6 +135,10 @@ screenshots: $(STAMP) ## Retake the screenshots of a plan (needs chromium)
 quiz: $(STAMP) ## Check the reports on five prepared clusters against known answers
 	@$(PY) -m tests.analysis.quiz
 
+.PHONY: promise
+promise: $(STAMP) ## Compare drains with each workload's rolling update, on the simulator (SEED=1, CASE=N)
+	@$(PY) -m tests.promise --seed $(SEED) $(if $(CASE),--case $(CASE))
+
 .PHONY: bench
 bench: $(STAMP) ## Run the benchmarks, or some (BENCH="speed day")
 	@$(PY) -m tests.bench $(BENCH)
@@ -207,6 +211,11 @@ random-clusters: $(STAMP) controlplane chart-tools ## Compare unmoor and the mod
 random-clusters-fresh: $(STAMP) ## The same on 24 seeds derived from the commit hash (COMMIT=TEXT picks others)
 	@seeds=$$($(PY) hack/ci/fresh_seeds.py --count 24 "$(COMMIT)") && \
 		$(MAKE) --no-print-directory random-clusters SEEDS=$$seeds
+
+.PHONY: promise-real
+promise-real: $(STAMP) controlplane chart-tools ## Run 30 cases of `make promise` beside real Karpenter, derived from the commit hash (COMMIT=TEXT, CASE=N)
+	@seeds=$$($(PY) hack/ci/fresh_seeds.py --count 1 "$(COMMIT)") && \
+		$(PY) -m tests.promise --real --seed $${seeds%-*} $(if $(CASE),--case $(CASE))
 
 # For users other than root, the next three targets build nothing and say why they are skipped.
 IS_ROOT := $(filter 0,$(shell id -u))

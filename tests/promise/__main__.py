@@ -1,0 +1,72 @@
+"""Checks that unmoor's drains are as gentle as each workload's own rolling update.
+
+Each generated workload runs under `rollout restart`, under Karpenter and under unmoor.
+The exit code is 1 if a case fails.
+"""
+
+import argparse
+import json
+import sys
+
+from tests.promise import real, simulated
+from tests.promise.cases import generate
+from tests.promise.report import Report
+from unmoor.app.observability.logging import configure_logging
+
+PROGRAM = ".venv/bin/python -m tests.promise"
+
+
+def build_parser():
+    parser = argparse.ArgumentParser(
+        prog=PROGRAM,
+        description=__doc__,
+        epilog=f"example:\n  {PROGRAM} --seed 2 --case 17 -o json",
+        formatter_class=argparse.RawDescriptionHelpFormatter,
+    )
+    parser.add_argument("--seed", type=int, default=1, help="selects the cases (default: 1)")
+    parser.add_argument("--case", type=int, nargs="+", metavar="N", help="run only these cases")
+    parser.add_argument(
+        "--real",
+        action="store_true",
+        help=f"run {real.CASE_COUNT} cases beside real Karpenter (see make promise-real)",
+    )
+    parser.add_argument(
+        "-o",
+        "--output",
+        choices=("table", "json"),
+        default="table",
+        help="json prints every measurement, and sends the table to stderr",
+    )
+    return parser
+
+
+def main(argv=None):
+    parser = build_parser()
+    args = parser.parse_args(argv)
+    command = f"{PROGRAM} --seed {args.seed}"
+    if args.real:
+        generated = real.generate_cases(args.seed)
+        place = "a real control plane, beside real Karpenter"
+        command += " --real"
+    else:
+        generated = generate(args.seed)
+        place = "the simulator, where Kubernetes and Karpenter are models"
+    cases = dict(enumerate(generated, start=1))
+    if unknown := [number for number in args.case or () if number not in cases]:
+        parser.error(f"seed {args.seed} has no case {unknown[0]}: use 1 to {len(cases)}")
+    cases = {number: cases[number] for number in args.case or cases}
+
+    report = Report(len(cases), command, sys.stderr if args.output == "json" else sys.stdout)
+    report.print(f"Seed {args.seed} runs on {place}.")
+    form = real if args.real else simulated
+    form.run_cases(cases, report)
+    report.end()
+    if args.output == "json":
+        summary = {"seed": args.seed, "real": args.real, "failed": report.failed}
+        print(json.dumps(summary | {"cases": report.results}, indent=2))
+    return 1 if report.failed else 0
+
+
+if __name__ == "__main__":
+    configure_logging(level="error", log_format="text")
+    sys.exit(main())

@@ -1,0 +1,117 @@
+"""Compares unmoor's run with the workload's own rolling update, and with Karpenter's run.
+
+Each exemption is a row of the tables in docs/disruption/workloads.md. The other rows need a broken
+pod, an unhealthy node or a setting, which no case has.
+"""
+
+from dataclasses import dataclass, field
+from typing import NamedTuple
+
+from tests.promise.observer import Measurement
+
+MAX_EVICTIONS = 4
+DEADLINE_MARGIN_S = 10
+TIMESTAMP_ERROR_S = 2
+"""The API truncates the start of a drain to seconds, and the observer learns of it later."""
+
+
+class Runs(NamedTuple):
+    restart: Measurement
+    karpenter: Measurement
+    unmoor: Measurement
+
+
+@dataclass
+class Verdict:
+    faults: list[str] = field(default_factory=list)
+    exemptions: list[str] = field(default_factory=list)
+    """Those that the case needed."""
+
+
+def judge(case, runs):
+    faults = []
+    exemptions = set()
+    required = runs.restart.fewest_available
+    if case.replicas > 1:
+        required = max(required, 1)
+    unexcused = []
+    for loss in runs.unmoor.losses:
+        if loss.available >= required:
+            continue
+        if exemption := _excuse_loss(case, runs, loss):
+            exemptions.add(exemption)
+        else:
+            unexcused.append(loss)
+    if unexcused:
+        worst = min(unexcused, key=lambda loss: loss.available)
+        faults.append(
+            f"{worst.available} pods were available instead of {required} after "
+            f"{worst.after_s:.0f} s, {worst.drained_for_s:.0f} s into the drain of {worst.node}"
+        )
+    if not runs.unmoor.has_finished:
+        if exemption := _excuse_kept_node(case, runs):
+            exemptions.add(exemption)
+        else:
+            faults.append(f"an old node was still in use after {runs.unmoor.duration_s:.0f} s")
+    if runs.unmoor.most_evictions > MAX_EVICTIONS:
+        faults.append(f"a pod was evicted {runs.unmoor.most_evictions} times")
+    if not runs.restart.has_finished and not _may_block_own_update(case):
+        faults.append("the rolling update did not finish, so there is nothing to compare with")
+    return Verdict(faults, sorted(exemptions))
+
+
+def _excuse_loss(case, runs, loss):
+    if _is_allowed_by_pdb(case, runs, loss):
+        return "PDB of a StatefulSet"
+    is_spread_in_the_way = case.placement == "zone-spread" and loss.had_unschedulable_pod
+    cannot_surge = is_spread_in_the_way or _cannot_surge(case, runs)
+    if cannot_surge and loss.available == case.replicas - 1:
+        return "cannot surge"
+    if case.must_share_a_node:
+        return "shared volume"
+    if _is_deadline_near(case, loss):
+        return "deadline"
+    is_returning = case.tolerates != "none" and loss.has_returned_pod
+    if is_returning and loss.ready >= runs.karpenter.fewest_ready:
+        return "returning pods"
+    return ""
+
+
+def _excuse_kept_node(case, runs):
+    surges = runs.restart.fewest_available == case.replicas and not _cannot_surge(case, runs)
+    is_blocked = runs.unmoor.pdb_desired_healthy >= case.replicas and not surges
+    is_overdue = case.node_grace_s is not None and case.node_grace_s < runs.unmoor.duration_s
+    if is_blocked and not (is_overdue and runs.karpenter.has_finished):
+        return "PDB allows no eviction"
+    if case.method != "consolidation":
+        return ""
+    if not runs.karpenter.has_finished and not runs.unmoor.most_evictions:
+        return "neither consolidates"
+    if case.must_share_a_node:
+        return "shared volume"
+    return ""
+
+
+def _is_allowed_by_pdb(case, runs, loss):
+    if case.is_deployment or case.pdb not in {"max-1", "max-50%", "min-50%"}:
+        return False
+    majority = case.replicas // 2 + 1 if case.replicas >= 3 else 1
+    return loss.available >= max(runs.unmoor.pdb_desired_healthy, majority)
+
+
+def _cannot_surge(case, runs):
+    """An anti-affinity counts only if it also stopped the rolling update."""
+    is_blocked = not runs.restart.has_finished
+    return is_blocked or case.volume == "ReadWriteOnce" or case.tolerates != "none"
+
+
+def _may_block_own_update(case):
+    is_exclusive = case.placement == "one-per-zone" or case.volume == "ReadWriteOnce"
+    return case.is_deployment and is_exclusive
+
+
+def _is_deadline_near(case, loss):
+    if case.node_grace_s is None:
+        return False
+    claimed_s = min(case.pod_grace_s, case.node_grace_s / 2) + DEADLINE_MARGIN_S
+    return loss.drained_for_s + TIMESTAMP_ERROR_S >= case.node_grace_s - claimed_s

@@ -1,0 +1,68 @@
+"""Performs all runs at once on one real control plane, beside real Karpenter."""
+
+import asyncio
+import shutil
+import tempfile
+from pathlib import Path
+
+from tests.promise import manifests
+from tests.promise.cases import generate, is_feasible
+from tests.promise.judge import Runs
+from tests.promise.observer import Observer
+from tests.promise.runs import Cluster, Run, SetupError, in_background
+from tests.support.e2e.beside import run_beside
+from tests.support.e2e.karpenter import NODE_CLASS, karpenter_cluster
+from unmoor.app.connect import connect
+from unmoor.runtime.clock import SystemClock
+
+CASE_COUNT = 30
+LIFETIME_S = 720
+MAX_EXPIRING_REPLICAS = 2
+"""unmoor has only the last quarter of so short a lifetime, which is too little to move more."""
+PATIENCE_S = 420
+START_INTERVAL_S = 3
+SETTINGS = {"unmoor.driftBakeTime": "10s"}
+FEATURE_GATES = ("MaxUnavailableStatefulSet",)
+
+
+def generate_cases(seed):
+    return generate(seed, can_run)[:CASE_COUNT]
+
+
+def can_run(values):
+    is_large = values.get("replicas", 1) > MAX_EXPIRING_REPLICAS
+    if is_large and values.get("method") == "expiration":
+        return False
+    return values.get("mode") != "standalone" and is_feasible(values)
+
+
+def run_cases(cases, report):
+    directory = Path(tempfile.mkdtemp(prefix="unmoor-promise-"))
+    report.print(f"The logs are in {directory}, which is kept after a failure.")
+    cluster = karpenter_cluster(directory, type_names=manifests.TYPES, feature_gates=FEATURE_GATES)
+    with cluster as karpenter, run_beside(karpenter) as beside:
+        beside.configure(SETTINGS, is_fast=False)
+        asyncio.run(_run_all(karpenter.plane.kubeconfig, cases, report))
+    if not report.failed:
+        shutil.rmtree(directory)
+
+
+async def _run_all(kubeconfig, cases, report):
+    clock = SystemClock()
+    async with connect(str(kubeconfig), "", clock) as api:
+        observer = Observer(api, clock)
+        cluster = Cluster(api, clock, observer, NODE_CLASS, LIFETIME_S, PATIENCE_S)
+        async with in_background(observer.run()), asyncio.TaskGroup() as tasks:
+            for number, case in cases.items():
+                tasks.create_task(_run_case(cluster, number, case, report))
+                await clock.sleep(START_INTERVAL_S)
+
+
+async def _run_case(cluster, number, case, report):
+    runs = [Run(cluster, case, actor, f"case-{number}-{actor}") for actor in Runs._fields]
+    try:
+        measurements = await asyncio.gather(*(run.perform() for run in runs))
+    except (SetupError, ExceptionGroup) as error:
+        report.add_error(number, case, error)
+    else:
+        report.add(number, case, Runs(*measurements))

@@ -1,0 +1,201 @@
+"""The three runs of a case. They use only the API, so both forms share them."""
+
+import asyncio
+from contextlib import asynccontextmanager
+from dataclasses import dataclass, field
+
+from tests.promise import manifests
+from tests.promise.observer import Observer, measure
+from tests.support.e2e.karpenter import conditions
+from unmoor.app.drain.runner import DrainPorts, NodeDrainer
+from unmoor.model import handover, kinds, names
+from unmoor.model.config.timing import Timing
+from unmoor.runtime.ports import Api, Clock
+from unmoor.runtime.recorder import EventRecorder
+
+POLL_S = 2.0
+TIMEOUT_S = 3600
+REFERENCE_PATIENCE_S = 240
+"""A rolling update or Karpenter is stuck if no pod has changed for this long."""
+KARPENTER_LIFETIME_S = 420
+"""Karpenter does nothing before a node expires, so this only has to outlast the setup."""
+
+
+class SetupError(Exception):
+    """The workload did not reach the state in which a run starts."""
+
+
+@dataclass
+class Cluster:
+    api: Api
+    clock: Clock
+    observer: Observer
+    node_class: dict
+    lifetime_s: int
+    """The expireAfter of the nodes that expire under unmoor."""
+    patience_s: int
+    """unmoor is stuck if no pod has changed for this long."""
+    claim_annotations: dict = field(default_factory=dict)
+
+
+@asynccontextmanager
+async def in_background(coroutine):
+    """Run the coroutine until the block ends. Its failure ends the block too."""
+    async with asyncio.TaskGroup() as tasks:
+        task = tasks.create_task(coroutine)
+        yield task
+        task.cancel()
+
+
+class Run:
+    """One workload in a NodePool of its own. ``actor`` is a field of ``judge.Runs``."""
+
+    def __init__(self, cluster, case, actor, name):
+        self.cluster = cluster
+        self.api = cluster.api
+        self.case = case
+        self.actor = actor
+        self.name = name
+        self.now = cluster.observer.now
+        self.history = cluster.observer.histories[name]
+        self.pool = kinds.NODE_POOLS.ref(name)
+        self.workload = manifests.get_workload_kind(case).ref(name, manifests.NAMESPACE)
+        self.expires_at = 0.0
+
+    async def perform(self):
+        if not await self._attempt(self._set_up(), self.cluster.patience_s):
+            raise SetupError(f"the pods of {self.name} did not become available")
+        desired_healthy = await self._read_desired_healthy()
+        started_at = self.now()
+        patience_s = self.cluster.patience_s if self.actor == "unmoor" else REFERENCE_PATIENCE_S
+        has_finished = await self._attempt(self._move_pods(), patience_s)
+        drains = self.cluster.observer.drain_started_at
+        result = measure(self.case, self.history.changes, started_at, drains)
+        result.has_finished = has_finished
+        result.duration_s = self.now() - started_at
+        result.pdb_desired_healthy = desired_healthy
+        return result
+
+    async def _attempt(self, coroutine, patience_s):
+        """Return the coroutine's result, or False if it is stuck or never ends."""
+        begins_at = max(self.now(), self.expires_at)
+
+        def is_hopeless():
+            idle_s = self.now() - max(begins_at, self.history.pod_changed_at)
+            return idle_s > patience_s or self.now() > begins_at + TIMEOUT_S
+
+        async with in_background(coroutine) as task:
+            await self._until(lambda: task.done() or is_hopeless())
+            return task.done() and task.result()
+
+    async def _until(self, condition):
+        while not condition():
+            await self.cluster.clock.sleep(POLL_S)
+
+    async def _read_when(self, ref, condition):
+        while not condition(body := await self.api.get(ref)):
+            await self.cluster.clock.sleep(POLL_S)
+        return body
+
+    def _is_available(self):
+        return self.history.count_available(self.case, self.now()) >= self.case.replicas
+
+    async def _set_up(self):
+        await self.api.create(*manifests.build_pool(self.case, self.name, self.cluster.node_class))
+        pool = await self._read_when(self.pool, manifests.get_hashes)
+        await self._launch_nodes(pool)
+        for manifest in manifests.build_application(self.case, self.name):
+            await self.api.create(*manifest)
+        await self._until(self._is_available)
+        await self._read_when(
+            self.workload,
+            lambda body: body["status"].get("availableReplicas") == self.case.replicas,
+        )
+        return True
+
+    async def _launch_nodes(self, pool):
+        """Only these nodes expire, so their replacements stay and nothing drifts."""
+        expire_after = "Never"
+        if self.case.method == "expiration" and self.actor != "restart":
+            lifetime_s = self.cluster.lifetime_s if self.actor == "unmoor" else KARPENTER_LIFETIME_S
+            self.expires_at = self.now() + lifetime_s
+            expire_after = f"{lifetime_s}s"
+        refs = []
+        for index, zone in enumerate(manifests.list_node_zones(self.case)):
+            ref = kinds.NODE_CLAIMS.ref(f"{self.name}-{index}")
+            claim = manifests.build_node_claim(ref.name, pool, zone, expire_after)
+            claim["metadata"]["annotations"] |= self.cluster.claim_annotations
+            await self.api.create(ref, claim)
+            refs.append(ref)
+        for ref in refs:
+            await self._read_when(ref, lambda body: conditions(body).get("Initialized") == "True")
+
+    async def _read_desired_healthy(self):
+        if self.case.pdb == "none":
+            return 0
+        pdb = await self.api.get(kinds.PDBS.ref(self.name, manifests.NAMESPACE))
+        return pdb["status"]["desiredHealthy"]
+
+    async def _move_pods(self):
+        nodes = sorted({pod["spec"]["nodeName"] for pod in self.history.list_ready()})
+        if self.actor == "unmoor":
+            await self._adopt()
+        if self.actor == "restart":
+            await self._restart()
+        elif self.case.method == "drain":
+            for node in nodes:
+                if not await self._drain(node):
+                    return False
+        else:
+            await self._disrupt(nodes)
+            await self._until(lambda: self.history.nodes.keys().isdisjoint(nodes))
+        await self._until(self._is_available)
+        return True
+
+    async def _adopt(self):
+        patch = handover.adopt_patch(await self.api.get(self.pool))
+        if self.case.mode == "standalone":
+            patch = {"metadata": {"annotations": handover.get_mark_changes({}, surge=True)}}
+        await self.api.patch(self.pool, patch)
+
+    async def _restart(self):
+        """Send the patch of ``kubectl rollout restart``, and wait until the old pods are gone."""
+
+        def get_uids():
+            return {pod["metadata"]["uid"] for pod in self.history.pods.values()}
+
+        old = get_uids()
+        now = self.cluster.clock.now().wall.isoformat()
+        template = {"metadata": {"annotations": {"kubectl.kubernetes.io/restartedAt": now}}}
+        await self.api.patch(self.workload, {"spec": {"template": template}})
+        await self._until(lambda: old.isdisjoint(get_uids()))
+
+    async def _disrupt(self, nodes):
+        """Karpenter has no ``replace``. Its drift also launches first and obeys the budget."""
+        match self.case.method:
+            case "replace" if self.actor == "unmoor":
+                request = {"metadata": {"annotations": {names.REPLACE: names.TRUE}}}
+                for node in nodes:
+                    await self.api.patch(kinds.NODES.ref(node), request)
+            case "drift" | "replace":
+                template = {"metadata": {"labels": {"image": "new"}}}
+                await self.api.patch(self.pool, {"spec": {"template": template}})
+            case "consolidation":
+                template = {"spec": {"requirements": manifests.build_requirements(manifests.TYPES)}}
+                spec = {"template": template, "disruption": {"consolidateAfter": "0s"}}
+                await self.api.patch(self.pool, {"spec": spec})
+
+    async def _drain(self, node):
+        """Run ``unmoor drain --surge``, or delete the node so that Karpenter drains it."""
+        if self.actor == "karpenter":
+            await self.api.delete(kinds.NODES.ref(node))
+            await self._until(lambda: node not in self.history.nodes)
+            return True
+        clock = self.cluster.clock
+        recorder = EventRecorder(self.api, clock, component="unmoor-drain")
+        drainer = NodeDrainer(DrainPorts(self.api, clock, recorder), node, lambda _event: None)
+        drainer.enable_surges("all", Timing().surge_timeout_s)
+        self.cluster.observer.drain_started_at[node] = self.now()
+        async with in_background(recorder.run()):
+            result = await drainer.run(deadline_s=self.case.node_grace_s, timeout_s=None)
+        return result.is_drained

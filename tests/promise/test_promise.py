@@ -1,0 +1,138 @@
+"""The generator, the observer and the judge of `make promise`."""
+
+import ast
+import json
+from dataclasses import asdict
+from itertools import combinations, product
+from pathlib import Path
+
+import pytest
+
+from tests.promise import real, simulated
+from tests.promise.__main__ import main
+from tests.promise.cases import DIMENSIONS, Case, generate, is_feasible
+from tests.promise.judge import Runs, judge
+from tests.promise.observer import Change, Loss, Measurement, measure
+from unmoor.model import names
+from unmoor.sim import virtual_time
+
+STATEFUL = {"kind": "StatefulSet/Parallel", "replicas": 5}
+DEADLINE = Case(node_grace_s=120, pod_grace_s=120)
+
+
+@pytest.mark.parametrize("seed", [1, 2, 3])
+def test_every_feasible_pair_is_covered(seed):
+    cases = [asdict(case) for case in generate(seed)]
+
+    assert all(map(is_feasible, cases))
+    for first, second in combinations(DIMENSIONS, 2):
+        pairs = product(DIMENSIONS[first], DIMENSIONS[second])
+        feasible = {(a, b) for a, b in pairs if is_feasible({first: a, second: b})}
+        assert {(case[first], case[second]) for case in cases} == feasible
+
+
+def test_the_seed_decides_the_cases():
+    assert generate(1) == generate(1) != generate(2)
+
+
+def test_the_real_form_has_thirty_cases_beside_karpenter():
+    assert [case.mode for case in real.generate_cases(1)] == ["beside"] * 30
+
+
+def test_nothing_is_imported_from_the_policy():
+    imported = []
+    for path in Path(__file__).parent.glob("*.py"):
+        for node in ast.walk(ast.parse(path.read_text())):
+            if isinstance(node, ast.Import):
+                imported += [alias.name for alias in node.names]
+            elif isinstance(node, ast.ImportFrom):
+                imported += [f"{node.module}.{alias.name}" for alias in node.names]
+
+    assert "unmoor.model.names" in imported
+    assert [name for name in imported if name.startswith("unmoor.policy")] == []
+
+
+@pytest.mark.parametrize(
+    ("case", "loss", "exemption"),
+    [
+        (Case(), Loss(2, 3), None),
+        (Case(tolerates="all"), Loss(2, 2), "cannot surge"),
+        (Case(tolerates="all"), Loss(1, 1), None),
+        (Case(tolerates="all"), Loss(1, 1, has_returned_pod=True), "returning pods"),
+        (Case(tolerates="all"), Loss(0, 0, has_returned_pod=True), None),
+        (Case(placement="zone-spread"), Loss(2, 2), None),
+        (Case(placement="zone-spread"), Loss(2, 2, had_unschedulable_pod=True), "cannot surge"),
+        (DEADLINE, Loss(0, 0, drained_for_s=45), None),
+        (DEADLINE, Loss(0, 0, drained_for_s=50), "deadline"),
+        (Case(**STATEFUL, pdb="min-1"), Loss(3, 3), None),
+        (Case(**STATEFUL, pdb="max-50%"), Loss(3, 3), "PDB of a StatefulSet"),
+        (Case(**STATEFUL, pdb="max-50%"), Loss(2, 2), None),
+    ],
+)
+def test_a_loss_fails_unless_a_row_excuses_it(case, loss, exemption):
+    kept = 3 if case.is_deployment else 4
+    unmoor = Measurement(loss.available, loss.ready, [loss], pdb_desired_healthy=2)
+
+    verdict = judge(case, Runs(Measurement(kept, kept), Measurement(1, 1), unmoor))
+
+    assert verdict.exemptions == ([exemption] if exemption else [])
+    assert bool(verdict.faults) == (exemption is None)
+
+
+@pytest.mark.parametrize("result", [{"has_finished": False}, {"most_evictions": 5}])
+def test_a_kept_node_or_a_fifth_eviction_fails(result):
+    runs = Runs(Measurement(3, 3), Measurement(3, 3), Measurement(3, 3, **result))
+
+    assert judge(Case(), runs).faults
+
+
+@pytest.mark.parametrize(
+    ("options", "fewest"),
+    [({}, 1), ({"min_ready_s": 10}, 0), ({"min_ready_s": 5}, 1)],
+)
+def test_an_excluded_node_counts_against_pods_that_are_old_enough(options, fewest):
+    def node(name, labels):
+        return {"metadata": {"name": name, "labels": labels}, "spec": {}}
+
+    def pod(name, second):
+        since = f"1970-01-01T00:00:{second}Z"
+        ready = {"type": "Ready", "status": "True", "lastTransitionTime": since}
+        metadata = {"name": name, "uid": name, "labels": {}}
+        return {"metadata": metadata, "spec": {"nodeName": name}, "status": {"conditions": [ready]}}
+
+    changes = [
+        Change(1, 0, "Node", node("old", {})),
+        Change(2, 0, "Node", node("new", {})),
+        Change(3, 10, "Pod", pod("old", 10)),
+        Change(5, 35, "Node", node("old", {names.EXCLUDE_FROM_LOAD_BALANCERS: "true"})),
+        Change(4, 36, "Pod", pod("new", 30)),  # Its watch lags.
+    ]
+
+    result = measure(Case(replicas=1, service="Local", **options), changes, 25, {})
+
+    assert result.fewest_available == fewest
+
+
+@pytest.mark.parametrize(
+    ("case", "fewest"),
+    [
+        (Case(min_ready_s=10), 3),
+        (Case(replicas=8, min_ready_s=10), 6),
+        (Case(strategy="recreate"), 0),
+        (Case(**STATEFUL, min_ready_s=10), 4),
+        (Case(**STATEFUL, strategy="unavailable-2"), 3),
+    ],
+)
+def test_simulated_rolling_updates_keep_what_kubernetes_documents(case, fewest):
+    result = virtual_time.run(simulated.perform(case, "restart"))
+
+    assert result.has_finished
+    assert result.fewest_available == fewest
+
+
+@pytest.mark.slow
+def test_one_case_is_reported_as_json(capsys):
+    assert main(["--case", "2", "-o", "json"]) == 0
+
+    [result] = json.loads(capsys.readouterr().out)["cases"]
+    assert result["runs"]["unmoor"]["most_evictions"] == 1
