@@ -42,6 +42,8 @@ def run_cases(cases, report):
     cluster = karpenter_cluster(directory, type_names=manifests.TYPES, feature_gates=FEATURE_GATES)
     with cluster as karpenter, run_beside(karpenter) as beside:
         beside.configure(SETTINGS, is_fast=False)
+        # The first list of a new kind can get a 429, which kubectl retries.
+        karpenter.plane.get("disruptions")
         asyncio.run(_run_all(karpenter.plane.kubeconfig, cases, report))
     if not report.failed:
         shutil.rmtree(directory)
