@@ -43,7 +43,7 @@ _NEEDED_FOR = {
     "NodeClaim": "which nodes are protected",
     "Pod": "the pods and limits",
     "ConfigMap": "the settings",
-    "Deployment": "which single replicas surge",
+    "Deployment": "which Deployments surge",
     **dict.fromkeys(("PersistentVolumeClaim", "PersistentVolume"), "local volumes"),
     **dict.fromkeys(("ReplicaSet", "StatefulSet", "Job"), "pod templates"),
 }

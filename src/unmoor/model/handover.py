@@ -133,8 +133,11 @@ def list_marks(annotations: Mapping[str, str]) -> list[str]:
 def is_marked(annotations: Mapping[str, str], mark: str = names.SURGE_SINGLE_REPLICAS) -> bool:
     """Return whether the pool has the mark, by default the one that lets single replicas surge.
 
-    The current mark implies each narrower one that the pool does not set itself.
+    The current mark implies each narrower one that the pool does not set itself. If it is "false",
+    it turns them all off.
     """
+    if spelling.get_word(annotations, names.SURGE_BY_DEFAULT) == names.FALSE:
+        return False
     deciding = mark if mark in annotations else names.SURGE_BY_DEFAULT
     return spelling.get_word(annotations, deciding) == names.TRUE
 

@@ -11,7 +11,7 @@ from unmoor.analysis.plan.planner import PlanScope
 from unmoor.analysis.plan.projection import Projection
 from unmoor.analysis.plan.what_if import enable_consolidation
 from unmoor.model import names
-from unmoor.policy.pod_moves import last_replica
+from unmoor.model.config.settings import LAST_REPLICA_WAIT
 from unmoor.snapshot.loader import SnapshotOptions, from_files
 
 OFF = {"consolidateAfter": "Never"}
@@ -73,7 +73,7 @@ def test_replicas_that_are_evicted_together_are_a_risk(wait, kinds):
     replicas[1]["metadata"]["ownerReferences"] = replicas[0]["metadata"]["ownerReferences"]
 
     document = plan(
-        [node_pool(), *members(1), *replicas], f"--set=settings.{last_replica.SETTING}={wait}"
+        [node_pool(), *members(1), *replicas], f"--set=settings.{LAST_REPLICA_WAIT}={wait}"
     )
 
     assert {risk["kind"] for risk in document["commands"][0]["risks"]} == kinds

@@ -17,7 +17,7 @@ from unmoor.lifecycle.interruption import controller as interruption
 from unmoor.lifecycle.termination import controller, drain, eviction
 from unmoor.model import names
 from unmoor.model.cloudprovider.interruption import Interruption, InterruptionKind
-from unmoor.model.config.settings import Settings
+from unmoor.model.config.settings import LAST_REPLICA_WAIT, Settings
 from unmoor.model.core.meta import ObjectMeta
 from unmoor.model.core.taint import KARPENTER_DISRUPTED, Toleration
 from unmoor.model.core.workload import ReplicaSet, StatefulSet
@@ -271,7 +271,7 @@ def test_explain_names_the_pod_its_workload_and_the_setting():
     view = make_view(*command(), workload("web", 2), PAIR[1])
     text = str(build_drain_section(DisruptionContext(view, moment(1)), view.node("b")))
     assert "pod shop/web-2 keeps running until another replica of ReplicaSet shop/web" in text
-    assert last_replica.SETTING in text
+    assert LAST_REPLICA_WAIT in text
 
 
 def test_the_prediction_evicts_the_same_replica_last():

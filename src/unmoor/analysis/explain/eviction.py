@@ -34,6 +34,8 @@ from unmoor.policy.pod_moves import (
     surge_eligibility,
     workload_health,
 )
+from unmoor.policy.pod_moves.batches import get_batch_size
+from unmoor.policy.pod_moves.floor import get_floor_if_limiting
 from unmoor.policy.pod_moves.types import (
     MoveAction,
 )
@@ -147,6 +149,21 @@ def _list_waiting_pods(
         if move.action is not MoveAction.EVICT and move.reason not in {None, Reason.PDB_BLOCKED}:
             gate = "last replica" if move.reason is Reason.LAST_REPLICA else gates.WORKLOADS
             yield GateCheck(gate, GateResult.REFUSE, move.message, str(move.reason))
+
+
+def list_floor_gates(view: View, pod: Pod) -> Iterator[GateCheck]:
+    """Say how many pods of the workload a command keeps available, and how the pods move."""
+    if (floor := get_floor_if_limiting(view, pod)) is None:
+        return
+    batch = get_batch_size(view, pod) or 1
+    surges = surge_eligibility.will_surge(view, pod)
+    kept = floor.replicas if surges else floor.replicas - batch
+    how = "surge" if surges else "are evicted"
+    message = (
+        f"{floor.workload} keeps {kept} of its {floor.replicas} pods available, and they {how} "
+        f"up to {batch} at a time"
+    )
+    yield GateCheck("floor", GateResult.INFO, message)
 
 
 def build_start_gate(view: View, pod: Pod) -> GateCheck:

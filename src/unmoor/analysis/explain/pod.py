@@ -90,6 +90,7 @@ def _explain_eviction(ctx: FocusedContext, node: Node, pod: Pod) -> Explanation:
     if drain_class.is_evicted:
         checks.append(eviction.build_pdb_gate(view, pod, offers_surge=True))
         checks += _workload_gates(ctx, node, pod)
+        checks += eviction.list_floor_gates(view, pod)
         if pod.metadata.controller and not pod.runs_to_completion:
             checks.append(eviction.build_start_gate(view, pod))
         plan = _simulate_move(ctx, pod)

@@ -19,6 +19,7 @@ from unmoor.engine.pods.requests import pod_requests
 from unmoor.engine.pods.volumes import get_claim_names
 from unmoor.model import kinds, names, resources
 from unmoor.model.cloudprovider import capacity_reservations
+from unmoor.model.config.settings import LAST_REPLICA_WAIT
 from unmoor.model.core.meta import Key, OwnerReference, parse_key
 from unmoor.model.core.node import Node
 from unmoor.model.core.pod import Pod
@@ -54,7 +55,6 @@ from unmoor.policy.disruption.worth.savings import compute_saving_usd_per_h, sum
 from unmoor.policy.methods.registry import select_methods
 from unmoor.policy.pod_moves import (
     availability,
-    last_replica,
     surge_eligibility,
     workload_health,
 )
@@ -500,10 +500,10 @@ def _explain_short_wait(view: Projection, command: Command, pod: Pod) -> str:
     if workload and (claim := workload_health.find_claim_of_all_replicas(view, pod, workload)):
         return f"they share the ReadWriteOnce claim {claim}"
     if (wait_s := view.settings.last_replica_wait_s) is None:
-        return f"{last_replica.SETTING} is off"
-    if command.method not in EVENTUAL_METHODS or not view.settings.is_set(last_replica.SETTING):
+        return f"{LAST_REPLICA_WAIT} is off"
+    if command.method not in EVENTUAL_METHODS or not view.settings.is_set(LAST_REPLICA_WAIT):
         return ""
     if (usual_s := workload_health.get_start_time(view, pod).usual_s) <= wait_s:
         return ""
     needed, limit = format_duration(usual_s), format_duration(wait_s)
-    return f"they need {needed} to start, but {last_replica.SETTING} is {limit}"
+    return f"they need {needed} to start, but {LAST_REPLICA_WAIT} is {limit}"

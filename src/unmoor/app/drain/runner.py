@@ -408,8 +408,8 @@ class NodeDrainer:
         elif verdict.reason in {Reason.SURGING, Reason.SURGE_SKIPPED}:
             self._emit_note_once(verdict.message, verdict.message)
         elif verdict.reason not in ROUTINE_REASONS:
-            owner = verdict.evidence.get("owner", "")
-            self._emit_note_once((verdict.subject, verdict.reason, owner), verdict.message)
+            about = verdict.evidence.get("owner", ""), verdict.evidence.get("pod", "")
+            self._emit_note_once((verdict.subject, verdict.reason, about), verdict.message)
 
     def _emit_note_once(self, key: Hashable, message: str) -> None:
         now_s = self._ports.clock.now().mono

@@ -44,7 +44,7 @@ def has_waiting_pods(view: View, command: Disruption, node: Node, moment: Moment
     """
     ctx = held_drains.build_context(view, command, node, moment)
     for pod, move in held_drains.list_moves(ctx):
-        if pod.grace_s > ctx.drain.max_grace_s and not ctx.drain.is_urgent(pod):
+        if pod.grace_s > ctx.drain.max_grace_s and not ctx.drain.must_stop_waiting(pod):
             return True  # Karpenter would let its grace period claim all of the node's period.
         if move.reason is Reason.PDB_BLOCKED or check_do_not_disrupt(pod, moment):
             continue  # Karpenter waits for these too.
@@ -52,7 +52,7 @@ def has_waiting_pods(view: View, command: Disruption, node: Node, moment: Moment
         if (floor and floor.may_wait) or move.action is not MoveAction.EVICT:
             return True
     # Karpenter would take the node out of its load balancers.
-    return not all(map(ctx.drain.is_urgent, held_drains.list_reachable_targets(view, node)))
+    return not all(map(ctx.drain.must_stop_waiting, held_drains.list_reachable_targets(view, node)))
 
 
 def pass_on(view: View, node: Node, moment: Moment) -> Step[Memory] | None:

@@ -45,6 +45,7 @@ from unmoor.policy.pods import StuckPodTimeouts, get_stuck_timeouts
 from unmoor.policy.rescheduling import eviction_order
 from unmoor.policy.termination import drain, reclaim, voluntary_drain
 from unmoor.policy.termination.drain import DrainDeadline, DrainPlan
+from unmoor.policy.termination.forced_drain import MAX_GRACE_SHARE
 from unmoor.policy.termination.pod_protection import check_do_not_disrupt, get_pod_protection
 from unmoor.policy.verdict import Method, Reason, Verdict
 
@@ -175,11 +176,26 @@ def determine_phase(
             remaining = (*(pod.key for pod in plan.waiting), *(key for key, _ in undecodable))
             return Drained(tuple("/".join(key) for key in remaining))
         return Evicting(plan, undecodable)
-    if moment.mono < (until := cordoned_at + timing.cordon_propagation_delay_s):
-        return AwaitingScheduler(until)
+    if wait := _find_last_wait(view, node, options, cordoned_at, moment):
+        return wait
     skipped_pods = (pod for pod in view.pods_on(node.name) if pod.uid in skipped)
     skipped_names = dict.fromkeys("/".join(pod.key) for pod in (*plan.stuck, *skipped_pods))
     return Drained(skipped=tuple(skipped_names))
+
+
+def _find_last_wait(
+    view: View, node: Node, options: DrainOptions, cordoned_at: float, moment: Moment
+) -> Phase | None:
+    """Return what a node without pods still waits for."""
+    # A node that left its load balancers late may still get the traffic of other Services.
+    was_excluded_late = names.DRAINING in node.metadata.annotations
+    has_passed_deadline = _is_deadline_near(DrainPlan(), options.deadline, moment)
+    may_wait = not (has_passed_deadline or voluntary_drain.is_interrupted(view, node))
+    until = cordoned_at + view.settings.load_balancer_wait_s
+    if was_excluded_late and may_wait and moment.mono < until:
+        return AwaitingLoadBalancers(until)
+    until = cordoned_at + view.settings.timing.cordon_propagation_delay_s
+    return AwaitingScheduler(until) if moment.mono < until else None
 
 
 def _find_tolerating(view: View, node: Node) -> set[str]:
@@ -515,7 +531,8 @@ def _keep_serving(
     else:
         return plan, Step(memory=memory)
     left_s = options.deadline.get_remaining_s(moment.wall)
-    ctx = MoveContext(view, voluntary._replace(left_s=left_s), moment, memory.kept_since)
+    voluntary = voluntary._replace(left_s=left_s, max_grace_s=options.deadline.max_grace_s)
+    ctx = MoveContext(view, voluntary, moment, memory.kept_since)
     returning = ReturningPods(view, node, options.deadline, memory, moment)
     ctx.returning = returning.find_leaving_together()
     # A released pod has had its turn. If it has become protected, it goes only if the plan has it.
@@ -600,6 +617,8 @@ def manual_drain_step(
     purpose: str = "",
     surges: bool = False,
 ) -> Callable[[View, str, Memory | None, Moment], Step[Memory]]:
+    if moved is not None and deadline.length_s is not None:
+        deadline = replace(deadline, max_grace_s=deadline.length_s * MAX_GRACE_SHARE)
     options = DrainOptions(deadline=deadline, moved=moved, purpose=purpose, surges=surges)
 
     def step(view: View, key: str, memory: Memory | None, moment: Moment) -> Step[Memory]:

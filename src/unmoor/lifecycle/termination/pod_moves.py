@@ -55,7 +55,9 @@ def move_pods(
         queue += (other for other in move.awaited if other.uid in allowed)
         if move.action is MoveAction.SURGE:
             deployment = surge_eligibility.get_deployment(view, pod)
-            if deployment and surge.may_release(view, pod, deployment, releasing[deployment.uid]):
+            if deployment and surge.may_release(
+                view, pod, deployment, releasing[deployment.uid], ctx.moment
+            ):
                 releasing[deployment.uid] += 1
                 patch = surge_patches.release(view, pod, deployment, method, ctx.moment)
                 step = join(step, Step(effects=(patch,)))

@@ -173,7 +173,7 @@ class Settings(msgspec.Struct, frozen=True, kw_only=True):
         float,
         "unmoor.loadBalancerWait",
         parsers.duration_parser(0.0),
-        "delay between load balancer exclusion and the first eviction; a surge also keeps both "
+        "delay between load balancer exclusion and the next eviction; a surge also keeps both "
         "pods for this long, unless the new one has a readiness gate",
     ] = 0.0
     last_replica_wait_s: Annotated[

@@ -69,7 +69,7 @@ class Availability(NamedTuple):
     stalled: int
     """The pods on nodes that were deleted long ago, and that may therefore stay there."""
     queued: int
-    """The pods that commands have yet to evict."""
+    """The pods that drains have yet to evict."""
 
     @property
     def moving(self) -> int:
@@ -94,6 +94,8 @@ def measure(view: View, workload: Workload, min_ready_s: int, moment: Moment) ->
             stalled += _is_removal_stalled(view, node, moment)
         if node and (command := view.disruption(node.disruption)):
             queued += not (state is ReplicaState.EVICTED or has_returned(pod, command))
+        elif node and node.is_cordoned:  # The drains of the CLI have no Disruption.
+            queued += state is not ReplicaState.EVICTED
 
     counts = Counter(states.values())
     desired = len(states) if workload.replicas is None else workload.replicas

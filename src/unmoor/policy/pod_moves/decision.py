@@ -30,39 +30,44 @@ _EVICT = PodMove(MoveAction.EVICT)
 
 def decide(ctx: MoveContext, pod: Pod) -> PodMove:
     """Decide on a pod whose node is being drained."""
-    # A pod surges where its floor is all replicas, or where its owner has asked for that.
-    move = surge_rule.decide(ctx, pod) or _EVICT
-    if pod.is_released or move.action not in {MoveAction.EVICT, MoveAction.SURGE}:
-        return move  # Its surge is under way.
-    if applies(Outcome.NO_WAIT, ctx, pod):
-        return move
+    surge_or_evict = surge_rule.decide(ctx, pod) or _EVICT
+    is_surging = pod.is_released or surge_or_evict.action in {MoveAction.WAIT, MoveAction.KEEP}
+    if is_surging or applies(Outcome.NO_WAIT, ctx, pod):
+        return surge_or_evict
     if held := failing_successors.check(ctx, pod) or _check_open_surges(ctx, pod):
         return held
 
     floor = check_floor(ctx, pod)
     if floor is None or floor.holds:
-        return move
-    if move.action is MoveAction.SURGE and _may_start_surge(ctx, pod, floor):
-        return move
+        return surge_or_evict  # It is evicted, unless a surge is requested for it anyway.
+    if surge_or_evict.action is MoveAction.SURGE and _may_start_surge(ctx, pod, floor):
+        return PodMove(MoveAction.SURGE)
     return floor_waits.wait(ctx, pod, floor)
 
 
 def decide_before_drain(ctx: MoveContext, pod: Pod) -> PodMove:
-    """Decide whether a pod keeps its node from being chosen. A wait that should end does not."""
-    move = surge_rule.decide_before_drain(ctx, pod) or _EVICT
-    if pod.is_released or move.action is MoveAction.KEEP or applies(Outcome.NO_WAIT, ctx, pod):
-        return move
+    """Decide whether a pod keeps its node from being chosen.
+
+    A wait that is expected to end does not keep the node.
+    """
+    surge_or_evict = surge_rule.decide_before_drain(ctx, pod) or _EVICT
+    if (
+        pod.is_released
+        or surge_or_evict.action is MoveAction.KEEP
+        or applies(Outcome.NO_WAIT, ctx, pod)
+    ):
+        return surge_or_evict
     if kept := failing_successors.check_before_drain(ctx, pod):
         return kept
     if surge_eligibility.depends_on_surge(ctx.view, pod) or ctx.successors.has_all_replicas(pod):
-        return move
+        return surge_or_evict
 
     floor = check_floor(ctx, pod)
     if floor is None or floor.holds:
-        return move
-    if move.action is MoveAction.SURGE and _may_start_surge(ctx, pod, floor):
-        return move
-    return move if floor_waits.will_end(ctx, pod, floor) else floor_waits.keep(pod, floor)
+        return surge_or_evict
+    if surge_or_evict.action is MoveAction.SURGE and _may_start_surge(ctx, pod, floor):
+        return surge_or_evict
+    return surge_or_evict if floor_waits.will_end(ctx, pod, floor) else floor_waits.keep(pod, floor)
 
 
 def _may_start_surge(ctx: MoveContext, pod: Pod, floor: FloorCheck) -> bool:

@@ -24,7 +24,7 @@ OwnerSpec: TypeAlias = DeploymentSpec | StatefulSetSpec | None
 
 
 def compute_floor(spec: OwnerSpec, pdbs: Iterable[PodDisruptionBudget]) -> int:
-    """Return the floor of a workload with several pods. It is never less than one.
+    """Return the floor of a workload. It is never less than one.
 
     A Deployment of 8 with the default ``maxUnavailable`` of 25 % keeps 6. A StatefulSet of 8 keeps
     7. Under a PDB that allows half of it to be away, it keeps its majority of 5.

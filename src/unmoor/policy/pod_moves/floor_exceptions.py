@@ -1,6 +1,6 @@
 """Every exception to a workload's floor, as in the table of docs/disruption/workloads.md.
 
-Interruptions and deletions by a user have no row, since their drains never consult the floor.
+Interruptions, and deletions outside a command, have no row because they never consult the floor.
 """
 
 from __future__ import annotations
@@ -39,6 +39,7 @@ class Outcome(Enum):
     TIMEOUT_EVICTS = auto()
     """A wait that times out evicts one more batch, instead of keeping the node."""
     TIMEOUT_EVICTS_ABOVE_MAJORITY = auto()
+    """The same, unless that costs a StatefulSet its majority."""
 
 
 def _cannot_surge(ctx: MoveContext, pod: Pod) -> bool:
@@ -61,11 +62,12 @@ def _is_unreliable(ctx: MoveContext, pod: Pod) -> bool:
 
 
 def _cannot_run_on_two_nodes(ctx: MoveContext, pod: Pod) -> bool:
-    """That is so for a single replica, and for replicas with one ReadWriteOnce volume."""
+    """That is so for a single replica that cannot surge, and for a shared ReadWriteOnce volume."""
     if (workload := last_replica.get_protected_workload(ctx.view, pod)) is None:
         return True
     moved = ctx.drain.moved if ctx.drain.started else ctx.successors.list_lost(workload)
-    return not last_replica.can_have_other_replica(ctx.view, pod, workload, moved, ctx.moment)
+    has_other = last_replica.can_have_other_replica(ctx.view, pod, workload, moved, ctx.moment)
+    return not has_other and _cannot_surge(ctx, pod)
 
 
 def _is_in_gang(ctx: MoveContext, pod: Pod) -> bool:
@@ -73,7 +75,7 @@ def _is_in_gang(ctx: MoveContext, pod: Pod) -> bool:
 
 
 def _is_deadline_near(ctx: MoveContext, pod: Pod) -> bool:
-    return ctx.drain.is_urgent(pod)
+    return ctx.drain.must_stop_waiting(pod)
 
 
 def _returns_to_due_node(ctx: MoveContext, pod: Pod) -> bool:

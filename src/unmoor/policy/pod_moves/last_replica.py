@@ -10,7 +10,6 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence
 
 from unmoor.model import kinds
-from unmoor.model.config.settings import LAST_REPLICA_WAIT
 from unmoor.model.core.pod import Pod
 from unmoor.model.disruption import MovedOwner
 from unmoor.model.memo import by_identity, memoize
@@ -24,8 +23,6 @@ from unmoor.policy.termination.voluntary_drain import (
     get_draining_command,
     is_interrupted,
 )
-
-SETTING = LAST_REPLICA_WAIT
 
 
 @memoize(key=by_identity)

@@ -454,7 +454,9 @@ def is_held_by_pdb(view: View, pod: Pod, moment: Moment) -> bool:
     return pdbs[0].needs_all_pods or (pod.is_released and has_timed_out(view, pod, moment))
 
 
-def may_release(view: View, pod: Pod, deployment: Deployment, releasing: int) -> bool:
+def may_release(
+    view: View, pod: Pod, deployment: Deployment, releasing: int, moment: Moment
+) -> bool:
     """Return whether the Deployment's ``maxSurge`` allows one more released pod.
 
     ``releasing`` of its pods are released in the same step. Nodes drain in parallel, so the pods on
@@ -466,7 +468,10 @@ def may_release(view: View, pod: Pod, deployment: Deployment, releasing: int) ->
     order = [ref.name for ref in command.nodes] if command else [pod.node_name]
     earlier = set(order[: order.index(pod.node_name)])
     siblings = list_unreleased(view, view.replica_sets_owned_by(deployment.uid))
-    ahead = sum(surge_eligibility.will_surge(view, p) for p in siblings if p.node_name in earlier)
+    unprotected = (
+        p for p in siblings if p.node_name in earlier and not get_pod_protection(p, moment)
+    )
+    ahead = sum(surge_eligibility.will_surge(view, p) for p in unprotected)
     return released + releasing + ahead < deployment.spec.max_surge
 
 

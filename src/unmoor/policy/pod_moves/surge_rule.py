@@ -31,6 +31,7 @@ from unmoor.policy.pod_moves.types import (
     MoveAction,
     MoveContext,
     PodMove,
+    Wait,
 )
 from unmoor.policy.termination import drain, forced_drain, voluntary_drain
 from unmoor.policy.verdict import Reason
@@ -82,7 +83,7 @@ def _start_or_fall_back(ctx: MoveContext, pod: Pod, request: SurgeDecision) -> P
     view = ctx.view
     if ctx.is_leaving:
         return None
-    if ctx.drain.is_urgent(pod):
+    if ctx.drain.must_stop_waiting(pod):
         return _skip(_DEADLINE_IS_NEAR)
     if ctx.drain.is_overdue and surge.list_failures(view, pod):
         return _skip(_WAIT_IS_OVER)
@@ -119,10 +120,25 @@ def _goes_with_deleted_node(ctx: MoveContext, pod: Pod) -> bool:
     return has_other and not surge.is_replaced(view, pod)
 
 
+def _expects_freed_quota(ctx: MoveContext, pod: Pod) -> bool:
+    """Return whether the pod's surge follows one whose old pod was still using the quota.
+
+    The ReplicaSet retries only some time after that pod has gone, so a timer remembers it.
+    """
+    deployment = surge_eligibility.get_deployment(ctx.view, pod)
+    marked = ctx.view.pods_owned_by(deployment.uid) if deployment else ()
+    is_stopping = any(other.is_released and other.is_deleting for other in marked)
+    if not (is_stopping or ctx.is_waiting(pod, Wait.FREED_QUOTA)):
+        return False
+    return not ctx.has_waited(pod, Wait.FREED_QUOTA, workload_health.MIN_FAILING_S)
+
+
 def _must_fall_back(ctx: MoveContext, pod: Pod) -> bool:
     """Return whether a released pod's surge is undone, so that it can be evicted instead."""
     view, moment = ctx.view, ctx.moment
     if ctx.is_leaving or not (pod.is_released and surge_eligibility.has_fallback(view, pod)):
+        return False
+    if _expects_freed_quota(ctx, pod) and not surge.list_new_pods(view, pod):
         return False
     if last_replica.was_evicted(view, pod) or not lacks_room(view, pod, moment):
         return False
@@ -132,7 +148,7 @@ def _must_fall_back(ctx: MoveContext, pod: Pod) -> bool:
 def _follow(ctx: MoveContext, pod: Pod) -> PodMove:
     """Decide on a surge that a drain is about to start, or has started."""
     view, moment, name = ctx.view, ctx.moment, "/".join(pod.key)
-    if ctx.drain.is_urgent(pod):
+    if ctx.drain.must_stop_waiting(pod):
         return _skip(_DEADLINE_IS_NEAR)
     if _is_listing(ctx) or surge_undo.is_being_adopted(view, pod, moment):
         return PodMove(MoveAction.WAIT)
@@ -145,7 +161,10 @@ def _follow(ctx: MoveContext, pod: Pod) -> PodMove:
     if not pod.is_released:
         return _start(view, pod)
     if ctx.successors.assess(pod) is not SuccessorState.READY:
-        return PodMove(MoveAction.WAIT, Reason.SURGING, surge.describe_wait(pod))
+        cause = surge.describe_wait(pod)
+        if lacks_room(view, pod, moment):
+            cause += ", but a quota, a topology constraint or the nodes have no room for it yet"
+        return PodMove(MoveAction.WAIT, Reason.SURGING, cause)
     is_needed = surge.get_desired(view, pod) > 0
     state = "is replaced by a ready pod; evicting it" if is_needed else "is not needed; removing it"
     return PodMove(MoveAction.EVICT, Reason.SURGING, f"pod {name} {state}")

@@ -31,6 +31,7 @@ class Wait(Enum):
     FLOOR = auto()
     LASTING_FAILURE = auto()
     ANY_FAILURE = auto()
+    FREED_QUOTA = auto()
 
 
 class WaitTimer(NamedTuple):
@@ -97,7 +98,7 @@ class VoluntaryDrain(NamedTuple):
         """No saving justifies an outage, so such a drain is cancelled or stalls instead."""
         return self.method not in EVENTUAL_METHODS
 
-    def is_urgent(self, pod: Pod) -> bool:
+    def must_stop_waiting(self, pod: Pod) -> bool:
         grace_s = min(pod.grace_s, self.max_grace_s)
         return self.left_s is not None and self.left_s <= grace_s + reclaim.MARGIN_S
 
@@ -162,6 +163,9 @@ class MoveContext:
                 if other.name != node.name and view.failures(FailureCause.SURGE, other.uid):
                     surging += surge.list_open(view, other, self.moment)
         return [pod for pod in surging if surge.list_failures(view, pod)]
+
+    def is_waiting(self, pod: Pod, wait: Wait) -> bool:
+        return wait in self._earlier_timers.get(pod.uid, {})
 
     def has_waited(self, pod: Pod, wait: Wait, timeout_s: float, queued: int = 0) -> bool:
         """Time a wait. It starts again unless every step calls this with the same ``queued``."""

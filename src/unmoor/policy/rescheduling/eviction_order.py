@@ -385,7 +385,9 @@ def _make_kept_check(view: View, command: Disruption, moment: Moment) -> Callabl
         move = decision.decide(get_context(pod.node_name), pod)
         if move.action is MoveAction.SURGE:
             deployment = surge_eligibility.get_deployment(view, pod)
-            return deployment is not None and not surge.may_release(view, pod, deployment, 0)
+            return deployment is not None and not surge.may_release(
+                view, pod, deployment, 0, moment
+            )
         return move.reason in decision.REPLICA_REASONS
 
     return is_kept

@@ -11,6 +11,7 @@ from math import ceil
 from statistics import mean, median
 from typing import NamedTuple
 
+from unmoor.model.config.settings import LAST_REPLICA_WAIT
 from unmoor.model.core.node import Node
 from unmoor.model.core.pdb import PodDisruptionBudget
 from unmoor.model.core.pod import Pod
@@ -236,7 +237,7 @@ def estimate_replica_wait_s(
         pod = by_uid[uid]
         workload = last_replica.get_protected_workload(view, pod)
         start = workload_health.get_start_time(view, pod)
-        wait_s = workload_health.get_timeout_s(view, last_replica.SETTING, start.limit_s)
+        wait_s = workload_health.get_timeout_s(view, LAST_REPLICA_WAIT, start.limit_s)
         if workload and any(other.uid != uid for other in workload.list_serving(view)):
             stop_s = pod.grace_s if is_stateful(pod) else 0
             wait_s = min(wait_s, max(start.usual_s, POD_START_S) + stop_s)

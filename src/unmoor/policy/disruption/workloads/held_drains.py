@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Iterator
 
 from unmoor.model.core.node import Node
 from unmoor.model.core.pod import Pod
 from unmoor.model.disruption import Disruption, DisruptionPhase
+from unmoor.model.kinds import PDBS
 from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
 from unmoor.policy import pods
@@ -28,7 +30,7 @@ from unmoor.policy.pod_moves.types import (
     VoluntaryDrain,
     WaitTimers,
 )
-from unmoor.policy.termination import drain, forced_drain, voluntary_drain
+from unmoor.policy.termination import drain, forced_drain, pdb_advice, voluntary_drain
 from unmoor.policy.termination.pod_protection import get_pod_protection
 from unmoor.policy.verdict import EVENTUAL_METHODS, Method, Reason, Verdict
 
@@ -126,15 +128,32 @@ def list_reachable_targets(view: View, node: Node) -> list[Pod]:
 
 def may_leave_load_balancers(view: View, command: Disruption, node: Node, moment: Moment) -> bool:
     """Return whether all the node's targets could be evicted now, without any downtime."""
+    if not (targets := list_reachable_targets(view, node)):
+        return True
+    windowed = drain_timing.list_windowed_pods(view, command, node, moment.wall)
+    if any(cause and pod in targets for pod, cause in windowed) or _exceeds_pdb(view, targets):
+        return False
     ctx = build_context(view, command, node, moment)
-    for pod in list_reachable_targets(view, node):
-        is_blocked = drain.is_blocked_by_pdbs(pod, drain.get_pdbs(view, pod))
-        if is_blocked or get_pod_protection(pod, moment) or decision.goes_down(view, pod):
+    for pod in targets:
+        if get_pod_protection(pod, moment) or decision.goes_down(view, pod):
             return False
         if decision.decide(ctx, pod).action is not MoveAction.EVICT:
             return False
         ctx.evicting.append(pod)
     return True
+
+
+def _exceeds_pdb(view: View, evicted: list[Pod]) -> bool:
+    """An operator may move its leader only when the drain is announced, so that PDB is ignored."""
+    used = Counter(
+        pdb.key
+        for pod in evicted
+        for pdb in drain.get_consumed_pdbs(view, pod)
+        if not pdb_advice.selects_leader(view, pod, pdb)
+    )
+    return any(
+        count > view.all(PDBS)[key].status.disruptions_allowed for key, count in used.items()
+    )
 
 
 def _may_need_to_wait(view: View, command: Disruption, node: Node, moment: Moment) -> bool:
