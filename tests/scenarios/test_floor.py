@@ -185,6 +185,21 @@ async def test_a_change_and_a_restart_during_a_surge_cost_no_replica(cluster, sp
     assert cluster.fewest_ready == 3
 
 
+@with_cluster(BESIDE_MODEL)
+async def test_a_protected_pod_does_not_hold_up_the_surges_of_other_nodes(cluster):
+    add_workload(cluster, 3, pod=apart(names.HOSTNAME))
+    old = await provision(cluster, 3, period="1h", unmoor__driftCanary="false")
+    drift(cluster)
+    await cluster.until(lambda: "Launching" in cluster.phases())
+    first = cluster.last_command.nodes[0].name
+    [protected] = cluster.pods("web", on=first)
+
+    cluster.annotate(kinds.object_ref(protected), {names.DO_NOT_DISRUPT: "true"})
+
+    await expect_gone(cluster, old - {first})
+    assert cluster.fewest_ready == 3
+
+
 @with_cluster(BESIDE_MODEL, STANDALONE)
 async def test_a_bad_template_costs_no_replica(cluster):
     add_workload(cluster, 3)
@@ -266,3 +281,27 @@ async def test_a_last_replica_stays_reachable_during_a_bad_rollout(cluster):
 
     assert await count_fewest_reachable(cluster, lambda: "Cancelled" in cluster.phases()) == 1
     await cluster.until(lambda: names.DRAINING not in cluster.view.node(old).metadata.annotations)
+
+
+@with_cluster(BESIDE_MODEL, STANDALONE)
+async def test_as_many_pods_stay_reachable_as_a_pdb_requires(cluster):
+    add_workload(cluster, 8)
+    cluster.create(fixtures.pdb("web", "default", "web", minAvailable=7))
+    [old] = await provision(cluster, 8)
+
+    drift(cluster)
+
+    assert await count_fewest_reachable(cluster, lambda: not cluster.view.node(old)) == 7
+
+
+@with_cluster(BESIDE_MODEL, STANDALONE)
+async def test_a_node_that_leaves_its_load_balancers_late_still_waits_for_them(cluster):
+    add_workload(cluster, 1, strategy=STOPS_FIRST)
+    [old] = await provision(cluster, 1, unmoor__loadBalancerWait="2m")
+    drift(cluster)
+    await count_fewest_reachable(cluster, lambda: not cluster.count_ready())
+    evicted_s = cluster.now_s()
+
+    await expect_gone(cluster, {old})
+
+    assert cluster.now_s() - evicted_s >= 2 * MINUTE

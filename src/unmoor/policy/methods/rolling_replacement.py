@@ -31,7 +31,7 @@ from unmoor.model.moment import Moment
 from unmoor.policy import observe_mode
 from unmoor.policy.disruption.command_reasons import format_reason, strip_names
 from unmoor.policy.disruption.context import DisruptionContext
-from unmoor.policy.disruption.health import rollout
+from unmoor.policy.disruption.health import node_health, rollout
 from unmoor.policy.disruption.holds import budget_accounting, local_data, table
 from unmoor.policy.disruption.holds.types import Deadline
 from unmoor.policy.disruption.schedules import max_wait
@@ -565,10 +565,20 @@ def _check_blocked(
     request = Drain(node_names, outcome, is_forced=is_forced, is_repack=is_repack)
     if backoff := check_backoff(ctx, removal, spec.method):
         return backoff
+    if _is_only_requested(ctx, spec, batch) and (deadlock := predict_drain(ctx, request).deadlock):
+        return deadlock  # Such a drain has no deadline that would end it.
     if ctx.overdue_nodes.issuperset(request.node_names):
         return None
     risk = predict_drain(ctx, request).rejection
     return risk and msgspec.structs.replace(risk, evidence=risk.evidence | {_PREDICTED: "true"})
+
+
+def _is_only_requested(
+    ctx: DisruptionContext, spec: RollingMethod, batch: Sequence[Candidate]
+) -> bool:
+    """Return whether the nodes are healthy, and go only because of ``unmoor replace``."""
+    broken = (node_health.is_repair_of_broken(ctx.view, c.node, spec.method) for c in batch)
+    return spec.method is Method.REPAIR and not any(broken)
 
 
 def _find_unremovable(

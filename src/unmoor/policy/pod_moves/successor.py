@@ -267,8 +267,9 @@ def lacks_room(view: View, pod: Pod, moment: Moment) -> bool:
         return any(map(workload_health.get_quota_refusal, surge.list_replica_sets(view, pod)))
     node = view.node(pod.node_name)
     may_get_node = node is not None and bool(node.node_pool_name)
-    kept_out = filter(_is_pending_for_topology, new)
-    if any(_avoids(view, replica, pod) or not may_get_node for replica in kept_out):
+    if not may_get_node and any(replica.is_unschedulable for replica in new):
+        return True
+    if any(_is_pending_for_topology(replica) and _avoids(view, replica, pod) for replica in new):
         return True
     return not moment.is_recent(surge.get_since(pod), workload_health.MIN_FAILING_S)
 

@@ -122,7 +122,8 @@ def get_deadline(
             # Replacing a node ahead of its expiry must take no time from its pods.
             start = max(start, expiry)
         has_period = forced_drain.get_grace_period_s(view, node) is not None
-        ends.append(add_seconds(start, limit_s - grace_s if has_period else limit_s))
+        claimed_s = min(grace_s, limit_s * forced_drain.MAX_GRACE_SHARE)
+        ends.append(add_seconds(start, limit_s - claimed_s if has_period else limit_s))
     if expiry and get_mode(view.identity).expires_before_karpenter:
         ends.append(add_seconds(expiry, -EXPIRY_MARGIN_S - grace_s))
     return min(ends, default=None)
