@@ -44,6 +44,7 @@ from unmoor.policy.disruption.schedules.round_assignment import (
     assign_earliest,
 )
 from unmoor.policy.disruption.schedules.rounds import ClusterLimits, RoundLimits, read_limits
+from unmoor.policy.disruption.schedules.workload_queues import WorkloadQueue, list_long_queues
 from unmoor.policy.disruption.types import Candidate
 from unmoor.policy.verdict import Hold, Method, Reason, Scope
 
@@ -58,6 +59,8 @@ class Control(StrEnum):
     """Replacing as many nodes at once as the budget allows, or waiting for a scheduled one."""
     CONCURRENCY = "concurrency"
     """Replacing nodes one at a time, or as many as a setting allows."""
+    WORKLOAD = "workload"
+    """Moving the pods of one workload in turns, which a larger budget does not speed up."""
     CANARY = "canary"
     PACE = "pace"
     WINDOWS = "windows"
@@ -195,6 +198,7 @@ class _Backlog(NamedTuple):
     busy_until: float
     """When its running commands end."""
     holds: Sequence[_Wait]
+    longest_queue: WorkloadQueue | None
 
 
 def _read_backlog(
@@ -231,7 +235,8 @@ def _read_backlog(
         own = (hold for hold in held.get(member.node.name, ()) if hold.scope is Scope.NODE)
         last = max(_list_waits(own, now, {}), default=_Wait(0, Control.BLOCKED))
         nodes.append((member.node, last))
-    return _Backlog(pool, limits, timing, nodes, busy_until, holds)
+    queues = list_long_queues(view, [member.node.name for member in members])
+    return _Backlog(pool, limits, timing, nodes, busy_until, holds, next(iter(queues), None))
 
 
 def _list_waits(
@@ -318,6 +323,8 @@ def _list_timeline(backlog: _Backlog, assigned: Sequence[Round], now: datetime) 
         yield _find_opening(backlog, assigned[-1].end + timing.interval_s if assigned else 0, now)
         yield max(remaining.values())
         yield _Wait(inf, Control.POD_WINDOWS)
+    if backlog.longest_queue:
+        yield _Wait(backlog.longest_queue.length_s, Control.WORKLOAD)
 
 
 def _find_opening(backlog: _Backlog, since: float, now: datetime) -> _Wait:
@@ -360,6 +367,13 @@ def _summarize(
         Control.HALT: "its halt",
         Control.BLOCKED: f"a hold ({hold})",
     }
+    if queue := backlog.longest_queue:
+        causes[Control.WORKLOAD] = queue.description
+        # The size of the rounds accounts only for the time that the queue would not take anyway.
+        for limit in (Control.BUDGET, Control.CONCURRENCY, Control.TOPOLOGY_KEY):
+            queued_s = min(spent_s[limit], queue.length_s - spent_s[Control.WORKLOAD])
+            spent_s[limit] -= queued_s
+            spent_s[Control.WORKLOAD] += queued_s
     control = max(Control, key=spent_s.__getitem__)
     return ends_at, control, causes[control]
 

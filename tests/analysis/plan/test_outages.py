@@ -18,7 +18,7 @@ from tests.support.app.running_work import (
     settings,
 )
 from tests.support.app.v1_dumps import ON_DEMAND, member, plan, read_report, requirement
-from tests.support.app.workloads import owner, replica
+from tests.support.app.workloads import deployment, owner, replica
 from unmoor.analysis.rollout_estimate import estimate_drift
 from unmoor.model import names
 from unmoor.policy.disruption.context import DisruptionContext
@@ -34,18 +34,6 @@ def stateful_set(name, nodes, cpu="500m", **spec):
     size = {"resources": {"requests": {"cpu": cpu}}}
     pods = [replica(f"{name}-{i}", on, kind="StatefulSet", **size) for i, on in enumerate(nodes)]
     return [owner(name, len(pods), "StatefulSet", **spec), *pods]
-
-
-def deployment(name, nodes, cpu="500m", **more):
-    """Return a Deployment whose pod surges if it is the only one."""
-    parent = owner(name, len(nodes), "Deployment", selector={"matchLabels": {"app": name}})
-    ref = {"apiVersion": "apps/v1", "kind": "Deployment", "name": name, "controller": True}
-    labels = {"app": name, "pod-template-hash": "1"}
-    meta = {"ownerReferences": [ref | {"uid": parent["metadata"]["uid"]}], "labels": labels}
-    revision = merge(owner(name, len(nodes), selector={"matchLabels": labels}), {"metadata": meta})
-    size = {"resources": {"requests": {"cpu": cpu}}}
-    pods = (replica(f"{name}-{i}", on, **size, **more) for i, on in enumerate(nodes))
-    return [parent, revision, *(merge(pod, {"metadata": {"labels": labels}}) for pod in pods)]
 
 
 def list_members(nodes, *conditions, **claim):

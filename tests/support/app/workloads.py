@@ -59,3 +59,15 @@ def owner(name, replicas, kind="ReplicaSet", refusal="", **spec):
     failure = {"type": "ReplicaFailure", "status": "True", "reason": "FailedCreate"}
     status = {"conditions": [failure | {"message": refusal}]} if refusal else {}
     return obj(kind, name, spec={"replicas": replicas, **spec}, status=status)
+
+
+def deployment(name, nodes, cpu="500m", **more):
+    """Return a Deployment whose pod surges if it is the only one."""
+    parent = owner(name, len(nodes), "Deployment", selector={"matchLabels": {"app": name}})
+    ref = {"apiVersion": "apps/v1", "kind": "Deployment", "name": name, "controller": True}
+    labels = {"app": name, "pod-template-hash": "1"}
+    meta = {"ownerReferences": [ref | {"uid": parent["metadata"]["uid"]}], "labels": labels}
+    revision = merge(owner(name, len(nodes), selector={"matchLabels": labels}), {"metadata": meta})
+    size = {"resources": {"requests": {"cpu": cpu}}}
+    pods = (replica(f"{name}-{i}", on, **size, **more) for i, on in enumerate(nodes))
+    return [parent, revision, *(merge(pod, {"metadata": {"labels": labels}}) for pod in pods)]

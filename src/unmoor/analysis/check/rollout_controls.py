@@ -20,6 +20,7 @@ from unmoor.policy.disruption.workloads import running_work
 from unmoor.policy.pod_moves.pod_groups import Gang, get_group
 
 _REMEDIES = {
+    Control.WORKLOAD: "raise the maxUnavailable of that workload or of its PDB",
     Control.PACE: f"shorten {names.PACE}",
     Control.WINDOWS: f"add or lengthen windows in {names.MAINTENANCE_WINDOWS}",
     Control.POD_WINDOWS: f"add or lengthen the windows of its pods ({names.MAINTENANCE_WINDOWS})",

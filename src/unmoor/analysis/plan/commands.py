@@ -100,6 +100,7 @@ def execute_and_describe(
     held += forced_drains.find_held_pods(projection, command, candidates, deadlocked_pdb)
     held += lost_work.find_awaited_pods(projection, command, nodes)
     risks = (*(pod.risk for pod in held if pod.risk), *_list_risks(projection, command, evictions))
+    risks += tuple(forced_drains.find_missed_turns(projection, command, candidates))
     cost = sum(get_disruption_cost(candidate, projection.moment) for candidate in candidates)
     drained = [(node, pod) for node, pod in evictions if node.name in pods_by_node]
     grace_s = [get_effective_grace_s(projection, moment, node, pod) for node, pod in drained]

@@ -4,14 +4,16 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 from functools import partial
-from math import inf
+from math import ceil, inf
 from typing import NamedTuple
 
 from unmoor.analysis.plan.projection import Projection
 from unmoor.analysis.plan.schema import PlanRisk, RiskKind
 from unmoor.model.duration import format_duration
+from unmoor.policy.disruption.schedules.durations import group_ready
 from unmoor.policy.disruption.types import Candidate, Command
 from unmoor.policy.disruption.workloads import do_not_disrupt, pdb_deadlock, unready_pods
+from unmoor.policy.methods import wave_queues
 from unmoor.policy.termination import drain, forced_drain
 from unmoor.policy.verdict import Method
 
@@ -40,6 +42,30 @@ def find_deleted_unready(
             message = f"{unready_pods.describe(view, node, pod)}, so the repair {outcome} it"
             risk = PlanRisk(RiskKind.FORCED, "/".join(pod.key), message)
             yield HeldPod(wait_s + pod.grace_s, risk)
+
+
+def find_missed_turns(
+    view: Projection, command: Command, candidates: Sequence[Candidate]
+) -> Iterator[PlanRisk]:
+    """Yield a risk for each workload whose pods may not all have their turn before a deadline."""
+    nodes = {candidate.node.name: candidate.node for candidate in candidates}
+    for pods in group_ready(view, (pod for c in candidates for pod in c.pods)).values():
+        left_s = min(
+            wave_queues.get_time_to_wait_s(view, view.moment, nodes[p.node_name], command.method, p)
+            for p in pods
+        )
+        left_s = max(left_s, 0)
+        last = pods[-1]
+        if left_s == inf or (limit := wave_queues.find_queue_limit(view, last)) is None:
+            continue
+        needed_s = wave_queues.estimate_last_eviction_s(view, limit, last, len(pods))
+        if needed_s > max(left_s, view.settings.load_balancer_wait_s):
+            message = (
+                f"{limit.describe()}, may need {format_duration(ceil(needed_s))} until its last "
+                f"eviction, but its remaining pods go together after {format_duration(int(left_s))}"
+                "; raise terminationGracePeriod, or spread them over more nodes"
+            )
+            yield PlanRisk(RiskKind.MISSES_TURN, "/".join(last.key), message)
 
 
 def find_held_pods(

@@ -142,8 +142,8 @@ class PlacementPredictor:
             self._ranking = ranks.rank_nodes(ctx, started, self._ranking)
         self._ranking = ranks.add_waves(ctx.view, self._ranking, started, ctx.moment)
         untainted = dict.fromkeys(ranks.read_ranks(ctx.view), taint.Rank.PREFERRED)
-        going_down = ranks.list_going_down(ctx.view, started[0])
-        return {**untainted, **self._ranking.ranks, **ranks.rank_for_outages(ctx, going_down)}
+        costly_pods = ranks.list_costly_to_move(ctx.view, started[0])
+        return {**untainted, **self._ranking.ranks, **ranks.rank_for_costly_pods(ctx, costly_pods)}
 
 
 def _build_variants(

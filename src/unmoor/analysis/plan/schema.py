@@ -119,6 +119,7 @@ class RiskKind(StrEnum):
     LONG_GRACE = "long-grace"
     CUT_OFF = "cut-off"
     FORCED = "deleted-at-deadline"
+    MISSES_TURN = "misses-turn"
     VOLUME_MOVES = "volume-moves"
     PREFERENCE_RELAXED = "preference-given-up"
     MAY_RETURN = "may-return"

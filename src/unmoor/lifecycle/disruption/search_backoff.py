@@ -16,7 +16,7 @@ from unmoor.policy.consolidation.settled import get_rules
 from unmoor.policy.consolidation.target import list_moving_waves
 from unmoor.policy.disruption.context import DisruptionContext
 from unmoor.policy.disruption.types import Proposal
-from unmoor.policy.methods import registry, timers
+from unmoor.policy.methods import registry, timers, unused_nodes
 from unmoor.policy.verdict import Method, Reason
 
 FIRST_DELAY_S, DELAY_S = 30.0, 60.0
@@ -47,6 +47,9 @@ def propose(
     last = last if last and last.inputs == inputs else None
     if last and now < last.until:
         own = registry.propose(ctx, _OTHER_METHODS)
+        drift = own.command if own.command and own.command.method is Method.DRIFT else None
+        if drift and unused_nodes.find_unused(ctx, drift):
+            return registry.propose(ctx), None  # Consolidation may remove those nodes first.
         kept = (
             verdict
             for verdict in last.proposal.verdicts

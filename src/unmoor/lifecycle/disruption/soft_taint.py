@@ -68,14 +68,14 @@ class WriteHistory(msgspec.Struct, frozen=True):
 class Memory(msgspec.Struct, frozen=True):
     """The history of each node by UID, and the planned placements of each running command.
 
-    ``failing`` names the pools whose failed writes have been reported. ``going_down`` has the pods
+    ``failing`` names the pools whose failed writes have been reported. ``costly_pods`` has the pods
     that each command takes down, by its UID, until their replacements are bound.
     """
 
     nodes: Mapping[str, WriteHistory] = {}
     failing: frozenset[str] = frozenset()
     expected: tuple[ExpectedPlacements, ...] = ()
-    going_down: Mapping[str, tuple[Pod, ...]] = {}
+    costly_pods: Mapping[str, tuple[Pod, ...]] = {}
     overridden: frozenset[str] = frozenset()
     """The nodes that were tainted for such pods, whose taints therefore express no ranking."""
 
@@ -93,9 +93,9 @@ def reconcile(view: View, key: str, memory: Memory | None, moment: Moment) -> St
         return Step(memory=memory)
     running = concurrency.list_running(view)
     state, metrics = _track_placements(view, memory or Memory(), running)
-    state = _track_outages(view, state, running)
-    pods = [pod for own in state.going_down.values() for pod in own]
-    urgent = ranks.rank_for_outages(DisruptionContext(view, moment), pods) if pods else {}
+    state = _track_costly_pods(view, state, running)
+    pods = [pod for own in state.costly_pods.values() for pod in own]
+    urgent = ranks.rank_for_costly_pods(DisruptionContext(view, moment), pods) if pods else {}
     recorded = {**get_recorded_ranks(view, state.overridden), **urgent}
     still_tainted = (n.name for n in map(view.node, state.overridden) if n and n.rank)
     state = replace(state, overridden=frozenset((*urgent, *still_tainted)))
@@ -201,19 +201,19 @@ def _report_failure(view: View, node: Node) -> Publish:
     )
 
 
-def _track_outages(view: View, state: Memory, running: Sequence[Disruption]) -> Memory:
+def _track_costly_pods(view: View, state: Memory, running: Sequence[Disruption]) -> Memory:
     """Remember the pods, since a StatefulSet has none between a deletion and the next creation."""
-    going_down = {}
+    costly_pods = {}
     for command in (command for command in running if not command.stall):
-        found = (*state.going_down.get(command.uid, ()), *ranks.list_going_down(view, command))
+        found = (*state.costly_pods.get(command.uid, ()), *ranks.list_costly_to_move(view, command))
         drained = {node.name for node in command.nodes}
         by_owner = {(p.metadata.controller or p).uid: p for p in found if p.node_name in drained}
-        going_down[command.uid] = tuple(
+        costly_pods[command.uid] = tuple(
             pod
             for uid, pod in by_owner.items()
             if all(not p.node_name or p.node_name in drained for p in list_replicas(view, uid))
         )
-    return replace(state, going_down=going_down)
+    return replace(state, costly_pods=costly_pods)
 
 
 def _track_placements(

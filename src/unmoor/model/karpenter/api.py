@@ -73,6 +73,8 @@ class PoolDefaults(NamedTuple):
     """An expired or unhealthy node goes at the end of its wait, even if a pod fits nowhere."""
     requires_node_labels: bool
     """A node is disrupted only if it has the labels for its zone and capacity type."""
+    removes_empty_before_drift: bool
+    """Empty nodes that a drift rollout cannot use go before its next drain."""
 
 
 _DEFAULTS = {
@@ -87,6 +89,7 @@ _DEFAULTS = {
         always_detects_drift=True,
         removes_without_room=True,
         requires_node_labels=False,
+        removes_empty_before_drift=True,
     ),
     Origin.PROVISIONER: PoolDefaults(
         allows_concurrency=False,
@@ -99,6 +102,7 @@ _DEFAULTS = {
         always_detects_drift=False,
         removes_without_room=False,
         requires_node_labels=True,
+        removes_empty_before_drift=False,
     ),
     Origin.NODE_GROUP: PoolDefaults(
         allows_concurrency=False,
@@ -111,6 +115,7 @@ _DEFAULTS = {
         always_detects_drift=False,
         removes_without_room=False,
         requires_node_labels=False,
+        removes_empty_before_drift=False,
     ),
 }
 

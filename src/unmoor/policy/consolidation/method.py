@@ -4,7 +4,7 @@ search, and ``_suggest`` lists the sources.
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Container, Iterator, Mapping, Sequence
 
 from msgspec.structs import replace
 
@@ -78,10 +78,7 @@ def get_budget_reason(candidate: Candidate) -> str:
 
 def propose(ctx: DisruptionContext) -> Proposal:
     """Return the command that the search finds, or a verdict for each node."""
-    results = eligibility.scan_pass(ctx, METHOD, should_disrupt).results
-    scan = buffer_room.keep_for_unreadable(
-        ctx, CandidateScan(METHOD, tuple(map(relabel_result, results)))
-    )
+    scan = _scan(ctx)
     if scan.candidates:
         ctx = estimated_prices.restrict(ctx)
     order = ctx.view.settings.consolidation_order or FEWEST_PODS
@@ -104,6 +101,23 @@ def propose(ctx: DisruptionContext) -> Proposal:
         message = f"it waits for the running disruption {wave.name}, {cause}"
         waiting[c.node.uid] = reject_candidate(c, METHOD, reason, message, disruption=wave.name)
     return build_proposal(explain_kept(ctx, scan.with_verdicts(waiting), found), (), "")
+
+
+def propose_empty(ctx: DisruptionContext, among: Container[str]) -> Proposal:
+    """Return a command for some of these empty nodes. It moves no pod, so no rollout delays it."""
+    scan = _scan(ctx)
+    nodes = [candidate for candidate in scan.candidates if candidate.node.name in among]
+    scan, allowed = batches.filter_individually_allowed(ctx, scan, nodes)
+    billed = node_sets.filter_billed_empty(ctx, allowed)
+    ctx = estimated_prices.restrict(ctx)
+    found = Search(ctx).run(node_sets.suggest_empty(ctx, billed))
+    return _propose_removal(ctx, scan, found) if found else build_proposal(scan, (), "")
+
+
+def _scan(ctx: DisruptionContext) -> CandidateScan:
+    results = eligibility.scan_pass(ctx, METHOD, should_disrupt).results
+    scan = CandidateScan(METHOD, tuple(map(relabel_result, results)))
+    return buffer_room.keep_for_unreadable(ctx, scan)
 
 
 def _find_removal(

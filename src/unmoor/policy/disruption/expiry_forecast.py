@@ -70,17 +70,41 @@ def find_missed(view: View, moment: Moment) -> Iterator[MissedExpiry]:
         for round_ in assign_earliest(requests, schedule.limits):
             ends |= dict.fromkeys(round_.nodes, round_.end)
         delayed = {r.name for r in requests if r.earliest == _get_end(held.get(r.name))}
-        for name, _, _, round_s, members in schedule.pools:
-            if not (nodes := [n for n in members if ends.get(n.name, -inf) > n.expires_at]):
-                continue
-            if nodes[0].name in delayed:
+        for expiring in schedule.pools:
+            name = expiring.name
+            round_s = expiring.round_s
+            nodes = [n for n in expiring.nodes if ends.get(n.name, -inf) > n.expires_at]
+            if nodes and nodes[0].name in delayed:
                 hold = held[nodes[0].name]
                 remedy = hold.remedy or f"see unmoor explain node/{nodes[0].name}"
                 yield _build_missed(pools[name], nodes, hold.cause, remedy)
+            elif queued := _find_late_queue(pools[name], expiring, nodes, now):
+                yield queued
+            elif not nodes:
+                continue
             elif all(ends[node.name] < inf and node.lead_s < round_s for node in nodes):
                 yield _describe_short_lead(view, pools[name], nodes, round_s)
             else:
                 yield _describe_limits(view, pools[name], nodes)
+
+
+def _find_late_queue(
+    pool: NodePool, expiring: ExpiringPool, missed: Iterable[ExpiringNode], now: datetime
+) -> MissedExpiry | None:
+    """Report a queue that cannot end in time under any budget, along with the ``missed`` nodes."""
+    remaining = {node.name: node for node in expiring.nodes if node.expires_at > now.timestamp()}
+    for queue in expiring.queues:
+        end = now.timestamp()
+        late = []
+        for name, turn_s in queue.turns_s:
+            end += turn_s
+            if name in remaining and end > remaining[name].expires_at:
+                late.append(remaining[name])
+        if late:
+            why = f"{queue.description}, needs {format_duration(ceil(queue.length_s))}"
+            remedy = "raise the maxUnavailable of that workload or of its PDB"
+            return _build_missed(pool, sorted({*late, *missed}), why, remedy)
+    return None
 
 
 def _list_last_holds(

@@ -6,6 +6,8 @@ nodes form one command. A node that receives a pod meanwhile is excluded, and th
 
 from __future__ import annotations
 
+from collections.abc import Container
+
 from unmoor.model.duration import format_duration
 from unmoor.model.formatting import pluralize
 from unmoor.model.karpenter.node_claim import CLAIM_EMPTY
@@ -24,12 +26,13 @@ from unmoor.policy.disruption.worth import buffer_room
 from unmoor.policy.verdict import Method, Reason, Verdict
 
 
-def propose(ctx: DisruptionContext) -> Proposal:
+def propose(ctx: DisruptionContext, among: Container[str] | None = None) -> Proposal:
     """Return one command for all nodes whose TTL has expired, and verdicts for the others."""
     scan = buffer_room.keep_needed(
         ctx, eligibility.scan_pass(ctx, Method.EMPTINESS, should_disrupt)
     )
-    scan, chosen = batches.select_within_budgets(ctx, scan, scan.candidates, budgets.EMPTY)
+    nodes = [c for c in scan.candidates if among is None or c.node.name in among]
+    scan, chosen = batches.select_within_budgets(ctx, scan, nodes, budgets.EMPTY)
     fields = sorted({candidate.node_pool.terms.empty_ttl for candidate in chosen})
     return build_proposal(scan, chosen, f"empty for longer than {' or '.join(fields)}")
 

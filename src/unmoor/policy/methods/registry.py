@@ -2,7 +2,7 @@
 
 The order is repair, expiration, drift, emptiness, consolidation. The first method with a command
 wins, and the next pass starts from the top. During a long rollout, drift comes last after each of
-its commands; see ``long_rollouts``.
+its commands; see ``long_rollouts``. Empty nodes may go before its drains; see ``unused_nodes``.
 """
 
 from __future__ import annotations
@@ -41,7 +41,7 @@ from unmoor.policy.disruption.types import (
     to_verdict,
 )
 from unmoor.policy.disruption.worth import pool_limits, savings
-from unmoor.policy.methods import drift, emptiness, expiration, repair
+from unmoor.policy.methods import drift, emptiness, expiration, repair, unused_nodes
 from unmoor.policy.methods.rolling_replacement import RollingMethod, find_due_nodes
 from unmoor.policy.modes import get_mode
 from unmoor.policy.rescheduling.prediction import Drain, predict_drain
@@ -68,6 +68,7 @@ class MethodSpec(msgspec.Struct, frozen=True):
     ``rolling_method`` is set for a method that replaces nodes in turn, and defines their
     order. ``screen`` rejects the candidates for which the method as a whole is on hold. With
     ``may_use_down_zones``, a zone that is down is avoided only if the method can do without it.
+    ``propose_empty`` proposes a command for only the named empty nodes.
     """
 
     method: Method
@@ -80,6 +81,7 @@ class MethodSpec(msgspec.Struct, frozen=True):
     rolling_method: RollingMethod | None = None
     screen: Callable[[DisruptionContext, CandidateScan], CandidateScan] = lambda _, scan: scan
     may_use_down_zones: bool = False
+    propose_empty: Callable[[DisruptionContext, Collection[str]], Proposal] | None = None
 
     @property
     def is_rolling(self) -> bool:
@@ -118,7 +120,11 @@ METHODS: tuple[MethodSpec, ...] = (
     _build_rolling_spec(expiration.ROLLING_METHOD, expiration.propose),
     replace(_build_rolling_spec(drift.ROLLING_METHOD, drift.propose), screen=drift.screen),
     MethodSpec(
-        Method.EMPTINESS, emptiness.propose, emptiness.should_disrupt, lambda _: budgets.EMPTY
+        Method.EMPTINESS,
+        emptiness.propose,
+        emptiness.should_disrupt,
+        lambda _: budgets.EMPTY,
+        propose_empty=emptiness.propose,
     ),
     MethodSpec(
         Method.CONSOLIDATION,
@@ -128,6 +134,7 @@ METHODS: tuple[MethodSpec, ...] = (
         consolidation_validation.validate,
         consolidation_validation.validate_savings,
         is_cost_driven=True,
+        propose_empty=consolidation_method.propose_empty,
     ),
 )
 """In priority order. CONTRIBUTING.md lists the steps to add a method."""
@@ -162,6 +169,8 @@ def propose(ctx: DisruptionContext, only: Collection[str] = ()) -> Proposal:
         eligible |= proposal.eligible
         if (command := proposal.command) is None:
             continue
+        if spec.method is Method.DRIFT and (earlier := _propose_unused(ctx, specs, command)):
+            return Proposal(earlier, tuple(verdicts), eligible)
         if spec.is_rolling or turn is None or turn.allows(ctx.view, command):
             return Proposal(_complete(ctx, spec, command), tuple(verdicts), eligible)
         if not (spec.is_cost_driven and is_rolling_out):
@@ -170,6 +179,17 @@ def propose(ctx: DisruptionContext, only: Collection[str] = ()) -> Proposal:
     if deferred is None or (deferred[0].is_cost_driven and _awaits_domain(verdicts)):
         return Proposal(verdicts=tuple(verdicts), eligible=eligible)
     return Proposal(_complete(ctx, *deferred), tuple(verdicts), eligible)
+
+
+def _propose_unused(
+    ctx: DisruptionContext, specs: Sequence[MethodSpec], drift_command: Command
+) -> Command | None:
+    """Return a command for empty nodes that should not wait for this drain."""
+    unused = unused_nodes.find_unused(ctx, drift_command)
+    for spec in specs if unused else ():
+        if spec.propose_empty and (command := spec.propose_empty(ctx, unused).command):
+            return _complete(ctx, spec, command)
+    return None
 
 
 def _propose_despite_failures(ctx: DisruptionContext, spec: MethodSpec) -> Proposal:

@@ -163,8 +163,8 @@ def _list_outcomes(
         if cheaper and _is_variant_usable(ctx, nodes, cheaper, must_simulate=True):
             yield cheaper
     ranks = _find_avoided_nodes(ctx, spec)
-    going_down = [] if spec.is_serial else single_replicas.list_going_down(ctx.view, nodes)
-    ranks |= dict.fromkeys(single_replicas.find_avoided_nodes(ctx, going_down), Rank.GOING_SOON)
+    costly = [] if spec.is_serial else single_replicas.list_costly_to_move(ctx.view, nodes)
+    ranks |= dict.fromkeys(single_replicas.find_avoided_nodes(ctx, costly), Rank.GOING_SOON)
     alternatives, due = [default], set(ranks)
     if ctx.simulation is not None and not due.isdisjoint(default.placements.values()):
         alternatives.insert(0, ctx.simulation.with_cordoned(due).simulate_removal(nodes))
@@ -284,11 +284,13 @@ def propose(
 def _find_queued(
     ctx: DisruptionContext, spec: RollingMethod, allowed: Sequence[Candidate]
 ) -> dict[str, Verdict]:
-    """Return the nodes that wait for the pods of running commands, by UID. A repair cannot wait."""
-    if spec.is_serial or not allowed or not ctx.other_commands:
+    """Return the nodes that wait for the pods of earlier commands, by UID. A repair cannot wait."""
+    if spec.is_serial or not allowed:
         return {}
     queues = WaveQueues(ctx, spec.method, spec.budget_reason)
-    holds = {candidate.node.name: queues.check_running(candidate) for candidate in allowed}
+    if not queues.has_earlier_commands:
+        return {}
+    holds = {candidate.node.name: queues.check_earlier_commands(candidate) for candidate in allowed}
     verdicts = {}
     for candidate in allowed:
         together = [candidate.node.name, *gangs.list_linked_nodes(ctx, candidate)]

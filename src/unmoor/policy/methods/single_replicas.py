@@ -4,6 +4,9 @@ kube-scheduler prefers the emptiest node, which is often an outdated one, so a r
 the same workload down with every command. While a command moves such a pod, all outdated nodes that
 suit it have soft taints, even if few other nodes have room. The pod is usually scheduled last, so
 the command also launches a further replacement if its neighbours are expected to take its room.
+
+The same applies to a workload that needs long to move in turns. Its pods would otherwise gather on
+the last outdated nodes, which could then not be drained before their deadlines.
 """
 
 from __future__ import annotations
@@ -27,11 +30,12 @@ from unmoor.policy.disruption.capacity.node_fit import NodeFit
 from unmoor.policy.disruption.capacity.simulation import is_reschedulable
 from unmoor.policy.disruption.context import DisruptionContext
 from unmoor.policy.disruption.health import rollout
-from unmoor.policy.disruption.schedules import budgets
+from unmoor.policy.disruption.schedules import budgets, durations
 from unmoor.policy.disruption.selection.availability import Availability
 from unmoor.policy.disruption.selection.open_nodes import is_counted_by_karpenter
 from unmoor.policy.disruption.work import SCORE_COST
 from unmoor.policy.disruption.worth.cost import is_known_outage
+from unmoor.policy.methods.wave_queues import is_slow_workload
 from unmoor.policy.modes import get_mode, uses_soft_taints
 from unmoor.policy.provisioning.reservations import find_over_limits
 from unmoor.policy.rescheduling.prediction import Drain, build_expected_node, predict_drain
@@ -44,9 +48,12 @@ MAX_ADDITIONS = 2
 """Once may not suffice, since an empty node also attracts the other pods."""
 
 
-def list_going_down(view: View, node_names: Iterable[str]) -> list[Pod]:
-    pods = (pod for name in node_names for pod in view.pods_on(name))
-    return [pod for pod in pods if is_reschedulable(pod) and is_known_outage(view, pod)]
+def list_costly_to_move(view: View, node_names: Iterable[str]) -> list[Pod]:
+    """Return the pods that are down while they move, and those of slow workloads."""
+    pods = [pod for name in node_names for pod in view.pods_on(name) if is_reschedulable(pod)]
+    groups = durations.group_ready(view, pods).values()
+    slow = {pod.uid for group in groups if is_slow_workload(view, group[0]) for pod in group}
+    return [pod for pod in pods if pod.uid in slow or is_known_outage(view, pod)]
 
 
 def find_avoided_nodes(ctx: DisruptionContext, pods: Sequence[Pod]) -> set[str]:
@@ -85,8 +92,8 @@ def _expires_soon(ctx: DisruptionContext, node: Node, pool: NodePool) -> bool:
 
 
 def find_misplaced(ctx: DisruptionContext, drain: Drain) -> set[Key]:
-    """Return the pods that go down, and are expected on an outdated node despite its taints."""
-    pods = list_going_down(ctx.view, drain.node_names)
+    """Return the costly pods that are expected on an outdated node despite its taints."""
+    pods = list_costly_to_move(ctx.view, drain.node_names)
     if not (avoided := find_avoided_nodes(ctx, pods).difference(drain.node_names)):
         return set()
     plans = [*_predict(ctx, replace(drain, ranks=dict.fromkeys(avoided, Rank.GOING_SOON)))]

@@ -100,18 +100,18 @@ def may_taint(view: View, node: Node, moment: Moment) -> bool:
     return not (_is_new(claim, moment) or pause.explain_pause(view, node, pool, moment))
 
 
-def rank_for_outages(ctx: DisruptionContext, pods: Sequence[Pod]) -> dict[str, Rank]:
-    """Return the ranks that override all others while a rollout takes these pods down."""
+def rank_for_costly_pods(ctx: DisruptionContext, pods: Sequence[Pod]) -> dict[str, Rank]:
+    """Return the ranks that override all others while a rollout moves these pods."""
     view, pools = ctx.view, list_tainted_pools(ctx.view)
     nodes = filter(None, map(view.node, sorted(single_replicas.find_avoided_nodes(ctx, pods))))
     allowed = (n for n in nodes if n.node_pool_name in pools and may_taint(view, n, ctx.moment))
     return {node.name: Rank.GOING_SOON for node in allowed}
 
 
-def list_going_down(view: View, command: Disruption) -> list[Pod]:
-    """Return the pods that a command of a rolling method has yet to take down."""
+def list_costly_to_move(view: View, command: Disruption) -> list[Pod]:
+    """Return the remaining pods of a rolling command that should not have to move again."""
     nodes = command.nodes if _is_rolling(command) else ()
-    return single_replicas.list_going_down(view, (node.name for node in nodes))
+    return single_replicas.list_costly_to_move(view, (node.name for node in nodes))
 
 
 def _is_new(claim: NodeClaim, moment: Moment) -> bool:

@@ -130,6 +130,7 @@ RISK_PHRASES: dict[str, str] = {
     RiskKind.SINGLE_REPLICA: "downtime of a single replica",
     RiskKind.ALL_REPLICAS: "downtime of all replicas",
     RiskKind.MAJORITY_LOST: "loss of a majority",
+    RiskKind.MISSES_TURN: "evicted at the deadline, before its turn",
     RiskKind.CANNOT_START: "pod does not come back",
     RiskKind.JOB_FAILS: "Job fails",
     RiskKind.WORK_LOST: "running work starts again",

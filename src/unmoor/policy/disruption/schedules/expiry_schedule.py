@@ -9,6 +9,9 @@ round therefore gets twice its time. A node goes before that quarter only if the
 it, and never before ``lifetime.get_max_lead_s``, so a pool that cannot keep up does not replace
 its new nodes at once. The schedule only makes nodes due, and every limit still applies to them.
 
+The pods of a workload move in turns, whatever the size of a round. Each node therefore also starts
+early enough for its own turn and for those of the workload's later nodes.
+
 Pools take turns if they have the same topology key, and otherwise only as far as
 ``unmoor.maxDisruptedNodes`` or ``unmoor.maxConcurrentCommands`` requires. A node that goes before
 its last quarter is never in its first quarter or its first 30 minutes.
@@ -36,6 +39,11 @@ from unmoor.policy.disruption.schedules.round_assignment import (
     Request,
     assign_latest,
     shorten_periods,
+)
+from unmoor.policy.disruption.schedules.workload_queues import (
+    WorkloadQueue,
+    list_long_queues,
+    sum_longest_turns_s,
 )
 from unmoor.policy.disruption.types import Candidate
 from unmoor.policy.modes import get_mode
@@ -74,6 +82,7 @@ class ExpiringPool(NamedTuple):
     limits: rounds.RoundLimits
     round_s: float
     nodes: tuple[ExpiringNode, ...]
+    queues: tuple[WorkloadQueue, ...]
 
 
 class Schedule:
@@ -201,7 +210,10 @@ def _read_pool(view: View, pool: NodePool) -> ExpiringPool:
     nodes.sort()
     limits = rounds.read_limits(view, pool, max(size, 1), budgets.EXPIRED)
     round_s = _sample_round_s(view, pool, nodes, limits) if nodes else rounds.LAUNCH_S
-    return ExpiringPool(pool.name, domains.get_key(pool), limits, round_s, tuple(nodes))
+    queues = list_long_queues(view, [expiring.name for expiring in nodes])
+    if queues:  # The sample may have none of their pods.
+        round_s = max(round_s, rounds.LAUNCH_S + sum_longest_turns_s(queues) / len(nodes))
+    return ExpiringPool(pool.name, domains.get_key(pool), limits, round_s, tuple(nodes), queues)
 
 
 def _sample_round_s(
@@ -250,6 +262,7 @@ def _list_requests(pool: ExpiringPool, *, has_margin: bool) -> Iterator[Request[
     reserve_s = max(round_s, CLOSING_RESERVE_S) if has_margin else round_s
     timing = PoolTiming(pool.name, pool.topology_key, round_s, interval_s)
     days, calendars = _list_days(pool), dict[tuple[str, ...], Calendar]()
+    turns = _find_latest_turns(pool, factor)
     pairs = zip(pool.nodes, _list_common_expiries(pool), strict=True)
     for (expires_at, name, ttl_s, lead_s, domain, texts), common in pairs:
         if texts not in calendars:
@@ -260,9 +273,24 @@ def _list_requests(pool: ExpiringPool, *, has_margin: bool) -> Iterator[Request[
         latest = expires_at - min(lead_s, max(lead_s / 2, round_s))
         if has_margin:
             earliest = max(earliest, common - ttl_s * lifetime.MAX_LEAD_FRACTION)
+        if name in turns:
+            first_start, _ = calendars[texts].find_start(earliest)
+            latest = min(latest, max(turns[name], first_start))
         if pool.limits.interval_s:
             latest = _leave_interval(calendars[texts], earliest, latest, pool.limits.interval_s)
         yield Request(name, earliest, latest, domain, calendars[texts])
+
+
+def _find_latest_turns(pool: ExpiringPool, factor: int) -> dict[str, float]:
+    """Return the latest start of each node in a queue, if turns take ``factor`` times as long."""
+    ends = {node.name: node.expires_at - node.lead_s / 2 for node in pool.nodes}
+    starts: dict[str, float] = {}
+    for queue in pool.queues:
+        start = inf
+        for name, turn_s in reversed(queue.turns_s):
+            start = min(start, ends[name]) - factor * turn_s
+            starts[name] = min(start, starts.get(name, inf))
+    return starts
 
 
 def _leave_interval(calendar: Calendar, earliest: float, latest: float, interval_s: float) -> float:
