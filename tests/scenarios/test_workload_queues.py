@@ -45,3 +45,30 @@ async def test_no_period_starts_during_the_min_ready_seconds_of_a_moved_member(c
 
     created = sorted(pod.created_at.timestamp() for pod in cluster.pods())
     assert min(later - earlier for earlier, later in pairwise(created)) >= 360
+
+
+@with_cluster(BESIDE_MODEL)
+async def test_slow_members_do_not_move_to_nodes_that_go_later(cluster):
+    cluster.add_pool(disruption={"consolidateAfter": "Never", "budgets": [{"nodes": "1"}]})
+    spacer = fixtures.pod_template("spacer", {})
+    spacer["spec"]["containers"][0]["ports"] = [{"containerPort": 80, "hostPort": 80}]
+    cluster.create(fixtures.workload(kinds.DEPLOYMENTS, "spacer", "default", spacer, replicas=3))
+    await cluster.start(unmoor__driftCanary="false")
+    await cluster.until(lambda: cluster.count_ready() == 3)
+    template = fixtures.pod_template("db", {START_SECONDS: "120"})
+    template["spec"]["containers"][0]["resources"] = {"requests": {"cpu": "10m"}}
+    spec = {"replicas": 6, "podManagementPolicy": "Parallel"}
+    cluster.create(fixtures.workload(kinds.STATEFUL_SETS, "db", "default", template, **spec))
+    cluster.server.patch(kinds.DEPLOYMENTS.ref("spacer", "default"), {"spec": {"replicas": 0}})
+    await cluster.until(lambda: cluster.count_ready() == 6)
+    old = set(cluster.get_names(kinds.NODES))
+    seen = set()
+
+    def is_done():
+        seen.update(pod.uid for pod in cluster.pods("db"))
+        return old.isdisjoint(cluster.get_names(kinds.NODES)) and cluster.count_ready() == 6
+
+    cluster.server.patch(POOL, {"spec": {"template": {"metadata": {"labels": {"image": "2"}}}}})
+
+    await cluster.until(is_done, 35 * MINUTE)
+    assert len(seen) == 2 * 6

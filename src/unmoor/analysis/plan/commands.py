@@ -100,7 +100,6 @@ def execute_and_describe(
     held += forced_drains.find_held_pods(projection, command, candidates, deadlocked_pdb)
     held += lost_work.find_awaited_pods(projection, command, nodes)
     risks = (*(pod.risk for pod in held if pod.risk), *_list_risks(projection, command, evictions))
-    risks += tuple(forced_drains.find_missed_turns(projection, command, candidates))
     cost = sum(get_disruption_cost(candidate, projection.moment) for candidate in candidates)
     drained = [(node, pod) for node, pod in evictions if node.name in pods_by_node]
     grace_s = [get_effective_grace_s(projection, moment, node, pod) for node, pod in drained]
@@ -321,6 +320,7 @@ def _list_risks(
     yield from lost_data.find_risks(view, command)
     yield from lost_work.find_broken_gangs(view, [pod for _, pod in evictions])
     yield from _find_lost_majorities(view, command, (pod for _, pod in evictions))
+    yield from forced_drains.find_missed_turns(view, command, evictions)
     ready_replicas = lost_data.count_ready_replicas(view, command)
     for node, pod in evictions:
         for kind, message in _find_risks(

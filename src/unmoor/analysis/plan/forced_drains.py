@@ -9,6 +9,8 @@ from typing import NamedTuple
 
 from unmoor.analysis.plan.projection import Projection
 from unmoor.analysis.plan.schema import PlanRisk, RiskKind
+from unmoor.model.core.node import Node
+from unmoor.model.core.pod import Pod
 from unmoor.model.duration import format_duration
 from unmoor.policy.disruption.schedules.durations import group_ready
 from unmoor.policy.disruption.types import Candidate, Command
@@ -45,11 +47,11 @@ def find_deleted_unready(
 
 
 def find_missed_turns(
-    view: Projection, command: Command, candidates: Sequence[Candidate]
+    view: Projection, command: Command, evictions: Sequence[tuple[Node, Pod]]
 ) -> Iterator[PlanRisk]:
     """Yield a risk for each workload whose pods may not all have their turn before a deadline."""
-    nodes = {candidate.node.name: candidate.node for candidate in candidates}
-    for pods in group_ready(view, (pod for c in candidates for pod in c.pods)).values():
+    nodes = {node.name: node for node, _ in evictions}
+    for pods in group_ready(view, (pod for _, pod in evictions)).values():
         left_s = min(
             wave_queues.get_time_to_wait_s(view, view.moment, nodes[p.node_name], command.method, p)
             for p in pods

@@ -37,6 +37,7 @@ from unmoor.policy.disruption.context import DisruptionContext
 from unmoor.policy.disruption.health import zone_outage
 from unmoor.policy.orchestration import placement_accuracy
 from unmoor.policy.orchestration.placement_accuracy import ExpectedPlacements
+from unmoor.policy.pod_moves.workload_health import get_workload
 from unmoor.policy.pod_moves.workload_health.replicas import list_replicas
 from unmoor.policy.ranking import lifting, ranks
 
@@ -69,7 +70,7 @@ class Memory(msgspec.Struct, frozen=True):
     """The history of each node by UID, and the planned placements of each running command.
 
     ``failing`` names the pools whose failed writes have been reported. ``costly_pods`` has the pods
-    that each command takes down, by its UID, until their replacements are bound.
+    that should move only once, by command UID, until their replacements are bound.
     """
 
     nodes: Mapping[str, WriteHistory] = {}
@@ -209,11 +210,18 @@ def _track_costly_pods(view: View, state: Memory, running: Sequence[Disruption])
         drained = {node.name for node in command.nodes}
         by_owner = {(p.metadata.controller or p).uid: p for p in found if p.node_name in drained}
         costly_pods[command.uid] = tuple(
-            pod
-            for uid, pod in by_owner.items()
-            if all(not p.node_name or p.node_name in drained for p in list_replicas(view, uid))
+            pod for uid, pod in by_owner.items() if _is_still_moving(view, uid, pod, drained)
         )
     return replace(state, costly_pods=costly_pods)
+
+
+def _is_still_moving(view: View, owner_uid: str, pod: Pod, drained: set[str]) -> bool:
+    """Return whether a replica is still on a drained node, unbound, or not yet created."""
+    replicas = list(list_replicas(view, owner_uid))
+    workload = get_workload(view, pod)
+    desired = (workload.replicas if workload else None) or 1
+    is_placed = all(p.node_name and p.node_name not in drained for p in replicas)
+    return len(replicas) < desired or not is_placed
 
 
 def _track_placements(

@@ -186,7 +186,9 @@ def _propose_unused(
 ) -> Command | None:
     """Return a command for empty nodes that should not wait for this drain."""
     unused = unused_nodes.find_unused(ctx, drift_command)
-    for spec in specs if unused else ():
+    if not unused:
+        return None
+    for spec in specs:
         if spec.propose_empty and (command := spec.propose_empty(ctx, unused).command):
             return _complete(ctx, spec, command)
     return None

@@ -6,12 +6,18 @@ from collections import Counter
 from collections.abc import Sequence
 from typing import NamedTuple
 
+from unmoor.model.core.pod import Pod
 from unmoor.model.moment import MINUTE
 from unmoor.model.state.snapshot import View
 from unmoor.policy.disruption.schedules import durations
+from unmoor.policy.pod_moves.floor import get_floor
+from unmoor.policy.pod_moves.workload_health.start_time import measure_start_s
+from unmoor.policy.pods import is_stateful
 
 MIN_LENGTH_S = 5 * MINUTE
 """A shorter queue takes no longer than a usual round."""
+MIN_SERIAL_S = 15 * MINUTE
+"""Stateless pods usually move several at a time, and matter only if one by one took this long."""
 MAX_STOP_S = 10 * MINUTE
 """Some operators set a grace period of days, which would otherwise decide a whole pool's timing."""
 
@@ -33,7 +39,7 @@ def list_long_queues(view: View, node_names: Sequence[str]) -> tuple[WorkloadQue
     on_nodes = (pod for name in node_names for pod in view.pods_on(name))
     queues = []
     for pods in durations.group_ready(view, on_nodes).values():
-        limit = durations.find_limit(view, pods[0]) if len(pods) > 1 else None
+        limit = durations.find_limit(view, pods[0]) if _may_be_long(view, pods) else None
         if limit is None or len(pods) <= limit.pods:
             continue
         per_pod_s = limit.cap_stop(MAX_STOP_S).batch_s / limit.pods
@@ -43,6 +49,17 @@ def list_long_queues(view: View, node_names: Sequence[str]) -> tuple[WorkloadQue
             turns_s = tuple((name, counts[name] * per_pod_s) for name in hosts)
             queues.append(WorkloadQueue(limit.describe(), turns_s))
     return tuple(sorted(queues, key=lambda queue: -queue.length_s))
+
+
+def _may_be_long(view: View, pods: Sequence[Pod]) -> bool:
+    """Rule out most workloads by two of their pods, since every pass reads the queues."""
+    if len(pods) == 1:
+        return False
+    start_s = max(measure_start_s(view, pods[0]), measure_start_s(view, pods[-1]))
+    if not start_s or is_stateful(pods[0]):
+        return True
+    min_ready_s = floor.min_ready_s if (floor := get_floor(view, pods[0])) else 0
+    return len(pods) * (max(start_s, durations.POD_START_S) + min_ready_s) >= MIN_SERIAL_S
 
 
 def sum_longest_turns_s(queues: Sequence[WorkloadQueue]) -> float:
