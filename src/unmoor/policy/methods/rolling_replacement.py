@@ -567,8 +567,10 @@ def _check_blocked(
     request = Drain(node_names, outcome, is_forced=is_forced, is_repack=is_repack)
     if backoff := check_backoff(ctx, removal, spec.method):
         return backoff
-    if _is_only_requested(ctx, spec, batch) and (deadlock := predict_drain(ctx, request).deadlock):
-        return deadlock  # Such a drain has no deadline that would end it.
+    if _is_only_requested(ctx, spec, batch):
+        deadlock = predict_drain(ctx, request).deadlock
+        if deadlock and "budget" in deadlock.evidence:
+            return deadlock  # Such a drain has no deadline that would override the PDB.
     if ctx.overdue_nodes.issuperset(request.node_names):
         return None
     risk = predict_drain(ctx, request).rejection
