@@ -13,7 +13,7 @@ from tests.support.e2e.random_clusters.comparison import (
     Prediction,
     Runs,
     compare_unmoor,
-    rename_workloads,
+    permute_names,
 )
 from tests.support.e2e.random_clusters.generator import draw_case
 from tests.support.e2e.random_clusters.outcome import Outcome
@@ -129,7 +129,7 @@ def test_the_rule_on_spot_zones_excuses_only_what_another_zone_adds(zone, app, p
 def test_the_model_evicts_each_pair_of_workloads_in_both_orders(count):
     workloads = [f"app-{index}" for index in range(count)]
 
-    runs = [rename_workloads(workloads, seed) for seed in MODEL_SEEDS]
+    runs = [permute_names(workloads, seed) for seed in MODEL_SEEDS]
 
     for first, second in combinations(workloads, 2):
         assert {names[first] < names[second] for names in runs} == {True, False}

@@ -1,4 +1,4 @@
-"""Two fixed clusters of `make random-clusters`, whose outcomes do not depend on ties."""
+"""Two fixed clusters of `make random-clusters`, small enough for the model to try their ties."""
 
 import pytest
 

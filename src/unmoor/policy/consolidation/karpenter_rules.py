@@ -59,7 +59,7 @@ def with_karpenters_planning(identity: OperatorIdentity) -> OperatorIdentity:
 
 
 def sort_candidates(ctx: DisruptionContext, candidates: Iterable[Candidate]) -> list[Candidate]:
-    """Sort nodes with the highest price per disruption cost first, as Karpenter does since 1.14."""
+    """Sort nodes with the highest price per disruption cost first, like Karpenter 1.14 and 1.15."""
 
     def rank(candidate: Candidate) -> tuple[float, object]:
         disruption_cost = 1 + sum(max(cost.get_eviction_cost(pod), 0.0) for pod in candidate.pods)

@@ -15,6 +15,7 @@ from typing import NamedTuple
 
 from unmoor.lifecycle.provisioning.exclusions import find_exclusions
 from unmoor.model import kinds
+from unmoor.model.config.settings import LEAST_COST
 from unmoor.model.core.node import Node
 from unmoor.model.karpenter.node_claim import CLAIM_CONSOLIDATABLE, CLAIM_DRIFTED
 from unmoor.model.moment import Moment
@@ -27,6 +28,7 @@ from unmoor.policy.disruption.holds import budget_accounting
 from unmoor.policy.disruption.schedules import budgets
 from unmoor.policy.disruption.types import Candidate
 from unmoor.policy.disruption.workloads.do_not_disrupt import get_node_protection
+from unmoor.policy.disruption.worth import cost
 from unmoor.policy.disruption.worth.removal import Removal
 from unmoor.policy.methods.karpenter_replacement import find_outdated
 from unmoor.policy.provisioning import nomination, offerings
@@ -89,7 +91,10 @@ class KarpenterPass(DisruptionContext):
         found = [c for c in found if self._applies_to(c)]
         left = budget_accounting.get_allowed_disruptions(self, found, lambda _: self.reason)
         found = [c for c in found if left.get(c.node_pool.name, 1) > 0 and not self._is_blocked(c)]
-        return rules.sort_candidates(self, found) if found and self.simulation else []
+        if not (found and self.simulation):
+            return []
+        # Unlike 1.14 and 1.15, Karpenter 1.16 ignores prices here. It breaks ties at random.
+        return cost.sort_candidates(found, LEAST_COST, self.moment)
 
     def _applies_to(self, candidate: Candidate) -> bool:
         if self.reason == budgets.EMPTY:

@@ -101,23 +101,22 @@ def _shuffle_names(dump: Path, seed: int) -> Path:
     """
     text = dump.read_text()
     nodes = [o["metadata"]["name"] for o in json.loads(text)["items"] if o["kind"] == "Node"]
-    Random(seed).shuffle(nodes)
-    for index, name in enumerate(nodes):
-        text = text.replace(name, f"node-{index:02}")
+    for name, other in permute_names(nodes, seed).items():
+        text = text.replace(name, f"node-{nodes.index(other):02}")
     workloads = sorted(set(_WORKLOAD_NAME.findall(text)))
-    renamed = rename_workloads(workloads, seed)
+    renamed = permute_names(workloads, seed)
     text = _WORKLOAD_NAME.sub(lambda match: renamed[match[0]], text)
     shuffled = dump.with_name(f"model-{seed}.json")
     shuffled.write_text(text)
     return shuffled
 
 
-def rename_workloads(workloads: list[str], seed: int) -> dict[str, str]:
+def permute_names(originals: list[str], seed: int) -> dict[str, str]:
     """An even seed reverses the order of the one before it, so each pair runs in both orders."""
     if seed % 2:
-        return dict(zip(workloads, Random(seed).sample(workloads, len(workloads)), strict=True))
-    opposite = dict(zip(workloads, reversed(workloads), strict=True))
-    return {old: opposite[new] for old, new in rename_workloads(workloads, seed - 1).items()}
+        return dict(zip(originals, Random(seed).sample(originals, len(originals)), strict=True))
+    opposite = dict(zip(originals, reversed(originals), strict=True))
+    return {old: opposite[new] for old, new in permute_names(originals, seed - 1).items()}
 
 
 def _list_model_differences(model: Outcome, real: Outcome) -> Iterator[Difference]:
