@@ -2,6 +2,7 @@
 
 import base64
 import ssl
+import tempfile
 from ipaddress import ip_address
 from pathlib import Path
 from random import Random
@@ -124,10 +125,7 @@ async def test_missing_or_untrusted_client_certificate_fails(tmp_path: Path, cas
 
 async def test_a_client_certificate_works_without_memfd_and_leaves_no_file(tmp_path, monkeypatch):
     """Python on macOS has no ``os.memfd_create``."""
-    temporary = tmp_path / "temporary"
-    temporary.mkdir()
     monkeypatch.delattr("os.memfd_create", raising=False)
-    monkeypatch.setattr("tempfile.tempdir", str(temporary))
     config = {"ca_data": CA.certificate, "certificate": CLIENT.certificate}
 
     async with new_tls_server(tmp_path, SERVER, requires_client_cert=True) as server:
@@ -135,7 +133,7 @@ async def test_a_client_certificate_works_without_memfd_and_leaves_no_file(tmp_p
         with pytest.raises(ConfigError, match="do not match"):
             await get_node(server, key=Secret(SERVER.key), **config)
 
-    assert list(temporary.iterdir()) == []
+    assert list(Path(tempfile.gettempdir()).glob("unmoor-tls-*")) == []
 
 
 def encrypted(key: str) -> str:

@@ -19,8 +19,8 @@ from unmoor.model.karpenter.node_pool import validate
 from unmoor.model.kinds import NODE_CLAIMS, NODE_POOLS
 from unmoor.model.moment import rfc3339
 from unmoor.model.requirement import Requirements
-from unmoor.policy import lifetime
-from unmoor.policy.disruption.health import node_health, rollout
+from unmoor.policy import lifetime, node_health
+from unmoor.policy.disruption.health import rollout
 from unmoor.policy.disruption.holds import budget_accounting
 from unmoor.policy.disruption.schedules import budgets, windows
 from unmoor.policy.disruption.schedules.durations import estimate_round_s, measure_replacements

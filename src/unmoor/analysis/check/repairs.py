@@ -11,7 +11,7 @@ from unmoor.analysis.explain.focus import FocusedContext
 from unmoor.analysis.kept_nodes import NOT_BLOCKERS
 from unmoor.analysis.node_holds import to_hold
 from unmoor.model.kinds import NODE_POOLS
-from unmoor.policy.disruption.health import node_health
+from unmoor.policy import node_health
 from unmoor.policy.methods import repair
 from unmoor.policy.verdict import Ends, Reason
 

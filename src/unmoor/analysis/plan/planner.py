@@ -26,8 +26,8 @@ from unmoor.model.duration import format_duration
 from unmoor.model.formatting import pluralize
 from unmoor.model.kinds import NODES, PODS
 from unmoor.model.moment import Moment, rfc3339
+from unmoor.policy import node_health
 from unmoor.policy.disruption.context import DisruptionContext
-from unmoor.policy.disruption.health import node_health
 from unmoor.policy.disruption.holds import budget_accounting
 from unmoor.policy.disruption.holds.find import find_open_breakers, get_exempt_methods
 from unmoor.policy.disruption.selection import eligibility

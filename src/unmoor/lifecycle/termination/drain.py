@@ -34,7 +34,7 @@ from unmoor.model.formatting import MAX_LISTED_NAMES
 from unmoor.model.kinds import object_ref
 from unmoor.model.moment import Moment, earliest
 from unmoor.model.state.snapshot import View
-from unmoor.policy.disruption.health import node_health
+from unmoor.policy import node_health
 from unmoor.policy.disruption.workloads import held_drains, running_work, unready_pods
 from unmoor.policy.orchestration import held_nodes
 from unmoor.policy.pod_moves.types import (

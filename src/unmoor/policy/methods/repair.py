@@ -16,9 +16,9 @@ from unmoor.model.core.node import Node
 from unmoor.model.duration import format_duration
 from unmoor.model.moment import Moment, rfc3339
 from unmoor.model.validation import truncate_text
+from unmoor.policy import node_health
 from unmoor.policy.disruption.command_reasons import format_reason
 from unmoor.policy.disruption.context import DisruptionContext
-from unmoor.policy.disruption.health import node_health
 from unmoor.policy.disruption.holds import table
 from unmoor.policy.disruption.holds.find import find_verdicts
 from unmoor.policy.disruption.holds.types import HoldContext

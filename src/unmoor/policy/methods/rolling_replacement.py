@@ -28,10 +28,10 @@ from unmoor.model.failures import FailureCause
 from unmoor.model.formatting import pluralize
 from unmoor.model.karpenter.node_claim import NodeClaim
 from unmoor.model.moment import Moment
-from unmoor.policy import observe_mode
+from unmoor.policy import node_health, observe_mode
 from unmoor.policy.disruption.command_reasons import format_reason, strip_names
 from unmoor.policy.disruption.context import DisruptionContext
-from unmoor.policy.disruption.health import node_health, rollout
+from unmoor.policy.disruption.health import rollout
 from unmoor.policy.disruption.holds import budget_accounting, local_data, table
 from unmoor.policy.disruption.holds.types import Deadline
 from unmoor.policy.disruption.schedules import max_wait

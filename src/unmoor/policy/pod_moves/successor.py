@@ -23,7 +23,7 @@ from unmoor.model.disruption import Disruption, MovedOwner
 from unmoor.model.kinds import DISRUPTIONS, REPLICA_SETS
 from unmoor.model.moment import HOUR, Moment
 from unmoor.model.state.snapshot import View
-from unmoor.policy.disruption.health import node_health
+from unmoor.policy import node_health
 from unmoor.policy.pod_moves import (
     last_replica,
     pod_constraints,

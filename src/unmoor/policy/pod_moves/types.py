@@ -15,7 +15,7 @@ from unmoor.model.disruption import MovedOwner
 from unmoor.model.failures import FailureCause
 from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
-from unmoor.policy.disruption.health import node_health
+from unmoor.policy import node_health
 from unmoor.policy.pod_moves import availability, surge
 from unmoor.policy.pod_moves.availability import Availability
 from unmoor.policy.pod_moves.floor import Floor

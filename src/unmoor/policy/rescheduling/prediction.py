@@ -14,9 +14,9 @@ from unmoor.model.core.pod import Pod
 from unmoor.model.disruption import EvictionPriority
 from unmoor.model.kinds import NODES, PODS
 from unmoor.model.state.snapshot import View
+from unmoor.policy import node_health
 from unmoor.policy.disruption.capacity.simulation import is_reschedulable
 from unmoor.policy.disruption.context import DisruptionContext
-from unmoor.policy.disruption.health import node_health
 from unmoor.policy.disruption.selection.causes import list_stranded_pods
 from unmoor.policy.disruption.types import RemovalRejection
 from unmoor.policy.disruption.work import FILTER_COST, MAX_STEP_SHARE, PREDICTION_BUDGET, SCORE_COST

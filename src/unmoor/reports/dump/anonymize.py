@@ -48,8 +48,8 @@ from unmoor.model.kinds import OLDER_VERSIONS
 from unmoor.model.label_aliases import find_aliases
 from unmoor.model.moment import rfc3339
 from unmoor.model.validation import ONE_INTEGER
-from unmoor.policy import pause
-from unmoor.policy.disruption.health import alerts, node_health
+from unmoor.policy import node_health, pause
+from unmoor.policy.disruption.health import alerts
 from unmoor.policy.disruption.schedules import domains, expiry
 from unmoor.policy.pod_moves import surge_eligibility
 from unmoor.policy.shutdown import agent_annotation, out_of_service_taint, status

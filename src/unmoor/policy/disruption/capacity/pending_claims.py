@@ -15,7 +15,7 @@ from unmoor.model.core.pod import Pod
 from unmoor.model.device_resources import only_devices
 from unmoor.model.resources import Resources
 from unmoor.model.state.snapshot import View
-from unmoor.policy.disruption.health import node_health
+from unmoor.policy import node_health
 from unmoor.policy.disruption.types import Candidate, RemovalRejection
 from unmoor.policy.modes import get_mode
 from unmoor.policy.provisioning import offerings

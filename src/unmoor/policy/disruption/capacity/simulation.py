@@ -35,11 +35,10 @@ from unmoor.model.moment import Moment
 from unmoor.model.names import ZONAL_SHIFT
 from unmoor.model.resources import Resources
 from unmoor.model.state.snapshot import View
-from unmoor.policy import modes
+from unmoor.policy import modes, node_health
 from unmoor.policy.disruption.candidate_cache import CandidateCache
 from unmoor.policy.disruption.capacity import buffer_placement, pending_claims
 from unmoor.policy.disruption.capacity.buffer_placement import BufferDemand
-from unmoor.policy.disruption.health import node_health
 from unmoor.policy.disruption.work import WorkBudget
 from unmoor.policy.disruption.workloads import unsimulated
 from unmoor.policy.provisioning import nomination, pool_rules

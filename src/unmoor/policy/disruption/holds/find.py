@@ -14,7 +14,7 @@ from unmoor.model.core.node import Node
 from unmoor.model.karpenter.node_pool import NodePool
 from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
-from unmoor.policy.disruption.health import node_health
+from unmoor.policy import node_health
 from unmoor.policy.disruption.holds import table
 from unmoor.policy.disruption.holds.types import (
     Action,

@@ -29,12 +29,12 @@ from unmoor.model.karpenter.node_pool import NodePool
 from unmoor.model.kinds import DISRUPTIONS, NODE_POOLS, NODES
 from unmoor.model.moment import Moment, add_seconds, rfc3339
 from unmoor.model.state.snapshot import View
-from unmoor.policy.disruption.health import node_health
-from unmoor.policy.disruption.health.node_health import Fault
+from unmoor.policy import node_health
 from unmoor.policy.disruption.health.node_recovery import get_recovery_time, has_started
 from unmoor.policy.disruption.health.zone_outage import DELETE_AFTER_RESCUE
 from unmoor.policy.disruption.holds.types import HoldContext, describe_until
 from unmoor.policy.disruption.types import Candidate
+from unmoor.policy.node_health import Fault
 from unmoor.policy.verdict import Ends, Hold, Method, Reason, Scope
 
 MAX_UNHEALTHY_PERCENT = 20

@@ -27,8 +27,7 @@ from unmoor.model.config.parsers import AUTO
 from unmoor.model.karpenter.node_pool import NodePool
 from unmoor.model.key_mistakes import find_ignored_keys, list_pool_locations
 from unmoor.model.validation import FieldError, truncate_text
-from unmoor.policy import pause
-from unmoor.policy.disruption.health import node_health
+from unmoor.policy import node_health, pause
 from unmoor.policy.disruption.schedules import budgets, domains, pace, windows
 
 

@@ -32,7 +32,7 @@ from unmoor.model.karpenter.node_pool import Budget, NodePool
 from unmoor.model.karpenter.unknown_values import BUDGET_REASONS, resolve_reason
 from unmoor.model.moment import add_seconds
 from unmoor.model.validation import FieldError, truncate_text
-from unmoor.policy.disruption.health import node_health
+from unmoor.policy import node_health
 from unmoor.policy.disruption.schedules import windows
 
 EMPTY = "Empty"

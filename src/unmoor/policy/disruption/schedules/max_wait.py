@@ -29,7 +29,7 @@ from unmoor.model.duration import format_duration
 from unmoor.model.karpenter.node_claim import CLAIM_DRIFTED, CLAIM_EXPIRED
 from unmoor.model.moment import HOUR, add_seconds, rfc3339
 from unmoor.model.state.snapshot import View
-from unmoor.policy.disruption.health import node_health
+from unmoor.policy import node_health
 from unmoor.policy.modes import get_mode
 from unmoor.policy.termination import forced_drain
 from unmoor.policy.verdict import Hold

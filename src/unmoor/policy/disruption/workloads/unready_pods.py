@@ -18,8 +18,7 @@ from unmoor.model.core.pod import Pod
 from unmoor.model.formatting import format_names
 from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
-from unmoor.policy import pods
-from unmoor.policy.disruption.health import node_health
+from unmoor.policy import node_health, pods
 from unmoor.policy.disruption.types import Candidate
 from unmoor.policy.modes import get_mode
 from unmoor.policy.termination import drain, forced_drain
