@@ -1,7 +1,7 @@
 """Disruption, provisioning and shutdown decisions, with a verdict for each node.
 
 - ``methods`` and ``consolidation`` propose commands, with the shared rules of ``disruption``.
-  ``drift`` and ``lifetime`` say which nodes are outdated.
+  ``drift`` and ``lifetime`` say which nodes are outdated, and ``node_health`` which are broken.
 - ``rescheduling`` predicts a command's drain, ``orchestration`` validates the running command, and
   ``termination`` decides on each eviction. They ask ``workload_health`` whether pods serve and can
   start.

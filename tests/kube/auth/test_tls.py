@@ -123,6 +123,10 @@ async def test_missing_or_untrusted_client_certificate_fails(tmp_path: Path, cas
     assert server.requests == []
 
 
+def list_temporary_keys():
+    return list(Path(tempfile.gettempdir()).glob("unmoor-tls-*"))
+
+
 async def test_a_client_certificate_works_without_memfd_and_leaves_no_file(tmp_path, monkeypatch):
     """Python on macOS has no ``os.memfd_create``."""
     monkeypatch.delattr("os.memfd_create", raising=False)
@@ -133,7 +137,7 @@ async def test_a_client_certificate_works_without_memfd_and_leaves_no_file(tmp_p
         with pytest.raises(ConfigError, match="do not match"):
             await get_node(server, key=Secret(SERVER.key), **config)
 
-    assert list(Path(tempfile.gettempdir()).glob("unmoor-tls-*")) == []
+    assert list_temporary_keys() == []
 
 
 def encrypted(key: str) -> str:

@@ -1,7 +1,6 @@
 """How nodes, zones, rollouts, running commands and the workloads that they moved are doing.
 
-- ``node_health``, ``node_recovery`` and ``zone_outage`` judge nodes and zones, and ``alerts`` the
-  cluster.
+- ``node_recovery`` and ``zone_outage`` judge nodes and zones, and ``alerts`` the cluster.
 - ``stall`` judges a command's drain.
 - ``rollout_health`` judges one command of a rollout, and ``rollout`` derives the stage from the
   results.
