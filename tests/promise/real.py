@@ -51,11 +51,14 @@ def run_cases(cases, report):
 
 async def _run_all(kubeconfig, cases, report):
     clock = SystemClock()
+    longest_first = sorted(
+        cases.items(), key=lambda item: (item[1].method != "expiration", -item[1].replicas)
+    )
     async with connect(str(kubeconfig), "", clock) as api:
         observer = Observer(api, clock)
         cluster = Cluster(api, clock, observer, NODE_CLASS, LIFETIME_S, PATIENCE_S)
         async with in_background(observer.run()), asyncio.TaskGroup() as tasks:
-            for number, case in cases.items():
+            for number, case in longest_first:
                 tasks.create_task(_run_case(cluster, number, case, report))
                 await clock.sleep(START_INTERVAL_S)
 

@@ -26,6 +26,8 @@ from unmoor.sim.controllers.csi_attacher import AttacherDelays, CsiAttacher
 from unmoor.sim.node.instances import InstanceController, InstanceDelays
 from unmoor.sim.node.kubelet import HollowKubelets, KubeletDelays
 
+WORKERS = 16
+"""With a single one, no pod would start while the Leases of many nodes are renewed in turn."""
 UNSCALED_FIELDS = ("lease_every_s", "status_every_s", "forget_s")
 """Delays that ``--speed`` does not shorten. Leases, for example, are renewed at the usual
 interval.
@@ -57,7 +59,7 @@ async def run_hollow_nodes(
     clock = SystemClock()
     async with connect(options.kubeconfig, options.context, clock) as api:
         await check_served(api, (INSTANCES,))
-        context = ControllerContext(api, clock, Random(options.seed))
+        context = ControllerContext(api, clock, Random(options.seed), workers=WORKERS)
         types = {instance_type.name: instance_type for instance_type in ec2_types()}
         kubelets = HollowKubelets(context, types, scale_delays(KubeletDelays(), options.speed))
         kubelets.images.is_throttled = True
