@@ -54,7 +54,7 @@ def judge(case, runs):
         else:
             faults.append(f"an old node was still in use after {runs.unmoor.duration_s:.0f} s")
     if runs.unmoor.most_evictions > MAX_EVICTIONS:
-        faults.append(f"a pod was evicted {runs.unmoor.most_evictions} times")
+        faults.append(f"a pod was evicted {runs.unmoor.most_evictions} times from one node")
     if not runs.restart.has_finished and not _may_block_own_update(case):
         faults.append("the rolling update did not finish, so there is nothing to compare with")
     return Verdict(faults, sorted(exemptions))
@@ -67,7 +67,7 @@ def _excuse_loss(case, runs, loss):
     cannot_surge = is_spread_in_the_way or _cannot_surge(case, runs)
     if cannot_surge and loss.available == case.replicas - 1:
         return "cannot surge"
-    if case.must_share_a_node:
+    if case.must_share_a_node and runs.unmoor.has_finished:
         return "shared volume"
     if _is_deadline_near(case, loss):
         return "deadline"
@@ -78,11 +78,10 @@ def _excuse_loss(case, runs, loss):
 
 
 def _excuse_kept_node(case, runs):
-    surges = runs.restart.fewest_available == case.replicas and not _cannot_surge(case, runs)
-    is_blocked = runs.unmoor.pdb_desired_healthy >= case.replicas and not surges
-    is_overdue = case.node_grace_s is not None and case.node_grace_s < runs.unmoor.duration_s
-    if is_blocked and not (is_overdue and runs.karpenter.has_finished):
-        return "PDB allows no eviction"
+    has_deadline = case.node_grace_s and case.method in {"drift", "expiration", "drain"}
+    is_overdue = has_deadline and case.node_grace_s < runs.unmoor.due_for_s
+    if _is_blocked_by_pdb(case, runs) and not is_overdue:
+        return "PDB forbids the move"
     if case.method != "consolidation":
         return ""
     if not runs.karpenter.has_finished and not runs.unmoor.most_evictions:
@@ -90,6 +89,14 @@ def _excuse_kept_node(case, runs):
     if case.must_share_a_node:
         return "shared volume"
     return ""
+
+
+def _is_blocked_by_pdb(case, runs):
+    needed = runs.unmoor.pdb_desired_healthy
+    if case.must_share_a_node:
+        return needed > 0
+    surges = runs.restart.fewest_available == case.replicas and not _cannot_surge(case, runs)
+    return needed >= case.replicas and not surges
 
 
 def _is_allowed_by_pdb(case, runs, loss):

@@ -39,9 +39,11 @@ class Measurement:
     fewest_ready: int
     losses: list[Loss] = field(default_factory=list)
     most_evictions: int = 0
-    """Of one pod, together with the pods that replaced it."""
+    """Of one pod from one node, together with the pods that replaced it."""
     has_finished: bool = True
     duration_s: float = 0.0
+    due_for_s: float = 0.0
+    """The part of the duration in which the nodes were not just waiting to expire."""
     pdb_desired_healthy: int = 0
 
 
@@ -183,7 +185,7 @@ def _count_most_evictions(case, changes):
             departed.add(uid)
             vacant.append(replica_of[uid])
         if _get_condition(pod, "DisruptionTarget").get("reason") == "EvictionByEvictionAPI":
-            evicted[replica_of[uid]].add(uid)
+            evicted[replica_of[uid], _get_node_name(pod)].add(uid)
     return max(map(len, evicted.values()), default=0)
 
 

@@ -73,6 +73,7 @@ class Run:
         result = measure(self.case, self.history.changes, started_at, drains)
         result.has_finished = has_finished
         result.duration_s = self.now() - started_at
+        result.due_for_s = max(self.now() - max(started_at, self.expires_at), 0.0)
         result.pdb_desired_healthy = desired_healthy
         return result
 

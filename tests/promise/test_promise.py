@@ -87,6 +87,17 @@ def test_a_kept_node_or_a_fifth_eviction_fails(result):
 
 
 @pytest.mark.parametrize(
+    ("node_grace_s", "losses", "fails"),
+    [(None, [], False), (120, [], True), (None, [Loss(0, 1)], True)],
+)
+def test_a_pdb_may_keep_a_node_without_an_outage_until_the_deadline(node_grace_s, losses, fails):
+    case = Case(volume="ReadWriteOnce", pdb="min-1", node_grace_s=node_grace_s)
+    unmoor = Measurement(3, 3, losses, has_finished=False, due_for_s=900, pdb_desired_healthy=1)
+
+    assert bool(judge(case, Runs(Measurement(3, 3), Measurement(0, 0), unmoor)).faults) == fails
+
+
+@pytest.mark.parametrize(
     ("options", "fewest"),
     [({}, 1), ({"min_ready_s": 10}, 0), ({"min_ready_s": 5}, 1)],
 )
