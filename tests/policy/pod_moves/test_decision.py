@@ -8,6 +8,7 @@ from tests.support.builders import at, moment, node, pdb, pod, replace_fields
 from unmoor.model import names
 from unmoor.model.config import settings as config
 from unmoor.model.core.meta import with_meta
+from unmoor.model.core.storage import PersistentVolumeClaim
 from unmoor.model.core.workload import Deployment, ReplicaSet, StatefulSet
 from unmoor.model.disruption import (
     DisruptedNode,
@@ -205,12 +206,20 @@ ALL_BUT_ONE = edit(
     status={"desiredHealthy": 2, "currentHealthy": 3, "expectedPods": 3},
 )
 THREE = deployment("ready ready ready")
+MOUNT = {"nodeName": "a", "volumes": [{"name": "d", "persistentVolumeClaim": {"claimName": "d"}}]}
+SHARING = [
+    *deployment(FOUR, pod_spec=MOUNT),
+    controller(PersistentVolumeClaim, "d", {"accessModes": ["ReadWriteOnce"]}),
+]
 LONG_GRACE = deployment(MOVING, pod_spec={"terminationGracePeriodSeconds": 604800})
 
 CASES = [
     # A workload with a PDB.
     case("a loose PDB does not lift the floor", TURN, [*deployment(MOVING), pdb(allowed=2)]),
     case("nor that of a StatefulSet", TURN, [*stateful_set(f"{FOUR} {MOVING}"), pdb(allowed=6)]),
+    case("one volume for all", "evict", SHARING, evicts_sibling=True),
+    case("a PDB would keep one of them", PDB, [*SHARING, pdb(allowed=3)], period="24h"),
+    case("until the deadline", "evict", [*SHARING, pdb(allowed=3)], period="1h"),
     case("a PDB states the pace", "evict", [*stateful_set(f"{FOUR} {MOVING}"), HALF]),
     case("but keeps the majority", TURN, [*stateful_set("ready ready starting"), HALF]),
     case("a PDB enforces the floor", "evict", [*stateful_set("ready ready new"), ALL_BUT_ONE]),

@@ -18,9 +18,11 @@ from unmoor.policy.pod_moves import (
     surge_rule,
     workload_health,
 )
+from unmoor.policy.pod_moves.floor import get_floor
 from unmoor.policy.pod_moves.floor_check import FloorCheck, check_floor
 from unmoor.policy.pod_moves.floor_exceptions import Outcome, applies
 from unmoor.policy.pod_moves.types import MoveAction, MoveContext, PodMove
+from unmoor.policy.termination import drain
 from unmoor.policy.verdict import Reason
 
 REPLICA_REASONS = frozenset({Reason.LAST_REPLICA, Reason.MAX_UNAVAILABLE, Reason.PODS_CANNOT_START})
@@ -34,7 +36,7 @@ def decide(ctx: MoveContext, pod: Pod) -> PodMove:
     is_surging = pod.is_released or surge_or_evict.action in {MoveAction.WAIT, MoveAction.KEEP}
     if is_surging or applies(Outcome.NO_WAIT, ctx, pod):
         return surge_or_evict
-    if held := failing_successors.check(ctx, pod) or _check_open_surges(ctx, pod):
+    if held := _find_other_wait(ctx, pod):
         return held
 
     floor = check_floor(ctx, pod)
@@ -79,6 +81,34 @@ def goes_down(view: View, pod: Pod) -> bool:
     """Return whether a command's drain leaves the pod's workload without a ready pod."""
     is_single = workload_health.is_serving(view, pod) and movable_pods.is_single_replica(view, pod)
     return is_single and not (pod.runs_to_completion or surge_eligibility.will_surge(view, pod))
+
+
+def _find_other_wait(ctx: MoveContext, pod: Pod) -> PodMove | None:
+    """Hold a pod whose move would be in vain, whatever its floor allows."""
+    return (
+        failing_successors.check(ctx, pod)
+        or _check_shared_volume(ctx, pod)
+        or _check_open_surges(ctx, pod)
+    )
+
+
+def _check_shared_volume(ctx: MoveContext, pod: Pod) -> PodMove | None:
+    """Replicas with one ReadWriteOnce volume cannot start elsewhere while a PDB keeps one here."""
+    view = ctx.view
+    floor, pdbs = get_floor(view, pod), drain.get_pdbs(view, pod)
+    if floor is None or not pdbs or ctx.is_leaving or ctx.repairs_unhealthy_node:
+        return None
+    if not (claim := workload_health.find_claim_of_all_replicas(view, pod, floor.workload)):
+        return None
+    serving = floor.workload.count_serving(view)
+    if serving <= max(pdbs[0].status.disruptions_allowed, 1):
+        return None
+    cause = (
+        f"pod {'/'.join(pod.key)} keeps running, because the {serving} pods of {floor.workload} "
+        f"share the ReadWriteOnce claim {claim}, and must move together"
+    )
+    remedy = f"let PDB {'/'.join(pdbs[0].key)} allow {serving} disruptions"
+    return PodMove(MoveAction.WAIT, Reason.PDB_BLOCKED, cause, remedy)
 
 
 def _check_open_surges(ctx: MoveContext, pod: Pod) -> PodMove | None:
