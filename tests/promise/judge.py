@@ -84,10 +84,12 @@ def _excuse_kept_node(case, runs):
         return "PDB forbids the move"
     if case.method != "consolidation":
         return ""
-    if not runs.karpenter.has_finished and not runs.unmoor.most_evictions:
-        return "neither consolidates"
     if case.must_share_a_node:
         return "shared volume"
+    # The pods of one node may need two new ones, which cost more.
+    is_spread = case.placement in {"node-spread", "zone-spread"} and case.pods_per_node > 1
+    if is_spread and not runs.karpenter.has_finished:
+        return "Karpenter keeps a node too"
     return ""
 
 

@@ -15,6 +15,8 @@ CHEAPER_TYPE = "c6a.4xlarge"
 TYPES = (FIRST_TYPE, CHEAPER_TYPE)
 NODE_MILLICPU = 15_000
 ZONES = ("us-east-1a", "us-east-1b", "us-east-1c")
+SETTINGS = {"unmoor.evictionCost": "0s"}
+"""Otherwise consolidation would rightly keep a node whose saving is not worth its evictions."""
 TOLERATIONS = {
     "none": [],
     "cordon": [{"key": names.UNSCHEDULABLE, "operator": "Exists"}],

@@ -59,7 +59,8 @@ class History:
     def add(self, change):
         self.changes.append(change)
         metadata = change.body["metadata"]
-        if change.kind == "Pod":
+        # The scheduler rewrites the status of a Pending pod whenever other runs add a node.
+        if change.kind == "Pod" and _get_node_name(change.body):
             self.pod_changed_at = change.at
         objects = self.pods if change.kind == "Pod" else self.nodes
         objects[metadata["name"]] = change.body

@@ -3,17 +3,20 @@
 import asyncio
 import shutil
 import tempfile
+from contextlib import suppress
 from pathlib import Path
 
 from tests.promise import manifests
 from tests.promise.cases import generate, is_feasible
 from tests.promise.judge import Runs
 from tests.promise.observer import Observer
-from tests.promise.runs import Cluster, Run, SetupError, in_background
+from tests.promise.runs import POLL_S, Cluster, Run, SetupError, in_background
 from tests.support.e2e.beside import run_beside
 from tests.support.e2e.karpenter import NODE_CLASS, karpenter_cluster
 from unmoor.app.connect import connect
+from unmoor.model import kinds, names
 from unmoor.runtime.clock import SystemClock
+from unmoor.runtime.ports import ApiError
 
 CASE_COUNT = 30
 LIFETIME_S = 720
@@ -21,7 +24,7 @@ MAX_EXPIRING_REPLICAS = 2
 """unmoor has only the last quarter of so short a lifetime, which is too little to move more."""
 PATIENCE_S = 420
 START_INTERVAL_S = 3
-SETTINGS = {"unmoor.driftBakeTime": "10s"}
+SETTINGS = manifests.SETTINGS | {"unmoor.driftBakeTime": "10s"}
 FEATURE_GATES = ("MaxUnavailableStatefulSet",)
 
 
@@ -57,10 +60,33 @@ async def _run_all(kubeconfig, cases, report):
     async with connect(str(kubeconfig), "", clock) as api:
         observer = Observer(api, clock)
         cluster = Cluster(api, clock, observer, NODE_CLASS, LIFETIME_S, PATIENCE_S)
-        async with in_background(observer.run()), asyncio.TaskGroup() as tasks:
+        async with (
+            in_background(observer.run()),
+            in_background(_taint_cordoned_nodes(cluster)),
+            asyncio.TaskGroup() as tasks,
+        ):
             for number, case in longest_first:
                 tasks.create_task(_run_case(cluster, number, case, report))
                 await clock.sleep(START_INTERVAL_S)
+
+
+async def _taint_cordoned_nodes(cluster):
+    """Stand in for the node lifecycle controller, which this control plane leaves out.
+
+    Without the taint, Karpenter expects Pending pods on a cordoned node and launches no other.
+    """
+    taint = {"key": names.UNSCHEDULABLE, "effect": "NoSchedule"}
+    while True:
+        histories = cluster.observer.histories.values()
+        nodes = [item for history in histories for item in history.nodes.items()]
+        for name, node in nodes:
+            taints = node["spec"].get("taints", [])
+            if node["spec"].get("unschedulable") and taint not in taints:
+                version = {"resourceVersion": node["metadata"]["resourceVersion"]}
+                patch = {"metadata": version, "spec": {"taints": [*taints, taint]}}
+                with suppress(ApiError):  # The next pass retries after a conflict.
+                    await cluster.api.patch(kinds.NODES.ref(name), patch)
+        await cluster.clock.sleep(POLL_S)
 
 
 async def _run_case(cluster, number, case, report):

@@ -15,8 +15,11 @@ from unmoor.runtime.recorder import EventRecorder
 
 POLL_S = 2.0
 TIMEOUT_S = 3600
-REFERENCE_PATIENCE_S = 240
-"""A rolling update or Karpenter is stuck if no pod has changed for this long."""
+REFERENCE_PATIENCE_S = 420
+"""A rolling update or Karpenter is stuck if no pod has changed for this long.
+
+It outlasts the six minutes after which Kubernetes detaches the volume of a node that is gone.
+"""
 KARPENTER_LIFETIME_S = 420
 """Karpenter does nothing before a node expires, so this only has to outlast the setup."""
 

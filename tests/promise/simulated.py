@@ -65,7 +65,7 @@ async def perform(case, actor):
         processes.append(ControllerProcess(env, options, cloud=cloud, observers=[record_crash]))
     async with env, in_background(observer.run()), AsyncExitStack() as stack:
         env.server.create(*objects.namespace(NAMESPACE))
-        env.server.create(*objects.settings(NAMESPACE))
+        env.server.create(*objects.settings(NAMESPACE, **manifests.SETTINGS))
         env.server.create(*fixtures.node_class(objects.CLUSTER))
         for process in processes:
             await process.start()
