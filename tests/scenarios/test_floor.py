@@ -139,6 +139,23 @@ async def test_replacing_a_healthy_node_costs_no_majority(cluster):
     assert "must keep its majority" in cluster.events("DeprovisioningBlocked")
 
 
+@pytest.mark.parametrize("min_ready_s", [0, 5], ids=["left-to-the-pdb", "stalled"])
+@with_cluster(STANDALONE)
+async def test_the_floor_holds_on_a_node_that_its_command_has_deleted(cluster, min_ready_s):
+    add_workload(cluster, 6, minReadySeconds=min_ready_s)
+    settings = {"unmoor__drainDeadline": "1h", "timing__drainStallTimeout": "1m"}
+    [old] = await provision(cluster, 6, **settings)
+    drift(cluster)
+    await cluster.until(lambda: len(cluster.pods(on=old)) < 6)
+    cluster.create(fixtures.pdb("web", "default", "web", minAvailable=100))
+    await cluster.until(lambda: cluster.view.node(old).is_deleting)
+
+    cluster.server.delete(kinds.PDBS.ref("web", "default"))
+
+    await expect_gone(cluster, {old})
+    assert cluster.fewest_ready == 5
+
+
 @with_cluster(BESIDE_MODEL, STANDALONE)
 async def test_a_quota_leaves_one_eviction_at_a_time(cluster):
     add_workload(cluster, 3)

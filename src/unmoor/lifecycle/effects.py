@@ -269,8 +269,9 @@ def uncordon(node: Node, *, was_uncordoned: bool = False, cause: str = "") -> Pa
     ]
     if len(kept) < len(node.spec.taints):
         body.setdefault("spec", {})["taints"] = msgspec.to_builtins(kept) or None
-    if names.DRAINING in node.metadata.annotations:
-        body["metadata"]["annotations"][names.DRAINING] = None
+    for key in (names.DRAINING, names.DELETED_BY):
+        if key in node.metadata.annotations:
+            body["metadata"]["annotations"][key] = None
     if node.has_drain_label:
         body["metadata"]["labels"] = {names.EXCLUDE_FROM_LOAD_BALANCERS: None}
     return patch_if_unchanged(node, body, cause=cause)

@@ -113,6 +113,7 @@ STATE_KEYS = (
     KeySpec(names.WAITING, NODE, "The node is replaced once its work has finished.", _TAINT),
     KeySpec(names.SHUTTING_DOWN, NODE, "The machine is shutting down.", _TAINT),
     KeySpec(names.DISRUPTION, NODE, "It names the command that acts on the node."),
+    KeySpec(names.DELETED_BY, NODE, "This command deleted the node before its drain had ended."),
     KeySpec(names.DRAINING, NODE, "This command drains the node while load balancers need it."),
     KeySpec(names.CORDONED, NODE, "It names the command or the operation that cordoned the node."),
     KeySpec(

@@ -19,12 +19,14 @@ from unmoor.lifecycle.effects import (
     Patch,
     cordon,
     delete_node,
+    patch_metadata,
     taint_disrupted,
 )
 from unmoor.lifecycle.provisioning import node_claim_template
 from unmoor.lifecycle.provisioning.node_claim_template import NodeClaimPurpose
 from unmoor.lifecycle.step import Step, join
 from unmoor.lifecycle.termination import announcement
+from unmoor.model import names
 from unmoor.model.core.meta import Object
 from unmoor.model.core.node import Node
 from unmoor.model.disruption import Disruption, ReplacementSpec
@@ -153,6 +155,12 @@ class StandaloneDriver(NodeDriver):
     ) -> tuple[AnyEffect, ...]:
         if held_drains.delays_deletion(view, command, node, moment):
             return announcement.begin_drain(view, command, node)
+        needs_floors = held_drains.needs_floors_after_deletion(view, command, node, moment)
+        if needs_floors and node.metadata.annotations.get(names.DELETED_BY) != command.name:
+            cause = f"{command.name}: keeping the floors of its workloads after its deletion"
+            return (
+                patch_metadata(node, annotations={names.DELETED_BY: command.name}, cause=cause),
+            )
         labels = {"reason": command.action, "provisioner": node.node_pool_name}
         count = (MetricSample("machines_terminated", labels),)
         cause = f"{command.name}: {command.spec.reason}"

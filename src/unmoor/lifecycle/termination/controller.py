@@ -204,10 +204,13 @@ def drain_options(view: View, node: Node) -> drain.DrainOptions:
     deadline, forced = find_deadline(view, node), forced_drain.get_deadline(view, node)
     if node.has_drain_signal and forced.at and deadline.at and forced.at < deadline.at:
         deadline = forced  # The drain began before the deletion.
+    max_grace_s = forced.max_grace_s
+    if deadline.length_s and voluntary_drain.is_deleted_by_command(view, node):
+        max_grace_s = deadline.length_s * forced_drain.MAX_GRACE_SHARE
     return drain.DrainOptions(
         method=Method.TERMINATION,
         excludes_from_load_balancers=True,
-        deadline=msgspec.structs.replace(deadline, max_grace_s=forced.max_grace_s),
+        deadline=msgspec.structs.replace(deadline, max_grace_s=max_grace_s),
         is_node_claim=view.identity.api is KarpenterApi.V1,
         is_forced=forced.at is not None,
     )

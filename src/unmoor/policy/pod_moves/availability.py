@@ -22,6 +22,7 @@ from unmoor.model.state.snapshot import View
 from unmoor.policy import pods
 from unmoor.policy.pod_moves import last_replica, load_balancers, surge, workload_health
 from unmoor.policy.pod_moves.workload_health import Workload
+from unmoor.policy.termination.voluntary_drain import is_deleted_by_command
 
 MAX_IN_FLIGHT_S = 2 * MINUTE
 """An eviction whose outcome is unknown may take effect for this long."""
@@ -130,7 +131,7 @@ def _get_state(
         return ReplicaState.UNRELIABLE
     if min_ready_s and moment.is_recent(pod.ready_changed_at, min_ready_s):
         return ReplicaState.NEWLY_READY
-    if is_removed:
+    if is_removed and not is_deleted_by_command(view, node):
         return ReplicaState.ON_DELETED_NODE if node.disruption else ReplicaState.UNPROTECTED
     if load_balancers.is_local_target(view, pod) and (
         load_balancers.is_excluded(node) or load_balancers.is_being_excluded(view, node, moment)

@@ -90,6 +90,10 @@ def _is_node_deleted(ctx: MoveContext, _: Pod) -> bool:
     return ctx.is_leaving
 
 
+def _may_be_deleted_by_user(ctx: MoveContext, _: Pod) -> bool:
+    return ctx.may_be_deleted_by_user
+
+
 def _is_max_wait_over(ctx: MoveContext, _: Pod) -> bool:
     return ctx.drain.is_overdue
 
@@ -133,7 +137,7 @@ def is_cured_by_removal(ctx: MoveContext, pod: Pod) -> bool:
 EXCEPTIONS: dict[Outcome, tuple[Callable[[MoveContext, Pod], bool], ...]] = {
     Outcome.ONE_AWAY: (_cannot_surge,),
     Outcome.WITHOUT_BROKEN: (_lacks_replicas,),
-    Outcome.LAST_POD: (_is_in_gang, _is_unreliable, _returns_to_node, _is_node_deleted),
+    Outcome.LAST_POD: (_is_in_gang, _is_unreliable, _returns_to_node, _may_be_deleted_by_user),
     Outcome.NO_FLOOR: (_cannot_run_on_two_nodes,),
     Outcome.NO_WAIT: (_is_deadline_near, _returns_to_due_node, _is_not_serving),
     Outcome.TIMEOUT_EVICTS: (

@@ -81,7 +81,7 @@ def _report_obstacle(pod: Pod, request: SurgeDecision) -> PodMove | None:
 def _start_or_fall_back(ctx: MoveContext, pod: Pod, request: SurgeDecision) -> PodMove | None:
     """Such a pod waits only for a rollout that is making progress, and that replaces it anyway."""
     view = ctx.view
-    if ctx.is_leaving:
+    if ctx.may_be_deleted_by_user:
         return None
     if ctx.drain.must_stop_waiting(pod):
         return _skip(_DEADLINE_IS_NEAR)
@@ -114,7 +114,7 @@ def _is_listing(ctx: MoveContext) -> bool:
 def _goes_with_deleted_node(ctx: MoveContext, pod: Pod) -> bool:
     """A user may have deleted the node, so one replica of several waits only if it is the last."""
     view = ctx.view
-    if not (ctx.is_leaving and surge_eligibility.has_fallback(view, pod)):
+    if not (ctx.may_be_deleted_by_user and surge_eligibility.has_fallback(view, pod)):
         return False
     has_other = surge.count_available(view, pod, surge.list_replica_sets(view, pod)) > 0
     return has_other and not surge.is_replaced(view, pod)
@@ -136,7 +136,9 @@ def _expects_freed_quota(ctx: MoveContext, pod: Pod) -> bool:
 def _must_fall_back(ctx: MoveContext, pod: Pod) -> bool:
     """Return whether a released pod's surge is undone, so that it can be evicted instead."""
     view, moment = ctx.view, ctx.moment
-    if ctx.is_leaving or not (pod.is_released and surge_eligibility.has_fallback(view, pod)):
+    if ctx.may_be_deleted_by_user or not (
+        pod.is_released and surge_eligibility.has_fallback(view, pod)
+    ):
         return False
     if _expects_freed_quota(ctx, pod) and not surge.list_new_pods(view, pod):
         return False

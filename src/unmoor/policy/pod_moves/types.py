@@ -22,6 +22,7 @@ from unmoor.policy.pod_moves.floor import Floor
 from unmoor.policy.pod_moves.successor import Successors
 from unmoor.policy.pod_moves.workload_health import StartFailure, Workload
 from unmoor.policy.termination import reclaim
+from unmoor.policy.termination.voluntary_drain import is_deleted_by_command
 from unmoor.policy.verdict import EVENTUAL_METHODS, Reason
 
 
@@ -138,6 +139,10 @@ class MoveContext:
     def is_leaving(self) -> bool:
         """Whether the node is deleted or interrupted, which cannot be undone."""
         return self.drain.started is not None and surge.is_leaving(self.view, self.drain.node)
+
+    @cached_property
+    def may_be_deleted_by_user(self) -> bool:
+        return self.is_leaving and not is_deleted_by_command(self.view, self.drain.node)
 
     @cached_property
     def sharing_volumes(self) -> dict[str, StartFailure]:

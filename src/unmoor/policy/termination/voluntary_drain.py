@@ -21,6 +21,12 @@ def get_draining_command(view: View, node: Node) -> Disruption | None:
     return None if is_interrupted(view, node) else command
 
 
+def is_deleted_by_command(view: View, node: Node) -> bool:
+    """Return whether the node's own command deletes it early. A user's deletion would end waits."""
+    deleter = node.metadata.annotations.get(names.DELETED_BY)
+    return deleter == node.disruption and get_draining_command(view, node) is not None
+
+
 def is_interrupted(view: View, node: Node) -> bool:
     return any(
         claim.reclaim_at is not None or names.INTERRUPTED in claim.metadata.annotations

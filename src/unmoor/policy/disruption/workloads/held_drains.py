@@ -22,6 +22,7 @@ from unmoor.policy.pod_moves import (
     surge_rule,
     workload_health,
 )
+from unmoor.policy.pod_moves.floor import get_floor_if_limiting
 from unmoor.policy.pod_moves.floor_check import check_floor
 from unmoor.policy.pod_moves.types import (
     MoveAction,
@@ -87,7 +88,7 @@ def can_cancel(view: View, command: Disruption, node: Node, moment: Moment) -> b
 def delays_deletion(view: View, command: Disruption, node: Node, moment: Moment) -> bool:
     """Return whether the node is drained before its deletion, so that a pod can still keep it.
 
-    A deleted node waits for nothing but a last replica, since a user may have deleted it.
+    A deleted node cannot stay, and usually waits for nothing but a last replica.
     """
     ctx = build_context(view, command, node, moment)
     # A pod with a long grace period leaves early, which must not end the waits of its neighbours.
@@ -96,9 +97,7 @@ def delays_deletion(view: View, command: Disruption, node: Node, moment: Moment)
     is_cancellable = can_cancel(view, command, node, moment)
     if is_cancellable and _may_need_to_wait(view, command, node, moment):
         return True
-    # A drain deadline counts from the deletion, so a stalled drain must not put that off.
-    is_due = bool(command.stall) and drain.get_allowed_duration_s(view, node, moment) is not None
-    is_due &= is_cancellable
+    is_due = _must_start_deadline(view, command, node, moment)
     for pod, move in list_moves(ctx):
         is_kept = move.reason in {Reason.LAST_REPLICA, Reason.PODS_CANNOT_START}
         if pod.is_released or (is_kept and is_cancellable and not ctx.drain.is_overdue):
@@ -113,6 +112,24 @@ def delays_deletion(view: View, command: Disruption, node: Node, moment: Moment)
     return not is_due and any(
         not _is_new(pod, command) for pod in list_reachable_targets(view, node)
     )
+
+
+def needs_floors_after_deletion(
+    view: View, command: Disruption, node: Node, moment: Moment
+) -> bool:
+    """A PDB that enforces a floor does not delay the deletion, but it can be removed later."""
+    guarded = (p for p in view.pods_on(node.name) if not p.is_deleting and drain.get_pdbs(view, p))
+    floors = filter(None, (get_floor_if_limiting(view, pod) for pod in guarded))
+    return any(floor.pods > 1 for floor in floors) or _must_start_deadline(
+        view, command, node, moment
+    )
+
+
+def _must_start_deadline(view: View, command: Disruption, node: Node, moment: Moment) -> bool:
+    """A drain deadline counts from the deletion, so a stalled drain must not put that off."""
+    if not (command.stall and can_cancel(view, command, node, moment)):
+        return False
+    return drain.get_allowed_duration_s(view, node, moment) is not None
 
 
 def list_reachable_targets(view: View, node: Node) -> list[Pod]:
