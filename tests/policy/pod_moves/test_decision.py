@@ -154,6 +154,7 @@ def decide(objects, method="drift", waited_s=0, **options):
     if options.get("is_unhealthy"):
         conditions = [*ready()["conditions"], {"type": "KernelDeadlock", "status": "True"}]
         drained = edit(drained, status={"conditions": conditions})
+    drained = with_meta(drained, labels=drained.metadata.labels | options.get("labels", {}))
     claim = edit(builders.node_claim(), spec={"terminationGracePeriod": options.get("period", "")})
     pool = builders.node_pool(annotations=options.get("pool", NEW_ADOPTION))
     in_flight = (QueryKind.EVICTION_IN_FLIGHT, pod(options.get("in_flight", "none")).uid)
@@ -211,6 +212,7 @@ SHARING = [
     *deployment(FOUR, pod_spec=MOUNT),
     controller(PersistentVolumeClaim, "d", {"accessModes": ["ReadWriteOnce"]}),
 ]
+SPREAD_PAIR = surging("ready starting", 0, replicas=2, pod_spec=SPREAD)
 LONG_GRACE = deployment(MOVING, pod_spec={"terminationGracePeriodSeconds": 604800})
 
 CASES = [
@@ -274,6 +276,8 @@ CASES = [
         surging("ready starting", 1, replicas=2),
         deleted_at=at(0),
     ),
+    case("the second of two keeps its zone", SURGING, SPREAD_PAIR),
+    case("or joins the first", "undo_surge", SPREAD_PAIR, labels={names.ZONE: "another"}),
     case("no node comes", "undo_surge", surging("ready ready pending", 6, replicas=3)),
     case("a fourth crashes", FAILED, surging("ready ready crashing", 11, replicas=3)),
     case("a long grace period", TURN, LONG_GRACE, period="3h"),

@@ -17,6 +17,7 @@ from unmoor.model.karpenter.node_claim import CLAIM_DRIFTED
 from unmoor.model.kinds import DISRUPTIONS
 from unmoor.model.state.snapshot import View
 from unmoor.policy.pod_moves import (
+    availability,
     last_replica,
     surge,
     surge_eligibility,
@@ -25,7 +26,7 @@ from unmoor.policy.pod_moves import (
 )
 from unmoor.policy.pod_moves.availability import ReplicaState
 from unmoor.policy.pod_moves.floor import get_floor
-from unmoor.policy.pod_moves.successor import SuccessorState, lacks_room
+from unmoor.policy.pod_moves.successor import SuccessorState, defeats_spread, lacks_room
 from unmoor.policy.pod_moves.surge_eligibility import SurgeDecision
 from unmoor.policy.pod_moves.types import (
     MoveAction,
@@ -142,7 +143,8 @@ def _must_fall_back(ctx: MoveContext, pod: Pod) -> bool:
         return False
     if _expects_freed_quota(ctx, pod) and not surge.list_new_pods(view, pod):
         return False
-    if last_replica.was_evicted(view, pod) or not lacks_room(view, pod, moment):
+    is_prevented = lacks_room(view, pod, moment) or defeats_spread(view, pod)
+    if not is_prevented or availability.is_being_evicted(view, pod, moment):
         return False
     return surge_undo.decide(view, pod, moment).action in surge_undo.RESTORING_ACTIONS
 
