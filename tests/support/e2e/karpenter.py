@@ -68,6 +68,9 @@ def instance_types(type_names, catalog):
                 {
                     "Price": offering.price_usd_per_h,
                     "Available": True,
+                    # Without this, Karpenter 1.16 launches an offering for Pending pods, but
+                    # never as a cheaper replacement.
+                    "Compatible": True,
                     "Requirements": [
                         requirement(names.CAPACITY_TYPE, offering.capacity_type),
                         requirement(names.ZONE, offering.zone),
