@@ -42,6 +42,12 @@ def build_pool(case, name, node_class):
     return kinds.NODE_POOLS.ref(name), pool
 
 
+def build_consolidation_patch():
+    """Allow the cheaper type in a pool, and turn its consolidation on."""
+    template = {"spec": {"requirements": build_requirements(TYPES)}}
+    return {"spec": {"template": template, "disruption": {"consolidateAfter": "0s"}}}
+
+
 def get_hashes(pool):
     """Return the annotations by which Karpenter, or unmoor in standalone mode, detects drift."""
     annotations = pool["metadata"].get("annotations", {})

@@ -172,20 +172,29 @@ def measure(case, changes, started_at, drain_started_at):
 
 
 def _count_most_evictions(case, changes):
-    """A new pod of a Deployment counts as the successor of the first one that still lacks one."""
+    """Count every deletion from a node that still exists, since deadlines bypass the Eviction API.
+
+    A new pod of a Deployment counts as the successor of the first one that still lacks one.
+    """
+    state = History()
     replica_of = {}
     departed = set()
     vacant = []
     evicted = defaultdict(set)
-    for pod in (change.body for change in changes if change.kind == "Pod"):
+    for change in changes:
+        state.add(change)
+        if change.kind != "Pod":
+            continue
+        pod = change.body
+        is_deleted = change.is_removal or _is_deleting(pod)
         metadata = pod["metadata"]
         uid = metadata["uid"]
         if uid not in replica_of:
             replica_of[uid] = vacant.pop(0) if case.is_deployment and vacant else metadata["name"]
-        if uid not in departed and (_is_deleting(pod) or _is_released(pod)):
+        if uid not in departed and (is_deleted or _is_released(pod)):
             departed.add(uid)
             vacant.append(replica_of[uid])
-        if _get_condition(pod, "DisruptionTarget").get("reason") == "EvictionByEvictionAPI":
+        if is_deleted and _get_node_name(pod) in state.nodes:
             evicted[replica_of[uid], _get_node_name(pod)].add(uid)
     return max(map(len, evicted.values()), default=0)
 

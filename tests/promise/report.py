@@ -8,7 +8,8 @@ from tests.promise.judge import Verdict, judge
 LEGEND = """\
 AVAILABLE is the fewest pods that were available and reachable, and ENDED says whether all pods
 moved and the old nodes went: in the rolling update / under Karpenter / under unmoor.
-EVICTIONS is the most of one pod from one node: under Karpenter / under unmoor.
+EVICTIONS is the most of one pod from one node, including deletions that bypass the Eviction API:
+under Karpenter / under unmoor.
 """
 ROW = "{:>5}  {:>4}  {:<29}  {:<13}  {:<9}  {:<11}  {:<9}  {}"
 COLUMNS = ("DONE", "CASE", "WORKLOAD", "METHOD", "AVAILABLE", "ENDED", "EVICTIONS", "RESULT")

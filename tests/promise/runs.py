@@ -140,7 +140,11 @@ class Run:
         pdb = await self.api.get(kinds.PDBS.ref(self.name, manifests.NAMESPACE))
         return pdb["status"]["desiredHealthy"]
 
+    def _get_pod_uids(self):
+        return {pod["metadata"]["uid"] for pod in self.history.pods.values()}
+
     async def _move_pods(self):
+        old_pods = self._get_pod_uids()
         nodes = sorted({pod["spec"]["nodeName"] for pod in self.history.list_ready()})
         if self.actor == "unmoor":
             await self._adopt()
@@ -153,6 +157,7 @@ class Run:
         else:
             await self._disrupt(nodes)
             await self._until(lambda: self.history.nodes.keys().isdisjoint(nodes))
+        await self._until(lambda: old_pods.isdisjoint(self._get_pod_uids()))
         await self._until(self._is_available)
         return True
 
@@ -163,16 +168,10 @@ class Run:
         await self.api.patch(self.pool, patch)
 
     async def _restart(self):
-        """Send the patch of ``kubectl rollout restart``, and wait until the old pods are gone."""
-
-        def get_uids():
-            return {pod["metadata"]["uid"] for pod in self.history.pods.values()}
-
-        old = get_uids()
+        """Send the patch of ``kubectl rollout restart``."""
         now = self.cluster.clock.now().wall.isoformat()
         template = {"metadata": {"annotations": {"kubectl.kubernetes.io/restartedAt": now}}}
         await self.api.patch(self.workload, {"spec": {"template": template}})
-        await self._until(lambda: old.isdisjoint(get_uids()))
 
     async def _disrupt(self, nodes):
         """Karpenter has no ``replace``. Its drift also launches first and obeys the budget."""
@@ -185,9 +184,7 @@ class Run:
                 template = {"metadata": {"labels": {"image": "new"}}}
                 await self.api.patch(self.pool, {"spec": {"template": template}})
             case "consolidation":
-                template = {"spec": {"requirements": manifests.build_requirements(manifests.TYPES)}}
-                spec = {"template": template, "disruption": {"consolidateAfter": "0s"}}
-                await self.api.patch(self.pool, {"spec": spec})
+                await self.api.patch(self.pool, manifests.build_consolidation_patch())
 
     async def _drain(self, node):
         """Run ``unmoor drain --surge``, or delete the node so that Karpenter drains it."""

@@ -8,11 +8,13 @@ from pathlib import Path
 
 import pytest
 
-from tests.promise import real, simulated
+from tests.promise import manifests, real, simulated
 from tests.promise.__main__ import main
 from tests.promise.cases import DIMENSIONS, Case, generate, is_feasible
 from tests.promise.judge import Runs, judge
 from tests.promise.observer import Change, Loss, Measurement, measure
+from tests.promise.runs import Run
+from tests.support.e2e.karpenter import deployment, karpenter_cluster, node_pool
 from unmoor.model import names
 from unmoor.sim import virtual_time
 
@@ -147,3 +149,44 @@ def test_one_case_is_reported_as_json(capsys):
 
     [result] = json.loads(capsys.readouterr().out)["cases"]
     assert result["runs"]["unmoor"]["most_evictions"] == 1
+
+
+def test_a_deletion_at_the_deadline_counts_as_an_eviction():
+    """The PDB refuses every eviction, so the drain has to delete the pod."""
+    case = Case("StatefulSet/Parallel", replicas=1, pdb="min-all", node_grace_s=120, method="drain")
+
+    assert virtual_time.run(simulated.perform(case, "unmoor")).most_evictions == 1
+
+
+def test_a_pod_that_goes_with_its_node_is_not_evicted():
+    result = virtual_time.run(simulated.perform(Case(tolerates="all"), "karpenter"))
+
+    assert result.has_finished
+    assert result.most_evictions == 0
+
+
+def test_a_drain_that_only_reports_success_has_not_finished(monkeypatch):
+    async def report_success(_run, _node):
+        return True
+
+    monkeypatch.setattr(Run, "_drain", report_success)
+
+    assert not virtual_time.run(simulated.perform(Case(method="drain"), "unmoor")).has_finished
+
+
+@pytest.mark.e2e
+def test_real_karpenter_replaces_a_node_with_a_cheaper_one(tmp_path):
+    """Otherwise every comparison of consolidation would favour unmoor."""
+    with karpenter_cluster(tmp_path, type_names=manifests.TYPES) as karpenter:
+        disruption = {"consolidateAfter": "Never"}
+        karpenter.create_pool(node_pool("web", types=[manifests.FIRST_TYPE], disruption=disruption))
+        karpenter.deploy(deployment("web", pool="web"))
+
+        patch = json.dumps(manifests.build_consolidation_patch())
+        karpenter.plane.kubectl("patch", "nodepool", "web", "--type=merge", f"--patch={patch}")
+
+        def list_types():
+            claims = karpenter.claims("web")
+            return [claim["metadata"]["labels"].get(names.INSTANCE_TYPE) for claim in claims]
+
+        karpenter.until("cheaper node", lambda: list_types() == [manifests.CHEAPER_TYPE])
