@@ -1,4 +1,8 @@
-"""Generates cases that together have every feasible pair of values."""
+"""Generates cases that together have every feasible pair of values.
+
+An exception would hide a fault of the other values in its case. So the pairs are first covered by
+ordinary workloads, and only the remaining ones by those that fall under an exception.
+"""
 
 from dataclasses import asdict, dataclass
 from itertools import combinations
@@ -21,7 +25,7 @@ DIMENSIONS = {
     "min_ready_s": (0, 10),
     "start_s": (2, 12),
     "stop_s": (1, 15),
-    "pod_grace_s": (5, 30, 120),
+    "pod_grace_s": (5, 30, 120, 7200),
     "node_grace_s": (None, 120, 3600),
     "tolerates": ("none", "cordon", "all"),
     "placement": ("none", "one-per-node", "one-per-zone", "node-spread", "zone-spread"),
@@ -32,8 +36,8 @@ DIMENSIONS = {
     "mode": ("beside", "standalone"),
     "method": ("drift", "expiration", "consolidation", "replace", "drain"),
 }
-PREFERRED = {("tolerates", "none"), ("volume", "none"), ("placement", "none")}
-"""These win ties, so that few cases fall under an exception and many have pods on one node."""
+PREFERRED = {("volume", "none"), ("placement", "none")}
+"""These win ties, so that many cases have several pods on one node."""
 
 
 @dataclass(frozen=True)
@@ -65,8 +69,22 @@ class Case:
     def must_share_a_node(self):
         return self.volume == "ReadWriteOnce" and self.replicas > 1
 
+    @property
+    def has_deadline(self):
+        return self.node_grace_s is not None and self.method in {"drift", "expiration", "drain"}
+
     def describe(self):
         return " ".join(f"{name}={value}" for name, value in asdict(self).items())
+
+
+FIXED_CASES = (
+    Case(replicas=1),
+    Case(replicas=3),
+    Case(replicas=2, pdb="min-all", service="Local", method="consolidation"),
+    Case(kind="StatefulSet/Parallel", replicas=8, pdb="min-1"),
+    Case(replicas=5, strategy="unavailable-0", pod_grace_s=120, node_grace_s=120),
+)
+"""These common workloads depend on three or more values, so no pair guarantees them."""
 
 
 def is_feasible(values):
@@ -85,6 +103,10 @@ def is_feasible(values):
     return placement != "one-per-zone" or replicas <= ZONE_COUNT
 
 
+def is_ordinary(values):
+    return values.get("tolerates", "none") == "none" and values.get("volume") != "ReadWriteOnce"
+
+
 def generate(seed, is_allowed=is_feasible):
     """Start each case from a pair that is still missing, until none is."""
     rng = Random(seed)
@@ -92,12 +114,13 @@ def generate(seed, is_allowed=is_feasible):
     pairs = [(a, b) for a, b in combinations(choices, 2) if a[0] != b[0]]
     rng.shuffle(pairs)
     covered = set()
-    cases = []
-    for pair in pairs:
-        if frozenset(pair) not in covered and is_allowed(dict(pair)):
-            values = _complete(dict(pair), is_allowed, covered, rng)
-            covered.update(map(frozenset, combinations(values.items(), 2)))
-            cases.append(Case(**values))
+    cases = list(FIXED_CASES)
+    for fits in (lambda values: is_allowed(values) and is_ordinary(values), is_allowed):
+        for pair in pairs:
+            if frozenset(pair) not in covered and fits(dict(pair)):
+                values = _complete(dict(pair), fits, covered, rng)
+                covered.update(map(frozenset, combinations(values.items(), 2)))
+                cases.append(Case(**values))
     return cases
 
 

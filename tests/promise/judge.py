@@ -1,7 +1,8 @@
 """Compares unmoor's run with the workload's own rolling update, and with Karpenter's run.
 
-Each exemption is a row of the tables in docs/disruption/workloads.md. The other rows need a broken
-pod, an unhealthy node or a setting, which no case has.
+Only a row of the tables in docs/disruption/workloads.md excuses fewer available pods. The other
+rows need a broken pod, an unhealthy node or a setting, which no case has. A node may stay only if
+the Eviction API would refuse the move, or if consolidation would cause an outage or save nothing.
 """
 
 from dataclasses import dataclass, field
@@ -78,8 +79,7 @@ def _excuse_loss(case, runs, loss):
 
 
 def _excuse_kept_node(case, runs):
-    has_deadline = case.node_grace_s and case.method in {"drift", "expiration", "drain"}
-    is_overdue = has_deadline and case.node_grace_s < runs.unmoor.due_for_s
+    is_overdue = case.has_deadline and case.node_grace_s < runs.unmoor.due_for_s
     if _is_blocked_by_pdb(case, runs) and not is_overdue:
         return "PDB forbids the move"
     if case.method != "consolidation":
@@ -120,7 +120,7 @@ def _may_block_own_update(case):
 
 
 def _is_deadline_near(case, loss):
-    if case.node_grace_s is None:
+    if not case.has_deadline:
         return False
     claimed_s = min(case.pod_grace_s, case.node_grace_s / 2) + DEADLINE_MARGIN_S
     return loss.drained_for_s + TIMESTAMP_ERROR_S >= case.node_grace_s - claimed_s

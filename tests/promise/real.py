@@ -5,9 +5,10 @@ import shutil
 import tempfile
 from contextlib import suppress
 from pathlib import Path
+from random import Random
 
 from tests.promise import manifests
-from tests.promise.cases import generate, is_feasible
+from tests.promise.cases import FIXED_CASES, generate, is_feasible
 from tests.promise.judge import Runs
 from tests.promise.observer import Observer
 from tests.promise.runs import POLL_S, Cluster, Run, SetupError, in_background
@@ -29,7 +30,8 @@ FEATURE_GATES = ("MaxUnavailableStatefulSet",)
 
 
 def generate_cases(seed):
-    return generate(seed, can_run)[:CASE_COUNT]
+    drawn = generate(seed, can_run)[len(FIXED_CASES) :]
+    return [*FIXED_CASES, *Random(seed).sample(drawn, CASE_COUNT - len(FIXED_CASES))]
 
 
 def can_run(values):

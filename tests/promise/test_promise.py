@@ -10,7 +10,7 @@ import pytest
 
 from tests.promise import manifests, real, simulated
 from tests.promise.__main__ import main
-from tests.promise.cases import DIMENSIONS, Case, generate, is_feasible
+from tests.promise.cases import DIMENSIONS, Case, generate, is_feasible, is_ordinary
 from tests.promise.judge import Runs, judge
 from tests.promise.observer import Change, Loss, Measurement, measure
 from tests.promise.runs import Run
@@ -28,6 +28,15 @@ def test_every_feasible_pair_is_covered(seed):
 
     assert all(map(is_feasible, cases))
     for first, second in combinations(DIMENSIONS, 2):
+        pairs = product(DIMENSIONS[first], DIMENSIONS[second])
+        feasible = {(a, b) for a, b in pairs if is_feasible({first: a, second: b})}
+        assert {(case[first], case[second]) for case in cases} == feasible
+
+
+def test_ordinary_workloads_cover_their_own_pairs():
+    cases = [case for case in map(asdict, generate(1)) if is_ordinary(case)]
+
+    for first, second in combinations(DIMENSIONS.keys() - {"tolerates", "volume"}, 2):
         pairs = product(DIMENSIONS[first], DIMENSIONS[second])
         feasible = {(a, b) for a, b in pairs if is_feasible({first: a, second: b})}
         assert {(case[first], case[second]) for case in cases} == feasible
@@ -66,6 +75,7 @@ def test_nothing_is_imported_from_the_policy():
         (Case(placement="zone-spread"), Loss(2, 2, had_unschedulable_pod=True), "cannot surge"),
         (DEADLINE, Loss(0, 0, drained_for_s=45), None),
         (DEADLINE, Loss(0, 0, drained_for_s=50), "deadline"),
+        (Case(node_grace_s=120, method="consolidation"), Loss(0, 0, drained_for_s=120), None),
         (Case(**STATEFUL, pdb="min-1"), Loss(3, 3), None),
         (Case(**STATEFUL, pdb="max-50%"), Loss(3, 3), "PDB of a StatefulSet"),
         (Case(**STATEFUL, pdb="max-50%"), Loss(2, 2), None),
