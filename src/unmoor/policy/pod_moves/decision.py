@@ -32,17 +32,16 @@ _EVICT = PodMove(MoveAction.EVICT)
 
 def decide(ctx: MoveContext, pod: Pod) -> PodMove:
     """Decide on a pod whose node is being drained."""
-    surge_or_evict = surge_rule.decide(ctx, pod) or _EVICT
-    is_surging = pod.is_released or surge_or_evict.action in {MoveAction.WAIT, MoveAction.KEEP}
-    if is_surging or applies(Outcome.NO_WAIT, ctx, pod):
-        return surge_or_evict
+    surge_move = surge_rule.decide(ctx, pod)
+    if surge_move and _is_decided_by_surge(pod, surge_move):
+        return surge_move
     if held := _find_other_wait(ctx, pod):
         return held
 
     floor = check_floor(ctx, pod)
     if floor is None or floor.holds:
-        return surge_or_evict  # It is evicted, unless a surge is requested for it anyway.
-    if surge_or_evict.action is MoveAction.SURGE and _may_start_surge(ctx, pod, floor):
+        return surge_move or _EVICT  # An annotation can ask for a surge that is not needed.
+    if _can_surge(ctx, pod, surge_move, floor):
         return PodMove(MoveAction.SURGE)
     return floor_waits.wait(ctx, pod, floor)
 
@@ -52,29 +51,32 @@ def decide_before_drain(ctx: MoveContext, pod: Pod) -> PodMove:
 
     A wait that is expected to end does not keep the node.
     """
-    surge_or_evict = surge_rule.decide_before_drain(ctx, pod) or _EVICT
-    if (
-        pod.is_released
-        or surge_or_evict.action is MoveAction.KEEP
-        or applies(Outcome.NO_WAIT, ctx, pod)
-    ):
-        return surge_or_evict
+    surge_move = surge_rule.decide_before_drain(ctx, pod)
+    move = surge_move or _EVICT
+    if _is_decided_by_surge(pod, move) or applies(Outcome.NO_WAIT, ctx, pod):
+        return move
     if kept := failing_successors.check_before_drain(ctx, pod):
         return kept
     if surge_eligibility.depends_on_surge(ctx.view, pod) or ctx.successors.has_all_replicas(pod):
-        return surge_or_evict
+        return move
 
     floor = check_floor(ctx, pod)
-    if floor is None or floor.holds:
-        return surge_or_evict
-    if surge_or_evict.action is MoveAction.SURGE and _may_start_surge(ctx, pod, floor):
-        return surge_or_evict
-    return surge_or_evict if floor_waits.will_end(ctx, pod, floor) else floor_waits.keep(pod, floor)
+    if floor is None or floor.holds or _can_surge(ctx, pod, surge_move, floor):
+        return move
+    return move if floor_waits.will_end(ctx, pod, floor) else floor_waits.keep(pod, floor)
 
 
-def _may_start_surge(ctx: MoveContext, pod: Pod, floor: FloorCheck) -> bool:
+def _is_decided_by_surge(pod: Pod, surge_move: PodMove) -> bool:
+    """Return whether the pod's surge is under way, has to wait or has failed."""
+    return pod.is_released or surge_move.action in {MoveAction.WAIT, MoveAction.KEEP}
+
+
+def _can_surge(ctx: MoveContext, pod: Pod, surge_move: PodMove | None, floor: FloorCheck) -> bool:
     """A surge keeps the pods that are available when it starts, so those must reach the floor."""
-    return floor.others + 1 >= floor.needed or surge_eligibility.depends_on_surge(ctx.view, pod)
+    if surge_move is None or surge_move.action is not MoveAction.SURGE:
+        return False
+    reaches_floor = floor.without_pod + 1 >= floor.needed
+    return reaches_floor or surge_eligibility.depends_on_surge(ctx.view, pod)
 
 
 def goes_down(view: View, pod: Pod) -> bool:
@@ -85,6 +87,8 @@ def goes_down(view: View, pod: Pod) -> bool:
 
 def _find_other_wait(ctx: MoveContext, pod: Pod) -> PodMove | None:
     """Hold a pod whose move would be in vain, whatever its floor allows."""
+    if pod.is_released or applies(Outcome.NO_WAIT, ctx, pod):
+        return None
     return (
         failing_successors.check(ctx, pod)
         or _check_shared_volume(ctx, pod)

@@ -34,7 +34,7 @@ def compute_floor(spec: OwnerSpec, pdbs: Iterable[PodDisruptionBudget]) -> int:
         floor = spec.desired - spec.max_unavailable
     elif isinstance(spec, StatefulSetSpec):
         floor = spec.desired - max(spec.max_unavailable, 1)
-        # An integer minAvailable is a last resort. The other forms state how fast pods may move.
+        # An integer minAvailable is only a lower bound. The other forms say how many pods may move.
         for pdb in (pdb for pdb in pdbs if pdb.spec.needs_scale):
             kept_by_pdb, _ = compute_pdb_counts(pdb.spec, spec.desired, spec.desired)
             floor = min(floor, max(kept_by_pdb, _get_majority(spec)))

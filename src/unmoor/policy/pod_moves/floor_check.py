@@ -14,28 +14,29 @@ from unmoor.policy.termination import drain
 
 
 class FloorCheck(NamedTuple):
-    """The ``needed`` pods are the floor after its exceptions. ``others`` are available without the
-    pod, and ``left`` of those remain after the evictions that this step has decided so far.
-    """
+    """Compares a workload's available pods with its floor."""
 
     floor: Floor
     replicas: Availability
     needed: int
-    others: int
-    left: int
+    """The floor after its exceptions."""
+    without_pod: int
+    """The pods that are available without the one that is to move."""
+    after_evictions: int
+    """Those of them that remain after the evictions that this step has decided so far."""
 
     @property
     def holds(self) -> bool:
-        return self.left >= self.needed
+        return self.after_evictions >= self.needed
 
     @property
     def costs_majority(self) -> bool:
-        return self.left < self.floor.majority
+        return self.after_evictions < self.floor.majority
 
     @property
     def may_wait(self) -> bool:
         """Whether this or a later pod may have to wait. A member of a quorum can fail any time."""
-        is_short = self.others + 1 - self.replicas.queued < self.needed
+        is_short = self.without_pod + 1 - self.replicas.queued < self.needed
         return is_short or (self.floor.majority > 0 and self.needed > 1)
 
 
@@ -58,9 +59,9 @@ def check_floor(ctx: MoveContext, pod: Pod) -> FloorCheck | None:
     ):
         needed = 1
 
-    others = replicas.count(counted, without=[pod])
-    left = replicas.count(counted, without=[pod, *ctx.evicting])
-    return FloorCheck(floor, replicas, needed, others, left)
+    without_pod = replicas.count(counted, without=[pod])
+    after_evictions = replicas.count(counted, without=[pod, *ctx.evicting])
+    return FloorCheck(floor, replicas, needed, without_pod, after_evictions)
 
 
 def _get_counted_state(ctx: MoveContext, own: ReplicaState | None) -> ReplicaState:

@@ -1,12 +1,14 @@
 """Every exception to a workload's floor, as in the table of docs/disruption/workloads.md.
 
-Interruptions, and deletions outside a command, have no row because they never consult the floor.
+Interruptions, deletions outside a command and workloads that have opted out need no row, because
+they have no floor.
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable
 from enum import Enum, auto
+from typing import NamedTuple
 
 from unmoor.model.config.settings import LAST_REPLICA_WAIT
 from unmoor.model.core.pod import Pod
@@ -82,8 +84,8 @@ def _returns_to_due_node(ctx: MoveContext, pod: Pod) -> bool:
     return pod.uid in ctx.returning and not ctx.drain.is_optional
 
 
-def _returns_to_node(ctx: MoveContext, pod: Pod) -> bool:
-    return pod.uid in ctx.returning
+def _returns_to_consolidated_node(ctx: MoveContext, pod: Pod) -> bool:
+    return pod.uid in ctx.returning and ctx.drain.is_optional
 
 
 def _is_node_deleted(ctx: MoveContext, _: Pod) -> bool:
@@ -134,21 +136,34 @@ def is_cured_by_removal(ctx: MoveContext, pod: Pod) -> bool:
     return claim is not None and any(r.name == claim.name for c in failed for r in c.replacements)
 
 
-EXCEPTIONS: dict[Outcome, tuple[Callable[[MoveContext, Pod], bool], ...]] = {
-    Outcome.ONE_AWAY: (_cannot_surge,),
-    Outcome.WITHOUT_BROKEN: (_lacks_replicas,),
-    Outcome.LAST_POD: (_is_in_gang, _is_unreliable, _returns_to_node, _may_be_deleted_by_user),
-    Outcome.NO_FLOOR: (_cannot_run_on_two_nodes,),
-    Outcome.NO_WAIT: (_is_deadline_near, _returns_to_due_node, _is_not_serving),
-    Outcome.TIMEOUT_EVICTS: (
-        _is_max_wait_over,
-        _repairs_unhealthy_node,
-        is_cured_by_removal,
-        _is_node_deleted,
+class Row(NamedTuple):
+    """If any of the conditions holds for a pod, the outcome applies to it."""
+
+    conditions: tuple[Callable[[MoveContext, Pod], bool], ...]
+    outcome: Outcome
+
+
+EXCEPTIONS = (
+    Row((_cannot_surge,), Outcome.ONE_AWAY),
+    Row((_lacks_replicas,), Outcome.WITHOUT_BROKEN),
+    Row((_is_not_serving,), Outcome.NO_WAIT),
+    Row((_is_in_gang, _is_unreliable, _may_be_deleted_by_user), Outcome.LAST_POD),
+    Row((_cannot_run_on_two_nodes,), Outcome.NO_FLOOR),
+    Row((_is_deadline_near,), Outcome.NO_WAIT),
+    Row((_returns_to_due_node,), Outcome.NO_WAIT),
+    Row((_returns_to_consolidated_node,), Outcome.LAST_POD),
+    Row(
+        (_is_max_wait_over, _is_node_deleted, _repairs_unhealthy_node, is_cured_by_removal),
+        Outcome.TIMEOUT_EVICTS,
     ),
-    Outcome.TIMEOUT_EVICTS_ABOVE_MAJORITY: (_has_set_wait, _blocks_successor, _runs_to_completion),
-}
+    Row(
+        (_has_set_wait, _blocks_successor, _runs_to_completion),
+        Outcome.TIMEOUT_EVICTS_ABOVE_MAJORITY,
+    ),
+)
+"""The rows have the order of the manual's table."""
 
 
 def applies(outcome: Outcome, ctx: MoveContext, pod: Pod) -> bool:
-    return any(condition(ctx, pod) for condition in EXCEPTIONS[outcome])
+    rows = (row for row in EXCEPTIONS if row.outcome is outcome)
+    return any(condition(ctx, pod) for row in rows for condition in row.conditions)

@@ -21,7 +21,7 @@ from unmoor.policy.verdict import Reason
 
 def wait(ctx: MoveContext, pod: Pod, check: FloorCheck) -> PodMove:
     # A timeout frees one batch. Its evictions shorten the queue, which restarts the timers.
-    is_batch_full = check.others - check.left >= check.floor.batch_size
+    is_batch_full = check.without_pod - check.after_evictions >= check.floor.batch_size
     if not has_timed_out(ctx, pod, check) or is_batch_full:
         return _describe_wait(ctx, pod, check)
     limit = _describe_timeout(ctx, pod, check)
@@ -31,7 +31,7 @@ def wait(ctx: MoveContext, pod: Pod, check: FloorCheck) -> PodMove:
         return _describe_wait(ctx, pod, check)._replace(is_warning=True)
     kept = keep(pod, check)
     cause = f"no other replica became ready within {limit}, and {kept.cause}"
-    return kept._replace(cause=kept.cause if check.left else cause, is_warning=True)
+    return kept._replace(cause=kept.cause if check.after_evictions else cause, is_warning=True)
 
 
 def will_end(ctx: MoveContext, pod: Pod, check: FloorCheck) -> bool:
@@ -40,7 +40,7 @@ def will_end(ctx: MoveContext, pod: Pod, check: FloorCheck) -> bool:
         return True
     moving = check.replicas.moving
     if check.replicas.count(ReplicaState.NEWLY_READY, without=[pod]):
-        return moving > 0 and check.others + moving >= check.floor.majority
+        return moving > 0 and check.without_pod + moving >= check.floor.majority
     # No saving justifies the drain of a last replica.
     is_starting = ctx.successors.assess(pod) is SuccessorState.STARTING
     is_replaced = check.replicas.counts[ReplicaState.EVICTED] > 0
@@ -50,7 +50,7 @@ def will_end(ctx: MoveContext, pod: Pod, check: FloorCheck) -> bool:
 def keep(pod: Pod, check: FloorCheck) -> PodMove:
     name, workload = "/".join(pod.key), check.floor.workload
     remedy = f"wait for the other pods, fix {workload}, or {workload_health.describe_opt_out(pod)}"
-    if check.left:
+    if check.after_evictions:
         cause = f"pod {name} stays: {_describe_rule(check)}, and {_describe_state(check)}"
         return PodMove(MoveAction.KEEP, Reason.MAX_UNAVAILABLE, cause, remedy)
     cause = (
@@ -66,7 +66,7 @@ def has_timed_out(ctx: MoveContext, pod: Pod, check: FloorCheck) -> bool:
     """Time the wait. It begins once the owner can create the pods that it waits for."""
     view, floor = ctx.view, check.floor
     # An eviction in flight may be refused, and its retries must not pass for progress.
-    if check.others + check.replicas.counts[ReplicaState.EVICTED] >= check.needed:
+    if check.without_pod + check.replicas.counts[ReplicaState.EVICTED] >= check.needed:
         return False
     if last_replica.is_replacement_delayed(view, floor.workload, ctx.moment):
         return False
@@ -91,7 +91,7 @@ def _evicts_at_timeout(ctx: MoveContext, pod: Pod, check: FloorCheck) -> bool:
 
 def _get_setting(ctx: MoveContext, pod: Pod, check: FloorCheck) -> str:
     is_set = ctx.view.settings.is_set(LAST_REPLICA_WAIT) and _evicts_at_timeout(ctx, pod, check)
-    return LAST_REPLICA_WAIT if is_set or not check.others else RECOVERY_TIMEOUT
+    return LAST_REPLICA_WAIT if is_set or not check.without_pod else RECOVERY_TIMEOUT
 
 
 def _describe_timeout(ctx: MoveContext, pod: Pod, check: FloorCheck) -> str:
@@ -101,10 +101,10 @@ def _describe_timeout(ctx: MoveContext, pod: Pod, check: FloorCheck) -> str:
 
 def _describe_wait(ctx: MoveContext, pod: Pod, check: FloorCheck) -> PodMove:
     name = "/".join(pod.key)
-    if check.left:
+    if check.after_evictions:
         cause = f"pod {name} waits for its turn, because {_describe_rule(check)}"
         return PodMove(MoveAction.WAIT, Reason.MAX_UNAVAILABLE, cause)
-    limit = _describe_timeout(ctx, pod, check._replace(others=0))
+    limit = _describe_timeout(ctx, pod, check._replace(without_pod=0))
     cause = (
         f"pod {name} keeps running until another replica of {check.floor.workload} is ready on a "
         f"node that stays, which may take {limit}"
@@ -114,7 +114,7 @@ def _describe_wait(ctx: MoveContext, pod: Pod, check: FloorCheck) -> PodMove:
 
 def _evict(pod: Pod, check: FloorCheck, limit: str) -> PodMove:
     name, workload = "/".join(pod.key), check.floor.workload
-    if check.left:
+    if check.after_evictions:
         cause = (
             f"evicting pod {name} of {workload} after {limit}, although {_describe_state(check)}"
         )
@@ -135,4 +135,4 @@ def _describe_rule(check: FloorCheck) -> str:
 
 
 def _describe_state(check: FloorCheck) -> str:
-    return f"only {check.others + 1} of its {check.floor.replicas} pods are available"
+    return f"only {check.without_pod + 1} of its {check.floor.replicas} pods are available"
