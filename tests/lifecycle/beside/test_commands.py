@@ -644,6 +644,20 @@ async def test_a_node_that_is_replaced_early_keeps_its_pod_until_it_expires(clus
     )
 
 
+@pytest.mark.slow
+@with_cluster(BESIDE)
+async def test_a_claim_that_is_deleted_before_its_expiry_gets_only_the_period(cluster):
+    await start_blocked_drain(cluster, "annotation", is_drifted=False, expireAfter="1h")
+    cluster.karpenter.terminates = False
+
+    cluster.server.delete(OLD)
+
+    key = names.KARPENTER_TERMINATION_TIME
+    await cluster.until(lambda: key in get_metadata(cluster).get("annotations", {}))
+    deleted_at = datetime.fromisoformat(get_metadata(cluster)["deletionTimestamp"])
+    assert datetime.fromisoformat(get_metadata(cluster)["annotations"][key]) == deleted_at + PERIOD
+
+
 @pytest.mark.parametrize("phase", ["Pending", "Launching", "Deleting"])
 @with_cluster(BESIDE)
 async def test_a_zonal_shift_takes_the_node_out_of_a_running_command(cluster, phase):

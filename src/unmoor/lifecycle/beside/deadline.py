@@ -71,6 +71,8 @@ def pass_on(view: View, node: Node, moment: Moment) -> Step[Memory] | None:
         return Step()
     # The deletion may have come late, as when unmoor was down. Pods still get their time to stop.
     at = max(at, add_seconds(deleted_at, grace_s))
+    if deadline.length_s is not None:  # A node that is yet to expire has a later deadline.
+        at = min(at, add_seconds(deleted_at, deadline.length_s))
     key = names.KARPENTER_TERMINATION_TIME
     with suppress(ValueError, TypeError):  # A missing or malformed time is replaced.
         if datetime.fromisoformat(claim.metadata.annotations.get(key, "")) <= at:
