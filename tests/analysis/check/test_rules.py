@@ -127,6 +127,17 @@ def pod_with_grace(seconds: int) -> Any:
     return pod("web-1", "a", spec={"terminationGracePeriodSeconds": seconds})
 
 
+def node_with_period(period: str) -> Any:
+    obj, claim = node("a")
+    return obj, replace_fields(claim, spec__termination_grace_period=period)
+
+
+def repairing_pool(*budgets: Any) -> Any:
+    rules = '[{"type": "Ready", "status": "False", "for": "30m"}]'
+    pool = budgeted_node_pool(ALWAYS | {"reasons": FROZEN["reasons"]}, *budgets)
+    return replace_fields(pool, metadata__annotations={names.REPAIR: rules})
+
+
 def judged_rollout(result: HealthResult) -> Any:
     pool = consolidating_pool()
     return pool, replace_fields(
@@ -138,6 +149,7 @@ def judged_rollout(result: HealthResult) -> Any:
 
 WINDOW = {"nodes": "0", "schedule": "0 9 * * *", "duration": "8h"}
 ALWAYS = {"nodes": "10%"}
+FROZEN = WINDOW | {"reasons": ["Empty", "Drifted", "Underutilized"]}
 
 
 def closed_window_node_pool(duration: str, ttl_s: int | None = None) -> Any:
@@ -233,6 +245,7 @@ CASES: list[tuple[str, Any, Any, Any]] = [
         two_replicas(),
     ),
     ("grace-exceeds-deadline", DEADLINE, pod_with_grace(301), pod_with_grace(300)),
+    ("grace-exceeds-deadline", node_with_period("10m"), pod_with_grace(301), pod_with_grace(300)),
     ("grace-exceeds-deadline", pod_with_grace(121), node("a", kind=names.SPOT), NODE_A),
     (
         "do-not-evict-everywhere",
@@ -286,6 +299,14 @@ CASES: list[tuple[str, Any, Any, Any]] = [
         NODE_A,
         closed_window_node_pool("24h"),
         closed_window_node_pool("23h"),
+    ),
+    ("repair-ignores-budget", NODE_A, repairing_pool(FROZEN), budgeted_node_pool(FROZEN, ALWAYS)),
+    ("repair-ignores-budget", NODE_A, repairing_pool(FROZEN), repairing_pool(WINDOW)),
+    (
+        "repair-ignores-budget",
+        NODE_A,
+        repairing_pool(FROZEN),
+        repairing_pool(FROZEN, {"nodes": "1", "reasons": ["Unhealthy"]}),
     ),
     ("node-budget-gap", NODE_A, budgeted_node_pool(WINDOW), budgeted_node_pool(WINDOW, ALWAYS)),
     (

@@ -169,6 +169,7 @@ RULES: Mapping[str, tuple[Severity, str]] = {
     "commitment-unused": (Severity.WARNING, "it is paid for, but covers no node"),
     "repair-blocked": (Severity.WARNING, "the node stays in service"),
     "repair-rule-matches-all": (Severity.WARNING, "no node is repaired or receives moved pods"),
+    "repair-ignores-budget": (Severity.WARNING, "nodes are repaired while that budget is active"),
     "repair-condition-missing": (Severity.INFO, "the rule may never repair a node"),
     "rollout-halted": (Severity.ERROR, "none of its nodes with pods is replaced or consolidated"),
     "expiry-too-short": (Severity.ERROR, "nodes are replaced continuously, starving other methods"),

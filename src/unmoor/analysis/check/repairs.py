@@ -1,4 +1,4 @@
-"""Checks for repairs that do not happen: blocked nodes, and rules that match no node or all."""
+"""Checks for blocked repairs, rules that match no node or all, and budgets that miss repairs."""
 
 from __future__ import annotations
 
@@ -10,8 +10,10 @@ from unmoor.analysis.check.finding import CheckContext, Finding
 from unmoor.analysis.explain.focus import FocusedContext
 from unmoor.analysis.kept_nodes import NOT_BLOCKERS
 from unmoor.analysis.node_holds import to_hold
+from unmoor.model import handover
 from unmoor.model.kinds import NODE_POOLS
 from unmoor.policy import node_health
+from unmoor.policy.disruption.schedules import budgets
 from unmoor.policy.methods import repair
 from unmoor.policy.verdict import Ends, Reason
 
@@ -59,3 +61,21 @@ def check_conditions(cluster: CheckContext) -> Iterator[Finding]:
             if similar := get_close_matches(missing, sorted(reported), n=1, cutoff=0.8):
                 fix += f"; its nodes have {similar[0]}"
             yield cluster.make_finding("repair-condition-missing", pool.display_ref, message, fix)
+
+
+def check_budgets(cluster: CheckContext) -> Iterator[Finding]:
+    """Find budgets of zero that stopped repairs until Karpenter 1.16 filled in their reasons."""
+    for pool in filter(node_health.is_enabled, cluster.view.sorted(NODE_POOLS)):
+        own = handover.user_budgets(pool.metadata.annotations, pool.spec.disruption.budgets)
+        if any(budgets.applies_to(budget, budgets.UNHEALTHY) for budget in own):
+            continue
+        if any(b.reasons == handover.DEFAULT_REASONS and b.nodes in {"0", "0%"} for b in own):
+            message = (
+                "its budget of zero has the reasons that Karpenter 1.16 writes into a budget "
+                "without any, and those do not cover repairs"
+            )
+            fix = (
+                f"add {budgets.UNHEALTHY} to its reasons, or allow repairs with a budget such as "
+                f'{{nodes: "1", reasons: [{budgets.UNHEALTHY}]}}'
+            )
+            yield cluster.make_finding("repair-ignores-budget", pool.display_ref, message, fix)

@@ -59,6 +59,7 @@ _CHECKS: tuple[Callable[[CheckContext], Iterator[Finding]], ...] = (
     node_pools.check_rollouts,
     repairs.check_blocked,
     repairs.check_conditions,
+    repairs.check_budgets,
     maintenance.check_backlog,
     rollout_controls.check_topology_keys,
     rollout_controls.check_gang_domains,

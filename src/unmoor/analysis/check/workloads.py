@@ -160,7 +160,8 @@ def _list_deadlines(cluster: CheckContext, node: Node) -> Iterator[tuple[float, 
         if source == "terminationGracePeriod":
             # A pod that waits for its turn or for a PDB is left only this share of the period.
             left_s = length_s * forced_drain.MAX_GRACE_SHARE
-            yield left_s, "half the terminationGracePeriod", f"raise {source} to twice as much"
+            fix = f"set {source} to at least twice the pod's grace period"
+            yield left_s, "half the terminationGracePeriod", fix
         else:
             yield max(length_s, 0), "the drain deadline", f"raise {source}"
     if node.metadata.labels.get(names.CAPACITY_TYPE) == names.SPOT:
