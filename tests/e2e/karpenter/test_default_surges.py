@@ -10,8 +10,10 @@ from itertools import product
 
 import pytest
 
+from tests.support.e2e import pod_metrics
 from tests.support.e2e.deployment import UNMOOR
-from tests.support.e2e.karpenter import deployment, node_pool, requirement
+from tests.support.e2e.karpenter import conditions, deployment, node_pool, requirement
+from tests.support.e2e.pod_metrics import report_usage
 from tests.support.e2e.surge import open_case
 from unmoor.model import handover, names
 from unmoor.sim.node import pod_start
@@ -72,13 +74,14 @@ class Drain:
         await self.start()
 
 
-async def deploy(web, replicas, *, anti_affinity=None):
+async def deploy(web, replicas, *, anti_affinity=None, **spec):
     pool = node_pool(web.name, types=["c6a.large"])
     pool["spec"]["disruption"] = {"consolidateAfter": "Never", "budgets": [{"nodes": "1"}]}
     pool["spec"]["template"]["spec"]["requirements"].append(requirement(names.ZONE, *ZONES))
     await web.client.post(web.pool.rpartition("/")[0], pool)
     workload = deployment("web", pool=web.name, replicas=replicas, cpu="100m")
     workload["metadata"] = {"name": "web"}
+    workload["spec"] |= spec
     template = workload["spec"]["template"]
     template["metadata"]["labels"]["workload"] = "web"
     if anti_affinity:
@@ -180,23 +183,65 @@ async def crash_during_a_surge(web, mover):
     await expect_moved(web, mover, fewest_ready=2)
 
 
-@case
-async def autoscaler_adds_a_replica(web, mover):
-    """Without metrics, a HorizontalPodAutoscaler still enforces its minimum."""
-    await deploy(web, 2)
-    await start_slow_surge(web, mover)
-    target = {"apiVersion": "apps/v1", "kind": "Deployment", "name": "web"}
-    spec = {"scaleTargetRef": target, "minReplicas": 3, "maxReplicas": 3}
+async def add_autoscaler(web, resource, average):
+    target = {"type": "AverageValue", "averageValue": average}
+    spec = {
+        "scaleTargetRef": {"apiVersion": "apps/v1", "kind": "Deployment", "name": "web"},
+        "minReplicas": 1,
+        "maxReplicas": 3,
+        "metrics": [{"type": "Resource", "resource": {"name": resource, "target": target}}],
+        "behavior": {"scaleDown": {"stabilizationWindowSeconds": 0}},
+    }
     path = f"/apis/autoscaling/v2/namespaces/{web.name}/horizontalpodautoscalers"
     await web.client.post(path, {"metadata": {"name": "web"}, "spec": spec})
-    await web.until("the added replica", lambda: len(web.pods) == 4)
-    await expect_moved(web, mover, fewest_ready=2)
+
+    async def is_active():
+        return conditions(await web.client.get(f"{path}/web")).get("ScalingActive") == "True"
+
+    await web.until("the first metrics", is_active)
+
+
+async def get_replicas(web):
+    return (await web.client.get(f"{web.apps}/deployments/web"))["spec"]["replicas"]
+
+
+@case
+async def autoscaler_with_a_steady_load(web, mover):
+    """The old and the new pod are both ready for longer than the autoscaler's period."""
+    await deploy(web, 2, minReadySeconds=20)
+    async with report_usage(web, lambda ready: {"cpu": f"{140 // ready}m"}):
+        await add_autoscaler(web, "cpu", "80m")
+        await mover.start()
+        await expect_moved(web, mover, fewest_ready=2)
+    assert await get_replicas(web) == 2
+
+
+@case
+async def autoscaler_on_memory(web, mover):
+    """Each pod needs the same memory, so the extra pod adds a replica, as in a rolling update."""
+    await deploy(web, 2, minReadySeconds=20)
+    async with report_usage(web, lambda _ready: {"memory": "70Mi"}):
+        await add_autoscaler(web, "memory", "80Mi")
+        await mover.start()
+        await expect_moved(web, mover, fewest_ready=2)
+    assert await get_replicas(web) == 3
+
+
+@case
+async def autoscaler_with_a_rising_load(web, mover):
+    await deploy(web, 2)
+    await start_slow_surge(web, mover)
+    async with report_usage(web, lambda ready: {"cpu": f"{400 // ready}m"}):
+        await add_autoscaler(web, "cpu", "80m")
+        await web.until("the added replica", lambda: len(web.pods) == 4)
+        await expect_moved(web, mover, fewest_ready=2)
 
 
 @pytest.fixture(scope="module")
 def errors(request, beside):
     """Run the selected cases, and map the parameters of each to its exception or None."""
     beside.configure({"timing.cordonPropagationDelay": "500ms"})
+    pod_metrics.install(beside.plane)
     items = (item for item in request.session.items if item.function is test_the_pods_move)
     selected = [(item.callspec.params["name"], item.callspec.params["mover"]) for item in items]
 
