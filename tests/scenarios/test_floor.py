@@ -245,6 +245,31 @@ async def test_a_stuck_rollout_loses_only_one_more_pod(cluster):
     assert cluster.fewest_ready == 5
 
 
+@with_cluster(BESIDE_MODEL, STANDALONE)
+async def test_a_member_that_fails_on_its_own_volume_does_not_stop_a_rollout(cluster):
+    template = fixtures.pod_template("web", {START_SECONDS: "20"}, **apart(names.HOSTNAME))
+    ref, members = fixtures.stateful_set("web", "default", 5, template)
+    members["spec"]["podManagementPolicy"] = "Parallel"
+    cluster.create(fixtures.storage_class(), (ref, members))
+    old = await provision(cluster, 5)
+    sick = kinds.PODS.ref("web-1", "default")
+
+    def keep_failing():
+        for pod in cluster.pods("web"):
+            if pod.name == sick.name and STUCK not in pod.metadata.annotations:
+                cluster.annotate(sick, {STUCK: "CrashLoopBackOff", READY: "false"})
+                cluster.set_conditions(sick, "Ready", status="False")
+        return old.isdisjoint(cluster.get_names(kinds.NODES))
+
+    keep_failing()
+    await cluster.run_for(15 * MINUTE)
+    drift(cluster)
+
+    await cluster.until(keep_failing, 30 * MINUTE)
+    await cluster.until(lambda: cluster.count_ready() == 4)
+    assert cluster.fewest_ready == 3
+
+
 async def count_fewest_reachable(cluster, is_done):
     """Put "web" behind a load balancer, and count its reachable pods whenever one is ready."""
     spec = {"type": "LoadBalancer", "externalTrafficPolicy": "Local", "selector": {"app": "web"}}
@@ -298,6 +323,19 @@ async def test_a_last_replica_stays_reachable_during_a_bad_rollout(cluster):
 
     assert await count_fewest_reachable(cluster, lambda: "Cancelled" in cluster.phases()) == 1
     await cluster.until(lambda: names.DRAINING not in cluster.view.node(old).metadata.annotations)
+
+
+@with_cluster(BESIDE_MODEL, STANDALONE)
+async def test_a_single_replica_stays_reachable_while_a_neighbours_surge_fails(cluster):
+    add_workload(cluster, 1, strategy=STOPS_FIRST)
+    add_workload(cluster, 1, name="neighbour")
+    await provision(cluster, 2, timing__surgeTimeout="2m")
+    cluster.annotate(kinds.DEPLOYMENTS.ref("neighbour", "default"), {STUCK: "CrashLoopBackOff"})
+
+    drift(cluster)
+
+    assert await count_fewest_reachable(cluster, lambda: cluster.events("SurgeFailed")) == 1
+    assert cluster.fewest_ready == 2
 
 
 @with_cluster(BESIDE_MODEL, STANDALONE)

@@ -146,6 +146,19 @@ async def test_members_that_return_to_several_nodes_go_one_at_a_time(cluster):
 
 
 @with_cluster(BESIDE, STANDALONE)
+async def test_consolidation_evicts_a_single_returning_pod_at_most_four_times(cluster):
+    await add_old_nodes(cluster, 1)
+    await add_workload(cluster, kinds.DEPLOYMENTS, 1, prefer_old_nodes())
+    [old] = cluster.node_names.values()
+
+    consolidation = {"spec": {"disruption": {"consolidateAfter": "0s"}}}
+    cluster.server.patch(kinds.NODE_POOLS.ref("default"), consolidation)
+
+    await cluster.until(lambda: old not in cluster.get_names(kinds.NODES), 900)
+    check_evictions(cluster, 1)
+
+
+@with_cluster(BESIDE, STANDALONE)
 async def test_a_stall_on_a_pdb_names_the_toleration(cluster):
     await add_old_nodes(cluster, 1)
     await add_workload(cluster, kinds.STATEFUL_SETS, 3, prefer_old_nodes())

@@ -57,7 +57,7 @@ class PoolChange(msgspec.Struct, frozen=True, kw_only=True):
     note: str = ""
     differences: tuple[Difference, ...] = ()
     surging_deployments: tuple[str, ...] = ()
-    """The single replicas that surge because of this adoption."""
+    """The Deployments that surge because of this adoption."""
     passed_pdbs: tuple[str, ...] = ()
     """The PDBs that allow no eviction, and that those surges pass."""
 

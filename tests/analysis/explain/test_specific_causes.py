@@ -2,6 +2,7 @@
 
 import pytest
 
+from tests.support.app import workloads
 from tests.support.app.kubectl_dumps import NOW, pod
 from tests.support.app.v1_dumps import (
     member,
@@ -70,3 +71,17 @@ def test_pods_that_wait_for_their_old_node_to_go_are_a_risk(policy, count):
     risks = list_risks(objects, "may-stay-pending")
     assert [f"spread on {names.ZONE}" in risk for risk in risks] == [True] * count
     assert read_report(objects, "explain", "node/a").count("stays Pending until") == count
+
+
+def test_a_pod_is_explained_with_the_floor_of_its_workload():
+    pods = [workloads.replica(f"db-{number}", "a", kind="StatefulSet") for number in range(5)]
+    owner = workloads.owner("db", 5, "StatefulSet")
+    objects = [node_pool(), *member("a"), *member("b"), owner, *pods]
+
+    report = " ".join(
+        read_report(
+            objects, "explain", f"pod/{pods[0]['metadata']['namespace']}/db-0", "-v"
+        ).split()
+    )
+
+    assert "keeps 4 of its 5 pods available, and they are evicted up to 1 at a time" in report

@@ -552,7 +552,7 @@ def _check_source(facts: HandoverFacts, pool: NodePool) -> Iterator[Difference]:
     if tool and not gitops.is_annotation_applied(metadata, names.ADOPTED):
         cause = f"{tool} manages the pool, and the handover is not known to be in its source"
         if applier:
-            cause += "; that has budgets, so the next apply conflicts or ends the handover"
+            cause += "; its manifest has budgets, so the next apply conflicts or ends the adoption"
         yield make_difference(
             "adopt-gitops",
             cause,

@@ -161,7 +161,11 @@ def may_leave_load_balancers(view: View, command: Disruption, node: Node, moment
 
 
 def _exceeds_pdb(view: View, evicted: list[Pod]) -> bool:
-    """An operator may move its leader only when the drain is announced, so that PDB is ignored."""
+    """Return whether these evictions exceed a PDB.
+
+    A PDB that selects only a leader is ignored, because its operator fails over only after the
+    drain is announced.
+    """
     used = Counter(
         pdb.key
         for pod in evicted
