@@ -120,7 +120,8 @@ EXCLUSIONS = {
 class Ingress:
     """A workload behind a load balancer, with a ready pod on each of these nodes."""
 
-    def __init__(self, nodes, metadata=(), **spec):
+    def __init__(self, nodes, metadata=(), owner=OWNER, **spec):
+        self.owner = owner
         self.store = Store()
         self.now_s = 0
         self.version = 0
@@ -145,7 +146,8 @@ class Ingress:
         self.version += 1
         condition = Condition(type="Ready", status=ready)
         pod = web_pod(f"web-{node}", node, condition, version=str(self.version))
-        self.store.put(kinds.PODS, builders.replace_fields(pod, metadata__labels={"app": "web"}))
+        fields = {"metadata__labels": {"app": "web"}, "metadata__owner_references": (self.owner,)}
+        self.store.put(kinds.PODS, builders.replace_fields(pod, **fields))
 
 
 @pytest.mark.parametrize("exclusion", EXCLUSIONS)
@@ -159,6 +161,17 @@ def test_a_workload_is_down_while_load_balancers_leave_out_all_its_nodes(exclusi
     ingress.now_s += 40
 
     assert ingress.meter.get_downtime() == (0, 20, 1)
+
+
+@pytest.mark.parametrize(("policy", "expected"), [("Local", (0, 20, 1)), ("Cluster", (0, 0, 0))])
+def test_a_daemon_set_is_down_only_behind_a_local_service(policy, expected):
+    ingress = Ingress("ab", owner=builders.owner("DaemonSet", "web"), externalTrafficPolicy=policy)
+    for node in "ab":
+        ingress.put_node(node, labels={names.EXCLUDE_FROM_LOAD_BALANCERS: "true"})
+        ingress.put_pod(node, ready="False")
+    ingress.now_s += 20
+
+    assert ingress.meter.get_downtime() == expected
 
 
 def test_the_time_outside_and_the_restart_of_the_pod_add_up():

@@ -39,6 +39,7 @@ from unmoor.model.state.observations import Problem, QueryKind
 from unmoor.model.state.snapshot import View
 from unmoor.policy.disruption.health import rollout
 from unmoor.policy.methods.registry import get_method_spec
+from unmoor.policy.pod_moves import load_balancers
 from unmoor.policy.provisioning import offerings
 
 MAX_CREATES_PER_STEP = 1_000
@@ -264,6 +265,13 @@ def describe_not_ready(view: View, node_claim: NodeClaim) -> str:
             return f"its node {node.name} is cordoned"
         if missing := next(_list_missing(view, node_claim, node), ""):
             return f"its node {node.name} does not have {missing} yet"
+        command = view.disruption(node_claim.replacement_for)
+        old_nodes = filter(None, (view.node(old.name) for old in command.nodes)) if command else ()
+        if owner := next(load_balancers.list_unready_daemon_sets(view, old_nodes, node), None):
+            return (
+                f"its node {node.name} has no ready pod of DaemonSet {owner.name}, which a load "
+                "balancer reaches only through the pod's own node"
+            )
     return ""
 
 

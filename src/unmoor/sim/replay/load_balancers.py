@@ -22,7 +22,10 @@ class LoadBalancers:
 
     def is_cut_off(self, pod: Pod, node: Node | None) -> bool:
         """Return whether a load balancer needs this node to reach the pod, but leaves it out."""
-        return is_excluded(node) and any(_selects(service, pod) for service in self._services)
+        return is_excluded(node) and self.is_target(pod)
+
+    def is_target(self, pod: Pod) -> bool:
+        return any(_selects(service, pod) for service in self._services)
 
 
 def is_excluded(node: Node | None) -> bool:

@@ -31,11 +31,12 @@ class Downtime(NamedTuple):
 
 
 class WorkloadMeter:
-    """Follows evictions, replacement pods and outages. DaemonSet and static pods do not count.
+    """Follows evictions, replacement pods and outages.
 
     The store must have the nodes, NodeClaims, pods and the owners of those pods. A workload is down
     while it has no ready pod that the load balancers of ``services`` can reach. If it has none at
-    the start, it is not down until it has had one.
+    the start, it is not down until it has had one. A DaemonSet counts only behind such a load
+    balancer.
     """
 
     def __init__(self, store: Store, clock: Clock, services: Iterable[Service] = ()) -> None:
@@ -107,7 +108,8 @@ class WorkloadMeter:
     def _count_domains(self, key: str) -> dict[str, int]:
         domains: defaultdict[str, list[str]] = defaultdict(list)
         for pod in self._store.all(kinds.PODS).values():
-            if pod.uid in self._workloads and (node := self._store.node(pod.node_name)):
+            is_replica = pod.uid in self._workloads and not pod.is_daemon
+            if is_replica and (node := self._store.node(pod.node_name)):
                 domain = node.name if key == names.HOSTNAME else node.metadata.labels.get(key, "")
                 domains[str(self._workloads[pod.uid])].append(domain)
         return {
@@ -149,13 +151,15 @@ class WorkloadMeter:
             for hosted in self._store.pods_on((new or old).name):
                 if workload := self._workloads.get(hosted.uid):
                     self._track_outage(hosted, get_workload(self._store, hosted) or workload)
-        if kind != kinds.PODS.kind or (pod := new or old).is_daemon_or_static:
+        if kind != kinds.PODS.kind:
             return
+        pod = new or old
         if old is not None and new is not None and old.uid != new.uid:
             self._on_change(kind, old, None)
             old = None
-        self._track_eviction(pod, is_new=old is None)
-        self._track_binding(pod)
+        if not pod.is_daemon_or_static:
+            self._track_eviction(pod, is_new=old is None)
+            self._track_binding(pod)
         self._track_readiness(
             pod, is_ready=new is not None and pod.is_ready and not pod.is_deleting
         )
@@ -197,10 +201,10 @@ class WorkloadMeter:
     def _track_readiness(self, pod: Pod, *, is_ready: bool) -> None:
         if is_ready == (pod.uid in self._workloads):
             return
-        self._shares = {}
-        workload = get_workload(self._store, pod) or self._workloads.get(pod.uid)
+        workload = self._get_workload(pod) or self._workloads.get(pod.uid)
         if workload is None:
             return
+        self._shares = {}
         name = str(self._workloads.setdefault(pod.uid, workload))
         if is_ready:
             self._ready[name].add(pod.uid)
@@ -212,6 +216,12 @@ class WorkloadMeter:
             self._track_majority(name, workload)
             self._track_outage(pod, workload)
             del self._workloads[pod.uid]
+
+    def _get_workload(self, pod: Pod) -> Workload | None:
+        owner = pod.metadata.controller
+        if owner and pod.is_daemon and self._load_balancers.is_target(pod):
+            return Workload(owner.kind, pod.namespace, owner.name, (owner.uid,))
+        return get_workload(self._store, pod)
 
     def _track_majority(self, name: str, workload: Workload) -> None:
         replicas = self._count_replicas(workload)
