@@ -8,7 +8,14 @@ from datetime import datetime
 
 import pytest
 
-from tests.support.sim.simulated_cluster import BESIDE_MODEL, POOL, STANDALONE, with_cluster
+from tests.support.sim.simulated_cluster import (
+    BESIDE,
+    BESIDE_MODEL,
+    LONG_DRAINS,
+    POOL,
+    STANDALONE,
+    with_cluster,
+)
 from unmoor.model import kinds, names
 from unmoor.model.moment import MINUTE
 from unmoor.sim import fixtures
@@ -270,6 +277,48 @@ async def test_a_member_that_fails_on_its_own_volume_does_not_stop_a_rollout(clu
     assert cluster.fewest_ready == 3
 
 
+@with_cluster(BESIDE)
+async def test_a_scale_up_does_not_lower_the_floor_when_moves_fail(cluster):
+    """The rolling update of 16 replicas keeps 12."""
+    cluster.add_pool(disruption={"consolidateAfter": "Never"})
+    cluster.add_node("old")
+    add_workload(cluster, 8)
+    await cluster.until(lambda: cluster.count_ready() == 8)
+    cluster.set_conditions(kinds.NODE_CLAIMS.ref("old"), "Drifted")
+    await cluster.start(**LONG_DRAINS)
+    await cluster.until(lambda: cluster.count_ready() == 6)
+    cluster.scale("web", 16)
+    await cluster.until(lambda: sum(bool(pod.node_name) for pod in cluster.pods()) >= 16)
+    await cluster.run_for(10)
+
+    [new] = set(cluster.get_names(kinds.NODES)) - {"old"}
+    cluster.server.patch(kinds.NODES.ref(new), {"spec": {"unschedulable": True}})
+
+    await cluster.until(lambda: cluster.phases()[0] != "Deleting", 30 * MINUTE)
+    assert (cluster.phases()[0], cluster.count_ready()) == ("Cancelled", 12)
+
+
+@with_cluster(BESIDE)
+async def test_a_scale_up_does_not_hide_a_bad_template(cluster):
+    """The added replicas start on old nodes, while the moved ones fail on the canary."""
+    cluster.add_pool(disruption={"consolidateAfter": "Never", "budgets": [{"nodes": "100%"}]})
+    old = [f"old-{number}" for number in range(6)]
+    for name in old:
+        cluster.add_node(name)
+    cluster.deploy("web", replicas=12, cpu="500m")
+    await cluster.until(lambda: cluster.count_ready() == 12)
+    cluster.karpenter.launch_labels = {READY: "false"}
+    for name in old:
+        cluster.set_conditions(kinds.NODE_CLAIMS.ref(name), "Drifted")
+    await cluster.start(timing__workloadRecoveryTimeout="1m")
+    await cluster.until(lambda: cluster.count_ready() < 12)
+
+    cluster.scale("web", 18)
+
+    await cluster.until(lambda: cluster.events("RolloutHalted"), 10 * MINUTE)
+    assert len(cluster.commands) == 1
+
+
 async def count_fewest_reachable(cluster, is_done):
     """Put "web" behind a load balancer, and count its reachable pods whenever one is ready."""
     spec = {"type": "LoadBalancer", "externalTrafficPolicy": "Local", "selector": {"app": "web"}}
@@ -311,6 +360,18 @@ async def test_a_node_stays_in_the_load_balancer_that_needs_it(cluster, replicas
         return old.isdisjoint(cluster.get_names(kinds.NODES))
 
     assert await count_fewest_reachable(cluster, is_done) == fewest
+
+
+@with_cluster(BESIDE_MODEL, STANDALONE)
+async def test_a_daemon_set_behind_a_load_balancer_starts_before_the_old_node_leaves(cluster):
+    template = fixtures.pod_template("web", {START_SECONDS: "60"})
+    cluster.create(fixtures.workload(kinds.DAEMON_SETS, "web", "default", template))
+    add_workload(cluster, 4, name="neighbour")
+    [old] = await provision(cluster, 5)
+
+    drift(cluster)
+
+    assert await count_fewest_reachable(cluster, lambda: not cluster.view.node(old)) == 1
 
 
 @with_cluster(BESIDE_MODEL, STANDALONE)

@@ -84,6 +84,10 @@ spec:
                   pods.
                 items:
                   properties:
+                    broken:
+                      description: The replicas that were neither ready nor starting.
+                      format: int64
+                      type: integer
                     kind:
                       type: string
                     name:
@@ -504,6 +508,10 @@ spec:
                   and validation.
                 items:
                   properties:
+                    broken:
+                      description: The replicas that were neither ready nor starting.
+                      format: int64
+                      type: integer
                     kind:
                       type: string
                     name:
@@ -543,6 +551,10 @@ spec:
                       bound pods.
                     items:
                       properties:
+                        broken:
+                          description: The replicas that were neither ready nor starting.
+                          format: int64
+                          type: integer
                         kind:
                           type: string
                         name:

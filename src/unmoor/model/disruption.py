@@ -80,6 +80,8 @@ class MovedOwner(Struct):
     """The owner of evicted pods, with its number of ready pods before the command.
 
     ``start_seconds`` is how long a new pod may need, which the evicted ones no longer show.
+    ``broken`` counts the replicas that were neither ready nor starting. It is None in the commands
+    of releases before 0.8.0.
     """
 
     kind: str
@@ -88,6 +90,7 @@ class MovedOwner(Struct):
     uid: str
     ready: int = 0
     start_seconds: int = 0
+    broken: int | None = None
 
 
 class EvictionPriority(Struct):

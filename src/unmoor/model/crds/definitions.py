@@ -167,7 +167,8 @@ def _owner_schema(**extra: JSON) -> JSON:
 
 def _moved_owner_schema() -> JSON:
     start = schema.integer("How long a new pod may need to become ready.")
-    return _owner_schema(ready=schema.integer(), startSeconds=start)
+    broken = schema.integer("The replicas that were neither ready nor starting.")
+    return _owner_schema(ready=schema.integer(), startSeconds=start, broken=broken)
 
 
 def _disrupted_node_schema() -> JSON:

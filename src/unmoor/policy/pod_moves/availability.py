@@ -151,22 +151,28 @@ def _list_unreplaced(view: View, workload: Workload) -> Iterator[Pod]:
 
 
 def count_recoverable(
-    view: View, workload: Workload, now: Availability, moved: Sequence[MovedOwner]
+    view: View, workload: Workload, now: Availability, moved: Sequence[MovedOwner], moment: Moment
 ) -> int:
-    """Return how many available pods a drain can wait for. ``moved`` has the ready pods before it.
+    """Return how many available pods a drain can wait for. ``moved`` has the counts before it.
 
     If one pod of five was broken before the drain, that is four. If it has broken since, it is
     five, because the drain may be the cause.
     """
     desired = workload.replicas or 0
-    recorded = {owner.uid: owner.ready for owner in moved}
+    recorded = {owner.uid: owner for owner in moved if owner.uid in workload.controller_uids}
     ready_before = sum(
-        recorded.get(uid, workload_health.count_ready(view, uid))
+        recorded[uid].ready if uid in recorded else workload_health.count_ready(view, uid)
         for uid in workload.controller_uids
     )
-    broken_before = min(now.counts[ReplicaState.BROKEN], max(desired - ready_before, 0))
+    # After a scale-up, more pods seem to have been missing before the drain than were broken.
+    broken_since = sum(
+        max(workload_health.count_broken(view, owner.uid, moment) - owner.broken, 0)
+        for owner in recorded.values()
+        if owner.broken is not None
+    )
+    broken_before = min(now.counts[ReplicaState.BROKEN] - broken_since, desired - ready_before)
     unreliable = now.counts[ReplicaState.UNRELIABLE] + now.counts[ReplicaState.NOT_SERVING]
-    return desired - broken_before - unreliable - now.stalled
+    return desired - max(broken_before, 0) - unreliable - now.stalled
 
 
 def is_being_evicted(view: View, pod: Pod, moment: Moment) -> bool:

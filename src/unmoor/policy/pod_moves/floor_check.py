@@ -74,7 +74,8 @@ def _get_counted_state(ctx: MoveContext, own: ReplicaState | None) -> ReplicaSta
 def _count_recoverable(
     ctx: MoveContext, floor: Floor, replicas: Availability, counted: ReplicaState
 ) -> int:
-    total = availability.count_recoverable(ctx.view, floor.workload, replicas, ctx.drain.moved)
+    moved = ctx.drain.moved
+    total = availability.count_recoverable(ctx.view, floor.workload, replicas, moved, ctx.moment)
     is_reachable = counted > ReplicaState.EXCLUDED
     return total - replicas.counts[ReplicaState.EXCLUDED] if is_reachable else total
 

@@ -81,6 +81,7 @@ def record_baseline(
         if owner is None or owner.uid in owners:
             continue
         before = get_desired_ready(view, earlier[owner.uid]) if owner.uid in earlier else 0
+        broken_before = earlier[owner.uid].broken if owner.uid in earlier else None
         moved = MovedOwner(
             kind=owner.qualified_kind,
             namespace=pod.namespace,
@@ -88,6 +89,7 @@ def record_baseline(
             uid=owner.uid,
             ready=max(count_ready(view, owner.uid), before),
             start_seconds=ceil(workload_health.get_start_time(view, pod).limit_s),
+            broken=max(workload_health.count_broken(view, owner.uid, moment), broken_before or 0),
         )
         # Pods on a NotReady node are marked unready even if they still run. Record their owner as
         # moved even with no ready pod, which leaves nothing to wait for.

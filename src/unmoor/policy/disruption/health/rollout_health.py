@@ -1,8 +1,8 @@
 """Judges a command of a rollout: whether its new nodes, and the pods that it moved, stay ready.
 
 A pod counts against the template only if this command moved it, and its owner has fewer ready pods
-than before. A pod that was broken before it moved therefore halts nothing, and neither does one
-that is still within its start time.
+than before or had no broken one. A pod that was broken before it moved therefore halts nothing, and
+neither does one that is still within its start time.
 
 A DaemonSet's pod is not moved, and a pod that keeps crashing may be Ready at the moment. On a new
 node, both count if their siblings work on the old nodes.
@@ -305,10 +305,15 @@ def _is_volume_at_fault(
 
 
 def _list_unready_moved(view: View, command: Disruption) -> Iterator[tuple[MovedOwner, Pod]]:
-    for workload in workload_recovery.find_unrecovered(view, _list_owners(view, command)):
-        for pod in workload_health.list_replicas(view, workload.owner.uid):
-            if not pod.is_ready and workload_recovery.may_have_moved(command, pod):
-                yield workload.owner, pod
+    for owner in _list_owners(view, command):
+        # The pods of a scale-up can make up the count while the moved ones fail.
+        was_healthy = owner.ready > 0 and owner.broken == 0
+        if not (was_healthy or workload_recovery.find_unrecovered(view, [owner])):
+            continue
+        for pod in workload_health.list_replicas(view, owner.uid):
+            is_moved = not pod.is_ready and workload_recovery.may_have_moved(command, pod)
+            if is_moved and not workload_health.is_opted_out(view, pod):
+                yield owner, pod
 
 
 def _is_covered_by_surge(view: View, owner: MovedOwner, moment: Moment) -> bool:
@@ -324,7 +329,7 @@ def _is_covered_by_surge(view: View, owner: MovedOwner, moment: Moment) -> bool:
         if (node := view.node(pod.node_name))
     )
     ready = workload_health.count_ready(view, owner.uid)
-    return ready + kept >= workload_recovery.get_desired_ready(view, owner)
+    return kept > 0 and ready + kept >= workload_recovery.get_desired_ready(view, owner)
 
 
 def _as_surge(view: View, item: _Unready, owner: MovedOwner) -> _Unready:

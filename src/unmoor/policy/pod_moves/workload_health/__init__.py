@@ -52,6 +52,7 @@ from unmoor.policy.pod_moves.workload_health.shared_volumes import (
 from unmoor.policy.pod_moves.workload_health.start_failures import (
     StartFailure,
     StartFailures,
+    count_broken,
     find_start_failure,
     is_starting,
     is_stuck_release,
@@ -81,6 +82,7 @@ __all__ = [
     "StartTime",
     "StuckNodes",
     "Workload",
+    "count_broken",
     "count_ready",
     "describe_failure",
     "describe_opt_out",

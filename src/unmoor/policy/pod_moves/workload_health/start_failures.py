@@ -68,6 +68,15 @@ def is_starting(view: View, pod: Pod, moment: Moment) -> bool:
     return is_young and not find_start_failure(view, pod, moment)
 
 
+def count_broken(view: View, owner_uid: str, moment: Moment) -> int:
+    """Count an owner's replicas that are neither ready nor starting, including missing ones."""
+    pods = list_replicas(view, owner_uid)
+    owner = get_owner(view, pods[0]) if pods else None
+    replicas = owner.spec.desired if isinstance(owner, ReplicaSet | StatefulSet) else len(pods)
+    working = sum(pod.is_ready or is_starting(view, pod, moment) for pod in pods)
+    return max(replicas - working, 0)
+
+
 def find_start_failure(view: View, pod: Pod, moment: Moment) -> str:
     """Return what shows that the pod's successor would not become ready, or ""."""
     failure = StartFailures(view, moment).find(pod)
