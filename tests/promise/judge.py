@@ -64,9 +64,7 @@ def judge(case, runs):
 def _excuse_loss(case, runs, loss):
     if _is_allowed_by_pdb(case, runs, loss):
         return "PDB of a StatefulSet"
-    is_spread_in_the_way = case.placement == "zone-spread" and loss.had_unschedulable_pod
-    cannot_surge = is_spread_in_the_way or _cannot_surge(case, runs)
-    if cannot_surge and loss.available == case.replicas - 1:
+    if _cannot_surge(case, runs) and loss.available == case.replicas - 1:
         return "cannot surge"
     if case.must_share_a_node and runs.unmoor.has_finished:
         return "shared volume"

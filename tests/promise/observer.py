@@ -29,8 +29,6 @@ class Loss:
     drained_for_s: float = 0.0
     has_returned_pod: bool = False
     """A pod was bound to the node although that was cordoned or tainted."""
-    had_unschedulable_pod: bool = False
-    """During the node's drain, an extra pod fitted nowhere while all replicas were ready."""
 
 
 @dataclass
@@ -74,9 +72,6 @@ class History:
             if _get_condition(pod, "Ready") and not _is_deleting(pod)
             if _get_node_name(pod) in self.nodes
         ]
-
-    def list_nodes_of_released_pods(self):
-        return [_get_node_name(pod) for pod in self.list_ready() if _is_released(pod)]
 
     def count_available(self, case, at):
         """Count the pods that have been ready for minReadySeconds and that clients can reach."""
@@ -138,7 +133,6 @@ def measure(case, changes, started_at, drain_started_at):
     result = Measurement(case.replicas, case.replicas)
     state = History()
     nodes_with_returns = set()
-    nodes_with_failed_surges = set()
     for change in changes:
         name = change.body["metadata"]["name"]
         node = _get_node_name(change.body) if change.kind == "Pod" else name
@@ -152,8 +146,6 @@ def measure(case, changes, started_at, drain_started_at):
             continue
         available = state.count_available(case, change.at)
         ready = len(state.list_ready())
-        if ready >= case.replicas and _is_unschedulable(change.body):
-            nodes_with_failed_surges.update(state.list_nodes_of_released_pods())
         result.fewest_ready = min(result.fewest_ready, ready)
         if available < before:
             result.fewest_available = min(result.fewest_available, available)
@@ -164,7 +156,6 @@ def measure(case, changes, started_at, drain_started_at):
                 node=node,
                 drained_for_s=max(change.at - drain_started_at.get(node, change.at), 0.0),
                 has_returned_pod=node in nodes_with_returns,
-                had_unschedulable_pod=node in nodes_with_failed_surges,
             )
             result.losses.append(loss)
     result.most_evictions = _count_most_evictions(case, changes)
@@ -216,12 +207,6 @@ def _get_node_name(pod):
 def _is_released(pod):
     """A surge takes a pod from its ReplicaSet by removing this label."""
     return names.POD_TEMPLATE_HASH not in pod["metadata"]["labels"]
-
-
-def _is_unschedulable(pod):
-    return any(
-        c.get("reason") == "Unschedulable" for c in pod.get("status", {}).get("conditions", ())
-    )
 
 
 def _is_deleting(body):

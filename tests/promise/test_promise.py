@@ -72,7 +72,6 @@ def test_nothing_is_imported_from_the_policy():
         (Case(tolerates="all"), Loss(1, 1, has_returned_pod=True), "returning pods"),
         (Case(tolerates="all"), Loss(0, 0, has_returned_pod=True), None),
         (Case(placement="zone-spread"), Loss(2, 2), None),
-        (Case(placement="zone-spread"), Loss(2, 2, had_unschedulable_pod=True), "cannot surge"),
         (DEADLINE, Loss(0, 0, drained_for_s=45), None),
         (DEADLINE, Loss(0, 0, drained_for_s=50), "deadline"),
         (Case(node_grace_s=120, method="consolidation"), Loss(0, 0, drained_for_s=120), None),

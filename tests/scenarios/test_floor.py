@@ -190,6 +190,17 @@ async def test_a_replica_in_every_zone_leaves_one_eviction_at_a_time(cluster):
     assert (cluster.fewest_ready, cluster.events("SurgeFailed")) == (2, "")
 
 
+@with_cluster(BESIDE_MODEL, STANDALONE)
+async def test_a_surge_uses_a_zone_that_has_no_replica(cluster):
+    add_workload(cluster, 2, pod=apart(names.ZONE))
+    old = await provision(cluster, 2)
+
+    drift(cluster)
+
+    await expect_gone(cluster, old, 10)
+    assert cluster.fewest_ready == 2
+
+
 @pytest.mark.parametrize(
     "spec",
     [{}, {"template": {"metadata": {"labels": {"version": "2"}}}}, {"replicas": 6}],

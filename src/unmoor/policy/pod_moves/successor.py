@@ -20,7 +20,7 @@ from unmoor.model.core.meta import find_condition
 from unmoor.model.core.node import Node
 from unmoor.model.core.pod import Pod
 from unmoor.model.disruption import Disruption, MovedOwner
-from unmoor.model.kinds import DISRUPTIONS, REPLICA_SETS
+from unmoor.model.kinds import DISRUPTIONS, NODE_CLAIMS, REPLICA_SETS
 from unmoor.model.moment import HOUR, Moment
 from unmoor.model.state.snapshot import View
 from unmoor.policy import node_health
@@ -36,6 +36,8 @@ from unmoor.policy.verdict import EVENTUAL_METHODS
 
 MEMORY_S = 4 * HOUR
 """For this long, a finished command is read for what it has shown about its workloads."""
+LAUNCH_WAIT_S = 2 * workload_recovery.LAUNCH_DELAY_S
+"""By then, even a busy provisioner has reacted to an unschedulable pod."""
 
 
 class SuccessorState(Enum):
@@ -269,9 +271,28 @@ def lacks_room(view: View, pod: Pod, moment: Moment) -> bool:
     may_get_node = node is not None and bool(node.node_pool_name)
     if not may_get_node and any(replica.is_unschedulable for replica in new):
         return True
-    if any(_is_pending_for_topology(replica) and _avoids(view, replica, pod) for replica in new):
+    kept_out = (r for r in new if _is_pending_for_topology(r) and _avoids(view, r, pod))
+    if any(not _may_get_new_domain(view, replica, moment) for replica in kept_out):
         return True
     return not moment.is_recent(surge.get_since(pod), workload_health.MIN_FAILING_S)
+
+
+def _may_get_new_domain(view: View, replica: Pod, moment: Moment) -> bool:
+    """Return whether a node may be coming for a pod that a topology constraint keeps out.
+
+    With replicas in two of three zones, provisioning launches a node in the third, as it does for a
+    rolling update. With a replica in every zone, it launches none.
+    """
+    since = replica.created_at
+    claims = (c for c in view.all(NODE_CLAIMS).values() if c.created_at >= since)
+    nodes = (node for node in view.present_nodes() if node.created_at >= since)
+    return (
+        moment.is_recent(since, LAUNCH_WAIT_S)
+        or any(not (claim.is_initialized or claim.replacement_for) for claim in claims)
+        or any(
+            not node.is_ready or moment.is_recent(node.created_at, LAUNCH_WAIT_S) for node in nodes
+        )
+    )
 
 
 def defeats_spread(view: View, pod: Pod) -> bool:
