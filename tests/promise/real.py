@@ -24,7 +24,6 @@ LIFETIME_S = 720
 MAX_EXPIRING_REPLICAS = 2
 """unmoor has only the last quarter of so short a lifetime, which is too little to move more."""
 PATIENCE_S = 420
-START_INTERVAL_S = 3
 SETTINGS = manifests.SETTINGS | {"unmoor.driftBakeTime": "10s"}
 FEATURE_GATES = ("MaxUnavailableStatefulSet",)
 
@@ -49,27 +48,33 @@ def run_cases(cases, report):
         beside.configure(SETTINGS, is_fast=False)
         # The first list of a new kind can get a 429, which kubectl retries.
         karpenter.plane.get("disruptions")
-        asyncio.run(_run_all(karpenter.plane.kubeconfig, cases, report))
+        asyncio.run(_run_all(karpenter, cases, report))
     if not report.failed:
         shutil.rmtree(directory)
 
 
-async def _run_all(kubeconfig, cases, report):
+async def _run_all(karpenter, cases, report):
     clock = SystemClock()
     longest_first = sorted(
         cases.items(), key=lambda item: (item[1].method != "expiration", -item[1].replicas)
     )
-    async with connect(str(kubeconfig), "", clock) as api:
+    async with connect(str(karpenter.plane.kubeconfig), "", clock) as api:
         observer = Observer(api, clock)
         cluster = Cluster(api, clock, observer, NODE_CLASS, LIFETIME_S, PATIENCE_S)
         async with (
             in_background(observer.run()),
             in_background(_taint_cordoned_nodes(cluster)),
+            in_background(_fail_if_exited(karpenter, clock)),
             asyncio.TaskGroup() as tasks,
         ):
             for number, case in longest_first:
                 tasks.create_task(_run_case(cluster, number, case, report))
-                await clock.sleep(START_INTERVAL_S)
+
+
+async def _fail_if_exited(karpenter, clock):
+    while karpenter.process.poll() is None:
+        await clock.sleep(POLL_S)
+    raise RuntimeError(f"Karpenter has exited; see {karpenter.log_file}")
 
 
 async def _taint_cordoned_nodes(cluster):

@@ -15,6 +15,8 @@ from unmoor.runtime.recorder import EventRecorder
 
 POLL_S = 2.0
 TIMEOUT_S = 3600
+MAX_SETUPS = 8
+"""More at once can overload the API server of a small machine, and cost Karpenter its Lease."""
 REFERENCE_PATIENCE_S = 420
 """A rolling update or Karpenter is stuck if no pod has changed for this long.
 
@@ -39,6 +41,7 @@ class Cluster:
     patience_s: int
     """unmoor is stuck if no pod has changed for this long."""
     claim_annotations: dict = field(default_factory=dict)
+    setups: asyncio.Semaphore = field(default_factory=lambda: asyncio.Semaphore(MAX_SETUPS))
 
 
 @asynccontextmanager
@@ -66,8 +69,9 @@ class Run:
         self.expires_at = 0.0
 
     async def perform(self):
-        if not await self._attempt(self._set_up(), self.cluster.patience_s):
-            raise SetupError(f"the pods of {self.name} did not become available")
+        async with self.cluster.setups:
+            if not await self._attempt(self._set_up(), self.cluster.patience_s):
+                raise SetupError(f"the pods of {self.name} did not become available")
         desired_healthy = await self._read_desired_healthy()
         started_at = self.now()
         patience_s = self.cluster.patience_s if self.actor == "unmoor" else REFERENCE_PATIENCE_S
