@@ -75,6 +75,7 @@ class WorkloadStatus(Struct):
 class ReplicaSetStatus(WorkloadStatus):
     """Observed counts of a ReplicaSet, and whether it fails to create pods."""
 
+    ready_replicas: int = 0
     conditions: tuple[ConditionState, ...] = ()
 
 

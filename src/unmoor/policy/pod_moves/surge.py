@@ -186,8 +186,11 @@ def count_available(view: View, pod: Pod, replica_sets: Iterable[ReplicaSet]) ->
             _keeps_serving(view, replica) for replica in list_unreleased(view, [replica_set])
         )
         if deployment is None or deployment.spec.min_ready_seconds:
-            # Only the ReplicaSet knows which pods have been ready for long enough.
-            serving = min(serving, replica_set.status.available_replicas)
+            # Only the ReplicaSet knows which pods have been ready for long enough. Its counts may
+            # still include a pod that was just released, but their difference does not.
+            status = replica_set.status
+            too_new = max(status.ready_replicas - status.available_replicas, 0)
+            serving = min(max(serving - too_new, 0), status.available_replicas)
         total += min(serving, replica_set.spec.desired)
     return total
 
