@@ -84,6 +84,10 @@ def _excuse_kept_node(case, runs):
         return ""
     if case.must_share_a_node:
         return "shared volume"
+    on_one_node = min(case.replicas, case.pods_per_node)
+    spare = case.replicas - max(runs.unmoor.pdb_desired_healthy, 1)
+    if case.tolerates != "none" and on_one_node > max(spare, 1):
+        return "returning pods"
     # The pods of one node may need two new ones, which cost more.
     is_spread = case.placement in {"node-spread", "zone-spread"} and case.pods_per_node > 1
     if is_spread and not runs.karpenter.has_finished:

@@ -37,7 +37,7 @@ def run_cases(cases, report):
             report.add(number, case, runs)
 
 
-async def perform(case, actor):
+async def perform(case, actor, run_class=Run):
     types = {name: TYPES_BY_NAME[name] for name in manifests.TYPES}
     env = Environment(
         0,
@@ -70,6 +70,6 @@ async def perform(case, actor):
         for process in processes:
             await process.start()
             stack.push_async_callback(process.kill)
-        result = await Run(cluster, case, actor, actor).perform()
+        result = await run_class(cluster, case, actor, actor).perform()
         assert not crashes, crashes[0]
         return result

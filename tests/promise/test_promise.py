@@ -2,7 +2,7 @@
 
 import ast
 import json
-from dataclasses import asdict
+from dataclasses import asdict, replace
 from itertools import combinations, product
 from pathlib import Path
 
@@ -174,13 +174,32 @@ def test_a_pod_that_goes_with_its_node_is_not_evicted():
     assert result.most_evictions == 0
 
 
-def test_a_drain_that_only_reports_success_has_not_finished(monkeypatch):
-    async def report_success(_run, _node):
-        return True
+def test_a_drain_that_only_reports_success_has_not_finished():
+    class IdleRun(Run):
+        async def _drain(self, _node):
+            return True
 
-    monkeypatch.setattr(Run, "_drain", report_success)
+    result = virtual_time.run(simulated.perform(Case(method="drain"), "unmoor", IdleRun))
 
-    assert not virtual_time.run(simulated.perform(Case(method="drain"), "unmoor")).has_finished
+    assert not result.has_finished
+
+
+@pytest.mark.slow
+def test_deletions_at_the_deadline_count_towards_the_four_evictions():
+    case = Case(tolerates="all", volume="ReadWriteOnce", pdb="min-50%", start_s=12, stop_s=15)
+    case = replace(case, node_grace_s=120, method="drain")
+
+    assert virtual_time.run(simulated.perform(case, "unmoor")).most_evictions == 4
+
+
+@pytest.mark.slow
+def test_a_surge_does_not_rely_on_a_pod_that_was_just_released():
+    """The ReplicaSet's count of available pods includes that pod for a moment."""
+    case = Case(replicas=8, strategy="unavailable-0", min_ready_s=10, start_s=12, service="Local")
+    case = replace(case, placement="zone-spread", pods_per_node=2, budget="100%")
+    case = replace(case, mode="standalone", method="consolidation")
+
+    assert virtual_time.run(simulated.perform(case, "unmoor")).fewest_available == 8
 
 
 @pytest.mark.e2e

@@ -481,6 +481,8 @@ def _evict(
         read_step = _ensure_pods_listed(view, node, options.method, memory, moment)
         if read_step is None:
             memory = msgspec.structs.replace(memory, deadline_passed_at=moment.mono)
+    deleted = () if options.postpones_deletions else plan.to_force_delete
+    memory = replace(memory, deleted_uids=frozenset(pod.uid for pod in deleted))
     pdbs = {pod.uid: drain.get_pdbs(view, pod) for pod in plan.to_evict}
     evicts = eviction.evict_due(view, plan, pdbs, memory, moment)
     deletions = _enforce_deadline(options, plan, moment) or _delete_unready(

@@ -55,6 +55,8 @@ class Memory(msgspec.Struct, frozen=True):
 
     attempts: dict[str, EvictionAttempt] = {}
     counts: EvictionCounts = msgspec.field(default_factory=EvictionCounts)
+    deleted_uids: frozenset[str] = frozenset()
+    """The pods that the last step deleted for a deadline. They count as evicted."""
     node_uid: str = ""
     """A new node of the same name starts afresh."""
     cordoned_at: float | None = None
@@ -134,7 +136,7 @@ def record_results(
     updated = msgspec.structs.replace(
         memory,
         attempts=attempts,
-        counts=memory.counts.update(live, evicted_uids),
+        counts=memory.counts.update(live, evicted_uids | memory.deleted_uids),
         cordoned_at=cordoned_at,
         terminating=terminating,
         progressed_at=moment.mono if is_progressing else memory.progressed_at,
