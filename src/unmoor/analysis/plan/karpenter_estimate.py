@@ -27,7 +27,7 @@ from unmoor.policy.consolidation import karpenter_rules as rules
 from unmoor.policy.disruption.context import DisruptionContext
 from unmoor.policy.disruption.selection import batches, eligibility
 from unmoor.policy.disruption.types import Candidate, Proposal, build_proposal
-from unmoor.policy.disruption.worth.removal import Removal, try_removal
+from unmoor.policy.disruption.worth.removal import Removal
 from unmoor.policy.methods import registry
 from unmoor.policy.methods.karpenter_replacement import find_outdated
 from unmoor.policy.verdict import Verdict
@@ -143,7 +143,7 @@ def _add_deletions(
     """Extend a deletion by the following nodes that Karpenter's next commands would delete."""
     if not removal.is_replacement:
         for candidate in following:
-            larger = try_removal(ctx, [*removal.nodes, candidate])
+            larger = rules.try_scored_removal(ctx, [*removal.nodes, candidate])
             if larger is not None and not larger.is_replacement:
                 removal = larger
     return removal

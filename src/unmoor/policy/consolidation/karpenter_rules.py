@@ -13,13 +13,14 @@ from typing import TypeVar
 
 from msgspec.structs import replace
 
+from unmoor.engine.scheduling.instance_selection import predict_launch
 from unmoor.model.config.settings import ANNOTATED, DEFAULTS, EVICT, Settings
 from unmoor.model.state.snapshot import OperatorIdentity
 from unmoor.policy.consolidation.node_sets import filter_within_budgets, select_empty
 from unmoor.policy.disruption.context import DisruptionContext
 from unmoor.policy.disruption.schedules import budgets
 from unmoor.policy.disruption.types import Candidate
-from unmoor.policy.disruption.worth import cost
+from unmoor.policy.disruption.worth import balanced, cost
 from unmoor.policy.disruption.worth.removal import Removal, get_total_price, try_removal
 
 T = TypeVar("T")
@@ -69,6 +70,24 @@ def sort_candidates(ctx: DisruptionContext, candidates: Iterable[Candidate]) -> 
     return sorted(candidates, key=rank)
 
 
+def try_scored_removal(ctx: DisruptionContext, nodes: Sequence[Candidate]) -> Removal | None:
+    """Return the removal of these nodes, if it also has the score that ``Balanced`` requires.
+
+    Every offering of a replacement must be cheaper than the nodes, but the score counts on the
+    cheapest one.
+    """
+    if (removal := try_removal(ctx, nodes)) is None:
+        return None
+    saving = removal.price_usd_per_h or 0.0
+    for planned in removal.plan.node_claims:
+        types = ctx.required_simulation.get_instance_types(planned.node_pool)
+        cheapest = predict_launch(
+            map(types.__getitem__, planned.instance_types), planned.requirements
+        )
+        saving -= cheapest.offering.price_usd_per_h or 0.0
+    return None if balanced.check_score(ctx, nodes, saving) else removal
+
+
 def find_empty(ctx: DisruptionContext, ordered: Sequence[Candidate]) -> Removal | None:
     selected = select_empty(ctx, [candidate for candidate in ordered if not candidate.pods])
     return try_removal(ctx, selected[:MAX_PREFIX_NODES]) if selected else None
@@ -78,7 +97,7 @@ def find_prefix(ctx: DisruptionContext, ordered: Sequence[Candidate]) -> Removal
     """Find a long removable prefix by binary search, without the checks that unmoor adds."""
     in_use = [candidate for candidate in ordered if candidate.pods]
     selected = filter_within_budgets(ctx, in_use, budgets.UNDERUTILIZED)
-    return search_prefixes(selected, lambda prefix: try_removal(ctx, prefix))
+    return search_prefixes(selected, lambda prefix: try_scored_removal(ctx, prefix))
 
 
 def search_prefixes(
@@ -97,4 +116,4 @@ def search_prefixes(
 
 def find_single(ctx: DisruptionContext, ordered: Sequence[Candidate]) -> Removal | None:
     """Return the removal of the first node that can go alone. The budgets must allow each one."""
-    return next(filter(None, (try_removal(ctx, [candidate]) for candidate in ordered)), None)
+    return next(filter(None, (try_scored_removal(ctx, [candidate]) for candidate in ordered)), None)

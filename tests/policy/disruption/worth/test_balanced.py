@@ -5,18 +5,24 @@ from __future__ import annotations
 from typing import Any
 
 import pytest
+from msgspec.structs import replace
 
 from tests.support.policy.priced_cluster import (
+    MEDIUM,
     SMALL,
     consolidate,
     consolidating_pool,
     disrupted_nodes,
     get_verdict,
+    make_context,
     node,
     pod,
 )
 from unmoor.model.config.settings import Settings
 from unmoor.model.karpenter.node_pool import BALANCED, with_disruption
+from unmoor.policy.consolidation.karpenter_rules import try_scored_removal
+from unmoor.policy.disruption.context import DisruptionContext
+from unmoor.policy.disruption.types import Candidate
 from unmoor.policy.disruption.worth.balanced import BalanceWeight, compute_balance_score
 from unmoor.policy.verdict import Reason
 
@@ -88,6 +94,21 @@ def test_only_the_policy_counts_a_node_as_one_more_pod(replicas, factor, expecte
     proposal = consolidate_shop(pool, replicas=replicas, settings=settings)
 
     assert disrupted_nodes(proposal) == expected
+
+
+@pytest.mark.parametrize(("cheapest", "is_replaced"), [(0.09, True), (0.11, False)])
+def test_karpenter_scores_a_replacement_by_its_cheapest_offering(cheapest, is_replaced) -> None:
+    """The pool's only node costs 0.2 USD/h, so Karpenter requires a saving of 0.1."""
+    first, *others = (replace(offering, price_usd_per_h=0.19) for offering in SMALL.offerings)
+    small = replace(SMALL, offerings=(replace(first, price_usd_per_h=cheapest), *others))
+    pool = with_disruption(consolidating_pool(), consolidation_policy=BALANCED)
+    old, web = node("a", MEDIUM), pod("web-1", "a")
+    own = make_context(pool, old, web, types=(small, MEDIUM))
+    ctx = DisruptionContext(own.view, own.moment, follows_karpenter=True)
+
+    removal = try_scored_removal(ctx, [Candidate(*old, pool, (web,))])
+
+    assert (removal is not None) == is_replaced
 
 
 def test_empty_nodes_always_pass() -> None:

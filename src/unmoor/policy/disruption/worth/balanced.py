@@ -55,6 +55,19 @@ def check_balance(
     saving: float | None,
     partly_drained: Sequence[Candidate] = (),
 ) -> str:
+    """Apply ``check_score`` to a command of unmoor's own.
+
+    Karpenter scores a replacement at another price, so ``karpenter_rules`` checks its removals.
+    """
+    return "" if ctx.follows_karpenter else check_score(ctx, nodes, saving, partly_drained)
+
+
+def check_score(
+    ctx: DisruptionContext,
+    nodes: Sequence[Candidate],
+    saving: float | None,
+    partly_drained: Sequence[Candidate] = (),
+) -> str:
     """Return why the saving does not justify the disruption, or "" if it does in every pool."""
     pools = {c.node_pool.name: c.node_pool for c in (*nodes, *partly_drained)}
     rules = [(name, rule) for name in sorted(pools) for rule in _list_rules(ctx, pools[name])]
