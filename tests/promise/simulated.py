@@ -9,7 +9,7 @@ from tests.promise import manifests
 from tests.promise.judge import Runs
 from tests.promise.observer import Observer
 from tests.promise.runs import Cluster, Run, in_background
-from tests.support.e2e.karpenter import KWOK_DELAYS
+from tests.support.e2e.karpenter import FAST_KWOK_DELAYS
 from tests.support.scenarios import objects
 from tests.support.scenarios.virtual_cluster import NAMESPACE
 from tests.support.sim.cluster import TYPES_BY_NAME
@@ -43,7 +43,7 @@ async def perform(case, actor, run_class=Run):
         0,
         cloud=lambda api: SimulatedCloud(api, tuple(types.values())),
         types=types,
-        delays=KWOK_DELAYS,
+        delays=FAST_KWOK_DELAYS,
         features=ServerFeatures(karpenter_api="v1", evaluates_cel=False),
     )
     observer = Observer(env.api, env.clock)

@@ -14,6 +14,8 @@ from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from datetime import UTC, datetime, timedelta
 
+from msgspec.structs import replace
+
 from tests.support import ports
 from tests.support.controlplane import GO_GC_ENV, MODULES, ControlPlane, binaries_or_skip
 from tests.support.e2e.account import audited_plane
@@ -33,10 +35,14 @@ HASH = "karpenter.sh/nodepool-hash"
 LEASE = "karpenter-leader-election"
 NO_LEADER_ELECTION = "--disable-leader-election"
 KWOK_DELAYS = SimDelays(
-    kubelet=KubeletDelays(boot_s=(1, 1), ready_s=(1, 1)),
+    kubelet=KubeletDelays(boot_s=(1, 1)),
     machine=InstanceDelays(launch_s=(1, 1), shut_down_s=(0, 0)),
 )
-"""The kwok provider of the real runs creates and removes a node within seconds."""
+"""The kwok provider creates and removes a node within seconds, and a benchmark's kubelets then take
+their usual time to make it ready.
+"""
+FAST_KWOK_DELAYS = replace(KWOK_DELAYS, kubelet=replace(KWOK_DELAYS.kubelet, ready_s=(1, 1)))
+"""The kubelets of ``karpenter_cluster`` run faster, and make a node ready in about a second."""
 TYPES = tuple(
     f"{family}.{size}"
     for family in ("c6a", "m5", "r6a")

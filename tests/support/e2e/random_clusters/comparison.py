@@ -11,7 +11,7 @@ from random import Random
 import msgspec
 
 from tests.support.e2e.deployment import UNMOOR
-from tests.support.e2e.karpenter import KWOK_DELAYS
+from tests.support.e2e.karpenter import FAST_KWOK_DELAYS
 from tests.support.e2e.random_clusters.generator import Case
 from tests.support.e2e.random_clusters.outcome import CaseWatcher, Outcome
 from unmoor.analysis.plan.schema import PlanDocument
@@ -72,7 +72,7 @@ async def run_model(case: Case, dump: Path, seed: int) -> Outcome:
     snapshot = from_files([dump], SnapshotOptions(keeps_raw=True))
     # A dump from kwok has no subnets, so it shows only the zones that have a node.
     snapshot = msgspec.structs.replace(snapshot, types=ec2_types())
-    async with Restored(snapshot, seed=seed, delays=KWOK_DELAYS, mode="karpenter") as env:
+    async with Restored(snapshot, seed=seed, delays=FAST_KWOK_DELAYS, mode="karpenter") as env:
         # As in a replay, the Leases of nodes are written only as often as necessary.
         env.kubelets.max_lease_age_s = snapshot.store.settings.timing.heartbeat_timeout_s
         watcher, karpenter = CaseWatcher(env.ctx.store, case), env.karpenter()
