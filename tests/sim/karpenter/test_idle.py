@@ -7,14 +7,16 @@ from unmoor.model import names
 from unmoor.model.core.meta import with_annotations, with_meta
 from unmoor.model.state.snapshot import View
 from unmoor.sim.karpenter import disruption
+from unmoor.sim.karpenter.rest import update_rest
 
 NODE, POD = builders.node(), builders.pod()
 
 
 def search_at(view, *times_s):
-    search = None
+    search = rest = None
     for time_s in times_s:
-        search = disruption.record_search(view, search, builders.moment(time_s))
+        rest = update_rest(view, rest, builders.moment(time_s))
+        search = disruption.record_search(view, search, rest, builders.moment(time_s))
     return search
 
 
@@ -23,18 +25,18 @@ def test_searches_go_on_for_a_minute_after_a_change():
     assert not search_at(view, 0, 50).is_current(view, builders.moment(60))
 
 
-def test_an_unchanged_cluster_is_searched_every_quarter_of_an_hour():
+def test_an_unchanged_cluster_is_searched_when_the_rest_of_five_minutes_ends():
     view = View.from_objects(NODE, POD)
-    assert search_at(view, 0, 60).is_current(view, builders.moment(950))
-    assert not search_at(view, 0, 60).is_current(view, builders.moment(960))
+    assert search_at(view, 0, 60).is_current(view, builders.moment(290))
+    assert not search_at(view, 0, 60).is_current(view, builders.moment(300))
 
 
 def test_the_end_of_a_protection_is_searched_at_the_next_poll():
     status = builders.replace_fields(POD.status, start_time=builders.at(0))
-    protected = with_annotations(POD, {names.DO_NOT_DISRUPT: "5m"})
+    protected = with_annotations(POD, {names.DO_NOT_DISRUPT: "3m"})
     view = View.from_objects(NODE, builders.replace_fields(protected, status=status))
-    assert search_at(view, 0, 60).is_current(view, builders.moment(290))
-    assert not search_at(view, 0, 60).is_current(view, builders.moment(300))
+    assert search_at(view, 0, 60).is_current(view, builders.moment(170))
+    assert not search_at(view, 0, 60).is_current(view, builders.moment(180))
 
 
 @pytest.mark.parametrize(

@@ -7,6 +7,7 @@ leave it. Pods that leave while unmoor is not running are not noticed.
 from __future__ import annotations
 
 from datetime import datetime
+from typing import TypeVar
 
 import msgspec
 
@@ -19,6 +20,7 @@ from unmoor.model.state.snapshot import View
 from unmoor.policy.disruption.workloads.do_not_disrupt import get_last_pod_event
 from unmoor.policy.ownership import is_managed_node_claim
 
+M = TypeVar("M")
 MIN_WRITE_INTERVAL_S = 10.0
 """An event this soon after the recorded one is written when the interval has passed."""
 
@@ -46,12 +48,19 @@ def reconcile(view: View, key: str, memory: Memory | None, moment: Moment) -> St
     # consolidateAfter again.
     if memory is None or memory.pods != pods:
         memory = Memory(pods, None if memory is None else moment.wall.replace(microsecond=0))
+    return update_claim(view, claim, memory.changed_at, memory, moment)
+
+
+def update_claim(
+    view: View, claim: NodeClaim, changed_at: datetime | None, memory: M, moment: Moment
+) -> Step[M]:
+    """Record a pod event at ``changed_at``, and set or remove the condition."""
     if not claim.is_initialized:
         return Step(memory=memory)
-    status, write_at = _record_event(claim, memory.changed_at, moment)
+    status, write_at = _record_event(claim, changed_at, moment)
     pool = view.node_pool(claim.node_pool_name)
     after_s = pool.consolidate_after_s if pool is not None else None
-    since = max(filter(None, (get_last_pod_event(claim), memory.changed_at)), default=moment.wall)
+    since = max(filter(None, (get_last_pod_event(claim), changed_at)), default=moment.wall)
     due = None if after_s is None else add_seconds(since, after_s)
     if after_s == 0 or (due is not None and due <= moment.wall):
         condition = conditions.true(CLAIM_CONSOLIDATABLE)

@@ -2,7 +2,8 @@
 
 ``process`` holds Karpenter's Lease and runs the controllers. ``provisioning`` launches nodes for
 pending pods, ``node_claims`` marks drift and deletes expired nodes, and ``termination`` drains
-them. ``disruption`` tries the ``methods`` within each pool's budgets, unless nothing has changed.
+them. ``pod_events`` marks the nodes whose ``consolidateAfter`` has passed. ``disruption`` tries the
+``methods`` within each pool's budgets, except those that ``rest`` after finding nothing.
 While any NodeClaim has no instance, the model neither provisions nor disrupts.
 
 It reuses unmoor's engine, and through ``translation`` its controllers for launches and drains. Of
@@ -19,3 +20,6 @@ where Karpenter's own options are unknown. It differs from Karpenter in these wa
   offered.
 - It publishes no events or metrics.
 """
+
+VERSION = 2
+"""Raise it when the model decides differently, so that outdated benchmarks are marked as such."""

@@ -16,7 +16,7 @@ from msgspec.structs import replace
 
 from unmoor.engine.cluster_state import Exclusions
 from unmoor.lifecycle import live_reads
-from unmoor.lifecycle.disruption.idle import EARLY_S, MAX_SKIPPED_S, MIN_UNCHANGED_S
+from unmoor.lifecycle.disruption.idle import EARLY_S, MIN_UNCHANGED_S
 from unmoor.lifecycle.effects import AnyEffect, Delete, Patch, patch_if_unchanged
 from unmoor.lifecycle.provisioning import node_claim_template
 from unmoor.lifecycle.provisioning.exclusions import find_exclusions
@@ -31,8 +31,9 @@ from unmoor.policy.disruption.capacity.simulation import SimulationCache
 from unmoor.policy.disruption.schedules import budgets
 from unmoor.policy.disruption.worth.removal import Removal
 from unmoor.policy.methods import timers
-from unmoor.sim.karpenter.methods import METHODS, KarpenterPass, validate
+from unmoor.sim.karpenter.methods import METHODS, NOMINATION_S, KarpenterPass, validate
 from unmoor.sim.karpenter.provisioning import SYNC_RETRY_S, is_synced
+from unmoor.sim.karpenter.rest import Rest, update_rest
 
 POLL_S = 10.0
 QUEUE_POLL_S = 1.0
@@ -41,7 +42,6 @@ SEARCH_S = 4.0
 """The time from one command to the next proposal. On a cluster of 100 nodes, real Karpenter ran
 60 commands in 20 minutes.
 """
-NOMINATION_S = 20.0
 COMMAND_TIMEOUT_S = 10 * MINUTE
 
 
@@ -67,7 +67,7 @@ class EmptySearch(NamedTuple):
     It lets the model skip searches while the cluster stands still, which is most of a quiet replay.
     A change of an object or a budget is seen at the next poll, and so is the end of a
     do-not-disrupt duration. No search is skipped while an offering is unavailable, since that ends
-    with time alone.
+    with time alone. A method that rested has not seen this input, so skipping ends with its rest.
     """
 
     view: View
@@ -83,12 +83,15 @@ class EmptySearch(NamedTuple):
         return view.is_same_as(self.view) and self.allowed == _list_allowed(view, moment)
 
 
-def record_search(view: View, previous: EmptySearch | None, moment: Moment) -> EmptySearch:
+def record_search(
+    view: View, previous: EmptySearch | None, rest: Rest, moment: Moment
+) -> EmptySearch:
     since, skipped_s = moment.mono, 0.0
     if previous and previous.has_same_input(view, moment):
         since = previous.unchanged_since
     if moment.mono - since >= MIN_UNCHANGED_S and find_exclusions(view, {}, moment) == Exclusions():
-        skipped_s = min(MAX_SKIPPED_S, timers.get_next_unprotected_s(view, moment)) - EARLY_S
+        rest_s = rest.ends_at - moment.mono
+        skipped_s = min(rest_s, timers.get_next_unprotected_s(view, moment)) - EARLY_S
     return EmptySearch(view.freeze(), _list_allowed(view, moment), since, moment.after(skipped_s))
 
 
@@ -111,6 +114,7 @@ class Memory(msgspec.Struct, frozen=True):
     queue: tuple[QueuedCommand, ...] = ()
     nominated_until: Mapping[str, float] = {}
     last_search: EmptySearch | None = None
+    rest: Rest | None = None
 
 
 def reconcile(view: View, _key: str, memory: Memory | None, moment: Moment) -> Step[Memory]:
@@ -163,10 +167,11 @@ def _search(view: View, memory: Memory, moment: Moment) -> Step[Memory]:
     memory.simulator.drop_stale_views(view)
     passes = {
         reason: KarpenterPass(view, moment, memory.simulator, reason, memory.nominated_until)
-        for reason, _ in METHODS
+        for reason, *_ in METHODS
     }
     proposed, previous = memory.proposed, memory.last_search
-    memory = replace(memory, proposed=None, last_search=None)
+    rest = update_rest(view, memory.rest, moment)
+    memory = replace(memory, proposed=None, last_search=None, rest=rest)
     first_method = 0
     if proposed:
         ctx = passes[METHODS[proposed.method_index].reason]
@@ -176,13 +181,18 @@ def _search(view: View, memory: Memory, moment: Moment) -> Step[Memory]:
         first_method = proposed.method_index + 1
     for index, method in enumerate(METHODS[first_method:], start=first_method):
         ctx = passes[method.reason]
-        if ctx.candidates and (removal := method.find(ctx, ctx.candidates)):
+        if index in rest.methods or not ctx.candidates:
+            continue
+        if removal := method.find(ctx, ctx.candidates):
             if method.reason == budgets.DRIFTED:
                 return _start(ctx, removal, memory)
             memory = replace(memory, proposed=ProposedRemoval(index, removal))
             break
+        if method.may_rest(ctx):
+            rest = rest._replace(methods=rest.methods | {index})
+            memory = replace(memory, rest=rest)
     if not (proposed or memory.proposed):  # After a validation, some methods were not tried.
-        memory = replace(memory, last_search=record_search(view, previous, moment))
+        memory = replace(memory, last_search=record_search(view, previous, rest, moment))
     search_at = moment.after(VALIDATION_DELAY_S if memory.proposed else POLL_S)
     return Step(memory=replace(memory, search_at=search_at), wake_at=search_at)
 

@@ -9,7 +9,7 @@ just above and below its threshold.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Sequence
+from collections.abc import Callable, Collection, Iterator, Sequence
 from functools import cached_property
 from typing import NamedTuple
 
@@ -18,7 +18,9 @@ from unmoor.model import kinds
 from unmoor.model.config.settings import LEAST_COST
 from unmoor.model.core.node import Node
 from unmoor.model.karpenter.node_claim import CLAIM_CONSOLIDATABLE, CLAIM_DRIFTED
+from unmoor.model.karpenter.node_pool import NodePool
 from unmoor.model.moment import Moment
+from unmoor.model.state.observations import QueryKind
 from unmoor.model.state.snapshot import View
 from unmoor.policy.consolidation import karpenter_rules as rules
 from unmoor.policy.consolidation.node_sets import filter_within_budgets
@@ -31,11 +33,14 @@ from unmoor.policy.disruption.workloads.do_not_disrupt import get_node_protectio
 from unmoor.policy.disruption.worth import cost
 from unmoor.policy.disruption.worth.removal import Removal
 from unmoor.policy.methods.karpenter_replacement import find_outdated
-from unmoor.policy.provisioning import nomination, offerings
+from unmoor.policy.provisioning import offerings
 from unmoor.policy.provisioning.reservations import PendingMoves
 from unmoor.policy.termination import drain
 from unmoor.policy.termination.pod_protection import check_do_not_disrupt
 from unmoor.sim.karpenter.provisioning import get_demand
+
+NOMINATION_S = 20.0
+"""A node that is nominated for a pod stays for this long, even if the pod lands elsewhere."""
 
 
 class KarpenterPass(DisruptionContext):
@@ -76,25 +81,39 @@ class KarpenterPass(DisruptionContext):
     @cached_property
     def candidates(self) -> list[Candidate]:
         """The nodes that may go for this reason, each alone within its pool's budgets."""
-        view, found = self.view, list[Candidate]()
-        condition = CLAIM_DRIFTED if self.reason == budgets.DRIFTED else CLAIM_CONSOLIDATABLE
-        for pool in view.sorted(kinds.NODE_POOLS):
-            # Percentages round up, so only a budget of zero allows nothing in a pool of one node.
-            if budgets.get_allowed(pool, self.reason, 1, self.moment.wall).max_nodes == 0:
-                continue
-            found += (
-                Candidate(node, claim, pool, self.candidate_cache.get_counted_pods(node.name))
-                for claim in view.node_claims_launched_by(pool.name)
-                if claim.has(condition) and not claim.is_deleting
-                for node in view.nodes_by_provider_id(claim.provider_id)
-            )
-        found = [c for c in found if self._applies_to(c)]
+        # Percentages round up, so only a budget of zero allows nothing in a pool of one node.
+        found = [
+            candidate
+            for pool in self.view.sorted(kinds.NODE_POOLS)
+            if budgets.get_allowed(pool, self.reason, 1, self.moment.wall).max_nodes != 0
+            for candidate in self._list_due(pool)
+        ]
         left = budget_accounting.get_allowed_disruptions(self, found, lambda _: self.reason)
         found = [c for c in found if left.get(c.node_pool.name, 1) > 0 and not self._is_blocked(c)]
         if not (found and self.simulation):
             return []
         # Unlike 1.14 and 1.15, Karpenter 1.16 ignores prices here. It breaks ties at random.
         return cost.sort_candidates(found, LEAST_COST, self.moment)
+
+    def are_all_nodes_in(self, searched: Sequence[Candidate]) -> bool:
+        """Return whether the budgets have kept no node out of a search of these candidates."""
+        uids = {candidate.node.uid for candidate in searched}
+        return all(
+            candidate.node.uid in uids or self._is_blocked(candidate)
+            for pool in self.view.sorted(kinds.NODE_POOLS)
+            for candidate in self._list_due(pool)
+        )
+
+    def _list_due(self, pool: NodePool) -> Iterator[Candidate]:
+        """Yield the pool's nodes to which the reason applies, whatever keeps them."""
+        condition = CLAIM_DRIFTED if self.reason == budgets.DRIFTED else CLAIM_CONSOLIDATABLE
+        nodes = (
+            Candidate(node, claim, pool, self.candidate_cache.get_counted_pods(node.name))
+            for claim in self.view.node_claims_launched_by(pool.name)
+            if claim.has(condition) and not claim.is_deleting
+            for node in self.view.nodes_by_provider_id(claim.provider_id)
+        )
+        return filter(self._applies_to, nodes)
 
     def _applies_to(self, candidate: Candidate) -> bool:
         if self.reason == budgets.EMPTY:
@@ -108,7 +127,7 @@ class KarpenterPass(DisruptionContext):
             return True
         if get_node_protection(node, claim) or node.name in self._nominated:
             return True
-        if nomination.find_nominated_pod(self.view, node, self.moment):
+        if self._is_nominated_by_provisioning(candidate):
             return True
         if self.reason == budgets.DRIFTED and claim.spec.termination_grace_period:
             return False
@@ -119,19 +138,35 @@ class KarpenterPass(DisruptionContext):
             if not (pod.is_terminal or pod.is_deleting)
         )
 
+    def _is_nominated_by_provisioning(self, candidate: Candidate) -> bool:
+        view = self.view
+        targets = kinds.NODES.ref(candidate.node.name), view.claim_ref(candidate.node_claim.name)
+        nominations = (view.observation(QueryKind.NOMINATION, str(ref)) for ref in targets)
+        return any(self.moment.mono < n.at.after(NOMINATION_S) for n in filter(None, nominations))
+
 
 class KarpenterMethod(NamedTuple):
     """A search, and the reason under which budgets limit it."""
 
     reason: str
     find: Callable[[DisruptionContext, Sequence[Candidate]], Removal | None]
+    may_rest: Callable[[KarpenterPass], bool] = lambda _: False
+    """Whether it rests after finding nothing, which it does unless a budget has limited it."""
+
+
+def _may_all_go_together(ctx: KarpenterPass) -> bool:
+    return ctx.are_all_nodes_in(filter_within_budgets(ctx, ctx.candidates, ctx.reason))
+
+
+def _may_each_go_alone(ctx: KarpenterPass) -> bool:
+    return ctx.are_all_nodes_in(ctx.candidates)
 
 
 METHODS = (
     KarpenterMethod(budgets.EMPTY, rules.find_empty),
     KarpenterMethod(budgets.DRIFTED, find_outdated),
-    KarpenterMethod(budgets.UNDERUTILIZED, rules.find_prefix),
-    KarpenterMethod(budgets.UNDERUTILIZED, rules.find_single),
+    KarpenterMethod(budgets.UNDERUTILIZED, rules.find_prefix, _may_all_go_together),
+    KarpenterMethod(budgets.UNDERUTILIZED, rules.find_single, _may_each_go_alone),
 )
 
 

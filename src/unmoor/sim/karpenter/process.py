@@ -23,7 +23,7 @@ from unmoor.runtime.reconcile.reconciler import ExecutionMode, Reconciler, Watch
 from unmoor.runtime.trace import Observer
 from unmoor.sim import fixtures
 from unmoor.sim.environment import ControllerProcess, Environment
-from unmoor.sim.karpenter import disruption, node_claims, provisioning, termination
+from unmoor.sim.karpenter import disruption, node_claims, pod_events, provisioning, termination
 from unmoor.sim.karpenter.translation import translate_object, translate_writes
 
 MIN_DRAIN_S = 5.0
@@ -32,13 +32,14 @@ DRIFT_CHECK_INTERVAL_S = 300.0
 _UNWATCHED_KINDS = (kinds.CONFIG_MAPS, kinds.DISRUPTIONS)
 _OWN = {reconciler.name: reconciler for reconciler in registry.RECONCILERS}
 _REUSED = (
-    *("machine", "pod-events", "static-pools", "garbage", "leases"),
+    *("machine", "static-pools", "garbage", "leases"),
     *("interruption", "interruption-queue", "provisioner", "node-template"),
 )
 _CLAIM_WATCH = WatchSpec("NodeClaim", registry.map_node_claim)
 RECONCILERS = (
     replace(_OWN["termination"], step=termination.reconcile),
     *(_OWN[name] for name in _REUSED),
+    replace(_OWN["pod-events"], step=pod_events.reconcile),
     replace(_OWN["provisioning"], step=provisioning.reconcile),
     Reconciler(
         name="nodepool-hash",
