@@ -10,7 +10,12 @@ from tests.support.app.kubectl_dumps import encode_list
 from tests.support.app.node_group_dumps import pod
 from tests.support.app.v1_dumps import member, node_pool
 from unmoor.app.cli import main
-from unmoor.model import names
+from unmoor.model import kinds, names
+from unmoor.sim import virtual_time
+from unmoor.sim.replay.report import ReplayScenario
+from unmoor.sim.replay.run import replay
+from unmoor.sim.replay.trace_cluster import build_snapshot
+from unmoor.snapshot.instance_types import PriceSource
 
 POOL = node_pool(disruption={"consolidationPolicy": "WhenEmpty", "consolidateAfter": "0s"})
 CLUSTER = (POOL, *member("a"), *member("b"), pod("web-0", "a", "6"), pod("db-0", "b", "6"))
@@ -44,6 +49,22 @@ def test_a_good_image_replaces_every_node_and_the_replay_ends_ten_minutes_later(
     assert 600 <= end_s - figures["rolloutSeconds"] <= 610
     assert (figures["evictionsPerMovedPod"], figures["recoverySeconds"]) == (1, None)
     assert max(figures["secondsPerNode"], key=figures["secondsPerNode"].get) == "launch"
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("trace", "is_busy"), [("services", False), ("busy", True)])
+def test_only_the_busy_trace_deploys_and_scales_during_a_rollout(trace, is_busy):
+    scenario = ReplayScenario(trace=trace, deployments=4, hours=0.15, rollout="good", mode="beside")
+    snapshot = build_snapshot(scenario.generate_trace(), scenario.seed, PriceSource())
+    clusters = []
+
+    report = virtual_time.run(replay(snapshot, scenario, on_start=clusters.append))
+
+    before, after = (
+        len(s.all(kinds.REPLICA_SETS)) for s in (snapshot.store, clusters[0].ctx.store)
+    )
+    assert (after > before, report.stats.churn_events > 0) == (is_busy, is_busy)
+    assert report.removed_nodes
 
 
 def test_an_unfinished_rollout_has_no_time():

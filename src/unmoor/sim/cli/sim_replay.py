@@ -40,6 +40,7 @@ TRACES = (
     "services",
     "openb",
     "quiet",
+    "busy",
     "broken",
     "stateful",
     "wide",
@@ -157,7 +158,8 @@ def _parse_settings(_context: object, _option: object, pairs: tuple[str, ...]) -
     type=click.Choice(TRACES),
     help=(
         "Replay a generated cluster whose workloads scale and deploy, instead of a dump. openb has "
-        "the large pods of a production trace. In quiet, most pods are weeks old. In broken, one "
+        "the large pods of a production trace. In quiet, most pods are weeks old. busy deploys "
+        "often, also during a --rollout. In broken, one "
         "workload in twenty cannot start new pods. wide is services with hundreds of instance "
         "types and larger DaemonSets, and wide-on-demand is the same without spot. stateful is "
         "services with six StatefulSets. mixed has three NodePools, volumes, Jobs and PDBs that "
@@ -188,8 +190,9 @@ def _parse_settings(_context: object, _option: object, pairs: tuple[str, ...]) -
     "--rollout",
     type=click.Choice(["good", "bad"]),
     help=(
-        "Give every NodePool a new node image while the workloads stand still, and end once that "
-        "rollout is over. No pod becomes ready on a bad image, which is reverted after 15 minutes."
+        "Give every NodePool a new node image, and end once that rollout is over. The workloads "
+        "stand still, except in --trace busy. No pod becomes ready on a bad image, which is "
+        "reverted after 15 minutes."
     ),
 )
 @click.option(

@@ -35,7 +35,7 @@ class ReplayScenario(msgspec.Struct, frozen=True, kw_only=True):
     """It replaces the churn too. A report keeps only its coverage."""
     policy: str = ""
     rollout: Template | Literal[""] = ""
-    """It replaces all changes in demand, and ends the replay early once it is over."""
+    """It ends the replay early once it is over. Only a busy trace changes the demand meanwhile."""
 
     def generate_trace(self) -> Trace:
         return generate_trace(self.trace, self.seed, self.hours * HOUR, self.deployments)

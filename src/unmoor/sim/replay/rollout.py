@@ -66,7 +66,7 @@ def describe_rollout(template: Template) -> str:
 
 
 class RolloutPlayer:
-    """Plays one rollout. The workloads must not scale, or their new pods would count as moves."""
+    """Plays one rollout. Evictions per moved pod are too high if the workloads deploy or scale."""
 
     def __init__(
         self, store: Store, clock: Clock, meter: WorkloadMeter, get_cost: Callable[[], CostReport]

@@ -60,6 +60,8 @@ async def replay(
         policy=scenario.policy,
     )
     configure(env, scenario)
+    if trace and scenario.rollout and not trace.profile.changes_during_rollouts:
+        trace = None
     async with env:
         on_start(env)
         recorder, churn = ReplayRecorder(env, scenario.settings), Churn(env, scenario.seed)
@@ -69,20 +71,24 @@ async def replay(
         for controller in controllers:
             await controller.start()
         async with asyncio.TaskGroup() as tasks:
+            changes = []
             if rollout and scenario.rollout:
-                demand = rollout.run(env.api, list_pools(snapshot.store), scenario.rollout)
-            elif trace:
-                demand = send_events(trace, env.api, env.clock)
-            else:
-                demand = player.run() if player else churn.run(scenario.churn)
-            demand_task = tasks.create_task(demand)
+                changes.append(rollout.run(env.api, list_pools(snapshot.store), scenario.rollout))
+            if trace:
+                changes.append(send_events(trace, env.api, env.clock))
+            elif not rollout:
+                changes.append(player.run() if player else churn.run(scenario.churn))
+            running = [tasks.create_task(change) for change in changes]
             await _advance(env, recorder, controllers, scenario.hours * HOUR, rollout, progress)
-            demand_task.cancel()
+            for task in running:
+                task.cancel()
         for controller in controllers:
             await controller.stop()
         recorder.take_sample()
         if rollout:
-            report = recorder.build_report(scenario, 0)
+            end_s = env.clock.now().mono
+            sent = sum(event.at_s <= end_s for event in trace.events) if trace else 0
+            report = recorder.build_report(scenario, sent)
             return msgspec.structs.replace(report, rollout=rollout.get_stats())
         return recorder.build_report(
             scenario, len(trace.events) if trace else (player or churn).events

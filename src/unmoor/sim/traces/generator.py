@@ -112,6 +112,8 @@ class TraceProfile(NamedTuple):
     """The share of the workloads that are single replicas with a PDB that allows no eviction."""
     min_broken: int = 0
     """At least this many workloads break, whatever the size of the trace."""
+    changes_during_rollouts: bool = False
+    """Whether its events also happen while a replay rolls out a node image."""
 
     @property
     def instance_types(self) -> tuple[str, ...]:
@@ -171,6 +173,12 @@ PROFILES = {
         mean_age_s=60 * DAY_S,
         resized_share=0.2,
         spot_life_s=30 * DAY_S,
+    ),
+    "busy": _SERVICES._replace(
+        rollout_interval_s=30 * 45.0,  # Thirty Deployments have a deploy every 45 s.
+        protected_pod_interval_s=5 * DAY_S,
+        based_on="services",
+        changes_during_rollouts=True,
     ),
     "broken": _SERVICES._replace(broken_share=0.05, based_on="services"),
     "stateful": _SERVICES._replace(stateful_sets=(3, 1, 5, 1, 3, 1), based_on="services"),
