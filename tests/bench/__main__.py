@@ -15,7 +15,7 @@ import argparse
 import sys
 import traceback
 
-from tests.bench import day, results, rollout
+from tests.bench import day, policies, results, rollout
 from tests.bench.harness import Benchmark, BenchSize
 from tests.bench.instruments import Stopwatch
 from tests.bench.registry import BENCHMARKS, DEFAULT, SPEED
@@ -61,6 +61,7 @@ def main() -> None:
         ("--trace", [args["trace"]], [name for name in PROFILES if not PROFILES[name].pools]),
         ("--day-traces", filter(None, args["day_traces"].split(",")), day.RUNS),
         ("--rollout-cases", args["rollout_cases"].split(","), rollout.CASES),
+        ("--rollout-policies", args["rollout_policies"].split(","), policies.PAIRS),
     ):
         if unknown := [value for value in values if value not in known]:
             sys.exit(f"{option} has {unknown[0]!r}: choose from {', '.join(known)}")

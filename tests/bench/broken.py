@@ -15,11 +15,12 @@ from itertools import product
 from statistics import fmean
 from typing import Any
 
-from tests.bench import day, results
+from tests.bench import day, policies, results
 from tests.bench.harness import Benchmark, BenchSize, Figure
 
 NAME = "broken"
 TRACES = ("services", "broken")
+RUNS = policies.DEFAULT_PAIR.runs
 
 
 def run(size: BenchSize) -> dict[str, Any]:
@@ -32,11 +33,11 @@ def run(size: BenchSize) -> dict[str, Any]:
         args = (trace, name, seed, *map(str, sizes.values()))
         return results.run_once(directory, day.__name__, *args, limit_s=day.LIMIT_S)
 
-    replays = [*product(reversed(day.MODES), TRACES, seeds)]  # The longest come first.
+    replays = [*product(reversed(RUNS), TRACES, seeds)]  # The longest come first.
     with ThreadPoolExecutor(size.broken_jobs) as pool:
         totals = dict(zip(replays, pool.map(measure, replays), strict=True))
     by_seed = {
-        seed: {trace: {name: totals[name, trace, seed] for name in day.MODES} for trace in TRACES}
+        seed: {trace: {name: totals[name, trace, seed] for name in RUNS} for trace in TRACES}
         for seed in seeds
     }
     return sizes | {"seeds": by_seed}
@@ -49,11 +50,13 @@ def read(raw: dict[str, Any]) -> Iterator[Figure]:
     yield Figure("Deployments", raw["deployments"], "")
     yield Figure("seeds", len(seeds), "")
     for trace in TRACES:
-        for name in day.MODES:
-            spent = fmean(seed[trace][name]["spent"] for seed in seeds)
-            yield Figure(f"{trace}, {name}: spend", spent, "USD")
+        for name in RUNS:
+            for key in ("spent", "nodeHours"):
+                label, unit = day.MEASURES[key]
+                mean = fmean(seed[trace][name][key] for seed in seeds)
+                yield Figure(f"{trace}, {name}: {label}", mean, unit)
         yield Figure(f"{trace}: saving", fmean(_get_saving(seed[trace]) for seed in seeds), "%")
-    for name in day.MODES:
+    for name in RUNS:
         down_s = fmean(seed["broken"][name]["multiReplicaDowntimeSeconds"] for seed in seeds)
         yield Figure(f"broken, {name}: multi-replica downtime", down_s, "s")
     losses = [_get_saving(seed["services"]) - _get_saving(seed["broken"]) for seed in seeds]

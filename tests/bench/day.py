@@ -5,10 +5,10 @@ make bench BENCH="day --day-traces quiet"
 make bench BENCH="day --day-traces services-packing,openb-packing"
 make bench BENCH="day --day-traces wide,wide-on-demand,quiet-balanced --day-baselines tuning"
 
-Karpenter runs with its default policy and with Balanced, and the better one counts in each measure.
+Both controllers run with the default policy and with Balanced, and are compared under each.
 With ``-packing``, the scheduler scores by MostAllocated under both controllers. With ``-ranking``,
 unmoor has the optional ranking by price, and Karpenter's replays are those of the plain trace.
-With ``-balanced``, the pool has the policy Balanced under both controllers. These variants and
+With ``-balanced``, the runs with the default policy are left out. These variants and
 ``wide-on-demand`` run only when ``--day-traces`` names them.
 
 Runs with the same ``--day-baselines NAME`` share Karpenter's replays even if ``src/`` has changed.
@@ -33,9 +33,8 @@ from tests.bench import command_meter, policies, results, scheduling_meter
 from tests.bench.harness import GIB, Benchmark, BenchSize, Figure
 from tests.bench.instruments import memory_mb
 from unmoor.model.config.settings import MOST_ALLOCATED
-from unmoor.model.karpenter.node_pool import BALANCED
 from unmoor.model.state import scoring
-from unmoor.sim import virtual_time
+from unmoor.sim import karpenter, virtual_time
 from unmoor.sim.replay import trace_cluster
 from unmoor.sim.replay.report import ReplayScenario
 from unmoor.sim.replay.run import replay
@@ -44,8 +43,6 @@ from unmoor.snapshot.instance_types import PriceSource
 
 NAME = "day"
 LIMIT_S, PROGRESS_S = 6 * 3600, 60
-MODES = {"Karpenter": "karpenter", "unmoor": "beside"}
-CONTROLLERS = (*policies.BASELINES, "unmoor")
 RANKING, PACKING, BOTH_BALANCED = "-ranking", "-packing", "-balanced"
 VARIANTS = {
     "": {},
@@ -60,6 +57,8 @@ MEASURES = {
     "evictions": ("evictions", ""),
     "singleReplicaDowntimeSeconds": ("single-replica downtime", "s"),
     "multiReplicaDowntimeSeconds": ("multi-replica downtime", "s"),
+    "nodeHours": ("node hours", ""),
+    "nodesAfter": ("nodes at the end", ""),
     "launchedNodes": ("nodes launched", ""),
     "singleNodePercent": ("replicated workloads on one node, on average", "%"),
     "singleZonePercent": ("replicated workloads in one zone, on average", "%"),
@@ -78,8 +77,7 @@ def measure(trace: str, name: str, seed: int, hours: float, deployments: int) ->
     profile, suffix = RUNS[trace]
     scenario = ReplayScenario(
         trace=profile,
-        mode="karpenter" if name == BALANCED else MODES[name],
-        policy=BALANCED if name == BALANCED or suffix == BOTH_BALANCED else "",
+        **policies.get_scenario_fields(name),
         seed=seed,
         hours=hours,
         deployments=deployments,
@@ -120,21 +118,20 @@ def measure(trace: str, name: str, seed: int, hours: float, deployments: int) ->
 
 
 def get_half(trace: str, name: str) -> tuple[str, str]:
-    """Karpenter needs no separate replay for a variant that changes only unmoor's half."""
-    return trace if name == "unmoor" else trace.removesuffix(RANKING).removesuffix(
-        BOTH_BALANCED
-    ), name
+    """A variant that does not change this controller's half shares that of the plain trace."""
+    trace = trace.removesuffix(BOTH_BALANCED)
+    return trace.removesuffix(RANKING) if name in policies.BASELINES else trace, name
 
 
 def list_controllers(trace: str) -> tuple[str, ...]:
-    return (BALANCED, "unmoor") if trace.endswith(BOTH_BALANCED) else CONTROLLERS
+    return policies.BALANCED_PAIR.runs if trace.endswith(BOTH_BALANCED) else tuple(policies.RUNS)
 
 
 def list_halves(traces: list[str]) -> list[tuple[str, str]]:
     """Return each trace with each controller, longest first, so that the cores finish together."""
     halves = [
         get_half(t, name)
-        for name in reversed(CONTROLLERS)
+        for name in sorted(policies.RUNS, key=policies.BASELINES.__contains__)
         for t in RUNS
         if t in traces and name in list_controllers(t)
     ]
@@ -147,10 +144,12 @@ def run(size: BenchSize, directory: Path | None = None) -> dict[str, Any]:
     sizes = {"hours": size.day_hours, "deployments": size.day_deployments}
     selected = size.day_traces.split(",")
     directory = directory or results.get_run_directory()
-    baselines = directory.with_name(f"baselines-{size.day_baselines}-v{VERSION}")
+    baselines = directory.with_name(
+        f"baselines-{size.day_baselines}-v{VERSION}.{karpenter.VERSION}"
+    )
 
     def run_half(half: tuple[str, str], seed: str) -> dict[str, Any]:
-        parent = baselines if size.day_baselines and half[1] != "unmoor" else directory
+        parent = baselines if size.day_baselines and half[1] in policies.BASELINES else directory
         args = (*half, seed, *map(str, sizes.values()))
         return results.run_once(parent, __name__, *args, limit_s=LIMIT_S)
 
@@ -190,11 +189,8 @@ def read(raw: dict[str, Any]) -> Iterator[Figure]:
             yield Figure(f"{prefix}: peak memory of the replay", peak, "GiB")
         yield from policies.list_evictions_after_cleanup(halves, f"{trace}, ")
         for key, (label, unit) in MEASURES.items():
-            seeds = zip(
-                halves[policies.choose_baseline(halves, key)], halves["unmoor"], strict=True
-            )
-            pairs = [(theirs[key], ours[key]) for theirs, ours in seeds]
-            yield from policies.list_range(f"{trace}, {label}", unit, pairs)
+            values = {name: [run[key] for run in runs] for name, runs in halves.items()}
+            yield from policies.list_ranges(f"{trace}, {label}", unit, values)
 
 
 BENCHMARK = Benchmark(NAME, run, read)

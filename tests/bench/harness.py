@@ -57,13 +57,16 @@ class BenchSize(NamedTuple):
     broken_hours: float = 2.0
     broken_deployments: int = 40
     broken_jobs: int = 2
-    rollout_cases: str = "good,on-demand,stateful,bad"
+    rollout_cases: str = "busy,good,on-demand,stateful,bad"
+    rollout_policies: str = "default,Balanced"
     rollout_seeds: str = "621,622,623"
     """Do not tune on these either."""
     rollout_deployments: int = 30
     rollout_minutes: int = 50
     """A rollout that is not over by then counts as unfinished. A bad image gets half of that."""
     rollout_jobs: int = 1
+    kill_every_s: int = 0
+    """How often ``rollout-real`` kills unmoor's controller, or 0. Such a run is not published."""
 
 
 class Figure(NamedTuple):

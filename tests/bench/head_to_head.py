@@ -22,6 +22,7 @@ from pathlib import Path
 from random import Random
 from typing import Any
 
+from tests.bench import policies
 from tests.bench.harness import ROOT, Benchmark, BenchSize, Figure
 from tests.bench.instruments import cpu_s, memory_mb
 from tests.bench.projected_cluster import get_node_price
@@ -36,6 +37,7 @@ from tests.support.e2e.karpenter import (
     node_pool,
     requirement,
 )
+from tests.support.e2e.random_clusters.real_runs import dump
 from tests.support.e2e.watching import watch
 from tests.support.real_time import eventually
 from unmoor.cloud.catalog.instance_types import ec2_types
@@ -53,7 +55,9 @@ LONG_GRACE = NodeMonitor(grace_s=7200, startup_grace_s=7200)
 """A late heartbeat on a busy machine must not evict pods."""
 SAMPLE_S, POLL_S, SETTLE_S, SETUP_LIMIT_S = 0.5, 3, 20, 900
 CONSOLIDATE = {"consolidationPolicy": "WhenEmptyOrUnderutilized", "consolidateAfter": "0s"}
-RUNS = ALONE, BESIDE = "Karpenter", "unmoor"
+RUNS = ALONE, BESIDE = policies.DEFAULT_PAIR.runs
+START = "start"
+"""The key of the dump of Karpenter's cluster at the start of a run, for ``calibration``."""
 
 
 def build_workload(name: str, rng: Random) -> Iterator[dict[str, Any]]:
@@ -121,21 +125,21 @@ def run_cluster(
 
 @contextmanager
 def run_copies(
-    database: Path, trace: Trace | None = None, runs: tuple[str, ...] = RUNS
+    database: Path, trace: Trace | None = None, pair: policies.Pair = policies.DEFAULT_PAIR
 ) -> Iterator[tuple[dict[str, Karpenter], Beside]]:
-    """Run a copy of a cluster for each run, with unmoor in one. Logs go next to them."""
+    """Run two copies of a cluster, with unmoor in one. Logs go next to them."""
     with ExitStack() as stack:
         clusters = {
             name: stack.enter_context(
                 run_cluster(database.with_name(name), database=database, trace=trace)
             )
-            for name in runs
+            for name in pair.runs
         }
         for name, karpenter in clusters.items():
-            if name != BESIDE:
+            if name != pair.unmoor:
                 karpenter.args.append(NO_LEADER_ELECTION)
             karpenter.start()
-        beside = Beside(clusters[BESIDE])
+        beside = Beside(clusters[pair.unmoor])
         beside.cli("adopt", f"nodepool/{POOL}")
         beside.start()
         stack.callback(beside.kill)
@@ -295,16 +299,18 @@ async def consolidate(recorders: dict[str, Recorder], minutes: int) -> None:
 
 
 def run(size: BenchSize) -> dict[str, Any]:
-    """Return each controller's totals by minute, and unmoor's commands."""
+    """Return each controller's totals by minute, unmoor's commands and the first cluster."""
     shutil.rmtree(DIRECTORY, ignore_errors=True)
     database = DIRECTORY / "database"
     prepare_database(size.real_nodes, database)
     with run_copies(database) as (clusters, beside):
         recorders = {name: Recorder(k, {ALONE: k.process.pid}) for name, k in clusters.items()}
         recorders[BESIDE].pids[BESIDE] = beside.process.pid
+        start = json.loads(dump(clusters[ALONE]))
         asyncio.run(consolidate(recorders, size.real_minutes))
         phases = [get_phase(command) for command in beside.plane.get("disruptions")["items"]]
-    return {name: recorder.minutes for name, recorder in recorders.items()} | {"phases": phases}
+    minutes = {name: recorder.minutes for name, recorder in recorders.items()}
+    return minutes | {"phases": phases, START: start}
 
 
 def read(raw: dict[str, Any]) -> Iterator[Figure]:

@@ -17,7 +17,6 @@ from typing import Any
 
 from tests.bench import command_meter, day, policies
 from tests.bench.harness import Benchmark, BenchSize, Figure
-from unmoor.model.karpenter.node_pool import BALANCED
 from unmoor.model.moment import HOUR
 from unmoor.sim.replay import cleanup
 
@@ -26,7 +25,7 @@ TRACES = ("mixed", "mixed-unblocked")
 PERIODS = {"in the first hour": cleanup.get_total, "after the first hour": cleanup.get_total_after}
 SERIES = {"spend": (day.SPEND_TOTALS, "USD"), "evictions": (policies.EVICTION_TOTALS, "")}
 CANCELLED = "commands that were cancelled"
-LOST_SEEDS = "seeds with more spend and more evictions than `Balanced`"
+LOST_SEEDS = "seeds with more spend and more evictions than Karpenter"
 
 
 def run(size: BenchSize, directory: Path | None = None) -> dict[str, Any]:
@@ -48,8 +47,9 @@ def read(raw: dict[str, Any]) -> Iterator[Figure]:
             for key in (command_meter.FINISHED, command_meter.CANCELLED)
         )
         yield Figure(f"{trace}: {CANCELLED}", 100 * cancelled / max(finished, 1), "%")
-        lost = sum(map(_is_worse, runs["unmoor"], runs[BALANCED]))
-        yield Figure(f"{trace}: {LOST_SEEDS}", lost, "")
+        for pair in policies.list_pairs(runs):
+            lost = sum(map(_is_worse, runs[pair.unmoor], runs[pair.karpenter]))
+            yield Figure(f"{trace}: {pair.qualify(LOST_SEEDS)}", lost, "")
     yield from day.read(raw)
 
 
@@ -64,9 +64,7 @@ def _list_periods(trace: str, runs: policies.Runs) -> Iterator[Figure]:
             values = {name: [get_total(seed[key], HOUR) for seed in runs[name]] for name in runs}
             for name, seeds in values.items():
                 yield Figure(f"{trace}, {name}: {label}", fmean(seeds), unit)
-            better = min((values[name] for name in policies.BASELINES), key=fmean)
-            pairs = [*zip(better, values["unmoor"], strict=True)]
-            yield from policies.list_range(f"{trace}, {label}", unit, pairs)
+            yield from policies.list_ranges(f"{trace}, {label}", unit, values)
 
 
 BENCHMARK = Benchmark(NAME, run, read)

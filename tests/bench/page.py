@@ -16,9 +16,21 @@ from collections.abc import Callable, Iterable, Iterator
 from pathlib import Path
 from typing import Any
 
-from tests.bench import broken, day, mixed, registry, results, rollout, tables, trace_head_to_head
+from tests.bench import (
+    broken,
+    calibration,
+    day,
+    mixed,
+    policies,
+    registry,
+    results,
+    rollout,
+    tables,
+    trace_head_to_head,
+)
 from tests.bench.harness import ROOT, BenchSize, Figure
 from tests.bench.price_chart import render_chart
+from unmoor.sim import karpenter
 from unmoor.sim.traces import generator
 
 TEMPLATE = Path(__file__).with_name("page.md.tmpl")
@@ -30,8 +42,9 @@ PAGE, DATA, CHART = (
 BEGIN, END = "<!-- `make performance` writes this block. -->", "<!-- End of the block. -->"
 CAVEATS = {
     ("calibration", "1dcaa0cf"): (
-        "The model caused more evictions and downtime than real Karpenter, which favours unmoor "
-        "in simulated consolidation."
+        "That model searched again where Karpenter rests, and it provisioned its own starting "
+        "cluster. It caused more evictions and downtime than real Karpenter, which favours unmoor "
+        "in the simulated consolidation that was measured with it."
     ),
     (rollout.REAL, "1dcaa0cf"): (
         "The two real cases of each seed ran at the same time. With the largest cluster, they kept "
@@ -39,6 +52,9 @@ CAVEATS = {
     ),
 }
 """What the figures of a run do not show, by benchmark and commit. A new run drops its caveat."""
+SIMULATED = (mixed.NAME, day.NAME, broken.NAME, rollout.SIMULATED, calibration.NAME)
+"""The benchmarks in which Karpenter is a model."""
+EARLIER_MODEL = "an earlier model of Karpenter"
 
 
 def load_figures(record: dict[str, Any]) -> dict[str, Figure]:
@@ -77,7 +93,25 @@ def list_options(name: str, record: dict[str, Any]) -> Iterator[str]:
             yield f"--{key.replace('_', '-')} {value}"
 
 
+def has_earlier_model(name: str, record: dict[str, Any]) -> bool:
+    return name in SIMULATED and record.get("model") != karpenter.VERSION
+
+
+def _lacks_balanced_pair(record: dict[str, Any]) -> bool:
+    """Return whether Karpenter ran with Balanced, and unmoor did not."""
+    names = {name.rpartition(", ")[2] for name in load_figures(record)}
+    theirs, ours = (f"{run}: evictions" in names for run in policies.BALANCED_PAIR.runs)
+    return theirs and not ours
+
+
 def list_caveats(name: str, record: dict[str, Any]) -> Iterator[str]:
+    if has_earlier_model(name, record):
+        yield f"`BENCH={name}` ran with {EARLIER_MODEL}, so new results differ."
+    if _lacks_balanced_pair(record):
+        yield (
+            f"`BENCH={name}` did not run unmoor with each policy, so it takes the better of "
+            "Karpenter's two in each measure."
+        )
     if record["traces"] != generator.VERSION and registry.BENCHMARKS[name] not in registry.SPEED:
         yield f"The traces have changed since `BENCH={name}` ran, so new results differ."
     if caveat := CAVEATS.get((name, record["commit"])):
@@ -138,8 +172,14 @@ def render_pages(published: dict[str, Any]) -> dict[str, str]:
         calibration=tables.render_calibration(figures["calibration"]),
         calibration_source=describe_runs(published, ["calibration"]),
     )
+    headline = tables.render_headline(figures, real)
+    if any(has_earlier_model(n, published[n]) for n in (mixed.NAME, day.NAME) if n in published):
+        headline += (
+            f"\n\nThe rows against a model were measured with {EARLIER_MODEL}, whose "
+            f"[error]({PAGE}#the-error-of-the-model) may favour unmoor."
+        )
     blocks = {
-        "README.md": tables.render_headline(figures, real),
+        "README.md": headline,
         "docs/adopt/install.md": tables.render_sizing(figures["sizing"]),
     }
     pages = {name: replace_block(ROOT / name, content) for name, content in blocks.items()}

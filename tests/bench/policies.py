@@ -1,27 +1,51 @@
-"""What the benchmarks share to compare unmoor with the better of Karpenter's two policies."""
+"""Pairs the runs of a comparison by consolidation policy, which an adopted pool keeps."""
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Container, Iterator, Mapping, Sequence
 from statistics import fmean
-from typing import Any, TypeAlias
+from typing import Any, NamedTuple, TypeAlias
 
 from tests.bench.harness import Figure
 from unmoor.model.karpenter.node_pool import BALANCED
 from unmoor.sim.replay import cleanup
 
 Runs: TypeAlias = Mapping[str, Sequence[Mapping[str, Any]]]
-"""The totals of each seed, by controller."""
-BASELINES = ("Karpenter", BALANCED)
+"""The totals of each seed, by the name of the run."""
 AFTER_CLEANUP = "evictions after the cleanup"
 EVICTION_TOTALS = "evictionTotals"
 """The key of a run's pairs of seconds and evictions so far."""
 
 
-def choose_baseline(runs: Runs, key: str) -> str:
-    """Return the policy with the lower mean in this measure."""
-    played = (name for name in BASELINES if name in runs)
-    return min(played, key=lambda name: fmean(run[key] for run in runs[name]))
+class Pair(NamedTuple):
+    """The names of both controllers' runs with one policy, which is "" for the default."""
+
+    policy: str
+    karpenter: str
+    unmoor: str
+
+    @property
+    def runs(self) -> tuple[str, str]:
+        return self.karpenter, self.unmoor
+
+    def qualify(self, label: str) -> str:
+        return f"{label} with {self.policy}" if self.policy else label
+
+
+DEFAULT_PAIR = Pair("", "Karpenter", "unmoor")
+BALANCED_PAIR = Pair(BALANCED, BALANCED, f"unmoor-{BALANCED}")
+PAIRS = {"default": DEFAULT_PAIR, BALANCED: BALANCED_PAIR}
+RUNS = {name: pair for pair in PAIRS.values() for name in pair.runs}
+BASELINES = tuple(pair.karpenter for pair in PAIRS.values())
+
+
+def list_pairs(played: Container[str]) -> list[Pair]:
+    return [pair for pair in PAIRS.values() if pair.unmoor in played]
+
+
+def get_scenario_fields(name: str) -> dict[str, str]:
+    """Return the mode and the policy with which a run is replayed."""
+    return {"mode": "karpenter" if name in BASELINES else "beside", "policy": RUNS[name].policy}
 
 
 def list_evictions_after_cleanup(runs: Runs, prefix: str = "") -> Iterator[Figure]:
@@ -34,8 +58,7 @@ def list_evictions_after_cleanup(runs: Runs, prefix: str = "") -> Iterator[Figur
     later = {name: [*map(cleanup.get_total_after, seeds, ends)] for name, seeds in totals.items()}
     for name, evictions in later.items():
         yield Figure(f"{prefix}{name}: {AFTER_CLEANUP}", fmean(evictions), "")
-    better = min((later[name] for name in BASELINES if name in later), key=fmean)
-    yield from list_range(prefix + AFTER_CLEANUP, "", [*zip(better, later["unmoor"], strict=True)])
+    yield from list_ranges(prefix + AFTER_CLEANUP, "", later)
 
 
 def _find_cleanup_end(runs: Sequence[cleanup.Totals]) -> float | None:
@@ -45,12 +68,19 @@ def _find_cleanup_end(runs: Sequence[cleanup.Totals]) -> float | None:
     return cleanup.BUSY_CLEANUP_S if end_s is None and is_long else end_s
 
 
-def list_range(name: str, unit: str, pairs: list[tuple[float, float]]) -> Iterator[Figure]:
+def list_ranges(label: str, unit: str, values: Mapping[str, Sequence[float]]) -> Iterator[Figure]:
+    """Yield the range of unmoor's difference under each policy. ``values`` has each run's seeds."""
+    for pair in list_pairs(values):
+        seeds = [*zip(values[pair.karpenter], values[pair.unmoor], strict=True)]
+        yield from _list_range(pair.qualify(label), unit, seeds)
+
+
+def _list_range(name: str, unit: str, seeds: list[tuple[float, float]]) -> Iterator[Figure]:
     """Shares differ by points, and other measures by a ratio, which a baseline of 0 rules out."""
     if unit == "%":
-        name, unit, values = f"{name} - Karpenter's", "points", [b - a for a, b in pairs]
-    elif all(theirs for theirs, _ in pairs):
-        name, unit, values = f"{name} / Karpenter's", "", [b / a for a, b in pairs]
+        name, unit, values = f"{name} - Karpenter's", "points", [b - a for a, b in seeds]
+    elif all(theirs for theirs, _ in seeds):
+        name, unit, values = f"{name} / Karpenter's", "", [b / a for a, b in seeds]
     else:
         return
     yield Figure(f"{name}, lowest", min(values), unit)

@@ -20,6 +20,7 @@ from pathlib import Path
 from typing import Any
 
 from tests.bench.harness import ROOT, Benchmark, BenchSize, run_client
+from unmoor.sim import karpenter
 from unmoor.sim.traces import generator
 
 DIRECTORY = ROOT / ".benchmarks" / "results"
@@ -90,6 +91,7 @@ def run_and_save(benchmark: Benchmark, size: BenchSize, directory: Path) -> dict
         "commit": get_revision(),
         "machine": describe_machine(),
         "traces": generator.VERSION,
+        "model": karpenter.VERSION,
         "size": size._asdict(),
     }
     raw = benchmark.run(size)

@@ -4,8 +4,12 @@ make bench BENCH=rollout               both of the following
 make bench BENCH=rollout-simulated     beside the model, as `unmoor sim replay --rollout` does
 make bench BENCH=rollout-real          beside real Karpenter; logs stay in .benchmarks/rollout-real
 
-The clusters are those of the traces, with a budget of 10 %, and their workloads stand still.
-Karpenter runs with both of its policies, and unmoor has the defaults of a new adoption.
+The clusters are those of the traces, with a budget of 10 %. The workloads of the case ``busy``
+deploy and scale throughout, and those of the others stand still. Both controllers run with each
+policy, and unmoor has the defaults of a new adoption. After a real run, unmoor gets some time to
+finish its commands, and whatever it leaves behind then is an error.
+
+With ``--kill-every-s 240``, a real run kills and restarts unmoor's controller every four minutes.
 """
 
 from __future__ import annotations
@@ -15,35 +19,40 @@ import json
 import shutil
 import sys
 import time
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import AsyncExitStack
+from dataclasses import dataclass
 from functools import partial
 from itertools import product
 from statistics import fmean
-from typing import Any
+from typing import Any, NamedTuple
 
 import msgspec
 
-from tests.bench import head_to_head, results, trace_head_to_head
+from tests.bench import head_to_head, leftovers, policies, results, trace_head_to_head
 from tests.bench.harness import ROOT, Benchmark, BenchSize, Figure
-from tests.bench.head_to_head import BESIDE, POOL
+from tests.bench.head_to_head import POOL
 from tests.support.e2e.karpenter import Karpenter
 from tests.support.e2e.watching import watch
+from unmoor.model import kinds
 from unmoor.model.config.settings import Settings
-from unmoor.model.karpenter.node_pool import BALANCED
 from unmoor.runtime.cache.store import Store
 from unmoor.runtime.clock import SystemClock
+from unmoor.runtime.ports import Api, Clock
 from unmoor.sim import virtual_time
 from unmoor.sim.replay import trace_cluster
 from unmoor.sim.replay.report import ReplayScenario
 from unmoor.sim.replay.rollout import STAGES, RolloutPlayer
 from unmoor.sim.replay.run import replay
+from unmoor.sim.traces.generator import PROFILES
+from unmoor.sim.traces.objects import send_events
 from unmoor.snapshot.instance_types import PriceSource
 
 SIMULATED, REAL = "rollout-simulated", "rollout-real"
-CONTROLLERS = trace_head_to_head.RUNS
+WATCHED = (*trace_head_to_head.WATCHED, kinds.DISRUPTIONS)
 CASES = {
+    "busy": ("busy", "good", "a good image during deploys"),
     "good": ("services", "good", "a good image"),
     "on-demand": ("wide-on-demand", "good", "a good image without spot"),
     "stateful": ("stateful", "good", "a good image with StatefulSets"),
@@ -73,12 +82,17 @@ MEASURES = {
         "extraSpent": ("extra spend until done", "USD"),
         "pricePerHourWhenDone": ("price when done", "USD/h"),
         "pricePerHourAfter": ("price ten minutes later", "USD/h"),
+        "nodesAfter": ("nodes ten minutes later", ""),
     }
     | {
         f"stage {k}": (f"a node waits for {name}", "s")
         for k, name in zip(STAGES, _STAGE_NAMES, strict=True)
     },
-    "bad": _SHARED | {"recoverySeconds": ("time from the revert until all serve", "s")},
+    "bad": _SHARED
+    | {
+        "recoverySeconds": ("time from the revert until all serve", "s"),
+        "nodesAfter": ("nodes at the end", ""),
+    },
 }
 """The name and unit of each figure, by template."""
 _REAL_TOTALS = {
@@ -88,50 +102,112 @@ _REAL_TOTALS = {
     "launchedNodes": "launched_nodes",
     "pricePerHourAfter": "usd_per_h",
     "nodesBefore": "nodes_before",
+    "nodesAfter": "nodes",
 }
+WITH_RANGE = ("rolloutSeconds", "pricePerHourAfter", "nodesAfter")
+LEFT_BEHIND, RESTARTS = "leftBehind", "restarts"
 
 
-def measure_simulated(scenario: ReplayScenario) -> dict[str, Any]:
+def measure_simulated(scenario: ReplayScenario, pairs: Sequence[policies.Pair]) -> dict[str, Any]:
     snapshot = trace_cluster.build_snapshot(scenario.generate_trace(), scenario.seed, PriceSource())
-    alone = (msgspec.structs.replace(scenario, mode="karpenter", policy=p) for p in ("", BALANCED))
     totals = {}
-    for name, own in zip(CONTROLLERS, (*alone, scenario), strict=True):
+    for name in (name for pair in pairs for name in pair.runs):
+        own = msgspec.structs.replace(scenario, **policies.get_scenario_fields(name))
         report = virtual_time.run(replay(snapshot, own))
         assert not report.crashes, report.crashes
         totals[name] = msgspec.to_builtins(report.stats) | msgspec.to_builtins(report.rollout)
     return totals
 
 
-def measure_real(scenario: ReplayScenario) -> dict[str, Any]:
+def measure_real(
+    scenario: ReplayScenario, pairs: Sequence[policies.Pair], kill_every_s: int
+) -> dict[str, Any]:
+    """The two runs of a policy go at the same time, and the policies take turns."""
     directory = ROOT / ".benchmarks" / REAL / f"{scenario.trace}-{scenario.rollout}-{scenario.seed}"
     shutil.rmtree(directory, ignore_errors=True)
     trace, database = scenario.generate_trace(), directory / "database"
     trace_head_to_head.prepare_database(trace, database)
 
-    async def play_all() -> list[dict[str, Any]]:
-        return await asyncio.gather(*(_play(name, clusters[name], scenario) for name in clusters))
+    async def connect_and_play(name: str, karpenter: Karpenter, killer: Killer | None) -> None:
+        async with AsyncExitStack() as stack:
+            store = Store()
+            api = await watch(stack, karpenter.plane, store, WATCHED)
+            cluster = RealCluster(karpenter, store, api, SystemClock())
+            totals[name] = await play(name, cluster, scenario, killer)
 
-    with head_to_head.run_copies(database, trace, CONTROLLERS) as (clusters, _):
-        return dict(zip(clusters, asyncio.run(play_all()), strict=True))
+    async def play_pair(
+        pair: policies.Pair, clusters: dict[str, Karpenter], killer: Killer
+    ) -> None:
+        await asyncio.gather(
+            connect_and_play(pair.karpenter, clusters[pair.karpenter], None),
+            connect_and_play(pair.unmoor, clusters[pair.unmoor], killer),
+        )
+
+    totals: dict[str, Any] = {}
+    for pair in pairs:
+        with head_to_head.run_copies(database, trace, pair) as (clusters, beside):
+            asyncio.run(play_pair(pair, clusters, Killer(beside.restart, kill_every_s)))
+    return totals
 
 
-async def _play(name: str, karpenter: Karpenter, scenario: ReplayScenario) -> dict[str, Any]:
-    store, clock = Store(), SystemClock()
-    async with AsyncExitStack() as stack:
-        api = await watch(stack, karpenter.plane, store, trace_head_to_head.WATCHED)
-        recorder = trace_head_to_head.Recorder(karpenter, store)
-        player = RolloutPlayer(store, clock, recorder.meter, recorder.get_cost)
-        await trace_head_to_head.start_consolidation(api, name)
-        end_s = clock.now().mono + scenario.hours * 3600
-        async with asyncio.TaskGroup() as tasks:
-            playing = tasks.create_task(player.run(api, [POOL], scenario.rollout))
-            while not player.is_finished and clock.now().mono < end_s:
-                recorder.take_sample()
-                await clock.sleep(SAMPLE_S)
-            playing.cancel()
-        totals = recorder.get_result()
-    renamed = {key: totals[own] for key, own in _REAL_TOTALS.items()}
-    return renamed | msgspec.to_builtins(player.get_stats())
+class RealCluster(NamedTuple):
+    """A cluster with real Karpenter. ``store`` has the ``WATCHED`` kinds."""
+
+    karpenter: Karpenter
+    store: Store
+    api: Api
+    clock: Clock
+
+
+@dataclass
+class Killer:
+    """Kills and restarts unmoor's controller at an interval, unless that is 0."""
+
+    restart: Callable[[], None]
+    interval_s: int
+    restarts: int = 0
+
+    async def run(self, clock: Clock) -> None:
+        while self.interval_s:
+            await clock.sleep(self.interval_s)
+            self.restart()
+            self.restarts += 1
+
+
+async def play(
+    name: str, cluster: RealCluster, scenario: ReplayScenario, killer: Killer | None
+) -> dict[str, Any]:
+    """Return the totals of one run. Only unmoor's has a ``killer``."""
+    karpenter, store, api, clock = cluster
+    trace, recorder = (
+        scenario.generate_trace(),
+        trace_head_to_head.Recorder(karpenter, store, clock),
+    )
+    player = RolloutPlayer(store, clock, recorder.meter, recorder.get_cost)
+    await trace_head_to_head.start_consolidation(api, name)
+    end_s = clock.now().mono + scenario.hours * 3600
+    async with asyncio.TaskGroup() as tasks:
+        running = [tasks.create_task(player.run(api, [POOL], scenario.rollout))]
+        if trace.profile.changes_during_rollouts:
+            running.append(tasks.create_task(send_events(trace, api, clock)))
+        if killer:
+            running.append(tasks.create_task(killer.run(clock)))
+        while not player.is_finished and clock.now().mono < end_s:
+            recorder.take_sample()
+            await clock.sleep(SAMPLE_S)
+        for task in running:
+            task.cancel()
+    totals = recorder.get_result()
+    result = {key: totals[own] for key, own in _REAL_TOTALS.items()}
+    result |= msgspec.to_builtins(player.get_stats())
+    print(f"{name}: {result}", file=sys.stderr)
+    if killer:
+        result[RESTARTS] = killer.restarts
+        # An unfinished rollout goes on with its commands, so nothing counts as left behind yet.
+        if player.is_finished:
+            result[LEFT_BEHIND] = await leftovers.wait_for_cleanup(store, api, clock)
+            print(f"{name} left behind: {result[LEFT_BEHIND] or 'nothing'}", file=sys.stderr)
+    return result
 
 
 def build_scenario(case: str, seed: int, deployments: int, minutes: int) -> ReplayScenario:
@@ -143,8 +219,10 @@ def build_scenario(case: str, seed: int, deployments: int, minutes: int) -> Repl
 
 def run(name: str, size: BenchSize) -> dict[str, Any]:
     """Measure each case and seed in a process of its own. One that fails is counted."""
-    sizes = (str(size.rollout_deployments), str(size.rollout_minutes))
-    limit_s = trace_head_to_head.SETUP_LIMIT_S + size.rollout_minutes * 60
+    options = (size.rollout_deployments, size.rollout_minutes, size.rollout_policies)
+    sizes = tuple(map(str, (*options, size.kill_every_s if name == REAL else 0)))
+    pair_s = size.rollout_minutes * 60 + leftovers.LIMIT_S
+    limit_s = trace_head_to_head.SETUP_LIMIT_S + len(policies.PAIRS) * pair_s
     run_case = partial(results.run_once, results.get_run_directory(), limit_s=limit_s)
     jobs = {}
     with ThreadPoolExecutor(size.rollout_jobs) as pool:
@@ -166,15 +244,41 @@ def read(raw: dict[str, Any]) -> Iterator[Figure]:
     yield Figure("runs that failed", len(raw["failed"]), "", counts_errors=True)
     for case, seeds in raw["cases"].items():
         yield Figure(f"{case}: seeds", len(seeds), "")
-        nodes = fmean(seed[BESIDE]["nodesBefore"] for seed in seeds.values())
-        yield Figure(f"{case}: nodes before", nodes, "")
-        for name, bake_s in zip(CONTROLLERS, (0, 0, raw["bake_s"]), strict=True):
-            runs = [_flatten(seed[name], bake_s, raw["limit_s"]) for seed in seeds.values()]
-            for key, (label, unit) in MEASURES[CASES[case][1]].items():
-                if None not in (values := [run.get(key) for run in runs]):
-                    yield Figure(f"{case}, {name}: {label}", fmean(values), unit)
-            unfinished = sum(not run["isFinished"] for run in runs)
-            yield Figure(f"{case}, {name}: runs that did not finish", unfinished, "")
+        runs = {
+            name: [
+                _flatten(
+                    seed[name], 0 if name in policies.BASELINES else raw["bake_s"], raw["limit_s"]
+                )
+                for seed in seeds.values()
+            ]
+            for name in next(iter(seeds.values()))
+        }
+        yield from _list_figures(case, runs)
+
+
+def _list_figures(case: str, runs: policies.Runs) -> Iterator[Figure]:
+    every_run = [run for seeds in runs.values() for run in seeds]
+    yield Figure(f"{case}: nodes before", fmean(run["nodesBefore"] for run in every_run), "")
+    if restarts := [run[RESTARTS] for run in every_run if run.get(RESTARTS)]:
+        yield Figure(f"{case}: restarts of unmoor in a run", fmean(restarts), "")
+    if checked := [run[LEFT_BEHIND] for run in every_run if LEFT_BEHIND in run]:
+        count = sum(map(len, checked))
+        yield Figure(f"{case}: things that unmoor left behind", count, "", counts_errors=True)
+    trace, template, _ = CASES[case]
+    measures = dict(MEASURES[template])
+    if PROFILES[trace].changes_during_rollouts:
+        del measures["evictionsPerMovedPod"]  # The pods of a deploy would count as moved again.
+    for key, (label, unit) in measures.items():
+        values = {name: [run.get(key) for run in seeds] for name, seeds in runs.items()}
+        if any(None in seeds for seeds in values.values()):
+            continue
+        for name, seeds in values.items():
+            yield Figure(f"{case}, {name}: {label}", fmean(seeds), unit)
+        if key in WITH_RANGE:
+            yield from policies.list_ranges(f"{case}, {label}", unit, values)
+    for name, seeds in runs.items():
+        unfinished = sum(not run["isFinished"] for run in seeds)
+        yield Figure(f"{case}, {name}: runs that did not finish", unfinished, "")
 
 
 def _flatten(result: dict[str, Any], bake_s: float, limit_s: float) -> dict[str, Any]:
@@ -187,7 +291,15 @@ def _flatten(result: dict[str, Any], bake_s: float, limit_s: float) -> dict[str,
 
 BENCHMARKS = tuple(Benchmark(name, partial(run, name), read) for name in (SIMULATED, REAL))
 
+
+def _measure(benchmark: str, case: str, *options: str) -> dict[str, Any]:
+    *numbers, policy_names, kill_every_s = options
+    scenario = build_scenario(case, *map(int, numbers))
+    pairs = [policies.PAIRS[name] for name in policy_names.split(",")]
+    if benchmark == REAL:
+        return measure_real(scenario, pairs, int(kill_every_s))
+    return measure_simulated(scenario, pairs)
+
+
 if __name__ == "__main__":
-    _, benchmark, case, *numbers = sys.argv
-    measure = measure_real if benchmark == REAL else measure_simulated
-    print(json.dumps(measure(build_scenario(case, *map(int, numbers)))))
+    print(json.dumps(_measure(*sys.argv[1:])))

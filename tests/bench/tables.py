@@ -8,23 +8,38 @@ from typing import NamedTuple, TypeAlias
 
 from tests.bench import broken, command_meter, day, mixed, policies, rollout
 from tests.bench.harness import Figure
+from tests.bench.policies import BALANCED_PAIR, DEFAULT_PAIR
 from unmoor.sim.traces.generator import PROFILES
 
 Figures: TypeAlias = Mapping[str, Figure]
 
+NODES = ("node hours", "nodes at the end")
 ROLLOUT_HEADLINES = {
-    "bad": ("workloads that went down",),
-    "good": ("workloads that went down", "time until done", "runs that did not finish"),
+    "bad": ("workloads that went down", "nodes at the end"),
+    "good": (
+        "workloads that went down",
+        "time until done",
+        "nodes ten minutes later",
+        "runs that did not finish",
+    ),
+    "busy": (
+        "workloads that went down",
+        "time until done",
+        "price ten minutes later",
+        "nodes ten minutes later",
+        "runs that did not finish",
+    ),
 }
 COST_HEADLINES = {
-    "busy": ("spend", "evictions", "single-replica downtime"),
-    "quiet": ("spend", "evictions"),
-    mixed.NAME: ("spend after the first hour", "evictions after the first hour"),
+    "busy": ("spend", "evictions", "node hours", "single-replica downtime"),
+    "quiet": ("spend", "evictions", "node hours"),
+    mixed.NAME: ("spend after the first hour", "evictions after the first hour", "node hours"),
 }
 DOWNTIMES = ("single-replica downtime", "multi-replica downtime")
 NOTICEABLE_LOSSES = {
     "costs more": ("spend",),
     "has more downtime": DOWNTIMES,
+    "runs more nodes": (*NODES, "nodes ten minutes later"),
     "launches more nodes": ("nodes launched",),
     "leaves pods Pending for longer": ("time that pods were Pending without a node",),
     "takes more workloads below a majority of their replicas": (
@@ -38,22 +53,30 @@ NOTICEABLE_LOSSES = {
     ),
 }
 """The README's words for the losses that its table may not show, with their measures."""
-REAL_ROWS = ("spend", "evictions", policies.AFTER_CLEANUP, *DOWNTIMES)
-MIXED_ROWS = (*(f"{name} {when}" for when in mixed.PERIODS for name in mixed.SERIES), *DOWNTIMES)
+REAL_ROWS = ("spend", "evictions", policies.AFTER_CLEANUP, *NODES, *DOWNTIMES)
+MIXED_ROWS = (
+    *(f"{name} {when}" for when in mixed.PERIODS for name in mixed.SERIES),
+    *NODES,
+    *DOWNTIMES,
+)
 ROLLOUT_ROWS = (
     "workloads that went down",
     "workloads that lost their majority",
     "evictions",
     "time until done",
+    "price ten minutes later",
+    "nodes ten minutes later",
+    "nodes at the end",
     "runs that did not finish",
 )
 PARTS_OF_ROLLOUT_TIME = ("a node waits for", "time without")
 MODEL, REAL = "model of Karpenter", "Karpenter 1.15"
 ONLY_UNMOOR = ("ranking writes per node and hour", command_meter.LABEL)
+BALANCED_TITLE = " with `Balanced` under both"
 VARIANT_TITLES = {
     day.RANKING: " with the ranking",
     day.PACKING: " with MostAllocated",
-    day.BOTH_BALANCED: " with `Balanced` under both",
+    day.BOTH_BALANCED: BALANCED_TITLE,
 }
 SPEED_ROWS = {
     "sync": {
@@ -93,10 +116,26 @@ class Comparison(NamedTuple):
     baseline: str
     figures: Figures
     prefix: str = ""
+    pair: policies.Pair = DEFAULT_PAIR
+
+    def has_run(self, name: str) -> bool:
+        return f"{self.prefix}{name}: evictions" in self.figures
+
+    def split_by_policy(self) -> list[Comparison]:
+        """Return a comparison for each policy with which unmoor ran."""
+        balanced = self.title.removesuffix(BALANCED_TITLE) + BALANCED_TITLE
+        both = self, self._replace(title=balanced, pair=BALANCED_PAIR)
+        return [comparison for comparison in both if self.has_run(comparison.pair.unmoor)]
+
+    def list_baselines(self) -> list[str]:
+        """Return Karpenter's run with the same policy, or both if unmoor ran only with one."""
+        if self.has_run(BALANCED_PAIR.unmoor):
+            return [self.pair.karpenter]
+        return [*filter(self.has_run, policies.BASELINES)]
 
     def list_labels(self) -> list[str]:
         """Return the measures. The cost of a replay is the simulator's, so it is left out."""
-        start = f"{self.prefix}unmoor: "
+        start = f"{self.prefix}{self.pair.unmoor}: "
         return [
             name.removeprefix(start)
             for name, figure in self.figures.items()
@@ -104,19 +143,20 @@ class Comparison(NamedTuple):
         ]
 
     def get_pair(self, label: str) -> list[Figure]:
-        """Return the figure of Karpenter's better policy, and unmoor's."""
-        played = (self.figures.get(f"{self.prefix}{name}: {label}") for name in policies.BASELINES)
+        """Return the lowest figure of the baselines, and unmoor's."""
+        played = (self.figures.get(f"{self.prefix}{n}: {label}") for n in self.list_baselines())
         better = min(filter(None, played), key=lambda figure: figure.value)
-        return [better, self.figures[f"{self.prefix}unmoor: {label}"]]
+        return [better, self.figures[f"{self.prefix}{self.pair.unmoor}: {label}"]]
 
     def format_change(self, label: str) -> str:
         """Return unmoor's difference from Karpenter, with its range if there are several seeds."""
         text = format_difference(*self.get_pair(label)) if label in self.list_labels() else ""
+        name = self.prefix + self.pair.qualify(label)
         spread = " to ".join(
             f"{figure.value if sign == '-' else 100 * (figure.value - 1):+.1f}"
             for sign in "/-"
             for end in ("lowest", "highest")
-            if (figure := self.figures.get(f"{self.prefix}{label} {sign} Karpenter's, {end}"))
+            if (figure := self.figures.get(f"{name} {sign} Karpenter's, {end}"))
         )
         return f"{text} ({spread})" if text and spread else text
 
@@ -128,12 +168,16 @@ class Comparison(NamedTuple):
                 yield label.removesuffix(", on average")
 
     def render(self, labels: Sequence[str] = ()) -> str:
-        """Return a table of these measures, or of all."""
-        measured = self.list_labels()
-        titles = dict(
-            zip(day.CONTROLLERS, (self.baseline, "with `Balanced`", "with unmoor"), strict=True)
-        )
-        played = [name for name in titles if f"{self.prefix}{name}: evictions" in self.figures]
+        """Return a table of these measures, or of all, for each policy."""
+        return "\n\n".join(own._render_table(labels) for own in self.split_by_policy())
+
+    def _render_table(self, labels: Sequence[str]) -> str:
+        measured, played = self.list_labels(), (*self.list_baselines(), self.pair.unmoor)
+        titles = {
+            BALANCED_PAIR.karpenter: "with `Balanced`",
+            self.pair.karpenter: self.baseline,
+            self.pair.unmoor: "with unmoor",
+        }
         rows = (
             (
                 label,
@@ -153,20 +197,32 @@ def format_difference(baseline: Figure, other: Figure) -> str:
 
 
 def list_days(figures: Figures, runs: Iterable[str] = day.RUNS) -> Iterator[Comparison]:
-    for run in (run for run in runs if f"{run}, unmoor: spend" in figures):
+    measured = {name.partition(", ")[0] for name in figures}
+    for run in (run for run in runs if run in measured):
         trace, suffix = day.RUNS[run]
         title = f"{figures['duration']} of `{trace}`{VARIANT_TITLES.get(suffix, '')}"
         yield Comparison(title, MODEL, figures, f"{run}, ")
 
 
-def render_summary(comparisons: Iterable[Comparison]) -> str:
-    labels = ("spend", "evictions", policies.AFTER_CLEANUP)
+def split_by_policy(comparisons: Iterable[Comparison]) -> list[Comparison]:
+    return [own for comparison in comparisons for own in comparison.split_by_policy()]
+
+
+def _filter_measured(labels: Iterable[str], comparisons: Iterable[Comparison]) -> list[str]:
+    measured = {label for c in split_by_policy(comparisons) for label in c.list_labels()}
+    return [label for label in labels if label in measured]
+
+
+def render_summary(days: Sequence[Comparison]) -> str:
+    labels = _filter_measured(("spend", "evictions", policies.AFTER_CLEANUP, "node hours"), days)
+    comparisons = split_by_policy(days)
     rows = ((c.title, *map(c.format_change, labels)) for c in comparisons)
     return render_table(("unmoor's difference from Karpenter", *labels), rows)
 
 
 def render_losses(comparisons: Sequence[Comparison]) -> str:
     """Count the losses in every measure, including those that no other table shows."""
+    comparisons = split_by_policy(comparisons)
     losses = Counter(label for c in comparisons for label in c.list_losses())
     if not losses:
         return "Karpenter does better in no measure of consolidation."
@@ -178,7 +234,7 @@ def render_losses(comparisons: Sequence[Comparison]) -> str:
 
 
 def describe_rollout_losses(comparisons: Iterable[Comparison]) -> str:
-    losses = dict.fromkeys(label for c in comparisons for label in c.list_losses())
+    losses = dict.fromkeys(label for c in split_by_policy(comparisons) for label in c.list_losses())
     won = ", ".join(label for label in losses if not label.startswith(PARTS_OF_ROLLOUT_TIME))
     return f"Karpenter wins these measures in at least one kind of rollout: {won}." if won else ""
 
@@ -194,19 +250,21 @@ def list_rollouts(results: Mapping[str, Figures]) -> Iterator[tuple[str, Compari
 
 
 def render_rollouts(results: Mapping[str, Figures]) -> str:
-    """Return a table for each kind of Karpenter, with a column for each case."""
+    """Return a table for each kind of Karpenter and each policy, with a column for each case."""
     columns: dict[str, list[list[str]]] = {}
-    for case, c in list_rollouts(results):
-        cells = (
-            " / ".join(map(str, c.get_pair(label))) if label in c.list_labels() else ""
-            for label in ROLLOUT_ROWS
-        )
-        title = f"{c.title}, {c.figures[f'{case}: seeds']} seeds"
-        columns.setdefault(c.baseline, []).append([title, *cells])
+    for case, comparison in list_rollouts(results):
+        title = f"{comparison.title}, {comparison.figures[f'{case}: seeds']} seeds"
+        for c in comparison.split_by_policy():
+            cells = (
+                " / ".join(map(str, c.get_pair(label))) if label in c.list_labels() else ""
+                for label in ROLLOUT_ROWS
+            )
+            corner = f"{c.baseline} / unmoor{BALANCED_TITLE if c.pair.policy else ''}"
+            columns.setdefault(corner, []).append([title, *cells])
     tables = []
-    for baseline, cases in columns.items():
-        header, *rows = zip((f"{baseline} / unmoor", *ROLLOUT_ROWS), *cases, strict=True)
-        tables.append(render_table(header, rows))
+    for corner, cases in columns.items():
+        header, *rows = zip((corner, *ROLLOUT_ROWS), *cases, strict=True)
+        tables.append(render_table(header, (row for row in rows if any(row[1:]))))
     return "\n\n".join(tables)
 
 
@@ -224,17 +282,28 @@ def render_headline(results: Mapping[str, Figures], real: Comparison) -> str:
     rows = []
     for c, labels in shown:
         source = "a model of" if c.baseline == MODEL else "real"
-        rows.append((f"**{c.title.capitalize()}**, against {source} Karpenter", "", "", ""))
-        for label in labels:
-            keys = (f"{c.prefix}{name}: {label}" for name in day.CONTROLLERS)
+        rows.append(
+            (
+                f"**{c.title.capitalize()}**, against {source} Karpenter",
+                *("" for _ in policies.RUNS),
+            )
+        )
+        for label in _filter_measured(labels, [c]):
+            keys = (f"{c.prefix}{name}: {label}" for name in policies.RUNS)
             rows.append((label, *(c.figures.get(key, "not run") for key in keys)))
-    header = ("lower is better", "Karpenter's default", "Karpenter's `Balanced`", "with unmoor")
+    header = (
+        "lower is better",
+        "Karpenter",
+        "unmoor",
+        "Karpenter with `Balanced`",
+        "unmoor with `Balanced`",
+    )
     compared = (real, *main, *list_days(days, PROFILES), *rollouts.values())
     return f"{render_table(header, rows)}\n\n{describe_other_losses(compared)}".strip()
 
 
 def describe_other_losses(comparisons: Iterable[Comparison]) -> str:
-    lost = {label for c in comparisons for label in c.list_losses()}
+    lost = {label for c in split_by_policy(comparisons) for label in c.list_losses()}
     effects = [effect for effect, labels in NOTICEABLE_LOSSES.items() if lost.intersection(labels)]
     listed = " or ".join(filter(None, (", ".join(effects[:-1]), *effects[-1:])))
     return f"In some comparisons, unmoor also {listed}." if effects else ""
@@ -255,7 +324,7 @@ def render_calibration(figures: Figures) -> str:
 def render_mixed(figures: Figures) -> str:
     """Return the section on the main benchmark."""
     main, unblocked = list_days(figures, mixed.TRACES)
-    spend, evictions = map(unblocked.format_change, COST_HEADLINES[mixed.NAME])
+    spend, evictions = (unblocked.format_change(f"{n} after the first hour") for n in mixed.SERIES)
     return (
         "### On a mixed cluster\n\n"
         "This is the main benchmark, and Karpenter is [a model](#the-error-of-the-model) in it. It "
@@ -270,21 +339,25 @@ def render_mixed(figures: Figures) -> str:
 
 def render_broken(figures: Figures) -> str:
     """Return the section on broken workloads."""
-    rows = (
-        (f"`{trace}`", *(figures[f"{trace}, {name}: spend"] for name in day.MODES), saving)
-        for trace in broken.TRACES
-        for saving in [f"{figures[f'{trace}: saving'].value:.1f} %"]
-    )
+    header, rows = ["trace", "model of Karpenter", "unmoor beside it", "saving"], []
+    has_nodes = "broken, unmoor: node hours" in figures
+    for trace in broken.TRACES:
+        spend = [figures[f"{trace}, {name}: spend"] for name in broken.RUNS]
+        rows.append([f"`{trace}`", *spend, f"{figures[f'{trace}: saving'].value:.1f} %"])
+        if has_nodes:
+            hours = (str(figures[f"{trace}, {name}: node hours"]) for name in broken.RUNS)
+            rows[-1].append(" / ".join(hours))
+    header += ["node hours of both"] if has_nodes else []
     mean, most, least = (
         -figures[f"saving lost{end}"].value for end in ("", ", lowest", ", highest")
     )
-    theirs, ours = (figures[f"broken, {name}: multi-replica downtime"] for name in day.MODES)
+    theirs, ours = (figures[f"broken, {name}: multi-replica downtime"] for name in broken.RUNS)
     return (
         "### With broken workloads\n\n"
         "In `broken`, one workload in twenty cannot start new pods. The table has the spend of "
         f"{figures['Deployments']} Deployments in {figures['duration']}, over {figures['seeds']} "
         "seeds and against Karpenter's default policy.\n\n"
-        f"{render_table(('trace', 'model of Karpenter', 'unmoor beside it', 'saving'), rows)}\n\n"
+        f"{render_table(header, rows)}\n\n"
         f"The broken workloads change the saving by {mean:+.1f} points ({least:+.1f} to "
         f"{most:+.1f} over the seeds).\n"
         "unmoor keeps the node of a serving pod that "

@@ -1,11 +1,12 @@
-"""Plays a seeded trace on real control planes: with each policy of Karpenter, and with unmoor.
+"""Plays a seeded trace on real control planes, under Karpenter and unmoor with each policy.
 
 make bench BENCH=head-to-head-trace
 
-Karpenter provisions the trace's workloads, and all runs start from a copy of that cluster. They get
-the same events at the same time, with default settings and a budget of 10 %. Each seed is a process
-with its own ports, and unmoor's daily record must agree with what it counts. The logs stay in
-``.benchmarks/head-to-head-trace``.
+Karpenter provisions the trace's workloads, and all runs start from a copy of that cluster, with
+default settings and a budget of 10 %. The two runs of a policy get the same events at the same
+time. The policies take turns, since four control planes would overload a small machine. Each seed
+is a process with its own ports, and unmoor's daily record must agree with what it counts. The logs
+stay in ``.benchmarks/head-to-head-trace``.
 """
 
 from __future__ import annotations
@@ -19,6 +20,7 @@ from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import AsyncExitStack
 from functools import partial
+from itertools import product
 from operator import sub
 from pathlib import Path
 from statistics import mean
@@ -26,15 +28,15 @@ from typing import Any
 
 from tests.bench import head_to_head, policies, results, scheduling_meter
 from tests.bench.harness import ROOT, Benchmark, BenchSize, Figure
-from tests.bench.head_to_head import ALONE, BESIDE
+from tests.bench.head_to_head import ALONE, START
 from tests.bench.projected_cluster import get_node_price
 from tests.support.e2e.karpenter import NO_LEADER_ELECTION, NODE_CLASS, Karpenter
+from tests.support.e2e.random_clusters.real_runs import dump
 from tests.support.e2e.watching import watch
 from unmoor.model import kinds, names, usage_record
-from unmoor.model.karpenter.node_pool import BALANCED
 from unmoor.runtime.cache.store import Store
 from unmoor.runtime.clock import SystemClock
-from unmoor.runtime.ports import Api
+from unmoor.runtime.ports import Api, Clock
 from unmoor.sim.demo.cost_report import CostReport, CostTracker
 from unmoor.sim.node.kubelet import HOLLOW_LABEL
 from unmoor.sim.replay.workload_meter import WorkloadMeter
@@ -47,13 +49,14 @@ WATCHED = (
     *(kinds.NODES, kinds.NODE_CLAIMS, kinds.PODS),
     *(kinds.REPLICA_SETS, kinds.DEPLOYMENTS, kinds.STATEFUL_SETS, kinds.CONFIG_MAPS),
 )
-RUNS = (*policies.BASELINES, BESIDE)
 SAMPLES_PER_MINUTE = 6
 SETUP_SPEED, SETUP_LIMIT_S = 30, 3600
 TOTALS = {
     "spent_usd": ("spend", "USD"),
     "usd_per_h": ("price at the end", "USD/h"),
     "evictions": ("evictions", ""),
+    "node_hours": ("node hours", ""),
+    "nodes": ("nodes at the end", ""),
     "launched_nodes": ("nodes launched", ""),
     "single_replica_s": ("single-replica downtime", "s"),
     "multi_replica_s": ("multi-replica downtime", "s"),
@@ -67,7 +70,7 @@ TOTALS = {
 """The name and unit of each total."""
 RECORDED = ("spend", "evictions")
 RECORD_TOLERANCE = 0.02
-WITH_RANGE = ("spent_usd", "evictions", "launched_nodes", "single_replica_s")
+WITH_RANGE = ("spent_usd", "evictions", "node_hours", "launched_nodes", "single_replica_s")
 
 
 def prepare_database(trace: Trace, database: Path) -> None:
@@ -93,8 +96,8 @@ def prepare_database(trace: Trace, database: Path) -> None:
 class Recorder:
     """Bills the nodes of one cluster from now on, and measures its workloads."""
 
-    def __init__(self, karpenter: Karpenter, store: Store) -> None:
-        self._karpenter, self._store, self._clock = karpenter, store, SystemClock()
+    def __init__(self, karpenter: Karpenter, store: Store, clock: Clock) -> None:
+        self._karpenter, self._store, self._clock = karpenter, store, clock
         self._types = {instance_type.name: instance_type for instance_type in karpenter.catalog}
         self._costs, self.meter = CostTracker(), WorkloadMeter(store, self._clock)
         self._scheduling = scheduling_meter.SchedulingMeter(store, self._clock)
@@ -152,6 +155,7 @@ class Recorder:
         get_share = self.meter.get_mean_single_domain_share
         return self.meter.get_downtime()._asdict() | {
             "nodes": len(self._costs.running),
+            "node_hours": node_hours,
             "usd_per_h": cost.usd_per_h_after,
             "spent_usd": cost.spent_usd,
             "evictions": len(self.meter.evicted),
@@ -180,7 +184,9 @@ async def play(
             await watch(stack, karpenter.plane, stores[name], WATCHED)
             for name, karpenter in clusters.items()
         ]
-        recorders = {name: Recorder(clusters[name], stores[name]) for name in clusters}
+        recorders = {
+            name: Recorder(clusters[name], stores[name], SystemClock()) for name in clusters
+        }
         async with asyncio.TaskGroup() as tasks:
             for name, api in zip(clusters, apis, strict=True):
                 tasks.create_task(_drive(trace, api, name))
@@ -212,8 +218,8 @@ async def start_consolidation(api: Api, name: str) -> None:
     patch = {
         "spec": {"disruption": {"consolidateAfter": objects.CONSOLIDATION["consolidateAfter"]}}
     }
-    if name == BALANCED:
-        patch["spec"]["disruption"]["consolidationPolicy"] = BALANCED
+    if policy := policies.RUNS[name].policy:
+        patch["spec"]["disruption"]["consolidationPolicy"] = policy
     await api.patch(kinds.NODE_POOLS.ref(objects.POOL), patch)
 
 
@@ -224,14 +230,20 @@ def measure(name: str, seed: int, minutes: int, deployments: int) -> dict[str, A
     database = directory / "database"
     print(f"seed {seed}: provisioning {deployments} Deployments", file=sys.stderr)
     prepare_database(trace, database)
-    with head_to_head.run_copies(database, trace, RUNS) as (clusters, _):
-        return asyncio.run(play(trace, clusters, minutes, f"seed {seed}"))
+    runs, loads = {}, []
+    for pair in policies.PAIRS.values():
+        with head_to_head.run_copies(database, trace, pair) as (clusters, _):
+            start = json.loads(dump(clusters[pair.karpenter]))
+            runs |= asyncio.run(play(trace, clusters, minutes, f"seed {seed}"))
+        runs[pair.karpenter][START] = start
+        loads.append(runs["load"])
+    return runs | {"load": mean(loads)}
 
 
 def run(size: BenchSize) -> dict[str, Any]:
     """Measure each seed in a process of its own. A seed that fails is counted and left out."""
     sizes = (str(size.trace_minutes), str(size.trace_deployments))
-    limit_s = SETUP_LIMIT_S + size.trace_minutes * 60
+    limit_s = SETUP_LIMIT_S + len(policies.PAIRS) * size.trace_minutes * 60
     directory = results.get_run_directory()
     run_seed = partial(results.run_once, directory, limit_s=limit_s, has_errors=_has_wrong_record)
     with ThreadPoolExecutor(size.trace_jobs) as pool:
@@ -253,26 +265,30 @@ def read(raw: dict[str, Any]) -> Iterator[Figure]:
     yield Figure("seeds that failed", len(raw["failed"]), "", counts_errors=True)
     yield Figure("nodes before", mean(run[ALONE]["nodes_before"] for run in seeds.values()), "")
     yield Figure("mean load", mean(run["load"] for run in seeds.values()), "")
-    played = (name for name in RUNS if all(name in run for run in seeds.values()))
+    played = (name for name in policies.RUNS if all(name in run for run in seeds.values()))
     runs = {name: [run[name] for run in seeds.values()] for name in played}
     means = {(name, key): mean(run[key] for run in runs[name]) for name in runs for key in TOTALS}
     for (name, key), value in means.items():
         label, unit = TOTALS[key]
         yield Figure(f"{name}: {label}", value, unit)
     yield from policies.list_evictions_after_cleanup(runs)
-    yield from _compare_record([run.get("record_writes", ()) for run in runs[BESIDE]])
-    for key in WITH_RANGE:
-        better = policies.choose_baseline(runs, key)
-        label = f"{TOTALS[key][0]} / Karpenter's"
-        ratios = {seed: _divide(run[BESIDE][key], run[better][key]) for seed, run in seeds.items()}
-        yield Figure(label, _divide(means[BESIDE, key], means[better, key]), "")
+    yield from _compare_record([w for run in seeds.values() for w in _list_record_writes(run)])
+    for pair, key in product(policies.list_pairs(runs), WITH_RANGE):
+        label = f"{pair.qualify(TOTALS[key][0])} / Karpenter's"
+        theirs, ours = pair.runs
+        ratios = {seed: _divide(run[ours][key], run[theirs][key]) for seed, run in seeds.items()}
+        yield Figure(label, _divide(means[ours, key], means[theirs, key]), "")
         yield Figure(f"{label}, lowest", min(ratios.values()), "")
         yield Figure(f"{label}, highest", max(ratios.values()), "")
         yield from (Figure(f"{label}, seed {seed}", ratio, "") for seed, ratio in ratios.items())
 
 
+def _list_record_writes(run: dict[str, Any]) -> list[list[dict[str, list[float]]]]:
+    return [run[pair.unmoor].get("record_writes", ()) for pair in policies.list_pairs(run)]
+
+
 def _has_wrong_record(run: dict[str, Any]) -> bool:
-    return any(figure.is_error for figure in _compare_record([run[BESIDE]["record_writes"]]))
+    return any(figure.is_error for figure in _compare_record(_list_record_writes(run)))
 
 
 def _compare_record(seeds: list[list[dict[str, list[float]]]]) -> Iterator[Figure]:
@@ -285,7 +301,7 @@ def _compare_record(seeds: list[list[dict[str, list[float]]]]) -> Iterator[Figur
         if errors:
             yield Figure(f"the record's {name}, largest error", 100 * max(errors), "%")
             missed = sum(error > RECORD_TOLERANCE for error in errors)
-            yield Figure(f"seeds with wrong {name} in the record", missed, "", counts_errors=True)
+            yield Figure(f"runs with wrong {name} in the record", missed, "", counts_errors=True)
 
 
 def _divide(value: float, baseline: float) -> float:

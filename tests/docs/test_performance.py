@@ -24,6 +24,7 @@ from tests.bench import (
     interrupted_cluster,
     mixed,
     page,
+    policies,
     registry,
     results,
     rollout,
@@ -36,6 +37,7 @@ from tests.support import builders
 from unmoor.model import kinds, names, quantity
 from unmoor.model.core.meta import with_meta
 from unmoor.runtime.cache.store import Store
+from unmoor.sim import karpenter
 from unmoor.sim.apiserver import LENIENT_ALL_KINDS, ApiServer
 from unmoor.sim.manifests.seed import seed_cluster
 from unmoor.sim.traces import generator
@@ -113,7 +115,12 @@ def saved() -> dict:
     raw = {
         trace_head_to_head.NAME: {"minutes": 30, "seeds": seeds, "failed": []},
         "day": {"hours": 24, "seeds": ["1"], "deployments": 3, "traces": {}},
-        "calibration": {"static cluster": {"real": {"spend": 10}, "model": {"spend": 9}}},
+        "calibration": {
+            "trace": {
+                seed: {"real": {"spend": 10}, "model": {"spend": usd}}
+                for seed, usd in (("1", 7), ("2", 11))
+            }
+        },
         "sizing": {"7 nodes": {"wall_s": 30, "cpu_s": 3, "peak_mb": 105, "calls": {"get": 4}}},
     }
     return {name: PUBLISHED["day"] | {"raw": measured} for name, measured in raw.items()}
@@ -125,8 +132,9 @@ def test_new_results_are_published(saved: dict) -> None:
     assert json.loads(files[page.DATA]).keys() == saved.keys()
     assert "| spend | 10 USD | 8.5 USD | -15.0 % (-20.0 to -10.0) |" in files[page.PAGE]
     assert "| spend | -10.0 % |" in get_section(files, "The error of the model")
+    assert read_figures(files, "calibration")["trace: spend, model, seed 2"].value == 11
     assert "**A busy cluster for 30 min**, against real Karpenter" in files["README.md"]
-    assert "| spend | 10 USD | not run | 8.5 USD |" in files["README.md"]
+    assert "| spend | 10 USD | 8.5 USD | not run | not run |" in files["README.md"]
     assert "| 7 nodes | 0.1 cores | 100 MiB | 8/min |" in files["docs/adopt/install.md"]
     lines = ET.fromstring(files[page.CHART]).findall(".//{*}polyline")  # noqa: S314 - own output
     heights = [[float(p.split(",")[1]) for p in line.get("points").split()] for line in lines]
@@ -166,7 +174,7 @@ def test_simulated_comparisons_have_the_mean_and_range_of_their_seeds(saved: dic
     [quiet] = tables.list_days(read_figures(files, day.NAME))
     assert "| 10 % | 15 % | +5.0 points (-5.0 to +20.0) |" in quiet.render()
     assert "**A quiet cluster for 6 h**, against a model of" in files["README.md"]
-    assert "| spend | 200 USD | not run | 180 USD |" in files["README.md"]
+    assert "| spend | 200 USD | 180 USD | not run | not run |" in files["README.md"]
 
 
 def test_every_comparison_on_a_trace_has_three_seeds_by_default() -> None:
@@ -185,18 +193,49 @@ def test_the_page_says_if_the_traces_have_changed(saved: dict, age: int) -> None
     assert ("traces have changed" in page.render_results(saved)[page.PAGE]) == bool(age)
 
 
-def test_each_measure_is_compared_with_the_better_policy(saved: dict) -> None:
+@pytest.mark.parametrize("age", [0, 1])
+def test_the_page_and_the_readme_say_if_the_model_has_changed(saved: dict, age: int) -> None:
+    for record in saved.values():
+        record["model"] = karpenter.VERSION - age
+
+    files = page.render_results(saved)
+
+    for name in (page.PAGE, "README.md"):
+        assert (page.EARLIER_MODEL in files[name]) == bool(age)
+    assert f"`BENCH={trace_head_to_head.NAME}` ran with" not in files[page.PAGE]
+
+
+def test_each_policy_is_compared_with_itself(saved: dict) -> None:
     for seed in saved[trace_head_to_head.NAME]["raw"]["seeds"].values():
-        seed["Balanced"] = make_totals(11, 100)
-        for name, later in (("Karpenter", 40), ("Balanced", 20), ("unmoor", 10)):
+        seed["Balanced"] = make_totals(11, 100, nodes=47)
+        seed["unmoor-Balanced"] = make_totals(9.9, 90, nodes=63)
+        for name, later in zip(policies.RUNS, (40, 10, 20, 15), strict=True):
             seed[name]["evictionTotals"] = [(0, 0), (60, 30), (360, 30), (1800, 30 + later)]
 
-    text = page.render_results(saved)[page.PAGE]
+    files = page.render_results(saved)
 
-    assert "| Karpenter 1.15 | with `Balanced` | with unmoor |" in text
-    assert "| spend | 10 USD | 11 USD | 8.5 USD | -15.0 % (-20.0 to -10.0) |" in text
-    assert "| evictions | 200 | 100 | 115 | +15.0 % (-50.0 to +80.0) |" in text
-    assert "| evictions after the cleanup | 40 | 20 | 10 | -50.0 % (-50.0 to -50.0) |" in text
+    default, _, balanced = files[page.PAGE].partition("control plane with `Balanced` under both")
+    assert "| evictions | 200 | 115 | -42.5 % (-50.0 to -40.0) |" in default
+    assert "| evictions after the cleanup | 40 | 10 | -75.0 % (-75.0 to -75.0) |" in default
+    assert "| spend | 11 USD | 9.9 USD | -10.0 % (-10.0 to -10.0) |" in balanced
+    assert "| evictions after the cleanup | 20 | 15 | -25.0 % (-25.0 to -25.0) |" in balanced
+    assert "| nodes at the end | 47 | 63 | +34.0 % |" in balanced
+    assert "| nodes at the end | 1 of 2 |" in balanced
+    assert "takes the better" not in files[page.PAGE]
+    assert "| evictions | 200 | 115 | 100 | 90 |" in files["README.md"]
+    assert "unmoor also runs more nodes or" in files["README.md"]
+    assert files[page.CHART].count("<polyline") == 8
+
+
+def test_a_result_in_which_only_karpenter_had_balanced_keeps_the_better_policy() -> None:
+    evictions = {"Karpenter": 200, "Balanced": 100, "unmoor": 115}
+    figures = [Figure(f"{name}: evictions", count, "") for name, count in evictions.items()]
+    record = PUBLISHED["day"] | {"figures": [figure._asdict() for figure in figures]}
+
+    table = tables.Comparison("trace", tables.REAL, page.load_figures(record)).render()
+
+    assert "| evictions | 200 | 100 | 115 | +15.0 % |" in table
+    assert "takes the better" in " ".join(page.list_caveats(trace_head_to_head.NAME, record))
 
 
 @pytest.mark.parametrize(("recorded_usd", "is_wrong"), [(11.1, False), (11.3, True)])
@@ -209,7 +248,7 @@ def test_a_record_that_differs_from_the_real_run_is_an_error(saved, recorded_usd
     figures = trace_head_to_head.read(saved[trace_head_to_head.NAME]["raw"])
 
     errors = [figure.name for figure in figures if figure.is_error]
-    assert errors == ["seeds with wrong spend in the record"] * is_wrong
+    assert errors == ["runs with wrong spend in the record"] * is_wrong
 
 
 @pytest.mark.parametrize("status", [{}, {"status_s": 2}])
@@ -274,7 +313,7 @@ def test_the_command_of_a_result_has_its_own_changed_options(saved: dict) -> Non
 def test_the_page_says_what_broken_workloads_cost(saved, spent, outcome) -> None:
     def pair(unmoor_usd):
         totals = dict.fromkeys((*day.ERRORS, *day.MEASURES, "cpuSeconds"), 0)
-        theirs = {"spent": 100, "multiReplicaDowntimeSeconds": 70}
+        theirs = {"spent": 100, "nodeHours": 7, "multiReplicaDowntimeSeconds": 70}
         return {"Karpenter": totals | theirs, "unmoor": totals | {"spent": unmoor_usd}}
 
     seeds = {"1": {"services": pair(90), "broken": pair(spent)}}
@@ -282,7 +321,7 @@ def test_the_page_says_what_broken_workloads_cost(saved, spent, outcome) -> None
 
     files = page.render_results(saved)
 
-    assert "| `services` | 100 USD | 90 USD | 10.0 % |" in files[page.PAGE]
+    assert "| `services` | 100 USD | 90 USD | 10.0 % | 7 / 0 |" in files[page.PAGE]
     assert outcome in files[page.PAGE]
     assert "down for 70 s under the model of Karpenter, and for 0 s" in files[page.PAGE]
 
@@ -293,7 +332,7 @@ def test_the_readme_prefers_a_real_rollout_and_has_a_column_for_each_policy(save
         return dict.fromkeys(rollout.MEASURES["good"], 0) | others | {"rolloutSeconds": seconds}
 
     for name, seconds in ((rollout.SIMULATED, 700), (rollout.REAL, 900)):
-        times = {"Karpenter": 650, "Balanced": 600, "unmoor": seconds}
+        times = {"Karpenter": 650, "unmoor": seconds, "Balanced": 600, "unmoor-Balanced": 800}
         seeds = {"1": {controller: make_result(s) for controller, s in times.items()}}
         saved[name] = saved["day"] | {
             "raw": {"cases": {"good": seeds}, "failed": [], "bake_s": 180, "limit_s": 3000}
@@ -301,8 +340,11 @@ def test_the_readme_prefers_a_real_rollout_and_has_a_column_for_each_policy(save
 
     files = page.render_results(saved)
 
-    assert "| time until done | 650 s | 600 s | 900 s |" in files["README.md"]
-    assert "| time until done | 600 s / 700 s |" in files[page.PAGE]
+    assert "| time until done | 650 s | 900 s | 600 s | 800 s |" in files["README.md"]
+    default, _, balanced = files[page.PAGE].partition("model of Karpenter / unmoor with `Balanced`")
+    assert "| time until done | 650 s / 700 s |" in default
+    assert "| time until done | 600 s / 800 s |" in balanced
+    assert "| nodes ten minutes later | 0 / 0 |" in default
     assert "| evictions | 0 / 0 |" in files[page.PAGE]
     assert "rollout: time until done." in get_section(files, "Where Karpenter wins")
     figures = read_figures(files, rollout.SIMULATED)
@@ -310,7 +352,7 @@ def test_the_readme_prefers_a_real_rollout_and_has_a_column_for_each_policy(save
     assert figures["good, unmoor: time without the bake time"].value == 520
     assert figures["good, unmoor: a node waits for evictions"].value == 7
     seeds["1"]["Balanced"]["driftedNodesAfter"] = 1
-    assert "| 650 s | 3,000 s | 900 s |" in page.render_results(saved)["README.md"]
+    assert "| 650 s | 900 s | 3,000 s | 800 s |" in page.render_results(saved)["README.md"]
 
 
 @pytest.mark.slow
@@ -368,7 +410,7 @@ def test_day_is_continued_trace_by_trace(saved: dict, tmp_path: Path) -> None:
     assert "| 0.02 h of `quiet` |" in text
     assert "| 0.02 h of `quiet` with the ranking |" in text
     assert " of `services` |" not in text
-    assert [file.stat().st_mtime_ns == at for file, at in written.items()] == [True] * 3
+    assert [file.stat().st_mtime_ns == at for file, at in written.items()] == [True] * 4
 
 
 @pytest.mark.slow
@@ -395,14 +437,14 @@ def test_balanced_under_both_controllers_reuses_a_named_baseline(saved, tmp_path
 
     [quiet] = tables.list_days(read_figures(page.render_results(saved), day.NAME))
     text = quiet.render()
-    assert "`quiet` with `Balanced` under both | with `Balanced` | with unmoor |" in text
+    assert "`quiet` with `Balanced` under both | model of Karpenter | with unmoor |" in text
     assert "Pending without a node | 777 s |" in text
 
 
 @pytest.mark.slow
 def test_mixed_reports_the_first_hour_apart_and_the_cancelled_commands(saved, tmp_path) -> None:
     raw = mixed.run(BenchSize(mixed_seeds="1", mixed_hours=0.01, mixed_deployments=4), tmp_path)
-    for name, spent in (("Karpenter", 30), ("Balanced", 40), ("unmoor", 28)):
+    for name, spent in zip(policies.RUNS, (30, 28, 40, 34), strict=True):
         [totals] = raw["traces"]["mixed"][name]
         totals[day.SPEND_TOTALS] = [(0, 0), (3600, 10), (10_800, spent)]
         totals |= {command_meter.FINISHED: 8, command_meter.CANCELLED: 1}
@@ -412,10 +454,14 @@ def test_mixed_reports_the_first_hour_apart_and_the_cancelled_commands(saved, tm
 
     text = files[page.PAGE]
     assert text.index("# On a mixed cluster") < text.index("# On a real control plane")
-    assert "| spend in the first hour | 10 USD | 10 USD | 10 USD | +0.0 %" in text
-    assert "| spend after the first hour | 20 USD | 30 USD | 18 USD | -10.0 %" in text
+    assert "| spend in the first hour | 10 USD | 10 USD | +0.0 %" in text
+    assert "| spend after the first hour | 20 USD | 18 USD | -10.0 %" in text
+    assert "| spend after the first hour | 30 USD | 24 USD | -20.0 %" in text
+    assert "| node hours |" in get_section(files, "On a mixed cluster")
     assert "unmoor cancelled 12.5 % of its commands." in text
-    assert "| spend after the first hour | 20 USD | 30 USD | 18 USD |" in files["README.md"]
+    assert (
+        "| spend after the first hour | 20 USD | 18 USD | 30 USD | 24 USD |" in files["README.md"]
+    )
 
 
 def test_pending_time_and_broken_preferences_are_measured() -> None:

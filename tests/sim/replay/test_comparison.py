@@ -41,14 +41,15 @@ def get_winners(document):
 def test_the_text_says_where_karpenter_wins_and_that_it_is_a_model():
     text = compare(OVERSIZED, PAUSED, "--hours=0.1")
 
-    assert re.search(r"final price \(USD/h\) +0.096 +0.096 +0.384 +\+300.0% +Karpenter\n", text)
-    assert re.search(r"\nevictions +1 +1 +0 +-100.0% +about the same\n", text)
+    assert re.search(r"final price \(USD/h\) +0.096 +0.384 +\+300.0% +Karpenter\n", text)
+    assert re.search(r"\nevictions +1 +0 +-100.0% +about the same\n", text)
+    assert re.search(r"\nfinal nodes +1 +1 +about the same\n", text)
     assert "Karpenter wins on spend and final price.\nunmoor wins on node hours" in text
     assert "too short to separate the first cleanup" in text
     assert "Caution: unmoor does not act on NodePool main" in text
     assert "Karpenter is a model" in text
     assert "had no changes in demand" in " ".join(text.split())
-    assert re.search(r"in\s+one\s+zone\s+\(mean\)( +n/a){3} +not compared", text)
+    assert re.search(r"in\s+one\s+zone\s+\(mean\)( +n/a){2} +not compared", text)
     assert max(map(len, text.splitlines())) <= 80
 
 
@@ -59,30 +60,36 @@ def test_the_text_says_where_karpenter_wins_and_that_it_is_a_model():
         ("Balanced", "WhenEmptyOrUnderutilized", (0.384, 0.344)),
     ],
 )
-def test_each_measure_is_judged_against_the_better_policy(own, other, prices):
+def test_each_policy_is_compared_with_itself(own, other, prices):
     """Balanced does not move all pods to save a tenth of the price."""
     types = requirement(names.INSTANCE_TYPE, "m5.2xlarge", "m5a.2xlarge")
     pool = node_pool(requirements=(ON_DEMAND, types), disruption={"consolidationPolicy": own})
     pods = (pod(f"web-{index}", "a", "1500m") for index in range(4))
 
-    document = compare((pool, *member("a"), *pods), "-ojson", PAUSED, "--hours=0.1")
+    document = compare(
+        (pool, *member("a"), *pods), "-ojson", "--hours=0.15", "--setting=unmoor.evictionCost=0s"
+    )
 
-    measures = {measure["key"]: measure for measure in document["measures"]}
-    price, evictions = measures["pricePerHourAfter"], measures["evictions"]
-    assert document["otherPolicy"]["scenario"]["policy"] == other
-    assert (price["karpenter"], price["otherPolicy"], price["winner"]) == (*prices, "karpenter")
-    assert {evictions["karpenter"], evictions["otherPolicy"]} == {0, 4}
-    assert (evictions["unmoor"], evictions["winner"]) == (0, "tie")
+    second = document["withOtherPolicy"]
+    own_price, other_price = (
+        next(m for m in comparison["measures"] if m["key"] == "pricePerHourAfter")
+        for comparison in (document, second)
+    )
+    assert {second[name]["scenario"]["policy"] for name in ("karpenter", "unmoor")} == {other}
+    assert document["otherPolicy"] == second["karpenter"]
+    assert (own_price["karpenter"], own_price["otherPolicy"]) == prices
+    assert (own_price["unmoor"], other_price["unmoor"]) == prices
+    assert (own_price["winner"], other_price["winner"]) == ("tie", "tie")
 
 
-@pytest.mark.parametrize(("policy", "lines"), [("WhenEmpty", 2), ("WhenEmptyOrUnderutilized", 3)])
+@pytest.mark.parametrize(("policy", "lines"), [("WhenEmpty", 2), ("WhenEmptyOrUnderutilized", 4)])
 def test_another_policy_is_played_only_if_a_pool_consolidates(policy, lines):
     pool = node_pool(disruption={"consolidationPolicy": policy})
 
     page = compare((pool, *member("a")), "-ohtml", "--hours=0.001")
 
     assert page.count("<polyline") == lines
-    assert ("<th>Balanced</th>" in page) == (lines == 3)
+    assert ("<th>with Balanced</th>" in page) == (lines == 4)
 
 
 def test_log_messages_stay_out_of_the_report():

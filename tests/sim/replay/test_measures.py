@@ -7,7 +7,7 @@ from msgspec.structs import replace
 
 from tests.support.app.kubectl_dumps import load_snapshot
 from tests.support.app.v1_dumps import member, node_pool
-from unmoor.sim.replay.comparison import compare_reports
+from unmoor.sim.replay.comparison import add_other_policy, compare_reports
 from unmoor.sim.replay.comparison_output import render_text
 from unmoor.sim.replay.report import PriceSample, ReplayReport, ReplayScenario, ReplayStats
 from unmoor.sim.replay.rollout import RolloutStats
@@ -35,7 +35,7 @@ def compare(karpenter, unmoor):
     """Return the measures by key, and the text on one line."""
     snapshot = load_snapshot(node_pool(), *member("a"))
     karpenter = replace(karpenter, scenario=ReplayScenario(mode="karpenter"))
-    comparison = compare_reports(snapshot, [karpenter], unmoor)
+    comparison = compare_reports(snapshot, karpenter, unmoor)
     text = " ".join(" ".join(render_text(comparison, snapshot)).split())
     return {measure.key: measure for measure in comparison.measures}, text
 
@@ -48,6 +48,7 @@ def compare(karpenter, unmoor):
         ("spent", "spent", 100.0, 103.0, "karpenter"),
         ("launched_nodes", "launchedNodes", 26, 25, "tie"),
         ("launched_nodes", "launchedNodes", 26, 20, "unmoor"),
+        ("nodes_after", "nodesAfter", 47, 63, "karpenter"),
         ("pending_pods_after", "pendingPodsAfter", 0, 1, "tie"),
         ("pending_pods_after", "pendingPodsAfter", 0, 3, "karpenter"),
     ],
@@ -113,39 +114,37 @@ def test_a_tenth_fewer_is_not_called_about_the_same():
 
 
 @pytest.mark.parametrize(
-    ("ours", "winner"), [(57, "unmoor"), (58, "tie"), (97, "tie"), (103, "karpenter")]
+    ("ours", "winner"), [(69, "unmoor"), (70, "tie"), (130, "tie"), (131, "karpenter")]
 )
-def test_evictions_allow_for_the_excess_of_the_model(ours, winner):
+def test_the_error_of_the_models_evictions_may_favour_either_controller(ours, winner):
     measures, _ = compare(build_report((100,)), build_report((ours,)))
 
     evictions = measures["evictions"]
     assert (evictions.winner, evictions.is_uncertain) == (winner, winner == "tie")
 
 
-def test_the_cleanup_names_the_policy_that_it_is_compared_with():
+def test_each_policy_has_its_own_table_summary_and_cleanup():
     snapshot = load_snapshot(node_pool(), *member("a"))
-    own, balanced, unmoor = (build_report((count, *NO_EVICTIONS)) for count in (41, 20, 29))
-    balanced = replace(balanced, scenario=ReplayScenario(mode="karpenter", policy="Balanced"))
 
-    lines = render_text(compare_reports(snapshot, [own, balanced], unmoor), snapshot)
-
-    assert "9 more evictions than Karpenter with Balanced" in " ".join(lines)
-
-
-def test_the_policy_that_wins_is_named():
-    snapshot = load_snapshot(node_pool(), *member("a"))
-    karpenters = [
-        replace(
-            build_report(launched_nodes=count),
-            scenario=ReplayScenario(mode="karpenter", policy=policy),
+    def compare_policy(policy, *evictions):
+        karpenter, unmoor = (
+            replace(
+                build_report((n, *NO_EVICTIONS)), scenario=ReplayScenario(mode=m, policy=policy)
+            )
+            for n, m in zip(evictions, ("karpenter", "beside"), strict=True)
         )
-        for count, policy in ((50, ""), (30, "Balanced"))
-    ]
+        return compare_reports(snapshot, karpenter, unmoor)
 
-    comparison = compare_reports(snapshot, karpenters, build_report(launched_nodes=40))
+    comparison = add_other_policy(compare_policy("", 50, 30), compare_policy("Balanced", 10, 19))
 
-    assert comparison.summary == ("Karpenter with Balanced wins on nodes launched.",)
-    assert "+33.3%  Balanced" in "".join(render_text(comparison, snapshot))
+    text = " ".join(" ".join(render_text(comparison, snapshot)).split())
+    own, _, balanced = text.partition("with Balanced Karpenter unmoor")
+    assert "evictions 50 30 -40.0% unmoor" in own
+    assert "unmoor wins on evictions." in own
+    assert "nothing to repay" in own
+    assert "evictions 10 19 +90.0% Karpenter" in balanced
+    assert "Karpenter wins on evictions." in balanced
+    assert "9 more evictions than Karpenter" in balanced
 
 
 def build_rollout(*, count, is_finished):

@@ -57,7 +57,7 @@ def test_no_process_outlives_the_command(tmp_path, monkeypatch, send, signum):
         try:
             assert any(re.search(r"Karpenter: \d+%; .*unmoor: \d+%", s) for s in process.stderr)
             send(process.pid, signum)
-            # All three processes hold the pipe, so it ends only after the last of them.
+            # All the processes hold the pipe, so it ends only after the last of them.
             _, errors = process.communicate(timeout=TIMEOUT_S)
         finally:
             with suppress(ProcessLookupError):

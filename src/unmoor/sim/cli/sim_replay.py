@@ -218,8 +218,8 @@ def _parse_settings(_context: object, _option: object, pairs: tuple[str, ...]) -
     "--compare",
     is_flag=True,
     help=(
-        "Also replay the same demand under a model of Karpenter, with and without its policy "
-        "Balanced, and compare unmoor with the better result."
+        "Also replay the same demand under a model of Karpenter, and compare the two, with and "
+        "without the consolidation policy Balanced."
     ),
 )
 @click.option(

@@ -1,4 +1,7 @@
-"""Replays the same cluster and demand under the model of Karpenter and under unmoor."""
+"""Replays the same cluster and demand under the model of Karpenter and under unmoor.
+
+An adopted pool keeps its consolidation policy, so both replays of a comparison have the same one.
+"""
 
 from __future__ import annotations
 
@@ -53,15 +56,22 @@ class ReplayComparison(msgspec.Struct, frozen=True, kw_only=True, rename="camel"
     notes: tuple[str, ...]
     karpenter: ReplayReport
     other_policy: ReplayReport | None = None
-    """Karpenter with the consolidation policy that ``choose_other_policy`` returns."""
+    """Karpenter's report in ``with_other_policy``, under the key that earlier releases have."""
     unmoor: ReplayReport
+    with_other_policy: ReplayComparison | msgspec.UnsetType = msgspec.UNSET
+    """The same comparison with the consolidation policy that ``choose_other_policy`` returns."""
     packing: ReplayComparison | msgspec.UnsetType = msgspec.UNSET
     """The same comparison with a scheduler that scores by MostAllocated."""
 
     @property
+    def by_policy(self) -> tuple[ReplayComparison, ...]:
+        """This comparison, and the one with the other policy if there is one."""
+        return (self, self.with_other_policy) if self.with_other_policy else (self,)
+
+    @property
     def reports(self) -> tuple[ReplayReport, ...]:
-        """Karpenter's reports, and then unmoor's."""
-        return tuple(filter(None, (self.karpenter, self.other_policy, self.unmoor)))
+        """Karpenter's and unmoor's report for each policy."""
+        return tuple(report for own in self.by_policy for report in (own.karpenter, own.unmoor))
 
     @property
     def crashes(self) -> tuple[str, ...]:
@@ -70,7 +80,7 @@ class ReplayComparison(msgspec.Struct, frozen=True, kw_only=True, rename="camel"
 
 
 def choose_other_policy(view: View) -> str:
-    """Return the policy that Karpenter is also tried with, or "" if none would change anything."""
+    """Return the policy that both are also tried with, or "" if none would change anything."""
     pools = (p for p in view.sorted(kinds.NODE_POOLS) if not p.is_static)
     policies = {p.spec.disruption.consolidation_policy for p in pools if p.is_consolidation_enabled}
     if not policies:
@@ -78,10 +88,10 @@ def choose_other_policy(view: View) -> str:
     return WHEN_EMPTY_OR_UNDERUTILIZED if policies == {BALANCED} else BALANCED
 
 
-def _name_controller(scenario: ReplayScenario) -> str:
-    if scenario.mode != "karpenter":
-        return "unmoor"
-    return f"Karpenter with {scenario.policy}" if scenario.policy else "Karpenter"
+def name_replay(scenario: ReplayScenario) -> str:
+    """Name the controller, and its policy unless that is the cluster's own."""
+    name = "Karpenter" if scenario.mode == "karpenter" else "unmoor"
+    return f"{name} with {scenario.policy}" if scenario.policy else name
 
 
 def compare(
@@ -95,18 +105,35 @@ def compare(
         raise Failure(f"cannot compare with Karpenter: {problem}", damage[:1])
 
     def run(own: ReplayScenario, send: Callable[[str], None]) -> ReplayReport:
-        # Their status line has room for one estimate. unmoor's replay is the slowest.
-        end = "[,:]" if own.mode == "karpenter" else ":"
+        # Their status line has room for one estimate. unmoor's replays are the slowest.
+        end = ":" if own is scenario else "[,:]"
         return virtual_time.run(replay(snapshot, own, lambda line: send(re.split(end, line)[0])))
 
+    unmoors = [scenario]
     # A bad rollout is about drift, to which no consolidation policy applies.
-    other_policy = "" if scenario.rollout == "bad" else choose_other_policy(snapshot.store)
-    policies = dict.fromkeys(("", other_policy))
-    alone = (replace(scenario, mode="karpenter", policy=policy) for policy in policies)
-    scenarios = {_name_controller(own): own for own in (*alone, scenario)}
-    reports = run_in_parallel({name: partial(run, s) for name, s in scenarios.items()}, progress)
-    *karpenters, unmoor = (reports[name] for name in scenarios)
-    return compare_reports(snapshot, karpenters, unmoor)
+    if scenario.rollout != "bad" and (policy := choose_other_policy(snapshot.store)):
+        unmoors.append(replace(scenario, policy=policy))
+    pairs = [(replace(own, mode="karpenter"), own) for own in unmoors]
+    jobs = {name_replay(own): partial(run, own) for pair in pairs for own in pair}
+    reports = run_in_parallel(jobs, progress)
+    first, *others = (
+        compare_reports(snapshot, reports[name_replay(karpenter)], reports[name_replay(unmoor)])
+        for karpenter, unmoor in pairs
+    )
+    return add_other_policy(first, others[0]) if others else first
+
+
+def add_other_policy(own: ReplayComparison, other: ReplayComparison) -> ReplayComparison:
+    """Return the comparison with the cluster's own policies, extended by that with another."""
+    figures = {measure.key: measure.karpenter for measure in other.measures}
+    return replace(
+        own,
+        measures=tuple(replace(m, other_policy=figures.get(m.key)) for m in own.measures),
+        cautions=tuple(dict.fromkeys((*own.cautions, *other.cautions))),
+        notes=tuple(dict.fromkeys((*own.notes, *other.notes))),
+        other_policy=other.karpenter,
+        with_other_policy=other,
+    )
 
 
 def compare_with_packing(
@@ -159,30 +186,28 @@ def _check_cluster(snapshot: ClusterSnapshot) -> str:
 
 
 def compare_reports(
-    snapshot: ClusterSnapshot, karpenters: Sequence[ReplayReport], unmoor: ReplayReport
+    snapshot: ClusterSnapshot, karpenter: ReplayReport, unmoor: ReplayReport
 ) -> ReplayComparison:
-    """``karpenters`` has the replay with the cluster's own policies, and perhaps one more."""
-    cleanup = Cleanup(None) if unmoor.rollout else analyze_cleanup(unmoor, karpenters)
-    measures = tuple(list_measures(unmoor, karpenters, cleanup.end_seconds))
-    notes = dict.fromkeys(note for report in (unmoor, *karpenters) for note in report.warnings)
+    """Compare two replays with the same policy."""
+    cleanup = Cleanup(None) if unmoor.rollout else analyze_cleanup(unmoor, karpenter)
+    measures = tuple(list_measures(unmoor, karpenter, cleanup.end_seconds))
+    notes = dict.fromkeys((*unmoor.warnings, *karpenter.warnings))
     return ReplayComparison(
-        summary=tuple(_summarize(measures, _name_controller(karpenters[-1].scenario))),
+        summary=tuple(_summarize(measures)),
         measures=measures,
         cleanup=cleanup,
-        cautions=tuple(_list_cautions(snapshot, karpenters, unmoor)),
+        cautions=tuple(_list_cautions(snapshot, karpenter, unmoor)),
         notes=tuple(note for note in notes if note != snapshot.unsafe_cause),  # It is a caution.
-        karpenter=karpenters[0],
-        other_policy=next(iter(karpenters[1:]), None),
+        karpenter=karpenter,
         unmoor=unmoor,
     )
 
 
-def _summarize(measures: Sequence[ComparedMeasure], other_policy: str) -> Iterator[str]:
+def _summarize(measures: Sequence[ComparedMeasure]) -> Iterator[str]:
     """Yield a sentence for each controller that wins any measure, the cheaper one first."""
     winners: dict[str, list[str]] = {}
     for measure in (m for m in measures if m.is_shown and m.winner not in {None, "tie"}):
-        theirs = other_policy if measure.is_won_by_other_policy else "Karpenter"
-        winner = theirs if measure.winner == "karpenter" else "unmoor"
+        winner = "Karpenter" if measure.winner == "karpenter" else "unmoor"
         winners.setdefault(winner, []).append(measure.name)
     for winner, won in winners.items():
         yield f"{winner} wins on {join_with_and(won)}."
@@ -212,12 +237,12 @@ def _describe_pauses(snapshot: ClusterSnapshot, scenario: ReplayScenario) -> Ite
 
 
 def _list_cautions(
-    snapshot: ClusterSnapshot, karpenters: Sequence[ReplayReport], unmoor: ReplayReport
+    snapshot: ClusterSnapshot, karpenter: ReplayReport, unmoor: ReplayReport
 ) -> Iterator[str]:
     if not snapshot.is_safe:
         yield f"The input is incomplete, so all results are unverified ({snapshot.unsafe_cause})."
     yield from _describe_pauses(snapshot, unmoor.scenario)
-    reports = {_name_controller(report.scenario): report for report in (*karpenters, unmoor)}
+    reports = {name_replay(report.scenario): report for report in (karpenter, unmoor)}
     if not are_costs_comparable(*reports.values()):
         counts = ", ".join(f"{r.stats.unpriced_nodes:,} under {n}" for n, r in reports.items())
         yield (

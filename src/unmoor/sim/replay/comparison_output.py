@@ -44,10 +44,13 @@ _WINNERS = {
 def render_text(comparison: ReplayComparison, snapshot: ClusterSnapshot) -> Iterator[str]:
     """Yield lines for ``terminal.echo_lines``."""
     yield from (*_wrap(_describe_scenario(comparison, snapshot)), "")
-    yield from _format_text_table(_list_rows(comparison))
-    for sentence in (*comparison.summary, *(f"Caution: {c}" for c in comparison.cautions)):
-        yield from _wrap(sentence)
-    yield from ("", *_wrap(_describe_phases(comparison)), "")
+    for own in comparison.by_policy:
+        yield from _format_text_table(_list_rows(own))
+        for sentence in own.summary:
+            yield from _wrap(sentence)
+        yield from ("", *_wrap(_describe_phases(own)), "")
+    for caution in comparison.cautions:
+        yield from (*_wrap(f"Caution: {caution}"), "")
     if packing := _list_packing_rows(comparison):
         yield from _format_text_table(packing)
     yield from _wrap(comparison.model)
@@ -56,13 +59,16 @@ def render_text(comparison: ReplayComparison, snapshot: ClusterSnapshot) -> Iter
 
 
 def render_markdown(comparison: ReplayComparison, snapshot: ClusterSnapshot) -> str:
-    tables = filter(None, (_list_rows(comparison), _list_packing_rows(comparison)))
+    packing = _list_packing_rows(comparison)
     blocks = (
         f"## {TITLE}",
         f"**{' '.join(comparison.summary)}**",
         *(f"> **Caution:** {quote(caution)}" for caution in comparison.cautions),
-        *map(_format_markdown_table, tables),
-        _describe_phases(comparison),
+        *(
+            f"{_format_markdown_table(_list_rows(own))}\n\n{_describe_table(own)}"
+            for own in comparison.by_policy
+        ),
+        *([_format_markdown_table(packing)] if packing else []),
         quote(_describe_scenario(comparison, snapshot)),
         comparison.model,
         "### Notes",
@@ -75,7 +81,11 @@ def render_html(comparison: ReplayComparison, snapshot: ClusterSnapshot) -> str:
     """Return a self-contained page without scripts."""
     template = files("unmoor.sim.replay").joinpath("comparison.html").read_text("ascii")
     style = files("unmoor.reports.render").joinpath("page.css").read_text("ascii")
-    tables = {"Measures": _list_rows(comparison), "Packing": _list_packing_rows(comparison)}
+    tables = [
+        _format_html_table(_list_rows(own), _describe_table(own)) for own in comparison.by_policy
+    ]
+    if packing := _list_packing_rows(comparison):
+        tables.append(_format_html_table(packing))
     return Template(template).substitute(
         style=style,
         style_hash=hash_for_csp(style),
@@ -83,29 +93,32 @@ def render_html(comparison: ReplayComparison, snapshot: ClusterSnapshot) -> str:
         summary=to_elements("h1", [" ".join(comparison.summary)]),
         cautions=to_elements("p", comparison.cautions, ' class="caution"'),
         scenario=to_elements("p", [_describe_scenario(comparison, snapshot), comparison.model]),
-        tables="\n".join(_format_html_table(name, rows) for name, rows in tables.items() if rows),
-        cleanup=to_elements("p", [_describe_phases(comparison)]),
+        tables="\n".join(tables),
         chart=_render_chart(comparison),
         notes=to_elements("li", _list_notes(comparison, snapshot)),
     )
 
 
-def _list_columns(comparison: ReplayComparison) -> Sequence[str]:
-    """Name the reports. The name of Karpenter's default policy is too long for a column."""
-    if comparison.other_policy is None:
-        return "Karpenter", "unmoor"
-    is_balanced = comparison.other_policy.scenario.policy == BALANCED
-    return "Karpenter", BALANCED if is_balanced else "Default", "unmoor"
+def _describe_table(comparison: ReplayComparison) -> str:
+    """Return the text below a table. The summary of the first one is the report's headline."""
+    summary = comparison.summary if comparison.unmoor.scenario.policy else ()
+    return " ".join((*summary, _describe_phases(comparison)))
+
+
+def _shorten_policy(policy: str) -> str:
+    """The name of Karpenter's default policy is too long for a column or a legend."""
+    return policy if policy == BALANCED else "the default policy"
 
 
 def _list_rows(comparison: ReplayComparison) -> list[Sequence[str]]:
-    rows: list[Sequence[str]] = [("measure", *_list_columns(comparison), "change", "winner")]
+    policy = comparison.unmoor.scenario.policy
+    title = f"with {_shorten_policy(policy)}" if policy else "measure"
+    rows: list[Sequence[str]] = [(title, "Karpenter", "unmoor", "change", "winner")]
     for m in (measure for measure in comparison.measures if measure.is_shown):
-        theirs = (m.karpenter, m.other_policy) if comparison.other_policy else (m.karpenter,)
-        values = (_format_value(value, m.unit) for value in (*theirs, m.unmoor))
-        change = _format_change(m.baseline, m.unmoor, m.unit) if m.winner else ""
-        winner = _list_columns(comparison)[1] if m.is_won_by_other_policy else _WINNERS[m.winner]
-        rows.append((_format_name(m), *values, change, "cannot tell" if m.is_uncertain else winner))
+        values = (_format_value(value, m.unit) for value in (m.karpenter, m.unmoor))
+        change = _format_change(m.karpenter, m.unmoor, m.unit) if m.winner else ""
+        winner = "cannot tell" if m.is_uncertain else _WINNERS[m.winner]
+        rows.append((_format_name(m), *values, change, winner))
     return rows
 
 
@@ -123,7 +136,7 @@ def _list_packing_rows(comparison: ReplayComparison) -> list[Sequence[str]]:
     )
     for usual, packed in zip(*shown, strict=True):
         cells, is_compared = [_format_name(usual)], usual.winner and packed.winner
-        for before, after in (usual.baseline, packed.baseline), (usual.unmoor, packed.unmoor):
+        for before, after in (usual.karpenter, packed.karpenter), (usual.unmoor, packed.unmoor):
             change = _format_change(before, after, usual.unit) if is_compared else ""
             cells += [_format_value(after, usual.unit), change]
         rows.append(cells)
@@ -146,10 +159,11 @@ def _format_markdown_table(rows: Sequence[Sequence[str]]) -> str:
     return "\n".join(f"| {' | '.join(cells)} |" for cells in table)
 
 
-def _format_html_table(label: str, rows: Sequence[Sequence[str]]) -> str:
+def _format_html_table(rows: Sequence[Sequence[str]], *paragraphs: str) -> str:
     cells = [to_elements("th", rows[0]), *(to_elements("td", row) for row in rows[1:])]
     body = "\n".join(f"<tr>{row}</tr>" for row in cells)
-    return f'<section class="card" aria-label="{label}"><table>{body}</table></section>'
+    content = f"<table>{body}</table>{to_elements('p', paragraphs)}"
+    return f'<section class="card" aria-label="{rows[0][0]}">{content}</section>'
 
 
 def _wrap(text: str) -> list[str]:
@@ -159,15 +173,18 @@ def _wrap(text: str) -> list[str]:
 
 
 def _render_chart(comparison: ReplayComparison) -> str:
-    lines = [
-        [(s.at_seconds, s.price_per_hour) for s in r.price_series if s.price_per_hour is not None]
-        for r in comparison.reports
-    ]
-    if not all(lines):
-        return "<p>The price over time is not shown, because no node has a known price.</p>"
-    return render_price_chart(
-        _list_columns(comparison), [PricePanel("Price of the cluster", lines)]
-    )
+    panels = []
+    for own in comparison.by_policy:
+        lines = [
+            [(s.at_seconds, s.price_per_hour) for s in series if s.price_per_hour is not None]
+            for series in (own.karpenter.price_series, own.unmoor.price_series)
+        ]
+        if not all(lines):
+            return "<p>The price over time is not shown, because no node has a known price.</p>"
+        policy = own.unmoor.scenario.policy
+        title = f"With {_shorten_policy(policy)}" if policy else "Price of the cluster"
+        panels.append(PricePanel(title, lines))
+    return render_price_chart(panels)
 
 
 def _describe_scenario(comparison: ReplayComparison, snapshot: ClusterSnapshot) -> str:
@@ -188,9 +205,8 @@ def _describe_policies(comparison: ReplayComparison) -> str:
     if comparison.other_policy is None:
         return ""
     return (
-        f' "{_list_columns(comparison)[1]}" is Karpenter with the consolidation policy '
-        f"{comparison.other_policy.scenario.policy}. Each row compares unmoor with the better of "
-        "the two policies."
+        " The first table has the pools' own consolidation policies, and the second has "
+        f"{comparison.other_policy.scenario.policy} under both controllers."
     )
 
 
@@ -201,7 +217,8 @@ def _describe_phases(comparison: ReplayComparison) -> str:
             if template == "good"
             else "when its bad nodes have gone and its workloads serve again"
         )
-        return f"The workloads did not scale. Each replay ends {end}."
+        change = "deployed and scaled" if comparison.unmoor.stats.churn_events else "did not scale"
+        return f"The workloads {change}. Each replay ends {end}."
     if (end_s := comparison.cleanup.end_seconds) is None:
         return (
             "The replay is too short to separate the first cleanup from the steady state, so "
@@ -223,8 +240,7 @@ def _describe_phases(comparison: ReplayComparison) -> str:
             )
         else:
             outcome = f"which was repaid after {format_approx_duration(at_s)}"
-        policy = f" with {repayment.policy}" if repayment.policy else ""
-        sentences.append(f"In it, unmoor {extra} than Karpenter{policy}, {outcome}.")
+        sentences.append(f"In it, unmoor {extra} than Karpenter, {outcome}.")
     if not comparison.cleanup.repayments:
         sentences.append("It left unmoor with nothing to repay.")
     return " ".join(sentences)
@@ -236,18 +252,12 @@ def _describe_node_hours(comparison: ReplayComparison) -> str:
         "costs per node, such as licenses and root volumes, are not in the spend: multiply the "
         "node hours by their hourly price"
     )
-    *karpenters, own = (report.stats for report in comparison.reports)
+    other, own = comparison.karpenter.stats, comparison.unmoor.stats
     saves = any(m.key == "spent" and m.winner == "unmoor" for m in comparison.measures)
-    prices = [
-        ((other.spent or 0.0) - (own.spent or 0.0)) / (own.node_hours - other.node_hours)
-        for other in karpenters
-        if saves and own.node_hours > other.node_hours
-    ]
-    if not prices:
+    if not saves or own.node_hours <= other.node_hours:
         return text
-    return (
-        f"{text}; {format_monthly(min(prices) * HOURS_PER_MONTH)} per node would cancel the saving"
-    )
+    price = ((other.spent or 0.0) - (own.spent or 0.0)) / (own.node_hours - other.node_hours)
+    return f"{text}; {format_monthly(price * HOURS_PER_MONTH)} per node would cancel the saving"
 
 
 def _list_notes(comparison: ReplayComparison, snapshot: ClusterSnapshot) -> list[str]:

@@ -1,8 +1,8 @@
-"""Judges each measure of unmoor's replay against the better of Karpenter's policies."""
+"""Judges each measure of unmoor's replay against that of Karpenter with the same policy."""
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator
 from typing import Literal, NamedTuple
 
 import msgspec
@@ -16,31 +16,26 @@ class Tolerance(NamedTuple):
     """A difference up to ``share`` or ``amount`` is within the error of the model.
 
     It is also too small to matter if it is at most ``small_share`` or ``amount``.
-    The model's figure may exceed real Karpenter's by the share ``excess``, so unmoor wins only if
-    the model's figure exceeds unmoor's by more than that share.
     """
 
     share: float
     amount: float = 0.0
     small_share: float = 0.05
-    excess: float = 0.0
 
     def covers(self, own: float, other: float) -> bool:
-        is_close = abs(own - other) <= max(self.share * other, self.amount)
-        return is_close or own <= other <= own * (1 + self.excess)
+        return abs(own - other) <= max(self.share * other, self.amount)
 
     def is_small(self, own: float, other: float) -> bool:
         return Tolerance(min(self.share, self.small_share), self.amount).covers(own, other)
 
 
-# The tolerances cover the errors that `make bench BENCH=calibration` measures, which leaves out
-# node hours, launches and pending pods. The amounts keep one pod or one node from deciding the
-# result in a small cluster.
+# `make bench BENCH=calibration` measures the errors that the tolerances must cover, except for
+# launches and pending pods. The amounts keep one pod or one node from deciding the result in a
+# small cluster.
 _COST = Tolerance(0.02, small_share=0.01)
 _PRICE = Tolerance(0.06, small_share=0.01)
 _COUNT = Tolerance(0.2, 2)
-_EVICTIONS = Tolerance(0, _COUNT.amount, excess=0.75)
-"""The model evicts more than real Karpenter, so unmoor loses if it evicts even more."""
+_EVICTIONS = Tolerance(0.3, _COUNT.amount)
 _DOWNTIME = Tolerance(0.6, 10)
 _SHARE = Tolerance(0, 0.03)
 _MEASURES = {
@@ -48,6 +43,7 @@ _MEASURES = {
     "spent": ("spend", "USD", _COST),
     "spentAfterCleanup": ("spend after the cleanup", "USD", _COST),
     "pricePerHourAfter": ("final price", "USD/h", _PRICE),
+    "nodesAfter": ("final nodes", "", _COUNT),
     "nodeHours": ("node hours", "", _COST),
     "evictions": ("evictions", "", _EVICTIONS),
     "evictionsAfterCleanup": ("evictions after the cleanup", "", _EVICTIONS),
@@ -68,6 +64,7 @@ _OUTAGES = {
 _MOVES = {
     # In `make bench BENCH=rollout`, the model evicts about as many pods as real Karpenter.
     "evictions": ("evictions", "", _COUNT),
+    "nodesAfter": _MEASURES["nodesAfter"],
     "launchedNodes": _MEASURES["launchedNodes"],
     "driftedNodesAfter": ("nodes left drifted", "", Tolerance(0)),
 }
@@ -89,10 +86,10 @@ _RUNNING_TOTALS = ("evictions", "spent")
 
 
 class ComparedMeasure(msgspec.Struct, frozen=True, rename="camel"):
-    """One figure of all replays. Less is better, and ``winner`` is None if that is unknown.
+    """One figure of both replays. Less is better, and ``winner`` is None if that is unknown.
 
-    ``winner`` compares unmoor with the better of ``karpenter`` and ``other_policy``. A tie
-    ``is_uncertain`` if the difference would matter, but lies within the error of the model.
+    A tie ``is_uncertain`` if the difference would matter, but lies within the error of the model.
+    ``other_policy`` is Karpenter's figure with another policy, and has no say in the winner.
     """
 
     key: str
@@ -103,14 +100,6 @@ class ComparedMeasure(msgspec.Struct, frozen=True, rename="camel"):
     winner: Literal["karpenter", "unmoor", "tie"] | None = None
     other_policy: float | None = None
     is_uncertain: bool = False
-
-    @property
-    def baseline(self) -> float | None:
-        return min((v for v in (self.karpenter, self.other_policy) if v is not None), default=None)
-
-    @property
-    def is_won_by_other_policy(self) -> bool:
-        return self.winner == "karpenter" and self.baseline != self.karpenter
 
     @property
     def is_shown(self) -> bool:
@@ -144,23 +133,21 @@ def _get_figures(report: ReplayReport, cleanup_s: float | None) -> dict[str, flo
 
 
 def list_measures(
-    unmoor: ReplayReport, karpenters: Sequence[ReplayReport], cleanup_s: float | None
+    unmoor: ReplayReport, karpenter: ReplayReport, cleanup_s: float | None
 ) -> Iterator[ComparedMeasure]:
-    """``karpenters`` has the replay with the cluster's own policies, and perhaps one more."""
-    ours, theirs, *others = (_get_figures(report, cleanup_s) for report in (unmoor, *karpenters))
-    has_costs = are_costs_comparable(unmoor, *karpenters)
+    ours, theirs = (_get_figures(report, cleanup_s) for report in (unmoor, karpenter))
+    has_costs = are_costs_comparable(unmoor, karpenter)
     measures = _ROLLOUT_MEASURES.get(unmoor.scenario.rollout, _MEASURES)
     for key, (name, unit, tolerance) in measures.items():
         if key not in ours or key not in theirs:
             continue
-        other = others[0].get(key) if others else None
-        measure = ComparedMeasure(key, name, unit, theirs[key], ours[key], other_policy=other)
-        own, baseline = measure.unmoor, measure.baseline
+        own, baseline = ours[key], theirs[key]
+        measure = ComparedMeasure(key, name, unit, baseline, own)
         if (
             own is None
             or baseline is None
             or (unit.startswith("USD") and not has_costs)
-            or not _is_decided(measure, tolerance, (unmoor, *karpenters))
+            or not _is_decided(measure, tolerance, unmoor, karpenter)
         ):
             yield measure
         elif tolerance.covers(own, baseline):
@@ -172,34 +159,32 @@ def list_measures(
 
 
 def _is_decided(
-    measure: ComparedMeasure, tolerance: Tolerance, reports: Sequence[ReplayReport]
+    measure: ComparedMeasure, tolerance: Tolerance, unmoor: ReplayReport, karpenter: ReplayReport
 ) -> bool:
-    """Return whether the measure can be judged. ``reports`` begins with that of unmoor.
+    """Return whether the measure can be judged.
 
     Unfinished rollouts have done different parts of the work, so their totals have no winner. An
     outage can only grow, so it loses to a clearly smaller one in a finished rollout. A rollout time
     is known only once it is final.
     """
-    if measure.key == "rolloutSeconds" or not any(r.has_unfinished_rollout for r in reports):
+    is_unfinished = unmoor.has_unfinished_rollout or karpenter.has_unfinished_rollout
+    if measure.key == "rolloutSeconds" or not is_unfinished:
         return True
-    own, baseline = measure.unmoor or 0, measure.baseline or 0
+    own, baseline = measure.unmoor or 0, measure.karpenter or 0
     if measure.key not in _OUTAGE_KEYS or tolerance.covers(own, baseline):
         return False
-    values = zip((own, measure.karpenter, measure.other_policy), reports, strict=False)
-    return any(v == min(own, baseline) and not r.has_unfinished_rollout for v, r in values)
+    return not (unmoor if own < baseline else karpenter).has_unfinished_rollout
 
 
-def analyze_cleanup(unmoor: ReplayReport, karpenters: Sequence[ReplayReport]) -> cleanup.Cleanup:
+def analyze_cleanup(unmoor: ReplayReport, karpenter: ReplayReport) -> cleanup.Cleanup:
     """Find the end of the cleanup, and each total in which it has put unmoor behind."""
-    reports = (unmoor, *karpenters)
-    end_s = cleanup.find_end(_get_totals(report, "evictions") for report in reports)
+    end_s = cleanup.find_end(_get_totals(report, "evictions") for report in (unmoor, karpenter))
     if end_s is None:
         return cleanup.Cleanup(None)
-    repayments = []
-    for key in _RUNNING_TOTALS if are_costs_comparable(*reports) else ("evictions",):
-        own, tolerance = _get_totals(unmoor, key), _MEASURES[key][2]
-        runs = ((_get_totals(report, key), report.scenario.policy) for report in karpenters)
-        other, policy = min(runs, key=lambda run: run[0][-1][1])
+    repayments, policy = [], karpenter.scenario.policy
+    for key in _RUNNING_TOTALS if are_costs_comparable(unmoor, karpenter) else ("evictions",):
+        own, other = _get_totals(unmoor, key), _get_totals(karpenter, key)
+        tolerance = _MEASURES[key][2]
         ours, theirs = (cleanup.get_total(totals, end_s) for totals in (own, other))
         if ours <= theirs or tolerance.covers(ours, theirs):
             continue

@@ -13,23 +13,19 @@ LEFT, RIGHT, TOP, BOTTOM = 52, 20, 30, 30
 MAX_TICKS = 6
 MAX_MINUTES = 180
 """A longer time is shown in hours."""
-KARPENTER_STYLES = (
-    'stroke="#b45309" stroke-dasharray="6 3"',
-    'stroke="#047857" stroke-dasharray="2 3"',
-)
-UNMOOR_STYLE = 'stroke="#1d4ed8"'
+STYLES = {"Karpenter": 'stroke="#b45309" stroke-dasharray="6 3"', "unmoor": 'stroke="#1d4ed8"'}
 
 
 class PricePanel(NamedTuple):
-    """``lines`` has the pairs of seconds and USD/h under each policy of Karpenter, then unmoor."""
+    """``lines`` has the pairs of seconds and USD/h under Karpenter, and then under unmoor."""
 
     title: str
     lines: Sequence[Sequence[tuple[float, float]]]
     note: str = ""
 
 
-def render_price_chart(names: Sequence[str], panels: Sequence[PricePanel]) -> str:
-    """Return the SVG. ``names`` label the lines."""
+def render_price_chart(panels: Sequence[PricePanel]) -> str:
+    """Return the SVG."""
     height = LEGEND_HEIGHT + PANEL_HEIGHT * len(panels)
     parts = [
         (
@@ -39,19 +35,15 @@ def render_price_chart(names: Sequence[str], panels: Sequence[PricePanel]) -> st
         "<title>The hourly price of the cluster over time, with Karpenter and with unmoor</title>",
         '<rect width="100%" height="100%" fill="#ffffff"/>',
     ]
-    for index, (name, style) in enumerate(zip(names, _list_styles(len(names)), strict=True)):
+    for index, (name, style) in enumerate(STYLES.items()):
         x = LEFT + 170 * index
         parts.append(f'<path d="M{x} 20h28" stroke-width="2" {style}/>')
-        parts.append(f'<text x="{x + 34}" y="24">{escape(name)}</text>')
+        parts.append(f'<text x="{x + 34}" y="24">{name}</text>')
     for index, panel in enumerate(panels):
         parts.append(f'<g transform="translate(0 {LEGEND_HEIGHT + PANEL_HEIGHT * index})">')
         parts += _draw_panel(panel)
         parts.append("</g>")
     return "\n".join((*parts, "</svg>\n"))
-
-
-def _list_styles(lines: int) -> Sequence[str]:
-    return (*KARPENTER_STYLES[: lines - 1], UNMOOR_STYLE)
 
 
 def _choose_ticks(low: float, high: float) -> Sequence[float]:
@@ -86,6 +78,6 @@ def _draw_panel(panel: PricePanel) -> Iterator[str]:
     for time in times:
         y = PANEL_HEIGHT - BOTTOM + 16
         yield f'<text x="{to_x(time)}" y="{y}" text-anchor="middle">{time:g}</text>'
-    for samples, style in zip(panel.lines, _list_styles(len(panel.lines)), strict=True):
+    for samples, style in zip(panel.lines, STYLES.values(), strict=True):
         line = " ".join(f"{to_x(at_s / unit_s)},{to_y(usd)}" for at_s, usd in samples)
         yield f'<polyline points="{line}" fill="none" stroke-width="2" {style}/>'

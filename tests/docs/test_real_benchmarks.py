@@ -1,0 +1,107 @@
+"""The parts of the benchmarks with real Karpenter that can run on a simulated cluster."""
+
+import asyncio
+import gzip
+import json
+from types import SimpleNamespace
+
+import pytest
+
+from tests.bench import calibration, head_to_head, leftovers, policies, results, rollout
+from tests.bench.harness import ROOT, BenchSize
+from tests.support import builders
+from unmoor.model import names
+from unmoor.model.core.taint import Taint
+from unmoor.sim import virtual_time
+from unmoor.sim.replay.run import configure
+from unmoor.sim.replay.trace_cluster import TraceCluster, build_snapshot
+from unmoor.snapshot.instance_types import PriceSource
+
+REAL_DUMP = ROOT / "tests/data/karpenter-n100.json.gz"
+
+
+@pytest.mark.slow
+def test_calibration_starts_from_the_dump_of_each_real_run(tmp_path):
+    """Its trace has one Deployment, from which the model would provision a few nodes."""
+    start = json.loads(gzip.decompress(REAL_DUMP.read_bytes()))
+    runs = {
+        name: {"nodes_before": 103, "evictions": evictions, head_to_head.START: start}
+        for name, evictions in zip(policies.BASELINES, (5, 3), strict=True)
+    }
+    size = BenchSize(trace_minutes=0.01, trace_deployments=1)._asdict()
+    saved = {"size": size, "raw": {"seeds": {"7": runs}}}
+    results.write_json(tmp_path / "head-to-head-trace.json", saved)
+
+    raw = calibration.run(BenchSize(), tmp_path)
+
+    figures = {figure.name: figure.value for figure in calibration.read(raw)}
+    assert figures["trace: nodes before, model, seed 7"] == 103
+    assert figures["trace: evictions, real"] == 5
+    assert figures["trace with Balanced: evictions, real, seed 7"] == 3
+
+
+@pytest.mark.slow
+def test_a_busy_rollout_with_kills_reports_its_restarts_and_leaves_nothing_behind(tmp_path):
+    scenario = rollout.build_scenario("busy", seed=1, deployments=3, minutes=50)
+    trace = scenario.generate_trace()
+    snapshot = build_snapshot(trace, scenario.seed, PriceSource())
+    (tmp_path / "log").touch()
+    process = SimpleNamespace(poll=lambda: None)
+    karpenter = SimpleNamespace(catalog=trace.catalog, process=process, log_file=tmp_path / "log")
+
+    async def play():
+        env = TraceCluster(snapshot, mode="beside")
+        configure(env, scenario)
+        async with env, asyncio.TaskGroup() as tasks:
+            model, unmoor = env.karpenter(), env.unmoor()
+
+            async def restart():
+                await unmoor.kill()
+                await unmoor.start()
+
+            await model.start()
+            await unmoor.start()
+            killer = rollout.Killer(lambda: tasks.create_task(restart()), 240)
+            cluster = rollout.RealCluster(karpenter, env.ctx.store, env.api, env.clock)
+            result = await rollout.play("unmoor", cluster, scenario, killer)
+            await unmoor.stop()
+            await model.stop()
+            return result, len(env.ctx.store.present_nodes())
+
+    result, nodes = virtual_time.run(play())
+
+    assert (result["isFinished"], result["workloadsDown"]) == (True, 0)
+    assert result[rollout.RESTARTS] == (result["rolloutSeconds"] + 600) // 240
+    assert result[rollout.LEFT_BEHIND] == []
+    assert result["nodesAfter"] >= nodes > 0
+
+
+def test_what_counts_as_left_behind():
+    tainted = builders.node("b", taints=(Taint(key=names.DISRUPTED, effect="NoSchedule"),))
+    unused = builders.node_claim("m-b", annotations={names.REPLACEMENT_FOR: "drift-1"})
+    clean = builders.node(), builders.node_claim(), builders.pod()
+    unready = builders.pod("web-2", is_ready=False)
+
+    found = leftovers.find_leftovers(builders.make_view(*clean, tainted, unused, unready))
+
+    assert list(found) == [
+        f"Node b has the taint {names.DISRUPTED}",
+        "NodeClaim m-b is still marked as a replacement",
+        "Pod web-2 is not ready",
+    ]
+
+
+def test_anything_left_behind_is_an_error():
+    totals = dict.fromkeys(rollout.MEASURES["good"], 1) | {"nodesBefore": 9, "isFinished": True}
+    totals |= {"secondsPerNode": {}, "driftedNodesAfter": 0}
+    own = {rollout.RESTARTS: 6, rollout.LEFT_BEHIND: ["Node b is cordoned"], "nodesAfter": 2}
+    seeds = {"1": {"Karpenter": totals, "unmoor": totals | own}}
+    raw = {"cases": {"busy": seeds}, "failed": [], "bake_s": 180, "limit_s": 3000}
+
+    figures = {figure.name: figure for figure in rollout.read(raw)}
+
+    assert [name for name in figures if figures[name].is_error] == [
+        "busy: things that unmoor left behind"
+    ]
+    assert figures["busy: restarts of unmoor in a run"].value == 6
+    assert figures["busy, nodes ten minutes later / Karpenter's, highest"].value == 2
