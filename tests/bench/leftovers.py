@@ -15,12 +15,10 @@ from unmoor.runtime.ports import Api, Clock
 POLL_S, LIMIT_S = 2, 15 * MINUTE
 
 
-async def wait_for_cleanup(view: View, api: Api, clock: Clock) -> list[str]:
+async def wait_for_cleanup(view: View, api: Api, clock: Clock, pool: str) -> list[str]:
     """Turn consolidation off so that no command starts, and return what outlasts the wait."""
-    for pool in view.sorted(kinds.NODE_POOLS):
-        await api.patch(
-            kinds.object_ref(pool), {"spec": {"disruption": {"consolidateAfter": "Never"}}}
-        )
+    patch = {"spec": {"disruption": {"consolidateAfter": "Never"}}}
+    await api.patch(kinds.NODE_POOLS.ref(pool), patch)
     end_s = clock.now().mono + LIMIT_S
     while (leftovers := list(find_leftovers(view))) and clock.now().mono < end_s:
         await clock.sleep(POLL_S)

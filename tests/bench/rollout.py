@@ -179,10 +179,8 @@ async def play(
 ) -> dict[str, Any]:
     """Return the totals of one run. Only unmoor's has a ``killer``."""
     karpenter, store, api, clock = cluster
-    trace, recorder = (
-        scenario.generate_trace(),
-        trace_head_to_head.Recorder(karpenter, store, clock),
-    )
+    trace = scenario.generate_trace()
+    recorder = trace_head_to_head.Recorder(karpenter, store, clock)
     player = RolloutPlayer(store, clock, recorder.meter, recorder.get_cost)
     await trace_head_to_head.start_consolidation(api, name)
     end_s = clock.now().mono + scenario.hours * 3600
@@ -205,7 +203,7 @@ async def play(
         result[RESTARTS] = killer.restarts
         # An unfinished rollout goes on with its commands, so nothing counts as left behind yet.
         if player.is_finished:
-            result[LEFT_BEHIND] = await leftovers.wait_for_cleanup(store, api, clock)
+            result[LEFT_BEHIND] = await leftovers.wait_for_cleanup(store, api, clock, POOL)
             print(f"{name} left behind: {result[LEFT_BEHIND] or 'nothing'}", file=sys.stderr)
     return result
 
@@ -245,13 +243,9 @@ def read(raw: dict[str, Any]) -> Iterator[Figure]:
     for case, seeds in raw["cases"].items():
         yield Figure(f"{case}: seeds", len(seeds), "")
         runs = {
-            name: [
-                _flatten(
-                    seed[name], 0 if name in policies.BASELINES else raw["bake_s"], raw["limit_s"]
-                )
-                for seed in seeds.values()
-            ]
+            name: [_flatten(seed[name], bake_s, raw["limit_s"]) for seed in seeds.values()]
             for name in next(iter(seeds.values()))
+            for bake_s in [0 if name in policies.BASELINES else raw["bake_s"]]
         }
         yield from _list_figures(case, runs)
 
