@@ -7,7 +7,7 @@ from datetime import datetime
 import msgspec
 
 from unmoor.cloud.catalog.instance_types import ec2_types
-from unmoor.cloud.simulated.provider import SimulatedCloud
+from unmoor.cloud.simulated.provider import SimulatedCloud, cluster_labels
 from unmoor.model import kinds, names
 from unmoor.model.cluster import InstanceSpec
 from unmoor.model.config.settings import CONFIG_MAP_NAME, NAMESPACE
@@ -68,6 +68,8 @@ def build_instance(node: JSON, cluster: str) -> tuple[Ref, JSON]:
         "metadata": {
             "name": meta["name"],
             "uid": f"instance-{meta['name']}",
+            # The cloud lists instances by this label. The garbage collector reads any other singly.
+            "labels": cluster_labels(cluster),
             "creationTimestamp": meta["creationTimestamp"],
         },
         "spec": msgspec.to_builtins(spec),

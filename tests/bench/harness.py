@@ -50,8 +50,8 @@ class BenchSize(NamedTuple):
     """Do not tune on these either."""
     mixed_hours: float = 3.0
     mixed_deployments: int = 240
-    baseline: str = "fd5f88e9"
-    """The commit with which ``plan-speed`` and ``replay-speed`` compare this tree."""
+    baseline: str = "ef38d241"
+    """The commit with which ``plan-speed`` and ``replay-speed`` compare this tree (0.7.0)."""
     broken_seeds: str = "401,402,403,404,405,406"
     """Do not tune on these either."""
     broken_hours: float = 2.0

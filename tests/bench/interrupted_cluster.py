@@ -26,7 +26,8 @@ from unmoor.sim.manifests import seed
 
 SPARE = "spare"
 """The pool of the replacements. It is tainted, so that it launches nothing else."""
-WARNED = 6
+WARNED = 21
+"""Single warnings vary severalfold, so the median is of twenty. The first is reported apart."""
 SLOT = "example.com/slot"
 """Each warned pod needs its own value, so it cannot use a replacement that another has left."""
 

@@ -1,4 +1,4 @@
-"""How fast interruptions are handled: a flood of messages, and one warning in a large cluster.
+"""How fast interruptions are handled: a flood of messages, and single warnings in a large cluster.
 
 This process serves SQS. The API server and the controller have a process each.
 """
@@ -107,6 +107,7 @@ def read(raw):
     yield Figure("flood: messages left in the queue", flood["left"], "", counts_errors=True)
     first, *later = warnings["launch_s"]
     yield Figure("warning to launch, first after startup", first, "s")
+    yield Figure("warnings after the first", len(later), "")
     yield Figure("warning to launch, median", percentile(sorted(later), 50), "s")
     yield Figure("warning to launch, slowest", max(later), "s")
     yield Figure("longest completed consolidation pass", warnings["pass_s"], "s")

@@ -1,6 +1,6 @@
-"""Compares the CPU time and the prices of two plans with those of an earlier commit.
+"""Compares the CPU time and the prices of several plans with those of an earlier commit.
 
-make bench BENCH="plan-speed --baseline fd5f88e9"
+make bench BENCH="plan-speed --baseline ef38d241"
 """
 
 from __future__ import annotations
@@ -11,7 +11,13 @@ from typing import Any
 from tests.bench import planning
 from tests.bench.harness import Benchmark, BenchSize, Figure, extract_trees
 
-PLANS = {"the recorded cluster": planning.RECORDED_ARGS, "`topology-n150`": planning.TOPOLOGY_ARGS}
+POOLS_ARGS = ("--prices", planning.DATA / "pools-prices.json", "--wait", "2h")
+PLANS = {
+    "the recorded cluster": planning.RECORDED_ARGS,
+    "`topology-n150`": planning.TOPOLOGY_ARGS,
+    "`pools-plain-n150`": ("--from", planning.DATA / "pools-plain-n150.json.gz", *POOLS_ARGS),
+    "`pools-hard-n150`": ("--from", planning.DATA / "pools-hard-n150.json.gz", *POOLS_ARGS),
+}
 
 
 def run(size: BenchSize) -> dict[str, Any]:
