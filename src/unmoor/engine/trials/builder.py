@@ -162,11 +162,13 @@ class _Arrays:
             rows = np.flatnonzero(is_useful[number, :, key])
             rows = rows[np.argsort(prices[rows, key], kind="stable")]
             sizes = types.allocatable[rows][:, self._columns]
-            abilities = np.hstack((sizes, allowed[:, number, rows, key].T))
+            # Each type is a column. Most classes allow the same types, and need only one row.
+            accepted = {flags.tobytes(): flags for flags in allowed[:, number, rows, key]}
+            abilities = np.ascontiguousarray(np.vstack((sizes.T, *accepted.values())))
             while len(rows):
                 yield number, rows.item(0), key
-                is_better = (abilities > abilities[0]).any(axis=1)
-                rows, abilities = rows[is_better], abilities[is_better]
+                is_better = (abilities > abilities[:, :1]).any(axis=0)
+                rows, abilities = rows[is_better], abilities.compress(is_better, axis=1)
 
     def list_replicas(self) -> list[Replicas]:
         """Pods are valued at the same unit prices if they need the same capacity type and devices,

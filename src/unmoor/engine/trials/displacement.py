@@ -65,7 +65,8 @@ class MovablePods:
             if not len(nodes):
                 break
             lacking = np.maximum(missing, 0.0)[:, :, None]
-            shares = (np.minimum(self._requests[:, nodes], lacking) / (lacking + TINY)).sum(axis=0)
+            freed = np.minimum(self._requests.take(nodes, axis=1), lacking)
+            shares = (freed / (lacking + TINY)).sum(axis=0)
             taken[nodes, turn] = columns = (shares / costs[nodes]).argmax(axis=1)
             totals += np.where(turn < limits[nodes], costs[nodes, columns], inf)
             costs[nodes, columns] = inf

@@ -87,14 +87,15 @@ class Layout:
         return True
 
     def _select_best(self, pod: Replicas, nodes: Counts, by_node: Counts, by_zone: Counts) -> int:
-        allocatable, requests = self._allocatable[:2, nodes], pod.requests[:2, None]
-        used, zones = allocatable - self.free[:2, nodes], self.zones[nodes]
+        allocatable, requests = self._allocatable[:2].take(nodes, axis=1), pod.requests[:2, None]
+        used, zones = allocatable - self.free[:2].take(nodes, axis=1), self.zones[nodes]
         sizes = np.array((used, used, allocatable)), np.array((requests, requests))
         scores = score.score_resources(*sizes, self._problem.scoring)
         if pod.max_skew == inf:
             on_node, in_zone = np.array((by_node[nodes], by_zone[zones]), dtype=np.float64)
             spread = score.raw_spread_score(on_node, DEFAULT_SKEWS[names.HOSTNAME], len(nodes))
-            spread += score.raw_spread_score(in_zone, DEFAULT_SKEWS[names.ZONE], len({*zones}))
+            zone_count = len(set(zones.tolist()))
+            spread += score.raw_spread_score(in_zone, DEFAULT_SKEWS[names.ZONE], zone_count)
             scores[score.ScorePlugin.SPREAD] = score.normalize_spread(spread)
         return int(score.weighted_totals(scores).argmax())
 

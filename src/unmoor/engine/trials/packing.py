@@ -121,7 +121,8 @@ class Packing:
         if len(nodes) == 1:
             return nodes.item(0)
         layout = self.layout
-        scores = (pod.requests[:2, None] / (layout.free[:2, nodes] + TINY)).max(axis=0)
+        free = layout.free[:2].take(nodes, axis=1)
+        scores = (pod.requests[:2, None] / (free + TINY)).max(axis=0)
         scores -= by_node[nodes] + (nodes >= layout.existing)
         scores -= by_zone[layout.zones[nodes]] / max(sum(by_zone.tolist()), 1)
         scores -= NODE_NOISE * self._rng.random(len(nodes))
@@ -165,12 +166,12 @@ class Packing:
         self._margin -= lowest
         if self._margin <= 0:
             return None
-        left, values = left[:, options], np.full(len(options), pod.value + TINY)
+        left, values = left.take(options, axis=1), np.full(len(options), pod.value + TINY)
         for _, equal in groupby((queued.replicas for queued in reversed(self._queue)), key=id):
             other, *rest = equal
             count = min(1 + len(rest), other.max_per_node - (other.owner == pod.owner))
             requests = other.requests[:, None]
-            copies = np.minimum(count_copies(left, requests), count) * other.offerings[options]
+            copies = np.minimum(count_copies(left, requests), count) * other.offerings.take(options)
             left -= requests * copies
             values += other.value * copies
         prices = offerings.prices[options]
@@ -192,7 +193,7 @@ class Packing:
         allowed = np.all([pod.replicas.offerings for pod in pods], axis=0) & (left > -1).all(axis=0)
         allowed &= offerings.zones == layout.zones[node]
         options = (allowed & (offerings.is_spot == layout.is_spot[node])).nonzero()[0]
-        spare = room.estimate(left[:, options], offerings.is_spot[options])
+        spare = room.estimate(left.take(options, axis=1), offerings.is_spot[options])
         best = int(options[(offerings.prices[options] - ROOM_WEIGHT * spare).argmin()])
         layout.free[:, node] = left[:, best]
         return best

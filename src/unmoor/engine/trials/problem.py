@@ -74,7 +74,11 @@ class TrialPod(NamedTuple):
 
 
 class Capacities(NamedTuple):
-    """Nodes or offerings. Amounts have a row for each resource, beginning with CPU and memory."""
+    """Nodes or offerings. Amounts have a row for each resource, beginning with CPU and memory.
+
+    Select their columns with ``take``. Indexing returns a column-major array, on which reducing
+    over the resources is several times slower.
+    """
 
     allocatable: Costs
     free: Costs

@@ -52,7 +52,7 @@ class RoomValues:
         sizes = sorted(counts, key=lambda size: -size[0] * counts[size])[:MAX_SIZES]
         table = np.array(sizes)
         values, may_use_spot = table[:, 0], table[:, 1] > 0
-        self._requests = table[:, 2:].T[:, :, None]
+        self._requests = np.ascontiguousarray(table[:, 2:].T)[:, :, None]
         totals = values * [counts[size] for size in sizes]
         on_demand = totals if may_use_spot.all() else totals * ~may_use_spot
         self._on_demand, self._spot = (
