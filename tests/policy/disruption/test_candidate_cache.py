@@ -113,6 +113,23 @@ def test_entries_of_unchanged_nodes_are_reused() -> None:
     assert reused == list(NODES[1:])
 
 
+def test_a_cache_that_reads_no_node_passes_on_the_entries_and_what_has_changed() -> None:
+    def scan(cache):
+        return eligibility.scan_nodes(
+            cache.view, Method.CONSOLIDATION, should_disrupt, moment(), cache
+        )
+
+    cluster = MutatingCluster(1)
+    first = CandidateCache(cluster.store.freeze(), moment(), index_pods=True)
+    before = scan(first)
+    cluster.put(*(pdb("web", namespace=namespace, allowed=0) for namespace in NAMESPACES))
+    unused = CandidateCache(cluster.store.freeze(), moment(), first, index_pods=True)
+    later = CandidateCache(cluster.store.freeze(), moment(), unused, index_pods=True)
+
+    assert scan(later) == scan(CandidateCache(later.view, moment())) != before
+    assert later.get_counted_pods("a") is first.get_counted_pods("a")
+
+
 def test_terminating_pod_is_reevaluated_over_time() -> None:
     cluster = MutatingCluster(0)
     for pod in cluster.store.pods_on("a"):

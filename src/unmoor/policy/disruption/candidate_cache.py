@@ -103,11 +103,19 @@ class CandidateCache:
             previous = None
         changed = None if previous is None else _list_stale_namespaces(view, previous.view)
         self._stale_namespaces = changed or frozenset()
-        self._previous_entries = {} if previous is None or changed is None else previous.entries
+        self._previous_entries: dict[str, _Entry] = {}
+        if previous is not None and changed is not None:
+            self._inherit_entries(previous)
         self._pdbs: dict[tuple[str, int], tuple[PodDisruptionBudget, ...]] = {}
         self._surge_risks: dict[object, bool] = {}
         self.candidates: dict[str, Candidate] = {}
         """Candidates built so far, by node name, reused by later methods."""
+
+    def _inherit_entries(self, previous: CandidateCache) -> None:
+        """A cache that has read no node passes on the entries that it has inherited."""
+        self._previous_entries = previous.entries or previous._previous_entries
+        if not previous.entries:
+            self._stale_namespaces |= previous._stale_namespaces
 
     @cached_property
     def nodes(self) -> list[Node]:
