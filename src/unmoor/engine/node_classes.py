@@ -102,6 +102,10 @@ class ResolvedNodeClass(msgspec.Struct, frozen=True):
         return None
 
 
+_ANY_TYPE = ""
+"""The key under which simplified limits have the lowest report of all instance types."""
+
+
 class VolumeLimits(msgspec.Struct, frozen=True):
     """How many volumes a new node of a pool can attach.
 
@@ -129,6 +133,20 @@ class VolumeLimits(msgspec.Struct, frozen=True):
             for driver, limit in by_driver.items():
                 limits[driver] = min(limit, limits.get(driver, limit))
         return {**limits, **self.reported.get(instance_type.name, {})}
+
+    def simplify(self, types: Mapping[str, InstanceType]) -> VolumeLimits:
+        """Return the same limits, without the reports that only confirm what a type gets anyway.
+
+        Equal limits keep the packer's caches valid when an instance type enters or leaves a pool.
+        """
+        lowest = lowest_volume_limits((_ANY_TYPE, own) for own in self.reported.values())
+        default = msgspec.structs.replace(self, reported=lowest)
+        exceptions = {
+            name: own
+            for name, own in self.reported.items()
+            if name not in types or not own.items() <= default.for_type(types[name]).items()
+        }
+        return msgspec.structs.replace(self, reported=exceptions | lowest)
 
     def allows(self, instance_type: InstanceType, counts: Mapping[str, int]) -> bool:
         """Check that a node of this type can attach this many volumes of each driver."""

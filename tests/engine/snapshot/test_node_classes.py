@@ -77,6 +77,31 @@ def test_limits_come_from_the_data_sheet_and_the_pools_nodes():
         assert limits.for_type(kind) == {names.EBS_DRIVER: expected}
 
 
+@pytest.mark.parametrize("small", [{}, {"ebs": 3}, {"ebs": 39}, {"ebs": 26, "nfs": 1}])
+@pytest.mark.parametrize("large", [{}, {"ebs": 3}, {"ebs": 39}, {"nfs": 2}])
+def test_simplified_volume_limits_are_the_same_for_every_type(small, large):
+    sheet = DataSheet(
+        arch="amd64", vcpus=2, memory_mib=1, network=NetworkLimits(1, 1), max_volumes=26
+    )
+    types = (replace(SMALL, data_sheet=sheet), LARGE, instance_type("unused"))
+    limits = VolumeLimits("ebs", reported={"small": small, "large": large})
+
+    simplified = limits.simplify({it.name: it for it in types})
+
+    assert [*map(simplified.for_type, types)] == [*map(limits.for_type, types)]
+
+
+def test_a_further_type_with_the_usual_volume_limit_leaves_the_templates_equal():
+    def build_templates(*type_names):
+        objects = [provisioner()]
+        for name in type_names:
+            labels = {names.INSTANCE_TYPE: name, names.PROVISIONER_NAME: "default"}
+            objects += [node(name, labels=labels), csi_node(name, ebs=3)]
+        return ClusterStateBuilder().build(View.from_objects(*objects), (SMALL, LARGE)).templates
+
+    assert build_templates("small") == build_templates("small", "large") != build_templates()
+
+
 def test_csi_node_limits_apply_to_their_own_pool_and_its_starting_nodes():
     starting = in_flight("m-new")
     labels = {**starting.metadata.labels, names.INSTANCE_TYPE: "small"}

@@ -141,6 +141,7 @@ class TemplateBuilder:
                 pool = _Pool(resolved_class, self._types, OverheadCalculator(daemons, labels))
             self._pools[name] = pool
             current = node_classes.volume_limits(resolved_class.node_class, reported.get(name, {}))
+            current = current.simplify(pool.by_name)
             self._volume_limits[name] = limits[name] if limits.get(name) == current else current
 
     def complete_starting(self, view: View, nodes: tuple[StateNode, ...]) -> tuple[StateNode, ...]:
