@@ -5,9 +5,11 @@ from msgspec.structs import replace
 
 from tests.support.app.kubectl_dumps import NOW, load_snapshot, obj, pod
 from tests.support.app.v1_dumps import member, members, node_pool, plan
+from unmoor.analysis.plan.build import draft_plan
 from unmoor.analysis.plan.planner import Planner, PlanScope
 from unmoor.analysis.plan.projection import Projection
 from unmoor.model import names
+from unmoor.model.formatting import format_monthly
 
 DELETED = {"deletionTimestamp": NOW}
 POOL = node_pool(disruption={"budgets": [{"nodes": "10%"}]})
@@ -125,3 +127,15 @@ def test_skipping_cooldowns_does_not_change_the_plan(min_saving, is_skipped):
 
     assert (passes < all_passes) is is_skipped
     assert skipping == stepping
+
+
+def test_the_progress_line_has_the_saving_so_far():
+    snapshot = load_snapshot(node_pool(disruption={"budgets": [{"nodes": "1"}]}), *members(2))
+    lines = []
+
+    document = draft_plan(snapshot.store, snapshot.moment, PlanScope(), lines.append).document
+
+    total = document.before.price_per_month
+    assert [line.partition("; ")[2] for line in lines[1:]] == [
+        f"saves {format_monthly(saving)} so far" for saving in (total / 2, total)
+    ]

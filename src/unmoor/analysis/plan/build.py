@@ -25,7 +25,7 @@ from unmoor.model.core.meta import parse_key
 from unmoor.model.core.node import Node
 from unmoor.model.core.pod import Pod
 from unmoor.model.duration import format_duration
-from unmoor.model.formatting import format_names, pluralize
+from unmoor.model.formatting import format_monthly, format_names, pluralize
 from unmoor.model.karpenter.node_pool import NodePool
 from unmoor.model.kinds import NODE_POOLS, PODS
 from unmoor.model.moment import Moment
@@ -84,10 +84,7 @@ def draft_plan(
     progress("searching for the first command")
     for command in planner:
         commands.append(name_workloads(initial, command))
-        progress(
-            f"planned command {len(commands)}: {command.method} of "
-            f"{pluralize(len(command.nodes), 'node')}"
-        )
+        progress(_describe_progress(commands))
     before, after = build_totals(initial), build_totals(planner.projection)
     rollouts = tuple(_estimate_rollouts(initial, planner, commands))
     document = schema.PlanDocument(
@@ -108,6 +105,13 @@ def draft_plan(
         warnings=tuple(_build_warnings(initial, planner.projection, commands)),
     )
     return PlanDraft(document, initial, planner)
+
+
+def _describe_progress(commands: Sequence[schema.PlanCommand]) -> str:
+    last, number = commands[-1], len(commands)
+    line = f"planned command {number}: {last.method} of {pluralize(len(last.nodes), 'node')}"
+    saving = to_monthly(sum(command.saving_per_hour or 0.0 for command in commands)) or 0.0
+    return f"{line}; saves {format_monthly(saving)} so far" if saving > 0 else line
 
 
 def _sum_estimated_savings(
