@@ -5,6 +5,7 @@
 | ``memoize(PODS, ...)`` | the view's objects of these kinds | until one of them is written |
 | ``memoize()`` | anything in the view | in one frozen view, and never in a live one |
 | ``memoize_object`` | its only argument, which is immutable | for the latest arguments |
+| ``cached_property`` | its object | as long as that object |
 
 Callers share a result, so they must not modify it.
 
@@ -18,12 +19,13 @@ that with ``recomputing``.
 
 from __future__ import annotations
 
+import functools
+import sys
 from collections import Counter, defaultdict
 from collections.abc import Callable, Hashable, Iterator
 from contextlib import contextmanager
 from contextvars import ContextVar
-from functools import wraps
-from typing import Any, Protocol, TypeAlias, TypeVar, cast
+from typing import TYPE_CHECKING, Any, Protocol, TypeAlias, TypeVar, cast
 
 MAX_RESULTS = 20_000
 """A full table is emptied, since keys such as a pod's labels come and go without a write to it."""
@@ -40,6 +42,25 @@ _F = TypeVar("_F", bound=_Function)
 _SHARED: list[_Function] = []
 _READERS = defaultdict[str, list[_Function]](list)
 _CHECK = ContextVar[_Check | None]("memo check", default=None)
+
+
+class _UnlockedProperty(functools.cached_property[Any]):
+    """On Python 3.11, a cached property has one lock for all objects of its class.
+
+    A pass would then wait while another thread computes the same property of its own object.
+    """
+
+    def __get__(self, instance: object, owner: type | None = None) -> Any:
+        if instance is None:
+            return self
+        value = vars(instance)[str(self.attrname)] = self.func(instance)
+        return value
+
+
+if TYPE_CHECKING or sys.version_info >= (3, 12):
+    cached_property = functools.cached_property
+else:
+    cached_property = _UnlockedProperty
 
 
 class _HasKind(Protocol):
@@ -82,7 +103,7 @@ def memoize(*reads: _HasKind, key: Callable[..., Hashable] | None = None) -> Cal
         if reads:
             _SHARED.append(function)
 
-        @wraps(function)
+        @functools.wraps(function)
         def memoized(view: Any, *args: Any) -> Any:
             if not (reads or view.memos.is_frozen):
                 return function(view, *args)
@@ -104,7 +125,7 @@ def memoize_object(function: _F, max_objects: int = 256) -> _F:
     """Memoize a function of one immutable object of which there are few, such as a NodePool."""
     table: _Table = {}
 
-    @wraps(function)
+    @functools.wraps(function)
     def memoized(obj: object) -> Any:
         if (entry := table.get(id(obj))) is None:
             if len(table) >= max_objects:

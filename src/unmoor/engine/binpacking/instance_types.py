@@ -8,7 +8,6 @@ and the price order are computed once per group, per label value rather than per
 from __future__ import annotations
 
 from collections.abc import Hashable, Iterable, Mapping, Sequence
-from functools import cached_property
 
 import numpy as np
 import numpy.typing as npt
@@ -27,6 +26,7 @@ from unmoor.engine.scheduling.nodes import (
 )
 from unmoor.model import names, resources
 from unmoor.model.cloudprovider.types import InstanceType
+from unmoor.model.memo import cached_property
 from unmoor.model.requirement import IN, Requirement, Requirements
 
 Flags = npt.NDArray[np.bool_]

@@ -12,7 +12,6 @@ from __future__ import annotations
 
 from collections import Counter, deque
 from collections.abc import Callable, Collection, Hashable, Iterable, Iterator, Mapping, Sequence
-from functools import cached_property
 from math import inf
 from typing import Protocol
 
@@ -60,6 +59,7 @@ from unmoor.model import names, resources
 from unmoor.model.cloudprovider.types import InstanceType
 from unmoor.model.core.meta import Key
 from unmoor.model.core.pod import Pod
+from unmoor.model.memo import cached_property
 from unmoor.model.requirement import Requirements
 
 MAX_DIAGNOSIS_COST = 500_000

@@ -8,7 +8,7 @@ labels, so one more pod is cheap in a large cluster. The cache can be dropped at
 from __future__ import annotations
 
 from collections.abc import Callable, Hashable, Iterable, Mapping
-from functools import cached_property, partial
+from functools import partial
 from itertools import compress
 
 from unmoor.engine.cluster_state import StateNode
@@ -33,6 +33,7 @@ from unmoor.model.core.node import Node
 from unmoor.model.core.node_selector import FIELD_NAME
 from unmoor.model.core.pod import Pod
 from unmoor.model.kinds import CSI_NODES, NODES, PODS
+from unmoor.model.memo import cached_property
 from unmoor.model.quantity import QuantityError
 from unmoor.model.resources import Resources
 from unmoor.model.state.scoring import get_scoring

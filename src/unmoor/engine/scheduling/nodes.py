@@ -8,7 +8,7 @@ certainly in none.
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable
-from functools import cache, cached_property, lru_cache
+from functools import cache, lru_cache
 from operator import attrgetter
 from typing import Self
 
@@ -25,6 +25,7 @@ from unmoor.model.core.meta import Object
 from unmoor.model.core.pod import Pod
 from unmoor.model.kinds import NAMESPACES
 from unmoor.model.label_aliases import LabelAliases
+from unmoor.model.memo import cached_property
 from unmoor.model.quantity import QuantityError
 from unmoor.model.requirement import Requirement, Requirements
 from unmoor.model.resources import Resources

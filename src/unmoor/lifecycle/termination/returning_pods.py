@@ -12,7 +12,7 @@ can take more pods with it than the PDB allows at once. Consolidation never acce
 from __future__ import annotations
 
 from collections import Counter
-from functools import cached_property, partial
+from functools import partial
 
 from msgspec.structs import replace
 
@@ -22,6 +22,7 @@ from unmoor.lifecycle.termination.eviction import Memory
 from unmoor.model.core.meta import Key
 from unmoor.model.core.node import Node
 from unmoor.model.core.pod import Pod
+from unmoor.model.memo import cached_property
 from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
 from unmoor.policy.disruption.workloads import pdb_deadlock

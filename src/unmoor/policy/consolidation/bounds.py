@@ -7,12 +7,12 @@ cheapest capacity to the brim.
 from __future__ import annotations
 
 from collections.abc import Iterable
-from functools import cached_property
 from math import inf
 from typing import TYPE_CHECKING
 
 from unmoor.engine.results import SchedulingResult
 from unmoor.model import resources
+from unmoor.model.memo import cached_property
 from unmoor.model.resources import Resources
 from unmoor.policy.consolidation.estimate import SIZE_RESOURCES
 from unmoor.policy.consolidation.evaluation import get_worth

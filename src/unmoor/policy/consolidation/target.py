@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from functools import cached_property
 
 from unmoor.model.disruption import Disruption, DisruptionPhase
 from unmoor.model.karpenter.node_pool import NodePool
 from unmoor.model.kinds import NODE_POOLS
+from unmoor.model.memo import cached_property
 from unmoor.policy import observe_mode, pause
 from unmoor.policy.consolidation.estimate import rank_nodes
 from unmoor.policy.disruption.capacity.node_fit import NodeFit, without_command

@@ -8,7 +8,6 @@ in their namespaces, and neither a pod template nor the accepted schedulers chan
 from __future__ import annotations
 
 from collections.abc import Callable, Container
-from functools import cached_property
 from operator import is_
 from typing import TypeAlias
 
@@ -22,6 +21,7 @@ from unmoor.model.core.pod import Pod
 from unmoor.model.karpenter.node_claim import NodeClaim
 from unmoor.model.karpenter.node_pool import NodePool, validate
 from unmoor.model.kinds import DAEMON_SETS, NAMESPACES, NODES, PDBS, REPLICA_SETS, SURGE_RESOURCES
+from unmoor.model.memo import cached_property
 from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
 from unmoor.model.validation import FieldError

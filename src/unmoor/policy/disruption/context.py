@@ -8,7 +8,6 @@ from __future__ import annotations
 
 from collections.abc import Callable, Collection
 from copy import copy
-from functools import cached_property
 from typing import TypeVar, cast
 
 from msgspec.structs import replace
@@ -24,6 +23,7 @@ from unmoor.model.disruption import Disruption
 from unmoor.model.formatting import pluralize
 from unmoor.model.karpenter.node_pool import NodePool
 from unmoor.model.kinds import DISRUPTIONS, NODE_POOLS, NODES
+from unmoor.model.memo import cached_property
 from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
 from unmoor.policy.disruption import concurrency

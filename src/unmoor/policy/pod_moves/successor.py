@@ -9,7 +9,6 @@ from __future__ import annotations
 from collections import defaultdict
 from collections.abc import Hashable, Iterator, Mapping
 from enum import Enum, auto
-from functools import cached_property
 from itertools import filterfalse
 
 from unmoor.engine.pods.affinity_terms import build_spread_selector
@@ -21,6 +20,7 @@ from unmoor.model.core.node import Node
 from unmoor.model.core.pod import Pod
 from unmoor.model.disruption import Disruption, MovedOwner
 from unmoor.model.kinds import DISRUPTIONS, NODE_CLAIMS, REPLICA_SETS
+from unmoor.model.memo import cached_property
 from unmoor.model.moment import HOUR, Moment
 from unmoor.model.state.snapshot import View
 from unmoor.policy import node_health

@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections.abc import Container, Sequence
 from datetime import datetime
 from enum import Enum, auto
-from functools import cached_property
 from math import inf
 from typing import NamedTuple, TypeAlias
 
@@ -13,6 +12,7 @@ from unmoor.model.core.node import Node
 from unmoor.model.core.pod import Pod
 from unmoor.model.disruption import MovedOwner
 from unmoor.model.failures import FailureCause
+from unmoor.model.memo import cached_property
 from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
 from unmoor.policy import node_health

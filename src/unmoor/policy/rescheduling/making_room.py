@@ -7,7 +7,6 @@ those pods have moved and their nodes are open again, so the rest is an ordinary
 from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Mapping, Sequence
-from functools import cached_property
 
 from msgspec.structs import replace
 
@@ -19,6 +18,7 @@ from unmoor.model.core.meta import Key
 from unmoor.model.core.pod import Pod
 from unmoor.model.disruption import EvictionPriority
 from unmoor.model.kinds import NODES
+from unmoor.model.memo import cached_property
 from unmoor.policy.displaced_pods import list_present
 from unmoor.policy.disruption.capacity.simulation import SchedulingSimulation, is_reschedulable
 from unmoor.policy.disruption.context import DisruptionContext

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Collection
-from functools import cached_property
 
 from msgspec.structs import replace
 
@@ -13,6 +12,7 @@ from unmoor.model.core.meta import Key
 from unmoor.model.core.pod import Pod
 from unmoor.model.disruption import EvictionPriority
 from unmoor.model.kinds import NODES, PODS
+from unmoor.model.memo import cached_property
 from unmoor.model.state.snapshot import View
 from unmoor.policy import node_health
 from unmoor.policy.disruption.capacity.simulation import is_reschedulable

@@ -10,7 +10,6 @@ moves them and ``state`` does not have them.
 from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
-from functools import cached_property
 from types import MappingProxyType
 from typing import TYPE_CHECKING, NamedTuple
 
@@ -31,6 +30,7 @@ from unmoor.model.core.meta import Key
 from unmoor.model.core.pod import Pod
 from unmoor.model.disruption import EvictionPriority
 from unmoor.model.formatting import pluralize
+from unmoor.model.memo import cached_property
 from unmoor.model.moment import Moment
 from unmoor.model.names import ZONAL_SHIFT
 from unmoor.model.resources import Resources

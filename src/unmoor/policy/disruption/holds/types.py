@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Sequence
 from datetime import datetime
 from enum import StrEnum
-from functools import cached_property
 from math import inf
 from typing import NamedTuple, TypeAlias, TypeVar, cast
 
@@ -18,6 +17,7 @@ from unmoor.model.disruption import Disruption, DisruptionPhase, PartialDrain
 from unmoor.model.karpenter.node_claim import NodeClaim
 from unmoor.model.karpenter.node_pool import NodePool, with_disruption
 from unmoor.model.kinds import AnyResource
+from unmoor.model.memo import cached_property
 from unmoor.model.moment import Moment, rfc3339
 from unmoor.model.state.snapshot import View
 from unmoor.policy import displaced_pods, ownership, pods
