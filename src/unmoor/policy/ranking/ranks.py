@@ -250,6 +250,8 @@ def _find_leaving(
     ctx: DisruptionContext, spec: MethodSpec, pools: set[str], *, with_target: bool
 ) -> Iterator[str]:
     """Yield the nodes that the method should remove, unless something keeps them for long."""
+    if not pools:
+        return
     scan = spec.screen(ctx, eligibility.scan_pass(ctx, spec.method, spec.should_disrupt))
     found = [
         candidate

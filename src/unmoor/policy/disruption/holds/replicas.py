@@ -45,6 +45,9 @@ def check(ctx: HoldContext, candidate: Candidate) -> Iterator[Hold]:
 
 
 def _check_moves(ctx: HoldContext, candidate: Candidate, reported: set[str]) -> Iterator[Hold]:
+    settings = ctx.view.settings
+    if not settings.checks_workload_health and settings.last_replica_wait_s is None:
+        return  # No workload has a floor, and no failure keeps a pod.
     cache, moves = ctx.cache, ctx.build_move_context(candidate)
     if not moves.sharing_volumes and cache.has_complete_owners(candidate.node.name):
         return
