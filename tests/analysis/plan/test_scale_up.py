@@ -24,6 +24,7 @@ from tests.support.app.kubectl_dumps import (
     true_conditions,
 )
 from tests.support.app.node_group_dumps import write_dump
+from unmoor.analysis.plan.planner import Planner, PlanScope
 from unmoor.analysis.plan.projection import PlanCaches, Projection
 from unmoor.analysis.plan.scale_up import MAX_LAUNCHES_PER_POD, ScaleUpSimulator
 from unmoor.analysis.plan.schema import PlanDocument
@@ -145,3 +146,26 @@ def test_headline_counts_the_replacement_of_a_node_that_is_being_removed(tmp_pat
     headline = plan_summary.format_headline(msgspec.convert(run_plan(dump), PlanDocument))
 
     assert "Counting 1 node being launched, it does not change the cost." in headline
+
+
+def test_a_stuck_pod_is_provisioned_again_once_a_command_makes_that_possible() -> None:
+    """The pod needs another type, and the pool is at its limit until three nodes have gone."""
+    types, capacity = SPEC["requirements"]
+    spec = {"requirements": [types | {"values": [*types["values"], "c5.2xlarge"]}, capacity]}
+    limited = pool(spec, consolidateAfter="0s", budgets=[{"nodes": "1"}])
+    limited["spec"]["limits"] = {"nodes": "3"}
+    empty = [item for name in "abcde" for item in node_with_claim(name)]
+    stuck = pending(nodeSelector={names.INSTANCE_TYPE: "c5.2xlarge"})
+    snapshot = load_snapshot(limited, *empty, stuck)
+    planner, synced = Planner(Projection(snapshot.store, snapshot.moment), PlanScope()), []
+
+    class Recording(ScaleUpSimulator):
+        def sync(self, before_command: int) -> bool:
+            synced.append(before_command)
+            return super().sync(before_command)
+
+    planner.scale_up = Recording(planner.projection, planner.caches)
+
+    assert len([*planner]) == 5
+    assert synced[:2] == [1, 3]
+    assert [b.pod for scale_up in planner.scale_up.scale_ups for b in scale_up.bound] == ["shop/q"]

@@ -225,10 +225,8 @@ class Planner:
                 return None
             if expired := self._expired.delete_due():
                 return self._build_deletion(expired, EXPIRED_BY_KARPENTER)
-            # As in the controller, the first search for a command runs before any scale-up changes
-            # the cluster.
-            is_first = not (index or idle_s)
-            if not is_first:
+            searches_first = not idle_s and self._may_postpone_scale_up(index)
+            if not searches_first:
                 self.scale_up.sync(index)
             ctx, proposal = self._run_pass()
             if proposal.command is not None and not self._must_finish_first(proposal):
@@ -236,7 +234,7 @@ class Planner:
                 nodes = [node.name for node in proposal.command.nodes]
                 ctx = unknown_types.for_replacements(ctx, nodes, proposal.command.replacements)
                 return self._predictor.predict(proposal.command, ctx)
-            has_changed = is_first and self.scale_up.sync(index)
+            has_changed = searches_first and self.scale_up.sync(index)
             next_ready_s = 0.0 if has_changed else self.scale_up.next_ready_s
             # Running removals finish once their replacements are ready.
             waits_s = running_removals.get_waits_s(self.projection) if next_ready_s == inf else {}
@@ -260,6 +258,19 @@ class Planner:
             self.projection.advance_time(wait_s)
         self._finish(ctx, proposal.verdicts, idle_s)
         return None
+
+    def _may_postpone_scale_up(self, index: int) -> bool:
+        """Return whether provisioning can wait until a search finds no command.
+
+        As in the controller, the first search runs before any scale-up changes the cluster. Pods
+        that were stuck need no new attempt if they fit nowhere in the simulation of the next pass,
+        which is built anyway.
+        """
+        if not index:
+            return True
+        if not (stuck := self.scale_up.list_stuck_pods()) or self.new_context().simulation is None:
+            return False
+        return self.caches.simulator.placed_pending.isdisjoint(pod.key for pod in stuck)
 
     def _finish(self, ctx: DisruptionContext, verdicts: tuple[Verdict, ...], idle_s: float) -> None:
         """End a plan in which nothing more can happen for ``idle_s``."""

@@ -67,6 +67,8 @@ class ScaleUpSimulator:
         self._usage = caches.pod_cache
         self._types = tuple(offerings.get_types_by_name(projection).values())
         self._launches_per_pod = Counter[Key]()
+        self._unserved: tuple[Pod, ...] = ()
+        """The pods that were pending in the last sync, unless that has bound or launched any."""
         self._ready_at = {
             m.name: at
             for m in projection.sorted(NODE_CLAIMS)
@@ -79,6 +81,13 @@ class ScaleUpSimulator:
     def next_ready_s(self) -> float:
         """Seconds until the next NodeClaim is ready; infinite if none is in flight."""
         return min(self._ready_at.values(), default=inf) - self._projection.moment.mono
+
+    def list_stuck_pods(self) -> tuple[Pod, ...]:
+        """Return the pending pods if the last sync could do nothing for exactly these."""
+        if self._ready_at or not self._unserved:
+            return ()
+        pending = pending_pods.get_pending_pods(self._projection, self._projection.moment)
+        return self._unserved if pending.unschedulable == self._unserved else ()
 
     def initialize_ready_nodes(self) -> None:
         """Initialize the nodes that are ready, as the controller does before its first pass."""
@@ -159,6 +168,7 @@ class ScaleUpSimulator:
         if bound or ignored or plan is None:
             plan = self._plan_provisioning(ignored)
         self._create_node_claims(plan)
+        self._unserved = () if bound or plan.node_claims else pending_set.unschedulable
         return bound
 
     def _create_node_claims(self, plan: SchedulingResult) -> None:

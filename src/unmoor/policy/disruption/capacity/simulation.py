@@ -388,6 +388,8 @@ class SimulationCache:
         self._candidate_cache: CandidateCache | None = None
         self.settled: dict[bool, object] = {}
         """The last consolidation search that found nothing, by whether the pass is observing."""
+        self.placed_pending: frozenset[Key] = frozenset()
+        """The pending pods that fit on a node or a new NodeClaim in the last simulation."""
         self.turns: dict[str, int] = {}
         """When each node last had its turn at the reserve of a pass. Later turns are higher."""
 
@@ -487,11 +489,13 @@ class SimulationCache:
         Then place the virtual pods, and return them too, by node name.
         """
         solver, self._pending_what_if = self._pending_what_if, None
+        self.placed_pending = frozenset()
         if pending.pods:
             solver = _create_or_update(
                 solver, state, previous.usage_cache if previous else self.usage_cache
             )
             placed = _place_pods(solver, pending.pods)
+            self.placed_pending = frozenset(pod.key for pods in placed.values() for pod in pods)
             state = _with_pods(state, placed)
             state = _with_pods(state, pending_claims.assign_to_unhealthy(state, placed))
             self._pending_what_if = solver
