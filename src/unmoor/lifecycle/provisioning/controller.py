@@ -49,6 +49,8 @@ URGENT = -math.inf
 LARGE_CLUSTER_PODS = 20_000
 DIAGNOSIS_INTERVAL_S = 60.0
 """In a large cluster, diagnosing unschedulable pods takes seconds. It runs at most this often."""
+MAX_RETRY_DELAY_S = 60.0
+"""A series of spot warnings delays the retry of unschedulable pods by at most this long."""
 
 
 class Memory(msgspec.Struct, frozen=True):
@@ -70,6 +72,8 @@ class Memory(msgspec.Struct, frozen=True):
     blocked_at: dict[str, float] = {}
     displaced: dict[str, Key] = {}
     """By uid, the pods that a spot warning displaces. A new one ends the batch."""
+    stuck_uids: frozenset[str] = frozenset()
+    """The pending pods that fit nowhere when they were last planned."""
     diagnose_at: float = -math.inf
     """When unschedulable pods may next be diagnosed."""
     state_builder: ClusterStateBuilder = msgspec.field(default_factory=ClusterStateBuilder)
@@ -158,9 +162,13 @@ def _create_node_claims(
     backoffs, errors = create_backoff.update_backoffs(view, batch.backoffs, moment)
     batch = msgspec.structs.replace(batch, backoffs=backoffs)
     pending, reservations = demand.unschedulable, Reservations.from_view(view, moment)
+    skipped = _select_skipped(batch, moment)
+    due = tuple(pod for pod in pending if pod.uid not in skipped)
+    demand = msgspec.structs.replace(demand, unschedulable=due)
     demand = reservations.defer(demand, batch.blocked_at)
     cluster = build_cluster_state(view, demand, types, batch, moment)
     cluster, plan = reservations.solve(batch.solver, cluster, demand.pods)
+    stuck_uids = skipped | {p.uid for p in demand.unschedulable if p.key not in plan.placements}
     queued = {pod.key for pod in demand.displaced if eviction_order.is_queued(view, pod, moment)}
     plan = reservations.drop_premature(plan, queued)
     # Diagnosing unschedulable pods takes longer than planning, and would delay a spot replacement.
@@ -179,11 +187,11 @@ def _create_node_claims(
     blocked_at = _filter_keys(
         batch.blocked_at, {pod.uid for pod in pending} if skips_diagnosis else deferred
     )
-    for pod in demand.unschedulable:
-        if is_blocked_by_pods(plan.unschedulable.get(pod.key) or ()):
-            blocked_at[pod.uid] = moment.mono
+    blocked_at |= dict.fromkeys(_list_blocked_by_pods(demand, plan), moment.mono)
     retry_s = view.settings.timing.pending_pod_retry_interval_s
     retry_at = moment.mono if node_claims.is_truncated else moment.after(retry_s)
+    if skipped:
+        retry_at = min(retry_at, batch.retry_at)
     return Step(
         effects=(
             *node_claims.creates,
@@ -198,6 +206,7 @@ def _create_node_claims(
             retry_at=retry_at,
             published=published,
             blocked_at=blocked_at,
+            stuck_uids=stuck_uids,
         ),
         verdicts=(*errors, *demand.verdicts, *events.build_verdicts(demand, result)),
         wake_at=retry_at,
@@ -207,6 +216,21 @@ def _create_node_claims(
             ),
         ),
     )
+
+
+def _select_skipped(batch: Memory, moment: Moment) -> frozenset[str]:
+    """Return the UIDs of the pods that wait for their usual retry, so that a spot replacement does
+    not wait for them. They are often most of the pending pods.
+    """
+    if batch.batch_started_at != URGENT or moment.mono >= batch.retry_at + MAX_RETRY_DELAY_S:
+        return frozenset()
+    return batch.stuck_uids.intersection(batch.seen_uids).difference(batch.displaced)
+
+
+def _list_blocked_by_pods(demand: PendingPods, plan: SchedulingResult) -> Iterator[str]:
+    for pod in demand.unschedulable:
+        if is_blocked_by_pods(plan.unschedulable.get(pod.key) or ()):
+            yield pod.uid
 
 
 def _filter_keys(by_uid: dict[str, V], uids: set[str]) -> dict[str, V]:
