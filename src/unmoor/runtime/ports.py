@@ -369,6 +369,10 @@ class Executor(Protocol):
         """Run ``work`` and return its result; whatever it raises is raised here."""
         ...
 
+    def pause(self, duration_s: float) -> None:
+        """Leave the interpreter to the other threads for about this long, if that is possible."""
+        ...
+
 
 class Recorder(Protocol):
     """Publishes Kubernetes events: aggregated, rate limited, never blocking, never raising."""

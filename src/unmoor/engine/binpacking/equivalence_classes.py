@@ -40,6 +40,7 @@ from unmoor.engine.scheduling import filters
 from unmoor.engine.scheduling.nodes import PodUsageCache
 from unmoor.engine.scheduling.pod_signatures import PodSignature
 from unmoor.model import resources
+from unmoor.model.checkpoints import checkpoint
 from unmoor.model.core.pod import Pod, PodSpec
 from unmoor.model.quantity import QuantityError
 from unmoor.model.state.snapshot import View
@@ -137,6 +138,7 @@ class EquivalenceClasses:
 
         A bound pod is in the class of its predicted replacement.
         """
+        checkpoint()
         class_id = self._id_by_pod.get(id(pod))
         if class_id is None:
             self.pods.append(pod)

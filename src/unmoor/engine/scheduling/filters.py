@@ -22,6 +22,7 @@ from unmoor.engine.pods.pod_info import PodInfo
 from unmoor.engine.pods.volumes import VolumeRequirement
 from unmoor.engine.reasons import Constraint, FilterFailure
 from unmoor.model import device_resources, resources
+from unmoor.model.checkpoints import checkpoint
 from unmoor.model.core import taint
 from unmoor.model.core.label_selector import SelectorError
 from unmoor.model.core.node import Node
@@ -57,6 +58,7 @@ def filter_daemon_pod(pod: Pod, node: Node) -> tuple[FilterFailure, ...]:
 
 def filter_node(info: PodInfo, node: StateNode) -> tuple[FilterFailure, ...]:
     """Return the failures that do not depend on the node's pods."""
+    checkpoint()
     return tuple(failure for f in NODE_FILTERS for failure in f.check(info, node))
 
 

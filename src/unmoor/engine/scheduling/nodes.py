@@ -20,6 +20,7 @@ from unmoor.engine.pods.requests import RequestsCache
 from unmoor.engine.pods.scoring_requests import bound_pod_requests, incoming_pod_requests
 from unmoor.engine.scheduling.pod_signatures import PodSignatures
 from unmoor.model import names, resources
+from unmoor.model.checkpoints import checkpoint
 from unmoor.model.cloudprovider.types import InstanceType, Offering
 from unmoor.model.core.meta import Object
 from unmoor.model.core.pod import Pod
@@ -100,6 +101,7 @@ class PodUsageCache:
 
     def for_node(self, node: StateNode) -> NodeUsage:
         """Return a node's usage, cached until the node of that name has other pods or resources."""
+        checkpoint()
         cached = self._by_node.get(node.name)
         if cached is None or not has_same_usage(cached.state_node, node):
             self._node_pod_count += len(node.pods) - (len(cached.state_node.pods) if cached else 0)

@@ -23,6 +23,7 @@ from unmoor.engine.snapshot.daemon_overhead import (
     missing_daemon_requests,
 )
 from unmoor.model import names, resources
+from unmoor.model.checkpoints import checkpoint
 from unmoor.model.core import taint
 from unmoor.model.core.node import Node
 from unmoor.model.core.pod import Pod
@@ -90,6 +91,7 @@ def build_state_node(
 
     ``before`` is an earlier result for the same ``daemons``, reused if only the pods differ.
     """
+    checkpoint()
     if before is not None and before.sources.is_same_node(sources):
         base, matching = before.state_node, before.daemons
         old, new = trim_common_pods(before.sources.pods, sources.pods)

@@ -12,6 +12,7 @@ from unmoor.engine.kube_scheduler import score
 from unmoor.engine.kube_scheduler.schedule_one import DEFAULT_SPREAD_CONSTRAINTS
 from unmoor.engine.trials.problem import Replicas, TrialPod, TrialProblem
 from unmoor.model import names
+from unmoor.model.checkpoints import checkpoint
 
 DEFAULT_SKEWS = dict(DEFAULT_SPREAD_CONSTRAINTS)
 
@@ -47,6 +48,7 @@ class Layout:
             self._changes.setdefault(replicas.owner, []).append((node, -1))
 
     def bind(self, replicas: Replicas, node: int) -> None:
+        checkpoint()
         self.free[:, node] -= replicas.requests
         self._changes[replicas.owner].append((node, 1))
 

@@ -15,6 +15,7 @@ import msgspec
 
 from unmoor.engine.pods.replacement import are_templates_unchanged
 from unmoor.model import names
+from unmoor.model.checkpoints import checkpoint
 from unmoor.model.core.node import Node
 from unmoor.model.core.pdb import PodDisruptionBudget
 from unmoor.model.core.pod import Pod
@@ -203,6 +204,7 @@ class CandidateCache:
         return entry
 
     def _build_entry(self, node: str) -> _Entry:
+        checkpoint()
         node_pods = self.view.pods_on(node) if self._pods is None else self._pods.get(node, ())
         previous = self._previous_entries.get(node)
         if previous is not None and previous.is_valid_for(node_pods):

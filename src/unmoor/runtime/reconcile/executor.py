@@ -7,6 +7,8 @@ ThreadPoolExecutor is unsuitable, because Python would wait for the pass to fini
 After each system call, the event loop waits one switch interval to get the GIL back from a running
 pass. At Python's default of 5 ms, a few dozen requests would stall the loop for a third of a
 second, so the interval is lowered.
+
+A paused pass waits at its next checkpoint (``model.checkpoints``).
 """
 
 from __future__ import annotations
@@ -21,6 +23,7 @@ from contextlib import nullcontext, suppress
 from queue import SimpleQueue
 from typing import Any, TypeAlias, TypeVar
 
+from unmoor.model import checkpoints
 from unmoor.runtime.gc_tuning import GcTuner
 
 R = TypeVar("R")
@@ -29,6 +32,10 @@ SWITCH_INTERVAL_S = 0.0001
 """How long a pass may hold the GIL while the event loop waits."""
 INTERRUPT_TIMEOUT_S = 1.5
 """How long the process waits at exit for an interrupted pass to return from native code."""
+MAX_PAUSED_S = 20.0
+"""One pass waits at most this long in total, so that it also ends during a series of pauses."""
+PAUSE_SLICE_S = 0.25
+"""A pass waits in slices of this length, which it counts against that limit."""
 
 _Job: TypeAlias = "tuple[Callable[[], Any], asyncio.Future[Any], asyncio.AbstractEventLoop]"
 
@@ -36,8 +43,17 @@ _Job: TypeAlias = "tuple[Callable[[], Any], asyncio.Future[Any], asyncio.Abstrac
 class ThreadExecutor:
     """Runs functions on one daemon thread, which is started on first use."""
 
-    def __init__(self, name: str = "unmoor-pass", gc_tuner: GcTuner | None = None) -> None:
+    def __init__(
+        self,
+        name: str = "unmoor-pass",
+        gc_tuner: GcTuner | None = None,
+        max_paused_s: float = MAX_PAUSED_S,
+    ) -> None:
         self._name = name
+        self._max_paused_s, self._paused_s = max_paused_s, 0.0
+        self._resumed = threading.Event()
+        self._resumed.set()
+        self._resume_timer: asyncio.TimerHandle | None = None
         self._gc_context = nullcontext if gc_tuner is None else gc_tuner.during_pass
         self._jobs: SimpleQueue[_Job] = SimpleQueue()
         self._thread: threading.Thread | None = None
@@ -54,6 +70,18 @@ class ThreadExecutor:
             self._thread.start()
             atexit.register(self._interrupt, self._thread.ident or 0)
         return await result
+
+    def pause(self, duration_s: float) -> None:
+        """Make passes wait at their checkpoints. This replaces an earlier pause."""
+        if self._resume_timer is not None:
+            self._resume_timer.cancel()
+        self._resumed.clear()
+        self._resume_timer = asyncio.get_running_loop().call_later(duration_s, self._resumed.set)
+
+    def _wait_while_paused(self) -> None:
+        while not self._resumed.is_set() and self._paused_s < self._max_paused_s:
+            self._resumed.wait(PAUSE_SLICE_S)
+            self._paused_s += PAUSE_SLICE_S
 
     def _interrupt(self, thread_id: int) -> None:
         """End the running pass, and keep the lock so that no other one starts.
@@ -74,8 +102,13 @@ class ThreadExecutor:
                 continue
             value: Any = None
             error: BaseException | None = None
+            self._paused_s = 0.0
             try:
-                with self._gc_context(), self._working:
+                with (
+                    self._gc_context(),
+                    self._working,
+                    checkpoints.handling(self._wait_while_paused),
+                ):
                     value = work()
             except BaseException as raised:  # noqa: BLE001  # re-raised in the caller
                 error = raised

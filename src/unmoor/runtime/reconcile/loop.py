@@ -19,9 +19,10 @@ import msgspec
 
 from unmoor.lifecycle.effects import Create, Evict, Launch, Observe, Patch, Publish, Terminate
 from unmoor.lifecycle.step import Step
+from unmoor.model.cloudprovider.interruption import Interruption, InterruptionKind
 from unmoor.model.kinds import KINDS, object_ref
 from unmoor.model.moment import Moment, earliest
-from unmoor.model.state.observations import ProblemKind, QueryKind
+from unmoor.model.state.observations import Observation, ProblemKind, QueryKind
 from unmoor.runtime.cache.store import Store
 from unmoor.runtime.ports import Clock, Executor
 from unmoor.runtime.reconcile.interpreter import Interpreter, MayAct
@@ -53,6 +54,8 @@ YIELD_POLL_S = 0.1
 After a burst of spot warnings, every affected NodeClaim is therefore marked before provisioning can
 plan pods onto it.
 """
+SPOT_PAUSE_S = 3.0
+"""After a spot warning, the search waits this long, so that the replacement launches sooner."""
 
 
 class InlineExecutor:
@@ -68,6 +71,9 @@ class InlineExecutor:
         if self._delay is not None:
             await self._delay()
         return result
+
+    def pause(self, duration_s: float) -> None:
+        """Do nothing, since inline work never runs at the same time as other work."""
 
 
 class ReconcileLoop:
@@ -168,9 +174,27 @@ class ReconcileLoop:
             w.on_change(kind, old, new)
 
     def _on_observation(self, kind: QueryKind, subject: str) -> None:
+        if kind is QueryKind.INTERRUPTION and _is_own_spot_warning(self.store, subject):
+            self._pause_search()
         for worker in self._workers:
             if worker.reconciler.triggered_by is kind:
                 worker.enqueue(subject)
+
+    def _pause_search(self) -> None:
+        executor = self.executors[ExecutionMode.WORKER]
+        # A pause of a shared executor would delay provisioning itself.
+        if executor is not self.executors[ExecutionMode.URGENT_WORKER]:
+            executor.pause(SPOT_PAUSE_S)
+
+
+def _is_own_spot_warning(store: Store, message_id: str) -> bool:
+    """The queue also has other notices, and those of every instance in the account."""
+    delivery: Observation[Interruption] | None
+    delivery = store.observation(QueryKind.INTERRUPTION, message_id)
+    notice = delivery.result if delivery else None
+    if notice is None or notice.kind is not InterruptionKind.SPOT_WARNING:
+        return False
+    return any(map(store.node_claims_with_instance_id, notice.instance_ids))
 
 
 class _Worker:

@@ -18,6 +18,7 @@ from typing import TypeAlias
 
 from msgspec.structs import replace
 
+from unmoor.model.checkpoints import checkpoint
 from unmoor.model.core.node import Node
 from unmoor.model.disruption import DisruptionPhase
 from unmoor.model.karpenter.node_claim import NodeClaim
@@ -91,6 +92,7 @@ def evaluate(ctx: HoldContext, node: Node, should_disrupt: ShouldDisrupt) -> Can
 
     A node in any command other than that of ``ctx`` is rejected.
     """
+    checkpoint()
     cache, method = ctx.cache, ctx.method
     if (cached := cache.candidates.get(node.name)) is not None:
         return _evaluate_candidate(ctx, cached, should_disrupt)
