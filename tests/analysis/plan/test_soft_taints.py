@@ -2,9 +2,9 @@
 
 import pytest
 
-from tests.support.app.kubectl_dumps import NOW, load_snapshot, obj, pod
+from tests.support.app.kubectl_dumps import NOW, load_snapshot, obj, pod, true_conditions
 from tests.support.app.running_work import PROTECTED, commands, pool, settings
-from tests.support.app.v1_dumps import SIZES, member, node_pool
+from tests.support.app.v1_dumps import SIZES, member, node_pool, plan
 from unmoor.model import names
 from unmoor.sim import virtual_time
 from unmoor.sim.apiserver.json_patch import merge
@@ -71,3 +71,18 @@ def test_the_last_resort_goes_when_its_own_work_ends():
     stats = virtual_time.run(replay(load_snapshot(*cluster()), scenario)).stats
 
     assert (stats.price_per_hour_after, stats.launched_nodes) == (pytest.approx(0.768), 0)
+
+
+@pytest.mark.parametrize(("soft_taints", "removed"), [("auto", [["new"]]), ("false", [])])
+def test_a_held_drifted_node_blocks_no_saving_that_needs_none_of_its_room(soft_taints, removed):
+    """The drifted node is the emptiest, so only a taint keeps kube-scheduler from choosing it."""
+    old, claim = member("old")
+    claim["status"]["conditions"] += true_conditions("Drifted")
+    held = (old, claim, pod("custom", "old", cpu="100m", schedulerName="custom"))
+    kept = [item for n in "ab" for item in (*member(n), pod(f"db-{n}", n, PROTECTED, "3"))]
+    default = merge(pool(), {"metadata": {"annotations": {names.SOFT_TAINTS: soft_taints}}})
+
+    planned = plan([default, *held, *kept, *member("new"), pod("web", "new")])["commands"]
+
+    assert [command["nodes"] for command in planned] == removed
+    assert "old" not in [move["to"] for command in planned for move in command["moves"]]

@@ -19,6 +19,7 @@ from tests.support.policy.rolling_replacement import due_node
 from unmoor.model import names
 from unmoor.model.config.settings import Settings
 from unmoor.model.core.meta import with_meta
+from unmoor.model.core.taint import LESS_PREFERRED, SOFT_TAINT, Toleration
 from unmoor.model.disruption import DisruptionPhase, Health, HealthResult, ReplacementSpec
 from unmoor.model.karpenter.api import Origin
 from unmoor.model.karpenter.node_pool import Budget, with_disruption
@@ -137,6 +138,34 @@ def test_pods_do_not_return_to_a_drifted_node_of_their_pool(
     )
 
     assert (proposal.command is None) is is_kept
+    assert (get_verdict(proposal, "new").reason is Reason.DRIFTED_TARGET) is is_kept
+
+
+@pytest.mark.parametrize(
+    ("other_cpu", "tolerations", "is_kept"),
+    [
+        ("500m", (), False),
+        ("1800m", (), True),
+        ("500m", (Toleration(operator="Exists", effect="PreferNoSchedule"),), True),
+    ],
+    ids=["other room", "no other room", "tolerated taint"],
+)
+def test_a_soft_taint_keeps_pods_off_a_drifted_node_with_a_deadline(
+    other_cpu, tolerations, is_kept
+):
+    old, claim = due_node("old", Method.DRIFT, taints=(LESS_PREFERRED, SOFT_TAINT))
+    waiting = {names.WAITING_SINCE: at(-60).isoformat()}
+    proposal = consolidate(
+        (node_pool("default"), with_meta(old, annotations=old.metadata.annotations | waiting)),
+        claim,
+        replace_fields(pod("api-1", "old", "100m"), spec__scheduler_name="custom"),
+        node("other", SMALL, annotations={names.DO_NOT_DISRUPT: "true"}),
+        pod("db-1", "other", other_cpu),
+        node("new", SMALL),
+        replace_fields(pod("web-1", "new", "1"), spec__tolerations=tolerations),
+    )
+
+    assert disrupted_nodes(proposal) == ([] if is_kept else ["new"])
     assert (get_verdict(proposal, "new").reason is Reason.DRIFTED_TARGET) is is_kept
 
 

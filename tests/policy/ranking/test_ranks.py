@@ -90,6 +90,17 @@ def test_a_leaving_node_is_tainted_only_while_two_zones_have_room(method, second
     assert ranking.ranks == ({"old": 2} if is_tainted else {})
 
 
+@pytest.mark.parametrize(("has_deadline", "expected"), [(True, {"old": 2}), (False, {})])
+def test_a_held_drifted_node_is_tainted_only_if_its_wait_has_a_deadline(has_deadline, expected):
+    old, claim = old_node()
+    waiting = {names.WAITING_SINCE: builders.at(-60).isoformat()} if has_deadline else {}
+    old = builders.replace_fields(old, metadata__annotations=old.metadata.annotations | waiting)
+    holding = builders.replace_fields(pod("api", "old", "100m"), spec__scheduler_name="custom")
+    others = (used_node("a", cpu="100m"), used_node("b", zone=2, cpu="100m"))
+
+    assert rank(old, claim, holding, *others, settings=Settings()).ranks == expected
+
+
 @pytest.mark.parametrize(
     ("stage", "is_running", "expected"),
     [(Stage.WAVE, True, ["emptier", "full"]), (Stage.WAVE, False, []), (Stage.CANARY, True, [])],

@@ -14,6 +14,7 @@ from msgspec.structs import replace
 
 from unmoor.analysis.plan import commands, running_removals, schema
 from unmoor.analysis.plan.expired_nodes import EXPIRED_BY_KARPENTER, ExpiredNodes
+from unmoor.analysis.plan.held_taints import HeldTaints
 from unmoor.analysis.plan.placements import PlacementPredictor
 from unmoor.analysis.plan.projection import PlanCaches, Projection
 from unmoor.analysis.plan.scale_up import ScaleUpSimulator
@@ -121,6 +122,7 @@ class Planner:
         )
         self.scale_up = ScaleUpSimulator(projection, self.caches)
         self._nominations: dict[Key, str] = {}
+        self._held_taints = HeldTaints()
         self._methods = scope.methods
         # A plan without expiration would show deletions that the controller prevents.
         has_expiration = not scope.methods or Method.EXPIRATION in scope.methods
@@ -172,8 +174,12 @@ class Planner:
         return ctx
 
     def _start_pass(self) -> DisruptionContext:
-        """Return a context in which the nodes that wait for their work are tainted."""
+        """Return a context in which nodes that wait for their work or a deadline are tainted."""
         ctx = self.new_context()
+        if tainted := self._held_taints.list_newly_tainted(ctx):
+            for node in tainted:
+                self.projection.put(node)
+            ctx = self.new_context()
         started, stale = waiting.find_changes(ctx)
         for found in started:
             self.projection.put(waiting.with_taint(found.candidate.node, ctx.moment))

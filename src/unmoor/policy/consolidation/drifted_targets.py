@@ -5,16 +5,25 @@ more. So no saving may depend on the room of such a node. If the node's wait has
 may be expected there at all. That would be too strict for a wait without an end, since
 kube-scheduler prefers the node for as long as it has the most room.
 
+The ranking gives a node with a deadline a soft taint, which outweighs its room. The placements of a
+removal ignore that taint, so a removal that uses such a node is simulated again without it.
+
 A node that nothing holds is ordinary room during consolidation's turn in a long rollout, where
 ``rollout_wait`` keeps the new replacements.
 """
 
 from __future__ import annotations
 
+from itertools import starmap
+
+from unmoor.model.core import taint
 from unmoor.model.core.node import Node
+from unmoor.model.core.pod import Pod
 from unmoor.model.karpenter.node_claim import CLAIM_DRIFTED
 from unmoor.model.karpenter.node_pool import NodePool
-from unmoor.policy.consolidation import long_rollouts, rollout_wait
+from unmoor.policy.consolidation import long_rollouts, repack, rollout_wait
+from unmoor.policy.consolidation.fit import EVICTION_ORDERS, simulate_fit
+from unmoor.policy.consolidation.suggestion import Suggestion
 from unmoor.policy.disruption.context import DisruptionContext
 from unmoor.policy.disruption.schedules import budgets, max_wait
 from unmoor.policy.disruption.types import RemovalRejection
@@ -39,8 +48,11 @@ def check(ctx: DisruptionContext, removal: Removal) -> RemovalRejection | None:
     ]
     if not returns:
         return None
-    has_deadline = any(max_wait.get_start(target) for _, _, target in returns)
-    if not has_deadline and _saves_without(ctx, removal, frozenset(drifted)):
+    closed = frozenset(drifted)
+    to_deadline = [(pod, target) for _, pod, target in returns if max_wait.get_start(target)]
+    if not to_deadline and _saves_without(ctx, removal, closed):
+        return None
+    if all(starmap(_avoids, to_deadline)) and _fits_without(ctx, removal, closed):
         return None
     _, pod, target = returns[0]
     message = (
@@ -75,3 +87,25 @@ def _saves_without(ctx: DisruptionContext, removal: Removal, closed: frozenset[s
     plan = ctx.get_simulation(closed).simulate_removal([c.node.name for c in removal.nodes])
     price, planned = plan.price_usd_per_h, removal.plan.price_usd_per_h
     return plan.is_feasible and price is not None and price <= (planned or 0.0)
+
+
+def _avoids(pod: Pod, node: Node) -> bool:
+    """Return whether kube-scheduler prefers any untainted node with room to this one."""
+    is_tolerated = any(taint.tolerates(t, taint.SOFT_TAINT) for t in pod.spec.tolerations)
+    return node.rank is taint.Rank.GOING_SOON and not is_tolerated
+
+
+def _fits_without(ctx: DisruptionContext, removal: Removal, closed: frozenset[str]) -> bool:
+    """Return whether kube-scheduler finds room on the other nodes and the same replacements."""
+    same = Suggestion(
+        removal.nodes,
+        closed=sorted(closed),
+        replacements=removal.plan.node_claims,
+        partly_drained=removal.partly_drained,
+        is_chosen=True,
+    )
+    ctx.work.charge_placements(EVICTION_ORDERS * same.pod_count)
+    simulation = repack.simulate_launch(ctx, same)
+    return simulate_fit(
+        simulation, same.names, is_repack=True, moved_first=same.moved_first, in_every_order=True
+    ).holds

@@ -21,7 +21,7 @@ from unmoor.model.core.node import Node
 from unmoor.model.core.pod import Pod
 from unmoor.model.core.taint import Rank
 from unmoor.model.disruption import Disruption
-from unmoor.model.karpenter.node_claim import CLAIM_INITIALIZED, NodeClaim
+from unmoor.model.karpenter.node_claim import CLAIM_DRIFTED, CLAIM_INITIALIZED, NodeClaim
 from unmoor.model.kinds import NODE_POOLS, NODES
 from unmoor.model.moment import MINUTE, Moment
 from unmoor.model.state.snapshot import View
@@ -30,7 +30,7 @@ from unmoor.policy.consolidation.target import Target
 from unmoor.policy.disruption.context import DisruptionContext
 from unmoor.policy.disruption.health import rollout
 from unmoor.policy.disruption.holds import circuit_breakers
-from unmoor.policy.disruption.schedules import budgets
+from unmoor.policy.disruption.schedules import budgets, max_wait
 from unmoor.policy.disruption.selection import eligibility
 from unmoor.policy.disruption.selection.open_nodes import (
     OpenNodes,
@@ -45,7 +45,7 @@ from unmoor.policy.methods import single_replicas
 from unmoor.policy.methods.registry import MethodSpec
 from unmoor.policy.modes import get_mode, is_ranked, uses_soft_taints
 from unmoor.policy.orchestration.placement_accuracy import resolve_node_name
-from unmoor.policy.verdict import Reason
+from unmoor.policy.verdict import Method, Reason
 
 INTERVAL_S = 1 * MINUTE
 MIN_HOLD_S = 4 * MINUTE
@@ -246,20 +246,31 @@ def _is_protected(candidate: Candidate) -> bool:
     return is_kept or bool(do_not_disrupt.get_node_protection(node, candidate.node_claim))
 
 
+def has_drift_deadline(view: View, node: Node) -> bool:
+    """Return whether the node is drifted, and is held only until a deadline."""
+    claim = view.node_claim_for_node(node) if max_wait.get_start(node) else None
+    return claim is not None and claim.has(CLAIM_DRIFTED)
+
+
 def _find_leaving(
     ctx: DisruptionContext, spec: MethodSpec, pools: set[str], *, with_target: bool
 ) -> Iterator[str]:
-    """Yield the nodes that the method should remove, unless something keeps them for long."""
+    """Yield the nodes that the method should remove, unless something keeps them for long.
+
+    A held node still counts if its wait has a deadline. It would otherwise attract the pods that
+    consolidation moves, which is a reason to reject their removal.
+    """
     if not pools:
         return
     scan = spec.screen(ctx, eligibility.scan_pass(ctx, spec.method, spec.should_disrupt))
     found = [
         candidate
         for result in scan.results
-        if result.candidate
-        or all(v.ends_soon or v.reason is Reason.TTL_NOT_EXPIRED for v in result.verdicts)
         if (candidate := ctx.candidate_cache.candidates.get(result.verdict.subject.name))
         and candidate.node_pool.name in pools
+        if result.candidate
+        or all(v.ends_soon or v.reason is Reason.TTL_NOT_EXPIRED for v in result.verdicts)
+        or (spec.method is Method.DRIFT and has_drift_deadline(ctx.view, candidate.node))
     ]
     if not spec.is_rolling:
         has_target = with_target and spec.is_cost_driven and any(c.pods for c in found)
