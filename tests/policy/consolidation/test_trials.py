@@ -233,3 +233,17 @@ def test_a_costly_node_that_fails_every_verification_leaves_attempts_for_the_oth
     removal = run_trials(["best", *rest], pool, *nodes, db, *pods, types=(FOUR, costly))
 
     assert "best" not in [candidate.node.name for candidate in removal.nodes]
+
+
+def test_replicas_with_zonal_affinity_to_each_other_get_a_replacement_in_their_zone():
+    """A trial that used the free room of the other zone would fail its verification."""
+    term = {"labelSelector": {"matchLabels": {"app": "db"}}, "topologyKey": names.ZONE}
+    rule = {"podAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": [term]}}
+    pods = [patch(ready(f"db-{on}", on, "1500m"), spec={"affinity": rule}) for on in "ab"]
+    elsewhere = node("c", FOUR, labels={names.ZONE: "test-zone-2"})
+
+    removal = run_trials("a", node("a", FOUR), node("b", TWO), elsewhere, *pods, types=(TWO, FOUR))
+
+    [replacement] = removal.plan.node_claims
+    assert replacement.instance_types == (TWO.name,)
+    assert replacement.requirements.get(names.ZONE).only_value == "test-zone-1"

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Collection, Hashable, Iterator, Sequence
 from functools import cache
-from itertools import groupby
+from itertools import chain, groupby
 from math import inf
 
 import numpy as np
@@ -212,6 +212,12 @@ class _Arrays:
         may_use_spot = offered @ self.offerings.is_spot
         for row, (pod, pod_class) in enumerate(zip(self._samples, classes, strict=True)):
             located, limits = self._locate(owners[row]), _find_limits(pod, pod_class)
+            by_zone = np.bincount(self._node_zones[located], minlength=len(in_zone))
+            # A pod without siblings may start in any zone, despite its affinity.
+            if len(located) > 1 and _has_zonal_self_affinity(pod, pod_class):
+                zones[row] &= by_zone > 0
+                nodes[row] &= zones[row][self.nodes.zones]
+                offered[row] &= zones[row][self.offerings.zones]
             yield Replicas(
                 owner=owners[row],
                 requests=requests[row],
@@ -220,7 +226,7 @@ class _Arrays:
                 offerings=offered[row],
                 may_use_spot=bool(may_use_spot[row]),
                 by_node=np.bincount(located, minlength=existing.count)[indices],
-                by_zone=np.bincount(self._node_zones[located], minlength=len(in_zone)),
+                by_zone=by_zone,
                 zones=zones[row],
                 max_per_node=limits.get(names.HOSTNAME, inf),
                 max_skew=limits.get(names.ZONE, inf),
@@ -231,6 +237,12 @@ class _Arrays:
         siblings = (p for p in self._packer.state.view.pods_owned_by(owner) if not p.is_deleting)
         located = [self._by_name[p.node_name] for p in siblings if p.node_name in self._by_name]
         return np.array(located or self._movers[owner])
+
+
+def _has_zonal_self_affinity(pod: Pod, pod_class: EquivalenceClass) -> bool:
+    """Return whether the pod can only join a zone that has one of its own replicas."""
+    terms = chain.from_iterable(pod_class.pod_info.pod_affinity)
+    return any(term.key == names.ZONE and term.pod_selector.matches_pod(pod) for term in terms)
 
 
 def _find_limits(pod: Pod, pod_class: EquivalenceClass) -> dict[str, int]:
