@@ -163,6 +163,16 @@ def test_a_pod_is_not_expected_on_a_type_whose_nodes_lack_it():
     assert [get_overhead(state, name) for name in TYPES] == [0, 1000, 1000]
 
 
+def test_a_pod_on_a_minority_of_the_nodes_is_not_expected_on_types_that_the_pool_lacks():
+    smaller = [item for name in "bc" for item in dumps.node_with_claim(name)]
+    for node in smaller[::2]:
+        node["metadata"]["labels"] |= {names.INSTANCE_TYPE: "m5.large"}
+
+    state = build_state(*per_node("static"), *smaller)
+
+    assert [get_overhead(state, name) for name in TYPES] == [0, 0, 1000]
+
+
 @pytest.mark.parametrize(("kind", "expected"), [("declared", 1000), ("static", 0)])
 def test_a_pool_without_nodes_gets_no_static_pod_of_another_pool(kind, expected):
     other = build_cluster()[2]

@@ -4,7 +4,8 @@ These are static pods and the pods of custom controllers. Their templates are un
 affinity names one node, so only the nodes that run them show where they belong:
 
 - In a pool, they are expected on each instance type on which at least half of the nodes have them.
-  If there is such a type, they are also expected on the types that the pool does not run yet.
+  If at least half of the pool's nodes have them, they are also expected on the types that the pool
+  does not run yet.
 - In a pool without nodes, a controller's pods are expected. Static pods are not, since they come
   from the image or user data of a pool.
 
@@ -102,6 +103,11 @@ def _infer_group(
         if len(without) < len(votes):
             pods = _get_newest(by_node[node.name] for node in nodes if node.name in by_node)
             types = _exclude(names.INSTANCE_TYPE, without)
+            if votes.total() < 0:
+                usual = tuple(sorted(name for name in votes if name not in without))
+                types = (
+                    NodeSelectorRequirement(key=names.INSTANCE_TYPE, operator=IN, values=usual),
+                )
             label = next(key for key in _POOL_LABELS if nodes[0].metadata.labels.get(key))
             in_pool = NodeSelectorRequirement(key=label, operator=IN, values=(pool,))
             yield InferredDaemon(group, pods, _require(in_pool, *types))
