@@ -22,6 +22,7 @@ from tests.support.policy.rolling_replacement import due_node
 from unmoor.model import names
 from unmoor.model.config.settings import Settings
 from unmoor.policy.consolidation.search import Search
+from unmoor.policy.consolidation.trial_history import TrialHistory
 from unmoor.policy.consolidation.trials import suggest
 from unmoor.policy.disruption.holds.types import HoldContext
 from unmoor.policy.verdict import Method, Reason
@@ -163,7 +164,7 @@ def run_trials(node_names, *objects, types):
     holds = HoldContext(ctx.view, ctx.moment)
     candidates = [holds.to_candidate(ctx.view.node(name)) for name in node_names]
     queue = Search(ctx)
-    return queue.run(suggest(ctx, queue, candidates, ()))
+    return queue.run(suggest(ctx, queue, candidates, (), TrialHistory()))
 
 
 def choose_node(*extra):

@@ -117,6 +117,7 @@ class Planner:
         self.caches = caches or PlanCaches()
         self.caches.simulator.settled.clear()
         self.caches.simulator.turns.clear()
+        self.caches.simulator.trial_history.clear()
         self._predictor = PlacementPredictor(
             projection, self.caches.pod_cache, is_enabled=is_scored
         )
@@ -319,6 +320,7 @@ class Planner:
             return True
         later.settled.clear()  # The earlier passes must not remember a search from their future.
         later.settled.update(settled)
+        later.trial_history.clear()
         return False
 
     def _include_expiry(

@@ -5,6 +5,7 @@ search, and ``_suggest`` lists the sources.
 from __future__ import annotations
 
 from collections.abc import Container, Iterator, Mapping, Sequence
+from functools import partial
 
 from msgspec.structs import replace
 
@@ -12,7 +13,7 @@ from unmoor.model import names
 from unmoor.model.config.settings import FEWEST_PODS
 from unmoor.model.formatting import format_usd_per_h, pluralize
 from unmoor.model.moment import Moment
-from unmoor.policy.consolidation import node_sets
+from unmoor.policy.consolidation import node_sets, trial_history
 from unmoor.policy.consolidation.bounds import Bounds
 from unmoor.policy.consolidation.lookahead import suggest_better
 from unmoor.policy.consolidation.merges import suggest_merges
@@ -23,6 +24,7 @@ from unmoor.policy.consolidation.settled import SearchMemory
 from unmoor.policy.consolidation.splitting import split_replacements
 from unmoor.policy.consolidation.suggestion import Tier
 from unmoor.policy.consolidation.target import Target
+from unmoor.policy.consolidation.trial_history import TrialHistory
 from unmoor.policy.consolidation.verdicts import (
     explain_kept,
     find_causes,
@@ -132,40 +134,51 @@ def _find_removal(
         return memory.keep()
 
     search, due = Search(ctx), [c for c in nodes if not target.is_waiting(c)]
-    if best := search.run(_suggest(ctx, search, nodes, target)) or changed:
+    history = trial_history.begin_search(ctx, nodes)
+    if best := search.run(_suggest(ctx, search, history, nodes, target)) or changed:
+        trial_history.keep(ctx, history)
         return Search(ctx).run(suggest_better(ctx, best, due)) or best
     memory.record(causes := find_causes(ctx, due, search))
     return causes
 
 
 def _suggest(
-    ctx: DisruptionContext, search: Search, nodes: Sequence[Candidate], target: Target
+    ctx: DisruptionContext,
+    search: Search,
+    history: TrialHistory,
+    nodes: Sequence[Candidate],
+    target: Target,
 ) -> Iterator[Tier]:
     """Yield the suggestions of all sources in tiers, the preferred tier first."""
     due = [c for c in nodes if not target.is_waiting(c)]
+    run_trials = partial(_run_trials, ctx, search, history)
     # Empty nodes have their own budget reason, so they go apart from the others.
     yield from node_sets.suggest_empty(ctx, node_sets.filter_billed_empty(ctx, due))
     # In a ranked pool, the pods of surplus nodes should move only to nodes that stay.
     unordered = [c for c in nodes if not node_sets.has_fixed_order(ctx, c)]
     surplus = dict.fromkeys(candidate.node.name for candidate in target.leaving)
-    yield from _run_trials(ctx, search, [c for c in unordered if c.node.name in surplus], *surplus)
-    yield from _run_trials(ctx, search, [c for c in unordered if not target.is_waiting(c)])
+    yield from run_trials([c for c in unordered if c.node.name in surplus], *surplus)
+    yield from run_trials([c for c in unordered if not target.is_waiting(c)])
     # Trials are random, and cannot describe every pod.
     yield from node_sets.suggest_in_order(ctx, due, target, suggest_merges(ctx, due))
     # Empty prepaid nodes can take the pods of nodes that cost money, so they go late.
     yield from node_sets.suggest_empty(ctx, [c for c in due if not c.pods])
     # Only trials plan a repack, so nodes with a fixed order get them once that order is exhausted.
     fixed = (c for c in due if node_sets.has_fixed_order(ctx, c))
-    yield from _run_trials(ctx, search, [c for c in fixed if allows_repack(ctx.view, c.node_pool)])
+    yield from run_trials([c for c in fixed if allows_repack(ctx.view, c.node_pool)])
 
 
 def _run_trials(
-    ctx: DisruptionContext, search: Search, nodes: Sequence[Candidate], *closed: str
+    ctx: DisruptionContext,
+    search: Search,
+    history: TrialHistory,
+    nodes: Sequence[Candidate],
+    *closed: str,
 ) -> Iterator[Tier]:
     if nodes and ctx.work.can_search:
         from unmoor.policy.consolidation import trials  # noqa: PLC0415 - numpy is slow to import
 
-        yield from trials.suggest(ctx, search, nodes, closed)
+        yield from trials.suggest(ctx, search, nodes, closed, history)
 
 
 def _propose_removal(ctx: DisruptionContext, scan: CandidateScan, removal: Removal) -> Proposal:

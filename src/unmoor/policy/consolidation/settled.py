@@ -134,10 +134,14 @@ def _get_prospects(ctx: DisruptionContext, nodes: Sequence[Candidate]) -> dict[s
 
 def get_rules(view: View) -> object:
     """Return the configuration and the commands. Any change to them calls for a new search."""
+    commands = (c for c in view.sorted(DISRUPTIONS) if not is_left_to_observer(view, c))
+    return get_configuration(view), [(command.uid, command.phase) for command in commands]
+
+
+def get_configuration(view: View) -> object:
     return (
         view.settings,
         [(p.definition, p.metadata.annotations) for p in view.sorted(NODE_POOLS)],
         [overlay.spec for overlay in view.sorted(NODE_OVERLAYS)],
         [buffer.spec for buffer in view.sorted(CAPACITY_BUFFERS)],
-        [(c.uid, c.phase) for c in view.sorted(DISRUPTIONS) if not is_left_to_observer(view, c)],
     )

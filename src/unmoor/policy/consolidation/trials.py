@@ -24,6 +24,7 @@ from unmoor.policy.consolidation.node_sets import (
 )
 from unmoor.policy.consolidation.search import Search
 from unmoor.policy.consolidation.suggestion import Suggestion, Tier
+from unmoor.policy.consolidation.trial_history import MoveLimits, TrialHistory
 from unmoor.policy.disruption.capacity.simulation import is_reschedulable
 from unmoor.policy.disruption.context import DisruptionContext
 from unmoor.policy.disruption.schedules import budgets
@@ -42,13 +43,17 @@ MAX_FAILURES_PER_NODE = 6
 
 
 def suggest(
-    ctx: DisruptionContext, search: Search, candidates: Sequence[Candidate], closed: Sequence[str]
+    ctx: DisruptionContext,
+    search: Search,
+    candidates: Sequence[Candidate],
+    closed: Sequence[str],
+    history: TrialHistory,
 ) -> Iterator[Tier]:
     """Yield a tier for each trial, the best first. No pod moves to a ``closed`` node."""
     if not (nodes := _select_nodes(ctx, candidates)):
         return
     simulation = ctx.get_simulation(frozenset(closed))
-    problem = simulation.build_trial_problem([*_describe(ctx, nodes)], ctx.unready_zones)
+    problem = simulation.build_trial_problem([*_describe(ctx, nodes, history)], ctx.unready_zones)
     affordable = ctx.work.max_set_pods * len(nodes) // sum(len(c.pods) for c in nodes)
     engine = TrialSearch(problem, min(get_wave_limit(ctx), affordable))
     trials = _defer_failing(trial for trial in engine.run() if _is_possible(ctx, nodes, trial))
@@ -88,7 +93,9 @@ def _select_nodes(ctx: DisruptionContext, candidates: Sequence[Candidate]) -> li
     return sorted(nodes[:MAX_NODES], key=lambda candidate: candidate.tie_breaker)
 
 
-def _describe(ctx: DisruptionContext, nodes: Sequence[Candidate]) -> Iterator[Removable]:
+def _describe(
+    ctx: DisruptionContext, nodes: Sequence[Candidate], history: TrialHistory
+) -> Iterator[Removable]:
     objective = ctx.get_cached(Objective)
     order = order_workloads(ctx.required_simulation, [candidate.node.name for candidate in nodes])
     batches = {owner.uid: owner.batch for owner in order}
@@ -115,30 +122,38 @@ def _describe(ctx: DisruptionContext, nodes: Sequence[Candidate]) -> Iterator[Re
             outage_cost=objective.get_outage_cost(candidate, is_repack=may_repack) / hours,
             may_displace=allows_partial_drains(ctx.view, candidate.node_pool)
             and partial_drains.may_make_room_for(ctx, candidate),
-            moves=[*_list_moves(ctx, candidate, batches)],
+            moves=[*_list_moves(ctx, candidate, batches, history)],
         )
 
 
 def _list_moves(
-    ctx: DisruptionContext, candidate: Candidate, batches: Mapping[str, int]
+    ctx: DisruptionContext, candidate: Candidate, batches: Mapping[str, int], history: TrialHistory
 ) -> Iterator[Move]:
     objective = ctx.get_cached(Objective)
     hours = objective.get_horizon_h([candidate])
-    movable = {pod.uid for pod in partial_drains.list_movable(ctx, candidate)}
     for pod in filter(is_reschedulable, candidate.pods):
-        allowed = [pdb.status.disruptions_allowed for pdb in ctx.candidate_cache.get_pdbs(pod)]
-        limit = max(min([*allowed, get_batch_size(ctx.view, pod) or inf]), 1)
+        limits = history.move_limits.get(pod.uid)
+        if limits is None or limits.pod is not pod:
+            limits = history.move_limits[pod.uid] = _find_move_limits(ctx, candidate, pod)
         yield Move(
             pod,
             cost=objective.get_pod_move_cost(candidate, pod) / hours,
             batch=batches.get((pod.metadata.controller or pod).uid, inf),
-            may_make_room=pod.uid in movable,
-            is_single_replica=pod.uid not in movable and is_single_replica(ctx.view, pod),
-            pdb_share=1 / limit,
+            may_make_room=limits.may_make_room,
+            is_single_replica=limits.is_single_replica,
+            pdb_share=limits.pdb_share,
         )
     # The room of a CapacityBuffer has to be found again, but moving it costs nothing.
     for pod in ctx.required_simulation.virtual_pods.get(candidate.node.name, ()):
         yield Move(pod, cost=0.0, batch=inf, may_make_room=False)
+
+
+def _find_move_limits(ctx: DisruptionContext, candidate: Candidate, pod: Pod) -> MoveLimits:
+    is_movable = bool(partial_drains.list_movable(ctx, replace(candidate, pods=(pod,))))
+    allowed = [pdb.status.disruptions_allowed for pdb in ctx.candidate_cache.get_pdbs(pod)]
+    batch_size = max(min([*allowed, get_batch_size(ctx.view, pod) or inf]), 1)
+    is_single = not is_movable and is_single_replica(ctx.view, pod)
+    return MoveLimits(pod, is_movable, is_single, 1 / batch_size)
 
 
 def _get_candidates(

@@ -388,6 +388,8 @@ class SimulationCache:
         self._candidate_cache: CandidateCache | None = None
         self.settled: dict[bool, object] = {}
         """The last consolidation search that found nothing, by whether the pass is observing."""
+        self.trial_history: dict[bool, object] = {}
+        """What the trials have learned in the last searches, by whether the pass is observing."""
         self.placed_pending: frozenset[Key] = frozenset()
         """The pending pods that fit on a node or a new NodeClaim in the last simulation."""
         self.turns: dict[str, int] = {}

@@ -1,0 +1,61 @@
+"""Lets the trials of a series of searches reuse what the earlier ones have found.
+
+One command changes little, so most of the next search repeats the last one. The history only
+decides what is suggested, and ``verify`` never reads it. It is counted in searches and not in time,
+so that runs stay reproducible.
+
+It is dropped when the configuration changes or a search finds nothing, so a saving that it has
+hidden is found by a later search. A cluster with few pods has none.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import NamedTuple
+
+from unmoor.model.core.pod import Pod
+from unmoor.policy.consolidation.settled import MIN_PODS, get_configuration
+from unmoor.policy.disruption.context import DisruptionContext
+from unmoor.policy.disruption.types import Candidate
+
+MAX_POD_SEARCHES = 12
+"""A pod's limits are reused in at most this many searches."""
+
+
+class MoveLimits(NamedTuple):
+    """The fields of a ``Move`` that are slow to compute, since they read the pod's workload."""
+
+    pod: Pod
+    may_make_room: bool
+    is_single_replica: bool
+    pdb_share: float
+
+
+class TrialHistory:
+    """The history of one series of searches. ``move_limits`` is keyed by the pod's UID."""
+
+    def __init__(self, configuration: object = None) -> None:
+        self.configuration = configuration
+        self.move_limits: dict[str, MoveLimits] = {}
+        self._searches = 0
+
+    def advance(self) -> None:
+        """Begin the next search, and drop what has become too old."""
+        self._searches += 1
+        if not self._searches % MAX_POD_SEARCHES:
+            self.move_limits.clear()
+
+
+def begin_search(ctx: DisruptionContext, nodes: Sequence[Candidate]) -> TrialHistory:
+    """Return the history for a search among these nodes. It is kept only after ``keep``."""
+    history = ctx.trial_history.pop(ctx.is_observing, None)
+    configuration = get_configuration(ctx.view)
+    is_large = sum(len(candidate.pods) for candidate in nodes) >= MIN_PODS
+    if is_large and isinstance(history, TrialHistory) and history.configuration == configuration:
+        history.advance()
+        return history
+    return TrialHistory(configuration)
+
+
+def keep(ctx: DisruptionContext, history: TrialHistory) -> None:
+    ctx.trial_history[ctx.is_observing] = history
