@@ -14,7 +14,7 @@ from tests.support.policy.ready_pods import ready
 from unmoor.model.config.settings import Settings
 from unmoor.policy.consolidation import method
 from unmoor.policy.consolidation.settled import MIN_PODS
-from unmoor.policy.consolidation.trial_history import MAX_POD_SEARCHES
+from unmoor.policy.consolidation.trial_history import MAX_POD_SEARCHES, SKIPPED_SEARCHES
 from unmoor.policy.disruption.capacity.simulation import SimulationCache
 from unmoor.policy.disruption.context import DisruptionContext
 
@@ -87,3 +87,22 @@ def test_a_search_that_finds_nothing_leaves_no_history():
 
     assert searches.run(*NODES, *WEB, *FULL) == []
     assert searches.history is None
+
+
+def test_a_set_that_has_failed_is_tried_again_after_some_searches():
+    """Once its large pod is gone, node n0 saves more than the spare one."""
+    searches = Searches()
+    searches.run(*CLUSTER)
+
+    found = [searches.run(*NODES, *WEB, *FULL[1:], SPARE) for _ in range(SKIPPED_SEARCHES + 1)]
+
+    assert found[0] == ["spare"]
+    assert found[-1] == Searches().run(*NODES, *WEB, *FULL[1:], SPARE) != ["spare"]
+
+
+def test_a_small_cluster_skips_no_set():
+    searches = Searches()
+    searches.run(*NODES, *FULL, SPARE)
+
+    assert searches.run(*NODES, *FULL[1:], SPARE) != ["spare"]
+    assert searches.history.failed_sets is None

@@ -44,7 +44,11 @@ MIN_BATCHED_NODES = 16
 class TrialSearch:
     """A search whose seed comes from the problem, so that an equal cluster gives equal trials."""
 
-    def __init__(self, problem: TrialProblem, max_nodes: int) -> None:
+    def __init__(
+        self, problem: TrialProblem, max_nodes: int, failed: set[Hashable] | None = None
+    ) -> None:
+        """If ``failed`` is given, its sets of nodes are skipped, and new failures are added."""
+        self._failed = failed
         self._problem, self._max_nodes, nodes = problem, max_nodes, problem.nodes
         self._rng = np.random.default_rng(crc32(nodes.free.tobytes()))
         self._rater, self._movable = TrialRater(problem), MovablePods(problem)
@@ -89,8 +93,13 @@ class TrialSearch:
         return rated.trial if rated else None
 
     def _try(self, removed: Sequence[int], *, makes_room: bool) -> None:
+        key = frozenset(self._problem.removable[index].name for index in removed), makes_room
+        if self._failed and key in self._failed:
+            return
         best = self._found[0].rating if self._found else 0.0
         rated = self._pack(removed, lambda found: found.rating > best - TINY, makes_room=makes_room)
+        if rated is None and self._failed is not None:
+            self._failed.add(key)
         if rated and rated.trial.key not in self._seen:
             self._seen.add(rated.trial.key)
             insort(self._found, rated, key=lambda r: (-round(r.rating, 9), r.trial.removed))

@@ -10,7 +10,7 @@ hidden is found by a later search. A cluster with few pods has none.
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Hashable, Sequence
 from typing import NamedTuple
 
 from unmoor.model.core.pod import Pod
@@ -20,6 +20,8 @@ from unmoor.policy.disruption.types import Candidate
 
 MAX_POD_SEARCHES = 12
 """A pod's limits are reused in at most this many searches."""
+SKIPPED_SEARCHES = 3
+"""A set of nodes whose trial has failed is left out of this many searches."""
 
 
 class MoveLimits(NamedTuple):
@@ -34,14 +36,21 @@ class MoveLimits(NamedTuple):
 class TrialHistory:
     """The history of one series of searches. ``move_limits`` is keyed by the pod's UID."""
 
-    def __init__(self, configuration: object = None) -> None:
+    def __init__(self, configuration: object = None, *, is_large: bool = False) -> None:
         self.configuration = configuration
         self.move_limits: dict[str, MoveLimits] = {}
+        self.failed_sets = set[Hashable]() if is_large else None
+        """None with few pods, where a trial often succeeds only with other random choices."""
+        self._failed_in: dict[Hashable, int] = {}
         self._searches = 0
 
     def advance(self) -> None:
         """Begin the next search, and drop what has become too old."""
+        failed_in = {k: self._failed_in.get(k, self._searches) for k in self.failed_sets or ()}
         self._searches += 1
+        oldest = self._searches - SKIPPED_SEARCHES
+        self._failed_in = {key: at for key, at in failed_in.items() if at >= oldest}
+        self.failed_sets = set(self._failed_in)
         if not self._searches % MAX_POD_SEARCHES:
             self.move_limits.clear()
 
@@ -54,7 +63,7 @@ def begin_search(ctx: DisruptionContext, nodes: Sequence[Candidate]) -> TrialHis
     if is_large and isinstance(history, TrialHistory) and history.configuration == configuration:
         history.advance()
         return history
-    return TrialHistory(configuration)
+    return TrialHistory(configuration, is_large=is_large)
 
 
 def keep(ctx: DisruptionContext, history: TrialHistory) -> None:

@@ -55,7 +55,9 @@ def suggest(
     simulation = ctx.get_simulation(frozenset(closed))
     problem = simulation.build_trial_problem([*_describe(ctx, nodes, history)], ctx.unready_zones)
     affordable = ctx.work.max_set_pods * len(nodes) // sum(len(c.pods) for c in nodes)
-    engine = TrialSearch(problem, min(get_wave_limit(ctx), affordable))
+    # A set that fails while some nodes are closed may succeed without that restriction.
+    failed = None if closed else history.failed_sets
+    engine = TrialSearch(problem, min(get_wave_limit(ctx), affordable), failed)
     trials = _defer_failing(trial for trial in engine.run() if _is_possible(ctx, nodes, trial))
     smaller: Trial | None = None
     for _ in range(MAX_VERIFIED):
