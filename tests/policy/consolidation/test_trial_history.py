@@ -106,3 +106,32 @@ def test_a_small_cluster_skips_no_set():
 
     assert searches.run(*NODES, *FULL[1:], SPARE) != ["spare"]
     assert searches.history.failed_sets is None
+
+
+def search_without_trials():
+    """Return searches whose last one has found its command only after the trials had failed."""
+    searches = Searches()
+    searches.run(*CLUSTER)
+    searches.history.failed_sets.update((frozenset(["spare"]), room) for room in (True, False))
+    assert searches.run(*CLUSTER) == ["spare"]
+    return searches
+
+
+def test_after_the_trials_have_failed_the_next_searches_begin_with_the_cheaper_sources():
+    searches, has_run_trials = search_without_trials(), []
+
+    for _ in range(SKIPPED_SEARCHES + 1):
+        searches.history.move_limits.clear()
+        assert searches.run(*CLUSTER) == ["spare"]
+        has_run_trials.append(bool(searches.history.move_limits))
+
+    assert has_run_trials == [False] * SKIPPED_SEARCHES + [True]
+
+
+def test_postponed_trials_run_in_the_same_search_if_the_cheaper_sources_find_nothing():
+    searches = search_without_trials()
+    history = searches.history
+    history.move_limits.clear()
+
+    assert searches.run(*NODES, *WEB, *FULL) == []
+    assert history.move_limits

@@ -158,9 +158,14 @@ def _suggest(
     unordered = [c for c in nodes if not node_sets.has_fixed_order(ctx, c)]
     surplus = dict.fromkeys(candidate.node.name for candidate in target.leaving)
     yield from run_trials([c for c in unordered if c.node.name in surplus], *surplus)
-    yield from run_trials([c for c in unordered if not target.is_waiting(c)])
+    trials = run_trials([c for c in unordered if not target.is_waiting(c)])
+    if not history.are_trials_last:
+        yield from trials
+        history.put_trials_last()  # The search reads on only if no trial has won.
     # Trials are random, and cannot describe every pod.
     yield from node_sets.suggest_in_order(ctx, due, target, suggest_merges(ctx, due))
+    history.put_trials_first()
+    yield from trials
     # Empty prepaid nodes can take the pods of nodes that cost money, so they go late.
     yield from node_sets.suggest_empty(ctx, [c for c in due if not c.pods])
     # Only trials plan a repack, so nodes with a fixed order get them once that order is exhausted.

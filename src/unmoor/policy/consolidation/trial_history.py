@@ -21,7 +21,9 @@ from unmoor.policy.disruption.types import Candidate
 MAX_POD_SEARCHES = 12
 """A pod's limits are reused in at most this many searches."""
 SKIPPED_SEARCHES = 3
-"""A set of nodes whose trial has failed is left out of this many searches."""
+"""A set of nodes whose trial has failed is left out of this many searches. If no trial succeeds,
+the trials go last for as many. They are not postponed for longer, since only they find a wave.
+"""
 
 
 class MoveLimits(NamedTuple):
@@ -43,6 +45,18 @@ class TrialHistory:
         """None with few pods, where a trial often succeeds only with other random choices."""
         self._failed_in: dict[Hashable, int] = {}
         self._searches = 0
+        self._trials_first_in = 0
+
+    @property
+    def are_trials_last(self) -> bool:
+        """Whether the trials run only if the cheaper sources find nothing."""
+        return self._searches < self._trials_first_in
+
+    def put_trials_last(self) -> None:
+        self._trials_first_in = self._searches + 1 + SKIPPED_SEARCHES
+
+    def put_trials_first(self) -> None:
+        self._trials_first_in = 0
 
     def advance(self) -> None:
         """Begin the next search, and drop what has become too old."""
