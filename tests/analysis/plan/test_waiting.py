@@ -10,6 +10,7 @@ from unmoor.analysis.plan.planner import Planner, PlanScope
 from unmoor.analysis.plan.projection import Projection
 from unmoor.model import names
 from unmoor.model.formatting import format_monthly
+from unmoor.policy.consolidation.settled import MIN_PODS
 
 DELETED = {"deletionTimestamp": NOW}
 POOL = node_pool(disruption={"budgets": [{"nodes": "10%"}]})
@@ -139,3 +140,22 @@ def test_the_progress_line_has_the_saving_so_far():
     assert [line.partition("; ")[2] for line in lines[1:]] == [
         f"saves {format_monthly(saving)} so far" for saving in (total / 2, total)
     ]
+
+
+@pytest.mark.parametrize(("more_pods", "is_delayed"), [(MIN_PODS, True), (0, False)])
+def test_only_a_large_plan_waits_for_the_last_cooldown(more_pods, is_delayed):
+    """The last command is worth its evictions once the first of four cooldowns has ended."""
+    pool = node_pool(disruption={"budgets": [{"nodes": "1"}]})
+    items = [pool, *members(5), *(pod(f"p{n}", f"main-{n}", cpu="500m") for n in range(5))]
+    done = {"status": {"phase": "Succeeded"}}
+    snapshot = load_snapshot(*items, *(pod(f"done-{n}", "") | done for n in range(more_pods)))
+
+    def run(**options):
+        cluster = Projection(snapshot.store, snapshot.moment)
+        cluster.settings = replace(cluster.settings, eviction_cost_s=2000)
+        return [*Planner(cluster, PlanScope(wait_s=3600), **options)]
+
+    skipping, stepping = run(), run(skips_cooldowns=False)
+
+    assert [command.nodes for command in skipping] == [command.nodes for command in stepping]
+    assert (skipping[-1].start_seconds > stepping[-1].start_seconds) is is_delayed

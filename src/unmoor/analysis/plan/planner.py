@@ -25,9 +25,11 @@ from unmoor.model.core.node import Node
 from unmoor.model.disruption import DisruptedNode
 from unmoor.model.duration import format_duration
 from unmoor.model.formatting import pluralize
-from unmoor.model.kinds import NODES, PODS
+from unmoor.model.kinds import NODE_POOLS, NODES, PODS
 from unmoor.model.moment import Moment, rfc3339
+from unmoor.model.state.snapshot import View
 from unmoor.policy import node_health
+from unmoor.policy.consolidation.settled import MIN_PODS
 from unmoor.policy.disruption.context import DisruptionContext
 from unmoor.policy.disruption.holds import budget_accounting
 from unmoor.policy.disruption.holds.find import find_open_breakers, get_exempt_methods
@@ -102,7 +104,8 @@ class Planner:
 
         With ``is_scored``, moved pods are placed by kube-scheduler's scoring; otherwise
         they are bin packed. The plan is cut short after ``max_passes`` searches for a command.
-        ``skips_cooldowns`` saves the passes that would find nothing, and does not change the plan.
+        ``skips_cooldowns`` saves passes during cooldowns, which can delay a large cluster's last
+        commands.
         """
         self.projection, self.scope = projection, scope
         self.passes, self._max_passes = 0, max_passes
@@ -258,7 +261,9 @@ class Planner:
             if may_skip and len(ends_s) > MIN_SKIPPED_PASSES:
                 # The end of a cooldown only allows more. If nothing can be done after the last
                 # one, the passes before it would find nothing either.
-                may_skip = self._is_idle_after(ends_s[-1], proposal.verdicts)
+                may_skip = _may_delay_commands(ctx.view) or self._is_idle_after(
+                    ends_s[-1], proposal.verdicts
+                )
                 wait_s = ends_s[-1] if may_skip else wait_s
             if (idle_s := idle_s + wait_s) > self.scope.wait_s:
                 break
@@ -393,6 +398,17 @@ class Planner:
             plan=simulation.simulate_removal(node_names) if simulation else SchedulingResult(),
         )
         return self._predictor.predict(command, ctx)
+
+
+def _may_delay_commands(view: View) -> bool:
+    """Return whether a plan waits for the last cooldown, even if a command could run earlier.
+
+    Where a cooldown only makes a move dearer, it keeps only small savings. In a large cluster, a
+    pass at the end of each cooldown would take long to find them.
+    """
+    has_thresholds = any(pool.origin.defaults.has_thresholds for pool in view.sorted(NODE_POOLS))
+    is_binding = has_thresholds or view.settings.workload_move_cooldown_s is not None
+    return not is_binding and len(view.all(PODS)) >= MIN_PODS
 
 
 def _block_by_breaker(verdict: Verdict, cause: str) -> Verdict:
