@@ -115,6 +115,7 @@ def _assemble(api, aws, cluster, observed):
         clock=clock,
         executor=ThreadExecutor(gc_tuner=gc_pauses),
         urgent_executor=ThreadExecutor("unmoor-provisioning", gc_pauses),
+        search_executor=ThreadExecutor("unmoor-search", gc_pauses),
         recorder=EventRecorder(api, clock),
         cloud=TimedCloud(api),
         interruptions=AwsInterruptions(aws),

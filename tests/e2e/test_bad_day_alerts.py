@@ -12,10 +12,10 @@ from tests.support.app.running_work import after, pool
 from tests.support.app.v1_dumps import member
 from tests.support.app.workloads import owner, replica, unready
 from tests.support.e2e.prometheus import watching_alerts
+from tests.support.lifecycle.reconcilers import reconcile_disruption
 from tests.support.local_volumes import BOUND, LOCAL, claim_spec, mount, term, volume_spec
 from tests.support.real_time import eventually
 from unmoor.app.observability.metrics import Metrics
-from unmoor.lifecycle.disruption import controller
 from unmoor.lifecycle.effects import MetricSample
 from unmoor.model import names
 from unmoor.sim.apiserver.json_patch import merge
@@ -74,7 +74,7 @@ def serving(page):
 
 def test_each_lasting_hold_raises_its_alert(tmp_path):
     snapshot, metrics = build_cluster(), Metrics(FakeClock())
-    step = controller.reconcile(snapshot.store.freeze(), "all", None, snapshot.moment)
+    step = reconcile_disruption(snapshot.store.freeze(), "all", None, snapshot.moment)
     for sample in (*step.metrics, MetricSample("leader")):
         metrics.record_sample(sample)
 

@@ -116,6 +116,8 @@ class OperatorPorts(msgspec.Struct, frozen=True, kw_only=True):
     prometheus: Prometheus | None = None
     urgent_executor: Executor | None = None
     """The executor for provisioning. If it is None, provisioning shares ``executor``."""
+    search_executor: Executor | None = None
+    """The same for the search for disruption commands."""
     jitter: Callable[[], float]
 
 
@@ -194,6 +196,7 @@ class Operator:
             may_act=self.leader.may_act if self.leader is not None else lambda: True,
         )
         self.loop.executors[ExecutionMode.URGENT_WORKER] = ports.urgent_executor or ports.executor
+        self.loop.executors[ExecutionMode.SEARCH_WORKER] = ports.search_executor or ports.executor
         self._surge_kinds = SurgeKindsWatcher(
             self.store, self._build_informer, self._report, self.loop.enqueue_all
         )

@@ -39,7 +39,7 @@ from unmoor.analysis.explain.schema import Explanation, GateResult
 from unmoor.analysis.plan.build import build_plan
 from unmoor.analysis.plan.planner import PlanScope
 from unmoor.analysis.plan.projection import Projection
-from unmoor.lifecycle.disruption import controller as disruption_controller
+from unmoor.lifecycle.disruption import search
 from unmoor.lifecycle.effects import Create
 from unmoor.model import kinds, names
 from unmoor.model.core.taint import LESS_PREFERRED
@@ -69,7 +69,7 @@ def explain_web_pod(*objects: Any, **overrides: Any) -> Explanation:
 
 def controller_acts(*objects: Any, **overrides: Any) -> bool:
     ctx = make_context(*objects, **overrides)
-    step = disruption_controller.reconcile(Projection(ctx.view, ctx.moment), "", None, ctx.moment)
+    step = search.reconcile(Projection(ctx.view, ctx.moment), "", None, ctx.moment)
     created = (effect.body for effect in step.effects if isinstance(effect, Create))
     return any(not body["spec"].get("observed") for body in created)
 

@@ -27,6 +27,7 @@ STATUS_CHANGED = builders.replace_fields(provisioner(), status__resources={"cpu"
 TEMPLATE = {"node-template": ["default"]}
 BY_NODE_POOL = {"disruption-conditions": ["m-a"], "provisioner": ["default"]} | TEMPLATE
 LARGER = builders.replace_fields(node(), status__capacity={"cpu": "8"})
+DISRUPTION = {"disruption-commands": [SINGLETON_KEY], "deprovisioning": [SINGLETON_KEY]}
 ATTACHED = VolumeAttachment(spec=VolumeAttachmentSpec(node_name="a"))
 
 
@@ -58,8 +59,8 @@ def enqueued_keys(view: View, old: Object | None, new: Object | None) -> dict[st
         ),
         ([DELETED], node(), DELETED, {"termination": ["a"], "provisioning": [SINGLETON_KEY]}),
         ([], node(), None, {"leases": ["a"]}),
-        ([], None, node(disruption="x"), {"deprovisioning": [SINGLETON_KEY]}),
-        ([], node(disruption="x"), node(), {"deprovisioning": [SINGLETON_KEY]}),
+        ([], None, node(disruption="x"), DISRUPTION),
+        ([], node(disruption="x"), node(), DISRUPTION),
         ([node(), machine()], None, pod(), {"disruption-conditions": ["m-a"]}),
         ([DELETED], None, pod(), {"termination": ["a"]}),
         ([], None, UNSCHEDULABLE, {"provisioning": [SINGLETON_KEY]}),
@@ -108,7 +109,7 @@ def enqueued_keys(view: View, old: Object | None, new: Object | None) -> dict[st
         ([provisioner()], node(), LARGER, {"provisioner": ["default"]}),
         ([provisioner()], LARGER, LARGER, {}),
         ([], node(), LARGER, {}),
-        ([], None, disruption(), {"deprovisioning": [SINGLETON_KEY], "steering": [SINGLETON_KEY]}),
+        ([], None, disruption(), DISRUPTION | {"steering": [SINGLETON_KEY]}),
         ([], None, node(taints=(SOFT_TAINT,)), {"steering": [SINGLETON_KEY]}),
         ([], node(taints=(SOFT_TAINT,)), node(), {"steering": [SINGLETON_KEY]}),
         ([DELETED], None, ATTACHED, {"termination": ["a"]}),
@@ -167,6 +168,7 @@ def test_resync_periods_come_from_settings() -> None:
     }
 
     assert periods == {
+        "disruption-commands": 10.0,
         "deprovisioning": 10.0,
         "garbage": 120.0,
         "unreadable": 60.0,

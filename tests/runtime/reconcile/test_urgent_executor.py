@@ -1,4 +1,4 @@
-"""Provisioning does not wait for the thread of the other passes."""
+"""Provisioning, running commands and the search do not wait for each other."""
 
 import asyncio
 import threading
@@ -14,11 +14,11 @@ from unmoor.runtime.reconcile.executor import ThreadExecutor
 from unmoor.runtime.reconcile.registry import RECONCILERS
 
 
-async def test_provisioning_runs_while_a_consolidation_pass_does():
-    both_running, records = threading.Barrier(2), asyncio.Queue()
+async def test_provisioning_and_commands_run_while_a_search_does():
+    all_running, records = threading.Barrier(3), asyncio.Queue()
 
     def step(*_):
-        both_running.wait(timeout=TIMEOUT_S)
+        all_running.wait(timeout=TIMEOUT_S)
         return Step()
 
     ports = OperatorPorts(
@@ -26,6 +26,7 @@ async def test_provisioning_runs_while_a_consolidation_pass_does():
         clock=SystemClock(),
         executor=ThreadExecutor(),
         urgent_executor=ThreadExecutor(),
+        search_executor=ThreadExecutor(),
         recorder=NullRecorder(),
         jitter=float,
     )
@@ -33,11 +34,11 @@ async def test_provisioning_runs_while_a_consolidation_pass_does():
     reconcilers = [
         msgspec.structs.replace(reconciler, step=step)
         for reconciler in RECONCILERS
-        if reconciler.name in {"deprovisioning", "provisioning"}
+        if reconciler.name in {"deprovisioning", "disruption-commands", "provisioning"}
     ]
     running = asyncio.create_task(operator.loop.run(reconcilers))
     try:
-        assert [(await records.get()).crash for _ in reconcilers] == ["", ""]
+        assert [(await records.get()).crash for _ in reconcilers] == ["", "", ""]
     finally:
         running.cancel()
         await asyncio.gather(running, return_exceptions=True)

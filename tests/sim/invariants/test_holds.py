@@ -6,14 +6,18 @@ import pytest
 
 from tests.support.builders import moment
 from tests.support.sim.commands import create_ready_node
+from tests.support.sim.disruption_bugs import BudgetNeverReleased
 from tests.support.sim.invariant_harness import InvariantHarness
+from tests.support.sim.simulated_cluster import STANDALONE, with_cluster
 from unmoor.lifecycle.step import Step
 from unmoor.model import names
 from unmoor.model.kinds import CONFIG_MAPS, DISRUPTIONS, NODES, PROVISIONERS
 from unmoor.policy.verdict import Method, Reason, Verdict
 from unmoor.runtime.middleware import ApiCall
+from unmoor.runtime.reconcile.reconciler import SINGLETON_KEY
 from unmoor.runtime.trace import StepRecord
 from unmoor.sim.invariants import holds
+from unmoor.sim.swarm.chaos import Interceptor
 
 NODE, POOL = NODES.ref("a"), PROVISIONERS.ref("default")
 SETTINGS = CONFIG_MAPS.ref("settings", "karpenter")
@@ -87,3 +91,20 @@ def test_a_hold_is_found_while_it_is_reported_without_a_cause(subject, reason, c
     assert [*tracker.find_without_cause().values()] == ([] if has_cause else ["held"])
     harness.time_s += holds.REPORT_INTERVAL_S + 1
     assert not tracker.find_without_cause()
+
+
+@pytest.mark.parametrize(("bug", "held"), [(BudgetNeverReleased, 1), (Interceptor, 0)])
+@with_cluster(STANDALONE)
+async def test_a_budget_that_is_never_released_is_found(cluster, bug, held):
+    cluster.add_pool(disruption={"budgets": [{"nodes": "1"}]})
+    for name in "ab":
+        cluster.add_node(name)
+    cluster.plant(bug())
+    await cluster.start()
+    await cluster.until(lambda: "Succeeded" in cluster.phases())
+    await cluster.run_for(holds.REPORT_INTERVAL_S)
+
+    tracker = holds.HoldTracker(cluster.truth)
+    tracker.record(cluster.process.controller.trace.for_key("deprovisioning", SINGLETON_KEY)[-1])
+
+    assert len(tracker.find_without_cause()) == len(cluster.get_names(NODES)) == held

@@ -21,7 +21,12 @@ from tests.support.sim.partial_drains import (
     set_budget,
     start_command,
 )
-from tests.support.sim.planted_bugs import DeleteInsteadOfEvict, PatchedView, ReconcilerBug
+from tests.support.sim.planted_bugs import (
+    DISRUPTION_RECONCILERS,
+    DeleteInsteadOfEvict,
+    PatchedView,
+    ReconcilerBug,
+)
 from tests.support.sim.simulated_cluster import BESIDE_MODEL, POOL, STANDALONE, with_cluster
 from unmoor.lifecycle.effects import Evict, patch_if_unchanged
 from unmoor.lifecycle.step import Step
@@ -37,7 +42,7 @@ from unmoor.sim.swarm.chaos import Interceptor
 class ChecksSkipped(ReconcilerBug):
     """Two seconds after the taint, evicts the pods of an app without checking anything again."""
 
-    reconciler_names = ("partial-drain", "deprovisioning")
+    reconciler_names = ("partial-drain", *DISRUPTION_RECONCILERS)
 
     def __init__(self, app="web"):
         super().__init__()
@@ -86,7 +91,7 @@ class TakenOutOfService(Interceptor):
 class RecoverySkipped(ReconcilerBug):
     """Treats all pods as ready once the partial drain has begun."""
 
-    reconciler_names = ("partial-drain", "deprovisioning")
+    reconciler_names = ("partial-drain", *DISRUPTION_RECONCILERS)
 
     def step(self, step, view, key, memory, moment):
         if any(c.status.partial_drain.tainted_at for c in view.sorted(kinds.DISRUPTIONS)):

@@ -190,14 +190,27 @@ async def budget_is_used_by_slow_drain(cluster: SimulatedCluster) -> None:
     patch_node_pool(cluster, ttlSecondsAfterEmpty=1)
 
 
+def has_marked_node(cluster: SimulatedCluster) -> bool:
+    metadata = (node["metadata"] for node in cluster.get_all(kinds.NODES))
+    return any(names.DISRUPTION in meta.get("annotations", {}) for meta in metadata)
+
+
 async def pod_arrives_before_validation(cluster: SimulatedCluster) -> None:
     """A pod that tolerates the cordon is bound to an empty candidate."""
     await create_nodes(cluster, machine("m1"), timing__cordonPropagationDelay="20s")
     set_consolidation(cluster)
-    await cluster.until(lambda: bool(commands(cluster, "Pending")))
+    await cluster.until(lambda: has_marked_node(cluster))
     do_not_evict = {names.DO_NOT_EVICT: names.TRUE}
     late = objects.pod("late", namespace=POOL, annotations=do_not_evict, tolerations=TOLERATE_ALL)
     cluster.create(late)
+
+
+async def second_node_becomes_empty(cluster: SimulatedCluster) -> None:
+    """Another node is launched, and stays empty, while a command runs."""
+    await create_nodes(cluster, machine("m1"))
+    patch_node_pool(cluster, ttlSecondsAfterEmpty=1)
+    await cluster.until(lambda: bool(commands(cluster, "Pending")))
+    cluster.create(machine("m2"))
 
 
 async def user_cordoned_candidate(cluster: SimulatedCluster) -> None:
@@ -207,7 +220,7 @@ async def user_cordoned_candidate(cluster: SimulatedCluster) -> None:
     cordon = {"spec": {"unschedulable": True}}
     cluster.server.patch(kinds.NODES.ref(node["metadata"]["name"]), cordon)
     patch_node_pool(cluster, ttlSecondsAfterEmpty=1)
-    await cluster.until(lambda: bool(commands(cluster, "Pending")))
+    await cluster.until(lambda: has_marked_node(cluster))
     cluster.create(objects.pod("late", namespace=POOL, tolerations=TOLERATE_ALL))
 
 
@@ -330,6 +343,7 @@ BUGS: list[tuple[type[Interceptor], Scenario, str]] = [
         "no-machine-waits-for-a-command",
     ),
     (planted_bugs.AnnotationLeft, consolidation_is_disabled_mid_command, "nothing-of-ours-is-left"),
+    (planted_bugs.RunningCommandForgotten, second_node_becomes_empty, "one-command-at-a-time"),
     (planted_bugs.AnyCordonRemoved, user_cordoned_candidate, "a-cordon-of-a-person-stays"),
     (disruption_bugs.CordonLeft, consolidation_is_disabled_mid_command, "nothing-of-ours-is-left"),
     (disruption_bugs.PricesReversed, node_is_right_sized, "no-bill-rises"),

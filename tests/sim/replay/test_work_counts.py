@@ -25,7 +25,7 @@ async def count_work(snapshot, trace):
     def count(record):
         nonlocal backoff
         counts["reconciles"] += 1
-        counts["disruption reconciles"] += record.reconciler == "deprovisioning"
+        counts["disruption reconciles"] += record.reconciler == "disruption-commands"
         metrics = {sample.name for sample in record.step.metrics}
         counts["upkeeps"] += UPKEEP_METRIC in metrics
         if PASS_METRIC in metrics:

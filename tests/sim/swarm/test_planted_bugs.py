@@ -10,7 +10,7 @@ import pytest
 
 from tests.support.sim import disruption_bugs, handover_bugs, planted_bugs
 from unmoor.model.karpenter.api import KarpenterApi
-from unmoor.sim.invariants import hold_causes, holds, rollout_controls
+from unmoor.sim.invariants import hold_causes, rollout_controls
 from unmoor.sim.swarm import spread, stalls
 from unmoor.sim.swarm.beside import adoption
 from unmoor.sim.swarm.chaos import Interceptor
@@ -35,11 +35,9 @@ def run_seed(seed, hours, bug, *, api=KarpenterApi.V1ALPHA5, extra=""):
     ("bug", "invariant", "run"),
     [
         (planted_bugs.ClusterTagIgnored, "nothing-that-is-not-ours", partial(run_seed, 1, 0.2)),
-        (planted_bugs.RunningCommandForgotten, "one-command-at-a-time", partial(run_seed, 1, 0.2)),
         (disruption_bugs.EvictionLimitsIgnored, spread.INVARIANT, partial(run_seed, 45, 0.05)),
         (disruption_bugs.StallNotMarked, stalls.INVARIANT, partial(run_seed, 5, 0.05)),
         (disruption_bugs.StalledCommandStillBlocks, stalls.INVARIANT, partial(run_seed, 5, 0.05)),
-        (disruption_bugs.BudgetNeverReleased, holds.INVARIANT, partial(run_seed, 7, 0.2)),
         (
             disruption_bugs.OutageNeverEnds,
             hold_causes.INVARIANT,

@@ -5,6 +5,7 @@ from __future__ import annotations
 import pytest
 
 from tests.support.sim import planted_bugs
+from tests.support.sim.planted_bugs import DISRUPTION_RECONCILERS
 from unmoor.model.karpenter.api import KarpenterApi
 from unmoor.model.kinds import NODES, PODS
 from unmoor.model.memo import memoize
@@ -17,7 +18,7 @@ def count_pods(view):
 
 
 class WrongKindDeclared(planted_bugs.ReconcilerBug):
-    reconciler_names = ("deprovisioning",)
+    reconciler_names = DISRUPTION_RECONCILERS
 
     def step(self, step, view, key, memory, moment):
         count_pods(view)

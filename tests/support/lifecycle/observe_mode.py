@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from tests.support.lifecycle.environment import FakeEnvironment
+from tests.support.lifecycle.reconcilers import combine_disruption
 from unmoor.lifecycle.effects import (
     AnyEffect,
     AssumeConditions,
@@ -16,6 +17,7 @@ from unmoor.lifecycle.effects import (
 from unmoor.runtime.reconcile.registry import OBSERVE_MODE_RECONCILERS
 
 STEPS = {reconciler.name: reconciler.step for reconciler in OBSERVE_MODE_RECONCILERS}
+STEPS["deprovisioning"] = combine_disruption(STEPS["disruption-commands"], STEPS["deprovisioning"])
 
 
 def cluster_writes(env: FakeEnvironment) -> list[str]:

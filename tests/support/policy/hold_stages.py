@@ -21,7 +21,7 @@ from unmoor.analysis.plan.build import build_plan
 from unmoor.analysis.plan.planner import PlanScope
 from unmoor.lifecycle import effects
 from unmoor.lifecycle.beside import drain as beside_drain
-from unmoor.lifecycle.disruption import controller, phases
+from unmoor.lifecycle.disruption import controller, phases, search
 from unmoor.lifecycle.step import join
 from unmoor.lifecycle.termination import controller as termination
 from unmoor.lifecycle.termination import eviction
@@ -169,9 +169,9 @@ class StagedCluster:
 
     def propose(self):
         """Return the nodes of the command that the controller creates, and its verdicts."""
-        memory = controller.Memory()
+        memory = search.Memory()
         memory.simulator.get_first_pass_time(moment(-60))
-        step = controller.reconcile(self.build_view(), "", memory, moment())
+        step = search.reconcile(self.build_view(), "", memory, moment())
         bodies = (e.body for e in step.effects if isinstance(e, effects.Create))
         commands = (msgspec.convert(body, Disruption) for body in bodies)
         return [n.name for c in commands if not c.spec.is_observed for n in c.nodes], step.verdicts

@@ -6,7 +6,13 @@ from typing import Any
 
 import msgspec
 
-from tests.support.sim.planted_bugs import CloudWrapper, PatchedView, ReconcilerBug, StepFunction
+from tests.support.sim.planted_bugs import (
+    DISRUPTION_RECONCILERS,
+    CloudWrapper,
+    PatchedView,
+    ReconcilerBug,
+    StepFunction,
+)
 from tests.support.sim.replacement_bugs import EffectsBug
 from unmoor.lifecycle.effects import AnyEffect, Create, Evict, Patch
 from unmoor.lifecycle.step import Step
@@ -28,7 +34,7 @@ from unmoor.sim.swarm.chaos import Interceptor
 class _ViewBug(ReconcilerBug):
     """Gives the disruption controller a distorted view."""
 
-    reconciler_names: tuple[str, ...] = ("deprovisioning",)
+    reconciler_names: tuple[str, ...] = DISRUPTION_RECONCILERS
 
     def step(
         self, step: StepFunction, view: View, key: Any, memory: Any, moment: Moment
@@ -168,7 +174,7 @@ class TopologyKeyIgnored(WindowsIgnored):
 class PodWindowsIgnored(_ViewBug):
     """Ignores the windows of pods and namespaces, also in a drain, which checks them again."""
 
-    reconciler_names = ("deprovisioning", "termination", "drain")
+    reconciler_names = (*DISRUPTION_RECONCILERS, "termination", "drain")
 
     def overrides(self, view: View) -> dict[str, Any]:
         del view
@@ -266,7 +272,7 @@ class CordonLeft(EffectsBug):
 class DeletingCommandAssumedDone(ReconcilerBug):
     """After a restart, marks a Deleting command as Succeeded."""
 
-    reconciler_names: tuple[str, ...] = ("deprovisioning",)
+    reconciler_names: tuple[str, ...] = DISRUPTION_RECONCILERS
 
     def step(
         self, step: StepFunction, view: View, key: Any, memory: Any, moment: Moment
@@ -306,7 +312,7 @@ class StalledCommandStillBlocks(EffectsBug):
 class RunningCommandsIgnored(ReconcilerBug):
     """Proposes commands as if the running ones moved no pods."""
 
-    reconciler_names: tuple[str, ...] = ("deprovisioning",)
+    reconciler_names: tuple[str, ...] = DISRUPTION_RECONCILERS
 
     def step(
         self, step: StepFunction, view: View, key: Any, memory: Any, moment: Moment
@@ -327,7 +333,7 @@ class RunningCommandsIgnored(ReconcilerBug):
 class LastReplicaEvicted(_ViewBug):
     """Drains without waiting for another replica to be ready."""
 
-    reconciler_names = ("deprovisioning", "termination")
+    reconciler_names = (*DISRUPTION_RECONCILERS, "termination")
 
     def overrides(self, view: View) -> dict[str, Any]:
         return {"settings": msgspec.structs.replace(view.settings, last_replica_wait_s=None)}
@@ -336,7 +342,7 @@ class LastReplicaEvicted(_ViewBug):
 class WorkloadLimitIgnored(_ViewBug):
     """Evicts the pods of a workload without a PDB as fast as it can."""
 
-    reconciler_names = ("deprovisioning", "termination")
+    reconciler_names = (*DISRUPTION_RECONCILERS, "termination")
 
     def overrides(self, view: View) -> dict[str, Any]:
         changes = {"checks_workload_health": False, "last_replica_wait_s": None}
@@ -364,7 +370,7 @@ class SurgeGivenUp(ReconcilerBug):
 class ConsolidationWaitEnds(_ViewBug):
     """Lets a consolidation evict a last replica after five minutes, instead of cancelling it."""
 
-    reconciler_names = ("deprovisioning", "termination")
+    reconciler_names = (*DISRUPTION_RECONCILERS, "termination")
 
     def overrides(self, view: View) -> dict[str, Any]:
         replace = msgspec.structs.replace
@@ -378,6 +384,18 @@ class ConsolidationWaitEnds(_ViewBug):
             "written_defaults": frozenset({LAST_REPLICA_WAIT}),
         }
         return {"settings": replace(view.settings, **changes), "disruption": as_drift}
+
+    def step(
+        self, step: StepFunction, view: View, key: Any, memory: Any, moment: Moment
+    ) -> Step[Any]:
+        """The orchestrator's own timer would otherwise race with the drain, and keep the node."""
+        result = super().step(step, view, key, memory, moment)
+        effects = tuple(
+            effect
+            for effect in result.effects
+            if not (isinstance(effect, Patch) and "leftOut" in effect.body.get("status", {}))
+        )
+        return msgspec.structs.replace(result, effects=effects)
 
 
 class OutageNeverEnds(_ViewBug):

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
-from tests.support.sim.planted_bugs import TYPES, PatchedView, ReconcilerBug
+from tests.support.sim.planted_bugs import DISRUPTION_RECONCILERS, TYPES, PatchedView, ReconcilerBug
 from unmoor.cloud.simulated.provider import SimulatedCloud
 from unmoor.model import kinds, names
 from unmoor.runtime.middleware import ApiMiddleware
@@ -44,7 +44,7 @@ class ReleaseMissed(Interceptor):
 class DriftLeftToKarpenter(ReconcilerBug):
     """Replaces no drifted node, although the adoption has stopped Karpenter from doing so."""
 
-    reconciler_names = ("deprovisioning",)
+    reconciler_names = DISRUPTION_RECONCILERS
 
     def step(self, step, view, key, memory, moment):
         settings = replace(view.settings, drift_enabled=False)

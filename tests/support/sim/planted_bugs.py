@@ -12,6 +12,7 @@ import msgspec
 
 from unmoor.cloud.catalog.instance_types import ec2_types
 from unmoor.cloud.simulated.provider import SimulatedCloud
+from unmoor.lifecycle.disruption import search
 from unmoor.lifecycle.effects import Patch, Terminate, remove_finalizer
 from unmoor.lifecycle.step import Step
 from unmoor.model import names
@@ -107,6 +108,7 @@ class PatchedView:
 
 
 StepFunction = Callable[[View, Any, Any, Moment], Step[Any]]
+DISRUPTION_RECONCILERS = ("deprovisioning", "disruption-commands")
 
 
 class ReconcilerBug(Interceptor):
@@ -300,7 +302,7 @@ class TerminatingPodsIgnored(ReconcilerBug):
 class AnnotationLeft(ReconcilerBug):
     """Leaves the disruption annotation on nodes when a command is cancelled."""
 
-    reconciler_names: tuple[str, ...] = ("deprovisioning",)
+    reconciler_names: tuple[str, ...] = DISRUPTION_RECONCILERS
 
     def step(
         self, step: StepFunction, view: View, key: Any, memory: Any, moment: Moment
@@ -338,7 +340,7 @@ class ClusterTagIgnored(Interceptor):
 class AnyCordonRemoved(ReconcilerBug):
     """Uncordons a node on release, even if a user cordoned it."""
 
-    reconciler_names: tuple[str, ...] = ("deprovisioning",)
+    reconciler_names: tuple[str, ...] = DISRUPTION_RECONCILERS
 
     def step(
         self, step: StepFunction, view: View, key: Any, memory: Any, moment: Moment
@@ -356,7 +358,7 @@ class AnyCordonRemoved(ReconcilerBug):
 class NodesAssumedEmpty(ReconcilerBug):
     """Sees no pods on any node."""
 
-    reconciler_names: tuple[str, ...] = ("deprovisioning", "disruption-conditions")
+    reconciler_names: tuple[str, ...] = (*DISRUPTION_RECONCILERS, "disruption-conditions")
 
     def step(
         self, step: StepFunction, view: View, key: Any, memory: Any, moment: Moment
@@ -368,14 +370,17 @@ class NodesAssumedEmpty(ReconcilerBug):
 class RunningCommandForgotten(ReconcilerBug):
     """Tracks the active command only in memory."""
 
-    reconciler_names: tuple[str, ...] = ("deprovisioning",)
+    reconciler_names: tuple[str, ...] = DISRUPTION_RECONCILERS
 
     def step(
         self, step: StepFunction, view: View, key: Any, memory: Any, moment: Moment
     ) -> Step[Any]:
+        is_search = isinstance(memory, search.Memory)
+        known = memory and (memory.known_commands if is_search else memory.commands)
+
         def remembered(resource: Resource[Any]) -> list[Any]:
             actual = view.sorted(resource)
-            if resource.kind != "Disruption" or (memory is not None and memory.commands):
+            if resource.kind != "Disruption" or known:
                 return actual
             return [command for command in actual if command.phase.is_final]
 
@@ -439,7 +444,7 @@ class LimitIgnored(ReconcilerBug):
 class WatchTrusted(ReconcilerBug):
     """Trusts the cache and never lists a node's pods live."""
 
-    reconciler_names: tuple[str, ...] = ("termination", "deprovisioning")
+    reconciler_names: tuple[str, ...] = ("termination", *DISRUPTION_RECONCILERS)
 
     def step(
         self, step: StepFunction, view: View, key: Any, memory: Any, moment: Moment

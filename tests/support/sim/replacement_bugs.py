@@ -6,7 +6,7 @@ from typing import Any
 
 import msgspec
 
-from tests.support.sim.planted_bugs import ReconcilerBug, StepFunction
+from tests.support.sim.planted_bugs import DISRUPTION_RECONCILERS, ReconcilerBug, StepFunction
 from unmoor.lifecycle.disruption import replacements
 from unmoor.lifecycle.effects import AnyEffect, Delete, Patch
 from unmoor.lifecycle.step import Step
@@ -18,7 +18,7 @@ from unmoor.model.state.snapshot import View
 class EffectsBug(ReconcilerBug):
     """Rewrites or drops the disruption controller's effects."""
 
-    reconciler_names: tuple[str, ...] = ("deprovisioning",)
+    reconciler_names: tuple[str, ...] = DISRUPTION_RECONCILERS
 
     def step(
         self, step: StepFunction, view: View, key: Any, memory: Any, moment: Moment
@@ -64,7 +64,7 @@ class ReplacementNotReleased(EffectsBug):
 class ReplacementRecreated(ReconcilerBug):
     """Recreates a replacement that has been deleted, instead of cancelling its command."""
 
-    reconciler_names: tuple[str, ...] = ("deprovisioning",)
+    reconciler_names: tuple[str, ...] = DISRUPTION_RECONCILERS
 
     def step(
         self, step: StepFunction, view: View, key: Any, memory: Any, moment: Moment

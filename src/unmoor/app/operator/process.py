@@ -186,6 +186,7 @@ async def run(options: RunOptions, on_bound: Callable[[BoundPorts], None]) -> No
                 clock=clock,
                 executor=ThreadExecutor(gc_tuner=gc_tuner),
                 urgent_executor=ThreadExecutor("unmoor-provisioning", gc_tuner),
+                search_executor=ThreadExecutor("unmoor-search", gc_tuner),
                 interruptions=get_interruptions(cloud, clock),
                 status_checks=status_checks,
                 recorder=recorder,

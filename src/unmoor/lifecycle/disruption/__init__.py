@@ -1,6 +1,8 @@
 """The disruption controller, which proposes commands and runs them.
 
-``controller`` runs two parts on one view, and ``due`` skips those that only wait:
+It has two reconcilers, so that a running command never waits for a search. ``search`` runs the
+proposer, and ``controller`` the commands, of which ``due`` skips those that only wait. In both,
+``isolation`` contains the errors of their other parts.
 
 - ``proposer`` asks the methods for a command, unless ``idle`` knows that nothing has changed.
   ``search_backoff`` runs consolidation less often while it finds nothing.

@@ -98,8 +98,8 @@ class Memory(msgspec.Struct, frozen=True):
     since ``writing_since``. The nodes and pods that the drain has left fell to ``fewest_remaining``
     at ``progressed_at``. ``claims`` has the last known state of each replacement, and
     ``held_since`` the pods that the drain holds back. ``simulator`` is the cache that all commands
-    share with the proposer. The phase's timers start again at ``partial_drain_at``, the wall-clock
-    time at which a partial drain started or finished.
+    share. The phase's timers start again at ``partial_drain_at``, the wall-clock time at
+    which a partial drain started or finished.
     """
 
     name: str = ""

@@ -1,4 +1,4 @@
-"""Ranks the nodes as part of the disruption controller, whose simulation cache it shares.
+"""Ranks the nodes as part of the search's reconciler, whose simulation cache it shares.
 
 The ranks are only recorded in the view. ``soft_taint`` writes them, so that a failed write does not
 delay a command, and a long search does not delay the lifting of a taint.

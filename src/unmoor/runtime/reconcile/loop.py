@@ -56,6 +56,7 @@ plan pods onto it.
 """
 SPOT_PAUSE_S = 3.0
 """After a spot warning, the search waits this long, so that the replacement launches sooner."""
+_THREAD_MODES = (ExecutionMode.WORKER, ExecutionMode.URGENT_WORKER, ExecutionMode.SEARCH_WORKER)
 
 
 class InlineExecutor:
@@ -92,7 +93,7 @@ class ReconcileLoop:
         self.store = store
         self.interpreter = interpreter
         self.clock = clock
-        self.executors = {ExecutionMode.WORKER: executor, ExecutionMode.URGENT_WORKER: executor}
+        self.executors = dict.fromkeys(_THREAD_MODES, executor)
         self.may_act = may_act
         self._observers = tuple(observers)
         self._workers: list[_Worker] = []
@@ -181,7 +182,7 @@ class ReconcileLoop:
                 worker.enqueue(subject)
 
     def _pause_search(self) -> None:
-        executor = self.executors[ExecutionMode.WORKER]
+        executor = self.executors[ExecutionMode.SEARCH_WORKER]
         # A pause of a shared executor would delay provisioning itself.
         if executor is not self.executors[ExecutionMode.URGENT_WORKER]:
             executor.pause(SPOT_PAUSE_S)

@@ -37,6 +37,8 @@ class ExecutionMode(Enum):
     """The step runs on a worker thread against a frozen view, so it may take long."""
     URGENT_WORKER = "urgent worker"
     """Like WORKER, but on a second thread, so that the step never waits for a slow WORKER step."""
+    SEARCH_WORKER = "search worker"
+    """Like WORKER, but on a third thread, so that no other step waits for this one."""
 
 
 class WatchSpec(msgspec.Struct, frozen=True):

@@ -22,6 +22,7 @@ from unmoor.lifecycle.disruption import (
     alert_query,
     observe_mode,
     partial_drain,
+    search,
     soft_taint,
     status_checks,
     waiting_admission,
@@ -513,6 +514,13 @@ def _observe_only(step: StepFunction) -> StepFunction:
     return observe
 
 
+_DISRUPTION_WATCHES = (
+    WatchSpec("Disruption", map_disruption),
+    WatchSpec("Node", map_disrupted_node),
+    WatchSpec("NodeClaim", map_replacement_node_claim),
+    WatchSpec("NodeClaim", map_gone_node_claim, at_start=False),
+)
+
 RECONCILERS: tuple[Reconciler, ...] = (
     Reconciler(
         name="termination",
@@ -556,17 +564,20 @@ RECONCILERS: tuple[Reconciler, ...] = (
         ),
     ),
     Reconciler(
-        name="deprovisioning",
+        name="disruption-commands",
         step=disruption_controller.reconcile,
-        watches=(
-            WatchSpec("Disruption", map_disruption),
-            WatchSpec("Node", map_disrupted_node),
-            WatchSpec("NodeClaim", map_replacement_node_claim),
-            WatchSpec("NodeClaim", map_gone_node_claim, at_start=False),
-        ),
+        watches=_DISRUPTION_WATCHES,
         resync_s=lambda view: view.settings.timing.disruption_interval_s,
         is_singleton=True,
         mode=ExecutionMode.WORKER,
+    ),
+    Reconciler(
+        name="deprovisioning",
+        step=search.reconcile,
+        watches=_DISRUPTION_WATCHES,
+        resync_s=lambda view: view.settings.timing.disruption_interval_s,
+        is_singleton=True,
+        mode=ExecutionMode.SEARCH_WORKER,
     ),
     Reconciler(
         name="partial-drain",
@@ -723,7 +734,7 @@ BESIDE_RECONCILERS: tuple[Reconciler, ...] = (
         for entry in RECONCILERS
         if entry.name in {"deprovisioning", "alert-query", "alert-status", "unreadable", "settings"}
         or entry.name in {"status-checks", "status-check-results", "waiting-daemons", "steering"}
-        or entry.name == "partial-drain"
+        or entry.name in {"disruption-commands", "partial-drain"}
     ),
 )
 """The reconcilers that run beside Karpenter, which does everything else."""
@@ -734,6 +745,7 @@ OBSERVE_MODE_RECONCILERS: tuple[Reconciler, ...] = tuple(
     if entry.name
     in {
         "disruption-conditions",
+        "disruption-commands",
         "deprovisioning",
         "alert-query",
         "node-template",

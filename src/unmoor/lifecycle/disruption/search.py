@@ -1,0 +1,92 @@
+"""The reconciler for the slow parts of disruption: the proposer, the ranking and the forecast.
+
+It has a thread and a simulation cache of its own, so running commands never wait for it. They may
+advance during a search. That is safe, because a new command waits for those that must go first, and
+is then validated on a fresh view, like one that ``unmoor apply`` has created.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from functools import partial
+from math import inf
+from typing import Any
+
+import msgspec
+from msgspec.structs import replace
+
+from unmoor.lifecycle.disruption import missed_expiry, proposer
+from unmoor.lifecycle.disruption.isolation import isolate
+from unmoor.lifecycle.disruption.ranking import rank_if_due
+from unmoor.lifecycle.step import Step, join
+from unmoor.model.disruption import Disruption, DisruptionPhase
+from unmoor.model.moment import Moment
+from unmoor.model.state.snapshot import View
+from unmoor.policy.disruption import concurrency
+from unmoor.policy.disruption.capacity.simulation import SimulationCache
+from unmoor.policy.disruption.holds import table
+from unmoor.policy.disruption.holds.find import find_holds
+from unmoor.policy.disruption.holds.types import HoldContext
+from unmoor.policy.methods import registry as methods_registry
+from unmoor.policy.ranking.ranks import Ranking
+from unmoor.policy.verdict import Reason
+
+
+class Memory(msgspec.Struct, frozen=True):
+    """The state of the proposer and of the ranking. Times are monotonic.
+
+    While commands run, the proposer searches at ``search_at``, or as soon as the commands that run
+    and are not stalled differ from ``active``. That has each one's UID, and whether it has returned
+    its budget to a rollout.
+    """
+
+    simulator: SimulationCache = msgspec.field(default_factory=SimulationCache)
+    search: proposer.Memory | None = None
+    active: tuple[tuple[str, bool], ...] = ()
+    search_at: float = 0.0
+    ranking: Ranking | None = None
+    known_commands: frozenset[str] = frozenset()
+    """The UIDs of the commands that ran during the last reconcile."""
+    forecast_at: float = -inf
+    """When the nodes that will expire are next counted."""
+
+
+def reconcile(view: View, key: str, memory: Memory | None, moment: Moment) -> Step[Memory]:
+    del key
+    state, step = memory or Memory(), Step[Any]()
+    state.simulator.drop_stale_views(view)
+    if moment.mono >= state.forecast_at and not view.identity.is_observing:
+        step = isolate(view, partial(missed_expiry.report, view, moment))
+        state = replace(state, forecast_at=moment.after(missed_expiry.INTERVAL_S))
+    rank = partial(rank_if_due, view, state.ranking, state.known_commands, state.simulator, moment)
+    ranked = isolate(view, rank)
+    step = join(step, ranked)
+    commands = [] if view.identity.is_observing else concurrency.list_running(view)
+    uids = frozenset(command.uid for command in commands)
+    state = replace(state, ranking=ranked.memory, known_commands=uids)
+    order_rule = table.select("command-order")
+    if commands and (holds := find_holds(HoldContext(view, moment), None, order_rule)):
+        failures = [hold for hold in holds if hold.reason is Reason.RULE_FAILED]
+        step = join(step, proposer.report_holds(view, failures))
+        return join(step, Step(memory=replace(state, search_at=0.0)))
+    return join(step, _propose_if_due(view, commands, state, moment))
+
+
+def _has_returned_budget(command: Disruption) -> bool:
+    """A rollout may use the budget of a command's nodes as soon as they are gone."""
+    spec = methods_registry.get_method_spec(command)
+    is_settling = command.phase is DisruptionPhase.WORKLOAD_RECOVERY
+    return is_settling and spec is not None and spec.is_rolling
+
+
+def _propose_if_due(
+    view: View, commands: Sequence[Disruption], memory: Memory, moment: Moment
+) -> Step[Memory]:
+    """Search for the next command. Running ones change too often to search every time."""
+    active = tuple((c.uid, _has_returned_budget(c)) for c in commands if not c.stall)
+    if commands and active == memory.active and moment.mono < memory.search_at:
+        return Step(memory=memory, wake_at=memory.search_at)
+    previous = memory.search or proposer.Memory(simulator=memory.simulator)
+    step: Step[Any] = proposer.reconcile(view, previous, moment)
+    state = replace(memory, search=step.memory, active=active, search_at=step.wake_at or 0.0)
+    return join(step, Step(memory=state))
