@@ -63,6 +63,7 @@ MODES = {
 """Patterns of keys, by the modes that read them. Any other key applies beside and standalone."""
 COMMON_SETTINGS = {
     "unmoor.evictionCost": "choose between fewer evictions and a lower bill",
+    "unmoor.nodeCost": "choose between fewer nodes and cheaper instances",
     "unmoor.surge": "keep every single replica up while it moves",
     "unmoor.paused": "stop all new commands, for example during an incident",
     "unmoor.observe": "try a method before it may remove nodes",

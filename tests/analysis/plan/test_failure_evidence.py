@@ -174,11 +174,19 @@ def test_a_single_replica_stays_if_its_stuck_release_may_lack_a_secret(reason, s
     assert is_kept(*release("Deployment", 1), WEB, unready("next-0", "spare", reason)) is stays
 
 
+def daemon_set(name):
+    """Its pods also start on a plan's new nodes, so they still work elsewhere once "a" is gone."""
+    template = {"metadata": {"labels": {"app": name}}, "spec": {"containers": [{"name": "c"}]}}
+    body = obj("DaemonSet", name, spec={"template": template})
+    return merge(body, {"metadata": {"uid": f"DaemonSet-{name}"}})
+
+
 def agents(agent_names, reason=""):
     return [
         body
         for name in agent_names
         for body in (
+            daemon_set(name),
             unready(f"{name}-a", "a", reason, kind="DaemonSet")
             if reason
             else replica(f"{name}-a", "a", kind="DaemonSet"),

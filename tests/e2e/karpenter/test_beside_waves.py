@@ -73,7 +73,8 @@ def test_it_repacks_two_nodes_into_four_cheaper_ones(karpenter, beside):
     # Both nodes must be candidates in unmoor's first pass. Karpenter marks the claims one by one,
     # and the nomination of a new node ends at its own time.
     beside.stop()
-    beside.configure({"timing.karpenterNominationTTL": "1ms"})
+    # These nodes are so cheap that the cost of two more would take much of the saving.
+    beside.configure({"timing.karpenterNominationTTL": "1ms", "unmoor.nodeCost": "0"})
     set_template(beside, "repack", node_pool("repack", types=[LARGE, SMALL])["spec"]["template"])
     beside.patch("nodepool", "repack", {"spec": {"disruption": {"consolidateAfter": "0s"}}})
     karpenter.wait("nodeclaims", *map(get_name, old), "--for=condition=Consolidatable")

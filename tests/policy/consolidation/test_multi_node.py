@@ -26,6 +26,7 @@ from tests.support.pool_kinds import BOTH_KINDS
 from unmoor.engine.scheduling.reference import solve
 from unmoor.engine.snapshot.builder import ClusterStateBuilder
 from unmoor.model import names
+from unmoor.model.config.settings import Settings
 from unmoor.policy.consolidation import method as consolidation_method
 from unmoor.policy.consolidation.evaluation import verify
 from unmoor.policy.consolidation.suggestion import Suggestion
@@ -169,7 +170,7 @@ def test_single_deletion_wins_over_replacement_with_equal_saving() -> None:
     pods = [pod(f"web{name}-1", name, "300m") for name in "abc"]
     pods += [pod(f"api{name}-1", name, "1200m") for name in "ab"]
 
-    proposal = consolidate(*nodes, *pods)
+    proposal = consolidate(*nodes, *pods, settings=Settings(node_cost_usd_per_h=0.0))
 
     assert disrupted_nodes(proposal) == ["c"]
     assert replacement_types(proposal) == []

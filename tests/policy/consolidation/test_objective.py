@@ -255,8 +255,9 @@ def test_a_wave_does_not_expect_a_protected_node_to_follow():
 
 def test_the_last_wave_keeps_a_node_instead_of_launching_the_same_type():
     nodes = [node(name, SMALL) for name in "abcdefgh"]
+    pods = [pod(f"{name}-1", name, "300m") for name in "abcdefgh"]
 
-    proposal = consolidate(POOL, *nodes, *(pod(f"{n}-1", n, "300m") for n in "abcdefgh"))
+    proposal = consolidate(POOL, *nodes, *pods, settings=Settings(node_cost_usd_per_h=0.0))
 
     assert (len(disrupted_nodes(proposal)), replacement_types(proposal)) == (6, [])
 

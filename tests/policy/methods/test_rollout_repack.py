@@ -102,6 +102,13 @@ def test_a_spot_replacement_may_launch_on_demand_unless_a_pod_needs_spot():
     assert list_launches(build_context(*objects, batch))[0] == ("default", "medium", [SPOT])
 
 
+@pytest.mark.parametrize(("node_cost", "expected"), [(0.03, REPACKED), (2.0, PLAIN)])
+def test_a_further_replacement_must_save_more_than_a_node_costs(node_cost, expected):
+    ctx = build_context(pool(), mixed(), node_cost_usd_per_h=node_cost)
+
+    assert list_launches(ctx) == expected
+
+
 def test_a_wave_is_repacked_as_a_whole():
     owner = with_disruption(pool(), budgets=(Budget(nodes="2"),))
 

@@ -52,6 +52,14 @@ def test_the_last_node_gets_cheaper_replacements_that_may_fall_back_to_larger_ty
     ]
 
 
+def test_the_last_node_is_not_split_for_less_than_a_node_costs():
+    settings = replace(SETTINGS, node_cost_usd_per_h=0.7)
+
+    ctx = make_context(POOL, drifted("a"), types=TYPES, settings=settings)
+
+    assert list_types(ctx) == [("large",)]
+
+
 def test_an_earlier_command_leaves_spare_room_for_the_pods_of_later_ones():
     assert list_types(build_context(drifted("a"), drifted("b"))) == [("large",)]
 

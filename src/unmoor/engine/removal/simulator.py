@@ -242,10 +242,10 @@ class RemovalSimulator:
             return compiled.pricer
 
     def build_trial_problem(
-        self, removable: Sequence[Removable], avoided_zones: Collection[str]
+        self, removable: Sequence[Removable], avoided_zones: Collection[str], node_cost: float
     ) -> TrialProblem:
         with self._checkout() as compiled:
-            return build_problem(compiled.packer, removable, avoided_zones)
+            return build_problem(compiled.packer, removable, avoided_zones, node_cost)
 
     def _filter_known(self, names: Collection[str]) -> frozenset[str]:
         return frozenset(name for name in names if name in self._indices or name in self._in_flight)

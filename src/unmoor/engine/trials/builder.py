@@ -28,9 +28,13 @@ MAX_OTHER_NODES = 100
 
 
 def build_problem(
-    packer: BinPacker, removable: Sequence[Removable], avoided_zones: Collection[str]
+    packer: BinPacker,
+    removable: Sequence[Removable],
+    avoided_zones: Collection[str],
+    node_cost: float,
 ) -> TrialProblem:
     """Build the problem, in which no node is launched in ``avoided_zones``."""
+    removable = [r._replace(price=r.price + node_cost) if r.price else r for r in removable]
     keys = [[(packer.classes.get_id(m.pod), _get_owner(m.pod)) for m in r.moves] for r in removable]
     samples = {
         key: move.pod
@@ -43,9 +47,10 @@ def build_problem(
         [TrialPod(move, replicas[key], index) for key, move in zip(own, node.moves, strict=True)]
         for index, (own, node) in enumerate(zip(keys, removable, strict=True))
     ]
+    offerings = arrays.offerings._replace(prices=arrays.offerings.prices + node_cost)
     scoring = get_scoring(packer.state.view)
     return TrialProblem(
-        removable, pods, arrays.nodes, arrays.offerings, arrays.node_claims, scoring
+        removable, pods, arrays.nodes, offerings, arrays.node_claims, scoring, node_cost
     )
 
 

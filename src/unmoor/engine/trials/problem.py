@@ -90,7 +90,8 @@ class Capacities(NamedTuple):
 class TrialProblem(NamedTuple):
     """The first ``nodes`` are the ``removable`` ones, and ``pods`` has their pods.
 
-    ``node_claims`` has a NodeClaim without pods for each of the ``offerings``.
+    ``node_claims`` has a NodeClaim without pods for each of the ``offerings``. It has the price
+    of the instance, while the prices of nodes and offerings include ``node_cost``.
     """
 
     removable: Sequence[Removable]
@@ -99,3 +100,4 @@ class TrialProblem(NamedTuple):
     offerings: Capacities
     node_claims: Sequence[NewNodeClaim]
     scoring: str
+    node_cost: float

@@ -1,7 +1,8 @@
 """Says what a trial is worth, in USD per hour.
 
 That is the price of its nodes, less that of its replacements, their overlap and its moves, plus a
-share of the change in usable room.
+share of the change in usable room. A trial whose instances cost no less than before is worth
+nothing, however many nodes it saves.
 """
 
 from __future__ import annotations
@@ -66,12 +67,19 @@ class TrialRater:
         pods = [*(pod for i in trial.removed for pod in problem.pods[i]), *trial.displaced]
         moves = [pod.move for pod in pods]
         price = sum(problem.offerings.prices.item(offering) for offering in trial.launched)
-        cost = price * max(node.overlap for node in nodes) + sum(move.cost for move in moves)
-        worth = sum(node.price for node in nodes) - price - cost
-        if worth <= TINY or _count_pdb_waits(trial.displaced):
+        instance_price = price - problem.node_cost * len(trial.launched)
+        cost = instance_price * max(n.overlap for n in nodes) + sum(move.cost for move in moves)
+        saving = sum(node.price for node in nodes) - price
+        added_node_cost = problem.node_cost * (len(trial.launched) - len(nodes))
+        worth = saving - cost
+        if min(worth, saving + added_node_cost) <= TINY or _count_pdb_waits(trial.displaced):
             return None
         room = self.room.estimate(layout.free, layout.is_spot)[layout.is_open].sum()
         worth += ROOM_WEIGHT * float(room - self._room_before)
+        if added_node_cost > 0:
+            # The saving has repaid the further nodes above. The value of room is only a guess, so
+            # they lower the trial's rank here, but do not rule it out a second time.
+            worth = subtract_outages(worth + added_node_cost, added_node_cost)
         outage_cost = sum(node.outage_cost for node in nodes)
         worth /= 1 + PDB_WAIT_DISCOUNT * _count_pdb_waits(pods)
         cost += 2 * outage_cost + sum(move.cost for move in moves if move.is_single_replica)

@@ -302,6 +302,13 @@ class Settings(msgspec.Struct, frozen=True, kw_only=True):
         "what moving a pod is taken to cost, as the time for which that money runs an average pod "
         "of its pool; raise it for fewer evictions, or lower it for a lower bill",
     ] = 20 * MINUTE
+    node_cost_usd_per_h: Annotated[
+        float,
+        "unmoor.nodeCost",
+        parsers.parse_decimal,
+        "USD per hour that a node of a NodePool is taken to cost besides its instance, as for its "
+        "disk and licenses; raise it for fewer, larger nodes, or lower it for cheaper instances",
+    ] = 0.03
     consolidation_order: Annotated[
         str | None,
         "unmoor.consolidationOrder",

@@ -53,8 +53,10 @@ class Bounds:
             return -inf
         nodes = tuple(suggestion.nodes)
         price = get_billed_price(self._ctx, nodes)
-        saving = None if price is None else price - self._get_min_launch_price(suggestion)
-        return get_worth(self._ctx, Removal(nodes, SchedulingResult(), price, saving))
+        launch_price = self._get_min_launch_price(suggestion)
+        saving = None if price is None else price - launch_price
+        removal = Removal(nodes, SchedulingResult(), price, saving)
+        return get_worth(self._ctx, removal, launches=int(launch_price > 0))
 
     def reject(self, candidate: Candidate) -> RemovalRejection:
         """Return the reason against a node whose bound is negative."""

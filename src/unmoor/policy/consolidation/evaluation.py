@@ -188,7 +188,8 @@ def _check_targets(ctx: DisruptionContext, removal: Removal) -> RemovalRejection
     empty = [candidate for name in targets if (candidate := find_soon_deleted(ctx, name))]
     if not (price := get_billed_price(ctx, empty)) or removal.saving_usd_per_h is None:
         return None
-    if get_worth(ctx, replace(removal, saving_usd_per_h=removal.saving_usd_per_h - price)) > 0:
+    with_targets = replace(removal, saving_usd_per_h=removal.saving_usd_per_h - price)
+    if get_worth(ctx, with_targets, launches=len(removal.plan.node_claims) + len(empty)) > 0:
         return None
     message = f"its pods would move to the empty node {empty[0].node.name}, which should go first"
     return RemovalRejection(Reason.NOT_CHEAPER, message)
@@ -207,7 +208,8 @@ def _check_terminating(ctx: DisruptionContext, removal: Removal) -> RemovalRejec
     return None
 
 
-def get_worth(ctx: DisruptionContext, removal: Removal) -> float:
+def get_worth(ctx: DisruptionContext, removal: Removal, *, launches: int | None = None) -> float:
+    """Return the worth in USD. ``launches`` overrides the number of replacements in the plan."""
     nodes, price, saving = removal.nodes, removal.price_usd_per_h, removal.saving_usd_per_h
     if price is None or saving is None:
         return MIN_WORTH_USD * len(nodes)  # Fewer nodes are the only saving that can be seen.
@@ -215,7 +217,8 @@ def get_worth(ctx: DisruptionContext, removal: Removal) -> float:
         # A deletion wins a tie.
         return saving - MIN_WORTH_USD if removal.is_replacement else saving
     objective = ctx.get_cached(Objective)
-    worth = objective.get_worth(nodes, price, price - saving, is_repack=removal.is_repack)
+    launches = len(removal.plan.node_claims) if launches is None else launches
+    worth = objective.get_worth(nodes, price, price - saving, launches, is_repack=removal.is_repack)
     worth -= objective.get_room_cost(removal.partly_drained)
     worth = subtract_outages(worth, sum(map(objective.get_outage_cost, nodes)))
     return worth * availability.get_worth_factor(ctx, removal)

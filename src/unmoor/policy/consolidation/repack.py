@@ -117,7 +117,8 @@ def _select_types(
     """Give the replacements the instance types with which the saving repays the evictions."""
     nodes, used, price = removal.nodes, removal.plan.node_claims, removal.price_usd_per_h or 0.0
     worth = ctx.get_cached(objective.Objective)
-    limit = worth.get_max_repack_price(nodes, price, worth.get_room_cost(removal.partly_drained))
+    room_cost = worth.get_room_cost(removal.partly_drained)
+    limit = worth.get_max_repack_price(nodes, price, len(used), room_cost)
     if sum(node_claim.price_usd_per_h or 0.0 for node_claim in used) > limit:
         message = f"the saving would not repay the evictions ({objective.SETTING})"
         return RemovalRejection(Reason.LOW_SAVINGS_OR_COOLDOWN, message)
@@ -128,7 +129,7 @@ def _select_types(
     plan = replace(removal.plan, node_claims=tuple(listed))
     saving = price - ((plan.price_usd_per_h or inf) if listed else 0.0)
     # A plain deletion has the usual cost of evictions, whatever a user has set for repacks.
-    if not (listed or moved_first) and (rejection := worth.check(nodes, price, saving)):
+    if not (listed or moved_first) and (rejection := worth.check(nodes, price, saving, 0)):
         return rejection
     removal = replace(removal, plan=plan, saving_usd_per_h=saving)
     return check_limits_and_balance(ctx, removal) or removal

@@ -19,9 +19,11 @@ from typing import NamedTuple
 from msgspec.structs import replace
 
 from unmoor.policy.consolidation.bounds import Bounds
-from unmoor.policy.consolidation.evaluation import check_drain, get_worth, verify
+from unmoor.policy.consolidation.evaluation import MissingRoom, check_drain, get_worth, verify
+from unmoor.policy.consolidation.repack_types import add_pinned
 from unmoor.policy.consolidation.suggestion import Suggestion, Tier
 from unmoor.policy.disruption.context import DisruptionContext
+from unmoor.policy.disruption.selection.availability import Availability
 from unmoor.policy.disruption.types import RemovalRejection
 from unmoor.policy.disruption.worth.removal import Removal
 from unmoor.policy.verdict import Reason
@@ -127,6 +129,24 @@ class Search:
                 self._add(replace(suggestion, nodes=rest))
         elif rejection.reason is Reason.VALIDATION_BACKOFF and not rejection.nodes:
             self.delayed |= dict.fromkeys(suggestion.names, rejection)
+        elif isinstance(rejection, MissingRoom) and suggestion.source == "trials":
+            self._complete(suggestion, rejection)
+
+    def _complete(self, trial: Suggestion, missing: MissingRoom) -> None:
+        """Queue the trial of a single node once more, with the replacements that it lacked.
+
+        The trials do not know every constraint, such as an anti-affinity between workloads, and no
+        other source gives a node more than one replacement.
+        """
+        if len(trial.nodes) > 1 or trial.partly_drained or not missing.node_claims:
+            return
+        simulation, availability = (
+            self._ctx.required_simulation,
+            Availability(self._ctx, trial.names),
+        )
+        claims = add_pinned(simulation, trial.replacements, missing.node_claims, availability)
+        if claims and len(claims) > 1:
+            self._add(replace(trial, replacements=claims, source="completion"))
 
     def _add(self, suggestion: Suggestion) -> None:
         if suggestion.source != "order":  # Its source has already found it promising.

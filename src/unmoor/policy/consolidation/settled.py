@@ -126,7 +126,7 @@ def _get_prospects(ctx: DisruptionContext, nodes: Sequence[Candidate]) -> dict[s
     for c in nodes:
         name, price = c.node.name, get_billed_price(ctx, [c]) or 0.0
         pods_usd_per_h = min(ctx.required_simulation.estimate_pod_cost(name), price)
-        gain = objective.get_worth([c], price, pods_usd_per_h) / objective.get_horizon_h([c])
+        gain = objective.get_worth([c], price, pods_usd_per_h, 1) / objective.get_horizon_h([c])
         held = (not cooldown.filter_deletable(ctx, [c]), not cooldown.filter_replaceable(ctx, [c]))
         prospects[name] = _Prospect(price, gain, sum((name in stranded, bool(c.pods), *held)))
     return prospects

@@ -36,7 +36,8 @@ def split_replacements(ctx: DisruptionContext, removal: Removal) -> Removal:
         and all(claim.pods for claim in split.plan.node_claims)
         and split.plan.relaxed.keys() <= removal.plan.relaxed.keys()
         and set(removal.next_nodes).isdisjoint(split.plan.placements.values())
-        and get_worth(ctx, split) > 0
+        # The cost of a further node is no reason to put replicas together.
+        and get_worth(ctx, split, launches=len(removal.plan.node_claims)) > 0
         and not (check_limits_and_balance(ctx, split) or check_drain(ctx, split))
     )
     return replace(split, next_nodes=removal.next_nodes) if is_better else removal

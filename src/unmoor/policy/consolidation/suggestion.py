@@ -23,7 +23,7 @@ class Suggestion(msgspec.Struct, frozen=True):
     may_launch: bool = True
     closed: Sequence[str] = ()
     """No pod may move to these nodes, because they go next."""
-    source: Literal["order", "trials", "merges", "lookahead"] = "order"
+    source: Literal["order", "trials", "merges", "lookahead", "completion"] = "order"
     is_repack: bool = False
     replacements: Sequence[NewNodeClaim] = ()
     partly_drained: Sequence[Candidate] = ()

@@ -53,7 +53,9 @@ def suggest(
     if not (nodes := _select_nodes(ctx, candidates)):
         return
     simulation = ctx.get_simulation(frozenset(closed))
-    problem = simulation.build_trial_problem([*_describe(ctx, nodes, history)], ctx.unready_zones)
+    node_cost = ctx.get_cached(Objective).get_node_cost(nodes, is_repack=True)
+    described = [*_describe(ctx, nodes, history)]
+    problem = simulation.build_trial_problem(described, ctx.unready_zones, node_cost)
     affordable = ctx.work.max_set_pods * len(nodes) // sum(len(c.pods) for c in nodes)
     # A set that fails while some nodes are closed may succeed without that restriction.
     failed = None if closed else history.failed_sets

@@ -35,7 +35,7 @@ from unmoor.policy.disruption.health.rollout import Stage
 from unmoor.policy.disruption.selection.availability import Availability
 from unmoor.policy.disruption.types import Candidate
 from unmoor.policy.disruption.worth import pool_limits
-from unmoor.policy.disruption.worth.objective import allows_repack
+from unmoor.policy.disruption.worth.objective import allows_repack, get_node_cost
 from unmoor.policy.disruption.worth.removal import Removal
 from unmoor.policy.modes import get_mode
 from unmoor.policy.pod_moves import pod_groups
@@ -49,10 +49,6 @@ MAX_ADDITIONS = 6
 """How often a suggestion gets more NodeClaims, for pods that kube-scheduler would leave over."""
 MIN_SAVING_SHARE = 0.02
 """For less than this, the plain plan wins, since it leaves the cloud a choice of zones."""
-LAUNCH_SHARE = 0.02
-"""Each launch counts as this share of the plain plan's price per old node, so that a tiny saving
-does not split a node into many.
-"""
 ROOM_WEIGHT = 0.5
 """Later commands are expected to fill this share of a replacement's spare room."""
 
@@ -110,7 +106,7 @@ class RolloutRepack:
         )
         self._availability = Availability(ctx, self._names)
         self._room_weight = 0.0 if is_last else ROOM_WEIGHT
-        self._launch_cost = LAUNCH_SHARE * (plain.price_usd_per_h or 0.0) / len(nodes)
+        self._node_cost = get_node_cost(ctx.view, (candidate.node_pool for candidate in nodes))
 
     def find(self) -> SchedulingResult | None:
         """Return the best plan, with a choice of types for each replacement."""
@@ -146,13 +142,15 @@ class RolloutRepack:
         # The trials give a pod the first pool that suits it, even if that pool is full.
         used = {claim.node_pool for claim in self._plain.node_claims}
         usable = (t for t in simulation.state.templates if t.node_pool in used or _can_launch(t))
+        # The node cost only ranks the suggestions. Trials that minimized the nodes would pack so
+        # tightly that kube-scheduler leaves pods over, and the plain plan would win.
         problem = simulation.with_templates(usable).build_trial_problem(
-            removable, self._ctx.unready_zones
+            removable, self._ctx.unready_zones, node_cost=0.0
         )
         return suggest_replacements(problem, min(max(MAX_TRIAL_PODS // pods, 1), MAX_TRIALS))
 
     def _get_price(self, claims: Iterable[NewNodeClaim]) -> float:
-        return sum((claim.price_usd_per_h or inf) + self._launch_cost for claim in claims)
+        return sum((claim.price_usd_per_h or inf) + self._node_cost for claim in claims)
 
     def _estimate_cost(self, plan: SchedulingResult) -> float:
         """Return the price of the replacements, less that of the room that later commands fill."""

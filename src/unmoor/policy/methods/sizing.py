@@ -20,6 +20,7 @@ from unmoor.policy.disruption.context import DisruptionContext
 from unmoor.policy.disruption.selection.availability import MAX_MARKUP, Availability
 from unmoor.policy.disruption.types import Candidate
 from unmoor.policy.disruption.worth import estimated_prices
+from unmoor.policy.disruption.worth.objective import get_node_cost
 from unmoor.policy.rescheduling.eviction_order import order_workloads
 
 
@@ -37,9 +38,11 @@ def find_cheaper(
         nodes, order_workloads(ctx.required_simulation, nodes)
     )
     pools = {claim.node_pool for claim in packed.node_claims}
+    node_cost = get_node_cost(ctx.view, filter(None, map(ctx.view.node_pool, pools)))
+    further_cost = node_cost * max(len(sized.node_claims) - len(packed.node_claims), 0)
     if not (
         sized.is_feasible
-        and 0 < MAX_MARKUP * (sized.price_usd_per_h or 0.0) < price
+        and 0 < MAX_MARKUP * (sized.price_usd_per_h or 0.0) < price - further_cost
         and pools.issuperset(claim.node_pool for claim in sized.node_claims)
         and sized.relaxed.keys() <= packed.relaxed.keys()
     ):
@@ -66,7 +69,9 @@ def costs_more_together(
         # Alone, a node's pods may fit into room that the other nodes of the batch provide.
         alone = simulation.simulate_removal([node.name]).price_usd_per_h
         one_by_one += max(simulation.get_price(node.metadata.labels) or inf, alone or 0.0)
-    return (outcome.price_usd_per_h or 0.0) > MAX_MARKUP * one_by_one
+    node_cost = get_node_cost(ctx.view, (candidate.node_pool for candidate in batch))
+    saved_cost = node_cost * max(len(batch) - len(outcome.node_claims), 0)
+    return (outcome.price_usd_per_h or 0.0) - saved_cost > MAX_MARKUP * one_by_one
 
 
 def _with_substitutes(ctx: DisruptionContext, claim: NewNodeClaim) -> NewNodeClaim:

@@ -357,9 +357,9 @@ class SchedulingSimulation:
         return {node: blocking for node, blocking in found.items() if not is_virtual(blocking.pod)}
 
     def build_trial_problem(
-        self, removable: Sequence[Removable], avoided_zones: Collection[str]
+        self, removable: Sequence[Removable], avoided_zones: Collection[str], node_cost: float
     ) -> TrialProblem:
-        return self._what_if.build_trial_problem(removable, avoided_zones)
+        return self._what_if.build_trial_problem(removable, avoided_zones, node_cost)
 
     def explain_launch(self, pod: Pod) -> FilterFailures:
         """Return why the closest NodePool has no node for the pod, whatever else is running."""

@@ -2,11 +2,13 @@
 
 A command is worth its saving for as long as the saving is likely to last, less a cost for each pod
 that it moves and for running its replacements while the old nodes still exist. Only commands that
-are worth something run.
+are worth something run. Each node that goes adds ``unmoor.nodeCost`` to the saving, and each
+replacement takes it off.
 
 Commands cannot oscillate, however the estimate of that time changes between them. One positive time
-multiplies the whole difference in price, and no cost is negative, so a command that is worth
-something lowers the price. No sequence of commands can therefore return to an earlier set of nodes.
+multiplies the whole difference in price, no cost is negative, and fewer nodes count only if the
+instances also cost less. A command that is worth something therefore lowers their price, so no
+sequence of commands can return to an earlier set of nodes.
 
 A move that takes a workload down has a further cost. That only decides between commands, and never
 makes one worthless.
@@ -17,7 +19,7 @@ Provisioners follow fixed thresholds instead, unless ``unmoor.repack`` is on.
 from __future__ import annotations
 
 from collections import Counter, defaultdict
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from operator import itemgetter
 
 from unmoor.model.core.pod import Pod
@@ -47,7 +49,7 @@ REPACK_REPAYMENT_H = 2.0
 """A repack must repay its moves within this time. Karpenter would not make them, and a saving that
 lasts a day would otherwise justify moving nearly every pod of a quiet pool.
 """
-MIN_WORTH_USD = 1e-6
+MIN_WORTH_USD, MIN_SAVING_USD_PER_H = 1e-6, 1e-6
 """Anything less is a rounding error."""
 
 
@@ -65,6 +67,12 @@ def allows_partial_drains(view: View, pool: NodePool) -> bool:
     """Provisioners and a fixed order both promise that pods move only with their whole node."""
     is_ordered = view.settings.consolidation_order or not pool.origin.defaults.weighs_evictions
     return allows_repack(view, pool) and not is_ordered
+
+
+def get_node_cost(view: View, pools: Iterable[NodePool]) -> float:
+    """Return the USD per hour that a node costs besides its instance, for these pools."""
+    is_weighed = all(applies_to(view, pool) for pool in pools)
+    return view.settings.node_cost_usd_per_h if is_weighed else 0.0
 
 
 def has_min_horizon(pool: NodePool) -> bool:
@@ -199,35 +207,60 @@ class Objective:
         nodes: Sequence[Candidate],
         price_usd_per_h: float,
         replacements_usd_per_h: float,
+        launches: int,
         *,
         is_repack: bool = False,
     ) -> float:
-        saving = (price_usd_per_h - replacements_usd_per_h) * self.get_horizon_h(nodes)
+        """Return the worth of replacing these nodes with as many as ``launches``."""
+        saving_usd_per_h = price_usd_per_h - replacements_usd_per_h
+        if saving_usd_per_h > MIN_SAVING_USD_PER_H:
+            node_cost = self.get_node_cost(nodes, is_repack=is_repack)
+            saving_usd_per_h += node_cost * (len(nodes) - launches)
+        saving = saving_usd_per_h * self.get_horizon_h(nodes)
         overlap = replacements_usd_per_h * self._get_overlap_h(is_repack=is_repack)
         return saving - overlap - self.get_move_cost(nodes, is_repack=is_repack)
 
+    def get_node_cost(self, nodes: Sequence[Candidate], *, is_repack: bool) -> float:
+        if is_repack and self._has_min_saving:
+            return 0.0
+        return get_node_cost(self._ctx.view, (candidate.node_pool for candidate in nodes))
+
     def _get_overlap_h(self, *, is_repack: bool) -> float:
+        return 0.0 if is_repack and self._has_min_saving else OVERLAP_H
+
+    @property
+    def _has_min_saving(self) -> bool:
         """A minimum saving per pod that a user has set is all that a repack must reach."""
-        is_set = self._ctx.view.settings.repack_min_saving_per_pod is not None
-        return 0.0 if is_repack and is_set else OVERLAP_H
+        return self._ctx.view.settings.repack_min_saving_per_pod is not None
 
     def get_max_repack_price(
-        self, nodes: Sequence[Candidate], price_usd_per_h: float, room_cost_usd: float = 0.0
+        self,
+        nodes: Sequence[Candidate],
+        price_usd_per_h: float,
+        launches: int,
+        room_cost_usd: float = 0.0,
     ) -> float:
         """Return the most that replacements may cost per hour for a repack to be worth running."""
-        spare_usd = self.get_worth(nodes, price_usd_per_h, 0.0, is_repack=True) - MIN_WORTH_USD
-        by_ratio = price_usd_per_h * (1.0 - get_min_savings_ratio(self._ctx.view, nodes))
+        spare_usd = self.get_worth(nodes, price_usd_per_h, 0.0, launches, is_repack=True)
         paid_h = self.get_horizon_h(nodes) + self._get_overlap_h(is_repack=True)
-        return min((spare_usd - room_cost_usd) / paid_h, by_ratio)
+        return min(
+            (spare_usd - MIN_WORTH_USD - room_cost_usd) / paid_h,
+            price_usd_per_h * (1.0 - get_min_savings_ratio(self._ctx.view, nodes)),
+            price_usd_per_h - 2 * MIN_SAVING_USD_PER_H,
+        )
 
     def check(
-        self, nodes: Sequence[Candidate], price_usd_per_h: float, saving_usd_per_h: float
+        self,
+        nodes: Sequence[Candidate],
+        price_usd_per_h: float,
+        saving_usd_per_h: float,
+        launches: int,
     ) -> RemovalRejection | None:
         """Return why a removal with at most one replacement is not worth its evictions."""
         if not any(c.pods and applies_to(self._ctx.view, c.node_pool) for c in nodes):
             return None
         replacements_usd_per_h = price_usd_per_h - saving_usd_per_h
-        worth = self.get_worth(nodes, price_usd_per_h, replacements_usd_per_h)
+        worth = self.get_worth(nodes, price_usd_per_h, replacements_usd_per_h, launches)
         if worth >= MIN_WORTH_USD:
             return None
         removing = f"removing {'it' if len(nodes) == 1 else 'them'}"

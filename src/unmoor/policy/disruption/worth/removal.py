@@ -200,7 +200,8 @@ def _check_worth(ctx: DisruptionContext, removal: Removal) -> Removal | RemovalR
         return rejection
     if price is None or saving is None or ctx.follows_karpenter:
         return removal
-    return ctx.get_cached(objective.Objective).check(removal.nodes, price, saving) or removal
+    worth, launches = ctx.get_cached(objective.Objective), len(removal.plan.node_claims)
+    return worth.check(removal.nodes, price, saving, launches) or removal
 
 
 def check_limits_and_balance(ctx: DisruptionContext, removal: Removal) -> RemovalRejection | None:
