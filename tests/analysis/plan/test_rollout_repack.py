@@ -50,9 +50,10 @@ def test_apply_keeps_the_planned_replacements():
 
     command = preconditions.validate_command(view, document, 0, [view.node("a")], snapshot.moment)
 
-    assert list_first_launches(result) == [("m5.2xlarge", "spot"), ("m5.large", "on-demand")]
+    # The on-demand node also has room for the small pod of the next node.
+    assert list_first_launches(result) == [("m5.2xlarge", "spot"), ("m5.xlarge", "on-demand")]
     assert command.is_repack
-    assert {new.instance_types[0] for new in command.replacements} == {"m5.2xlarge", "m5.large"}
+    assert {new.instance_types[0] for new in command.replacements} == {"m5.2xlarge", "m5.xlarge"}
 
 
 @pytest.mark.slow
@@ -63,7 +64,7 @@ def test_the_controller_reaches_the_planned_price_with_one_eviction_per_pod():
 
     stats = msgspec.to_builtins(report.stats)
     assert not report.crashes
-    assert (stats["evictions"], stats["launchedNodes"], stats["unplannedNodes"]) == (4, 4, 0)
+    assert (stats["evictions"], stats["launchedNodes"], stats["unplannedNodes"]) == (4, 3, 0)
     assert stats["pricePerHourAfter"] == pytest.approx(planned["after"]["pricePerHour"], rel=0.05)
 
 

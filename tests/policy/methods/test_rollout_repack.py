@@ -10,11 +10,12 @@ from msgspec.structs import replace
 from tests.support.builders import at, disruption, replace_fields
 from tests.support.engine.states import instance_type
 from tests.support.lifecycle.pending_pods import node_pool, provisioner
-from tests.support.policy.priced_cluster import make_context, pod
+from tests.support.policy.priced_cluster import make_context, node, pod
 from tests.support.policy.rolling_replacement import EACH_METHOD, PROPOSE, due_node
 from unmoor.lifecycle.disruption.record import build_create_effect
 from unmoor.model import names
 from unmoor.model.config.settings import Settings
+from unmoor.model.core.meta import with_meta
 from unmoor.model.disruption import (
     Disruption,
     DisruptionPhase,
@@ -27,6 +28,7 @@ from unmoor.model.names import ON_DEMAND, SPOT
 from unmoor.policy.disruption.health.rollout import Stage, get_revision
 from unmoor.policy.disruption.selection.eligibility import scan_pass
 from unmoor.policy.methods import drift
+from unmoor.policy.orchestration import added_replacements
 from unmoor.policy.orchestration.validation import validate_command
 from unmoor.policy.rescheduling.prediction import Drain, predict_drain
 from unmoor.policy.verdict import Method
@@ -34,6 +36,8 @@ from unmoor.policy.verdict import Method
 SETTINGS = Settings(drift_enabled=True, drift_canary=False)
 PLAIN = [("default", "large", [ON_DEMAND])]
 REPACKED = [("default", "medium", [SPOT, ON_DEMAND]), ("default", "small", [ON_DEMAND])]
+AHEAD = [("default", "large", [SPOT, ON_DEMAND]), REPACKED[1]]
+"""The spot node also has room for the large pod of the next node."""
 
 
 def build_type(name, cpu):
@@ -85,10 +89,10 @@ def test_each_pod_gets_its_cheapest_capacity_with_a_choice_of_larger_types(metho
 
     command = PROPOSE[method](ctx).command
 
-    assert command.plan.price_usd_per_h == pytest.approx(0.44)
+    assert command.plan.price_usd_per_h == pytest.approx(0.68)
     assert {c.pods[0][1]: (c.requests["cpu"], c.instance_types) for c in command.replacements} == {
         "dba-1": (1500, ("small", "medium", "large")),
-        "weba-1": (7000, ("medium", "large")),
+        "weba-1": (7000, ("large",)),
     }
     prediction = predict_drain(ctx, Drain(["a"], command.plan, is_repack=command.is_repack))
     assert [owner.name for owner in prediction.evict_first] == ["dba", "weba"]
@@ -98,8 +102,8 @@ def test_a_spot_replacement_may_launch_on_demand_unless_a_pod_needs_spot():
     objects = pool(), mixed(), mixed("b")
     batch = pod("batch-1", "a", "500m", spec=require(SPOT))
 
-    assert list_launches(build_context(*objects)) == REPACKED
-    assert list_launches(build_context(*objects, batch))[0] == ("default", "medium", [SPOT])
+    assert list_launches(build_context(*objects)) == AHEAD
+    assert list_launches(build_context(*objects, batch))[0] == ("default", "large", [SPOT])
 
 
 @pytest.mark.parametrize(("node_cost", "expected"), [(0.03, REPACKED), (2.0, PLAIN)])
@@ -107,6 +111,58 @@ def test_a_further_replacement_must_save_more_than_a_node_costs(node_cost, expec
     ctx = build_context(pool(), mixed(), node_cost_usd_per_h=node_cost)
 
     assert list_launches(ctx) == expected
+
+
+def half_used(name, owner=""):
+    """Return a due node with one pod, which fills a medium node. A large one holds two."""
+    return *due_node(name, Method.DRIFT, of=TYPES[2]), pod(f"{owner or name}-{name}", name, "7")
+
+
+def list_first_types(*objects, **settings):
+    return [kind for _, kind, _ in list_launches(build_context(*objects, **settings))]
+
+
+ON_DEMAND_POOL = with_disruption(pool(kinds=[ON_DEMAND]), budgets=(Budget(nodes="1"),))
+
+
+def test_a_replacement_is_sized_for_the_pods_of_the_next_node():
+    command = drift.propose(build_context(ON_DEMAND_POOL, *map(half_used, "ab"))).command
+
+    assert [claim.instance_types for claim in command.replacements] == [("large",)]
+    assert list(command.plan.placements) == [("shop", "a-a")]
+
+
+def test_the_next_command_finds_its_room_ready():
+    new = node("new", TYPES[2]), pod("a-a", "new", "7")
+
+    command = drift.propose(build_context(ON_DEMAND_POOL, *new, half_used("b"))).command
+
+    assert (command.replacements, command.plan.placements) == ((), {("shop", "b-b"): "new"})
+
+
+def test_no_room_is_bought_before_the_canary_has_passed():
+    objects = ON_DEMAND_POOL, *map(half_used, "ab")
+
+    assert list_first_types(*objects, drift_canary=True) == ["medium"]
+
+
+def test_no_room_is_bought_for_a_node_that_is_protected():
+    kept = pod("b-b", "b", "7", annotations={names.DO_NOT_DISRUPT: "true"})
+    protected = *due_node("b", Method.DRIFT, of=TYPES[1]), kept
+
+    assert list_first_types(ON_DEMAND_POOL, half_used("a"), protected) == ["medium"]
+
+
+def test_no_room_is_bought_under_a_pace():
+    paced = with_meta(ON_DEMAND_POOL, annotations={names.PACE: "1h"})
+
+    assert list_first_types(paced, *map(half_used, "ab")) == ["medium"]
+
+
+def test_no_room_is_bought_that_would_put_all_replicas_on_one_node():
+    replicas = (half_used(name, owner="web") for name in "ab")
+
+    assert list_first_types(ON_DEMAND_POOL, *replicas) == ["medium"]
 
 
 def test_a_wave_is_repacked_as_a_whole():
@@ -121,11 +177,11 @@ def test_a_wave_is_repacked_as_a_whole():
 @pytest.mark.parametrize(
     ("build", "settings", "expected"),
     [
-        (node_pool, {}, REPACKED),
+        (node_pool, {}, AHEAD),
         (node_pool, {"repack": False}, PLAIN),
         (node_pool, {"drift_canary": True}, PLAIN),
         (provisioner, {}, PLAIN),
-        (provisioner, {"repack": True}, REPACKED),
+        (provisioner, {"repack": True}, AHEAD),
     ],
 )
 def test_only_pools_with_repacks_are_repacked_and_no_canary(build, settings, expected):
@@ -137,9 +193,9 @@ def test_only_pools_with_repacks_are_repacked_and_no_canary(build, settings, exp
 @pytest.mark.parametrize(
     ("spec", "expected"),
     [
-        ({"weight": 90}, ("cheap", "medium", [SPOT])),
-        ({"weight": 10}, REPACKED[0]),
-        ({"weight": 90, "limits": {"resources": {"cpu": "1"}}}, REPACKED[0]),
+        ({"weight": 90}, ("cheap", "large", [SPOT])),
+        ({"weight": 10}, AHEAD[0]),
+        ({"weight": 90, "limits": {"resources": {"cpu": "1"}}}, AHEAD[0]),
     ],
 )
 def test_a_pod_gets_the_pool_with_the_highest_weight_that_has_room(spec, expected):
@@ -175,7 +231,11 @@ def test_the_attempt_after_a_cancelled_repack_is_plain():
     ("arrived", "types", "message"),
     [
         ((), TYPES, ""),
-        ((pod("late-1", "a", "3"),), TYPES, "pod shop/late-1 would no longer fit"),
+        (
+            (pod("late-1", "a", "3", spec=require(ON_DEMAND)),),
+            TYPES,
+            "pod shop/late-1 would no longer fit",
+        ),
         ((), TYPES[1:], 'can no longer use instance type "small"'),
     ],
 )
@@ -190,7 +250,25 @@ def test_validation_checks_the_planned_replacements(arrived, types, message):
     assert message in verdict.message if message else verdict is None
 
 
-@pytest.mark.parametrize(("stage", "expected"), [(Stage.WAITING, PLAIN), (Stage.WAVE, REPACKED)])
+@pytest.mark.parametrize(
+    ("spec", "expected"),
+    [({}, ("small", "medium", "large")), ({"limits": {"resources": {"cpu": "20"}}}, ("small",))],
+)
+def test_an_added_spot_replacement_gets_a_choice_of_types_within_the_limits(spec, expected):
+    """The room on the command's replacements is gone, and another node is due after it."""
+    first = store_command(build_context(pool(), mixed(), mixed("b")))
+    command = replace_fields(first, status__phase=DisruptionPhase.LAUNCHING)
+    left = *due_node("a", Method.DRIFT, of=TYPES[2]), pod("web-1", "a", "1")
+    later = *due_node("b", Method.DRIFT, of=TYPES[2]), pod("full-1", "b", "16")
+    ctx = build_context(pool(kinds=[SPOT], **spec), left, later)
+    nodes = scan_pass(ctx, Method.DRIFT, drift.should_disrupt).candidates
+
+    plan = added_replacements.plan(ctx, command, [c for c in nodes if c.node.name == "a"])
+
+    assert [claim.instance_types for claim in plan.node_claims] == [expected]
+
+
+@pytest.mark.parametrize(("stage", "expected"), [(Stage.WAITING, PLAIN), (Stage.WAVE, AHEAD)])
 def test_a_bad_node_is_repacked_only_once_the_canary_has_passed(stage, expected):
     failed = replace_fields(
         disruption("failed", nodes=(), phase=DisruptionPhase.SUCCEEDED, created_at=at(-9000)),

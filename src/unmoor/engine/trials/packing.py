@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Hashable, Sequence
-from itertools import groupby
+from itertools import chain, groupby
 from typing import NamedTuple
 
 import numpy as np
@@ -43,6 +43,11 @@ class Trial(NamedTuple):
         return {*self.removed, *(pod.node for pod in self.displaced)}
 
 
+def _get_priority(pod: TrialPod) -> tuple[bool, float, str]:
+    """The last pod is placed first: one that needs on-demand, and then the most valuable."""
+    return not pod.replicas.may_use_spot, pod.replicas.value, pod.replicas.owner
+
+
 class Packing:
     """The state of one trial, which makes room only if it is given ``movable`` pods."""
 
@@ -69,17 +74,48 @@ class Packing:
         self._receivers: set[int] = set()
         """The nodes that take a displaced pod, and so must not be tainted."""
         self._incoming: dict[int, list[TrialPod]] = {}
+        self._later: list[TrialPod] = []
+        """Pods that are not queued yet, but count towards the size of a new node."""
         self._enqueue([pod for index in removed for pod in problem.pods[index]])
 
-    def lift_limits(self) -> None:
+    def _lift_limits(self) -> None:
         """Launch as many nodes as the pods need, at any price, because their nodes must go."""
-        self._max_launches, self._margin = len(self._queue), np.inf
+        self._max_launches = len(self.layout.launched) + len(self._queue)
+        self._margin = np.inf
 
     def run(self, room: RoomValues) -> Trial | None:
+        if not self._place_queue():
+            return None
+        return Trial(self._removed, self._resize_all(room), self._displaced)
+
+    def run_ahead(
+        self, later: Sequence[int], room: RoomValues
+    ) -> tuple[list[int], list[int]] | None:
+        """Place the pods, and then those of the ``later`` nodes, for which new nodes are sized too.
+
+        Return the offerings that are needed at once, and those that only the later pods need.
+        """
+        self._later = sorted((p for i in later for p in self._problem.pods[i]), key=_get_priority)
+        self.layout.is_open[[*later]] = False
+        self._lift_limits()
+        if not self._place_queue():
+            return None
+        count = len(self.layout.launched)
+        self._removed = [*self._removed, *later]
+        pods, self._later = self._later, []
+        self._enqueue(pods)
+        self._lift_limits()
+        while self._queue:  # A pod without a place is dropped, and left to its own command.
+            self._place_queue()
+        launched = self._resize_all(room)
+        return launched[:count], launched[count:]
+
+    def _place_queue(self) -> bool:
+        """Stop and return False once a pod has no place, or the trial cannot save anything."""
         layout = self.layout
         while self._queue and self._margin > 0:
             if (node := self._place(pod := self._queue.pop())) is None:
-                return None
+                return False
             layout.bind(pod.replicas, node)
             if pod.node not in self._removed:
                 self._receivers.add(node)
@@ -87,19 +123,17 @@ class Packing:
                 self._incoming.setdefault(node, []).append(pod)
                 self._margin -= max(pod.replicas.value - self._unfilled[node], 0.0)
                 self._unfilled[node] = max(self._unfilled[node] - pod.replicas.value, 0.0)
-        if self._margin <= 0:
-            return None
-        new = range(layout.existing, len(layout.zones))
-        return Trial(self._removed, [self._resize(node, room) for node in new], self._displaced)
+        return self._margin > 0
+
+    def _resize_all(self, room: RoomValues) -> list[int]:
+        new = range(self.layout.existing, len(self.layout.zones))
+        return [self._resize(node, room) for node in new]
 
     def _enqueue(self, pods: Sequence[TrialPod]) -> None:
-        """The last pod is placed first: one that needs on-demand, and then the most valuable."""
         self.layout.evict(pods)
         self._margin -= sum(pod.move.cost for pod in pods)
         self._queue += pods
-        self._queue.sort(
-            key=lambda p: (not p.replicas.may_use_spot, p.replicas.value, p.replicas.owner)
-        )
+        self._queue.sort(key=_get_priority)
 
     def _place(self, pod: TrialPod) -> int | None:
         layout, replicas, is_displaced = self.layout, pod.replicas, pod.node not in self._removed
@@ -167,7 +201,8 @@ class Packing:
         if self._margin <= 0:
             return None
         left, values = left.take(options, axis=1), np.full(len(options), pod.value + TINY)
-        for _, equal in groupby((queued.replicas for queued in reversed(self._queue)), key=id):
+        waiting = chain(reversed(self._queue), reversed(self._later))
+        for _, equal in groupby((queued.replicas for queued in waiting), key=id):
             other, *rest = equal
             count = min(1 + len(rest), other.max_per_node - (other.owner == pod.owner))
             requests = other.requests[:, None]

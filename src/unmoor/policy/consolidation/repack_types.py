@@ -29,6 +29,7 @@ from unmoor.policy.disruption.selection.availability import MAX_ZONE_MARKUP, Ava
 from unmoor.policy.disruption.types import Candidate
 from unmoor.policy.disruption.worth import cooldown, pool_limits
 from unmoor.policy.disruption.worth.removal import MIN_SPOT_TO_SPOT_TYPES, get_worst_launch_price
+from unmoor.policy.modes import get_mode
 from unmoor.policy.provisioning import reservations
 
 MAX_TYPE_MARKUP = 1.25
@@ -141,6 +142,36 @@ def list_substitutes(
     }
     ranked = sorted(prices, key=lambda name: (name != first.name, prices[name], name))
     return ranked[:MAX_INSTANCE_TYPES] if first.name in prices else []
+
+
+def add_choices(
+    ctx: DisruptionContext, nodes: Sequence[Candidate], claims: Sequence[NewNodeClaim]
+) -> tuple[NewNodeClaim, ...] | None:
+    """Let a rollout's replacements launch as their substitutes too, as far as the limits allow.
+
+    Return None if the limits do not even allow the types that they have.
+    """
+    keys = get_label_keys(ctx, (pod for candidate in nodes for pod in candidate.pods))
+    substitutes = [list_substitutes(ctx, claim, keys) for claim in claims]
+    count = max(map(len, substitutes), default=0) if all(substitutes) else 0
+    # Beside Karpenter, the launch itself drops the types that would exceed a limit.
+    is_trimmed_later = get_mode(ctx.view.identity).limits_count_old_nodes
+    node_names = [candidate.node.name for candidate in nodes]
+    while count:
+        listed = tuple(
+            _append_types(claim, types[:count])
+            for claim, types in zip(claims, substitutes, strict=True)
+        )
+        if is_trimmed_later or not reservations.find_over_limits(ctx.view, node_names, listed):
+            return None if pool_limits.check_launch_limits(ctx, nodes, listed) else listed
+        count //= 2
+    return None
+
+
+def _append_types(claim: NewNodeClaim, type_names: Sequence[str]) -> NewNodeClaim:
+    listed = tuple(dict.fromkeys((*claim.instance_types, *type_names)))[:MAX_INSTANCE_TYPES]
+    overflow = tuple(name for name in claim.overflow_types if name not in listed)
+    return replace(claim, instance_types=listed, overflow_types=overflow)
 
 
 class TypeSelector:

@@ -274,7 +274,8 @@ def propose(
             rejections[candidate.node.uid] = _block(ctx, spec, candidate, batch)
             continue
         batch = local_data.filter_one_per_workload(ctx.view, batch)
-        choice = _plan_batch(ctx, spec, batch) or _repack(ctx, spec, [candidate], chosen)
+        choice = _plan_batch(ctx, spec, batch, others)
+        choice = choice or _repack(ctx, spec, [candidate], chosen, others)
         return _to_proposal(
             ctx, scan.with_verdicts(rejections), choice, reasons[candidate.node.uid]
         )
@@ -310,19 +311,27 @@ def _to_proposal(
 
 
 def _repack(
-    ctx: DisruptionContext, spec: RollingMethod, batch: Sequence[Candidate], plain: SchedulingResult
+    ctx: DisruptionContext,
+    spec: RollingMethod,
+    batch: Sequence[Candidate],
+    plain: SchedulingResult,
+    waiting: Sequence[Candidate],
 ) -> _Choice:
     """Return cheaper replacements that nothing blocks, or else the plain ones.
 
-    A repair is too urgent for evictions that wait for each other.
+    ``waiting`` are the nodes that could go next, in order. A repair is too urgent for evictions
+    that wait for each other.
     """
     from unmoor.policy.methods import rollout_repack  # noqa: PLC0415 - numpy takes a tenth of a second
 
     if not spec.is_serial and rollout_repack.is_allowed(ctx, batch, plain):
         nodes = [candidate.node.name for candidate in batch]
-        is_last = _is_last_command(ctx, spec, nodes, plain)
-        avoided = _find_avoided_nodes(ctx, spec)
-        plan = rollout_repack.RolloutRepack(ctx, batch, plain, avoided, is_last=is_last).find()
+        outlook = rollout_repack.Outlook(
+            avoided=_find_avoided_nodes(ctx, spec),
+            next_nodes=rollout_repack.select_next(ctx, batch, waiting, spec.budget_reason),
+            is_last=_is_last_command(ctx, spec, nodes, plain),
+        )
+        plan = rollout_repack.RolloutRepack(ctx, batch, plain, outlook).find()
         if plan and not (
             _check_blocked(ctx, spec, batch, plan, is_repack=True)
             or _has_outage(ctx, batch, plan)
@@ -522,7 +531,10 @@ def _fits_known_types(ctx: DisruptionContext, candidate: Candidate) -> bool:
 
 
 def _plan_batch(
-    ctx: DisruptionContext, spec: RollingMethod, batch: Sequence[Candidate]
+    ctx: DisruptionContext,
+    spec: RollingMethod,
+    batch: Sequence[Candidate],
+    waiting: Sequence[Candidate],
 ) -> _Choice | None:
     """Halve the batch until it can be drained without moving a pod to a node that is due too.
 
@@ -540,8 +552,10 @@ def _plan_batch(
             is_usable = is_gang or (is_final and not _has_outage(ctx, batch, option))
             if not is_usable or _check_blocked(planning, spec, batch, option):
                 continue
-            choice = _repack(ctx, spec, batch, option)
-            if is_gang or not sizing.costs_more_together(ctx, batch, choice.plan):
+            choice = _repack(ctx, spec, batch, option, waiting)
+            # A repack may cost more than the plain plan, if it has room for the next nodes.
+            cheaper = min(option, choice.plan, key=lambda plan: plan.price_usd_per_h or 0.0)
+            if is_gang or not sizing.costs_more_together(ctx, batch, cheaper):
                 return choice
         batch = batch[: len(batch) // 2]
     return None

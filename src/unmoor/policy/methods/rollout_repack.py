@@ -5,6 +5,10 @@ whole node on-demand. The engine's trials instead launch each pod's cheapest cap
 sizes that the pods fill best. Their suggestions are verified with every constraint and with
 kube-scheduler's scoring, in the eviction order of a repack.
 
+Most commands replace a single node, and would buy just the small nodes that its pods need. The
+trials therefore also place the pods of the next few nodes, and a replacement is sized for those
+that it would get. Nothing is reserved for them: their own commands simply find the room.
+
 A saving never holds a rollout. The caller has the bin packer's result, which is the *plain plan*.
 It keeps that if no suggestion is better, or if a command for one of the nodes was cancelled before.
 """
@@ -14,6 +18,7 @@ from __future__ import annotations
 from collections.abc import Collection, Iterable, Sequence
 from itertools import chain
 from math import inf
+from typing import NamedTuple
 
 from msgspec.structs import replace
 
@@ -21,7 +26,7 @@ from unmoor.engine.cluster_state import NodeClaimTemplate
 from unmoor.engine.limits import get_usage
 from unmoor.engine.results import NewNodeClaim, SchedulingResult, placeholder_name
 from unmoor.engine.trials.problem import Move, Removable
-from unmoor.engine.trials.replacements import suggest_replacements
+from unmoor.engine.trials.replacements import Replacements, suggest_replacements
 from unmoor.model import names, resources
 from unmoor.model.cloudprovider.capacity_reservations import list_reserved
 from unmoor.model.core.pod import Pod
@@ -30,17 +35,16 @@ from unmoor.model.requirement import Requirements
 from unmoor.policy.consolidation import repack_types
 from unmoor.policy.consolidation.evaluation import MissingRoom, verify
 from unmoor.policy.consolidation.suggestion import Suggestion
+from unmoor.policy.disruption.capacity.simulation import is_reschedulable
 from unmoor.policy.disruption.context import DisruptionContext
 from unmoor.policy.disruption.health.rollout import Stage
-from unmoor.policy.disruption.selection.availability import Availability
+from unmoor.policy.disruption.schedules import pace
+from unmoor.policy.disruption.selection.availability import Availability, find_spread_workload
 from unmoor.policy.disruption.types import Candidate
-from unmoor.policy.disruption.worth import pool_limits
 from unmoor.policy.disruption.worth.objective import allows_repack, get_node_cost
 from unmoor.policy.disruption.worth.removal import Removal
-from unmoor.policy.modes import get_mode
 from unmoor.policy.pod_moves import pod_groups
-from unmoor.policy.provisioning.reservations import find_over_limits
-from unmoor.policy.rescheduling.prediction import Drain, predict_drain
+from unmoor.policy.rescheduling.prediction import Drain, build_expected_node, predict_drain
 
 MAX_TRIALS, MAX_TRIAL_PODS = 24, 1_500
 """A command gets fewer trials if they would place more pods than this in all."""
@@ -51,6 +55,31 @@ MIN_SAVING_SHARE = 0.02
 """For less than this, the plain plan wins, since it leaves the cloud a choice of zones."""
 ROOM_WEIGHT = 0.5
 """Later commands are expected to fill this share of a replacement's spare room."""
+PACKED_TOGETHER = 4
+"""A command with fewer nodes also buys room for the next ones, up to this number. Room for more
+would be idle for longer, and a larger wave fills its replacements well by itself.
+"""
+
+
+class Outlook(NamedTuple):
+    """What follows a command: the nodes that are due, and those that may go next, in order."""
+
+    avoided: Collection[str]
+    next_nodes: Sequence[Candidate]
+    is_last: bool
+
+
+def select_next(
+    ctx: DisruptionContext, batch: Sequence[Candidate], waiting: Iterable[Candidate], reason: str
+) -> list[Candidate]:
+    """Return the nodes of the batch's pool that go soon after it, for this budget reason."""
+    pool, own = batch[0].node_pool, {candidate.node.name for candidate in batch}
+    if pace.get_interval_s(pool, reason):
+        return []  # The room would be paid for a whole interval before a pod came.
+    others = [c for c in waiting if c.node_pool.name == pool.name and c.node.name not in own]
+    # Each running command has bought room for one of them, which no plan can see until it ends.
+    provided = sum(pool.name in command.replacement_pools for command in ctx.other_commands)
+    return others[provided:]
 
 
 def is_allowed(ctx: DisruptionContext, nodes: Sequence[Candidate], plain: SchedulingResult) -> bool:
@@ -94,60 +123,89 @@ class RolloutRepack:
         ctx: DisruptionContext,
         nodes: Sequence[Candidate],
         plain: SchedulingResult,
-        avoided: Collection[str],
-        *,
-        is_last: bool,
+        outlook: Outlook,
     ) -> None:
-        self._ctx, self._nodes, self._plain = ctx, nodes, plain
+        self._ctx, self._nodes, self._plain, self._outlook = ctx, nodes, plain, outlook
         self._names = [candidate.node.name for candidate in nodes]
-        self._simulation = ctx.get_simulation(frozenset(avoided))
+        self._simulation = ctx.get_simulation(frozenset(outlook.avoided))
         self._repack = Suggestion(
-            nodes, closed=sorted(avoided), is_repack=True, is_cost_driven=False
+            nodes, closed=sorted(outlook.avoided), is_repack=True, is_cost_driven=False
         )
         self._availability = Availability(ctx, self._names)
-        self._room_weight = 0.0 if is_last else ROOM_WEIGHT
+        following = outlook.next_nodes[: max(PACKED_TOGETHER - len(nodes), 0)]
+        self._leaving = {*self._names, *(candidate.node.name for candidate in following)}
+        later = (_describe(c, filter(self._may_share_node, c.pods)) for c in following)
+        self._later = [node for node in later if node.moves]
+        # The trials keep only the room that the next nodes' pods fill, so all of it counts.
+        self._room_weight = 1.0 if self._later else 0.0 if outlook.is_last else ROOM_WEIGHT
         self._node_cost = get_node_cost(ctx.view, (candidate.node_pool for candidate in nodes))
 
     def find(self) -> SchedulingResult | None:
         """Return the best plan, with a choice of types for each replacement."""
-        max_cost = (1 - MIN_SAVING_SHARE) * self._estimate_cost(self._plain)
-        best = self._plain
-        for suggestion in sorted(self._suggest(), key=self._get_price)[:MAX_VERIFIED]:
-            plan = self._complete(suggestion, self._get_price(best.node_claims))
-            if plan and self._estimate_cost(plan) < max_cost and self._is_as_safe(plan):
-                best = self._list_choices(plan) or best
-        return None if best is self._plain else best
+        looks_ahead, is_refused = bool(self._later), False
+        # Replacements that also hold the pods of the next nodes may cost more than the plain ones.
+        best, to_beat = None, inf if looks_ahead else self._get_price(self._plain.node_claims)
+        for claims, later_usd_per_h in sorted(self._suggest(), key=self._get_total)[:MAX_VERIFIED]:
+            plan = self._complete(claims, to_beat - later_usd_per_h)
+            if not (plan and self._is_better(plan) and self._is_as_safe(plan)):
+                continue
+            if listed := self._list_choices(plan):
+                best, to_beat = listed, self._get_price(listed.node_claims) + later_usd_per_h
+            else:
+                is_refused = True
+        if best is None and looks_ahead and is_refused:
+            # The pool's limits may still allow replacements for these nodes alone.
+            alone = self._outlook._replace(next_nodes=())
+            return RolloutRepack(self._ctx, self._nodes, self._plain, alone).find()
+        # The plain plan leaves the cloud a choice of zones.
+        is_same = best and self._list_launches(best) == self._list_launches(self._plain)
+        return None if looks_ahead and is_same else best
 
-    def _suggest(self) -> list[list[NewNodeClaim]]:
-        simulation = self._simulation
-        removable = [
-            Removable(
-                name=candidate.node.name,
-                pool=candidate.node_pool.name,
-                budget=len(self._nodes),
-                price=0.0,
-                overlap=0.0,
-                is_replaceable=True,
-                may_displace=False,
-                moves=[
-                    Move(pod, cost=0.0, batch=0, may_make_room=False)
-                    for pod in candidate.pods
-                    if pod.key in self._plain.placements
-                ],
-            )
-            for candidate in self._nodes
-        ]
-        if not (pods := sum(len(node.moves) for node in removable)):
+    def _is_better(self, plan: SchedulingResult) -> bool:
+        """The trials have already weighed larger nodes, but a further one must pay for itself."""
+        if self._later and len(plan.node_claims) <= len(self._plain.node_claims):
+            return True
+        return self._estimate_cost(plan) < (1 - MIN_SAVING_SHARE) * self._estimate_cost(self._plain)
+
+    def _suggest(self) -> list[Replacements]:
+        placed = self._plain.placements
+        own = [_describe(c, (pod for pod in c.pods if pod.key in placed)) for c in self._nodes]
+        if not any(node.moves for node in own):
             return []
+        removable = own + self._later
+        pods = sum(len(node.moves) for node in removable)
+        simulation = self._simulation
         # The trials give a pod the first pool that suits it, even if that pool is full.
         used = {claim.node_pool for claim in self._plain.node_claims}
         usable = (t for t in simulation.state.templates if t.node_pool in used or _can_launch(t))
-        # The node cost only ranks the suggestions. Trials that minimized the nodes would pack so
-        # tightly that kube-scheduler leaves pods over, and the plain plan would win.
+        # In a large wave, the node cost only ranks the suggestions. Trials that minimized the nodes
+        # would pack so tightly that kube-scheduler leaves pods over, and the plain plan would win.
+        node_cost = self._node_cost if len(own) < PACKED_TOGETHER else 0.0
         problem = simulation.with_templates(usable).build_trial_problem(
-            removable, self._ctx.unready_zones, node_cost=0.0
+            removable, self._ctx.unready_zones, node_cost
         )
-        return suggest_replacements(problem, min(max(MAX_TRIAL_PODS // pods, 1), MAX_TRIALS))
+        trials = min(max(MAX_TRIAL_PODS // pods, 1), MAX_TRIALS)
+        has_more = self._later and len(own) + len(self._outlook.next_nodes) > PACKED_TOGETHER
+        return suggest_replacements(problem, len(own), trials, ROOM_WEIGHT if has_more else 0.0)
+
+    def _list_launches(self, plan: SchedulingResult) -> list[tuple[str, str, str]]:
+        """Return the pool, the instance type and the capacity type that each is expected to get."""
+        labels = (build_expected_node(self._simulation, c).labels for c in plan.node_claims)
+        return sorted(
+            (claim.node_pool, claim.instance_types[0], own.get(names.CAPACITY_TYPE, ""))
+            for claim, own in zip(plan.node_claims, labels, strict=True)
+        )
+
+    def _may_share_node(self, pod: Pod) -> bool:
+        """No room is bought for a pod of a next node if all its replicas could end up there."""
+        view = self._ctx.view
+        workload = find_spread_workload(view, pod)
+        if workload and all(p.node_name in self._leaving for p in workload.list_pods(view)):
+            return False
+        return is_reschedulable(pod)
+
+    def _get_total(self, suggestion: Replacements) -> float:
+        return self._get_price(suggestion.node_claims) + suggestion.later_usd_per_h
 
     def _get_price(self, claims: Iterable[NewNodeClaim]) -> float:
         return sum((claim.price_usd_per_h or inf) + self._node_cost for claim in claims)
@@ -159,7 +217,7 @@ class RolloutRepack:
             types = self._simulation.get_instance_types(claim.node_pool)
             size = types[claim.instance_types[0]].allocatable
             used = max(claim.requests.get(name, 0) / max(size[name], 1) for name in size)
-            spare_usd_per_h += (1 - used) * (claim.price_usd_per_h or 0.0)
+            spare_usd_per_h += (1 - used) * ((claim.price_usd_per_h or 0.0) + self._node_cost)
         return self._get_price(plan.node_claims) - self._room_weight * spare_usd_per_h
 
     def _complete(
@@ -202,22 +260,9 @@ class RolloutRepack:
             return None  # Such a pool may launch only one node, to find out whether it works again.
         if any(_is_unproven(ctx, claim.node_pool) for claim in plan.node_claims):
             return None
-        keys = repack_types.get_label_keys(ctx, (pod for c in self._nodes for pod in c.pods))
         flexible = [*map(self._allow_on_demand, plan.node_claims)]
-        options = [repack_types.list_substitutes(ctx, claim, keys) for claim in flexible]
-        count = max(map(len, options)) if all(options) else 0
-        # Beside Karpenter, the launch itself drops the types that would exceed a limit.
-        is_trimmed_later = get_mode(ctx.view.identity).limits_count_old_nodes
-        while count:
-            claims = tuple(
-                replace(claim, instance_types=tuple(types[:count]))
-                for claim, types in zip(flexible, options, strict=True)
-            )
-            if is_trimmed_later or not find_over_limits(ctx.view, self._names, claims):
-                is_refused = pool_limits.check_launch_limits(ctx, self._nodes, claims)
-                return None if is_refused else replace(plan, node_claims=claims)
-            count //= 2
-        return None
+        claims = repack_types.add_choices(ctx, self._nodes, flexible)
+        return replace(plan, node_claims=claims) if claims else None
 
     def _allow_on_demand(self, claim: NewNodeClaim) -> NewNodeClaim:
         """Let a spot replacement launch on demand if spot runs out. The cloud tries spot first."""
@@ -235,6 +280,20 @@ class RolloutRepack:
         return names.CAPACITY_TYPE not in keys and all(
             option.get(names.CAPACITY_TYPE).allows(names.ON_DEMAND) for option in info.alternatives
         )
+
+
+def _describe(candidate: Candidate, pods: Iterable[Pod]) -> Removable:
+    """Describe a node that goes at any price, and for which no other node is partly drained."""
+    return Removable(
+        name=candidate.node.name,
+        pool=candidate.node_pool.name,
+        budget=1,
+        price=0.0,
+        overlap=0.0,
+        is_replaceable=True,
+        may_displace=False,
+        moves=[Move(pod, cost=0.0, batch=0, may_make_room=False) for pod in pods],
+    )
 
 
 def _can_launch(template: NodeClaimTemplate) -> bool:

@@ -19,6 +19,7 @@ from msgspec.structs import replace
 from unmoor.engine.results import SchedulingResult
 from unmoor.model import names
 from unmoor.model.disruption import Disruption, DisruptionPhase
+from unmoor.policy.consolidation import repack_types
 from unmoor.policy.consolidation.fit import simulate_fit
 from unmoor.policy.disruption.context import DisruptionContext
 from unmoor.policy.disruption.health import rollout
@@ -63,7 +64,10 @@ def plan(
             and not predict_drain(ctx, request).deadlock
         ):
             launched = [*filter(None, (ctx.view.node_claim(r.name) for r in command.replacements))]
-            prepaid = rolling_replacement.prefer_prepaid(ctx, nodes, outcome, launched)
+            # The sizes of a repack are exact, and one spot type can easily be unavailable.
+            claims = repack_types.add_choices(ctx, nodes, outcome.node_claims)
+            flexible = replace(outcome, node_claims=claims or outcome.node_claims)
+            prepaid = rolling_replacement.prefer_prepaid(ctx, nodes, flexible, launched)
             return restrict_zones(ctx, spec, nodes, replace(request, plan=prepaid))
     return None
 
