@@ -31,8 +31,7 @@ VERBOSE_PACE = 25.0
 
 INTRODUCTION = """\
 This demo is simulated, and touches no cluster of yours. Each line gives the
-simulated minutes and seconds, the actor, and what happened. The lines marked
-"you" are a user's steps, which the demo takes for you."""
+minutes and seconds, the actor and the event. The demo takes your steps too."""
 BASELINE_LABEL = "before any node was removed"
 """Describes the point in time that the final cost is compared with."""
 
