@@ -156,6 +156,8 @@ def test_new_pod_excludes_only_its_own_node() -> None:
         *(pod(f"web{name}-1", name, "400m") for name in "abcde"),
         nodes="abcde",
     )
+    # Otherwise one larger node would replace all five, and no single node could be left out.
+    env.view.settings = Settings(node_cost_usd_per_h=0.0)
     env.run(*RECONCILERS, for_s=VALIDATION_S - 5)
     first = candidate_names(env)
     assert len(first) == 3
