@@ -197,19 +197,20 @@ def _failure_cause(
 
 
 def describe_outdated(view: View, command: Disruption) -> str:
-    """Describe a replacement that a further edit during a rollout has drifted, or return "".
+    """Describe a replacement that a further edit during a rollout has outdated, or return "".
 
+    One that has yet to be created would get the edited template, which no canary has tested.
     That is no failure, and needs no backoff: the next command records the new revision, so it
     fails as usual if its replacement drifts without another edit.
     """
     for replacement in command.replacements:
         claim, pool = view.node_claim(replacement.name), view.node_pool(replacement.node_pool)
-        if claim is None or pool is None or not claim.has(CLAIM_DRIFTED):
+        if pool is None or (claim is not None and not claim.has(CLAIM_DRIFTED)):
             continue
         if command.spec.revisions.get(pool.name) not in {None, rollout.get_revision(view, pool)}:
             return (
                 f"the template of {pool.display_name} has changed again, so replacement "
-                f"{claim.name} is outdated"
+                f"{replacement.name} is outdated"
             )
     return ""
 
