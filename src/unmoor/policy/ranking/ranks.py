@@ -252,6 +252,12 @@ def has_drift_deadline(view: View, node: Node) -> bool:
     return claim is not None and claim.has(CLAIM_DRIFTED)
 
 
+def _awaits_drift_deadline(ctx: DisruptionContext, node: Node) -> bool:
+    """What still keeps a node after its deadline, such as a PDB, may do so for ever."""
+    view = ctx.view
+    return has_drift_deadline(view, node) and not max_wait.is_over(view, node, ctx.moment.wall)
+
+
 def _find_leaving(
     ctx: DisruptionContext, spec: MethodSpec, pools: set[str], *, with_target: bool
 ) -> Iterator[str]:
@@ -270,7 +276,7 @@ def _find_leaving(
         and candidate.node_pool.name in pools
         if result.candidate
         or all(v.ends_soon or v.reason is Reason.TTL_NOT_EXPIRED for v in result.verdicts)
-        or (spec.method is Method.DRIFT and has_drift_deadline(ctx.view, candidate.node))
+        or (spec.method is Method.DRIFT and _awaits_drift_deadline(ctx, candidate.node))
     ]
     if not spec.is_rolling:
         has_target = with_target and spec.is_cost_driven and any(c.pods for c in found)
