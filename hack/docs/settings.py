@@ -141,6 +141,8 @@ def infer_unit(setting: Setting) -> str:
             return "number, or off"
         case _ if setting.attribute.endswith("_percent") or setting.key.endswith("Ratio"):
             return "fraction"
+        case _ if setting.attribute.endswith("_usd_per_h"):
+            return "number"
         case _ if setting.attribute.endswith("_enabled"):
             return "true, false, or unset"
         case _:

@@ -125,7 +125,7 @@ KARPENTER_METRICS = (
     _counter("consistency_errors", "Consistency checks that failed.", "check"),
     _histogram(
         "deprovisioning_evaluation_duration_seconds",
-        "Duration of a disruption pass, including its effects; shared by all methods.",
+        "Duration of a search for a command, including its effects; shared by all methods.",
         "method",
     ),
     _counter("deprovisioning_actions_performed", "Disruptions started.", "action", "deprovisioner"),

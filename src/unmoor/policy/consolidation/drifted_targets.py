@@ -2,8 +2,8 @@
 
 A pod that returns to a drifted node of its pool runs on the retired image again, and must move once
 more. So no saving may depend on the room of such a node. If the node's wait has a deadline, no pod
-may be expected there at all. That would be too strict for a wait without an end, since
-kube-scheduler prefers the node for as long as it has the most room.
+may be expected there, unless the node has a soft taint. That would be too strict for a wait without
+an end, since kube-scheduler prefers the node for as long as it has the most room.
 
 The ranking gives a node with a deadline a soft taint, which outweighs its room. The placements of a
 removal ignore that taint, so a removal that uses such a node is simulated again without it.

@@ -31,7 +31,7 @@ VERBOSE_PACE = 25.0
 
 INTRODUCTION = """\
 This demo is simulated, and touches no cluster of yours. Each line gives the
-minutes and seconds, the actor and the event. The demo takes your steps too."""
+simulated time, the actor and the event. The demo also plays the part of "you"."""
 BASELINE_LABEL = "before any node was removed"
 """Describes the point in time that the final cost is compared with."""
 

@@ -16,7 +16,7 @@ starts after a delay that doubles with each failure, provided that the moved pod
 - After an edit of the template, a command whose pods are late on its new nodes fails at once. Such
   nodes do not wait for the canary of the edited template.
 - An unready pod counts only against the command that moved it, and only if its workload has fewer
-  ready pods than before.
+  ready pods than before, or had no broken one.
 - If the pod that halted a rollout becomes ready and stays so for the bake time, its command counts
   as healthy.
 - A launch that fails outright, for example for lack of capacity, does not halt the rollout. It only
