@@ -343,14 +343,19 @@ def _list_resource_names(spec: PodSpec) -> Iterator[str]:
 
 
 def get_template_resource_names(view: View) -> set[str]:
-    """Return the resources that the owners' templates request, even if no pod does yet."""
+    """Return the resources that replacement pods may request, even if no pod does yet."""
     templates = {
         id(template): template
         for kind in OWNER_KINDS.values()
         for owner in view.all(kind).values()
         if (template := owner.spec.template) is not None
     }
-    return {name for template in templates.values() for name in _list_resource_names(template.spec)}
+    found = {name for own in templates.values() for name in _list_resource_names(own.spec)}
+    # While a pool changes between a device plugin and DRA, ``follow_pool`` changes the resource.
+    for devices in get_pool_devices(view).values() if view.all(kinds.DEVICE_CLASSES) else ():
+        if devices.extended:
+            found.update(devices.extended, *view.device_index.requests.values())
+    return found
 
 
 def are_templates_unchanged(current: View, previous: View) -> bool:
