@@ -2,6 +2,8 @@
 
 import ast
 import json
+import subprocess
+import sys
 from dataclasses import asdict, replace
 from itertools import combinations, product
 from pathlib import Path
@@ -9,7 +11,6 @@ from pathlib import Path
 import pytest
 
 from tests.promise import manifests, real, simulated
-from tests.promise.__main__ import main
 from tests.promise.cases import DIMENSIONS, Case, generate, is_feasible, is_ordinary
 from tests.promise.judge import Runs, judge
 from tests.promise.observer import Change, Loss, Measurement, measure
@@ -153,10 +154,11 @@ def test_simulated_rolling_updates_keep_what_kubernetes_documents(case, fewest):
 
 
 @pytest.mark.slow
-def test_one_case_is_reported_as_json(capsys):
-    assert main(["--case", "2", "-o", "json"]) == 0
+def test_one_case_is_reported_as_json():
+    command = [sys.executable, "-m", "tests.promise", "--case", "2", "-o", "json"]
 
-    [result] = json.loads(capsys.readouterr().out)["cases"]
+    [result] = json.loads(subprocess.check_output(command, cwd=Path(__file__).parents[2]))["cases"]
+
     assert result["runs"]["unmoor"]["most_evictions"] == 1
 
 

@@ -5,6 +5,7 @@ Each scenario runs once, in a process instrumented like ``unmoor run``.
 
 from __future__ import annotations
 
+import asyncio
 import re
 from functools import cache
 
@@ -16,10 +17,12 @@ from tests.support.scenarios.registry import SCENARIOS
 from tests.support.scenarios.telemetry import CapturedTelemetry, LogLine, capture_telemetry
 from unmoor.app.observability.metric_definitions import METRICS_BY_PREFIX
 from unmoor.model import kinds, names
+from unmoor.model.config.timing import Timing
 
 KARPENTER = "karpenter_"
 REPLACED = "oversized-node-is-replaced"
 SOLD_OUT = "node-is-kept-when-replacement-has-no-capacity"
+STILL_SOLD_OUT = "next-search-after-no-capacity"
 CANCELLED = "uncordon-cancels-replacement"
 ROLLED = "new-image-drifts-all-nodes"
 PROVISIONED = "pending-pods-get-a-node-claim"
@@ -235,9 +238,8 @@ EXPECTED_LOGS: list[tuple[str, str, str, dict[str, str]]] = [
 
 @cache
 def telemetry_for(scenario: str) -> CapturedTelemetry:
-    return capture_telemetry(
-        {**SCENARIOS, ANOMALIES: _anomalies, OBSERVED: _observed_command}[scenario]
-    )
+    own = {ANOMALIES: _anomalies, OBSERVED: _observed_command, STILL_SOLD_OUT: _search_again}
+    return capture_telemetry({**SCENARIOS, **own}[scenario])
 
 
 @pytest.mark.parametrize(
@@ -353,6 +355,12 @@ async def _anomalies(cluster: ScenarioCluster) -> None:
     )
 
 
+async def _search_again(cluster: ScenarioCluster) -> None:
+    """The gauges of blocked nodes come from the search that follows the cancelled command."""
+    await SCENARIOS[SOLD_OUT](cluster)
+    await asyncio.sleep(Timing().disruption_interval_s)
+
+
 async def _observed_command(cluster: ScenarioCluster) -> None:
     pool = await cluster.create_pool(
         "seen", annotations={names.OBSERVE: "true"}, ttlSecondsAfterEmpty=1
@@ -379,7 +387,7 @@ async def _observed_command(cluster: ScenarioCluster) -> None:
         ),
         (REPLACED, "deprovisioning_saving_usd_per_hour_total ", True),
         (SOLD_OUT, "deprovisioning_saving_usd_per_hour_total ", False),
-        (SOLD_OUT, "deprovisioning_blocked_nodes{reason=", True),
+        (STILL_SOLD_OUT, "deprovisioning_blocked_nodes{reason=", True),
         (REPLACED, 'deprovisioning_blocked_nodes{reason="not-drifted"}', False),
     ],
 )
