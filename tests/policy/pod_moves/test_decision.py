@@ -318,7 +318,7 @@ CASES = [
         "evict max-unavailable",
         deployment("ready ready kept-out", pod_spec=SPREAD),
         before=3,
-        waited_s=601,
+        waited_s=301,
     ),
     case(
         "its spread is not the cause",

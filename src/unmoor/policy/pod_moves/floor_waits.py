@@ -90,8 +90,12 @@ def _evicts_at_timeout(ctx: MoveContext, pod: Pod, check: FloorCheck) -> bool:
 
 
 def _get_setting(ctx: MoveContext, pod: Pod, check: FloorCheck) -> str:
+    """A new pod that a topology constraint holds back needs time for a node, but none to start."""
     is_set = ctx.view.settings.is_set(LAST_REPLICA_WAIT) and _evicts_at_timeout(ctx, pod, check)
-    return LAST_REPLICA_WAIT if is_set or not check.without_pod else RECOVERY_TIMEOUT
+    if is_set or not check.without_pod:
+        return LAST_REPLICA_WAIT
+    is_blocked = ctx.successors.assess(pod) is SuccessorState.BLOCKED
+    return LAST_REPLICA_WAIT if is_blocked else RECOVERY_TIMEOUT
 
 
 def _describe_timeout(ctx: MoveContext, pod: Pod, check: FloorCheck) -> str:
