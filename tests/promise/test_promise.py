@@ -204,6 +204,16 @@ def test_a_surge_does_not_rely_on_a_pod_that_was_just_released():
     assert virtual_time.run(simulated.perform(case, "unmoor")).fewest_available == 8
 
 
+@pytest.mark.slow
+@pytest.mark.parametrize("mode", ["beside", "standalone"])
+def test_consolidation_launches_in_a_zone_where_a_single_replica_can_surge(mode):
+    case = Case(replicas=1, placement="one-per-zone", mode=mode, method="consolidation")
+
+    result = virtual_time.run(simulated.perform(case, "unmoor"))
+
+    assert (result.has_finished, result.fewest_available) == (True, 1)
+
+
 @pytest.mark.e2e
 def test_real_karpenter_replaces_a_node_with_a_cheaper_one(tmp_path):
     """Otherwise every comparison of consolidation would favour unmoor."""

@@ -10,7 +10,7 @@ from collections.abc import Iterable, Sequence
 
 from msgspec.structs import replace
 
-from unmoor.engine.results import NewNodeClaim, subtract_outages
+from unmoor.engine.results import NewNodeClaim, SchedulingResult, subtract_outages
 from unmoor.model.core.meta import Key
 from unmoor.model.formatting import format_names
 from unmoor.policy.consolidation import drifted_targets, partial_drains, repack
@@ -31,7 +31,8 @@ from unmoor.policy.disruption.worth.removal import (
     get_billed_price,
     reject_unschedulable,
 )
-from unmoor.policy.pod_moves import last_replica
+from unmoor.policy.pod_moves import last_replica, surge_eligibility
+from unmoor.policy.pod_moves.pod_constraints import list_selectors
 from unmoor.policy.pods import tolerates_cordon
 from unmoor.policy.rescheduling.prediction import Drain, predict_drain
 from unmoor.policy.verdict import Method, Reason
@@ -99,7 +100,8 @@ def _check_fit(suggestion: Suggestion, fit: Fit) -> RemovalRejection | None:
 def _build_ordinary(
     ctx: DisruptionContext, suggestion: Suggestion, fit: Fit
 ) -> Removal | RemovalRejection:
-    nodes, packed, surplus = tuple(suggestion.nodes), fit.plan, fit.surplus_pods
+    nodes, surplus = tuple(suggestion.nodes), fit.surplus_pods
+    packed = _find_room_for_surges(ctx, suggestion, fit.plan) or fit.plan
     if types := suggestion.instance_types:
         claims = (replace(c, instance_types=types, overflow_types=()) for c in packed.node_claims)
         packed = replace(packed, node_claims=tuple(claims))
@@ -121,6 +123,25 @@ def _build_ordinary(
     if suggestion.is_single:
         return result  # The prediction of its drain tries further orders of eviction.
     return _reject_pods(() if suggestion.may_launch else nodes, list_stranded_pods(spread))
+
+
+def _find_room_for_surges(
+    ctx: DisruptionContext, suggestion: Suggestion, plan: SchedulingResult
+) -> SchedulingResult | None:
+    """Return a plan whose replacement is in another domain, if a surge needs that.
+
+    Bin packing leaves out the old pods, so it may choose the zone from which one of them keeps its
+    own successor.
+    """
+    view = ctx.view
+    pods = (pod for candidate in suggestion.nodes for pod in candidate.pods)
+    if len(suggestion.nodes) > 1 or len(plan.node_claims) != 1:
+        return None
+    if not any(list_selectors(view, p) and surge_eligibility.must_surge(view, p) for p in pods):
+        return None
+    ctx.work.charge_placements(suggestion.pod_count)
+    moved = predict_drain(ctx, Drain(suggestion.names, plan)).without_deadlock
+    return moved if moved and len(moved.node_claims) == 1 else None
 
 
 def _reject_pods(nodes: Sequence[Candidate], pods: Sequence[Key]) -> RemovalRejection:
