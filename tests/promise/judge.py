@@ -3,6 +3,7 @@
 Only a row of the tables in docs/disruption/workloads.md excuses fewer available pods. The other
 rows need a broken pod, an unhealthy node or a setting, which no case has. A node may stay only if
 the Eviction API would refuse the move, or if consolidation would cause an outage or save nothing.
+Karpenter still deletes a node that a PDB has kept until it expires.
 """
 
 from dataclasses import dataclass, field
@@ -70,6 +71,8 @@ def _excuse_loss(case, runs, loss):
         return "shared volume"
     if _is_deadline_near(case, loss):
         return "deadline"
+    if _has_expired_under_karpenter(case, runs, loss) and _is_blocked_by_pdb(case, runs):
+        return "PDB forbids the move"
     is_returning = case.tolerates != "none" and loss.has_returned_pod
     if is_returning and loss.ready >= runs.karpenter.fewest_ready:
         return "returning pods"
@@ -119,6 +122,13 @@ def _cannot_surge(case, runs):
 def _may_block_own_update(case):
     is_exclusive = case.placement == "one-per-zone" or case.volume == "ReadWriteOnce"
     return case.is_deployment and is_exclusive
+
+
+def _has_expired_under_karpenter(case, runs, loss):
+    """Karpenter then deletes every node that is left, which takes it out of its load balancers."""
+    expired_after_s = runs.unmoor.duration_s - runs.unmoor.due_for_s
+    is_expiring = (case.method, case.mode) == ("expiration", "beside")
+    return is_expiring and loss.after_s + TIMESTAMP_ERROR_S >= expired_after_s
 
 
 def _is_deadline_near(case, loss):

@@ -91,6 +91,17 @@ def test_a_loss_fails_unless_a_row_excuses_it(case, loss, exemption):
     assert bool(verdict.faults) == (exemption is None)
 
 
+@pytest.mark.parametrize(
+    ("pdb_needs", "after_s", "fails"), [(5, 600, False), (5, 500, True), (1, 600, True)]
+)
+def test_expiration_by_karpenter_excuses_only_a_node_that_a_pdb_kept(pdb_needs, after_s, fails):
+    times = {"duration_s": 700, "due_for_s": 100}
+    unmoor = Measurement(0, 0, [Loss(0, 0, after_s)], pdb_desired_healthy=pdb_needs, **times)
+    runs = Runs(Measurement(4, 4), Measurement(0, 0), unmoor)
+
+    assert bool(judge(Case(**STATEFUL, method="expiration"), runs).faults) == fails
+
+
 @pytest.mark.parametrize("result", [{"has_finished": False}, {"most_evictions": 5}])
 def test_a_kept_node_or_a_fifth_eviction_fails(result):
     runs = Runs(Measurement(3, 3), Measurement(3, 3), Measurement(3, 3, **result))
