@@ -351,8 +351,10 @@ def get_template_resource_names(view: View) -> set[str]:
         if (template := owner.spec.template) is not None
     }
     found = {name for own in templates.values() for name in _list_resource_names(own.spec)}
+    if not view.all(kinds.DEVICE_CLASSES):
+        return found
     # While a pool changes between a device plugin and DRA, ``follow_pool`` changes the resource.
-    for devices in get_pool_devices(view).values() if view.all(kinds.DEVICE_CLASSES) else ():
+    for devices in get_pool_devices(view).values():
         if devices.extended:
             found.update(devices.extended, *view.device_index.requests.values())
     return found
