@@ -403,7 +403,7 @@ class Planner:
 def _may_delay_commands(view: View) -> bool:
     """Return whether a plan waits for the last cooldown, even if a command could run earlier.
 
-    Where a cooldown only makes a move dearer, it keeps only small savings. In a large cluster, a
+    Where a cooldown only makes a move cost more, it keeps only small savings. In a large cluster, a
     pass at the end of each cooldown would take long to find them.
     """
     has_thresholds = any(pool.origin.defaults.has_thresholds for pool in view.sorted(NODE_POOLS))

@@ -111,7 +111,7 @@ class Packing:
         return launched[:count], launched[count:]
 
     def _place_queue(self) -> bool:
-        """Stop and return False once a pod has no place, or the trial cannot save anything."""
+        """Stop and return False once a pod fits nowhere, or the trial cannot save anything."""
         layout = self.layout
         while self._queue and self._margin > 0:
             if (node := self._place(pod := self._queue.pop())) is None:
