@@ -111,7 +111,7 @@ PAGES = (
                 "model/keys.py",
                 keys.render_lines,
             ),
-            ("holds.md", "Holds", "policy/disruption/holds/table.py", holds.render_lines),
+            ("holds.md", "Holds", "policy/holds/table.py", holds.render_lines),
             ("metrics.md", "Metrics", "app/observability/metric_definitions.py", metrics_lines),
             ("reasons.md", "Reasons", "policy/verdict.py", reasons.render_lines),
             ("settings.md", "Settings", "model/config/settings.py", settings.render_settings),

@@ -3,8 +3,8 @@
 from collections.abc import Iterator
 
 from hack.docs.markup import code, table
-from unmoor.policy.disruption.holds import table as holds
-from unmoor.policy.disruption.holds.types import Action, Deadline, Enforced, Rule
+from unmoor.policy.holds import table as holds
+from unmoor.policy.holds.types import Action, Deadline, Enforced, Rule
 from unmoor.policy.verdict import Method
 
 _STAGES = ("pending", "launching", "before a drain", "during a drain")

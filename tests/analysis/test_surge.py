@@ -14,7 +14,7 @@ from unmoor.analysis.check.runner import run_checks
 from unmoor.app.cli import main
 from unmoor.model import kinds, names
 from unmoor.model.state.snapshot import View
-from unmoor.policy.disruption.candidate_cache import CandidateCache
+from unmoor.policy.context.candidate_cache import CandidateCache
 from unmoor.policy.pod_moves import surge, surge_eligibility
 from unmoor.sim import virtual_time
 from unmoor.sim.apiserver.json_patch import merge

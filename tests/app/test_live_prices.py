@@ -18,8 +18,8 @@ from unmoor.model.core.meta import ObjectMeta
 from unmoor.model.core.node import Node
 from unmoor.model.moment import Moment
 from unmoor.model.state.observations import QueryKind
-from unmoor.policy.disruption.worth import estimated_prices
-from unmoor.policy.karpenter_lease import LEASE_NAME, SIMULATED_POD
+from unmoor.policy.cost import estimated_prices
+from unmoor.policy.modes.karpenter_lease import LEASE_NAME, SIMULATED_POD
 from unmoor.runtime.cache.store import Store
 from unmoor.runtime.ports import Unreachable
 from unmoor.runtime.reconcile.loop import InlineExecutor

@@ -27,7 +27,7 @@ from unmoor.model import kinds, names
 from unmoor.model.config.settings import CONFIG_MAP_NAME
 from unmoor.model.disruption import Disruption
 from unmoor.model.moment import rfc3339
-from unmoor.policy.pause import Pause
+from unmoor.policy.modes.pause import Pause
 from unmoor.policy.verdict import Reason
 from unmoor.sim.virtual_time import run
 

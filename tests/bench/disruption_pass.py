@@ -27,11 +27,11 @@ from unmoor.model.core.pod import Pod
 from unmoor.model.moment import Moment
 from unmoor.policy.consolidation.method import propose, should_disrupt
 from unmoor.policy.consolidation.settled import MAX_SETTLED_S
-from unmoor.policy.disruption.capacity.simulation import SchedulingSimulation
-from unmoor.policy.disruption.context import DisruptionContext
-from unmoor.policy.disruption.selection import eligibility
+from unmoor.policy.context.context import DisruptionContext
+from unmoor.policy.context.simulation import SchedulingSimulation
 from unmoor.policy.methods import registry as methods_registry
-from unmoor.policy.ranking.ranks import rank_nodes
+from unmoor.policy.selection import eligibility
+from unmoor.policy.soft_taints.ranks import rank_nodes
 from unmoor.policy.verdict import Method
 from unmoor.runtime.cache.store import Store
 from unmoor.runtime.gc_tuning import GcTuner

@@ -30,8 +30,8 @@ from unmoor.model import kinds
 from unmoor.model.config import settings
 from unmoor.model.config.settings import AWSSettings
 from unmoor.model.karpenter.api import KarpenterApi
-from unmoor.policy.disruption.capacity.simulation import SimulationCache
-from unmoor.policy.disruption.context import DisruptionContext
+from unmoor.policy.context.context import DisruptionContext
+from unmoor.policy.context.simulation import SimulationCache
 from unmoor.policy.methods import registry as methods_registry
 from unmoor.runtime.clock import SystemClock
 from unmoor.runtime.gc_tuning import GcTuner, pause_gc_until_synced

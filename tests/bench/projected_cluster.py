@@ -26,9 +26,9 @@ from unmoor.model.karpenter.api import KarpenterApi
 from unmoor.model.moment import Moment
 from unmoor.model.state.observations import Observation, QueryKind
 from unmoor.model.state.snapshot import OperatorIdentity
-from unmoor.policy.disruption.capacity.simulation import SimulationCache
-from unmoor.policy.disruption.context import DisruptionContext
-from unmoor.policy.disruption.types import Command
+from unmoor.policy.context.context import DisruptionContext
+from unmoor.policy.context.simulation import SimulationCache
+from unmoor.policy.types import Command
 from unmoor.runtime.cache.store import Store
 from unmoor.sim.clusters import generator
 from unmoor.sim.clusters.profile import ClusterProfile

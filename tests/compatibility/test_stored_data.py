@@ -37,7 +37,7 @@ from unmoor.host.state_file import StateFile
 from unmoor.model import handover, names, usage_record
 from unmoor.model.config.settings import Settings
 from unmoor.model.kinds import KINDS
-from unmoor.policy.disruption.health.rollout_health import UNTESTED
+from unmoor.policy.drift.rollout_health import UNTESTED
 from unmoor.sim.virtual_time import run
 from unmoor.snapshot.loader import SnapshotOptions, from_files
 

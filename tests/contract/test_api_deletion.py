@@ -16,7 +16,7 @@ from tests.support.contract.api_backends import (
 )
 from unmoor.model.core.meta import JSON, Ref
 from unmoor.model.kinds import ATTACHMENTS, CONFIG_MAPS, CSI_NODES, DEPLOYMENTS, LEASES, PODS
-from unmoor.policy.termination import drain
+from unmoor.policy.drain import drain
 from unmoor.runtime.clock import SystemClock
 from unmoor.runtime.ports import DeleteOptions
 

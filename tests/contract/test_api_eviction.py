@@ -8,7 +8,7 @@ import pytest
 from tests.support.contract.api_backends import ApiEnv, exists, expect_api_error
 from unmoor.model.core.meta import JSON
 from unmoor.model.kinds import PDBS, PODS
-from unmoor.policy.termination import drain
+from unmoor.policy.drain import drain
 
 PDB_VIOLATION = "Cannot evict pod as it would violate the pod's disruption budget."
 

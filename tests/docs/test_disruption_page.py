@@ -25,10 +25,10 @@ from unmoor.model.config import settings
 from unmoor.model.karpenter.node_pool import NodePool, validate
 from unmoor.model.kinds import KINDS, to_core
 from unmoor.model.state.snapshot import View
-from unmoor.policy import observe_mode, pause
-from unmoor.policy.disruption.schedules import budgets
-from unmoor.policy.disruption.types import Command, Proposal
 from unmoor.policy.methods import registry as methods_registry
+from unmoor.policy.modes import observe_mode, pause
+from unmoor.policy.schedules import budgets
+from unmoor.policy.types import Command, Proposal
 from unmoor.policy.verdict import Method, Reason
 
 PAGES = ("disruption/rules.md", "disruption/consolidation.md", "operate/troubleshooting.md")

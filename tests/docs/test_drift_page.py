@@ -15,7 +15,7 @@ from unmoor.model.karpenter.drift_fields import NODE_TEMPLATE, PROVISIONER, Drif
 from unmoor.model.karpenter.hash import DIGITS, MAX_SHOWN_CHARS
 from unmoor.model.karpenter.node_pool import validate
 from unmoor.model.kinds import KINDS, to_core
-from unmoor.policy.disruption.schedules import budgets
+from unmoor.policy.schedules import budgets
 
 GUIDE = (tree.ROOT / "docs/disruption/drift.md").read_text()
 STANDALONE = (tree.ROOT / "docs/without-karpenter/standalone.md").read_text()

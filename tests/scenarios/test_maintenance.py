@@ -18,7 +18,7 @@ from unmoor.analysis.plan.planner import Planner, PlanScope
 from unmoor.analysis.plan.projection import Projection
 from unmoor.model import kinds, names
 from unmoor.model.disruption import DisruptionPhase
-from unmoor.policy.disruption.health.rollout import Stage
+from unmoor.policy.drift.rollout import Stage
 from unmoor.runtime.ports import Unreachable
 from unmoor.sim.node.pod_start import START_SECONDS
 

@@ -11,8 +11,8 @@ from unmoor.analysis.explain.node_pool import explain_node_pool
 from unmoor.lifecycle.disruption import rollout as rollout_controller
 from unmoor.model import kinds, names
 from unmoor.model.karpenter.node_claim import CLAIM_EXPIRED
-from unmoor.policy.disruption.health import rollout
-from unmoor.policy.disruption.health.rollout import Stage
+from unmoor.policy.drift import rollout
+from unmoor.policy.drift.rollout import Stage
 from unmoor.reports.dump import writer
 from unmoor.sim.virtual_time import run
 from unmoor.snapshot.loader import SnapshotOptions, from_files

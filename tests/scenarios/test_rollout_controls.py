@@ -14,7 +14,7 @@ from unmoor.model import kinds, names
 from unmoor.model.cluster import SPOT_WARNING
 from unmoor.model.disruption import DisruptionPhase
 from unmoor.model.moment import rfc3339
-from unmoor.policy.disruption.context import DisruptionContext
+from unmoor.policy.context.context import DisruptionContext
 
 pytestmark = pytest.mark.slow
 

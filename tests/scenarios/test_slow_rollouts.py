@@ -7,7 +7,7 @@ from tests.support.scenarios.fleet import POOL, REPLICAS, TIMEOUT_S
 from tests.support.sim.simulated_cluster import STANDALONE, with_cluster
 from unmoor.model import kinds
 from unmoor.model.disruption import DisruptionPhase, HealthResult
-from unmoor.policy.disruption.health.rollout import Stage
+from unmoor.policy.drift.rollout import Stage
 from unmoor.sim.node.pod_start import START_SECONDS, STUCK
 
 pytestmark = pytest.mark.slow

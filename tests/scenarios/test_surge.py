@@ -23,7 +23,7 @@ from tests.support.scenarios.surge import (
 )
 from tests.support.sim.disruption_bugs import ReleasedPodAlwaysRestored, ReplacementAssumedReady
 from tests.support.sim.simulated_cluster import BESIDE, V1ALPHA5, SimulatedCluster, with_cluster
-from unmoor.analysis.explain.disruption import explain_disruption
+from unmoor.analysis.diagnosis.disruption import explain_disruption
 from unmoor.analysis.explain.node import explain_node
 from unmoor.app.uninstall.runner import Uninstaller
 from unmoor.lifecycle.termination import surge_patches

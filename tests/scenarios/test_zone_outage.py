@@ -7,7 +7,7 @@ from tests.support.lifecycle.beside import release
 from tests.support.sim.simulated_cluster import BESIDE, POOL, with_cluster
 from unmoor.model import names
 from unmoor.model.kinds import DISRUPTIONS, NODE_CLAIMS, NODES, PODS
-from unmoor.policy.ranking.ranks import read_ranks
+from unmoor.policy.soft_taints.ranks import read_ranks
 from unmoor.sim.node.kubelet import STOP_SECONDS
 
 ZONES = ("zone-a", "zone-b", "zone-c")

@@ -1,8 +1,8 @@
 """Read-only reports about a cluster: plans, explanations, checks and history.
 
 ``plan``, ``apply``, ``explain``, ``check``, ``status`` and ``rollout`` each compute the result of
-one command, which ``reports`` renders. They run the controller's own rules, and share modules such
-as ``node_holds`` and ``mistakes``, so that they agree with it and with each other.
+one command, which ``reports`` renders. They run the controller's own rules, and share
+``diagnosis``, ``node_holds`` and ``mistakes``, so that they agree with it and with each other.
 
 ``usage_report`` computes ``unmoor report``. Its verdicts come from ``usage_comparison``, which uses
 ``usage_prices`` and ``usage_statistics``.

@@ -17,7 +17,7 @@ from unmoor.model.disruption import Disruption, DisruptionPhase, Stall
 from unmoor.model.formatting import format_names, parse_usd
 from unmoor.model.kinds import DISRUPTIONS
 from unmoor.model.state.snapshot import View
-from unmoor.policy.disruption.worth.savings import subtract_prices, sum_usd
+from unmoor.policy.cost.savings import subtract_prices, sum_usd
 
 USD_DIGITS = 6
 

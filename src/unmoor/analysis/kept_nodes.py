@@ -7,7 +7,7 @@ from collections.abc import Iterable
 from unmoor.analysis.plan.schema import ReportStruct
 from unmoor.model.kinds import NODES
 from unmoor.model.state.snapshot import View
-from unmoor.policy.observe_mode import get_assumed_removed
+from unmoor.policy.modes.observe_mode import get_assumed_removed
 from unmoor.policy.verdict import NOT_APPLICABLE_REASONS, Method, Reason, Verdict
 
 NOT_BLOCKERS = frozenset(

@@ -15,7 +15,7 @@ from unmoor.model.disruption import Disruption, DisruptionPhase
 from unmoor.model.formatting import parse_usd
 from unmoor.model.kinds import DISRUPTIONS
 from unmoor.model.state.snapshot import View
-from unmoor.policy.disruption.worth.savings import NodePricer
+from unmoor.policy.cost.savings import NodePricer
 
 
 class ScaleUpNode(NamedTuple):

@@ -15,20 +15,19 @@ from msgspec.structs import replace
 
 from unmoor.analysis import surge_advice
 from unmoor.model.kinds import PODS
-from unmoor.policy.disruption.context import DisruptionContext
-from unmoor.policy.disruption.holds import table
-from unmoor.policy.disruption.holds.find import find_holds
-from unmoor.policy.disruption.holds.types import HoldContext
-from unmoor.policy.disruption.schedules import max_wait
-from unmoor.policy.disruption.selection import eligibility
-from unmoor.policy.disruption.types import Candidate
+from unmoor.policy.context.context import DisruptionContext
+from unmoor.policy.drain import drain, max_wait, pdb_advice
+from unmoor.policy.holds import table
+from unmoor.policy.holds.find import find_holds
+from unmoor.policy.holds.types import HoldContext
 from unmoor.policy.methods.registry import select_methods
 from unmoor.policy.pod_moves.workload_health import (
     describe_failure,
     get_start_limit_s,
     has_new_error,
 )
-from unmoor.policy.termination import drain, pdb_advice
+from unmoor.policy.selection import eligibility
+from unmoor.policy.types import Candidate
 from unmoor.policy.verdict import NOT_APPLICABLE_REASONS, Ends, Hold, Method, Reason, Scope, Verdict
 
 _ENDS_OUTSIDE_TABLE = {

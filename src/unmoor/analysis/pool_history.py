@@ -24,11 +24,12 @@ from unmoor.model.formatting import parse_usd
 from unmoor.model.kinds import DISRUPTIONS, NODE_POOLS
 from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
-from unmoor.policy import displaced_pods, observe_mode
-from unmoor.policy.beside.permission import is_handed_over
-from unmoor.policy.disruption.capacity.simulation import is_reschedulable
-from unmoor.policy.disruption.context import DisruptionContext
+from unmoor.policy import displaced_pods
+from unmoor.policy.context.context import DisruptionContext
+from unmoor.policy.context.simulation import is_reschedulable
 from unmoor.policy.methods import registry as methods_registry
+from unmoor.policy.modes import observe_mode
+from unmoor.policy.modes.permission import is_handed_over
 
 UNKNOWN_POOL = ""
 """The pool of a node that is gone, in a command that did not record pools."""

@@ -10,8 +10,8 @@ from unmoor.model import names
 from unmoor.model.core.pod import Pod
 from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
+from unmoor.policy.drain import voluntary_drain
 from unmoor.policy.pod_moves import surge
-from unmoor.policy.termination import voluntary_drain
 from unmoor.policy.verdict import Method
 
 TIMEOUT_MARGIN_S = 120.0

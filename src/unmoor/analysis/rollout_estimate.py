@@ -24,28 +24,22 @@ from unmoor.model.formatting import pluralize
 from unmoor.model.karpenter.node_claim import CLAIM_DRIFTED
 from unmoor.model.karpenter.node_pool import NodePool
 from unmoor.model.moment import HOUR, add_seconds, rfc3339
-from unmoor.policy.disruption.context import DisruptionContext
-from unmoor.policy.disruption.health import rollout
-from unmoor.policy.disruption.holds.budget_accounting import get_budget_counts
-from unmoor.policy.disruption.schedules import (
-    budgets,
-    domains,
-    max_wait,
-    pace,
-    pod_windows,
-    windows,
-)
-from unmoor.policy.disruption.schedules.durations import estimate_round_s, measure_replacements
-from unmoor.policy.disruption.schedules.round_assignment import (
+from unmoor.policy.context.context import DisruptionContext
+from unmoor.policy.drain import max_wait
+from unmoor.policy.drift import rollout
+from unmoor.policy.holds.budget_accounting import get_budget_counts
+from unmoor.policy.schedules import budgets, domains, pace, pod_windows, windows
+from unmoor.policy.schedules.durations import estimate_round_s, measure_replacements
+from unmoor.policy.schedules.round_assignment import (
     CurrentDomain,
     PoolTiming,
     Request,
     Round,
     assign_earliest,
 )
-from unmoor.policy.disruption.schedules.rounds import ClusterLimits, RoundLimits, read_limits
-from unmoor.policy.disruption.schedules.workload_queues import WorkloadQueue, list_long_queues
-from unmoor.policy.disruption.types import Candidate
+from unmoor.policy.schedules.rounds import ClusterLimits, RoundLimits, read_limits
+from unmoor.policy.schedules.workload_queues import WorkloadQueue, list_long_queues
+from unmoor.policy.types import Candidate
 from unmoor.policy.verdict import Hold, Method, Reason, Scope
 
 MAX_LENGTH_S = 20 * 365 * 24 * HOUR

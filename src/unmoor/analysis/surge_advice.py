@@ -8,9 +8,9 @@ from unmoor.model import handover, names
 from unmoor.model.core.pdb import PodDisruptionBudget
 from unmoor.model.core.pod import Pod
 from unmoor.model.state.snapshot import View
-from unmoor.policy.disruption.context import DisruptionContext
+from unmoor.policy.context.context import DisruptionContext
+from unmoor.policy.drain import drain, pdb_advice
 from unmoor.policy.pod_moves import surge_eligibility
-from unmoor.policy.termination import drain, pdb_advice
 
 ACTION = f"annotate the Deployment with {names.SURGE}=true to start the new pod first"
 

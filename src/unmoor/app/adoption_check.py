@@ -28,8 +28,8 @@ from unmoor.model.cluster import Lease
 from unmoor.model.core.meta import JSON, with_meta
 from unmoor.model.core.pod import Pod
 from unmoor.model.kinds import LEASES, NODE_CLAIMS, NODE_POOLS, NODES
-from unmoor.policy.disruption.health.rollout import find_halt
-from unmoor.policy.karpenter_lease import judge_leases
+from unmoor.policy.drift.rollout import find_halt
+from unmoor.policy.modes.karpenter_lease import judge_leases
 from unmoor.policy.pod_moves.surge_eligibility import list_surging_by_default
 from unmoor.runtime.leader_election import LEASE_NAME, OBSERVER_LEASE_NAME
 from unmoor.runtime.ports import Api, ApiError, Clock, PortError, Query

@@ -32,7 +32,7 @@ from unmoor.model.core.meta import JSON, Ref
 from unmoor.model.formatting import format_names
 from unmoor.model.kinds import LEASES, PODS
 from unmoor.model.validation import truncate_text
-from unmoor.policy.karpenter_lease import LEASE_NAME, KarpenterStatus, judge_leases
+from unmoor.policy.modes.karpenter_lease import LEASE_NAME, KarpenterStatus, judge_leases
 from unmoor.runtime.cache.informer import Informer
 from unmoor.runtime.cache.store import Store
 from unmoor.runtime.clock import SystemClock

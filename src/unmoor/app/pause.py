@@ -20,9 +20,9 @@ from unmoor.model import gitops, handover, names
 from unmoor.model.core.meta import JSON, Ref
 from unmoor.model.kinds import CONFIG_MAPS, LEASES, NODE_POOLS, PROVISIONERS, Resource
 from unmoor.model.moment import MAX_TIME
-from unmoor.policy import pause
-from unmoor.policy.karpenter_lease import judge_leases
-from unmoor.policy.pause import Pause
+from unmoor.policy.modes import pause
+from unmoor.policy.modes.karpenter_lease import judge_leases
+from unmoor.policy.modes.pause import Pause
 from unmoor.runtime.leader_election import LEASE_NAME
 from unmoor.runtime.ports import ALL, Api, ApiError, Clock, PortError, Query
 

@@ -11,14 +11,14 @@ from collections.abc import Sequence
 from contextlib import suppress
 from http import HTTPStatus
 
-from unmoor.analysis.rollout.failure import find_failure
+from unmoor.analysis.diagnosis.failure import find_failure
 from unmoor.app.rollout import select_pools
 from unmoor.errors import Failure
 from unmoor.model import handover, names
 from unmoor.model.core.meta import JSON
 from unmoor.model.formatting import format_names
 from unmoor.model.kinds import CONFIG_MAPS, DISRUPTIONS, NODES, PODS
-from unmoor.policy import pause
+from unmoor.policy.modes import pause
 from unmoor.runtime.ports import Api, ApiError, Clock, PortError, Query
 from unmoor.snapshot import loader
 from unmoor.snapshot.instance_types import PriceSource

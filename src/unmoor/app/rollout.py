@@ -24,8 +24,8 @@ from unmoor.model import kinds, names
 from unmoor.model.duration import format_rounded
 from unmoor.model.karpenter.api import Origin
 from unmoor.model.karpenter.node_pool import NodePool
-from unmoor.policy.beside import permission
-from unmoor.policy.disruption.health import rollout
+from unmoor.policy.drift import rollout
+from unmoor.policy.modes import permission
 from unmoor.reports.render import rollout_text
 from unmoor.runtime.ports import Api, ApiError, Clock, PortError
 from unmoor.snapshot.types import ClusterSnapshot, NodeAutoscaler

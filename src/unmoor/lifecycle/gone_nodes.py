@@ -17,8 +17,8 @@ from unmoor.model.karpenter.node_pool import NodePool
 from unmoor.model.kinds import NODE_POOLS, object_ref
 from unmoor.model.moment import Moment, rfc3339
 from unmoor.model.state.snapshot import View
-from unmoor.policy.ownership import is_managed_node_claim
-from unmoor.policy.termination import stuck_instances
+from unmoor.policy.drain import stuck_instances
+from unmoor.policy.modes.ownership import is_managed_node_claim
 from unmoor.policy.verdict import Verdict
 
 MAX_EVENTS_PER_STEP = 20

@@ -27,7 +27,7 @@ from unmoor.model.kinds import DISRUPTIONS, NODE_POOLS, NODES, object_ref
 from unmoor.model.moment import Moment
 from unmoor.model.state.observations import API_SERVER_QUERIES, Problem, QueryKind
 from unmoor.model.state.snapshot import View
-from unmoor.policy.modes import get_mode
+from unmoor.policy.modes.modes import get_mode
 from unmoor.policy.provisioning import offerings
 from unmoor.policy.verdict import Method, Reason, Verdict
 

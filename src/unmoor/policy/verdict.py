@@ -362,7 +362,7 @@ class Ends(StrEnum):
 
 
 class Hold(msgspec.Struct, frozen=True, gc=False):
-    """Why nodes stay although a method would remove them. See ``policy.disruption.holds``."""
+    """Why nodes stay although a method would remove them. See ``policy.holds``."""
 
     reason: Reason
     cause: str

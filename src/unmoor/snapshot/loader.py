@@ -32,11 +32,10 @@ from unmoor.model.karpenter.ignored_fields import (
 from unmoor.model.moment import Moment, to_utc
 from unmoor.model.state.observations import Observation, QueryKind
 from unmoor.model.state.snapshot import OperatorIdentity
-from unmoor.policy import modes
-from unmoor.policy.beside import handover_state, permission
-from unmoor.policy.disruption import bill
-from unmoor.policy.karpenter_lease import judge_leases
-from unmoor.policy.managed_by import check_cluster_name, get_scheme
+from unmoor.policy.context import bill
+from unmoor.policy.modes import handover_state, modes, permission
+from unmoor.policy.modes.karpenter_lease import judge_leases
+from unmoor.policy.modes.managed_by import check_cluster_name, get_scheme
 from unmoor.policy.provisioning import buffers
 from unmoor.runtime.cache.store import Store
 from unmoor.runtime.ports import Undecodable

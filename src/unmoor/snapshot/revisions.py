@@ -12,7 +12,7 @@ from msgspec.structs import replace
 from unmoor.model import kinds
 from unmoor.model.core.meta import Object
 from unmoor.model.state.snapshot import View
-from unmoor.policy.disruption.health.rollout import get_revision
+from unmoor.policy.drift.rollout import get_revision
 from unmoor.runtime.cache.store import Store
 from unmoor.snapshot.conversion import adoption
 from unmoor.snapshot.types import Inventory

@@ -5,7 +5,7 @@ import pytest
 from tests.support.app.kubectl_dumps import load_snapshot, node, obj, pod
 from unmoor.analysis.check.runner import run_checks
 from unmoor.model import kinds
-from unmoor.policy.termination import drain
+from unmoor.policy.drain import drain
 
 CLUSTER = {"apiVersion": "postgresql.cnpg.io/v1", "kind": "Cluster", "name": "pg", "uid": "pg"}
 STATEFUL_SET = CLUSTER | {"apiVersion": "apps/v1", "kind": "StatefulSet"}

@@ -45,7 +45,7 @@ from unmoor.model.core.meta import Condition, without_nulls
 from unmoor.model.core.taint import Taint
 from unmoor.model.core.workload import DaemonSet, Job
 from unmoor.model.disruption import Health, HealthResult, ReplacementSpec
-from unmoor.policy.disruption.health.rollout import get_revision
+from unmoor.policy.drift.rollout import get_revision
 from unmoor.policy.shutdown.out_of_service_taint import TAINT
 from unmoor.policy.shutdown.status import TERMINATED_MESSAGE
 

@@ -27,8 +27,8 @@ from unmoor.model import kinds, names, resources
 from unmoor.model.config.settings import Settings
 from unmoor.model.core.taint import Taint
 from unmoor.model.state.snapshot import View
-from unmoor.policy.disruption.work import EXPLANATION_BUDGET, EXPLANATION_COST
-from unmoor.policy.termination import pdb_advice
+from unmoor.policy.context.work import EXPLANATION_BUDGET, EXPLANATION_COST
+from unmoor.policy.drain import pdb_advice
 
 A, B = node("a", SMALL), node("b", SMALL)
 PROTECTED = {"annotations": {names.DO_NOT_DISRUPT: "true"}}

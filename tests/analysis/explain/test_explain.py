@@ -31,11 +31,12 @@ from tests.support.policy.priced_cluster import (
 )
 from unmoor.analysis import history
 from unmoor.analysis.check.runner import run_checks
-from unmoor.analysis.explain import gates, node_pool
-from unmoor.analysis.explain.disruption import explain_disruption
+from unmoor.analysis.diagnosis import gates
+from unmoor.analysis.diagnosis.disruption import explain_disruption
+from unmoor.analysis.diagnosis.schema import Explanation, GateResult
+from unmoor.analysis.explain import node_pool
 from unmoor.analysis.explain.node import explain_node
 from unmoor.analysis.explain.pod import explain_pod
-from unmoor.analysis.explain.schema import Explanation, GateResult
 from unmoor.analysis.plan.build import build_plan
 from unmoor.analysis.plan.planner import PlanScope
 from unmoor.analysis.plan.projection import Projection
@@ -53,8 +54,8 @@ from unmoor.model.disruption import (
 )
 from unmoor.model.karpenter.node_claim import CLAIM_EMPTY
 from unmoor.model.moment import rfc3339
-from unmoor.policy.disruption.schedules import budgets
 from unmoor.policy.methods.registry import METHODS
+from unmoor.policy.schedules import budgets
 
 
 def explain_node_a(*objects: Any, **overrides: Any) -> Explanation:

@@ -24,9 +24,9 @@ from unmoor.model.kinds import PODS
 from unmoor.model.moment import HOUR
 from unmoor.policy.consolidation import karpenter_rules
 from unmoor.policy.consolidation.node_sets import filter_within_budgets
-from unmoor.policy.disruption.schedules.budgets import UNDERUTILIZED
-from unmoor.policy.disruption.worth.removal import try_removal
+from unmoor.policy.cost.removal import try_removal
 from unmoor.policy.rescheduling.prediction import Drain, predict_drain
+from unmoor.policy.schedules.budgets import UNDERUTILIZED
 from unmoor.policy.verdict import Reason
 
 SCOPE = PlanScope(wait_s=8 * HOUR)

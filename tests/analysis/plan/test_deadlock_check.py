@@ -26,7 +26,7 @@ from unmoor.engine.kube_scheduler.schedule_one import MAX_FULLY_SCORED_NODES
 from unmoor.model import names
 from unmoor.model.core.meta import JSON
 from unmoor.policy.consolidation import method as consolidation_method
-from unmoor.policy.disruption.context import DisruptionContext
+from unmoor.policy.context.context import DisruptionContext
 from unmoor.policy.rescheduling.prediction import Drain, may_deadlock, predict_drain
 from unmoor.policy.verdict import Method
 from unmoor.snapshot.loader import SnapshotOptions, from_files

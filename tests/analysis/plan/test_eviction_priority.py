@@ -29,8 +29,8 @@ from unmoor.model.config.settings import CONFIG_MAP_NAME, NAMESPACE
 from unmoor.model.core.meta import JSON
 from unmoor.model.kinds import NODES, PODS
 from unmoor.policy.consolidation import method as consolidation_method
-from unmoor.policy.disruption.context import DisruptionContext
-from unmoor.policy.disruption.work import WorkBudget
+from unmoor.policy.context.context import DisruptionContext
+from unmoor.policy.context.work import WorkBudget
 from unmoor.policy.rescheduling import drain_simulation
 from unmoor.policy.rescheduling.drain_simulation import DrainSimulation
 from unmoor.policy.rescheduling.eviction_order import build_eviction_waves

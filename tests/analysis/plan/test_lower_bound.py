@@ -42,7 +42,7 @@ from unmoor.model.core.meta import Object
 from unmoor.model.karpenter.api import KarpenterApi
 from unmoor.model.state.snapshot import View
 from unmoor.policy.consolidation import method as consolidation_method
-from unmoor.policy.disruption.context import DisruptionContext
+from unmoor.policy.context.context import DisruptionContext
 
 ZONE_1, ZONE_2 = "test-zone-1", "test-zone-2"
 ANYWHERE = [(zone, kind) for zone in (ZONE_1, ZONE_2) for kind in ("spot", "on-demand")]

@@ -21,10 +21,10 @@ from tests.support.app.v1_dumps import ON_DEMAND, member, plan, read_report, req
 from tests.support.app.workloads import deployment, owner, replica
 from unmoor.analysis.rollout_estimate import estimate_drift
 from unmoor.model import names
-from unmoor.policy.disruption.context import DisruptionContext
-from unmoor.policy.disruption.schedules.durations import estimate_round_s
-from unmoor.policy.methods.single_replicas import find_misplaced
+from unmoor.policy.context.context import DisruptionContext
+from unmoor.policy.replacement.single_replicas import find_misplaced
 from unmoor.policy.rescheduling.prediction import Drain
+from unmoor.policy.schedules.durations import estimate_round_s
 from unmoor.sim.apiserver.json_patch import merge
 
 ONE_TYPE = (ON_DEMAND, requirement(names.INSTANCE_TYPE, "m5.2xlarge"))

@@ -10,7 +10,7 @@ from tests.support.app.v1_dumps import ALL, member, node_pool, plan, read_report
 from unmoor.model import names
 from unmoor.model.config.settings import CONFIG_MAP_NAME, NAMESPACE
 from unmoor.model.handover import ZERO_BUDGET
-from unmoor.policy.disruption.health.alerts import SETTING, AlertStatus
+from unmoor.policy.health.alerts import SETTING, AlertStatus
 from unmoor.sim.apiserver.json_patch import merge
 
 REQUESTED = member("bad", annotations={names.REPLACE: "true"})

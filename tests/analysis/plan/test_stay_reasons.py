@@ -5,7 +5,7 @@ import pytest
 from tests.support.app.kubectl_dumps import NOW, obj, pod
 from tests.support.app.v1_dumps import member, node_pool, plan, plan_commands, read_report
 from unmoor.model import names
-from unmoor.policy.disruption.health.alerts import AlertStatus
+from unmoor.policy.health.alerts import AlertStatus
 
 POOL = node_pool(disruption={"consolidateAfter": "0s", "budgets": [{"nodes": "100%"}]})
 REQUEST = {names.REPLACE: "true"}

@@ -23,10 +23,10 @@ from unmoor.model import names
 from unmoor.model.config.settings import CONFIG_MAP_NAME, NAMESPACE
 from unmoor.model.core.meta import JSON
 from unmoor.policy.consolidation import method as consolidation_method
-from unmoor.policy.disruption.context import DisruptionContext
-from unmoor.policy.disruption.selection import eligibility
-from unmoor.policy.disruption.worth.removal import Removal, try_removal
+from unmoor.policy.context.context import DisruptionContext
+from unmoor.policy.cost.removal import Removal, try_removal
 from unmoor.policy.rescheduling.prediction import Drain, predict_drain
+from unmoor.policy.selection import eligibility
 from unmoor.policy.verdict import Method, Reason
 from unmoor.sim.fixtures import settings_config_map
 

@@ -8,7 +8,7 @@ from tests.support.app.v1_dumps import member, read_report
 from tests.support.app.workloads import deployment, owner, replica
 from unmoor.analysis.rollout_estimate import estimate_drift
 from unmoor.model import names
-from unmoor.policy.disruption.context import DisruptionContext
+from unmoor.policy.context.context import DisruptionContext
 from unmoor.sim.apiserver.json_patch import merge
 
 NO_CANARY = settings(driftCanary="false")

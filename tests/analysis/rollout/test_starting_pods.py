@@ -5,7 +5,7 @@ import pytest
 from tests.support.app.kubectl_dumps import load_snapshot
 from tests.support.app.rollouts import busy_node, drift_command, node_class, rolled_pool
 from tests.support.app.workloads import owner, replica, unready
-from unmoor.analysis.rollout.failure import find_failure
+from unmoor.analysis.diagnosis.failure import find_failure
 from unmoor.app.rollout import StatusRequest, read_status
 from unmoor.sim.apiserver.json_patch import merge
 

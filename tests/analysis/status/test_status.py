@@ -24,7 +24,7 @@ from unmoor.analysis.status.groups import summarize_holds
 from unmoor.analysis.status.schema import StatusReport
 from unmoor.app.ui.status_cache import build_overview
 from unmoor.model import names
-from unmoor.policy.disruption.context import DisruptionContext
+from unmoor.policy.context.context import DisruptionContext
 from unmoor.reports.render.status_text import format_status
 from unmoor.sim import virtual_time
 from unmoor.sim.apiserver.json_patch import merge
@@ -330,7 +330,7 @@ def test_the_example_of_a_halt_can_be_generated_again():
 def test_a_new_row_appears_in_every_report(tmp_path):
     """The rows are added to a copy of the source, in which nothing else changes."""
     source = shutil.copytree(ROOT / "src/unmoor", tmp_path / "unmoor")
-    table = source / "policy/disruption/holds/table.py"
+    table = source / "policy/holds/table.py"
     table.write_text(table.read_text().replace("\nRULES:", f"{NEW_ROWS}\nRULES:"))
     script = "from tests.analysis.status.test_status import check_new_rows; check_new_rows()"
     environment = os.environ | {"PYTHONPATH": str(tmp_path)}

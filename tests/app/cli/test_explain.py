@@ -21,7 +21,7 @@ from unmoor.app.cli import main
 from unmoor.lifecycle.provisioning import exclusions
 from unmoor.model.karpenter.provisioner import Consolidation
 from unmoor.model.kinds import NODES, PROVISIONERS
-from unmoor.policy.disruption.context import DisruptionContext
+from unmoor.policy.context.context import DisruptionContext
 from unmoor.policy.methods import registry as methods_registry
 from unmoor.policy.verdict import Reason
 from unmoor.snapshot.loader import from_files

@@ -12,7 +12,7 @@ from tests.support.real_time import wait_until
 from unmoor.app.connect import detect_api
 from unmoor.model import kinds
 from unmoor.model.core.meta import Ref
-from unmoor.policy.karpenter_lease import LEASE_NAME
+from unmoor.policy.modes.karpenter_lease import LEASE_NAME
 from unmoor.runtime.clock import SystemClock
 from unmoor.sim.apiserver import ApiServer
 from unmoor.sim.apiserver.client import DirectApi

@@ -16,7 +16,7 @@ from unmoor.app.operator.beside import BesideOptions
 from unmoor.model import handover, names
 from unmoor.model.core.meta import Ref
 from unmoor.model.moment import rfc3339_micro
-from unmoor.policy.karpenter_lease import LEASE_NAME as KARPENTER
+from unmoor.policy.modes.karpenter_lease import LEASE_NAME as KARPENTER
 from unmoor.snapshot.instance_types import PriceSource
 
 POOL = Ref("NodePool", "default")

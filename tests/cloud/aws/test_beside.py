@@ -16,7 +16,7 @@ from unmoor.app.karpenter import PRICE_METRIC
 from unmoor.model import handover, names
 from unmoor.model.kinds import EVENTS, LEASES, NODE_CLAIMS, PODS
 from unmoor.model.moment import rfc3339_micro
-from unmoor.policy.karpenter_lease import LEASE_NAME
+from unmoor.policy.modes.karpenter_lease import LEASE_NAME
 
 pytestmark = pytest.mark.slow
 

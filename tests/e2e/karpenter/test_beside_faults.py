@@ -5,7 +5,7 @@ import pytest
 from tests.support.e2e.beside import get_phase, get_signals
 from tests.support.e2e.karpenter import deployment, node_pool
 from unmoor.model import names
-from unmoor.policy.karpenter_lease import RESTART_GRACE_S
+from unmoor.policy.modes.karpenter_lease import RESTART_GRACE_S
 from unmoor.sim.node.kubelet import STOP_SECONDS
 
 

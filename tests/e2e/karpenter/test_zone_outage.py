@@ -9,7 +9,7 @@ import pytest
 from tests.support.e2e.karpenter import conditions, deployment, node_pool, requirement
 from unmoor.model import names
 from unmoor.model.moment import rfc3339
-from unmoor.policy.disruption.health.node_recovery import MIN_STARTUP_S
+from unmoor.policy.health.node_recovery import MIN_STARTUP_S
 from unmoor.sim.node.kubelet import HOLLOW_LABEL
 
 POOL, NODES = "outage", 6

@@ -24,7 +24,8 @@ from unmoor.model import kinds, names
 from unmoor.model.config.settings import Settings
 from unmoor.model.disruption import DisruptedNode
 from unmoor.model.state.snapshot import View
-from unmoor.policy.disruption.workloads import job_failure, unsimulated
+from unmoor.policy.context import unsimulated
+from unmoor.policy.jobs import job_failure
 from unmoor.policy.pod_moves import workload_recovery
 from unmoor.reports.render.plan_text import moved_pods_by_node
 from unmoor.snapshot.loader import from_files

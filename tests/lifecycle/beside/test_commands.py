@@ -24,7 +24,7 @@ from tests.support.sim.simulated_cluster import (
     with_cluster,
 )
 from tests.support.sim.stand_in import HASHES, LEASE, ZONE
-from unmoor.analysis.explain.disruption import explain_disruption
+from unmoor.analysis.diagnosis.disruption import explain_disruption
 from unmoor.app.observability.log_messages import format_verdict
 from unmoor.model import kinds, names
 from unmoor.model.kinds import DISRUPTIONS, NODE_CLAIMS, NODES, PODS

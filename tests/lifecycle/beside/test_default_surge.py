@@ -14,7 +14,7 @@ from tests.support.sim.simulated_cluster import BESIDE, POOL, with_cluster
 from unmoor.model import handover, names
 from unmoor.model.kinds import DEPLOYMENTS, NODE_CLAIMS, NODES, PODS, SURGE_RESOURCES
 from unmoor.model.moment import MINUTE
-from unmoor.policy.disruption.concurrency import list_running
+from unmoor.policy.context.concurrency import list_running
 from unmoor.policy.pod_moves.surge_eligibility import will_surge
 from unmoor.policy.provisioning.reservations import find_pending_moves
 from unmoor.runtime.middleware import ApiMiddleware

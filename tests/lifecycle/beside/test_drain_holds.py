@@ -14,8 +14,8 @@ from unmoor.model.config.settings import CONFIG_MAP_NAME
 from unmoor.model.core import taint
 from unmoor.model.disruption import DisruptionPhase
 from unmoor.model.kinds import NODES
-from unmoor.policy.disruption.health.alerts import AlertStatus
-from unmoor.policy.karpenter_lease import LEASE_NAME
+from unmoor.policy.health.alerts import AlertStatus
+from unmoor.policy.modes.karpenter_lease import LEASE_NAME
 
 MANY = drain.MAX_SEPARATE_STARTS + 1
 

@@ -3,7 +3,7 @@
 from tests.support.sim.simulated_cluster import BESIDE, with_cluster
 from unmoor.analysis import history, pool_history
 from unmoor.model import kinds
-from unmoor.policy.disruption.worth.savings import NodePricer
+from unmoor.policy.cost.savings import NodePricer
 
 LARGE_USD_PER_H = 0.8
 

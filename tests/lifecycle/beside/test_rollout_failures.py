@@ -16,7 +16,7 @@ from unmoor.analysis.rollout.status import get_status
 from unmoor.model import names
 from unmoor.model.kinds import DEPLOYMENTS, DISRUPTIONS, NODE_CLAIMS, NODES, PODS
 from unmoor.model.moment import MINUTE
-from unmoor.policy.disruption.holds.replicas import name_halted_pool
+from unmoor.policy.holds.replicas import name_halted_pool
 from unmoor.policy.pod_moves.successor import Successors
 from unmoor.sim.apiserver.pod_admission import REFUSE_PODS
 from unmoor.sim.node.pod_start import START_SECONDS, STUCK

@@ -5,7 +5,7 @@ import pytest
 from tests.support.capacity_buffers import capacity_buffer
 from tests.support.sim.simulated_cluster import BESIDE, POOL, with_cluster
 from unmoor.model import handover, kinds, names
-from unmoor.policy.ranking.ranks import read_ranks
+from unmoor.policy.soft_taints.ranks import read_ranks
 from unmoor.sim import fixtures
 
 

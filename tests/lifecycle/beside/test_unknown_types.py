@@ -27,7 +27,7 @@ from unmoor.model.disruption import (
     ReplacementSpec,
 )
 from unmoor.model.kinds import DISRUPTIONS, NODES, PODS
-from unmoor.policy.disruption.context import DisruptionContext
+from unmoor.policy.context.context import DisruptionContext
 from unmoor.snapshot.instance_types import PriceSource
 from unmoor.snapshot.loader import assemble
 

@@ -41,8 +41,8 @@ from unmoor.model.disruption import DisruptionPhase, ReplacementSpec
 from unmoor.model.karpenter.node_claim import CLAIM_DRIFTED
 from unmoor.model.kinds import DISRUPTIONS
 from unmoor.model.moment import rfc3339
-from unmoor.policy.disruption.command_reasons import strip_names
-from unmoor.policy.disruption.types import Proposal
+from unmoor.policy.command_reasons import strip_names
+from unmoor.policy.types import Proposal
 from unmoor.policy.verdict import Method, Reason
 
 

@@ -21,7 +21,7 @@ from unmoor.model.disruption import (
     ReplacementSpec,
 )
 from unmoor.model.moment import HOUR
-from unmoor.policy.disruption.health.pool_breaker import find_backoffs
+from unmoor.policy.health.pool_breaker import find_backoffs
 
 MOVED = (MovedOwner("ReplicaSet", "shop", "web", "uid-rs"),)
 UNCORDONED = {"n": NodeExclusion(ExclusionReason.UNCORDONED)}

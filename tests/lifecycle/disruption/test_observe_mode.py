@@ -27,7 +27,7 @@ from unmoor.model.core.meta import Object
 from unmoor.model.disruption import Disruption, DisruptionPhase
 from unmoor.model.karpenter.node_claim import CLAIM_EMPTY
 from unmoor.model.kinds import DISRUPTIONS
-from unmoor.policy.observe_mode import ASSUMED_DURATION_S, MAX_ACTIVE_OBSERVED
+from unmoor.policy.modes.observe_mode import ASSUMED_DURATION_S, MAX_ACTIVE_OBSERVED
 from unmoor.policy.verdict import Method
 
 ACTING = (DISRUPTION, TERMINATION, MACHINE, CONDITIONS)

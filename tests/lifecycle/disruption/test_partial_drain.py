@@ -22,10 +22,10 @@ from tests.support.sim.simulated_cluster import BESIDE_MODEL, POOL, STANDALONE, 
 from unmoor.app.uninstall.findings import Leftovers
 from unmoor.model import handover, kinds, names
 from unmoor.policy.consolidation.partial_drains import list_movable
-from unmoor.policy.disruption.context import DisruptionContext
-from unmoor.policy.disruption.holds import table
-from unmoor.policy.disruption.holds.find import find_holds
-from unmoor.policy.disruption.holds.types import HoldContext
+from unmoor.policy.context.context import DisruptionContext
+from unmoor.policy.holds import table
+from unmoor.policy.holds.find import find_holds
+from unmoor.policy.holds.types import HoldContext
 from unmoor.policy.pod_moves import decision
 from unmoor.policy.pod_moves.types import MoveAction, MoveContext, VoluntaryDrain
 from unmoor.policy.verdict import Method

@@ -11,14 +11,14 @@ from tests.support.lifecycle.reconcilers import DISRUPTION
 from tests.support.lifecycle.replacements import RECONCILERS, deleted_nodes
 from tests.support.policy.priced_cluster import SMALL, node, pod
 from unmoor.analysis import history
-from unmoor.analysis.explain.disruption import explain_disruption
+from unmoor.analysis.diagnosis.disruption import explain_disruption
 from unmoor.analysis.pool_history import PoolHistory
 from unmoor.lifecycle.disruption import record
 from unmoor.lifecycle.effects import Delete
 from unmoor.model.disruption import DisruptedNode, Disruption, DisruptionPhase, StallReason
 from unmoor.model.kinds import DISRUPTIONS, PODS
 from unmoor.model.state.observations import Problem, ProblemKind
-from unmoor.policy.disruption.types import Command
+from unmoor.policy.types import Command
 from unmoor.policy.verdict import Method, Reason
 from unmoor.reports.render.history_text import format_history
 

@@ -10,7 +10,7 @@ from tests.support.policy.priced_cluster import pod
 from unmoor.model import names
 from unmoor.model.core.taint import CORDON, Taint, Toleration
 from unmoor.model.disruption import DisruptionPhase
-from unmoor.policy.orchestration.terminating_nodes import MAX_WAIT_S
+from unmoor.policy.commands.terminating_nodes import MAX_WAIT_S
 
 TOLERATION = Toleration(key=names.UNSCHEDULABLE, operator="Exists")
 

@@ -22,10 +22,10 @@ from tests.support.lifecycle.workload_recovery import recovering_env, web
 from tests.support.policy import priced_cluster
 from unmoor.lifecycle.disruption import record
 from unmoor.model.disruption import DisruptedNode, DisruptionPhase
-from unmoor.policy.disruption.context import DisruptionContext
-from unmoor.policy.disruption.types import Command
-from unmoor.policy.disruption.worth.cooldown import find_workload_cooldowns
+from unmoor.policy.context.context import DisruptionContext
+from unmoor.policy.cost.cooldown import find_workload_cooldowns
 from unmoor.policy.pod_moves import workload_recovery
+from unmoor.policy.types import Command
 from unmoor.policy.verdict import Method, Reason
 
 COMMAND = Command(

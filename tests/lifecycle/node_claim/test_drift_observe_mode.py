@@ -22,7 +22,7 @@ from unmoor.model import names
 from unmoor.model.karpenter.discovery import Selection
 from unmoor.model.karpenter.node_claim import CLAIM_DRIFTED
 from unmoor.model.state.observations import QueryKind
-from unmoor.policy import observe_mode
+from unmoor.policy.modes import observe_mode
 
 RECONCILERS = (NODE_TEMPLATE, CONDITIONS)
 OBSERVE_ONLY = tuple(

@@ -23,7 +23,7 @@ from unmoor.model.core.meta import ConditionState, Key
 from unmoor.model.core.pod_spec import ClaimSource, Volume
 from unmoor.model.kinds import PODS, PVCS, Resource
 from unmoor.model.state.snapshot import View
-from unmoor.policy.termination.drain import DrainDeadline
+from unmoor.policy.drain.drain import DrainDeadline
 from unmoor.policy.verdict import Method, Reason
 
 

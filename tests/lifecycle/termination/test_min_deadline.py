@@ -3,7 +3,7 @@
 from tests.support.builders import at, make_view, moment, node, pod
 from unmoor.lifecycle.termination import drain
 from unmoor.model.core.meta import with_meta
-from unmoor.policy.termination.drain import get_deadline
+from unmoor.policy.drain.drain import get_deadline
 
 
 def test_the_minimum_of_a_deadline_counts_from_the_deletion():

@@ -11,7 +11,7 @@ from msgspec.structs import replace
 from tests.support import builders
 from tests.support.builders import at, moment, node, node_claim, owner, pod
 from tests.support.policy import priced_cluster
-from unmoor.analysis.explain.eviction import build_drain_section
+from unmoor.analysis.diagnosis.eviction import build_drain_section
 from unmoor.lifecycle.effects import Acknowledge, Evict, Observe, Patch, Publish
 from unmoor.lifecycle.interruption import controller as interruption
 from unmoor.lifecycle.termination import controller, drain, eviction
@@ -24,8 +24,8 @@ from unmoor.model.core.workload import ReplicaSet, StatefulSet
 from unmoor.model.disruption import DisruptionPhase, MovedOwner
 from unmoor.model.state.observations import Observation, QueryKind
 from unmoor.model.state.snapshot import View
-from unmoor.policy.disruption.context import DisruptionContext
-from unmoor.policy.disruption.workloads import held_drains
+from unmoor.policy.context.context import DisruptionContext
+from unmoor.policy.holds import held_drains
 from unmoor.policy.pod_moves import decision, last_replica
 from unmoor.policy.pod_moves.types import MoveAction
 from unmoor.policy.rescheduling.eviction_order import build_eviction_waves

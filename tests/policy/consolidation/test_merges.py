@@ -18,9 +18,9 @@ from unmoor.model.config.settings import Settings
 from unmoor.model.karpenter.node_pool import Budget, with_disruption
 from unmoor.policy.consolidation import method
 from unmoor.policy.consolidation.method import should_disrupt
-from unmoor.policy.disruption.context import DisruptionContext
-from unmoor.policy.disruption.selection.eligibility import scan_pass
-from unmoor.policy.disruption.worth.removal import try_removal
+from unmoor.policy.context.context import DisruptionContext
+from unmoor.policy.cost.removal import try_removal
+from unmoor.policy.selection.eligibility import scan_pass
 from unmoor.policy.verdict import Method, Reason
 
 POOL = with_budgets(consolidating_pool(), "100%")

@@ -34,8 +34,8 @@ from unmoor.model.karpenter.node_claim import NodeClaimRequirement
 from unmoor.model.karpenter.node_pool import with_claim_spec
 from unmoor.policy.consolidation import karpenter_rules, validation, verdicts
 from unmoor.policy.consolidation import method as consolidation_method
-from unmoor.policy.disruption.context import DisruptionContext
-from unmoor.policy.disruption.selection import eligibility
+from unmoor.policy.context.context import DisruptionContext
+from unmoor.policy.selection import eligibility
 from unmoor.policy.verdict import Method, Reason
 
 pytestmark = BOTH_KINDS

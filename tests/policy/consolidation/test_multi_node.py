@@ -30,9 +30,9 @@ from unmoor.model.config.settings import Settings
 from unmoor.policy.consolidation import method as consolidation_method
 from unmoor.policy.consolidation.evaluation import verify
 from unmoor.policy.consolidation.suggestion import Suggestion
-from unmoor.policy.disruption.context import DisruptionContext
-from unmoor.policy.disruption.types import Candidate
-from unmoor.policy.disruption.worth.removal import Removal
+from unmoor.policy.context.context import DisruptionContext
+from unmoor.policy.cost.removal import Removal
+from unmoor.policy.types import Candidate
 
 pytestmark = BOTH_KINDS
 

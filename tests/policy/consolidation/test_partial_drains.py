@@ -17,19 +17,19 @@ from unmoor.model import names
 from unmoor.model.config.settings import Settings
 from unmoor.model.disruption import Disruption, DisruptionPhase, DisruptionStatus
 from unmoor.model.moment import HOUR
+from unmoor.policy.commands.partial_drains import build_status
+from unmoor.policy.commands.validation import validate_command
 from unmoor.policy.consolidation import repack_types
 from unmoor.policy.consolidation.evaluation import check_drain, get_worth, verify
 from unmoor.policy.consolidation.partial_drains import list_movable, to_records
 from unmoor.policy.consolidation.suggestion import Suggestion
-from unmoor.policy.disruption.selection.availability import Availability, get_worth_factor
-from unmoor.policy.disruption.types import Candidate, Command
-from unmoor.policy.disruption.worth.balanced import check_balance
-from unmoor.policy.disruption.worth.horizon import MAX_H, MIN_H
-from unmoor.policy.disruption.worth.objective import Objective
-from unmoor.policy.orchestration.partial_drains import build_status
-from unmoor.policy.orchestration.validation import validate_command
+from unmoor.policy.cost.balanced import check_balance
+from unmoor.policy.cost.horizon import MAX_H, MIN_H
+from unmoor.policy.cost.objective import Objective
 from unmoor.policy.pod_moves.movable_pods import find_obstacle
 from unmoor.policy.rescheduling.prediction import Drain, predict_drain
+from unmoor.policy.selection.availability import Availability, get_worth_factor
+from unmoor.policy.types import Candidate, Command
 from unmoor.policy.verdict import Method, Reason
 
 ON = Settings()

@@ -28,11 +28,11 @@ from unmoor.model.config.settings import Settings
 from unmoor.model.disruption import Disruption, ReplacementSpec
 from unmoor.model.karpenter.api import Origin
 from unmoor.model.kinds import KINDS
+from unmoor.policy.commands.validation import validate_command
 from unmoor.policy.consolidation import method
-from unmoor.policy.disruption.selection import eligibility
-from unmoor.policy.disruption.worth import objective
-from unmoor.policy.orchestration.validation import validate_command
+from unmoor.policy.cost import objective
 from unmoor.policy.rescheduling.eviction_order import order_workloads
+from unmoor.policy.selection import eligibility
 from unmoor.policy.verdict import Reason
 
 pytestmark = BOTH_KINDS

@@ -19,8 +19,8 @@ from tests.support.policy.priced_cluster import (
 from tests.support.pool_kinds import BOTH_KINDS
 from unmoor.model.config.settings import Settings
 from unmoor.policy.consolidation import method as consolidation_method
-from unmoor.policy.disruption.capacity.simulation import MAX_VIEW_LAG, SimulationCache
-from unmoor.policy.disruption.context import DisruptionContext
+from unmoor.policy.context.context import DisruptionContext
+from unmoor.policy.context.simulation import MAX_VIEW_LAG, SimulationCache
 
 pytestmark = BOTH_KINDS
 

@@ -15,8 +15,8 @@ from unmoor.model.config.settings import Settings
 from unmoor.policy.consolidation import method
 from unmoor.policy.consolidation.settled import MIN_PODS
 from unmoor.policy.consolidation.trial_history import MAX_POD_SEARCHES, SKIPPED_SEARCHES
-from unmoor.policy.disruption.capacity.simulation import SimulationCache
-from unmoor.policy.disruption.context import DisruptionContext
+from unmoor.policy.context.context import DisruptionContext
+from unmoor.policy.context.simulation import SimulationCache
 
 POOL = with_budgets(consolidating_pool(), "1")
 SETTINGS = Settings(eviction_cost_s=0)

@@ -24,7 +24,7 @@ from unmoor.model.config.settings import Settings
 from unmoor.policy.consolidation.search import Search
 from unmoor.policy.consolidation.trial_history import TrialHistory
 from unmoor.policy.consolidation.trials import suggest
-from unmoor.policy.disruption.holds.types import HoldContext
+from unmoor.policy.holds.types import HoldContext
 from unmoor.policy.verdict import Method, Reason
 
 ON = Settings(eviction_cost_s=60)

@@ -26,10 +26,10 @@ from unmoor.model import names
 from unmoor.model.config.settings import FEWEST_PODS, Settings
 from unmoor.model.state.snapshot import View
 from unmoor.policy.consolidation.method import should_disrupt
-from unmoor.policy.disruption.selection import eligibility
-from unmoor.policy.disruption.types import Candidate
-from unmoor.policy.disruption.worth import cost
-from unmoor.policy.termination import drain
+from unmoor.policy.cost import cost
+from unmoor.policy.drain import drain
+from unmoor.policy.selection import eligibility
+from unmoor.policy.types import Candidate
 from unmoor.policy.verdict import Method, Reason
 
 pytestmark = BOTH_KINDS

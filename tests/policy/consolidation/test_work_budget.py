@@ -16,9 +16,9 @@ from tests.support.policy.priced_cluster import (
 from tests.support.pool_kinds import BOTH_KINDS
 from unmoor.policy.consolidation.method import propose
 from unmoor.policy.consolidation.node_sets import MIN_WAVE_LIMIT
-from unmoor.policy.disruption.capacity.simulation import SimulationCache
-from unmoor.policy.disruption.context import DisruptionContext
-from unmoor.policy.disruption.work import WorkBudget
+from unmoor.policy.context.context import DisruptionContext
+from unmoor.policy.context.simulation import SimulationCache
+from unmoor.policy.context.work import WorkBudget
 from unmoor.policy.verdict import Reason
 
 pytestmark = BOTH_KINDS

@@ -22,9 +22,9 @@ from tests.support.pool_kinds import BOTH_KINDS
 from unmoor.model import names
 from unmoor.model.core.meta import Object
 from unmoor.model.karpenter.node_claim import CLAIM_EMPTY, LIFECYCLE_CONDITIONS, NodeClaim
-from unmoor.policy.disruption.context import DisruptionContext
-from unmoor.policy.disruption.types import MAX_COMMAND_NODES, Proposal
+from unmoor.policy.context.context import DisruptionContext
 from unmoor.policy.methods import emptiness
+from unmoor.policy.types import MAX_COMMAND_NODES, Proposal
 from unmoor.policy.verdict import Method, Reason, Verdict
 
 pytestmark = BOTH_KINDS

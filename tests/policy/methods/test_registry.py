@@ -15,7 +15,7 @@ from tests.support.builders import (
 )
 from tests.support.pool_kinds import BOTH_KINDS
 from unmoor.model.karpenter.node_claim import CLAIM_EMPTY, LIFECYCLE_CONDITIONS
-from unmoor.policy.disruption.context import DisruptionContext
+from unmoor.policy.context.context import DisruptionContext
 from unmoor.policy.methods import registry as methods_registry
 from unmoor.policy.methods.registry import METHODS
 from unmoor.policy.verdict import Method

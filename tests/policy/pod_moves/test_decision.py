@@ -22,8 +22,8 @@ from unmoor.model.disruption import (
 )
 from unmoor.model.moment import HOUR, rfc3339
 from unmoor.model.state.observations import Observation, QueryKind
-from unmoor.policy.disruption.workloads import held_drains
-from unmoor.policy.orchestration import partial_drains
+from unmoor.policy.commands import partial_drains
+from unmoor.policy.holds import held_drains
 from unmoor.policy.pod_moves import decision
 from unmoor.policy.pod_moves.types import MoveContext, VoluntaryDrain
 

@@ -31,13 +31,13 @@ from unmoor.model.disruption import (
 )
 from unmoor.model.kinds import KIND_BY_TYPE, KINDS
 from unmoor.model.moment import rfc3339
-from unmoor.policy.disruption.candidate_cache import CandidateCache
-from unmoor.policy.disruption.holds import table
-from unmoor.policy.disruption.holds.find import find_holds
-from unmoor.policy.disruption.holds.types import HoldContext
-from unmoor.policy.disruption.selection import eligibility
-from unmoor.policy.disruption.types import Candidate, accept_candidate
+from unmoor.policy.context.candidate_cache import CandidateCache
+from unmoor.policy.holds import table
+from unmoor.policy.holds.find import find_holds
+from unmoor.policy.holds.types import HoldContext
 from unmoor.policy.pod_moves.workload_recovery import LostReplicas
+from unmoor.policy.selection import eligibility
+from unmoor.policy.types import Candidate, accept_candidate
 from unmoor.policy.verdict import Method, Reason
 from unmoor.runtime.cache.store import Store
 

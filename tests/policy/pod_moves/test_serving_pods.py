@@ -9,7 +9,7 @@ from tests.support.app.workloads import owner, replica, unready
 from unmoor.lifecycle.disruption.cleanup import find_prunable
 from unmoor.model.config.settings import Settings
 from unmoor.policy.consolidation.method import METHOD, should_disrupt
-from unmoor.policy.disruption.selection import eligibility
+from unmoor.policy.selection import eligibility
 from unmoor.policy.verdict import Reason
 
 

@@ -12,7 +12,7 @@ from unmoor.model.config.settings import Settings
 from unmoor.model.core.pod import Pod
 from unmoor.model.state.observations import Observation, QueryKind
 from unmoor.model.state.snapshot import View
-from unmoor.policy.disruption.context import DisruptionContext
+from unmoor.policy.context.context import DisruptionContext
 from unmoor.policy.methods import emptiness
 from unmoor.policy.provisioning import nomination
 from unmoor.policy.verdict import Reason

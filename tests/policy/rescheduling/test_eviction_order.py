@@ -10,7 +10,7 @@ from tests.support import builders
 from tests.support.builders import at, moment
 from tests.support.policy.eviction_order import TIMEOUT_S, command
 from tests.support.policy.priced_cluster import LARGE, node, pod
-from unmoor.analysis.explain import eviction
+from unmoor.analysis.diagnosis import eviction
 from unmoor.lifecycle import conditions
 from unmoor.lifecycle.termination.events import remaining_pod_verdicts
 from unmoor.model.config.settings import Settings
@@ -23,11 +23,11 @@ from unmoor.model.core.workload import ReplicaSet, StatefulSet
 from unmoor.model.disruption import Disruption, DisruptionPhase, EvictionPriority
 from unmoor.model.state.observations import Observation, Problem, ProblemKind, QueryKind
 from unmoor.model.state.snapshot import View
-from unmoor.policy.disruption.context import DisruptionContext
+from unmoor.policy.context.context import DisruptionContext
+from unmoor.policy.drain.drain import DrainPlan
 from unmoor.policy.rescheduling import eviction_order
 from unmoor.policy.rescheduling.eviction_order import MAX_SEQUENTIAL_NODES
 from unmoor.policy.rescheduling.remaining_pods import get_pod_size
-from unmoor.policy.termination.drain import DrainPlan
 from unmoor.policy.verdict import Method
 from unmoor.runtime.reconcile.registry import map_pod_to_later_nodes
 

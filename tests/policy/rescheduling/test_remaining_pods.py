@@ -19,8 +19,8 @@ from unmoor.model.core.meta import ObjectMeta
 from unmoor.model.core.workload import ReplicaSet, StatefulSet
 from unmoor.model.disruption import DisruptionPhase, EvictionPriority, MovedOwner
 from unmoor.model.state.snapshot import View
+from unmoor.policy.drain.drain import DrainPlan
 from unmoor.policy.rescheduling.eviction_order import apply_eviction_order
-from unmoor.policy.termination.drain import DrainPlan
 
 SIZES = ("4", "2", "1", "100m")
 

@@ -11,7 +11,7 @@ from tests.support.virtual_time import until
 from unmoor.cloud.catalog.instance_types import ec2_types
 from unmoor.cloud.simulated.provider import SimulatedCloud
 from unmoor.model import handover, kinds, names
-from unmoor.policy.karpenter_lease import judge_leases
+from unmoor.policy.modes.karpenter_lease import judge_leases
 from unmoor.sim import fixtures
 from unmoor.sim.apiserver import ServerFeatures
 from unmoor.sim.environment import Environment

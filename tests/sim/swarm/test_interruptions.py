@@ -7,7 +7,7 @@ from tests.support.sim import planted_bugs
 from unmoor.lifecycle.effects import Acknowledge, Evict
 from unmoor.lifecycle.step import Step
 from unmoor.model.state.observations import QueryKind
-from unmoor.policy.termination import reclaim
+from unmoor.policy.drain import reclaim
 from unmoor.sim.swarm.chaos import Interceptor
 from unmoor.sim.swarm.interruptions import has_interruptions
 

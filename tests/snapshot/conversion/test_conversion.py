@@ -24,10 +24,10 @@ from unmoor.model import kinds, names
 from unmoor.model.config.settings import NAMESPACE
 from unmoor.model.core.meta import JSON
 from unmoor.model.moment import Moment
-from unmoor.policy.disruption.capacity.simulation import SimulationCache
-from unmoor.policy.disruption.context import DisruptionContext
+from unmoor.policy.context.context import DisruptionContext
+from unmoor.policy.context.simulation import SimulationCache
+from unmoor.policy.drain import drain
 from unmoor.policy.methods import registry as methods_registry
-from unmoor.policy.termination import drain
 from unmoor.runtime.operator import OperatorOptions as RunOptions
 from unmoor.sim import virtual_time
 from unmoor.sim.environment import ControllerProcess, SimDelays

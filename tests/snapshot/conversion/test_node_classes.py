@@ -21,7 +21,7 @@ from unmoor.model import kinds, names
 from unmoor.model.cloudprovider.ec2_capacity import GIB
 from unmoor.model.cloudprovider.types import LaunchRequest, price_for_labels
 from unmoor.model.config.settings import NAMESPACE
-from unmoor.policy.disruption.context import DisruptionContext
+from unmoor.policy.context.context import DisruptionContext
 from unmoor.sim import virtual_time
 from unmoor.sim.replay.world import Restored
 from unmoor.snapshot.instance_types import PriceSource

@@ -26,7 +26,7 @@ from unmoor.lifecycle.beside.prices import reconcile
 from unmoor.model import names
 from unmoor.model.cloudprovider.price_status import PriceStatus
 from unmoor.model.state.observations import Observation, QueryKind
-from unmoor.policy.disruption.worth.savings import NodePricer
+from unmoor.policy.cost.savings import NodePricer
 from unmoor.snapshot.instance_types import PriceSource
 from unmoor.snapshot.loader import assemble
 

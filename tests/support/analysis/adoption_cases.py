@@ -13,7 +13,7 @@ from unmoor.model import names
 from unmoor.model.config.settings import CONFIG_MAP_NAME, NAMESPACE
 from unmoor.model.gitops import LAST_APPLIED
 from unmoor.model.handover import ZERO_BUDGET
-from unmoor.policy.karpenter_lease import KarpenterStatus
+from unmoor.policy.modes.karpenter_lease import KarpenterStatus
 
 ADOPTED = {names.ADOPTED: "true"}
 AUTO_MODE = {"nodeClassRef": {"group": names.AUTO_MODE_GROUP, "kind": "NodeClass", "name": "a"}}

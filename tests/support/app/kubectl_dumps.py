@@ -9,9 +9,9 @@ from tests.support.builders import node_manifest, pod_manifest
 from unmoor.model import names
 from unmoor.model.core.meta import JSON
 from unmoor.model.moment import Moment
-from unmoor.policy.disruption.context import DisruptionContext
-from unmoor.policy.disruption.types import Proposal
+from unmoor.policy.context.context import DisruptionContext
 from unmoor.policy.methods import registry as methods_registry
+from unmoor.policy.types import Proposal
 from unmoor.snapshot.instance_types import PriceSource
 from unmoor.snapshot.loader import assemble
 from unmoor.snapshot.sources import documents

@@ -13,7 +13,7 @@ from unmoor.model.core.storage import (
     VolumeAttachmentSpec,
     VolumeAttachmentStatus,
 )
-from unmoor.policy.termination.drain import DrainDeadline
+from unmoor.policy.drain.drain import DrainDeadline
 
 
 def manual_drain(deadline: DrainDeadline = DrainDeadline()) -> FakeReconciler:

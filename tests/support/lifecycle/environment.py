@@ -41,8 +41,8 @@ from unmoor.model.kinds import KIND_BY_TYPE, KINDS, PODS, object_ref, to_core, t
 from unmoor.model.moment import Moment
 from unmoor.model.state.observations import Observation, Problem, ProblemKind, QueryKind
 from unmoor.model.state.snapshot import OperatorIdentity, View
+from unmoor.policy.drain.drain import get_pdbs
 from unmoor.policy.provisioning import offerings
-from unmoor.policy.termination.drain import get_pdbs
 
 StepFunction = Callable[[View, Any, Any, Moment], Step[Any]]
 KeyLister = Callable[[View], Iterable[str]]

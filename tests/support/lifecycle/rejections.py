@@ -6,7 +6,7 @@ from unmoor.lifecycle.effects import Create, Delete, Patch
 from unmoor.model.core.pod import Pod
 from unmoor.model.state.observations import Problem, ProblemKind, QueryKind
 from unmoor.model.state.snapshot import View
-from unmoor.policy.termination.drain import get_pdbs
+from unmoor.policy.drain.drain import get_pdbs
 
 
 def observation_key(effect: Patch | Delete | Create) -> tuple[QueryKind, str]:

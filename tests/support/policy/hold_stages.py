@@ -33,8 +33,8 @@ from unmoor.model.disruption import Disruption, DisruptionPhase, MovedOwner
 from unmoor.model.handover import ZERO_BUDGET, get_new_marks
 from unmoor.model.moment import rfc3339
 from unmoor.model.state.observations import Observation, QueryKind
-from unmoor.policy.disruption.types import Candidate
-from unmoor.policy.karpenter_lease import LEASE_NAME
+from unmoor.policy.modes.karpenter_lease import LEASE_NAME
+from unmoor.policy.types import Candidate
 from unmoor.runtime.cache.store import Store
 from unmoor.sim.apiserver.json_patch import merge
 

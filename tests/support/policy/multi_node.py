@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 from unmoor.policy.consolidation.method import should_disrupt
-from unmoor.policy.disruption.context import DisruptionContext
-from unmoor.policy.disruption.selection import eligibility
-from unmoor.policy.disruption.types import Candidate
-from unmoor.policy.disruption.worth import cost
+from unmoor.policy.context.context import DisruptionContext
+from unmoor.policy.cost import cost
+from unmoor.policy.selection import eligibility
+from unmoor.policy.types import Candidate
 from unmoor.policy.verdict import Method
 
 

@@ -19,8 +19,8 @@ from unmoor.model.core.pod import Pod
 from unmoor.model.karpenter.node_pool import NodePool
 from unmoor.model.state.observations import Observation, QueryKind
 from unmoor.policy.consolidation import method as consolidation_method
-from unmoor.policy.disruption.context import DisruptionContext
-from unmoor.policy.disruption.types import Proposal
+from unmoor.policy.context.context import DisruptionContext
+from unmoor.policy.types import Proposal
 from unmoor.policy.verdict import Verdict
 
 SMALL = instance_type("small", cpu=2, memory_gib=8, pods=100, price=0.1)

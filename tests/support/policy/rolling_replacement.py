@@ -11,8 +11,8 @@ from tests.support.builders import at, condition, replace_fields
 from tests.support.policy.priced_cluster import consolidating_pool, make_context, node
 from unmoor.model.core.meta import Object
 from unmoor.model.karpenter.node_claim import CLAIM_DRIFTED, CLAIM_EXPIRED
-from unmoor.policy.disruption.types import Proposal
 from unmoor.policy.methods import drift, expiration
+from unmoor.policy.types import Proposal
 from unmoor.policy.verdict import Method
 
 EACH_METHOD = pytest.mark.parametrize("method", [Method.EXPIRATION, Method.DRIFT])

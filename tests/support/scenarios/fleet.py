@@ -5,8 +5,8 @@ from tests.support.model import v1_manifests
 from tests.support.scenarios import objects
 from tests.support.sim.simulated_cluster import LONG_DRAINS
 from unmoor.model import kinds, names
-from unmoor.policy.disruption.health import rollout
-from unmoor.policy.disruption.health.rollout import Stage
+from unmoor.policy.drift import rollout
+from unmoor.policy.drift.rollout import Stage
 from unmoor.sim.node.kubelet import READY
 
 POOL, REPLICAS, BAKE_S, TIMEOUT_S = "shop", 5, 60, 120

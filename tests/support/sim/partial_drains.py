@@ -11,7 +11,7 @@ from unmoor.lifecycle.disruption.record import build_create_effect
 from unmoor.model import handover, kinds, names
 from unmoor.model.disruption import DisruptedNode, PartialDrain
 from unmoor.model.requirement import NodeSelectorRequirement, Requirements
-from unmoor.policy.disruption.types import Command
+from unmoor.policy.types import Command
 from unmoor.policy.verdict import Method
 from unmoor.sim.invariants.ground_truth import has_condition, list_marks
 from unmoor.sim.node.pod_start import START_SECONDS

@@ -11,7 +11,7 @@ from pathlib import Path
 from tempfile import TemporaryDirectory
 
 from unmoor.model import kinds, names, resources
-from unmoor.policy.karpenter_lease import LEASE_NAME
+from unmoor.policy.modes.karpenter_lease import LEASE_NAME
 from unmoor.runtime.ports import DeleteOptions
 from unmoor.sim.invariants.ground_truth import GroundTruth
 from unmoor.snapshot.instance_types import read_type_file

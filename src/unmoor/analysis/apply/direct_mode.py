@@ -34,16 +34,16 @@ from unmoor.model.karpenter.node_claim import NodeClaim
 from unmoor.model.kinds import NODES, Resource
 from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
-from unmoor.policy.disruption.context import DisruptionContext
-from unmoor.policy.disruption.holds import table
-from unmoor.policy.disruption.holds.find import find_holds
-from unmoor.policy.disruption.holds.types import HoldContext, Stage
-from unmoor.policy.disruption.schedules import pace
-from unmoor.policy.disruption.types import Candidate
-from unmoor.policy.disruption.workloads import do_not_disrupt
+from unmoor.policy.context.context import DisruptionContext
+from unmoor.policy.drain import do_not_disrupt
+from unmoor.policy.holds import table
+from unmoor.policy.holds.find import find_holds
+from unmoor.policy.holds.types import HoldContext, Stage
 from unmoor.policy.methods.registry import select_methods
 from unmoor.policy.pod_moves import workload_recovery
 from unmoor.policy.rescheduling.prediction import Drain, predict_drain
+from unmoor.policy.schedules import pace
+from unmoor.policy.types import Candidate
 
 CORDON_OWNER = "apply"
 """The value of ``unmoor.dev/cordoned`` on a node that ``unmoor apply`` has cordoned."""

@@ -26,9 +26,9 @@ from unmoor.model.disruption import (
 from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
 from unmoor.policy import displaced_pods
-from unmoor.policy.disruption.health import stall
-from unmoor.policy.disruption.types import Command
-from unmoor.policy.orchestration import eviction_check, partial_drains
+from unmoor.policy.commands import eviction_check, partial_drains
+from unmoor.policy.pod_moves import stall
+from unmoor.policy.types import Command
 
 
 class NextEviction(NamedTuple):

@@ -27,11 +27,11 @@ from unmoor.model.kinds import NODE_CLAIMS, NODE_POOLS, NODES
 from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
 from unmoor.policy import displaced_pods
-from unmoor.policy.beside import permission
-from unmoor.policy.disruption import concurrency
-from unmoor.policy.disruption.context import DisruptionContext
-from unmoor.policy.disruption.types import Candidate
+from unmoor.policy.context import concurrency
+from unmoor.policy.context.context import DisruptionContext
+from unmoor.policy.modes import permission
 from unmoor.policy.pod_moves import workload_recovery
+from unmoor.policy.types import Candidate
 
 TRANSIENT_TIMEOUT_S = 90.0
 """How long PDBs, conditions and nominations may take to catch up after a node is removed."""

@@ -35,28 +35,27 @@ from unmoor.model.moment import Moment
 from unmoor.model.requirement import Requirements
 from unmoor.model.state.snapshot import View
 from unmoor.policy import displaced_pods
+from unmoor.policy.commands import held_nodes, validation
 from unmoor.policy.consolidation import partial_drains
 from unmoor.policy.consolidation.evaluation import verify
 from unmoor.policy.consolidation.suggestion import Suggestion
-from unmoor.policy.disruption.capacity.simulation import SchedulingSimulation, diagnose
-from unmoor.policy.disruption.context import DisruptionContext
-from unmoor.policy.disruption.holds import local_data, table
-from unmoor.policy.disruption.holds.find import find_open_breakers
-from unmoor.policy.disruption.selection import backoff
-from unmoor.policy.disruption.selection.eligibility import OVERRIDES
-from unmoor.policy.disruption.types import Candidate, CandidateResult, Command, RemovalRejection
-from unmoor.policy.disruption.workloads import unready_pods
-from unmoor.policy.disruption.worth.removal import Removal
-from unmoor.policy.methods import rolling_replacement, static_replacement, unknown_types
+from unmoor.policy.context.context import DisruptionContext
+from unmoor.policy.context.simulation import SchedulingSimulation, diagnose
+from unmoor.policy.cost.removal import Removal
+from unmoor.policy.drain import forced_drain, unready_pods
+from unmoor.policy.holds import local_data, table
+from unmoor.policy.holds.find import find_open_breakers
 from unmoor.policy.methods.registry import (
     MethodSpec,
     get_method_spec,
     revalidate_nodes,
 )
-from unmoor.policy.methods.rolling_replacement import RollingMethod
-from unmoor.policy.orchestration import held_nodes, validation
+from unmoor.policy.replacement import rolling_replacement, static_replacement, unknown_types
+from unmoor.policy.replacement.rolling_replacement import RollingMethod
 from unmoor.policy.rescheduling.prediction import Drain, predict_drain
-from unmoor.policy.termination import forced_drain
+from unmoor.policy.selection import backoff
+from unmoor.policy.selection.eligibility import OVERRIDES
+from unmoor.policy.types import Candidate, CandidateResult, Command, RemovalRejection
 from unmoor.policy.verdict import Ends, Method, Reason, Verdict
 
 GENERATE_NAME_CHARS = 58

@@ -17,7 +17,7 @@ from unmoor.analysis.check.finding import (
     Severity,
     get_adopted_impact,
 )
-from unmoor.analysis.explain.focus import FocusedContext
+from unmoor.analysis.diagnosis.focus import FocusedContext
 from unmoor.analysis.mistakes.values import list_blocking_errors
 from unmoor.engine.node_prices import describe_pool_overlays
 from unmoor.engine.pods import replacement
@@ -36,19 +36,19 @@ from unmoor.model.kinds import NODE_POOLS, NODES, PODS
 from unmoor.model.requirement import IN
 from unmoor.model.state.snapshot import View
 from unmoor.model.validation import truncate_text
-from unmoor.policy import observe_mode, pause
-from unmoor.policy.beside import handover_state, limits, permission
-from unmoor.policy.disruption.holds import circuit_breakers
-from unmoor.policy.disruption.schedules import max_wait
-from unmoor.policy.disruption.selection.availability import MAX_ZONE_MARKUP, find_spread_workload
-from unmoor.policy.disruption.types import Candidate
-from unmoor.policy.disruption.workloads import do_not_disrupt, running_work, unsimulated
-from unmoor.policy.disruption.worth import estimated_prices
-from unmoor.policy.disruption.worth.savings import NodePricer
-from unmoor.policy.karpenter_lease import KarpenterStatus
-from unmoor.policy.methods import unknown_types
+from unmoor.policy.context import unsimulated
+from unmoor.policy.cost import estimated_prices
+from unmoor.policy.cost.savings import NodePricer
+from unmoor.policy.drain import do_not_disrupt, max_wait
+from unmoor.policy.holds import circuit_breakers
+from unmoor.policy.jobs import running_work
+from unmoor.policy.modes import handover_state, observe_mode, pause, permission
+from unmoor.policy.modes.karpenter_lease import KarpenterStatus
 from unmoor.policy.pod_moves import surge_eligibility
-from unmoor.policy.provisioning import offerings
+from unmoor.policy.provisioning import limits, offerings
+from unmoor.policy.replacement import unknown_types
+from unmoor.policy.selection.availability import MAX_ZONE_MARKUP, find_spread_workload
+from unmoor.policy.types import Candidate
 from unmoor.policy.verdict import Method
 
 NO_CONTROLLER = "no unmoor controller holds a Lease named unmoor"

@@ -7,7 +7,7 @@ from collections.abc import Iterator
 from unmoor.analysis.check.finding import CheckContext, Finding
 from unmoor.model.config.commitments import SETTING
 from unmoor.model.formatting import format_cost
-from unmoor.policy.disruption import bill
+from unmoor.policy.context import bill
 
 MAX_UNUSED_SHARE = 0.05
 """Nodes come in fixed sizes, so a little of a commitment is often left over."""

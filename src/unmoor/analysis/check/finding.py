@@ -7,7 +7,7 @@ from enum import StrEnum
 
 from msgspec import UNSET, UnsetType
 
-from unmoor.analysis.explain.focus import FocusedContext
+from unmoor.analysis.diagnosis.focus import FocusedContext
 from unmoor.analysis.plan.schema import ReportStruct
 from unmoor.model.core.pod import Pod
 from unmoor.model.formatting import format_cost, pluralize
@@ -15,11 +15,11 @@ from unmoor.model.kinds import PODS
 from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
 from unmoor.policy import pods
-from unmoor.policy.disruption.holds import table
-from unmoor.policy.disruption.holds.types import HoldContext
-from unmoor.policy.disruption.types import Candidate
-from unmoor.policy.disruption.worth.savings import NodePricer
-from unmoor.policy.termination.forced_drain import get_grace_period_s
+from unmoor.policy.cost.savings import NodePricer
+from unmoor.policy.drain.forced_drain import get_grace_period_s
+from unmoor.policy.holds import table
+from unmoor.policy.holds.types import HoldContext
+from unmoor.policy.types import Candidate
 
 
 class Severity(StrEnum):

@@ -5,14 +5,14 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Sequence
 
 from unmoor.analysis.check.finding import CheckContext, Finding
-from unmoor.analysis.explain.focus import FocusedContext
+from unmoor.analysis.diagnosis.focus import FocusedContext
 from unmoor.engine.pods import local_volumes
 from unmoor.model import names
 from unmoor.model.core.meta import Key
 from unmoor.model.core.node import Node
-from unmoor.policy.disruption.schedules import max_wait
-from unmoor.policy.disruption.selection import eligibility
+from unmoor.policy.drain import max_wait
 from unmoor.policy.methods import deadlines, registry
+from unmoor.policy.selection import eligibility
 from unmoor.policy.verdict import EVENTUAL_METHODS, Reason, Verdict
 
 _PROTECT = f"annotate the node with {names.DO_NOT_DISRUPT}=true"

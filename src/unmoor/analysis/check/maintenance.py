@@ -17,19 +17,16 @@ from unmoor.model.karpenter.node_claim import CLAIM_DRIFTED
 from unmoor.model.kinds import NODE_POOLS
 from unmoor.model.moment import add_seconds, rfc3339
 from unmoor.model.state.snapshot import View
-from unmoor.policy import lifetime, pause
-from unmoor.policy.disruption import expiry_forecast
-from unmoor.policy.disruption.health import alerts, rollout
-from unmoor.policy.disruption.schedules import (
-    budgets,
-    domains,
-    expiry,
-    pod_windows,
-    windows,
-)
-from unmoor.policy.disruption.schedules.durations import estimate_round_s, measure_replacements
-from unmoor.policy.disruption.schedules.rounds import read_limits
-from unmoor.policy.disruption.types import Candidate
+from unmoor.policy.drain import lifetime
+from unmoor.policy.drift import rollout
+from unmoor.policy.expiration import expiry
+from unmoor.policy.health import alerts
+from unmoor.policy.holds import expiry_forecast
+from unmoor.policy.modes import pause
+from unmoor.policy.schedules import budgets, domains, pod_windows, windows
+from unmoor.policy.schedules.durations import estimate_round_s, measure_replacements
+from unmoor.policy.schedules.rounds import read_limits
+from unmoor.policy.types import Candidate
 
 
 def check_backlog(cluster: CheckContext) -> Iterator[Finding]:

@@ -6,9 +6,9 @@ from collections.abc import Iterator, Sequence
 from itertools import combinations
 
 from unmoor.analysis.check.finding import CheckContext, Finding
-from unmoor.analysis.explain.gates import describe_initialization
+from unmoor.analysis.diagnosis.gates import describe_initialization
+from unmoor.analysis.diagnosis.schema import GateResult
 from unmoor.analysis.explain.node_pool import build_limits_gate
-from unmoor.analysis.explain.schema import GateResult
 from unmoor.engine.cluster_state import NodeClaimTemplate
 from unmoor.engine.scheduling.diagnosis import is_offered
 from unmoor.model import names, resources
@@ -19,15 +19,16 @@ from unmoor.model.karpenter.node_pool import validate
 from unmoor.model.kinds import NODE_CLAIMS, NODE_POOLS
 from unmoor.model.moment import rfc3339
 from unmoor.model.requirement import Requirements
-from unmoor.policy import lifetime, node_health
-from unmoor.policy.disruption.health import rollout
-from unmoor.policy.disruption.holds import budget_accounting
-from unmoor.policy.disruption.schedules import budgets, windows
-from unmoor.policy.disruption.schedules.durations import estimate_round_s, measure_replacements
-from unmoor.policy.disruption.types import Candidate
-from unmoor.policy.methods import unknown_types
-from unmoor.policy.ownership import is_managed_node_claim
+from unmoor.policy.drain import lifetime
+from unmoor.policy.drift import rollout
+from unmoor.policy.health import node_health
+from unmoor.policy.holds import budget_accounting
+from unmoor.policy.modes.ownership import is_managed_node_claim
 from unmoor.policy.provisioning.unready_nodes import has_failed_to_initialize
+from unmoor.policy.replacement import unknown_types
+from unmoor.policy.schedules import budgets, windows
+from unmoor.policy.schedules.durations import estimate_round_s, measure_replacements
+from unmoor.policy.types import Candidate
 
 WEEK_S = 7 * 24 * 3600
 SAMPLE_INTERVAL_S = 900

@@ -30,8 +30,8 @@ from unmoor.model.kinds import (
 )
 from unmoor.model.state.snapshot import View
 from unmoor.model.validation import truncate_text
+from unmoor.policy.drain import drain, pdb_advice
 from unmoor.policy.pod_moves import surge_eligibility
-from unmoor.policy.termination import drain, pdb_advice
 
 _AMOUNT = re.compile(r"([0-9]{1,10})(%?)")
 

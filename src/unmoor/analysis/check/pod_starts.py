@@ -7,7 +7,7 @@ from collections.abc import Iterator
 from unmoor.analysis.check.finding import CheckContext, Finding
 from unmoor.model.config.settings import START_TIMEOUTS
 from unmoor.model.duration import format_duration
-from unmoor.policy.disruption.holds.replicas import name_halted_pool
+from unmoor.policy.holds.replicas import name_halted_pool
 from unmoor.policy.pod_moves import workload_health
 
 

@@ -7,14 +7,14 @@ from difflib import get_close_matches
 from itertools import chain
 
 from unmoor.analysis.check.finding import CheckContext, Finding
-from unmoor.analysis.explain.focus import FocusedContext
+from unmoor.analysis.diagnosis.focus import FocusedContext
 from unmoor.analysis.kept_nodes import NOT_BLOCKERS
 from unmoor.analysis.node_holds import to_hold
 from unmoor.model import handover
 from unmoor.model.kinds import NODE_POOLS
-from unmoor.policy import node_health
-from unmoor.policy.disruption.schedules import budgets
+from unmoor.policy.health import node_health
 from unmoor.policy.methods import repair
+from unmoor.policy.schedules import budgets
 from unmoor.policy.verdict import Ends, Reason
 
 

@@ -12,12 +12,12 @@ from unmoor.model import names
 from unmoor.model.duration import format_duration
 from unmoor.model.formatting import join_limited, pluralize
 from unmoor.model.validation import truncate_text
-from unmoor.policy import lifetime
-from unmoor.policy.beside.permission import is_handed_over
-from unmoor.policy.disruption.schedules import budgets, domains, pace, pod_windows, windows
-from unmoor.policy.disruption.types import Candidate
-from unmoor.policy.disruption.workloads import running_work
+from unmoor.policy.drain import lifetime
+from unmoor.policy.jobs import running_work
+from unmoor.policy.modes.permission import is_handed_over
 from unmoor.policy.pod_moves.pod_groups import Gang, get_group
+from unmoor.policy.schedules import budgets, domains, pace, pod_windows, windows
+from unmoor.policy.types import Candidate
 
 _REMEDIES = {
     Control.WORKLOAD: "raise the maxUnavailable of that workload or of its PDB",

@@ -11,7 +11,7 @@ from datetime import datetime
 
 from unmoor.analysis import shutdown_preview
 from unmoor.analysis.check.finding import CheckContext, Finding
-from unmoor.analysis.explain import outage
+from unmoor.analysis.diagnosis import outage
 from unmoor.lifecycle.shutdown import node_patches
 from unmoor.lifecycle.shutdown.pod_cleanup import is_ended_by_shutdown
 from unmoor.model.core.meta import Key, find_condition
@@ -19,10 +19,10 @@ from unmoor.model.core.node import Node
 from unmoor.model.formatting import pluralize
 from unmoor.model.kinds import PODS
 from unmoor.model.moment import rfc3339
+from unmoor.policy.drain import stuck_instances
 from unmoor.policy.shutdown import agent_annotation
 from unmoor.policy.shutdown.non_graceful import format_items
 from unmoor.policy.shutdown.schedule import ScheduledPod
-from unmoor.policy.termination import stuck_instances
 
 DEFAULT_GRACE_S = 30
 """The API server's default, which does not indicate how long a pod needs."""

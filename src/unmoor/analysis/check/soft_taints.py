@@ -9,8 +9,8 @@ from unmoor.analysis.check.finding import CheckContext, Finding
 from unmoor.model import names
 from unmoor.model.formatting import pluralize
 from unmoor.model.kinds import NODES
-from unmoor.policy.beside.permission import is_handed_over
-from unmoor.policy.modes import uses_soft_taints
+from unmoor.policy.modes.modes import uses_soft_taints
+from unmoor.policy.modes.permission import is_handed_over
 
 
 def check_leftovers(cluster: CheckContext, facts: HandoverFacts) -> Iterator[Finding]:

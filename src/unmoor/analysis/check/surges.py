@@ -13,10 +13,10 @@ from unmoor.model.core.meta import with_meta
 from unmoor.model.core.pod import Pod
 from unmoor.model.formatting import format_names, join_limited, pluralize
 from unmoor.model.state.snapshot import View
-from unmoor.policy.disruption.types import Candidate
+from unmoor.policy.drain import drain
 from unmoor.policy.pod_moves import surge_eligibility
 from unmoor.policy.pod_moves.surge_eligibility import SETTING
-from unmoor.policy.termination import drain
+from unmoor.policy.types import Candidate
 
 
 def check_surges(cluster: CheckContext) -> Iterator[Finding]:

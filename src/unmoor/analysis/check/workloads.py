@@ -23,17 +23,12 @@ from unmoor.model.core.pod import Pod
 from unmoor.model.duration import format_duration
 from unmoor.model.formatting import format_names, join_limited, pluralize
 from unmoor.model.kinds import DAEMON_SETS, NODES, PODS
-from unmoor.policy.disruption.workloads import (
-    do_not_disrupt,
-    job_failure,
-    pod_progress,
-    running_work,
-    unsimulated,
-)
-from unmoor.policy.methods import static_replacement, unknown_types
+from unmoor.policy.context import unsimulated
+from unmoor.policy.drain import do_not_disrupt, drain, forced_drain
+from unmoor.policy.jobs import job_failure, pod_progress, running_work
 from unmoor.policy.pods import tolerates_cordon
+from unmoor.policy.replacement import static_replacement, unknown_types
 from unmoor.policy.rescheduling.prediction import Drain, may_deadlock, predict_drain
-from unmoor.policy.termination import drain, forced_drain
 
 SPOT_NOTICE_S = 120.0
 """The notice that EC2 gives before it reclaims a spot instance."""

@@ -6,15 +6,15 @@ from collections.abc import Iterable, Iterator, Sequence
 from datetime import date, datetime, timedelta
 from itertools import islice
 
-from unmoor.analysis.explain.schema import GateCheck, GateResult, GateSection
+from unmoor.analysis.diagnosis.schema import GateCheck, GateResult, GateSection
 from unmoor.model.core.node import Node
 from unmoor.model.formatting import format_names
 from unmoor.model.karpenter.node_pool import NodePool
 from unmoor.model.moment import add_seconds, rfc3339
 from unmoor.model.state.snapshot import View
-from unmoor.policy.disruption.schedules import budgets, pod_windows, windows
-from unmoor.policy.disruption.schedules.pod_windows import Source
-from unmoor.policy.disruption.schedules.windows import Window
+from unmoor.policy.schedules import budgets, pod_windows, windows
+from unmoor.policy.schedules.pod_windows import Source
+from unmoor.policy.schedules.windows import Window
 
 MAX_LISTED_OVERLAPS = 3
 

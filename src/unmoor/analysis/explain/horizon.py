@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from unmoor.model.duration import format_hours
 from unmoor.model.formatting import pluralize
-from unmoor.policy.disruption.context import DisruptionContext
-from unmoor.policy.disruption.types import Candidate
-from unmoor.policy.disruption.worth import horizon, objective
+from unmoor.policy.context.context import DisruptionContext
+from unmoor.policy.cost import horizon, objective
+from unmoor.policy.types import Candidate
 
 
 def describe_horizon(ctx: DisruptionContext, candidate: Candidate) -> str:

@@ -11,16 +11,17 @@ from itertools import islice
 
 from msgspec.structs import replace
 
-from unmoor.analysis.explain import eviction, gates, outage, partial_drains, placement, remedies
-from unmoor.analysis.explain.focus import FocusedContext, has_details
-from unmoor.analysis.explain.horizon import describe_horizon
-from unmoor.analysis.explain.schema import (
+from unmoor.analysis.diagnosis import eviction, gates, outage, partial_drains
+from unmoor.analysis.diagnosis.focus import FocusedContext, has_details
+from unmoor.analysis.diagnosis.schema import (
     Explanation,
     GateCheck,
     GateResult,
     GateSection,
     UnschedulablePod,
 )
+from unmoor.analysis.explain import placement, remedies
+from unmoor.analysis.explain.horizon import describe_horizon
 from unmoor.analysis.plan.preferences import describe_extra_nodes
 from unmoor.analysis.status.budget_remedy import correct_budget_remedy
 from unmoor.engine.pods import replacement
@@ -34,15 +35,23 @@ from unmoor.model.kinds import object_ref
 from unmoor.model.moment import Moment, rfc3339
 from unmoor.model.quantity import QuantityError
 from unmoor.model.state.snapshot import View
-from unmoor.policy.disruption.bill import read_bill
-from unmoor.policy.disruption.concurrency import CommandLocks
-from unmoor.policy.disruption.context import DisruptionContext
-from unmoor.policy.disruption.holds import budget_accounting, table
-from unmoor.policy.disruption.holds.find import find_holds
-from unmoor.policy.disruption.holds.types import Deadline, HoldContext
-from unmoor.policy.disruption.schedules import domains, pace, pod_windows, windows
-from unmoor.policy.disruption.selection import causes, eligibility
-from unmoor.policy.disruption.types import (
+from unmoor.policy.context.bill import read_bill
+from unmoor.policy.context.concurrency import CommandLocks
+from unmoor.policy.context.context import DisruptionContext
+from unmoor.policy.cost.objective import allows_partial_drains
+from unmoor.policy.cost.savings import NodePricer
+from unmoor.policy.drain import forced_drain
+from unmoor.policy.holds import budget_accounting, table
+from unmoor.policy.holds.find import find_holds
+from unmoor.policy.holds.types import Deadline, HoldContext
+from unmoor.policy.methods import registry as methods_registry
+from unmoor.policy.methods import repair, waiting
+from unmoor.policy.modes.modes import get_mode
+from unmoor.policy.replacement import unknown_types
+from unmoor.policy.rescheduling.prediction import Drain, predict_drain
+from unmoor.policy.schedules import domains, pace, pod_windows, windows
+from unmoor.policy.selection import causes, eligibility
+from unmoor.policy.types import (
     Candidate,
     CandidateResult,
     Command,
@@ -50,13 +59,6 @@ from unmoor.policy.disruption.types import (
     accept_candidate,
     to_verdict,
 )
-from unmoor.policy.disruption.worth.objective import allows_partial_drains
-from unmoor.policy.disruption.worth.savings import NodePricer
-from unmoor.policy.methods import registry as methods_registry
-from unmoor.policy.methods import repair, unknown_types, waiting
-from unmoor.policy.modes import get_mode
-from unmoor.policy.rescheduling.prediction import Drain, predict_drain
-from unmoor.policy.termination import forced_drain
 from unmoor.policy.verdict import EVENTUAL_METHODS, NOT_APPLICABLE_REASONS, Method, Reason, Verdict
 
 MAX_DETAILED_PODS = 3

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
+from unmoor.analysis.diagnosis.outage import explain_termination
+from unmoor.analysis.diagnosis.schema import Explanation, GateCheck, GateResult, GateSection
 from unmoor.analysis.explain.node import explain_node
-from unmoor.analysis.explain.outage import explain_termination
-from unmoor.analysis.explain.schema import Explanation, GateCheck, GateResult, GateSection
 from unmoor.model.karpenter.node_claim import CLAIM_LAUNCHED, CLAIM_REGISTERED, NodeClaim
 from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View

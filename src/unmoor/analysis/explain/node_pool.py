@@ -10,9 +10,10 @@ from datetime import datetime
 
 from msgspec.structs import replace
 
-from unmoor.analysis.explain import calendar, gates
-from unmoor.analysis.explain.focus import FocusedContext
-from unmoor.analysis.explain.schema import Explanation, GateCheck, GateResult, GateSection
+from unmoor.analysis.diagnosis import gates
+from unmoor.analysis.diagnosis.focus import FocusedContext
+from unmoor.analysis.diagnosis.schema import Explanation, GateCheck, GateResult, GateSection
+from unmoor.analysis.explain import calendar
 from unmoor.analysis.rollout_estimate import estimate_drift
 from unmoor.analysis.status.budget_remedy import correct_budget_remedy
 from unmoor.analysis.status.groups import describe_cause, summarize_holds
@@ -28,15 +29,15 @@ from unmoor.model.karpenter.node_pool import NodePool, validate
 from unmoor.model.karpenter.unknown_values import describe_holds
 from unmoor.model.moment import MAX_TIME, Moment
 from unmoor.model.state.snapshot import View
-from unmoor.policy.disruption.context import DisruptionContext
-from unmoor.policy.disruption.holds import table
-from unmoor.policy.disruption.holds.find import find_holds
-from unmoor.policy.disruption.holds.types import HoldContext
-from unmoor.policy.disruption.schedules import annotation_errors, budgets, domains, pace, windows
-from unmoor.policy.disruption.selection import eligibility
-from unmoor.policy.disruption.worth.savings import NodePricer
+from unmoor.policy.context.context import DisruptionContext
+from unmoor.policy.cost.savings import NodePricer
+from unmoor.policy.holds import table
+from unmoor.policy.holds.find import find_holds
+from unmoor.policy.holds.types import HoldContext
 from unmoor.policy.methods import registry as methods_registry
-from unmoor.policy.methods import unknown_types
+from unmoor.policy.replacement import unknown_types
+from unmoor.policy.schedules import annotation_errors, budgets, domains, pace, windows
+from unmoor.policy.selection import eligibility
 from unmoor.policy.verdict import Hold, Reason
 
 _DETAILED = {Reason.NODE_POOL_INVALID, Reason.BUDGET_EXHAUSTED, Reason.OUTSIDE_WINDOW, Reason.PACE}

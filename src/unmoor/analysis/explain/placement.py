@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections import Counter
 
-from unmoor.analysis.explain.schema import RejectedDestination, UnmetConstraint, UnschedulablePod
+from unmoor.analysis.diagnosis.schema import RejectedDestination, UnmetConstraint, UnschedulablePod
 from unmoor.engine.reasons import FilterFailures, rank_failures, rank_limit_failures
 from unmoor.engine.results import NewNodeClaim, SchedulingResult
 from unmoor.model.core.meta import Key

@@ -8,10 +8,11 @@ from collections.abc import Iterator
 
 from msgspec.structs import replace
 
-from unmoor.analysis.explain import eviction, gates, outage, partial_drains, placement, remedies
-from unmoor.analysis.explain.focus import FocusedContext
+from unmoor.analysis.diagnosis import eviction, gates, outage, partial_drains
+from unmoor.analysis.diagnosis.focus import FocusedContext
+from unmoor.analysis.diagnosis.schema import Explanation, GateCheck, GateResult, GateSection
+from unmoor.analysis.explain import placement, remedies
 from unmoor.analysis.explain.node import explain_in_context
-from unmoor.analysis.explain.schema import Explanation, GateCheck, GateResult, GateSection
 from unmoor.engine.pods import replacement
 from unmoor.engine.reasons import group_by_destination
 from unmoor.engine.results import SchedulingResult
@@ -26,21 +27,16 @@ from unmoor.model.kinds import NODES
 from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
 from unmoor.policy import pods
-from unmoor.policy.disruption.context import DisruptionContext
-from unmoor.policy.disruption.holds import protected_pods, replicas, table
-from unmoor.policy.disruption.holds.find import find_holds
-from unmoor.policy.disruption.holds.types import Deadline, HoldContext
-from unmoor.policy.disruption.selection import causes
-from unmoor.policy.disruption.types import to_verdict
-from unmoor.policy.disruption.workloads import (
-    do_not_disrupt,
-    job_failure,
-    running_work,
-    waiting_taint,
-)
-from unmoor.policy.methods import static_replacement
+from unmoor.policy.context.context import DisruptionContext
+from unmoor.policy.drain import do_not_disrupt, forced_drain
+from unmoor.policy.holds import protected_pods, replicas, table
+from unmoor.policy.holds.find import find_holds
+from unmoor.policy.holds.types import Deadline, HoldContext
+from unmoor.policy.jobs import job_failure, running_work, waiting_taint
 from unmoor.policy.provisioning import offerings, pending_pods
-from unmoor.policy.termination import forced_drain
+from unmoor.policy.replacement import static_replacement
+from unmoor.policy.selection import causes
+from unmoor.policy.types import to_verdict
 from unmoor.policy.verdict import Method, Reason
 
 _SUMMARIES = {

@@ -10,7 +10,7 @@ from collections.abc import Iterable, Iterator, Mapping
 
 from msgspec.structs import replace
 
-from unmoor.analysis.explain.focus import has_details
+from unmoor.analysis.diagnosis.focus import has_details
 from unmoor.analysis.plan.lost_capacity import find_stuck_destination
 from unmoor.analysis.plan.projection import Projection
 from unmoor.engine.pods.pod_info import build_required_pod_info
@@ -23,12 +23,12 @@ from unmoor.model.requirement import Requirements
 from unmoor.model.state.snapshot import View
 from unmoor.policy.consolidation.evaluation import verify
 from unmoor.policy.consolidation.suggestion import Suggestion
-from unmoor.policy.disruption.capacity.simulation import SchedulingSimulation
-from unmoor.policy.disruption.context import DisruptionContext
-from unmoor.policy.disruption.selection import causes
-from unmoor.policy.disruption.types import Candidate
-from unmoor.policy.disruption.worth import cooldown, objective, removal
+from unmoor.policy.context.context import DisruptionContext
+from unmoor.policy.context.simulation import SchedulingSimulation
+from unmoor.policy.cost import cooldown, objective, removal
 from unmoor.policy.pod_moves.workload_health import STUCK_NODE_REMEDY
+from unmoor.policy.selection import causes
+from unmoor.policy.types import Candidate
 
 MAX_PODS = 3
 """A remedy covers this many pods, and counts the others."""

@@ -6,7 +6,7 @@ from collections.abc import Iterable
 
 from msgspec.structs import replace
 
-from unmoor.analysis.explain.schema import Explanation, GateCheck, GateResult, GateSection
+from unmoor.analysis.diagnosis.schema import Explanation, GateCheck, GateResult, GateSection
 from unmoor.analysis.status.schema import SetupProblem
 from unmoor.model.core.node import Node
 from unmoor.model.karpenter.node_claim import NodeClaim

@@ -11,8 +11,8 @@ from collections.abc import Iterator
 from msgspec.structs import replace
 
 from unmoor.analysis import shutdown_preview
-from unmoor.analysis.explain import outage
-from unmoor.analysis.explain.schema import Explanation, GateCheck, GateResult
+from unmoor.analysis.diagnosis import outage
+from unmoor.analysis.diagnosis.schema import Explanation, GateCheck, GateResult
 from unmoor.analysis.shutdown_preview import ShutdownOverrides, ShutdownPreview
 from unmoor.model import names
 from unmoor.model.core.node import Node

@@ -18,8 +18,8 @@ from unmoor.model.karpenter.api import KarpenterApi, Origin
 from unmoor.model.karpenter.node_pool import NodePool
 from unmoor.model.key_mistakes import IgnoredKey, KeyLocation, list_locations
 from unmoor.model.state.snapshot import View
-from unmoor.policy.disruption.schedules import pod_windows
 from unmoor.policy.pods import get_workload
+from unmoor.policy.schedules import pod_windows
 
 MAX_DESCRIBED = 10
 _KINDS = {**kinds.for_api(KarpenterApi.V1), kinds.CRON_JOBS.kind: kinds.CRON_JOBS}

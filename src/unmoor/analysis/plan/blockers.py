@@ -33,24 +33,21 @@ from unmoor.model.core.pdb import ignores_pdbs
 from unmoor.model.karpenter import node_pool
 from unmoor.model.karpenter.api import Origin
 from unmoor.model.karpenter.node_pool import NodePool
-from unmoor.policy import observe_mode, pause, pods
+from unmoor.policy import pods
 from unmoor.policy.consolidation.verdicts import STRANDED_POD_REASONS
-from unmoor.policy.disruption.bill import read_bill
-from unmoor.policy.disruption.context import DisruptionContext
-from unmoor.policy.disruption.holds import budget_accounting
-from unmoor.policy.disruption.schedules import budgets, drain_timing, pace, pod_windows, windows
-from unmoor.policy.disruption.types import Candidate
-from unmoor.policy.disruption.workloads import (
-    do_not_disrupt,
-    pdb_deadlock,
-    running_work,
-    unsimulated,
-)
-from unmoor.policy.disruption.worth import cooldown, objective, removal
-from unmoor.policy.disruption.worth.pool_limits import ALL_LIMITS
-from unmoor.policy.disruption.worth.savings import sum_usd
+from unmoor.policy.context import unsimulated
+from unmoor.policy.context.bill import read_bill
+from unmoor.policy.context.context import DisruptionContext
+from unmoor.policy.cost import cooldown, objective, removal
+from unmoor.policy.cost.pool_limits import ALL_LIMITS
+from unmoor.policy.cost.savings import sum_usd
+from unmoor.policy.drain import do_not_disrupt, drain, pdb_deadlock
+from unmoor.policy.holds import budget_accounting
+from unmoor.policy.jobs import running_work
+from unmoor.policy.modes import observe_mode, pause
 from unmoor.policy.pod_moves import surge_eligibility
-from unmoor.policy.termination import drain
+from unmoor.policy.schedules import budgets, drain_timing, pace, pod_windows, windows
+from unmoor.policy.types import Candidate
 from unmoor.policy.verdict import Method, Reason, Verdict
 
 WORK_BUDGET = 50_000

@@ -31,14 +31,15 @@ from unmoor.model.kinds import NODE_POOLS, PODS
 from unmoor.model.moment import Moment
 from unmoor.model.quantity import QuantityError
 from unmoor.model.state.snapshot import View
-from unmoor.policy.disruption.bill import BillTotals, has_commitments, read_bill
-from unmoor.policy.disruption.context import DisruptionContext
-from unmoor.policy.disruption.schedules import domains, max_wait, pace, windows
-from unmoor.policy.disruption.worth import objective
+from unmoor.policy.context.bill import BillTotals, has_commitments, read_bill
+from unmoor.policy.context.context import DisruptionContext
+from unmoor.policy.cost import objective
+from unmoor.policy.drain import max_wait
 from unmoor.policy.methods.registry import select_methods
-from unmoor.policy.modes import get_mode
+from unmoor.policy.modes.modes import get_mode
 from unmoor.policy.pods import get_workload
 from unmoor.policy.provisioning import offerings, pending_pods
+from unmoor.policy.schedules import domains, pace, windows
 from unmoor.policy.verdict import Method, Reason
 
 _STUCK_REASONS = frozenset({Reason.PODS_UNSCHEDULABLE, Reason.NODE_POOL_CONSTRAINT})

@@ -29,29 +29,16 @@ from unmoor.model.requirement import Requirements
 from unmoor.model.resources import Resources
 from unmoor.model.state.snapshot import View
 from unmoor.policy import pods
+from unmoor.policy.context import unsimulated
+from unmoor.policy.context.bill import Bill, read_bill
+from unmoor.policy.context.context import DisruptionContext
+from unmoor.policy.cost.cost import get_disruption_cost
+from unmoor.policy.cost.savings import compute_saving_usd_per_h, sum_usd
 from unmoor.policy.displaced_pods import list_to_evict
-from unmoor.policy.disruption.bill import Bill, read_bill
-from unmoor.policy.disruption.context import DisruptionContext
-from unmoor.policy.disruption.health import rollout
-from unmoor.policy.disruption.holds import budget_accounting
-from unmoor.policy.disruption.schedules.durations import (
-    add_launch_s,
-    count_limited,
-    count_pdb_use,
-    estimate_drain_s,
-    estimate_replica_wait_s,
-    get_effective_grace_s,
-)
-from unmoor.policy.disruption.types import Candidate, Command
-from unmoor.policy.disruption.workloads import (
-    job_failure,
-    pdb_deadlock,
-    pod_progress,
-    running_work,
-    unsimulated,
-)
-from unmoor.policy.disruption.worth.cost import get_disruption_cost
-from unmoor.policy.disruption.worth.savings import compute_saving_usd_per_h, sum_usd
+from unmoor.policy.drain import drain, pdb_deadlock
+from unmoor.policy.drift import rollout
+from unmoor.policy.holds import budget_accounting
+from unmoor.policy.jobs import job_failure, pod_progress, running_work
 from unmoor.policy.methods.registry import select_methods
 from unmoor.policy.pod_moves import (
     availability,
@@ -61,7 +48,15 @@ from unmoor.policy.pod_moves import (
 from unmoor.policy.pod_moves.availability import ReplicaState
 from unmoor.policy.pod_moves.decision import goes_down
 from unmoor.policy.pod_moves.floor import MIN_QUORUM_SIZE, get_floor_if_limiting
-from unmoor.policy.termination import drain
+from unmoor.policy.schedules.durations import (
+    add_launch_s,
+    count_limited,
+    count_pdb_use,
+    estimate_drain_s,
+    estimate_replica_wait_s,
+    get_effective_grace_s,
+)
+from unmoor.policy.types import Candidate, Command
 from unmoor.policy.verdict import EVENTUAL_METHODS, Method
 
 MONEY_DIGITS = 6

@@ -10,9 +10,9 @@ from unmoor.analysis.plan import running_removals
 from unmoor.analysis.plan.projection import Projection
 from unmoor.model.core.meta import with_meta
 from unmoor.model.core.node import Node
-from unmoor.policy.modes import get_mode
-from unmoor.policy.ownership import is_managed_node
-from unmoor.policy.termination.forced_drain import get_expiry_time
+from unmoor.policy.drain.forced_drain import get_expiry_time
+from unmoor.policy.modes.modes import get_mode
+from unmoor.policy.modes.ownership import is_managed_node
 
 EXPIRED_BY_KARPENTER = "deleted by Karpenter at expireAfter, without waiting for a replacement"
 

@@ -12,11 +12,10 @@ from unmoor.analysis.plan.schema import PlanRisk, RiskKind
 from unmoor.model.core.node import Node
 from unmoor.model.core.pod import Pod
 from unmoor.model.duration import format_duration
-from unmoor.policy.disruption.schedules.durations import group_ready
-from unmoor.policy.disruption.types import Candidate, Command
-from unmoor.policy.disruption.workloads import do_not_disrupt, pdb_deadlock, unready_pods
-from unmoor.policy.methods import wave_queues
-from unmoor.policy.termination import drain, forced_drain
+from unmoor.policy.drain import do_not_disrupt, drain, forced_drain, pdb_deadlock, unready_pods
+from unmoor.policy.replacement import wave_queues
+from unmoor.policy.schedules.durations import group_ready
+from unmoor.policy.types import Candidate, Command
 from unmoor.policy.verdict import Method
 
 

@@ -13,8 +13,8 @@ from msgspec.structs import replace
 from unmoor.model.core import taint
 from unmoor.model.core.node import Node
 from unmoor.model.kinds import NODES
-from unmoor.policy.disruption.context import DisruptionContext
-from unmoor.policy.ranking import ranks
+from unmoor.policy.context.context import DisruptionContext
+from unmoor.policy.soft_taints import ranks
 
 
 class HeldTaints:

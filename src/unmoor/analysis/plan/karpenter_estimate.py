@@ -24,12 +24,12 @@ from unmoor.analysis.plan.schema import PlanCommand, RiskKind
 from unmoor.model import kinds, names
 from unmoor.model.karpenter import unknown_values
 from unmoor.policy.consolidation import karpenter_rules as rules
-from unmoor.policy.disruption.context import DisruptionContext
-from unmoor.policy.disruption.selection import batches, eligibility
-from unmoor.policy.disruption.types import Candidate, Proposal, build_proposal
-from unmoor.policy.disruption.worth.removal import Removal
+from unmoor.policy.context.context import DisruptionContext
+from unmoor.policy.cost.removal import Removal
 from unmoor.policy.methods import registry
-from unmoor.policy.methods.karpenter_replacement import find_outdated
+from unmoor.policy.replacement.karpenter_replacement import find_outdated
+from unmoor.policy.selection import batches, eligibility
+from unmoor.policy.types import Candidate, Proposal, build_proposal
 from unmoor.policy.verdict import Verdict
 
 WORK_BUDGET = 400_000

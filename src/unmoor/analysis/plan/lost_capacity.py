@@ -13,10 +13,10 @@ from msgspec.structs import replace
 
 from unmoor.model.moment import MIN_TIME
 from unmoor.policy.consolidation.verdicts import STRANDED_POD_REASONS
-from unmoor.policy.disruption.context import DisruptionContext
-from unmoor.policy.disruption.holds import outages
-from unmoor.policy.disruption.types import RemovalRejection
+from unmoor.policy.context.context import DisruptionContext
+from unmoor.policy.holds import outages
 from unmoor.policy.pod_moves import workload_health
+from unmoor.policy.types import RemovalRejection
 from unmoor.policy.verdict import Reason, Verdict
 
 _DESTINATION = "destination"

@@ -12,10 +12,10 @@ from unmoor.model.core.pod import Pod
 from unmoor.model.duration import format_duration
 from unmoor.model.formatting import pluralize
 from unmoor.policy import pods
-from unmoor.policy.disruption.types import Command
-from unmoor.policy.disruption.workloads import running_work
+from unmoor.policy.drain import drain, forced_drain
+from unmoor.policy.jobs import running_work
 from unmoor.policy.pod_moves import pod_groups
-from unmoor.policy.termination import drain, forced_drain
+from unmoor.policy.types import Command
 
 LONG_GRACE_S = 300
 

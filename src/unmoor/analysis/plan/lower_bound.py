@@ -31,12 +31,12 @@ from unmoor.engine.snapshot.builder import build_cluster_state
 from unmoor.model import names
 from unmoor.model.cloudprovider.types import InstanceType
 from unmoor.policy.consolidation.method import METHOD, should_disrupt
-from unmoor.policy.disruption.capacity.simulation import is_reschedulable
-from unmoor.policy.disruption.context import DisruptionContext
-from unmoor.policy.disruption.selection import eligibility
-from unmoor.policy.disruption.worth.objective import allows_partial_drains
+from unmoor.policy.context.context import DisruptionContext
+from unmoor.policy.context.simulation import is_reschedulable
+from unmoor.policy.cost.objective import allows_partial_drains
 from unmoor.policy.pod_moves.movable_pods import is_replica_of_several
 from unmoor.policy.provisioning import offerings
+from unmoor.policy.selection import eligibility
 from unmoor.policy.verdict import Ends, Hold, Reason
 
 _REMOVABLE = {Reason.PDB_BLOCKED, Reason.PAUSED}

@@ -29,14 +29,14 @@ from unmoor.model.core.meta import Key, with_meta
 from unmoor.model.core.node import Node
 from unmoor.model.disruption import Disruption, EvictionPriority
 from unmoor.model.state.snapshot import View
-from unmoor.policy.disruption.capacity.simulation import SchedulingSimulation
-from unmoor.policy.disruption.context import DisruptionContext
-from unmoor.policy.disruption.types import Command, RemovalRejection
-from unmoor.policy.disruption.workloads import unsimulated
+from unmoor.policy.context import unsimulated
+from unmoor.policy.context.context import DisruptionContext
+from unmoor.policy.context.simulation import SchedulingSimulation
+from unmoor.policy.drain.forced_drain import are_all_forced
 from unmoor.policy.methods.registry import select_methods
-from unmoor.policy.ranking import ranks
 from unmoor.policy.rescheduling.prediction import Drain, predict_drain
-from unmoor.policy.termination.forced_drain import are_all_forced
+from unmoor.policy.soft_taints import ranks
+from unmoor.policy.types import Command, RemovalRejection
 from unmoor.policy.verdict import Method
 
 MAX_PREDICTED_NODES = 500

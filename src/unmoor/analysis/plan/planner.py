@@ -28,15 +28,16 @@ from unmoor.model.formatting import pluralize
 from unmoor.model.kinds import NODE_POOLS, NODES, PODS
 from unmoor.model.moment import Moment, rfc3339
 from unmoor.model.state.snapshot import View
-from unmoor.policy import node_health
 from unmoor.policy.consolidation.settled import MIN_PODS
-from unmoor.policy.disruption.context import DisruptionContext
-from unmoor.policy.disruption.holds import budget_accounting
-from unmoor.policy.disruption.holds.find import find_open_breakers, get_exempt_methods
-from unmoor.policy.disruption.selection import eligibility
-from unmoor.policy.disruption.types import Command, Proposal
-from unmoor.policy.methods import deadlines, timers, unknown_types, waiting
+from unmoor.policy.context.context import DisruptionContext
+from unmoor.policy.health import node_health
+from unmoor.policy.holds import budget_accounting
+from unmoor.policy.holds.find import find_open_breakers, get_exempt_methods
+from unmoor.policy.methods import deadlines, timers, waiting
 from unmoor.policy.methods import registry as methods_registry
+from unmoor.policy.replacement import unknown_types
+from unmoor.policy.selection import eligibility
+from unmoor.policy.types import Command, Proposal
 from unmoor.policy.verdict import Hold, Method, Reason, Verdict
 
 MAX_NODE_STEPS = 50_000

@@ -7,7 +7,7 @@ from msgspec.structs import replace
 from unmoor.model.core.pod import Pod
 from unmoor.model.formatting import format_names, pluralize
 from unmoor.policy import pods
-from unmoor.policy.disruption.context import DisruptionContext
+from unmoor.policy.context.context import DisruptionContext
 
 
 def describe_extra_nodes(ctx: DisruptionContext, node_names: list[str]) -> tuple[str, str] | None:

@@ -59,19 +59,20 @@ from unmoor.model.requirement import Requirements
 from unmoor.model.state.expected_devices import get_pool_devices
 from unmoor.model.state.snapshot import View
 from unmoor.policy import displaced_pods
-from unmoor.policy.disruption.capacity.simulation import SimulationCache
-from unmoor.policy.disruption.health import alerts, rollout
-from unmoor.policy.disruption.types import Command
-from unmoor.policy.disruption.workloads import job_failure
+from unmoor.policy.commands.placement_accuracy import resolve_node_name
+from unmoor.policy.context.simulation import SimulationCache
+from unmoor.policy.drain import drain
+from unmoor.policy.drift import rollout
 from unmoor.policy.drift.static import get_missing_annotations, is_drift_enabled
-from unmoor.policy.methods import unknown_types
-from unmoor.policy.modes import get_mode
-from unmoor.policy.orchestration.placement_accuracy import resolve_node_name
-from unmoor.policy.ownership import is_managed_node_claim
+from unmoor.policy.health import alerts
+from unmoor.policy.jobs import job_failure
+from unmoor.policy.modes.modes import get_mode
+from unmoor.policy.modes.ownership import is_managed_node_claim
 from unmoor.policy.pod_moves import workload_health
 from unmoor.policy.pod_moves.successor import Successors
 from unmoor.policy.provisioning import offerings
-from unmoor.policy.termination import drain
+from unmoor.policy.replacement import unknown_types
+from unmoor.policy.types import Command
 
 
 class PlanCaches:

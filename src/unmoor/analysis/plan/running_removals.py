@@ -19,10 +19,10 @@ from unmoor.model.core.pdb import PodDisruptionBudget, compute_pdb_counts
 from unmoor.model.core.pod import Pod
 from unmoor.model.karpenter.api import Origin
 from unmoor.policy import pods
-from unmoor.policy.node_health import is_left_to_karpenter
-from unmoor.policy.ownership import is_managed_node
+from unmoor.policy.drain import drain, pod_protection
+from unmoor.policy.health.node_health import is_left_to_karpenter
+from unmoor.policy.modes.ownership import is_managed_node
 from unmoor.policy.pod_moves import workload_health
-from unmoor.policy.termination import drain, pod_protection
 
 ALREADY_BEING_REMOVED = "already being removed"
 """The reason of the command with which a plan finishes the running removals."""

@@ -39,10 +39,10 @@ from unmoor.model.kinds import NODE_CLAIMS
 from unmoor.model.moment import Moment
 from unmoor.model.quantity import QuantityError
 from unmoor.model.requirement import RequirementError, Requirements
-from unmoor.policy.disruption.capacity import pending_claims
-from unmoor.policy.disruption.schedules.rounds import LAUNCH_S
-from unmoor.policy.ownership import is_managed_node_claim
+from unmoor.policy.context import pending_claims
+from unmoor.policy.modes.ownership import is_managed_node_claim
 from unmoor.policy.provisioning import offerings, pending_pods
+from unmoor.policy.schedules.rounds import LAUNCH_S
 
 STUCK_NODE_CLAIM_S = 300
 """A NodeClaim that is not initialized at this age is assumed to be stuck."""

@@ -36,9 +36,9 @@ from unmoor.model.karpenter.node_pool import NodePool
 from unmoor.model.karpenter.provisioner import ProvisionerSpec
 from unmoor.model.kinds import Resource
 from unmoor.model.moment import rfc3339, to_utc
-from unmoor.policy.disruption.health import rollout
+from unmoor.policy.drain import drain
+from unmoor.policy.drift import rollout
 from unmoor.policy.drift.static import get_template_name, is_drift_enabled
-from unmoor.policy.termination import drain
 
 KINDS: dict[str, Resource[Any]] = {
     "provisioner": kinds.NODE_POOLS,

@@ -13,12 +13,12 @@ from datetime import datetime
 from msgspec.structs import replace
 
 from unmoor.analysis.check.adoption import NO_CONTROLLER, START_CONTROLLER
-from unmoor.analysis.explain import gates
-from unmoor.analysis.explain.disruption import describe_state, describe_without_controller
-from unmoor.analysis.explain.focus import FocusedContext
+from unmoor.analysis.diagnosis import gates
+from unmoor.analysis.diagnosis.disruption import describe_state, describe_without_controller
+from unmoor.analysis.diagnosis.failure import REVERT, RolloutFailure, find_failure
+from unmoor.analysis.diagnosis.focus import FocusedContext
 from unmoor.analysis.node_holds import list_node_holds, may_last, offer_surges, to_hold
 from unmoor.analysis.rollout import unmarked_drift
-from unmoor.analysis.rollout.failure import REVERT, RolloutFailure, find_failure
 from unmoor.analysis.rollout.schema import (
     NodeProgress,
     PoolRollout,
@@ -36,15 +36,15 @@ from unmoor.model.karpenter.node_pool import NodePool
 from unmoor.model.kinds import DISRUPTIONS, NODE_POOLS
 from unmoor.model.moment import Moment, add_seconds
 from unmoor.model.state.snapshot import View
-from unmoor.policy.disruption.context import DisruptionContext
-from unmoor.policy.disruption.health import rollout
-from unmoor.policy.disruption.health.rollout_health import Undecided
-from unmoor.policy.disruption.holds import table
-from unmoor.policy.disruption.holds.find import find_holds
-from unmoor.policy.disruption.holds.types import HoldContext
-from unmoor.policy.disruption.schedules import domains
+from unmoor.policy.context.context import DisruptionContext
+from unmoor.policy.drift import rollout
+from unmoor.policy.drift.rollout_health import Undecided
+from unmoor.policy.holds import table
+from unmoor.policy.holds.find import find_holds
+from unmoor.policy.holds.types import HoldContext
 from unmoor.policy.methods import drift
 from unmoor.policy.pod_moves import workload_health
+from unmoor.policy.schedules import domains
 from unmoor.policy.shutdown.non_graceful import describe_lost_remedy, needs_rescue
 from unmoor.policy.verdict import Ends, Hold, Method, Reason, Scope
 

@@ -18,7 +18,7 @@ from unmoor.model.state.snapshot import View
 from unmoor.model.validation import truncate_text
 from unmoor.policy.drift.detection import compare_requirements, detect_drift
 from unmoor.policy.drift.static import get_node_class, is_drift_enabled
-from unmoor.policy.modes import get_mode
+from unmoor.policy.modes.modes import get_mode
 
 MIN_CONFIRMATION_S = 10.0
 _VERSION = re.compile(r"v?([0-9]{1,4})\.([0-9]{1,4})\b")

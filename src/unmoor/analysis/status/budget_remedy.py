@@ -6,17 +6,17 @@ from collections.abc import Iterator, Sequence
 
 from msgspec.structs import replace
 
-from unmoor.analysis.explain.schema import GateCheck
-from unmoor.analysis.rollout.failure import RolloutFailure, find_failure
+from unmoor.analysis.diagnosis.failure import RolloutFailure, find_failure
+from unmoor.analysis.diagnosis.schema import GateCheck
 from unmoor.analysis.status.incidents import find_node_incidents
 from unmoor.model.karpenter.node_pool import NodePool
-from unmoor.policy.disruption.context import DisruptionContext
-from unmoor.policy.disruption.holds.budget_accounting import (
+from unmoor.policy.context.context import DisruptionContext
+from unmoor.policy.holds.budget_accounting import (
     describe_not_ready,
     get_budget_counts,
     list_not_ready,
 )
-from unmoor.policy.disruption.schedules import budgets
+from unmoor.policy.schedules import budgets
 from unmoor.policy.verdict import Reason
 
 

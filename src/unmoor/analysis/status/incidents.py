@@ -8,9 +8,9 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 
-from unmoor.analysis.explain import eviction, outage
+from unmoor.analysis.diagnosis import eviction, outage
+from unmoor.analysis.diagnosis.failure import RolloutFailure
 from unmoor.analysis.node_holds import NodeHolds
-from unmoor.analysis.rollout.failure import RolloutFailure
 from unmoor.analysis.status.schema import SetupProblem
 from unmoor.model.core.meta import find_condition
 from unmoor.model.core.node import Node
@@ -19,10 +19,10 @@ from unmoor.model.formatting import format_names
 from unmoor.model.kinds import PODS, REPLICA_SETS
 from unmoor.model.moment import Moment, rfc3339
 from unmoor.model.state.snapshot import View
-from unmoor.policy.disruption.context import DisruptionContext
+from unmoor.policy.context.context import DisruptionContext
+from unmoor.policy.drain import stuck_instances
 from unmoor.policy.pod_moves import surge, surge_eligibility, workload_health
 from unmoor.policy.pod_moves.workload_health import MIN_FAILING_S, Workload
-from unmoor.policy.termination import stuck_instances
 from unmoor.policy.verdict import Reason
 
 LOST_NODE, WORKLOAD = "lost-node", "workload"

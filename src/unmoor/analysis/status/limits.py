@@ -13,10 +13,10 @@ from unmoor.engine.snapshot.builder import build_cluster_state
 from unmoor.engine.snapshot.state_node import effective_capacity
 from unmoor.model import resources
 from unmoor.model.formatting import join_limited, pluralize
-from unmoor.policy.disruption.context import DisruptionContext
-from unmoor.policy.disruption.types import Candidate
-from unmoor.policy.modes import get_mode
+from unmoor.policy.context.context import DisruptionContext
+from unmoor.policy.modes.modes import get_mode
 from unmoor.policy.provisioning import offerings, pool_rules
+from unmoor.policy.types import Candidate
 from unmoor.policy.verdict import EVENTUAL_METHODS, Ends, Hold, Reason, Scope
 
 RULE = "limits"

@@ -8,8 +8,8 @@ from math import inf
 
 from msgspec import UNSET
 
-from unmoor.analysis.explain.disruption import describe_state, describe_without_controller
-from unmoor.analysis.explain.focus import FocusedContext
+from unmoor.analysis.diagnosis.disruption import describe_state, describe_without_controller
+from unmoor.analysis.diagnosis.focus import FocusedContext
 from unmoor.analysis.node_holds import NodeHolds
 from unmoor.analysis.partial_drains import list_recorded
 from unmoor.analysis.status.budget_remedy import find_rollout_failures
@@ -30,9 +30,9 @@ from unmoor.model.karpenter.node_pool import NodePool
 from unmoor.model.kinds import DISRUPTIONS
 from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
-from unmoor.policy import observe_mode, ownership
-from unmoor.policy.disruption import expiry_forecast
+from unmoor.policy.holds import expiry_forecast
 from unmoor.policy.methods.registry import METHODS
+from unmoor.policy.modes import observe_mode, ownership
 from unmoor.policy.verdict import Ends, Reason, Scope
 
 _NOT_ACTING = {Reason.NOT_MANAGED, Reason.OBSERVED}

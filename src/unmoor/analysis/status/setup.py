@@ -16,8 +16,7 @@ from unmoor.model.karpenter.node_pool import NodePool
 from unmoor.model.kinds import DISRUPTIONS, NODE_CLAIMS, NODE_POOLS, PROVISIONERS, Resource
 from unmoor.model.moment import MIN_TIME, rfc3339
 from unmoor.model.state.snapshot import View
-from unmoor.policy import karpenter_lease, modes
-from unmoor.policy.beside import handover_state, permission
+from unmoor.policy.modes import handover_state, karpenter_lease, modes, permission
 
 UNMOOR, KARPENTER, NO_OWNER = "unmoor", "karpenter", "none"
 INPUT = "input"

@@ -30,7 +30,7 @@ from unmoor.model.karpenter.node_claim import NodeClaim
 from unmoor.model.kinds import NODES, PODS, object_ref
 from unmoor.model.state.snapshot import View
 from unmoor.policy import displaced_pods
-from unmoor.policy.orchestration import partial_drains
+from unmoor.policy.commands import partial_drains
 from unmoor.policy.pod_moves import surge, workload_recovery
 from unmoor.runtime.ports import ApiError, DeleteOptions, PortError, Query, build_eviction_body
 from unmoor.runtime.recorder import EventRecorder

@@ -95,9 +95,9 @@ def explain(
             "nodeclaim/NAME, nodepool/NAME, disruption/NAME or shutdown node/NAME"
         )
     topic, extra_args = ("shutdown", [overrides]) if is_shutdown else (kind, [])
-    explain_subject = getattr(
-        importlib.import_module(f"unmoor.analysis.explain.{topic}"), f"explain_{topic}"
-    )
+    package = "diagnosis" if topic == "disruption" else "explain"
+    module = importlib.import_module(f"unmoor.analysis.{package}.{topic}")
+    explain_subject = getattr(module, f"explain_{topic}")
     with without_gc():
         snapshot = read_snapshot(source, edits=edits)
         view, moment = snapshot.store, snapshot.moment

@@ -38,7 +38,7 @@ def history(since: float | None, node: str, source: SourceOptions, output: str) 
     from unmoor.analysis import pool_history  # noqa: PLC0415 - heavy
     from unmoor.analysis.history import build_entries, list_commands, sum_entries  # noqa: PLC0415
     from unmoor.analysis.plan.build import describe_commitments  # noqa: PLC0415
-    from unmoor.policy.disruption import bill  # noqa: PLC0415
+    from unmoor.policy.context import bill  # noqa: PLC0415
     from unmoor.reports.render import history_text, reports  # noqa: PLC0415 - heavy
 
     snapshot = read_snapshot(source)

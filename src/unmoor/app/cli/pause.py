@@ -43,7 +43,7 @@ def pause(reason: str, end: str | None, by: str | None, **kwargs: Any) -> None:
     settings ConfigMap, which also covers pools that are created later. Karpenter reads neither, so
     it goes on disrupting the pools that are not adopted.
     """
-    from unmoor.policy.pause import make_pause, parse_end  # noqa: PLC0415 - keeps --help fast
+    from unmoor.policy.modes.pause import make_pause, parse_end  # noqa: PLC0415 - keeps --help fast
     from unmoor.runtime.clock import wall_time  # noqa: PLC0415
 
     try:

@@ -18,7 +18,7 @@ if TYPE_CHECKING:
     from datetime import datetime
 
     from unmoor.app.pause import PauseChange, Pauser
-    from unmoor.policy.pause import Pause
+    from unmoor.policy.modes.pause import Pause
     from unmoor.runtime.ports import Clock
 
 _NOT_STOPPED = (

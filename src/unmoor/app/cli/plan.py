@@ -31,9 +31,9 @@ from unmoor.model import kinds
 from unmoor.model.duration import format_duration
 from unmoor.model.formatting import escape_json
 from unmoor.model.state import scoring
-from unmoor.policy.beside.permission import is_handed_over
-from unmoor.policy.disruption import bill
+from unmoor.policy.context import bill
 from unmoor.policy.methods.registry import METHODS
+from unmoor.policy.modes.permission import is_handed_over
 from unmoor.policy.pod_moves import surge_default
 from unmoor.reports.plan_estimates import complete_plan
 from unmoor.snapshot import overrides

@@ -15,8 +15,8 @@ from unmoor.model.core.pod import Pod
 from unmoor.model.formatting import format_names
 from unmoor.model.moment import Moment
 from unmoor.policy import pods
+from unmoor.policy.drain.pod_protection import check_do_not_disrupt
 from unmoor.policy.pods import StuckPodTimeouts
-from unmoor.policy.termination.pod_protection import check_do_not_disrupt
 
 
 class DrainWarning(StrEnum):

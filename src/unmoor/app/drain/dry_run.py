@@ -18,7 +18,7 @@ from typing import Any
 
 import msgspec
 
-from unmoor.analysis.explain import outage
+from unmoor.analysis.diagnosis import outage
 from unmoor.app.drain import drain_warnings, local_data, surges
 from unmoor.app.drain.owner_notes import describe_lost_pods, list_all
 from unmoor.errors import Failure
@@ -32,7 +32,7 @@ from unmoor.model.kinds import NODES, PDBS, PODS, STATEFUL_SETS, Resource, objec
 from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
 from unmoor.policy import pods
-from unmoor.policy.disruption.workloads import pdb_deadlock
+from unmoor.policy.drain import drain, pdb_deadlock
 from unmoor.policy.pod_moves import batches, decision, surge_eligibility
 from unmoor.policy.pod_moves.surge import awaits_pdb
 from unmoor.policy.pod_moves.types import (
@@ -41,7 +41,6 @@ from unmoor.policy.pod_moves.types import (
     VoluntaryDrain,
 )
 from unmoor.policy.rescheduling.prediction import may_deadlock
-from unmoor.policy.termination import drain
 from unmoor.policy.verdict import Method
 from unmoor.runtime.ports import Api, ApiError, Query, build_eviction_body
 from unmoor.runtime.tasks import gather_in_order

@@ -19,7 +19,7 @@ from typing import Any
 import msgspec
 from msgspec.structs import replace
 
-from unmoor.analysis.explain import outage
+from unmoor.analysis.diagnosis import outage
 from unmoor.app.api_availability import ApiAvailabilityMonitor
 from unmoor.app.drain import drain_warnings, local_data, surges
 from unmoor.app.drain.drain_warnings import DrainWarning
@@ -49,9 +49,9 @@ from unmoor.model.kinds import (
 from unmoor.model.moment import Moment
 from unmoor.model.state.observations import ProblemKind
 from unmoor.model.state.snapshot import View
+from unmoor.policy.drain.drain import DrainDeadline
 from unmoor.policy.pod_moves import decision, workload_recovery
 from unmoor.policy.pods import filter_counted, filter_evictable, filter_stuck, get_stuck_timeouts
-from unmoor.policy.termination.drain import DrainDeadline
 from unmoor.policy.verdict import Reason, Verdict
 from unmoor.runtime.cache.informer import Informer
 from unmoor.runtime.cache.store import Store

@@ -41,7 +41,7 @@ from unmoor.lifecycle.effects import Evict, MetricSample
 from unmoor.model.kinds import NODE_POOLS
 from unmoor.model.state.observations import ProblemKind
 from unmoor.model.state.snapshot import View
-from unmoor.policy.beside import handover_state
+from unmoor.policy.modes import handover_state
 from unmoor.runtime.ports import Clock, Executor
 from unmoor.runtime.trace import EffectOutcome, StepRecord
 

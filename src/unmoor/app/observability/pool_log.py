@@ -17,8 +17,8 @@ from unmoor.model.formatting import pluralize
 from unmoor.model.karpenter.node_pool import NodePool
 from unmoor.model.kinds import NODE_POOLS, NODES, PODS
 from unmoor.model.state.snapshot import View
-from unmoor.policy import observe_mode
-from unmoor.policy.modes import get_mode
+from unmoor.policy.modes import observe_mode
+from unmoor.policy.modes.modes import get_mode
 from unmoor.runtime.trace import StepRecord
 
 REPEAT_INTERVAL_S = 3600.0

@@ -24,7 +24,7 @@ from unmoor.model.kinds import PODS
 from unmoor.model.quantity import QuantityError
 from unmoor.model.resources import Quantities, Resources
 from unmoor.model.state.snapshot import View
-from unmoor.policy.disruption.worth.savings import NodePricer
+from unmoor.policy.cost.savings import NodePricer
 
 STATE_METRICS = tuple(
     d for d in KARPENTER_METRICS if d.name == "pods_state" or "node_name" in d.labels

@@ -14,7 +14,7 @@ from unmoor.kube.client import KubeApi
 from unmoor.model import kinds
 from unmoor.model.formatting import format_names
 from unmoor.model.state.snapshot import View
-from unmoor.policy.beside import permission
+from unmoor.policy.modes import permission
 from unmoor.runtime.ports import Api, Clock, PortError
 
 log = structlog.get_logger()

@@ -2,7 +2,7 @@
 
 They are read in the background, so a slow one delays only the first decision. If one fails, its
 last prices stay in use for an hour, and then the bundled catalog applies. Instance types are thus
-always available, and only consolidation changes: see ``policy/disruption/worth/estimated_prices``.
+always available, and only consolidation changes: see ``policy/cost/estimated_prices``.
 """
 
 from __future__ import annotations
@@ -28,8 +28,8 @@ from unmoor.model.formatting import format_price_book
 from unmoor.model.kinds import LEASES, NODES
 from unmoor.model.moment import HOUR, Moment, add_seconds
 from unmoor.model.state.observations import Observation, QueryKind
-from unmoor.policy.disruption.worth import estimated_prices
-from unmoor.policy.karpenter_lease import LEASE_NAME, SIMULATED_POD
+from unmoor.policy.cost import estimated_prices
+from unmoor.policy.modes.karpenter_lease import LEASE_NAME, SIMULATED_POD
 from unmoor.runtime.ports import Api, Clock, Cloud, PortError
 from unmoor.runtime.reconcile.reconciler import SINGLETON_KEY
 from unmoor.snapshot.instance_types import ClusterCatalog

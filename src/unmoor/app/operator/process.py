@@ -42,7 +42,7 @@ from unmoor.model.karpenter.api import KarpenterApi
 from unmoor.model.karpenter.node_class import NodeClass
 from unmoor.model.kinds import Resource
 from unmoor.model.state.snapshot import View
-from unmoor.policy.managed_by import check_cluster_name, has_managed_by_annotation
+from unmoor.policy.modes.managed_by import check_cluster_name, has_managed_by_annotation
 from unmoor.runtime.clock import SystemClock
 from unmoor.runtime.gc_tuning import GcTuner, pause_gc_until_synced
 from unmoor.runtime.leader_election import (

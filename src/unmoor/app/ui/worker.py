@@ -24,10 +24,10 @@ from unmoor.model.kinds import KINDS, NODE_POOLS, PODS, for_api
 from unmoor.model.moment import Moment
 from unmoor.model.state.observations import Observation, QueryKind
 from unmoor.model.state.snapshot import View
-from unmoor.policy.beside.permission import is_handed_over
-from unmoor.policy.disruption.worth import estimated_prices
-from unmoor.policy.modes import get_mode
-from unmoor.policy.observe_mode import has_observe_annotation
+from unmoor.policy.cost import estimated_prices
+from unmoor.policy.modes.modes import get_mode
+from unmoor.policy.modes.observe_mode import has_observe_annotation
+from unmoor.policy.modes.permission import is_handed_over
 from unmoor.runtime.cache.store import Store
 from unmoor.runtime.ports import Undecodable
 

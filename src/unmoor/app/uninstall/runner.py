@@ -18,7 +18,7 @@ from unmoor.model.cluster import Lease
 from unmoor.model.core.meta import JSON
 from unmoor.model.formatting import pluralize
 from unmoor.model.kinds import Resource
-from unmoor.policy.karpenter_lease import judge_leases
+from unmoor.policy.modes.karpenter_lease import judge_leases
 from unmoor.policy.pod_moves.surge_undo import UndoAction
 from unmoor.runtime.leader_election import LEASE_NAME, OBSERVER_LEASE_NAME, LeaseTimes
 from unmoor.runtime.paging import list_pages

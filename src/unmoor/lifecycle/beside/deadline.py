@@ -23,11 +23,11 @@ from unmoor.model.core.node import Node
 from unmoor.model.disruption import Disruption
 from unmoor.model.moment import Moment, add_seconds, rfc3339
 from unmoor.model.state.snapshot import View
-from unmoor.policy.disruption.workloads import held_drains, unready_pods
+from unmoor.policy.drain import forced_drain, unready_pods
+from unmoor.policy.drain.pod_protection import check_do_not_disrupt
+from unmoor.policy.holds import held_drains
 from unmoor.policy.pod_moves.floor_check import check_floor
 from unmoor.policy.pod_moves.types import MoveAction
-from unmoor.policy.termination import forced_drain
-from unmoor.policy.termination.pod_protection import check_do_not_disrupt
 from unmoor.policy.verdict import Reason
 
 

@@ -23,10 +23,12 @@ from unmoor.model.karpenter.node_claim import NodeClaim
 from unmoor.model.kinds import object_ref
 from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
-from unmoor.policy import ownership, pods
-from unmoor.policy.disruption.workloads import held_drains, unready_pods
-from unmoor.policy.orchestration import eviction_check, held_nodes
-from unmoor.policy.termination.voluntary_drain import get_draining_command
+from unmoor.policy import pods
+from unmoor.policy.commands import eviction_check, held_nodes
+from unmoor.policy.drain import unready_pods
+from unmoor.policy.drain.voluntary_drain import get_draining_command
+from unmoor.policy.holds import held_drains
+from unmoor.policy.modes import ownership
 
 MAX_SEPARATE_STARTS = 10
 """The holds at the start of a drain visit every node of the cluster. So in a command with more

@@ -9,10 +9,10 @@ from unmoor.model.karpenter.node_pool import NodePool, validate
 from unmoor.model.kinds import object_ref
 from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
-from unmoor.policy.beside import handover_state, permission
-from unmoor.policy.disruption.schedules.annotation_errors import validate_annotations
+from unmoor.policy.modes import handover_state, permission
 from unmoor.policy.pod_moves import surge_default
 from unmoor.policy.pod_moves.surge_eligibility import NOT_PERMITTED
+from unmoor.policy.schedules.annotation_errors import validate_annotations
 from unmoor.policy.verdict import Method, Reason, Verdict
 
 SETTLE_S = 15.0

@@ -14,9 +14,8 @@ from unmoor.model.karpenter.node_pool import NodePool
 from unmoor.model.kinds import NODE_POOLS, object_ref
 from unmoor.model.moment import Moment, rfc3339
 from unmoor.model.state.snapshot import View
-from unmoor.policy import observe_mode
-from unmoor.policy.beside import permission
-from unmoor.policy.disruption.worth import estimated_prices
+from unmoor.policy.cost import estimated_prices
+from unmoor.policy.modes import observe_mode, permission
 
 EVENT = "RealPricesUnavailable"
 OVERLAY_EVENT = "PricesMixOverlays"

@@ -13,7 +13,7 @@ from unmoor.model.kinds import CONFIG_MAPS, object_ref
 from unmoor.model.moment import Moment
 from unmoor.model.state.observations import QueryKind
 from unmoor.model.state.snapshot import View
-from unmoor.policy.disruption.health import alerts
+from unmoor.policy.health import alerts
 
 POLL_INTERVAL_S = 30.0
 

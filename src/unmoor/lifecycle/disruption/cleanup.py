@@ -24,12 +24,12 @@ from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
 from unmoor.policy import backoffs
 from unmoor.policy.consolidation import long_rollouts
-from unmoor.policy.disruption.health import rollout
-from unmoor.policy.disruption.holds import repair_holds
-from unmoor.policy.disruption.schedules import domains, pace
-from unmoor.policy.disruption.worth.cooldown import get_workload_cooldown_s
+from unmoor.policy.cost.cooldown import get_workload_cooldown_s
+from unmoor.policy.drift import rollout
+from unmoor.policy.holds import repair_holds
 from unmoor.policy.pod_moves import failed_workloads, successor
 from unmoor.policy.pod_moves.workload_recovery import LostReplicas, get_timeout_s
+from unmoor.policy.schedules import domains, pace
 from unmoor.policy.verdict import Method, Reason, Verdict
 
 MAX_DELETIONS_PER_STEP = 100

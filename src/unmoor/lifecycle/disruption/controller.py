@@ -33,11 +33,11 @@ from unmoor.model.disruption import Disruption, StallReason
 from unmoor.model.kinds import CONFIG_MAPS, NODE_POOLS, NODES, object_ref
 from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
-from unmoor.policy import pause
-from unmoor.policy.disruption import concurrency
-from unmoor.policy.disruption.capacity.simulation import SimulationCache
-from unmoor.policy.disruption.health import pool_breaker, zone_outage
+from unmoor.policy.context import concurrency
+from unmoor.policy.context.simulation import SimulationCache
+from unmoor.policy.health import pool_breaker, zone_outage
 from unmoor.policy.methods import registry as methods_registry
+from unmoor.policy.modes import pause
 from unmoor.policy.verdict import Method, Reason, Verdict
 
 

@@ -1,7 +1,7 @@
 """Who launches, marks and deletes the nodes of a command: unmoor alone, or unmoor and Karpenter.
 
 The orchestrator runs every command through a :class:`NodeDriver`. The rules that differ between the
-modes are in ``policy/modes.py``.
+modes are in ``policy/modes/modes.py``.
 """
 
 from __future__ import annotations
@@ -11,8 +11,7 @@ from typing import Any, Protocol
 
 from unmoor.engine import node_classes
 from unmoor.lifecycle import live_reads
-from unmoor.lifecycle.beside import capacity, claims
-from unmoor.lifecycle.disruption import events, record
+from unmoor.lifecycle.disruption import capacity, claims, events, record
 from unmoor.lifecycle.effects import (
     AnyEffect,
     MetricSample,
@@ -35,10 +34,9 @@ from unmoor.model.karpenter.node_pool import NodePool
 from unmoor.model.moment import Moment
 from unmoor.model.state.observations import Problem, ProblemKind, QueryKind
 from unmoor.model.state.snapshot import View
-from unmoor.policy import modes
-from unmoor.policy.beside import limits
-from unmoor.policy.disruption.workloads import held_drains
-from unmoor.policy.provisioning import reservations
+from unmoor.policy.holds import held_drains
+from unmoor.policy.modes import modes
+from unmoor.policy.provisioning import limits, reservations
 
 
 class NodeDriver(Protocol):

@@ -28,10 +28,10 @@ from unmoor.model.moment import Moment
 from unmoor.model.state.observations import Problem
 from unmoor.model.state.snapshot import View
 from unmoor.model.validation import truncate_text
-from unmoor.policy.disruption.health.pool_breaker import PoolBackoff
-from unmoor.policy.disruption.health.zone_outage import Outage
-from unmoor.policy.karpenter_lease import RESTART_GRACE_S
+from unmoor.policy.health.pool_breaker import PoolBackoff
+from unmoor.policy.health.zone_outage import Outage
 from unmoor.policy.methods.registry import get_method
+from unmoor.policy.modes.karpenter_lease import RESTART_GRACE_S
 from unmoor.policy.pod_moves import surge
 from unmoor.policy.pod_moves.workload_recovery import UnrecoveredWorkload
 from unmoor.policy.verdict import Method, Reason, Verdict

@@ -15,7 +15,7 @@ from typing import NamedTuple
 from unmoor.engine.cluster_state import Exclusions
 from unmoor.model.moment import MINUTE, Moment
 from unmoor.model.state.snapshot import View
-from unmoor.policy.disruption.context import DisruptionContext
+from unmoor.policy.context.context import DisruptionContext
 from unmoor.policy.methods import timers
 from unmoor.policy.verdict import NOT_APPLICABLE_REASONS, Method, Reason, Verdict
 

@@ -8,7 +8,7 @@ from typing import Any
 from unmoor.lifecycle.disruption import proposer
 from unmoor.lifecycle.step import Step
 from unmoor.model.state.snapshot import View
-from unmoor.policy.disruption.types import build_failure
+from unmoor.policy.types import build_failure
 from unmoor.policy.verdict import Scope
 
 

@@ -6,10 +6,9 @@ from unmoor.model.disruption import Disruption, DisruptionPhase
 from unmoor.model.kinds import object_ref
 from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
-from unmoor.policy.disruption.health import stall
-from unmoor.policy.disruption.workloads import held_drains
+from unmoor.policy.holds import held_drains
 from unmoor.policy.methods.registry import get_method
-from unmoor.policy.pod_moves import decision
+from unmoor.policy.pod_moves import decision, stall
 from unmoor.policy.pod_moves.availability import Availability
 from unmoor.policy.pod_moves.successor import Successors
 from unmoor.policy.pod_moves.types import (

@@ -8,7 +8,7 @@ from unmoor.lifecycle.effects import MetricSample
 from unmoor.lifecycle.step import Step
 from unmoor.model.moment import MINUTE, Moment
 from unmoor.model.state.snapshot import View
-from unmoor.policy.disruption import expiry_forecast
+from unmoor.policy.holds import expiry_forecast
 
 INTERVAL_S = 5 * MINUTE
 """The forecast reads every node and looks days ahead, so most passes skip it."""

@@ -46,13 +46,14 @@ from unmoor.model.kinds import DISRUPTIONS, LEASES, NODE_CLAIMS, NODES, stored_k
 from unmoor.model.moment import MAX_TIME, MIN_TIME, Moment, add_seconds, rfc3339
 from unmoor.model.state.observations import QueryKind
 from unmoor.model.state.snapshot import View
-from unmoor.policy import displaced_pods, observe_mode
-from unmoor.policy.disruption.capacity.simulation import SimulationCache
-from unmoor.policy.disruption.context import DisruptionContext
-from unmoor.policy.disruption.types import Candidate, Command
+from unmoor.policy import displaced_pods
+from unmoor.policy.commands import validation
+from unmoor.policy.context.context import DisruptionContext
+from unmoor.policy.context.simulation import SimulationCache
 from unmoor.policy.methods import registry as methods_registry
-from unmoor.policy.modes import get_mode
-from unmoor.policy.orchestration import validation
+from unmoor.policy.modes import observe_mode
+from unmoor.policy.modes.modes import get_mode
+from unmoor.policy.types import Candidate, Command
 
 M = TypeVar("M")
 _USD_DIGITS = 6

@@ -77,12 +77,12 @@ from unmoor.model.disruption import (
 from unmoor.model.formatting import pluralize
 from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
-from unmoor.policy.disruption.worth.savings import (
+from unmoor.policy.commands import replanning, scoring_evidence
+from unmoor.policy.cost.savings import (
     NodePricer,
     get_expected_saving,
     record_kept_nodes,
 )
-from unmoor.policy.orchestration import replanning, scoring_evidence
 from unmoor.policy.pod_moves import decision, workload_recovery
 from unmoor.policy.verdict import Verdict
 

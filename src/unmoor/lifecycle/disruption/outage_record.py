@@ -13,8 +13,8 @@ from unmoor.model.kinds import NODES
 from unmoor.model.moment import Moment
 from unmoor.model.names import ZONE_OUTAGES
 from unmoor.model.state.snapshot import View
-from unmoor.policy import ownership
-from unmoor.policy.disruption.health import zone_outage
+from unmoor.policy.health import zone_outage
+from unmoor.policy.modes import ownership
 
 COPIES = 2
 

@@ -28,8 +28,8 @@ from unmoor.model.disruption import Disruption
 from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
 from unmoor.policy import displaced_pods
-from unmoor.policy.orchestration import eviction_check, partial_drains
-from unmoor.policy.termination.drain import DrainPlan, get_pdbs
+from unmoor.policy.commands import eviction_check, partial_drains
+from unmoor.policy.drain.drain import DrainPlan, get_pdbs
 from unmoor.policy.verdict import Method
 
 MAX_TAINT_DELAY_S = 1.0

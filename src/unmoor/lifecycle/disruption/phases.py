@@ -51,22 +51,8 @@ from unmoor.model.karpenter.node_claim import NodeClaim
 from unmoor.model.moment import Moment
 from unmoor.model.state.observations import QueryKind
 from unmoor.model.state.snapshot import View
-from unmoor.policy import displaced_pods, ownership
-from unmoor.policy.disruption import concurrency
-from unmoor.policy.disruption.capacity.simulation import SimulationCache
-from unmoor.policy.disruption.context import DisruptionContext
-from unmoor.policy.disruption.health import rollout, stall
-from unmoor.policy.disruption.types import Candidate, CandidateResult, Command
-from unmoor.policy.disruption.workloads import held_drains
-from unmoor.policy.methods.registry import (
-    get_method,
-    get_method_spec,
-    get_validation_delay_s,
-    launches_at_once,
-    revalidate_nodes,
-)
-from unmoor.policy.modes import get_mode
-from unmoor.policy.orchestration import (
+from unmoor.policy import displaced_pods
+from unmoor.policy.commands import (
     added_replacements,
     eviction_check,
     held_nodes,
@@ -75,11 +61,26 @@ from unmoor.policy.orchestration import (
     terminating_nodes,
     validation,
 )
-from unmoor.policy.pod_moves import workload_recovery
+from unmoor.policy.context import concurrency
+from unmoor.policy.context.context import DisruptionContext
+from unmoor.policy.context.simulation import SimulationCache
+from unmoor.policy.drift import rollout
+from unmoor.policy.holds import held_drains
+from unmoor.policy.methods.registry import (
+    get_method,
+    get_method_spec,
+    get_validation_delay_s,
+    launches_at_once,
+    revalidate_nodes,
+)
+from unmoor.policy.modes import ownership
+from unmoor.policy.modes.modes import get_mode
+from unmoor.policy.pod_moves import stall, workload_recovery
 from unmoor.policy.pod_moves.types import WaitTimers
 from unmoor.policy.pod_moves.workload_recovery import UnrecoveredWorkload
 from unmoor.policy.provisioning import offerings
 from unmoor.policy.rescheduling.prediction import Drain, predict_drain
+from unmoor.policy.types import Candidate, CandidateResult, Command
 from unmoor.policy.verdict import Reason, Verdict
 
 MAX_CHANGE_ATTEMPTS = 4

@@ -21,17 +21,21 @@ from unmoor.lifecycle.step import Step, join, report_step
 from unmoor.model.kinds import CONFIG_MAPS
 from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
-from unmoor.policy.disruption.capacity.simulation import SimulationCache
-from unmoor.policy.disruption.context import DisruptionContext
-from unmoor.policy.disruption.holds import table
-from unmoor.policy.disruption.holds.find import find_holds, find_open_breakers, get_exempt_methods
-from unmoor.policy.disruption.holds.types import HoldContext
-from unmoor.policy.disruption.types import Proposal
+from unmoor.policy.context.context import DisruptionContext
+from unmoor.policy.context.simulation import SimulationCache
+from unmoor.policy.holds import table
+from unmoor.policy.holds.find import find_holds, find_open_breakers, get_exempt_methods
+from unmoor.policy.holds.types import HoldContext
 from unmoor.policy.methods import registry as methods_registry
 from unmoor.policy.methods import waiting
-from unmoor.policy.modes import get_mode
-from unmoor.policy.observe_mode import get_assumed_removed, is_any_observed, is_at_observed_limit
+from unmoor.policy.modes.modes import get_mode
+from unmoor.policy.modes.observe_mode import (
+    get_assumed_removed,
+    is_any_observed,
+    is_at_observed_limit,
+)
 from unmoor.policy.provisioning import offerings
+from unmoor.policy.types import Proposal
 from unmoor.policy.verdict import NOT_APPLICABLE_REASONS, Hold, Method, Reason, Verdict
 
 

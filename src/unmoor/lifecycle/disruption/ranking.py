@@ -14,10 +14,10 @@ from unmoor.lifecycle.provisioning.exclusions import find_exclusions
 from unmoor.lifecycle.step import Step
 from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
-from unmoor.policy.disruption import concurrency
-from unmoor.policy.disruption.capacity.simulation import SimulationCache
-from unmoor.policy.disruption.context import DisruptionContext
-from unmoor.policy.ranking.ranks import Ranking, add_waves, is_outdated, rank_nodes
+from unmoor.policy.context import concurrency
+from unmoor.policy.context.context import DisruptionContext
+from unmoor.policy.context.simulation import SimulationCache
+from unmoor.policy.soft_taints.ranks import Ranking, add_waves, is_outdated, rank_nodes
 
 
 def rank_if_due(

@@ -34,15 +34,16 @@ from unmoor.model.kinds import DISRUPTIONS
 from unmoor.model.moment import Moment
 from unmoor.model.requirement import Requirements
 from unmoor.model.state.snapshot import View
-from unmoor.policy import displaced_pods, observe_mode
-from unmoor.policy.disruption.health import rollout
-from unmoor.policy.disruption.schedules import domains
-from unmoor.policy.disruption.schedules.rounds import allows_concurrency
-from unmoor.policy.disruption.types import MAX_COMMAND_NODES, Command
-from unmoor.policy.disruption.worth.savings import NodePricer
-from unmoor.policy.orchestration.placement_accuracy import NODE_PREFIX
+from unmoor.policy import displaced_pods
+from unmoor.policy.commands.placement_accuracy import NODE_PREFIX
+from unmoor.policy.cost.savings import NodePricer
+from unmoor.policy.drift import rollout
+from unmoor.policy.modes import observe_mode
 from unmoor.policy.pod_moves import workload_recovery
 from unmoor.policy.provisioning.reservations import NODE_CLAIM_PREFIX
+from unmoor.policy.schedules import domains
+from unmoor.policy.schedules.rounds import allows_concurrency
+from unmoor.policy.types import MAX_COMMAND_NODES, Command
 
 HASH_CHARS = 10
 MAX_RECORDED_MOVES = 2_000

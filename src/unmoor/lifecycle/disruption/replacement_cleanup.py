@@ -28,9 +28,10 @@ from unmoor.model.karpenter.node_claim import NodeClaim
 from unmoor.model.kinds import NODE_CLAIMS, object_ref
 from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
-from unmoor.policy import ownership, pods
-from unmoor.policy.disruption import concurrency
-from unmoor.policy.modes import get_mode
+from unmoor.policy import pods
+from unmoor.policy.context import concurrency
+from unmoor.policy.modes import ownership
+from unmoor.policy.modes.modes import get_mode
 from unmoor.policy.provisioning import nomination
 from unmoor.policy.verdict import Method, Reason, Verdict
 

@@ -37,7 +37,7 @@ from unmoor.model.requirement import RequirementError
 from unmoor.model.state import extended_resources
 from unmoor.model.state.observations import Problem, QueryKind
 from unmoor.model.state.snapshot import View
-from unmoor.policy.disruption.health import rollout
+from unmoor.policy.drift import rollout
 from unmoor.policy.methods.registry import get_method_spec
 from unmoor.policy.pod_moves import load_balancers
 from unmoor.policy.provisioning import offerings

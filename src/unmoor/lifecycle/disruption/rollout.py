@@ -18,8 +18,8 @@ from unmoor.model.disruption import HEALTH_FAILURES, Health
 from unmoor.model.kinds import NODE_POOLS, object_ref
 from unmoor.model.moment import Moment, rfc3339
 from unmoor.model.state.snapshot import View
-from unmoor.policy.disruption.health import rollout
-from unmoor.policy.modes import get_mode
+from unmoor.policy.drift import rollout
+from unmoor.policy.modes.modes import get_mode
 from unmoor.policy.verdict import Method, Reason, Verdict
 
 METRIC = "deprovisioning_rollout_halted"

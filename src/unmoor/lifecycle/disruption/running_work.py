@@ -20,16 +20,17 @@ from unmoor.model.karpenter.node_claim import CLAIM_DRIFTED, CLAIM_EXPIRED
 from unmoor.model.kinds import object_ref
 from unmoor.model.moment import rfc3339
 from unmoor.policy import pods
-from unmoor.policy.disruption.context import DisruptionContext
-from unmoor.policy.disruption.holds import table
-from unmoor.policy.disruption.holds.find import find_verdicts
-from unmoor.policy.disruption.holds.types import HoldContext
-from unmoor.policy.disruption.schedules import drain_timing, max_wait
-from unmoor.policy.disruption.selection import eligibility
-from unmoor.policy.disruption.types import Proposal
-from unmoor.policy.disruption.workloads import running_work
+from unmoor.policy.context.context import DisruptionContext
+from unmoor.policy.drain import max_wait
+from unmoor.policy.holds import table
+from unmoor.policy.holds.find import find_verdicts
+from unmoor.policy.holds.types import HoldContext
+from unmoor.policy.jobs import running_work
 from unmoor.policy.methods import deadlines, registry, waiting
 from unmoor.policy.methods.waiting import WaitingNode
+from unmoor.policy.schedules import drain_timing
+from unmoor.policy.selection import eligibility
+from unmoor.policy.types import Proposal
 from unmoor.policy.verdict import EVENTUAL_METHODS, Reason, Verdict
 
 MAX_WRITES_PER_PASS = 50

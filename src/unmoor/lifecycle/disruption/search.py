@@ -22,13 +22,13 @@ from unmoor.lifecycle.step import Step, join
 from unmoor.model.disruption import Disruption, DisruptionPhase
 from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
-from unmoor.policy.disruption import concurrency
-from unmoor.policy.disruption.capacity.simulation import SimulationCache
-from unmoor.policy.disruption.holds import table
-from unmoor.policy.disruption.holds.find import find_holds
-from unmoor.policy.disruption.holds.types import HoldContext
+from unmoor.policy.context import concurrency
+from unmoor.policy.context.simulation import SimulationCache
+from unmoor.policy.holds import table
+from unmoor.policy.holds.find import find_holds
+from unmoor.policy.holds.types import HoldContext
 from unmoor.policy.methods import registry as methods_registry
-from unmoor.policy.ranking.ranks import Ranking
+from unmoor.policy.soft_taints.ranks import Ranking
 from unmoor.policy.verdict import Reason
 
 

@@ -14,9 +14,9 @@ from unmoor.model.kinds import PODS
 from unmoor.policy.consolidation import long_rollouts
 from unmoor.policy.consolidation.settled import get_rules
 from unmoor.policy.consolidation.target import list_moving_waves
-from unmoor.policy.disruption.context import DisruptionContext
-from unmoor.policy.disruption.types import Proposal
+from unmoor.policy.context.context import DisruptionContext
 from unmoor.policy.methods import registry, timers, unused_nodes
+from unmoor.policy.types import Proposal
 from unmoor.policy.verdict import Method, Reason
 
 FIRST_DELAY_S, DELAY_S = 30.0, 60.0

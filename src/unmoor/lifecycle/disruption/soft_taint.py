@@ -32,14 +32,14 @@ from unmoor.model.moment import HOUR, Moment
 from unmoor.model.state.observations import QueryKind
 from unmoor.model.state.snapshot import View
 from unmoor.model.validation import truncate_text
-from unmoor.policy.disruption import concurrency
-from unmoor.policy.disruption.context import DisruptionContext
-from unmoor.policy.disruption.health import zone_outage
-from unmoor.policy.orchestration import placement_accuracy
-from unmoor.policy.orchestration.placement_accuracy import ExpectedPlacements
+from unmoor.policy.commands import placement_accuracy
+from unmoor.policy.commands.placement_accuracy import ExpectedPlacements
+from unmoor.policy.context import concurrency
+from unmoor.policy.context.context import DisruptionContext
+from unmoor.policy.health import zone_outage
 from unmoor.policy.pod_moves.workload_health import get_workload
 from unmoor.policy.pod_moves.workload_health.replicas import list_replicas
-from unmoor.policy.ranking import lifting, ranks
+from unmoor.policy.soft_taints import lifting, ranks
 
 MAX_WRITES_PER_STEP = 50
 MAX_WRITES_PER_HOUR = 4

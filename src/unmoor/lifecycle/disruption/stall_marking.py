@@ -16,10 +16,9 @@ from unmoor.model.config.settings import STALL_TIMEOUT
 from unmoor.model.disruption import Disruption, Stall, StallReason
 from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
-from unmoor.policy import ownership
-from unmoor.policy.disruption.health import stall
-from unmoor.policy.orchestration import held_nodes
-from unmoor.policy.pod_moves import floor_waits, workload_recovery
+from unmoor.policy.commands import held_nodes
+from unmoor.policy.modes import ownership
+from unmoor.policy.pod_moves import floor_waits, stall, workload_recovery
 
 
 def reconcile(view: View, command: Disruption, memory: Memory, moment: Moment) -> Step[Memory]:

@@ -26,8 +26,8 @@ from unmoor.model.core.workload import DaemonSet
 from unmoor.model.kinds import object_ref
 from unmoor.model.moment import Moment, earliest
 from unmoor.model.state.snapshot import View
-from unmoor.policy import ownership
-from unmoor.policy.disruption.workloads import waiting_taint
+from unmoor.policy.jobs import waiting_taint
+from unmoor.policy.modes import ownership
 
 ADMISSION_TIMEOUT_S = 60.0
 """How long a missing pod is awaited. It is short, since other pods can land on the node too."""

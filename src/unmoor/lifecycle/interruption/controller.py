@@ -31,9 +31,9 @@ from unmoor.model.kinds import CONFIG_MAPS, NODE_CLAIMS, object_ref
 from unmoor.model.moment import Moment, rfc3339
 from unmoor.model.state.observations import Observation, QueryKind
 from unmoor.model.state.snapshot import View
-from unmoor.policy.ownership import is_managed_node_claim
+from unmoor.policy.drain import voluntary_drain
+from unmoor.policy.modes.ownership import is_managed_node_claim
 from unmoor.policy.provisioning import launch_failures, offerings
-from unmoor.policy.termination import voluntary_drain
 from unmoor.policy.verdict import Method, Reason, Verdict
 
 UNMATCHED_WAIT_S = 120.0

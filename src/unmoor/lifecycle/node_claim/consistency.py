@@ -20,8 +20,8 @@ from unmoor.model.moment import Moment
 from unmoor.model.quantity import QuantityError
 from unmoor.model.state.snapshot import View
 from unmoor.policy import pods
-from unmoor.policy.ownership import is_managed_node_claim
-from unmoor.policy.termination.drain import describe_pdb_block, get_pdbs, is_pdb_exhausted
+from unmoor.policy.drain.drain import describe_pdb_block, get_pdbs, is_pdb_exhausted
+from unmoor.policy.modes.ownership import is_managed_node_claim
 from unmoor.policy.verdict import Method, Reason, Verdict
 
 MIN_CAPACITY_RATIO = 0.9

@@ -21,8 +21,8 @@ from unmoor.model.karpenter.node_pool import NodePool
 from unmoor.model.kinds import object_ref
 from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
-from unmoor.policy.managed_by import explain_unmanaged_node_claim, has_managed_by_annotation
-from unmoor.policy.ownership import is_managed_node_claim
+from unmoor.policy.modes.managed_by import explain_unmanaged_node_claim, has_managed_by_annotation
+from unmoor.policy.modes.ownership import is_managed_node_claim
 from unmoor.policy.provisioning import offerings
 from unmoor.policy.provisioning.offerings import RegistrationFailure
 from unmoor.policy.verdict import Method, Reason, Verdict

@@ -35,8 +35,8 @@ from unmoor.model.kinds import NODES, object_ref
 from unmoor.model.moment import Moment
 from unmoor.model.state.observations import ProblemKind, QueryKind
 from unmoor.model.state.snapshot import View
-from unmoor.policy.managed_by import has_managed_by_annotation, is_managed_scheme
-from unmoor.policy.ownership import is_managed_node_claim
+from unmoor.policy.modes.managed_by import has_managed_by_annotation, is_managed_scheme
+from unmoor.policy.modes.ownership import is_managed_node_claim
 from unmoor.policy.verdict import Method, Reason, Verdict
 
 

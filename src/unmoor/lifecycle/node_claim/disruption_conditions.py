@@ -41,15 +41,16 @@ from unmoor.model.kinds import NODE_POOLS
 from unmoor.model.moment import Moment, add_seconds, earliest, rfc3339
 from unmoor.model.state.observations import Observation, QueryKind
 from unmoor.model.state.snapshot import View
-from unmoor.policy import observe_mode, pods
-from unmoor.policy.disruption.schedules import expiry
+from unmoor.policy import pods
 from unmoor.policy.drift.detection import detect_drift, is_selection_pending, needs_instance_lookup
 from unmoor.policy.drift.static import (
     find_inherited_drift,
     get_missing_annotations,
     is_drift_enabled,
 )
-from unmoor.policy.ownership import is_managed_node, is_managed_node_claim
+from unmoor.policy.expiration import expiry
+from unmoor.policy.modes import observe_mode
+from unmoor.policy.modes.ownership import is_managed_node, is_managed_node_claim
 from unmoor.policy.provisioning import nomination
 
 ANNOTATION_VALUES = {

@@ -39,9 +39,9 @@ from unmoor.model.kinds import NODE_CLAIMS, NODES, object_ref
 from unmoor.model.moment import Moment, earliest
 from unmoor.model.state.observations import Observation, Problem, QueryKind
 from unmoor.model.state.snapshot import View
-from unmoor.policy.managed_by import is_managed_scheme
+from unmoor.policy.modes.managed_by import is_managed_scheme
+from unmoor.policy.modes.ownership import is_managed_node, is_managed_node_claim
 from unmoor.policy.node_heartbeat import find_liveness_evidence
-from unmoor.policy.ownership import is_managed_node, is_managed_node_claim
 from unmoor.policy.verdict import Method, Reason, Verdict
 
 MAX_SUSPECTS_PER_STEP = 1_000

@@ -17,8 +17,8 @@ from unmoor.model.karpenter.api import KarpenterApi
 from unmoor.model.karpenter.node_claim import CLAIM_CONSOLIDATABLE, NodeClaim
 from unmoor.model.moment import Moment, add_seconds, earliest, rfc3339
 from unmoor.model.state.snapshot import View
-from unmoor.policy.disruption.workloads.do_not_disrupt import get_last_pod_event
-from unmoor.policy.ownership import is_managed_node_claim
+from unmoor.policy.drain.do_not_disrupt import get_last_pod_event
+from unmoor.policy.modes.ownership import is_managed_node_claim
 
 M = TypeVar("M")
 MIN_WRITE_INTERVAL_S = 10.0

@@ -37,7 +37,7 @@ from unmoor.model.moment import Moment
 from unmoor.model.quantity import QuantityError
 from unmoor.model.state import extended_resources
 from unmoor.model.state.snapshot import View
-from unmoor.policy.ownership import is_managed_node, is_managed_node_claim
+from unmoor.policy.modes.ownership import is_managed_node, is_managed_node_claim
 
 NOT_LAUNCHED = "NotLaunched"
 NODE_NOT_FOUND = "NodeNotFound"

@@ -35,12 +35,12 @@ from unmoor.model.core.pod import Pod
 from unmoor.model.kinds import NODES, PODS
 from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
+from unmoor.policy.drain import reclaim
 from unmoor.policy.provisioning import nomination, offerings, pending_pods, pool_rules
 from unmoor.policy.provisioning.offerings import ObservedInstanceTypes
 from unmoor.policy.provisioning.pending_pods import PendingPods
 from unmoor.policy.provisioning.reservations import Reservations, is_blocked_by_pods
 from unmoor.policy.rescheduling import eviction_order
-from unmoor.policy.termination import reclaim
 
 V = TypeVar("V")
 MAX_CREATES_PER_STEP = 3_000

@@ -20,8 +20,8 @@ from unmoor.model.kinds import NODE_POOLS
 from unmoor.model.moment import Moment, add_seconds, rfc3339
 from unmoor.model.quantity import QuantityError
 from unmoor.model.state.snapshot import View
-from unmoor.policy.disruption.holds import zonal_shift
-from unmoor.policy.modes import get_mode
+from unmoor.policy.holds import zonal_shift
+from unmoor.policy.modes.modes import get_mode
 from unmoor.policy.provisioning import launch_failures, offerings, pending_pods
 from unmoor.policy.provisioning.unready_nodes import find_overdue_nodes, get_node_pool_backoffs
 

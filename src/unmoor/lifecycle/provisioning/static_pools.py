@@ -25,11 +25,10 @@ from unmoor.model.karpenter.node_pool import NodePool
 from unmoor.model.kinds import NODE_CLAIMS, NODE_POOLS, object_ref
 from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
-from unmoor.policy.disruption.workloads import do_not_disrupt
-from unmoor.policy.methods.static_replacement import build_empty_node_claim
-from unmoor.policy.ownership import is_managed_node_claim
+from unmoor.policy.drain import do_not_disrupt, pod_protection
+from unmoor.policy.modes.ownership import is_managed_node_claim
 from unmoor.policy.provisioning import offerings, pool_rules
-from unmoor.policy.termination import pod_protection
+from unmoor.policy.replacement.static_replacement import build_empty_node_claim
 from unmoor.policy.verdict import Method, Reason, Verdict
 
 MAX_CHANGES_PER_STEP = 100

@@ -18,7 +18,7 @@ from unmoor.model.core.workload import Job
 from unmoor.model.kinds import JOBS, REPLICA_SETS, STATEFUL_SETS
 from unmoor.model.moment import MIN_TIME, Moment
 from unmoor.model.state.snapshot import View
-from unmoor.policy import pause
+from unmoor.policy.modes import pause
 from unmoor.policy.shutdown.status import REJECTED_MESSAGE, TERMINATED_MESSAGE
 
 MAX_DELETIONS_PER_STEP = 100

@@ -46,7 +46,7 @@ from unmoor.model.moment import Moment
 from unmoor.model.state.observations import Observation, ProblemKind, QueryKind
 from unmoor.model.state.snapshot import View
 from unmoor.policy.drift.static import get_node_class
-from unmoor.policy.ownership import is_managed_node_claim
+from unmoor.policy.modes.ownership import is_managed_node_claim
 from unmoor.policy.verdict import Method, Reason, Verdict
 
 MAX_REPORTED_ERRORS = 10

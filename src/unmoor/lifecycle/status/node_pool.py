@@ -56,10 +56,10 @@ from unmoor.model.resources import Resources
 from unmoor.model.state import expected_devices
 from unmoor.model.state.snapshot import View
 from unmoor.model.validation import FieldError
-from unmoor.policy.disruption.schedules import annotation_errors
 from unmoor.policy.drift.static import get_node_class, get_template_name
 from unmoor.policy.provisioning import offerings
 from unmoor.policy.provisioning.resource_usage import NodePoolUsage, compute_usage
+from unmoor.policy.schedules import annotation_errors
 from unmoor.policy.verdict import Method, Reason, Verdict
 
 MAX_REPORTED_ERRORS = 10

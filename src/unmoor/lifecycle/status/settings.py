@@ -14,7 +14,7 @@ from unmoor.model.core.meta import Key
 from unmoor.model.kinds import CONFIG_MAPS, object_ref
 from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
-from unmoor.policy.disruption import bill
+from unmoor.policy.context import bill
 from unmoor.policy.provisioning import offerings
 from unmoor.policy.verdict import Method, Reason, Verdict
 

@@ -29,7 +29,7 @@ from unmoor.model.kinds import (
 )
 from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
-from unmoor.policy.modes import get_mode
+from unmoor.policy.modes.modes import get_mode
 from unmoor.policy.verdict import Method, Reason, Verdict
 
 REPORTED_KINDS: tuple[Resource[Any], ...] = (DISRUPTIONS, NODE_CLAIMS, NODE_POOLS, NODE_OVERLAYS)

@@ -9,7 +9,7 @@ selects the pods whose turn has come, ``pod_moves`` holds back those that a work
 spare, and ``eviction`` evicts the rest. ``events`` reports the progress and the blockers.
 
 ``pod_moves`` also starts surges, which ``surge`` prepares. ``surge_undo`` restores a pod whose
-drain has ended, and all three write through ``surge_patches``. ``policy/termination`` and
+drain has ended, and all three write through ``surge_patches``. ``policy/drain`` and
 ``policy/pod_moves`` have the rules.
 
 Each step is derived from the node and its pods, so a crash only restarts the waits. An eviction

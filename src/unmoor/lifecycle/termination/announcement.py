@@ -18,8 +18,8 @@ from unmoor.model.core.node import Node
 from unmoor.model.disruption import Disruption
 from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
-from unmoor.policy.disruption.workloads import held_drains
-from unmoor.policy.termination import forced_drain
+from unmoor.policy.drain import forced_drain
+from unmoor.policy.holds import held_drains
 from unmoor.policy.verdict import Method
 
 

@@ -38,14 +38,18 @@ from unmoor.model.kinds import object_ref
 from unmoor.model.moment import Moment, earliest
 from unmoor.model.state.observations import QueryKind
 from unmoor.model.state.snapshot import View
-from unmoor.policy.disruption.workloads import held_drains
-from unmoor.policy.managed_by import is_managed_scheme
+from unmoor.policy.commands import eviction_check
+from unmoor.policy.drain import forced_drain, voluntary_drain
+from unmoor.policy.drain.drain import find_deadline
+from unmoor.policy.holds import held_drains
+from unmoor.policy.modes.managed_by import is_managed_scheme
+from unmoor.policy.modes.ownership import (
+    explain_unmanaged_node,
+    is_managed_node,
+    is_managed_node_claim,
+)
 from unmoor.policy.node_heartbeat import find_liveness_evidence
-from unmoor.policy.orchestration import eviction_check
-from unmoor.policy.ownership import explain_unmanaged_node, is_managed_node, is_managed_node_claim
 from unmoor.policy.shutdown.non_graceful import format_items
-from unmoor.policy.termination import forced_drain, voluntary_drain
-from unmoor.policy.termination.drain import find_deadline
 from unmoor.policy.verdict import Method, Reason, Verdict
 
 

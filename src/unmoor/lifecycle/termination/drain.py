@@ -34,19 +34,20 @@ from unmoor.model.formatting import MAX_LISTED_NAMES
 from unmoor.model.kinds import object_ref
 from unmoor.model.moment import Moment, earliest
 from unmoor.model.state.snapshot import View
-from unmoor.policy import node_health
-from unmoor.policy.disruption.workloads import held_drains, running_work, unready_pods
-from unmoor.policy.orchestration import held_nodes
+from unmoor.policy.commands import held_nodes
+from unmoor.policy.drain import drain, reclaim, unready_pods, voluntary_drain
+from unmoor.policy.drain.drain import DrainDeadline, DrainPlan
+from unmoor.policy.drain.forced_drain import MAX_GRACE_SHARE
+from unmoor.policy.drain.pod_protection import check_do_not_disrupt, get_pod_protection
+from unmoor.policy.health import node_health
+from unmoor.policy.holds import held_drains
+from unmoor.policy.jobs import running_work
 from unmoor.policy.pod_moves.types import (
     MoveContext,
     VoluntaryDrain,
 )
 from unmoor.policy.pods import StuckPodTimeouts, get_stuck_timeouts
 from unmoor.policy.rescheduling import eviction_order
-from unmoor.policy.termination import drain, reclaim, voluntary_drain
-from unmoor.policy.termination.drain import DrainDeadline, DrainPlan
-from unmoor.policy.termination.forced_drain import MAX_GRACE_SHARE
-from unmoor.policy.termination.pod_protection import check_do_not_disrupt, get_pod_protection
 from unmoor.policy.verdict import Method, Reason, Verdict
 
 MAX_DELETIONS_PER_STEP = 1_000

@@ -12,14 +12,14 @@ from unmoor.model.formatting import format_names, pluralize
 from unmoor.model.kinds import object_ref
 from unmoor.model.state.observations import Problem, ProblemKind
 from unmoor.model.state.snapshot import View
-from unmoor.policy.pods import describe_unreadable
-from unmoor.policy.termination.drain import (
+from unmoor.policy.drain.drain import (
     DrainDeadline,
     DrainPlan,
     describe_pdb_block,
     get_pdbs,
     is_blocked_by_pdbs,
 )
+from unmoor.policy.pods import describe_unreadable
 from unmoor.policy.verdict import Method, Reason, Verdict
 
 MAX_POD_EVENTS_PER_STEP = 5

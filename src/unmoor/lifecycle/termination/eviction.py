@@ -27,10 +27,10 @@ from unmoor.model.kinds import object_ref
 from unmoor.model.moment import Moment, earliest, exponential_delay_s
 from unmoor.model.state.observations import ProblemKind, QueryKind
 from unmoor.model.state.snapshot import View
-from unmoor.policy.disruption.workloads import pdb_deadlock
+from unmoor.policy.drain import pdb_deadlock
+from unmoor.policy.drain.drain import DrainPlan, get_pdbs, is_blocked_by_pdbs
 from unmoor.policy.pod_moves.types import WaitTimers
 from unmoor.policy.pods import filter_counted, get_stuck_timeouts
-from unmoor.policy.termination.drain import DrainPlan, get_pdbs, is_blocked_by_pdbs
 from unmoor.policy.verdict import Method, Reason, Verdict
 
 MAX_EVICTIONS_PER_STEP = 1_000

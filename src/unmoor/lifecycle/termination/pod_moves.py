@@ -19,13 +19,13 @@ from unmoor.lifecycle.termination.surge_undo import build_skip_verdict, undo
 from unmoor.model.config.settings import LAST_REPLICA_WAIT, RECOVERY_TIMEOUT
 from unmoor.model.core.pod import Pod
 from unmoor.model.kinds import object_ref
+from unmoor.policy.drain.drain import get_pdbs, is_blocked_by_pdbs
 from unmoor.policy.pod_moves import decision, last_replica, surge, surge_eligibility, surge_undo
 from unmoor.policy.pod_moves.types import (
     MoveAction,
     MoveContext,
     PodMove,
 )
-from unmoor.policy.termination.drain import get_pdbs, is_blocked_by_pdbs
 from unmoor.policy.verdict import Method, Reason, Verdict
 
 _METRICS = {

@@ -25,11 +25,10 @@ from unmoor.model.core.pod import Pod
 from unmoor.model.memo import cached_property
 from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
-from unmoor.policy.disruption.workloads import pdb_deadlock
+from unmoor.policy.drain import drain, pdb_deadlock, voluntary_drain
+from unmoor.policy.drain.drain import DrainDeadline, DrainPlan
 from unmoor.policy.pod_moves import last_replica, workload_health, workload_recovery
 from unmoor.policy.pods import tolerates_cordon
-from unmoor.policy.termination import drain, voluntary_drain
-from unmoor.policy.termination.drain import DrainDeadline, DrainPlan
 from unmoor.policy.verdict import EVENTUAL_METHODS, Method, Reason, Verdict
 
 

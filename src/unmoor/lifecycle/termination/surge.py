@@ -13,7 +13,7 @@ from unmoor.lifecycle.termination.surge_undo import RETRY_S
 from unmoor.model.core.node import Node
 from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
-from unmoor.policy.disruption.workloads import held_drains
+from unmoor.policy.holds import held_drains
 from unmoor.policy.pod_moves import surge, surge_eligibility, surge_rule
 from unmoor.policy.pod_moves.surge_eligibility import is_denial
 from unmoor.policy.verdict import Method, Verdict

@@ -14,9 +14,9 @@ from unmoor.model.kinds import object_ref
 from unmoor.model.moment import Moment
 from unmoor.model.state.observations import QueryKind
 from unmoor.model.state.snapshot import View
+from unmoor.policy.drain import voluntary_drain
 from unmoor.policy.pod_moves import last_replica, surge, surge_undo
 from unmoor.policy.pod_moves.surge_undo import UndoAction, UndoStep
-from unmoor.policy.termination import voluntary_drain
 from unmoor.policy.verdict import Method, Reason, Verdict
 
 MANUAL_MARGIN_S = 60.0

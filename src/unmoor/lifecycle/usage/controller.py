@@ -25,8 +25,8 @@ from unmoor.model.moment import MINUTE, Moment
 from unmoor.model.state.observations import Observation, QueryKind
 from unmoor.model.state.snapshot import View
 from unmoor.model.usage_record import Sample, Usage, sum_usage
-from unmoor.policy import modes, observe_mode
-from unmoor.policy.beside.permission import is_handed_over
+from unmoor.policy.modes import modes, observe_mode
+from unmoor.policy.modes.permission import is_handed_over
 from unmoor.policy.provisioning import offerings
 from unmoor.policy.verdict import Method, Reason, Verdict
 

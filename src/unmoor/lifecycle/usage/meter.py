@@ -22,7 +22,7 @@ from unmoor.model.quantity import QuantityError
 from unmoor.model.state.snapshot import View
 from unmoor.model.state.versioned_table import TableSnapshot
 from unmoor.model.usage_record import MAX_OFFERINGS, Usage
-from unmoor.policy.disruption.worth.savings import NodePricer
+from unmoor.policy.cost.savings import NodePricer
 
 T = TypeVar("T")
 NANO = 10**9

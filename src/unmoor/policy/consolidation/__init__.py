@@ -1,7 +1,7 @@
 """Consolidation, which removes nodes or replaces them with cheaper ones.
 
 A *removal* is a set of nodes with a place for each of their pods, and its *worth* is what it saves
-less what its evictions cost (``policy/disruption/worth``). It is a *repack* if it has partial
+less what its evictions cost (``policy/cost``). It is a *repack* if it has partial
 drains, or one or more replacements of chosen types.
 
 ``method`` collects the candidates, as far as ``rollout_wait`` and ``long_rollouts`` allow, and runs

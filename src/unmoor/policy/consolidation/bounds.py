@@ -17,10 +17,10 @@ from unmoor.model.resources import Resources
 from unmoor.policy.consolidation.estimate import SIZE_RESOURCES
 from unmoor.policy.consolidation.evaluation import get_worth
 from unmoor.policy.consolidation.suggestion import Suggestion
-from unmoor.policy.disruption.context import DisruptionContext
-from unmoor.policy.disruption.types import Candidate, RemovalRejection
-from unmoor.policy.disruption.worth.objective import SETTING
-from unmoor.policy.disruption.worth.removal import Removal, get_billed_price
+from unmoor.policy.context.context import DisruptionContext
+from unmoor.policy.cost.objective import SETTING
+from unmoor.policy.cost.removal import Removal, get_billed_price
+from unmoor.policy.types import Candidate, RemovalRejection
 from unmoor.policy.verdict import Reason
 
 if TYPE_CHECKING:

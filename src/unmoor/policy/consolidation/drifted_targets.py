@@ -24,10 +24,11 @@ from unmoor.model.karpenter.node_pool import NodePool
 from unmoor.policy.consolidation import long_rollouts, repack, rollout_wait
 from unmoor.policy.consolidation.fit import EVICTION_ORDERS, simulate_fit
 from unmoor.policy.consolidation.suggestion import Suggestion
-from unmoor.policy.disruption.context import DisruptionContext
-from unmoor.policy.disruption.schedules import budgets, max_wait
-from unmoor.policy.disruption.types import RemovalRejection
-from unmoor.policy.disruption.worth.removal import Removal
+from unmoor.policy.context.context import DisruptionContext
+from unmoor.policy.cost.removal import Removal
+from unmoor.policy.drain import max_wait
+from unmoor.policy.schedules import budgets
+from unmoor.policy.types import RemovalRejection
 from unmoor.policy.verdict import Reason
 
 

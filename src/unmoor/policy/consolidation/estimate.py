@@ -16,11 +16,11 @@ from statistics import fmean
 from typing import NamedTuple
 
 from unmoor.model import names, resources
-from unmoor.policy.disruption.context import DisruptionContext
-from unmoor.policy.disruption.types import Candidate
-from unmoor.policy.disruption.worth import cooldown
-from unmoor.policy.disruption.worth.objective import OVERLAP_H, Objective, allows_repack
-from unmoor.policy.disruption.worth.removal import get_billed_price
+from unmoor.policy.context.context import DisruptionContext
+from unmoor.policy.cost import cooldown
+from unmoor.policy.cost.objective import OVERLAP_H, Objective, allows_repack
+from unmoor.policy.cost.removal import get_billed_price
+from unmoor.policy.types import Candidate
 
 FILL = 0.9
 """The share of a node that pods can be expected to use."""

@@ -17,24 +17,24 @@ from unmoor.policy.consolidation import drifted_targets, partial_drains, repack
 from unmoor.policy.consolidation.fit import EVICTION_ORDERS, Fit, simulate_fit
 from unmoor.policy.consolidation.suggestion import Suggestion
 from unmoor.policy.consolidation.target import find_soon_deleted
-from unmoor.policy.disruption.context import DisruptionContext
-from unmoor.policy.disruption.selection import availability
-from unmoor.policy.disruption.selection.backoff import check_backoff
-from unmoor.policy.disruption.selection.causes import list_stranded_pods
-from unmoor.policy.disruption.types import Candidate, RemovalRejection
-from unmoor.policy.disruption.workloads import pdb_deadlock
-from unmoor.policy.disruption.worth import buffer_room
-from unmoor.policy.disruption.worth.objective import MIN_WORTH_USD, Objective, applies_to
-from unmoor.policy.disruption.worth.removal import (
+from unmoor.policy.context.context import DisruptionContext
+from unmoor.policy.cost import buffer_room
+from unmoor.policy.cost.objective import MIN_WORTH_USD, Objective, applies_to
+from unmoor.policy.cost.removal import (
     Removal,
     evaluate_outcome,
     get_billed_price,
     reject_unschedulable,
 )
+from unmoor.policy.drain import pdb_deadlock
 from unmoor.policy.pod_moves import last_replica, surge_eligibility
 from unmoor.policy.pod_moves.pod_constraints import list_selectors
 from unmoor.policy.pods import tolerates_cordon
 from unmoor.policy.rescheduling.prediction import Drain, predict_drain
+from unmoor.policy.selection import availability
+from unmoor.policy.selection.backoff import check_backoff
+from unmoor.policy.selection.causes import list_stranded_pods
+from unmoor.policy.types import Candidate, RemovalRejection
 from unmoor.policy.verdict import Method, Reason
 
 

@@ -12,8 +12,8 @@ from typing import NamedTuple
 from unmoor.engine.results import SchedulingResult
 from unmoor.model.core.meta import Key
 from unmoor.model.core.pod import Pod
-from unmoor.policy.disruption.capacity.buffer_placement import list_stranded_buffers
-from unmoor.policy.disruption.capacity.simulation import SchedulingSimulation
+from unmoor.policy.context.buffer_placement import list_stranded_buffers
+from unmoor.policy.context.simulation import SchedulingSimulation
 from unmoor.policy.rescheduling.eviction_order import order_workloads
 from unmoor.policy.rescheduling.making_room import RoomSimulation
 

@@ -17,10 +17,10 @@ from unmoor.model.disruption import Disruption
 from unmoor.model.karpenter.node_claim import CLAIM_DRIFTED
 from unmoor.model.moment import MINUTE, Moment
 from unmoor.model.state.snapshot import View
-from unmoor.policy.disruption.context import DisruptionContext
-from unmoor.policy.disruption.health import rollout
-from unmoor.policy.disruption.schedules import voluntary_commands
-from unmoor.policy.disruption.types import Command
+from unmoor.policy.context.context import DisruptionContext
+from unmoor.policy.drift import rollout
+from unmoor.policy.schedules import voluntary_commands
+from unmoor.policy.types import Command
 from unmoor.policy.verdict import EVENTUAL_METHODS, Method
 
 LONG_S = 30 * MINUTE

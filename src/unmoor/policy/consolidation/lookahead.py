@@ -18,13 +18,13 @@ from unmoor.policy.consolidation.evaluation import get_worth, verify
 from unmoor.policy.consolidation.karpenter_rules import sort_candidates
 from unmoor.policy.consolidation.node_sets import filter_drainable, get_wave_limit, has_fixed_order
 from unmoor.policy.consolidation.suggestion import Suggestion, Tier
-from unmoor.policy.disruption.capacity.simulation import SchedulingSimulation
-from unmoor.policy.disruption.context import DisruptionContext
-from unmoor.policy.disruption.selection.availability import get_worth_factor
-from unmoor.policy.disruption.types import Candidate
-from unmoor.policy.disruption.worth.objective import RECENT_MOVE_FACTOR, Objective
-from unmoor.policy.disruption.worth.removal import Removal, evaluate_outcome
+from unmoor.policy.context.context import DisruptionContext
+from unmoor.policy.context.simulation import SchedulingSimulation
+from unmoor.policy.cost.objective import RECENT_MOVE_FACTOR, Objective
+from unmoor.policy.cost.removal import Removal, evaluate_outcome
 from unmoor.policy.rescheduling.prediction import build_expected_node
+from unmoor.policy.selection.availability import get_worth_factor
+from unmoor.policy.types import Candidate
 
 RIVALS = 3
 """The winner is compared with this many sets, and as many single nodes."""

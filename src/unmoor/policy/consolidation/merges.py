@@ -14,10 +14,10 @@ from unmoor.policy.consolidation.estimate import group_by_taints
 from unmoor.policy.consolidation.evaluation import verify
 from unmoor.policy.consolidation.node_sets import filter_drainable, get_wave_limit, has_fixed_order
 from unmoor.policy.consolidation.suggestion import Suggestion, Tier
-from unmoor.policy.disruption.context import DisruptionContext
-from unmoor.policy.disruption.types import Candidate
-from unmoor.policy.disruption.worth import cooldown
-from unmoor.policy.disruption.worth.removal import Removal
+from unmoor.policy.context.context import DisruptionContext
+from unmoor.policy.cost import cooldown
+from unmoor.policy.cost.removal import Removal
+from unmoor.policy.types import Candidate
 from unmoor.policy.verdict import Reason
 
 MAX_SMALL_GROUP = 8

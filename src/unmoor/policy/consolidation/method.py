@@ -31,10 +31,14 @@ from unmoor.policy.consolidation.verdicts import (
     relabel_result,
     to_event_verdict,
 )
-from unmoor.policy.disruption.context import DisruptionContext
-from unmoor.policy.disruption.schedules import budgets
-from unmoor.policy.disruption.selection import batches, eligibility
-from unmoor.policy.disruption.types import (
+from unmoor.policy.context.context import DisruptionContext
+from unmoor.policy.cost import buffer_room, cost, estimated_prices
+from unmoor.policy.cost.objective import allows_repack
+from unmoor.policy.cost.removal import Removal
+from unmoor.policy.drain import do_not_disrupt
+from unmoor.policy.schedules import budgets
+from unmoor.policy.selection import batches, eligibility
+from unmoor.policy.types import (
     Candidate,
     CandidateScan,
     Proposal,
@@ -43,10 +47,6 @@ from unmoor.policy.disruption.types import (
     build_proposal,
     reject_candidate,
 )
-from unmoor.policy.disruption.workloads import do_not_disrupt
-from unmoor.policy.disruption.worth import buffer_room, cost, estimated_prices
-from unmoor.policy.disruption.worth.objective import allows_repack
-from unmoor.policy.disruption.worth.removal import Removal
 from unmoor.policy.verdict import Method, Reason, Verdict
 
 METHOD = Method.CONSOLIDATION

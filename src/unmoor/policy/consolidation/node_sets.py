@@ -11,12 +11,12 @@ from unmoor.policy.consolidation import repack
 from unmoor.policy.consolidation.bounds import Bounds
 from unmoor.policy.consolidation.suggestion import Suggestion, Tier
 from unmoor.policy.consolidation.target import Target
-from unmoor.policy.disruption.context import DisruptionContext
-from unmoor.policy.disruption.schedules import budgets
-from unmoor.policy.disruption.selection import batches
-from unmoor.policy.disruption.types import MAX_COMMAND_NODES, Candidate, CandidateScan
-from unmoor.policy.disruption.workloads import pdb_deadlock
-from unmoor.policy.disruption.worth import buffer_room, cooldown, objective
+from unmoor.policy.context.context import DisruptionContext
+from unmoor.policy.cost import buffer_room, cooldown, objective
+from unmoor.policy.drain import pdb_deadlock
+from unmoor.policy.schedules import budgets
+from unmoor.policy.selection import batches
+from unmoor.policy.types import MAX_COMMAND_NODES, Candidate, CandidateScan
 from unmoor.policy.verdict import Method
 
 MIN_WAVE_LIMIT = 12

@@ -11,13 +11,13 @@ from unmoor.model.disruption import PartialDrain
 from unmoor.model.failures import FailureCause
 from unmoor.model.state.snapshot import View
 from unmoor.policy import backoffs
+from unmoor.policy.context.context import DisruptionContext
+from unmoor.policy.cost import cooldown, objective
+from unmoor.policy.cost.removal import Removal
 from unmoor.policy.displaced_pods import list_present
-from unmoor.policy.disruption.context import DisruptionContext
-from unmoor.policy.disruption.types import Candidate, RemovalRejection
-from unmoor.policy.disruption.workloads import pdb_deadlock
-from unmoor.policy.disruption.worth import cooldown, objective
-from unmoor.policy.disruption.worth.removal import Removal
+from unmoor.policy.drain import pdb_deadlock
 from unmoor.policy.pod_moves.movable_pods import find_obstacle
+from unmoor.policy.types import Candidate, RemovalRejection
 from unmoor.policy.verdict import Reason
 
 

@@ -20,21 +20,16 @@ from unmoor.model.formatting import format_usd_per_h
 from unmoor.model.kinds import PODS
 from unmoor.policy.consolidation import partial_drains, repack_types
 from unmoor.policy.consolidation.suggestion import Suggestion
-from unmoor.policy.disruption.capacity.simulation import SchedulingSimulation
-from unmoor.policy.disruption.context import DisruptionContext
-from unmoor.policy.disruption.types import Candidate, RemovalRejection
-from unmoor.policy.disruption.worth import (
-    cooldown,
-    estimated_prices,
-    objective,
-    pool_limits,
-)
-from unmoor.policy.disruption.worth.removal import (
+from unmoor.policy.context.context import DisruptionContext
+from unmoor.policy.context.simulation import SchedulingSimulation
+from unmoor.policy.cost import cooldown, estimated_prices, objective, pool_limits
+from unmoor.policy.cost.removal import (
     Removal,
     check_limits_and_balance,
     get_billed_price,
 )
 from unmoor.policy.rescheduling.prediction import build_expected_node, get_expected_name
+from unmoor.policy.types import Candidate, RemovalRejection
 from unmoor.policy.verdict import Reason
 
 

@@ -22,10 +22,10 @@ from unmoor.policy.consolidation.bounds import Bounds
 from unmoor.policy.consolidation.evaluation import MissingRoom, check_drain, get_worth, verify
 from unmoor.policy.consolidation.repack_types import add_pinned
 from unmoor.policy.consolidation.suggestion import Suggestion, Tier
-from unmoor.policy.disruption.context import DisruptionContext
-from unmoor.policy.disruption.selection.availability import Availability
-from unmoor.policy.disruption.types import RemovalRejection
-from unmoor.policy.disruption.worth.removal import Removal
+from unmoor.policy.context.context import DisruptionContext
+from unmoor.policy.cost.removal import Removal
+from unmoor.policy.selection.availability import Availability
+from unmoor.policy.types import RemovalRejection
 from unmoor.policy.verdict import Reason
 
 DEFERRED = RemovalRejection(

@@ -18,12 +18,12 @@ from unmoor.policy.consolidation.bounds import Bounds
 from unmoor.policy.consolidation.search import DEFERRED, Search
 from unmoor.policy.consolidation.suggestion import Suggestion
 from unmoor.policy.consolidation.verdicts import find_causes
-from unmoor.policy.disruption.context import DisruptionContext
-from unmoor.policy.disruption.types import Candidate, RemovalRejection
-from unmoor.policy.disruption.worth import cooldown
-from unmoor.policy.disruption.worth.objective import Objective
-from unmoor.policy.disruption.worth.removal import Removal, get_billed_price
-from unmoor.policy.observe_mode import is_left_to_observer
+from unmoor.policy.context.context import DisruptionContext
+from unmoor.policy.cost import cooldown
+from unmoor.policy.cost.objective import Objective
+from unmoor.policy.cost.removal import Removal, get_billed_price
+from unmoor.policy.modes.observe_mode import is_left_to_observer
+from unmoor.policy.types import Candidate, RemovalRejection
 
 MAX_SETTLED_S = 300.0
 MIN_PODS = 200

@@ -10,9 +10,9 @@ from unmoor.model.requirement import Requirements
 from unmoor.policy.consolidation import repack_types
 from unmoor.policy.consolidation.evaluation import check_drain, get_worth, verify
 from unmoor.policy.consolidation.suggestion import Suggestion
-from unmoor.policy.disruption.context import DisruptionContext
-from unmoor.policy.disruption.selection.availability import MAX_MARKUP, Availability
-from unmoor.policy.disruption.worth.removal import Removal, check_limits_and_balance
+from unmoor.policy.context.context import DisruptionContext
+from unmoor.policy.cost.removal import Removal, check_limits_and_balance
+from unmoor.policy.selection.availability import MAX_MARKUP, Availability
 
 
 def split_replacements(ctx: DisruptionContext, removal: Removal) -> Removal:

@@ -9,7 +9,7 @@ import msgspec
 
 from unmoor.engine.results import NewNodeClaim
 from unmoor.model.core.pod import Pod
-from unmoor.policy.disruption.types import Candidate
+from unmoor.policy.types import Candidate
 
 
 class Suggestion(msgspec.Struct, frozen=True):

@@ -8,17 +8,17 @@ from unmoor.model.disruption import Disruption, DisruptionPhase
 from unmoor.model.karpenter.node_pool import NodePool
 from unmoor.model.kinds import NODE_POOLS
 from unmoor.model.memo import cached_property
-from unmoor.policy import observe_mode, pause
 from unmoor.policy.consolidation.estimate import rank_nodes
-from unmoor.policy.disruption.capacity.node_fit import NodeFit, without_command
-from unmoor.policy.disruption.context import DisruptionContext
-from unmoor.policy.disruption.schedules import budgets
-from unmoor.policy.disruption.types import Candidate, CandidateScan
-from unmoor.policy.disruption.workloads import do_not_disrupt
-from unmoor.policy.disruption.worth import objective
-from unmoor.policy.modes import get_mode, is_ranked, uses_soft_taints
+from unmoor.policy.context.context import DisruptionContext
+from unmoor.policy.context.node_fit import NodeFit, without_command
+from unmoor.policy.cost import objective
+from unmoor.policy.drain import do_not_disrupt
+from unmoor.policy.modes import observe_mode, pause
+from unmoor.policy.modes.modes import get_mode, is_ranked, uses_soft_taints
 from unmoor.policy.pod_moves import workload_recovery
 from unmoor.policy.provisioning.reservations import find_pending_moves
+from unmoor.policy.schedules import budgets
+from unmoor.policy.types import Candidate, CandidateScan
 from unmoor.policy.verdict import Method, Reason, Verdict
 
 BRIEF_S = 600.0

@@ -15,8 +15,8 @@ from typing import NamedTuple
 
 from unmoor.model.core.pod import Pod
 from unmoor.policy.consolidation.settled import MIN_PODS, get_configuration
-from unmoor.policy.disruption.context import DisruptionContext
-from unmoor.policy.disruption.types import Candidate
+from unmoor.policy.context.context import DisruptionContext
+from unmoor.policy.types import Candidate
 
 MAX_POD_SEARCHES = 12
 """A pod's limits are reused in at most this many searches."""

@@ -25,16 +25,16 @@ from unmoor.policy.consolidation.node_sets import (
 from unmoor.policy.consolidation.search import Search
 from unmoor.policy.consolidation.suggestion import Suggestion, Tier
 from unmoor.policy.consolidation.trial_history import MoveLimits, TrialHistory
-from unmoor.policy.disruption.capacity.simulation import is_reschedulable
-from unmoor.policy.disruption.context import DisruptionContext
-from unmoor.policy.disruption.schedules import budgets
-from unmoor.policy.disruption.types import Candidate
-from unmoor.policy.disruption.worth import cooldown
-from unmoor.policy.disruption.worth.objective import OVERLAP_H, Objective, allows_partial_drains
-from unmoor.policy.disruption.worth.removal import get_billed_price
+from unmoor.policy.context.context import DisruptionContext
+from unmoor.policy.context.simulation import is_reschedulable
+from unmoor.policy.cost import cooldown
+from unmoor.policy.cost.objective import OVERLAP_H, Objective, allows_partial_drains
+from unmoor.policy.cost.removal import get_billed_price
 from unmoor.policy.pod_moves.batches import get_batch_size
 from unmoor.policy.pod_moves.movable_pods import is_single_replica
 from unmoor.policy.rescheduling.eviction_order import order_workloads
+from unmoor.policy.schedules import budgets
+from unmoor.policy.types import Candidate
 
 MAX_NODES = 150
 """In a larger cluster, the trials use the candidates that waste the most money."""

@@ -13,13 +13,13 @@ from unmoor.policy.consolidation.evaluation import verify
 from unmoor.policy.consolidation.node_sets import has_fixed_order
 from unmoor.policy.consolidation.suggestion import Suggestion
 from unmoor.policy.consolidation.verdicts import to_event_verdict
+from unmoor.policy.context.context import DisruptionContext
+from unmoor.policy.context.simulation import is_reschedulable
+from unmoor.policy.cost import committed_capacity, estimated_prices
+from unmoor.policy.cost.removal import Removal, get_total_price
 from unmoor.policy.displaced_pods import list_present
-from unmoor.policy.disruption.capacity.simulation import is_reschedulable
-from unmoor.policy.disruption.context import DisruptionContext
-from unmoor.policy.disruption.types import Candidate, RemovalRejection
-from unmoor.policy.disruption.worth import committed_capacity, estimated_prices
-from unmoor.policy.disruption.worth.removal import Removal, get_total_price
 from unmoor.policy.provisioning import reservations
+from unmoor.policy.types import Candidate, RemovalRejection
 from unmoor.policy.verdict import Method, Reason, Verdict
 
 NOT_STARTED = frozenset({DisruptionPhase.PENDING, DisruptionPhase.OBSERVED})

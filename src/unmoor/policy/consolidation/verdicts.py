@@ -14,18 +14,18 @@ from unmoor.policy.consolidation.bounds import Bounds
 from unmoor.policy.consolidation.evaluation import verify
 from unmoor.policy.consolidation.search import DEFERRED, Search
 from unmoor.policy.consolidation.suggestion import Suggestion
-from unmoor.policy.disruption.context import DisruptionContext
-from unmoor.policy.disruption.selection import causes
-from unmoor.policy.disruption.types import (
+from unmoor.policy.context.context import DisruptionContext
+from unmoor.policy.cost import estimated_prices
+from unmoor.policy.cost.removal import Removal, reject_infeasible
+from unmoor.policy.provisioning import nomination
+from unmoor.policy.selection import causes
+from unmoor.policy.types import (
     Candidate,
     CandidateResult,
     CandidateScan,
     RemovalRejection,
     reject_candidate,
 )
-from unmoor.policy.disruption.worth import estimated_prices
-from unmoor.policy.disruption.worth.removal import Removal, reject_infeasible
-from unmoor.policy.provisioning import nomination
 from unmoor.policy.verdict import Method, Reason, Verdict
 
 UNCONSOLIDATABLE = "Unconsolidatable"

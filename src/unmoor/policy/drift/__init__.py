@@ -1,8 +1,10 @@
-"""Drift detection in standalone mode. Beside Karpenter, its Drifted condition is used instead.
+"""Which nodes have drifted, and whether their rollout goes on or halts.
 
+``rollout_health`` judges one command of a rollout. From these results, ``rollout`` derives the
+pool's stage, such as its canary or a halt. ``policy/methods/drift.py`` replaces the nodes.
+
+Beside Karpenter, its Drifted condition says which nodes have drifted. In standalone mode,
 ``detection`` compares a NodeClaim with its pool's requirements and its node class's selectors, and
-asks ``static`` for the fields that are compared by their hash. ``policy/methods/drift.py`` replaces
-the drifted nodes.
-
-Unlike in Karpenter, a node does not drift because its instance type is no longer offered.
+``static`` compares the fields that have a hash. Unlike in Karpenter, a node does not drift there
+because its instance type is no longer offered.
 """

@@ -13,13 +13,13 @@ from unmoor.model.core.meta import with_meta
 from unmoor.model.core.node import Node
 from unmoor.model.moment import Moment, rfc3339
 from unmoor.model.state.snapshot import View
-from unmoor.policy import observe_mode, pause
-from unmoor.policy.disruption.context import DisruptionContext
-from unmoor.policy.disruption.schedules import max_wait
-from unmoor.policy.disruption.types import Candidate, CandidateResult
+from unmoor.policy.context.context import DisruptionContext
+from unmoor.policy.drain import max_wait
 from unmoor.policy.methods import registry as methods_registry
 from unmoor.policy.methods import waiting
-from unmoor.policy.modes import get_mode
+from unmoor.policy.modes import observe_mode, pause
+from unmoor.policy.modes.modes import get_mode
+from unmoor.policy.types import Candidate, CandidateResult
 from unmoor.policy.verdict import EVENTUAL_METHODS, Reason, Verdict
 
 _PROTECTIONS = frozenset({Reason.DO_NOT_DISRUPT, Reason.DO_NOT_EVICT})

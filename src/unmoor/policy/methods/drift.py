@@ -10,22 +10,22 @@ from collections.abc import Mapping
 from unmoor.model import names
 from unmoor.model.karpenter.node_claim import CLAIM_DRIFTED
 from unmoor.model.moment import Moment
-from unmoor.policy.disruption.command_reasons import describe_condition
-from unmoor.policy.disruption.context import DisruptionContext
-from unmoor.policy.disruption.holds import table
-from unmoor.policy.disruption.holds.find import find_verdicts
-from unmoor.policy.disruption.holds.types import HoldContext
-from unmoor.policy.disruption.schedules import budgets
-from unmoor.policy.disruption.selection import eligibility
-from unmoor.policy.disruption.types import (
+from unmoor.policy.command_reasons import describe_condition
+from unmoor.policy.context.context import DisruptionContext
+from unmoor.policy.holds import table
+from unmoor.policy.holds.find import find_verdicts
+from unmoor.policy.holds.types import HoldContext
+from unmoor.policy.replacement import rolling_replacement
+from unmoor.policy.replacement.rolling_replacement import RollingMethod
+from unmoor.policy.schedules import budgets
+from unmoor.policy.selection import eligibility
+from unmoor.policy.types import (
     Candidate,
     CandidateScan,
     Proposal,
     accept_candidate,
     reject_candidate,
 )
-from unmoor.policy.methods import rolling_replacement
-from unmoor.policy.methods.rolling_replacement import RollingMethod
 from unmoor.policy.verdict import Method, Reason, Verdict
 
 

@@ -12,17 +12,17 @@ from unmoor.model.duration import format_duration
 from unmoor.model.formatting import pluralize
 from unmoor.model.karpenter.node_claim import CLAIM_EMPTY
 from unmoor.model.moment import Moment, add_seconds
-from unmoor.policy.disruption.context import DisruptionContext
-from unmoor.policy.disruption.schedules import budgets
-from unmoor.policy.disruption.selection import batches, eligibility
-from unmoor.policy.disruption.types import (
+from unmoor.policy.context.context import DisruptionContext
+from unmoor.policy.cost import buffer_room
+from unmoor.policy.schedules import budgets
+from unmoor.policy.selection import batches, eligibility
+from unmoor.policy.types import (
     Candidate,
     Proposal,
     accept_candidate,
     build_proposal,
     reject_candidate,
 )
-from unmoor.policy.disruption.worth import buffer_room
 from unmoor.policy.verdict import Method, Reason, Verdict
 
 

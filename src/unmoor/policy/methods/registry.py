@@ -24,15 +24,20 @@ from unmoor.model.state.snapshot import View
 from unmoor.policy.consolidation import long_rollouts, rollout_wait
 from unmoor.policy.consolidation import method as consolidation_method
 from unmoor.policy.consolidation import validation as consolidation_validation
-from unmoor.policy.disruption.context import DisruptionContext
-from unmoor.policy.disruption.holds import table
-from unmoor.policy.disruption.holds.find import find_holds
-from unmoor.policy.disruption.holds.types import Action, HoldContext
-from unmoor.policy.disruption.schedules import budgets
-from unmoor.policy.disruption.selection import eligibility
-from unmoor.policy.disruption.selection.availability import Availability
-from unmoor.policy.disruption.selection.eligibility import ShouldDisrupt
-from unmoor.policy.disruption.types import (
+from unmoor.policy.context.context import DisruptionContext
+from unmoor.policy.cost import pool_limits, savings
+from unmoor.policy.holds import table
+from unmoor.policy.holds.find import find_holds
+from unmoor.policy.holds.types import Action, HoldContext
+from unmoor.policy.methods import drift, emptiness, expiration, repair, unused_nodes
+from unmoor.policy.modes.modes import get_mode
+from unmoor.policy.replacement.rolling_replacement import RollingMethod, find_due_nodes
+from unmoor.policy.rescheduling.prediction import Drain, predict_drain
+from unmoor.policy.schedules import budgets
+from unmoor.policy.selection import eligibility
+from unmoor.policy.selection.availability import Availability
+from unmoor.policy.selection.eligibility import ShouldDisrupt
+from unmoor.policy.types import (
     Candidate,
     CandidateResult,
     CandidateScan,
@@ -40,11 +45,6 @@ from unmoor.policy.disruption.types import (
     Proposal,
     to_verdict,
 )
-from unmoor.policy.disruption.worth import pool_limits, savings
-from unmoor.policy.methods import drift, emptiness, expiration, repair, unused_nodes
-from unmoor.policy.methods.rolling_replacement import RollingMethod, find_due_nodes
-from unmoor.policy.modes import get_mode
-from unmoor.policy.rescheduling.prediction import Drain, predict_drain
 from unmoor.policy.verdict import Method, Reason, Verdict
 
 CommandValidator: TypeAlias = Callable[

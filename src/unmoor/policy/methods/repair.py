@@ -16,15 +16,18 @@ from unmoor.model.core.node import Node
 from unmoor.model.duration import format_duration
 from unmoor.model.moment import Moment, rfc3339
 from unmoor.model.validation import truncate_text
-from unmoor.policy import node_health
-from unmoor.policy.disruption.command_reasons import format_reason
-from unmoor.policy.disruption.context import DisruptionContext
-from unmoor.policy.disruption.holds import table
-from unmoor.policy.disruption.holds.find import find_verdicts
-from unmoor.policy.disruption.holds.types import HoldContext
-from unmoor.policy.disruption.schedules import budgets
-from unmoor.policy.disruption.selection import eligibility
-from unmoor.policy.disruption.types import (
+from unmoor.policy.command_reasons import format_reason
+from unmoor.policy.context.context import DisruptionContext
+from unmoor.policy.drain import unready_pods
+from unmoor.policy.health import node_health
+from unmoor.policy.holds import table
+from unmoor.policy.holds.find import find_verdicts
+from unmoor.policy.holds.types import HoldContext
+from unmoor.policy.replacement import rolling_replacement
+from unmoor.policy.replacement.rolling_replacement import RollingMethod
+from unmoor.policy.schedules import budgets
+from unmoor.policy.selection import eligibility
+from unmoor.policy.types import (
     Candidate,
     CandidateResult,
     CandidateScan,
@@ -35,9 +38,6 @@ from unmoor.policy.disruption.types import (
     build_proposal,
     reject_candidate,
 )
-from unmoor.policy.disruption.workloads import unready_pods
-from unmoor.policy.methods import rolling_replacement
-from unmoor.policy.methods.rolling_replacement import RollingMethod
 from unmoor.policy.verdict import Method, Reason, Verdict
 
 _NO_ROOM = frozenset({Reason.NODE_POOL_CONSTRAINT, Reason.PODS_UNSCHEDULABLE})

@@ -12,10 +12,10 @@ from math import inf
 from unmoor.model.kinds import PODS
 from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
-from unmoor.policy.disruption.context import DisruptionContext
-from unmoor.policy.disruption.schedules import expiry
-from unmoor.policy.disruption.worth.cooldown import find_workload_cooldowns
-from unmoor.policy.termination.pod_protection import check_do_not_disrupt
+from unmoor.policy.context.context import DisruptionContext
+from unmoor.policy.cost.cooldown import find_workload_cooldowns
+from unmoor.policy.drain.pod_protection import check_do_not_disrupt
+from unmoor.policy.expiration import expiry
 from unmoor.policy.verdict import Method, Reason, Verdict
 
 

@@ -29,21 +29,21 @@ from unmoor.model.kinds import NODES
 from unmoor.model.moment import HOUR, Moment, rfc3339
 from unmoor.model.quantity import QuantityError
 from unmoor.model.state.snapshot import View
-from unmoor.policy import observe_mode
-from unmoor.policy.disruption.context import DisruptionContext
-from unmoor.policy.disruption.health import rollout
-from unmoor.policy.disruption.holds import local_data, table
-from unmoor.policy.disruption.holds.find import find_holds
-from unmoor.policy.disruption.holds.types import HoldContext
-from unmoor.policy.disruption.schedules import budgets, max_wait
-from unmoor.policy.disruption.selection import eligibility
-from unmoor.policy.disruption.types import Candidate, CandidateResult, CandidateScan
-from unmoor.policy.disruption.workloads import do_not_disrupt, running_work
-from unmoor.policy.methods import gangs, rolling_replacement
+from unmoor.policy.context.context import DisruptionContext
+from unmoor.policy.drain import do_not_disrupt, forced_drain, max_wait, pod_protection
+from unmoor.policy.drift import rollout
+from unmoor.policy.holds import local_data, table
+from unmoor.policy.holds.find import find_holds
+from unmoor.policy.holds.types import HoldContext
+from unmoor.policy.jobs import running_work
 from unmoor.policy.methods import registry as methods_registry
 from unmoor.policy.methods.registry import MethodSpec
+from unmoor.policy.modes import observe_mode
 from unmoor.policy.provisioning.resource_usage import compute_usage
-from unmoor.policy.termination import forced_drain, pod_protection
+from unmoor.policy.replacement import gangs, rolling_replacement
+from unmoor.policy.schedules import budgets
+from unmoor.policy.selection import eligibility
+from unmoor.policy.types import Candidate, CandidateResult, CandidateScan
 from unmoor.policy.verdict import EVENTUAL_METHODS, FORCING_METHODS, Ends, Reason, Verdict
 
 SETTING = "unmoor.maxWaitingRatio"

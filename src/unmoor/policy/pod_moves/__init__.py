@@ -15,6 +15,7 @@ calls ``decision.decide`` for that, and candidates and plans call ``decision.dec
 | which pods depend on others | ``pod_constraints``, ``pod_groups`` |
 | which pods a partial drain may take | ``movable_pods`` |
 | whether moved pods have come back | ``workload_recovery``, ``failed_workloads`` |
+| whether a drain still advances | ``stall`` |
 
 docs/disruption/workloads.md states the rule in two tables.
 """

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from unmoor.model.core.pod import Pod
 from unmoor.model.state.snapshot import View
+from unmoor.policy.drain import drain
 from unmoor.policy.pod_moves import (
     failing_successors,
     floor_waits,
@@ -22,7 +23,6 @@ from unmoor.policy.pod_moves.floor import get_floor
 from unmoor.policy.pod_moves.floor_check import FloorCheck, check_floor
 from unmoor.policy.pod_moves.floor_exceptions import Outcome, applies
 from unmoor.policy.pod_moves.types import MoveAction, MoveContext, PodMove
-from unmoor.policy.termination import drain
 from unmoor.policy.verdict import Reason
 
 REPLICA_REASONS = frozenset({Reason.LAST_REPLICA, Reason.MAX_UNAVAILABLE, Reason.PODS_CANNOT_START})

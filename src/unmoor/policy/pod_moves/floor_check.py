@@ -5,12 +5,12 @@ from __future__ import annotations
 from typing import NamedTuple
 
 from unmoor.model.core.pod import Pod
+from unmoor.policy.drain import drain
 from unmoor.policy.pod_moves import availability, load_balancers
 from unmoor.policy.pod_moves.availability import Availability, ReplicaState
 from unmoor.policy.pod_moves.floor import Floor, get_floor
 from unmoor.policy.pod_moves.floor_exceptions import Outcome, applies
 from unmoor.policy.pod_moves.types import MoveContext
-from unmoor.policy.termination import drain
 
 
 class FloorCheck(NamedTuple):

@@ -16,13 +16,13 @@ from unmoor.model.memo import by_identity, memoize
 from unmoor.model.moment import Moment
 from unmoor.model.state.observations import QueryKind
 from unmoor.model.state.snapshot import View
-from unmoor.policy.modes import get_mode
-from unmoor.policy.pod_moves import workload_health
-from unmoor.policy.pod_moves.workload_health import StartTime, Workload
-from unmoor.policy.termination.voluntary_drain import (
+from unmoor.policy.drain.voluntary_drain import (
     get_draining_command,
     is_interrupted,
 )
+from unmoor.policy.modes.modes import get_mode
+from unmoor.policy.pod_moves import workload_health
+from unmoor.policy.pod_moves.workload_health import StartTime, Workload
 
 
 @memoize(key=by_identity)

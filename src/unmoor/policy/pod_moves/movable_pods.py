@@ -19,10 +19,10 @@ from unmoor.model.core.pod_spec import Volume
 from unmoor.model.kinds import REPLICA_SETS
 from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
+from unmoor.policy.drain import drain, pod_protection
 from unmoor.policy.pod_moves import last_replica, pod_groups, surge_eligibility, workload_health
 from unmoor.policy.pod_moves.pod_constraints import get_required_affinity
 from unmoor.policy.pods import tolerates_cordon
-from unmoor.policy.termination import drain, pod_protection
 
 MAX_GRACE_S = 120
 """The rest of the command waits until the pod is gone, while its replacements are paid for."""

@@ -23,7 +23,7 @@ from unmoor.model.kinds import DISRUPTIONS, NODE_CLAIMS, REPLICA_SETS
 from unmoor.model.memo import cached_property
 from unmoor.model.moment import HOUR, Moment
 from unmoor.model.state.snapshot import View
-from unmoor.policy import node_health
+from unmoor.policy.health import node_health
 from unmoor.policy.pod_moves import (
     last_replica,
     pod_constraints,

@@ -40,16 +40,16 @@ from unmoor.model.requirement import parse_int
 from unmoor.model.state.observations import Problem, QueryKind
 from unmoor.model.state.snapshot import View
 from unmoor.model.validation import truncate_text
-from unmoor.policy.modes import get_mode
-from unmoor.policy.ownership import is_managed_node
+from unmoor.policy.drain import drain, voluntary_drain
+from unmoor.policy.drain.pod_protection import get_pod_protection
+from unmoor.policy.modes.modes import get_mode
+from unmoor.policy.modes.ownership import is_managed_node
 from unmoor.policy.pod_moves import last_replica, surge_eligibility, workload_health
 from unmoor.policy.pod_moves.surge_eligibility import (
     MAX_REJECTION_CHARS,
     describe_rejection,
     is_denial,
 )
-from unmoor.policy.termination import drain, voluntary_drain
-from unmoor.policy.termination.pod_protection import get_pod_protection
 from unmoor.policy.verdict import Method, Reason, Verdict
 
 QUOTA_GRACE_S = 10.0

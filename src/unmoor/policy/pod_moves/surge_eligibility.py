@@ -30,9 +30,9 @@ from unmoor.model.state.observations import Problem, ProblemKind, QueryKind
 from unmoor.model.state.snapshot import View
 from unmoor.model.validation import truncate_text
 from unmoor.policy import pods
+from unmoor.policy.drain import drain
 from unmoor.policy.pod_moves import surge_default, workload_health
 from unmoor.policy.pod_moves.floor import get_floor_if_limiting
-from unmoor.policy.termination import drain
 
 SETTING = "unmoor.surge"
 BEST_EFFORT = "best-effort"

@@ -16,6 +16,7 @@ from unmoor.model.disruption import HealthResult
 from unmoor.model.karpenter.node_claim import CLAIM_DRIFTED
 from unmoor.model.kinds import DISRUPTIONS
 from unmoor.model.state.snapshot import View
+from unmoor.policy.drain import drain, forced_drain, voluntary_drain
 from unmoor.policy.pod_moves import (
     availability,
     last_replica,
@@ -34,7 +35,6 @@ from unmoor.policy.pod_moves.types import (
     PodMove,
     Wait,
 )
-from unmoor.policy.termination import drain, forced_drain, voluntary_drain
 from unmoor.policy.verdict import Reason
 
 _DEADLINE_IS_NEAR = "the drain's deadline is near"

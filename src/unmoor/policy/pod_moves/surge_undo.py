@@ -16,10 +16,10 @@ from unmoor.model.core.pod import Pod
 from unmoor.model.core.workload import ReplicaSet
 from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
+from unmoor.policy.drain import drain
+from unmoor.policy.drain.pod_protection import get_pod_protection
 from unmoor.policy.pod_moves import surge, surge_eligibility
 from unmoor.policy.pod_moves.surge_eligibility import is_denial
-from unmoor.policy.termination import drain
-from unmoor.policy.termination.pod_protection import get_pod_protection
 
 LOWEST_DELETION_COST = str(-(2**31))
 

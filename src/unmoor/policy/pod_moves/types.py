@@ -15,14 +15,14 @@ from unmoor.model.failures import FailureCause
 from unmoor.model.memo import cached_property
 from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
-from unmoor.policy import node_health
+from unmoor.policy.drain import reclaim
+from unmoor.policy.drain.voluntary_drain import is_deleted_by_command
+from unmoor.policy.health import node_health
 from unmoor.policy.pod_moves import availability, surge
 from unmoor.policy.pod_moves.availability import Availability
 from unmoor.policy.pod_moves.floor import Floor
 from unmoor.policy.pod_moves.successor import Successors
 from unmoor.policy.pod_moves.workload_health import StartFailure, Workload
-from unmoor.policy.termination import reclaim
-from unmoor.policy.termination.voluntary_drain import is_deleted_by_command
 from unmoor.policy.verdict import EVENTUAL_METHODS, Reason
 
 

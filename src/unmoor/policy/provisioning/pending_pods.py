@@ -26,7 +26,8 @@ from unmoor.model.kinds import DISRUPTIONS, NODE_CLAIMS, NODES, object_ref
 from unmoor.model.moment import Moment
 from unmoor.model.requirement import DOES_NOT_EXIST
 from unmoor.model.state.snapshot import View
-from unmoor.policy import ownership, pods
+from unmoor.policy import pods
+from unmoor.policy.modes import ownership
 from unmoor.policy.verdict import Method, Reason, Verdict
 
 

@@ -24,7 +24,7 @@ from unmoor.model.karpenter.node_claim import NodeClaim
 from unmoor.model.kinds import NODES
 from unmoor.model.resources import Resources
 from unmoor.model.state.snapshot import View
-from unmoor.policy.ownership import is_managed_node, is_managed_node_claim
+from unmoor.policy.modes.ownership import is_managed_node, is_managed_node_claim
 
 _Quantities: TypeAlias = tuple[tuple[str, str | float], ...]
 _CapacityKey: TypeAlias = tuple[_Quantities, _Quantities, bool]

@@ -46,17 +46,16 @@ from unmoor.model.kinds import PODS
 from unmoor.model.moment import Moment
 from unmoor.model.names import SURGE
 from unmoor.model.state.snapshot import View
-from unmoor.policy import ownership
-from unmoor.policy.disruption.capacity.simulation import is_reschedulable
-from unmoor.policy.disruption.context import DisruptionContext
-from unmoor.policy.disruption.workloads import pdb_deadlock
-from unmoor.policy.disruption.workloads.pdb_deadlock import Deadlock, PdbLookup
+from unmoor.policy.context.context import DisruptionContext
+from unmoor.policy.context.simulation import is_reschedulable
+from unmoor.policy.drain import drain, pdb_deadlock
+from unmoor.policy.drain.pdb_deadlock import Deadlock, PdbLookup
+from unmoor.policy.modes import ownership
 from unmoor.policy.pod_moves import last_replica, surge_eligibility
 from unmoor.policy.pod_moves.floor import get_floor_if_limiting
 from unmoor.policy.pod_moves.pod_constraints import list_repelled, list_selectors
 from unmoor.policy.rescheduling.drain_simulation import Drain, as_drained, list_nodes
 from unmoor.policy.rescheduling.remaining_pods import make_group_lookup
-from unmoor.policy.termination import drain
 
 
 class TopologyDeadlock(NamedTuple):

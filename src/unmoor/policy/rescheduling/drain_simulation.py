@@ -40,16 +40,16 @@ from unmoor.model.core.pod import Pod
 from unmoor.model.disruption import EvictionPriority, PartialDrain
 from unmoor.model.label_aliases import add_aliases
 from unmoor.model.state.snapshot import View
-from unmoor.policy.disruption.capacity.simulation import SchedulingSimulation
-from unmoor.policy.disruption.context import DisruptionContext
-from unmoor.policy.disruption.work import PREDICTION_BUDGET, SCORE_COST
-from unmoor.policy.modes import get_mode
+from unmoor.policy.context.context import DisruptionContext
+from unmoor.policy.context.simulation import SchedulingSimulation
+from unmoor.policy.context.work import PREDICTION_BUDGET, SCORE_COST
+from unmoor.policy.drain import drain
+from unmoor.policy.modes.modes import get_mode
 from unmoor.policy.pods import is_stateful, tolerates_cordon
 from unmoor.policy.rescheduling.eviction_order import (
     build_eviction_waves,
     make_batch_key,
 )
-from unmoor.policy.termination import drain
 
 SETUP_COST_PODS = 10
 """Setting up a simulation costs as much as binding this many pods."""

@@ -42,9 +42,11 @@ from unmoor.model.disruption import Disruption, DisruptionPhase, EvictionPriorit
 from unmoor.model.moment import Moment
 from unmoor.model.state.observations import Problem, ProblemKind, QueryKind
 from unmoor.model.state.snapshot import View
-from unmoor.policy.disruption.capacity.simulation import SchedulingSimulation
-from unmoor.policy.disruption.context import DisruptionContext
-from unmoor.policy.disruption.workloads import held_drains
+from unmoor.policy.context.context import DisruptionContext
+from unmoor.policy.context.simulation import SchedulingSimulation
+from unmoor.policy.drain import drain, reclaim
+from unmoor.policy.drain.drain import DrainPlan, get_tier
+from unmoor.policy.holds import held_drains
 from unmoor.policy.pod_moves import (
     decision,
     last_replica,
@@ -65,8 +67,6 @@ from unmoor.policy.rescheduling.remaining_pods import (
     is_workload,
     make_group_lookup,
 )
-from unmoor.policy.termination import drain, reclaim
-from unmoor.policy.termination.drain import DrainPlan, get_tier
 from unmoor.policy.verdict import Method
 
 ORDERING_TIMEOUT_S = 60.0

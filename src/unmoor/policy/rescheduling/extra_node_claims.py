@@ -20,8 +20,8 @@ from unmoor.model.core.meta import Key
 from unmoor.model.core.pod import Pod
 from unmoor.model.kinds import PODS
 from unmoor.model.requirement import Requirements
-from unmoor.policy.disruption.context import DisruptionContext
-from unmoor.policy.disruption.workloads.pdb_deadlock import PdbLookup
+from unmoor.policy.context.context import DisruptionContext
+from unmoor.policy.drain.pdb_deadlock import PdbLookup
 from unmoor.policy.provisioning import reservations
 from unmoor.policy.rescheduling import deadlock_check, drain_simulation
 from unmoor.policy.rescheduling.drain_simulation import Drain, SimulationResult

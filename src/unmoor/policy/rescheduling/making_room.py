@@ -19,9 +19,9 @@ from unmoor.model.core.pod import Pod
 from unmoor.model.disruption import EvictionPriority
 from unmoor.model.kinds import NODES
 from unmoor.model.memo import cached_property
+from unmoor.policy.context.context import DisruptionContext
+from unmoor.policy.context.simulation import SchedulingSimulation, is_reschedulable
 from unmoor.policy.displaced_pods import list_present
-from unmoor.policy.disruption.capacity.simulation import SchedulingSimulation, is_reschedulable
-from unmoor.policy.disruption.context import DisruptionContext
 from unmoor.policy.rescheduling.drain_simulation import (
     Drain,
     DrainSimulation,

@@ -14,15 +14,13 @@ from unmoor.model.disruption import EvictionPriority
 from unmoor.model.kinds import NODES, PODS
 from unmoor.model.memo import cached_property
 from unmoor.model.state.snapshot import View
-from unmoor.policy import node_health
-from unmoor.policy.disruption.capacity.simulation import is_reschedulable
-from unmoor.policy.disruption.context import DisruptionContext
-from unmoor.policy.disruption.selection.causes import list_stranded_pods
-from unmoor.policy.disruption.types import RemovalRejection
-from unmoor.policy.disruption.work import FILTER_COST, MAX_STEP_SHARE, PREDICTION_BUDGET, SCORE_COST
-from unmoor.policy.disruption.workloads import unready_pods
-from unmoor.policy.disruption.workloads.pdb_deadlock import PdbLookup
-from unmoor.policy.disruption.worth import buffer_room
+from unmoor.policy.context.context import DisruptionContext
+from unmoor.policy.context.simulation import is_reschedulable
+from unmoor.policy.context.work import FILTER_COST, MAX_STEP_SHARE, PREDICTION_BUDGET, SCORE_COST
+from unmoor.policy.cost import buffer_room
+from unmoor.policy.drain import unready_pods
+from unmoor.policy.drain.pdb_deadlock import PdbLookup
+from unmoor.policy.health import node_health
 from unmoor.policy.pod_moves import pod_groups
 from unmoor.policy.provisioning.buffers import list_buffer_names
 from unmoor.policy.rescheduling import (
@@ -42,6 +40,8 @@ from unmoor.policy.rescheduling.drain_simulation import (
 )
 from unmoor.policy.rescheduling.eviction_order import order_workloads
 from unmoor.policy.rescheduling.making_room import predict_partial_drains
+from unmoor.policy.selection.causes import list_stranded_pods
+from unmoor.policy.types import RemovalRejection
 from unmoor.policy.verdict import Reason
 
 __all__ = [

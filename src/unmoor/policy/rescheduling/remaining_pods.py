@@ -20,9 +20,9 @@ from unmoor.model.kinds import KINDS, NODES, PODS, STATEFUL_SETS
 from unmoor.model.quantity import QuantityError
 from unmoor.model.state.snapshot import View
 from unmoor.model.state.versioned_table import TableSnapshot
+from unmoor.policy.drain.drain import get_tier
 from unmoor.policy.pod_moves import workload_recovery
 from unmoor.policy.pods import tolerates_cordon
-from unmoor.policy.termination.drain import get_tier
 
 
 def get_pod_size(pod: Pod, requests: RequestsCache | None = None) -> int:

@@ -27,8 +27,9 @@ from unmoor.model.core.meta import Key
 from unmoor.model.core.pod import Pod
 from unmoor.model.requirement import Requirements
 from unmoor.model.state.snapshot import View
-from unmoor.policy.disruption.capacity.simulation import SchedulingSimulation
-from unmoor.policy.disruption.context import DisruptionContext
+from unmoor.policy.context.context import DisruptionContext
+from unmoor.policy.context.simulation import SchedulingSimulation
+from unmoor.policy.drain import drain
 from unmoor.policy.pod_moves.pod_constraints import get_required_affinity
 from unmoor.policy.pods import has_ephemeral_volume, tolerates_cordon
 from unmoor.policy.rescheduling.drain_simulation import (
@@ -44,7 +45,6 @@ from unmoor.policy.rescheduling.drain_simulation import (
     simulate_remainder,
     with_expected_nodes,
 )
-from unmoor.policy.termination import drain
 
 
 class PendingRisk(NamedTuple):

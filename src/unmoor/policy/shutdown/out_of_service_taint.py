@@ -19,7 +19,7 @@ from unmoor.model.core.node import Node
 from unmoor.model.core.taint import NO_EXECUTE, Taint
 from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
-from unmoor.policy import managed_by, observe_mode, ownership, pause
+from unmoor.policy.modes import managed_by, observe_mode, ownership, pause
 
 TAINT = Taint(key=names.OUT_OF_SERVICE, value="nodeshutdown", effect=NO_EXECUTE)
 

@@ -13,7 +13,7 @@ from unmoor.model.disruption import NOT_RECOVERED, DisruptionPhase
 from unmoor.model.duration import format_duration
 from unmoor.model.formatting import format_cost, format_names, format_usd, pluralize
 from unmoor.model.moment import rfc3339
-from unmoor.policy.observe_mode import ASSUMED_DURATION_S
+from unmoor.policy.modes.observe_mode import ASSUMED_DURATION_S
 from unmoor.policy.verdict import Reason
 from unmoor.reports.render.plan_wording import describe_reason
 from unmoor.reports.render.reports import wrap

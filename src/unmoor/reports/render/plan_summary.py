@@ -37,9 +37,9 @@ from unmoor.model.formatting import (
 )
 from unmoor.model.moment import MAX_TIME
 from unmoor.model.names import DO_NOT_DISRUPT
-from unmoor.policy.disruption.holds import table
-from unmoor.policy.disruption.worth.savings import sum_usd
-from unmoor.policy.node_health import DELETED_BY_KARPENTER
+from unmoor.policy.cost.savings import sum_usd
+from unmoor.policy.health.node_health import DELETED_BY_KARPENTER
+from unmoor.policy.holds import table
 from unmoor.policy.verdict import Ends, Method, Reason
 from unmoor.reports.render import plan_cautions, plan_comparison
 from unmoor.reports.render.plan_wording import (

@@ -14,7 +14,7 @@ import msgspec
 
 from unmoor.analysis.check import applications
 from unmoor.analysis.check.finding import Finding
-from unmoor.analysis.explain.schema import (
+from unmoor.analysis.diagnosis.schema import (
     Explanation,
     GateCheck,
     GateResult,

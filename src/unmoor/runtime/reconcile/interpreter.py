@@ -49,7 +49,7 @@ from unmoor.model.state.observations import (
     ProblemKind,
     QueryKind,
 )
-from unmoor.policy.disruption.health.alerts import HEARTBEAT_SETTING
+from unmoor.policy.health.alerts import HEARTBEAT_SETTING
 from unmoor.policy.provisioning import offerings
 from unmoor.runtime.cache.store import Store
 from unmoor.runtime.errors import should_read_back, to_problem, with_retry_after

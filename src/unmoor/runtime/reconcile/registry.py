@@ -63,9 +63,9 @@ from unmoor.model.moment import Moment
 from unmoor.model.names import NODE_LEASES
 from unmoor.model.state.observations import QueryKind
 from unmoor.model.state.snapshot import OperatorIdentity, View
-from unmoor.policy.observe_mode import is_left_to_observer
-from unmoor.policy.ranking import lifting
+from unmoor.policy.modes.observe_mode import is_left_to_observer
 from unmoor.policy.rescheduling import eviction_order
+from unmoor.policy.soft_taints import lifting
 from unmoor.runtime.reconcile.reconciler import (
     SINGLETON_KEY,
     ExecutionMode,

@@ -11,7 +11,7 @@ from typing import Any
 
 import msgspec
 
-from unmoor.analysis.explain.outage import get_outage_state
+from unmoor.analysis.diagnosis.outage import get_outage_state
 from unmoor.app.bundled import find_example
 from unmoor.cloud.catalog.instance_types import ec2_types
 from unmoor.cloud.simulated.provider import SimulatedCloud

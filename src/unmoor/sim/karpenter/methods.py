@@ -24,19 +24,19 @@ from unmoor.model.state.observations import QueryKind
 from unmoor.model.state.snapshot import View
 from unmoor.policy.consolidation import karpenter_rules as rules
 from unmoor.policy.consolidation.node_sets import filter_within_budgets
-from unmoor.policy.disruption.capacity.simulation import SchedulingSimulation, SimulationCache
-from unmoor.policy.disruption.context import DisruptionContext
-from unmoor.policy.disruption.holds import budget_accounting
-from unmoor.policy.disruption.schedules import budgets
-from unmoor.policy.disruption.types import Candidate
-from unmoor.policy.disruption.workloads.do_not_disrupt import get_node_protection
-from unmoor.policy.disruption.worth import cost
-from unmoor.policy.disruption.worth.removal import Removal
-from unmoor.policy.methods.karpenter_replacement import find_outdated
+from unmoor.policy.context.context import DisruptionContext
+from unmoor.policy.context.simulation import SchedulingSimulation, SimulationCache
+from unmoor.policy.cost import cost
+from unmoor.policy.cost.removal import Removal
+from unmoor.policy.drain import drain
+from unmoor.policy.drain.do_not_disrupt import get_node_protection
+from unmoor.policy.drain.pod_protection import check_do_not_disrupt
+from unmoor.policy.holds import budget_accounting
 from unmoor.policy.provisioning import offerings
 from unmoor.policy.provisioning.reservations import PendingMoves
-from unmoor.policy.termination import drain
-from unmoor.policy.termination.pod_protection import check_do_not_disrupt
+from unmoor.policy.replacement.karpenter_replacement import find_outdated
+from unmoor.policy.schedules import budgets
+from unmoor.policy.types import Candidate
 from unmoor.sim.karpenter.provisioning import get_demand
 
 NOMINATION_S = 20.0

@@ -14,7 +14,7 @@ from unmoor.policy.consolidation.karpenter_rules import (
     with_karpenters_planning,
     without_own_settings,
 )
-from unmoor.policy.karpenter_lease import LEASE_NAME, SIMULATED_POD
+from unmoor.policy.modes.karpenter_lease import LEASE_NAME, SIMULATED_POD
 from unmoor.runtime.leader_election import LeaseTimes
 from unmoor.runtime.operator import WATCHED_KINDS, Operator, OperatorOptions
 from unmoor.runtime.ports import Api, Cloud

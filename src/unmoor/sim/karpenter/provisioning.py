@@ -12,9 +12,9 @@ from unmoor.lifecycle.step import Step
 from unmoor.model import kinds
 from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
-from unmoor.policy.disruption.capacity.simulation import is_active_workload
+from unmoor.policy.context.simulation import is_active_workload
+from unmoor.policy.drain.pod_protection import check_do_not_disrupt
 from unmoor.policy.provisioning.pending_pods import PendingPods, get_pending_pods
-from unmoor.policy.termination.pod_protection import check_do_not_disrupt
 
 SYNC_RETRY_S = 1.0
 

@@ -9,7 +9,7 @@ import msgspec
 from unmoor.model.config.commitments import Charge
 from unmoor.model.moment import HOUR
 from unmoor.model.state.snapshot import View
-from unmoor.policy.disruption.bill import Bill, BillTotals
+from unmoor.policy.context.bill import Bill, BillTotals
 
 
 class ReplayBill(msgspec.Struct, frozen=True, kw_only=True, rename="camel"):

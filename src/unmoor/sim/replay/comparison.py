@@ -20,9 +20,8 @@ from unmoor.model.karpenter.api import Origin
 from unmoor.model.karpenter.node_pool import BALANCED, WHEN_EMPTY_OR_UNDERUTILIZED
 from unmoor.model.state import scoring
 from unmoor.model.state.snapshot import View
-from unmoor.policy import pause
-from unmoor.policy.beside import permission
-from unmoor.policy.observe_mode import has_observe_annotation
+from unmoor.policy.modes import pause, permission
+from unmoor.policy.modes.observe_mode import has_observe_annotation
 from unmoor.reports.processes import Job, JobFailure, Progress, start_jobs
 from unmoor.sim import virtual_time
 from unmoor.sim.replay.cleanup import Cleanup

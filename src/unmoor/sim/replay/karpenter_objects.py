@@ -18,7 +18,7 @@ from unmoor.model.formatting import format_names
 from unmoor.model.karpenter.api import Origin
 from unmoor.model.karpenter.node_claim import CLAIM_EMPTY, CLAIM_EXPIRED
 from unmoor.model.state.snapshot import View
-from unmoor.policy.disruption.health.rollout import get_revision
+from unmoor.policy.drift.rollout import get_revision
 from unmoor.sim.apiserver.json_patch import merge
 from unmoor.sim.karpenter.node_claims import HASHED_TEMPLATE
 from unmoor.sim.karpenter.translation import STORED_KEYS

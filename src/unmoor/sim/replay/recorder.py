@@ -15,7 +15,7 @@ from unmoor.model.config.commitments import Charge
 from unmoor.model.disruption import Disruption, DisruptionPhase
 from unmoor.model.formatting import round_usd
 from unmoor.model.karpenter.node_claim import NodeClaim
-from unmoor.policy.disruption.bill import has_commitments
+from unmoor.policy.context.bill import has_commitments
 from unmoor.runtime.trace import StepRecord
 from unmoor.sim.apiserver.storage import WriteRecord
 from unmoor.sim.demo.cost_report import CostReport, CostTracker

@@ -20,9 +20,9 @@ from unmoor.model.core.pod_spec import Affinity, PodAffinityTerm
 from unmoor.model.duration import format_duration
 from unmoor.model.karpenter.api import Origin
 from unmoor.model.state.snapshot import View
+from unmoor.policy.drain import drain, pod_protection
 from unmoor.policy.pod_moves import surge
 from unmoor.policy.pod_moves.workload_health import get_parent_replicas, get_workload
-from unmoor.policy.termination import drain, pod_protection
 from unmoor.runtime.middleware import ApiCall
 from unmoor.sim.controller import Key
 from unmoor.sim.controllers.replay import workload_uid

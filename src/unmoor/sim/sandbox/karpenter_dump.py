@@ -11,7 +11,7 @@ from typing import Any
 from unmoor.model import kinds, names
 from unmoor.model.core.meta import JSON
 from unmoor.model.moment import rfc3339, rfc3339_micro
-from unmoor.policy import karpenter_lease
+from unmoor.policy.modes import karpenter_lease
 from unmoor.runtime import leader_election
 from unmoor.sim.manifests.reader import ManifestList
 

@@ -29,9 +29,9 @@ from unmoor.model.karpenter.node_claim import (
 )
 from unmoor.model.karpenter.node_pool import NodePool
 from unmoor.model.moment import Moment
-from unmoor.policy.disruption.schedules import expiry
-from unmoor.policy.disruption.workloads import do_not_disrupt
-from unmoor.policy.managed_by import get_scheme
+from unmoor.policy.drain import do_not_disrupt
+from unmoor.policy.expiration import expiry
+from unmoor.policy.modes.managed_by import get_scheme
 from unmoor.runtime.cache.store import Store
 from unmoor.snapshot.types import make_uid
 

@@ -25,7 +25,7 @@ from unmoor.model.kinds import (
     Resource,
     list_versions,
 )
-from unmoor.policy import karpenter_lease
+from unmoor.policy.modes import karpenter_lease
 from unmoor.runtime.ports import Api, ApiError, Clock, Query, Unreachable
 from unmoor.snapshot.types import (
     FORBIDDEN,

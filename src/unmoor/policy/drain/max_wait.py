@@ -1,0 +1,184 @@
+"""Ends every wait of a drifted, expired or unhealthy node that the user did not ask for.
+
+unmoor keeps some nodes that Karpenter would replace: for running work, for a gang, for a workload
+that cannot spare a pod, for something that is not simulated, or because it predicts that the drain
+would go badly. A hold for such a cause goes through ``add_deadline``. The controller then
+announces the deadline, and stores the start of the wait in an annotation of the node.
+
+The wait lasts for the NodeClaim's ``terminationGracePeriod``, or else for ``unmoor.maxWait``. Once
+it ``is_over``, those causes no longer keep the node. Budgets, windows, PDBs and annotations do.
+
+No default destroys data, so a node with a local volume has only a limit that the user has set. If
+Karpenter would find no other place for the volume's pod, it has none at all.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from datetime import datetime
+from math import inf
+
+from msgspec.structs import replace
+
+from unmoor.engine.pods import local_volumes
+from unmoor.engine.pods.local_volumes import LocalVolume
+from unmoor.model import names
+from unmoor.model.config.settings import DEFAULT_MAX_WAIT_S, MAX_WAIT
+from unmoor.model.core.node import Node
+from unmoor.model.duration import format_duration
+from unmoor.model.karpenter.node_claim import CLAIM_DRIFTED, CLAIM_EXPIRED
+from unmoor.model.moment import HOUR, add_seconds, rfc3339
+from unmoor.model.state.snapshot import View
+from unmoor.policy.drain import forced_drain
+from unmoor.policy.health import node_health
+from unmoor.policy.modes.modes import get_mode
+from unmoor.policy.verdict import Hold
+
+SETTING = MAX_WAIT
+DEFAULT_LIMIT_S = DEFAULT_MAX_WAIT_S
+MAX_CLOCK_SKEW_S = HOUR
+"""A time that lies further in the future is wrong, and must not prolong a wait."""
+KEPT_CLAIM = "keptClaim"
+"""The evidence key for the claim whose local volume keeps a node without a deadline."""
+LIMITED_BY = "limitedBy"
+"""The evidence key for what limits a wait: the setting, or ``terminationGracePeriod``."""
+EXPIRY_MARGIN_S = 600.0
+"""A wait ends this long before Karpenter deletes an expired node, so that the node's other pods
+still get their replacement first.
+"""
+
+
+def get_limit_s(view: View, node: Node) -> float | None:
+    """Return for how long the node may wait, or None if there is no limit."""
+    period_s = forced_drain.get_grace_period_s(view, node)
+    limit_s = view.settings.max_wait_s if period_s is None else period_s
+    if limit_s == inf or find_kept_volume(view, node):
+        return None
+    return DEFAULT_LIMIT_S if limit_s is None else limit_s
+
+
+def find_kept_volume(view: View, node: Node) -> LocalVolume | None:
+    """Return a local volume because of which no deadline applies to the node."""
+    if not (volumes := local_volumes.list_on_node(view, node)):
+        return None
+    if pinned := [local for local in volumes if local.is_pinned and local.is_in_use]:
+        return pinned[0]
+    has_period = forced_drain.get_grace_period_s(view, node) is not None
+    return volumes[0] if not has_period and view.settings.max_wait_s in (None, inf) else None
+
+
+def describe_no_deadline(view: View, node: Node, local: LocalVolume) -> str:
+    """Continue a message that names a kept volume: say why the node stays, and give the remedy."""
+    if local.is_pinned and local.is_in_use:
+        cause, remedy = "and no deadline applies, because its pod can run on no new node", ""
+    else:
+        cause = "so no default deadline applies"
+        remedy = f", or set terminationGracePeriod or {SETTING} to accept the loss at a deadline"
+    return f"{cause}{describe_expiry(view, node)}; {describe_release(node)}{remedy}"
+
+
+def describe_release(node: Node) -> str:
+    return f"move or give up the data and run kubectl delete node {node.name}"
+
+
+def describe_expiry(view: View, node: Node) -> str:
+    """Return a further clause if Karpenter deletes the node although unmoor keeps it, or ""."""
+    expiry = forced_drain.get_expiry_time(view, node)
+    if expiry is None or not get_mode(view.identity).expires_before_karpenter:
+        return ""
+    return f", but Karpenter still deletes the node and its data at {rfc3339(expiry)} (expireAfter)"
+
+
+def get_start(node: Node) -> datetime | None:
+    """Return when the node's deadline was announced. A malformed time counts as none."""
+    if (text := node.metadata.annotations.get(names.WAITING_SINCE)) is None:
+        return None
+    try:
+        start = datetime.fromisoformat(text)
+    except ValueError:
+        return None
+    return start if start.tzinfo else None
+
+
+def get_valid_start(node: Node, now: datetime) -> datetime | None:
+    """Return the start of the wait, or None if the controller is about to write a new one."""
+    start = get_start(node)
+    return start if start and start <= add_seconds(now, MAX_CLOCK_SKEW_S) else None
+
+
+def get_deadline(
+    view: View, node: Node, start: datetime | None, grace_s: float = 0.0
+) -> datetime | None:
+    """Return when a wait that began at ``start`` ends, if that is known.
+
+    Pods must be gone by the end of a ``terminationGracePeriod``, and before Karpenter deletes an
+    expired node. Those deadlines come earlier for a pod that needs ``grace_s`` to stop.
+    """
+    if find_kept_volume(view, node):
+        return None
+    ends, expiry = [], forced_drain.get_expiry_time(view, node)
+    if start and (limit_s := get_limit_s(view, node)) is not None:
+        if expiry and _is_due_only_to_expire(view, node):
+            # Replacing a node ahead of its expiry must take no time from its pods.
+            start = max(start, expiry)
+        has_period = forced_drain.get_grace_period_s(view, node) is not None
+        claimed_s = min(grace_s, limit_s * forced_drain.MAX_GRACE_SHARE)
+        ends.append(add_seconds(start, limit_s - claimed_s if has_period else limit_s))
+    if expiry and get_mode(view.identity).expires_before_karpenter:
+        ends.append(add_seconds(expiry, -EXPIRY_MARGIN_S - grace_s))
+    return min(ends, default=None)
+
+
+def _is_due_only_to_expire(view: View, node: Node) -> bool:
+    claim, pool = view.node_claim_for_node(node), view.node_pool(node.node_pool_name)
+    if (claim and claim.has(CLAIM_DRIFTED)) or node_health.is_replacement_requested(node):
+        return False
+    return pool is None or node_health.find_fault(node, pool) is None
+
+
+def goes_without_room(view: View, node: Node, now: datetime) -> bool:
+    """Return whether the end of the wait removes the node even if one of its pods fits nowhere.
+
+    Karpenter does that to the expired and unhealthy nodes of a NodePool. Beside it, it deletes the
+    expired ones itself.
+    """
+    claim, pool = view.node_claim_for_node(node), view.node_pool(node.node_pool_name)
+    if claim is None or pool is None or not claim.origin.defaults.removes_without_room:
+        return False
+    if claim.has(CLAIM_EXPIRED) and not get_mode(view.identity).expires_before_karpenter:
+        return True
+    return (fault := node_health.find_fault(node, pool)) is not None and fault.due_at <= now
+
+
+def is_over(view: View, node: Node, now: datetime) -> bool:
+    """Return whether the deadline that was announced for the node has passed."""
+    deadline = get_deadline(view, node, start) if (start := get_start(node)) else None
+    return deadline is not None and now >= deadline
+
+
+def limit(view: View, node: Node, holds: Iterable[Hold], now: datetime) -> list[Hold]:
+    """Return the holds with their deadline, or none once it has passed."""
+    return [] if is_over(view, node, now) else [add_deadline(view, node, h, now) for h in holds]
+
+
+def add_deadline(view: View, node: Node, hold: Hold, now: datetime) -> Hold:
+    """Return a hold against repair, expiration or drift with the end of its wait."""
+    if (limit_s := get_limit_s(view, node)) is None:
+        if (local := find_kept_volume(view, node)) is None:
+            return hold
+        note = f"claim {local.claim_name} has a local volume on the node, "
+        note += describe_no_deadline(view, node, local)
+        return replace(hold, note=note, evidence={**hold.evidence, KEPT_CLAIM: local.claim_name})
+    has_period = forced_drain.get_grace_period_s(view, node) is not None
+    limit = "terminationGracePeriod" if has_period else SETTING
+    evidence = {**hold.evidence, LIMITED_BY: limit}
+    note = f"the wait lasts for at most {format_duration(limit_s)} ({limit})"
+    # If the wait has not started, the controller starts it in its next pass.
+    start = get_valid_start(node, now)
+    deadline = get_deadline(view, node, start or now)
+    if start and deadline:
+        end = rfc3339(deadline)
+        evidence["until"] = min(end, str(evidence.get("until", end)))
+        note = f"the wait ends by {end} ({limit})"
+    until = min(filter(None, (hold.until, deadline)), default=None)
+    return replace(hold, note=note, evidence=evidence, until=until)

@@ -1,0 +1,136 @@
+"""Holds a node for a while after a command had to go on without it."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from datetime import datetime
+
+from msgspec.structs import replace
+
+from unmoor.model.core.node import Node
+from unmoor.model.failures import FailureCause
+from unmoor.model.moment import MAX_TIME, Moment, add_seconds, rfc3339
+from unmoor.model.state.snapshot import View
+from unmoor.policy import backoffs
+from unmoor.policy.drain import max_wait
+from unmoor.policy.holds.types import HoldContext, describe_until
+from unmoor.policy.pod_moves import surge, surge_eligibility, surge_rule
+from unmoor.policy.types import Candidate
+from unmoor.policy.verdict import EVENTUAL_METHODS, Ends, Hold, Method, Reason
+
+
+def check(ctx: HoldContext, candidate: Candidate) -> Iterator[Hold]:
+    view, node, moment = ctx.view, candidate.node, ctx.moment
+    holds = (
+        _check_replacement_backoff(view, candidate, ctx.method, moment),
+        _check_exclusion_cooldown(view, node, moment),
+    )
+    yield from filter(None, holds)
+    if hold := _check_recovery_backoff(view, node, moment):
+        # It protects a workload, so it has the same deadline as the rule that cancelled the drain.
+        is_due = ctx.method in EVENTUAL_METHODS
+        yield from max_wait.limit(view, node, [hold], moment.wall) if is_due else [hold]
+
+
+def _check_replacement_backoff(
+    view: View, candidate: Candidate, method: Method, moment: Moment
+) -> Hold | None:
+    """Return a hold while this method backs off from a failed or cancelled replacement.
+
+    An empty node is not blocked, as it needs no replacement. Nor are other methods, which may
+    choose a different one.
+    """
+    recent = backoffs.list_recent(view, FailureCause.REPLACEMENT, candidate.node.uid, moment)
+    failed = [command for command in recent if command.spec.method == method]
+    until = backoffs.get_retry_time(view, FailureCause.REPLACEMENT, failed, moment)
+    if until is None or not candidate.pods:
+        return None
+    name, is_shortage = failed[-1].name, failed[-1].status.insufficient_capacity
+    outcome = "found no capacity" if is_shortage else "failed or was cancelled"
+    cause = f"its replacement in disruption {name} {outcome}"
+    return _skip_until(Reason.REPLACEMENT_FAILED, cause, name, until)
+
+
+def _check_exclusion_cooldown(view: View, node: Node, moment: Moment) -> Hold | None:
+    """Return a hold if a running or recent command had to continue without this node.
+
+    That happens when a user uncordons the node or the API server rejects an update to it.
+    """
+    for command in view.failures(FailureCause.EXCLUSION, node.uid):
+        cooldown_s = backoffs.get_rule(view, FailureCause.EXCLUSION).first_s
+        since = command.status.finished_at
+        if not (command.is_running or moment.is_recent(since, cooldown_s)):
+            continue
+        if node.uid in command.uncordoned_uids:
+            reason = Reason.MANUALLY_UNCORDONED
+            cause = f"it was manually uncordoned during disruption {command.name}"
+        else:
+            reason, exclusion = Reason.NODE_UPDATE_REJECTED, command.status.excluded[node.name]
+            cause = f"disruption {command.name} excluded it: {exclusion.message}"
+        if since is None:
+            message = f"{cause}; skipped until timing.uncordonCooldown after that command ends"
+            return Hold(reason, message, "", Ends.WITH_CAUSE, evidence={"disruption": command.name})
+        return _skip_until(reason, cause, command.name, add_seconds(since, cooldown_s))
+    return None
+
+
+def check_failed_surges(ctx: HoldContext, candidate: Candidate) -> Iterator[Hold]:
+    """Hold the nodes of a workload after its surge has failed, twice as long with each failure.
+
+    The hold ends early if the pod no longer surges. The end of the node's wait allows one attempt
+    at once. If that was the first on its template, the last one follows after the shortest delay.
+    """
+    view, node = ctx.view, candidate.node
+    if not (
+        view.failures(FailureCause.WORKLOAD_SURGE) or view.failures(FailureCause.SURGE, node.uid)
+    ):
+        return
+    deadline = max_wait.get_deadline(view, node, max_wait.get_start(node)) or MAX_TIME
+    holds = {}
+    for pod in candidate.pods:
+        if not (failures := surge.list_failures(view, pod)):
+            continue
+        has_deadline = surge_rule.has_deadline(view, node, pod)
+        failed = sorted((command for command, _ in failures.values()), key=lambda c: c.sort_key)
+        last, exclusion = failures[failed[-1].name]
+        if is_overdue := has_deadline and last.created_at >= deadline.replace(microsecond=0):
+            failed = [last]
+        hold, request = None, surge_eligibility.decide(view, pod)
+        if pod.is_released and not surge.is_replaced(view, pod):
+            # Its surge could not be undone, and another command would wait for the same pods.
+            hold = Hold(Reason.SURGE_FAILED, surge.describe_wait(pod), "", Ends.WITH_CAUSE)
+        elif pod.is_released or (request and (request.keeps_node or not request.obstacle)):
+            until = backoffs.get_retry_time(view, FailureCause.SURGE, failed, ctx.moment)
+            if until:
+                hold = _skip_until(Reason.SURGE_FAILED, exclusion.message, last.name, until)
+        if hold:
+            yields = has_deadline and not is_overdue
+            remedy = surge.describe_remedy(view, pod)
+            # The next attempt fails too unless something changes, so its time is not the end.
+            holds[remedy] = replace(
+                hold,
+                ends=Ends.WITH_CAUSE,
+                until=None,
+                remedy=remedy,
+                pods=(pod.key,),
+                yields_to_max_wait=yields,
+            )
+    # Only the first few holds are read, and one without a deadline must be among them.
+    yield from sorted(holds.values(), key=lambda hold: hold.yields_to_max_wait)
+
+
+def _check_recovery_backoff(view: View, node: Node, moment: Moment) -> Hold | None:
+    """Back off from a node whose drain was cancelled repeatedly because its pods did not recover.
+
+    A pod that finds no other node returns to this one after the cancellation, and looks healthy.
+    """
+    failed = sorted(view.failures(FailureCause.RECOVERY, node.uid), key=lambda c: c.sort_key)
+    if (until := backoffs.get_retry_time(view, FailureCause.RECOVERY, failed, moment)) is None:
+        return None
+    cause = failed[-1].status.excluded[node.name].message
+    return _skip_until(Reason.REPLICAS_LOST, cause, failed[-1].name, until)
+
+
+def _skip_until(reason: Reason, cause: str, command: str, until: datetime) -> Hold:
+    cause, evidence = f"{cause}; skipped until {rfc3339(until)}", describe_until(until)
+    return Hold(reason, cause, "", Ends.AT_TIME, until, {"disruption": command, **evidence})

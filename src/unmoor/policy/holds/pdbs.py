@@ -1,0 +1,64 @@
+"""Holds a node whose pods a PodDisruptionBudget would not let go.
+
+Repair passes the PDBs that its own node has exhausted; see ``unready_pods``.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from unmoor.model.core.pdb import PodDisruptionBudget
+from unmoor.policy.context import concurrency
+from unmoor.policy.drain import drain, pdb_advice, pdb_deadlock, unready_pods
+from unmoor.policy.holds.types import HoldContext
+from unmoor.policy.pod_moves import surge_eligibility
+from unmoor.policy.types import Candidate, RemovalRejection
+from unmoor.policy.verdict import Ends, Hold, Method, Reason
+
+
+def check(ctx: HoldContext, candidate: Candidate) -> Iterator[Hold]:
+    """Report each PDB once, however many of its pods are on the node."""
+    reported: set[tuple[str, ...]] = set()
+    cache, blocking = ctx.cache, ctx.list_evictable(candidate)
+    view, node, is_repair = ctx.view, candidate.node, ctx.method is Method.REPAIR
+    deletable = frozenset[str]()
+    if is_repair:
+        deletable = unready_pods.find_deletable(view, node) | unready_pods.find_deadlocked(
+            view, node
+        )
+    for pod in blocking:
+        pdbs = cache.get_pdbs(pod)
+        if not pdbs or pod.uid in deletable:
+            continue
+        pdb_names = tuple(f"{pdb.namespace}/{pdb.name}" for pdb in pdbs)
+        has_multiple = len(pdbs) > 1
+        if pdb_names in reported or not drain.is_blocked_by_pdbs(pod, pdbs):
+            continue
+        if not has_multiple and (
+            concurrency.is_pdb_in_use(view, candidate, pod, pdbs[0])
+            or surge_eligibility.passes_pdb(view, pod, pdbs[0])
+            or (is_repair and unready_pods.will_recover(view, node, pdbs[0], cache.moment))
+        ):
+            continue
+        reported.add(pdb_names)
+        message = drain.describe_pdb_block(cache.view, pod, pdbs)
+        if has_multiple:
+            yield Hold(
+                Reason.MULTIPLE_PDBS, message, "", Ends.BY_USER, pods=(pod.key,), may_wait=False
+            )
+        else:
+            message += unready_pods.describe_remedy(view, node, pdbs[0]) if is_repair else ""
+            yield _build(pdbs[0], message, pdb_advice.get_remedy(view, pod, pdbs[0]))
+    for pdb in pdb_deadlock.find_deadlocked_pdbs(blocking, cache.get_pdbs):
+        message = pdb_deadlock.describe_deadlock(pdb)
+        yield _build(pdb, message)
+
+
+def _build(pdb: PodDisruptionBudget, message: str, advice: str = "") -> Hold:
+    """A PDB that allows nothing although all of its pods are ready is not expected to change."""
+    ends = Ends.BY_USER if pdb.status.current_healthy >= pdb.status.expected_pods else Ends.SOON
+    # The drain reports the same message, in which the advice may be followed by alternatives.
+    remedy = message[message.rindex(advice) :] if advice and advice in message else ""
+    return RemovalRejection(Reason.PDB_BLOCKED, message, {"budget": "/".join(pdb.key)}).to_hold(
+        ends, remedy
+    )

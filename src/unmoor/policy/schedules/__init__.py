@@ -1,0 +1,9 @@
+"""Budgets, windows, paces and topology domains: how many nodes may go, and when.
+
+``budgets``, ``windows``, ``pod_windows``, ``pace`` and ``domains`` each evaluate one control, and
+``annotation_errors`` reports invalid ones. ``drain_timing`` applies them to a running drain.
+
+The other modules estimate times. ``durations`` says how long a node's replacement takes, and
+``workload_queues`` how long a workload needs. ``rounds`` and ``round_assignment`` group the nodes
+that can be replaced at the same time.
+"""

@@ -1,0 +1,272 @@
+"""Estimates how long it takes to replace nodes.
+
+Plans, the estimate of a rollout and the schedule of expiration all take their times from here.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Iterable, Sequence
+from math import ceil
+from statistics import mean, median
+from typing import NamedTuple
+
+from unmoor.model.config.settings import LAST_REPLICA_WAIT
+from unmoor.model.core.node import Node
+from unmoor.model.core.pdb import PodDisruptionBudget
+from unmoor.model.core.pod import Pod
+from unmoor.model.disruption import DisruptionPhase
+from unmoor.model.duration import format_duration
+from unmoor.model.formatting import pluralize
+from unmoor.model.kinds import DISRUPTIONS, PDBS
+from unmoor.model.moment import Moment
+from unmoor.model.state.snapshot import View
+from unmoor.policy.drain import drain
+from unmoor.policy.modes.modes import get_mode
+from unmoor.policy.pod_moves import last_replica, surge_eligibility, workload_health
+from unmoor.policy.pod_moves.batches import get_batch_size
+from unmoor.policy.pod_moves.decision import goes_down
+from unmoor.policy.pod_moves.floor import get_floor
+from unmoor.policy.pods import is_stateful
+from unmoor.policy.schedules.rounds import LAUNCH_S
+from unmoor.policy.types import Candidate
+
+POD_START_S = 10
+"""The least time that is assumed from a pod's termination until its replacement is ready."""
+NODE_DELETE_S = 2
+"""Assumed time from the end of a drain until the node is gone."""
+MAX_SAMPLED_ROUNDS = 20
+"""The length of a round is the mean of at most this many, spread over the pool."""
+
+
+class Limit(NamedTuple):
+    """A workload of which only some ``pods`` may move at once.
+
+    A batch needs up to ``stop_s`` until its successors exist, and ``start_s`` until they are
+    available.
+    """
+
+    workload: workload_health.Workload
+    pods: int
+    stop_s: float
+    start_s: float
+    is_from_pdb: bool = False
+
+    @property
+    def batch_s(self) -> float:
+        return self.stop_s + self.start_s
+
+    def cap_stop(self, max_stop_s: float) -> Limit:
+        return self._replace(stop_s=min(self.stop_s, max_stop_s))
+
+    def estimate_moves_s(self, count: int) -> float:
+        return ceil(count / self.pods) * self.batch_s
+
+    def describe(self) -> str:
+        return (
+            f"{self.workload}, whose pods move {'one' if self.pods == 1 else self.pods} at a time"
+        )
+
+
+def find_limit(view: View, pod: Pod, starting: int = 0) -> Limit | None:
+    """Return the limit that a PDB or a rolling update sets for the pod's workload.
+
+    A PDB allows one more disruption for each of the ``starting`` pods, once that is ready.
+    """
+    pdbs = drain.get_pdbs(view, pod)
+    allowed = [max(pdb.status.disruptions_allowed + starting, 1) for pdb in pdbs]
+    size = min(filter(None, [*allowed, get_batch_size(view, pod)]), default=None)
+    if size is None or (workload := workload_health.get_workload(view, pod)) is None:
+        return None
+    return build_limit(view, pod, workload, size)._replace(is_from_pdb=size in allowed)
+
+
+def build_limit(view: View, pod: Pod, workload: workload_health.Workload, size: int) -> Limit:
+    # A StatefulSet creates a replacement only once the old pod is gone.
+    stop_s = pod.grace_s if is_stateful(pod) else 0
+    min_ready_s = floor.min_ready_s if (floor := get_floor(view, pod)) else 0
+    return Limit(workload, size, stop_s, _estimate_start_s(view, [pod]) + min_ready_s)
+
+
+def group_ready(view: View, pods: Iterable[Pod]) -> dict[workload_health.Workload, list[Pod]]:
+    """Return the pods that need a turn to move, by workload."""
+    by_owner: dict[str, list[Pod]] = {}
+    for pod in pods:
+        if pod.is_ready and not pod.is_deleting and (owner := pod.metadata.controller):
+            by_owner.setdefault(owner.uid, []).append(pod)
+    by_workload: dict[workload_health.Workload, list[Pod]] = {}
+    for owned in by_owner.values():
+        if workload := workload_health.get_workload(view, owned[0]):
+            by_workload.setdefault(workload, []).extend(owned)
+    return by_workload
+
+
+def count_limited(view: View, evicted: Iterable[Pod]) -> Counter[Limit]:
+    """Count the ready pods of each workload that a PDB or its rolling update limits."""
+    groups = group_ready(view, evicted).values()
+    return Counter({limit: len(pods) for pods in groups if (limit := find_limit(view, pods[0]))})
+
+
+def measure_replacements(view: View) -> tuple[float | None, str]:
+    """Return the median duration of past replacements, if any, and the basis of an estimate."""
+    if past := _list_past_lengths_s(view):
+        return median(past), f"based on the median of {pluralize(len(past), 'past replacement')}"
+    launch = format_duration(LAUNCH_S)
+    return None, f"assuming {launch} for a launch, plus the grace periods and start times of pods"
+
+
+def _list_past_lengths_s(view: View) -> list[float]:
+    """Return how long each successful command with a replacement took."""
+    lengths_s = []
+    for command in view.all(DISRUPTIONS).values():
+        has_succeeded = command.phase is DisruptionPhase.SUCCEEDED and not command.is_observed
+        if has_succeeded and command.spec.replacements and (end := command.status.finished_at):
+            starts = filter(None, (command.metadata.creation_timestamp, command.status.started_at))
+            lengths_s.append((end - min(starts, default=end)).total_seconds())
+    return [length_s for length_s in lengths_s if length_s > 0]
+
+
+def estimate_round_s(
+    view: View,
+    moment: Moment,
+    nodes: Sequence[Candidate],
+    at_once: int,
+    measured_s: float | None,
+    *,
+    sample_of: int = 0,
+) -> float:
+    """Return how long it takes to replace ``at_once`` of these nodes, as a plan would count it.
+
+    With ``sample_of``, they stand for that many nodes, and may be fewer than one round.
+    """
+    nodes = [node for node in nodes if node.pods] or nodes
+    step = at_once * ceil(len(nodes) / at_once / MAX_SAMPLED_ROUNDS)
+    rounds = [nodes[index : index + at_once] for index in range(0, len(nodes), step)]
+    if measured_s is None:
+        return mean(_estimate_replacement_s(view, moment, r, at_once, sample_of) for r in rounds)
+    # Past commands may have moved only pods that start faster than these, or all at once.
+    moves_s = []
+    for members in rounds:
+        pods = [pod for member in members for pod in member.pods]
+        limited = _count_limited_in_round(view, members, at_once, sample_of)
+        moves_s.append(_estimate_start_s(view, pods) + _estimate_queue_s(view, pods, limited))
+    return max(measured_s, mean(moves_s))
+
+
+def _count_limited_in_round(
+    view: View, nodes: Sequence[Candidate], at_once: int, sample_of: int
+) -> Counter[Limit]:
+    counts = count_limited(view, (pod for member in nodes for pod in member.pods))
+    for limit, used in counts.items():
+        total = limit.workload.replicas or used
+        counts[limit] = _scale_to_round(used, total, len(nodes), at_once, sample_of)
+    return counts
+
+
+def _scale_to_round(used: int, total: int, nodes: int, at_once: int, sample_of: int) -> int:
+    """Return how many of ``total`` pods a round moves, if its sampled ``nodes`` have ``used``."""
+    # A sample alone would overrate a small workload, and the total one that spans several pools.
+    per_node = min(used / nodes, total / max(sample_of, 1))
+    return max(used, round(per_node * min(at_once, sample_of)))
+
+
+def _estimate_replacement_s(
+    view: View, moment: Moment, nodes: Sequence[Candidate], at_once: int, sample_of: int
+) -> int:
+    evicted = [pod for member in nodes for pod in member.pods]
+    grace_s = [get_effective_grace_s(view, moment, c.node, pod) for c in nodes for pod in c.pods]
+    uses = list[tuple[int, int]]()
+    for pdb, used in count_pdb_use(view, evicted):
+        in_round = _scale_to_round(used, pdb.status.current_healthy, len(nodes), at_once, sample_of)
+        uses.append((in_round, pdb.status.disruptions_allowed))
+    limited = _count_limited_in_round(view, nodes, at_once, sample_of)
+    wait_s = estimate_replica_wait_s(view, moment, [c.node.name for c in nodes], evicted, limited)
+    delay_s = view.settings.timing.cordon_propagation_delay_s
+    return ceil(
+        add_launch_s(delay_s, is_at_once=get_mode(view.identity).karpenter_launches)
+    ) + estimate_drain_s(view, grace_s, uses, evicted, wait_s)
+
+
+def add_launch_s(validation_delay_s: float, *, is_at_once: bool) -> float:
+    """Return the time from the cordon until the drain. A launch at once overlaps the delay."""
+    return max(validation_delay_s, LAUNCH_S) if is_at_once else validation_delay_s + LAUNCH_S
+
+
+def count_pdb_use(view: View, evicted: Iterable[Pod]) -> list[tuple[PodDisruptionBudget, int]]:
+    """Return each PDB with the number of disruptions that these evictions take from it."""
+    used = Counter(pdb.key for pod in evicted for pdb in drain.get_consumed_pdbs(view, pod))
+    return [(view.all(PDBS)[key], times) for key, times in sorted(used.items())]
+
+
+def estimate_drain_s(
+    view: View,
+    grace_s: Sequence[float],
+    uses: Iterable[tuple[int, int]],
+    evicted: Iterable[Pod],
+    wait_s: float,
+) -> int:
+    """Estimate how long a drain takes. ``uses`` has what it takes of each budget, and its limit.
+
+    Pods are assumed to use their full grace period. If a PDB makes the drain evict in batches, each
+    batch adds the time for a pod to start. Meanwhile, other pods wait for up to ``wait_s``.
+    """
+    batches = max((ceil(used / max(allowed, 1)) for used, allowed in uses), default=1)
+    start_s = _estimate_start_s(view, evicted)
+    drain_s = max(grace_s) + max(batches * start_s, wait_s + start_s) if grace_s else 0
+    drain_s = max(drain_s, view.settings.timing.cordon_propagation_delay_s) + NODE_DELETE_S
+    return ceil(view.settings.load_balancer_wait_s + drain_s)
+
+
+def estimate_replica_wait_s(
+    view: View,
+    moment: Moment,
+    nodes: Sequence[str],
+    evicted: Iterable[Pod],
+    limited: Counter[Limit],
+) -> int:
+    """Estimate how long a voluntary drain puts off its last eviction, other than for a PDB.
+
+    The last ready replica of a workload waits for the replacement of another one. If no other
+    replica is ready now, that wait is assumed to time out.
+    """
+    by_uid = {pod.uid: pod for pod in evicted}
+    waits_s = [_estimate_queue_s(view, [*by_uid.values()], limited)]
+    for uid in sorted(
+        last_replica.predict_kept_pods(view, nodes, by_uid.values(), moment) & by_uid.keys()
+    ):
+        pod = by_uid[uid]
+        workload = last_replica.get_protected_workload(view, pod)
+        start = workload_health.get_start_time(view, pod)
+        wait_s = workload_health.get_timeout_s(view, LAST_REPLICA_WAIT, start.limit_s)
+        if workload and any(other.uid != uid for other in workload.list_serving(view)):
+            stop_s = pod.grace_s if is_stateful(pod) else 0
+            wait_s = min(wait_s, max(start.usual_s, POD_START_S) + stop_s)
+        waits_s.append(wait_s)
+    return ceil(max(waits_s))
+
+
+def _estimate_queue_s(view: View, evicted: Sequence[Pod], limited: Counter[Limit]) -> float:
+    """Estimate the longest wait for the earlier batches of a workload, or for a node's surges."""
+    waits_s = [
+        (ceil(count / limit.pods) - 1) * limit.batch_s
+        for limit, count in limited.items()
+        if not limit.is_from_pdb
+    ]
+    waiting = {pod.node_name for pod in evicted if goes_down(view, pod)}
+    neighbours = (pod for pod in evicted if pod.node_name in waiting)
+    if surging := [pod for pod in neighbours if surge_eligibility.depends_on_surge(view, pod)]:
+        waits_s.append(_estimate_start_s(view, surging))
+    return max(waits_s, default=0.0)
+
+
+def _estimate_start_s(view: View, evicted: Iterable[Pod]) -> float:
+    """Estimate how long the slowest of these pods needs until its successor is ready."""
+    by_owner = {owner.uid: pod for pod in evicted if (owner := pod.metadata.controller)}
+    starts = (workload_health.get_start_time(view, pod).usual_s for pod in by_owner.values())
+    return max([POD_START_S, *starts])
+
+
+def get_effective_grace_s(view: View, moment: Moment, node: Node, pod: Pod) -> float:
+    """Return the pod's grace period, capped by the deadline of a drain that begins now."""
+    deadline_s = drain.get_allowed_duration_s(view, node, moment)
+    return pod.grace_s if deadline_s is None else min(pod.grace_s, max(deadline_s, 0))

@@ -1,0 +1,71 @@
+"""Finds the workloads that need long to leave some nodes, however many of them drain at once."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Sequence
+from typing import NamedTuple
+
+from unmoor.model.core.pod import Pod
+from unmoor.model.moment import MINUTE
+from unmoor.model.state.snapshot import View
+from unmoor.policy.pod_moves.floor import get_floor
+from unmoor.policy.pod_moves.workload_health.start_time import measure_start_s
+from unmoor.policy.pods import is_stateful
+from unmoor.policy.schedules import durations
+
+MIN_LENGTH_S = 5 * MINUTE
+"""A shorter queue takes no longer than a usual round."""
+MIN_SERIAL_S = 15 * MINUTE
+"""Stateless pods usually move several at a time, and matter only if one by one took this long."""
+MAX_STOP_S = 10 * MINUTE
+"""Some operators set a grace period of days, which would otherwise decide a whole pool's timing."""
+
+
+class WorkloadQueue(NamedTuple):
+    """``turns_s`` has the name of each node of a workload, and the time to move its pods there."""
+
+    description: str
+    turns_s: tuple[tuple[str, float], ...]
+
+    @property
+    def length_s(self) -> float:
+        return sum(turn_s for _, turn_s in self.turns_s)
+
+
+def list_long_queues(view: View, node_names: Sequence[str]) -> tuple[WorkloadQueue, ...]:
+    """Return the queues, longest first. Their turns are in the order of ``node_names``."""
+    ranks = {name: rank for rank, name in enumerate(node_names)}
+    on_nodes = (pod for name in node_names for pod in view.pods_on(name))
+    queues = []
+    for pods in durations.group_ready(view, on_nodes).values():
+        limit = durations.find_limit(view, pods[0]) if _may_be_long(view, pods) else None
+        if limit is None or len(pods) <= limit.pods:
+            continue
+        per_pod_s = limit.cap_stop(MAX_STOP_S).batch_s / limit.pods
+        if len(pods) * per_pod_s >= MIN_LENGTH_S:
+            counts = Counter(pod.node_name for pod in pods)
+            hosts = sorted(counts, key=ranks.__getitem__)
+            turns_s = tuple((name, counts[name] * per_pod_s) for name in hosts)
+            queues.append(WorkloadQueue(limit.describe(), turns_s))
+    return tuple(sorted(queues, key=lambda queue: -queue.length_s))
+
+
+def _may_be_long(view: View, pods: Sequence[Pod]) -> bool:
+    """Rule out most workloads by two of their pods, since every pass reads the queues."""
+    if len(pods) == 1:
+        return False
+    start_s = max(measure_start_s(view, pods[0]), measure_start_s(view, pods[-1]))
+    if not start_s or is_stateful(pods[0]):
+        return True
+    min_ready_s = floor.min_ready_s if (floor := get_floor(view, pods[0])) else 0
+    return len(pods) * (max(start_s, durations.POD_START_S) + min_ready_s) >= MIN_SERIAL_S
+
+
+def sum_longest_turns_s(queues: Sequence[WorkloadQueue]) -> float:
+    """Return how long the queues take if one node drains at a time."""
+    longest_s: dict[str, float] = {}
+    for queue in queues:
+        for name, turn_s in queue.turns_s:
+            longest_s[name] = max(turn_s, longest_s.get(name, 0.0))
+    return sum(longest_s.values())
