@@ -262,6 +262,16 @@ def test_the_last_wave_keeps_a_node_instead_of_launching_the_same_type():
     assert (len(disrupted_nodes(proposal)), replacement_types(proposal)) == (6, [])
 
 
+def test_with_the_default_node_cost_no_wave_launches_a_type_that_it_removes():
+    nodes = [node(name, SMALL) for name in "abcdefgh"]
+    pods = [pod(f"{name}-1", name, "300m") for name in "abcdefgh"]
+
+    proposal = consolidate(POOL, *nodes, *pods)
+
+    assert len(disrupted_nodes(proposal)) >= 6
+    assert not any(SMALL.name in types for types in replacement_types(proposal))
+
+
 def test_a_single_replacement_is_not_pinned_to_the_cheapest_zone():
     """One zone would leave the cloud few spot pools to choose from."""
     offerings = tuple(

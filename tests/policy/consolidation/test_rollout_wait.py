@@ -142,31 +142,37 @@ def test_pods_do_not_return_to_a_drifted_node_of_their_pool(
 
 
 @pytest.mark.parametrize(
-    ("other_cpu", "tolerations", "is_kept"),
+    ("other_cpus", "tolerations", "is_kept"),
     [
-        ("500m", (), False),
-        ("1800m", (), True),
-        ("500m", (Toleration(operator="Exists", effect="PreferNoSchedule"),), True),
+        (("500m", "500m"), (), False),
+        (("1800m", "1800m"), (), True),
+        (("500m",), (), True),
+        (("500m", "500m"), (Toleration(operator="Exists", effect="PreferNoSchedule"),), True),
     ],
-    ids=["other room", "no other room", "tolerated taint"],
+    ids=["other room", "no other room", "taint would be lifted", "tolerated taint"],
 )
 def test_a_soft_taint_keeps_pods_off_a_drifted_node_with_a_deadline(
-    other_cpu, tolerations, is_kept
+    other_cpus, tolerations, is_kept
 ):
+    protected = {names.DO_NOT_DISRUPT: "true"}
+    others = [
+        (*node(f"other-{i}", SMALL, annotations=protected), pod(f"db-{i}", f"other-{i}", cpu))
+        for i, cpu in enumerate(other_cpus)
+    ]
     old, claim = due_node("old", Method.DRIFT, taints=(LESS_PREFERRED, SOFT_TAINT))
     waiting = {names.WAITING_SINCE: at(-60).isoformat()}
     proposal = consolidate(
         (node_pool("default"), with_meta(old, annotations=old.metadata.annotations | waiting)),
         claim,
         replace_fields(pod("api-1", "old", "100m"), spec__scheduler_name="custom"),
-        node("other", SMALL, annotations={names.DO_NOT_DISRUPT: "true"}),
-        pod("db-1", "other", other_cpu),
+        *others,
         node("new", SMALL),
         replace_fields(pod("web-1", "new", "1"), spec__tolerations=tolerations),
     )
 
     assert disrupted_nodes(proposal) == ([] if is_kept else ["new"])
     assert (get_verdict(proposal, "new").reason is Reason.DRIFTED_TARGET) is is_kept
+    assert is_kept or "old" not in proposal.command.plan.placements.values()
 
 
 def test_no_saving_depends_on_a_drifted_node_that_is_protected():

@@ -101,6 +101,16 @@ def test_a_held_drifted_node_is_tainted_only_if_its_wait_has_a_deadline(has_dead
     assert rank(old, claim, holding, *others, settings=Settings()).ranks == expected
 
 
+def test_a_held_node_stays_open_so_that_a_due_node_keeps_its_taint():
+    held, claim = due_node("held", Method.DRIFT)
+    waiting = {names.WAITING_SINCE: builders.at(-60).isoformat()}
+    held = builders.replace_fields(held, metadata__annotations=held.metadata.annotations | waiting)
+    holding = builders.replace_fields(pod("api", "held", "100m"), spec__scheduler_name="custom")
+    current = used_node("a", zone=2, cpu="100m")
+
+    assert rank(held, claim, holding, old_node(), current, settings=Settings()).ranks == {"old": 2}
+
+
 @pytest.mark.parametrize(
     ("stage", "is_running", "expected"),
     [(Stage.WAVE, True, ["emptier", "full"]), (Stage.WAVE, False, []), (Stage.CANARY, True, [])],

@@ -6,7 +6,7 @@ may be expected there, unless the node has a soft taint. That would be too stric
 an end, since kube-scheduler prefers the node for as long as it has the most room.
 
 The ranking gives a node with a deadline a soft taint, which outweighs its room. The placements of a
-removal ignore that taint, so a removal that uses such a node is simulated again without it.
+removal ignore that taint, so ``steer`` places the pods again without such a node.
 
 A node that nothing holds is ordinary room during consolidation's turn in a long rollout, where
 ``rollout_wait`` keeps the new replacements.
@@ -14,7 +14,10 @@ A node that nothing holds is ordinary room during consolidation's turn in a long
 
 from __future__ import annotations
 
-from itertools import starmap
+from collections.abc import Mapping
+from typing import NamedTuple
+
+from msgspec.structs import replace
 
 from unmoor.model.core import taint
 from unmoor.model.core.node import Node
@@ -22,47 +25,79 @@ from unmoor.model.core.pod import Pod
 from unmoor.model.karpenter.node_claim import CLAIM_DRIFTED
 from unmoor.model.karpenter.node_pool import NodePool
 from unmoor.policy.consolidation import long_rollouts, repack, rollout_wait
-from unmoor.policy.consolidation.fit import EVICTION_ORDERS, simulate_fit
+from unmoor.policy.consolidation.fit import EVICTION_ORDERS, Fit, simulate_fit
 from unmoor.policy.consolidation.suggestion import Suggestion
 from unmoor.policy.context.context import DisruptionContext
 from unmoor.policy.cost.removal import Removal
 from unmoor.policy.drain import max_wait
 from unmoor.policy.schedules import budgets
-from unmoor.policy.types import RemovalRejection
+from unmoor.policy.selection.open_nodes import get_open_nodes
+from unmoor.policy.types import Candidate, RemovalRejection
 from unmoor.policy.verdict import Reason
+
+
+class _Return(NamedTuple):
+    """A pod of the current node ``source`` that a removal places on the drifted node ``target``."""
+
+    source: str
+    pod: Pod
+    target: Node
+
+
+def steer(ctx: DisruptionContext, removal: Removal) -> Removal:
+    """Place the pods elsewhere if soft taints will keep them off the drifted nodes."""
+    drifted = _find_avoided(ctx, removal)
+    returns = [r for r in _list_returns(removal, drifted) if max_wait.get_start(r.target)]
+    if not returns or not all(_is_steered_away(ctx, removal, r) for r in returns):
+        return removal
+    fit = _place_without(ctx, removal, frozenset(drifted))
+    if not fit.holds:
+        return removal
+    return replace(removal, plan=repack.assign_pods(fit.plan, removal.plan.node_claims))
 
 
 def check(ctx: DisruptionContext, removal: Removal) -> RemovalRejection | None:
     """Reject a removal that would return pods from current nodes to drifted ones."""
-    drained = (*removal.nodes, *removal.partly_drained)
-    current = [c for c in drained if c.pods and not c.node_claim.has(CLAIM_DRIFTED)]
-    pools = {candidate.node_pool.name: candidate.node_pool for candidate in current}
-    drifted = {node.name: node for pool in pools.values() for node in _list_drifted(ctx, pool)}
-    for name in sorted(drifted.keys() & set(removal.plan.placements.values())):
-        if _is_ordinary_room(ctx, drifted[name]):
-            del drifted[name]
-    returns = [
-        (candidate.node.name, pod, target)
-        for candidate in current
-        for pod in candidate.pods
-        if (target := drifted.get(removal.plan.placements.get(pod.key, "")))
-    ]
+    drifted = _find_avoided(ctx, removal)
+    returns = _list_returns(removal, drifted)
     if not returns:
         return None
-    closed = frozenset(drifted)
-    to_deadline = [(pod, target) for _, pod, target in returns if max_wait.get_start(target)]
-    if not to_deadline and _saves_without(ctx, removal, closed):
-        return None
-    if all(starmap(_avoids, to_deadline)) and _fits_without(ctx, removal, closed):
-        return None
+    if not any(max_wait.get_start(r.target) for r in returns):
+        closed = frozenset(drifted)
+        if _saves_without(ctx, removal, closed) or _place_without(ctx, removal, closed).holds:
+            return None
     _, pod, target = returns[0]
     message = (
         f"pod {'/'.join(pod.key)} would return to the drifted node {target.name}, and move again "
         f"when that is replaced; see unmoor explain node/{target.name}"
     )
-    sources = frozenset(source for source, _, _ in returns)
+    sources = frozenset(r.source for r in returns)
     sources -= {candidate.node.name for candidate in removal.partly_drained}
     return RemovalRejection(Reason.DRIFTED_TARGET, message, nodes=sources)
+
+
+def _list_current(removal: Removal) -> list[Candidate]:
+    drained = (*removal.nodes, *removal.partly_drained)
+    return [c for c in drained if c.pods and not c.node_claim.has(CLAIM_DRIFTED)]
+
+
+def _find_avoided(ctx: DisruptionContext, removal: Removal) -> dict[str, Node]:
+    """Return the drifted nodes, by name, to which the removal's pods should not return."""
+    pools = {candidate.node_pool.name: candidate.node_pool for candidate in _list_current(removal)}
+    drifted = {node.name: node for pool in pools.values() for node in _list_drifted(ctx, pool)}
+    for name in sorted(drifted.keys() & set(removal.plan.placements.values())):
+        if _is_ordinary_room(ctx, drifted[name]):
+            del drifted[name]
+    return drifted
+
+
+def _list_returns(removal: Removal, drifted: Mapping[str, Node]) -> list[_Return]:
+    return [
+        _Return(candidate.node.name, pod, target)
+        for candidate in _list_current(removal)
+        for pod in candidate.pods
+        if (target := drifted.get(removal.plan.placements.get(pod.key, "")))
+    ]
 
 
 def _list_drifted(ctx: DisruptionContext, pool: NodePool) -> list[Node]:
@@ -90,14 +125,26 @@ def _saves_without(ctx: DisruptionContext, removal: Removal, closed: frozenset[s
     return plan.is_feasible and price is not None and price <= (planned or 0.0)
 
 
-def _avoids(pod: Pod, node: Node) -> bool:
-    """Return whether kube-scheduler prefers any untainted node with room to this one."""
-    is_tolerated = any(taint.tolerates(t, taint.SOFT_TAINT) for t in pod.spec.tolerations)
-    return node.rank is taint.Rank.GOING_SOON and not is_tolerated
+def _is_steered_away(ctx: DisruptionContext, removal: Removal, move: _Return) -> bool:
+    """Return whether kube-scheduler prefers any untainted node with room to the target."""
+    is_tolerated = any(taint.tolerates(t, taint.SOFT_TAINT) for t in move.pod.spec.tolerations)
+    if is_tolerated or move.target.rank is not taint.Rank.GOING_SOON:
+        return False
+    return _keeps_taints(ctx, removal, move.target.node_pool_name)
 
 
-def _fits_without(ctx: DisruptionContext, removal: Removal, closed: frozenset[str]) -> bool:
-    """Return whether kube-scheduler finds room on the other nodes and the same replacements."""
+def _keeps_taints(ctx: DisruptionContext, removal: Removal, pool: str) -> bool:
+    """The soft taints are lifted if the removal leaves the pool too few other nodes with room."""
+    open_nodes = get_open_nodes(ctx, pool)
+    removed = {candidate.node.name for candidate in removal.nodes}
+    staying = [node for node in open_nodes.usable if node.name not in removed]
+    untainted = [node for node in staying if node.rank is not taint.Rank.GOING_SOON]
+    launched = sum(claim.node_pool == pool for claim in removal.plan.node_claims)
+    return open_nodes.count_missing(list(filter(open_nodes.has_room, untainted))) <= launched
+
+
+def _place_without(ctx: DisruptionContext, removal: Removal, closed: frozenset[str]) -> Fit:
+    """Place the pods as kube-scheduler would, on the other nodes and the same replacements."""
     same = Suggestion(
         removal.nodes,
         closed=sorted(closed),
@@ -109,4 +156,4 @@ def _fits_without(ctx: DisruptionContext, removal: Removal, closed: frozenset[st
     simulation = repack.simulate_launch(ctx, same)
     return simulate_fit(
         simulation, same.names, is_repack=True, moved_first=same.moved_first, in_every_order=True
-    ).holds
+    )

@@ -96,7 +96,7 @@ def build_removal(
     """Return the repack whose pods are placed as in ``plan``, unless it saves too little."""
     nodes, drained = tuple(suggestion.nodes), tuple(suggestion.partly_drained)
     claims = suggestion.replacements
-    plan = _assign_pods(plan, claims if suggestion.is_chosen else _list_used(ctx, plan, claims))
+    plan = assign_pods(plan, claims if suggestion.is_chosen else _list_used(ctx, plan, claims))
     price = get_billed_price(ctx, nodes)
     removal = Removal(nodes, plan, price, None, is_repack=True, partly_drained=drained)
     if not suggestion.is_cost_driven:
@@ -148,7 +148,7 @@ def _reject(message: str) -> RemovalRejection:
     return RemovalRejection(Reason.VALIDATION_FAILED, message)
 
 
-def _assign_pods(plan: SchedulingResult, node_claims: Sequence[NewNodeClaim]) -> SchedulingResult:
+def assign_pods(plan: SchedulingResult, node_claims: Sequence[NewNodeClaim]) -> SchedulingResult:
     """Return the plan with these NodeClaims in place of the nodes that stood for them."""
     renamed = {get_expected_name(node_claim): node_claim.name for node_claim in node_claims}
     placements = {key: renamed.get(to, to) for key, to in plan.placements.items()}
@@ -164,7 +164,7 @@ def _list_used(
 ) -> list[NewNodeClaim]:
     """Return the NodeClaims whose nodes get pods in the plan, with their requests."""
     simulation, pods, used = ctx.required_simulation, ctx.view.all(PODS), []
-    for node_claim in _assign_pods(plan, node_claims).node_claims:
+    for node_claim in assign_pods(plan, node_claims).node_claims:
         node = build_expected_node(simulation, node_claim)
         requests = [simulation.get_requests(pods[key]) for key in node_claim.pods]
         requests += simulation.list_virtual_requests(plan, node.name)

@@ -18,6 +18,7 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
+from unmoor.policy.consolidation import drifted_targets
 from unmoor.policy.consolidation.bounds import Bounds
 from unmoor.policy.consolidation.evaluation import MissingRoom, check_drain, get_worth, verify
 from unmoor.policy.consolidation.repack_types import add_pinned
@@ -78,6 +79,7 @@ class Search:
                 continue
             ctx.work.charge_reserve_placements(suggestion.pod_count)
             if isinstance(result := verify(ctx, suggestion), Removal):
+                result = drifted_targets.steer(ctx, result)
                 if (rejection := check_drain(ctx, result)) is None:
                     return result
                 ctx.work.charge_reserve_drain(len(ctx.required_simulation.state.nodes))
@@ -90,11 +92,13 @@ class Search:
             _, suggestion, removal = self._queue.pop()
             if removal is None:
                 self._try(suggestion)
-            elif (rejection := check_drain(self._ctx, removal)) is None:
+                continue
+            removal = drifted_targets.steer(self._ctx, removal)
+            if (rejection := check_drain(self._ctx, removal)) is None:
                 removed = set(suggestion.names)
                 later = tuple(name for name in suggestion.closed if name not in removed)
                 return replace(removal, next_nodes=later)
-            elif suggestion.source == "trials" and rejection.nodes:
+            if suggestion.source == "trials" and rejection.nodes:
                 # The trial's ordinary removal and its repack both have those nodes.
                 self.undrainable, self._queue = rejection.nodes, []
             else:

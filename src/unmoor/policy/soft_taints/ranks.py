@@ -207,6 +207,10 @@ def _find_lifted(
     """Yield the ``nodes`` that must stay untainted despite their ``ranks``."""
     pools = {candidate.node_pool.name for candidate in nodes.values()}
     kept_open = find_kept_open(ctx, pools - ranked, ranks, is_rolling=is_rolling)
+    # A held node stays longest, so its room must not cost the due nodes their taints.
+    if held := {n for n in kept_open if n in nodes and _awaits_drift_deadline(ctx, nodes[n].node)}:
+        others = ranks.keys() - held
+        kept_open = held | find_kept_open(ctx, pools - ranked, others, is_rolling=is_rolling)
     for name in nodes:
         is_counted = is_counted_by_karpenter(ctx, name)
         if (is_counted or name in kept_open) and name not in ctx.stuck_nodes:
