@@ -11,7 +11,7 @@ from functools import partial
 
 from unmoor.analysis.check.finding import RULES, CheckContext, Finding
 from unmoor.analysis.check.local_volumes import find_limited_pods
-from unmoor.analysis.explain import remedies
+from unmoor.analysis.diagnosis.fixes import describe_fix
 from unmoor.engine.pods import replacement
 from unmoor.engine.pods.pod_info import required_anti_affinity
 from unmoor.engine.scheduling import filters
@@ -219,7 +219,7 @@ def check_immovable_pods(cluster: CheckContext) -> Iterator[Finding]:
             failures = plan.unschedulable[pods[0].key]
             closest = tuple(f for f in failures if f.destination == failures[0].destination)
             message += f"; closest: {join_limited(map(str, closest), '; ')}"
-            if remedy := remedies.describe_fix(cluster.view, [closest]):
+            if remedy := describe_fix(cluster.view, [closest]):
                 fix = f"to fit it {remedy}; {fix}"
         impact = _LOST_AT_DEADLINE if all(pod.key in limited for pod in pods) else ""
         held = (pod.node_name for pod in pods)

@@ -9,9 +9,10 @@ from collections.abc import Iterator
 from msgspec.structs import replace
 
 from unmoor.analysis.diagnosis import eviction, gates, outage, partial_drains
+from unmoor.analysis.diagnosis.fixes import describe_fix
 from unmoor.analysis.diagnosis.focus import FocusedContext
 from unmoor.analysis.diagnosis.schema import Explanation, GateCheck, GateResult, GateSection
-from unmoor.analysis.explain import placement, remedies
+from unmoor.analysis.explain import placement
 from unmoor.analysis.explain.node import explain_in_context
 from unmoor.engine.pods import replacement
 from unmoor.engine.reasons import group_by_destination
@@ -211,7 +212,7 @@ def _placement_gates(view: View, plan: SchedulingResult, pod: Pod) -> Iterator[G
         for preference in plan.relaxed.get(pod.key, ()):
             yield GateCheck("preference", GateResult.INFO, f"relaxed: {preference}")
     elif pod.key in set(plan.unschedulable):
-        fix = remedies.describe_fix(view, group_by_destination(plan.unschedulable[pod.key]))
+        fix = describe_fix(view, group_by_destination(plan.unschedulable[pod.key]))
         yield GateCheck(
             gates.PLACEMENT,
             GateResult.REFUSE,

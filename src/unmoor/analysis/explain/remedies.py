@@ -6,21 +6,21 @@ accepted with it.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Iterator
 
 from msgspec.structs import replace
 
+from unmoor.analysis.diagnosis.fixes import describe_fix
 from unmoor.analysis.diagnosis.focus import has_details
 from unmoor.analysis.plan.lost_capacity import find_stuck_destination
 from unmoor.analysis.plan.projection import Projection
 from unmoor.engine.pods.pod_info import build_required_pod_info
-from unmoor.engine.reasons import Constraint, FilterFailure, FilterFailures, group_by_destination
+from unmoor.engine.reasons import group_by_destination
 from unmoor.engine.results import NewNodeClaim, SchedulingResult
 from unmoor.engine.scheduling.nodes import is_compatible
 from unmoor.model import names, resources
 from unmoor.model.formatting import format_names, pluralize
 from unmoor.model.requirement import Requirements
-from unmoor.model.state.snapshot import View
 from unmoor.policy.consolidation.evaluation import verify
 from unmoor.policy.consolidation.suggestion import Suggestion
 from unmoor.policy.context.context import DisruptionContext
@@ -32,21 +32,6 @@ from unmoor.policy.types import Candidate
 
 MAX_PODS = 3
 """A remedy covers this many pods, and counts the others."""
-_FIXES: Mapping[Constraint, str] = {
-    Constraint.RESOURCES: "free {subject} there or request less",
-    Constraint.TAINT: "tolerate the taint {subject}",
-    Constraint.NODE_SELECTOR: "remove {subject} from its nodeSelector",
-    Constraint.NODE_AFFINITY: "relax its node affinity",
-    Constraint.HOST_PORT: "use a host port other than {subject}",
-    Constraint.VOLUME: "move the data of {subject} to a volume that can be attached there",
-    Constraint.VOLUME_LIMIT: "reduce the {subject} volumes there by {shortfall}",
-    Constraint.SPREAD: "raise maxSkew of its topology spread on {subject}",
-    Constraint.POD_AFFINITY: "remove its pod affinity on {subject}",
-    Constraint.POD_ANTI_AFFINITY: "remove the pod anti-affinity on {subject}",
-    Constraint.REQUIREMENTS: "allow the {subject} that it requires",
-    Constraint.INSTANCE_TYPE: "change its requests or requirements to match an available type",
-    Constraint.LIMITS: "raise the limit on {subject}",
-}
 _SETTINGS = (
     (f"enable {removal.SPOT_TO_SPOT_SETTING}", {"spot_to_spot": True}),
     (f"lower {removal.MIN_SAVINGS_SETTING}", {"min_savings_ratio": 0.0}),
@@ -54,37 +39,6 @@ _SETTINGS = (
 )
 _KEPT_KEYS = frozenset({names.ZONE, names.CAPACITY_TYPE, names.ARCH, names.OS})
 """A suggested instance type must still meet the requirements on these labels."""
-
-
-def describe_fix(view: View, destinations: Iterable[FilterFailures]) -> str:
-    """Return how to fit a pod on the first destination whose failures can all be fixed, or ""."""
-    for failures in filter(None, destinations):
-        short = " and ".join(f.subject for f in failures if f.constraint is Constraint.RESOURCES)
-        merged = (
-            replace(f, subject=short) if f.constraint is Constraint.RESOURCES else f
-            for f in failures
-        )
-        fixes = [_describe_one_fix(view, failure) for failure in merged]
-        if all(fixes) and (name := failures[0].destination):
-            is_new = view.node(name) is None
-            place = f"a new node of {view.pool_terms(name).noun} {name}" if is_new else name
-            return f"on {place}, {' and '.join(dict.fromkeys(fixes))}"
-    return ""
-
-
-def _describe_one_fix(view: View, failure: FilterFailure) -> str:
-    node = view.node(failure.destination)
-    if failure.constraint is Constraint.UNSCHEDULABLE and node is not None:
-        is_leaving = node.is_deleting or node.disruption
-        return "uncordon it" if node.is_cordoned and node.is_ready and not is_leaving else ""
-    if (
-        failure.constraint is Constraint.SPREAD
-        and node
-        and failure.subject not in node.metadata.labels
-    ):
-        return f"add the label {failure.subject}"
-    template = _FIXES.get(failure.constraint, "")
-    return template.format(subject=failure.subject, shortfall=failure.shortfall)
 
 
 def list_remedies(
