@@ -20,6 +20,7 @@ from pathlib import Path
 from typing import Any
 
 from tests.bench.harness import ROOT, Benchmark, BenchSize, run_client
+from tests.support.e2e.karpenter import get_pinned_version
 from unmoor.sim import karpenter
 from unmoor.sim.traces import generator
 
@@ -92,6 +93,7 @@ def run_and_save(benchmark: Benchmark, size: BenchSize, directory: Path) -> dict
         "machine": describe_machine(),
         "traces": generator.VERSION,
         "model": karpenter.VERSION,
+        "karpenter": get_pinned_version(),
         "size": size._asdict(),
     }
     raw = benchmark.run(size)

@@ -31,6 +31,7 @@ from typing import Any, NamedTuple
 import msgspec
 
 from tests.bench import head_to_head, leftovers, policies, results, trace_head_to_head
+from tests.bench.availability_meter import BELOW_FLOOR, WORKLOADS, AvailabilityMeter
 from tests.bench.harness import ROOT, Benchmark, BenchSize, Figure
 from tests.bench.head_to_head import POOL
 from tests.support.e2e.karpenter import Karpenter
@@ -48,6 +49,7 @@ from unmoor.sim.replay.run import replay
 from unmoor.sim.traces.generator import PROFILES
 from unmoor.sim.traces.objects import send_events
 from unmoor.snapshot.instance_types import PriceSource
+from unmoor.snapshot.types import ClusterSnapshot
 
 SIMULATED, REAL = "rollout-simulated", "rollout-real"
 WATCHED = (*trace_head_to_head.WATCHED, kinds.DISRUPTIONS)
@@ -60,9 +62,12 @@ CASES = {
 }
 """The trace, the template and the title of each case."""
 SAMPLE_S = 2
+LAST_PODS_S = 120
+"""After a rollout, the series of ready pods continues until all are ready, or for this long."""
 START_INTERVAL_S = 90
 """Control planes that start together on a small machine are not ready in time."""
 _SHARED = {
+    BELOW_FLOOR: ("workloads that fell below their floor", ""),
     "workloadsDown": ("workloads that went down", ""),
     "singleReplicaDowntimeSeconds": ("single-replica downtime", "s"),
     "multiReplicaDowntimeSeconds": ("multi-replica downtime", "s"),
@@ -113,10 +118,20 @@ def measure_simulated(scenario: ReplayScenario, pairs: Sequence[policies.Pair]) 
     totals = {}
     for name in (name for pair in pairs for name in pair.runs):
         own = msgspec.structs.replace(scenario, **policies.get_scenario_fields(name))
-        report = virtual_time.run(replay(snapshot, own))
-        assert not report.crashes, report.crashes
-        totals[name] = msgspec.to_builtins(report.stats) | msgspec.to_builtins(report.rollout)
+        totals[name] = virtual_time.run(_replay(snapshot, own))
     return totals
+
+
+async def _replay(snapshot: ClusterSnapshot, scenario: ReplayScenario) -> dict[str, Any]:
+    meters: list[AvailabilityMeter] = []
+    report = await replay(
+        snapshot,
+        scenario,
+        on_start=lambda env: meters.append(AvailabilityMeter(env.ctx.store, env.clock)),
+    )
+    assert not report.crashes, report.crashes
+    totals = msgspec.to_builtins(report.stats) | msgspec.to_builtins(report.rollout)
+    return totals | meters[0].get_result()
 
 
 def measure_real(
@@ -182,6 +197,7 @@ async def play(
     trace = scenario.generate_trace()
     recorder = trace_head_to_head.Recorder(karpenter, store, clock)
     player = RolloutPlayer(store, clock, recorder.meter, recorder.get_cost)
+    availability = AvailabilityMeter(store, clock)
     await trace_head_to_head.start_consolidation(api, name)
     end_s = clock.now().mono + scenario.hours * 3600
     async with asyncio.TaskGroup() as tasks:
@@ -198,6 +214,10 @@ async def play(
     totals = recorder.get_result()
     result = {key: totals[own] for key, own in _REAL_TOTALS.items()}
     result |= msgspec.to_builtins(player.get_stats())
+    end_s = min(end_s, clock.now().mono + LAST_PODS_S)
+    while not availability.are_all_ready and clock.now().mono < end_s:
+        await clock.sleep(SAMPLE_S)
+    result |= availability.get_result()
     print(f"{name}: {result}", file=sys.stderr)
     if killer:
         result[RESTARTS] = killer.restarts
@@ -253,6 +273,8 @@ def read(raw: dict[str, Any]) -> Iterator[Figure]:
 def _list_figures(case: str, runs: policies.Runs) -> Iterator[Figure]:
     every_run = [run for seeds in runs.values() for run in seeds]
     yield Figure(f"{case}: nodes before", fmean(run["nodesBefore"] for run in every_run), "")
+    if counts := [run[WORKLOADS] for run in every_run if WORKLOADS in run]:
+        yield Figure(f"{case}: workloads", fmean(counts), "")
     if restarts := [run[RESTARTS] for run in every_run if run.get(RESTARTS)]:
         yield Figure(f"{case}: restarts of unmoor in a run", fmean(restarts), "")
     if checked := [run[LEFT_BEHIND] for run in every_run if LEFT_BEHIND in run]:

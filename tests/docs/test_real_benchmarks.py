@@ -5,13 +5,24 @@ import gzip
 import json
 from types import SimpleNamespace
 
+import msgspec
 import pytest
 
-from tests.bench import calibration, head_to_head, leftovers, policies, results, rollout
+from tests.bench import (
+    availability_meter,
+    calibration,
+    head_to_head,
+    leftovers,
+    policies,
+    results,
+    rollout,
+)
 from tests.bench.harness import ROOT, BenchSize
 from tests.support import builders
-from unmoor.model import names
+from unmoor.model import kinds, names
 from unmoor.model.core.taint import Taint
+from unmoor.model.core.workload import Deployment, StatefulSet
+from unmoor.runtime.cache.store import Store
 from unmoor.sim import virtual_time
 from unmoor.sim.replay.run import configure
 from unmoor.sim.replay.trace_cluster import TraceCluster, build_snapshot
@@ -74,6 +85,52 @@ def test_a_busy_rollout_with_kills_reports_its_restarts_and_leaves_nothing_behin
     assert result[rollout.RESTARTS] == (result["rolloutSeconds"] + 600) // 240
     assert result[rollout.LEFT_BEHIND] == []
     assert result["nodesAfter"] >= nodes > 0
+    assert (result["workloads"], *result["templateChangeSeconds"]) == (3, 2)
+
+
+def test_the_floor_is_that_of_the_rolling_update():
+    def compute(kind, replicas, **spec):
+        body = {"metadata": {"name": "web"}, "spec": {"replicas": replicas, **spec}}
+        return availability_meter.compute_floor(msgspec.convert(body, kind))
+
+    assert [compute(Deployment, n) for n in (0, 1, 3, 4, 8)] == [0, 1, 3, 3, 6]
+    assert compute(Deployment, 3, strategy={"rollingUpdate": {"maxSurge": 0}}) == 2
+    assert compute(Deployment, 3, strategy={"type": "Recreate"}) == 0
+    assert [compute(StatefulSet, n) for n in (1, 8)] == [0, 7]
+
+
+def test_a_loss_below_the_floor_counts_but_a_surge_and_a_scale_down_do_not():
+    store, now = Store(), SimpleNamespace(mono=0.0)
+
+    def scale(replicas):
+        spec = {"replicas": replicas, "selector": {"matchLabels": {"app": "web"}}}
+        body = {"metadata": {"name": "web", "namespace": "default", "uid": "web"}, "spec": spec}
+        store.put(kinds.DEPLOYMENTS, msgspec.convert(body, Deployment))
+
+    pods = [builders.pod(f"web-{n}", namespace="default") for n in range(4)]
+    store.put(kinds.NODES, builders.node("a"))
+    scale(3)
+    for pod in pods[:3]:
+        store.put(kinds.PODS, pod)
+    meter = availability_meter.AvailabilityMeter(store, SimpleNamespace(now=lambda: now))
+
+    now.mono = 10
+    store.put(kinds.PODS, pods[3])
+    store.drop(kinds.PODS, pods[0])
+    now.mono = 20
+    store.drop(kinds.PODS, pods[1])
+    scale(2)
+    assert meter.get_result()["workloadsBelowFloor"] == 0
+
+    now.mono = 30
+    store.drop(kinds.PODS, pods[2])
+    now.mono = 40
+    scale(1)
+    result = meter.get_result()
+    assert result["firstFallsBelowFloor"] == {
+        "Deployment default/web": {"at_s": 30, "available": 1, "floor": 2}
+    }
+    assert result["readyPods"] == [(0, 3, 3), (20, 2, 2), (30, 1, 2), (40, 1, 1), (40, 1, 1)]
 
 
 def test_what_counts_as_left_behind():

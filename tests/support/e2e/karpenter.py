@@ -10,6 +10,7 @@ are open on every interface while it runs. Everything else is on loopback.
 import json
 import shutil
 import signal
+import subprocess
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from datetime import UTC, datetime, timedelta
@@ -54,6 +55,12 @@ KWOK_OVERHEAD = {resources.CPU: 100, resources.MEMORY: 10 * 2**20}
 """What the kwok provider subtracts from a type's resources to get its allocatable."""
 POLL_S = 0.5
 """Each probe starts kubectl, which would otherwise take the CPU from the cluster."""
+
+
+def get_pinned_version() -> str:
+    """Return the version of Karpenter that the tests run, such as "1.16.0"."""
+    directory = subprocess.check_output([BUILD, "--where"], text=True).strip()
+    return directory.rpartition("/karpenter-v")[2].rpartition("-")[0]
 
 
 def requirement(key, *values):

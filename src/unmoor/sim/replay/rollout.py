@@ -48,6 +48,7 @@ class RolloutStats(msgspec.Struct, frozen=True, kw_only=True, rename="camel"):
     price_per_hour_when_done: float | None
     extra_spent: float | None
     seconds_per_node: dict[str, float]
+    template_change_seconds: tuple[int, ...] = ()
 
 
 def list_pools(view: View) -> list[str]:
@@ -83,6 +84,7 @@ class RolloutPlayer:
         self._started_at = self._done_at = clock.now().mono
         self._cost_when_done = get_cost()
         self._recovery_s: int | None = None
+        self._template_changes: list[int] = []
         self.is_finished = False
         store.subscribe(self._on_change)
 
@@ -116,6 +118,7 @@ class RolloutPlayer:
         for name in self._pools:
             await api.patch(kinds.NODE_POOLS.ref(name), patch)
         self._label = value
+        self._template_changes.append(round(self._clock.now().mono - self._started_at))
         self._drifted = self._find_drifted()
 
     def _find_drifted(self) -> set[str]:
@@ -173,4 +176,5 @@ class RolloutPlayer:
             price_per_hour_when_done=cost.usd_per_h_after,
             extra_spent=None if cost.spent_usd is None else round_usd(cost.spent_usd - usual_usd),
             seconds_per_node={k: round(s / (nodes or 1), 1) for k, s in self._stage_s.items()},
+            template_change_seconds=tuple(self._template_changes),
         )
