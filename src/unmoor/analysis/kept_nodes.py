@@ -42,7 +42,7 @@ def group_kept_nodes(view: View, verdicts: Iterable[Verdict]) -> dict[str, list[
     by_pool: dict[str, list[KeptNodes]] = {}
     for pool, reason in sorted(groups, key=lambda key: (key[0], -len(groups[key]), key[1])):
         name = min(by_node := groups[pool, reason])
-        text = by_node[name].cause or by_node[name].message
+        text = by_node[name].body
         example = text if name in text else f"on node {name}, {text}"
         group = KeptNodes(str(reason), len(by_node), example, tuple(sorted(by_node)))
         by_pool.setdefault(pool, []).append(group)

@@ -15,8 +15,9 @@ from msgspec.structs import replace
 
 from unmoor.analysis import surge_advice
 from unmoor.model.kinds import PODS
+from unmoor.model.message import Message
 from unmoor.policy.context.context import DisruptionContext
-from unmoor.policy.drain import drain, max_wait, pdb_advice
+from unmoor.policy.drain import drain, max_wait
 from unmoor.policy.holds import table
 from unmoor.policy.holds.find import find_holds
 from unmoor.policy.holds.types import HoldContext
@@ -88,11 +89,11 @@ def offer_surges(ctx: DisruptionContext, found: NodeHolds) -> NodeHolds:
 
     def advise(hold: Hold) -> Hold:
         node, name = found.candidate.node.name, hold.evidence.get("budget")
-        if not name or not (blocked := surge_advice.find_blocked_pod(ctx, node, name)):
+        blocked = surge_advice.find_blocked_pod(ctx, node, name) if hold.is_pdb_exhausted else None
+        if blocked is None:
             return hold
-        plain = pdb_advice.get_remedy(ctx.view, *blocked)
-        full = surge_advice.describe_pdb_remedy(ctx.view, *blocked)
-        return replace(hold, remedy=hold.remedy.replace(plain, full, 1))
+        _, option = surge_advice.advise_on_pdb(ctx.view, *blocked)
+        return replace(hold, remedy=hold.remedy + option)
 
     return found._replace(holds=tuple(map(advise, found.holds)))
 
@@ -128,8 +129,18 @@ def to_hold(ctx: DisruptionContext, verdict: Verdict) -> Hold:
             ctx.view, node, ctx.moment.wall
         )  # The wait is about to start.
     ends = _ENDS_OUTSIDE_TABLE.get(verdict.reason, Ends.WITH_CAUSE)
-    cause = verdict.cause or verdict.message
-    return Hold(verdict.reason, cause, "", ends, until, evidence, scope=Scope.NODE)
+    parts = verdict.parts or Message(verdict.message)
+    return Hold(
+        verdict.reason,
+        parts.cause,
+        parts.remedy,
+        ends,
+        until,
+        evidence,
+        detail=parts.detail,
+        note=parts.note,
+        scope=Scope.NODE,
+    )
 
 
 def _correct_end(ctx: DisruptionContext, hold: Hold) -> Hold:

@@ -219,7 +219,7 @@ def _read_backlog(
 
     ends = {Control.CANARY: busy_until + bake_s, Control.PACE: busy_until + interval_s}
     shared = (h for m in waiting for h in held.get(m.node.name, ()) if h.scope is not Scope.NODE)
-    holds = [*_list_waits({hold.cause: hold for hold in shared}.values(), now, ends)]
+    holds = [*_list_waits({hold.full_cause: hold for hold in shared}.values(), now, ends)]
     held_until = max([busy_until, *(wait.until for wait in holds)])
     timing = PoolTiming(pool.name, domains.get_key(pool), round_s, interval_s, held_until, canary)
 
@@ -238,7 +238,7 @@ def _list_waits(
 ) -> Iterator[_Wait]:
     """Yield the holds that no calendar covers. ``ends`` is for those that wait for a command."""
     for hold in holds:
-        control, cause = _CONTROLS.get(hold.reason, Control.BLOCKED), hold.cause.partition("; ")[0]
+        control, cause = _CONTROLS.get(hold.reason, Control.BLOCKED), hold.cause
         if may_last(hold) and hold.scope is not Scope.NODE:
             yield _Wait(inf, control, cause)
         elif control is Control.BLOCKED or control in ends:

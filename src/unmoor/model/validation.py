@@ -15,6 +15,7 @@ import msgspec
 from unmoor.model import duration, names, quantity, resources
 from unmoor.model.core import taint
 from unmoor.model.core.taint import Taint
+from unmoor.model.message import Message
 from unmoor.model.requirement import OPERATORS, NodeSelectorRequirement
 
 AT_LEAST_ONE_VALUE = frozenset({"In"})
@@ -59,11 +60,11 @@ class FieldError(msgspec.Struct, frozen=True, order=True):
         value = f" is {self.value!r}" if self.value else ""
         return f"{self.field}{value}: {self.problem}"
 
-    @property
-    def clause(self) -> str:
-        """The whole error, worded to follow "because" in another message."""
+    def explain(self, consequence: str) -> Message:
+        """Return a message that gives the error as the reason for its ``consequence``."""
         value = repr(self.value) if self.value else "wrong"
-        return f"{self.field} of {self.object} is {value}: {self.problem}; {self.remedy}"
+        cause = f"{self.field} of {self.object} is {value}: {self.problem}"
+        return Message(f"{consequence}, because {cause}", self.remedy)
 
     def __str__(self) -> str:
         return f"{self.object}: {self.cause}; {self.remedy}"

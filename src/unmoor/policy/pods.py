@@ -25,6 +25,7 @@ from unmoor.model.core import taint
 from unmoor.model.core.meta import Key
 from unmoor.model.core.pod import Pod
 from unmoor.model.kinds import KINDS, PODS, STATEFUL_SETS
+from unmoor.model.message import Message
 from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
 
@@ -47,11 +48,16 @@ TERMINATING = PodDrainClass(True, False, "terminating")
 ORDINARY = PodDrainClass(True, True, "an ordinary pod")
 
 
-def describe_unreadable(key: Key, problem: str) -> str:
-    return (
-        f"pod {'/'.join(key)} cannot be decoded: {problem}; it blocks its node until you correct "
-        "the field (see `kubectl explain pod --recursive`) or delete the pod"
+def explain_unreadable(key: Key, problem: str) -> Message:
+    return Message(
+        f"pod {'/'.join(key)} cannot be decoded: {problem}",
+        "it blocks its node until you correct the field (see `kubectl explain pod --recursive`) or "
+        "delete the pod",
     )
+
+
+def describe_unreadable(key: Key, problem: str) -> str:
+    return str(explain_unreadable(key, problem))
 
 
 class StuckPodTimeouts(msgspec.Struct, frozen=True):

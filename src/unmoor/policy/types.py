@@ -20,6 +20,7 @@ from unmoor.model.disruption import DisruptedNode, PartialDrain
 from unmoor.model.karpenter.node_claim import NodeClaim
 from unmoor.model.karpenter.node_pool import NodePool
 from unmoor.model.kinds import object_ref
+from unmoor.model.message import Message, join_clauses
 from unmoor.model.validation import truncate_text
 from unmoor.policy.verdict import Ends, Hold, Method, Reason, Scope, Verdict
 
@@ -99,25 +100,59 @@ class CandidateScan(msgspec.Struct, frozen=True):
 class RemovalRejection(msgspec.Struct, frozen=True):
     """Why nodes cannot be removed: the reason, message and evidence for a verdict.
 
-    ``nodes`` names those without which the others might be removable.
+    ``nodes`` names those without which the others might be removable. ``cause``, ``detail``,
+    ``remedy`` and ``note`` are the parts of a ``Message``.
     """
 
     reason: Reason
-    message: str
+    cause: str
     evidence: dict[str, str] = {}
     nodes: frozenset[str] = frozenset()
+    detail: str = ""
+    remedy: str = ""
+    note: str = ""
 
-    def to_hold(self, ends: Ends, remedy: str = "", *, has_event: bool = True) -> Hold:
-        """Return the rejection as a hold with the same message, which may end with ``remedy``."""
-        cause, until = self.message.removesuffix(f"; {remedy}"), self.evidence.get("until")
+    @classmethod
+    def from_message(
+        cls, reason: Reason, message: Message, evidence: Mapping[str, str] = {}
+    ) -> RemovalRejection:
+        return cls(
+            reason,
+            message.cause,
+            {**evidence},
+            detail=message.detail,
+            remedy=message.remedy,
+            note=message.note,
+        )
+
+    @property
+    def parts(self) -> Message:
+        return Message(self.cause, self.remedy, self.detail, self.note)
+
+    @property
+    def message(self) -> str:
+        return str(self.parts)
+
+    def with_note(self, note: str) -> RemovalRejection:
+        """Return the rejection with a further clause at the end of its message."""
+        return msgspec.structs.replace(self, note=join_clauses(self.note, note))
+
+    def to_hold(self, ends: Ends, report_remedy: str = "", *, has_event: bool = True) -> Hold:
+        """Return the rejection as a hold with the same message.
+
+        If that has no remedy, reports show ``report_remedy``.
+        """
+        until = self.evidence.get("until")
         return Hold(
             self.reason,
-            cause,
-            remedy,
+            self.cause,
+            self.remedy or report_remedy,
             ends,
             datetime.fromisoformat(until) if until else None,
             {**self.evidence},
-            omits_remedy=cause == self.message,
+            detail=self.detail,
+            note=self.note,
+            omits_remedy=not self.remedy,
             has_event=has_event,
         )
 
@@ -209,28 +244,38 @@ def build_proposal(
 
 
 def reject_candidate(
-    candidate: Candidate, method: Method, reason: Reason, message: str, **evidence: str | float
+    candidate: Candidate,
+    method: Method,
+    reason: Reason,
+    message: Message | str,
+    **evidence: str | float,
 ) -> Verdict:
     """Return a verdict that the method does not disrupt this node."""
     return Verdict(
         subject=object_ref(candidate.node),
         method=method,
         reason=reason,
-        message=message,
+        message=str(message),
+        parts=message if isinstance(message, Message) else None,
         evidence={**evidence},
     )
 
 
 def build_blocked_verdict(
-    node: Node, node_claim: NodeClaim, method: Method, reason: Reason, cause: str, **evidence: str
+    node: Node,
+    node_claim: NodeClaim,
+    method: Method,
+    reason: Reason,
+    parts: Message,
+    **evidence: str,
 ) -> Verdict:
     """Return a verdict that is published as an event on the Node and the NodeClaim."""
     return Verdict(
         subject=object_ref(node),
         method=method,
         reason=reason,
-        message=f"{method} is blocked: {cause}",
-        cause=cause,
+        message=f"{method} is blocked: {parts}",
+        parts=parts,
         evidence={"machine": node_claim.name, **evidence},
         event=BLOCKED_EVENT,
         also_publish_on=(object_ref(node_claim),),
@@ -240,19 +285,20 @@ def build_blocked_verdict(
 def block_candidate(candidate: Candidate, method: Method, rejection: RemovalRejection) -> Verdict:
     node, node_claim = candidate.node, candidate.node_claim
     return build_blocked_verdict(
-        node, node_claim, method, rejection.reason, rejection.message, **rejection.evidence
+        node, node_claim, method, rejection.reason, rejection.parts, **rejection.evidence
     )
 
 
 def to_verdict(candidate: Candidate, method: Method, hold: Hold) -> Verdict:
     """Return the verdict that reports a hold for one node."""
-    subject, claim, message = object_ref(candidate.node), candidate.node_claim, hold.message
+    subject, claim, parts = object_ref(candidate.node), candidate.node_claim, hold.parts
     if not hold.has_event:
         return Verdict(
             subject=subject,
             method=method,
             reason=hold.reason,
-            message=message,
+            message=str(parts),
+            parts=parts,
             evidence=hold.evidence,
             hold=hold,
         )
@@ -260,8 +306,8 @@ def to_verdict(candidate: Candidate, method: Method, hold: Hold) -> Verdict:
         subject=subject,
         method=method,
         reason=hold.reason,
-        message=f"{method} is blocked: {message}",
-        cause=message,
+        message=f"{method} is blocked: {parts}",
+        parts=parts,
         evidence={"machine": claim.name, **hold.evidence},
         event="" if hold.is_routine else BLOCKED_EVENT,
         is_warning=hold.is_warning,

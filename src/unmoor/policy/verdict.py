@@ -9,10 +9,14 @@ from __future__ import annotations
 from datetime import datetime
 from enum import StrEnum
 from itertools import takewhile
+from typing import TypeAlias
 
 import msgspec
 
 from unmoor.model.core.meta import Key, Ref
+from unmoor.model.message import Message, join_clauses
+
+Evidence: TypeAlias = dict[str, str | int | float | bool]
 
 
 class Method(StrEnum):
@@ -366,15 +370,18 @@ class Hold(msgspec.Struct, frozen=True, gc=False):
 
     reason: Reason
     cause: str
+    """One clause that can stand alone in a headline."""
     remedy: str
     ends: Ends
     until: datetime | None = None
     """When the hold ends at the latest, if nothing else changes."""
-    evidence: dict[str, str | int | float | bool] = {}
+    evidence: Evidence = {}
     pods: tuple[Key, ...] = ()
     """The pods that it protects. It is empty if it concerns the node as a whole."""
+    detail: str = ""
+    """Further facts about the cause."""
     note: str = ""
-    """A clause about the deadline of the wait."""
+    """A closing remark, such as the deadline of the wait."""
     omits_remedy: bool = False
     """Events and logs leave the remedy out, so only reports show it."""
     has_event: bool = True
@@ -386,15 +393,26 @@ class Hold(msgspec.Struct, frozen=True, gc=False):
     """Whether a running command waits for the end of the hold, instead of releasing the node."""
     yields_to_max_wait: bool = False
     """Set if the user has not asked for this hold, unlike for the others of its rule."""
+    is_pdb_exhausted: bool = False
+    """A PDB allows too few evictions, so a report may offer a surge as a further remedy."""
     scope: Scope | None = None
     """``find_holds`` sets it to that of the rule, unless the check has chosen one."""
     rule: str = ""
     """The name of the rule, which ``find_holds`` sets."""
 
     @property
+    def parts(self) -> Message:
+        """The message of its events and log lines."""
+        return Message(self.cause, "" if self.omits_remedy else self.remedy, self.detail, self.note)
+
+    @property
     def message(self) -> str:
-        parts = (self.cause, "" if self.omits_remedy else self.remedy, self.note)
-        return "; ".join(filter(None, parts))
+        return str(self.parts)
+
+    @property
+    def full_cause(self) -> str:
+        """Everything but the remedy, for a report that shows the remedy by itself."""
+        return join_clauses(self.cause, self.detail, self.note)
 
 
 class Verdict(msgspec.Struct, frozen=True, gc=False, kw_only=True):
@@ -411,7 +429,7 @@ class Verdict(msgspec.Struct, frozen=True, gc=False, kw_only=True):
     method: Method
     reason: Reason
     message: str
-    evidence: dict[str, str | int | float | bool] = {}
+    evidence: Evidence = {}
     event: str = ""
     is_warning: bool = False
     is_routine: bool = False
@@ -420,10 +438,20 @@ class Verdict(msgspec.Struct, frozen=True, gc=False, kw_only=True):
     """False if the verdict allows an action or only reports one."""
     also_publish_on: tuple[Ref, ...] = ()
     """Other objects on which the event is published, such as the node's NodeClaim."""
-    cause: str = ""
-    """The message without its lead-in, for reports that already name the method or command."""
+    parts: Message | None = None
+    """What follows the lead-in of ``message``. It is None if the message is a single clause."""
     hold: Hold | None = None
     """The hold that the verdict reports, if a rule of the table has blocked the node."""
+
+    @property
+    def body(self) -> str:
+        """The message without its lead-in, for reports that already name the method or command."""
+        return str(self.parts) if self.parts else self.message
+
+    @property
+    def cause(self) -> str:
+        """The body without details and remedy."""
+        return self.parts.cause if self.parts else self.message
 
     @property
     def may_wait(self) -> bool:

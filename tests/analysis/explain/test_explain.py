@@ -165,7 +165,7 @@ def test_times_do_not_depend_on_wording(reason: str) -> None:
     ctx = make_context(*objects)
     verdicts = [verdict for spec in METHODS for verdict in spec.propose(ctx).verdicts]
     verdict = next(verdict for verdict in verdicts if verdict.reason == reason)
-    reworded = replace_fields(verdict, message="until 1999-01-01T00:00:00Z", cause="")
+    reworded = replace_fields(verdict, message="until 1999-01-01T00:00:00Z", parts=None)
 
     gate = gates.build_gate(ctx, ctx.view.node("a"), "", reworded)
 

@@ -90,7 +90,7 @@ def test_an_invalid_pace_is_reported_and_holds_the_pool(text, problem):
     verdict = get_verdict(propose(paced, drifted("a")), "a")
 
     assert problem in error.problem
-    assert (verdict.reason, error.clause in verdict.message) == (Reason.PACE, True)
+    assert (verdict.reason, str(error.explain("")) in verdict.message) == (Reason.PACE, True)
 
 
 @pytest.mark.parametrize(

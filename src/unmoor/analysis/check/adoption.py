@@ -147,7 +147,7 @@ def check_handovers(cluster: CheckContext, facts: HandoverFacts) -> Iterator[Fin
                 pool.metadata.annotations, pool.spec.disruption.budgets
             )
             yield _escalate(finding, is_frozen=half == "annotation")
-        holds = set(unknown_values.describe_holds(pool) if permission.is_handed_over(pool) else ())
+        holds = unknown_values.explain_holds(pool) if permission.is_handed_over(pool) else ()
         is_unserved = facts.has_controller is False and permission.is_handed_over(pool)
         if is_unserved:
             cause = f"its budget of 0 stops Karpenter, and {NO_CONTROLLER}"
@@ -166,7 +166,7 @@ def check_handovers(cluster: CheckContext, facts: HandoverFacts) -> Iterator[Fin
             finding = cluster.make_finding(
                 rule, subject, found.cause, found.remedy, found.nodes, impact=impact
             )
-            yield _escalate(finding, is_frozen=any(found.cause in hold for hold in holds))
+            yield _escalate(finding, is_frozen=any(found.cause == hold.cause for hold in holds))
 
 
 def _escalate(finding: Finding, *, is_frozen: bool) -> Finding:

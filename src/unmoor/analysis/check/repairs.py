@@ -43,7 +43,7 @@ def check_blocked(cluster: CheckContext) -> Iterator[Finding]:
         is_held = name in due and verdict.is_blocking and verdict.reason not in NOT_BLOCKERS
         if is_held and to_hold(cluster.ctx, verdict).ends is not Ends.SOON:
             due.remove(name)
-            message = f"it is due for repair, but {verdict.cause or verdict.message}"
+            message = f"it is due for repair, but {verdict.body}"
             fix = f"run unmoor explain node/{name} to see every blocker and its remedy"
             yield cluster.make_finding("repair-blocked", f"node/{name}", message, fix, [name])
 

@@ -29,6 +29,7 @@ from unmoor.policy.jobs import job_failure, pod_progress, running_work
 from unmoor.policy.pods import tolerates_cordon
 from unmoor.policy.replacement import static_replacement, unknown_types
 from unmoor.policy.rescheduling.prediction import Drain, may_deadlock, predict_drain
+from unmoor.policy.types import RemovalRejection
 
 SPOT_NOTICE_S = 120.0
 """The notice that EC2 gives before it reclaims a spot instance."""
@@ -230,7 +231,7 @@ def check_deadlocks(cluster: CheckContext) -> Iterator[Finding]:
     """Find PDBs and surges that, with a topology constraint, keep a node's drain from ending."""
     if cluster.ctx.simulation is None:
         return
-    by_subject: dict[tuple[str, str], dict[str, str]] = {}
+    by_subject: dict[tuple[str, str], dict[str, RemovalRejection]] = {}
     for candidate in (c for group in cluster.managed.values() for c in group):
         if not may_deadlock(cluster.view, name := candidate.node.name):
             continue
@@ -245,10 +246,10 @@ def check_deadlocks(cluster: CheckContext) -> Iterator[Finding]:
             else:
                 pod = cluster.view.all(PODS)[parse_key(found.evidence["pod"])]
                 key = "surge-impossible", min(cluster.group_by_workload([pod]))
-            by_subject.setdefault(key, {})[name] = found.message
-    for (rule, subject), messages in by_subject.items():
-        message, _, fix = messages[min(messages)].rpartition("; ")
-        yield cluster.make_finding(rule, subject, message, fix, messages)
+            by_subject.setdefault(key, {})[name] = found
+    for (rule, subject), by_node in by_subject.items():
+        first = by_node[min(by_node)]
+        yield cluster.make_finding(rule, subject, first.cause, first.remedy, by_node)
 
 
 def check_one_pod_per_node(cluster: CheckContext) -> Iterator[Finding]:

@@ -122,7 +122,7 @@ def _phase_gates(view: View, moment: Moment, command: Disruption) -> Iterator[Ga
         text = _describe_phase(command, phase)
         if phase is command.phase:
             verdicts = orchestration.reconcile(view, command, None, moment).verdicts
-            message = join_limited((verdict.cause or verdict.message for verdict in verdicts), "; ")
+            message = join_limited((verdict.body for verdict in verdicts), "; ")
             since = status.phase_since or command.metadata.creation_timestamp
             reason = str(verdicts[0].reason) if verdicts else ""
             until = _get_phase_deadline(view, command)

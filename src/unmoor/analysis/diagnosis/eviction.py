@@ -88,12 +88,15 @@ def build_pdb_gate(view: View, pod: Pod, *, offers_surge: bool = False) -> GateC
     may_surge = _may_still_surge(view, pod)
     if may_surge and len(pdbs) == 1 and surge_eligibility.passes_pdb(view, pod, pdbs[0]):
         return GateCheck(gates.PDBS, GateResult.PASS, _describe_surge(pdbs[0].key))
-    message = drain.describe_pdb_block(view, pod, pdbs)
+    block = drain.explain_pdb_block(view, pod, pdbs)
     if len(pdbs) > 1:
-        return GateCheck(gates.PDBS, GateResult.REFUSE, message, str(Reason.MULTIPLE_PDBS))
-    since = timing.get_exhausted_since(pdbs[0])
-    gate = GateCheck(gates.PDBS, GateResult.REFUSE, message, str(Reason.PDB_BLOCKED), since=since)
-    gate = gates.add_pdb_remedy(gate, view, pod, pdbs[0], offers_surge=offers_surge and may_surge)
+        return gates.build_refusal(gates.PDBS, block, str(Reason.MULTIPLE_PDBS))
+    gate = gates.build_refusal(gates.PDBS, block, str(Reason.PDB_BLOCKED))
+    gate = replace(gate, since=timing.get_exhausted_since(pdbs[0]))
+    if drain.explain_outdated_status(pdbs[0], pod) is None:
+        gate = replace(gate, message=block.cause, remedy=block.remedy)
+        if offers_surge and may_surge:
+            gate = gates.add_surge_advice(gate, view, pod, pdbs[0])
     return gate if may_surge else _offer_restart(view, pod, gate)
 
 
@@ -276,7 +279,7 @@ def _drain_gates(ctx: DisruptionContext, node: Node) -> Iterator[GateCheck]:
     yield from list_surge_gates(ctx, node)
     yield from _list_waiting_pods(ctx, node, plan.waiting)
     for unreadable in view.unreadable_pods_on(node.name):
-        yield GateCheck("pod specs", GateResult.REFUSE, pods.describe_unreadable(*unreadable))
+        yield gates.build_refusal("pod specs", pods.explain_unreadable(*unreadable))
     yield from (GateCheck("stuck", GateResult.INFO, describe_stuck_pod(pod)) for pod in plan.stuck)
     if not plan.waiting and (volumes := volume_detach.pending_volumes(view, node)):
         yield GateCheck("volumes", GateResult.REFUSE, f"still attached: {join_limited(volumes)}")

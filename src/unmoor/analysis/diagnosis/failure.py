@@ -82,8 +82,7 @@ def _describe_halt(
         if (error := workload_health.get_start_error(pod)) not in cause:
             cause += f" ({error})"
         nodes.setdefault(pod.node_name, cause)
-    alternative = halt.remedy.removeprefix("fix the template, or ")
-    return RolloutFailure(cause, f"{REVERT}; otherwise {alternative}", nodes, halt)
+    return RolloutFailure(cause, f"{REVERT}; otherwise {halt.retry_advice}", nodes, halt)
 
 
 def _list_failing_nodes(

@@ -22,12 +22,12 @@ from unmoor.model.core.pod import Pod
 from unmoor.model.karpenter.api import PoolTerms
 from unmoor.model.karpenter.node_claim import CLAIM_INITIALIZED
 from unmoor.model.karpenter.node_pool import NodePool
+from unmoor.model.message import Message
 from unmoor.model.state.snapshot import View
 from unmoor.model.validation import truncate_text
 from unmoor.policy.context.context import DisruptionContext
 from unmoor.policy.cost import objective
 from unmoor.policy.cost.removal import MIN_SAVINGS_SETTING
-from unmoor.policy.drain import pdb_advice
 from unmoor.policy.holds import budget_accounting, table
 from unmoor.policy.holds.find import find_holds
 from unmoor.policy.holds.types import Gate, HoldContext, Rule
@@ -126,15 +126,21 @@ def get_gate_name(verdict: Verdict) -> str:
     return rule.gate.name if rule else SAFEGUARD
 
 
-def summarize(gate: GateCheck) -> str:
-    """Return the first clause of a gate's message, for a headline."""
-    return gate.message.partition("; ")[0].partition(". ")[0]
+def build_refusal(name: str, message: Message, reason: str = "") -> GateCheck:
+    """Return a failed check whose message includes the remedy."""
+    return GateCheck(name, GateResult.REFUSE, str(message), reason, summary=message.cause)
 
 
 def build_hold_gate(name: str, hold: Hold) -> GateCheck:
-    message = "; ".join(filter(None, (hold.cause, hold.note)))
-    reason = str(hold.reason)
-    return GateCheck(name, GateResult.REFUSE, message, reason, hold.remedy, until=hold.until)
+    return GateCheck(
+        name,
+        GateResult.REFUSE,
+        hold.full_cause,
+        str(hold.reason),
+        hold.remedy,
+        until=hold.until,
+        summary=hold.cause,
+    )
 
 
 def get_node_terms(ctx: DisruptionContext, node: Node) -> PoolTerms:
@@ -166,11 +172,6 @@ def _get_budget_remedy(ctx: DisruptionContext, pool: NodePool, *, names_nodes: b
     return f"{first}raise the budget in {pool.terms.budgets}"
 
 
-def _get_window_remedy(pool: NodePool) -> str:
-    is_invalid = bool(windows.parse_windows(pool)[1])  # The message then has the remedy.
-    return "" if is_invalid else f"wait, or edit {windows.FIELD}"
-
-
 def describe_initialization(view: View, node: Node) -> str:
     """Return what a node that is not initialized is waiting for."""
     if (claim := view.node_claim_for_node(node)) is None:
@@ -186,25 +187,23 @@ def describe_initialization(view: View, node: Node) -> str:
     return blocker[1] if blocker else f"it is ready, but lacks the label {names.INITIALIZED}"
 
 
-def add_pdb_remedy(
-    gate: GateCheck, view: View, pod: Pod, pdb: PodDisruptionBudget, *, offers_surge: bool = True
-) -> GateCheck:
-    """Give the fix a line of its own. An event has only one text, so the message ends with it."""
-    remedy = pdb_advice.get_remedy(view, pod, pdb)
-    cause, has_remedy, alternatives = gate.message.partition(f"; {remedy}")
-    if not has_remedy:
-        return gate
-    refusal, option = surge_advice.advise_on_pdb(view, pod, pdb) if offers_surge else ("", "")
-    return replace(gate, message=cause + refusal, remedy=remedy + option + alternatives)
+def add_surge_advice(gate: GateCheck, view: View, pod: Pod, pdb: PodDisruptionBudget) -> GateCheck:
+    """Offer a surge for a pod that an exhausted PDB keeps, or say why it cannot have one."""
+    refusal, option = surge_advice.advise_on_pdb(view, pod, pdb)
+    return replace(gate, message=gate.message + refusal, remedy=gate.remedy + option)
 
 
-def _explain_pdb(ctx: DisruptionContext, node: Node, gate: GateCheck) -> GateCheck:
+def _explain_pdb(ctx: DisruptionContext, node: Node, gate: GateCheck, block: Message) -> GateCheck:
+    """Give the remedy a line of its own, since the surge advice makes it long."""
     blocked = surge_advice.find_blocked_pod(ctx, node.name, gate.evidence.get("budget"))
-    return add_pdb_remedy(gate, ctx.view, *blocked) if blocked else gate
+    if blocked is None:
+        return gate
+    gate = replace(gate, message=block.cause, remedy=block.remedy)
+    return add_surge_advice(gate, ctx.view, *blocked)
 
 
 def build_gate(ctx: DisruptionContext, node: Node, name: str, verdict: Verdict) -> GateCheck:
-    message = verdict.cause or verdict.message
+    message = verdict.body
     if verdict.reason is Reason.NOT_INITIALIZED and verdict.subject.name == node.name:
         message += f": {describe_initialization(ctx.view, node)}"
     gate = GateCheck(
@@ -216,8 +215,11 @@ def build_gate(ctx: DisruptionContext, node: Node, name: str, verdict: Verdict) 
         since=timing.get_start_time(ctx, node, verdict),
         until=timing.get_end_time(ctx, node, verdict),
         evidence=verdict.evidence,
+        summary=verdict.cause,
     )
-    return _explain_pdb(ctx, node, gate) if verdict.reason is Reason.PDB_BLOCKED else gate
+    if verdict.parts and verdict.hold and verdict.hold.is_pdb_exhausted:
+        return _explain_pdb(ctx, node, gate, verdict.parts)
+    return gate
 
 
 def evaluate_gates(
@@ -271,15 +273,16 @@ def build_budget_gate(ctx: DisruptionContext, node_pool: NodePool, reason: str) 
     """
     nodes, disrupting = budget_accounting.get_budget_counts(ctx, node_pool.name, reason)
     now = ctx.moment.wall
-    budget = budgets.get_allowed(node_pool, reason, nodes, now).message
+    budget = budgets.get_allowed(node_pool, reason, nodes, now)
     use = budget_accounting.describe_use(ctx, node_pool.name, reason)
-    message = f"{budget}; {use}" if budget else "no budget applies now"
+    message = f"{budget.message}; {use}" if budget.message else "no budget applies now"
     until = budgets.get_next_allowed_time(node_pool, reason, nodes, disrupting, now)
     if until == now:
         return GateCheck(reason, GateResult.PASS, message)
     if closed := windows.explain_closed(node_pool, reason, now):
-        cause, remedy = str(Reason.OUTSIDE_WINDOW), _get_window_remedy(node_pool)
-        return GateCheck(reason, GateResult.REFUSE, closed, cause, remedy, until=until)
+        gate = build_refusal(reason, closed, str(Reason.OUTSIDE_WINDOW))
+        remedy = "" if closed.remedy else f"wait, or edit {windows.FIELD}"
+        return replace(gate, remedy=remedy, until=until)
     return GateCheck(
         reason,
         GateResult.REFUSE,
@@ -287,4 +290,5 @@ def build_budget_gate(ctx: DisruptionContext, node_pool: NodePool, reason: str) 
         str(Reason.BUDGET_EXHAUSTED),
         _get_budget_remedy(ctx, node_pool, names_nodes=reason != budgets.UNHEALTHY),
         until=until,
+        summary=budget.parts.cause,
     )

@@ -32,6 +32,7 @@ class GateCheck(ReportStruct):
     ``since`` is None if the cluster does not record it. ``until`` is when a failure expires.
     ``remedy`` is set unless the message includes one, or none would help. ``status`` is the result
     as the text shows it, which tells a method that does not apply from one that is blocked.
+    ``summary`` stands for the message in a headline, where its details and remedy have no room.
     """
 
     name: str
@@ -43,8 +44,10 @@ class GateCheck(ReportStruct):
     until: datetime | None = None
     evidence: dict[str, str | int | float | bool] = {}
     status: str = ""
+    summary: str = ""
 
     def __post_init__(self) -> None:
+        force_setattr(self, "summary", self.summary or self.message)
         status = "BLOCKED" if self.result is GateResult.REFUSE else str(self.result)
         force_setattr(self, "status", "n/a" if self.reason in NOT_APPLICABLE_REASONS else status)
 

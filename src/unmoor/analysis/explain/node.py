@@ -132,7 +132,7 @@ def _explain_methods(ctx: FocusedContext, node: Node) -> Explanation:
     answer = f"Node {node.name} can be {'replaced' if command.replacements else 'removed'}"
     answer += f" by {command.method}" + (f", which saves {format_cost(saving)}" if saving else "")
     answer += (
-        f", but must wait: {gates.summarize(cluster.failures[0])}."
+        f", but must wait: {cluster.failures[0].summary}."
         if cluster.failures
         else ". Run unmoor plan to see the order."
     )
@@ -200,7 +200,7 @@ def _mark_overridden(
         message = f"it has a pod of a gang, whose due nodes {method} replaces together"
     else:
         message = f"{gate.message}; {method} goes ahead: {forced_drain.describe(ctx.view, node)}"
-    return replace(gate, result=GateResult.INFO, message=message, remedy="")
+    return replace(gate, result=GateResult.INFO, message=message, remedy="", summary="")
 
 
 def _build_common_section(ctx: DisruptionContext, node: Node) -> GateSection:
@@ -262,7 +262,7 @@ def _explain_ineligible(ctx: DisruptionContext, node: Node, report: Explanation)
         command = ctx.view.disruption(node.disruption)  # Karpenter's removals have none.
         suffix = f": see unmoor explain disruption/{command.name}" if command else "."
         if blocker := eviction.find_drain_blocker(ctx, node):
-            suffix = f", but its drain is stuck: {gates.summarize(blocker)}."
+            suffix = f", but its drain is stuck: {blocker.summary}."
             others = (gate for gate in report.because if gate.message != blocker.message)
             report = replace(report, because=(blocker, *others))
         return replace(
@@ -417,7 +417,7 @@ def _explain_blocked(
     if not triggered:
         waits = (gate for gate in method_failures if gate.reason not in NOT_APPLICABLE_REASONS)
         # Consolidation comes last, and is the method that would take a healthy node.
-        cause = gates.summarize(next(waits, method_failures[-1]))
+        cause = next(waits, method_failures[-1]).summary
         answer = f"Node {node.name} stays: no disruption method applies to it now ({cause})."
         return replace(report, answer=answer, because=(*method_failures, *report.because))
     failed_gates = {gate.name for gate in triggered[0].failures}
@@ -447,7 +447,7 @@ def _explain_blocked(
         for section in triggered
         for gate in section.gates
     ):
-        cause = gates.summarize(method_failures[-1]) if method_failures else blockers
+        cause = method_failures[-1].summary if method_failures else blockers
         answer = _describe_staying_alone(ctx, node, cause)
         report = replace(
             report, outcome="stays-alone", answer=report.answer if blocking else answer
@@ -478,7 +478,7 @@ def _describe_staying_alone(ctx: DisruptionContext, node: Node, cause: str) -> s
 
 def _name_blocker(gate: GateCheck) -> str:
     is_specific = gate.name == gates.SAFEGUARD or gate.reason == Reason.DO_NOT_EVICT
-    return gates.summarize(gate) if is_specific else gate.name
+    return gate.summary if is_specific else gate.name
 
 
 def _drop_remedies(report: Explanation, message: str) -> Explanation:

@@ -26,7 +26,7 @@ from unmoor.model.duration import format_duration
 from unmoor.model.formatting import format_cost, format_names, join_limited, pluralize
 from unmoor.model.karpenter.node_claim import CLAIM_DRIFTED
 from unmoor.model.karpenter.node_pool import NodePool, validate
-from unmoor.model.karpenter.unknown_values import describe_holds
+from unmoor.model.karpenter.unknown_values import explain_holds
 from unmoor.model.moment import MAX_TIME, Moment
 from unmoor.model.state.snapshot import View
 from unmoor.policy.context.context import DisruptionContext
@@ -163,7 +163,7 @@ def build_limits_gate(template: NodeClaimTemplate) -> GateCheck:
 
 
 def _launch_gates(ctx: DisruptionContext, pool: NodePool) -> Iterator[GateCheck]:
-    if errors := validate(pool) or describe_holds(pool):
+    if errors := validate(pool) or explain_holds(pool):
         reason = str(Reason.NODE_POOL_INVALID)
         yield from (GateCheck("configuration", GateResult.REFUSE, str(e), reason) for e in errors)
         return
@@ -198,7 +198,7 @@ def _list_hold_gates(ctx: DisruptionContext, pool: NodePool) -> Iterator[GateChe
     for spec in methods_registry.METHODS:
         context = HoldContext.for_pass(ctx, spec.method)
         for hold in (*find_holds(context, pool, rules), *find_holds(context, None, rules)):
-            holds.setdefault(hold.cause, hold)
+            holds.setdefault(hold.full_cause, hold)
     for hold in (hold for hold in holds.values() if hold.reason not in _DETAILED):
         name = table.get_rule(hold.rule).gate.name
         yield gates.build_hold_gate(hold.rule if name == gates.SAFEGUARD else name, hold)

@@ -236,7 +236,7 @@ def _collect_savings(continuation: Planner) -> tuple[list[float | None], bool]:
 def _describe_next_obstacle(verdicts: tuple[Verdict, ...], node: str) -> str:
     """Return why a node would stay even without the blocker."""
     messages = (
-        f"; {verdict.cause or verdict.message}"
+        f"; {verdict.body}"
         for verdict in verdicts
         if verdict.subject.name == node and verdict.reason in STRANDED_POD_REASONS
     )

@@ -268,7 +268,7 @@ def _build_nodes(
     for verdict in lost_capacity.name_faults(ctx, planner.verdicts):
         constraints = str(verdict.evidence.get("constraints", ""))
         skip = schema.PlanSkipReason(
-            str(verdict.method), str(verdict.reason), verdict.cause or verdict.message, constraints
+            str(verdict.method), str(verdict.reason), verdict.body, constraints
         )
         if max_wait.LIMITED_BY in verdict.evidence and (until := verdict.evidence.get("until")):
             skip = replace(skip, deadline=datetime.fromisoformat(str(until)))

@@ -448,7 +448,9 @@ def _describe_deadlocks(projection: Projection, command: Command, bare_pod: Pod)
             [pod for pod in node_pods if not pod.is_daemon_or_static], get_pdbs
         )
         yield from (
-            pdb_deadlock.describe_deadlock(pdb) for pdb in deadlocked if pdb in get_pdbs(bare_pod)
+            str(pdb_deadlock.explain_deadlock(pdb))
+            for pdb in deadlocked
+            if pdb in get_pdbs(bare_pod)
         )
 
 

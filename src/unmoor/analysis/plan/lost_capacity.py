@@ -28,7 +28,7 @@ def name_faults(ctx: DisruptionContext, verdicts: Iterable[Verdict]) -> Iterator
     for verdict in verdicts:
         is_suspect = verdict.reason in STRANDED_POD_REASONS and (ctx.outages or ctx.stuck_nodes)
         if is_suspect and (fault := _find_fault(ctx, healthy, verdict.subject.name)):
-            yield replace(verdict, reason=fault.reason, cause=fault.message)
+            yield replace(verdict, reason=fault.reason, parts=fault.parts)
         else:
             yield verdict
 
@@ -58,14 +58,15 @@ def _find_fault(
     if not (gains_room or (possible.fits_existing_nodes and not actual.fits_existing_nodes)):
         return None
     if stuck := sorted(ctx.stuck_nodes.keys() & possible.placements.values()):
-        message = (
-            f"node {stuck[0]} has room, but {ctx.stuck_nodes[stuck[0]]}; "
-            f"{workload_health.STUCK_NODE_REMEDY}"
+        return RemovalRejection(
+            Reason.DESTINATION_STUCK,
+            f"node {stuck[0]} has room, but {ctx.stuck_nodes[stuck[0]]}",
+            {_DESTINATION: stuck[0]},
+            remedy=workload_health.STUCK_NODE_REMEDY,
         )
-        return RemovalRejection(Reason.DESTINATION_STUCK, message, {_DESTINATION: stuck[0]})
     hold = max(
         map(outages.build_hold, ctx.outages.values()),
         key=lambda h: h.until or MIN_TIME,
         default=None,
     )
-    return RemovalRejection(hold.reason, hold.message) if hold else None
+    return RemovalRejection.from_message(hold.reason, hold.parts) if hold else None

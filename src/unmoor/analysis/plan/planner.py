@@ -417,7 +417,7 @@ def _block_by_breaker(verdict: Verdict, cause: str) -> Verdict:
     if verdict.is_blocking:
         return verdict
     reason = Reason.CIRCUIT_BREAKER_OPEN
-    return replace(verdict, reason=reason, message=cause, cause=cause, is_blocking=True)
+    return replace(verdict, reason=reason, message=cause, parts=None, is_blocking=True)
 
 
 def _get_nominations(ctx: DisruptionContext) -> dict[Key, str]:

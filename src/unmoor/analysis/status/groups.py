@@ -97,8 +97,7 @@ def _correct(hold: Hold, failure: RolloutFailure | None, broken_node: str | None
     is_budget = hold.reason in {Reason.BUDGET_EXHAUSTED, Reason.CONCURRENCY_LIMIT}
     remedy = get_incident_remedy(failure, broken_node)
     if is_budget and hold.ends in {Ends.SOON, Ends.WITH_CAUSE} and remedy:
-        cause = hold.cause.partition("; ")[0]
-        return replace(hold, cause=cause, remedy=remedy, ends=Ends.WITH_CAUSE)
+        return replace(hold, detail="", remedy=remedy, ends=Ends.WITH_CAUSE)
     return failure.correct(hold) if failure else hold
 
 
@@ -118,9 +117,10 @@ def _list_pool_entries(
             is_open = failed.is_breaker_open
             hold = Hold(
                 Reason.CIRCUIT_BREAKER_OPEN if is_open else Reason.REPLACEMENT_FAILED,
-                failed.message,
+                failed.parts.cause,
                 f"see unmoor explain disruption/{failed.failures[-1].name}",
                 Ends.WITH_CAUSE,
+                detail=failed.parts.detail,
                 scope=Scope.POOL,
                 rule=FAILED_REPLACEMENTS,
             )
@@ -151,20 +151,23 @@ def _build_group(entries: Sequence[_Entry]) -> HoldGroup:
         rule=first.rule or str(first.reason),
         reason=str(first.reason),
         scope=str(first.scope),
-        cause="; ".join(filter(None, (first.cause, first.note))),
+        cause=first.full_cause,
+        summary=first.cause,
         remedy=first.remedy,
         ends=str(first.ends),
         until=first.until,
         methods=tuple(str(spec.method) for spec in METHODS if spec.method in methods),
         pools=tuple(dict.fromkeys(entry.pool for entry in (*held, *entries))),
         nodes=tuple(dict.fromkeys(entry.node for entry in held if entry.node)),
-        is_example=any(entry.hold.cause != first.cause for entry in entries),
+        is_example=any(
+            (e.hold.cause, e.hold.detail) != (first.cause, first.detail) for e in entries
+        ),
     )
 
 
 def describe_cause(group: HoldGroup) -> str:
     """Return the cause in one clause for a headline."""
-    cause = group.cause.partition("; ")[0]
+    cause = group.summary
     if group.scope == Scope.CLUSTER:
         return cause
     if group.scope == Scope.NODE:

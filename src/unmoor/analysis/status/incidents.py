@@ -1,6 +1,6 @@
 """Finds what is wrong with nodes, drains and workloads in any pool, whatever has caused it.
 
-The first clause of each cause can stand alone as the headline. Remedies come from the modules that
+The summary of each problem can stand alone as the headline. Remedies come from the modules that
 the other reports use.
 """
 
@@ -17,6 +17,7 @@ from unmoor.model.core.node import Node
 from unmoor.model.core.pod import Pod
 from unmoor.model.formatting import format_names
 from unmoor.model.kinds import PODS, REPLICA_SETS
+from unmoor.model.message import Message, join_clauses
 from unmoor.model.moment import Moment, rfc3339
 from unmoor.model.state.snapshot import View
 from unmoor.policy.context.context import DisruptionContext
@@ -84,12 +85,14 @@ def _check_outage(ctx: DisruptionContext, node: Node) -> SetupProblem | None:
     if stuck := _list_stuck_pods(ctx, node):
         subject = f"pods {format_names(stuck)} are" if stuck[1:] else f"pod {stuck[0]} is"
         cause += f": {subject} stuck in Terminating"
+    summary = cause
     workloads = {workload_health.get_workload(view, p) for p in pods if not p.runs_to_completion}
     if down := sorted(str(w) for w in workloads if w and _is_down(view, w)):
         cause += "; " if stuck else ": "
         cause += f"{format_names(down)} {'have' if down[1:] else 'has'} no ready pod"
     remedy = outage.describe_remedy(view, node, state)
-    return SetupProblem(LOST_NODE if is_lost and pods else "node", cause, remedy)
+    kind = LOST_NODE if is_lost and pods else "node"
+    return SetupProblem(kind, cause, remedy, summary=summary if stuck else cause)
 
 
 def _check_drain(ctx: DisruptionContext, node: Node) -> SetupProblem | None:
@@ -99,20 +102,25 @@ def _check_drain(ctx: DisruptionContext, node: Node) -> SetupProblem | None:
             return None
         cause = f"disruption {command.name} is stalled: {command.stall.message}"
         return SetupProblem("drain", cause, f"see unmoor explain disruption/{command.name}")
-    end = f"; the wait ends by {rfc3339(gate.until)}" if gate.until else ""
-    cause = f"the drain of node {node.name} is stuck: {gate.message}{end}"
-    return SetupProblem("drain", cause, gate.remedy or f"see unmoor explain node/{node.name}")
+    lead_in = f"the drain of node {node.name} is stuck: "
+    end = f"the wait ends by {rfc3339(gate.until)}" if gate.until else None
+    remedy = gate.remedy or f"see unmoor explain node/{node.name}"
+    cause = lead_in + join_clauses(gate.message, end)
+    return SetupProblem("drain", cause, remedy, summary=lead_in + gate.summary)
 
 
 def _check_surges(view: View, moment: Moment, held: Iterable[NodeHolds]) -> Iterator[SetupProblem]:
     """Report each workload once, and already long before its surge times out."""
     holds = (hold for found in held for hold in found.holds if hold.reason is Reason.SURGE_FAILED)
-    causes = {hold.remedy: hold.cause for hold in holds}
+    causes = {hold.remedy: Message(hold.cause, detail=hold.detail) for hold in holds}
     nodes = (node for node in view.present_nodes() if node.disruption)
     for pod in (pod for node in nodes for pod in surge.list_released(view, node.name)):
         if cause := surge.describe_problem(view, pod, moment):
-            causes[surge.describe_remedy(view, pod)] = cause
-    return (SetupProblem("surge", cause, remedy) for remedy, cause in causes.items())
+            causes[surge.describe_remedy(view, pod)] = Message(cause)
+    return (
+        SetupProblem("surge", str(found), remedy, summary=found.cause)
+        for remedy, found in causes.items()
+    )
 
 
 def _is_down(view: View, workload: Workload) -> bool:

@@ -164,7 +164,7 @@ def _answer_problems(problems: Sequence[SetupProblem]) -> tuple[Activity, str] |
 
 
 def _answer_incidents(incidents: Sequence[SetupProblem]) -> str:
-    cause, others = incidents[0].cause.partition("; ")[0].rstrip("."), len(incidents) - 1
+    cause, others = incidents[0].summary.rstrip("."), len(incidents) - 1
     more = f" See below for {pluralize(others, 'more problem')}." if others else ""
     return f"{cause[0].upper()}{cause[1:]}.{more}"
 

@@ -6,6 +6,7 @@ from datetime import datetime
 from enum import StrEnum
 
 from msgspec import UNSET, UnsetType
+from msgspec.structs import force_setattr
 
 from unmoor.analysis.plan.schema import PlanPartialDrain, ReportStruct
 
@@ -37,12 +38,17 @@ class SetupProblem(ReportStruct):
     """Something that is missing or broken, such as a controller, a permission or a node.
 
     It keeps unmoor from disrupting ``pools``. If there are none, it may only hide a fact.
+    ``summary`` stands for the cause in a headline.
     """
 
     kind: str
     cause: str
     remedy: str
     pools: tuple[str, ...] = ()
+    summary: str = ""
+
+    def __post_init__(self) -> None:
+        force_setattr(self, "summary", self.summary or self.cause)
 
 
 class PoolStatus(ReportStruct, kw_only=True):
@@ -80,7 +86,8 @@ class HoldGroup(ReportStruct, kw_only=True):
     """The holds of one rule that end in the same way.
 
     ``cause``, ``remedy`` and ``until`` are those of the first node and pool. With
-    ``is_example``, the others have other causes, such as other PDBs.
+    ``is_example``, the others have other causes, such as other PDBs. ``summary`` stands for the
+    cause in a headline.
     """
 
     rule: str
@@ -94,6 +101,7 @@ class HoldGroup(ReportStruct, kw_only=True):
     pools: tuple[str, ...]
     nodes: tuple[str, ...]
     is_example: bool
+    summary: str
 
 
 class Activity(StrEnum):

@@ -96,7 +96,7 @@ async def dry_run_drain(api: Api, name: str, moment: Moment, *, surge: bool = Fa
             result = await _dry_run_pod(api, view, pod, moment)
         stalled = [pdb for pdb in drain.get_consumed_pdbs(view, pod) if pdb in deadlocked]
         if stalled and result.action == "evicted":
-            reason = pdb_deadlock.describe_deadlock(stalled[0])
+            reason = str(pdb_deadlock.explain_deadlock(stalled[0]))
             return PodDryRun(pod=result.pod, action="held", reason=reason)
         if surge and result.action in {"evicted", "held"}:
             result = _apply_move(moves, pod, result)

@@ -24,6 +24,7 @@ from unmoor.model.formatting import format_names, format_usd_per_h, parse_usd, p
 from unmoor.model.karpenter.node_claim import NodeClaim
 from unmoor.model.karpenter.node_pool import NodePool
 from unmoor.model.kinds import CONFIG_MAPS, object_ref
+from unmoor.model.message import Message
 from unmoor.model.moment import Moment
 from unmoor.model.state.observations import Problem
 from unmoor.model.state.snapshot import View
@@ -184,7 +185,7 @@ def cordon_events(command: Disruption, nodes: Sequence[Node]) -> tuple[Publish, 
 
 
 def replanned_event(command: Disruption, failure: Verdict, new_plan: str) -> Publish:
-    cause = failure.cause or failure.message
+    cause = failure.body
     message = f"{command.name} is changing its plan: {cause}; the new plan is {new_plan}"
     return Publish(regarding=object_ref(command), reason="DeprovisioningReplanned", message=message)
 
@@ -275,7 +276,7 @@ def _command_verdict(
         method=get_method(command),
         reason=reason,
         message=f"{command.name}: {message}",
-        cause=message,
+        parts=Message(message),
         evidence={"phase": command.phase, "nodes": len(command.nodes)},
         event=event,
         is_warning=is_warning,

@@ -212,7 +212,7 @@ def _reconcile_replacements(
         case TemporarilyBlocked(verdicts):
             is_launched = command.phase is DisruptionPhase.LAUNCHING
             state = "replacements are ready" if is_launched else "validated"
-            cause = verdicts[0].cause or verdicts[0].message
+            cause = verdicts[0].body
             progress = events.progress_verdict(command, f"{state}, but blocked: {cause}")
             return report_step(progress, wake_at=requeue_at)
         case AddingReplacements():

@@ -13,6 +13,7 @@ from unmoor.lifecycle.effects import MetricSample, Patch, patch_if_unchanged
 from unmoor.lifecycle.step import Step, join, report_step
 from unmoor.model.disruption import NOT_RECOVERED, RECOVERED_LATE, Disruption
 from unmoor.model.kinds import DISRUPTIONS, NODES, object_ref
+from unmoor.model.message import Message
 from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
 from unmoor.policy.methods.registry import get_method
@@ -71,7 +72,7 @@ def _report_workload(view: View, found: FailedWorkload) -> Verdict:
         method=get_method(command),
         reason=Reason.REPLICAS_LOST,
         message=f"{command.name} {action}: {cause}",
-        cause=cause,
+        parts=Message(cause),
         evidence={"disruption": command.name},
         event="WorkloadNotRecovered",
         is_warning=True,

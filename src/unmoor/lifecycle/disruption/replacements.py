@@ -223,7 +223,7 @@ def _create_blocker(
     if node_pool is None or node_pool.is_deleting:
         return f"{view.identity.api.terms.noun} {replacement.node_pool} was deleted"
     if errors := validate(node_pool):
-        return f"its {node_pool.terms.noun} is invalid, because {errors[0].clause}"
+        return str(errors[0].explain(f"its {node_pool.terms.noun} is invalid"))
     if not replacement.instance_types:
         return "replacement has no instance types"
     try:

@@ -49,7 +49,7 @@ def reconcile(view: View, moment: Moment) -> Step[Any]:
     verdicts = []
     for pool in view.sorted(NODE_POOLS):
         is_own = not get_mode(view.identity).check_disruption(view, pool)
-        is_stale = is_own and bool(rollout.describe_stale_node_class(view, pool))
+        is_stale = is_own and bool(rollout.explain_stale_node_class(view, pool))
         metrics.append(
             MetricSample(STALE_CLASS_METRIC, {"provisioner": pool.name}, float(is_stale))
         )

@@ -52,7 +52,7 @@ def _find_held_node(view: View, command: Disruption, moment: Moment) -> Stall | 
     nodes = [node for node in remaining if not ownership.is_being_removed(view, node)]
     if not (held := held_nodes.check_drains(view, command, nodes, moment)):
         return None
-    name, cause = held[0].subject.name, held[0].cause or held[0].message
+    name, cause = held[0].subject.name, held[0].body
     message = f"the drain of node {name} waits: {cause}"
     return Stall(reason=StallReason.NODE, blocker=name, message=message)
 

@@ -25,6 +25,7 @@ from unmoor.model import names, requirement
 from unmoor.model.karpenter import node_pool
 from unmoor.model.karpenter.api import Origin
 from unmoor.model.karpenter.node_pool import NodePool
+from unmoor.model.message import Message
 from unmoor.model.validation import truncate_text
 
 REMEDY = "correct it, or upgrade unmoor"
@@ -97,10 +98,10 @@ def describe_field(path: str) -> str:
     return f"{path} is ignored: unmoor does not know this field"
 
 
-def describe_holds(pool: NodePool) -> list[str]:
+def explain_holds(pool: NodePool) -> list[Message]:
     """Return a message for each unknown field that keeps all nodes of the pool."""
     paths = filter(may_limit_disruption, pool.unknown_fields)
-    return [f"{describe_field(path)}; {REMEDY}" for path in paths]
+    return [Message(describe_field(path), REMEDY) for path in paths]
 
 
 def without_holds(pool: NodePool) -> NodePool:

@@ -95,7 +95,7 @@ def _check(
         method=ctx.method,
         reason=hold.reason,
         message=f"{command.name or 'the command'} keeps node {candidate.node.name}: {hold.message}",
-        cause=hold.message,
+        parts=hold.parts,
         evidence={"disruption": command.name},
         event="DeprovisioningCancelled",
         is_warning=hold.is_warning,

@@ -22,6 +22,7 @@ from unmoor.model.core.meta import Key, parse_key
 from unmoor.model.disruption import Disruption, ExclusionReason, NodeExclusion
 from unmoor.model.formatting import pluralize
 from unmoor.model.kinds import object_ref
+from unmoor.model.message import Message
 from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
 from unmoor.policy.consolidation.fit import Fit, simulate_fit
@@ -243,7 +244,7 @@ def find_deadlocked_nodes(
     evicted = [pod for pods in drainable.values() for pod in pods]
     return tuple(
         reject_candidate(
-            candidate, get_method(command), Reason.PDB_BLOCKED, pdb_deadlock.describe_deadlock(pdb)
+            candidate, get_method(command), Reason.PDB_BLOCKED, pdb_deadlock.explain_deadlock(pdb)
         )
         for candidate in nodes
         if candidate.node.uid not in drainable
@@ -279,7 +280,7 @@ def build_cancelled_verdict(command: Disruption, message: str) -> Verdict:
         method=get_method(command),
         reason=Reason.VALIDATION_FAILED,
         message=f"{command.name} is cancelled: {message}",
-        cause=message,
+        parts=Message(message),
         evidence={"phase": command.phase},
         event="DeprovisioningCancelled",
     )

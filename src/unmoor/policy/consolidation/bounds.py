@@ -63,8 +63,12 @@ class Bounds:
         price = get_billed_price(self._ctx, [candidate]) or 0.0
         if self._get_min_launch_price(Suggestion([candidate])) >= price:
             return RemovalRejection(Reason.NOT_CHEAPER, "can't replace with a cheaper node")
-        message = f"removing it would not repay its evictions; lower {SETTING} to accept less"
-        return RemovalRejection(Reason.LOW_SAVINGS_OR_COOLDOWN, message, {"setting": SETTING})
+        return RemovalRejection(
+            Reason.LOW_SAVINGS_OR_COOLDOWN,
+            "removing it would not repay its evictions",
+            {"setting": SETTING},
+            remedy=f"lower {SETTING} to accept less",
+        )
 
     def select_deletable(self, nodes: Iterable[Candidate]) -> list[Candidate]:
         """Select, in order, nodes whose pods the remaining nodes have room for in total."""

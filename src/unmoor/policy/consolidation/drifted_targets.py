@@ -69,11 +69,12 @@ def check(ctx: DisruptionContext, removal: Removal) -> RemovalRejection | None:
     _, pod, target = returns[0]
     message = (
         f"pod {'/'.join(pod.key)} would return to the drifted node {target.name}, and move again "
-        f"when that is replaced; see unmoor explain node/{target.name}"
+        "when that is replaced"
     )
+    remedy = f"see unmoor explain node/{target.name}"
     sources = frozenset(r.source for r in returns)
     sources -= {candidate.node.name for candidate in removal.partly_drained}
-    return RemovalRejection(Reason.DRIFTED_TARGET, message, nodes=sources)
+    return RemovalRejection(Reason.DRIFTED_TARGET, message, nodes=sources, remedy=remedy)
 
 
 def _list_current(removal: Removal) -> list[Candidate]:

@@ -188,18 +188,22 @@ def _check_returning(ctx: DisruptionContext, removal: Removal) -> RemovalRejecti
     # A drain that never ends blocks every later command, which no saving justifies.
     too_strict = pdb_deadlock.find_too_strict_pdbs(tolerating, ctx.candidate_cache.get_pdbs)
     for pdb_key, needed in too_strict.items():
-        cause = pdb_deadlock.describe_returning_pods(pdb_key, needed)
-        message = f"the drain might never finish: {cause}"
-        return RemovalRejection(Reason.PDB_BLOCKED, message, {"budget": "/".join(pdb_key)})
+        returning = pdb_deadlock.explain_returning_pods(pdb_key, needed)
+        return RemovalRejection.from_message(
+            Reason.PDB_BLOCKED,
+            returning.after("the drain might never finish: "),
+            {"budget": "/".join(pdb_key)},
+        )
     node_names = [candidate.node.name for candidate in removal.nodes]
     last = last_replica.predict_kept_pods(ctx.view, node_names, tolerating, ctx.moment)
     for pod in (pod for pod in tolerating if pod.uid in last):
         workload = str(last_replica.get_protected_workload(ctx.view, pod))
         message = (
             f"all serving replicas of {workload} tolerate the cordon, so they could return and be "
-            "evicted together; narrow their tolerations, or spread them over more nodes"
+            "evicted together"
         )
-        return RemovalRejection(Reason.RETURNING_PODS, message, {"owner": workload})
+        remedy = "narrow their tolerations, or spread them over more nodes"
+        return RemovalRejection(Reason.RETURNING_PODS, message, {"owner": workload}, remedy=remedy)
     return None
 
 

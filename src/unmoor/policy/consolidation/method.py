@@ -61,10 +61,12 @@ def should_disrupt(candidate: Candidate, moment: Moment) -> Verdict:
             message = f"{node_pool.display_name} is static, so spec.replicas sets its size"
         return reject_candidate(candidate, Method.CONSOLIDATION, Reason.NOT_CONFIGURED, message)
     if node.metadata.annotations.get(names.DO_NOT_CONSOLIDATE) == names.TRUE:
-        message = (
-            f'it has the annotation "{names.DO_NOT_CONSOLIDATE}"; remove it to allow consolidation'
+        rejection = RemovalRejection(
+            Reason.DO_NOT_CONSOLIDATE,
+            f'it has the annotation "{names.DO_NOT_CONSOLIDATE}"',
+            remedy="remove it to allow consolidation",
         )
-        return to_event_verdict(candidate, RemovalRejection(Reason.DO_NOT_CONSOLIDATE, message))
+        return to_event_verdict(candidate, rejection)
     if candidate.pods and names.is_reserved(node.metadata.labels):
         message = "its capacity reservation is billed anyway, so moving its pods saves nothing"
         return to_event_verdict(candidate, RemovalRejection(Reason.NOT_CHEAPER, message))

@@ -104,8 +104,8 @@ def _list_resuming(ctx: DisruptionContext) -> Iterator[_Wait]:
         drifted = [c for c in scan.candidates if c.node_pool.name == pool]
         times = (budget_accounting.get_next_allowed_time(ctx, c, budgets.DRIFTED) for c in drifted)
         if any(allowed_at is not None and allowed_at <= latest for allowed_at in times):
-            message = f"its pods could have to move twice, since {held.message}"
-            yield _Wait(replace(held, message=message), [c.node for c in drifted])
+            cause = f"its pods could have to move twice, since {held.cause}"
+            yield _Wait(replace(held, cause=cause), [c.node for c in drifted])
 
 
 def find_new_replacements(ctx: DisruptionContext, nodes: Iterable[Candidate]) -> dict[str, Verdict]:

@@ -167,7 +167,7 @@ def validate_savings(
     only = "only " if command.status.excluded else ""
     message = (
         f"{only}{len(nodes)} of its {pluralize(len(command.spec.nodes), 'node')} would be removed, "
-        f"saving {format_usd_per_h(price)}; the replacements cost "
-        f"{format_usd_per_h(costs if is_known else None)}"
+        f"saving {format_usd_per_h(price)}"
     )
-    return to_event_verdict(nodes[0], RemovalRejection(Reason.NOT_CHEAPER, message))
+    detail = f"the replacements cost {format_usd_per_h(costs if is_known else None)}"
+    return to_event_verdict(nodes[0], RemovalRejection(Reason.NOT_CHEAPER, message, detail=detail))

@@ -9,6 +9,7 @@ from msgspec.structs import replace
 from unmoor.model import resources
 from unmoor.model.formatting import format_names
 from unmoor.model.kinds import object_ref
+from unmoor.model.message import join_clauses
 from unmoor.model.resources import Resources
 from unmoor.policy.consolidation.bounds import Bounds
 from unmoor.policy.consolidation.evaluation import verify
@@ -54,14 +55,14 @@ def explain_kept(
         if rejection.reason in CAPACITY_REASONS and any(
             resources.fits(used, free) for free in upcoming
         ):
-            rejection = replace(rejection, message=f"{rejection.message}; {UNINITIALIZED_HINT}")
+            rejection = rejection.with_note(UNINITIALIZED_HINT)
         if rejection.reason in STRANDED_POD_REASONS and (
             stuck := _find_stuck_room(ctx, candidate.node.name)
         ):
             hint = f"node {stuck} has room, but {ctx.stuck_nodes[stuck]}"
-            rejection = replace(rejection, message=f"{rejection.message}; {hint}")
+            rejection = rejection.with_note(hint)
         if rejection.reason in CAPACITY_REASONS and ctx.get_cached(estimated_prices.excludes_spot):
-            rejection = replace(rejection, message=f"{rejection.message}; {estimated_prices.HINT}")
+            rejection = rejection.with_note(estimated_prices.HINT)
         verdicts[candidate.node.uid] = to_event_verdict(candidate, rejection)
     return scan.with_verdicts(verdicts)
 
@@ -81,8 +82,11 @@ def find_causes(
     for merge, rejection in sorted(search.rejected_merges, key=lambda pair: len(pair[0].nodes)):
         for name in merge.names:
             others = format_names([other for other in merge.names if other != name])
-            message = f"it could be removed together with {others}; however, {rejection.message}"
-            merged[name] = replace(rejection, message=message)
+            merged[name] = replace(
+                rejection,
+                cause=f"it could be removed together with {others}",
+                detail=join_clauses(f"however, {rejection.cause}", rejection.detail),
+            )
     causes_by_node = {
         c.node.name: _find_cause(ctx, c, alone.get(c.node.name), merged.get(c.node.name))
         for c in nodes
@@ -144,11 +148,11 @@ def _relabel_verdict(verdict: Verdict) -> Verdict:
     if verdict.reason is not Reason.PDB_BLOCKED:
         return verdict
     message = f"pdb {verdict.evidence['budget']} prevents pod evictions"
-    return replace(verdict, message=message, cause="", event=UNCONSOLIDATABLE)
+    return replace(verdict, message=message, parts=None, event=UNCONSOLIDATABLE)
 
 
 def to_event_verdict(candidate: Candidate, rejection: RemovalRejection) -> Verdict:
-    verdict = reject_candidate(candidate, Method.CONSOLIDATION, rejection.reason, rejection.message)
+    verdict = reject_candidate(candidate, Method.CONSOLIDATION, rejection.reason, rejection.parts)
     if rejection.reason in {Reason.TYPES_UNKNOWN, DEFERRED.reason}:
         return verdict  # No event: this is brief, and not specific to this node.
     return replace(

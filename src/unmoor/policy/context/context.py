@@ -148,7 +148,7 @@ class DisruptionContext:
         except Exception as error:  # noqa: BLE001 - the simulation of every pool reads this
             hold = build_failure("rollout", Scope.POOL, error)
             return rollout.Rollout(
-                rollout.Stage.WAITING, RemovalRejection(hold.reason, hold.message)
+                rollout.Stage.WAITING, RemovalRejection.from_message(hold.reason, hold.parts)
             )
 
     @cached_property

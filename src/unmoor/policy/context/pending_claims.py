@@ -47,7 +47,8 @@ def find_needed(state: ClusterState, empties: Iterable[Candidate]) -> dict[str, 
         candidate.node.uid: RemovalRejection(
             Reason.PODS_UNSCHEDULABLE,
             f"pending pod {name} needs its devices, and Karpenter launches no node for a pod with "
-            "a resource claim; the node stays until it recovers or a repair replaces it",
+            "a resource claim",
+            detail="the node stays until it recovers or a repair replaces it",
         )
         for candidate in empties
         if (name := pods.get(candidate.node.name))

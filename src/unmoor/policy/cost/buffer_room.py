@@ -18,11 +18,11 @@ from unmoor.policy.verdict import Reason
 
 
 def reject(buffer_names: Sequence[str]) -> RemovalRejection:
-    message = (
-        f"CapacityBuffer {format_names(buffer_names)} would lose room; shrink or delete the buffer "
-        "to allow this"
+    return RemovalRejection(
+        Reason.CAPACITY_BUFFER,
+        f"CapacityBuffer {format_names(buffer_names)} would lose room",
+        remedy="shrink or delete the buffer to allow this",
     )
-    return RemovalRejection(Reason.CAPACITY_BUFFER, message)
 
 
 def find_needed(

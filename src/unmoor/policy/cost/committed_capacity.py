@@ -200,7 +200,7 @@ def explain(
     else:
         message = (
             f"commitments pay for all but {format_usd_per_h(billed)} of its "
-            f"{format_usd_per_h(price)} ({SETTING}): {rejection.message}"
+            f"{format_usd_per_h(price)} ({SETTING}): {rejection.cause}"
         )
-        return replace(rejection, message=message)
+        return replace(rejection, cause=message)
     return RemovalRejection(Reason.NOT_CHEAPER, message)

@@ -100,14 +100,12 @@ def check_workload_cooldown(
     if cooldown is None:
         return None
     pod, owner, until = cooldown.unschedulable_pod, cooldown.owner, rfc3339(cooldown.until)
-    detail = f", and its pod {pod} was unschedulable" if pod else ""
+    cause = f"{owner.kind} {owner.namespace}/{owner.name} was moved by {cooldown.command_name}"
+    cause += f", and its pod {pod} was unschedulable" if pod else ""
     rule = "consolidation cannot" if cooldown.blocks_deletions else "a replacement cannot"
-    message = (
-        f"{owner.kind} {owner.namespace}/{owner.name} was moved by {cooldown.command_name}"
-        f"{detail}; {rule} move it again until {until} ({WORKLOAD_SETTING})"
-    )
+    detail = f"{rule} move it again until {until} ({WORKLOAD_SETTING})"
     evidence = {"setting": WORKLOAD_SETTING, "disruption": cooldown.command_name, "until": until}
-    return RemovalRejection(Reason.LOW_SAVINGS_OR_COOLDOWN, message, evidence)
+    return RemovalRejection(Reason.LOW_SAVINGS_OR_COOLDOWN, cause, evidence, detail=detail)
 
 
 def describe_repeated_move(ctx: DisruptionContext, nodes: Sequence[Candidate]) -> str:

@@ -268,15 +268,19 @@ class Objective:
         if restarts and worth + sum(map(self._get_restart_cost, nodes)) >= MIN_WORTH_USD:
             message = (
                 f"{removing} would save {format_usd_per_h(saving_usd_per_h)}, which does not "
-                f"repay its evictions; {restart_cost.describe(*max(restarts, key=itemgetter(0)))}"
+                "repay its evictions"
             )
-            return RemovalRejection(Reason.LOW_SAVINGS_OR_COOLDOWN, message)
+            detail = restart_cost.describe(*max(restarts, key=itemgetter(0)))
+            return RemovalRejection(Reason.LOW_SAVINGS_OR_COOLDOWN, message, detail=detail)
         pods = [pod for candidate in nodes for pod in candidate.pods]
         moved, hours = sum(map(self._was_moved, pods)), self.get_horizon_h(nodes)
         message = (
             f"{removing} would save {format_usd_per_h(saving_usd_per_h)}, but moving "
             f"{pluralize(len(pods), 'pod')}{f' ({moved} moved recently)' if moved else ''} must "
             f"save {format_usd_per_h(saving_usd_per_h - worth / hours)} if the saving lasts "
-            f"{format_hours(hours)}; lower {SETTING} to accept smaller savings"
+            f"{format_hours(hours)}"
         )
-        return RemovalRejection(Reason.LOW_SAVINGS_OR_COOLDOWN, message, {"setting": SETTING})
+        remedy = f"lower {SETTING} to accept smaller savings"
+        return RemovalRejection(
+            Reason.LOW_SAVINGS_OR_COOLDOWN, message, {"setting": SETTING}, remedy=remedy
+        )

@@ -14,6 +14,7 @@ from unmoor.engine.results import NewNodeClaim
 from unmoor.engine.scheduling.min_values import get_label_values
 from unmoor.model import names
 from unmoor.model.formatting import pluralize
+from unmoor.model.message import Message
 from unmoor.policy.context.context import DisruptionContext
 from unmoor.policy.cost import capacity_reservations
 from unmoor.policy.modes.modes import get_mode
@@ -25,9 +26,10 @@ ALL_LIMITS = "limits"
 """The ``bound`` of a violation if a pool has no room for the old and new nodes together."""
 
 
-def reject(pool: str, bound: str, message: str) -> RemovalRejection:
+def reject(pool: str, bound: str, message: Message) -> RemovalRejection:
     """``bound`` is the name of the violated limit in JSON output."""
-    return RemovalRejection(Reason.NODE_POOL_CONSTRAINT, message, {"pool": pool, "bound": bound})
+    evidence = {"pool": pool, "bound": bound}
+    return RemovalRejection.from_message(Reason.NODE_POOL_CONSTRAINT, message, evidence)
 
 
 def check_launch_limits(
@@ -36,15 +38,16 @@ def check_launch_limits(
     counts_old = get_mode(ctx.view.identity).limits_count_old_nodes
     over_limits = limits.find_over_limits(ctx.view, node_claims) if counts_old else {}
     if short := capacity_reservations.find_shortage(ctx, node_claims):
-        message = (
+        message = Message(
             f"the capacity reservations of NodePool {short.node_pool} have no room for all "
-            "replacements; enlarge one, or allow on-demand in its requirements"
+            "replacements",
+            "enlarge one, or allow on-demand in its requirements",
         )
         return reject(short.node_pool, "capacityReservations", message)
     for node_claim in node_claims:
         pool = node_claim.node_pool
         if node_claim.name in over_limits:
-            return reject(pool, ALL_LIMITS, over_limits[node_claim.name])
+            return reject(pool, ALL_LIMITS, limits.explain_over_limits(pool))
         if (owner := ctx.view.node_pool(pool)) is None:
             continue
         max_nodes = owner.max_nodes
@@ -52,8 +55,9 @@ def check_launch_limits(
             max_nodes is not None
             and (size := get_size_after(ctx, pool, nodes, node_claims)) > max_nodes
         ):
-            message = (
-                f"NodePool {pool} would have {pluralize(size, 'node')}; limits.nodes is {max_nodes}"
+            message = Message(
+                f"NodePool {pool} would have {pluralize(size, 'node')}",
+                detail=f"limits.nodes is {max_nodes}",
             )
             return reject(pool, names.MAX_NODES, message)
         for req in owner.spec.template.spec.requirements:
@@ -62,9 +66,10 @@ def check_launch_limits(
                 resolved = node_classes.resolve_for_pool(ctx.view, pool)
                 types = [resolved[name] for name in node_claim.instance_types]
                 if (count := len(get_label_values(types, key))) < min_values:
-                    message = (
+                    message = Message(
                         f"a replacement would have {pluralize(count, 'value')} of {key} to choose "
-                        f"from; minValues of NodePool {pool} is {min_values}"
+                        "from",
+                        detail=f"minValues of NodePool {pool} is {min_values}",
                     )
                     return reject(pool, names.MIN_VALUES, message)
     return None
@@ -78,9 +83,9 @@ def check_min_size(
         owner = ctx.view.node_pool(pool)
         min_nodes = owner and owner.min_nodes
         if min_nodes and (size := get_size_after(ctx, pool, nodes, node_claims)) < min_nodes:
-            message = (
-                f"node group {pool} would have {pluralize(size, 'node')}; its minimum is "
-                f"{min_nodes}"
+            message = Message(
+                f"node group {pool} would have {pluralize(size, 'node')}",
+                detail=f"its minimum is {min_nodes}",
             )
             return reject(pool, names.MIN_NODES, message)
     return None

@@ -276,9 +276,9 @@ def _filter_cheaper_types(
     if min_types > 1 and len(type_names) < min_types:
         message = (
             f"spot-to-spot replacement requires {MIN_SPOT_TO_SPOT_TYPES} cheaper instance types "
-            f"with spot offerings to limit interruptions; found {len(type_names)}"
+            "with spot offerings to limit interruptions"
         )
-        return RemovalRejection(Reason.SPOT_TO_SPOT, message)
+        return RemovalRejection(Reason.SPOT_TO_SPOT, message, detail=f"found {len(type_names)}")
     if is_spot and not spot:
         return RemovalRejection(Reason.SPOT_TO_SPOT, "no cheaper instance type has a spot offering")
     if not type_names:

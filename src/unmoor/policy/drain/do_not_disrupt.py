@@ -22,6 +22,7 @@ from unmoor.model.core.node import Node
 from unmoor.model.core.pod import Pod
 from unmoor.model.karpenter.api import Origin
 from unmoor.model.karpenter.node_claim import CLAIM_INITIALIZED, NodeClaim
+from unmoor.model.message import Message
 from unmoor.model.moment import Moment, add_seconds, rfc3339
 from unmoor.model.state.snapshot import View
 from unmoor.policy.drain.max_wait import MAX_CLOCK_SKEW_S
@@ -85,9 +86,9 @@ def check_consolidate_after(candidate: Candidate, method: Method, moment: Moment
     since = get_last_pod_change(candidate, moment) if after_s else None
     if since is None or moment.wall >= (until := add_seconds(since, after_s)):
         return None
-    message = (
-        f"the pods of node {candidate.node.name} changed less than consolidateAfter ({after}) ago; "
-        f"skipped until {rfc3339(until)}"
+    message = Message(
+        f"the pods of node {candidate.node.name} changed less than consolidateAfter ({after}) ago",
+        detail=f"skipped until {rfc3339(until)}",
     )
     left_s = (until - moment.wall).total_seconds()
     return reject_candidate(

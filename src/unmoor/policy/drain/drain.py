@@ -32,6 +32,7 @@ from unmoor.model.formatting import pluralize
 from unmoor.model.karpenter.node_claim import parse_seconds
 from unmoor.model.kinds import PDBS
 from unmoor.model.memo import memoize
+from unmoor.model.message import Message
 from unmoor.model.moment import MIN_TIME, Moment, add_seconds, to_utc
 from unmoor.model.state.snapshot import View
 from unmoor.model.validation import truncate_text
@@ -298,39 +299,48 @@ def is_blocked_by_pdbs(pod: Pod, pdbs: tuple[PodDisruptionBudget, ...]) -> bool:
 
 
 def describe_pdb_block(view: View, pod: Pod, pdbs: tuple[PodDisruptionBudget, ...]) -> str:
+    return str(explain_pdb_block(view, pod, pdbs))
+
+
+def explain_pdb_block(view: View, pod: Pod, pdbs: tuple[PodDisruptionBudget, ...]) -> Message:
     name = f"{pod.namespace}/{pod.name}"
     listed = ", ".join(f"{pdb.namespace}/{pdb.name}" for pdb in pdbs)
     if len(pdbs) > 1:
         # The Eviction API returns 500 as long as both exist.
-        return (
+        return Message(
             f"pod {name} matches {len(pdbs)} PDBs ({listed}), and the Eviction API rejects such "
             "pods: delete a PDB, or narrow its selector"
         )
-    return f"pod {name} is blocked by PDB {listed}: {_describe_exhausted(view, pdbs[0], pod)}"
+    message = explain_outdated_status(pdbs[0], pod) or _explain_exhausted(view, pdbs[0], pod)
+    return message.after(f"pod {name} is blocked by PDB {listed}: ")
 
 
-def _describe_exhausted(view: View, pdb: PodDisruptionBudget, pod: Pod) -> str:
+def explain_outdated_status(pdb: PodDisruptionBudget, pod: Pod) -> Message | None:
+    """Return why a PDB that blocks the pod does so for its status, or None if it is exhausted."""
     status = pdb.status
+    remedy = "if that lasts, check kube-controller-manager"
     if error := get_sync_error(pdb, [pod]):  # A failed sync also leaves the status stale.
-        return f"its status cannot be computed ({error}); {SYNC_ERROR_REMEDY}"
+        return Message(f"its status cannot be computed ({error})", SYNC_ERROR_REMEDY)
     if pdb.is_stale:
-        return (
+        cause = (
             f"status.observedGeneration is {status.observed_generation}, behind generation "
-            f"{pdb.metadata.generation}; if that lasts, check kube-controller-manager"
+            f"{pdb.metadata.generation}"
         )
+        return Message(cause, remedy)
     if len(status.disrupted_pods) > MAX_DISRUPTED_PODS:
-        return (
-            f"status.disruptedPods has more than {MAX_DISRUPTED_PODS} entries; if that lasts, "
-            "check kube-controller-manager"
-        )
+        return Message(f"status.disruptedPods has more than {MAX_DISRUPTED_PODS} entries", remedy)
     if status.current_healthy > status.desired_healthy and not pdb.needs_all_pods:
-        return "waiting for its status to reflect a recent eviction"
-    remedy = pdb_advice.get_remedy(view, pod, pdb)
+        return Message("waiting for its status to reflect a recent eviction")
+    return None
+
+
+def _explain_exhausted(view: View, pdb: PodDisruptionBudget, pod: Pod) -> Message:
+    status = pdb.status
     unready = "" if pod.is_ready else ", or set its unhealthyPodEvictionPolicy to AlwaysAllow"
-    return (
+    return Message(
         f"{pluralize(status.disruptions_allowed, 'disruption')} allowed ({status.current_healthy} "
-        f"of {status.expected_pods} pods healthy, {status.desired_healthy} needed); "
-        f"{remedy}{unready}"
+        f"of {status.expected_pods} pods healthy, {status.desired_healthy} needed)",
+        pdb_advice.get_remedy(view, pod, pdb) + unready,
     )
 
 

@@ -27,6 +27,7 @@ from unmoor.model.config.settings import DEFAULT_MAX_WAIT_S, MAX_WAIT
 from unmoor.model.core.node import Node
 from unmoor.model.duration import format_duration
 from unmoor.model.karpenter.node_claim import CLAIM_DRIFTED, CLAIM_EXPIRED
+from unmoor.model.message import Message, join_clauses
 from unmoor.model.moment import HOUR, add_seconds, rfc3339
 from unmoor.model.state.snapshot import View
 from unmoor.policy.drain import forced_drain
@@ -67,14 +68,14 @@ def find_kept_volume(view: View, node: Node) -> LocalVolume | None:
     return volumes[0] if not has_period and view.settings.max_wait_s in (None, inf) else None
 
 
-def describe_no_deadline(view: View, node: Node, local: LocalVolume) -> str:
+def explain_no_deadline(view: View, node: Node, local: LocalVolume) -> Message:
     """Continue a message that names a kept volume: say why the node stays, and give the remedy."""
     if local.is_pinned and local.is_in_use:
         cause, remedy = "and no deadline applies, because its pod can run on no new node", ""
     else:
         cause = "so no default deadline applies"
         remedy = f", or set terminationGracePeriod or {SETTING} to accept the loss at a deadline"
-    return f"{cause}{describe_expiry(view, node)}; {describe_release(node)}{remedy}"
+    return Message(cause + describe_expiry(view, node), describe_release(node) + remedy)
 
 
 def describe_release(node: Node) -> str:
@@ -166,8 +167,8 @@ def add_deadline(view: View, node: Node, hold: Hold, now: datetime) -> Hold:
     if (limit_s := get_limit_s(view, node)) is None:
         if (local := find_kept_volume(view, node)) is None:
             return hold
-        note = f"claim {local.claim_name} has a local volume on the node, "
-        note += describe_no_deadline(view, node, local)
+        lead_in = f"claim {local.claim_name} has a local volume on the node, "
+        note = join_clauses(hold.note, str(explain_no_deadline(view, node, local).after(lead_in)))
         return replace(hold, note=note, evidence={**hold.evidence, KEPT_CLAIM: local.claim_name})
     has_period = forced_drain.get_grace_period_s(view, node) is not None
     limit = "terminationGracePeriod" if has_period else SETTING
@@ -181,4 +182,4 @@ def add_deadline(view: View, node: Node, hold: Hold, now: datetime) -> Hold:
         evidence["until"] = min(end, str(evidence.get("until", end)))
         note = f"the wait ends by {end} ({limit})"
     until = min(filter(None, (hold.until, deadline)), default=None)
-    return replace(hold, note=note, evidence=evidence, until=until)
+    return replace(hold, note=join_clauses(hold.note, note), evidence=evidence, until=until)

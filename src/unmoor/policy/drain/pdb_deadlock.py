@@ -16,6 +16,7 @@ from unmoor.model.core.meta import Key
 from unmoor.model.core.pdb import PodDisruptionBudget
 from unmoor.model.core.pod import Pod
 from unmoor.model.formatting import pluralize
+from unmoor.model.message import Message
 from unmoor.policy.drain.drain import get_tier
 from unmoor.policy.pods import tolerates_cordon
 from unmoor.policy.types import Candidate
@@ -136,17 +137,22 @@ def filter_drainable(ordered: Sequence[Candidate], get_pdbs: PdbLookup) -> list[
 
 
 def describe_returning_pods(pdb_key: Key, needed: int) -> str:
-    return (
+    return str(explain_returning_pods(pdb_key, needed))
+
+
+def explain_returning_pods(pdb_key: Key, needed: int) -> Message:
+    return Message(
         "pods that tolerate the cordon can only leave the node together, but PDB "
-        f"{'/'.join(pdb_key)} does not allow {pluralize(needed, 'disruption')}; relax it, or "
-        "remove their toleration of node.kubernetes.io/unschedulable"
+        f"{'/'.join(pdb_key)} does not allow {pluralize(needed, 'disruption')}",
+        "relax it, or remove their toleration of node.kubernetes.io/unschedulable",
     )
 
 
-def describe_deadlock(pdb: PodDisruptionBudget) -> str:
-    return (
+def explain_deadlock(pdb: PodDisruptionBudget) -> Message:
+    return Message(
         f"the drain would stall: PDB {'/'.join(pdb.key)} allows {pdb.status.disruptions_allowed}, "
-        "and bare pods would consume that permanently; relax it, or delete them"
+        "and bare pods would consume that permanently",
+        "relax it, or delete them",
     )
 
 

@@ -52,6 +52,7 @@ from unmoor.model.karpenter.node_claim import CLAIM_DRIFTED
 from unmoor.model.karpenter.node_pool import NodePool
 from unmoor.model.kinds import DISRUPTIONS, NODE_POOLS
 from unmoor.model.memo import by_identity, memoize
+from unmoor.model.message import Message
 from unmoor.model.moment import MAX_TIME, MIN_TIME, Moment, add_seconds, rfc3339
 from unmoor.model.state.snapshot import View
 from unmoor.policy import backoffs
@@ -93,12 +94,17 @@ class Halt(NamedTuple):
     command: str
     health: Health
     cause: str
-    remedy: str
+    retry_advice: str
+    """How a new canary starts if the template stays as it is."""
+
+    @property
+    def remedy(self) -> str:
+        return f"fix the template, or {self.retry_advice}"
 
     @property
     def rejection(self) -> RemovalRejection:
-        message = f"{self.cause}; {self.remedy}"
-        return RemovalRejection(Reason.ROLLOUT_HALTED, message, {"disruption": self.command})
+        evidence = {"disruption": self.command}
+        return RemovalRejection(Reason.ROLLOUT_HALTED, self.cause, evidence, remedy=self.remedy)
 
 
 class Rollout(NamedTuple):
@@ -213,12 +219,12 @@ def find_halt(view: View, pool: NodePool, moment: Moment) -> Halt | None:
     health = failed.status.health[pool.name]
     cause = f"the rollout of {pool.display_name} is halted after {failed.name}: {health.message}"
     when = rfc3339(retry_at.replace(microsecond=0)) if retry_at else "this drain and a backoff"
-    remedy = (
-        f"fix the template, or wait: a new canary starts after {when}, once all moved pods are "
-        f"ready; to try again now, run unmoor rollout resume {pool.display_ref}, or kubectl "
+    retry_advice = (
+        f"wait: a new canary starts after {when}, once all moved pods are ready; to try again "
+        f"now, run unmoor rollout resume {pool.display_ref}, or kubectl "
         f"annotate --overwrite {pool.display_ref} {names.RESUME_ROLLOUT}={current[0].name}"
     )
-    return Halt(failed.name, health, cause, remedy)
+    return Halt(failed.name, health, cause, retry_advice)
 
 
 def passes_halt(method: Method, candidate: Candidate) -> bool:
@@ -276,19 +282,20 @@ def find_failing_workloads(view: View, pool: NodePool, moment: Moment) -> dict[s
     return {pod.workload: pod.message for pod in failing if pod.workload not in surging}
 
 
-def describe_stale_node_class(view: View, pool: NodePool) -> str:
-    """Say why the pool's rollout waits for the status of its node class, or return "".
+def explain_stale_node_class(view: View, pool: NodePool) -> Message | None:
+    """Say why the pool's rollout waits for the status of its node class, if it does.
 
     That wait has an alert instead of a deadline, since replacements would get the very image that
     the edit retires.
     """
     node_class = get_node_class(view, pool)
     if node_class is None or not (node_class.is_status_stale and _is_rolling_out(view, pool)):
-        return ""
-    return (
+        return None
+    return Message(
         f"the rollout of {pool.display_name} waits until the status of {node_class.subject} is for "
-        f"its latest edit, generation {node_class.metadata.generation}; if that takes minutes, see "
-        f"kubectl describe {node_class.subject}, and the log of its controller"
+        f"its latest edit, generation {node_class.metadata.generation}",
+        f"if that takes minutes, see kubectl describe {node_class.subject}, and the log of its "
+        "controller",
     )
 
 
@@ -298,8 +305,8 @@ def _check_recent_edit(view: View, pool: NodePool, moment: Moment) -> RemovalRej
     The hash changes the revision again, so an earlier canary would never be judged. The same goes
     for the status of an edited node class.
     """
-    if message := describe_stale_node_class(view, pool):
-        return RemovalRejection(Reason.ROLLOUT_WAITING, message)
+    if stale := explain_stale_node_class(view, pool):
+        return RemovalRejection.from_message(Reason.ROLLOUT_WAITING, stale)
     read_at = get_mode(view.identity).get_template_read_at(view, pool)
     if read_at is None or (left_s := read_at - moment.mono) <= 0:
         return None

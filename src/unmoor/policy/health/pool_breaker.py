@@ -15,6 +15,7 @@ from unmoor.model.failures import FailureCause
 from unmoor.model.formatting import pluralize
 from unmoor.model.karpenter.node_pool import NodePool
 from unmoor.model.kinds import NODE_POOLS
+from unmoor.model.message import Message
 from unmoor.model.moment import Moment, add_seconds, rfc3339
 from unmoor.model.state.snapshot import View
 from unmoor.policy import backoffs
@@ -30,19 +31,24 @@ class PoolBackoff(NamedTuple):
     is_breaker_open: bool = False
 
     @property
-    def message(self) -> str:
+    def parts(self) -> Message:
         last, count, retry_at = self.failures[-1], len(self.failures), rfc3339(self.retry_at)
         latest = f"most recently {last.name}: {last.status.message}"
         if self.is_breaker_open:
-            return (
+            return Message(
                 f"the last {pluralize(count, 'replacement')} of {self.pool.display_name} failed "
-                f"(unmoor.maxConsecutiveFailures), {latest}; "
-                f"one command may try again from {retry_at}"
+                f"(unmoor.maxConsecutiveFailures), {latest}",
+                detail=f"one command may try again from {retry_at}",
             )
-        return (
+        return Message(
             f"replacements from {self.pool.terms.noun} {self.pool.name} failed in {count} "
-            f"consecutive commands, {latest}; trying again at {retry_at}"
+            f"consecutive commands, {latest}",
+            detail=f"trying again at {retry_at}",
         )
+
+    @property
+    def message(self) -> str:
+        return str(self.parts)
 
 
 def find_backoffs(view: View, moment: Moment) -> dict[str, PoolBackoff]:

@@ -293,7 +293,6 @@ class _BudgetTracker:
                 cause = f"{key} allows disrupting {pluralize(limit, 'node')}{of} at once"
                 remedy, ends = "raise that setting", Ends.BY_USER
                 if limit:
-                    cause += f"; {count} disrupted now"
                     remedy, ends = (
                         f"{remedy}, or wait for the current disruptions to finish",
                         Ends.SOON,
@@ -304,6 +303,7 @@ class _BudgetTracker:
                     remedy,
                     ends,
                     evidence={"setting": key},
+                    detail=f"{count} disrupted now" if limit else "",
                     scope=scope,
                 )
         return None
@@ -323,17 +323,19 @@ class _BudgetTracker:
             )
         build = partial(_build, Reason.BUDGET_EXHAUSTED, until=self._ends[key])
         remedy = f"raise the budget in {pool.terms.budgets}"
+        cause = allowed.parts.cause
         if not allowed.max_nodes:
-            is_invalid = bool(budgets.parse_budgets(pool)[1])  # The message then has the remedy.
             ends = Ends.AT_TIME if self._ends[key] else Ends.BY_USER
-            return build(allowed.message, "" if is_invalid else remedy, ends)
-        cause = f"{allowed.message}; {counts.unavailable[name]} disrupted now"
+            if correction := allowed.parts.remedy:  # The budget is invalid.
+                return build(cause, correction, ends, omits_remedy=False)
+            return build(cause, remedy, ends)
+        detail = f"{counts.unavailable[name]} disrupted now"
         if len(not_ready := counts.not_ready[name]) >= allowed.max_nodes:
-            cause += f"; {describe_not_ready(self._view, not_ready)}"
-            return build(cause, remedy, Ends.WITH_CAUSE, has_event=True)
+            detail += f"; {describe_not_ready(self._view, not_ready)}"
+            return build(cause, remedy, Ends.WITH_CAUSE, detail=detail, has_event=True)
         if consumers := counts.consumers[name]:
-            cause += f", including {format_names(consumers)}"
-        return build(cause, remedy, Ends.SOON)
+            detail += f", including {format_names(consumers)}"
+        return build(cause, remedy, Ends.SOON, detail=detail)
 
     def get_allowed(self, node_pool: NodePool, reason: str) -> AllowedDisruptions:
         key = (node_pool.name, reason)

@@ -72,7 +72,16 @@ def check_failed_workloads(ctx: HoldContext) -> Iterator[Hold]:
         return
     if breaker := failed_workloads.find_breaker(view, ctx.moment):
         is_early = any(found.is_early for found in breaker.failed)
-        yield Hold(_OPEN, breaker.message, "", Ends.WITH_CAUSE, breaker.until, may_wait=is_early)
+        message = breaker.parts
+        yield Hold(
+            _OPEN,
+            message.cause,
+            message.remedy,
+            Ends.WITH_CAUSE,
+            breaker.until,
+            detail=message.detail,
+            may_wait=is_early,
+        )
 
 
 def check_not_ready(ctx: HoldContext) -> Iterator[Hold]:

@@ -111,15 +111,18 @@ def _check_replacement_drifted(
     if not has_cause(reason, _get_drift_signature(candidate)):
         return None
     until = rfc3339(add_seconds(created_at, backoff_s))
-    message = (
+    cause = (
         f"{candidate.node_claim.display_name}, which replaced "
         f"{', '.join(node.name for node in command.spec.nodes)} in {command.name}, has drifted in "
-        "the same way, so launched nodes do not match their spec; retrying "
-        f"{round(backoff_s / 60)} minutes after its creation, or as soon as it is deleted (blocked "
-        f"until {until})"
+        "the same way, so launched nodes do not match their spec"
+    )
+    detail = (
+        f"retrying {round(backoff_s / 60)} minutes after its creation, or as soon as it is deleted "
+        f"(blocked until {until})"
     )
     evidence = {"disruption": command.name, "until": until}
-    return RemovalRejection(Reason.REPLACEMENT_DRIFTED, message, evidence).to_hold(Ends.AT_TIME)
+    rejection = RemovalRejection(Reason.REPLACEMENT_DRIFTED, cause, evidence, detail=detail)
+    return rejection.to_hold(Ends.AT_TIME)
 
 
 def _is_edited_since(ctx: HoldContext, candidate: Candidate, command: Disruption) -> bool:

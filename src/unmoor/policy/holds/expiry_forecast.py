@@ -21,6 +21,7 @@ from unmoor.model.duration import format_duration
 from unmoor.model.formatting import join_with_and, pluralize
 from unmoor.model.karpenter.node_pool import NodePool
 from unmoor.model.kinds import NODE_POOLS
+from unmoor.model.message import join_clauses
 from unmoor.model.moment import Moment, rfc3339
 from unmoor.model.state.snapshot import View
 from unmoor.policy.drain import lifetime, max_wait
@@ -77,7 +78,9 @@ def find_missed(view: View, moment: Moment) -> Iterator[MissedExpiry]:
             if nodes and nodes[0].name in delayed:
                 hold = held[nodes[0].name]
                 remedy = hold.remedy or f"see unmoor explain node/{nodes[0].name}"
-                yield _build_missed(pools[name], nodes, hold.cause, remedy)
+                yield _build_missed(
+                    pools[name], nodes, join_clauses(hold.cause, hold.detail), remedy
+                )
             elif queued := _find_late_queue(pools[name], expiring, nodes, now):
                 yield queued
             elif not nodes:

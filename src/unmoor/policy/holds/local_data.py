@@ -18,6 +18,7 @@ from unmoor.engine.pods import local_volumes
 from unmoor.engine.pods.local_volumes import LocalVolume
 from unmoor.model.core.node import Node
 from unmoor.model.kinds import DISRUPTIONS, NODES, STATEFUL_SETS
+from unmoor.model.message import Message
 from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
 from unmoor.policy.drain import max_wait
@@ -34,8 +35,8 @@ ENDS_WITH_WORK = "endsWithWork"
 def check(ctx: HoldContext, candidate: Candidate) -> Iterator[Hold]:
     view, node, moment = ctx.view, candidate.node, ctx.moment
     if ctx.is_draining:
-        if cause := _describe_data_loss(view, node):
-            yield Hold(Reason.LOCAL_VOLUME, cause, "", Ends.BY_USER)
+        if loss := _explain_data_loss(view, node):
+            yield Hold(Reason.LOCAL_VOLUME, loss.cause, loss.remedy, Ends.BY_USER)
         return
     used = [local for local in local_volumes.list_on_node(view, node) if local.is_in_use]
     if not used:
@@ -47,25 +48,26 @@ def check(ctx: HoldContext, candidate: Candidate) -> Iterator[Hold]:
         for local in [local for local in confined if not _is_simulated(local)][:1]:
             yield _build(local, _describe(local), max_wait.describe_release(node), Ends.WITH_CAUSE)
     elif max_wait.is_over(view, node, moment.wall):
-        if cause := _describe_missing_replica(view, node, moment):
-            message = (
+        if missing := _explain_missing_replica(view, node, moment):
+            cause = (
                 f"{_describe(used[0])}, and only one node of a workload loses its data at a time"
-                f"{max_wait.describe_expiry(view, node)}; {cause}"
+                f"{max_wait.describe_expiry(view, node)}"
             )
-            yield _build(used[0], message, "", Ends.WITH_CAUSE)
+            hold = _build(used[0], cause, missing.remedy, Ends.WITH_CAUSE)
+            yield replace(hold, detail=missing.cause)
     elif confined:
         yield _hold(view, node, confined, moment)
 
 
-def _describe_data_loss(view: View, node: Node) -> str:
-    """Return why a drain that has begun must not end in the node's deletion, or "".
+def _explain_data_loss(view: View, node: Node) -> Message | None:
+    """Return why a drain that has begun must not end in the node's deletion, if there is a reason.
 
     An earlier release may have begun it, or the user may have removed the limit since.
     """
     local = max_wait.find_kept_volume(view, node)
     if local is None or not local.is_in_use or _has_other_node(view, node, local):
-        return ""
-    return f"{_describe(local)}, {max_wait.describe_no_deadline(view, node, local)}"
+        return None
+    return max_wait.explain_no_deadline(view, node, local).after(f"{_describe(local)}, ")
 
 
 def _hold(view: View, node: Node, used: list[LocalVolume], moment: Moment) -> Hold:
@@ -77,8 +79,8 @@ def _hold(view: View, node: Node, used: list[LocalVolume], moment: Moment) -> Ho
         )
         hold = Hold(Reason.LOCAL_VOLUME, _describe(local), remedy, Ends.BY_USER)
         return max_wait.add_deadline(view, node, hold, moment.wall)
-    message = f"{_describe(local)}, {max_wait.describe_no_deadline(view, node, local)}"
-    hold = _build(local, message, "", Ends.BY_USER)
+    message = max_wait.explain_no_deadline(view, node, local).after(f"{_describe(local)}, ")
+    hold = _build(local, message.cause, message.remedy, Ends.BY_USER)
     if all(v.pods and all(pod.runs_to_completion for pod in v.pods) for v in used):
         return replace(
             hold, ends=Ends.WITH_CAUSE, evidence={**hold.evidence, ENDS_WITH_WORK: "true"}
@@ -127,12 +129,14 @@ def _list_replicas(view: View, nodes: Iterable[Node]) -> dict[Workload, set[str]
     return replicas
 
 
-def _describe_missing_replica(view: View, node: Node, moment: Moment) -> str:
-    """Return why a workload cannot spare the data on this node now, or ""."""
+def _explain_missing_replica(view: View, node: Node, moment: Moment) -> Message | None:
+    """Return why a workload cannot spare the data on this node now, or None if all can."""
     for workload, own in _list_replicas(view, [node]).items():
         for other in _list_leaving(view, node):
             if workload in _list_replicas(view, [other]):
-                return f"node {other.name}, which also has data of {workload}, is being removed"
+                return Message(
+                    f"node {other.name}, which also has data of {workload}, is being removed"
+                )
         # A pod stays Ready for a moment after its node is gone.
         serving = {pod.name for pod in workload.list_serving(view) if view.node(pod.node_name)}
         excused = own
@@ -141,11 +145,11 @@ def _describe_missing_replica(view: View, node: Node, moment: Moment) -> str:
             overdue = (n for n in view.sorted(NODES) if max_wait.is_over(view, n, moment.wall))
             excused = _list_replicas(view, overdue)[workload]
         if len(serving | excused) < (desired := _count_desired(view, workload)):
-            return (
-                f"{workload} has {len(serving)} of {desired} replicas serving; restore the others, "
-                "and delete the claim of a lost volume"
+            return Message(
+                f"{workload} has {len(serving)} of {desired} replicas serving",
+                "restore the others, and delete the claim of a lost volume",
             )
-    return ""
+    return None
 
 
 def _count_desired(view: View, workload: Workload) -> int:

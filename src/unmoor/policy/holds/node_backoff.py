@@ -16,7 +16,7 @@ from unmoor.policy.drain import max_wait
 from unmoor.policy.holds.types import HoldContext, describe_until
 from unmoor.policy.pod_moves import surge, surge_eligibility, surge_rule
 from unmoor.policy.types import Candidate
-from unmoor.policy.verdict import EVENTUAL_METHODS, Ends, Hold, Method, Reason
+from unmoor.policy.verdict import EVENTUAL_METHODS, Ends, Evidence, Hold, Method, Reason
 
 
 def check(ctx: HoldContext, candidate: Candidate) -> Iterator[Hold]:
@@ -68,8 +68,9 @@ def _check_exclusion_cooldown(view: View, node: Node, moment: Moment) -> Hold | 
             reason, exclusion = Reason.NODE_UPDATE_REJECTED, command.status.excluded[node.name]
             cause = f"disruption {command.name} excluded it: {exclusion.message}"
         if since is None:
-            message = f"{cause}; skipped until timing.uncordonCooldown after that command ends"
-            return Hold(reason, message, "", Ends.WITH_CAUSE, evidence={"disruption": command.name})
+            detail = "skipped until timing.uncordonCooldown after that command ends"
+            evidence: Evidence = {"disruption": command.name}
+            return Hold(reason, cause, "", Ends.WITH_CAUSE, evidence=evidence, detail=detail)
         return _skip_until(reason, cause, command.name, add_seconds(since, cooldown_s))
     return None
 
@@ -132,5 +133,6 @@ def _check_recovery_backoff(view: View, node: Node, moment: Moment) -> Hold | No
 
 
 def _skip_until(reason: Reason, cause: str, command: str, until: datetime) -> Hold:
-    cause, evidence = f"{cause}; skipped until {rfc3339(until)}", describe_until(until)
-    return Hold(reason, cause, "", Ends.AT_TIME, until, {"disruption": command, **evidence})
+    evidence = {"disruption": command, **describe_until(until)}
+    detail = f"skipped until {rfc3339(until)}"
+    return Hold(reason, cause, "", Ends.AT_TIME, until, evidence, detail=detail)

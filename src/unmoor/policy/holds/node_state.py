@@ -42,9 +42,15 @@ def check_shutdown(ctx: HoldContext, candidate: Candidate) -> Iterator[Hold]:
     if status.is_announced_by_kubelet(node) or (node.has_shutdown_taint and node.is_ready):
         yield Hold(reason, "it is shutting down", remedy, Ends.WITH_CAUSE, omits_remedy=True)
     elif until := _get_reboot_deadline(ctx.view, node, ctx.moment):
-        cause = f"it may be rebooting; skipped until {rfc3339(until)}"
         yield Hold(
-            reason, cause, remedy, Ends.AT_TIME, until, describe_until(until), omits_remedy=True
+            reason,
+            "it may be rebooting",
+            remedy,
+            Ends.AT_TIME,
+            until,
+            describe_until(until),
+            detail=f"skipped until {rfc3339(until)}",
+            omits_remedy=True,
         )
 
 

@@ -8,11 +8,12 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from unmoor.model.core.pdb import PodDisruptionBudget
+from unmoor.model.message import Message
 from unmoor.policy.context import concurrency
-from unmoor.policy.drain import drain, pdb_advice, pdb_deadlock, unready_pods
+from unmoor.policy.drain import drain, pdb_deadlock, unready_pods
 from unmoor.policy.holds.types import HoldContext
 from unmoor.policy.pod_moves import surge_eligibility
-from unmoor.policy.types import Candidate, RemovalRejection
+from unmoor.policy.types import Candidate
 from unmoor.policy.verdict import Ends, Hold, Method, Reason
 
 
@@ -41,24 +42,40 @@ def check(ctx: HoldContext, candidate: Candidate) -> Iterator[Hold]:
         ):
             continue
         reported.add(pdb_names)
-        message = drain.describe_pdb_block(cache.view, pod, pdbs)
+        message = drain.explain_pdb_block(view, pod, pdbs)
         if has_multiple:
             yield Hold(
-                Reason.MULTIPLE_PDBS, message, "", Ends.BY_USER, pods=(pod.key,), may_wait=False
+                Reason.MULTIPLE_PDBS,
+                message.cause,
+                message.remedy,
+                Ends.BY_USER,
+                pods=(pod.key,),
+                may_wait=False,
             )
-        else:
-            message += unready_pods.describe_remedy(view, node, pdbs[0]) if is_repair else ""
-            yield _build(pdbs[0], message, pdb_advice.get_remedy(view, pod, pdbs[0]))
+            continue
+        if is_repair:
+            message = _add_alternative(message, unready_pods.describe_remedy(view, node, pdbs[0]))
+        is_exhausted = drain.explain_outdated_status(pdbs[0], pod) is None
+        yield _build(pdbs[0], message, is_exhausted=is_exhausted)
     for pdb in pdb_deadlock.find_deadlocked_pdbs(blocking, cache.get_pdbs):
-        message = pdb_deadlock.describe_deadlock(pdb)
-        yield _build(pdb, message)
+        yield _build(pdb, pdb_deadlock.explain_deadlock(pdb), is_exhausted=False)
 
 
-def _build(pdb: PodDisruptionBudget, message: str, advice: str = "") -> Hold:
+def _add_alternative(message: Message, alternative: str) -> Message:
+    """The message has no remedy while the PDB only waits for its status."""
+    if message.remedy:
+        return Message(message.cause, message.remedy + alternative)
+    return Message(message.cause + alternative)
+
+
+def _build(pdb: PodDisruptionBudget, message: Message, *, is_exhausted: bool) -> Hold:
     """A PDB that allows nothing although all of its pods are ready is not expected to change."""
     ends = Ends.BY_USER if pdb.status.current_healthy >= pdb.status.expected_pods else Ends.SOON
-    # The drain reports the same message, in which the advice may be followed by alternatives.
-    remedy = message[message.rindex(advice) :] if advice and advice in message else ""
-    return RemovalRejection(Reason.PDB_BLOCKED, message, {"budget": "/".join(pdb.key)}).to_hold(
-        ends, remedy
+    return Hold(
+        Reason.PDB_BLOCKED,
+        message.cause,
+        message.remedy,
+        ends,
+        evidence={"budget": "/".join(pdb.key)},
+        is_pdb_exhausted=is_exhausted,
     )

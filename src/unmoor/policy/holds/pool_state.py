@@ -14,18 +14,17 @@ from unmoor.model.state.snapshot import View
 from unmoor.policy.holds.types import HoldContext
 from unmoor.policy.modes import observe_mode, ownership, permission
 from unmoor.policy.modes.modes import get_mode
-from unmoor.policy.types import Candidate, RemovalRejection
+from unmoor.policy.types import Candidate
 from unmoor.policy.verdict import Ends, Hold, Reason, Scope
 
 
 def check_valid(ctx: HoldContext, pool: NodePool, _reason: str) -> Iterator[Hold]:
     if errors := ctx.cache.get_errors(pool):
-        message = f"its {pool.terms.noun} is invalid, because {errors[0].clause}"
-        yield RemovalRejection(Reason.NODE_POOL_INVALID, message).to_hold(
-            Ends.BY_USER, errors[0].remedy
-        )
-    elif unknown := unknown_values.describe_holds(pool):
-        yield Hold(Reason.NODE_POOL_INVALID, f"{pool.display_ref}: {unknown[0]}", "", Ends.BY_USER)
+        message = errors[0].explain(f"its {pool.terms.noun} is invalid")
+        yield Hold(Reason.NODE_POOL_INVALID, message.cause, message.remedy, Ends.BY_USER)
+    elif unknown := unknown_values.explain_holds(pool):
+        cause = f"{pool.display_ref}: {unknown[0].cause}"
+        yield Hold(Reason.NODE_POOL_INVALID, cause, unknown[0].remedy, Ends.BY_USER)
 
 
 def check_observed_pool(ctx: HoldContext, pool: NodePool, _reason: str) -> Iterator[Hold]:

@@ -17,8 +17,8 @@ from unmoor.policy.verdict import Ends, Hold, Reason
 def check_readable(ctx: HoldContext, candidate: Candidate) -> Iterator[Hold]:
     """A pod that cannot be decoded could be protected."""
     for key, error in ctx.view.unreadable_pods_on(candidate.node.name):
-        cause = pods.describe_unreadable(key, error)
-        yield Hold(Reason.UNREADABLE_POD, cause, "", Ends.BY_USER, pods=(key,))
+        message = pods.explain_unreadable(key, error)
+        yield Hold(Reason.UNREADABLE_POD, message.cause, message.remedy, Ends.BY_USER, pods=(key,))
 
 
 def check_annotations(ctx: HoldContext, candidate: Candidate) -> Iterator[Hold]:

@@ -174,7 +174,9 @@ def _check_outage(
     until = add_seconds(sorted(recovered)[len(unhealthy) - limit - 1], RECOVERY_S)
     message = (
         f"{len(unhealthy) + len(recovered)} {share} were unhealthy in the last "
-        f"{format_duration(RECOVERY_S)}, so this one may recover too; "
-        f"waiting until {rfc3339(until)}"
+        f"{format_duration(RECOVERY_S)}, so this one may recover too"
     )
-    return Hold(Reason.REPAIR_OUTAGE, message, "", Ends.AT_TIME, until, describe_until(until))
+    detail = f"waiting until {rfc3339(until)}"
+    return Hold(
+        Reason.REPAIR_OUTAGE, message, "", Ends.AT_TIME, until, describe_until(until), detail=detail
+    )

@@ -23,7 +23,7 @@ def check_pool(ctx: HoldContext, pool: NodePool, _reason: str = "") -> Iterator[
         )
         yield replace(hold, is_warning=has_failed)
     elif (state or ctx.command) and (halt := rollout.find_halt(ctx.view, pool, ctx.moment)):
-        yield halt.rejection.to_hold(Ends.WITH_CAUSE, halt.remedy, has_event=False)
+        yield halt.rejection.to_hold(Ends.WITH_CAUSE, has_event=False)
 
 
 def check_node(ctx: HoldContext, candidate: Candidate) -> Iterator[Hold]:

@@ -23,14 +23,12 @@ from unmoor.policy.verdict import EVENTUAL_METHODS, Ends, Hold, Reason
 
 
 def check_pool_windows(ctx: HoldContext, pool: NodePool, reason: str) -> Iterator[Hold]:
-    if _applies(ctx, reason) and (cause := windows.explain_closed(pool, reason, ctx.moment.wall)):
-        errors, opens_at = (
-            windows.parse_windows(pool)[1],
-            windows.get_next_open_time(pool, reason, ctx.moment.wall),
-        )
-        remedy = errors[0].remedy if errors else f"wait, or edit {windows.FIELD}"
+    now = ctx.moment.wall
+    if _applies(ctx, reason) and (closed := windows.explain_closed(pool, reason, now)):
+        opens_at = windows.get_next_open_time(pool, reason, now)
         ends = Ends.AT_TIME if opens_at else Ends.BY_USER
-        hold = RemovalRejection(Reason.OUTSIDE_WINDOW, cause).to_hold(ends, remedy, has_event=False)
+        rejection = RemovalRejection.from_message(Reason.OUTSIDE_WINDOW, closed)
+        hold = rejection.to_hold(ends, f"wait, or edit {windows.FIELD}", has_event=False)
         yield replace(hold, until=opens_at)
 
 
@@ -40,8 +38,8 @@ def check_pace(ctx: HoldContext, pool: NodePool, reason: str) -> Iterator[Hold]:
     held = pace.check(ctx.view, pool, reason, ctx.moment.wall, ctx.command)
     if not (held or (ctx.command and ctx.command.name)):  # A command that has started may finish.
         held = upcoming_windows.check(ctx.view, pool, reason, ctx.moment.wall)
-    if held and (errors := pace.parse_paces(pool)[1]):
-        yield held.to_hold(Ends.BY_USER, errors[0].remedy, has_event=False)
+    if held and pace.parse_paces(pool)[1]:
+        yield held.to_hold(Ends.BY_USER, has_event=False)
     elif held:
         ends = Ends.AT_TIME if "until" in held.evidence else Ends.SOON
         yield held.to_hold(ends, f"wait, or shorten {pace.FIELD}", has_event=False)
@@ -67,7 +65,7 @@ def check_domain(ctx: HoldContext, candidate: Candidate) -> Iterator[Hold]:
         yield (
             held.to_hold(Ends.SOON, remedy, has_event=False)
             if is_routine
-            else held.to_hold(Ends.WITH_CAUSE, domains.get_remedy(held.evidence["disruption"]))
+            else held.to_hold(Ends.WITH_CAUSE)
         )
 
 
@@ -106,11 +104,16 @@ def _applies(ctx: HoldContext, reason: str) -> bool:
 
 def _check_evictions(ctx: HoldContext, command: Disruption, node: Node) -> Iterator[Hold]:
     """Release the node if possible, or it would stay cordoned until the pod's next window."""
-    for pod, cause in drain_timing.list_windowed_pods(ctx.view, command, node, ctx.moment.wall):
-        if cause:
+    for pod, closed in drain_timing.list_windowed_pods(ctx.view, command, node, ctx.moment.wall):
+        if closed:
             may_wait = not held_drains.can_cancel(ctx.view, command, node, ctx.moment)
             yield Hold(
-                Reason.POD_WINDOW, cause, "", Ends.WITH_CAUSE, pods=(pod.key,), may_wait=may_wait
+                Reason.POD_WINDOW,
+                closed.cause,
+                closed.remedy,
+                Ends.WITH_CAUSE,
+                pods=(pod.key,),
+                may_wait=may_wait,
             )
 
 
@@ -133,15 +136,16 @@ def _check_opening(ctx: HoldContext, candidate: Candidate, reason: str) -> Itera
     latest = max_wait.get_deadline(view, node, None) if is_due else None
     if latest and latest <= now:
         return
-    cause = pod_windows.describe_wait(pool, sources, reason, now, opens_at)
+    wait = pod_windows.explain_wait(pool, sources, reason, now, opens_at)
     if latest and opens_at and latest < opens_at:
-        cause += f", but goes at {rfc3339(latest)}, before Karpenter expires it"
+        exception = f", but goes at {rfc3339(latest)}, before Karpenter expires it"
+        wait = replace(wait, detail=wait.detail + exception)
     until = opens_at and min(opens_at, latest or opens_at)
     owner = str(next((s for s in sources if s.errors), (closed or sources)[0]).ref)
     hold = Hold(
         Reason.POD_WINDOW,
-        cause,
-        f"wait, or edit {windows.FIELD} of {owner}" if until else "",
+        wait.cause,
+        wait.remedy or (f"wait, or edit {windows.FIELD} of {owner}" if until else ""),
         Ends.AT_TIME if until else Ends.BY_USER,
         until,
         {
@@ -149,7 +153,8 @@ def _check_opening(ctx: HoldContext, candidate: Candidate, reason: str) -> Itera
             drain_timing.WINDOWS_OF: owner,
             drain_timing.HAS_OPENING: bool(until),
         },
-        omits_remedy=True,
+        detail=wait.detail,
+        omits_remedy=not wait.remedy,
         is_routine=not is_due,
     )
     yield from max_wait.limit(view, node, [hold], now) if is_due and not until else [hold]

@@ -100,5 +100,5 @@ def describe_deadline(view: View, node: Node, verdict: Verdict, moment: Moment) 
     windows = "its pool's windows" if verdict.reason is Reason.POD_WINDOW else "windows"
     return (
         f"{verdict.method} waits for node {node.name} until {rfc3339(deadline)}, and then replaces "
-        f"it within budgets, {windows} and PDBs: {verdict.cause}"
+        f"it within budgets, {windows} and PDBs: {verdict.body}"
     )

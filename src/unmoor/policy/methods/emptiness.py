@@ -11,6 +11,7 @@ from collections.abc import Container
 from unmoor.model.duration import format_duration
 from unmoor.model.formatting import pluralize
 from unmoor.model.karpenter.node_claim import CLAIM_EMPTY
+from unmoor.model.message import Message
 from unmoor.model.moment import Moment, add_seconds
 from unmoor.policy.context.context import DisruptionContext
 from unmoor.policy.cost import buffer_room
@@ -56,10 +57,11 @@ def should_disrupt(candidate: Candidate, moment: Moment) -> Verdict:
     left_s = (add_seconds(since, ttl_s) - moment.wall).total_seconds()
     if moment.is_recent(since, ttl_s):  # The wait ends at exactly the TTL.
         left = format_duration(round(left_s))
-        message = f"node {node.name} is empty; removing it in {left} (its TTL is {ttl})"
+        detail = f"removing it in {left} (its TTL is {ttl})"
+        waiting = Message(f"node {node.name} is empty", detail=detail)
         evidence = {"left_s": round(left_s, 1), "ttl_s": ttl_s}
         return reject_candidate(
-            candidate, Method.EMPTINESS, Reason.TTL_NOT_EXPIRED, message, **evidence
+            candidate, Method.EMPTINESS, Reason.TTL_NOT_EXPIRED, waiting, **evidence
         )
     if candidate.pods:
         first_pod = f"{candidate.pods[0].namespace}/{candidate.pods[0].name}"

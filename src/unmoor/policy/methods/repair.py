@@ -14,6 +14,7 @@ from msgspec.structs import replace
 from unmoor.model import names, spelling
 from unmoor.model.core.node import Node
 from unmoor.model.duration import format_duration
+from unmoor.model.message import Message
 from unmoor.model.moment import Moment, rfc3339
 from unmoor.model.validation import truncate_text
 from unmoor.policy.command_reasons import format_reason
@@ -95,15 +96,15 @@ def should_disrupt(candidate: Candidate, moment: Moment) -> Verdict:
         cause = f"{fault.cause} (for more than {format_duration(fault.timeout_s)})"
         return _accept(candidate, Reason.UNHEALTHY, cause)
     if problem := describe_malformed_request(node):
-        rejection = RemovalRejection(Reason.REPAIR_INVALID, f"{problem}; {REQUEST_REMEDY}")
+        rejection = RemovalRejection(Reason.REPAIR_INVALID, problem, remedy=REQUEST_REMEDY)
         return block_candidate(candidate, Method.REPAIR, rejection)
     if fault is not None:
         until = rfc3339(fault.due_at)
         message = f"node {node.name} is due for repair at {until} if {fault.cause}"
         return reject_candidate(candidate, Method.REPAIR, Reason.FAULT_RECENT, message, until=until)
     if errors := node_health.parse_rules(pool)[1]:
-        message = f"no node is repaired, because {errors[0].clause}"
-        return reject_candidate(candidate, Method.REPAIR, Reason.REPAIR_INVALID, message)
+        invalid = errors[0].explain("no node is repaired")
+        return reject_candidate(candidate, Method.REPAIR, Reason.REPAIR_INVALID, invalid)
     if not node_health.is_enabled(pool):
         message = f'{pool.display_name} has no annotation "{names.REPAIR}"'
         return reject_candidate(candidate, Method.REPAIR, Reason.NOT_CONFIGURED, message)
@@ -129,8 +130,8 @@ def _name_karpenter(ctx: DisruptionContext, result: CandidateResult) -> Candidat
     node = ctx.view.node(verdict.subject.name) if verdict.reason is Reason.FAULT_RECENT else None
     if node is None or not node_health.is_left_to_karpenter(ctx.view, node, ctx.moment):
         return result
-    message = f"{node_health.DELETED_BY_KARPENTER}; failing that, {verdict.message}"
-    return CandidateResult(replace(verdict, message=message))
+    parts = Message(node_health.DELETED_BY_KARPENTER, detail=f"failing that, {verdict.message}")
+    return CandidateResult(replace(verdict, message=str(parts), parts=parts))
 
 
 def _accept(candidate: Candidate, reason: Reason, cause: str) -> Verdict:
@@ -138,8 +139,10 @@ def _accept(candidate: Candidate, reason: Reason, cause: str) -> Verdict:
         return other
     for obj, owner in ((candidate.node, "it"), (candidate.node_claim, "its NodeClaim")):
         if obj.metadata.annotations.get(names.DO_NOT_REPAIR) == names.TRUE:
-            hold = f'{owner} has the annotation "{names.DO_NOT_REPAIR}"; remove it to allow repair'
-            rejection = RemovalRejection(Reason.DO_NOT_REPAIR, hold)
+            hold = f'{owner} has the annotation "{names.DO_NOT_REPAIR}"'
+            remedy = "remove it to allow repair"
+            rejection = RemovalRejection(Reason.DO_NOT_REPAIR, hold, remedy=remedy)
             return block_candidate(candidate, Method.REPAIR, rejection)
     message = f"node {candidate.node.name} is due for replacement: {cause}"
-    return replace(accept_candidate(candidate, Method.REPAIR, reason, message), cause=cause)
+    verdict = accept_candidate(candidate, Method.REPAIR, reason, message)
+    return replace(verdict, parts=Message(cause))

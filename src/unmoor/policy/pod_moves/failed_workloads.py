@@ -16,6 +16,7 @@ from msgspec.structs import replace
 from unmoor.model.disruption import NOT_RECOVERED, Disruption, DisruptionPhase
 from unmoor.model.formatting import format_names
 from unmoor.model.kinds import DISRUPTIONS, PODS, REPLICA_SETS, STATEFUL_SETS
+from unmoor.model.message import Message
 from unmoor.model.moment import HOUR, MINUTE, Moment, add_seconds, exponential_delay_s, rfc3339
 from unmoor.model.state.snapshot import View
 from unmoor.policy.pod_moves import workload_health, workload_recovery
@@ -151,12 +152,14 @@ class RecoveryBreaker(NamedTuple):
     until: datetime | None
 
     @property
-    def message(self) -> str:
+    def parts(self) -> Message:
         commands = format_names(sorted({found.command.name for found in self.failed}))
         wait = f"wait until {rfc3339(self.until)}, " if self.until else ""
-        return (
+        return Message(
             f"{len(self.failed)} workloads have not recovered from {commands}, for example "
-            f"{self.failed[0]}; fix them, {wait}or delete those Disruptions to go on"
+            f"{self.failed[0].workload}",
+            f"fix them, {wait}or delete those Disruptions to go on",
+            detail=self.failed[0].cause,
         )
 
 

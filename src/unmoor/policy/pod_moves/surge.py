@@ -27,6 +27,7 @@ from unmoor.model.core.pod import Pod
 from unmoor.model.core.workload import Deployment, ReplicaSet
 from unmoor.model.disruption import Disruption, NodeExclusion
 from unmoor.model.failures import FailureCause
+from unmoor.model.message import Message
 from unmoor.model.moment import (
     HOUR,
     MAX_TIME,
@@ -493,7 +494,7 @@ def build_failure_verdict(
         method=method,
         reason=Reason.SURGE_FAILED,
         message=f"{cause}; {describe_remedy(view, failed[0])}",
-        cause=cause,
+        parts=Message(cause),
         evidence={"pod": name, FAILED_OWNERS: " ".join(owners)},
         event="SurgeFailed",
         is_warning=True,

@@ -18,6 +18,7 @@ from unmoor.model.karpenter.node_claim import NodeClaim
 from unmoor.model.karpenter.node_pool import NODES_LIMIT, NodePool
 from unmoor.model.kinds import NODES
 from unmoor.model.memo import by_identity, memoize
+from unmoor.model.message import Message
 from unmoor.model.resources import Resources
 from unmoor.model.state.snapshot import View
 from unmoor.policy.provisioning import offerings
@@ -49,16 +50,21 @@ def fit_types(
     return fitting
 
 
+def explain_over_limits(pool: str) -> Message:
+    return Message(
+        f"spec.limits of NodePool {pool} leaves no room for a replacement while the old nodes "
+        "still exist",
+        "raise the limits",
+    )
+
+
 def find_over_limits(
     view: View, planned: Sequence[ReplacementSpec | NewNodeClaim]
 ) -> dict[str, str]:
     """Return a message, by name, for each replacement of which no instance type fits."""
     fitting = fit_types(view, planned)
     return {
-        new.name: (
-            f"spec.limits of NodePool {new.node_pool} leaves no room for a replacement while the "
-            "old nodes still exist; raise the limits"
-        )
+        new.name: str(explain_over_limits(new.node_pool))
         for new in planned
         if not fitting[new.name]
     }

@@ -49,7 +49,7 @@ class DomainOrder:
             value = self._last[key].spec.domains[key]
             message = (
                 f"{scan.method} first finishes {value} ({key}), where node {held.subject.name} "
-                f"waits: {held.cause or held.message}"
+                f"waits: {held.body}"
             )
             until = {name: held.evidence[name] for name in held.evidence.keys() & {"until"}}
             verdicts[candidate.node.uid] = reject_candidate(

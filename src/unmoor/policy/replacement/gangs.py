@@ -69,9 +69,12 @@ def select_group(
     if blocked and may_wait and not forced_drain.is_forced(view, first.node, scan.method, now):
         message = (
             f"it shares a gang with {format_names(blocked)}, which cannot go yet, and the nodes of "
-            f"a gang are replaced together; run unmoor explain node/{blocked[0]}"
+            "a gang are replaced together"
         )
-        return RemovalRejection(Reason.GANG, message, {"setting": running_work.SETTING})
+        remedy = f"run unmoor explain node/{blocked[0]}"
+        return RemovalRejection(
+            Reason.GANG, message, {"setting": running_work.SETTING}, remedy=remedy
+        )
     if len(group) == 1 or first.node_pool.is_static:
         return [first]
     _, selected = batches.select_within_budgets(ctx, scan, group, budget_reason)

@@ -211,11 +211,11 @@ def check_other_controller(candidate: Candidate, spec: RollingMethod) -> Verdict
         return None
     message = (
         f'its annotation "{names.VOLUNTARY_DISRUPTION}" is '
-        f'"{value}", so another controller is disrupting it; remove the annotation to allow '
-        "disruption"
+        f'"{value}", so another controller is disrupting it'
     )
+    remedy = "remove the annotation to allow disruption"
     return block_candidate(
-        candidate, spec.method, RemovalRejection(Reason.OTHER_CONTROLLER, message)
+        candidate, spec.method, RemovalRejection(Reason.OTHER_CONTROLLER, message, remedy=remedy)
     )
 
 

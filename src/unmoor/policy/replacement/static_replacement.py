@@ -21,6 +21,7 @@ from unmoor.model import names
 from unmoor.model.formatting import pluralize
 from unmoor.model.karpenter.node_pool import MAX_WEIGHT
 from unmoor.model.kinds import DISRUPTIONS
+from unmoor.model.message import Message
 from unmoor.policy.context.context import DisruptionContext
 from unmoor.policy.cost import pool_limits
 from unmoor.policy.replacement import unknown_types
@@ -35,20 +36,22 @@ def check_size(ctx: DisruptionContext, candidate: Candidate) -> RemovalRejection
     view, pool = ctx.view, candidate.node_pool
     size = pool_limits.get_size_after(ctx, pool.name, (), ())
     if size > (pool.spec.replicas or 0):
-        message = (
+        cause = (
             f"{pool.display_name} has {pluralize(size, 'node')} and spec.replicas is "
-            f"{pool.spec.replicas}; nodes are replaced once it has scaled down"
+            f"{pool.spec.replicas}"
         )
-        return RemovalRejection(Reason.PODS_UNSCHEDULABLE, message)
+        detail = "nodes are replaced once it has scaled down"
+        return RemovalRejection(Reason.PODS_UNSCHEDULABLE, cause, detail=detail)
     claims = {claim.name for claim in view.present_node_claims(pool.name)}
     for command in view.all(DISRUPTIONS).values():
         planned = command.spec.replacements if command.is_running else ()
         claims.update(spec.name for spec in planned if spec.node_pool == pool.name)
     if pool.max_nodes is None or len(claims) < pool.max_nodes:
         return None
-    message = (
+    message = Message(
         f"{pool.display_name} would have {pluralize(len(claims) + 1, 'node')} while one is "
-        f"replaced; limits.nodes is {pool.max_nodes}"
+        "replaced",
+        detail=f"limits.nodes is {pool.max_nodes}",
     )
     return pool_limits.reject(pool.name, names.MAX_NODES, message)
 

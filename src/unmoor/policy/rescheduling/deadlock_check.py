@@ -43,6 +43,7 @@ from unmoor.model.core.pdb import PodDisruptionBudget, PodDisruptionBudgetStatus
 from unmoor.model.core.pod import Pod
 from unmoor.model.formatting import pluralize
 from unmoor.model.kinds import PODS
+from unmoor.model.message import Message
 from unmoor.model.moment import Moment
 from unmoor.model.names import SURGE
 from unmoor.model.state.snapshot import View
@@ -78,18 +79,18 @@ class TopologyDeadlock(NamedTuple):
         )
 
     @property
-    def message(self) -> str:
+    def message(self) -> Message:
         pdb, held, waiting = self.deadlock
         if held == waiting:
-            return (
-                f"the surge has no room: the replacement of {self.cause}; relax the constraint, or "
-                f'set the annotation {SURGE} to "false"'
+            return Message(
+                f"the surge has no room: the replacement of {self.cause}",
+                f'relax the constraint, or set the annotation {SURGE} to "false"',
             )
         pdb_name, needed = "/".join(pdb.key), pluralize(len(waiting) + len(held), "disruption")
-        return (
+        return Message(
             f"the drain would never finish: {self.cause}, and "
-            f"PodDisruptionBudget {pdb_name} would keep pod {'/'.join(held[0].key)} on that node; "
-            f"let the PDB allow {needed}, or relax the constraint"
+            f"PodDisruptionBudget {pdb_name} would keep pod {'/'.join(held[0].key)} on that node",
+            f"let the PDB allow {needed}, or relax the constraint",
         )
 
 

@@ -17,13 +17,14 @@ from unmoor.model.core.pod import Pod
 from unmoor.model.core.pod_spec import DeviceNeed, ResolvedClaim
 from unmoor.model.device_resources import count_devices, only_devices
 from unmoor.model.kinds import NODES, PODS
+from unmoor.model.message import Message
 from unmoor.model.state import node_devices
 from unmoor.model.state.device_claims import follow_pool
 from unmoor.model.state.snapshot import View
 
 
-def describe_contention(view: View, plan: SchedulingResult) -> str:
-    """Return why a pod may find no device on the node that it is planned for, or ""."""
+def explain_contention(view: View, plan: SchedulingResult) -> Message | None:
+    """Return why a pod may find no device on the node that it is planned for, or None."""
     for node, pods in _group_needs(view, plan).items():
         examples = {needs: key for key, needs in pods.items()}
         if len(examples) <= 1:
@@ -37,11 +38,12 @@ def describe_contention(view: View, plan: SchedulingResult) -> str:
                 for need in (need for key in pods if key != last for need in pods[key]):
                     _take(free, need)
                 if not all(_take(free, need) for need in pods[last]):
-                    return (
+                    return Message(
                         f"pod {'/'.join(last)} may stay Pending, because another moved pod may get "
-                        f"the devices that it selects on {place}; narrow the other pod's selectors"
+                        f"the devices that it selects on {place}",
+                        "narrow the other pod's selectors",
                     )
-    return ""
+    return None
 
 
 def _group_needs(

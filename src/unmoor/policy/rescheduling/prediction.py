@@ -29,7 +29,7 @@ from unmoor.policy.rescheduling import (
     extra_node_claims,
     unschedulable_check,
 )
-from unmoor.policy.rescheduling.device_contention import describe_contention
+from unmoor.policy.rescheduling.device_contention import explain_contention
 from unmoor.policy.rescheduling.drain_simulation import (
     Drain,
     DrainSimulation,
@@ -151,9 +151,9 @@ class DrainPrediction:
         if self._held is not None:
             return self._held
         if risk := self._pending_risk:
-            return RemovalRejection(Reason.PODS_UNSCHEDULABLE, risk.message)
-        if message := describe_contention(self._ctx.view, self._plan):
-            return RemovalRejection(Reason.PODS_UNSCHEDULABLE, message)
+            return RemovalRejection.from_message(Reason.PODS_UNSCHEDULABLE, risk.message)
+        if contention := explain_contention(self._ctx.view, self._plan):
+            return RemovalRejection.from_message(Reason.PODS_UNSCHEDULABLE, contention)
         return self._lost_room
 
     @property
@@ -190,7 +190,7 @@ class DrainPrediction:
                 "constraint": str(found.failure.constraint),
                 "topologyKey": found.failure.subject,
             }
-        return RemovalRejection(Reason.PODS_UNSCHEDULABLE, found.message, evidence)
+        return RemovalRejection.from_message(Reason.PODS_UNSCHEDULABLE, found.message, evidence)
 
     @cached_property
     def outage(self) -> RemovalRejection | None:
@@ -202,12 +202,11 @@ class DrainPrediction:
             return None
         if not found.deadlock.pdb.name:
             return None  # ``deadlock`` reports a surge without room.
-        message = (
-            f"{found.deadlock.pdb.name} would have too few ready pods: {found.cause}; relax the "
-            "constraint"
-        )
+        cause = f"{found.deadlock.pdb.name} would have too few ready pods: {found.cause}"
         evidence = {"pod": "/".join(found.pod.key), HELD_NODE: found.deadlock.held[0].node_name}
-        return RemovalRejection(Reason.PODS_UNSCHEDULABLE, message, evidence)
+        return RemovalRejection(
+            Reason.PODS_UNSCHEDULABLE, cause, evidence, remedy="relax the constraint"
+        )
 
     @property
     def _held(self) -> RemovalRejection | None:

@@ -25,6 +25,7 @@ from unmoor.model import kinds, names
 from unmoor.model.core import taint
 from unmoor.model.core.meta import Key
 from unmoor.model.core.pod import Pod
+from unmoor.model.message import Message
 from unmoor.model.requirement import Requirements
 from unmoor.model.state.snapshot import View
 from unmoor.policy.context.context import DisruptionContext
@@ -50,7 +51,7 @@ from unmoor.policy.rescheduling.drain_simulation import (
 class PendingRisk(NamedTuple):
     """Moved pods that would stay Pending, and why one of them would."""
 
-    message: str
+    message: Message
     pods: Collection[Key]
 
 
@@ -76,12 +77,12 @@ def find_pending_risk(ctx: DisruptionContext, request: Drain) -> PendingRisk | N
     if risk or not view.settings.simulate_drains:
         return risk
     if on_down_node := forced.binder.on_down_node:
-        return PendingRisk(_describe_down_node(*min(on_down_node.items())), on_down_node)
+        return PendingRisk(_explain_down_node(*min(on_down_node.items())), on_down_node)
     returned = forced.binder.returned if request.is_cost_driven else ()
     stuck = [p for p in forced.unschedulable if result is not None or _needs_existing_node(ctx, p)]
     pods = stuck or list(filter(has_ephemeral_volume, returned))
-    describe = _describe_fragmentation if stuck else _describe_pinned_volume
-    return PendingRisk(describe(pods[0]), [pod.key for pod in pods]) if pods else None
+    explain = _explain_fragmentation if stuck else _explain_pinned_volume
+    return PendingRisk(explain(pods[0]), [pod.key for pod in pods]) if pods else None
 
 
 def _list_moved(view: View, request: Drain) -> list[Pod]:
@@ -139,29 +140,29 @@ def _list_launch_options(ctx: DisruptionContext, pod: Pod) -> Iterator[Requireme
                 yield template.requirements.intersection(required)
 
 
-def _describe_down_node(pod: Key, node: str) -> str:
-    return (
+def _explain_down_node(pod: Key, node: str) -> Message:
+    return Message(
         f"pod {'/'.join(pod)} would not start again: it tolerates the taints of the NotReady node "
-        f"{node}, and kube-scheduler is expected to bind it there; repair or delete that node, or "
-        "narrow the pod's tolerations"
+        f"{node}, and kube-scheduler is expected to bind it there",
+        "repair or delete that node, or narrow the pod's tolerations",
     )
 
 
-def _describe_fragmentation(pod: Pod) -> str:
-    return (
+def _explain_fragmentation(pod: Pod) -> Message:
+    return Message(
         f"pod {'/'.join(pod.key)} would stay Pending: all pods fit when bin packed, but "
         "kube-scheduler is expected to leave no capacity for it in any eviction order that was "
-        "tried; free capacity on ready nodes, or set unmoor.schedulerScoring if your scheduler "
-        "bin packs"
+        "tried",
+        "free capacity on ready nodes, or set unmoor.schedulerScoring if your scheduler bin packs",
     )
 
 
-def _describe_pinned_volume(pod: Pod) -> str:
+def _explain_pinned_volume(pod: Pod) -> Message:
     """Explain that the pod's new volume would be provisioned for a node that is being drained."""
-    return (
+    return Message(
         f"pod {'/'.join(pod.key)} might stay Pending: it tolerates the cordon, so its new "
-        "ephemeral volume is expected to be provisioned for a drained node; remove its toleration "
-        "of node.kubernetes.io/unschedulable"
+        "ephemeral volume is expected to be provisioned for a drained node",
+        "remove its toleration of node.kubernetes.io/unschedulable",
     )
 
 
@@ -192,11 +193,11 @@ def _check_pending_competitors(
         if not (bound := [pod for pod in pods if pod.key in binder.placements]):
             continue
         if unschedulable := set(simulate_remainder(simulation, request, binder).unschedulable):
-            message = (
+            message = Message(
                 f"pod {'/'.join(min(unschedulable))} would stay Pending: pod "
                 f"{'/'.join(bound[0].key)}, now Pending because of podAntiAffinity or topology "
-                "spread, would be bound first and block it; relax that constraint, or remove the "
-                "pending pods"
+                "spread, would be bound first and block it",
+                "relax that constraint, or remove the pending pods",
             )
             return PendingRisk(message, unschedulable)
     return None
@@ -241,22 +242,23 @@ def _check_separated_peers(
         separated = [pod for pod in unbound if pod.key in unschedulable]
     if not separated:
         return None
-    message = _describe_separation(view, min(separated, key=lambda pod: pod.key), bound, binder)
+    message = _explain_separation(view, min(separated, key=lambda pod: pod.key), bound, binder)
     return PendingRisk(message, [pod.key for pod in separated])
 
 
-def _describe_separation(view: View, pod: Pod, bound: Sequence[Pod], binder: PodBinder) -> str:
+def _explain_separation(view: View, pod: Pod, bound: Sequence[Pod], binder: PodBinder) -> Message:
     prefix = f"pod {'/'.join(pod.key)} would stay Pending: its required podAffinity selects"
     if not (peers := _find_peers(view, pod, bound)):
-        return (
+        return Message(
             f"{prefix} pods on nodes that kube-scheduler is expected to fill with other moved pods "
-            "first; free capacity there, or make the affinity preferred"
+            "first",
+            "free capacity there, or make the affinity preferred",
         )
     to = binder.placements[peers[0]]
-    return (
+    return Message(
         f"{prefix} pod {'/'.join(peers[0])}, which kube-scheduler is expected to move to "
-        f"{f'node {to}' if view.node(to) else 'a replacement'}, where it cannot follow; restrict "
-        "both to nodes that fit them together, or make the affinity preferred"
+        f"{f'node {to}' if view.node(to) else 'a replacement'}, where it cannot follow",
+        "restrict both to nodes that fit them together, or make the affinity preferred",
     )
 
 

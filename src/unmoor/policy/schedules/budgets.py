@@ -30,6 +30,7 @@ from unmoor.model.handover import DEFAULT_REASONS, user_budgets
 from unmoor.model.karpenter.api import Origin
 from unmoor.model.karpenter.node_pool import Budget, NodePool
 from unmoor.model.karpenter.unknown_values import BUDGET_REASONS, resolve_reason
+from unmoor.model.message import Message
 from unmoor.model.moment import add_seconds
 from unmoor.model.validation import FieldError, truncate_text
 from unmoor.policy.health import node_health
@@ -72,7 +73,11 @@ class AllowedDisruptions(msgspec.Struct, frozen=True):
     """How many nodes may be disrupted at once. ``max_nodes`` is None if unlimited."""
 
     max_nodes: int | None = None
-    message: str = ""
+    parts: Message = Message("")
+
+    @property
+    def message(self) -> str:
+        return str(self.parts)
 
 
 def parse_budgets(node_pool: NodePool) -> tuple[tuple[Budget, ...], tuple[FieldError, ...]]:
@@ -124,7 +129,7 @@ def get_allowed(node_pool: NodePool, reason: str, nodes: int, now: datetime) -> 
     """Return how many of the NodePool's ``nodes`` may be disrupted for this reason."""
     parsed, errors = parse_budgets(node_pool)
     if errors:
-        message = f"disruption is blocked by an invalid budget, because {errors[0].clause}"
+        message = errors[0].explain("disruption is blocked by an invalid budget")
         return AllowedDisruptions(0, message)
     return get_most_restrictive(parsed, reason, nodes, now)
 
@@ -141,7 +146,8 @@ def get_most_restrictive(
     limit = get_node_limit(tightest, nodes)
     allowed = f"{limit} of {pluralize(nodes, 'node')} at once" if limit else "no disruptions"
     kind = "default expiration" if tightest is DEFAULT_EXPIRATION_BUDGET else "disruption"
-    return AllowedDisruptions(limit, f"{kind} budget {tightest.nodes} allows {allowed}{window}")
+    cause = f"{kind} budget {tightest.nodes} allows {allowed}{window}"
+    return AllowedDisruptions(limit, Message(cause))
 
 
 def get_next_allowed_time(

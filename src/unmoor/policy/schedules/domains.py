@@ -192,14 +192,15 @@ def check(view: View, candidate: Candidate, holds: Iterable[DomainTurn]) -> Remo
         evidence = {"disruption": name, "domain": hold.value}
         if hold.unready:
             end = f", or until {rfc3339(hold.until)} ({MAX_WAIT})" if hold.until else ""
-            message += f"{end}: {hold.unready[0]}; {get_remedy(name)}"
+            message += f"{end}: {hold.unready[0]}"
             evidence |= {"until": rfc3339(hold.until)} if hold.until else {}
-            return RemovalRejection(Reason.DOMAIN_NOT_RECOVERED, message, evidence)
+            remedy = _get_remedy(name)
+            return RemovalRejection(Reason.DOMAIN_NOT_RECOVERED, message, evidence, remedy=remedy)
         return RemovalRejection(Reason.OTHER_DOMAIN, message, evidence)
     return None
 
 
-def get_remedy(command_name: str) -> str:
+def _get_remedy(command_name: str) -> str:
     delete = f"kubectl delete disruption {command_name}"
     return f"fix the workload, {OPT_OUT_REMEDY}, or run {delete} to go on"
 

@@ -12,6 +12,7 @@ from datetime import datetime
 from unmoor.model.core.node import Node
 from unmoor.model.core.pod import Pod
 from unmoor.model.disruption import Disruption, DisruptionPhase
+from unmoor.model.message import Message
 from unmoor.model.state.snapshot import View
 from unmoor.policy.drain import max_wait
 from unmoor.policy.schedules import domains, pod_windows, voluntary_commands
@@ -46,10 +47,10 @@ def find_in_other_domains(ordered: Iterable[Candidate], method: Method) -> dict[
 
 def list_windowed_pods(
     view: View, command: Disruption, node: Node, now: datetime
-) -> Iterator[tuple[Pod, str]]:
+) -> Iterator[tuple[Pod, Message | None]]:
     """Yield the pods whose windows the command's drain must respect, each with why it stays now.
 
-    The cause is "" while the window is open.
+    The message is None while the window is open.
     """
     if not view.has_pod_windows or _is_about_to_expire(view, command, node, now):
         return
@@ -65,7 +66,7 @@ def list_windowed_pods(
         # now, but no other drain begins while a window is closed.
         if not is_over or source.is_open(reason, started_at):
             is_open = source.is_open(reason, now)
-            yield pod, "" if is_open else pod_windows.describe_closed(source, reason)
+            yield pod, None if is_open else pod_windows.explain_closed(source, reason)
 
 
 def get_command_domain(

@@ -104,8 +104,8 @@ def check(
 ) -> RemovalRejection | None:
     """Return why the pool's pace does not allow a command for this reason now."""
     if reason in windows.REASONS and (errors := parse_paces(pool)[1]):
-        message = f"disruption is blocked by an invalid pace, because {errors[0].clause}"
-        return RemovalRejection(Reason.PACE, message)
+        invalid = errors[0].explain("disruption is blocked by an invalid pace")
+        return RemovalRejection.from_message(Reason.PACE, invalid)
     if (wait := find_wait(view, pool, reason, now, own)) is None:
         return None
     interval, name = duration.format_duration(wait.pace.interval_s), wait.command.name

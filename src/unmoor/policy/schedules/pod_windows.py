@@ -21,6 +21,7 @@ from unmoor.model.formatting import format_names
 from unmoor.model.karpenter.node_claim import NodeClaim
 from unmoor.model.karpenter.node_pool import NodePool
 from unmoor.model.kinds import NAMESPACES, object_ref
+from unmoor.model.message import Message
 from unmoor.model.moment import MINUTE, add_seconds, rfc3339
 from unmoor.model.state.snapshot import View
 from unmoor.model.validation import FieldError
@@ -122,24 +123,26 @@ def get_next_open_time(
     return None
 
 
-def describe_closed(source: Source, reason: str) -> str:
+def explain_closed(source: Source, reason: str) -> Message:
     pod = "/".join(source.pod.key)
     if errors := source.errors:
-        return f"pod {pod} has an invalid window, because {errors[0].clause}"
+        return errors[0].explain(f"pod {pod} has an invalid window")
     owner = f" (set on {source.ref})" if source.ref.kind == NAMESPACES.kind else ""
-    return f"no window of pod {pod}{owner} is open for {reason}"
+    return Message(f"no window of pod {pod}{owner} is open for {reason}")
 
 
-def describe_wait(
+def explain_wait(
     pool: NodePool, sources: Sequence[Source], reason: str, now: datetime, opens_at: datetime | None
-) -> str:
+) -> Message:
     """Say which windows keep a node, and until when."""
     if invalid := next((source for source in sources if source.errors), None):
-        return describe_closed(invalid, reason)
+        return explain_closed(invalid, reason)
     if opens_at is None:
-        return f"for {reason}, {describe_conflict(pool, sources)}; edit {names.MAINTENANCE_WINDOWS}"
+        cause = f"for {reason}, {describe_conflict(pool, sources)}"
+        return Message(cause, f"edit {names.MAINTENANCE_WINDOWS}")
     closed = next((source for source in sources if not source.is_open(reason, now)), sources[0])
-    return f"{describe_closed(closed, reason)}; the node may next go at {rfc3339(opens_at)}"
+    detail = f"the node may next go at {rfc3339(opens_at)}"
+    return Message(explain_closed(closed, reason).cause, detail=detail)
 
 
 def describe_conflict(pool: NodePool, sources: Sequence[Source]) -> str:

@@ -22,6 +22,7 @@ import msgspec
 from unmoor.model import names, spelling
 from unmoor.model.annotation_lists import ListFormat
 from unmoor.model.karpenter.node_pool import NodePool
+from unmoor.model.message import Message
 from unmoor.model.moment import add_seconds, rfc3339
 from unmoor.model.spelling import DAY_NAMES
 from unmoor.model.validation import FieldError, FieldProblem, truncate_text
@@ -125,14 +126,14 @@ def get_next_open_time(pool: NodePool, reason: str, now: datetime) -> datetime |
     return min((max(opening.start, now) for opening in firsts), default=None)
 
 
-def explain_closed(pool: NodePool, reason: str, now: datetime) -> str:
-    """Return why the windows do not allow the reason now, or "" if they do."""
+def explain_closed(pool: NodePool, reason: str, now: datetime) -> Message | None:
+    """Return why the windows do not allow the reason now, or None if they do."""
     if (opens_at := get_next_open_time(pool, reason, now)) == now:
-        return ""
+        return None
     if errors := parse_windows(pool)[1]:
-        return f"disruption is blocked by an invalid maintenance window, because {errors[0].clause}"
-    message = f"no maintenance window of {pool.display_name} is open for {reason}"
-    return f"{message} until {rfc3339(opens_at)}" if opens_at else message
+        return errors[0].explain("disruption is blocked by an invalid maintenance window")
+    cause = f"no maintenance window of {pool.display_name} is open for {reason}"
+    return Message(f"{cause} until {rfc3339(opens_at)}" if opens_at else cause)
 
 
 def list_openings(windows: Iterable[Window], since: datetime, until: datetime) -> list[Opening]:

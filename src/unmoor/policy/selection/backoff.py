@@ -45,13 +45,13 @@ def _check_pool(
     retry_at = add_seconds(backoff.retry_at, extra_s)
     if backoff.is_waiting or ctx.moment.is_recent(backoff.retry_at, extra_s):
         evidence = {"disruption": backoff.failures[-1].name, "until": rfc3339(retry_at)}
-        return RemovalRejection(Reason.REPLACEMENT_FAILED, backoff.message, evidence)
+        return RemovalRejection.from_message(Reason.REPLACEMENT_FAILED, backoff.parts, evidence)
     for command in ctx.other_commands:
         if backoff.pool.name in command.replacement_pools and not command.stall:
-            message = f"{backoff.message}; waiting for the result of {command.name}"
-            return RemovalRejection(
-                Reason.REPLACEMENT_FAILED, message, {"disruption": command.name}
+            rejection = RemovalRejection.from_message(
+                Reason.REPLACEMENT_FAILED, backoff.parts, {"disruption": command.name}
             )
+            return rejection.with_note(f"waiting for the result of {command.name}")
     return None
 
 
@@ -111,7 +111,8 @@ def check_validation_backoff(
     last = failures[-1]
     message = (
         f"the same command was recently cancelled {pluralize(len(failures), 'time')}, most "
-        f"recently as {last.name}: {last.status.message}; trying again at {rfc3339(retry_at)}"
+        f"recently as {last.name}: {last.status.message}"
     )
+    detail = f"trying again at {rfc3339(retry_at)}"
     evidence = {"disruption": last.name, "until": rfc3339(retry_at)}
-    return RemovalRejection(Reason.VALIDATION_BACKOFF, message, evidence)
+    return RemovalRejection(Reason.VALIDATION_BACKOFF, message, evidence, detail=detail)

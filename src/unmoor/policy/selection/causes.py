@@ -75,10 +75,10 @@ def add_cause(ctx: DisruptionContext, node: str, rejection: RemovalRejection) ->
             cause = buffer_room.reject(stranded or list_buffer_names(held))
             if rejection.reason not in _KEPT_REASONS:
                 return cause
-            return replace(rejection, message=f"{rejection.message}; {cause.message}")
+            return rejection.with_note(cause.message)
         if stranded:
             note = f"it also holds room for CapacityBuffer {format_names(stranded)}"
-            rejection = replace(rejection, message=f"{rejection.message}; {note}")
+            rejection = rejection.with_note(note)
     keys = list_stranded_pods(outcome)
     return _add_refusals(ctx, node, find_pods(simulation, node, keys), rejection)
 
@@ -99,15 +99,14 @@ def _add_refusals(
     )
     constraints = {str(f.constraint) for failures in refusals.closest[:1] for f in failures}
     return replace(
-        rejection,
-        message=f"{rejection.message}; {describe_refusals(refusals)}{more}",
+        rejection.with_note(describe_refusals(refusals) + more),
         evidence=rejection.evidence | {"constraints": ", ".join(sorted(constraints))},
     )
 
 
 def refer_to_explain(node: str, rejection: RemovalRejection) -> RemovalRejection:
     hint = f"unmoor explain node/{node} shows why other nodes refuse its pods"
-    return replace(rejection, message=f"{rejection.message}; {hint}")
+    return rejection.with_note(hint)
 
 
 def describe_refusals(refusals: Refusals) -> str:

@@ -24,6 +24,7 @@ from unmoor.model.disruption import DisruptionPhase
 from unmoor.model.karpenter.node_claim import NodeClaim
 from unmoor.model.karpenter.node_pool import NodePool
 from unmoor.model.kinds import NODE_POOLS, object_ref
+from unmoor.model.message import Message
 from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
 from unmoor.policy.context.candidate_cache import CandidateCache
@@ -110,7 +111,9 @@ def evaluate(ctx: HoldContext, node: Node, should_disrupt: ShouldDisrupt) -> Can
         # Without a NodePool the method cannot evaluate the node, so this is always published.
         noun = node_claim.terms.noun
         message = f'its {noun} "{node.node_pool_name}" does not exist'
-        missing = build_blocked_verdict(node, node_claim, method, Reason.NODE_POOL_MISSING, message)
+        missing = build_blocked_verdict(
+            node, node_claim, method, Reason.NODE_POOL_MISSING, Message(message)
+        )
         orphan = Candidate(node, node_claim, NodePool())
         holds = find_holds(ctx, orphan, table.select("do-not-disrupt", "labels"))
         return _blocked_result(*(to_verdict(orphan, method, hold) for hold in holds), missing)

@@ -19,7 +19,7 @@ from unmoor.model.formatting import escape_json
 from unmoor.model.installation import Installation
 from unmoor.model.karpenter.api import KarpenterApi
 from unmoor.model.karpenter.hash import node_class_hash, node_pool_hash
-from unmoor.model.karpenter.unknown_values import describe_holds
+from unmoor.model.karpenter.unknown_values import explain_holds
 from unmoor.model.kinds import NODE_POOLS
 from unmoor.reports.dump.anonymize import Anonymizer
 from unmoor.reports.dump.field_allowlist import prune_object
@@ -116,7 +116,7 @@ def _changed_hashes(inventory: Inventory, anonymizer: Anonymizer | None) -> dict
 
 def _build_header(inventory: Inventory, anonymizer: Anonymizer | None) -> DumpHeader:
     # The dump keeps the unknown fields that hold a pool, so its reader reports them again.
-    holds = {text for pool in inventory.sorted(NODE_POOLS) for text in describe_holds(pool)}
+    holds = {str(hold) for pool in inventory.sorted(NODE_POOLS) for hold in explain_holds(pool)}
     skipped = [entry for entry in inventory.skipped if entry.problem not in holds]
     header = DumpHeader(
         taken_at=inventory.taken_at or inventory.newest or FALLBACK_TIME,
