@@ -46,7 +46,7 @@ from unmoor.policy.pod_moves import (
     workload_health,
 )
 from unmoor.policy.pod_moves.availability import ReplicaState
-from unmoor.policy.pod_moves.decision import goes_down
+from unmoor.policy.pod_moves.batches import goes_down
 from unmoor.policy.pod_moves.floor import MIN_QUORUM_SIZE, get_floor_if_limiting
 from unmoor.policy.schedules.durations import (
     add_launch_s,

@@ -18,7 +18,7 @@ from unmoor.model.kinds import REPLICA_SETS
 from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
 from unmoor.policy.drain.lifetime import get_ttl_s
-from unmoor.policy.pod_moves.decision import goes_down
+from unmoor.policy.pod_moves.batches import goes_down
 from unmoor.policy.types import Candidate
 
 DELETION_COST_UNIT = 2.0**27

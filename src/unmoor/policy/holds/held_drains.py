@@ -16,6 +16,7 @@ from unmoor.policy.drain import drain, forced_drain, max_wait, pdb_advice, volun
 from unmoor.policy.drain.pod_protection import get_pod_protection
 from unmoor.policy.pod_moves import (
     availability,
+    batches,
     decision,
     last_replica,
     load_balancers,
@@ -152,7 +153,7 @@ def may_leave_load_balancers(view: View, command: Disruption, node: Node, moment
         return False
     ctx = build_context(view, command, node, moment)
     for pod in targets:
-        if get_pod_protection(pod, moment) or decision.goes_down(view, pod):
+        if get_pod_protection(pod, moment) or batches.goes_down(view, pod):
             return False
         if decision.decide(ctx, pod).action is not MoveAction.EVICT:
             return False

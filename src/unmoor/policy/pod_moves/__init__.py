@@ -9,7 +9,8 @@ calls ``decision.decide`` for that, and candidates and plans call ``decision.dec
 | the floor and its exceptions | ``floor``, ``floor_exceptions``, ``floor_check``, ``floor_waits`` |
 | which pods count towards it | ``availability``, ``load_balancers``, ``last_replica`` |
 | whether new pods start | ``workload_health``, ``successor``, ``failing_successors`` |
-| how many pods move at once | ``batches`` |
+| which moves would be in vain | ``futile_moves`` |
+| how many pods move at once, and which workloads go down | ``batches`` |
 | which pods surge | ``surge_eligibility``, ``surge_default`` |
 | how a surge goes on, fails and is undone | ``surge``, ``surge_rule``, ``surge_undo`` |
 | which pods depend on others | ``pod_constraints``, ``pod_groups`` |

@@ -7,7 +7,7 @@ them never rely on each other's pod.
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterable, Sequence
 from enum import IntEnum, auto
 from typing import NamedTuple
 
@@ -78,45 +78,52 @@ class Availability(NamedTuple):
         return sum(self.counts[state] for state in _MOVING_STATES)
 
     def count(self, at_least: ReplicaState, without: Iterable[Pod] = ()) -> int:
+        """Count the pods in this state or a better one, apart from those in ``without``.
+
+        A scale-down may take any pod, but leaves the last one that is ready. So with a surplus of
+        2, five such pods count as three, and two count as one.
+        """
         total = sum(count for state, count in self.counts.items() if state >= at_least)
         left_out = sum(self.states.get(pod.uid, 0) >= at_least for pod in without)
-        # A scale-down may take any pod, but leaves the last one that is ready.
-        return max(total - left_out - self.surplus, min(total - left_out, 1))
+        remaining = total - left_out
+        last_pod = min(remaining, 1)
+        return max(remaining - self.surplus, last_pod)
 
 
 @memoize()
 def measure(view: View, workload: Workload, min_ready_s: int, moment: Moment) -> Availability:
-    states: dict[str, ReplicaState] = {}
-    stalled = queued = 0
-    for pod in workload.list_pods(view):
-        node = view.node(pod.node_name)
-        state = states[pod.uid] = _get_state(view, pod, node, min_ready_s, moment)
-        if node and state in {ReplicaState.UNPROTECTED, ReplicaState.ON_DELETED_NODE}:
-            stalled += _is_removal_stalled(view, node, moment)
-        if node and (command := view.disruption(node.disruption)):
-            queued += not (state is ReplicaState.EVICTED or has_returned(pod, command))
-        elif node and node.is_cordoned:  # The drains of the CLI have no Disruption.
-            queued += state is not ReplicaState.EVICTED
+    """Count the workload's pods by state.
 
+    Take a Deployment of 4 that has three available pods. A surge has just released a fourth, whose
+    successor does not exist yet. The successor counts as starting, and the released pod as
+    available in its place. That makes four available pods and one that is starting.
+    """
+    replicas = [*workload.list_pods(view)]
+    states = {pod.uid: _get_state(view, pod, min_ready_s, moment) for pod in replicas}
     counts = Counter(states.values())
     desired = len(states) if workload.replicas is None else workload.replicas
     ready = len(states) - counts[ReplicaState.BROKEN] - counts[ReplicaState.STARTING]
-    if (uncreated := desired - len(states)) > 0:
+
+    uncreated = desired - len(states)
+    if uncreated > 0:
         is_stuck = _cannot_create(view, workload, counts[ReplicaState.BROKEN], moment)
         counts[ReplicaState.BROKEN if is_stuck else ReplicaState.STARTING] += uncreated
+
     # A released pod serves in the place of its successor, and goes once that is available.
-    unready = max(desired - counts[ReplicaState.AVAILABLE], 0)
-    released = sum(
-        _get_state(view, pod, view.node(pod.node_name), 0, moment) is ReplicaState.AVAILABLE
-        for pod in _list_unreplaced(view, workload)
+    unavailable = max(desired - counts[ReplicaState.AVAILABLE], 0)
+    released = _count_available_released(view, workload, moment)
+    counts[ReplicaState.AVAILABLE] += min(released, unavailable)
+
+    return Availability(
+        states,
+        counts,
+        surplus=max(ready - desired, 0),
+        stalled=sum(_is_stalled(view, pod, states[pod.uid], moment) for pod in replicas),
+        queued=sum(_is_queued(view, pod, states[pod.uid]) for pod in replicas),
     )
-    counts[ReplicaState.AVAILABLE] += min(released, unready)
-    return Availability(states, counts, max(ready - desired, 0), stalled, queued)
 
 
-def _get_state(
-    view: View, pod: Pod, node: Node | None, min_ready_s: int, moment: Moment
-) -> ReplicaState:
+def _get_state(view: View, pod: Pod, min_ready_s: int, moment: Moment) -> ReplicaState:
     if not pod.is_ready:
         is_starting = workload_health.is_starting(view, pod, moment)
         return ReplicaState.STARTING if is_starting else ReplicaState.BROKEN
@@ -124,30 +131,59 @@ def _get_state(
         return ReplicaState.EVICTED
     if not workload_health.is_serving(view, pod):
         return ReplicaState.NOT_SERVING
-    is_removed = node is None or surge.is_losing_pods(view, node)
-    if node is None or (is_removed and last_replica.may_go_at_any_time(view, pod)):
+    if (node := view.node(pod.node_name)) is None:
+        return ReplicaState.UNPROTECTED
+    is_node_removed = surge.is_losing_pods(view, node)
+    if is_node_removed and last_replica.may_go_at_any_time(view, pod):
         return ReplicaState.UNPROTECTED
     if not workload_health.is_reliable(view, pod, moment):
         return ReplicaState.UNRELIABLE
     if min_ready_s and moment.is_recent(pod.ready_changed_at, min_ready_s):
         return ReplicaState.NEWLY_READY
-    if is_removed and not is_deleted_by_command(view, node):
+    if is_node_removed and not is_deleted_by_command(view, node):
         return ReplicaState.ON_DELETED_NODE if node.disruption else ReplicaState.UNPROTECTED
-    if load_balancers.is_local_target(view, pod) and (
-        load_balancers.is_excluded(node) or load_balancers.is_being_excluded(view, node, moment)
-    ):
+    if _is_cut_off_from_clients(view, pod, node, moment):
         return ReplicaState.EXCLUDED_BY_DRAIN if node.disruption else ReplicaState.EXCLUDED
     return ReplicaState.AVAILABLE
 
 
-def _list_unreplaced(view: View, workload: Workload) -> Iterator[Pod]:
+def _is_cut_off_from_clients(view: View, pod: Pod, node: Node, moment: Moment) -> bool:
+    if not load_balancers.is_local_target(view, pod):
+        return False
+    return load_balancers.is_excluded(node) or load_balancers.is_being_excluded(view, node, moment)
+
+
+def _is_queued(view: View, pod: Pod, state: ReplicaState) -> bool:
+    """Return whether a drain has yet to evict the pod."""
+    node = view.node(pod.node_name)
+    if node is None or state is ReplicaState.EVICTED:
+        return False
+    if command := view.disruption(node.disruption):
+        return not has_returned(pod, command)
+    return node.is_cordoned  # The drains of the CLI have no Disruption.
+
+
+def _is_stalled(view: View, pod: Pod, state: ReplicaState, moment: Moment) -> bool:
+    """Return whether the pod's node was deleted so long ago that the pod may stay there."""
+    if state not in {ReplicaState.UNPROTECTED, ReplicaState.ON_DELETED_NODE}:
+        return False
+    node = view.node(pod.node_name)
+    deleted_at = node.metadata.deletion_timestamp if node else None
+    timeout_s = view.settings.timing.drain_stall_timeout_s
+    return deleted_at is not None and not moment.is_recent(deleted_at, timeout_s)
+
+
+def _count_available_released(view: View, workload: Workload, moment: Moment) -> int:
+    """Count a Deployment's released pods that are available, and that it still needs."""
     deployment = view.get(kinds.DEPLOYMENTS, workload.name, workload.namespace)
     if deployment is None or workload.kind != kinds.DEPLOYMENTS.kind:
-        return
-    for pod in view.pods_owned_by(deployment.uid):
-        is_released = pod.is_released and pod.metadata.controller is None
-        if is_released and pod.is_ready and not (pod.is_deleting or surge.is_replaced(view, pod)):
-            yield pod
+        return 0
+    owned = view.pods_owned_by(deployment.uid)
+    released = (pod for pod in owned if pod.is_released and pod.metadata.controller is None)
+    running = (pod for pod in released if pod.is_ready and not pod.is_deleting)
+    needed = (pod for pod in running if not surge.is_replaced(view, pod))
+    states = (_get_state(view, pod, min_ready_s=0, moment=moment) for pod in needed)
+    return sum(state is ReplicaState.AVAILABLE for state in states)
 
 
 def count_recoverable(
@@ -159,20 +195,34 @@ def count_recoverable(
     five, because the drain may be the cause.
     """
     desired = workload.replicas or 0
+    broken_before = _count_broken_before(view, workload, now, moved, moment)
+    unreliable = now.counts[ReplicaState.UNRELIABLE] + now.counts[ReplicaState.NOT_SERVING]
+    return desired - broken_before - unreliable - now.stalled
+
+
+def _count_broken_before(
+    view: View, workload: Workload, now: Availability, moved: Sequence[MovedOwner], moment: Moment
+) -> int:
+    """Count the broken pods that cannot be due to the drain. The lower of two estimates counts.
+
+    Say that all 5 pods were ready before the drain, and the workload has since been scaled to 7,
+    of which 2 are broken. Then 2 seem to have been missing before, but both have broken since. So
+    the result is 0.
+    """
     recorded = {owner.uid: owner for owner in moved if owner.uid in workload.controller_uids}
     ready_before = sum(
         recorded[uid].ready if uid in recorded else workload_health.count_ready(view, uid)
         for uid in workload.controller_uids
     )
-    # After a scale-up, more pods seem to have been missing before the drain than were broken.
+    missing_before = (workload.replicas or 0) - ready_before
+
     broken_since = sum(
         max(workload_health.count_broken(view, owner.uid, moment) - owner.broken, 0)
         for owner in recorded.values()
         if owner.broken is not None
     )
-    broken_before = min(now.counts[ReplicaState.BROKEN] - broken_since, desired - ready_before)
-    unreliable = now.counts[ReplicaState.UNRELIABLE] + now.counts[ReplicaState.NOT_SERVING]
-    return desired - max(broken_before, 0) - unreliable - now.stalled
+    still_broken = now.counts[ReplicaState.BROKEN] - broken_since
+    return max(min(still_broken, missing_before), 0)
 
 
 def is_being_evicted(view: View, pod: Pod, moment: Moment) -> bool:
@@ -184,12 +234,6 @@ def is_being_evicted(view: View, pod: Pod, moment: Moment) -> bool:
 def has_returned(pod: Pod, command: Disruption) -> bool:
     """Such pods may come and go until their node is gone, so their evictions are no progress."""
     return pods.tolerates_cordon(pod) and pod.created_at >= command.created_at
-
-
-def _is_removal_stalled(view: View, node: Node, moment: Moment) -> bool:
-    deleted_at = node.metadata.deletion_timestamp
-    timeout_s = view.settings.timing.drain_stall_timeout_s
-    return deleted_at is not None and not moment.is_recent(deleted_at, timeout_s)
 
 
 def _cannot_create(view: View, workload: Workload, broken: int, moment: Moment) -> bool:

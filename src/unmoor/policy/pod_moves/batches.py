@@ -1,10 +1,14 @@
-"""Predicts how many pods of a healthy workload a drain moves at once, for plans and estimates."""
+"""Predicts how a drain moves a healthy workload: in which batches, and whether it goes down."""
 
 from __future__ import annotations
 
 from unmoor.model.core.pod import Pod
 from unmoor.model.state.snapshot import View
-from unmoor.policy.pod_moves import surge_eligibility
+from unmoor.policy.pod_moves import (
+    movable_pods,
+    surge_eligibility,
+    workload_health,
+)
 from unmoor.policy.pod_moves.floor import get_floor_if_limiting
 
 
@@ -18,3 +22,10 @@ def get_batch_size(view: View, pod: Pod) -> int | None:
     surges = surge_eligibility.will_surge(view, pod)
     deployment = surge_eligibility.get_deployment(view, pod) if surges else None
     return deployment.spec.max_surge if deployment else floor.batch_size
+
+
+def goes_down(view: View, pod: Pod) -> bool:
+    """Return whether a command's drain leaves the pod's workload without a ready pod."""
+    if pod.runs_to_completion or not workload_health.is_serving(view, pod):
+        return False
+    return movable_pods.is_single_replica(view, pod) and not surge_eligibility.will_surge(view, pod)

@@ -11,8 +11,10 @@ from enum import Enum, auto
 from typing import NamedTuple
 
 from unmoor.model.config.settings import LAST_REPLICA_WAIT
+from unmoor.model.core.node import Node
 from unmoor.model.core.pod import Pod
 from unmoor.model.kinds import DISRUPTIONS
+from unmoor.model.state.snapshot import View
 from unmoor.policy.pod_moves import (
     last_replica,
     pod_groups,
@@ -122,21 +124,25 @@ def is_cured_by_removal(ctx: MoveContext, pod: Pod) -> bool:
 
     That is so for an unhealthy node that is being repaired, and for one that has halted a rollout.
     """
-    view, node = ctx.view, ctx.drain.node
+    view = ctx.view
+    node = ctx.drain.node
     workload = last_replica.get_protected_workload(view, pod)
     if ctx.drain.is_optional or workload is None:
         return False
-    unready = (p for uid in workload.controller_uids for p in view.unready_pods_owned_by(uid))
+    unready = workload.list_unready(view)
     if not any(other.node_name == node.name and not other.is_deleting for other in unready):
         return False
-    if ctx.repairs_unhealthy_node:
-        return True
-    claim = view.node_claim_for_node(node)
+    return ctx.repairs_unhealthy_node or _has_halted_rollout(view, node)
+
+
+def _has_halted_rollout(view: View, node: Node) -> bool:
+    if (claim := view.node_claim_for_node(node)) is None:
+        return False
     failed = (command for command in view.all(DISRUPTIONS).values() if command.has_failed_health)
-    return claim is not None and any(r.name == claim.name for c in failed for r in c.replacements)
+    return any(new.name == claim.name for command in failed for new in command.replacements)
 
 
-class Row(NamedTuple):
+class FloorException(NamedTuple):
     """If any of the conditions holds for a pod, the outcome applies to it."""
 
     conditions: tuple[Callable[[MoveContext, Pod], bool], ...]
@@ -144,19 +150,19 @@ class Row(NamedTuple):
 
 
 EXCEPTIONS = (
-    Row((_cannot_surge,), Outcome.ONE_AWAY),
-    Row((_lacks_replicas,), Outcome.WITHOUT_BROKEN),
-    Row((_is_not_serving,), Outcome.NO_WAIT),
-    Row((_is_in_gang, _is_unreliable, _may_be_deleted_by_user), Outcome.LAST_POD),
-    Row((_cannot_run_on_two_nodes,), Outcome.NO_FLOOR),
-    Row((_is_deadline_near,), Outcome.NO_WAIT),
-    Row((_returns_to_due_node,), Outcome.NO_WAIT),
-    Row((_returns_to_consolidated_node,), Outcome.LAST_POD),
-    Row(
+    FloorException((_cannot_surge,), Outcome.ONE_AWAY),
+    FloorException((_lacks_replicas,), Outcome.WITHOUT_BROKEN),
+    FloorException((_is_not_serving,), Outcome.NO_WAIT),
+    FloorException((_is_in_gang, _is_unreliable, _may_be_deleted_by_user), Outcome.LAST_POD),
+    FloorException((_cannot_run_on_two_nodes,), Outcome.NO_FLOOR),
+    FloorException((_is_deadline_near,), Outcome.NO_WAIT),
+    FloorException((_returns_to_due_node,), Outcome.NO_WAIT),
+    FloorException((_returns_to_consolidated_node,), Outcome.LAST_POD),
+    FloorException(
         (_is_max_wait_over, _is_node_deleted, _repairs_unhealthy_node, is_cured_by_removal),
         Outcome.TIMEOUT_EVICTS,
     ),
-    Row(
+    FloorException(
         (_has_set_wait, _blocks_successor, _runs_to_completion),
         Outcome.TIMEOUT_EVICTS_ABOVE_MAJORITY,
     ),
@@ -165,5 +171,6 @@ EXCEPTIONS = (
 
 
 def applies(outcome: Outcome, ctx: MoveContext, pod: Pod) -> bool:
-    rows = (row for row in EXCEPTIONS if row.outcome is outcome)
-    return any(condition(ctx, pod) for row in rows for condition in row.conditions)
+    """Return whether any exception with this outcome holds for the pod."""
+    exceptions = (exception for exception in EXCEPTIONS if exception.outcome is outcome)
+    return any(holds(ctx, pod) for exception in exceptions for holds in exception.conditions)

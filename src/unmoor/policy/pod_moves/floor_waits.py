@@ -20,37 +20,44 @@ from unmoor.policy.verdict import Reason
 
 
 def wait(ctx: MoveContext, pod: Pod, check: FloorCheck) -> PodMove:
+    """Let the pod wait. After the timeout, evict it or keep its node."""
+    # This also keeps the pod's timer running, so it comes first.
+    if not has_timed_out(ctx, pod, check):
+        return _describe_wait(ctx, pod, check)
     # A timeout frees one batch. Its evictions shorten the queue, which restarts the timers.
-    is_batch_full = check.without_pod - check.after_evictions >= check.floor.batch_size
-    if not has_timed_out(ctx, pod, check) or is_batch_full:
+    if check.is_batch_full:
         return _describe_wait(ctx, pod, check)
     limit = _describe_timeout(ctx, pod, check)
     if _evicts_at_timeout(ctx, pod, check):
         return _evict(pod, check, limit)
-    if ctx.is_leaving:
+    if ctx.is_leaving:  # The node can no longer be kept.
         return _describe_wait(ctx, pod, check)._replace(is_warning=True)
-    kept = keep(pod, check)
-    cause = f"no other replica became ready within {limit}, and {kept.cause}"
-    return kept._replace(cause=kept.cause if check.after_evictions else cause, is_warning=True)
+    kept = keep(pod, check)._replace(is_warning=True)
+    if check.is_last_replica:
+        cause = f"no other replica became ready within {limit}, and {kept.cause}"
+        return kept._replace(cause=cause)
+    return kept
 
 
 def will_end(ctx: MoveContext, pod: Pod, check: FloorCheck) -> bool:
     """Return whether the wait is expected to end if the pod's node is drained."""
     if pod.runs_to_completion or _evicts_at_timeout(ctx, pod, check):
         return True
-    moving = check.replicas.moving
-    if check.replicas.count(ReplicaState.NEWLY_READY, without=[pod]):
+    has_other_ready = check.replicas.count(ReplicaState.NEWLY_READY, without=[pod]) > 0
+    if has_other_ready:
+        moving = check.replicas.moving
         return moving > 0 and check.without_pod + moving >= check.floor.majority
-    # No saving justifies the drain of a last replica.
+    if ctx.drain.is_optional:
+        return False  # No saving justifies the drain of a last replica.
     is_starting = ctx.successors.assess(pod) is SuccessorState.STARTING
-    is_replaced = check.replicas.counts[ReplicaState.EVICTED] > 0
-    return not ctx.drain.is_optional and (is_starting or is_replaced)
+    is_being_replaced = check.replicas.counts[ReplicaState.EVICTED] > 0
+    return is_starting or is_being_replaced
 
 
 def keep(pod: Pod, check: FloorCheck) -> PodMove:
     name, workload = "/".join(pod.key), check.floor.workload
     remedy = f"wait for the other pods, fix {workload}, or {workload_health.describe_opt_out(pod)}"
-    if check.after_evictions:
+    if not check.is_last_replica:
         cause = f"pod {name} stays: {_describe_rule(check)}, and {_describe_state(check)}"
         return PodMove(MoveAction.KEEP, Reason.MAX_UNAVAILABLE, cause, remedy)
     cause = (
@@ -90,12 +97,15 @@ def _evicts_at_timeout(ctx: MoveContext, pod: Pod, check: FloorCheck) -> bool:
 
 
 def _get_setting(ctx: MoveContext, pod: Pod, check: FloorCheck) -> str:
-    """A new pod that a topology constraint holds back needs time for a node, but none to start."""
-    is_set = ctx.view.settings.is_set(LAST_REPLICA_WAIT) and _evicts_at_timeout(ctx, pod, check)
-    if is_set or not check.without_pod:
+    """Return the key of the setting that limits the wait."""
+    if ctx.view.settings.is_set(LAST_REPLICA_WAIT) and _evicts_at_timeout(ctx, pod, check):
         return LAST_REPLICA_WAIT
-    is_blocked = ctx.successors.assess(pod) is SuccessorState.BLOCKED
-    return LAST_REPLICA_WAIT if is_blocked else RECOVERY_TIMEOUT
+    if check.without_pod == 0:
+        return LAST_REPLICA_WAIT
+    # A new pod that a topology constraint holds back needs time for a node, but none to start.
+    if ctx.successors.assess(pod) is SuccessorState.BLOCKED:
+        return LAST_REPLICA_WAIT
+    return RECOVERY_TIMEOUT
 
 
 def _describe_timeout(ctx: MoveContext, pod: Pod, check: FloorCheck) -> str:
@@ -105,7 +115,7 @@ def _describe_timeout(ctx: MoveContext, pod: Pod, check: FloorCheck) -> str:
 
 def _describe_wait(ctx: MoveContext, pod: Pod, check: FloorCheck) -> PodMove:
     name = "/".join(pod.key)
-    if check.after_evictions:
+    if not check.is_last_replica:
         cause = f"pod {name} waits for its turn, because {_describe_rule(check)}"
         return PodMove(MoveAction.WAIT, Reason.MAX_UNAVAILABLE, cause)
     limit = _describe_timeout(ctx, pod, check._replace(without_pod=0))
@@ -118,7 +128,7 @@ def _describe_wait(ctx: MoveContext, pod: Pod, check: FloorCheck) -> PodMove:
 
 def _evict(pod: Pod, check: FloorCheck, limit: str) -> PodMove:
     name, workload = "/".join(pod.key), check.floor.workload
-    if check.after_evictions:
+    if not check.is_last_replica:
         cause = (
             f"evicting pod {name} of {workload} after {limit}, although {_describe_state(check)}"
         )
@@ -139,4 +149,4 @@ def _describe_rule(check: FloorCheck) -> str:
 
 
 def _describe_state(check: FloorCheck) -> str:
-    return f"only {check.without_pod + 1} of its {check.floor.replicas} pods are available"
+    return f"only {check.with_pod} of its {check.floor.replicas} pods are available"

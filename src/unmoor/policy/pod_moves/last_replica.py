@@ -60,12 +60,13 @@ def is_replacement_delayed(view: View, workload: Workload, moment: Moment) -> bo
     A StatefulSet reuses the pod's name, and a full quota or node has no room before the pod is
     gone. The wait for another replica begins only afterwards.
     """
-    unready = (p for uid in workload.controller_uids for p in view.unready_pods_owned_by(uid))
-    if not any(pod.stops_by and pod.stops_by > moment.wall for pod in unready):
+    unready = workload.list_unready(view)
+    is_stopping = any(pod.stops_by and pod.stops_by > moment.wall for pod in unready)
+    if not is_stopping:
         return False
-    pods = [pod for pod in workload.list_pods(view) if pod.node_name]
-    is_short = workload.replicas is None or len(pods) < workload.replicas
-    return is_short and all(pod.is_ready for pod in pods)
+    bound = [pod for pod in workload.list_pods(view) if pod.node_name]
+    is_short = workload.replicas is None or len(bound) < workload.replicas
+    return is_short and all(pod.is_ready for pod in bound)
 
 
 def was_evicted(view: View, pod: Pod) -> bool:
@@ -98,7 +99,7 @@ def predict_kept_pods(
     kept = set()
     for workload in filter(None, (get_protected_workload(view, p) for p in by_owner.values())):
         if any(p.node_name not in positions for p in workload.list_reliable(view, moment)):
-            continue
+            continue  # A replica on another node keeps serving.
         ready = workload.list_reliable(view, moment)
         last = max(ready, key=lambda p: (positions[p.node_name], p.key), default=None)
         if last and can_have_other_replica(view, last, workload, (), moment):

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Container, Sequence
+from collections.abc import Container, Iterator, Sequence
 from datetime import datetime
 from enum import Enum, auto
 from math import inf
@@ -30,9 +30,13 @@ class Wait(Enum):
     """What a pod is held for."""
 
     FLOOR = auto()
+    """Its workload would be below its floor."""
     LASTING_FAILURE = auto()
+    """Its successor would meet an error that the kubelet's first retries have not ended."""
     ANY_FAILURE = auto()
+    """Its successor would meet an error, which may be new."""
     FREED_QUOTA = auto()
+    """Its surge needs the quota that the old pod of an earlier surge is giving back."""
 
 
 class WaitTimer(NamedTuple):
@@ -100,6 +104,7 @@ class VoluntaryDrain(NamedTuple):
         return self.method not in EVENTUAL_METHODS
 
     def must_stop_waiting(self, pod: Pod) -> bool:
+        """Return whether the pod needs all the time until the deadline to stop gracefully."""
         grace_s = min(pod.grace_s, self.max_grace_s)
         return self.left_s is not None and self.left_s <= grace_s + reclaim.MARGIN_S
 
@@ -157,17 +162,21 @@ class MoveContext:
 
     @cached_property
     def retried_surges(self) -> list[Pod]:
-        """Those that have failed before. A saving may depend on the command's other nodes too."""
-        view, node, surging = self.view, self.drain.node, [*self.open_surges]
-        if (
-            self.drain.is_optional
-            and view.failures(FailureCause.WORKLOAD_SURGE)
-            and not self.is_leaving
-        ):
-            for other in view.nodes_in(node.disruption):
-                if other.name != node.name and view.failures(FailureCause.SURGE, other.uid):
-                    surging += surge.list_open(view, other, self.moment)
-        return [pod for pod in surging if surge.list_failures(view, pod)]
+        """The open surges that have failed before."""
+        surging = (*self.open_surges, *self._list_surges_on_other_nodes())
+        return [pod for pod in surging if surge.list_failures(self.view, pod)]
+
+    def _list_surges_on_other_nodes(self) -> Iterator[Pod]:
+        """A saving may depend on the command's other nodes too, where a surge has failed before."""
+        view = self.view
+        if not self.drain.is_optional or self.is_leaving:
+            return
+        if not view.failures(FailureCause.WORKLOAD_SURGE):
+            return
+        node = self.drain.node
+        for other in view.nodes_in(node.disruption):
+            if other.name != node.name and view.failures(FailureCause.SURGE, other.uid):
+                yield from surge.list_open(view, other, self.moment)
 
     def is_waiting(self, pod: Pod, wait: Wait) -> bool:
         return wait in self._earlier_timers.get(pod.uid, {})

@@ -48,6 +48,7 @@ from unmoor.policy.drain import drain, reclaim
 from unmoor.policy.drain.drain import DrainPlan, get_tier
 from unmoor.policy.holds import held_drains
 from unmoor.policy.pod_moves import (
+    batches,
     decision,
     last_replica,
     surge,
@@ -146,7 +147,7 @@ def build_eviction_waves(
     groups = {pod.key: get_group(pod) for pod in pods}
     # A pod that goes down waits for the surges of its node, which therefore take its turn.
     turns: dict[str, tuple[float, int]] = {}
-    for pod in (pod for pod in pods if decision.goes_down(view, pod)):
+    for pod in (pod for pod in pods if batches.goes_down(view, pod)):
         turn = groups[pod.key], order[pod.key][0]
         turns[pod.node_name] = min(turn, turns.get(pod.node_name, turn))
     neighbours = (pod for pod in pods if pod.node_name in turns)

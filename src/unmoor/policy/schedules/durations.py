@@ -24,8 +24,7 @@ from unmoor.model.state.snapshot import View
 from unmoor.policy.drain import drain
 from unmoor.policy.modes.modes import get_mode
 from unmoor.policy.pod_moves import last_replica, surge_eligibility, workload_health
-from unmoor.policy.pod_moves.batches import get_batch_size
-from unmoor.policy.pod_moves.decision import goes_down
+from unmoor.policy.pod_moves.batches import get_batch_size, goes_down
 from unmoor.policy.pod_moves.floor import get_floor
 from unmoor.policy.pods import is_stateful
 from unmoor.policy.schedules.rounds import LAUNCH_S

@@ -40,6 +40,10 @@ class Workload(msgspec.Struct, frozen=True):
         pods = (pod for uid in self.controller_uids for pod in view.pods_owned_by(uid))
         return (pod for pod in pods if not (pod.is_deleting or pod.is_terminal))
 
+    def list_unready(self, view: View) -> Iterator[Pod]:
+        """Yield the pods that are not ready, including terminating ones."""
+        return (pod for uid in self.controller_uids for pod in view.unready_pods_owned_by(uid))
+
     def list_serving(self, view: View) -> Iterator[Pod]:
         return (pod for pod in self.list_pods(view) if is_serving(view, pod))
 
