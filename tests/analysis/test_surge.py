@@ -15,7 +15,7 @@ from unmoor.app.cli import main
 from unmoor.model import kinds, names
 from unmoor.model.state.snapshot import View
 from unmoor.policy.context.candidate_cache import CandidateCache
-from unmoor.policy.pod_moves import surge, surge_eligibility
+from unmoor.policy.pod_moves import surge_eligibility, surge_failure
 from unmoor.sim import virtual_time
 from unmoor.sim.apiserver.json_patch import merge
 from unmoor.sim.replay.run import ReplayScenario, replay
@@ -84,10 +84,12 @@ def test_a_replica_on_a_deleted_node_counts_until_its_owner_drains_it(tmp_path, 
     # A report counts every node as managed, unlike the controller.
     view = View.from_objects(*(obj for kind in resources for obj in snapshot.store.sorted(kind)))
 
-    failure = surge.find_failure(view, view.get(kinds.PODS, "web-old", "default"), snapshot.moment)
+    failure = surge_failure.find_failure(
+        view, view.get(kinds.PODS, "web-old", "default"), snapshot.moment
+    )
 
     waiting = "pod web-0 is on node b, which must finish its drain first"
-    assert failure == (waiting if is_cordoned else "")
+    assert failure == (waiting if is_cordoned else None)
 
 
 def plan(tmp_path, objects, *options):
@@ -130,7 +132,7 @@ def test_check_says_why_a_workload_cannot_surge(tmp_path, objects, cause):
     ],
 )
 def test_shared_and_ephemeral_volumes_and_ordinary_services_are_no_obstacle(tmp_path, objects):
-    assert decide(tmp_path, objects).obstacle == ""
+    assert decide(tmp_path, objects).obstacle is None
 
 
 def test_a_replica_with_its_own_annotation_is_checked_separately(tmp_path):

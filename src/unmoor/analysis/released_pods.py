@@ -11,7 +11,7 @@ from unmoor.model.core.pod import Pod
 from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
 from unmoor.policy.drain import voluntary_drain
-from unmoor.policy.pod_moves import surge
+from unmoor.policy.pod_moves import leaving_nodes, surge, surge_timeout
 from unmoor.policy.verdict import Method
 
 TIMEOUT_MARGIN_S = 120.0
@@ -31,9 +31,9 @@ def describe_abandonment(
         is_draining = voluntary_drain.get_draining_command(view, node) is not None
     if has_controller is False and not _is_from_manual_drain(pod):
         cause = "no unmoor controller is running to finish or undo it"
-    elif not (is_draining or surge.is_leaving(view, node)):
+    elif not (is_draining or leaving_nodes.is_leaving(view, node)):
         cause = f"node {node.name} is no longer being drained"
-    elif surge.has_timed_out(view, pod, moment, TIMEOUT_MARGIN_S):
+    elif surge_timeout.has_timed_out(view, pod, moment, TIMEOUT_MARGIN_S):
         cause = "the surge has outlasted timing.surgeTimeout"
     else:
         return ""

@@ -10,7 +10,7 @@ from unmoor.model.core.pod import Pod
 from unmoor.model.state.snapshot import View
 from unmoor.policy.context.context import DisruptionContext
 from unmoor.policy.drain import drain, pdb_advice
-from unmoor.policy.pod_moves import surge_eligibility
+from unmoor.policy.pod_moves import deployments, surge_eligibility, surge_refusals, surge_rejections
 
 ACTION = f"annotate the Deployment with {names.SURGE}=true to start the new pod first"
 
@@ -33,12 +33,12 @@ def can_offer(view: View, pod: Pod) -> bool:
 
 def _find_obstacle(view: View, pod: Pod) -> str:
     decision = surge_eligibility.decide(view, pod)
-    return (decision.obstacle if decision else "") or surge_eligibility.find_refusal(view, pod)
+    return (decision.obstacle if decision else None) or surge_refusals.find_refusal(view, pod) or ""
 
 
 def describe_refusal(view: View, pod: Pod) -> str:
     """Return a clause on why the pod cannot surge, if a user could expect it to, or else ""."""
-    is_expected = surge_eligibility.get_deployment(view, pod) or surge_eligibility.decide(view, pod)
+    is_expected = deployments.get_deployment(view, pod) or surge_eligibility.decide(view, pod)
     obstacle = _find_obstacle(view, pod) if is_expected else ""
     return f"; the new pod cannot start first, because {obstacle}" if obstacle else ""
 
@@ -73,7 +73,7 @@ def find_blocked_pod(
 def describe_remedy(view: View, pod: Pod, decision: surge_eligibility.SurgeDecision) -> str:
     """Return the action that frees a node which is kept because its pod cannot surge yet."""
     if view.identity.awaits_surge_kinds:
-        return surge_eligibility.PERMISSION_REMEDY
+        return surge_rejections.PERMISSION_REMEDY
     if decision.is_rollout:
         return "finish or undo its rollout"
     _, source = surge_eligibility.get_annotation(view, pod) or ("", "the pod")

@@ -18,7 +18,7 @@ from unmoor.model.kinds import Resource
 from unmoor.model.state.observations import Observation, QueryKind
 from unmoor.model.state.snapshot import View
 from unmoor.policy.pod_moves import surge_undo
-from unmoor.policy.pod_moves.surge_eligibility import is_denial
+from unmoor.policy.pod_moves.surge_rejections import is_denial
 from unmoor.policy.pod_moves.surge_undo import UndoAction, UndoStep
 from unmoor.runtime.errors import to_problem
 from unmoor.runtime.ports import Api, ApiError, Clock, Query, build_eviction_body

@@ -13,7 +13,12 @@ from unmoor.model.core.workload import Deployment, ReplicaSet
 from unmoor.model.moment import Moment, rfc3339
 from unmoor.model.state.observations import Observation, Problem, ProblemKind, QueryKind
 from unmoor.model.state.snapshot import View
-from unmoor.policy.pod_moves import surge, surge_eligibility, surge_undo
+from unmoor.policy.pod_moves import (
+    deployments,
+    surge,
+    surge_rejections,
+    surge_undo,
+)
 from unmoor.sim.virtual_time import EPOCH
 
 NOW = Moment(wall=EPOCH, mono=0.0)
@@ -190,7 +195,7 @@ def test_a_pod_keeps_the_lowest_deletion_cost_only_while_an_undo_needs_it(others
 def test_an_unready_replica_is_not_counted_at_the_release():
     view = build_view([OLD, SIBLING, STARTING], {"v1": 3}, 3)
 
-    assert surge.count_serving_with_released(view, surge_eligibility.get_deployment(view, OLD)) == 2
+    assert surge.count_serving_with_released(view, deployments.get_deployment(view, OLD)) == 2
 
 
 OLD_POLICY = f"unmoor may change only the annotations {names.SURGE_HASH}, {names.SURGE_SINCE}"
@@ -206,4 +211,4 @@ OLD_POLICY = f"unmoor may change only the annotations {names.SURGE_HASH}, {names
     ],
 )
 def test_the_remedy_for_a_denied_patch_depends_on_the_policy_that_denied_it(message, remedy):
-    assert remedy in surge_eligibility.describe_rejection(Problem(ProblemKind.INVALID, message))
+    assert remedy in surge_rejections.describe_rejection(Problem(ProblemKind.INVALID, message))

@@ -14,7 +14,7 @@ from unmoor.model.core.pod import Pod
 from unmoor.model.formatting import format_names, join_limited, pluralize
 from unmoor.model.state.snapshot import View
 from unmoor.policy.drain import drain
-from unmoor.policy.pod_moves import surge_eligibility
+from unmoor.policy.pod_moves import deployments, surge_eligibility, surge_refusals
 from unmoor.policy.pod_moves.surge_eligibility import SETTING
 from unmoor.policy.types import Candidate
 
@@ -130,9 +130,9 @@ def check_released_pods(cluster: CheckContext, *, has_controller: bool | None) -
 def _is_exposed(cluster: CheckContext, pod: Pod) -> bool:
     """Return whether a drain takes the pod's workload down, although the pod could surge."""
     view = cluster.view
-    deployment = surge_eligibility.get_deployment(view, pod)
+    deployment = deployments.get_deployment(view, pod)
     if deployment is None or deployment.spec.desired != 1:
         return False
-    if surge_eligibility.get_annotation(view, pod) or surge_eligibility.find_refusal(view, pod):
+    if surge_eligibility.get_annotation(view, pod) or surge_refusals.find_refusal(view, pod):
         return False
     return not drain.is_blocked_by_pdbs(pod, cluster.ctx.candidate_cache.get_pdbs(pod))

@@ -32,8 +32,10 @@ from unmoor.policy.holds import held_drains
 from unmoor.policy.modes.modes import STANDALONE, get_mode
 from unmoor.policy.pod_moves import (
     decision,
+    deployments,
     surge,
     surge_eligibility,
+    surge_failure,
     workload_health,
 )
 from unmoor.policy.pod_moves.batches import get_batch_size
@@ -104,7 +106,7 @@ def _offer_restart(view: View, pod: Pod, gate: GateCheck) -> GateCheck:
     """With a ``maxUnavailable`` of zero, a restart starts the new pod first, despite any PDB."""
     if surge_eligibility.will_surge(view, pod):
         gate = replace(gate, message=f"{gate.message}; no pod surges on a deleted node")
-    deployment = surge_eligibility.get_deployment(view, pod)
+    deployment = deployments.get_deployment(view, pod)
     is_strict = all(pdb.needs_all_pods for pdb in drain.get_pdbs(view, pod))
     if not (deployment and is_strict and gate.remedy and surge_advice.can_offer(view, pod)):
         return gate
@@ -133,8 +135,9 @@ def build_surge_gate(ctx: DisruptionContext, pod: Pod) -> GateCheck:
     elif surge.is_replaced(view, pod):
         message = f"pod {'/'.join(pod.key)} is replaced, and only its eviction remains"
         remedy = "if it stays, see its events, and check that unmoor is still running"
-    elif message := surge.describe_problem(view, pod, ctx.moment):
-        remedy = surge.describe_remedy(view, pod)
+    elif problem := surge_failure.describe_problem(view, pod, ctx.moment):
+        message = problem
+        remedy = surge_failure.describe_remedy(view, pod)
     else:
         message, remedy = surge.describe_wait(pod), ""
     return GateCheck("surge", GateResult.REFUSE, message, str(Reason.SURGING), remedy)

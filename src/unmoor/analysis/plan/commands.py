@@ -43,6 +43,7 @@ from unmoor.policy.methods.registry import select_methods
 from unmoor.policy.pod_moves import (
     availability,
     surge_eligibility,
+    surge_refusals,
     workload_health,
 )
 from unmoor.policy.pod_moves.availability import ReplicaState
@@ -322,7 +323,7 @@ def _list_risks(
             view, command, node, pod, by_owner[pod.metadata.controller]
         ):
             is_outage = kind is RiskKind.SINGLE_REPLICA and command.method is not Method.TERMINATION
-            can_surge = is_outage and not surge_eligibility.find_refusal(view, pod)
+            can_surge = is_outage and not surge_refusals.find_refusal(view, pod)
             can_surge = can_surge and surge_eligibility.suits_default(view, pod)
             ready = ready_replicas.get(pod.key) if kind is RiskKind.UNSCHEDULABLE else None
             yield PlanRisk(

@@ -22,7 +22,12 @@ from unmoor.model.moment import Moment, rfc3339
 from unmoor.model.state.snapshot import View
 from unmoor.policy.context.context import DisruptionContext
 from unmoor.policy.drain import stuck_instances
-from unmoor.policy.pod_moves import surge, surge_eligibility, workload_health
+from unmoor.policy.pod_moves import (
+    deployments,
+    surge,
+    surge_failure,
+    workload_health,
+)
 from unmoor.policy.pod_moves.workload_health import MIN_FAILING_S, Workload
 from unmoor.policy.verdict import Reason
 
@@ -115,8 +120,8 @@ def _check_surges(view: View, moment: Moment, held: Iterable[NodeHolds]) -> Iter
     causes = {hold.remedy: Message(hold.cause, detail=hold.detail) for hold in holds}
     nodes = (node for node in view.present_nodes() if node.disruption)
     for pod in (pod for node in nodes for pod in surge.list_released(view, node.name)):
-        if cause := surge.describe_problem(view, pod, moment):
-            causes[surge.describe_remedy(view, pod)] = Message(cause)
+        if cause := surge_failure.describe_problem(view, pod, moment):
+            causes[surge_failure.describe_remedy(view, pod)] = Message(cause)
     return (
         SetupProblem("surge", str(found), remedy, summary=found.cause)
         for remedy, found in causes.items()
@@ -131,9 +136,7 @@ def _check_workloads(view: View, moment: Moment) -> Iterator[SetupProblem]:
     """Yield the workloads that have no ready pod, unless they are only starting."""
     pods = view.all(PODS).values()
     # During a surge, the old pod serves although it has left its ReplicaSet.
-    owners = (
-        surge_eligibility.get_deployment(view, p) for p in pods if p.is_released and p.is_ready
-    )
+    owners = (deployments.get_deployment(view, p) for p in pods if p.is_released and p.is_ready)
     surging = {deployment.key for deployment in owners if deployment}
     found: dict[Workload, tuple[str, str]] = {}
     for pod in sorted((p for p in pods if p.is_deleting or not p.is_ready), key=lambda p: p.key):

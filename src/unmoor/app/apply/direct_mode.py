@@ -31,7 +31,7 @@ from unmoor.model.kinds import NODES, PODS, object_ref
 from unmoor.model.state.snapshot import View
 from unmoor.policy import displaced_pods
 from unmoor.policy.commands import partial_drains
-from unmoor.policy.pod_moves import surge, workload_recovery
+from unmoor.policy.pod_moves import surge_start, workload_recovery
 from unmoor.runtime.ports import ApiError, DeleteOptions, PortError, Query, build_eviction_body
 from unmoor.runtime.recorder import EventRecorder
 from unmoor.snapshot.types import ClusterSnapshot
@@ -206,7 +206,7 @@ class NodeRemover:
             drainer.watch(drain.list_watched(), view, drain.candidate.node_claim)
             if moved:
                 drainer.keep_serving(moved, drain.method, view.settings)
-            if moved and surge.is_requested_on(view, node.name):
+            if moved and surge_start.is_requested_on(view, node.name):
                 drainer.enable_surges(view.settings.surge, view.settings.timing.surge_timeout_s)
             result = await drainer.run(deadline_s=None, timeout_s=None)
         finally:

@@ -34,7 +34,7 @@ from unmoor.model.state.snapshot import View
 from unmoor.policy import pods
 from unmoor.policy.drain import drain, pdb_deadlock
 from unmoor.policy.pod_moves import batches, decision, surge_eligibility
-from unmoor.policy.pod_moves.surge import awaits_pdb
+from unmoor.policy.pod_moves.surge_start import awaits_pdb
 from unmoor.policy.pod_moves.types import (
     MoveAction,
     MoveContext,

@@ -13,7 +13,7 @@ from unmoor.model.core.pod import Pod
 from unmoor.model.kinds import Resource
 from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
-from unmoor.policy.pod_moves import surge_eligibility
+from unmoor.policy.pod_moves import surge_rejections
 from unmoor.policy.pod_moves.surge_undo import UndoAction
 from unmoor.runtime.errors import to_problem
 from unmoor.runtime.ports import Api, ApiError, Clock, PortError
@@ -53,7 +53,7 @@ async def try_patches(api: Api, view: View, pod: Pod, moment: Moment) -> str:
             await api.patch(patch.ref, build_patch_body(patch), dry_run=True)
         except ApiError as error:
             return (
-                f"it could not be {verb} {surge_eligibility.describe_rejection(to_problem(error))}"
+                f"it could not be {verb} {surge_rejections.describe_rejection(to_problem(error))}"
             )
     return ""
 

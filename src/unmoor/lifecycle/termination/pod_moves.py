@@ -20,7 +20,16 @@ from unmoor.model.config.settings import LAST_REPLICA_WAIT, RECOVERY_TIMEOUT
 from unmoor.model.core.pod import Pod
 from unmoor.model.kinds import object_ref
 from unmoor.policy.drain.drain import get_pdbs, is_blocked_by_pdbs
-from unmoor.policy.pod_moves import decision, last_replica, surge, surge_eligibility, surge_undo
+from unmoor.policy.pod_moves import (
+    decision,
+    deployments,
+    last_replica,
+    surge,
+    surge_failure,
+    surge_give_up,
+    surge_start,
+    surge_undo,
+)
 from unmoor.policy.pod_moves.types import (
     MoveAction,
     MoveContext,
@@ -54,8 +63,8 @@ def move_pods(
         move = decision.decide(ctx, pod)
         queue += (other for other in move.awaited if other.uid in allowed)
         if move.action is MoveAction.SURGE:
-            deployment = surge_eligibility.get_deployment(view, pod)
-            if deployment and surge.may_release(
+            deployment = deployments.get_deployment(view, pod)
+            if deployment and surge_start.may_release(
                 view, pod, deployment, releasing[deployment.uid], ctx.moment
             ):
                 releasing[deployment.uid] += 1
@@ -82,7 +91,7 @@ def _must_restore(ctx: MoveContext, pod: Pod, move: PodMove) -> bool:
     if not pod.is_released or move.action is not MoveAction.EVICT:
         return False
     if move.reason is Reason.SURGE_SKIPPED:
-        return surge.is_pdb_closed_by_release(view, pod, ctx.moment)
+        return surge_give_up.is_pdb_closed_by_release(view, pod, ctx.moment)
     # After a scale to zero, no further ready pod will make the PDB allow the eviction.
     is_held = not surge.get_desired(view, pod) and surge_undo.is_blocked_by_pdbs(view, pod)
     return is_held and surge.find_adopter(view, pod) is not None
@@ -96,7 +105,7 @@ def report(ctx: MoveContext, method: Method, pod: Pod, move: PodMove) -> Verdict
     if move.reason is Reason.SURGE_FAILED:
         # The orchestrator publishes the failure once, when it keeps the node.
         return replace(
-            surge.build_failure_verdict(ctx.view, node, [pod], method, move.cause), event=""
+            surge_failure.build_failure_verdict(ctx.view, node, [pod], method, move.cause), event=""
         )
     evidence: dict[str, str | int | float | bool] = {"pod": "/".join(pod.key)}
     if move.reason in {Reason.SURGING, Reason.PDB_BLOCKED}:

@@ -14,8 +14,13 @@ from unmoor.model.core.node import Node
 from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
 from unmoor.policy.holds import held_drains
-from unmoor.policy.pod_moves import surge, surge_eligibility, surge_rule
-from unmoor.policy.pod_moves.surge_eligibility import is_denial
+from unmoor.policy.pod_moves import (
+    surge_eligibility,
+    surge_failure,
+    surge_give_up,
+    surge_rejections,
+)
+from unmoor.policy.pod_moves.surge_rejections import is_denial
 from unmoor.policy.verdict import Method, Verdict
 
 MAX_DRY_RUNS_PER_STEP = 1_000
@@ -35,7 +40,9 @@ def dry_run(
     for node in nodes:
         is_overdue = held_drains.is_overdue(view, node, method, moment)
         pods = view.pods_on(node.name)
-        for pod in (p for p in pods if not (is_overdue and surge_rule.has_deadline(view, node, p))):
+        for pod in (
+            p for p in pods if not (is_overdue and surge_give_up.has_deadline(view, node, p))
+        ):
             for verb, patch in surge_patches.list_dry_runs(view, pod, moment):
                 assert patch.dry_run is not None
                 result = view.observation(patch.dry_run, pod.uid)
@@ -44,11 +51,10 @@ def dry_run(
                 elif result.problem and not surge_eligibility.must_surge(view, pod):
                     continue
                 elif (problem := result.problem) and (is_late or is_denial(problem)):
-                    cause = (
-                        f"it could not be {verb} {surge_eligibility.describe_rejection(problem)}"
-                    )
+                    cause = f"it could not be {verb} {surge_rejections.describe_rejection(problem)}"
                     failures.setdefault(
-                        node.name, surge.build_failure_verdict(view, node, [pod], method, cause)
+                        node.name,
+                        surge_failure.build_failure_verdict(view, node, [pod], method, cause),
                     )
                 elif problem:
                     is_waiting = True

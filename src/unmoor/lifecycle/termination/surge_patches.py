@@ -27,7 +27,7 @@ from unmoor.model.core.workload import Deployment
 from unmoor.model.moment import Moment, rfc3339
 from unmoor.model.state.observations import QueryKind
 from unmoor.model.state.snapshot import View
-from unmoor.policy.pod_moves import surge, surge_eligibility
+from unmoor.policy.pod_moves import deployments, surge, surge_eligibility
 from unmoor.policy.pod_moves.surge_undo import LOWEST_DELETION_COST
 from unmoor.policy.verdict import Method
 
@@ -97,7 +97,7 @@ def list_dry_runs(view: View, pod: Pod, moment: Moment) -> Iterator[tuple[str, P
     A pod that is not released cannot be restored. So the second patch takes it straight to the
     state that a restoration leaves: it has its label and the marks, but no controller.
     """
-    deployment = surge_eligibility.get_deployment(view, pod)
+    deployment = deployments.get_deployment(view, pod)
     # A denied pod is tried again, since the permission or the policy may have changed.
     request = surge_eligibility.decide(view, pod)
     if (

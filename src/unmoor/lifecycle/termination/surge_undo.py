@@ -15,7 +15,15 @@ from unmoor.model.moment import Moment
 from unmoor.model.state.observations import QueryKind
 from unmoor.model.state.snapshot import View
 from unmoor.policy.drain import voluntary_drain
-from unmoor.policy.pod_moves import last_replica, surge, surge_undo
+from unmoor.policy.pod_moves import (
+    last_replica,
+    leaving_nodes,
+    surge,
+    surge_give_up,
+    surge_rejections,
+    surge_timeout,
+    surge_undo,
+)
 from unmoor.policy.pod_moves.surge_undo import UndoAction, UndoStep
 from unmoor.policy.verdict import Method, Reason, Verdict
 
@@ -40,16 +48,16 @@ def undo_abandoned(
         surge_patches.unmark_surplus(pod)
         for pod in surplus
         if not surge_undo.is_still_surplus(view, pod, moment)
-        if not surge.find_rejection(view, pod, moment)
+        if not surge_rejections.find_rejection(view, pod, moment)
     )
     step = Step[Any](effects=tuple(unmarks), wake_at=moment.after(RETRY_S))
     if voluntary_drain.get_draining_command(view, node) and not is_drained_by_karpenter:
         return step
     for pod in marked:
         is_manual = pod.metadata.labels[names.SURGING] == Method.DRAIN and node.is_cordoned
-        if surge.is_leaving(view, node):
+        if leaving_nodes.is_leaving(view, node):
             step = join(step, _leave_to_drain(view, node, pod, moment))
-        elif not is_manual or surge.has_timed_out(view, pod, moment, MANUAL_MARGIN_S):
+        elif not is_manual or surge_timeout.has_timed_out(view, pod, moment, MANUAL_MARGIN_S):
             step = join(step, undo(view, node, pod, moment))
     return step
 
@@ -59,7 +67,7 @@ def _leave_to_drain(view: View, node: Node, pod: Pod, moment: Moment) -> Step[An
     if not pod.is_released or surge.is_replaced(view, pod):
         return Step()
     step = report_step(build_skip_verdict(node, pod, Method.TERMINATION, "its node is going away"))
-    is_closed = surge.is_pdb_closed_by_release(view, pod, moment)
+    is_closed = surge_give_up.is_pdb_closed_by_release(view, pod, moment)
     return join(step, undo(view, node, pod, moment)) if is_closed else step
 
 

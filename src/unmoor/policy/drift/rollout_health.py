@@ -34,7 +34,13 @@ from unmoor.model.moment import MAX_TIME, Moment, add_seconds, rfc3339
 from unmoor.model.state.snapshot import View
 from unmoor.policy import pods
 from unmoor.policy.health import alerts
-from unmoor.policy.pod_moves import surge, surge_eligibility, workload_health, workload_recovery
+from unmoor.policy.pod_moves import (
+    leaving_nodes,
+    surge_eligibility,
+    surge_give_up,
+    workload_health,
+    workload_recovery,
+)
 from unmoor.policy.pod_moves.failed_workloads import MIN_DOWN_S
 
 SURGE_TIMEOUT_SHARE = 0.9
@@ -319,10 +325,10 @@ def _list_unready_moved(view: View, command: Disruption) -> Iterator[tuple[Moved
 def _is_covered_by_surge(view: View, owner: MovedOwner, moment: Moment) -> bool:
     """Return whether released pods make up for the unready ones, and stay if their surges fail."""
     kept = sum(
-        not surge.is_leaving(view, node)
+        not leaving_nodes.is_leaving(view, node)
         and (
             not surge_eligibility.is_marked_best_effort(view, pod)
-            or surge.is_held_by_pdb(view, pod, moment)
+            or surge_give_up.is_held_by_pdb(view, pod, moment)
         )
         for pod in view.pods_owned_by(workload_recovery.get_workload_uid(view, owner))
         if pod.is_released and pod.is_ready and not pod.is_deleting

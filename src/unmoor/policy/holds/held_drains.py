@@ -19,8 +19,10 @@ from unmoor.policy.pod_moves import (
     batches,
     decision,
     last_replica,
+    leaving_nodes,
     load_balancers,
     surge,
+    surge_failure,
     surge_rule,
     workload_health,
 )
@@ -77,13 +79,15 @@ def check_surges(view: View, command: Disruption, node: Node, moment: Moment) ->
     if not (failed := [(pod, m) for pod, m in moves if m and m.action is MoveAction.KEEP]):
         return None
     kept, cause = [pod for pod, _ in failed], failed[0][1].cause
-    return surge.build_failure_verdict(view, node, kept, Method.TERMINATION, cause)
+    return surge_failure.build_failure_verdict(view, node, kept, Method.TERMINATION, cause)
 
 
 def can_cancel(view: View, command: Disruption, node: Node, moment: Moment) -> bool:
     """Return whether the node's drain is not forced, and nothing else removes the node."""
     method, since = command.spec.method, command.status.phase_since or moment.wall
-    return not (forced_drain.is_forced(view, node, method, since) or surge.is_leaving(view, node))
+    return not (
+        forced_drain.is_forced(view, node, method, since) or leaving_nodes.is_leaving(view, node)
+    )
 
 
 def delays_deletion(view: View, command: Disruption, node: Node, moment: Moment) -> bool:

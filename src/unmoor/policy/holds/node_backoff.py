@@ -14,7 +14,12 @@ from unmoor.model.state.snapshot import View
 from unmoor.policy import backoffs
 from unmoor.policy.drain import max_wait
 from unmoor.policy.holds.types import HoldContext, describe_until
-from unmoor.policy.pod_moves import surge, surge_eligibility, surge_rule
+from unmoor.policy.pod_moves import (
+    surge,
+    surge_eligibility,
+    surge_failure,
+    surge_give_up,
+)
 from unmoor.policy.types import Candidate
 from unmoor.policy.verdict import EVENTUAL_METHODS, Ends, Evidence, Hold, Method, Reason
 
@@ -91,7 +96,7 @@ def check_failed_surges(ctx: HoldContext, candidate: Candidate) -> Iterator[Hold
     for pod in candidate.pods:
         if not (failures := surge.list_failures(view, pod)):
             continue
-        has_deadline = surge_rule.has_deadline(view, node, pod)
+        has_deadline = surge_give_up.has_deadline(view, node, pod)
         failed = sorted((command for command, _ in failures.values()), key=lambda c: c.sort_key)
         last, exclusion = failures[failed[-1].name]
         if is_overdue := has_deadline and last.created_at >= deadline.replace(microsecond=0):
@@ -106,7 +111,7 @@ def check_failed_surges(ctx: HoldContext, candidate: Candidate) -> Iterator[Hold
                 hold = _skip_until(Reason.SURGE_FAILED, exclusion.message, last.name, until)
         if hold:
             yields = has_deadline and not is_overdue
-            remedy = surge.describe_remedy(view, pod)
+            remedy = surge_failure.describe_remedy(view, pod)
             # The next attempt fails too unless something changes, so its time is not the end.
             holds[remedy] = replace(
                 hold,

@@ -21,7 +21,13 @@ from unmoor.model.state.observations import QueryKind
 from unmoor.model.state.snapshot import View
 from unmoor.policy import pods
 from unmoor.policy.drain.voluntary_drain import is_deleted_by_command
-from unmoor.policy.pod_moves import last_replica, load_balancers, surge, workload_health
+from unmoor.policy.pod_moves import (
+    last_replica,
+    leaving_nodes,
+    load_balancers,
+    surge,
+    workload_health,
+)
 from unmoor.policy.pod_moves.workload_health import Workload
 
 MAX_IN_FLIGHT_S = 2 * MINUTE
@@ -133,7 +139,7 @@ def _get_state(view: View, pod: Pod, min_ready_s: int, moment: Moment) -> Replic
         return ReplicaState.NOT_SERVING
     if (node := view.node(pod.node_name)) is None:
         return ReplicaState.UNPROTECTED
-    is_node_removed = surge.is_losing_pods(view, node)
+    is_node_removed = leaving_nodes.is_losing_pods(view, node)
     if is_node_removed and last_replica.may_go_at_any_time(view, pod):
         return ReplicaState.UNPROTECTED
     if not workload_health.is_reliable(view, pod, moment):

@@ -5,6 +5,7 @@ from __future__ import annotations
 from unmoor.model.core.pod import Pod
 from unmoor.model.state.snapshot import View
 from unmoor.policy.pod_moves import (
+    deployments,
     movable_pods,
     surge_eligibility,
     workload_health,
@@ -20,7 +21,7 @@ def get_batch_size(view: View, pod: Pod) -> int | None:
     if (floor := get_floor_if_limiting(view, pod)) is None:
         return None
     surges = surge_eligibility.will_surge(view, pod)
-    deployment = surge_eligibility.get_deployment(view, pod) if surges else None
+    deployment = deployments.get_deployment(view, pod) if surges else None
     return deployment.spec.max_surge if deployment else floor.batch_size
 
 

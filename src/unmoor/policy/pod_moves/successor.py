@@ -7,19 +7,16 @@ of its workload's newest pods. ``decision`` acts on the result.
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Hashable, Iterator, Mapping
+from collections.abc import Iterator, Mapping
 from enum import Enum, auto
 from itertools import filterfalse
+from typing import NamedTuple
 
-from unmoor.engine.pods.affinity_terms import build_spread_selector
-from unmoor.engine.pods.pod_info import required_anti_affinity
-from unmoor.engine.reasons import Constraint
 from unmoor.model import names
-from unmoor.model.core.meta import find_condition
 from unmoor.model.core.node import Node
 from unmoor.model.core.pod import Pod
 from unmoor.model.disruption import Disruption, MovedOwner
-from unmoor.model.kinds import DISRUPTIONS, NODE_CLAIMS, REPLICA_SETS
+from unmoor.model.kinds import DISRUPTIONS, REPLICA_SETS
 from unmoor.model.memo import cached_property
 from unmoor.model.moment import HOUR, Moment
 from unmoor.model.state.snapshot import View
@@ -28,6 +25,8 @@ from unmoor.policy.pod_moves import (
     last_replica,
     pod_constraints,
     surge,
+    surge_room,
+    surge_timeout,
     workload_health,
     workload_recovery,
 )
@@ -36,8 +35,6 @@ from unmoor.policy.verdict import EVENTUAL_METHODS
 
 MEMORY_S = 4 * HOUR
 """For this long, a finished command is read for what it has shown about its workloads."""
-LAUNCH_WAIT_S = 2 * workload_recovery.LAUNCH_DELAY_S
-"""By then, even a busy provisioner has reacted to an unschedulable pod."""
 
 
 class SuccessorState(Enum):
@@ -51,6 +48,17 @@ class SuccessorState(Enum):
     UNKNOWN = auto()
 
 
+class _FailureKey(NamedTuple):
+    """The replicas that agree in all of these would have successors that fail alike."""
+
+    owner_uid: str
+    member: str | None
+    """The pod's name, if it has an ordinal."""
+    arch: str | None
+    is_crashing: bool
+    only_lasting: bool
+
+
 class Successors:
     """Assesses the successors in one view. The replicas of an owner share their results."""
 
@@ -60,7 +68,7 @@ class Successors:
         """With the view's ``pods_by_node``, it is faster if most nodes are queried."""
         self._view, self._moment, self._pods_by_node = view, moment, pods_by_node
         self._is_complete: dict[str, bool] = {}
-        self._failures: dict[Hashable, StartFailure | None] = {}
+        self._failures: dict[_FailureKey, StartFailure | None] = {}
         self._start_failures = workload_health.StartFailures(view, moment)
 
     def assess(self, pod: Pod) -> SuccessorState:
@@ -71,7 +79,9 @@ class Successors:
             return SuccessorState.FAILING
         if workload := last_replica.get_protected_workload(view, pod):
             is_constrained = bool(pod_constraints.list_selectors(view, pod))
-            if is_constrained and any(map(_is_pending_for_topology, workload.list_pods(view))):
+            if is_constrained and any(
+                map(pod_constraints.is_pending_for_topology, workload.list_pods(view))
+            ):
                 return SuccessorState.BLOCKED
             if self._expects_replica(workload):
                 return SuccessorState.STARTING
@@ -83,7 +93,7 @@ class Successors:
         if surge.is_replaced(view, pod):
             is_reachable = not _awaits_load_balancers(view, pod, moment)
             return SuccessorState.READY if is_reachable else SuccessorState.STARTING
-        if _is_in_the_way(view, pod, moment):
+        if surge_room.is_in_the_way(view, pod, moment):
             return SuccessorState.BLOCKED
         new = surge.list_new_pods(view, pod)
         if any(map(surge.has_error, new)):
@@ -95,14 +105,14 @@ class Successors:
         """Return the result of ``StartFailures.find``, quickly if the owner is healthy."""
         if (owner := pod.metadata.controller) is None or self.has_all_replicas(pod):
             return None
-        # Replicas differ in their ordinal, in the platform of their image, and in their crashes.
-        ordinal, node = (
-            pod.name if owner.kind == "StatefulSet" else "",
-            self._view.node(pod.node_name),
+        node = self._view.node(pod.node_name)
+        key = _FailureKey(
+            owner_uid=owner.uid,
+            member=pod.name if owner.kind == "StatefulSet" else None,
+            arch=node.metadata.labels.get(names.ARCH) if node else None,
+            is_crashing=workload_health.keeps_crashing(pod, self._moment),
+            only_lasting=only_lasting,
         )
-        arch = node.metadata.labels.get(names.ARCH) if node else None
-        is_crashing = workload_health.keeps_crashing(pod, self._moment)
-        key = (owner.uid, ordinal, arch, is_crashing, only_lasting)
         if key not in self._failures:
             self._failures[key] = self._start_failures.find(pod, only_lasting=only_lasting)
         return self._failures[key]
@@ -144,7 +154,7 @@ class Successors:
                     moves[owner.uid].append((command, owner))
         return moves
 
-    def find_moved_unready(self, pod: Pod) -> str:
+    def find_moved_unready(self, pod: Pod) -> str | None:
         """Name a sibling that was unready before a command moved it, and only looks new."""
         view, uid = self._view, (pod.metadata.controller or pod).uid
         for command, moved in self._recent_moves.get(uid, ()):
@@ -160,7 +170,7 @@ class Successors:
                 if is_moved and workload_health.is_starting(view, sibling, self._moment):
                     name = "/".join(sibling.key)
                     return f"pod {name} replaces an unready pod, and is not ready either"
-        return ""
+        return None
 
     def list_lost(self, workload: Workload) -> list[MovedOwner]:
         """Return the earlier ready counts of a custom owner that has not replaced evicted pods.
@@ -179,18 +189,22 @@ class Successors:
         return all(self.has_all_replicas(pod_by_owner[uid]) for uid in unproven)
 
     def has_all_replicas(self, pod: Pod) -> bool:
+        """Return True only if the owner's pods are all healthy, and on nodes that stay."""
         if (owner := pod.metadata.controller) is None:
             return True
         if (is_complete := self._is_complete.get(owner.uid)) is None:
-            if self._pods_by_node and owner.uid not in self._owners_on_unreliable_nodes:
-                is_complete = workload_health.has_healthy_pods(self._view, pod)
-            else:
-                by_node = {p.node_name: p for p in self._view.pods_owned_by(owner.uid)}
-                is_complete = workload_health.is_complete(self._view, pod) and not any(
-                    last_replica.may_go_at_any_time(self._view, p) for p in by_node.values()
-                )
+            is_complete = self._check_replicas(pod, owner.uid)
             self._is_complete[owner.uid] = is_complete
         return is_complete
+
+    def _check_replicas(self, pod: Pod, owner_uid: str) -> bool:
+        view = self._view
+        if self._pods_by_node and owner_uid not in self._owners_on_unreliable_nodes:
+            return workload_health.has_healthy_pods(view, pod)
+        if not workload_health.is_complete(view, pod):
+            return False
+        one_per_node = {p.node_name: p for p in view.pods_owned_by(owner_uid)}.values()
+        return not any(last_replica.may_go_at_any_time(view, p) for p in one_per_node)
 
     @cached_property
     def _owners_on_unreliable_nodes(self) -> set[str]:
@@ -206,13 +220,11 @@ class Successors:
 
     def _expects_replica(self, workload: Workload) -> bool:
         """Return whether another pod is starting, or is about to be created in place of one."""
-        view, moment = self._view, self._moment
-        return any(
-            (pod.gone_by is not None and pod.gone_by > moment.wall)
-            or workload_health.is_starting(view, pod, moment)
-            for uid in workload.controller_uids
-            for pod in view.unready_pods_owned_by(uid)
-        )
+        for pod in workload.list_unready(self._view):
+            is_stopping = pod.gone_by is not None and pod.gone_by > self._moment.wall
+            if is_stopping or workload_health.is_starting(self._view, pod, self._moment):
+                return True
+        return False
 
 
 def _has_drained_recently(command: Disruption, moment: Moment) -> bool:
@@ -240,97 +252,11 @@ def is_needed_history(view: View, command: Disruption, moment: Moment) -> bool:
 def _awaits_load_balancers(view: View, pod: Pod, moment: Moment) -> bool:
     """Without a readiness gate, a pod is Ready before a load balancer sends it traffic."""
     wait_s = view.settings.load_balancer_wait_s
-    return wait_s > 0 and any(
-        new.created_at >= surge.get_since(pod).replace(microsecond=0)
-        and new.is_ready
-        and not new.spec.readiness_gates
-        and moment.is_recent(new.ready_changed_at, wait_s)
-        and not surge.has_timed_out(view, pod, moment, wait_s)
-        for new in surge.list_unreleased(view, surge.list_replica_sets(view, pod))
-    )
-
-
-def _is_in_the_way(view: View, pod: Pod, moment: Moment) -> bool:
-    if (adopter := surge.find_adopter(view, pod)) is None:
+    if wait_s <= 0:
         return False
-    if new := workload_health.list_replicas(view, adopter.uid):
-        return all(_is_pending_for_topology(r) and _avoids(view, r, pod) for r in new)
-    # By the timeout, the ReplicaSet has been refused so often that it would not retry for minutes.
-    is_retried = not surge.has_timed_out(view, pod, moment)
-    return is_retried and workload_health.frees_quota(view, adopter, pod, moment)
-
-
-def lacks_room(view: View, pod: Pod, moment: Moment) -> bool:
-    """Return whether a released pod's successor cannot be created or scheduled beside it."""
-    new = surge.list_new_pods(view, pod)
-    if surge.is_replaced(view, pod) or any(replica.node_name for replica in new):
-        return False
-    if not new:
-        return any(map(workload_health.get_quota_refusal, surge.list_replica_sets(view, pod)))
-    node = view.node(pod.node_name)
-    may_get_node = node is not None and bool(node.node_pool_name)
-    if not may_get_node and any(replica.is_unschedulable for replica in new):
-        return True
-    kept_out = (r for r in new if _is_pending_for_topology(r) and _avoids(view, r, pod))
-    if any(not _may_get_new_domain(view, replica, moment) for replica in kept_out):
-        return True
-    return not moment.is_recent(surge.get_since(pod), workload_health.MIN_FAILING_S)
-
-
-def _may_get_new_domain(view: View, replica: Pod, moment: Moment) -> bool:
-    """Return whether a node may be coming for a pod that a topology constraint keeps out.
-
-    With replicas in two of three zones, provisioning launches a node in the third, as it does for a
-    rolling update. With a replica in every zone, it launches none.
-    """
-    since = replica.created_at
-    claims = (c for c in view.all(NODE_CLAIMS).values() if c.created_at >= since)
-    nodes = (node for node in view.present_nodes() if node.created_at >= since)
-    return (
-        moment.is_recent(since, LAUNCH_WAIT_S)
-        or any(not (claim.is_initialized or claim.replacement_for) for claim in claims)
-        or any(
-            not node.is_ready or moment.is_recent(node.created_at, LAUNCH_WAIT_S) for node in nodes
-        )
-    )
-
-
-def defeats_spread(view: View, pod: Pod) -> bool:
-    """Return whether the surge would leave all replicas in one domain of a required spread.
-
-    kube-scheduler counts the released pod. With one replica in each of two zones, it may therefore
-    put the successor into either, whereas after an eviction it must choose the empty one.
-    """
-    keys = {s.topology_key for s in pod.spec.topology_spread_constraints if s.is_hard}
-    if not keys or (own := view.node(pod.node_name)) is None:
-        return False
-    replicas = [*surge.list_unreleased(view, surge.list_replica_sets(view, pod))]
-    hosts = filter(None, (view.node(replica.node_name) for replica in replicas))
-    staying = [node for node in hosts if not node.is_cordoned]
-    if len(staying) < surge.get_desired(view, pod):
-        return False
-    for key in sorted(keys - {names.HOSTNAME}):
-        domains = {node.metadata.labels.get(key) for node in staying}
-        if len(domains) == 1 and own.metadata.labels.get(key) not in domains:
-            return True
-    return False
-
-
-def _is_pending_for_topology(replica: Pod) -> bool:
-    """kube-scheduler names these constraints only for a node whose taints and room suit the pod."""
-    condition = find_condition(replica.status.conditions, "PodScheduled")
-    message = condition.message if condition and replica.is_unschedulable else ""
-    # Without the punctuation, a node that lacks the topology label would match too.
-    return bool(message) and any(
-        constraint.scheduler_message + end in message
-        for constraint in (Constraint.SPREAD, Constraint.POD_AFFINITY, Constraint.POD_ANTI_AFFINITY)
-        for end in ",."
-    )
-
-
-def _avoids(view: View, replica: Pod, pod: Pod) -> bool:
-    """A constraint on the hostname rules out only the node that goes anyway."""
-    terms = [(term.key, term.pod_selector) for term in required_anti_affinity(replica, view)]
-    spreads = (spread for spread in replica.spec.topology_spread_constraints if spread.is_hard)
-    terms += [(spread.topology_key, build_spread_selector(replica, spread)) for spread in spreads]
-    return any(key != names.HOSTNAME and selector.matches_pod(pod) for key, selector in terms)
+    released_at = surge.get_since(pod).replace(microsecond=0)
+    replicas = surge.list_unreleased(view, surge.list_replica_sets(view, pod))
+    new_pods = (new for new in replicas if new.created_at >= released_at and new.is_ready)
+    ungated = (new for new in new_pods if not new.spec.readiness_gates)
+    is_registering = any(moment.is_recent(new.ready_changed_at, wait_s) for new in ungated)
+    return is_registering and not surge_timeout.has_timed_out(view, pod, moment, wait_s)

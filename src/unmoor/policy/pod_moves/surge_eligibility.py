@@ -17,52 +17,54 @@ from unmoor.model import kinds, names, spelling
 from unmoor.model.config.parsers import ALL
 from unmoor.model.config.settings import ANNOTATED
 from unmoor.model.core import taint
-from unmoor.model.core.label_selector import LabelSelector, check_selector
-from unmoor.model.core.network import NetworkPolicy
 from unmoor.model.core.pdb import PodDisruptionBudget, compute_pdb_counts, scale_int_or_percent
 from unmoor.model.core.pod import Pod
-from unmoor.model.core.pod_spec import Volume
-from unmoor.model.core.workload import Deployment, ReplicaSet
+from unmoor.model.core.workload import ReplicaSet
 from unmoor.model.karpenter.node_pool import NodePool, node_requirements
 from unmoor.model.memo import by_identity, memoize
 from unmoor.model.requirement import RequirementError
-from unmoor.model.state.observations import Problem, ProblemKind, QueryKind
 from unmoor.model.state.snapshot import View
 from unmoor.model.validation import truncate_text
-from unmoor.policy import pods
 from unmoor.policy.drain import drain
-from unmoor.policy.pod_moves import surge_default, workload_health
+from unmoor.policy.pod_moves import surge_default, surge_refusals, workload_health
+from unmoor.policy.pod_moves.deployments import get_deployment, is_rolling_out
 from unmoor.policy.pod_moves.floor import get_floor_if_limiting
+from unmoor.policy.pod_moves.surge_rejections import (
+    PERMISSION_REMEDY,
+    describe_rejection,
+    find_denial,
+)
 
 SETTING = "unmoor.surge"
 BEST_EFFORT = "best-effort"
 """The annotation value that evicts the old pod even if its surge fails."""
 VALUES = (names.TRUE, names.FALSE, BEST_EFFORT)
-PERMISSION_REMEDY = "set the chart value surge.enabled=true, or grant the same permissions"
 NOT_PERMITTED = (
     "unmoor lacks the permission for surges, so it evicts pods before their "
     f"replacements start; {PERMISSION_REMEDY}"
 )
-MAX_REJECTION_CHARS = 400
-"""The API server names the pod and the policy first, and the policy's own message last."""
 _KNATIVE_REVISION = "serving.knative.dev/revision"
-_NOT_READY = "it is not ready"
-_REQUESTING_VALUES = frozenset({None, names.TRUE, BEST_EFFORT})
-_SHARED_ACCESS_MODES = frozenset({"ReadWriteMany", "ReadOnlyMany"})
+
+
+class SurgeAnnotation(NamedTuple):
+    """The value of a surge annotation, which may be invalid, and the object that has it."""
+
+    value: str
+    source: str
 
 
 class SurgeDecision(NamedTuple):
-    """The decision on a pod for which a surge is requested. ``obstacle`` is "" if it surges.
-
-    A drain that has begun waits for an obstacle that ``is_rollout``. With ``is_default``, only the
-    mark of the pod's pool asks for the surge.
-    """
+    """The decision on a pod for which a surge is requested."""
 
     is_annotated: bool
-    obstacle: str = ""
+    obstacle: str | None = None
+    """Why the pod cannot surge. It is None if the pod surges."""
     keeps_node: bool = False
+    """The obstacle keeps the node, instead of letting the pod be evicted without a surge."""
     is_rollout: bool = False
+    """The Deployment is rolling out. A drain that has begun waits for that."""
     is_default: bool = False
+    """Only the mark of the pod's pool requests the surge."""
 
     @property
     def yields_to_max_wait(self) -> bool:
@@ -77,65 +79,67 @@ def is_possible(view: View) -> bool:
     return view.identity.awaits_surge_kinds or bool(view.all(kinds.DEPLOYMENTS))
 
 
-def get_deployment(view: View, pod: Pod) -> Deployment | None:
-    """Return the Deployment of a pod, which may be released."""
-    owner = get_owner(view, pod) if not pod.is_released else None
-    if owner or pod.is_released:
-        for ref in (owner or pod).metadata.owner_references:
-            deployment = view.get(kinds.DEPLOYMENTS, ref.name, pod.namespace)
-            if deployment is not None and deployment.uid == ref.uid:
-                return deployment
-    return None
-
-
-def get_annotation(view: View, pod: Pod) -> tuple[str, str] | None:
-    """Return the value of the most specific surge annotation, and the object that has it."""
+def get_annotation(view: View, pod: Pod) -> SurgeAnnotation | None:
+    """Return the surge annotation of the pod, or else of its workload, or else of its namespace."""
     # A Deployment's annotations are copied to its ReplicaSet, but never removed from it.
     workload = get_deployment(view, pod) or get_owner(view, pod)
     for obj in (pod, workload, view.get(kinds.NAMESPACES, pod.namespace)):
-        if obj is not None and (value := obj.metadata.annotations.get(names.SURGE)) is not None:
-            return spelling.normalize_choice(VALUES, value), str(kinds.object_ref(obj))
+        if obj is not None and (text := obj.metadata.annotations.get(names.SURGE)) is not None:
+            value = spelling.normalize_choice(VALUES, text)
+            return SurgeAnnotation(value, source=str(kinds.object_ref(obj)))
     return None
 
 
 @memoize(key=by_identity)
 def decide(view: View, pod: Pod) -> SurgeDecision | None:
     """Return the decision on a pod that is about to be evicted, or None if it need not surge."""
-    if not is_possible(view) or pod.is_released or pod.is_deleting or pod.is_daemon_or_static:
+    if not is_possible(view):
         return None
-    value, source = get_annotation(view, pod) or (None, "")
-    if not _is_requested(view, pod, value):
-        return _decide_by_default(view, pod) if value is None else None
-    is_annotated = value is not None
-    if refusal := find_refusal(view, pod):
+    if pod.is_released or pod.is_deleting or pod.is_daemon_or_static:
+        return None
+    annotation = get_annotation(view, pod)
+    if _is_requested(view, pod, annotation):
+        return _decide_on_request(view, pod, annotation)
+    return _decide_by_default(view, pod) if annotation is None else None
+
+
+def _decide_on_request(view: View, pod: Pod, annotation: SurgeAnnotation | None) -> SurgeDecision:
+    """Decide on a surge that an annotation or ``unmoor.surge: all`` requests."""
+    is_annotated = annotation is not None
+    if refusal := surge_refusals.find_refusal(view, pod):
         return SurgeDecision(is_annotated, refusal)
-    if value not in _REQUESTING_VALUES:
-        blocker = (
-            f'annotation {names.SURGE} of {source} is "{truncate_text(value or "")}": use "true", '
-            f'"false" or "{BEST_EFFORT}"'
+    if annotation and annotation.value not in VALUES:
+        mistake = (
+            f"annotation {names.SURGE} of {annotation.source} is "
+            f'"{truncate_text(annotation.value)}": use "true", "false" or "{BEST_EFFORT}"'
         )
-        return SurgeDecision(is_annotated, blocker, keeps_node=True)
+        return SurgeDecision(is_annotated, mistake, keeps_node=True)
     blocker = _find_blocker(view, pod)
-    keeps_node = bool(blocker) and value != BEST_EFFORT
-    return SurgeDecision(is_annotated, blocker, keeps_node, _is_rolling_out(view, pod))
+    is_best_effort = annotation is not None and annotation.value == BEST_EFFORT
+    return SurgeDecision(
+        is_annotated,
+        obstacle=blocker,
+        keeps_node=blocker is not None and not is_best_effort,
+        is_rollout=is_rolling_out(view, pod),
+    )
 
 
 def _decide_by_default(view: View, pod: Pod) -> SurgeDecision | None:
     if not surge_default.applies_to(view, pod.node_name, _get_default_mark(view, pod)):
         return None
-    if not suits_default(view, pod) or find_refusal(view, pod):
+    if not suits_default(view, pod) or surge_refusals.find_refusal(view, pod):
         return None
-    if problem := _find_denial(view, pod):
-        denial = f"its patch is denied {describe_rejection(problem)}"
-        return SurgeDecision(is_annotated=False, obstacle=denial, is_default=True)
-    blocker, may_fall_back = _find_blocker(view, pod), has_fallback(view, pod)
-    return SurgeDecision(
-        is_annotated=False,
-        obstacle=blocker or (_find_lack_of_room(view, pod) if may_fall_back else ""),
-        keeps_node=bool(blocker) and not may_fall_back,
-        is_rollout=bool(blocker) and _is_rolling_out(view, pod),
-        is_default=True,
-    )
+    surges = SurgeDecision(is_annotated=False, is_default=True)
+    if problem := find_denial(view, pod):
+        return surges._replace(obstacle=f"its patch is denied {describe_rejection(problem)}")
+    may_fall_back = has_fallback(view, pod)
+    if blocker := _find_blocker(view, pod):
+        return surges._replace(
+            obstacle=blocker, keeps_node=not may_fall_back, is_rollout=is_rolling_out(view, pod)
+        )
+    if may_fall_back:
+        return surges._replace(obstacle=_find_lack_of_room(view, pod))
+    return surges
 
 
 def _get_default_mark(view: View, pod: Pod) -> str:
@@ -163,7 +167,7 @@ def depends_on_surge(view: View, pod: Pod) -> bool:
     return will_surge(view, pod) and not has_fallback(view, pod)
 
 
-def _find_lack_of_room(view: View, pod: Pod) -> str:
+def _find_lack_of_room(view: View, pod: Pod) -> str | None:
     """A pod whose surge was undone keeps its marks, and its Deployment as an owner, in a drain."""
     deployment = get_deployment(view, pod)
     marked = view.pods_owned_by(deployment.uid) if deployment else ()
@@ -173,70 +177,31 @@ def _find_lack_of_room(view: View, pod: Pod) -> str:
     for waiting in view.replica_sets_over_quota(pod.namespace):
         if any(other.is_deleting for other in view.pods_owned_by(waiting.uid)):
             return f"ReplicaSet {waiting.name} waits for a full quota"
-    return ""
+    return None
 
 
 def suits_default(view: View, pod: Pod) -> bool:
-    """Return whether the floor of the pod's Deployment is all its replicas.
-
-    While a Deployment is unavailable, Knative takes any earlier restart of its pod for a crash.
-    """
+    """Return whether the floor of the pod's Deployment is all its replicas."""
+    deployment = get_deployment(view, pod)
+    if deployment and deployment.spec.max_unavailable:
+        return False
     if not _is_single_replica(view, pod):
         floor = get_floor_if_limiting(view, pod)
-        if floor is None or floor.pods < floor.replicas or get_deployment(view, pod) is None:
+        if deployment is None or floor is None or floor.pods < floor.replicas:
             return False
+    return not (_is_restarted_knative_pod(pod) or workload_health.is_opted_out(view, pod))
+
+
+def _is_restarted_knative_pod(pod: Pod) -> bool:
+    """While a Deployment is unavailable, Knative takes any earlier restart for a crash."""
     has_restarted = any(status.restart_count for status in pod.status.container_statuses)
-    deployment = get_deployment(view, pod)
-    return not (
-        (deployment and deployment.spec.max_unavailable)
-        or (has_restarted and _KNATIVE_REVISION in pod.metadata.labels)
-        or workload_health.is_opted_out(view, pod)
-    )
-
-
-def describe_rejection(problem: Problem) -> str:
-    """Quote the API server, which names the policy or webhook, and add the remedy."""
-    message = problem.message
-    if not is_denial(problem):
-        remedy = "check the admission webhooks for pods"
-    elif is_missing_permission(problem):
-        remedy = PERMISSION_REMEDY
-    elif names.SURGE_SINCE in message and names.SURGE_DELETION_COST not in message:
-        # The chart's policy lists the annotations that it allows, and an older one lacks the last.
-        remedy = "upgrade the chart, whose admission policy is older than the controller"
-    elif "unmoor may" in message or "pod updates may not change" in message:
-        # These come from the chart's own policy and from the API server's validation.
-        remedy = (
-            "a mutating webhook probably changes the pod because it is older than the webhook's "
-            "rule, so restart the Deployment"
-        )
-    else:
-        remedy = "exempt unmoor from that policy, or restart the Deployment if its pods violate it"
-    return f"({truncate_text(message, MAX_REJECTION_CHARS)}); {remedy}"
-
-
-def _find_denial(view: View, pod: Pod) -> Problem | None:
-    """Return a denial of the latest dry runs, or of a patch that was sent after them."""
-    queries = (QueryKind.RELEASE_DRY_RUN, QueryKind.RESTORE_DRY_RUN)
-    results = [result for query in queries if (result := view.observation(query, pod.uid))]
-    write = view.observation(QueryKind.WRITE, pod.uid)
-    if write and all(write.at.mono >= result.at.mono for result in results):
-        results.append(write)
-    return next((r.problem for r in results if r.problem and is_denial(r.problem)), None)
-
-
-def is_denial(problem: Problem) -> bool:
-    return problem.kind in {ProblemKind.FORBIDDEN, ProblemKind.INVALID}
-
-
-def is_missing_permission(denial: Problem) -> bool:
-    return "cannot patch" in denial.message or "cannot set an ownerRef" in denial.message
+    return has_restarted and _KNATIVE_REVISION in pod.metadata.labels
 
 
 def is_denied_default(view: View, pod: Pod) -> bool:
     """Return whether the pod would surge by default, but is evicted because a patch is denied."""
     decision = decide(view, pod)
-    return bool(decision and decision.is_default and _find_denial(view, pod))
+    return bool(decision and decision.is_default and find_denial(view, pod))
 
 
 def list_surging_by_default(view: View, pool_name: str) -> Iterator[Pod]:
@@ -273,27 +238,29 @@ def _may_run_in(view: View, pod: Pod, pool: NodePool) -> bool:
 
 
 def _surges_by_default_once_ready(view: View, pod: Pod) -> bool:
-    return not (
-        pod.is_terminal
-        or get_annotation(view, pod)
-        or _is_requested(view, pod, None)
-        or not suits_default(view, pod)
-        or any(refusal not in {"", _NOT_READY} for refusal in _list_refusals(view, pod))
-        or any(
-            pdb.needs_all_pods and not _may_pass(view, pod, pdb)
-            for pdb in drain.get_pdbs(view, pod)
-        )
-    )
+    if pod.is_terminal or get_annotation(view, pod) or _is_requested(view, pod, annotation=None):
+        return False
+    if not suits_default(view, pod):
+        return False
+    if any(
+        refusal != surge_refusals.NOT_READY for refusal in surge_refusals.list_refusals(view, pod)
+    ):
+        return False
+    closed_pdbs = (pdb for pdb in drain.get_pdbs(view, pod) if pdb.needs_all_pods)
+    return all(_may_pass(view, pod, pdb) for pdb in closed_pdbs)
 
 
 def may_keep_node(view: View, pod: Pod) -> bool:
     """Return whether ``decide`` may keep a node. Only the pod's owners and annotation matter."""
-    value, _ = get_annotation(view, pod) or (None, "")
-    may_be_default = value is None and view.settings.surge != ANNOTATED
-    is_replica = isinstance(get_owner(view, pod), ReplicaSet)
-    if not (is_replica if may_be_default else _is_requested(view, pod, value)):
+    annotation = get_annotation(view, pod)
+    if annotation is None and view.settings.surge != ANNOTATED:
+        may_surge = isinstance(get_owner(view, pod), ReplicaSet)
+    else:
+        may_surge = _is_requested(view, pod, annotation)
+    if not may_surge:
         return False
-    return value not in _REQUESTING_VALUES or bool(_find_blocker(view, pod))
+    is_invalid = annotation is not None and annotation.value not in VALUES
+    return is_invalid or _find_blocker(view, pod) is not None
 
 
 def will_surge(view: View, pod: Pod) -> bool:
@@ -302,21 +269,22 @@ def will_surge(view: View, pod: Pod) -> bool:
 
 
 def is_marked_best_effort(view: View, pod: Pod) -> bool:
-    value, _ = get_annotation(view, pod) or (None, "")
-    return value == BEST_EFFORT
+    annotation = get_annotation(view, pod)
+    return annotation is not None and annotation.value == BEST_EFFORT
 
 
 def is_misspelled(view: View, pod: Pod) -> bool:
     annotation = get_annotation(view, pod)
-    return annotation is not None and annotation[0] not in VALUES
+    return annotation is not None and annotation.value not in VALUES
 
 
 def must_surge(view: View, pod: Pod) -> bool:
     """Return whether the pod surges, and keeps its node if that fails."""
-    return depends_on_surge(view, pod) and (
-        not is_marked_best_effort(view, pod)
-        or drain.is_blocked_by_pdbs(pod, drain.get_pdbs(view, pod))
-    )
+    if not depends_on_surge(view, pod):
+        return False
+    if is_marked_best_effort(view, pod):
+        return drain.is_blocked_by_pdbs(pod, drain.get_pdbs(view, pod))
+    return True
 
 
 def passes_pdb(view: View, pod: Pod, pdb: PodDisruptionBudget) -> bool:
@@ -336,13 +304,16 @@ def _may_pass(view: View, pod: Pod, pdb: PodDisruptionBudget) -> bool:
 
 
 def requires_only_availability(pdb: PodDisruptionBudget, replicas: int) -> bool:
-    """Owners use ``maxUnavailable: 0`` or ``minAvailable: 100%`` to forbid evictions altogether."""
-    minimum, whole = pdb.spec.min_available, 100
-    return (
-        scale_int_or_percent(minimum, whole) < whole
-        if isinstance(minimum, str)
-        else minimum == replicas
-    )
+    """Return whether the PDB is meant to keep pods available, and not to forbid evictions.
+
+    For one replica, that is so with ``minAvailable: 1`` or ``minAvailable: 50%``. Owners use
+    ``maxUnavailable: 0`` or ``minAvailable: 100%`` to forbid evictions altogether.
+    """
+    minimum = pdb.spec.min_available
+    if isinstance(minimum, str):
+        all_pods = 100
+        return scale_int_or_percent(minimum, all_pods) < all_pods
+    return minimum == replicas
 
 
 def is_one_pod_short(pdb: PodDisruptionBudget, pod: Pod) -> bool:
@@ -351,11 +322,14 @@ def is_one_pod_short(pdb: PodDisruptionBudget, pod: Pod) -> bool:
     return is_known and pdb.status.current_healthy >= pdb.status.desired_healthy
 
 
-def _is_requested(view: View, pod: Pod, annotation: str | None) -> bool:
-    if annotation is not None:
-        deployment = get_deployment(view, pod)
-        return annotation != names.FALSE and (deployment is None or deployment.spec.desired > 0)
-    return view.settings.surge == ALL and _is_single_replica(view, pod)
+def _is_requested(view: View, pod: Pod, annotation: SurgeAnnotation | None) -> bool:
+    """An invalid annotation counts as a request, so that it is reported."""
+    if annotation is None:
+        return view.settings.surge == ALL and _is_single_replica(view, pod)
+    if annotation.value == names.FALSE:
+        return False
+    deployment = get_deployment(view, pod)
+    return deployment is None or deployment.spec.desired > 0
 
 
 def _is_single_replica(view: View, pod: Pod) -> bool:
@@ -364,113 +338,15 @@ def _is_single_replica(view: View, pod: Pod) -> bool:
     return (get_deployment(view, pod) or owner).spec.desired == 1
 
 
-def find_refusal(view: View, pod: Pod) -> str:
-    """Return why the pod cannot surge, whether or not it is asked to, or ""."""
-    return next(filter(None, _list_refusals(view, pod)), "")
-
-
-def _list_refusals(view: View, pod: Pod) -> Iterator[str]:
-    kind, name = pods.get_workload(view, pod)
-    if kind != kinds.DEPLOYMENTS.kind:
-        owner = "no controller" if pod.is_unmanaged else f"{kind} {name}"
-        yield f"only the pods of a Deployment can surge, and it belongs to {owner}"
-    if names.POD_TEMPLATE_HASH not in pod.metadata.labels:
-        yield f"it lacks the label {names.POD_TEMPLATE_HASH}, by which a surge releases it"
-    if not pod.is_ready:
-        yield _NOT_READY
-    if pods.tolerates_cordon(pod):
-        yield "it tolerates the cordon, so its replacement may start on the same node"
-    yield from (_explain_volume(view, pod, volume) for volume in pod.spec.volumes)
-    for claim in filter(None, (c.resource_claim_name for c in pod.spec.resource_claims)):
-        yield f"its replacement could not use ResourceClaim {claim} on another node"
-    if not view.identity.awaits_surge_kinds:
-        yield from _list_deployment_refusals(view, pod, name)
-
-
-def _list_deployment_refusals(view: View, pod: Pod, name: str) -> Iterator[str]:
-    if (deployment := get_deployment(view, pod)) is None:
-        yield f"Deployment {name} was not found"
-        return
-    if deployment.spec.paused:
-        yield f"Deployment {name} is paused"
-    if not deployment.spec.desired:
-        yield f"Deployment {name} is scaled to zero"
-    if not deployment.spec.max_surge:
-        yield f"Deployment {name} forbids a second pod with the strategy Recreate or maxSurge: 0"
-    for subject in _list_selecting_hash(view, pod):
-        yield f"{subject} selects it by {names.POD_TEMPLATE_HASH}, which a surge removes"
-    labels = _get_released_labels(pod) | {names.SURGING: names.SURGED_BY_COMMAND}
-    for other in view.owners_without_template_hash(pod.namespace):
-        if other is not get_owner(view, pod) and _selects(other.spec.selector, labels):
-            yield (
-                f"{type(other).__name__} {'/'.join(other.key)} selects it too, and would adopt and "
-                "delete it once it is released; narrow that selector"
-            )
-
-
-def _get_released_labels(pod: Pod) -> dict[str, str]:
-    return {k: v for k, v in pod.metadata.labels.items() if k != names.POD_TEMPLATE_HASH}
-
-
-def _selects(selector: LabelSelector | None, labels: dict[str, str]) -> bool:
-    return selector is not None and not check_selector(selector) and selector.matches(labels)
-
-
-def _explain_volume(view: View, pod: Pod, volume: Volume) -> str:
-    if (source := volume.persistent_volume_claim) is not None:
-        claim = view.get(kinds.PVCS, source.claim_name, pod.namespace)
-        if claim is None or _SHARED_ACCESS_MODES.isdisjoint(claim.spec.access_modes):
-            return f"PersistentVolumeClaim {source.claim_name} cannot be used on two nodes at once"
-    disks = (volume.aws_elastic_block_store, volume.gce_persistent_disk, volume.azure_disk)
-    has_disk = any((*disks, volume.cinder, volume.portworx_volume, volume.iscsi, volume.rbd))
-    return f"its volume {volume.name} cannot be used on two nodes at once" if has_disk else ""
-
-
-def _list_selecting_hash(view: View, pod: Pod) -> Iterator[str]:
-    """Yield the objects whose selectors treat the pod differently without its hash label."""
-    released = _get_released_labels(pod)
-
-    def differs(selector: LabelSelector | None) -> bool:
-        return _selects(selector, pod.metadata.labels) != _selects(selector, released)
-
-    for pdb in _list_pdbs_using_hash(view, pod.namespace):
-        if differs(pdb.spec.selector):
-            yield f"PDB {'/'.join(pdb.key)}"
-    for obj in view.selecting_by_template_hash():
-        # The peers of a NetworkPolicy may be in any namespace.
-        is_in_scope = obj.namespace == pod.namespace or isinstance(obj, NetworkPolicy)
-        if is_in_scope and any(map(differs, obj.selectors)):
-            yield f"{type(obj).__name__} {'/'.join(obj.key)}"
-
-
-@memoize(kinds.PDBS)
-def _list_pdbs_using_hash(view: View, namespace: str) -> list[PodDisruptionBudget]:
-    return [
-        pdb
-        for pdb in view.pdbs_in(namespace)
-        if pdb.spec.selector and pdb.spec.selector.uses(names.POD_TEMPLATE_HASH)
-    ]
-
-
-def _find_blocker(view: View, pod: Pod) -> str:
+def _find_blocker(view: View, pod: Pod) -> str | None:
+    """Return a temporary obstacle. Unlike a refusal, it can keep the node."""
     if (deployment := get_deployment(view, pod)) is None or view.identity.awaits_surge_kinds:
         return (
             f"unmoor has not listed Deployments, Services and NetworkPolicies; {PERMISSION_REMEDY}"
         )
-    if _is_rolling_out(view, pod):
+    if is_rolling_out(view, pod):
         return f"Deployment {'/'.join(deployment.key)} is rolling out; finish or undo the rollout"
-    return ""
-
-
-def list_other_revisions(view: View, pod: Pod) -> list[ReplicaSet]:
-    """Return the ReplicaSets of the pod's Deployment that want pods, apart from its own."""
-    deployment, own = get_deployment(view, pod), get_owner(view, pod)
-    revisions = view.replica_sets_owned_by(deployment.uid) if deployment else ()
-    return [rs for rs in revisions if rs.spec.desired and rs is not own]
-
-
-def _is_rolling_out(view: View, pod: Pod) -> bool:
-    return bool(list_other_revisions(view, pod))
+    return None
 
 
 def describe_obstacle(pod: Pod, obstacle: str) -> str:

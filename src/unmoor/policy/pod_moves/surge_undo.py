@@ -18,8 +18,8 @@ from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
 from unmoor.policy.drain import drain
 from unmoor.policy.drain.pod_protection import get_pod_protection
-from unmoor.policy.pod_moves import surge, surge_eligibility
-from unmoor.policy.pod_moves.surge_eligibility import is_denial
+from unmoor.policy.pod_moves import surge, surge_rejections, surge_timeout
+from unmoor.policy.pod_moves.surge_rejections import is_denial
 
 LOWEST_DELETION_COST = str(-(2**31))
 
@@ -50,9 +50,10 @@ class UndoStep(NamedTuple):
 def decide(view: View, pod: Pod, moment: Moment) -> UndoStep:
     """Return the next step for a pod that has the marks of a surge."""
     if not pod.is_released or names.SURGE_HASH not in pod.metadata.annotations:
-        refusal = _describe_refusal(view, pod, pod, moment)
-        cause = refusal and f"the marks of its surge cannot be removed {refusal}"
-        return UndoStep(UndoAction.KEEP if cause else UndoAction.REMOVE_MARKS, pod, cause)
+        if refusal := _describe_refusal(view, pod, pod, moment):
+            cause = f"the marks of its surge cannot be removed {refusal}"
+            return UndoStep(UndoAction.KEEP, pod, cause)
+        return UndoStep(UndoAction.REMOVE_MARKS, pod)
     adopter = surge.find_adopter(view, pod)
     if adopter is None or pod.is_terminal:
         cause = "it has finished" if adopter else "its ReplicaSet was deleted"
@@ -91,7 +92,7 @@ def is_still_surplus(view: View, pod: Pod, moment: Moment) -> bool:
 def is_being_adopted(view: View, pod: Pod, moment: Moment) -> bool:
     """An eviction now could remove this pod while its ReplicaSet deletes the other one."""
     is_waiting = pod.is_released and surge.is_restored(pod)
-    return is_waiting and not surge.is_late(view, pod, moment)
+    return is_waiting and not surge_timeout.is_late(view, pod, moment)
 
 
 def is_blocked_by_pdbs(view: View, pod: Pod) -> bool:
@@ -99,18 +100,17 @@ def is_blocked_by_pdbs(view: View, pod: Pod) -> bool:
 
 
 def _restore_if_safe(view: View, pod: Pod, adopter: ReplicaSet, moment: Moment) -> UndoStep:
+    """Mark the pods that the ReplicaSet should delete, one in each step. Then restore the pod."""
     pods = _sort_for_deletion(view, pod, adopter, moment)
     surplus = pods[: max(len(pods) - adopter.spec.desired, 0)]
     if cause := _describe_loss(view, pod, adopter, surplus, moment):
         return _evict_once_replaced(view, pod, moment, cause)
-    # Among ready pods, a ReplicaSet would first delete one that shares its node with another. An
-    # unready pod goes first by itself, but it may become ready at any time.
     has_protected = any(get_pod_protection(other, moment) for other in pods)
     for other in surplus:
-        is_marked = other.metadata.annotations.get(names.POD_DELETION_COST) == LOWEST_DELETION_COST
-        if is_marked or other.is_released or not (other.is_ready or has_protected):
+        if not _needs_mark(other, has_protected_sibling=has_protected):
             continue
-        if not (refusal := _describe_refusal(view, pod, other, moment)):
+        refusal = _describe_refusal(view, pod, other, moment)
+        if refusal is None:
             return UndoStep(UndoAction.MARK_SURPLUS, other)
         if other.is_ready:
             cause = f"the deletion cost of the surplus pod {other.name} cannot be set {refusal}"
@@ -118,43 +118,80 @@ def _restore_if_safe(view: View, pod: Pod, adopter: ReplicaSet, moment: Moment) 
     return UndoStep(UndoAction.RESTORE, pod)
 
 
+def _needs_mark(surplus: Pod, *, has_protected_sibling: bool) -> bool:
+    """Among ready pods, a ReplicaSet would first delete one that shares its node with another.
+
+    An unready pod goes first by itself, but it may become ready at any time.
+    """
+    is_marked = surplus.metadata.annotations.get(names.POD_DELETION_COST) == LOWEST_DELETION_COST
+    if is_marked or surplus.is_released:
+        return False
+    return surplus.is_ready or has_protected_sibling
+
+
+class _RestoreOrder(NamedTuple):
+    """Sorts released pods. The lowest is restored first."""
+
+    lacks_label: bool
+    is_unready: bool
+    is_unprotected: bool
+    name: str
+
+
+def _get_restore_order(pod: Pod, moment: Moment) -> _RestoreOrder:
+    return _RestoreOrder(
+        lacks_label=not surge.is_restored(pod),
+        is_unready=not pod.is_ready,
+        is_unprotected=get_pod_protection(pod, moment) is None,
+        name=pod.name,
+    )
+
+
+class _DeletionOrder(NamedTuple):
+    """Sorts the pods of a ReplicaSet. The lowest should be deleted first."""
+
+    is_bound: bool
+    is_ready: bool
+    is_protected: bool
+    is_released: bool
+    age_s: float
+    name: str
+
+
+def _get_deletion_order(pod: Pod, moment: Moment) -> _DeletionOrder:
+    return _DeletionOrder(
+        is_bound=bool(pod.node_name),
+        is_ready=pod.is_ready,
+        is_protected=get_pod_protection(pod, moment) is not None,
+        is_released=pod.is_released,
+        age_s=(moment.wall - pod.created_at).total_seconds(),
+        name=pod.name,
+    )
+
+
 def _sort_for_deletion(view: View, pod: Pod, adopter: ReplicaSet, moment: Moment) -> list[Pod]:
     """Return the pods that the ReplicaSet would have with this one, the most expendable first.
 
     Its released pods may be restored at the same time, so each counts those that come before it.
     """
-
-    def get_turn(released: Pod) -> tuple[bool, bool, bool, str]:
-        is_protected = get_pod_protection(released, moment) is not None
-        return (
-            not surge.is_restored(released),
-            not released.is_ready,
-            not is_protected,
-            released.name,
-        )
-
-    def get_value(other: Pod) -> tuple[bool, bool, bool, bool, float, str]:
-        is_protected = get_pod_protection(other, moment) is not None
-        age_s = (moment.wall - other.created_at).total_seconds()
-        is_bound = bool(other.node_name)
-        return is_bound, other.is_ready, is_protected, other.is_released, age_s, other.name
-
     revision = pod.metadata.annotations[names.SURGE_HASH]
-    earlier = [
+    turn = _get_restore_order(pod, moment)
+    restored_earlier = [
         other
-        for owner in adopter.metadata.owner_references
-        for other in view.pods_owned_by(owner.uid)
+        for deployment in adopter.metadata.owner_references
+        for other in view.pods_owned_by(deployment.uid)
         if other.is_released and not (other.is_deleting or other.is_terminal)
         if other.metadata.annotations.get(names.SURGE_HASH) == revision
-        if get_turn(other) < get_turn(pod)
+        if _get_restore_order(other, moment) < turn
     ]
-    return sorted((*surge.list_unreleased(view, [adopter]), *earlier, pod), key=get_value)
+    pods = (*surge.list_unreleased(view, [adopter]), *restored_earlier, pod)
+    return sorted(pods, key=lambda other: _get_deletion_order(other, moment))
 
 
 def _describe_loss(
     view: View, pod: Pod, adopter: ReplicaSet, surplus: list[Pod], moment: Moment
-) -> str:
-    """Return why the ReplicaSet must not delete the ``surplus`` pods, or ""."""
+) -> str | None:
+    """Return why the ReplicaSet must not delete the ``surplus`` pods."""
     if any(other.is_released for other in surplus):
         return f"ReplicaSet {adopter.name} would delete it if it were restored"
     for other in surplus:
@@ -166,7 +203,7 @@ def _describe_loss(
         return (
             f"a rollout has scaled down ReplicaSet {adopter.name}, which would delete a ready pod"
         )
-    return ""
+    return None
 
 
 def _evict_once_replaced(view: View, pod: Pod, moment: Moment, cause: str) -> UndoStep:
@@ -179,9 +216,10 @@ def _evict_once_replaced(view: View, pod: Pod, moment: Moment, cause: str) -> Un
     return UndoStep(UndoAction.KEEP, pod, f"{cause}; {remedy}")
 
 
-def _describe_refusal(view: View, pod: Pod, patched: Pod, moment: Moment) -> str:
+def _describe_refusal(view: View, pod: Pod, patched: Pod, moment: Moment) -> str | None:
     """Describe a rejected patch of the undo. A server error is waited out for another timeout."""
-    problem = surge.find_rejection(view, patched, moment)
-    is_late = surge.is_late(view, pod, moment, view.settings.timing.surge_timeout_s)
-    is_final = problem is not None and (is_late or is_denial(problem))
-    return surge_eligibility.describe_rejection(problem) if problem and is_final else ""
+    if (problem := surge_rejections.find_rejection(view, patched, moment)) is None:
+        return None
+    margin_s = view.settings.timing.surge_timeout_s
+    is_final = is_denial(problem) or surge_timeout.is_late(view, pod, moment, margin_s)
+    return surge_rejections.describe_rejection(problem) if is_final else None

@@ -18,7 +18,7 @@ from unmoor.model.state.snapshot import View
 from unmoor.policy.drain import reclaim
 from unmoor.policy.drain.voluntary_drain import is_deleted_by_command
 from unmoor.policy.health import node_health
-from unmoor.policy.pod_moves import availability, surge
+from unmoor.policy.pod_moves import availability, leaving_nodes, surge, surge_start
 from unmoor.policy.pod_moves.availability import Availability
 from unmoor.policy.pod_moves.floor import Floor
 from unmoor.policy.pod_moves.successor import Successors
@@ -143,7 +143,9 @@ class MoveContext:
     @cached_property
     def is_leaving(self) -> bool:
         """Whether the node is deleted or interrupted, which cannot be undone."""
-        return self.drain.started is not None and surge.is_leaving(self.view, self.drain.node)
+        return self.drain.started is not None and leaving_nodes.is_leaving(
+            self.view, self.drain.node
+        )
 
     @cached_property
     def may_be_deleted_by_user(self) -> bool:
@@ -158,7 +160,7 @@ class MoveContext:
     def open_surges(self) -> list[Pod]:
         """The pods of the node whose surges may still fail, and so cancel its drain."""
         is_possible = self.drain.may_surge and not self.is_leaving
-        return surge.list_open(self.view, self.drain.node, self.moment) if is_possible else []
+        return surge_start.list_open(self.view, self.drain.node, self.moment) if is_possible else []
 
     @cached_property
     def retried_surges(self) -> list[Pod]:
@@ -176,7 +178,7 @@ class MoveContext:
         node = self.drain.node
         for other in view.nodes_in(node.disruption):
             if other.name != node.name and view.failures(FailureCause.SURGE, other.uid):
-                yield from surge.list_open(view, other, self.moment)
+                yield from surge_start.list_open(view, other, self.moment)
 
     def is_waiting(self, pod: Pod, wait: Wait) -> bool:
         return wait in self._earlier_timers.get(pod.uid, {})

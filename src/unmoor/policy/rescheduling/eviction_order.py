@@ -50,9 +50,10 @@ from unmoor.policy.holds import held_drains
 from unmoor.policy.pod_moves import (
     batches,
     decision,
+    deployments,
     last_replica,
-    surge,
     surge_eligibility,
+    surge_start,
     workload_recovery,
 )
 from unmoor.policy.pod_moves.availability import Availability
@@ -385,8 +386,8 @@ def _make_kept_check(view: View, command: Disruption, moment: Moment) -> Callabl
             return False
         move = decision.decide(get_context(pod.node_name), pod)
         if move.action is MoveAction.SURGE:
-            deployment = surge_eligibility.get_deployment(view, pod)
-            return deployment is not None and not surge.may_release(
+            deployment = deployments.get_deployment(view, pod)
+            return deployment is not None and not surge_start.may_release(
                 view, pod, deployment, 0, moment
             )
         return move.reason in decision.REPLICA_REASONS

@@ -1,0 +1,216 @@
+"""Decides whether a surge has failed, and explains why.
+
+A denied patch fails a surge at once, and a refused replacement within a minute. A temporary
+obstacle, such as a rollout or a quota under which pods take turns, is waited out until
+``timing.surgeTimeout``.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from datetime import datetime
+
+from unmoor.model import kinds, names
+from unmoor.model.config.settings import SURGE_TIMEOUT
+from unmoor.model.core.meta import find_condition
+from unmoor.model.core.node import Node
+from unmoor.model.core.pod import Pod
+from unmoor.model.message import Message
+from unmoor.model.moment import MIN_TIME, Moment, add_seconds
+from unmoor.model.state.observations import QueryKind
+from unmoor.model.state.snapshot import View
+from unmoor.model.validation import truncate_text
+from unmoor.policy.drain import drain
+from unmoor.policy.pod_moves import (
+    deployments,
+    leaving_nodes,
+    surge,
+    surge_eligibility,
+    surge_timeout,
+    workload_health,
+)
+from unmoor.policy.pod_moves.surge_rejections import (
+    MAX_REJECTION_CHARS,
+    describe_rejection,
+    find_rejection,
+    is_denial,
+)
+from unmoor.policy.verdict import Method, Reason, Verdict
+
+QUOTA_GRACE_S = 10.0
+"""A ReplicaSet retries several times within this period, so one failed request ends no surge."""
+ADMISSION_GRACE_S = 45.0
+"""Lets a webhook restart. A ReplicaSet doubles its delay, and retries after about 20 and 41 s."""
+FAILED_OWNERS = "failedOwners"
+"""The evidence key for the UIDs of the ReplicaSets whose surges failed, separated by spaces."""
+
+
+def find_failure(
+    view: View, pod: Pod, moment: Moment, started: datetime | None = None
+) -> str | None:
+    """Return why the pod's surge cannot start or has failed.
+
+    ``started`` is when the drain of its node began.
+    """
+    if not pod.is_released:
+        return _find_release_failure(view, pod, moment, started)
+    if not (surge_timeout.has_timed_out(view, pod, moment) or _is_refused(view, pod, moment)):
+        return None
+    if surge.is_replaced(view, pod):
+        return _describe_refused_eviction(view, pod)
+    return _describe_refused_replacement(view, pod) or _describe_timeout(view, pod)
+
+
+def _find_release_failure(
+    view: View, pod: Pod, moment: Moment, started: datetime | None
+) -> str | None:
+    if (request := surge_eligibility.decide(view, pod)) is None:
+        return None
+    timeout_s = view.settings.timing.surge_timeout_s
+    if request.is_rollout:
+        waiting_since = max(_get_rollout_start(view, pod, moment), started or MIN_TIME)
+        return None if moment.is_recent(waiting_since, timeout_s) else request.obstacle
+    if request.obstacle:
+        return request.obstacle if request.keeps_node else None
+    if (problem := find_rejection(view, pod, moment)) is None:
+        return None
+    is_worth_retrying = not is_denial(problem) and moment.is_recent(started, timeout_s)
+    return None if is_worth_retrying else f"it cannot be released {describe_rejection(problem)}"
+
+
+def _get_rollout_start(view: View, pod: Pod, moment: Moment) -> datetime:
+    """Return when the latest revision got its first pod. A rollback reuses an old ReplicaSet."""
+    starts = []
+    for revision in deployments.list_other_revisions(view, pod):
+        is_failing = find_condition(revision.status.conditions, "ReplicaFailure") is not None
+        created = (replica.created_at for replica in view.pods_owned_by(revision.uid))
+        starts.append(min(created, default=revision.created_at if is_failing else moment.wall))
+    return max(starts)
+
+
+def _is_refused(view: View, pod: Pod, moment: Moment) -> bool:
+    """Return whether a quota or a webhook refuses the replacement, so that waiting is in vain.
+
+    A pod that would be evicted whatever the cause still gets the whole timeout.
+    """
+    node, replica_sets = view.node(pod.node_name), surge.list_replica_sets(view, pod)
+    if node is None or moment.is_recent(surge.get_since(pod), QUOTA_GRACE_S):
+        return False
+    refused = [rs for rs in replica_sets if workload_health.describe_refusal(view, rs)]
+    if not refused or has_replacement(view, pod):
+        return False
+    if leaving_nodes.is_leaving(view, node) or surge_eligibility.is_marked_best_effort(view, pod):
+        return False
+    if any(map(workload_health.get_quota_refusal, refused)):
+        return not (surge_eligibility.has_fallback(view, pod) or _may_get_quota(view, pod))
+    return not moment.is_recent(surge.get_since(pod), ADMISSION_GRACE_S)
+
+
+def has_replacement(view: View, pod: Pod) -> bool:
+    return len(
+        [*surge.list_unreleased(view, surge.list_replica_sets(view, pod))]
+    ) >= surge.get_needed(view, pod)
+
+
+def _may_get_quota(view: View, pod: Pod) -> bool:
+    """Return whether another pod of the namespace is about to free quota, or may just have."""
+    since = surge.get_since(pod)
+    neighbors = (p for p in view.all(kinds.PODS).values() if p.namespace == pod.namespace)
+    return any(_shows_freed_quota(view, neighbor, since) for neighbor in neighbors)
+
+
+def _shows_freed_quota(view: View, pod: Pod, since: datetime) -> bool:
+    if pod.is_deleting:
+        return True
+    if pod.is_released:
+        return has_replacement(view, pod)
+    # A ReplicaSet keeps its condition until its next attempt. By then, the only trace of a pod that
+    # has gone is its successor, which became ready at most a grace period earlier.
+    if not pod.is_ready or pod.ready_changed_at is None:
+        return False
+    return add_seconds(pod.ready_changed_at, pod.grace_s + QUOTA_GRACE_S) >= since
+
+
+def _describe_refused_eviction(view: View, pod: Pod) -> str | None:
+    eviction = view.observation(QueryKind.EVICTION, pod.uid)
+    if eviction is None or eviction.problem is None:
+        return None
+    return f"its eviction is still refused: {truncate_text(eviction.problem.message)}"
+
+
+def _describe_refused_replacement(view: View, pod: Pod) -> str | None:
+    for replica_set in surge.list_replica_sets(view, pod):
+        failure = find_condition(replica_set.status.conditions, "ReplicaFailure")
+        if failure is not None and failure.is_true and replica_set.spec.desired:
+            message = truncate_text(failure.message, MAX_REJECTION_CHARS)
+            return f"its replacement cannot be created: {message}"
+    return None
+
+
+def _describe_timeout(view: View, pod: Pod) -> str:
+    limit = workload_health.describe_timeout(
+        view, SURGE_TIMEOUT, surge_timeout.get_extended_start_time(view, pod)
+    )
+    # A replica that was unready before the release is older than those that the surge waits for.
+    replicas = surge.list_unreleased(view, surge.list_replica_sets(view, pod))
+    waiting = (replica for replica in replicas if not surge.keeps_serving(view, replica))
+    late = max(waiting, key=lambda replica: (replica.created_at, replica.name), default=None)
+    if late is None:
+        return f"its Deployment did not become available within {limit}"
+    if not late.node_name:
+        return f"pod {late.name} was not scheduled within {limit}; see its events"
+    if late.is_ready:
+        return f"pod {late.name} is on node {late.node_name}, which must finish its drain first"
+    revision = pod.metadata.annotations.get(names.SURGE_HASH)
+    if late.metadata.labels.get(names.POD_TEMPLATE_HASH) != revision:
+        return f"pod {late.name} of a rollout did not become ready within {limit}; see its events"
+    if error := workload_health.get_start_error(late):
+        return f"pod {late.name} did not become ready within {limit}, and is in {error}"
+    return (
+        f"pod {late.name} did not become ready within {limit}, and may wait for a lock that the "
+        "old pod holds"
+    )
+
+
+def describe_problem(view: View, pod: Pod, moment: Moment) -> str | None:
+    """Say that the new pod of a running surge is failing or late."""
+    limit_s = workload_health.get_start_limit_s(view, pod)
+    found = (
+        workload_health.describe_failure(p, limit_s, moment) for p in surge.list_new_pods(view, pod)
+    )
+    return next(
+        (f"{surge.describe_wait(pod)}, but {failure}" for failure in found if failure), None
+    )
+
+
+def describe_remedy(view: View, pod: Pod) -> str:
+    deployment = deployments.get_deployment(view, pod) or pod
+    is_held = drain.is_blocked_by_pdbs(pod, drain.get_pdbs(view, pod))
+    return (
+        "fix the new pod; if it can start only once the old one has stopped, "
+        f"{'relax its PDB, and ' if is_held else ''}run "
+        f"kubectl annotate --overwrite -n {pod.namespace} {type(deployment).__name__.lower()}/"
+        f"{deployment.name} {names.SURGE}=false"
+    )
+
+
+def build_failure_verdict(
+    view: View, node: Node, failed: Sequence[Pod], method: Method, cause: str
+) -> Verdict:
+    """``cause`` is that of the first of the ``failed`` pods."""
+    name, owners = (
+        "/".join(failed[0].key),
+        sorted({surge.get_replica_set_uid(view, p) for p in failed}),
+    )
+    cause = f"the surge of pod {name} failed, so it stays on node {node.name}: {cause}"
+    return Verdict(
+        subject=kinds.object_ref(node),
+        method=method,
+        reason=Reason.SURGE_FAILED,
+        message=f"{cause}; {describe_remedy(view, failed[0])}",
+        parts=Message(cause),
+        evidence={"pod": name, FAILED_OWNERS: " ".join(owners)},
+        event="SurgeFailed",
+        is_warning=True,
+        also_publish_on=(kinds.object_ref(failed[0]),),
+    )

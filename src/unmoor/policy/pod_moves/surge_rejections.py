@@ -1,0 +1,63 @@
+"""Finds and explains the API server's rejections of a surge's patches."""
+
+from __future__ import annotations
+
+from unmoor.model import names
+from unmoor.model.core.pod import Pod
+from unmoor.model.moment import (
+    Moment,
+)
+from unmoor.model.state.observations import Problem, ProblemKind, QueryKind
+from unmoor.model.state.snapshot import View
+from unmoor.model.validation import truncate_text
+
+PERMISSION_REMEDY = "set the chart value surge.enabled=true, or grant the same permissions"
+MAX_REJECTION_CHARS = 400
+"""The API server names the pod and the policy first, and the policy's own message last."""
+REJECTION_TTL_S = 30.0
+"""A rejected patch fails the pod's surge for this long. Then the next one is sent."""
+
+
+def is_denial(problem: Problem) -> bool:
+    return problem.kind in {ProblemKind.FORBIDDEN, ProblemKind.INVALID}
+
+
+def is_missing_permission(denial: Problem) -> bool:
+    return "cannot patch" in denial.message or "cannot set an ownerRef" in denial.message
+
+
+def find_denial(view: View, pod: Pod) -> Problem | None:
+    """Return a denial of the latest dry runs, or of a patch that was sent after them."""
+    queries = (QueryKind.RELEASE_DRY_RUN, QueryKind.RESTORE_DRY_RUN)
+    results = [result for query in queries if (result := view.observation(query, pod.uid))]
+    write = view.observation(QueryKind.WRITE, pod.uid)
+    if write and all(write.at.mono >= result.at.mono for result in results):
+        results.append(write)
+    return next((r.problem for r in results if r.problem and is_denial(r.problem)), None)
+
+
+def describe_rejection(problem: Problem) -> str:
+    """Quote the API server, which names the policy or webhook, and add the remedy."""
+    message = problem.message
+    if not is_denial(problem):
+        remedy = "check the admission webhooks for pods"
+    elif is_missing_permission(problem):
+        remedy = PERMISSION_REMEDY
+    elif names.SURGE_SINCE in message and names.SURGE_DELETION_COST not in message:
+        # The chart's policy lists the annotations that it allows, and an older one lacks the last.
+        remedy = "upgrade the chart, whose admission policy is older than the controller"
+    elif "unmoor may" in message or "pod updates may not change" in message:
+        # These come from the chart's own policy and from the API server's validation.
+        remedy = (
+            "a mutating webhook probably changes the pod because it is older than the webhook's "
+            "rule, so restart the Deployment"
+        )
+    else:
+        remedy = "exempt unmoor from that policy, or restart the Deployment if its pods violate it"
+    return f"({truncate_text(message, MAX_REJECTION_CHARS)}); {remedy}"
+
+
+def find_rejection(view: View, pod: Pod, moment: Moment) -> Problem | None:
+    """Return why the last patch of the pod was rejected, if that was a short while ago."""
+    write = view.observation(QueryKind.WRITE, pod.uid)
+    return write.problem if write and moment.mono < write.at.after(REJECTION_TTL_S) else None

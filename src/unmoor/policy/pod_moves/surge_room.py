@@ -1,0 +1,102 @@
+"""Decides whether quotas, topology constraints and nodes leave room for a surge."""
+
+from __future__ import annotations
+
+from unmoor.engine.pods.affinity_terms import build_spread_selector
+from unmoor.model import names
+from unmoor.model.core.pod import Pod
+from unmoor.model.kinds import NODE_CLAIMS
+from unmoor.model.moment import Moment
+from unmoor.model.state.snapshot import View
+from unmoor.policy.pod_moves import (
+    pod_constraints,
+    surge,
+    surge_timeout,
+    workload_health,
+    workload_recovery,
+)
+
+LAUNCH_WAIT_S = 2 * workload_recovery.LAUNCH_DELAY_S
+"""By then, even a busy provisioner has reacted to an unschedulable pod."""
+
+
+def lacks_room(view: View, pod: Pod, moment: Moment) -> bool:
+    """Return whether a released pod's successor cannot be created or scheduled beside it."""
+    new_pods = surge.list_new_pods(view, pod)
+    if surge.is_replaced(view, pod) or any(new.node_name for new in new_pods):
+        return False
+    if not new_pods:
+        return any(map(workload_health.get_quota_refusal, surge.list_replica_sets(view, pod)))
+    # The successor is pending. It has room if a node is launched for it in time.
+    node = view.node(pod.node_name)
+    may_get_node = node is not None and bool(node.node_pool_name)
+    if not may_get_node and any(new.is_unschedulable for new in new_pods):
+        return True
+    kept_out = (new for new in new_pods if _is_kept_out_by(view, new, pod))
+    if not all(_may_get_new_domain(view, new, moment) for new in kept_out):
+        return True
+    return not moment.is_recent(surge.get_since(pod), workload_health.MIN_FAILING_S)
+
+
+def is_in_the_way(view: View, pod: Pod, moment: Moment) -> bool:
+    """Return whether the successor could start if only the released pod were gone."""
+    if (adopter := surge.find_adopter(view, pod)) is None:
+        return False
+    if new := workload_health.list_replicas(view, adopter.uid):
+        return all(_is_kept_out_by(view, replica, pod) for replica in new)
+    # By the timeout, the ReplicaSet has been refused so often that it would not retry for minutes.
+    is_retried = not surge_timeout.has_timed_out(view, pod, moment)
+    return is_retried and workload_health.frees_quota(view, adopter, pod, moment)
+
+
+def defeats_spread(view: View, pod: Pod) -> bool:
+    """Return whether the surge would leave all replicas in one domain of a required spread.
+
+    kube-scheduler counts the released pod. With one replica in each of two zones, it may therefore
+    put the successor into either, whereas after an eviction it must choose the empty one.
+    """
+    keys = {s.topology_key for s in pod.spec.topology_spread_constraints if s.is_hard}
+    if not keys or (own := view.node(pod.node_name)) is None:
+        return False
+    replicas = [*surge.list_unreleased(view, surge.list_replica_sets(view, pod))]
+    hosts = filter(None, (view.node(replica.node_name) for replica in replicas))
+    staying = [node for node in hosts if not node.is_cordoned]
+    if len(staying) < surge.get_desired(view, pod):
+        return False
+    for key in sorted(keys - {names.HOSTNAME}):
+        domains = {node.metadata.labels.get(key) for node in staying}
+        if len(domains) == 1 and own.metadata.labels.get(key) not in domains:
+            return True
+    return False
+
+
+def _may_get_new_domain(view: View, replica: Pod, moment: Moment) -> bool:
+    """Return whether a node may be coming for a pod that a topology constraint keeps out.
+
+    With replicas in two of three zones, provisioning launches a node in the third, as it does for a
+    rolling update. With a replica in every zone, it launches none.
+    """
+    since = replica.created_at
+    if moment.is_recent(since, LAUNCH_WAIT_S):
+        return True
+    new_claims = (claim for claim in view.all(NODE_CLAIMS).values() if claim.created_at >= since)
+    if any(not (claim.is_initialized or claim.replacement_for) for claim in new_claims):
+        return True
+    new_nodes = (node for node in view.present_nodes() if node.created_at >= since)
+    return any(
+        not node.is_ready or moment.is_recent(node.created_at, LAUNCH_WAIT_S) for node in new_nodes
+    )
+
+
+def _is_kept_out_by(view: View, replica: Pod, released: Pod) -> bool:
+    """Return whether the replica is pending for a topology constraint that counts the old pod."""
+    if not pod_constraints.is_pending_for_topology(replica):
+        return False
+    if any(rule.matches_pod(released) for rule in pod_constraints.list_repelled(view, replica)):
+        return True
+    # A constraint on the hostname rules out only the node that goes anyway.
+    return any(
+        build_spread_selector(replica, spread).matches_pod(released)
+        for spread in replica.spec.topology_spread_constraints
+        if spread.is_hard and spread.topology_key != names.HOSTNAME
+    )
