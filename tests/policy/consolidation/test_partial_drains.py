@@ -214,7 +214,8 @@ def test_only_a_stateless_replica_is_movable(part, fields, cause):
     web = patch(ready("web-1", "b"), **{part: fields})
     ctx = cluster(web=web)
 
-    assert cause in find_obstacle(ctx.view, web, ctx.moment)
+    obstacle = find_obstacle(ctx.view, web, ctx.moment)
+    assert cause in obstacle if cause else obstacle is None
     assert movable(ctx) == ([] if cause else ["web-1"])
 
 

@@ -129,7 +129,7 @@ def test_a_newer_sibling_that_fails_shows_that_the_successor_would(others, cause
     ids=["starting", "slow", "older", "one-off", "lost", "unbound", "unknown", "rollout", "node"],
 )
 def test_other_unready_pods_show_nothing_about_the_successor(others):
-    assert find_failure(owner("web", 3), WEB, *others) == ""
+    assert find_failure(owner("web", 3), WEB, *others) is None
 
 
 def test_a_refusal_counts_while_the_replica_set_lacks_pods():
@@ -137,8 +137,8 @@ def test_a_refusal_counts_while_the_replica_set_lacks_pods():
 
     assert "ReplicaFailure: denied" in find_failure(owner("web", 2, refusal="denied"), WEB)
     assert "exceeded quota" in find_failure(owner("web", 2, refusal="exceeded quota"), WEB)
-    assert find_failure(owner("web", 2, refusal="exceeded quota"), WEB, gone) == ""
-    assert find_failure(owner("web", 1, refusal="denied"), WEB) == ""
+    assert find_failure(owner("web", 2, refusal="exceeded quota"), WEB, gone) is None
+    assert find_failure(owner("web", 1, refusal="denied"), WEB) is None
 
 
 @pytest.mark.parametrize(("host", "reason"), [("b", "CrashLoopBackOff"), ("lost", ""), ("", "")])
@@ -198,7 +198,7 @@ def test_a_crash_is_put_down_to_the_node_only_if_a_daemon_set_fails_there_too(ki
 
     failure = find_failure(owner("web", 2), WEB, *stuck("web-1", reason="CrashLoopBackOff"), *other)
 
-    assert (failure == "") is is_excused
+    assert (failure is None) is is_excused
 
 
 def failed_member(reason="CrashLoopBackOff", name="db-3", **container):

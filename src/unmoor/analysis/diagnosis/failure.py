@@ -79,7 +79,7 @@ def _describe_halt(
     nodes = dict(_list_failing_nodes(view, moment, pool, command)) if command else {}
     pod = view.all(PODS).get(parse_key(halt.health.pod)) if halt.health.pod else None
     if pod and not pod.is_ready:
-        if (error := workload_health.get_start_error(pod)) not in cause:
+        if (error := workload_health.get_start_error(pod)) and error not in cause:
             cause += f" ({error})"
         nodes.setdefault(pod.node_name, cause)
     return RolloutFailure(cause, f"{REVERT}; otherwise {halt.retry_advice}", nodes, halt)

@@ -693,7 +693,7 @@ def _while_recovering(view: View, command: Disruption, memory: Memory, moment: M
     # kube-scheduler backs off for up to 10 s.
     stuck = [workload for workload in unrecovered if workload.unschedulable_pod]
     if stuck and waited_s >= view.settings.timing.unschedulable_timeout_s:
-        unschedulable = {workload.owner.uid: workload.unschedulable_pod for workload in stuck}
+        unschedulable = {w.owner.uid: pod for w in stuck if (pod := w.unschedulable_pod)}
         return Completing(f"stopped waiting for recovery: {stuck[0]}", unschedulable)
     limit_s = workload_recovery.get_timeout_s(view, (workload.owner for workload in unrecovered))
     if waited_s >= limit_s:

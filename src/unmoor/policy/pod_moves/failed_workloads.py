@@ -28,8 +28,9 @@ MIN_DOWN_S = 1 * MINUTE
 """A workload that has had no ready pod for this long counts for the breaker, unless it is known to
 be slow. It may only be pulling its image, so it is not reported yet.
 """
-MIN_HOLD_S, MAX_HOLD_S = 30 * MINUTE, 8 * HOUR
+MIN_HOLD_S = 30 * MINUTE
 """The breaker stays open this long after a command, and twice as long after each further one."""
+MAX_HOLD_S = 8 * HOUR
 MAX_REFUSED_HOLD_S = 72 * HOUR
 """It stays open for up to this long while nothing shows that the cluster can create pods at all."""
 
@@ -42,7 +43,7 @@ class FailedWorkload(NamedTuple):
 
     command: Disruption
     workload: UnrecoveredWorkload
-    cause: str
+    cause: str | None
     is_early: bool = False
 
     def __str__(self) -> str:
@@ -70,18 +71,26 @@ def _is_watched(view: View, command: Disruption, moment: Moment) -> bool:
 
 
 def find_failed(view: View, command: Disruption, moment: Moment) -> Iterator[FailedWorkload]:
-    has_given_up = command.phase is DisruptionPhase.SUCCEEDED
+    """Yield the workloads that have not come back after this command."""
     for workload in workload_recovery.find_short_of_pods(view, command):
         if command.is_finished and workload_recovery.had_recovered(view, command, workload):
             continue
         cause = _describe_failure(view, command, workload, workload_health.MIN_FAILING_S, moment)
-        is_over = has_given_up or (command.is_finished and workload.unschedulable_pod)
-        if cause or (is_over and not _is_recovering(view, workload, moment)):
+        if cause or _is_left_behind(view, command, workload, moment):
             yield FailedWorkload(command, workload, cause)
-        elif not workload.ready and (
-            cause := _describe_failure(view, command, workload, MIN_DOWN_S, moment)
-        ):
-            yield FailedWorkload(command, workload, cause, is_early=True)
+        elif not workload.ready:
+            early_cause = _describe_failure(view, command, workload, MIN_DOWN_S, moment)
+            if early_cause:
+                yield FailedWorkload(command, workload, early_cause, is_early=True)
+
+
+def _is_left_behind(
+    view: View, command: Disruption, workload: UnrecoveredWorkload, moment: Moment
+) -> bool:
+    """Return whether the command's wait is over, and too few new pods are on their way."""
+    has_given_up = command.phase is DisruptionPhase.SUCCEEDED
+    is_stranded = command.is_finished and bool(workload.unschedulable_pod)
+    return (has_given_up or is_stranded) and not _is_recovering(view, workload, moment)
 
 
 def _is_recovering(view: View, workload: UnrecoveredWorkload, moment: Moment) -> bool:
@@ -100,35 +109,50 @@ def _is_recovering(view: View, workload: UnrecoveredWorkload, moment: Moment) ->
         if not (pod.is_deleting or pod.is_terminal)
     )
     # A StatefulSet may create its pods one after another.
-    is_ordered = workload.owner.kind == STATEFUL_SETS.kind and coming == len(unready) > 0
-    return is_ordered or workload.ready + coming >= workload.desired
+    are_all_coming = coming > 0 and coming == len(unready)
+    if workload.owner.kind == STATEFUL_SETS.kind and are_all_coming:
+        return True
+    return workload.ready + coming >= workload.desired
 
 
 def _describe_failure(
     view: View, command: Disruption, workload: UnrecoveredWorkload, min_s: float, moment: Moment
-) -> str:
+) -> str | None:
+    """Say why the workload lacks ready pods. A pod without an error gets at least ``min_s``."""
+    if cause := _describe_missing_pods(view, command, workload, moment):
+        return cause
     owner = workload.owner
-    if workload_recovery.lacks_pods(view, workload):
-        replica_set = view.get(REPLICA_SETS, owner.name, owner.namespace)
-        refusal = workload_health.describe_refusal(view, replica_set) if replica_set else ""
-        # A quota that is merely full admits the new pod on the ReplicaSet's next attempt.
-        quota = workload_health.get_quota_refusal(replica_set) if replica_set else None
-        if refusal and not (quota and quota.fits_after({})):
-            return refusal
-        is_drained = command.phase not in {DisruptionPhase.LAUNCHING, DisruptionPhase.DELETING}
-        is_late = is_drained and moment.since_s(command.status.phase_since) >= CREATION_TIMEOUT_S
-        if is_late and _lacked_pods_before(view, workload, moment):
-            return refusal or "its new pods have not been created"
-    unready = (
-        p for p in view.unready_pods_owned_by(owner.uid) if not (p.is_deleting or p.is_terminal)
-    )
-    if not (new := [pod for pod in unready if workload_recovery.may_have_moved(command, pod)]):
-        return ""
-    start = workload_health.get_start_time(view, new[0], owner.start_seconds)
+    unready = view.unready_pods_owned_by(owner.uid)
+    live = (pod for pod in unready if not (pod.is_deleting or pod.is_terminal))
+    new_pods = [pod for pod in live if workload_recovery.may_have_moved(command, pod)]
+    if not new_pods:
+        return None
+    start = workload_health.get_start_time(view, new_pods[0], owner.start_seconds)
     limit_s = max(start.limit_s, min_s)
-    settled = (pod for pod in new if not workload_health.has_new_error(pod, moment))
+    settled = (pod for pod in new_pods if not workload_health.has_new_error(pod, moment))
     failures = (workload_health.describe_failure(pod, limit_s, moment) for pod in settled)
-    return next(filter(None, failures), "")
+    return next(filter(None, failures), None)
+
+
+def _describe_missing_pods(
+    view: View, command: Disruption, workload: UnrecoveredWorkload, moment: Moment
+) -> str | None:
+    """Say why the owner has not created pods in place of the evicted ones."""
+    if not workload_recovery.lacks_pods(view, workload):
+        return None
+    refusal = None
+    if replica_set := view.get(REPLICA_SETS, workload.owner.name, workload.owner.namespace):
+        refusal = workload_health.describe_refusal(view, replica_set)
+        # A quota that is merely full admits the new pod on the ReplicaSet's next attempt.
+        quota = workload_health.get_quota_refusal(replica_set)
+        is_merely_full = quota is not None and quota.fits_after({})
+        if refusal and not is_merely_full:
+            return refusal
+    is_drained = command.phase not in {DisruptionPhase.LAUNCHING, DisruptionPhase.DELETING}
+    is_late = is_drained and moment.since_s(command.status.phase_since) >= CREATION_TIMEOUT_S
+    if is_late and _lacked_pods_before(view, workload, moment):
+        return refusal or "its new pods have not been created"
+    return None
 
 
 def _lacked_pods_before(view: View, workload: UnrecoveredWorkload, moment: Moment) -> bool:
@@ -159,47 +183,59 @@ class RecoveryBreaker(NamedTuple):
             f"{len(self.failed)} workloads have not recovered from {commands}, for example "
             f"{self.failed[0].workload}",
             f"fix them, {wait}or delete those Disruptions to go on",
-            detail=self.failed[0].cause,
+            detail=self.failed[0].cause or "",
         )
 
 
 def find_breaker(view: View, moment: Moment) -> RecoveryBreaker | None:
     """Return the workloads for which no further pods should be evicted now, if there are several.
 
-    An old failure no longer counts once a later command has moved pods successfully. A rollout
-    judges the pods on its new nodes itself, and only further commands can replace those nodes.
+    If one command has left them failing, the breaker closes 30 minutes after its end. If three
+    have, it closes two hours after the last of them.
     """
-    failed = [
-        found
-        for found in list_failed(view, moment)
-        if workload_recovery.lacks_pods(view, found.workload) or not found.command.spec.revisions
-    ]
+    failed = _list_counted_failures(view, moment)
     if not workload_recovery.are_several(view, (found.workload.owner for found in failed)):
         return None
-    successes = [
-        c.created_at for c in view.all(DISRUPTIONS).values() if _has_recovered_workloads(c)
-    ]
-    failed = [
-        found
-        for found in failed
-        if moment.is_recent(found.command.ended_at or moment.wall, MIN_HOLD_S)
-        or not any(created_at > found.command.created_at for created_at in successes)
-    ]
-    if not workload_recovery.are_several(view, (found.workload.owner for found in failed)):
-        return None
-    ends = {found.command.name: found.command.ended_at for found in failed}
-    if None in ends.values():
-        return RecoveryBreaker(failed, None)
-    last = max(filter(None, ends.values()))
-    is_refused = any(workload_recovery.lacks_pods(view, found.workload) for found in failed)
-    if is_refused and moment.is_recent(last, MAX_REFUSED_HOLD_S) and not _has_new_pod(view, last):
-        return RecoveryBreaker(failed, None)
-    hold_s = exponential_delay_s(MIN_HOLD_S, len(ends) - 1, MAX_HOLD_S)
-    return (
-        RecoveryBreaker(failed, add_seconds(last, hold_s))
-        if moment.is_recent(last, hold_s)
-        else None
-    )
+    end_by_command = {found.command.name: found.command.ended_at for found in failed}
+    if None in end_by_command.values():
+        return RecoveryBreaker(failed, until=None)
+    last_end = max(filter(None, end_by_command.values()))
+    if _may_refuse_all_pods(view, failed, last_end, moment):
+        return RecoveryBreaker(failed, until=None)
+    hold_s = exponential_delay_s(MIN_HOLD_S, len(end_by_command) - 1, MAX_HOLD_S)
+    if moment.is_recent(last_end, hold_s):
+        return RecoveryBreaker(failed, until=add_seconds(last_end, hold_s))
+    return None
+
+
+def _list_counted_failures(view: View, moment: Moment) -> list[FailedWorkload]:
+    counted = []
+    for found in list_failed(view, moment):
+        # A rollout judges the pods on its new nodes itself, and only further commands can replace
+        # those nodes. So only the pods that were never created count.
+        is_rollout = bool(found.command.spec.revisions)
+        if is_rollout and not workload_recovery.lacks_pods(view, found.workload):
+            continue
+        if not _is_outdated(view, found.command, moment):
+            counted.append(found)
+    return counted
+
+
+def _is_outdated(view: View, failed: Disruption, moment: Moment) -> bool:
+    """An old failure no longer counts once a later command has moved pods successfully."""
+    if moment.is_recent(failed.ended_at or moment.wall, MIN_HOLD_S):
+        return False
+    later = (c for c in view.all(DISRUPTIONS).values() if c.created_at > failed.created_at)
+    return any(map(_has_recovered_workloads, later))
+
+
+def _may_refuse_all_pods(
+    view: View, failed: Sequence[FailedWorkload], since: datetime, moment: Moment
+) -> bool:
+    """Return whether pods were not created, and no new pod has become ready anywhere since."""
+    if not any(workload_recovery.lacks_pods(view, found.workload) for found in failed):
+        return False
+    return moment.is_recent(since, MAX_REFUSED_HOLD_S) and not _has_new_pod(view, since)
 
 
 def find_needed_history(view: View, moment: Moment) -> Iterator[str]:

@@ -28,12 +28,12 @@ MAX_GRACE_S = 120
 """The rest of the command waits until the pod is gone, while its replacements are paid for."""
 
 
-def find_obstacle(view: View, pod: Pod, moment: Moment, leaving: Container[str] = ()) -> str:
-    """Return why the pod must not be evicted now to make room, or "".
+def find_obstacle(view: View, pod: Pod, moment: Moment, leaving: Container[str] = ()) -> str | None:
+    """Return why the pod must not be evicted now to make room.
 
     ``leaving`` has the UIDs of the pods that are evicted together with it.
     """
-    if obstacle := next(_list_own_obstacles(pod, moment), ""):
+    if obstacle := next(_list_own_obstacles(pod, moment), None):
         return obstacle
     # The pods that such a constraint counts may move later in the same command.
     spreads = pod.spec.topology_spread_constraints
@@ -44,18 +44,18 @@ def find_obstacle(view: View, pod: Pod, moment: Moment, leaving: Container[str] 
     workload = workload_health.get_workload(view, pod)
     if workload is None or is_single_replica(view, pod):
         return "it is a single replica"
-    if all(
-        other.node_name == pod.node_name
-        or other.uid in leaving
-        or last_replica.was_evicted(view, other)
-        or last_replica.may_go_at_any_time(view, other)
-        for other in workload.list_reliable(view, moment)
-    ):
+    reliable = workload.list_reliable(view, moment)
+    elsewhere = (p for p in reliable if p.node_name != pod.node_name and p.uid not in leaving)
+    if not any(_stays(view, other) for other in elsewhere):
         return f"{workload} would have no serving replica on another node"
     if surge_eligibility.decide(view, pod) is not None:
         return "it should surge"
     is_blocked = drain.is_blocked_by_pdbs(pod, drain.get_pdbs(view, pod))
-    return "its PDB allows no eviction" if is_blocked else ""
+    return "its PDB allows no eviction" if is_blocked else None
+
+
+def _stays(view: View, pod: Pod) -> bool:
+    return not (last_replica.was_evicted(view, pod) or last_replica.may_go_at_any_time(view, pod))
 
 
 def _list_own_obstacles(pod: Pod, moment: Moment) -> Iterator[str]:

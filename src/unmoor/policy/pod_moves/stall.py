@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from datetime import datetime
+from typing import NamedTuple
 
 from unmoor.model import names
 from unmoor.model.core.node import Node
@@ -17,8 +18,13 @@ from unmoor.policy import pods
 from unmoor.policy.drain import drain, forced_drain
 from unmoor.policy.pod_moves import surge
 
-_Blocker = tuple[StallReason, str, str]
-"""The reason, the name of the blocking object and a message."""
+
+class Blocker(NamedTuple):
+    """What a drain waits for. ``name`` is that of the blocking object."""
+
+    reason: StallReason
+    name: str
+    message: str
 
 
 def list_remaining_nodes(view: View, command: Disruption) -> tuple[Node, ...]:
@@ -58,30 +64,30 @@ def diagnose(view: View, command: Disruption, moment: Moment) -> Stall:
     blockers = [explain_pod(view, pod) for pod in awaited]
     blockers += [b for n in list_remaining_nodes(view, command) for b in _explain_node(view, n)]
     order = list(StallReason)
-    reason, name, message = min(blockers, key=lambda blocker: (order.index(blocker[0]), blocker[1]))
+    reason, name, message = min(blockers, key=lambda found: (order.index(found.reason), found.name))
     if reason in {StallReason.PDB, StallReason.POD} and (at := get_deadline(view, command)):
         message += f"; blocking pods are deleted by {rfc3339(at)} (terminationGracePeriod)"
     remaining = count_remaining(view, command, moment)
     return Stall(reason=reason, blocker=name, message=message, remaining=remaining)
 
 
-def explain_pod(view: View, pod: Pod) -> _Blocker:
+def explain_pod(view: View, pod: Pod) -> Blocker:
     name = "/".join(pod.key)
     if pod.is_deleting:
         message = f"pod {name} is still terminating; its grace period is {pod.grace_s}s"
-        return StallReason.TERMINATING_POD, name, message
+        return Blocker(StallReason.TERMINATING_POD, name, message)
     if pod.is_released and not surge.is_replaced(view, pod):
-        return StallReason.POD, name, surge.describe_wait(pod)
+        return Blocker(StallReason.POD, name, surge.describe_wait(pod))
     pdbs = drain.get_pdbs(view, pod)
     if drain.is_blocked_by_pdbs(pod, pdbs):
         message = drain.describe_pdb_block(view, pod, pdbs) + _describe_toleration(pod)
-        return StallReason.PDB, "/".join(pdbs[0].key), message
+        return Blocker(StallReason.PDB, "/".join(pdbs[0].key), message)
     eviction = view.observation(QueryKind.EVICTION, pod.uid)
     if eviction is not None and eviction.problem is not None:
         message = f"the eviction of pod {name} fails: {truncate_text(eviction.problem.message)}"
-        return StallReason.EVICTION_REJECTED, name, message
+        return Blocker(StallReason.EVICTION_REJECTED, name, message)
     message = f"pod {name} is not evicted yet; see unmoor explain node/{pod.node_name}"
-    return StallReason.POD, name, message + _describe_toleration(pod)
+    return Blocker(StallReason.POD, name, message + _describe_toleration(pod))
 
 
 def _describe_toleration(pod: Pod) -> str:
@@ -93,12 +99,12 @@ def _describe_toleration(pod: Pod) -> str:
     )
 
 
-def _explain_node(view: View, node: Node) -> Iterator[_Blocker]:
+def _explain_node(view: View, node: Node) -> Iterator[Blocker]:
     for key, problem in view.unreadable_pods_on(node.name):
-        yield StallReason.POD, "/".join(key), pods.describe_unreadable(key, problem)
+        yield Blocker(StallReason.POD, "/".join(key), pods.describe_unreadable(key, problem))
     finalizers = node.metadata.finalizers
     if finalizers and node.is_deleting and names.TERMINATION_FINALIZER not in finalizers:
         message = f"node {node.name} is kept by the finalizer {finalizers[0]}; check its controller"
-        yield StallReason.FINALIZER, finalizers[0], message
+        yield Blocker(StallReason.FINALIZER, finalizers[0], message)
     message = f"node {node.name} is drained but not gone; see unmoor explain node/{node.name}"
-    yield StallReason.NODE, node.name, message
+    yield Blocker(StallReason.NODE, node.name, message)

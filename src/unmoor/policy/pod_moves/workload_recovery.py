@@ -17,6 +17,7 @@ from math import ceil
 import msgspec
 
 from unmoor.model.config.settings import RECOVERY_TIMEOUT
+from unmoor.model.core.meta import OwnerReference
 from unmoor.model.core.pod import Pod
 from unmoor.model.disruption import (
     RECOVERED_LATE,
@@ -41,21 +42,20 @@ LAUNCH_DELAY_S = 15.0
 
 
 class UnrecoveredWorkload(msgspec.Struct, frozen=True):
-    """A workload with fewer ready pods than before the command. ``unschedulable_pod`` names one
-    that fits nowhere, if any.
-    """
+    """A workload with fewer ready pods than before the command."""
 
     owner: MovedOwner
     ready: int
     desired: int
-    unschedulable_pod: str = ""
+    unschedulable_pod: str | None = None
+    """Names one of its new pods that fits nowhere."""
 
     def __str__(self) -> str:
         name = f"{self.owner.kind} {self.owner.namespace}/{self.owner.name}"
-        detail = (
-            f"; pod {self.unschedulable_pod} is unschedulable" if self.unschedulable_pod else ""
-        )
-        return f"{name} has {self.ready} of {self.desired} pods ready{detail}"
+        counts = f"{name} has {self.ready} of {self.desired} pods ready"
+        if self.unschedulable_pod:
+            return f"{counts}; pod {self.unschedulable_pod} is unschedulable"
+        return counts
 
 
 def record_baseline(
@@ -66,38 +66,50 @@ def record_baseline(
     with_unready: bool = False,
     partial_drains: Iterable[PartialDrain] = (),
 ) -> tuple[MovedOwner, ...]:
-    """Return the owners of the pods to be evicted from these nodes, with ready counts.
-
-    Pods that a running command has evicted count as ready, so that the baseline does not sink.
-    """
+    """Return the owners of the pods to be evicted from these nodes, with ready counts."""
     running = (command for command in view.sorted(DISRUPTIONS) if command.is_running)
     earlier = {o.uid: o for c in running if not has_stopped_waiting(c) for o in c.moved}
-    timeouts = pods.get_stuck_timeouts(view)
     node_pods = [pod for node in nodes for pod in view.pods_on(node.name)]
     node_pods += displaced_pods.list_to_evict(view, partial_drains)
     owners: dict[str, MovedOwner] = {}
-    for pod in pods.filter_evictable(node_pods, moment, timeouts):
+    for pod in pods.filter_evictable(node_pods, moment, pods.get_stuck_timeouts(view)):
         owner = pod.metadata.controller
         if owner is None or owner.uid in owners:
             continue
-        before = get_desired_ready(view, earlier[owner.uid]) if owner.uid in earlier else 0
-        broken_before = earlier[owner.uid].broken if owner.uid in earlier else None
-        moved = MovedOwner(
-            kind=owner.qualified_kind,
-            namespace=pod.namespace,
-            name=owner.name,
-            uid=owner.uid,
-            ready=max(count_ready(view, owner.uid), before),
-            start_seconds=ceil(workload_health.get_start_time(view, pod).limit_s),
-            broken=max(workload_health.count_broken(view, owner.uid, moment), broken_before or 0),
-        )
+        moved = _measure_owner(view, pod, owner, earlier.get(owner.uid), moment)
+        if _is_finished(view, moved):
+            continue
         # Pods on a NotReady node are marked unready even if they still run. Record their owner as
         # moved even with no ready pod, which leaves nothing to wait for.
-        is_lost = (node := view.node(pod.node_name)) is not None and not node.is_ready
-        if (moved.ready or is_lost or with_unready) and not _is_finished(view, moved):
+        node = view.node(pod.node_name)
+        is_node_lost = node is not None and not node.is_ready
+        if moved.ready or is_node_lost or with_unready:
             is_awaited = not workload_health.is_opted_out(view, pod)
             owners[owner.uid] = moved if is_awaited else msgspec.structs.replace(moved, ready=0)
     return tuple(sorted(owners.values(), key=lambda o: (o.namespace, o.kind, o.name)))
+
+
+def _measure_owner(
+    view: View, pod: Pod, owner: OwnerReference, earlier: MovedOwner | None, moment: Moment
+) -> MovedOwner:
+    """``earlier`` is the record of a running command, whose evictions must not lower the baseline.
+
+    If that command recorded 5 ready pods and 4 are ready now, the baseline is 5.
+    """
+    ready = count_ready(view, owner.uid)
+    broken = workload_health.count_broken(view, owner.uid, moment)
+    if earlier is not None:
+        ready = max(ready, get_desired_ready(view, earlier))
+        broken = max(broken, earlier.broken or 0)
+    return MovedOwner(
+        kind=owner.qualified_kind,
+        namespace=pod.namespace,
+        name=owner.name,
+        uid=owner.uid,
+        ready=ready,
+        start_seconds=ceil(workload_health.get_start_time(view, pod).limit_s),
+        broken=broken,
+    )
 
 
 def find_new_owners(view: View, command: Disruption, moment: Moment) -> tuple[MovedOwner, ...]:
@@ -150,15 +162,13 @@ def find_workload_awaiting_readiness(view: View, command: Disruption) -> Unrecov
     only an error counts.
     """
     for workload in find_unrecovered(view, command.moved):
-        unready = view.unready_pods_owned_by(workload.owner.uid)
+        if workload.ready:
+            continue
+        unready = [p for p in view.unready_pods_owned_by(workload.owner.uid) if not p.is_deleting]
+        if any(p.restarted_containers or workload_health.get_start_error(p) for p in unready):
+            return workload
         is_down = not count_released(view, workload.owner)
-        if not workload.ready and any(
-            (is_down and pod.status.phase == "Running")
-            or pod.restarted_containers
-            or workload_health.get_start_error(pod)
-            for pod in unready
-            if not pod.is_deleting
-        ):
+        if is_down and any(pod.status.phase == "Running" for pod in unready):
             return workload
     return None
 
@@ -170,12 +180,10 @@ def awaits_node(view: View, pod: Pod, moment: Moment) -> bool:
     """
     if not moment.is_recent(pod.created_at, workload_health.MIN_FAILING_S):
         return False
+    if not pod.is_unschedulable or moment.is_recent(pod.created_at, LAUNCH_DELAY_S):
+        return True
     claims = (claim for claim in view.all(NODE_CLAIMS).values() if not claim.is_deleting)
-    return (
-        not pod.is_unschedulable
-        or moment.is_recent(pod.created_at, LAUNCH_DELAY_S)
-        or any(not claim.is_initialized or claim.created_at >= pod.created_at for claim in claims)
-    )
+    return any(not claim.is_initialized or claim.created_at >= pod.created_at for claim in claims)
 
 
 def find_stranded_pods(
@@ -213,21 +221,24 @@ def may_have_moved(command: Disruption, pod: Pod) -> bool:
 def find_awaited(view: View, command: Disruption) -> tuple[UnrecoveredWorkload, ...]:
     """Return the unrecovered owners, except those that lack only pods of later commands.
 
-    During a rollout, a large workload may never have all its pods ready at once.
+    During a rollout, a large workload may never have all its pods ready at once. If 18 of its 20
+    pods are ready and other commands have moved the other two, this command does not wait for it.
     """
-    found = find_unrecovered(view, command.moved, command.metadata.creation_timestamp)
-    others = defaultdict[str, list[Disruption]](list)
+    unrecovered = find_unrecovered(view, command.moved, command.metadata.creation_timestamp)
+    if not unrecovered:
+        return ()
+    others_by_owner = defaultdict[str, list[Disruption]](list)
     for other in view.all(DISRUPTIONS).values():
-        if found and other.is_evicting and other.name != command.name:
+        if other.is_evicting and other.name != command.name:
             for owner in other.moved:
-                others[owner.uid].append(other)
-    return tuple(
-        workload
-        for workload in found
-        if workload.ready
-        + _count_moved_by(view, others[workload.owner.uid], command, workload.owner)
-        < workload.desired
-    )
+                others_by_owner[owner.uid].append(other)
+    awaited = []
+    for workload in unrecovered:
+        others = others_by_owner[workload.owner.uid]
+        moved_by_others = _count_moved_by(view, others, command, workload.owner)
+        if workload.ready + moved_by_others < workload.desired:
+            awaited.append(workload)
+    return tuple(awaited)
 
 
 def _count_moved_by(
@@ -271,9 +282,9 @@ def count_released(view: View, owner: MovedOwner) -> int:
 def get_workload_uid(view: View, owner: MovedOwner) -> str:
     """Return the same UID for all ReplicaSets of one parent, which fail for the same causes."""
     replica_set = view.get(REPLICA_SETS, owner.name, owner.namespace)
-    parent = (
-        replica_set.metadata.controller if replica_set and replica_set.uid == owner.uid else None
-    )
+    if replica_set is None or replica_set.uid != owner.uid:
+        return owner.uid
+    parent = replica_set.metadata.controller
     return parent.uid if parent else owner.uid
 
 
@@ -358,7 +369,7 @@ def has_stopped_waiting(command: Disruption) -> bool:
     if command.is_observed or command.is_deleting or command.status.outcome == RECOVERED_LATE:
         return False
     if command.phase is DisruptionPhase.SUCCEEDED:
-        return bool(command.status.message)
+        return bool(command.status.message)  # It has one only if the wait was cut short.
     if command.phase is DisruptionPhase.CANCELLED:
         return command.has_drained
     return bool(command.stall) or command.has_failed_health
@@ -394,7 +405,7 @@ def _is_finished(view: View, owner: MovedOwner) -> bool:
 
 def _find_unschedulable_pod(
     view: View, owner: MovedOwner, missing: int, since: datetime | None
-) -> str:
+) -> str | None:
     """If enough new pods are starting, an unschedulable one belongs to a scale-up."""
     new = [
         pod
@@ -403,5 +414,5 @@ def _find_unschedulable_pod(
         if since is None or (pod.metadata.creation_timestamp or since) >= since
     ]
     if since is not None and sum(bool(pod.node_name) for pod in new) >= missing:
-        return ""
-    return next(("/".join(p.key) for p in new if p.is_unschedulable and not p.node_name), "")
+        return None
+    return next(("/".join(p.key) for p in new if p.is_unschedulable and not p.node_name), None)

@@ -39,24 +39,25 @@ def get_failed_at(pod: Pod) -> datetime:
     return max(started_at, to_utc(pod.ready_changed_at or started_at))
 
 
-def get_start_error(pod: Pod) -> str:
-    """Return the error for which a container of the pod waits, or ""."""
+def get_start_error(pod: Pod) -> str | None:
+    """Return the error for which a container of the pod waits."""
     statuses = (*pod.status.init_container_statuses, *pod.status.container_statuses)
     reasons = (status.state.waiting.reason for status in statuses if status.state.waiting)
-    return next((reason for reason in reasons if reason in START_ERRORS), "")
+    return next((reason for reason in reasons if reason in START_ERRORS), None)
 
 
 def get_unready_s(pod: Pod, moment: Moment) -> float:
     """Return for how long a bound pod has been unready. Its time in the queue does not count."""
     scheduled = find_condition(pod.status.conditions, "PodScheduled")
     is_unknown = pod.status.phase == "Running" and not pod.status.conditions
-    if pod.is_ready or is_unknown or not pod.node_name or (scheduled and not scheduled.is_true):
+    is_bound = bool(pod.node_name) and (scheduled is None or scheduled.is_true)
+    if pod.is_ready or is_unknown or not is_bound:
         return 0.0
     return moment.since_s(get_failed_at(pod))
 
 
-def describe_failure(pod: Pod, limit_s: float, moment: Moment) -> str:
-    """Say how a pod that may need ``limit_s`` has failed to start, or return "".
+def describe_failure(pod: Pod, limit_s: float, moment: Moment) -> str | None:
+    """Say how a pod that may need ``limit_s`` has failed to start.
 
     The text has no elapsed time, so that repeated events are merged.
     """
@@ -67,7 +68,7 @@ def describe_failure(pod: Pod, limit_s: float, moment: Moment) -> str:
         return f"pod {name} keeps crashing"
     if get_unready_s(pod, moment) >= limit_s:
         return f"pod {name} has not become ready within {format_duration(limit_s)}"
-    return ""
+    return None
 
 
 def has_new_error(pod: Pod, moment: Moment) -> bool:
@@ -86,20 +87,29 @@ def keeps_crashing(pod: Pod, moment: Moment) -> bool:
     """Return whether a container has crashed repeatedly, and has not yet stayed up since.
 
     Such a pod may be Ready between its crashes. It must stay up for twice as long as its last run,
-    and for a minute per restart, so that a few crashes during a start are soon forgotten.
+    and for a minute per restart, so that a few crashes during a start are soon forgotten. After 3
+    restarts, that is 3 minutes if the last run took 20 seconds, and 10 minutes if it took 5.
     """
     for status in pod.restarted_containers:
-        up_since, last = get_failed_at(pod), status.last_state.terminated
-        if last and last.finished_at:  # A later change of readiness was not the restart.
-            crashed_at = to_utc(last.finished_at)
-            up_since = min(max(up_since, crashed_at), add_seconds(crashed_at, MAX_BACKOFF_S))
+        up_since = _get_restarted_at(pod, status)
         run_s = _get_last_run_s(status)
-        if run_s is None:
+        if run_s is None:  # Take the average of all runs.
             run_s = (up_since - get_started_at(pod)).total_seconds() / status.restart_count
-        needed_s = max(2 * run_s, min(status.restart_count * MINUTE, BACKOFF_RESET_S))
+        for_restarts_s = min(status.restart_count * MINUTE, BACKOFF_RESET_S)
+        needed_s = max(2 * run_s, for_restarts_s)
         if run_s <= MAX_CRASH_INTERVAL_S and moment.is_recent(up_since, needed_s):
             return True
     return False
+
+
+def _get_restarted_at(pod: Pod, status: ContainerStatus) -> datetime:
+    """Estimate the last restart from the pod's readiness, within the backoff after the crash."""
+    changed_at = get_failed_at(pod)
+    last_run = status.last_state.terminated
+    if last_run is None or last_run.finished_at is None:
+        return changed_at
+    crashed_at = to_utc(last_run.finished_at)
+    return min(max(changed_at, crashed_at), add_seconds(crashed_at, MAX_BACKOFF_S))
 
 
 def _get_last_run_s(status: ContainerStatus) -> float | None:
@@ -113,13 +123,18 @@ def has_failed_late(pod: Pod) -> bool:
     """Return whether a failing pod had first worked for a while, so that its start succeeded.
 
     The Ready condition of a pod that was never ready dates from its start. It also changes with
-    each crash, so a pod whose restarts account for most of that time has not worked either.
+    each crash, so a pod whose restarts account for most of that time has not worked either. For
+    example, 4 runs of a minute and their backoffs can take 24 minutes. Such a pod has failed late
+    only if its readiness last changed more than 48 minutes after its start.
     """
     worked_s = (get_failed_at(pod) - get_started_at(pod)).total_seconds()
-    crashing = (
-        status.restart_count * (run_s + MAX_BACKOFF_S)
-        for status in pod.restarted_containers
-        if (run_s := _get_last_run_s(status) or 0.0) <= MAX_CRASH_INTERVAL_S
-    )
-    needed_s = max(BACKOFF_RESET_S, 2 * max(crashing, default=0.0))
+    crashing_s = max(map(_estimate_crash_loop_s, pod.restarted_containers), default=0.0)
+    needed_s = max(BACKOFF_RESET_S, 2 * crashing_s)
     return pod.status.phase == "Running" and worked_s > needed_s
+
+
+def _estimate_crash_loop_s(status: ContainerStatus) -> float:
+    run_s = _get_last_run_s(status) or 0.0
+    if run_s > MAX_CRASH_INTERVAL_S:
+        return 0.0
+    return status.restart_count * (run_s + MAX_BACKOFF_S)

@@ -18,19 +18,19 @@ from unmoor.policy.pod_moves.workload_health.pod_status import MIN_FAILING_S
 from unmoor.policy.pod_moves.workload_health.replicas import list_replicas
 
 
-def describe_refusal(view: View, replica_set: ReplicaSet) -> str:
-    """Say why a ReplicaSet cannot create the pods that it lacks, or return "".
+def describe_refusal(view: View, replica_set: ReplicaSet) -> str | None:
+    """Say why a ReplicaSet cannot create the pods that it lacks.
 
     A terminating pod still counts against a quota, so a refusal proves nothing until it is gone.
     """
     failure = find_condition(replica_set.status.conditions, "ReplicaFailure")
     if failure is None or not failure.is_true or failure.reason == "FailedDelete":
-        return ""
+        return None
     if len(list_replicas(view, replica_set.uid)) >= replica_set.spec.desired:
-        return ""
+        return None
     pods = view.pods_owned_by(replica_set.uid)
     if "exceeded quota" in failure.message and any(pod.is_deleting for pod in pods):
-        return ""
+        return None
     detail = f": {truncate_text(failure.message)}" if failure.message else ""
     return f"ReplicaSet {'/'.join(replica_set.key)} has the condition ReplicaFailure{detail}"
 
@@ -42,7 +42,8 @@ def is_refused(view: View, stateful_set: StatefulSet, moment: Moment) -> bool:
     controller may simply not have seen a deletion yet.
     """
     count, status = view.count_pods_owned_by(stateful_set.uid), stateful_set.status
-    if not count == status.replicas == status.ready_replicas < stateful_set.spec.desired:
+    is_status_current = count == status.replicas == status.ready_replicas
+    if not is_status_current or count >= stateful_set.spec.desired:
         return False
     pods = view.pods_owned_by(stateful_set.uid)
     return not view.count_unready_pods(stateful_set.uid) and not any(

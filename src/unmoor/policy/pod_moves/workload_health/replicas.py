@@ -152,10 +152,10 @@ def has_healthy_pods(view: View, pod: Pod) -> bool:
     if not isinstance(controller, ReplicaSet | StatefulSet):
         return view.count_pods_owned_by(owner.uid) > 1
     count = view.count_pods_owned_by(owner.uid)
-    if count < controller.spec.desired or (
-        count == 1 and view.replica_sets_over_quota(pod.namespace)
-    ):
+    if count < controller.spec.desired:
         return False
+    if count == 1 and view.replica_sets_over_quota(pod.namespace):
+        return False  # Another ReplicaSet could take the quota that its eviction frees.
     if count == 1 and (parent := controller.metadata.controller):
         # In a rollout, the other replicas belong to other ReplicaSets.
         return sum(rs.spec.desired for rs in view.replica_sets_owned_by(parent.uid)) <= 1

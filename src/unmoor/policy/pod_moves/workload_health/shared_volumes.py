@@ -58,8 +58,8 @@ def list_single_node_claims(view: View, pod: Pod) -> list[str]:
     return sorted({c.name for c in claims if set(c.spec.access_modes) == {"ReadWriteOnce"}})
 
 
-def find_claim_of_all_replicas(view: View, pod: Pod, workload: Workload) -> str:
-    """Name a claim for which no other replica can start elsewhere while the pod runs, or return "".
+def find_claim_of_all_replicas(view: View, pod: Pod, workload: Workload) -> str | None:
+    """Name a claim for which no other replica can start elsewhere while the pod runs.
 
     Terminating pods count, since a StatefulSet has no other pod in their place.
     """
@@ -69,7 +69,7 @@ def find_claim_of_all_replicas(view: View, pod: Pod, workload: Workload) -> str:
         is_shared = others and all(claim in list_single_node_claims(view, p) for p in others)
         if is_shared and all(p.node_name == pod.node_name or not p.is_ready for p in others):
             return claim
-    return ""
+    return None
 
 
 def _follows(pod: Pod, other: Pod) -> bool:

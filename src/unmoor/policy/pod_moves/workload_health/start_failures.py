@@ -77,10 +77,10 @@ def count_broken(view: View, owner_uid: str, moment: Moment) -> int:
     return max(replicas - working, 0)
 
 
-def find_start_failure(view: View, pod: Pod, moment: Moment) -> str:
-    """Return what shows that the pod's successor would not become ready, or ""."""
+def find_start_failure(view: View, pod: Pod, moment: Moment) -> str | None:
+    """Return what shows that the pod's successor would not become ready."""
     failure = StartFailures(view, moment).find(pod)
-    return failure.cause if failure else ""
+    return failure.cause if failure else None
 
 
 class StartFailures:
@@ -109,8 +109,9 @@ class StartFailures:
         if keeps_crashing(pod, moment):
             # A successor that is ready between its crashes would be no worse than this pod.
             counted = [p for p in counted if not p.is_ready]
-        cause = _describe_earlier_ordinal(view, pod, counted, moment)
-        if cause := cause or self._describe_siblings(pod, owner.uid, counted):
+        if cause := _describe_earlier_ordinal(view, pod, counted, moment):
+            return StartFailure(cause)
+        if cause := self._describe_siblings(pod, owner.uid, counted):
             return StartFailure(cause)
         if failed := self._pulls.find_failed(pod):
             name = "/".join(failed.key)
@@ -121,11 +122,11 @@ class StartFailures:
             )
         return None
 
-    def _describe_siblings(self, pod: Pod, owner_uid: str, suspects: Iterable[Pod]) -> str:
+    def _describe_siblings(self, pod: Pod, owner_uid: str, suspects: Iterable[Pod]) -> str | None:
         view, moment = self._view, self._moment
         live = (p for p in suspects if not (p.is_deleting or p.is_terminal))
         if not (late := [p for p in live if describe_failure(p, MIN_FAILING_S, moment)]):
-            return ""
+            return None
         limit_s = get_start_limit_s(view, pod)
         failures = {p.name: text for p in late if (text := describe_failure(p, limit_s, moment))}
         siblings, controller = list_replicas(view, owner_uid), get_owner(view, pod)
@@ -134,9 +135,9 @@ class StartFailures:
         failed = [s for s in siblings if s.name in failures and not self._nodes.is_at_fault(s)]
         working = [s for s in siblings if s.is_ready and s.name not in failures]
         if len(failed) == 1 and may_fail_for_own_volume(failed[0], working):
-            return ""
+            return None
         found = _find_typical_failure(failed, working)
-        return failures[found.name] if found else ""
+        return failures[found.name] if found else None
 
 
 def _find_refusal(view: View, pod: Pod, moment: Moment) -> StartFailure | None:
@@ -171,22 +172,26 @@ def _describe_quota_remedy(pod: Pod, refusal: QuotaRefusal) -> str:
     return f"raise ResourceQuota {pod.namespace}/{refusal.quota}, free some of it"
 
 
-def _describe_earlier_ordinal(view: View, pod: Pod, suspects: Iterable[Pod], moment: Moment) -> str:
-    """Say which pod would keep a StatefulSet from creating this one again, or return ""."""
+def _describe_earlier_ordinal(
+    view: View, pod: Pod, suspects: Iterable[Pod], moment: Moment
+) -> str | None:
+    """Say which pod would keep a StatefulSet from creating this one again."""
     if not isinstance(stateful_set := get_owner(view, pod), StatefulSet):
-        return ""
+        return None
     name = f"StatefulSet {'/'.join(stateful_set.key)}"
     for earlier in (p for p in suspects if stateful_set.creates_first(p.name, pod.name)):
-        if earlier.is_deleting or not earlier.node_name:
-            is_late = moment.since_s(earlier.gone_by or earlier.created_at) >= MIN_FAILING_S
-            state = "is stuck terminating" if earlier.is_deleting else "has no node"
-            failure = f"pod {'/'.join(earlier.key)} {state}" if is_late else ""
-        else:
-            limit_s = get_start_limit_s(view, earlier)
-            failure = describe_failure(earlier, limit_s, moment)
-        if failure:
+        if failure := _describe_stuck_member(view, earlier, moment):
             return f"{failure}, and {name} creates no later pod until that one is ready"
-    return ""
+    return None
+
+
+def _describe_stuck_member(view: View, pod: Pod, moment: Moment) -> str | None:
+    if pod.node_name and not pod.is_deleting:
+        return describe_failure(pod, get_start_limit_s(view, pod), moment)
+    if moment.since_s(pod.gone_by or pod.created_at) < MIN_FAILING_S:
+        return None
+    state = "is stuck terminating" if pod.is_deleting else "has no node"
+    return f"pod {'/'.join(pod.key)} {state}"
 
 
 def may_fail_for_own_volume(failed: Pod, working: Sequence[Pod]) -> bool:
@@ -215,22 +220,27 @@ def _is_same_revision(pod: Pod, other: Pod) -> bool:
 def _find_typical_failure(failed: Sequence[Pod], working: Sequence[Pod]) -> Pod | None:
     """Return a failed pod, unless its siblings show that it is a one-off.
 
-    A failed start is typical if most pods that were created since have failed too, or half of them
-    for a missing Secret or ConfigMap. Working pods say nothing about a failed pull, since they may
-    have found the image in a cache. Pods that failed long after their start count only if there
-    are several, and they are the majority.
+    A failed start is typical if most pods that were created since have failed too, counting itself.
+    For a missing Secret or ConfigMap, half of them are enough. So if the newest pod works and the
+    two before it crash, the older of the two is returned. A single crashing one is a one-off.
     """
+    # Working pods say nothing about a failed pull, since they may have found the image in a cache.
     if pulls := [pod for pod in failed if get_start_error(pod) in PULL_ERRORS]:
         return max(pulls, key=lambda pod: pod.created_at)
+    # Pods that failed long after their start count only if there are several, and most pods have.
     if len(failed) <= max(len(working), 1):
         failed = [p for p in failed if get_start_error(p) == CONFIG_ERROR or not has_failed_late(p)]
-    balance, failed_names = 0, {pod.name for pod in failed}
-    ordered = sorted((*failed, *working), key=lambda pod: pod.created_at)
-    for pod in reversed(ordered):
-        balance += 1 if pod.name in failed_names else -1
-        if pod.name in failed_names and balance >= (
-            0 if get_start_error(pod) == CONFIG_ERROR else 1
-        ):
+    failed_names = {pod.name for pod in failed}
+    failures = 0
+    successes = 0
+    oldest_first = sorted((*failed, *working), key=lambda pod: pod.created_at)
+    for pod in reversed(oldest_first):
+        if pod.name not in failed_names:
+            successes += 1
+            continue
+        failures += 1
+        lacks_configuration = get_start_error(pod) == CONFIG_ERROR
+        if failures > successes or (lacks_configuration and failures == successes):
             return pod
     return None
 

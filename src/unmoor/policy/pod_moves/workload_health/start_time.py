@@ -34,24 +34,41 @@ class StartTime(NamedTuple):
     basis: str = ""
 
 
+class _ProbeTime(NamedTuple):
+    """The least and the most time that probes give a container or pod until it is ready."""
+
+    min_s: float
+    max_s: float
+
+
 def get_start_time(view: View, pod: Pod, recorded_s: float = 0.0) -> StartTime:
     """Return the start time of a pod like this one, from its probes and its running siblings.
 
     ``recorded_s`` is the limit that a command found before it evicted the pods that showed it.
+
+    The longest estimate is the limit. Siblings that needed 8 minutes give 12, and probes that allow
+    5 minutes give 6 with the image pull. Such a pod usually needs 8 minutes, and may take 12.
     """
     owner = pod.metadata.controller
     siblings = view.pods_owned_by(owner.uid) if owner else (pod,)
     measured_s = _select_slowest([s for p in siblings if (s := measure_start_s(view, p))])
-    delay_s, allowed_s = _read_probes(pod)
-    limit_s, basis = max(
-        (measured_s * START_MARGIN, f"its running pods needed {format_duration(measured_s)}"),
-        (allowed_s and allowed_s + IMAGE_PULL_S, f"its probes allow {format_duration(allowed_s)}"),
-        (recorded_s, "recorded before its pods were evicted"),
-        key=lambda option: option[0],
-    )
+    probes = _read_probes(pod)
+    probed_s = probes.max_s + IMAGE_PULL_S if probes.max_s else 0
+    limit_s = max(measured_s * START_MARGIN, probed_s, recorded_s)
+    if not limit_s:
+        return StartTime()
+
+    if limit_s == measured_s * START_MARGIN:
+        basis = f"its running pods needed {format_duration(measured_s)}"
+    elif limit_s == probed_s:
+        basis = f"its probes allow {format_duration(probes.max_s)}"
+    else:
+        basis = "recorded before its pods were evicted"
     if limit_s > MAX_START_S:
-        limit_s, basis = MAX_START_S, f"{basis}, capped at {format_duration(MAX_START_S)}"
-    return StartTime(min(max(measured_s, delay_s), limit_s), limit_s, basis if limit_s else "")
+        limit_s = MAX_START_S
+        basis += f", capped at {format_duration(MAX_START_S)}"
+    usual_s = max(measured_s, probes.min_s)
+    return StartTime(min(usual_s, limit_s), limit_s, basis)
 
 
 def measure_start_s(view: View, pod: Pod) -> float:
@@ -78,11 +95,15 @@ def measure_start_s(view: View, pod: Pod) -> float:
 def _select_slowest(starts_s: Sequence[float]) -> float:
     """Return the slowest start, ignoring outliers unless they are over a third of the pods.
 
-    A pod that has briefly failed its readiness probe looks as if it had started only then.
+    A pod that has briefly failed its readiness probe looks as if it had started only then. So of
+    starts that took 1, 2 and 40 minutes, the slowest is 2. Of 1 and 40 minutes, it is 40.
     """
-    limit_s = max(OUTLIER_FACTOR * median_low(starts_s or [0.0]), MIN_FAILING_S)
+    if not starts_s:
+        return 0.0
+    limit_s = max(OUTLIER_FACTOR * median_low(starts_s), MIN_FAILING_S)
     usual = [start_s for start_s in starts_s if start_s <= limit_s]
-    return max(usual if 3 * len(usual) >= 2 * len(starts_s) else starts_s, default=0.0)
+    outliers = len(starts_s) - len(usual)
+    return max(starts_s if 3 * outliers > len(starts_s) else usual)
 
 
 def get_start_limit_s(view: View, pod: Pod) -> float:
@@ -90,28 +111,30 @@ def get_start_limit_s(view: View, pod: Pod) -> float:
     return max(get_start_time(view, pod).limit_s, MIN_FAILING_S)
 
 
-def _read_probes(pod: Pod) -> tuple[float, float]:
-    """Return the least and the most time that the probes give a pod until it is ready.
-
-    Sidecars start one after another, and then all other containers start together.
-    """
+def _read_probes(pod: Pod) -> _ProbeTime:
+    """Sidecars start one after another, and then all other containers start together."""
     sidecars = [_read_container(c) for c in pod.spec.init_containers if c.startup_probe]
     containers = [_read_container(container) for container in pod.spec.containers]
-    return (
-        sum(least for least, _ in sidecars) + max((least for least, _ in containers), default=0),
-        sum(most for _, most in sidecars) + max((most for _, most in containers), default=0),
+    return _ProbeTime(
+        min_s=sum(s.min_s for s in sidecars) + max((c.min_s for c in containers), default=0),
+        max_s=sum(s.max_s for s in sidecars) + max((c.max_s for c in containers), default=0),
     )
 
 
-def _read_container(container: Container) -> tuple[float, float]:
-    least_s = most_s = 0
+def _read_container(container: Container) -> _ProbeTime:
+    """The readiness probe begins only once the startup probe has succeeded.
+
+    A startup probe with a delay of 20 s, a period of 10 s and 30 failures takes 20 to 320 s. A
+    readiness probe with a period of 10 s raises the maximum to 330 s.
+    """
+    min_s = max_s = 0
     if startup := container.startup_probe:
-        least_s = startup.initial_delay_seconds
-        most_s = least_s + startup.period_seconds * startup.failure_threshold
+        min_s = startup.initial_delay_seconds
+        max_s = min_s + startup.period_seconds * startup.failure_threshold
     if readiness := container.readiness_probe:
-        least_s = max(least_s, readiness.initial_delay_seconds)
-        most_s = max(most_s, least_s) + readiness.period_seconds * readiness.success_threshold
-    return max(least_s, 0), max(most_s, 0)
+        min_s = max(min_s, readiness.initial_delay_seconds)
+        max_s = max(max_s, min_s) + readiness.period_seconds * readiness.success_threshold
+    return _ProbeTime(max(min_s, 0), max(max_s, 0))
 
 
 def get_timeout_s(view: View, key: str, start_s: float) -> float:

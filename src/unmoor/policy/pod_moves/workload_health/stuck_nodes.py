@@ -46,15 +46,17 @@ class StuckNodes:
 
     def find_all(self) -> dict[str, str]:
         """Return the Ready nodes on which new pods cannot start, each with the evidence."""
-        nodes = map(self._view.node, self._view.nodes_with_unhealthy_pods(MIN_STUCK_WORKLOADS))
-        return {
-            node.name: f"the new pods of {len(stuck)} workloads cannot start there "
-            f"({format_names(stuck)})"
-            for node in nodes
-            if node
-            and node.is_ready
-            and (stuck := ["/".join(pod.key) for pod in self._list_evidence(node.name)])
-        }
+        found = {}
+        for name in self._view.nodes_with_unhealthy_pods(MIN_STUCK_WORKLOADS):
+            node = self._view.node(name)
+            if node is None or not node.is_ready:
+                continue
+            if stuck := ["/".join(pod.key) for pod in self._list_evidence(name)]:
+                found[name] = (
+                    f"the new pods of {len(stuck)} workloads cannot start there "
+                    f"({format_names(stuck)})"
+                )
+        return found
 
     def is_at_fault(self, pod: Pod) -> bool:
         """Return whether the pod fails because of its node, so it would start elsewhere.
@@ -94,11 +96,9 @@ class StuckNodes:
     def _is_failing(self, pod: Pod) -> bool:
         """Return whether the pod has had time to start, and crashes or has never become ready."""
         moment = self._moment
-        if (
-            pod.is_deleting
-            or pod.is_terminal
-            or moment.since_s(get_started_at(pod)) < MIN_FAILING_S
-        ):
+        if pod.is_deleting or pod.is_terminal:
+            return False
+        if moment.since_s(get_started_at(pod)) < MIN_FAILING_S:
             return False
         if get_start_error(pod) in _WORKLOAD_ERRORS or keeps_crashing(pod, moment):
             return True
