@@ -23,7 +23,8 @@ def get_deployment(view: View, pod: Pod) -> Deployment | None:
 
 def list_other_revisions(view: View, pod: Pod) -> list[ReplicaSet]:
     """Return the ReplicaSets of the pod's Deployment that want pods, apart from its own."""
-    deployment, own = get_deployment(view, pod), get_owner(view, pod)
+    deployment = get_deployment(view, pod)
+    own = get_owner(view, pod)
     revisions = view.replica_sets_owned_by(deployment.uid) if deployment else ()
     return [rs for rs in revisions if rs.spec.desired and rs is not own]
 

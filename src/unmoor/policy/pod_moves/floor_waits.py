@@ -55,7 +55,8 @@ def will_end(ctx: MoveContext, pod: Pod, check: FloorCheck) -> bool:
 
 
 def keep(pod: Pod, check: FloorCheck) -> PodMove:
-    name, workload = "/".join(pod.key), check.floor.workload
+    name = "/".join(pod.key)
+    workload = check.floor.workload
     remedy = f"wait for the other pods, fix {workload}, or {workload_health.describe_opt_out(pod)}"
     if not check.is_last_replica:
         cause = f"pod {name} stays: {_describe_rule(check)}, and {_describe_state(check)}"
@@ -71,7 +72,8 @@ def keep(pod: Pod, check: FloorCheck) -> PodMove:
 
 def has_timed_out(ctx: MoveContext, pod: Pod, check: FloorCheck) -> bool:
     """Time the wait. It begins once the owner can create the pods that it waits for."""
-    view, floor = ctx.view, check.floor
+    view = ctx.view
+    floor = check.floor
     # An eviction in flight may be refused, and its retries must not pass for progress.
     if check.without_pod + check.replicas.counts[ReplicaState.EVICTED] >= check.needed:
         return False
@@ -127,7 +129,8 @@ def _describe_wait(ctx: MoveContext, pod: Pod, check: FloorCheck) -> PodMove:
 
 
 def _evict(pod: Pod, check: FloorCheck, limit: str) -> PodMove:
-    name, workload = "/".join(pod.key), check.floor.workload
+    name = "/".join(pod.key)
+    workload = check.floor.workload
     if not check.is_last_replica:
         cause = (
             f"evicting pod {name} of {workload} after {limit}, although {_describe_state(check)}"

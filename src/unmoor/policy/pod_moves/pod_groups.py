@@ -29,7 +29,8 @@ class Gang(NamedTuple):
 
 def get_group(pod: Pod) -> Gang | None:
     """Return the group that the pod names, which may turn out to be no gang."""
-    meta, group = pod.metadata, pod.spec.scheduling_group
+    meta = pod.metadata
+    group = pod.spec.scheduling_group
     for key in names.GANG_LABELS:
         if name := meta.labels.get(key):
             return Gang(meta.namespace, key, name)

@@ -44,7 +44,8 @@ def count_remaining(view: View, command: Disruption, moment: Moment) -> int:
 
 def list_awaited_pods(view: View, command: Disruption, moment: Moment) -> list[Pod]:
     """Return the pods that the drain waits for now, without those of later tiers."""
-    timeouts, awaited = pods.get_stuck_timeouts(view), list[Pod]()
+    timeouts = pods.get_stuck_timeouts(view)
+    awaited = list[Pod]()
     for node in list_remaining_nodes(view, command):
         waiting = pods.filter_counted(view.pods_on(node.name), moment, timeouts)
         tier = min(map(drain.get_tier, waiting), default=0)

@@ -66,7 +66,9 @@ class Successors:
         self, view: View, moment: Moment, pods_by_node: Mapping[str, tuple[Pod, ...]] | None = None
     ) -> None:
         """With the view's ``pods_by_node``, it is faster if most nodes are queried."""
-        self._view, self._moment, self._pods_by_node = view, moment, pods_by_node
+        self._view = view
+        self._moment = moment
+        self._pods_by_node = pods_by_node
         self._is_complete: dict[str, bool] = {}
         self._failures: dict[_FailureKey, StartFailure | None] = {}
         self._start_failures = workload_health.StartFailures(view, moment)
@@ -89,7 +91,8 @@ class Successors:
 
     def _assess_surge(self, pod: Pod) -> SuccessorState:
         """A pod that waits for the old one's lock looks like any other that is slow or broken."""
-        view, moment = self._view, self._moment
+        view = self._view
+        moment = self._moment
         if surge.is_replaced(view, pod):
             is_reachable = not _awaits_load_balancers(view, pod, moment)
             return SuccessorState.READY if is_reachable else SuccessorState.STARTING
@@ -156,7 +159,8 @@ class Successors:
 
     def find_moved_unready(self, pod: Pod) -> str | None:
         """Name a sibling that was unready before a command moved it, and only looks new."""
-        view, uid = self._view, (pod.metadata.controller or pod).uid
+        view = self._view
+        uid = (pod.metadata.controller or pod).uid
         for command, moved in self._recent_moves.get(uid, ()):
             if moved.ready != workload_health.count_ready(view, uid):
                 continue

@@ -93,7 +93,8 @@ def _is_refused(view: View, pod: Pod, moment: Moment) -> bool:
 
     A pod that would be evicted whatever the cause still gets the whole timeout.
     """
-    node, replica_sets = view.node(pod.node_name), surge.list_replica_sets(view, pod)
+    node = view.node(pod.node_name)
+    replica_sets = surge.list_replica_sets(view, pod)
     if node is None or moment.is_recent(surge.get_since(pod), QUOTA_GRACE_S):
         return False
     refused = [rs for rs in replica_sets if workload_health.describe_refusal(view, rs)]
@@ -198,10 +199,8 @@ def build_failure_verdict(
     view: View, node: Node, failed: Sequence[Pod], method: Method, cause: str
 ) -> Verdict:
     """``cause`` is that of the first of the ``failed`` pods."""
-    name, owners = (
-        "/".join(failed[0].key),
-        sorted({surge.get_replica_set_uid(view, p) for p in failed}),
-    )
+    name = "/".join(failed[0].key)
+    owners = sorted({surge.get_replica_set_uid(view, p) for p in failed})
     cause = f"the surge of pod {name} failed, so it stays on node {node.name}: {cause}"
     return Verdict(
         subject=kinds.object_ref(node),

@@ -115,7 +115,9 @@ class MoveContext:
     def __init__(
         self, view: View, drain: VoluntaryDrain, moment: Moment, timers: WaitTimers | None = None
     ) -> None:
-        self.view, self.drain, self.moment = view, drain, moment
+        self.view = view
+        self.drain = drain
+        self.moment = moment
         self._earlier_timers = timers or {}
         self.timers: WaitTimers = {}
         """The waits that go on, for the next step."""

@@ -141,7 +141,8 @@ def find_unrecovered(
     """
     unrecovered = []
     for owner in moved:
-        ready, desired = count_ready(view, owner.uid), get_desired_ready(view, owner)
+        ready = count_ready(view, owner.uid)
+        desired = get_desired_ready(view, owner)
         if ready < desired and not _has_opted_out(view, owner):
             pod = _find_unschedulable_pod(view, owner, desired - ready, since)
             unrecovered.append(UnrecoveredWorkload(owner, ready, desired, pod))

@@ -31,7 +31,8 @@ class ImagePulls:
     """Judges the failed pulls of one view."""
 
     def __init__(self, view: View, moment: Moment) -> None:
-        self._view, self._moment = view, moment
+        self._view = view
+        self._moment = moment
         self._is_disproved: dict[str, bool] = {}
 
     def find_failed(self, pod: Pod) -> Pod | None:
@@ -59,7 +60,8 @@ class ImagePulls:
         return len(architectures) <= 1 and all(s in shared for s in pod.spec.image_pull_secrets)
 
     def _was_pulled(self, image: str, failed: Pod) -> bool:
-        view, failed_at = self._view, get_failed_at(failed)
+        view = self._view
+        failed_at = get_failed_at(failed)
         siblings = view.pods_owned_by((failed.metadata.controller or failed).uid)
         starts = self._list_starts(siblings, image, failed)
         if any(at > failed_at and c.image_pull_policy == "Always" for at, c in starts):

@@ -28,7 +28,8 @@ def describe_opt_out(pod: Pod) -> str:
 
 
 def _read_owner(view: View, owner: Object) -> str | None:
-    key, ref = names.WORKLOAD_PROTECTION, owner.metadata.controller
+    key = names.WORKLOAD_PROTECTION
+    ref = owner.metadata.controller
     own = owner.metadata.annotations.get(key)
     if ref is None or not isinstance(owner, ReplicaSet):
         return own

@@ -41,7 +41,8 @@ def is_refused(view: View, stateful_set: StatefulSet, moment: Moment) -> bool:
     It has no condition for a refusal. Its status must have the same pods as the view, or the
     controller may simply not have seen a deletion yet.
     """
-    count, status = view.count_pods_owned_by(stateful_set.uid), stateful_set.status
+    count = view.count_pods_owned_by(stateful_set.uid)
+    status = stateful_set.status
     is_status_current = count == status.replicas == status.ready_replicas
     if not is_status_current or count >= stateful_set.spec.desired:
         return False
@@ -62,7 +63,8 @@ def find_waiting_for_quota(view: View, pod: Pod) -> tuple[ReplicaSet, QuotaRefus
     One whose Deployment is in a surge does not count, since the released pod frees as much again.
     """
     for other in view.replica_sets_over_quota(pod.namespace):
-        refusal, parent = get_quota_refusal(other), other.metadata.controller
+        refusal = get_quota_refusal(other)
+        parent = other.metadata.controller
         is_surging = parent and any(p.is_released for p in view.pods_owned_by(parent.uid))
         if refusal and not is_surging and describe_refusal(view, other):
             with suppress(QuantityError):

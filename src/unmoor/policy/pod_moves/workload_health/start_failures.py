@@ -87,8 +87,10 @@ class StartFailures:
     """Finds the start failures of many pods in one view, and shares the work between them."""
 
     def __init__(self, view: View, moment: Moment) -> None:
-        self._view, self._moment = view, moment
-        self._nodes, self._pulls = StuckNodes(view, moment), ImagePulls(view, moment)
+        self._view = view
+        self._moment = moment
+        self._nodes = StuckNodes(view, moment)
+        self._pulls = ImagePulls(view, moment)
 
     def find(self, pod: Pod, *, only_lasting: bool = False) -> StartFailure | None:
         """Return what shows that the pod's successor would not become ready.
@@ -96,7 +98,9 @@ class StartFailures:
         Except for its images and quotas, only the pod's direct owner is read. If a Deployment's
         rollout is stuck, the old ReplicaSet still replaces its own pods.
         """
-        view, moment, owner = self._view, self._moment, pod.metadata.controller
+        view = self._view
+        moment = self._moment
+        owner = pod.metadata.controller
         if owner is None or pod.is_daemon_or_static or pod.runs_to_completion:
             return None
         if refusal := _find_refusal(view, pod, moment):
@@ -123,13 +127,15 @@ class StartFailures:
         return None
 
     def _describe_siblings(self, pod: Pod, owner_uid: str, suspects: Iterable[Pod]) -> str | None:
-        view, moment = self._view, self._moment
+        view = self._view
+        moment = self._moment
         live = (p for p in suspects if not (p.is_deleting or p.is_terminal))
         if not (late := [p for p in live if describe_failure(p, MIN_FAILING_S, moment)]):
             return None
         limit_s = get_start_limit_s(view, pod)
         failures = {p.name: text for p in late if (text := describe_failure(p, limit_s, moment))}
-        siblings, controller = list_replicas(view, owner_uid), get_owner(view, pod)
+        siblings = list_replicas(view, owner_uid)
+        controller = get_owner(view, pod)
         if isinstance(controller, StatefulSet) and controller.keeps_old_revision(pod.name):
             siblings = [s for s in siblings if controller.keeps_old_revision(s.name)]
         failed = [s for s in siblings if s.name in failures and not self._nodes.is_at_fault(s)]

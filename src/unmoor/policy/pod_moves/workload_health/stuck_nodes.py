@@ -38,7 +38,8 @@ class StuckNodes:
     """Finds the nodes on which new pods cannot start, in one view."""
 
     def __init__(self, view: View, moment: Moment) -> None:
-        self._view, self._moment = view, moment
+        self._view = view
+        self._moment = moment
         self._pulls = ImagePulls(view, moment)
         self._evidence: dict[str, list[Pod]] = {}
         self._limits_s: dict[str, float] = {}
@@ -114,7 +115,8 @@ class StuckNodes:
 
         A pod on the host's network proves nothing, since it needs no IP address.
         """
-        moment, since = self._moment, failed.created_at
+        moment = self._moment
+        since = failed.created_at
         if has_failed_late(failed) and get_unready_s(failed, moment) >= MIN_FAILING_S:
             since = get_failed_at(failed)
         pods = (pod for pod in self._view.pods_on(failed.node_name) if pod.created_at > since)
