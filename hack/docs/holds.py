@@ -1,10 +1,11 @@
 """Renders the table of holds for the manual."""
 
+from collections import defaultdict
 from collections.abc import Iterator
 
 from hack.docs.markup import code, table
 from unmoor.policy.holds import table as holds
-from unmoor.policy.holds.types import Action, Deadline, Enforced, Rule
+from unmoor.policy.holds.types import Action, Cell, Deadline, Enforced, Rule
 from unmoor.policy.verdict import Method
 
 _STAGES = ("pending", "launching", "before a drain", "during a drain")
@@ -24,25 +25,28 @@ def render_lines() -> Iterator[str]:
     yield from ("", "## If a command is already running", "")
     yield "The command either *releases* the node, which then takes pods again, or *waits*. One"
     yield "that *rechecks* looks at the rule only when it is ready for its next phase. Where a rule"
-    yield "is enforced *elsewhere*, or the command *goes on*, the last column says why."
-    yield from table(("rule", *_STAGES, "why"), map(_describe_stages, holds.RULES))
+    yield "is enforced *elsewhere*, or the command *goes on*, the source gives the reason."
+    names_by_actions = defaultdict[tuple[str, ...], list[str]](list)
+    for rule in holds.RULES:
+        names_by_actions[_describe_stages(rule)].append(code(rule.name))
+    rows = ((", ".join(names), *actions) for actions, names in names_by_actions.items())
+    yield from table(("rules", *_STAGES), rows)
 
 
 def _describe_rule(rule: Rule) -> tuple[str, ...]:
     exempt = (method for method in Method if method in holds.ALL_METHODS - rule.methods)
-    deadline = code(rule.yields_to) if rule.yields_to else ""
+    deadlines = [code(rule.yields_to)] if rule.yields_to else []
     if rule.max_wait_case:
-        deadline += f", or {code(Deadline.MAX_WAIT)} if {rule.max_wait_case}"
-    reasons = ", ".join(map(code, rule.reasons))
+        deadlines.append(f"{code(Deadline.MAX_WAIT)} if {rule.max_wait_case}")
+    deadline, reasons = ", or ".join(deadlines), ", ".join(map(code, rule.reasons))
     return code(rule.name), rule.summary, rule.scope, ", ".join(exempt), deadline, reasons
 
 
 def _describe_stages(rule: Rule) -> tuple[str, ...]:
-    words, whys = [], dict[str, None]()
-    for cell in rule.stages:
-        if isinstance(cell, Action):
-            words.append(_ACTIONS[cell])
-        else:
-            words.append("elsewhere" if isinstance(cell, Enforced) else "goes on")
-            whys[f"{cell.why[0].upper()}{cell.why[1:]}."] = None
-    return code(rule.name), *words, " ".join(whys)
+    return tuple(map(_describe_stage, rule.stages))
+
+
+def _describe_stage(cell: Cell) -> str:
+    if isinstance(cell, Action):
+        return _ACTIONS[cell]
+    return "elsewhere" if isinstance(cell, Enforced) else "goes on"
