@@ -7,13 +7,13 @@ from hack.docs.markup import code, plain, table
 from unmoor.model.config.settings import SETTINGS, STARTUP_KEYS, Setting
 
 MODES = {
-    "beside": (
+    "beside only": (
         "unmoor.expirationLeadTime",
         "unmoor.requireKarpenterLease",
         "timing.karpenter*",
         "timing.nodePoolHashDelay",
     ),
-    "standalone": (
+    "standalone only": (
         "batch*",
         "unmoor.drainDeadline",
         "unmoor.instanceGCStartupRuns",
@@ -42,12 +42,12 @@ MODES = {
         "timing.provisioner*",
         "timing.failedSchedulingDedupeTTL",
     ),
-    "standalone, rescue": (
+    "standalone and rescue": (
         "unmoor.outOfService",
         "timing.power*",
         "timing.volumeDetachTimeout",
     ),
-    "all": (
+    "all modes": (
         "unmoor.paused",
         "unmoor.observe",
         "timing.watch*",
@@ -61,6 +61,56 @@ MODES = {
     ),
 }
 """Patterns of keys, by the modes that read them. Any other key applies beside and standalone."""
+TOPICS = {
+    "Pausing and observing": ("unmoor.paused", "unmoor.observe", "unmoor.applyOnly"),
+    "Limits and circuit breakers": (
+        "unmoor.maxConcurrentCommands",
+        "unmoor.maxDisruptedNodes*",
+        "unmoor.maxNotReadyRatio",
+        "unmoor.maxConsecutiveFailures",
+        "unmoor.startupDelay",
+        "unmoor.alert*",
+        "unmoor.requireKarpenterLease",
+    ),
+    "Workloads and drains": (
+        "unmoor.surge",
+        "unmoor.lastReplicaWait",
+        "unmoor.loadBalancerWait",
+        "unmoor.runningJobs",
+        "unmoor.maxWait*",
+        "unmoor.returningPodsThreshold",
+        "unmoor.drainDeadline",
+    ),
+    "Consolidation": (
+        "unmoor.evictionCost",
+        "unmoor.nodeCost",
+        "unmoor.spotToSpot",
+        "unmoor.commitments",
+        "unmoor.repack*",
+        "unmoor.minSavingsRatio",
+        "unmoor.balanced",
+        "unmoor.consolidationOrder",
+        "unmoor.*Cooldown*",
+    ),
+    "Drift and expiration": (
+        "featureGates.driftEnabled",
+        "unmoor.drift*",
+        "unmoor.maxDriftedRatio",
+        "unmoor.expiration*",
+    ),
+    "Scheduling": (
+        "unmoor.softTaints",
+        "unmoor.preferencePolicy",
+        "unmoor.equivalentSchedulers",
+        "unmoor.schedulerScoring",
+        "unmoor.simulateDrains",
+        "batch*",
+    ),
+    "Node shutdowns": ("unmoor.outOfService", "unmoor.shutdownPodHistoryLimit"),
+    "Cleanup": ("unmoor.disruptionHistoryLimit", "unmoor.instanceGCStartupRuns"),
+    "AWS": ("aws.*",),
+}
+"""Patterns of keys, by the heading under which they are listed, in the order of their rows."""
 COMMON_SETTINGS = {
     "unmoor.evictionCost": "choose between fewer evictions and a lower bill",
     "unmoor.nodeCost": "choose between fewer nodes and cheaper instances",
@@ -95,20 +145,24 @@ def render_settings() -> Iterator[str]:
         ),
     )
     yield ""
-    yield "A change applies without a restart. [Intervals and timeouts](timings.md) have their"
+    yield "A change applies without a restart. A setting applies beside Karpenter and in standalone"
+    yield "mode, unless its row names other modes. [Intervals and timeouts](timings.md) have their"
     yield "own page, and the [keys of earlier releases](compatibility.md) keep working."
-    for title, prefixes in (("General", ("batch", "featureGates.", "unmoor.")), ("AWS", ("aws.",))):
+    for title, patterns in TOPICS.items():
+        keys = (key for pattern in patterns for key in by_key if fnmatchcase(key, pattern))
         yield from ("", f"## {title}")
         yield from table(
-            ("key", "default", "mode", "description", "unit"),
-            ((*build_row(s), infer_unit(s)) for s in SETTINGS if s.key.startswith(prefixes)),
+            ("key", "default", "description", "unit"),
+            ((*build_row(by_key[key]), infer_unit(by_key[key])) for key in keys),
         )
 
 
 def render_timings() -> Iterator[str]:
-    """These [settings](settings.md) are durations. You should rarely need to change one."""
+    """These [settings](settings.md) are durations. You should rarely need to change one. Each
+    applies beside Karpenter and in standalone mode, unless its row names other modes.
+    """
     yield from table(
-        ("key", "default", "mode", "description"),
+        ("key", "default", "description"),
         (build_row(setting) for setting in SETTINGS if setting.key.startswith("timing.")),
     )
 
@@ -116,14 +170,17 @@ def render_timings() -> Iterator[str]:
 def build_row(setting: Setting) -> tuple[str, ...]:
     key = setting.key
     description = plain(setting.description) + ("; read at startup" if key in STARTUP_KEYS else "")
-    return code(key), code(setting.default_text()), find_modes(key), description
+    if modes := find_modes(key):
+        description += f" ({modes})"
+    return code(key), code(setting.default_text()), description
 
 
 def find_modes(key: str) -> str:
+    """Return the modes that read a key, or "" if those are beside and standalone."""
     for modes, patterns in MODES.items():
         if any(fnmatchcase(key, pattern) for pattern in patterns):
             return modes
-    return "beside, standalone"
+    return ""
 
 
 def infer_unit(setting: Setting) -> str:

@@ -78,6 +78,14 @@ def test_every_setting_has_a_row_and_every_mode_pattern_matches_one() -> None:
     assert [pattern for pattern in patterns if not fnmatch.filter(BY_KEY, pattern)] == []
 
 
+def test_every_setting_has_exactly_one_topic() -> None:
+    patterns = [pattern for group in settings.TOPICS.values() for pattern in group]
+    listed = [key for pattern in patterns for key in fnmatch.filter(BY_KEY, pattern)]
+
+    assert sorted(listed) == sorted(key for key in BY_KEY if not key.startswith("timing."))
+    assert [pattern for pattern in patterns if not fnmatch.filter(BY_KEY, pattern)] == []
+
+
 def test_make_targets_exist() -> None:
     targets = set(TARGET.findall((tree.ROOT / "Makefile").read_text()))
 
