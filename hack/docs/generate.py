@@ -32,12 +32,13 @@ from hack.docs import (
     settings,
 )
 from hack.docs.markup import code, plain, table
-from unmoor.app.observability.metric_definitions import METRICS_BY_PREFIX
+from unmoor.app.observability.metric_definitions import METRICS_BY_PREFIX, MetricDefinition
 from unmoor.model.config.settings import SETTINGS
 from unmoor.model.crds import definitions
 
 ROOT = Path(__file__).resolve().parents[2]
 MAX_DIFF_LINES = 12
+MAX_REPEATED_LABELS = 10
 
 
 class Page(NamedTuple):
@@ -76,12 +77,20 @@ def metrics_lines() -> Iterator[str]:
                 (
                     code(f"{prefix}_{row.name}"),
                     row.kind.value,
-                    ", ".join(map(code, row.labels)),
+                    _describe_labels(prefix, row),
                     plain(row.help),
                 )
                 for row in rows
             ),
         )
+
+
+def _describe_labels(prefix: str, metric: MetricDefinition) -> str:
+    """List a metric's labels, unless they are many and an earlier metric has the same."""
+    first = next(other for other in METRICS_BY_PREFIX[prefix] if other.labels == metric.labels)
+    if first is not metric and len(metric.labels) > MAX_REPEATED_LABELS:
+        return f"those of {code(f'{prefix}_{first.name}')}"
+    return ", ".join(map(code, metric.labels))
 
 
 def render_chart_crd() -> str:

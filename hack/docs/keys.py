@@ -22,14 +22,6 @@ SECTIONS = (
         keys.STATE_KEYS,
     ),
     (
-        "In dumps and plans",
-        (
-            "unmoor never writes these keys to a real cluster. Those that stand for a field of v1 "
-            "are read only on v1alpha5 objects."
-        ),
-        keys.REPORT_KEYS,
-    ),
-    (
         "In the simulator",
         "Only simulated clusters and clouds read these keys.",
         keys.SIMULATOR_KEYS,
@@ -38,14 +30,20 @@ SECTIONS = (
 
 
 def render_lines() -> Iterator[str]:
-    """A key takes effect only on the kinds of object that are listed for it. A key for a Pod may be
-    in a workload's pod template, and a key for a Node in a pool's template, where a change drifts
-    the nodes. `unmoor plan` and `unmoor check` report a key that is misspelled or in the wrong
-    place.
+    """A key is an annotation unless its row says otherwise, and takes effect only on the kinds of
+    object that are listed for it. A key for a Pod may be in a workload's pod template, and a key
+    for a Node in a pool's template, where a change drifts the nodes. `unmoor plan` and
+    `unmoor check` report a key that is misspelled or in the wrong place. The source also
+    lists the keys that appear only in dumps and plans.
     """
     for title, introduction, specs in SECTIONS:
         yield from ("", f"## {title}", "", introduction)
         yield from table(
-            ("key", "type", "on", "meaning"),
-            ((code(s.key), s.form, ", ".join(s.kinds), s.description) for s in specs),
+            ("key", "on", "meaning"),
+            ((_describe_key(s), ", ".join(s.kinds), s.description) for s in specs),
         )
+
+
+def _describe_key(spec: keys.KeySpec) -> str:
+    is_annotation = spec.form is keys.KeyForm.ANNOTATION
+    return code(spec.key) if is_annotation else f"{code(spec.key)} ({spec.form})"
