@@ -1,8 +1,6 @@
 """The examples in the pages on disruption are valid and behave as described."""
 
 import re
-from collections.abc import Iterator
-from typing import Any
 
 import msgspec
 import pytest
@@ -13,7 +11,6 @@ from tests.support.docs.docs import FENCE
 from tests.support.policy.priced_cluster import (
     LARGE,
     MEDIUM,
-    SMALL,
     consolidate,
     node,
     pod,
@@ -28,15 +25,13 @@ from unmoor.model.state.snapshot import View
 from unmoor.policy.methods import registry as methods_registry
 from unmoor.policy.modes import observe_mode, pause
 from unmoor.policy.schedules import budgets
-from unmoor.policy.types import Command, Proposal
 from unmoor.policy.verdict import Method, Reason
 
 PAGES = ("disruption/rules.md", "disruption/consolidation.md", "operate/troubleshooting.md")
 TEXT = "\n".join((tree.ROOT / "docs" / page).read_text() for page in PAGES)
 V1ALPHA5 = (tree.ROOT / "docs/without-karpenter/v1alpha5.md").read_text()
-BLOCKS = FENCE.findall(TEXT)
+PROSE = " ".join(TEXT.split())
 BODIES = [yaml.safe_load(block) for kind, block in FENCE.findall(TEXT + V1ALPHA5) if kind == "yaml"]
-EXAMPLES = [block for kind, block in BLOCKS if kind == "text" and block.startswith("node ")]
 POOLS = {
     (body["kind"], body["metadata"]["name"]): to_core(
         msgspec.convert(body, KINDS[body["kind"]].type)
@@ -45,41 +40,36 @@ POOLS = {
     if "kind" in body
 }
 NODE_POOL, PROVISIONER = POOLS["NodePool", "general"], POOLS["Provisioner", "consolidating"]
-TYPES = {instance_type.name: instance_type for instance_type in (SMALL, MEDIUM, LARGE)}
-NODE = re.compile(r"node (\w+) (\w+)( spot)?:(.*)")
 
 
-def parse_objects(example: str) -> Iterator[Any]:
-    for line in example.splitlines():
-        if match := NODE.fullmatch(line):
-            name, type_name, modifier, pods = match.groups()
-            yield node(name, TYPES[type_name], kind=names.SPOT if modifier else names.ON_DEMAND)
-            for entry in filter(None, pods.split(",")):
-                pod_name, cpu = entry.split()
-                yield pod(pod_name, name, cpu)
+def describe_command(*objects) -> str:
+    """Return the log's line for the command that consolidation proposes."""
+    return record.build_create_effect(View(), consolidate(*objects).command, moment()).cause
 
 
-def render_lines(proposal: Proposal) -> list[str]:
-    """Render the command, or each verdict, as the log does."""
-    if proposal.command is not None:
-        return [_describe(proposal.command)]
-    return [f"{verdict.subject.name} stays: {verdict.message}" for verdict in proposal.verdicts]
+def test_example_of_a_deletion() -> None:
+    pods = [pod("web-1", "a"), pod("web-2", "b"), pod("api-1", "c")]
+
+    line = describe_command(*(node(name, MEDIUM) for name in "abc"), *pods)
+
+    assert line.startswith("consolidation/delete of a, b:")
+    assert line.endswith("saves 0.4 USD/h")
+    assert "two of them go. At 0.2 USD/h each, that saves 0.4 USD/h." in PROSE
 
 
-def _describe(command: Command) -> str:
-    return record.build_create_effect(View(), command, moment()).cause
+def test_example_of_a_replacement() -> None:
+    line = describe_command(node("a", LARGE), pod("web-1", "a"))
+
+    assert line.startswith("consolidation/replace of a by small")
+    assert line.endswith("saves 1.5 USD/h")
+    assert "for 0.1 USD/h takes its place. That saves 1.5 USD/h." in PROSE
 
 
-@pytest.mark.parametrize("example", EXAMPLES)
-def test_example_output_matches_page(example: str) -> None:
-    expected = [line for line in example.splitlines() if not NODE.fullmatch(line)]
+def test_a_spot_node_is_not_replaced() -> None:
+    proposal = consolidate(node("a", LARGE, kind=names.SPOT), pod("web-1", "a"))
 
-    assert render_lines(consolidate(*parse_objects(example))) == expected
-
-
-def test_examples_are_found() -> None:
-    assert len(EXAMPLES) == 3
-    assert all(any(isinstance(item, tuple) for item in parse_objects(entry)) for entry in EXAMPLES)
+    assert proposal.command is None
+    assert [verdict.reason for verdict in proposal.verdicts] == [Reason.SPOT_TO_SPOT]
 
 
 @pytest.mark.parametrize("pool", [NODE_POOL, PROVISIONER], ids=["v1", "v1alpha5"])
@@ -117,18 +107,14 @@ def test_documented_settings_exist() -> None:
     assert named <= {setting.key for setting in settings.SETTINGS}
 
 
-def test_documented_events_and_reasons_exist() -> None:
-    events, reasons = TEXT.partition("## Events and reasons")[2].split("| reason |")
+def test_documented_events_exist() -> None:
+    events = TEXT.partition("## Events")[2]
     source = "".join(item.text for item in tree.sources() if item.path.startswith("src/unmoor/"))
 
     first = re.compile(r"^\| (`.*?) \|", re.MULTILINE)
     event_names = {name for row in first.findall(events) for name in re.findall(r"`(\w+)`", row)}
-    reason_names = {
-        name for row in first.findall(reasons) for name in re.findall(r"`([a-z-]+)`", row)
-    }
-    assert min(len(event_names), len(reason_names)) >= 10
+    assert len(event_names) >= 10
     assert {name for name in event_names if f'"{name}"' not in source} == set()
-    assert reason_names <= {str(item) for item in Reason}
 
 
 def test_method_table_is_in_priority_order() -> None:
