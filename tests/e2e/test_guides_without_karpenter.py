@@ -26,7 +26,7 @@ def test_the_tour_runs_and_prints_what_it_shows(tmp_path, monkeypatch):
     monkeypatch.setenv("TMPDIR", str(tmp_path))
     controlplane.binaries_or_skip()  # for kubectl
 
-    assert tutorial.run_tutorial(tree.ROOT / guides.TOUR) == 13
+    assert tutorial.run_tutorial(tree.ROOT / guides.TOUR) == 17
 
 
 @pytest.mark.timeout(TIMEOUT_S)
