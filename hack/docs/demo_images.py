@@ -16,18 +16,19 @@ from rich.console import Console
 from rich.text import Text
 
 UNMOOR = Path(sys.executable).with_name("unmoor")
-FIRST_HEADING = "Consolidation"
-END_HEADING = "Spot interruption"
-SHUTDOWN_HEADING = "Graceful reboot"
+FIRST_HEADING = "By default, a new pod"
+END_HEADING = "Without Karpenter"
+SHUTDOWN_HEADING = "A graceful reboot"
+LAST_LINE = "All "
 TIMEOUT_S = 1800
 """Only detects a hang, so it allows for a busy machine."""
-COLUMNS = 100
+COLUMNS = 80
 MAX_BYTES = 74_000
 EXTERNAL_REFERENCES = re.compile(r"\s*@font-face \{.*?\}|\s*<!--.*?-->", re.DOTALL)
 
 
 def render_demo() -> str:
-    """Render consolidation and drift."""
+    """Render the part beside Karpenter: a surge, a halted rollout and the release."""
     output = _run_demo()
     start, end = output.plain.index(FIRST_HEADING), output.plain.index(END_HEADING)
     return _render_svg(output[start:end].split("\n"))
@@ -36,7 +37,8 @@ def render_demo() -> str:
 def render_shutdowns() -> str:
     """Render the reboot and the power failure."""
     output = _run_demo()
-    return _render_svg(output[output.plain.index(SHUTDOWN_HEADING) :].split("\n"))
+    start, end = output.plain.index(SHUTDOWN_HEADING), output.plain.rindex(LAST_LINE)
+    return _render_svg(output[start:end].split("\n"))
 
 
 @cache

@@ -17,6 +17,12 @@ QUICKSTART = ROOT / "examples" / "quickstart"
 DEPLOY = ROOT / "deploy"
 
 
+def assert_in_order(output: str, milestones: list[str]) -> None:
+    for milestone in milestones:
+        _, match, output = output.partition(milestone)
+        assert match, f"missing or out of order: {milestone}"
+
+
 def test_bundled_demo_passes_and_reports_cost() -> None:
     result = run_demo("-o", "json")
     report = parse_result(result)
@@ -25,7 +31,7 @@ def test_bundled_demo_passes_and_reports_cost() -> None:
     assert len(report["checks"]) > 3
     assert all(check["held"] for check in report["checks"])
     assert [check["held"] for check in report["shutdowns"]["checks"]] == 5 * [True]
-    assert [check["held"] for check in report["beside"]["checks"]] == 6 * [True]
+    assert [check["held"] for check in report["beside"]["checks"]] == 9 * [True]
     assert len(report["nodes_removed"]) == 13
     assert report["evictions"] == 19
     assert report["refusals"] > 0, "the PDB must have blocked an eviction"
@@ -47,10 +53,12 @@ def test_bundled_demo_passes_and_reports_cost() -> None:
 def test_timeline_is_printed_in_order() -> None:
     output = run_demo("-v").stdout
     milestones = [
-        *("Observe beside Karpenter (a model", "karpenter launched default-", "would replace"),
+        *("By default, a new pod is ready", "karpenter launched default-", "would replace"),
         *("unmoor adopt nodepool/default", "unmoor    evicted shop/web-", "karpenter terminating"),
-        *("surge: pod shop/checkout-", "unmoor release nodepool/default", "karpenter deleted"),
-        "Cluster startup",
+        *("surge: pod shop/checkout-", "A bad node image", "has drifted", "is halted"),
+        *("revert the image", "drift: replaced", "unmoor release nodepool/default"),
+        *("karpenter deleted", "PASS  the bad image halted at the first node"),
+        "Without Karpenter",
         "kubectl apply: deployment/shop/cart",
         "is unschedulable",
         "created NodeClaim general-",
@@ -65,7 +73,7 @@ def test_timeline_is_printed_in_order() -> None:
         "kubectl delete node",
         "blocked by a PDB; retrying",
         "terminating instance",
-        "Empty nodes",
+        "An empty node",
         "is empty; consolidateAfter starts now",
         "is Succeeded",
         "Consolidation",
@@ -80,57 +88,59 @@ def test_timeline_is_printed_in_order() -> None:
         "is Deleting",
         "is Succeeded",
         "cluster cost: 0.4887 USD/h",
-        "Image drift",
-        "publish a new image: ami-al2023-2; unmoor checks for images every 60 seconds",
+        "Nodes that have drifted",
+        "publish a new image: ami-al2023-2",
         *5 * ("has drifted, AMIDrift: image ami-al2023 -> ami-al2023-2",),
         *3 * ("ami-al2023-2; launching 1 replacement", "is Launching", "is ready", "is Succeeded"),
-        *("Spot interruption", "interruption warning:", "created NodeClaim batch-"),
+        *("A spot node", "will be reclaimed", "created NodeClaim batch-"),
         *("is initialized", "evicted shop/mailer-", "terminating instance"),
-        *("Expiration and a protected pod", "has expired", "the node stays: shop/game-"),
+        *("An expired node", "has expired", "keeps the expired node of shop/game-"),
         *("karpenter.sh/do-not-evict", "evicted shop/game-", "expiration: replaced"),
         "consolidation: 2 commands save 0.5355 USD/h and moved 1 pod",
         "drift: 5 commands removed 5 nodes and moved 12 pods",
         "PASS  every node runs the new image",
         *(
-            "Graceful reboot",
+            "A graceful reboot",
             "is shutting down",
             "db-0 stopped in shutdown phase 1",
             "in shutdown phase 2",
         ),
-        *("Power loss", "as stopped", "out-of-service", "db-0 was force-deleted"),
+        *("After a power loss", "as stopped", "out-of-service", "db-0 was force-deleted"),
         *("db-data is detached", "db-0 is ready", "removed the taint"),
         "PASS  pod/shop/db-0 runs on another node",
     ]
-    for milestone in milestones:
-        _, match, output = output.partition(milestone)
-        assert match, f"missing or out of order: {milestone}"
+    assert_in_order(output, milestones)
 
 
-def test_default_output_is_short() -> None:
-    short, full = run_demo().stdout.splitlines(), run_demo("-v").stdout.splitlines()
+def test_default_output_tells_a_story_in_70_lines_of_80_columns() -> None:
+    text = run_demo().stdout
+    lines = text.splitlines()
 
-    assert len(short) <= 130
-    assert max(map(len, short)) <= 100
-    assert [line for line in short if line not in full] == ["13 nodes removed"]
-    assert [line for line in short if line.startswith("PASS")] == [
-        line for line in full if line.startswith("PASS")
+    assert len(lines) <= 70
+    assert max(map(len, lines)) <= 80
+    assert "annotate" not in text
+    assert "PASS" not in text
+    assert lines[-1].startswith("All 31 checks passed.")
+    milestones = [
+        *("unmoor adopt", "so it surges", "the new pod is ready; evicted the old one"),
+        *("on 1 of 4 nodes", "halted the rollout", "10 of 11 pods are ready"),
+        *("revert the image", "all 11 pods are ready", "unmoor release"),
+        *("kubectl delete node", "waited until a PDB", "An empty node", "removed 1 node"),
+        *("deleted 3 nodes, which saves 0.459 USD/h", "replaced 1 node", "publish a new image"),
+        *("removed 5 nodes", "will be reclaimed", "keeps the expired node", "do-not-evict"),
+        *("shutdown phase 1", "shutdown phase 2", "out-of-service", "force-deleted"),
     ]
-    text = "\n".join(short)
-    assert text.count("; now ") == 7, "each stage ends with its outcome"
-    assert "launched 1 node, evicted 3 pods, removed 1 node; now 9 nodes, 1.0517 USD/h" in text
-    assert "consolidation: deleted 3 nodes, saves 0.459 USD/h" in text
-    assert text.count("drift: replaced ") == 5
-    assert "surge: pod shop/gallery-" in text
+    assert_in_order(text, milestones)
 
 
 def test_lines_wrap_on_a_terminal(monkeypatch: pytest.MonkeyPatch) -> None:
-    for name, value in {"FORCE_COLOR": "1", "TERM": "xterm", "COLUMNS": "80"}.items():
+    for name, value in {"FORCE_COLOR": "1", "TERM": "xterm", "COLUMNS": "60"}.items():
         monkeypatch.setenv(name, value)
 
     lines = click.unstyle(run_demo("--only=shutdown", "--pace=0").stdout).splitlines()
 
-    assert max(map(len, lines)) <= 80
-    assert 20 * " " + "shutdown phase 2" in lines
+    assert max(map(len, lines)) <= 60
+    assert 20 * " " + "phase 2" in lines
 
 
 def test_same_seed_gives_same_output() -> None:
@@ -149,6 +159,8 @@ def test_blocking_pdb_is_reported_and_fails_demo(tmp_path: Path) -> None:
     assert result.exit_code == 1
     assert "blocked by PDB shop/cart: 0 disruptions allowed" in result.stdout
     assert "was drained, terminated and removed" in result.stderr
+    assert "\nFAIL  node " in result.stdout
+    assert "PASS" not in result.stdout
 
 
 def test_unmanaged_node_claims_are_not_launched(tmp_path: Path) -> None:
@@ -355,7 +367,7 @@ def test_existing_node_claims_are_used_before_provisioning() -> None:
 
     assert result.exit_code == 0, result.output
     assert "launched general-a: m5.large in us-east-1a" in result.stdout
-    startup, _ = result.stdout.split("Node deletion")
+    startup, _ = result.stdout.split("A deleted node")
     assert "created NodeClaim" not in startup
 
 

@@ -9,13 +9,13 @@ from unmoor.sim.manifests.reader import read_manifests
 
 
 @pytest.mark.slow
-def test_each_stage_lowers_the_price():
+def test_the_checks_pass_and_the_price_falls_with_another_seed():
     report = parse_result(run_demo("--only=beside", "--seed=2", "-o", "json"))
 
     assert report["held"], report["beside"]["checks"]
     assert "checks" not in report
     price = report["beside"]["usd_per_h"]
-    assert price["start"] > price["adopt"] > price["surge"] > price["release"] > 0
+    assert price["start"] > price["adopt"] >= price["surge"] > price["release"] > 0
 
 
 @pytest.mark.slow
@@ -27,7 +27,7 @@ def test_replica_that_cannot_surge_fails_its_check():
         return await BesideDemo(1, print, print).run(objects)
 
     failed = [check.description for check in virtual_time.run(run()).checks if not check.passed]
-    assert failed == ["the single replica moved without downtime"]
+    assert "the single replica moved without downtime" in failed
 
 
 @pytest.mark.parametrize("argument", [str(SHOP), "--prices=+5%"])

@@ -30,8 +30,8 @@ VERBOSE_PACE = 25.0
 """Simulated seconds per real second, on a terminal."""
 
 INTRODUCTION = """\
-This demo is simulated, and touches no cluster of yours. Each line gives the
-simulated time, the actor and the event. The demo also plays the part of "you"."""
+This demo touches no cluster of yours. Its clusters, its clock and its Karpenter
+are simulated, and it also plays the part of "you"."""
 BASELINE_LABEL = "before any node was removed"
 """Describes the point in time that the final cost is compared with."""
 
@@ -64,14 +64,14 @@ BASELINE_LABEL = "before any node was removed"
     type=click.Choice(["beside", "deprovisioning", "shutdown"]),
     help="Run one part only: beside Karpenter, standalone node removal, or the shutdowns.",
 )
-@click.option("-v", "--verbose", is_flag=True, help="Print the whole timeline.")
+@click.option("-v", "--verbose", is_flag=True, help="Print the whole timeline and every check.")
 @price_options
 @output_option
 def demo(folder: Path | None, seed: int, only: str | None, output: str, **options: Any) -> None:
     """Watch unmoor remove nodes from simulated clusters.
 
-    The first part runs beside a model of Karpenter: unmoor observes a NodePool, adopts it, lowers
-    its cost, moves a single replica with a surge, and releases the pool. FOLDER and --prices skip
+    The first part runs beside a model of Karpenter: unmoor adopts a NodePool, moves a single
+    replica with a surge, halts a bad node image, and releases the pool. FOLDER and --prices skip
     that part, and apply to the second one, in which unmoor runs without Karpenter.
 
     FOLDER contains NodePools, an EC2NodeClass, workloads, PDBs and optionally NodeClaims, as YAML,
@@ -84,7 +84,7 @@ def demo(folder: Path | None, seed: int, only: str | None, output: str, **option
     a node class has sim.unmoor.dev/evening-image, that image is published and the drifted nodes
     are replaced. A Deployment with sim.unmoor.dev/evening-spot-interruption is scaled to that
     value, and its spot node is interrupted. One with sim.unmoor.dev/evening-expiration is scaled
-    too, and its do-not-evict pods keep their expired node for a minute. A summary follows.
+    too, and its do-not-evict pods keep their expired node for a minute.
 
     Without FOLDER, a third cluster shows a graceful reboot and a power loss. The exit code is 1 if
     any check fails.
@@ -104,9 +104,10 @@ def demo(folder: Path | None, seed: int, only: str | None, output: str, **option
     if only in {None, "beside"} and not is_customized:
         beside = _run_beside_demo(printer, seed)
     if only in {None, "deprovisioning"}:
-        if beside:
-            console.print("\nIn the following clusters, unmoor runs without Karpenter.")
         result = _run_deprovisioning_demo(printer, folder, seed, options)
+        if printer.is_verbose or not beside:
+            _print_summary(printer, result)
+        printer.print_checks(result.checks)
     if only in {None, "shutdown"} and not folder:
         shutdowns = _run_shutdown_demo(printer, seed)
     checks = [check for part in (beside, result, shutdowns) if part for check in part.checks]
@@ -119,7 +120,9 @@ def demo(folder: Path | None, seed: int, only: str | None, output: str, **option
         print_json({**body, **cost, "shutdowns": to_builtins(shutdowns), "held": not failed})
     if failed:
         raise Failure(f"failed checks: {failed}")
-    console.print("\nAll checks passed. To take such steps yourself, follow docs/tour.md.")
+    console.print(
+        f"\nAll {len(checks)} checks passed. To take such steps yourself, follow docs/tour.md."
+    )
 
 
 def _run_beside_demo(printer: _DemoPrinter, seed: int) -> BesideDemoResult:
@@ -134,7 +137,7 @@ def _run_beside_demo(printer: _DemoPrinter, seed: int) -> BesideDemoResult:
 
     configure_logging(level="error", log_format="text")
     result = virtual_time.run(run_demo(), on_jump=printer.make_pacer())
-    _print_checks(printer.console, result.checks)
+    printer.print_checks(result.checks)
     return result
 
 
@@ -162,9 +165,7 @@ def _run_deprovisioning_demo(
             on_stage=printer.print_title,
         ).run()
 
-    result = virtual_time.run(run_demo(), on_jump=printer.make_pacer())
-    _print_summary(printer.console, result, is_verbose=printer.is_verbose)
-    return result
+    return virtual_time.run(run_demo(), on_jump=printer.make_pacer())
 
 
 def _run_shutdown_demo(printer: _DemoPrinter, seed: int) -> ShutdownDemoResult:
@@ -175,7 +176,7 @@ def _run_shutdown_demo(printer: _DemoPrinter, seed: int) -> ShutdownDemoResult:
         return await ShutdownDemo(seed, printer.print_entry, printer.print_title).run()
 
     result = virtual_time.run(run_demo(), on_jump=printer.make_pacer())
-    _print_checks(printer.console, result.checks)
+    printer.print_checks(result.checks)
     return result
 
 
@@ -196,6 +197,19 @@ class _DemoPrinter:
         if self.is_verbose or entry.is_highlight or entry.is_warning:
             timeline_format.print_entry(self.console, entry)
 
+    def print_checks(self, checks: list[DemoCheck]) -> None:
+        """Print the checks that failed, or all of them with ``--verbose``."""
+        from rich.text import Text  # noqa: PLC0415
+
+        from unmoor.sim.cli.timeline_format import print_wrapped  # noqa: PLC0415
+
+        if shown := [check for check in checks if self.is_verbose or not check.passed]:
+            self.console.print()
+        for check in shown:
+            status = Text.assemble(("PASS", "green") if check.passed else ("FAIL", "red"), "  ")
+            detail = f" ({check.detail})" if check.detail else ""
+            print_wrapped(self.console, status, check.description + detail)
+
     def make_pacer(self) -> Callable[[float], object] | None:
         """Return a callback that sleeps in proportion to simulated time, or None for full speed."""
         if self._pace <= 0:
@@ -204,13 +218,15 @@ class _DemoPrinter:
         return lambda seconds: never_set.wait(min(seconds / self._pace, threading.TIMEOUT_MAX))
 
 
-def _print_summary(console: Console, result: DemoResult, *, is_verbose: bool) -> None:
+def _print_summary(printer: _DemoPrinter, result: DemoResult) -> None:
+    printer.print_title("Summary")
+    console = printer.console
     echo = partial(console.print, soft_wrap=not console.is_terminal)
     minutes, seconds = divmod(result.duration_s, 60)
     removed = result.nodes_removed
     echo(
         f"{pluralize(len(removed), 'node')} removed"
-        + (f": {', '.join(removed)}" if removed and is_verbose else "")
+        + (f": {', '.join(removed)}" if removed and printer.is_verbose else "")
     )
     echo(
         f"{pluralize(result.evictions, 'eviction')} succeeded, {result.blocked_evictions} blocked "
@@ -226,16 +242,3 @@ def _print_summary(console: Console, result: DemoResult, *, is_verbose: bool) ->
         echo(str(summary))
     if result.unused_node_claims:
         echo(f"launched but never used: {', '.join(result.unused_node_claims)}")
-    _print_checks(console, result.checks)
-
-
-def _print_checks(console: Console, checks: list[DemoCheck]) -> None:
-    from rich.text import Text  # noqa: PLC0415
-
-    from unmoor.sim.cli.timeline_format import print_wrapped  # noqa: PLC0415
-
-    console.print()
-    for check in checks:
-        status = Text.assemble(("PASS", "green") if check.passed else ("FAIL", "red"), "  ")
-        detail = f" ({check.detail})" if check.detail else ""
-        print_wrapped(console, status, check.description + detail)

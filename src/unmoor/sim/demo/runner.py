@@ -22,7 +22,8 @@ from unmoor.model.cluster import SPOT_WARNING
 from unmoor.model.config import settings
 from unmoor.model.core.meta import JSON, Ref
 from unmoor.model.core.pod import Pod
-from unmoor.model.formatting import format_names, pluralize
+from unmoor.model.disruption import Disruption, DisruptionPhase
+from unmoor.model.formatting import format_names, format_usd_per_h, pluralize
 from unmoor.model.karpenter.node_claim import CLAIM_EXPIRED
 from unmoor.runtime.cache.informer import Informer
 from unmoor.runtime.cache.store import Store
@@ -163,7 +164,7 @@ class Demo:
 
     async def _run_stages(self) -> DemoResult:
         timeline, costs = self._timeline, self._timeline.costs
-        self._on_stage("Cluster startup")
+        self._on_stage("Without Karpenter, unmoor also launches the nodes")
         timeline.add("cluster", f"prices: {self._prices}")
         timeline.highlight(
             "you", f"apply {pluralize(len(self._objects), 'manifest')} to an empty cluster"
@@ -201,7 +202,11 @@ class Demo:
         )
 
     def _next_stage(self, title: str) -> None:
-        """Report the outcome of the current stage, then begin the next one."""
+        self._report_outcome()
+        self._on_stage(title)
+
+    def _report_outcome(self) -> None:
+        """Report what unmoor has done in the current stage."""
         timeline = self._timeline
         counts = timeline.counts - self._counts_before_stage
         self._counts_before_stage = timeline.counts.copy()
@@ -210,8 +215,8 @@ class Demo:
         ]
         nodes = pluralize(len(self._store.all(kinds.NODES)), "node")
         cost = timeline.costs.hourly_cost().describe("USD/h")
-        timeline.highlight("cluster", f"{', '.join(changes) or 'no change'}; now {nodes}, {cost}")
-        self._on_stage(title)
+        timeline.highlight("unmoor", ", ".join(changes) or "changed nothing")
+        timeline.add("cluster", f"now {nodes}, {cost}")
 
     # Stage 1: startup.
 
@@ -288,7 +293,7 @@ class Demo:
     # Stage 2: node deletion.
 
     async def _delete_busiest_node(self) -> list[DemoCheck]:
-        self._next_stage("Node deletion")
+        self._next_stage("A deleted node is drained within the PDBs of its pods")
         if not self._store.sorted(kinds.PODS):
             self._timeline.highlight("cluster", "there are no pods, so there is nothing to drain")
             return []
@@ -304,6 +309,8 @@ class Demo:
         is_recovered = await self._wait_until(
             lambda: not stages.describe_unrecovered(self._store, before), DRAIN_TIMEOUT_S
         )
+        if self._timeline.counts["blocked evictions"]:
+            self._timeline.highlight("unmoor", "waited until a PDB allowed the evictions")
         missing = ", ".join(stages.describe_unrecovered(self._store, before))
         return [
             DemoCheck(f"node {busiest.name} was drained, terminated and removed", is_gone),
@@ -313,7 +320,7 @@ class Demo:
     # Stage 3: emptiness.
 
     async def _remove_empty_nodes(self) -> list[DemoCheck]:
-        self._next_stage("Empty nodes")
+        self._next_stage("An empty node is removed after its TTL")
         ttls = {p.name: p.ttl_after_empty_s for p in self._store.sorted(kinds.NODE_POOLS)}
         if not any(ttl is not None for ttl in ttls.values()):
             text = f"no {self._terms.kind} is set to remove only empty nodes"
@@ -360,11 +367,11 @@ class Demo:
         # pods are gone before the next one.
         poll_s, clock = self._store.settings.timing.disruption_interval_s, self._env.clock
         await clock.sleep(clock.now().until_tick_s(poll_s) + 1)
-        self._next_stage("Consolidation")
+        self._next_stage("Consolidation deletes nodes, or replaces them with cheaper ones")
         timeline, before = self._timeline, stages.summarize_consolidation(self._store)
         cost_before = timeline.costs.hourly_cost()
         timeline.add("cluster", f"cluster cost: {cost_before.describe('USD/h')}")
-        await self._scale(scale_targets)
+        await self._scale(scale_targets, is_highlight=True)
         is_done = await self._wait_until(self._is_idle, EMPTINESS_TIMEOUT_S)
         timeline.add("cluster", f"cluster cost: {timeline.costs.hourly_cost().describe('USD/h')}")
         summary = stages.summarize_consolidation(self._store)
@@ -376,9 +383,10 @@ class Demo:
             ),
         ]
 
-    async def _scale(self, targets: tuple[tuple[Ref, int], ...]) -> None:
+    async def _scale(self, targets: tuple[tuple[Ref, int], ...], *, is_highlight: bool) -> None:
+        report = self._timeline.highlight if is_highlight else self._timeline.add
         for ref, replicas in targets:
-            self._timeline.highlight("you", stages.format_scale(ref, replicas))
+            report("you", stages.format_scale(ref, replicas))
             await self._env.api.patch(ref, {"spec": {"replicas": replicas}})
         self._changed_at = self._timeline.at_s
 
@@ -387,7 +395,7 @@ class Demo:
     async def _roll_image(self) -> list[DemoCheck]:
         if not (images := stages.find_new_images(self._objects)):
             return []
-        self._next_stage("Image drift")
+        self._next_stage("Nodes that have drifted are replaced")
         ready = stages.count_ready_by_owner(self._store)
         self._timeline.highlight("you", stages.describe_new_images(images))
         ref, body = stages.build_image_config_map(images)
@@ -412,10 +420,10 @@ class Demo:
         scaled = stages.find_scale_targets(self._objects, SPOT_INTERRUPTION)
         if not scaled:
             return []
-        self._next_stage("Spot interruption")
+        self._next_stage("A spot node is drained before the cloud reclaims it")
         timeline, store = self._timeline, self._store
         await self._enable_interruptions()
-        await self._scale(scaled)
+        await self._scale(scaled, is_highlight=False)
         await self._wait_for_scheduling()
         await self._wait_until_quiet()
         spot = [m for m in store.sorted(kinds.NODE_CLAIMS) if m.capacity_type == names.SPOT]
@@ -423,11 +431,8 @@ class Demo:
             return [DemoCheck("there is a spot node to interrupt", passed=False)]
         node_claim = max(spot, key=lambda node_claim: len(store.pods_on(node_claim.node_name)))
         ready, name = stages.count_ready_by_owner(store), node_claim.node_name
-        timeline.add(
-            "cluster",
-            f"spot interruption warning: {name} will be reclaimed in 2 minutes",
-            is_warning=True,
-        )
+        warning = f"{name} will be reclaimed in 2 minutes"
+        timeline.add("cluster", warning, is_warning=True)
         await self._env.machines.send_notice(instance_id(node_claim.provider_id), SPOT_WARNING)
         is_in_time = await self._wait_until(
             lambda: store.node(name) is None and not stages.describe_unrecovered(store, ready),
@@ -452,18 +457,18 @@ class Demo:
     async def _expire_protected_node(self) -> list[DemoCheck]:
         if not (scaled := stages.find_scale_targets(self._objects, EXPIRATION)):
             return []
-        self._next_stage("Expiration and a protected pod")
+        self._next_stage("An expired node is replaced, unless a pod protects it")
         timeline, store = self._timeline, self._store
-        await self._scale(scaled)
+        await self._scale(scaled, is_highlight=False)
         if not await self._wait_until(lambda: bool(self._list_protected()), STARTUP_TIMEOUT_S):
             description = f"the node of a pod with {names.DO_NOT_EVICT} expired"
             return [DemoCheck(description, passed=False, detail=f"waited {STARTUP_TIMEOUT_S:g} s")]
         name = self._list_protected()[0].node_name
-        timeline.highlight("unmoor", f"node {name} has expired")
+        timeline.add("unmoor", f"node {name} has expired")
         await self._env.clock.sleep(PROTECTED_S)
         ready, kept = stages.count_ready_by_owner(store), self._list_protected()
         for pod in kept:
-            timeline.highlight("unmoor", f"the node stays: {'/'.join(pod.key)} has do-not-evict")
+            timeline.highlight("unmoor", f"keeps the expired node of {'/'.join(pod.key)}")
             timeline.highlight("you", f"remove the pod's annotation {names.DO_NOT_EVICT}")
             body = {"metadata": {"annotations": {names.DO_NOT_EVICT: None}}}
             await self._env.api.patch(kinds.object_ref(pod), body)
@@ -485,7 +490,7 @@ class Demo:
     # Stage 8: final checks.
 
     def _run_final_checks(self) -> list[DemoCheck]:
-        self._next_stage("Summary")
+        self._report_outcome()
         store = self._store
         annotated = [
             n for n in store.sorted(kinds.NODES) if names.CORDONED in n.metadata.annotations
@@ -521,8 +526,17 @@ class Demo:
     def _on_change(self, kind: str, old: Any | None, new: Any | None) -> None:
         self._changed_at = self._timeline.at_s
         self._timeline.on_change(old, new)
+        if isinstance(new, Disruption) and old is not None and old.phase != new.phase:
+            self._report_saving(new)
         if kind in {"Pod", "PodDisruptionBudget"}:
             self._pdb_tracker.check(self._store)
+
+    def _report_saving(self, command: Disruption) -> None:
+        if command.phase is DisruptionPhase.SUCCEEDED and stages.is_cost_saving(command):
+            verb = "replaced" if command.spec.replacements else "deleted"
+            nodes = pluralize(len(command.nodes), "node")
+            saving = format_usd_per_h(float(command.spec.saving_per_hour))
+            self._timeline.highlight("unmoor", f"{verb} {nodes}, which saves {saving}")
 
     def _on_step(self, record: StepRecord) -> None:
         self._timeline.on_step(record)

@@ -24,6 +24,7 @@ from unmoor.model.karpenter.api import KarpenterApi
 from unmoor.policy.shutdown.config import Config
 from unmoor.policy.shutdown.out_of_service_taint import get_out_of_service_taints, read_taint_record
 from unmoor.policy.shutdown.schedule import get_priority
+from unmoor.policy.shutdown.status import is_announced_by_kubelet
 from unmoor.runtime.operator import OperatorOptions
 from unmoor.sim.apiserver import LENIENT_ALL_KINDS
 from unmoor.sim.demo.runner import DemoCheck
@@ -97,7 +98,7 @@ class ShutdownDemo:
         await self._env.clock.sleep(POLL_INTERVAL_S)
         running = sorted(map(get_priority, self._view.pods_on(host.name)))
         regular, critical = (bucket.period_s for bucket in CONFIG.buckets)
-        self._begin_stage("Graceful reboot")
+        self._begin_stage("A graceful reboot stops critical pods last")
         self._add_entry(
             "cluster", "new cluster: two nodes, and a StatefulSet with a volume", is_detail=True
         )
@@ -120,12 +121,12 @@ class ShutdownDemo:
     async def _power_cut(self) -> list[DemoCheck]:
         name = self._database_node()
         instance = kinds.INSTANCES.ref(name)
-        self._begin_stage("Power loss")
-        self._add_entry("fault", f"{name} loses power while running {DATABASE}")
+        self._begin_stage("After a power loss, a pod moves with its volume")
+        self._add_entry("fault", f"{name}, the node of {DATABASE.name}, loses power")
         await self._env.api.patch(instance, {"spec": {"poweredOff": True}})
         has_moved = await self._wait_until(lambda: self._database_node() not in {"", name})
         elapsed = f"{self._now_s() - self._stage_started_s:.0f} s after the power loss"
-        self._add_entry("you", f"power on {name}")
+        self._add_entry("you", f"power on {name}", is_detail=True)
         await self._env.api.patch(instance, {"spec": {"poweredOff": False}})
         is_back = await self._wait_until(self._is_healthy)
         return [
@@ -154,7 +155,7 @@ class ShutdownDemo:
         elif isinstance(old, Pod):
             is_detail = old.is_daemon_or_static and not (new and is_ended_by_shutdown(new))
             for text in self._describe_pod_change(old, new):
-                self._add_entry("cluster", f"pod {'/'.join(old.key)} {text}", is_detail=is_detail)
+                self._add_entry("cluster", f"{_describe_pod(old)} {text}", is_detail=is_detail)
         elif isinstance(old, VolumeAttachment):
             volume = f"volume {old.spec.source.persistent_volume_name}"
             if new is None:
@@ -173,15 +174,15 @@ class ShutdownDemo:
             and get_out_of_service_taints(new)
             and not get_out_of_service_taints(old)
         ):
-            self._add_entry("unmoor", record.proof)
+            self._add_entry("unmoor", record.proof.replace(new.spec.provider_id, new.name))
             self._add_entry("unmoor", f"tainted {new.name} out-of-service")
         elif get_out_of_service_taints(old) and not get_out_of_service_taints(new):
-            self._add_entry("unmoor", f"removed the taint from {new.name}")
+            self._add_entry("unmoor", f"removed the taint from {new.name}", is_detail=True)
         elif state != get_outage_state(old):
             self._add_entry(
                 "cluster",
                 f"node {new.name} {state.description if state else 'is Ready'}",
-                is_detail=new.is_ready,
+                is_detail=not is_announced_by_kubelet(new),
             )
 
     def _describe_pod_change(self, old: Pod, new: Pod | None) -> Iterator[str]:
@@ -210,3 +211,8 @@ class ShutdownDemo:
 
     async def _wait_until(self, condition: Callable[[], bool]) -> bool:
         return await wait_until(self._env.clock, condition, WAIT_TIMEOUT_S)
+
+
+def _describe_pod(pod: Pod) -> str:
+    owner = pod.metadata.controller
+    return f"the pod of {owner.name}" if owner and pod.is_daemon else f"pod {'/'.join(pod.key)}"

@@ -14,7 +14,6 @@ import msgspec
 
 from unmoor.model import kinds, names
 from unmoor.model.cluster import SIMULATED_CLOUD_CONFIG
-from unmoor.model.config.settings import Settings
 from unmoor.model.core.meta import JSON, Ref
 from unmoor.model.core.node import Node
 from unmoor.model.disruption import Disruption, DisruptionPhase
@@ -151,10 +150,7 @@ def find_new_images(objects: ManifestList) -> dict[str, str]:
 
 
 def describe_new_images(images: dict[str, str]) -> str:
-    """Announce the new images, and the polling interval that delays the reaction."""
-    interval_s = Settings().timing.node_template_refresh_interval_s
-    newer = ", ".join(sorted(images.values()))
-    return f"publish a new image: {newer}; unmoor checks for images every {interval_s:g} seconds"
+    return f"publish a new image: {', '.join(sorted(images.values()))}"
 
 
 def build_image_config_map(images: dict[str, str]) -> tuple[Ref, JSON]:

@@ -291,7 +291,7 @@ class Timeline:
         text = f"disruption {new.name} ({nodes}) is {new.phase}{detail}"
         self.add("unmoor", text)
         if new.phase in {DisruptionPhase.OBSERVED, DisruptionPhase.SUCCEEDED}:
-            self.highlight("unmoor", _describe_result(new))
+            self.add("unmoor", _describe_result(new))
         if new.phase is DisruptionPhase.SUCCEEDED and stages.is_cost_saving(new):
             self.add("cluster", f"cluster cost: {self.costs.hourly_cost().describe('USD/h')}")
 
@@ -333,7 +333,7 @@ class Timeline:
                 and effect.ref.kind == "NodeClaim"
                 and not outcome.problem
             ):
-                self.highlight(KARPENTER, f"deleted NodeClaim {effect.ref.name}: {effect.cause}")
+                self.add(KARPENTER, f"deleted NodeClaim {effect.ref.name}: {effect.cause}")
 
     def on_step(self, record: StepRecord, actor: str = "unmoor") -> None:
         if record.crash:
@@ -387,9 +387,7 @@ class Timeline:
             and effect.reason == "Surged"
             and effect.regarding.kind == "Pod"
         ):
-            self.counts["surges"] += 1
-            report = self.highlight if self.counts["surges"] == 1 else self.add
-            report("unmoor", f"surge: {effect.message}")
+            self.add("unmoor", f"surge: {effect.message}")
         if isinstance(effect, Nominate):
             self.node_claim_usage.set_nominations(effect.nominations)
         if isinstance(effect, Evict):
