@@ -3,7 +3,7 @@
 make performance
 
 A saved result replaces the published one of that benchmark, so the benchmarks can run in several
-parts. Below each table, the page names the version that was measured and the caveats of that run.
+parts. The page ends with the commands, the versions that they measured and their caveats.
 """
 
 from __future__ import annotations
@@ -20,16 +20,25 @@ from tests.bench import (
     broken,
     calibration,
     day,
+    headline,
     mixed,
     policies,
+    ready_chart,
     registry,
     results,
     rollout,
     tables,
     trace_head_to_head,
 )
-from tests.bench.harness import ROOT, BenchSize, Figure
+from tests.bench.harness import ROOT, BenchSize
 from tests.bench.price_chart import render_chart
+from tests.bench.records import (
+    EARLIER,
+    describe_karpenter,
+    keep_other_cases,
+    list_records,
+    load_figures,
+)
 from unmoor.sim import karpenter
 from unmoor.sim.traces import generator
 
@@ -39,27 +48,22 @@ PAGE, DATA, CHART = (
     "docs/evaluate/performance.json",
     "docs/evaluate/price-over-time.svg",
 )
+INSTALL, READY_CHART = "docs/adopt/install.md", "docs/images/ready-pods.svg"
 BEGIN, END = "<!-- `make performance` writes this block. -->", "<!-- End of the block. -->"
 CAVEATS = {
     ("calibration", "1dcaa0cf"): (
-        "That model searched again where Karpenter rests, and it provisioned its own starting "
-        "cluster. It caused more evictions and downtime than real Karpenter, which favours unmoor "
-        "in the simulated consolidation that was measured with it."
+        "The earlier model caused more evictions and downtime than real Karpenter, which favours "
+        "unmoor."
     ),
     (rollout.REAL, "1dcaa0cf"): (
-        "The two real cases of each seed ran at the same time. With the largest cluster, they kept "
-        "both cores busy for 13 minutes, which may have delayed every controller."
+        "The real rollouts of 0.7.0 kept both cores busy for up to 13 minutes, which may have "
+        "delayed every controller."
     ),
 }
 """What the figures of a run do not show, by benchmark and commit. A new run drops its caveat."""
 SIMULATED = (mixed.NAME, day.NAME, broken.NAME, rollout.SIMULATED, calibration.NAME)
 """The benchmarks in which Karpenter is a model."""
 EARLIER_MODEL = "an earlier model of Karpenter"
-
-
-def load_figures(record: dict[str, Any]) -> dict[str, Figure]:
-    """Return a benchmark's published figures by name."""
-    return {entry["name"]: Figure(**entry) for entry in record["figures"]}
 
 
 def describe_machines(published: dict[str, Any]) -> str:
@@ -105,97 +109,123 @@ def _lacks_balanced_pair(record: dict[str, Any]) -> bool:
 
 
 def list_caveats(name: str, record: dict[str, Any]) -> Iterator[str]:
+    """Yield the ends of sentences that begin with the names of benchmarks."""
     if has_earlier_model(name, record):
-        yield f"`BENCH={name}` ran with {EARLIER_MODEL}, so new results differ."
+        yield f"ran with {EARLIER_MODEL}, so new results differ."
     if _lacks_balanced_pair(record):
         yield (
-            f"`BENCH={name}` did not run unmoor with each policy, so it takes the better of "
-            "Karpenter's two in each measure."
+            "ran unmoor with only the default policy, so each difference is from the better of "
+            "Karpenter's two."
         )
     if record["traces"] != generator.VERSION and registry.BENCHMARKS[name] not in registry.SPEED:
-        yield f"The traces have changed since `BENCH={name}` ran, so new results differ."
-    if caveat := CAVEATS.get((name, record["commit"])):
-        yield caveat
+        yield "ran before the traces changed, so new results differ."
 
 
-def describe_runs(published: dict[str, Any], names: Iterable[str]) -> str:
-    """Return the command, the version and the caveats of those benchmarks that have results."""
-    records = {name: published[name] for name in names if name in published}
+def describe_runs(published: dict[str, Any]) -> str:
+    """Return the commands of each measured version, and then each caveat once."""
     # An option applies to the whole command, so only benchmarks with the same options share one.
-    runs: dict[tuple[str, ...], list[str]] = {}
-    for name, record in records.items():
-        version = f"unmoor {record['machine']['unmoor']} at commit `{record['commit']}`"
-        runs.setdefault((version, *list_options(name, record)), []).append(name)
-    lines = [
-        f'`make bench BENCH="{" ".join((*benchmarks, *options))}"` measured {version}.'
-        for (version, *options), benchmarks in runs.items()
-    ]
-    lines += [line for name, record in records.items() for line in list_caveats(name, record)]
-    return "\n".join(lines)
+    commands: dict[str, dict[tuple[str, ...], list[str]]] = {}
+    caveats: dict[str, list[str]] = {}
+    notes = []
+    for name in published:
+        for record in list_records(published, name):
+            version = f"unmoor {record['machine']['unmoor']} at commit `{record['commit']}`"
+            options = tuple(list_options(name, record))
+            commands.setdefault(version, {}).setdefault(options, []).append(name)
+            for caveat in list_caveats(name, record):
+                caveats.setdefault(caveat, []).append(f"`{name}`")
+            notes.append(CAVEATS.get((name, record["commit"]), ""))
+    parts = []
+    for version, runs in commands.items():
+        lines = (f'make bench BENCH="{" ".join((*n, *options))}"' for options, n in runs.items())
+        parts += [f"These commands measured {version}:", "\n".join(("```sh", *lines, "```"))]
+    notes = [f"{_join(names)} {caveat}" for caveat, names in caveats.items()] + notes
+    return "\n\n".join((*parts, "\n".join(f"- {note}" for note in notes if note)))
+
+
+def _join(names: list[str]) -> str:
+    return " and ".join(filter(None, (", ".join(names[:-1]), names[-1])))
+
+
+def render_readme(
+    published: dict[str, Any], comparisons: Iterable[tables.Comparison]
+) -> dict[str, str]:
+    """Return the README, and its picture if a real run has recorded the series for it."""
+    files, parts = {}, [headline.render_headline(published)]
+    bad = headline.find_rollouts(published).get("bad")
+    if series := bad and bad.record.get("series", {}).get("bad"):
+        files[READY_CHART] = ready_chart.render_chart(series)
+        theirs, ours = (ready_chart.describe_lowest(series, n) for n in policies.DEFAULT_PAIR.runs)
+        text = f"Ready pods fall to {theirs} under Karpenter, and to {ours} with unmoor"
+        parts.append(f"![{text}]({READY_CHART})")
+    if losses := tables.describe_noticeable_losses(comparisons):
+        parts.append(f"**Where Karpenter wins.** {losses}")
+    return files | {"README.md": replace_block(ROOT / "README.md", "\n\n".join(parts))}
 
 
 def render_pages(published: dict[str, Any]) -> dict[str, str]:
     """Return the text of each file that has measured figures."""
     figures = {name: load_figures(record) for name, record in published.items()}
     days, traced = list(tables.list_days(figures[day.NAME])), figures[trace_head_to_head.NAME]
-    real = tables.Comparison(f"{traced['duration']} on a real control plane", tables.REAL, traced)
+    baseline = describe_karpenter(published[trace_head_to_head.NAME])
+    real = tables.Comparison(f"{traced['duration']} on a real control plane", baseline, traced)
     main = list(tables.list_days(figures.get(mixed.NAME, {})))
     static = []
     if found := figures.get("head-to-head"):
         title = f"{found['duration']} of a static cluster of {found['nodes before']} nodes"
-        static.append(tables.Comparison(title, real.baseline, found))
-    rollouts = [comparison for _, comparison in tables.list_rollouts(figures)]
+        static.append(
+            tables.Comparison(title, describe_karpenter(published["head-to-head"]), found)
+        )
+    rollouts = [comparison for _, comparison in tables.list_rollouts(published)]
 
     def render_optional(name: str, render: Callable[[tables.Figures], str]) -> str:
-        if name not in published:
-            return ""
-        return f"{render(figures[name])}\n\n{describe_runs(published, [name])}"
+        return render(figures[name]) if name in published else ""
 
     page = TEMPLATE.read_text().format(
         mixed=render_optional(mixed.NAME, tables.render_mixed),
         real=traced,
         real_size=published[trace_head_to_head.NAME]["size"],
         real_table=real.render(tables.REAL_ROWS),
-        real_source=describe_runs(published, [trace_head_to_head.NAME]),
         static=render_optional("head-to-head", lambda _: static[0].render()),
         day=figures[day.NAME],
         summary=tables.render_summary(days),
-        day_source=describe_runs(published, [day.NAME]),
         broken=render_optional(broken.NAME, tables.render_broken),
-        rollouts=tables.render_rollouts(figures),
-        rollout_source=describe_runs(published, [rollout.SIMULATED, rollout.REAL]),
+        rollouts=tables.render_rollouts(published),
         losses=tables.render_losses((*main, real, *static, *days)),
         rollout_losses=tables.describe_rollout_losses(rollouts),
         speed=tables.render_speed(figures),
-        speed_source=describe_runs(published, (benchmark.name for benchmark in registry.SPEED)),
+        runs=describe_runs(published),
         machines=describe_machines(published),
         calibration=tables.render_calibration(figures["calibration"]),
-        calibration_source=describe_runs(published, ["calibration"]),
     )
-    headline = tables.render_headline(figures, real)
-    if any(has_earlier_model(n, published[n]) for n in (mixed.NAME, day.NAME) if n in published):
-        headline += (
-            f"\n\nThe rows against a model were measured with {EARLIER_MODEL}, whose "
-            f"[error]({PAGE}#the-error-of-the-model) may favour unmoor."
-        )
-    blocks = {
-        "README.md": headline,
-        "docs/adopt/install.md": tables.render_sizing(figures["sizing"]),
-    }
-    pages = {name: replace_block(ROOT / name, content) for name, content in blocks.items()}
-    return pages | {PAGE: re.sub(r"\n{3,}", "\n\n", page)}
+    install = replace_block(ROOT / INSTALL, tables.render_sizing(figures["sizing"]))
+    plain_days = tables.list_days(figures[day.NAME], generator.PROFILES)
+    readme = render_readme(published, (real, *main, *plain_days, *rollouts))
+    return readme | {INSTALL: install, PAGE: re.sub(r"\n{3,}", "\n\n", page)}
+
+
+def build_record(name: str, result: dict[str, Any], earlier: dict[str, Any]) -> dict[str, Any]:
+    """Return what is published of a saved result."""
+    record = {key: value for key, value in result.items() if key != "raw"}
+    raw = result["raw"]
+    record["figures"] = [figure._asdict() for figure in registry.BENCHMARKS[name].read(raw)]
+    if name != rollout.REAL:
+        return record
+    if "bad" in raw["cases"] and (series := ready_chart.select_series(raw["cases"]["bad"])):
+        record["series"] = {"bad": series}
+    # Each real case takes hours, so a run of some cases leaves the others published.
+    if kept := list(keep_other_cases(list_records(earlier, name), set(raw["cases"]))):
+        record[EARLIER] = kept
+    return record
 
 
 def render_results(saved: dict[str, Any], earlier: dict[str, Any] | None = None) -> dict[str, str]:
-    """Return the pages, the chart and the data file for raw results and published ones."""
-    published = (earlier or {}) | {
-        name: {key: value for key, value in saved[name].items() if key != "raw"}
-        | {"figures": [figure._asdict() for figure in benchmark.read(saved[name]["raw"])]}
-        for name, benchmark in registry.BENCHMARKS.items()
-        if name in saved
-    }
-    for name in saved:
-        if name in published and (errors := describe_errors(published[name])):
+    """Return the pages, the charts and the data file for raw results and published ones."""
+    earlier = earlier or {}
+    names = [name for name in registry.BENCHMARKS if name in saved]
+    published = earlier | {name: build_record(name, saved[name], earlier) for name in names}
+    for name in names:
+        if errors := describe_errors(published[name]):
             sys.exit(f"`BENCH={name}` had errors ({errors}): fix their cause, and repeat it")
     rows = (f"{json.dumps(name)}: {json.dumps(record)}" for name, record in published.items())
     files = render_pages(published) | {DATA: "{\n" + ",\n".join(rows) + "\n}\n"}

@@ -4,39 +4,20 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping, Sequence
-from typing import NamedTuple, TypeAlias
+from typing import Any, NamedTuple, TypeAlias
 
-from tests.bench import broken, command_meter, day, mixed, policies, rollout
+from tests.bench import broken, command_meter, day, mixed, policies, records, rollout
 from tests.bench.harness import Figure
 from tests.bench.policies import BALANCED_PAIR, DEFAULT_PAIR
-from unmoor.sim.traces.generator import PROFILES
+from unmoor.model.formatting import pluralize
 
 Figures: TypeAlias = Mapping[str, Figure]
 
 NODES = ("node hours", "nodes at the end")
-ROLLOUT_HEADLINES = {
-    "bad": ("workloads that went down", "nodes at the end"),
-    "good": (
-        "workloads that went down",
-        "time until done",
-        "nodes ten minutes later",
-        "runs that did not finish",
-    ),
-    "busy": (
-        "workloads that went down",
-        "time until done",
-        "price ten minutes later",
-        "nodes ten minutes later",
-        "runs that did not finish",
-    ),
-}
-COST_HEADLINES = {
-    "busy": ("spend", "evictions", "node hours", "single-replica downtime"),
-    "quiet": ("spend", "evictions", "node hours"),
-    mixed.NAME: ("spend after the first hour", "evictions after the first hour", "node hours"),
-}
 DOWNTIMES = ("single-replica downtime", "multi-replica downtime")
 NOTICEABLE_LOSSES = {
+    "takes longer to replace a pool": ("time until done",),
+    "evicts more pods": ("evictions",),
     "costs more": ("spend",),
     "has more downtime": DOWNTIMES,
     "runs more nodes": (*NODES, "nodes ten minutes later"),
@@ -52,7 +33,7 @@ NOTICEABLE_LOSSES = {
         "workloads above their soft zone skew",
     ),
 }
-"""The README's words for the losses that its table may not show, with their measures."""
+"""The README's words for the losses that a user would notice, with their measures."""
 REAL_ROWS = ("spend", "evictions", policies.AFTER_CLEANUP, *NODES, *DOWNTIMES)
 MIXED_ROWS = (
     *(f"{name} {when}" for when in mixed.PERIODS for name in mixed.SERIES),
@@ -60,6 +41,7 @@ MIXED_ROWS = (
     *DOWNTIMES,
 )
 ROLLOUT_ROWS = (
+    "workloads that fell below their floor",
     "workloads that went down",
     "workloads that lost their majority",
     "evictions",
@@ -70,7 +52,7 @@ ROLLOUT_ROWS = (
     "runs that did not finish",
 )
 PARTS_OF_ROLLOUT_TIME = ("a node waits for", "time without")
-MODEL, REAL = "model of Karpenter", "Karpenter 1.15"
+MODEL = "model of Karpenter"
 ONLY_UNMOOR = ("ranking writes per node and hour", command_meter.LABEL)
 BALANCED_TITLE = " with `Balanced` under both"
 VARIANT_TITLES = {
@@ -85,14 +67,12 @@ SPEED_ROWS = {
     "consolidation": {
         "first pass without a command": "The first disruption pass over the large cluster (CPU)",
         "pass after 1 % of the pods changed": "A pass after 1 % of its pods changed (CPU)",
-        "multi-node search": "The search for a wave (CPU)",
     },
     "interruption": {
         "warning to launch, median": "From a spot warning to the launch during passes, median",
         "longest completed consolidation pass": "The longest of those passes, which try every node",
         "peak memory of the controller": "Peak memory of the controller in the large cluster",
     },
-    "binpacking": {"CPU time": "Choosing nodes for 10,000 pending pods (CPU)"},
     "planning": {
         "time to the whole plan": "`unmoor plan` of the large cluster (CPU)",
     },
@@ -239,21 +219,24 @@ def describe_rollout_losses(comparisons: Iterable[Comparison]) -> str:
     return f"Karpenter wins these measures in at least one kind of rollout: {won}." if won else ""
 
 
-def list_rollouts(results: Mapping[str, Figures]) -> Iterator[tuple[str, Comparison]]:
-    """Yield each case that was measured. Those beside real Karpenter come last."""
-    for name, baseline in ((rollout.SIMULATED, MODEL), (rollout.REAL, REAL)):
-        figures = results.get(name, {})
-        for case, (_, _, title) in rollout.CASES.items():
-            if nodes := figures.get(f"{case}: nodes before"):
-                sized = f"{title} on {nodes.value:.0f} nodes"
-                yield case, Comparison(sized, baseline, figures, f"{case}, ")
+def list_rollouts(published: dict[str, Any]) -> Iterator[tuple[str, Comparison]]:
+    """Yield each case that was measured. Those beside real Karpenter come first."""
+    for name in (rollout.REAL, rollout.SIMULATED):
+        for record in records.list_records(published, name):
+            baseline = records.describe_karpenter(record) if name == rollout.REAL else MODEL
+            figures = records.load_figures(record)
+            for case, (_, _, title) in rollout.CASES.items():
+                if nodes := figures.get(f"{case}: nodes before"):
+                    sized = f"{title} on {nodes.value:.0f} nodes"
+                    yield case, Comparison(sized, baseline, figures, f"{case}, ")
 
 
-def render_rollouts(results: Mapping[str, Figures]) -> str:
+def render_rollouts(published: dict[str, Any]) -> str:
     """Return a table for each kind of Karpenter and each policy, with a column for each case."""
     columns: dict[str, list[list[str]]] = {}
-    for case, comparison in list_rollouts(results):
-        title = f"{comparison.title}, {comparison.figures[f'{case}: seeds']} seeds"
+    for case, comparison in list_rollouts(published):
+        seeds = comparison.figures[f"{case}: seeds"]
+        title = f"{comparison.title}, {pluralize(round(seeds.value), 'seed')}"
         for c in comparison.split_by_policy():
             cells = (
                 " / ".join(map(str, c.get_pair(label))) if label in c.list_labels() else ""
@@ -268,45 +251,11 @@ def render_rollouts(results: Mapping[str, Figures]) -> str:
     return "\n\n".join(tables)
 
 
-def render_headline(results: Mapping[str, Figures], real: Comparison) -> str:
-    """Return the README's table. It shows real Karpenter wherever that has been measured."""
-    rollouts, days = dict(list_rollouts(results)), results[day.NAME]
-    main = [*list_days(results.get(mixed.NAME, {}), [mixed.NAME])]
-    clusters = {"busy": [real], "quiet": list_days(days, ["quiet"]), mixed.NAME: main}
-    shown = [
-        (c._replace(title=f"a {kind} cluster for {c.figures['duration']}"), labels)
-        for kind, labels in COST_HEADLINES.items()
-        for c in clusters[kind]
-    ]
-    shown += [(rollouts[k], labels) for k, labels in ROLLOUT_HEADLINES.items() if k in rollouts]
-    rows = []
-    for c, labels in shown:
-        source = "a model of" if c.baseline == MODEL else "real"
-        rows.append(
-            (
-                f"**{c.title.capitalize()}**, against {source} Karpenter",
-                *("" for _ in policies.RUNS),
-            )
-        )
-        for label in _filter_measured(labels, [c]):
-            keys = (f"{c.prefix}{name}: {label}" for name in policies.RUNS)
-            rows.append((label, *(c.figures.get(key, "not run") for key in keys)))
-    header = (
-        "lower is better",
-        "Karpenter",
-        "unmoor",
-        "Karpenter with `Balanced`",
-        "unmoor with `Balanced`",
-    )
-    compared = (real, *main, *list_days(days, PROFILES), *rollouts.values())
-    return f"{render_table(header, rows)}\n\n{describe_other_losses(compared)}".strip()
-
-
-def describe_other_losses(comparisons: Iterable[Comparison]) -> str:
+def describe_noticeable_losses(comparisons: Iterable[Comparison]) -> str:
     lost = {label for c in split_by_policy(comparisons) for label in c.list_losses()}
     effects = [effect for effect, labels in NOTICEABLE_LOSSES.items() if lost.intersection(labels)]
     listed = " or ".join(filter(None, (", ".join(effects[:-1]), *effects[-1:])))
-    return f"In some comparisons, unmoor also {listed}." if effects else ""
+    return f"In some comparisons, unmoor {listed}." if effects else ""
 
 
 def render_calibration(figures: Figures) -> str:
@@ -323,47 +272,26 @@ def render_calibration(figures: Figures) -> str:
 
 def render_mixed(figures: Figures) -> str:
     """Return the section on the main benchmark."""
-    main, unblocked = list_days(figures, mixed.TRACES)
-    spend, evictions = (unblocked.format_change(f"{n} after the first hour") for n in mixed.SERIES)
+    [main] = list_days(figures, [mixed.NAME])
     return (
         "### On a mixed cluster\n\n"
-        "This is the main benchmark, and Karpenter is [a model](#the-error-of-the-model) in it. It "
-        f"replayed {figures['seeds']} seeds with {figures['Deployments']} Deployments in three "
-        "NodePools.\n\n"
+        f"Karpenter is [a model](#the-error-of-the-model) here. Each of the {figures['seeds']} "
+        f"seeds has {figures['Deployments']} Deployments in three NodePools.\n\n"
         f"{main.render(MIXED_ROWS)}\n\n"
-        f"unmoor cancelled {figures[f'{mixed.NAME}: {mixed.CANCELLED}']} of its commands. "
-        "Five PDBs allow no eviction. Without them, the difference after the first hour is "
-        f"{spend} in spend and {evictions} in evictions."
+        f"unmoor cancelled {figures[f'{mixed.NAME}: {mixed.CANCELLED}']} of its commands."
     )
 
 
 def render_broken(figures: Figures) -> str:
     """Return the section on broken workloads."""
-    header, rows = ["trace", "model of Karpenter", "unmoor beside it", "saving"], []
-    has_nodes = "broken, unmoor: node hours" in figures
-    for trace in broken.TRACES:
-        spend = [figures[f"{trace}, {name}: spend"] for name in broken.RUNS]
-        rows.append([f"`{trace}`", *spend, f"{figures[f'{trace}: saving'].value:.1f} %"])
-        if has_nodes:
-            hours = (str(figures[f"{trace}, {name}: node hours"]) for name in broken.RUNS)
-            rows[-1].append(" / ".join(hours))
-    header += ["node hours of both"] if has_nodes else []
-    mean, most, least = (
-        -figures[f"saving lost{end}"].value for end in ("", ", lowest", ", highest")
-    )
+    usual, reduced = (figures[f"{trace}: saving"].value for trace in broken.TRACES)
     theirs, ours = (figures[f"broken, {name}: multi-replica downtime"] for name in broken.RUNS)
     return (
         "### With broken workloads\n\n"
-        "In `broken`, one workload in twenty cannot start new pods. The table has the spend of "
-        f"{figures['Deployments']} Deployments in {figures['duration']}, over {figures['seeds']} "
-        "seeds and against Karpenter's default policy.\n\n"
-        f"{render_table(header, rows)}\n\n"
-        f"The broken workloads change the saving by {mean:+.1f} points ({least:+.1f} to "
-        f"{most:+.1f} over the seeds).\n"
-        "unmoor keeps the node of a serving pod that "
-        "[would not come back](../disruption/workloads.md#pods-that-would-not-come-back). "
-        f"In `broken`, workloads with several replicas were down for {theirs} under the model "
-        f"of Karpenter, and for {ours} under unmoor."
+        "If one workload in twenty cannot start new pods, unmoor "
+        "[keeps their nodes](../disruption/workloads.md#pods-that-would-not-come-back). Against "
+        f"the model, it then saves {reduced:.1f} % instead of {usual:.1f} %, and workloads with "
+        f"several replicas are down for {ours} instead of {theirs}."
     )
 
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import json
+import re
 import subprocess
 import sys
 from datetime import UTC, datetime
@@ -46,7 +47,8 @@ TINY = BenchSize(nodes=60, pods=900, placed_pods=100)
 PUBLISHED = json.loads((ROOT / page.DATA).read_text())
 ONLY_IN_DATA = {
     "sync": ("peak memory of the client",),
-    "consolidation": ("one ranking", "ranking, share of a core"),
+    "binpacking": ("CPU time",),
+    "consolidation": ("multi-node search", "one ranking", "ranking, share of a core"),
     "record": ("share of a core", "evictions recorded", "writes"),
     "interruption": ("warning to launch, slowest", "flood: time to handle all"),
 }
@@ -82,9 +84,16 @@ def test_numbers_are_rounded(value: float, text: str) -> None:
     assert str(Figure("time", value, "ms")) == text
 
 
-@pytest.mark.parametrize("name", [page.PAGE, "README.md", "docs/adopt/install.md"])
-def test_docs_match_published_results(name: str) -> None:
-    assert (ROOT / name).read_text() == page.render_pages(PUBLISHED)[name], "run `make performance`"
+def test_docs_match_published_results() -> None:
+    files = page.render_pages(PUBLISHED)
+
+    for name, text in files.items():
+        assert (ROOT / name).read_text() == text, f"run `make performance` for {name}"
+    assert (ROOT / page.READY_CHART).exists() == (page.READY_CHART in files)
+
+
+def test_the_readme_has_at_most_900_words() -> None:
+    assert len((ROOT / "README.md").read_text().split()) <= 900
 
 
 def test_default_requests_cover_the_smallest_measured_cluster() -> None:
@@ -133,8 +142,7 @@ def test_new_results_are_published(saved: dict) -> None:
     assert "| spend | 10 USD | 8.5 USD | -15.0 % (-20.0 to -10.0) |" in files[page.PAGE]
     assert "| spend | -10.0 % |" in get_section(files, "The error of the model")
     assert read_figures(files, "calibration")["trace: spend, model, seed 2"].value == 11
-    assert "**A busy cluster for 30 min**, against real Karpenter" in files["README.md"]
-    assert "| spend | 10 USD | 8.5 USD | not run | not run |" in files["README.md"]
+    assert "| Consolidation: mean spend in 30 min | 10 USD | 8.5 USD |" in files["README.md"]
     assert "| 7 nodes | 0.1 cores | 100 MiB | 8/min |" in files["docs/adopt/install.md"]
     lines = ET.fromstring(files[page.CHART]).findall(".//{*}polyline")  # noqa: S314 - own output
     heights = [[float(p.split(",")[1]) for p in line.get("points").split()] for line in lines]
@@ -144,7 +152,7 @@ def test_new_results_are_published(saved: dict) -> None:
 def test_docs_say_where_karpenter_wins(saved: dict) -> None:
     files = page.render_results(saved)
 
-    assert "unmoor also spreads replicas less evenly.\n" in files["README.md"]
+    assert "unmoor spreads replicas less evenly.\n" in files["README.md"]
     assert "---: |\n| replicated workloads in one zone | 1 of 1 |\n\n" in files[page.PAGE]
 
 
@@ -173,8 +181,7 @@ def test_simulated_comparisons_have_the_mean_and_range_of_their_seeds(saved: dic
     assert "| 6 h of `quiet` | -10.0 % (-20.0 to -5.0) |" in files[page.PAGE]
     [quiet] = tables.list_days(read_figures(files, day.NAME))
     assert "| 10 % | 15 % | +5.0 points (-5.0 to +20.0) |" in quiet.render()
-    assert "**A quiet cluster for 6 h**, against a model of" in files["README.md"]
-    assert "| spend | 200 USD | 180 USD | not run | not run |" in files["README.md"]
+    assert "180 USD" not in files["README.md"]
 
 
 def test_every_comparison_on_a_trace_has_three_seeds_by_default() -> None:
@@ -190,19 +197,18 @@ def test_the_page_says_if_the_traces_have_changed(saved: dict, age: int) -> None
     for record in saved.values():
         record["traces"] = generator.VERSION - age
 
-    assert ("traces have changed" in page.render_results(saved)[page.PAGE]) == bool(age)
+    assert ("before the traces changed" in page.render_results(saved)[page.PAGE]) == bool(age)
 
 
 @pytest.mark.parametrize("age", [0, 1])
-def test_the_page_and_the_readme_say_if_the_model_has_changed(saved: dict, age: int) -> None:
+def test_the_page_says_if_the_model_has_changed(saved: dict, age: int) -> None:
     for record in saved.values():
         record["model"] = karpenter.VERSION - age
 
     files = page.render_results(saved)
 
-    for name in (page.PAGE, "README.md"):
-        assert (page.EARLIER_MODEL in files[name]) == bool(age)
-    assert f"`BENCH={trace_head_to_head.NAME}` ran with" not in files[page.PAGE]
+    named = re.findall(f"^- (.*) ran with {page.EARLIER_MODEL}", files[page.PAGE], re.MULTILINE)
+    assert sorted(re.findall("`(.*?)`", "".join(named))) == ["calibration", "day"] * age
 
 
 def test_each_policy_is_compared_with_itself(saved: dict) -> None:
@@ -221,9 +227,9 @@ def test_each_policy_is_compared_with_itself(saved: dict) -> None:
     assert "| evictions after the cleanup | 20 | 15 | -25.0 % (-25.0 to -25.0) |" in balanced
     assert "| nodes at the end | 47 | 63 | +34.0 % |" in balanced
     assert "| nodes at the end | 1 of 2 |" in balanced
-    assert "takes the better" not in files[page.PAGE]
-    assert "| evictions | 200 | 115 | 100 | 90 |" in files["README.md"]
-    assert "unmoor also runs more nodes or" in files["README.md"]
+    assert "the better of" not in files[page.PAGE]
+    assert "| 200 (100 with `Balanced`) | 115 (90 with `Balanced`) |" in files["README.md"]
+    assert "unmoor runs more nodes or" in files["README.md"]
     assert files[page.CHART].count("<polyline") == 8
 
 
@@ -232,10 +238,10 @@ def test_a_result_in_which_only_karpenter_had_balanced_keeps_the_better_policy()
     figures = [Figure(f"{name}: evictions", count, "") for name, count in evictions.items()]
     record = PUBLISHED["day"] | {"figures": [figure._asdict() for figure in figures]}
 
-    table = tables.Comparison("trace", tables.REAL, page.load_figures(record)).render()
+    table = tables.Comparison("trace", "Karpenter", page.load_figures(record)).render()
 
     assert "| evictions | 200 | 100 | 115 | +15.0 % |" in table
-    assert "takes the better" in " ".join(page.list_caveats(trace_head_to_head.NAME, record))
+    assert "the better of" in " ".join(page.list_caveats(trace_head_to_head.NAME, record))
 
 
 @pytest.mark.parametrize(("recorded_usd", "is_wrong"), [(11.1, False), (11.3, True)])
@@ -287,7 +293,7 @@ def test_a_result_replaces_only_its_own_benchmark_and_names_its_run(saved: dict)
 
     files = page.render_results({"sizing": new}, PUBLISHED)
 
-    assert 'BENCH="sizing"` measured unmoor 9.0 at commit `abc`.' in files[page.PAGE]
+    assert 'unmoor 9.0 at commit `abc`:\n\n```sh\nmake bench BENCH="sizing"\n' in files[page.PAGE]
     assert "\n`BENCH=sizing` ran on 8 x other," in files[page.PAGE]
     assert "| 7 nodes | 0.1 cores |" in files["docs/adopt/install.md"]
     assert json.loads(files[page.DATA])["day"] == PUBLISHED["day"]
@@ -302,14 +308,13 @@ def test_the_command_of_a_result_has_its_own_changed_options(saved: dict) -> Non
 
     assert 'BENCH="head-to-head-trace --trace-minutes 30"' in text
     assert 'BENCH="day --day-hours 24.0"' in text
-    assert 'BENCH="sizing"' in text
+    assert re.search(r'BENCH="[a-z ]*sizing[a-z ]*"', text)
     static = {"size": size | {"real_nodes": 7}}
     assert list(page.list_options("head-to-head", static)) == ["--real-nodes 7"]
     assert list(page.list_options(rollout.REAL, static)) == []
-    assert 'BENCH="day --day-hours 24.0"' in page.describe_runs(saved, ["sizing", "day"])
 
 
-@pytest.mark.parametrize(("spent", "outcome"), [(92, "-2.0 points"), (95, "-5.0 points")])
+@pytest.mark.parametrize(("spent", "outcome"), [(92, "8.0 %"), (105, "-5.0 %")])
 def test_the_page_says_what_broken_workloads_cost(saved, spent, outcome) -> None:
     def pair(unmoor_usd):
         totals = dict.fromkeys((*day.ERRORS, *day.MEASURES, "cpuSeconds"), 0)
@@ -321,12 +326,11 @@ def test_the_page_says_what_broken_workloads_cost(saved, spent, outcome) -> None
 
     files = page.render_results(saved)
 
-    assert "| `services` | 100 USD | 90 USD | 10.0 % | 7 / 0 |" in files[page.PAGE]
-    assert outcome in files[page.PAGE]
-    assert "down for 70 s under the model of Karpenter, and for 0 s" in files[page.PAGE]
+    assert f"saves {outcome} instead of 10.0 %" in files[page.PAGE]
+    assert "down for 0 s instead of 70 s" in files[page.PAGE]
 
 
-def test_the_readme_prefers_a_real_rollout_and_has_a_column_for_each_policy(saved) -> None:
+def test_the_readme_has_the_real_rollout_and_the_page_has_each_policy(saved) -> None:
     def make_result(seconds):
         others = {"nodesBefore": 9, "isFinished": True, "secondsPerNode": {"evictions": 7}}
         return dict.fromkeys(rollout.MEASURES["good"], 0) | others | {"rolloutSeconds": seconds}
@@ -340,7 +344,8 @@ def test_the_readme_prefers_a_real_rollout_and_has_a_column_for_each_policy(save
 
     files = page.render_results(saved)
 
-    assert "| time until done | 650 s | 900 s | 600 s | 800 s |" in files["README.md"]
+    assert "time to replace the pool | 11 min | 15 min |" in files["README.md"]
+    assert "runs stopped" not in files["README.md"]
     default, _, balanced = files[page.PAGE].partition("model of Karpenter / unmoor with `Balanced`")
     assert "| time until done | 650 s / 700 s |" in default
     assert "| time until done | 600 s / 800 s |" in balanced
@@ -351,8 +356,69 @@ def test_the_readme_prefers_a_real_rollout_and_has_a_column_for_each_policy(save
     assert figures["good, Balanced: time without the bake time"].value == 600
     assert figures["good, unmoor: time without the bake time"].value == 520
     assert figures["good, unmoor: a node waits for evictions"].value == 7
-    seeds["1"]["Balanced"]["driftedNodesAfter"] = 1
-    assert "| 650 s | 900 s | 3,000 s | 800 s |" in page.render_results(saved)["README.md"]
+    seeds["1"]["Karpenter"] |= {"driftedNodesAfter": 2, "isFinished": False}
+    readme = page.render_results(saved)["README.md"]
+    assert "| 50 min | 15 min |" in readme
+    assert "limit of 50 minutes | 1 of 1, with 2 old nodes left | 0 of 1 |" in readme
+
+
+def make_rollouts(case: str, *workloads_down: int) -> dict:
+    """A saved result with a seed for each of Karpenter's counts."""
+
+    def make_run(down):
+        others = {"nodesBefore": 9, "isFinished": True, "secondsPerNode": {}, "rolloutSeconds": 60}
+        counts = {"workloads": 20, "workloadsDown": down, "workloadsBelowFloor": 2 * down}
+        pods = [(0, 50, 50), (90, 50 - down, 50), (1000, 50, 50)]
+        series = {"readyPods": pods, "templateChangeSeconds": [2, 900]}
+        return dict.fromkeys(rollout.MEASURES[case], 0) | others | counts | series
+
+    seeds = {n: {"Karpenter": make_run(n), "unmoor": make_run(0)} for n in workloads_down}
+    raw = {"cases": {case: seeds}, "failed": [], "bake_s": 180, "limit_s": 3000}
+    machine = PUBLISHED["day"]["machine"] | {"unmoor": "9.0"}
+    return PUBLISHED["day"] | {"raw": raw, "machine": machine, "karpenter": "2.1"}
+
+
+def test_the_readme_has_counts_with_totals_and_draws_the_first_seed(saved) -> None:
+    files = page.render_results(saved | {rollout.REAL: make_rollouts("bad", 5, 6)})
+
+    assert "rolling update keeps | 22 of 40 | 0 of 40 |" in files["README.md"]
+    assert "| Bad image: workloads that went down | 11 of 40 | 0 of 40 |" in files["README.md"]
+    assert "Good image" not in files["README.md"]
+    assert (
+        f"45 of 50 under Karpenter, and to 50 of 50 with unmoor]({page.READY_CHART})"
+        in files["README.md"]
+    )
+    chart = ET.fromstring(files[page.READY_CHART])  # noqa: S314 - own output
+    lines = {path.get("class"): path.get("d") for path in chart.findall("{*}path")}
+    heights = {name: set(re.findall(r"V([\d.]+)", lines[name])) for name in ("karpenter", "unmoor")}
+    assert heights == {"karpenter": {"112.0", "128.6"}, "unmoor": {"112.0"}}
+
+
+def test_a_simulated_rollout_gives_the_readme_no_row_and_no_picture(saved) -> None:
+    files = page.render_results(saved | {rollout.SIMULATED: make_rollouts("bad", 5)})
+
+    assert page.READY_CHART not in files
+    assert "Bad image" not in files["README.md"]
+
+
+def test_a_real_case_that_is_not_repeated_stays_with_its_versions(saved) -> None:
+    def publish(result, earlier):
+        files = page.render_results(saved | {rollout.REAL: result}, earlier)
+        return files, json.loads(files[page.DATA])
+
+    _, published = publish(make_rollouts("bad", 5) | {"karpenter": "2.0"}, {})
+    files, published = publish(make_rollouts("good", 7), published)
+
+    assert "unmoor 9.0 and Karpenter 2.0: bad image, 1 run on 9 nodes." in files["README.md"]
+    assert "unmoor 9.0 and Karpenter 2.1: good image, 1 run on 9 nodes." in files["README.md"]
+    assert "| Karpenter 2.0 / unmoor | a bad image" in files[page.PAGE]
+    assert page.READY_CHART in files
+
+    files, _ = publish(make_rollouts("bad", 3), published)
+
+    assert "Karpenter 2.0" not in files["README.md"] + files[page.PAGE]
+    assert "went down | 3 of 20 |" in files["README.md"]
+    assert "went down | 7 of 20 |" in files["README.md"]
 
 
 @pytest.mark.slow
@@ -453,15 +519,12 @@ def test_mixed_reports_the_first_hour_apart_and_the_cancelled_commands(saved, tm
     files = page.render_results(saved)
 
     text = files[page.PAGE]
-    assert text.index("# On a mixed cluster") < text.index("# On a real control plane")
+    assert text.index("# On a real control plane") < text.index("# On a mixed cluster")
     assert "| spend in the first hour | 10 USD | 10 USD | +0.0 %" in text
     assert "| spend after the first hour | 20 USD | 18 USD | -10.0 %" in text
     assert "| spend after the first hour | 30 USD | 24 USD | -20.0 %" in text
     assert "| node hours |" in get_section(files, "On a mixed cluster")
     assert "unmoor cancelled 12.5 % of its commands." in text
-    assert (
-        "| spend after the first hour | 20 USD | 18 USD | 30 USD | 24 USD |" in files["README.md"]
-    )
 
 
 def test_pending_time_and_broken_preferences_are_measured() -> None:

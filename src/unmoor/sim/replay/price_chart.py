@@ -46,7 +46,7 @@ def render_price_chart(panels: Sequence[PricePanel]) -> str:
     return "\n".join((*parts, "</svg>\n"))
 
 
-def _choose_ticks(low: float, high: float) -> Sequence[float]:
+def choose_ticks(low: float, high: float) -> Sequence[float]:
     """Return round values that enclose the range."""
     least = (high - low or 1) / MAX_TICKS
     power = 10 ** math.floor(math.log10(least))
@@ -60,8 +60,8 @@ def _draw_panel(panel: PricePanel) -> Iterator[str]:
     end_s = max(at_s for at_s, _ in points)
     unit, unit_s = ("minute", 60) if end_s <= MAX_MINUTES * 60 else ("hour", 3600)
     # A last sample that is slightly late must not add a tick.
-    times = _choose_ticks(0, 0.99 * end_s / unit_s)
-    prices = _choose_ticks(min(usd for _, usd in points), max(usd for _, usd in points))
+    times = choose_ticks(0, 0.99 * end_s / unit_s)
+    prices = choose_ticks(min(usd for _, usd in points), max(usd for _, usd in points))
 
     def to_x(time: float) -> str:
         return f"{LEFT + (WIDTH - LEFT - RIGHT) * time / times[-1]:.1f}"
