@@ -20,7 +20,7 @@ SHUTDOWN_SEEDS ?= 1-4
 SHUTDOWN_WIDE ?= 1-60
 SEED ?= 1
 # A stage with a + runs in the background, on the CPU time that the later ones leave unused.
-SOAK ?= install system-packages controlplane chart-tools +swarm-fresh +swarm-shutdowns soak-e2e random-clusters-fresh promise-real e2e-karpenter-1.15 e2e-kubernetes-1.37 e2e-provider e2e-nodes e2e-apps tutorial soak-slow thorough
+SOAK ?= install system-packages controlplane chart-tools +swarm-fresh +swarm-shutdowns +mutations soak-e2e random-clusters-fresh promise-real e2e-karpenter-1.15 e2e-kubernetes-1.37 e2e-provider e2e-nodes e2e-apps tutorial soak-slow thorough
 
 # Write bytecode files; otherwise every worker and subprocess compiles its modules again.
 PYTEST := PYTHONDONTWRITEBYTECODE= $(BIN)/pytest
@@ -87,6 +87,10 @@ thorough: $(STAMP) ## Test the engine on thousands of random states (SEED=1), an
 	@$(PYTEST_PARALLEL) --timeout=1800 --hypothesis-profile=thorough --hypothesis-seed=$(SEED) \
 	  tests/engine/binpacking/test_matches_reference.py
 	@UNMOOR_SCHEMA_EXAMPLES=25 $(PYTEST_PARALLEL) --timeout=1800 -m "not e2e" tests/sim/http/test_openapi_fuzz.py
+
+.PHONY: mutations
+mutations: $(STAMP) ## Check that the tests of CI notice 60 wrong lines in the safety code, drawn by the commit hash (COMMIT=TEXT)
+	@PYTHONDONTWRITEBYTECODE= $(PY) -m hack.mutations --seed "$(COMMIT)" --max-cpu 120
 
 .PHONY: fmt
 fmt: $(STAMP) ## Format the code and apply ruff's fixes
