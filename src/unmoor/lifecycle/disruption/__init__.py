@@ -11,8 +11,9 @@ proposer, and ``controller`` the commands, of which ``due`` skips those that onl
   launches its new nodes, and ``drivers`` marks and deletes the old ones as the mode requires. If a
   drain does not advance, ``stall_marking`` lets other commands start, or ``kept_nodes`` gives it
   up. ``partial_drain`` evicts the pods that make room on nodes that stay.
-- Beside Karpenter, ``claims`` builds the replacement NodeClaims and adapts them to its provider,
-  and ``capacity`` recognizes those for which it found no capacity.
+- Beside Karpenter, ``claims`` creates the replacement NodeClaims, with ``claim_offerings`` and
+  ``claim_manifest``. ``launch_checks`` examines what Karpenter has launched, and ``capacity``
+  recognizes the claims for which it found no capacity.
 
 After a command, ``cleanup`` and ``replacement_cleanup`` remove what it has left, and ``recovery``
 and ``rollout`` record whether its pods came back.

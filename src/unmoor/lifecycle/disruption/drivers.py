@@ -11,7 +11,7 @@ from typing import Any, Protocol
 
 from unmoor.engine import node_classes
 from unmoor.lifecycle import live_reads
-from unmoor.lifecycle.disruption import capacity, claims, events, record
+from unmoor.lifecycle.disruption import capacity, claims, events, launch_checks, record
 from unmoor.lifecycle.effects import (
     AnyEffect,
     MetricSample,
@@ -211,7 +211,7 @@ class BesideDriver(NodeDriver):
     def check_launch(
         self, view: View, command: Disruption, claim: NodeClaim, moment: Moment
     ) -> str:
-        return claims.check_launch(view, command, claim, moment)
+        return launch_checks.check(view, command, claim, moment)
 
     def find_capacity_error(self, view: View, uid: str, claim: NodeClaim | None) -> Problem | None:
         return capacity.find_error(view, claim) if claim else None

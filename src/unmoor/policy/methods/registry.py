@@ -266,6 +266,12 @@ def get_method_spec(disruption: Disruption) -> MethodSpec | None:
     return next((spec for spec in METHODS if spec.method == disruption.spec.method), None)
 
 
+def is_cost_driven(disruption: Disruption) -> bool:
+    """Return whether the command's method exists to save money."""
+    spec = get_method_spec(disruption)
+    return spec is not None and spec.is_cost_driven
+
+
 def revalidate_nodes(
     view: View, disruption: Disruption, nodes: Iterable[Node], moment: Moment
 ) -> list[CandidateResult]:
