@@ -90,10 +90,15 @@ class _Pool:
         base: tuple[InstanceType, ...],
         overhead: OverheadCalculator,
     ) -> None:
-        self.resolved_class, self.base, self.overhead = resolved_class, base, overhead
+        self.resolved_class = resolved_class
+        self.base = base
+        self.overhead = overhead
         self.types = resolved_class.resolve(base)
         self.by_name = {it.name: it for it in self.types}
         self._as_available: dict[str, InstanceType] = {}
+
+    def is_built_from(self, resolved_class: ResolvedNodeClass, agent_labels: AgentLabels) -> bool:
+        return (self.resolved_class, self.overhead.agent_labels) == (resolved_class, agent_labels)
 
     def get_as_available(self, name: str) -> InstanceType:
         """Return the type with all offerings available, as one object that NodeClaims share."""
@@ -102,17 +107,66 @@ class _Pool:
         return self._as_available[name]
 
 
+class _TemplateInputs(NamedTuple):
+    """All that a template depends on, apart from its limits and its hold."""
+
+    definition: object
+    excluded: _ExcludedOfferings
+    pool: _Pool
+
+
+class _CachedTemplate(NamedTuple):
+    """A template, which is valid for as long as its inputs are equal."""
+
+    inputs: _TemplateInputs
+    template: NodeClaimTemplate
+
+
+class _StartingInputs(NamedTuple):
+    """An uninitialized node, and what it is expected to have once it is initialized."""
+
+    node: StateNode
+    expected_labels: Mapping[str, str]
+    aliased_labels: Mapping[str, str]
+    volume_limits: Mapping[str, int]
+    devices: Resources | None
+    daemons: tuple[DaemonSetInfo, ...]
+
+
+class _CachedStartingNode(NamedTuple):
+    """A completed node, which is valid for as long as its inputs are equal."""
+
+    inputs: _StartingInputs
+    completed: StateNode
+
+
+class _LaunchKey(NamedTuple):
+    """Equal for NodeClaims with the same launch options.
+
+    ``own_kubelet`` is set only if the NodeClaim does not share the node class of its pool.
+    """
+
+    requirements: object
+    taints: object
+    labels: tuple[tuple[str, str], ...]
+    pool: _Pool | None
+    own_kubelet: bytes | None
+
+
 class TemplateBuilder:
-    """Builds templates and in-flight NodeClaims, cached while their inputs are unchanged."""
+    """Builds templates and in-flight NodeClaims, cached while their inputs are unchanged.
+
+    Each call keeps only the cache entries that it has used, so deleted objects are forgotten.
+    """
 
     def __init__(self) -> None:
         self._types: tuple[InstanceType, ...] = ()
         self._daemons: tuple[DaemonSetInfo, ...] = ()
         self._pools: dict[str, _Pool] = {}
         self._volume_limits: dict[str, VolumeLimits] = {}
-        self._launch_options: dict[object, _LaunchOptions | None] = {}
-        self._templates: dict[str, tuple[object, _ExcludedOfferings, _Pool, NodeClaimTemplate]] = {}
-        self._starting: dict[str, tuple[object, StateNode]] = {}
+        self._launch_options: dict[_LaunchKey, _LaunchOptions | None] = {}
+        self._templates: dict[str, _CachedTemplate] = {}
+        self._starting: dict[str, _CachedStartingNode] = {}
 
     def update(
         self,
@@ -124,25 +178,32 @@ class TemplateBuilder:
     ) -> None:
         offered = tuple(types)
         if offered != self._types or daemons != self._daemons:
-            self._types, self._daemons = offered, daemons
+            self._types = offered
+            self._daemons = daemons
             self._pools = {}
             self._launch_options = {}
             self._templates = {}
-        pools, limits = self._pools, self._volume_limits
-        self._pools, self._volume_limits = {}, {}
+        pools: dict[str, _Pool] = {}
+        volume_limits: dict[str, VolumeLimits] = {}
         for node_pool in view.all(NODE_POOLS).values():
-            name, resolved_class = node_pool.name, node_classes.for_node_pool(view, node_pool)
-            pool = pools.get(name)
-            labels = agent_labels.get(name, AgentLabels())
-            if pool is None or (pool.resolved_class, pool.overhead.agent_labels) != (
-                resolved_class,
-                labels,
-            ):
-                pool = _Pool(resolved_class, self._types, OverheadCalculator(daemons, labels))
-            self._pools[name] = pool
-            current = node_classes.volume_limits(resolved_class.node_class, reported.get(name, {}))
-            current = current.simplify(pool.by_name)
-            self._volume_limits[name] = limits[name] if limits.get(name) == current else current
+            name = node_pool.name
+            resolved_class = node_classes.for_node_pool(view, node_pool)
+            pools[name] = self._get_pool(
+                name, resolved_class, agent_labels.get(name, AgentLabels())
+            )
+            limits = node_classes.volume_limits(resolved_class.node_class, reported.get(name, {}))
+            limits = limits.simplify(pools[name].by_name)
+            # Equal limits stay the same object, which makes later comparisons quick.
+            is_unchanged = self._volume_limits.get(name) == limits
+            volume_limits[name] = self._volume_limits[name] if is_unchanged else limits
+        self._pools = pools
+        self._volume_limits = volume_limits
+
+    def _get_pool(self, name: str, resolved_class: ResolvedNodeClass, labels: AgentLabels) -> _Pool:
+        cached = self._pools.get(name)
+        if cached is not None and cached.is_built_from(resolved_class, labels):
+            return cached
+        return _Pool(resolved_class, self._types, OverheadCalculator(self._daemons, labels))
 
     def complete_starting(self, view: View, nodes: tuple[StateNode, ...]) -> tuple[StateNode, ...]:
         """Update uninitialized nodes with the labels, DaemonSet reservations, volume limits and
@@ -150,33 +211,37 @@ class TemplateBuilder:
 
         Such nodes are at the end of ``nodes``.
         """
-        before, self._starting = self._starting, {}
+        cached_before = self._starting
+        self._starting = {}
         starting = list(takewhile(lambda node: not node.is_initialized, reversed(nodes)))
-        for index, node in enumerate(starting):
-            labels, limits = dict(names.LIFECYCLE_LABELS), node.volume_limits
-            devices = (
-                get_pool_devices(view)
-                .get(node.node_pool, PoolDevices())
-                .by_type.get(node.labels.get(names.INSTANCE_TYPE, ""))
-            )
-            pool = self._pools.get(node.node_pool)
-            if pool and (it := pool.by_name.get(node.labels.get(names.INSTANCE_TYPE, ""))):
-                labels = pool.overhead.agent_labels.for_node(it) | it.labels | labels
-                limits = limits or self._volume_limits[node.node_pool].for_type(it)
-                devices = only_devices(it.allocatable)
-            own = add_aliases(node.labels, view.label_aliases) | node.labels
-            inputs = (node, labels, own, limits, devices, self._daemons)
-            cached = before.get(node.name)
-            if cached is None or cached[0] != inputs:
-                final = msgspec.structs.replace(node, labels=own, volume_limits=limits)
-                if devices and node.allocatable:
-                    final = msgspec.structs.replace(
-                        final, allocatable={**devices, **node.allocatable}
-                    )
-                final = with_final_labels(final, self._daemons, labels)
-                cached = (inputs, node if final == node else final)
-            self._starting[node.name], starting[index] = cached, cached[1]
-        return (*nodes[: -len(starting)], *reversed(starting)) if self._starting else nodes
+        if not starting:
+            return nodes
+        completed = []
+        for node in starting:
+            inputs = self._get_starting_inputs(view, node)
+            cached = cached_before.get(node.name)
+            if cached is None or cached.inputs != inputs:
+                cached = _CachedStartingNode(inputs, _complete_node(inputs))
+            self._starting[node.name] = cached
+            completed.append(cached.completed)
+        return (*nodes[: -len(starting)], *reversed(completed))
+
+    def _get_starting_inputs(self, view: View, node: StateNode) -> _StartingInputs:
+        type_name = node.labels.get(names.INSTANCE_TYPE, "")
+        expected_labels = dict(names.LIFECYCLE_LABELS)
+        volume_limits = node.volume_limits
+        pool = self._pools.get(node.node_pool)
+        if pool and (it := pool.by_name.get(type_name)):
+            expected_labels = pool.overhead.agent_labels.for_node(it) | it.labels | expected_labels
+            volume_limits = volume_limits or self._volume_limits[node.node_pool].for_type(it)
+            devices: Resources | None = only_devices(it.allocatable)
+        else:
+            pool_devices = get_pool_devices(view).get(node.node_pool, PoolDevices())
+            devices = pool_devices.by_type.get(type_name)
+        aliased_labels = add_aliases(node.labels, view.label_aliases) | node.labels
+        return _StartingInputs(
+            node, expected_labels, aliased_labels, volume_limits, devices, self._daemons
+        )
 
     def build_in_flight(
         self, view: View, node_claims: Iterable[NodeClaim]
@@ -187,30 +252,11 @@ class TemplateBuilder:
         may still use them as a last resort, and dropping one would provision a second NodeClaim
         for the pods that need it.
         """
-        before, self._launch_options = self._launch_options, {}
+        cached_before = self._launch_options
+        self._launch_options = {}
         in_flight = []
         for node_claim in node_claims:
-            spec, labels = node_claim.spec, node_claim.metadata.labels
-            pool = self._pools.get(node_claim.node_pool_name)
-            resolved_class = node_classes.for_node_claim(
-                view, node_claim, pool.resolved_class if pool else None
-            )
-            is_shared = pool is not None and resolved_class is pool.resolved_class
-            kubelet_key = (
-                None if is_shared else msgspec.json.encode((spec.kubelet, view.settings.aws))
-            )
-            cache_key = (spec.requirements, spec.taints, tuple(labels.items()), pool, kubelet_key)
-            if cache_key not in self._launch_options:
-                if cache_key not in before:
-                    overhead = (
-                        pool.overhead if pool else OverheadCalculator(self._daemons, AgentLabels())
-                    )
-                    node_claim_pool = (
-                        pool if pool and is_shared else _Pool(resolved_class, self._types, overhead)
-                    )
-                    before[cache_key] = _build_launch_options(node_claim, node_claim_pool)
-                self._launch_options[cache_key] = before[cache_key]
-            options = self._launch_options[cache_key]
+            options = self._get_launch_options(view, node_claim, cached_before)
             if options is None:
                 continue
             entry = InFlightNodeClaim(
@@ -219,7 +265,7 @@ class TemplateBuilder:
                 ),
                 node_pool=node_claim.node_pool_name,
                 requirements=options.requirements,
-                taints=spec.taints,
+                taints=node_claim.spec.taints,
                 types=options.types,
                 daemon_overhead=options.daemon_overhead,
                 exclusive_resources=options.exclusive_resources,
@@ -228,6 +274,37 @@ class TemplateBuilder:
             )
             in_flight.append(entry)
         return in_flight
+
+    def _get_launch_options(
+        self,
+        view: View,
+        node_claim: NodeClaim,
+        cached_before: Mapping[_LaunchKey, _LaunchOptions | None],
+    ) -> _LaunchOptions | None:
+        spec = node_claim.spec
+        pool = self._pools.get(node_claim.node_pool_name)
+        pool_class = pool.resolved_class if pool else None
+        resolved_class = node_classes.for_node_claim(view, node_claim, pool_class)
+        is_shared = resolved_class is pool_class
+        key = _LaunchKey(
+            spec.requirements,
+            spec.taints,
+            tuple(node_claim.metadata.labels.items()),
+            pool,
+            None if is_shared else msgspec.json.encode((spec.kubelet, view.settings.aws)),
+        )
+        if key in self._launch_options:
+            return self._launch_options[key]
+        if key in cached_before:
+            options = cached_before[key]
+        elif pool and is_shared:
+            options = _build_launch_options(node_claim, pool)
+        else:
+            overhead = pool.overhead if pool else OverheadCalculator(self._daemons, AgentLabels())
+            own_pool = _Pool(resolved_class, self._types, overhead)
+            options = _build_launch_options(node_claim, own_pool)
+        self._launch_options[key] = options
+        return options
 
     def build_templates(
         self,
@@ -239,35 +316,52 @@ class TemplateBuilder:
 
         ``used`` is the capacity that counts against each NodePool's limits.
         """
-        before, self._templates = self._templates, {}
+        cached_before = self._templates
+        self._templates = {}
         templates = []
         for node_pool in node_pools:
-            cached = before.get(node_pool.name)
+            name = node_pool.name
             excluded = _ExcludedOfferings(
-                exclusions.avoided.get(node_pool.name, {}),
+                exclusions.avoided.get(name, {}),
                 exclusions.unavailable,
                 exclusions.shifted_zones,
                 exclusions.down_zones,
             )
-            pool = self._pools[node_pool.name]
-            if cached is None or cached[:3] != (node_pool.definition, excluded, pool):
-                cached = (
-                    node_pool.definition,
-                    excluded,
-                    pool,
-                    _build_template(node_pool, pool, excluded),
-                )
-            self._templates[node_pool.name] = cached
-            template = cached[3]
-            if template.volume_limits != (volume_limits := self._volume_limits[node_pool.name]):
-                template = msgspec.structs.replace(template, volume_limits=volume_limits)
-            if node_pool.limits and template.requirements:  # An invalid NodePool has none.
-                remaining = compute_remaining(node_pool, used.get(node_pool.name, {}))
-                template = msgspec.structs.replace(
-                    template, limits=remaining.limits, remaining=remaining.amounts
-                )
+            inputs = _TemplateInputs(node_pool.definition, excluded, self._pools[name])
+            cached = cached_before.get(name)
+            if cached is None or cached.inputs != inputs:
+                cached = _CachedTemplate(inputs, _build_template(node_pool, inputs.pool, excluded))
+            self._templates[name] = cached
+            template = self._with_limits(cached.template, node_pool, used.get(name, {}))
             templates.append(_with_hold(template, node_pool, exclusions))
         return templates
+
+    def _with_limits(
+        self, template: NodeClaimTemplate, node_pool: NodePool, used: Resources
+    ) -> NodeClaimTemplate:
+        """Add the volume limits of the pool's nodes, and what remains of the pool's own limits."""
+        volume_limits = self._volume_limits[node_pool.name]
+        if template.volume_limits != volume_limits:
+            template = msgspec.structs.replace(template, volume_limits=volume_limits)
+        if node_pool.limits and template.requirements:  # An invalid NodePool has none.
+            remaining = compute_remaining(node_pool, used)
+            template = msgspec.structs.replace(
+                template, limits=remaining.limits, remaining=remaining.amounts
+            )
+        return template
+
+
+def _complete_node(inputs: _StartingInputs) -> StateNode:
+    """Return the node as it will be, or the same object if it lacks nothing."""
+    node = inputs.node
+    completed = msgspec.structs.replace(
+        node, labels=inputs.aliased_labels, volume_limits=inputs.volume_limits
+    )
+    if inputs.devices and node.allocatable:
+        allocatable = {**inputs.devices, **node.allocatable}
+        completed = msgspec.structs.replace(completed, allocatable=allocatable)
+    completed = with_final_labels(completed, inputs.daemons, inputs.expected_labels)
+    return node if completed == node else completed
 
 
 def _with_hold(
@@ -296,7 +390,8 @@ def _build_launch_options(node_claim: NodeClaim, pool: _Pool) -> _LaunchOptions 
         declared = Requirements.from_api(node_claim.spec.requirements)
     except RequirementError:
         return None
-    labels, by_name = dict(node_claim.metadata.labels), pool.by_name
+    labels = dict(node_claim.metadata.labels)
+    by_name = pool.by_name
     if labels.get(names.INSTANCE_TYPE, "") not in by_name:
         labels.pop(names.INSTANCE_TYPE, None)
     from_labels = Requirements.from_labels(labels)
@@ -353,30 +448,33 @@ def _build_template(
     if errors := validate(node_pool):
         more = f" (and {len(errors) - 1} more)" if len(errors) > 1 else ""
         return build(requirements=Requirements({}), problem=f"{errors[0]}{more}")
-    requirements, types = node_requirements(node_pool), pool.types
-    if problem := pool.resolved_class.explain_unusable(types, pool.base):
+    requirements = node_requirements(node_pool)
+    types = pool.types
+    if unusable := pool.resolved_class.explain_unusable(types, pool.base):
+        cause, remedy = unusable
         return build(
             requirements=requirements,
             taints=node_pool.spec.template.spec.taints,
-            problem=f"{node_pool.display_ref}: {problem[0]}; {problem[1]}",
-            cause=problem[0],
-            remedy=problem[1],
+            problem=f"{node_pool.display_ref}: {cause}; {remedy}",
+            cause=cause,
+            remedy=remedy,
         )
     compatible = _compatible_types(types, requirements)
     not_avoided = (
         tuple(it.without(excluded.avoided) for it in compatible) if excluded.avoided else compatible
     )
     available = filter_available(not_avoided, requirements)
-    fault = cause = retry_at = ""
+    config_error = cause = retry_at = ""
     if available and (excluded.shifted_zones or excluded.down_zones):
         requirements, available, cause = _avoid_zones(requirements, available, excluded)
     elif not available and _is_reserved_only(requirements, types):
         cause = _NO_RESERVATION
     elif not available:
-        fault = _explain_invalid_requirements(node_pool, requirements, types, compatible)
-        cause, retry_at = (
-            (fault, "") if fault else _explain_unavailable(requirements, compatible, excluded)
-        )
+        config_error = _explain_invalid_requirements(node_pool, requirements, types, compatible)
+        if config_error:
+            cause = config_error
+        else:
+            cause, retry_at = _explain_unavailable(requirements, compatible, excluded)
         cause = f"{node_pool.terms.requirements}: {cause}"
     others = _excluded_by_defaults(node_pool, requirements, types, available)
     overhead = pool.overhead.compute(
@@ -394,7 +492,7 @@ def _build_template(
         problem=cause and f"{node_pool.display_ref}: {cause}",
         cause=cause,
         retry_at=retry_at,
-        is_config_valid=not fault,
+        is_config_valid=not config_error,
         resolved=pool.by_name,
     )
 
