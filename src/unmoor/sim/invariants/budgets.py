@@ -2,12 +2,11 @@
 
 from __future__ import annotations
 
-import json
 import re
 from collections import Counter
 from collections.abc import Iterator
 from math import ceil, inf
-from typing import Any
+from typing import Any, NamedTuple
 
 from unmoor.model import names
 from unmoor.model.cluster import MAINTENANCE, SPOT_WARNING
@@ -42,6 +41,42 @@ HOURLY_SCHEDULE = re.compile(r"(\d+) \* \* \* \*")
 DURATION_MINUTES = re.compile(r"(\d+)m")
 
 
+class _Outage(NamedTuple):
+    """When a node last became NotReady, and when it was Ready again, if it has been."""
+
+    start_s: float
+    end_s: float | None = None
+
+
+class _PartialDrains(NamedTuple):
+    """The nodes on which a command is to make room, and since when."""
+
+    node_uids: set[str]
+    since_s: float
+
+
+class _GoneNode(NamedTuple):
+    """The NodePool of a node that is removed or terminating, and since when it is."""
+
+    node_pool: str
+    since_s: float
+
+
+class _BudgetVersion(NamedTuple):
+    """A NodePool's budgets, and when they were set."""
+
+    budgets: list[JSON]
+    since_s: float
+
+
+class _Drain(NamedTuple):
+    """A drain that counts against the budget: its command, the process and its start."""
+
+    command: str
+    writer: str
+    since_s: float
+
+
 class BudgetInvariant(WriteInvariant):
     """No command exceeds a NodePool's disruption budgets.
 
@@ -62,14 +97,14 @@ class BudgetInvariant(WriteInvariant):
         super().__init__(history)
         self._leaving_since: dict[str, float] = {}
         """By UID: since when a node has continuously been deleted or in a command."""
-        self._partly_drained: dict[str, tuple[set[str], float]] = {}
-        """By command UID: the UIDs of the nodes on which it is to make room, and since when."""
-        self._unready: dict[str, tuple[float, float]] = {}
-        """By UID: when a node last became NotReady, and when it was Ready again."""
-        self._deleted_nodes: dict[str, tuple[str, float]] = {}
-        """By UID: the NodePool of a node that is removed or terminating, and since when it is."""
-        self._budget_history: dict[str, list[tuple[float, str]]] = {}
-        """By NodePool name: each version of its budgets and when it was set."""
+        self._partial_drains: dict[str, _PartialDrains] = {}
+        """By the UID of the command."""
+        self._outages: dict[str, _Outage] = {}
+        """By the UID of each node that has ever been NotReady."""
+        self._gone_nodes: dict[str, _GoneNode] = {}
+        """By UID."""
+        self._budget_history: dict[str, list[_BudgetVersion]] = {}
+        """By NodePool name, oldest first."""
 
     def check(self, entry: WriteRecord, writer: str) -> Iterator[str]:
         command = entry.obj
@@ -78,14 +113,14 @@ class BudgetInvariant(WriteInvariant):
             return
         yield Check.APPLIES
         requested: dict[str, Counter[str]] = {}
-        cutoff_s = self._get_cutoff_s()
         for candidate in list_drained(command):
             node = self._truth.get("Node", candidate["name"])
             if node is None or uid_of(node) != candidate["uid"]:
                 continue
             if reason := self._reason(command, node):
-                was_ready = self._unready.get(uid_of(node), (-inf, -inf))[1] < cutoff_s
-                requested.setdefault(_budget_node_pool(node), Counter())[reason] += was_ready
+                # A NotReady node uses the budget already, so removing it takes no more.
+                counts = requested.setdefault(_budget_node_pool(node), Counter())
+                counts[reason] += 0 if self._find_visible_outage(node) else 1
         for node_pool, counts in sorted(requested.items()):
             yield from self._check_node_pool(node_pool, counts, command, writer)
 
@@ -108,10 +143,8 @@ class BudgetInvariant(WriteInvariant):
         self, node_pool: str, requested: Counter[str], command: JSON, writer: str
     ) -> Iterator[str]:
         cutoff_s = self._get_cutoff_s()
-        excluded = {node["uid"] for node in list_drained(command)}
-        excluded -= {
-            uid for uid, (start, end) in self._unready.items() if start < cutoff_s and end == inf
-        }
+        own = (node["uid"] for node in list_drained(command))
+        excluded = {uid for uid in own if not self._is_known_unready(uid)}
         for other in self._truth.all("Disruption"):
             if self._truth.is_unseen_command(other, writer, self._history.tolerances.staleness_s):
                 excluded |= {node["uid"] for node in list_drained(other)}
@@ -120,7 +153,7 @@ class BudgetInvariant(WriteInvariant):
             disrupting = sum(
                 self._leaving_since.get(uid_of(node), inf) < cutoff_s
                 or self._is_partly_drained(node)
-                or self._is_unready(node, reason)
+                or self._counts_as_unready(node, reason)
                 for node in owned
                 if uid_of(node) not in excluded
             )
@@ -132,23 +165,35 @@ class BudgetInvariant(WriteInvariant):
                     f"{disrupting} already disrupting, but the budget allows {allowed}"
                 )
 
-    def _is_unready(self, node: JSON, reason: str) -> bool:
-        start_s, end_s = self._unready.get(uid_of(node), (-inf, -inf))
-        return reason != "Unhealthy" and start_s < self._get_cutoff_s() and end_s == inf
+    def _is_known_unready(self, uid: str) -> bool:
+        """Return whether the node is NotReady, and has been for so long that unmoor must know."""
+        outage = self._outages.get(uid)
+        return outage is not None and outage.end_s is None and outage.start_s < self._get_cutoff_s()
+
+    def _find_visible_outage(self, node: JSON) -> _Outage | None:
+        """Return the node's outage if unmoor may see it: it lasts, or has only just ended."""
+        outage = self._outages.get(uid_of(node))
+        if outage is None or (outage.end_s is not None and outage.end_s < self._get_cutoff_s()):
+            return None
+        return outage
+
+    def _counts_as_unready(self, node: JSON, reason: str) -> bool:
+        return reason != "Unhealthy" and self._is_known_unready(uid_of(node))
 
     def _is_partly_drained(self, node: JSON) -> bool:
-        known = (
-            uids for uids, at_s in self._partly_drained.values() if at_s < self._get_cutoff_s()
+        return any(
+            uid_of(node) in drains.node_uids and drains.since_s < self._get_cutoff_s()
+            for drains in self._partial_drains.values()
         )
-        return any(uid_of(node) in uids for uids in known)
 
     def _record_partial_drains(self, entry: WriteRecord) -> None:
         command = entry.obj
-        _, since_s = self._partly_drained.pop(uid_of(command), (None, self._truth.time_s()))
+        previous = self._partial_drains.pop(uid_of(command), None)
         is_launching = command_history.command_phase(command) == "Launching"
         if is_launching and entry.type != "DELETED" and is_active(command):
             uids = {node["uid"] for node in list_partly_drained(command)}
-            self._partly_drained[uid_of(command)] = (uids, since_s)
+            since_s = previous.since_s if previous else self._truth.time_s()
+            self._partial_drains[uid_of(command)] = _PartialDrains(uids, since_s)
 
     def _get_cutoff_s(self) -> float:
         """Return the time after which a change may be unknown to unmoor."""
@@ -158,26 +203,28 @@ class BudgetInvariant(WriteInvariant):
         """Return a NodePool's nodes, and the most that it may seem to have."""
         owned = [n for n in self._truth.all("Node") if _budget_node_pool(n) == node_pool]
         owned = [node for node in owned if self._truth.is_managed_node(node)]
-        owned = [node for node in owned if uid_of(node) not in self._deleted_nodes]
-        deletions = (at for owner, at in self._deleted_nodes.values() if owner == node_pool)
-        return owned, len(owned) + sum(at >= self._get_cutoff_s() for at in deletions)
+        owned = [node for node in owned if uid_of(node) not in self._gone_nodes]
+        just_gone = sum(
+            gone.node_pool == node_pool and gone.since_s >= self._get_cutoff_s()
+            for gone in self._gone_nodes.values()
+        )
+        return owned, len(owned) + just_gone
 
     def _max_allowed(self, node_pool: str, reason: str, node_count: int) -> int | None:
         """Return the most generous limit among the versions of the budgets that unmoor may still
         have cached, or None for no limit.
         """
-        cutoff_s = self._get_cutoff_s()
-        versions = self._budget_history.get(node_pool, [])
-        current = [
-            text
-            for index, (_, text) in enumerate(versions)
-            if index + 1 == len(versions) or versions[index + 1][0] >= cutoff_s
-        ]
-        limits = [self._allowed_disruptions(text, reason, node_count) for text in current or [""]]
-        return None if None in limits else max(limit for limit in limits if limit is not None)
+        limits = []
+        for version in reversed(self._budget_history.get(node_pool, [])):
+            limit = self._allowed_disruptions(version.budgets, reason, node_count)
+            if limit is None:
+                return None
+            limits.append(limit)
+            if version.since_s < self._get_cutoff_s():
+                break  # unmoor has seen this version, so it cannot have an older one.
+        return max(limits, default=None)
 
-    def _allowed_disruptions(self, text: str, reason: str, node_count: int) -> int | None:
-        budgets: list[JSON] = json.loads(text) if text else []
+    def _allowed_disruptions(self, budgets: list[JSON], reason: str, node_count: int) -> int | None:
         amounts = [
             _resolve_node_count(budget["nodes"], node_count)
             for budget in budgets
@@ -188,6 +235,9 @@ class BudgetInvariant(WriteInvariant):
     def _is_active(self, budget: JSON) -> bool:
         """Return whether unmoor must see the budget as active, even with clock skew and a stale
         cache.
+
+        With a skew of 5s and a cache that is up to 20s old, a budget that is active from 10:15:00
+        for ten minutes must be seen as active from 10:15:25 until 10:24:55.
         """
         if "schedule" not in budget:
             return True
@@ -196,9 +246,10 @@ class BudgetInvariant(WriteInvariant):
         assert minute is not None, "the budget invariant supports only hourly schedules"
         assert length is not None, "the budget invariant supports only durations in minutes"
         skew_s = self._history.tolerances.skew_s
-        early_s = self._history.tolerances.staleness_s + skew_s
-        since_s = (self._truth.now().timestamp() - early_s - 60.0 * int(minute[1])) % HOUR_S
-        return since_s + early_s + skew_s < 60.0 * int(length[1])
+        lag_s = self._history.tolerances.staleness_s + skew_s
+        certain_for_s = 60.0 * int(length[1]) - lag_s - skew_s
+        certain_since_s = (self._truth.now().timestamp() - lag_s - 60.0 * int(minute[1])) % HOUR_S
+        return certain_since_s < certain_for_s
 
     def record(self, entry: WriteRecord, _writer: str) -> None:
         obj = entry.obj
@@ -206,7 +257,7 @@ class BudgetInvariant(WriteInvariant):
             case "Disruption":
                 self._record_partial_drains(entry)
             case "NodePool":
-                self._record_budgets(name_of(obj), json.dumps(list_effective_budgets(obj)))
+                self._record_budgets(name_of(obj), list_effective_budgets(obj))
             case "Node" if entry.type == "DELETED":
                 self._leaving_since.pop(uid_of(obj), None)
                 self._record_gone(obj)
@@ -229,19 +280,22 @@ class BudgetInvariant(WriteInvariant):
         return is_marked and (instance is None or is_terminating(instance))
 
     def _record_gone(self, node: JSON) -> None:
-        entry = (_budget_node_pool(node), self._truth.time_s())
-        self._deleted_nodes.setdefault(uid_of(node), entry)
+        gone = _GoneNode(_budget_node_pool(node), self._truth.time_s())
+        self._gone_nodes.setdefault(uid_of(node), gone)
 
-    def _record_budgets(self, node_pool: str, text: str) -> None:
+    def _record_budgets(self, node_pool: str, budgets: list[JSON]) -> None:
         versions = self._budget_history.setdefault(node_pool, [])
-        if not versions or versions[-1][1] != text:
-            versions.append((self._truth.time_s(), text))
+        if not versions or versions[-1].budgets != budgets:
+            versions.append(_BudgetVersion(budgets, self._truth.time_s()))
 
     def _record_readiness(self, node: JSON) -> None:
-        start_s, end_s = self._unready.get(uid_of(node), (-inf, -inf))
-        if has_condition(node, "Ready") == (end_s == inf):
-            now_s = self._truth.time_s()
-            self._unready[uid_of(node)] = (start_s, now_s) if end_s == inf else (now_s, inf)
+        outage = self._outages.get(uid_of(node))
+        is_ready = has_condition(node, "Ready")
+        if outage is not None and outage.end_s is None:
+            if is_ready:
+                self._outages[uid_of(node)] = outage._replace(end_s=self._truth.time_s())
+        elif not is_ready:
+            self._outages[uid_of(node)] = _Outage(self._truth.time_s())
 
     def _record_disrupting(self, node: JSON) -> None:
         if self._truth.is_leaving(node):
@@ -265,8 +319,8 @@ class DrainBudgetInvariant(BudgetInvariant):
 
     def __init__(self, history: CommandHistory) -> None:
         super().__init__(history)
-        self._drains: dict[str, tuple[str, str, float]] = {}
-        """By node UID: the command's name, the process and the time of a drain that counts."""
+        self._drains: dict[str, _Drain] = {}
+        """By the UID of the node."""
         self._deleted_at: dict[str, float] = {}
         """By provider ID: when the deletion of the node or its NodeClaim began."""
 
@@ -276,7 +330,8 @@ class DrainBudgetInvariant(BudgetInvariant):
             starts.append(found)
         for node, command in starts:
             yield Check.APPLIES
-            pool, reason = _budget_node_pool(node), self._get_reason_now(command, node)
+            pool = _budget_node_pool(node)
+            reason = self._get_reason_now(command, node)
             owned, size = self._list_owned(pool)
             allowed = self._max_allowed(pool, reason, size)
             others = []
@@ -294,14 +349,16 @@ class DrainBudgetInvariant(BudgetInvariant):
 
     def _list_starts(self, entry: WriteRecord, writer: str) -> Iterator[tuple[JSON, JSON]]:
         """Yield (node, command) if the write is a step of a drain that has not counted so far."""
-        old, history = entry.old, self._history
+        old = entry.old
+        history = self._history
         steps = [*history.deletions_by_command(entry), *history.announcements_by_command(entry)]
         is_pod = old is not None and old.get("kind") == "Pod" and not is_deleting(old)
         is_moved = entry.type == "DELETED" or is_deleting(entry.obj) or surge.is_release(entry)
         if old and is_pod and is_moved and (drain := history.voluntary_drain(old, writer)):
             steps.append(drain)
         for node, command in steps[:1]:
-            is_new = self._drains.get(uid_of(node), ("",))[0] != name_of(command)
+            counted = self._drains.get(uid_of(node))
+            is_new = counted is None or counted.command != name_of(command)
             is_due = command_history.command_phase(command) == "Deleting"
             if is_new and is_due and _budget_node_pool(node) and not self._is_going_anyway(node):
                 yield node, command
@@ -326,10 +383,10 @@ class DrainBudgetInvariant(BudgetInvariant):
 
     def _is_exempt(self, node: JSON) -> bool:
         """Return whether unmoor may see the node as NotReady, and as serving no pod."""
-        start_s, end_s = self._unready.get(uid_of(node), (-inf, -inf))
-        if end_s < self._get_cutoff_s():
+        outage = self._find_visible_outage(node)
+        if outage is None:
             return False
-        age_s = self._truth.time_s() - start_s + self._history.tolerances.skew_s
+        age_s = self._truth.time_s() - outage.start_s + self._history.tolerances.skew_s
         pods = (pod for pod in self._truth.pods_on(name_of(node)) if not is_deleting(pod))
         known = (p for p in pods if self._truth.bound_at.get(uid_of(p), inf) < self._get_cutoff_s())
         return age_s >= POD_EVICTION_DELAY_S or not any(map(is_workload, known))
@@ -337,18 +394,19 @@ class DrainBudgetInvariant(BudgetInvariant):
     def _is_counted(self, node: JSON, reason: str, writer: str) -> bool:
         """Return whether the writer must know that the node uses the budget."""
         cutoff_s = self._get_cutoff_s()
-        command, drainer, drained_s = self._drains.get(uid_of(node), ("", "", inf))
-        is_drained = command and (drainer == writer or drained_s < cutoff_s)
-        if is_drained or self._is_partly_drained(node) or self._is_unready(node, reason):
+        drain = self._drains.get(uid_of(node))
+        is_drained = drain is not None and (drain.writer == writer or drain.since_s < cutoff_s)
+        if is_drained or self._is_partly_drained(node) or self._counts_as_unready(node, reason):
             return True
         return self._deleted_at.get(node["spec"]["providerID"], inf) < cutoff_s
 
     def record(self, entry: WriteRecord, writer: str) -> None:
-        obj, now_s = entry.obj, self._truth.time_s()
+        obj = entry.obj
+        now_s = self._truth.time_s()
         if writer:
             for node, command in [*self._list_starts(entry, writer)]:
                 if not self._is_exempt(node):
-                    self._drains[uid_of(node)] = (name_of(command), writer, now_s)
+                    self._drains[uid_of(node)] = _Drain(name_of(command), writer, now_s)
         if (kind := kind_of(obj)) in {"Node", "NodeClaim"} and is_deleting(obj):
             holder = obj["spec"] if kind == "Node" else get_status(obj)
             self._deleted_at.setdefault(holder.get("providerID", "-"), now_s)
