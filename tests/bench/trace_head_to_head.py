@@ -128,7 +128,7 @@ class Recorder:
             days = usage_record.read(new).pools[objects.POOL].days
             recorded = usage_record.sum_usage(day.usage for day in days)
             spent = self.get_cost().spent_usd
-            pairs = (recorded.spend_usd, spent), (recorded.evictions, len(self.meter.evicted))
+            pairs = (recorded.spend_usd, spent), (recorded.evictions, len(self.meter.moves.evicted))
             self._writes.append(dict(zip(RECORDED, pairs, strict=True)))
         if kind != kinds.NODES.kind:
             return
@@ -141,8 +141,8 @@ class Recorder:
 
     def take_sample(self) -> None:
         head_to_head.check_running(self._karpenter)
-        self.meter.take_sample()
-        self._evictions.append((round(self._get_elapsed_s()), len(self.meter.evicted)))
+        self.meter.spread.take_sample()
+        self._evictions.append((round(self._get_elapsed_s()), len(self.meter.moves.evicted)))
         self._node_counts.append(len(self._costs.running))
         self._prices.append((self._get_elapsed_s(), self._costs.hourly_cost().usd))
 
@@ -152,16 +152,16 @@ class Recorder:
         assert not cost.unpriced, f"nodes without a price: {cost.unpriced}"
         claims = head_to_head.list_provisioned_claims(self._karpenter)
         node_hours = mean(self._node_counts) * self._get_elapsed_s() / 3600
-        get_share = self.meter.get_mean_single_domain_share
-        return self.meter.get_downtime()._asdict() | {
+        get_share = self.meter.spread.get_mean_single_domain_share
+        return self.meter.outages.get_downtime()._asdict() | {
             "nodes": len(self._costs.running),
             "node_hours": node_hours,
             "usd_per_h": cost.usd_per_h_after,
             "spent_usd": cost.spent_usd,
-            "evictions": len(self.meter.evicted),
+            "evictions": len(self.meter.moves.evicted),
             "launched_nodes": self._launched,
             "provisioned_nodes": len(claims),
-            "unplanned_nodes": len(self.meter.launched_for_moves.intersection(claims)),
+            "unplanned_nodes": len(self.meter.moves.launched_for_moves.intersection(claims)),
             "single_node_percent": 100 * (get_share(names.HOSTNAME) or 0),
             "single_zone_percent": 100 * (get_share(names.ZONE) or 0),
             "ranking_writes": _divide(self._ranking_writes, node_hours),

@@ -294,9 +294,9 @@ async def test_the_controller_agrees_with_an_independent_count(cluster):
     assert total.spend_usd == pytest.approx(
         (0.8 * seconds["large"] + 0.2 * seconds["small"]) / HOUR, 0.02
     )
-    assert total.evictions == len(watcher.evicted) == 1
-    assert total.downtime_s == pytest.approx(watcher.get_downtime().single_replica_s, abs=1)
-    assert watcher.get_downtime().single_replica_s > 0
+    assert total.evictions == len(watcher.moves.evicted) == 1
+    assert total.downtime_s == pytest.approx(watcher.outages.get_downtime().single_replica_s, abs=1)
+    assert watcher.outages.get_downtime().single_replica_s > 0
 
 
 @with_cluster(BESIDE)

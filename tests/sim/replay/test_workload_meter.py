@@ -51,7 +51,7 @@ def test_a_launch_is_blamed_on_moves_unless_other_pods_wait(
         store.put(kinds.PODS, web_pod(f"pending-{number}"))
     store.put(kinds.NODE_CLAIMS, builders.machine("new"))
 
-    assert (meter.launched_for_moves, len(meter.evicted)) == (expected, is_evicted)
+    assert (meter.moves.launched_for_moves, len(meter.moves.evicted)) == (expected, is_evicted)
 
 
 @pytest.mark.parametrize(("began_so", "expected"), [(False, 0.25), (True, None)])
@@ -63,13 +63,13 @@ def test_the_mean_share_on_one_node_leaves_out_workloads_that_began_so(began_so,
         store.put(kinds.PODS, web_pod(f"web-{name}", "a", ready))
     meter = WorkloadMeter(store, SimpleNamespace(now=builders.moment))
     store.put(kinds.PODS, web_pod("web-c", "a", ready))
-    meter.take_sample()
+    meter.spread.take_sample()
     store.put(kinds.PODS, web_pod("web-d", "b", ready))
     for _ in range(3):
-        meter.take_sample()
+        meter.spread.take_sample()
 
-    assert meter.get_single_domain_share(names.HOSTNAME) == 0
-    assert meter.get_mean_single_domain_share(names.HOSTNAME) == expected
+    assert meter.spread.get_single_domain_share(names.HOSTNAME) == 0
+    assert meter.spread.get_mean_single_domain_share(names.HOSTNAME) == expected
 
 
 @pytest.mark.parametrize(("lost", "expected"), [(1, (0, 0)), (2, (1, 0)), (3, (1, 1))])
@@ -85,8 +85,8 @@ def test_three_replicas_lose_their_majority_before_they_go_down(lost, expected):
     for number in range(lost):
         store.put(kinds.PODS, web_pod(f"web-{number}", "a", version="2"))
 
-    assert (len(meter.lost_majority), meter.count_ever_down()) == expected
-    assert not meter.lost_quorum
+    assert (len(meter.outages.lost_majority), meter.outages.count_ever_down()) == expected
+    assert not meter.outages.lost_quorum
 
 
 @pytest.mark.parametrize(
@@ -108,7 +108,7 @@ def test_the_majorities_of_stateful_sets_are_also_counted_alone(replicas, lost, 
     for number in range(lost):
         put(number, version="2")
 
-    assert len(meter.lost_quorum) == len(meter.lost_majority) == count
+    assert len(meter.outages.lost_quorum) == len(meter.outages.lost_majority) == count
 
 
 EXCLUSIONS = {
@@ -160,7 +160,7 @@ def test_a_workload_is_down_while_load_balancers_leave_out_all_its_nodes(exclusi
     ingress.put_node("a")
     ingress.now_s += 40
 
-    assert ingress.meter.get_downtime() == (0, 20, 1)
+    assert ingress.meter.outages.get_downtime() == (0, 20, 1)
 
 
 @pytest.mark.parametrize(("policy", "expected"), [("Local", (0, 20, 1)), ("Cluster", (0, 0, 0))])
@@ -171,7 +171,7 @@ def test_a_daemon_set_is_down_only_behind_a_local_service(policy, expected):
         ingress.put_pod(node, ready="False")
     ingress.now_s += 20
 
-    assert ingress.meter.get_downtime() == expected
+    assert ingress.meter.outages.get_downtime() == expected
 
 
 def test_the_time_outside_and_the_restart_of_the_pod_add_up():
@@ -184,7 +184,7 @@ def test_the_time_outside_and_the_restart_of_the_pod_add_up():
     ingress.put_pod("b")
     ingress.now_s += 40
 
-    assert ingress.meter.get_downtime() == (180 + 14, 0, 0)
+    assert ingress.meter.outages.get_downtime() == (180 + 14, 0, 0)
 
 
 IP_TARGETS = {"service.beta.kubernetes.io/aws-load-balancer-nlb-target-type": "ip"}
@@ -207,4 +207,4 @@ def test_other_services_do_not_depend_on_the_node_of_the_pod(service):
 
     ingress.put_node("a", **EXCLUSIONS["label"])
 
-    assert not ingress.meter.list_down()
+    assert not ingress.meter.outages.list_down()

@@ -7,7 +7,8 @@
 2. ``churn``, the trace or ``demand_player`` scales the workloads, whatever the controller does.
    Alternatively, they stand still while ``rollout`` changes the templates of the pools.
 3. ``recorder`` collects the figures of ``eviction_counter``, ``workload_meter`` and ``bill_meter``.
-   They and the ``violations`` make up the ``report``, which ``expectations`` can check.
+   They and the ``violations`` make up the ``report``, which ``expectations`` can check. The parts
+   of ``workload_meter`` are ``move_tracker``, ``outage_tracker`` and ``spread_sampler``.
 
 ``comparison`` runs replays under Karpenter and unmoor in parallel. It splits them where the
 first ``cleanup`` ends, and ``measures`` judges the differences. ``report_text``,

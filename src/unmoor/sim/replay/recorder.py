@@ -45,7 +45,7 @@ class ReplayRecorder:
         services = env.survey.store.sorted(kinds.SERVICES)
         self._meter = WorkloadMeter(env.ctx.store, env.clock, services)
         is_trace = isinstance(env, TraceCluster)
-        self._origins = self._meter.origins if is_trace else env.successors.origin
+        self._origins = self._meter.moves.origins if is_trace else env.successors.origin
         self.watcher = ViolationWatcher(env, self._origins)
         self.evictions = EvictionCounter(env.ctx.store, self._origins)
         self.samples: list[PriceSample] = []
@@ -94,7 +94,7 @@ class ReplayRecorder:
         now_s, nodes = self._env.clock.now().mono, len(self._env.ctx.store.present_nodes())
         cost = self._get_cost()
         evictions = self.evictions.total
-        self._meter.take_sample()
+        self._meter.spread.take_sample()
         self.samples.append(
             PriceSample(round(now_s), nodes, cost.usd_per_h_after, cost.spent_usd, evictions)
         )
@@ -103,12 +103,12 @@ class ReplayRecorder:
         """Drop what is known about deleted pods and nodes, and keep the totals."""
         pods = self._env.ctx.store.all(kinds.PODS)
         uids = {pod.uid for pod in pods.values()}
-        self._meter.prune(uids)
+        self._meter.moves.prune(uids)
         self._env.successors.prune(uids)
         origins = {*pods, *self._origins.values()}
         self.evictions.prune(uids, origins)
         self.watcher.prune(uids, origins)
-        for_moves = self._meter.launched_for_moves
+        for_moves = self._meter.moves.launched_for_moves
         gone = {n for n in self._provisioned | for_moves if not self._env.ctx.store.node_claim(n)}
         self._unplanned_count += len(gone & self._provisioned & for_moves)
         self._provisioned -= gone
@@ -184,21 +184,21 @@ class ReplayRecorder:
         return {"node_hours": round(hours, 4), "ranking_writes_per_node_hour": writes}
 
     def _get_concentration(self) -> dict[str, Any]:
-        meter = self._meter
+        spread = self._meter.spread
         return {
-            "single_zone_workload_share": meter.get_single_domain_share(names.ZONE),
-            "single_node_workload_share": meter.get_single_domain_share(names.HOSTNAME),
-            "mean_single_zone_workload_share": meter.get_mean_single_domain_share(names.ZONE),
-            "mean_single_node_workload_share": meter.get_mean_single_domain_share(names.HOSTNAME),
+            "single_zone_workload_share": spread.get_single_domain_share(names.ZONE),
+            "single_node_workload_share": spread.get_single_domain_share(names.HOSTNAME),
+            "mean_single_zone_workload_share": spread.get_mean_single_domain_share(names.ZONE),
+            "mean_single_node_workload_share": spread.get_mean_single_domain_share(names.HOSTNAME),
         }
 
     def build_report(self, scenario: ReplayScenario, churn_events: int) -> ReplayReport:
         env, snapshot = self._env, self._env.survey
         before, after = snapshot.store, env.ctx.store
         cost = self._get_cost()
-        unplanned = self._meter.launched_for_moves & self._provisioned
+        unplanned = self._meter.moves.launched_for_moves & self._provisioned
         stuck = sorted({*env.successors.errors.values()})
-        downtime = self._meter.get_downtime()
+        downtime = self._meter.outages.get_downtime()
         return ReplayReport(
             scenario=msgspec.structs.replace(scenario, demand=msgspec.UNSET),
             demand=scenario.demand.coverage if scenario.demand else msgspec.UNSET,

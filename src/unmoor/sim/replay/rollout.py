@@ -106,12 +106,12 @@ class RolloutPlayer:
         await self._set_label(api, None)
         reverted_at, self._recovery_s = self._clock.now().mono, 0
         # Consolidation may take other workloads down later, which is not due to the template.
-        down = self._meter.list_down()
+        down = self._meter.outages.list_down()
         while down or self._drifted:
             await self._poll()
             if down:
                 self._recovery_s = round(self._clock.now().mono - reverted_at)
-            down &= self._meter.list_down()
+            down &= self._meter.outages.list_down()
 
     async def _set_label(self, api: Api, value: str | None) -> None:
         patch = {"spec": {"template": {"metadata": {"labels": {READY: value}}}}}
@@ -155,7 +155,7 @@ class RolloutPlayer:
     def _on_change(self, _kind: str, old: Any, new: Any) -> None:
         if not isinstance(pod := new or old, Pod):
             return
-        if pod.uid in self._meter.evicted or (pod.is_released and pod.is_deleting):
+        if pod.uid in self._meter.moves.evicted or (pod.is_released and pod.is_deleting):
             self._evicted.add(pod.uid)
         if pod.uid in self._evicted or pod.is_released:
             self._draining.add(pod.node_name)
@@ -169,9 +169,9 @@ class RolloutPlayer:
             rollout_seconds=round(done_s),
             recovery_seconds=self._recovery_s,
             drifted_nodes_after=len(self._drifted),
-            workloads_down=self._meter.count_ever_down(),
-            majorities_lost=len(self._meter.lost_majority),
-            stateful_set_majorities_lost=len(self._meter.lost_quorum),
+            workloads_down=self._meter.outages.count_ever_down(),
+            majorities_lost=len(self._meter.outages.lost_majority),
+            stateful_set_majorities_lost=len(self._meter.outages.lost_quorum),
             evictions_per_moved_pod=round(len(self._evicted) / (moved or 1), 2),
             price_per_hour_when_done=cost.usd_per_h_after,
             extra_spent=None if cost.spent_usd is None else round_usd(cost.spent_usd - usual_usd),
