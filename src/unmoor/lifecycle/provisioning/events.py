@@ -105,40 +105,94 @@ def build_events(
     published: PublishedEvents,
     moment: Moment,
 ) -> tuple[tuple[Publish, ...], PublishedEvents]:
-    nominated, failed = {}, {}
-    tokens = published.tokens + NOMINATED_RATE_PER_S * max(moment.mono - published.refilled_at, 0.0)
-    tokens = min(tokens, NOMINATED_BURST)
-    dedupe_s = view.settings.timing.failed_scheduling_dedupe_ttl_s
-    causes, overdue = _Causes(result.plan), _OverdueTaints(view, moment)
-    new_events: list[Publish] = []
-    failure_count = 0
+    """Return the events that are due for pending pods, and what has then been published."""
+    nominations = _Nominations(published, moment)
+    failures = _Failures(view, result, published, moment)
+    events: list[Publish] = []
     # Each pass publishes a limited number of failures, so pods without an event yet go first.
     for pod in sorted(demand.unschedulable, key=published.failure_published_at):
-        target, previous = result.placements.get(pod.key), published.failed.get(pod.uid)
-        if previous is not None and moment.mono >= previous.at + dedupe_s:
-            previous = None
+        target = result.placements.get(pod.key)
         if target is not None:
-            is_published = published.nominated.get(pod.uid) == str(target)
-            if not is_published and tokens >= 1:
-                tokens -= 1
-                new_events.append(_nominated_event(pod, target))
-                is_published = True
-            if is_published:
-                nominated[pod.uid] = str(target)
-        waiting = (
-            None if target is None else _build_waiting_event(view, pod, target, overdue, moment)
-        )
-        if (target is None or waiting) and failure_count < MAX_FAILURE_EVENTS_PER_PASS:
-            cause = waiting.message if waiting else causes.get(pod)
-            current = _next_failure(previous, cause, moment)
-            if current is not None and current is not previous:
-                new_events += [waiting] if waiting else _failure_events(pod, result)
-                failure_count += 1
-                previous = current
-        if previous is not None:
-            # Kept for a nominated pod too, which may become unschedulable again.
-            failed[pod.uid] = previous
-    return tuple(new_events), PublishedEvents(nominated, failed, tokens, moment.mono)
+            events += nominations.publish(pod, target)
+        events += failures.publish(pod, target)
+    return tuple(events), PublishedEvents(
+        nominated=nominations.targets,
+        failed=failures.published,
+        tokens=nominations.tokens,
+        refilled_at=moment.mono,
+    )
+
+
+class _Nominations:
+    """Publishes each pod's target once, as fast as the token bucket allows.
+
+    A bucket that was left with 2 tokens has 2 + 5 = 7 a second later, and is full at 10.
+    """
+
+    def __init__(self, before: PublishedEvents, moment: Moment) -> None:
+        self._targets_before = before.nominated
+        refill = NOMINATED_RATE_PER_S * max(moment.mono - before.refilled_at, 0.0)
+        self.tokens = min(before.tokens + refill, NOMINATED_BURST)
+        self.targets: dict[str, str] = {}
+        """The published target of each pod of this pass, by UID."""
+
+    def publish(self, pod: Pod, target: Ref) -> list[Publish]:
+        if self._targets_before.get(pod.uid) == str(target):
+            self.targets[pod.uid] = str(target)
+            return []
+        if self.tokens < 1:
+            return []
+        self.tokens -= 1
+        self.targets[pod.uid] = str(target)
+        return [_nominated_event(pod, target)]
+
+
+class _Failures:
+    """Publishes why a pod fits nowhere, or why it has waited too long for its target."""
+
+    def __init__(
+        self, view: View, result: ProvisioningResult, before: PublishedEvents, moment: Moment
+    ) -> None:
+        self._view = view
+        self._result = result
+        self._published_before = before.failed
+        self._moment = moment
+        self._causes = _Causes(result.plan)
+        self._overdue = _OverdueTaints(view, moment)
+        self._events_left = MAX_FAILURE_EVENTS_PER_PASS
+        self.published: dict[str, PublishedFailure] = {}
+        """The last published failure of each pod of this pass, by UID."""
+
+    def publish(self, pod: Pod, target: Ref | None) -> list[Publish]:
+        self._carry_over(pod)
+        if self._events_left <= 0:
+            return []
+        if target is None:
+            is_due = self._record_if_due(pod, self._causes.get(pod))
+            return _failure_events(pod, self._result) if is_due else []
+        waiting = _build_waiting_event(self._view, pod, target, self._overdue, self._moment)
+        return [waiting] if waiting and self._record_if_due(pod, waiting.message) else []
+
+    def _carry_over(self, pod: Pod) -> None:
+        """Keep a recent failure, also of a nominated pod, which may become unschedulable again."""
+        previous = self._published_before.get(pod.uid)
+        dedupe_s = self._view.settings.timing.failed_scheduling_dedupe_ttl_s
+        if previous is not None and self._moment.mono < previous.at + dedupe_s:
+            self.published[pod.uid] = previous
+
+    def _record_if_due(self, pod: Pod, cause: str) -> bool:
+        """Return whether an event for this cause is due, and count it as published if so."""
+        if not cause:
+            return False
+        previous = self.published.get(pod.uid)
+        if previous is None:
+            self.published[pod.uid] = PublishedFailure(self._moment.mono, cause)
+        elif previous.cause != cause and previous.count < MAX_CAUSES_PER_WINDOW:
+            self.published[pod.uid] = PublishedFailure(previous.at, cause, previous.count + 1)
+        else:
+            return False
+        self._events_left -= 1
+        return True
 
 
 class _Causes:
@@ -216,19 +270,6 @@ class _OverdueTaints:
             for t in node.spec.taints
             if taint.has(startup_taints, t) or t.identity in names.STARTING_NODE_TAINTS
         )
-
-
-def _next_failure(
-    previous: PublishedFailure | None, cause: str, moment: Moment
-) -> PublishedFailure | None:
-    """Return the failure to record; ``previous`` itself if no new event is due."""
-    if not cause:
-        return previous
-    if previous is None:
-        return PublishedFailure(moment.mono, cause)
-    if previous.cause == cause or previous.count >= MAX_CAUSES_PER_WINDOW:
-        return previous
-    return PublishedFailure(previous.at, cause, previous.count + 1)
 
 
 def types_unknown_verdict(pod: Pod, problem: Problem) -> Verdict:
