@@ -4,15 +4,17 @@ from __future__ import annotations
 
 import json
 import re
-from typing import Any
+from typing import Any, NamedTuple
 
 from unmoor.model.core.meta import JSON, Ref
 from unmoor.model.validation import truncate_text
 from unmoor.runtime.ports import Undecodable
 
-_PATH = re.compile(r"(?:got `(?P<type>\w+)`)? - at `\$(?P<path>[^`]+)`$")
-_PART = re.compile(r"\.(?P<field>[^.\[]+)|\[(?P<index>\d+)\]|\[(?P<any>\.\.\.)\]")
-"""A segment of msgspec's error path ``$.spec.containers[0].name``; map keys are ``[...]``."""
+_LOCATION = re.compile(r"(?:got `(?P<type>\w+)`)? - at `\$(?P<path>[^`]+)`$")
+"""The end of a message such as "Expected `str`, got `int` - at `$.spec.containers[0].name`"."""
+_SEGMENT = re.compile(r"\.(?P<field>[^.\[]+)|\[(?P<index>\d+)\]|\[(?P<map_key>\.\.\.)\]")
+"""A segment of that path. msgspec writes ``[...]`` for any key of a map."""
+_EXPECTED_STRING = ("Expected `str`", "Expected `str | null`")
 _TYPES = {
     dict: "object",
     list: "array",
@@ -25,8 +27,19 @@ _TYPES = {
 """msgspec's names for the JSON types."""
 
 
+class _Offender(NamedTuple):
+    """The value that failed to decode, or else the entry of a map that contains it.
+
+    ``is_exact`` is False if the path goes on inside that entry.
+    """
+
+    value: object
+    map_key: str | None = None
+    is_exact: bool = True
+
+
 def to_undecodable(kind: str, raw: JSON, error: object) -> Undecodable:
-    meta, spec = _get_object(raw, "metadata"), _get_object(raw, "spec")
+    meta = _get_object(raw, "metadata")
     ref = Ref(
         kind,
         _get_string(meta, "name"),
@@ -37,7 +50,7 @@ def to_undecodable(kind: str, raw: JSON, error: object) -> Undecodable:
         ref,
         _get_string(meta, "resourceVersion"),
         _append_value(str(error), raw),
-        node=_get_string(spec, "nodeName"),
+        node=_get_string(_get_object(raw, "spec"), "nodeName"),
     )
 
 
@@ -53,28 +66,39 @@ def _get_string(part: JSON, field: str) -> str:
 
 def _append_value(problem: str, raw: JSON) -> str:
     """Append the offending value to the decoder's message, which names only the field."""
-    match = _PATH.search(problem)
-    if match is None:
+    location = _LOCATION.search(problem)
+    if location is None:
         return problem
+    try:
+        offender = _find_offender(raw, location["path"], location["type"])
+    except (LookupError, TypeError, AttributeError):
+        return problem
+
+    field = location["path"].lstrip(".")
+    expects_string = problem.startswith(_EXPECTED_STRING) and offender.is_exact
+    if offender.map_key is None:
+        if expects_string and isinstance(offender.value, int | float):
+            return _advise_quotes(field, offender.value)
+        shown = offender.value
+    else:
+        if expects_string:
+            return _advise_quotes(field.replace("...", offender.map_key), offender.value)
+        shown = {offender.map_key: offender.value}
+    return f"{problem} (value: {truncate_text(json.dumps(shown))})"
+
+
+def _find_offender(raw: JSON, path: str, found_type: str | None) -> _Offender:
+    """Follow the path. In a map, take the first entry of the type that the decoder has found.
+
+    For ``.spec.nodeSelector[...]`` and ``int``, that is ``disk`` in ``{"zone": "a", "disk": 5}``.
+    """
     value: Any = raw
-    field, is_text = (
-        match["path"].lstrip("."),
-        problem.startswith(("Expected `str`", "Expected `str | null`")),
-    )
-    for part in _PART.finditer(match["path"]):
-        try:
-            if part["any"]:
-                keys = [key for key, item in value.items() if _TYPES[type(item)] == match["type"]]
-                if is_text and part.end() == len(match["path"]):
-                    return _advise_quotes(field.replace("...", keys[0]), value[keys[0]])
-                value, is_text = {keys[0]: value[keys[0]]}, False
-                break
-            value = value[part["field"] or int(part["index"])]
-        except (LookupError, TypeError, AttributeError):
-            return problem
-    if is_text and isinstance(value, int | float):
-        return _advise_quotes(field, value)
-    return f"{problem} (value: {truncate_text(json.dumps(value))})"
+    for segment in _SEGMENT.finditer(path):
+        if segment["map_key"]:
+            keys = [key for key, item in value.items() if _TYPES[type(item)] == found_type]
+            return _Offender(value[keys[0]], keys[0], is_exact=segment.end() == len(path))
+        value = value[segment["field"] or int(segment["index"])]
+    return _Offender(value)
 
 
 def _advise_quotes(field: str, value: object) -> str:
