@@ -1,6 +1,11 @@
-"""Tests the estimate of how long a saving lasts."""
+"""Tests the estimate of how long a saving lasts.
+
+Node "a" is estimated. It is in a pool that is weeks old, and has the pods of ``web``. A
+``removal`` saves the price of one MEDIUM node, so one ``launch`` after it undoes that saving.
+"""
 
 from random import Random
+from statistics import geometric_mean, harmonic_mean
 
 import pytest
 
@@ -38,9 +43,13 @@ from unmoor.policy.context.context import DisruptionContext
 from unmoor.policy.cost.horizon import DEFAULT_H, MAX_H, MIN_H, HorizonEstimator
 
 POOL = consolidating_pool()
-CHEAPER = instance_type("cheaper", cpu=4, memory_gib=16, pods=100, price=0.16)
 WEB = MovedOwner(kind="ReplicaSet", namespace="shop", name="web", uid="uid-ReplicaSet-web")
-WEEKS_H = 480
+WEEKS_H = 20 * 24
+MEDIUM_USD_PER_H = 0.2
+ASSUMED_SAVING_H = 1
+"""One saving of this length is counted with the observed ones, to temper a single case."""
+CHEAPER_USD_PER_H = MEDIUM_USD_PER_H * 4 / 5
+CHEAPER = instance_type("cheaper", cpu=4, memory_gib=16, pods=100, price=CHEAPER_USD_PER_H)
 
 
 def aged(obj, hours):
@@ -48,22 +57,30 @@ def aged(obj, hours):
 
 
 def web(*ages_h):
+    """Return pods of these ages on node "a"."""
     return tuple(aged(pod(f"web-{n}", "a", "100m"), age) for n, age in enumerate(ages_h))
 
 
 def launch(hours, name="new", annotations=None, **overrides):
+    """Return a MEDIUM node that was launched this many hours ago, with its NodeClaim."""
     new, claim = node(name, MEDIUM, **overrides)
     annotations = claim.metadata.annotations | (annotations or {})
     return new, with_meta(aged(claim, hours), annotations=annotations)
 
 
 def removal(hours, **fields):
+    """Return a command that started this many hours ago, and removed a node within a minute."""
     done = disruption(
         f"removal-{hours}", phase=DisruptionPhase.SUCCEEDED, finished_at=at(60 - hours * HOUR)
     )
     shares = {"default": PoolShare(nodes=("gone",))}
-    defaults = {"spec__saving_per_hour": "0.2", "spec__node_pools": shares}
+    defaults = {"spec__saving_per_hour": str(MEDIUM_USD_PER_H), "spec__node_pools": shares}
     return replace_fields(aged(done, hours), **defaults | fields)
+
+
+def get_lasted_h(removed_h_ago, launched_h_ago):
+    """Return how long a pool's savings last, if its only removal was undone by this launch."""
+    return (removed_h_ago - launched_h_ago + ASSUMED_SAVING_H) / 2
 
 
 def estimate(*objects, pool_age_h=WEEKS_H, **overrides):
@@ -72,7 +89,13 @@ def estimate(*objects, pool_age_h=WEEKS_H, **overrides):
 
 
 @pytest.mark.parametrize(
-    ("ages_h", "hours"), [((WEEKS_H,), MAX_H), ((3, 3), 3), ((2, 6), 3), ((0,), MIN_H)]
+    ("ages_h", "hours"),
+    [
+        pytest.param((3, 3), 3, id="equal ages"),
+        pytest.param((2, 6), harmonic_mean([2, 6]), id="the youngest weighs most"),
+        pytest.param((WEEKS_H,), MAX_H, id="the upper limit"),
+        pytest.param((0,), MIN_H, id="the lower limit"),
+    ],
 )
 def test_without_a_history_a_saving_lasts_as_long_as_the_pods_have_run(ages_h, hours):
     assert estimate(web(*ages_h)) == hours
@@ -83,7 +106,7 @@ def test_the_pods_of_a_new_pool_are_no_evidence_of_churn():
 
 
 def test_without_the_ages_of_pods_an_undone_saving_decides_alone():
-    assert estimate(web(None), removal(1), launch(0.5)) == 0.75
+    assert estimate(web(None), removal(1), launch(0.5)) == get_lasted_h(1, 0.5)
 
 
 @pytest.mark.parametrize("age_h", [None, -1, -1e6])
@@ -101,16 +124,21 @@ def test_a_clock_jump_gives_about_the_default(jump_h):
 
 
 def test_a_pod_that_a_command_moved_counts_like_the_other_pods_of_the_pool():
-    others = (launch(WEEKS_H, "b"), aged(pod("api-1", "b"), 10))
+    other_age_h = 10
+    others = (launch(WEEKS_H, "b"), aged(pod("api-1", "b"), other_age_h))
+    move = removal(0.75, spec__moved=(WEB,))
+    created_during_the_move = web(0.75)
+    created_later = web(0.5)
 
-    assert estimate(web(0.75), *others, removal(0.75, spec__moved=(WEB,))) == 10
-    assert estimate(web(0.5), *others, removal(0.75, spec__moved=(WEB,))) == 0.5
+    assert estimate(created_during_the_move, *others, move) == other_age_h
+    assert estimate(created_later, *others, move) == 0.5
 
 
-def test_the_sooner_the_pool_launched_again_the_shorter_the_estimate():
-    soon, late = (estimate(web(8), removal(1.5), launch(h)).expected for h in (1.45, 0.1))
+@pytest.mark.parametrize("launched_h_ago", [1.45, 0.1], ids=["soon", "late"])
+def test_the_sooner_the_pool_launched_again_the_shorter_the_estimate(launched_h_ago):
+    expected_h = geometric_mean([8, get_lasted_h(1.5, launched_h_ago)])
 
-    assert MIN_H < soon < late < 8
+    assert estimate(web(8), removal(1.5), launch(launched_h_ago)) == expected_h
 
 
 @pytest.mark.parametrize(
@@ -137,21 +165,23 @@ def test_a_pool_that_was_only_partly_drained_has_no_saving_to_undo():
 
 
 def test_a_launch_still_counts_after_its_node_was_removed():
+    price = str(MEDIUM_USD_PER_H)
     later = removal(
         0.1,
         spec__saving_per_hour="",
         spec__nodes=(DisruptedNode(name="new", uid="new"),),
         spec__node_pools={"default": PoolShare(nodes=("new",))},
         status__actual=ActualCosts(
-            nodes=(PricedNode(name="new", price_usd_per_hour="0.2", launched_at=at(-HOUR / 2)),)
+            nodes=(PricedNode(name="new", price_usd_per_hour=price, launched_at=at(-HOUR / 2)),)
         ),
     )
 
-    assert estimate(web(3), removal(1), later) == 1.5
+    assert estimate(web(3), removal(1), later) == geometric_mean([3, get_lasted_h(1, 0.5)])
 
 
 @pytest.mark.parametrize(("moved_h", "removed"), [(1, []), (6, ["a"])])
 def test_a_quiet_pool_waits_before_it_moves_a_pod_again_for_a_small_saving(moved_h, removed):
+    """The only possible saving is a type that costs 5% less."""
     kept = pod("api-1", "b", "4", annotations={names.DO_NOT_DISRUPT: "true"})
     objects = (node("a", MEDIUM), node("b", MEDIUM), kept, removal(moved_h, spec__moved=(WEB,)))
     types = (MEDIUM, instance_type("similar", cpu=4, memory_gib=16, pods=100, price=0.19))
@@ -160,6 +190,7 @@ def test_a_quiet_pool_waits_before_it_moves_a_pod_again_for_a_small_saving(moved
 
 
 def test_explain_states_the_estimate_and_its_evidence():
+    """Savings last (30m + 1h) / 2 = 45m, and the geometric mean of that and 3h is 1h30m."""
     ctx = make_context(POOL, node("a", MEDIUM), web(3), removal(1), launch(0.5))
 
     report = explain_node(ctx.view, ctx.moment, ctx.view.node("a"))
@@ -172,8 +203,10 @@ def test_explain_states_the_estimate_and_its_evidence():
     ]
 
 
-@pytest.mark.parametrize(("usd", "removed"), [("0.05", ["a"]), ("0.15", [])])
-def test_a_restart_cost_must_be_repaid_within_an_hour_even_in_a_quiet_pool(usd, removed):
+@pytest.mark.parametrize(("repaid_after_h", "removed"), [(0.5, ["a"]), (1.5, [])])
+def test_a_restart_cost_must_be_repaid_within_an_hour_even_in_a_quiet_pool(repaid_after_h, removed):
+    saving_usd_per_h = MEDIUM_USD_PER_H - SMALL.offerings[0].price_usd_per_h
+    usd = f"{repaid_after_h * saving_usd_per_h:.2f}"
     costly = aged(pod("web-1", "a", annotations={names.RESTART_COST: usd}), WEEKS_H)
 
     assert disrupted_nodes(consolidate(POOL, node("a", MEDIUM), costly)) == removed
@@ -192,7 +225,9 @@ def get_price(cluster):
     return sum(map(cluster.get_price, cluster.all(NODES).values()))
 
 
-@pytest.mark.parametrize(("age_h", "usd_per_h"), [(WEEKS_H, 8 * 0.16), (0.5, 8 * 0.2)])
+@pytest.mark.parametrize(
+    ("age_h", "usd_per_h"), [(WEEKS_H, CHEAPER_USD_PER_H), (0.5, MEDIUM_USD_PER_H)]
+)
 def test_only_a_quiet_fleet_moves_to_a_type_that_is_a_fifth_cheaper(age_h, usd_per_h):
     pool = with_disruption(POOL, budgets=(Budget(nodes="2"),))
     nodes = [launch(WEEKS_H, name) for name in "abcdefgh"]
@@ -203,7 +238,7 @@ def test_only_a_quiet_fleet_moves_to_a_type_that_is_a_fifth_cheaper(age_h, usd_p
     for _ in nodes:
         run_next_command(cluster)
 
-    assert get_price(cluster) == pytest.approx(usd_per_h)
+    assert get_price(cluster) == pytest.approx(len(nodes) * usd_per_h)
 
 
 @pytest.mark.parametrize("eviction_cost_s", [0, 900])
