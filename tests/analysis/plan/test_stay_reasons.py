@@ -63,7 +63,7 @@ def test_a_repair_follows_one_that_can_finish():
 
     found = [(command["method"], command["nodes"]) for command in plan_commands(items)]
 
-    assert found[:2] == [("termination", ["b"]), ("repair", ["a"])]
+    assert found[:2] == [("repair", ["b"]), ("repair", ["a"])]
 
 
 def test_the_cause_follows_the_reason_that_it_belongs_to():

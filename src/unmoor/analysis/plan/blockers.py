@@ -225,7 +225,7 @@ def _collect_savings(continuation: Planner) -> tuple[list[float | None], bool]:
     """Return the saving of each command, and whether no further command follows."""
     savings, left = [], set(continuation.scope.nodes)
     for command in continuation:
-        if command.method != Method.TERMINATION:  # That deletion was running anyway.
+        if command.method != Method.TERMINATION and not command.disruption:  # Those ran anyway.
             savings.append(command.saving_per_hour)
         left.difference_update(command.nodes)
         if continuation.scope.nodes and not left:

@@ -12,7 +12,7 @@ from msgspec import UNSET, UnsetType
 from msgspec.structs import replace
 
 from unmoor.analysis.node_holds import is_held, to_hold
-from unmoor.analysis.plan import blockers, lost_capacity, schema
+from unmoor.analysis.plan import blockers, lost_capacity, running_commands, schema
 from unmoor.analysis.plan.commands import MONEY_DIGITS, round_hourly, to_monthly
 from unmoor.analysis.plan.lower_bound import compute_lower_bound
 from unmoor.analysis.plan.planner import Planner, PlanScope
@@ -82,11 +82,14 @@ def draft_plan(
     consolidates = includes_consolidation(scope)
     repack = _read_repack_settings(planner.new_context()) if consolidates else None
     commands: list[schema.PlanCommand] = []
+    before = build_totals(initial)
     progress("searching for the first command")
     for command in planner:
         commands.append(name_workloads(initial, command))
+        if len(commands) == len(planner.running):
+            before = _undo_running(initial, planner, commands)
         progress(_describe_progress(commands))
-    before, after = build_totals(initial), build_totals(planner.projection)
+    after = build_totals(planner.projection)
     rollouts = tuple(_estimate_rollouts(initial, planner, commands))
     document = schema.PlanDocument(
         at=moment.wall,
@@ -95,7 +98,10 @@ def draft_plan(
         after=after,
         bound=None,
         blockers=(),
-        nodes=tuple(_build_nodes(initial, planner, commands)),
+        nodes=(
+            *running_commands.describe_gone_nodes(planner.running),
+            *_build_nodes(initial, planner, commands),
+        ),
         is_complete=planner.is_complete,
         end=planner.end_reason + _describe_remaining_rollout(planner, commands, rollouts),
         scale_ups=tuple(planner.scale_up.scale_ups),
@@ -106,6 +112,25 @@ def draft_plan(
         warnings=tuple(_build_warnings(initial, planner.projection, commands)),
     )
     return PlanDraft(document, initial, planner)
+
+
+def _undo_running(
+    initial: Projection, planner: Planner, running: Sequence[schema.PlanCommand]
+) -> schema.PlanTotals:
+    """Return the totals from before the ``running`` commands, which were just planned."""
+    replacements = {new.name for command in running for new in command.replacements}
+    prices = [initial.get_price(n) for n in initial.present_nodes() if n.name not in replacements]
+    prices += (price for command in planner.running for price in command.gone.values())
+    totals = _sum_prices(prices)
+    if (bill := read_bill(planner.projection, planner.projection.moment.wall)) is None:
+        return totals
+    usd_per_h = bill.get_totals().usd_per_h + sum(c.saving_per_hour or 0.0 for c in running)
+    return replace(
+        totals,
+        price_per_hour=round_hourly(usd_per_h),
+        price_per_month=to_monthly(usd_per_h),
+        commitments=build_totals(initial).commitments,
+    )
 
 
 def _describe_progress(commands: Sequence[schema.PlanCommand]) -> str:
@@ -160,6 +185,10 @@ def build_totals(projection: Projection) -> schema.PlanTotals:
         hourly, monthly = round_hourly(totals.usd_per_h), to_monthly(totals.usd_per_h)
         commitments = describe_commitments(totals)
         return schema.PlanTotals(len(prices), prices.count(None), hourly, monthly, commitments)
+    return _sum_prices(prices)
+
+
+def _sum_prices(prices: Sequence[float | None]) -> schema.PlanTotals:
     is_known = any(prices) or None not in prices
     known_price = sum(filter(None, prices), 0.0) if is_known else None
     return schema.PlanTotals(

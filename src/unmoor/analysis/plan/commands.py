@@ -23,6 +23,7 @@ from unmoor.model.config.settings import LAST_REPLICA_WAIT
 from unmoor.model.core.meta import Key, OwnerReference, parse_key
 from unmoor.model.core.node import Node
 from unmoor.model.core.pod import Pod
+from unmoor.model.disruption import Disruption
 from unmoor.model.duration import format_duration
 from unmoor.model.formatting import HOURS_PER_MONTH
 from unmoor.model.requirement import Requirements
@@ -79,6 +80,7 @@ def execute_and_describe(
     *,
     is_estimate: bool,
     deadlocked_pdb: str = "",
+    stored: Disruption | None = None,
 ) -> schema.PlanCommand:
     """Apply a command to the projection and describe it. The plan begins at ``start_s`` 0."""
     moment = projection.moment
@@ -107,7 +109,7 @@ def execute_and_describe(
     bill = read_bill(projection, projection.moment.wall)
     worst_case_saving = compute_saving_usd_per_h(projection, command, bill)
     stage, bake_s = _get_stage(projection, command)
-    launched = projection.execute(command, duration_s)
+    launched = projection.execute(command, duration_s, stored)
     saving, list_saving = _get_savings(projection, bill, nodes, [*launched.values()])
     removed = [candidate for candidate in candidates if candidate.node.name in pods_by_node]
     return schema.PlanCommand(

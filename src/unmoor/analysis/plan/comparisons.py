@@ -73,7 +73,8 @@ def list_estimates(
             )
             # If some pool consolidates already, the plan itself shows how the controllers compare.
             compared = initial if _consolidates(initial) else enabled
-        if _can_estimate_karpenter(compared):
+        # Karpenter's estimate would begin with the running commands, and so get their saving.
+        if _can_estimate_karpenter(compared) and not planner.running:
             estimates["estimate for Karpenter"] = partial(
                 _estimate_karpenter, draft, budgets, compared
             )

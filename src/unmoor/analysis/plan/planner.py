@@ -12,7 +12,7 @@ from math import inf
 import msgspec
 from msgspec.structs import replace
 
-from unmoor.analysis.plan import commands, running_removals, schema
+from unmoor.analysis.plan import commands, running_commands, running_removals, schema
 from unmoor.analysis.plan.expired_nodes import EXPIRED_BY_KARPENTER, ExpiredNodes
 from unmoor.analysis.plan.held_taints import HeldTaints
 from unmoor.analysis.plan.placements import PlacementPredictor
@@ -22,7 +22,7 @@ from unmoor.engine.results import SchedulingResult
 from unmoor.lifecycle.provisioning import exclusions
 from unmoor.model.core.meta import Key
 from unmoor.model.core.node import Node
-from unmoor.model.disruption import DisruptedNode
+from unmoor.model.disruption import DisruptedNode, Disruption
 from unmoor.model.duration import format_duration
 from unmoor.model.formatting import pluralize
 from unmoor.model.kinds import NODE_POOLS, NODES, PODS
@@ -126,6 +126,9 @@ class Planner:
             projection, self.caches.pod_cache, is_enabled=is_scored
         )
         self.scale_up = ScaleUpSimulator(projection, self.caches)
+        self.running = running_commands.list_finishable(projection)
+        """The commands that have started in the input. The plan begins with them."""
+        self._started = projection.moment
         self._nominations: dict[Key, str] = {}
         self._held_taints = HeldTaints()
         self._methods = scope.methods
@@ -134,39 +137,67 @@ class Planner:
         self._expired = ExpiredNodes(projection, lambda n: has_expiration and scope.includes(n))
 
     def __iter__(self) -> Iterator[schema.PlanCommand]:
-        projection, started = self.projection, self.projection.moment
         steps = self.scope.steps
         if steps is None:
-            steps = max(MAX_NODE_STEPS // max(len(projection.all(NODES)), 1), MIN_STEPS)
-        self.scale_up.initialize_ready_nodes()
-        for index in range(steps):
+            steps = max(MAX_NODE_STEPS // max(len(self.projection.all(NODES)), 1), MIN_STEPS)
+        yield from self._finish_running()
+        first = len(self.running)
+        self.scale_up.initialize_ready_nodes(first)
+        deleted = tuple(filter(self.projection.node, self.scope.deleted))
+        for index in range(first, first + steps):
             command = (
-                self._build_deletion(self.scope.deleted, "deleted manually")
-                if self.scope.deleted and not index
+                self._build_deletion(deleted, "deleted manually")
+                if deleted and index == first
                 else self._next_command(index)
             )
             if command is None:
                 return
-            start_s = projection.moment.mono - started.mono
-            is_estimate = bool(index or self.scale_up.scale_ups)
-            step = commands.execute_and_describe(
-                projection,
-                command,
-                start_s,
-                is_estimate=is_estimate,
-                deadlocked_pdb=self._predictor.deadlocked_pdb,
-            )
-            risks = (*commands.find_pending_risks(step, self._predictor.unschedulable), *step.risks)
-            risks += self._predictor.risks
-            if (deadlock := self._predictor.deadlock) is not None:
-                kind, pod = schema.RiskKind.UNSCHEDULABLE, deadlock.evidence["pod"]
-                risks = (schema.PlanRisk(kind, pod, deadlock.message), *risks)
-            reserved = _build_reservations(self._nominations, command, step)
-            evict_first = self._predictor.evict_first
-            yield replace(step, risks=risks, reserved=reserved, evict_first=evict_first)
+            yield self._execute(command, is_estimate=bool(index or self.scale_up.scale_ups))
         self._stop(
             f"stopped after {pluralize(steps, 'command')}; raise --steps to look for more savings"
         )
+
+    def _finish_running(self) -> Iterator[schema.PlanCommand]:
+        projection = self.projection
+        launches_s = [
+            running_commands.start_replacements(projection, self.scale_up, running.disruption)
+            for running in self.running
+        ]
+        if any(launches_s):
+            projection.advance_time(max(launches_s))
+        for running in self.running:
+            stored = running.disruption
+            started = running_commands.price_replacements(projection, stored)
+            running_removals.prepare_to_finish(projection, running.node_names)
+            ctx = self.new_context()
+            ctx = unknown_types.for_replacements(ctx, running.node_names, stored.replacements)
+            command = running_commands.build_remainder(ctx, running)
+            self._nominations = _get_nominations(ctx)
+            step = self._execute(self._predictor.predict(command, ctx), stored, is_estimate=False)
+            end_s = step.start_seconds + step.duration_seconds
+            step = replace(step, start_seconds=0, duration_seconds=end_s)
+            yield running_commands.describe_whole(running, started, step)
+
+    def _execute(
+        self, command: Command, stored: Disruption | None = None, *, is_estimate: bool
+    ) -> schema.PlanCommand:
+        """Apply the command whose placements were predicted last, and describe it."""
+        step = commands.execute_and_describe(
+            self.projection,
+            command,
+            self.projection.moment.mono - self._started.mono,
+            is_estimate=is_estimate,
+            deadlocked_pdb=self._predictor.deadlocked_pdb,
+            stored=stored,
+        )
+        risks = (*commands.find_pending_risks(step, self._predictor.unschedulable), *step.risks)
+        risks += self._predictor.risks
+        if (deadlock := self._predictor.deadlock) is not None:
+            kind, pod = schema.RiskKind.UNSCHEDULABLE, deadlock.evidence["pod"]
+            risks = (schema.PlanRisk(kind, pod, deadlock.message), *risks)
+        reserved = _build_reservations(self._nominations, command, step)
+        evict_first = self._predictor.evict_first
+        return replace(step, risks=risks, reserved=reserved, evict_first=evict_first)
 
     def new_context(self, delay_s: float = 0.0) -> DisruptionContext:
         view, now = self.projection.freeze(), self.projection.moment

@@ -43,6 +43,7 @@ from unmoor.model.core.pod import Pod, PodStatus
 from unmoor.model.core.pod_spec import ContainerState, ContainerStateDetails
 from unmoor.model.core.storage import build_csi_node
 from unmoor.model.disruption import (
+    DisruptedNode,
     Disruption,
     DisruptionPhase,
     DisruptionStatus,
@@ -90,6 +91,7 @@ class PlanCaches:
 
 
 NEW_PREFIX = "new"
+REPLACEMENT_PREFIX = "replacement"
 LATE_START_S = 60.0
 """A pod that is this far past its usual start time is assumed to be failing."""
 TIME_BASED_CONDITIONS = (
@@ -102,6 +104,15 @@ TIME_BASED_CONDITIONS = (
 def _as_ready(pod: Pod) -> Pod:
     status = replace(pod.status, phase="Running", conditions=(conditions.true(READY),))
     return replace(pod, status=replace(status, container_statuses=(), init_container_statuses=()))
+
+
+def _with_launched(command: Disruption, nodes: Iterable[Node]) -> Disruption:
+    """Name the replacements after their nodes if a rollout judges them, so that it finds them."""
+    if not command.spec.revisions:
+        return command
+    pairs = zip(command.spec.replacements, nodes, strict=True)
+    renamed = tuple(replace(spec, name=node.name) for spec, node in pairs)
+    return replace(command, spec=replace(command.spec, replacements=renamed))
 
 
 class Projection(View):
@@ -133,7 +144,10 @@ class Projection(View):
         """The pods that are not ready on the node to which the plan has moved them."""
         self.ready_at: dict[Key, float] = {}
         """When the pods that are starting in the input become ready (monotonic)."""
+        self.unfinished: dict[str, Disruption] = {}
+        """The input's commands that run or have a terminating node, until they are executed."""
         if isinstance(view, Projection):
+            self.unfinished |= view.unfinished
             self.moved_unready |= view.moved_unready
             self.ready_at |= view.ready_at
             self._names.update(view.launched)
@@ -235,12 +249,14 @@ class Projection(View):
         ) != node_claim:
             self.put(after)
 
-    def execute(self, command: Command, duration_s: float) -> dict[str, Node]:
-        """Apply a command. Return the replacement nodes by their names in the command's plan."""
-        disruption = msgspec.convert(
-            record.build_create_effect(self, command, self.moment).body, Disruption
-        )
-        disruption = with_meta(disruption, uid=disruption.name, creation_timestamp=self.moment.wall)
+    def execute(
+        self, command: Command, duration_s: float, stored: Disruption | None = None
+    ) -> dict[str, Node]:
+        """Apply a command, which may be the remainder of the ``stored`` one.
+
+        Return the replacement nodes by their names in the command's plan.
+        """
+        disruption = stored or self._build_record(command)
         purpose = node_claim_template.NodeClaimPurpose(
             command.method, replaced_types=replaced_types(self, disruption)
         )
@@ -265,12 +281,30 @@ class Projection(View):
             if node_pool.status.resources:
                 self.put(replace(node_pool, status=replace(node_pool.status, resources={})))
         self.advance_time(duration_s)
-        if disruption.spec.revisions:  # A rollout judges the replacements, so it must find them.
-            pairs = zip(disruption.spec.replacements, launched.values(), strict=True)
-            renamed = tuple(replace(spec, name=node.name) for spec, node in pairs)
-            disruption = replace(disruption, spec=replace(disruption.spec, replacements=renamed))
-        self._mark_succeeded(disruption)
+        if stored is None:
+            self._mark_succeeded(_with_launched(disruption, launched.values()))
+        elif stored.is_running:  # Its cooldowns count from now, and it may have been judged since.
+            self._mark_succeeded(self.disruption(stored.name) or stored)
+        removed = {ref.uid for ref in command.nodes}
+        self.unfinished = {
+            name: other
+            for name, other in self.unfinished.items()
+            if other is not stored and not any(n.uid in removed for n in other.nodes)
+        }
         return launched
+
+    def _build_record(self, command: Command) -> Disruption:
+        body = record.build_create_effect(self, command, self.moment).body
+        disruption = msgspec.convert(body, Disruption)
+        return with_meta(disruption, uid=disruption.name, creation_timestamp=self.moment.wall)
+
+    def list_remaining_nodes(self, command: Disruption) -> tuple[DisruptedNode, ...]:
+        """Return the nodes of a command that still cost money."""
+        return tuple(
+            ref
+            for ref in command.nodes
+            if (node := self.node(ref.name)) and node.uid == ref.uid and not self.is_gone(node)
+        )
 
     def make_room(self, drains: Iterable[PartialDrain], targets: Mapping[Key, str]) -> None:
         """Move the listed pods to their ``targets``. A pod stays if its target is no node yet."""
@@ -318,7 +352,14 @@ class Projection(View):
 
     def _finish_running(self) -> None:
         """Treat the nodes of running commands as deleted, so that their pods are placed first."""
-        running = [d for d in self.sorted(kinds.DISRUPTIONS) if d.is_running]
+        stored = sorted(self.all(kinds.DISRUPTIONS).values(), key=lambda d: d.sort_key)
+        self.unfinished = {
+            d.name: d
+            for d in stored
+            if d.is_running
+            or (d.phase is DisruptionPhase.SUCCEEDED and self.list_remaining_nodes(d))
+        }
+        running = [d for d in stored if d.is_running]
         disrupting = {node.uid for disruption in running for node in disruption.nodes}
         for node in self.sorted(kinds.NODES):
             if not node.is_deleting and (node.disruption or node.uid in disrupting):
@@ -382,7 +423,7 @@ class Projection(View):
                 self.put(replace(pdb, status=replace(pdb.status, disruptions_allowed=allowed)))
 
     def _launch(self, planned: NewNodeClaim, purpose: node_claim_template.NodeClaimPurpose) -> Node:
-        node_claim = self.create_node_claim(planned, "replacement", purpose)
+        node_claim = self.create_node_claim(planned, self._next_name(REPLACEMENT_PREFIX), purpose)
         if not planned.has_unknown_type:
             return self.launch_node(node_claim, planned.instance_types, planned.requirements)
         known = (node_classes.resolve_for_pool(self, planned.node_pool) or self._types).values()
@@ -392,11 +433,11 @@ class Projection(View):
     def create_node_claim(
         self,
         planned: NewNodeClaim,
-        prefix: str = NEW_PREFIX,
+        name: str = "",
         purpose: node_claim_template.NodeClaimPurpose = node_claim_template.NodeClaimPurpose(),
     ) -> NodeClaim:
-        """Create a NodeClaim that is not launched yet, named ``<prefix>-<number>``."""
-        name, node_pool = self._next_name(prefix), self.node_pool(planned.node_pool)
+        """Create a NodeClaim that is not launched yet, by default named ``new-<number>``."""
+        name, node_pool = name or self._next_name(NEW_PREFIX), self.node_pool(planned.node_pool)
         assert node_pool is not None, planned.node_pool
         types = node_classes.resolve_for_pool(self, node_pool.name)
         body = node_claim_template.create(self, node_pool, planned, name, types, purpose).body
@@ -418,8 +459,7 @@ class Projection(View):
         return self._add_node(node_claim, predict_launch(resolved, requirements))
 
     def _add_node(self, node_claim: NodeClaim, choice: OfferingChoice) -> Node:
-        is_planned = node_claim.name in self.created_node_claims
-        name = node_claim.name if is_planned else self._next_name(NEW_PREFIX)
+        name = self._name_node(node_claim.name)
         resolved_class = node_classes.for_node_claim(self, node_claim)
         self._add_csi_node(name, node_claim.node_pool_name, resolved_class, choice.type)
         agent_labels = read_agent_labels(self, node_claim.node_pool_name).for_node(choice.type)
@@ -439,6 +479,11 @@ class Projection(View):
         )
         self.launched[name] = self.initialize(node_claim, node)
         return self.launched[name]
+
+    def _name_node(self, node_claim: str) -> str:
+        if any(r.name == node_claim for d in self.unfinished.values() for r in d.replacements):
+            return self._next_name(REPLACEMENT_PREFIX)
+        return node_claim if node_claim in self.created_node_claims else self._next_name(NEW_PREFIX)
 
     def _add_csi_node(
         self, name: str, pool: str, resolved_class: ResolvedNodeClass, instance_type: InstanceType

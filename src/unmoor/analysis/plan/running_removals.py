@@ -22,7 +22,7 @@ from unmoor.policy import pods
 from unmoor.policy.drain import drain, pod_protection
 from unmoor.policy.health.node_health import is_left_to_karpenter
 from unmoor.policy.modes.ownership import is_managed_node
-from unmoor.policy.pod_moves import workload_health
+from unmoor.policy.pod_moves import surge_eligibility, workload_health
 
 ALREADY_BEING_REMOVED = "already being removed"
 """The reason of the command with which a plan finishes the running removals."""
@@ -66,6 +66,8 @@ def _get_wait_s(view: Projection, node: Node, recovered: dict[Key, PodDisruption
     wait_s = 0.0
     for pod in pods.filter_evictable(view.pods_on(node.name), now, pods.get_stuck_timeouts(view)):
         pdbs = tuple(recovered.get(pdb.key, pdb) for pdb in drain.get_pdbs(view, pod))
+        if node.disruption:  # Only a command surges.
+            pdbs = tuple(pdb for pdb in pdbs if not _is_passed_by_surge(view, pod, pdb))
         if drain.is_blocked_by_pdbs(pod, pdbs):
             wait_s = inf
         elif honors_annotation and (found := pod_protection.check_do_not_disrupt(pod, now)):
@@ -73,6 +75,10 @@ def _get_wait_s(view: Projection, node: Node, recovered: dict[Key, PodDisruption
     deadline = drain.get_deadline(node, drain.get_default_deadline_s(view, node))
     left_s = deadline.get_remaining_s(now.wall)
     return wait_s if left_s is None else min(wait_s, max(left_s, 0.0))
+
+
+def _is_passed_by_surge(view: Projection, pod: Pod, pdb: PodDisruptionBudget) -> bool:
+    return pod.is_released or surge_eligibility.passes_pdb(view, pod, pdb)
 
 
 def _predict_pdbs(view: Projection, node_names: Collection[str]) -> dict[Key, PodDisruptionBudget]:

@@ -10,7 +10,7 @@ before a command that removes one of them.
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Collection, Iterator, Sequence
+from collections.abc import Collection, Iterable, Iterator, Sequence
 from math import inf
 
 from msgspec.structs import replace
@@ -89,23 +89,44 @@ class ScaleUpSimulator:
         pending = pending_pods.get_pending_pods(self._projection, self._projection.moment)
         return self._unserved if pending.unschedulable == self._unserved else ()
 
-    def initialize_ready_nodes(self) -> None:
+    def initialize_ready_nodes(self, before_command: int) -> None:
         """Initialize the nodes that are ready, as the controller does before its first pass."""
         ready = list(registration.ready_to_initialize(self._projection))
         for node_claim, node in ready:
             self._ready_at.pop(node_claim.name, None)
             self._projection.initialize(node_claim, node)
         if ready:
-            self.scale_ups.append(PlanScaleUp(0, (), tuple(node.name for _, node in ready), ()))
+            started = tuple(node.name for _, node in ready)
+            self.scale_ups.append(PlanScaleUp(before_command, (), started, ()))
             self._projection.advance_time(0)
 
     def sync(self, before_command: int) -> bool:
         """Start the NodeClaims that are due, and provision for pending pods. Return whether a node
         or pod changed.
         """
+        projection = self._projection
+        due = [name for name, at in self._ready_at.items() if at <= projection.moment.mono]
+        launched, started = self._start(due)
+        bound = tuple(self._provision())
+        if not (launched or started or bound):
+            return False
+        self.scale_ups.append(PlanScaleUp(before_command, tuple(launched), tuple(started), bound))
+        projection.advance_time(0)
+        return True
+
+    def start_now(self, name: str) -> float:
+        """Start a command's replacement, which is no scale-up. Return the seconds that it needs."""
+        node_claim, now = self._projection.node_claim(name), self._projection.moment
+        if node_claim is None or node_claim.is_initialized:
+            return 0.0
+        self._start([name])
+        return max((get_ready_at(node_claim, now) or now.mono) - now.mono, 0.0)
+
+    def _start(self, node_claims: Iterable[str]) -> tuple[list[PlanReplacement], list[str]]:
+        """Make these NodeClaims ready. Return the nodes that are new, and those that existed."""
         projection, launched, started = self._projection, list[PlanReplacement](), list[str]()
-        for name in [name for name, at in self._ready_at.items() if at <= projection.moment.mono]:
-            del self._ready_at[name]
+        for name in node_claims:
+            self._ready_at.pop(name, None)
             if (node_claim := projection.node_claim(name)) is None or node_claim.is_deleting:
                 continue
             match projection.nodes_by_provider_id(node_claim.provider_id):
@@ -119,12 +140,7 @@ class ScaleUpSimulator:
         if launched:  # Only launched NodeClaims can drift.
             projection.backfill_hashes()
             projection.update_conditions(disruption_conditions.CHECKS)
-        bound = tuple(self._provision())
-        if not (launched or started or bound):
-            return False
-        self.scale_ups.append(PlanScaleUp(before_command, tuple(launched), tuple(started), bound))
-        projection.advance_time(0)
-        return True
+        return launched, started
 
     def _launch(self, node_claim: NodeClaim) -> Iterator[PlanReplacement]:
         """Launch a NodeClaim, unless no known instance type matches it."""

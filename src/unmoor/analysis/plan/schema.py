@@ -192,6 +192,9 @@ class PlanCommand(ReportStruct):
 
     stage is set in a rollout: canary or wave. A canary that launches a node is followed by a wait
     of bakeSeconds.
+
+    disruption is set if the command has already started. Such commands come first. Their nodes,
+    replacements and savings are those of the whole command, and their moves are those that remain.
     """
 
     method: str
@@ -218,6 +221,7 @@ class PlanCommand(ReportStruct):
     is_repack: bool = False
     list_saving_per_hour: float | msgspec.UnsetType = msgspec.UNSET
     partial_drains: tuple[PlanPartialDrain, ...] | msgspec.UnsetType = msgspec.UNSET
+    disruption: str | msgspec.UnsetType = msgspec.UNSET
 
 
 class PlanCommitments(ReportStruct):
@@ -427,6 +431,9 @@ class PlanDocument(ReportStruct):
     that the plan follows, beside or standalone. savingAtEstimatesPerHour is the part of the saving
     that is due to removed or launched nodes with estimated spot prices. isAdopted is true if
     every NodePool is handed over to unmoor.
+
+    If a command has already started, before is the cluster without its changes, and there is no
+    karpenterEstimate.
     """
 
     at: datetime
@@ -460,6 +467,11 @@ class PlanDocument(ReportStruct):
     api_version: str = API_VERSION
     kind: str = "Plan"
     digest: str = ""
+
+    @property
+    def running(self) -> tuple[str, ...]:
+        """The names of the commands that have already started."""
+        return tuple(c.disruption for c in self.commands if c.disruption is not msgspec.UNSET)
 
     @property
     def consolidation_saving(self) -> float | None:

@@ -46,7 +46,11 @@ function bar(filled) {
 const muted = (text) => element("span", "muted", text);
 // A line should not break at the hyphens of a name, and a right-to-left name must not reorder its neighbors.
 const keepNamesWhole = (text) => text.split(/( )/).map((word) => (/-|[^ -~]/.test(word) ? element("span", "name", word) : word));
-const prose = (tag, className, text) => element(tag, className, ...keepNamesWhole(text));
+// Messages put commands in backticks. Any other backtick is a user's, and stays as it is.
+const COMMAND = /`((?:unmoor|kubectl) [^`]+)`/;
+const formatProse = (text) =>
+  text.split(COMMAND).flatMap((part, index) => (index % 2 ? element("code", "", ...keepNamesWhole(part)) : keepNamesWhole(part)));
+const prose = (tag, className, text) => element(tag, className, ...formatProse(text));
 const definitions = (rows) => rows.flatMap(([label, text]) => [element("dt", "", label), prose("dd", "", text)]);
 
 function list(into, items, draw, from = 0) {
@@ -107,7 +111,7 @@ function describeNodes(subset) {
 
 function drawPosition() {
   const { step } = state;
-  const label = step ? `After ${step} of ${plan.commands.length}` : "Now";
+  const label = step ? `After ${step} of ${plan.commands.length}` : plan.start;
   let qualifier = plan.commands[step - 1]?.isEstimate ? " (estimate)" : "";
   if (step && !plan.isSafe) qualifier = " (unverified)";
   byId("position").replaceChildren(element("b", "", label), `: ${describeNodes(plan.nodes)}${qualifier}`);
@@ -280,7 +284,7 @@ function drawSummary() {
   document.title = plan.title;
   byId("title").append(...keepNamesWhole(plan.title));
   byId("headline").append(...keepNamesWhole(plan.headline));
-  byId("versus").append(plan.comparison);
+  byId("versus").append(...formatProse(plan.comparison));
   const warningNote = plan.warnings.length > 1
     ? [`See ${pluralize(plan.warnings.length, "warning")} at the end.`]
     : plan.warnings.filter((text) => !plan.cautions.includes(text)).map((text) => `Note: ${text}`);
@@ -288,7 +292,7 @@ function drawSummary() {
   drawCosts();
   byId("summary").append(...plan.sections.map(sectionCard));
   byId("notes").append(...plan.notes.map((note) => prose("p", "", note)));
-  byId("blockers-note").append(...keepNamesWhole(plan.blockersNote));
+  byId("blockers-note").append(...formatProse(plan.blockersNote));
   list(byId("blockers"), plan.blockers, blockerRow);
   list(byId("warnings"), plan.warnings, (text) => element("p", "row", prose("span", "", text)));
   byId("warnings").parentElement.hidden = !plan.warnings.length;

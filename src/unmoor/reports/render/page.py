@@ -10,6 +10,7 @@ from __future__ import annotations
 import base64
 import hashlib
 import json
+import re
 from collections.abc import Iterable
 from html import escape
 from importlib.resources import files
@@ -23,6 +24,7 @@ MAX_LISTED = 10
 """The most names in each list of the summary."""
 MAX_DETAILS = 50
 """The most entries in each list of a command's details. Every move is also shown with its node."""
+_COMMAND = re.compile(r"`((?:unmoor|kubectl) [^`]+)`")
 
 
 def render_page(plan: PlanDocument) -> str:
@@ -69,6 +71,7 @@ def _page_data(plan: PlanDocument) -> dict[str, object]:
         ],
         "notes": [summary.footer, *plan_details.list_figure_notes(plan)],
         "estimatesNote": plan_details.ESTIMATES_NOTE,
+        "start": plan_summary.name_start(plan),
         "isSafe": plan.is_safe,
         "commands": [_command_data(plan, command) for command in plan.commands],
         "nodes": [_node_data(node) for node in plan.nodes],
@@ -125,5 +128,6 @@ def _describe_stay(node: PlanNode) -> str:
 
 
 def to_elements(tag: str, texts: Iterable[str], attributes: str = "") -> str:
-    """Return one HTML element for each text, which is escaped."""
-    return "".join(f"<{tag}{attributes}>{escape(escape_unprintable(t))}</{tag}>" for t in texts)
+    """Return one HTML element for each text, which is escaped. Commands are set as code."""
+    contents = (_COMMAND.sub(r"<code>\1</code>", escape(escape_unprintable(t))) for t in texts)
+    return "".join(f"<{tag}{attributes}>{content}</{tag}>" for content in contents)

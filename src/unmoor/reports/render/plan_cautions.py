@@ -82,7 +82,7 @@ def _describe_large_commands(plan: PlanDocument) -> Iterator[str]:
     for number, command in enumerate(plan.commands, 1):
         removed = Counter(pools.get(name, "") for name in command.nodes)
         drained = Counter[str]()
-        if command.method != Method.TERMINATION:
+        if command.method != Method.TERMINATION and not command.disruption:
             sources = {move.source for move in command.moves}.intersection(command.nodes)
             drained.update(pools.get(name, "") for name in sources)
         allowed = {b.name: b.allowed for b in command.budgets if b.kind != PDBS.kind}

@@ -66,19 +66,19 @@ def describe_action(command: PlanCommand) -> str:
     nodes, new = pluralize(len(command.nodes), "node"), len(command.replacements)
     change = f"replace {nodes} with {pluralize(new, 'new node')}" if new else f"delete {nodes}"
     stage = f" {command.stage}" if command.stage else ""
-    return f"{command.method}{stage}: {change}{' (estimate)' if command.is_estimate else ''}"
+    remark = " (estimate)" if command.is_estimate else ""
+    return f"{command.method}{stage}: {change}{' (running)' if command.disruption else remark}"
 
 
 def describe_command(
     plan: PlanDocument, command: PlanCommand, limit: int | None
 ) -> list[LabeledText]:
     """Describe a command in full, with at most ``limit`` entries per list (None: all)."""
-    duration = format_approx_duration(command.duration_seconds)
     rows = [
         ("nodes", join_names(command.nodes, limit and limit * 4)),
         ("why", command.reason),
         ("price", _describe_price(plan, command)),
-        ("time", f"starts {_describe_start(command)}, takes {duration}{_describe_bake(command)}"),
+        ("time", _describe_time(command)),
     ]
     order = "evicts next" if command.partial_drains else "evicts first"
     lists = {
@@ -109,6 +109,13 @@ def _describe_price(plan: PlanDocument, command: PlanCommand) -> str:
     if lowest is None or (worst := format_saving(plan, lowest)) == text:
         return text
     return f"{text}; in the most expensive zone, which explain and history assume, it {worst}"
+
+
+def _describe_time(command: PlanCommand) -> str:
+    duration = format_approx_duration(command.duration_seconds)
+    if command.disruption:
+        return f"has started as disruption/{command.disruption}, and ends in {duration}"
+    return f"starts {_describe_start(command)}, takes {duration}{_describe_bake(command)}"
 
 
 def _describe_start(command: PlanCommand) -> str:

@@ -156,11 +156,21 @@ def summarize(plan: PlanDocument, limit: int | None = None, max_fixes: int = MAX
     return Summary(
         f"Plan for {plan.source or 'the cluster'} at {time}",
         format_headline(plan),
-        plan_comparison.compare_with_karpenter(plan),
+        _describe_running(plan) or plan_comparison.compare_with_karpenter(plan),
         plan_cautions.list_cautions(plan, 1 if limit == 0 else limit),
         list_costs(plan),
         [section for section in sections if section.text or section.entries],
         format_footer(plan),
+    )
+
+
+def _describe_running(plan: PlanDocument) -> str:
+    if not (running := plan.running):
+        return ""
+    subject = "which have" if running[1:] else "which has"
+    return (
+        f"This includes all of {format_names(running)}, {subject} already started. While a command "
+        "runs, there is no comparison with Karpenter."
     )
 
 
@@ -225,7 +235,7 @@ def _describe_saving(plan: PlanDocument) -> str:
 
 
 def _describe_net_saving(plan: PlanDocument) -> str:
-    """A running command's node counts as saved, although its replacement may be in flight."""
+    """A node that Karpenter or a user removes counts as saved, even if another replaces it."""
     before, after = plan.before.price_per_hour, plan.after.price_per_hour
     count = sum(len(scale_up.launched) for scale_up in plan.scale_ups)
     is_running = any(command.reason == ALREADY_BEING_REMOVED for command in plan.commands)
@@ -250,10 +260,17 @@ def _format_consolidation_saving(plan: PlanDocument, total: float | None = None)
     return text if enabled.outcome.is_complete else f"{text} or more"
 
 
+def name_start(plan: PlanDocument) -> str:
+    """Name the state from which the plan counts its saving."""
+    if not plan.running:
+        return "Now"
+    return f"Before the running {'commands' if plan.running[1:] else 'command'}"
+
+
 def list_costs(plan: PlanDocument) -> list[CostRow]:
     """List the cluster's cost now, after the plan, and in each comparison."""
     after = "After this plan" if plan.is_safe else "After this plan (unverified)"
-    rows = [CostRow("Now", plan.before)]
+    rows = [CostRow(name_start(plan), plan.before)]
     if plan.commands or plan.scale_ups:
         rows.append(CostRow(after, plan.after, plan_comparison.build_outcome(plan)))
     outcomes = [("Karpenter alone", plan.karpenter_estimate, ["estimate"])]
