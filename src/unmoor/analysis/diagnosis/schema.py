@@ -10,7 +10,7 @@ from enum import StrEnum
 
 from msgspec.structs import force_setattr
 
-from unmoor.analysis.plan.schema import ReportStruct
+from unmoor.analysis.plan.schema import PlanRisk, ReportStruct
 from unmoor.policy.verdict import NOT_APPLICABLE_REASONS
 
 
@@ -97,7 +97,7 @@ class Explanation(ReportStruct):
 
     ``outcome`` is a keyword for scripts, ``answer`` a summary sentence, and ``because`` the gates
     that decided the outcome. ``moves`` maps ``namespace/name`` of each pod to its expected
-    destination.
+    destination. ``risks`` are those of removing a node, as in a plan.
     """
 
     object: str
@@ -108,3 +108,4 @@ class Explanation(ReportStruct):
     sections: tuple[GateSection, ...] = ()
     moves: dict[str, str] = {}
     unplaced: tuple[UnschedulablePod, ...] = ()
+    risks: tuple[PlanRisk, ...] = ()

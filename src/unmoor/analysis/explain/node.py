@@ -20,7 +20,7 @@ from unmoor.analysis.diagnosis.schema import (
     GateSection,
     UnschedulablePod,
 )
-from unmoor.analysis.explain import placement, remedies
+from unmoor.analysis.explain import placement, remedies, risks
 from unmoor.analysis.explain.horizon import describe_horizon
 from unmoor.analysis.plan.preferences import describe_extra_nodes
 from unmoor.analysis.status.budget_remedy import correct_budget_remedy
@@ -47,8 +47,6 @@ from unmoor.policy.holds.types import Deadline, HoldContext
 from unmoor.policy.methods import registry as methods_registry
 from unmoor.policy.methods import repair, waiting
 from unmoor.policy.modes.modes import get_mode
-from unmoor.policy.replacement import unknown_types
-from unmoor.policy.rescheduling.prediction import Drain, predict_drain
 from unmoor.policy.schedules import domains, pace, pod_windows, windows
 from unmoor.policy.selection import causes, eligibility
 from unmoor.policy.types import (
@@ -76,7 +74,11 @@ def explain_node(view: View, moment: Moment, node: Node) -> Explanation:
     if view.is_gone(node):
         checks = outage.explain_node_outage(view, moment, node)
         return Explanation(f"node/{node.name}", "leaving", outage.describe_gone(node), checks)
-    report = explain_in_context(FocusedContext(view, moment, [node]), node)
+    ctx = FocusedContext(view, moment, [node])
+    report = explain_in_context(ctx, node)
+    if report.outcome != "unmanaged":
+        method = _find_eventual_method(ctx, node) or Method.CONSOLIDATION
+        report = replace(report, risks=risks.list_risks(view, moment, node, method))
     if (state := outage.get_outage_state(node)) is None:
         return report
     # The methods that do not apply would only distract from the outage.
@@ -145,24 +147,9 @@ def _explain_methods(ctx: FocusedContext, node: Node) -> Explanation:
         or (
             *(g for g in passed if g.name in {gates.TRIGGER, gates.PLACEMENT, HORIZON_GATE}),
             *(gate for gate in common.gates if gate.result is GateResult.INFO),
-            *_list_placement_notes(ctx, node, command),
         ),
         moves=placement.describe_moves(ctx.view, command.plan),
     )
-
-
-def _list_placement_notes(
-    ctx: DisruptionContext, node: Node, command: Command
-) -> Iterator[GateCheck]:
-    """Yield how the scheduling constraints of the node's pods enlarge or slow down its command."""
-    if extra := describe_extra_nodes(ctx, [node.name]):
-        yield GateCheck(gates.PLACEMENT, GateResult.INFO, extra[1])
-    if command.plan.placements and has_details(ctx.view):
-        ctx = unknown_types.for_replacements(ctx, [node.name], command.replacements)
-        request = Drain([node.name], command.plan, partial_drains=command.partial_drains)
-        delays = predict_drain(ctx, request).delays
-        for pod, message in islice(delays.items(), MAX_DETAILED_PODS):
-            yield GateCheck(gates.PLACEMENT, GateResult.INFO, f"pod {'/'.join(pod)}: {message}")
 
 
 def _evaluate_node(

@@ -34,6 +34,7 @@ from unmoor.model.moment import rfc3339
 from unmoor.policy.shutdown.schedule import ScheduledPod, ShutdownSchedule
 from unmoor.reports import terminal
 from unmoor.reports.render.json_output import print_json
+from unmoor.reports.render.plan_wording import RISK_PHRASES
 from unmoor.snapshot.types import ClusterSnapshot
 
 MIN_WIDTH = 60
@@ -42,6 +43,8 @@ MAX_FINDINGS_PER_RULE = 5
 """Applies unless ``--all`` is given."""
 MIN_BRIEF_LINES = 26
 """Notes on the input leave at least this much of the screen to the explanation of a node."""
+MAX_BRIEF_RISKS = 2
+"""Without ``-v``, further pods with the same kind of risk are only named."""
 _BAR_WIDTH = 30
 
 
@@ -74,11 +77,15 @@ def print_explanation(
         print_report(snapshot, output, explanation, format_explanation(decoded, now))
         return
     head, foot = _format_source(_describe_source(snapshot, explanation))
-    blocks = [*_list_brief_blocks(decoded, now)]
-    height = terminal.HEIGHT - len(head) - 2  # The hint takes two lines.
-    body = _take_blocks(blocks, max(height - sum(map(len, foot)), MIN_BRIEF_LINES))
+    causes, details = [*_list_brief_causes(decoded, now)], [*_list_brief_details(decoded, now)]
+    risks = [*_format_risks(decoded, MAX_BRIEF_RISKS)]  # They are never left out.
+    height = terminal.HEIGHT - len(head) - len(risks) - 2  # The hint takes two lines.
+    room = max(height - sum(map(len, foot)), MIN_BRIEF_LINES - len(risks))
+    body = _take_blocks([*causes, *details], room)
     notes = _take_blocks(foot, height - len(body))
-    omitted = sum(map(len, (*blocks, *foot))) - len(body) - len(notes)
+    omitted = sum(map(len, (*causes, *details, *foot))) - len(body) - len(notes)
+    end_of_causes = sum(map(len, causes))
+    body = [*body[:end_of_causes], *risks, *body[end_of_causes:]]
     more = f"{pluralize(omitted, 'more line')} and " if omitted else ""
     terminal.echo_lines((*head, *body, "", f"Add -v to see {more}the checks that passed.", *notes))
 
@@ -114,6 +121,7 @@ def format_explanation(explanation: Explanation, now: datetime) -> Iterator[str]
     if isinstance(explanation, ShutdownExplanation) and explanation.schedule is not None:
         yield from ("", *_format_shutdown_timeline(explanation.schedule))
     yield from chain.from_iterable(_format_reasons("Why", explanation.because, now))
+    yield from _format_risks(explanation, None)
     for pod in explanation.unplaced:
         yield from _format_unschedulable(pod)
     yield from _format_facts(explanation)
@@ -123,13 +131,17 @@ def format_explanation(explanation: Explanation, now: datetime) -> Iterator[str]
     yield from _format_moves(explanation)
 
 
-def _list_brief_blocks(explanation: Explanation, now: datetime) -> Iterator[list[str]]:
-    """Yield all but the passed checks, the most important first and each message once."""
+def _list_brief_causes(explanation: Explanation, now: datetime) -> Iterator[list[str]]:
+    """Yield the answer and its reasons, the most important first and each message once."""
     yield wrap("", explanation.answer)
     reasons = {(gate.message, gate.remedy): gate for gate in reversed(explanation.because)}
     distinct = [gate for gate in explanation.because if reasons[gate.message, gate.remedy] is gate]
     yield from _format_reasons("Why", sorted(distinct, key=lambda g: g.status == "n/a"), now)
-    shown = {gate.message for gate in distinct}
+
+
+def _list_brief_details(explanation: Explanation, now: datetime) -> Iterator[list[str]]:
+    """Yield the rest, except for the risks and the checks that passed."""
+    shown = {gate.message for gate in explanation.because}
     others = {
         gate.message: gate
         for section in explanation.sections
@@ -140,6 +152,18 @@ def _list_brief_blocks(explanation: Explanation, now: datetime) -> Iterator[list
     yield from ([*_format_unschedulable(pod)] for pod in explanation.unplaced)
     yield [*_format_facts(explanation)]
     yield [*_format_moves(explanation)]
+
+
+def _format_risks(explanation: Explanation, limit: int | None) -> Iterator[str]:
+    """Name every risk and its pod, and give the details of the first ``limit`` of each kind."""
+    if explanation.risks:
+        yield from ("", "Risks if it is removed")
+    for kind, phrase in RISK_PHRASES.items():
+        risks = [risk for risk in explanation.risks if risk.kind == kind]
+        for risk in (detailed := risks[:limit]):
+            yield from wrap("  ! ", f"{phrase} ({risk.pod}): {risk.message}")
+        if others := risks[len(detailed) :]:
+            yield from wrap("  ! ", f"{phrase} (also {', '.join(risk.pod for risk in others)})")
 
 
 def _format_reasons(title: str, gates: Iterable[GateCheck], now: datetime) -> Iterator[list[str]]:
