@@ -277,3 +277,14 @@ def test_a_canary_that_removed_its_node_but_failed_is_named_with_the_cause(resul
     has_failed = result is HealthResult.POD_NOT_READY
     assert ("The health check of a rollout failed for canary." in text) is has_failed
     assert ("health check: pod shop/cart-1 is in ImagePullBackOff" in text) is has_failed
+    assert f"{0 if has_failed else 1} of 1 finished command succeeded" in text
+
+
+def test_the_cause_of_a_cancelled_command_follows_its_row_without_another_name():
+    message = "drift-1: replacement web-1 failed: no capacity"
+    cancelled = disruption("drift-1", phase=DisruptionPhase.CANCELLED, message=message)
+
+    _, text = report(cancelled)
+
+    assert text.index("drift-1 Cancelled") < text.index(message) < text.index("PODS: moved")
+    assert f"drift-1: {message}" not in text

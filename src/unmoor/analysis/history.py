@@ -59,9 +59,11 @@ class HistoryEntry(ReportStruct):
 
 
 class HistoryTotals(ReportStruct):
-    """Totals over the commands that succeeded. ``compared`` counts those whose predicted and actual
-    savings are both known. ``real_saving_per_hour`` leaves out what scaling has since undone.
-    ``pods_moved`` also counts the pods of cancelled commands.
+    """Totals over the commands that removed their nodes.
+
+    ``succeeded`` leaves out those that then failed a rollout's health check. ``compared`` counts
+    those whose predicted and actual savings are both known. ``real_saving_per_hour`` leaves out
+    what scaling has since undone. ``pods_moved`` also counts the pods of cancelled commands.
     """
 
     succeeded: int
@@ -86,18 +88,18 @@ def list_commands(view: View, since: datetime | None = None) -> list[Disruption]
 
 
 def sum_entries(entries: Sequence[HistoryEntry], undone_per_hour: float = 0.0) -> HistoryTotals:
-    succeeded = [entry for entry in entries if entry.phase == DisruptionPhase.SUCCEEDED]
+    completed = [entry for entry in entries if entry.phase == DisruptionPhase.SUCCEEDED]
     finished = [entry for entry in entries if DisruptionPhase(entry.phase).is_final]
-    with_actual = [entry for entry in succeeded if entry.real_saving_per_hour is not None]
+    with_actual = [entry for entry in completed if entry.real_saving_per_hour is not None]
     comparable = [entry for entry in with_actual if entry.predicted_saving_per_hour is not None]
     return HistoryTotals(
-        succeeded=len(succeeded),
-        nodes_removed=sum(len(entry.nodes) - len(entry.left_out) for entry in succeeded),
+        succeeded=sum(not entry.rollout_failure for entry in completed),
+        nodes_removed=sum(len(entry.nodes) - len(entry.left_out) for entry in completed),
         pods_moved=sum(entry.pods_moved or 0 for entry in finished),
         real_saving_per_hour=_sum_usd(
             (*(entry.real_saving_per_hour for entry in with_actual), -undone_per_hour)
         ),
-        without_real_saving=len(succeeded) - len(with_actual),
+        without_real_saving=len(completed) - len(with_actual),
         compared=len(comparable),
         compared_predicted_per_hour=_sum_usd(e.predicted_saving_per_hour for e in comparable),
         compared_real_per_hour=_sum_usd(entry.real_saving_per_hour for entry in comparable),

@@ -172,25 +172,25 @@ def _format_commands(entries: Sequence[HistoryEntry]) -> Iterator[str]:
     heading, *rows = _format_table([header, *map(_build_row, entries)])
     yield from ("", heading)
     for entry, row in zip(entries, rows, strict=True):
-        started = f"started {rfc3339(entry.started_at)}" if entry.started_at else ""
-        details = ", ".join(filter(None, (entry.outcome, started, _name_nodes(entry))))
-        yield from (row, *wrap("  ", details))
-        if entry.rollout_failure:
-            yield from wrap("  ", f"failed the rollout's health check: {entry.rollout_failure}")
-        for drain in entry.partial_drains or ():
-            action = describe_partial_drain(drain.node, drain.pods, drain.room_for)
-            yield from wrap("  ", f"its plan {action}")
+        yield row
+        for note in _list_notes(entry):
+            yield from wrap("  ", note)
     yield "PODS: moved (predicted). Savings in USD/h. More: unmoor explain disruption/NAME"
-    for entry in entries:
-        yield from wrap(f"{entry.name}: ", entry.message)
-        if entry.stalled:
-            yield from wrap(f"{entry.name}: ", f"stalled: {entry.stalled.message}")
-        if entry.unplaced_pods:
-            note = (
-                f"a node launched for {format_names(entry.unplaced_pods)} would not be counted in "
-                "ACTUAL"
-            )
-            yield from wrap(f"{entry.name}: ", note)
+
+
+def _list_notes(entry: HistoryEntry) -> Iterator[str]:
+    """Yield the lines below a command's row. Any of them may be empty."""
+    started = f"started {rfc3339(entry.started_at)}" if entry.started_at else ""
+    yield ", ".join(filter(None, (entry.outcome, started, _name_nodes(entry))))
+    yield entry.message
+    if entry.stalled:
+        yield f"stalled: {entry.stalled.message}"
+    if entry.rollout_failure:
+        yield f"failed the rollout's health check: {entry.rollout_failure}"
+    for drain in entry.partial_drains or ():
+        yield f"its plan {describe_partial_drain(drain.node, drain.pods, drain.room_for)}"
+    if pods := format_names(entry.unplaced_pods):
+        yield f"a node launched for {pods} would not be counted in ACTUAL"
 
 
 def _name_nodes(entry: HistoryEntry) -> str:
