@@ -16,7 +16,7 @@ import unmoor
 from tests.support import tools
 from tests.support.real_time import TIMEOUT_S
 from unmoor.app.cli import COMMANDS, main
-from unmoor.app.cli.options import DURATION
+from unmoor.app.cli.options import DURATION, MAX_UNGROUPED_OPTIONS
 from unmoor.app.cli.plan import plan
 from unmoor.model.crds.definitions import all_crds
 
@@ -98,6 +98,7 @@ def test_overview_lists_every_command_once_and_the_everyday_ones_first() -> None
     rest = ", ".join(re.findall(r":  +(.+)", others)).split(", ")
     assert sorted(first + rest) == sorted(COMMANDS)
     assert first[:3] == ["plan", "explain", "check"]
+    assert "run" in first
 
 
 def test_the_help_of_plan_lists_every_option_once_and_the_usual_ones_first() -> None:
@@ -107,6 +108,21 @@ def test_the_help_of_plan_lists_every_option_once_and_the_usual_ones_first() -> 
     assert sorted(flags) == sorted(["-h", *(param.opts[0] for param in plan.params)])
     assert flags[:5] == ["--sample", "--from", "--context", "-v", "-o"]
     assert "Usual options:\n  --sample" in out
+
+
+@pytest.mark.parametrize("command", list_commands(), ids=" ".join)
+def test_help_fits_80_columns_and_groups_many_options(
+    command: tuple[str, ...], monkeypatch
+) -> None:
+    monkeypatch.setenv("COLUMNS", "80")
+
+    _, out, _ = invoke(*command, "--help")
+
+    assert max(map(len, out.splitlines())) <= 80
+    options = re.split(r"\n(?:Usual o|O)ptions:\n", out)[1]
+    flags = re.findall(r"^  (-[\w-]+)", options, re.MULTILINE)
+    assert len(flags) == len(set(flags))
+    assert ("\nUsual options:\n" in out) == (len(flags) > MAX_UNGROUPED_OPTIONS)
 
 
 def test_overview_and_the_next_prompt_fit_a_terminal_of_80_by_40(monkeypatch) -> None:

@@ -17,7 +17,7 @@ SOURCE_FLAGS = ("--from", "--context", "--cloud")
 
 def list_examples(command: str) -> list[str]:
     text = CliRunner().invoke(main, [command, "--help"]).stdout
-    lines = text.partition("Examples:\n")[2].partition("\n\n")[0].splitlines()
+    lines = text.partition("Examples:\n")[2].partition("\n\n")[0].replace("\\\n", "").splitlines()
     assert lines
     return [line.strip() for line in lines]
 

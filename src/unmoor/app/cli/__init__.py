@@ -29,7 +29,7 @@ __all__ = ["main"]
 
 COMMANDS = {
     "plan": "Show which nodes can be removed, the savings and the blockers.",
-    "run": "Run the controller against a cluster.",
+    "run": "Run the controller, beside Karpenter or in its place.",
     "adopt": "Take over the disruption of NodePools from Karpenter.",
     "release": "Hand the disruption of NodePools back to Karpenter.",
     "status": "Show what unmoor is doing, and why nothing is happening.",
@@ -59,11 +59,11 @@ COMMANDS = {
 """Summaries for the overview and completion. A command is ``unmoor.app.cli.<name>.<name>``."""
 _EVERYDAY_COMMANDS = {
     "Evaluate a cluster": ("plan", "explain", "check", "dump", "sim", "demo"),
-    "Adopt NodePools": ("adopt", "history", "report", "release"),
+    "Run unmoor and adopt NodePools": ("run", "adopt", "history", "report", "release"),
     "Control disruption": ("status", "pause", "resume", "rollout", "replace", "drain"),
 }
 _OTHER_COMMANDS = {
-    "Installation": ("run", "crds", "infra", "uninstall"),
+    "Installation": ("crds", "infra", "uninstall"),
     "Node shutdowns": ("agent", "rescue", "power"),
     "Tools": ("apply", "completion", "swarm", "version"),
 }
@@ -149,8 +149,7 @@ class _LazyGroup(click.Group):
 def main() -> None:
     """Remove and replace Kubernetes nodes safely, and only when it is worthwhile.
 
-    To try it without a cluster, run `unmoor plan --sample`. Add --help to a command for details and
-    examples.
+    Try `unmoor plan --sample`, which needs no cluster. Each command has --help.
     """
     # numpy would start a busy-waiting thread per core, and unmoor multiplies no matrices.
     os.environ.setdefault("OPENBLAS_NUM_THREADS", "1")

@@ -8,6 +8,7 @@ a bug. No adapter is imported before a command runs.
 from __future__ import annotations
 
 import errno
+import re
 import sys
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import contextmanager
@@ -32,6 +33,35 @@ DISK_ERRNOS = {errno.ENOSPC, errno.EDQUOT, errno.EFBIG, errno.EIO}
 MAX_FLAG_COLUMNS = 21
 """In grouped help, a longer flag has its description on the next line."""
 
+MAX_UNGROUPED_OPTIONS = 12
+SHARED_OPTION_GROUPS = {
+    "Input": ("--sample", "--from"),
+    "Cluster": ("--context", "--kubeconfig", "--cluster-name", "--namespace", "--settings-name"),
+    "Prices": ("--cloud", "--karpenter-metrics", "--prices", "--keep-rest", "--commitments"),
+    "Prometheus": (
+        "--prometheus-url",
+        "--prometheus-token-file",
+        "--prometheus-header",
+        "--prometheus-headers-file",
+    ),
+    "Graceful shutdown": (
+        "--config",
+        "--config-dir",
+        "--shutdown-grace-period",
+        "--shutdown-grace-period-critical-pods",
+        "--shutdown-grace-period-by-pod-priority",
+        "--feature-gates",
+        "--inhibit-delay-max",
+    ),
+    "Ports": ("--address", "--metrics-port", "--health-port", "--ui-port"),
+    "Logs": ("--log-level", "--log-format"),
+}
+"""The headings of the flags that several commands have, unless a command lists them itself."""
+
+EXAMPLE_COLUMNS = 80
+_SHELL_WORD = re.compile(r"""(?:--[\w-]+ (?!-))?(?:'[^']*'|"[^"]*"|\S)+""")
+"""A word of a command line, or a flag with its value."""
+
 F = TypeVar("F", bound=Callable[..., Any])
 
 
@@ -48,7 +78,8 @@ class CliCommand(click.Command):
     ) -> None:
         """``examples`` are command lines without a prompt.
 
-        ``option_groups`` lists the flags under each heading of the help. Any others come last.
+        ``option_groups`` lists the flags under the first headings of a long help. Without it, the
+        flags that have no shared heading come first.
         """
         super().__init__(*args, **kwargs)
         self.examples, self.more_exit_codes = examples, more_exit_codes
@@ -68,28 +99,53 @@ class CliCommand(click.Command):
         return stray
 
     def format_options(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
-        """Print the options, in their groups if the command has any."""
-        if not self.option_groups:
+        """Print the options, in groups if there are many."""
+        options = (param for param in self.get_params(ctx) if isinstance(param, click.Option))
+        rows: dict[click.Parameter, tuple[str, str]] = {
+            option: row for option in options if (row := option.get_help_record(ctx))
+        }
+        if len(rows) <= MAX_UNGROUPED_OPTIONS:
             super().format_options(ctx, formatter)
             return
-        params = self.get_params(ctx)
-        by_flag = {flag: param for param in params for flag in param.opts}
-        groups = {name: [by_flag[f] for f in flags] for name, flags in self.option_groups.items()}
-        groups["Other options"] = [p for p in params if not any(p in g for g in groups.values())]
-        for heading, group in groups.items():
-            rows = [row for param in group if (row := param.get_help_record(ctx))]
+        for heading, group in self._group_options([*rows]).items():
             with formatter.section(heading):
-                formatter.write_dl(rows, col_max=MAX_FLAG_COLUMNS)
+                formatter.write_dl([rows[param] for param in group], col_max=MAX_FLAG_COLUMNS)
+
+    def _group_options(self, params: list[click.Parameter]) -> dict[str, list[click.Parameter]]:
+        by_flag = {flag: param for param in params for flag in param.opts}
+        own = self.option_groups or {}
+        groups = {heading: [by_flag[flag] for flag in flags] for heading, flags in own.items()}
+        rest = [p for p in params if not any(p in group for group in groups.values())]
+        for heading, flags in SHARED_OPTION_GROUPS.items():
+            if shared := [by_flag[flag] for flag in flags if by_flag.get(flag) in rest]:
+                groups.setdefault(heading, []).extend(shared)
+                rest = [param for param in rest if param not in shared]
+        return groups | {"Other options": rest} if own else {"Usual options": rest} | groups
 
     def format_epilog(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
-        """Print the examples without wrapping, then the exit codes."""
+        """Print the examples, then the exit codes."""
         prefix = "kubectl " if ctx.find_root().info_name == PLUGIN_NAME else ""
         with formatter.section("Examples"):
             for example in self.examples:
                 line = example.replace("unmoor ", f"{prefix}unmoor ", 1)
-                formatter.write(f"{'':{formatter.current_indent}}{line}\n")
+                formatter.write(f"{_wrap_example(line, formatter.current_indent)}\n")
         formatter.write_paragraph()
         formatter.write_text(f"{EXIT_CODES} {self.more_exit_codes}".strip())
+
+
+def _wrap_example(example: str, indent: int) -> str:
+    """Continue a long command line with backslashes, so that it can still be pasted."""
+    if indent + len(example) <= EXAMPLE_COLUMNS:
+        return " " * indent + example
+    continuation = " \\"
+    first, *words = _SHELL_WORD.findall(example)
+    lines = [" " * indent + first]
+    for word in words:
+        if len(f"{lines[-1]} {word}{continuation}") <= EXAMPLE_COLUMNS:
+            lines[-1] += f" {word}"
+        else:
+            lines.append(" " * (indent + 2) + word)
+    return f"{continuation}\n".join(lines)
 
 
 def output_option(function: F) -> F:

@@ -74,7 +74,6 @@ def _repeatable_option(flag: str, name: str, metavar: str, description: str) -> 
         "Usual options": ("--sample", "--from", "--context", "--verbose", "--output"),
         "What if": ("--set", "--delete", "--image", "--consolidate", "--at"),
         "Scope": ("--nodepool", "--node", "--method", "--steps", "--wait", "--all-blockers"),
-        "Prices": ("--cloud", "--karpenter-metrics", "--prices", "--keep-rest", "--commitments"),
     },
 )
 @source_options

@@ -70,6 +70,12 @@ def _validate_cluster_name(_context: click.Context, _option: click.Parameter, va
         "unmoor run --cluster-name shop --cloud simulated --observe",
         "unmoor run --cluster-name shop --metrics-port 0 --health-port 0",
     ),
+    option_groups={
+        "Usual options": ("--mode", "--observe", "--context", "--ui-port"),
+        "Standalone mode": ("--cloud", "--api"),
+        "Fencing": ("--fencing", "--redfish-config"),
+        "Startup": ("--wait-for-setup", "--no-leader-election", "--identity"),
+    },
 )
 @cluster_options
 @click.option(

@@ -151,15 +151,21 @@ def _parse_settings(_context: object, _option: object, pairs: tuple[str, ...]) -
         "unmoor sim replay --from cluster.json.gz --compare --rollout bad",
         "unmoor sim replay --from cluster.json.gz --compare -o html > comparison.html",
     ),
+    option_groups={
+        "Usual options": ("--sample", "--from", "--context", "--hours", "--compare", "--output"),
+        "Demand": ("--trace", "--deployments", "--churn", "--demand", "--seed"),
+        "What if": ("--rollout", "--set", "--setting", "--packing"),
+    },
 )
 @source_options
 @click.option(
     "--trace",
     type=click.Choice(TRACES),
+    metavar="NAME",
     help=(
-        "Replay a generated cluster whose workloads scale and deploy, instead of a dump. openb has "
-        "the large pods of a production trace. In quiet, most pods are weeks old. busy deploys "
-        "often, also during a --rollout. In broken, one "
+        "Replay a generated cluster whose workloads scale and deploy, instead of a dump. services "
+        "is the basic one. openb has the large pods of a production trace. In quiet, most pods are "
+        "weeks old. busy deploys often, also during a --rollout. In broken, one "
         "workload in twenty cannot start new pods. wide is services with hundreds of instance "
         "types and larger DaemonSets, and wide-on-demand is the same without spot. stateful is "
         "services with six StatefulSets. mixed has three NodePools, volumes, Jobs and PDBs that "

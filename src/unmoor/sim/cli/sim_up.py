@@ -69,6 +69,16 @@ EXAMPLES = (
     cls=CliCommand,
     short_help="Serve a simulated cluster for kubectl and unmoor.",
     examples=EXAMPLES,
+    option_groups={
+        "Usual options": ("--mode", "--api", "--load", "--speed", "--kubeconfig"),
+        "Simulation": ("--empty", "--no-controller", "--faults", "--seed"),
+        "API server": ("--host", "--port"),
+        "Controller manager": (
+            "--disable-force-detach-on-timeout",
+            "--terminated-pod-gc-threshold",
+            "--feature-gates",
+        ),
+    },
 )
 @click.option(
     "--mode",
