@@ -33,6 +33,10 @@ expect.set_options(timeout=30_000)  # milliseconds; allows for a busy host
 TILES = ".tile:not([hidden])"
 MIN_CONTRAST = 4.5
 """WCAG 2, level AA."""
+IS_FRAME_FITTED_JS = """() => {
+  const { clientHeight, scrollHeight, offsetHeight } = frames[0].document.documentElement;
+  return scrollHeight === clientHeight && clientHeight - offsetHeight <= 1;
+}"""
 LOWEST_CONTRAST_JS = """() => {
   const numbers = (color) => color.match(/[\\d.]+/g).map(Number);
   const linear = (c) => (c <= 0.04045 ? c / 12.92 : ((c + 0.055) / 1.055) ** 2.4);
@@ -142,6 +146,17 @@ async def test_injected_markup_stays_text(browser: Browser, tmp_path: Path) -> N
         await expect(page.locator("img")).to_have_count(0)
 
 
+async def test_only_commands_in_backticks_become_code(browser: Browser, tmp_path: Path) -> None:
+    cautions = ("run `unmoor resume --all`", "paused: `audit` and `kubectl <img src=x>`")
+    html = render_page(replace(halving_plan(2), cautions=cautions))
+    async with open_page(browser, html, tmp_path) as page:
+        await expect(page.locator("#cautions code")).to_have_text(
+            ["unmoor resume --all", "kubectl <img src=x>"]
+        )
+        await expect(page.locator("#cautions")).to_contain_text("paused: `audit` and")
+        await expect(page.locator("img")).to_have_count(0)
+
+
 async def test_unknown_prices_and_incomplete_input_are_flagged(
     browser: Browser, tmp_path: Path
 ) -> None:
@@ -181,6 +196,7 @@ async def test_sample_is_readable(
         await expect(page.locator(".tile b", has_text="ip-10-0-29-153")).to_have_text(
             "ip-10-0-29-153"
         )
+        assert "`" not in await page.inner_text("body")
         await page.locator("#step").fill("2")
         await page.locator("#step").blur()
 
@@ -247,6 +263,7 @@ async def test_live_page_fits_a_phone_and_flags_an_outdated_plan(
             for width in (1280, 360):
                 await page.set_viewport_size({"width": width, "height": 900})
                 await page.screenshot(path=tmp_path / f"live-{width}.png")
+                await page.wait_for_function(IS_FRAME_FITTED_JS)
                 assert await page.evaluate("document.documentElement.scrollWidth") <= width
             for cell in await page.locator("#past td:visible").all():
                 await expect(cell).to_be_in_viewport(ratio=0.99)

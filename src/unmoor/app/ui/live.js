@@ -25,6 +25,10 @@ function element(tag, ...children) {
   return created;
 }
 
+// Messages put commands in backticks. Any other backtick is a user's, and stays as it is.
+const COMMAND = /`((?:unmoor|kubectl) [^`]+)`/;
+const formatProse = (text) => text.split(COMMAND).map((part, index) => (index % 2 ? element("code", part) : part));
+const paragraph = (text) => element("p", ...formatProse(text));
 const row = (tag, cells) => element("tr", ...cells.map((cell) => element(tag, cell)));
 
 // Redrawing unchanged content would lose the reader's selection and position.
@@ -37,7 +41,7 @@ function hasChanged(id, value) {
 // On a phone, the cells are stacked and each shows its own label.
 function commandRow(command) {
   const cells = Object.entries(COLUMNS).map(([label, describe]) => {
-    const cell = element("td", describe(command));
+    const cell = element("td", ...formatProse(describe(command)));
     cell.dataset.label = label;
     return cell;
   });
@@ -56,7 +60,7 @@ const drawTable = ([header, ...rows]) => element("table", row("th", header), ...
 function drawPools(pools) {
   byId("pools").hidden = !pools.length;
   if (!hasChanged("pools", pools)) return;
-  const draw = (pool) => element("section", element("p", pool.text), pool.rows.length ? drawTable(pool.rows) : "");
+  const draw = (pool) => element("section", paragraph(pool.text), pool.rows.length ? drawTable(pool.rows) : "");
   byId("pools").lastElementChild.replaceChildren(...pools.map(draw));
 }
 
@@ -65,14 +69,14 @@ function drawItems(id, title, items) {
   byId(id).firstElementChild.textContent = `${title}: ${items.length}`;
   if (!hasChanged(id, items)) return;
   const draw = ([heading, text, remedy]) =>
-    element("li", element("strong", heading), element("p", text), remedy && element("p", `Fix: ${remedy}`));
+    element("li", element("strong", heading), paragraph(text), remedy && paragraph(`Fix: ${remedy}`));
   byId(id).lastElementChild.replaceChildren(...items.map(draw));
 }
 
 function drawOverview({ answer, facts = "", waits = "", holdsTitle = "", problems = [], holds = [] }) {
-  if (hasChanged("answer", answer)) byId("answer").textContent = answer;
+  if (hasChanged("answer", answer)) byId("answer").replaceChildren(...formatProse(answer));
   const notes = waits ? `${waits}. ${facts}` : facts;
-  if (hasChanged("facts", notes)) byId("facts").textContent = notes;
+  if (hasChanged("facts", notes)) byId("facts").replaceChildren(...formatProse(notes));
   drawItems("problems", "Problems", problems);
   drawItems("holds", holdsTitle, holds);
 }
@@ -105,6 +109,15 @@ function draw(status) {
   if (status.plannedAt && hasChanged("plan", status.plannedAt)) Object.assign(byId("plan"), { src: "plan", hidden: false });
 }
 
+// The frame is as high as the plan, so that only the page has a scroll bar.
+function fitFrame({ currentTarget: frame }) {
+  const root = frame.contentDocument?.documentElement;
+  if (!root) return;
+  root.style.overflowY = "hidden";
+  const resize = () => (frame.height = Math.ceil(root.getBoundingClientRect().height));
+  new frame.contentWindow.ResizeObserver(resize).observe(root);
+}
+
 async function poll() {
   try {
     draw(await (await fetch("status")).json());
@@ -114,6 +127,7 @@ async function poll() {
   setTimeout(poll, POLL_MS);
 }
 
+byId("plan").addEventListener("load", fitFrame);
 byId("replan").addEventListener("click", (event) => {
   event.currentTarget.disabled = true;
   fetch(".").catch((error) => showError(error.message)); // a visit starts a plan
