@@ -7,10 +7,14 @@ kube-scheduler's scoring, in the eviction order of a repack.
 
 Most commands replace a single node, and would buy just the small nodes that its pods need. The
 trials therefore also place the pods of the next few nodes, and a replacement is sized for those
-that it would get. Nothing is reserved for them: their own commands simply find the room.
+that it would get. Nothing is reserved for them: their own commands simply find the room. That
+begins once the canary has passed, and is left out in a pool with a pace, or if all replicas of a
+workload could then share a node.
 
 A saving never holds a rollout. The caller has the bin packer's result, which is the *plain plan*.
 It keeps that if no suggestion is better, or if a command for one of the nodes was cancelled before.
+The plain plan also wins for a gang, and if a repack would drop more preferences or put all replicas
+on one node or in one zone.
 """
 
 from __future__ import annotations

@@ -1,7 +1,8 @@
 """Keeps a workload's replicas on several nodes and in several zones, if that costs about the same.
 
 kube-scheduler spreads replicas over the nodes that it is given, so a command only has to provide
-the right ones. It can launch a replacement in another zone, or two small ones instead of one.
+the right ones. It can launch a replacement in another zone, or two small ones instead of one,
+which ``unmoor.nodeCost`` never prevents.
 
 Drift, expiration and repair do so too, but never keep a node for it, and a cancelled command is
 retried without it. The pods' own affinities and spread constraints come first.
