@@ -2,13 +2,14 @@
 
 from tests.support.builders import at, make_view, moment, node, pod
 from unmoor.lifecycle.termination import drain
+from unmoor.lifecycle.termination.drain_options import DrainOptions
 from unmoor.model.core.meta import with_meta
 from unmoor.policy.drain.drain import get_deadline
 
 
 def test_the_minimum_of_a_deadline_counts_from_the_deletion():
     def reconcile(current, memory, at_s):
-        options = drain.DrainOptions(deadline=get_deadline(current, 180))
+        options = DrainOptions(deadline=get_deadline(current, 180))
         return drain.reconcile(make_view(current, pod()), current, options, memory, moment(at_s))
 
     # The API server's clock is ten minutes behind when the node is deleted, at 600 s.

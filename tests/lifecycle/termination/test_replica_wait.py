@@ -14,7 +14,9 @@ from tests.support.policy import priced_cluster
 from unmoor.analysis.diagnosis.eviction import build_drain_section
 from unmoor.lifecycle.effects import Acknowledge, Evict, Observe, Patch, Publish
 from unmoor.lifecycle.interruption import controller as interruption
-from unmoor.lifecycle.termination import controller, drain, eviction
+from unmoor.lifecycle.termination import controller, drain, drain_phase, eviction
+from unmoor.lifecycle.termination.drain_options import DrainOptions
+from unmoor.lifecycle.termination.drain_phase import Drained, Evicting
 from unmoor.model import names
 from unmoor.model.cloudprovider.interruption import Interruption, InterruptionKind
 from unmoor.model.config.settings import LAST_REPLICA_WAIT, Settings
@@ -282,13 +284,13 @@ def test_the_prediction_evicts_the_same_replica_last():
     assert waves == [[PAIR[0]], [PAIR[1]]]
 
 
-@pytest.mark.parametrize(("after_s", "phase"), [(20, drain.Evicting), (200, drain.Drained)])
+@pytest.mark.parametrize(("after_s", "phase"), [(20, Evicting), (200, Drained)])
 def test_a_command_waits_until_the_kubelet_has_removed_an_exited_pod(after_s, phase):
     exited = builders.replace_fields(pod(gone_by=at(30)), status__phase="Succeeded")
     view, memory = make_view(*command(), exited), eviction.Memory(cordoned_at=moment().mono)
 
-    found = drain.determine_phase(
-        view, view.node("a"), drain.DrainOptions(), memory, moment(after_s)
+    found = drain_phase.determine_phase(
+        view, view.node("a"), DrainOptions(), memory, moment(after_s)
     )
 
     assert isinstance(found, phase)

@@ -10,7 +10,7 @@ from unmoor.analysis import released_pods, surge_advice
 from unmoor.analysis.diagnosis import gates, timing
 from unmoor.analysis.diagnosis.schema import GateCheck, GateResult, GateSection
 from unmoor.lifecycle.termination import volume_detach
-from unmoor.lifecycle.termination.controller import drain_options
+from unmoor.lifecycle.termination.controller import get_drain_options
 from unmoor.lifecycle.termination.events import (
     STALLED_S,
     STRICT_PDB_STALLED_S,
@@ -209,7 +209,7 @@ def _plan_drain(ctx: DisruptionContext, node: Node) -> tuple[drain.DrainPlan, dr
 
 
 def _list_pod_blockers(ctx: DisruptionContext, node: Node, pod: Pod) -> Iterator[GateCheck]:
-    view, options = ctx.view, drain_options(ctx.view, node)
+    view, options = ctx.view, get_drain_options(ctx.view, node)
     is_reclaimed = reclaim.get_remaining_s(view, node, ctx.moment) is not None
     if (options.is_node_claim or options.is_forced) and not is_reclaimed:
         get_protection = get_pod_protection if options.is_forced else check_do_not_disrupt

@@ -11,7 +11,7 @@ from msgspec.structs import replace
 
 from unmoor.lifecycle.effects import Patch, announce_drain, patch_if_unchanged
 from unmoor.lifecycle.step import Step
-from unmoor.lifecycle.termination import drain
+from unmoor.lifecycle.termination.drain_options import DrainOptions
 from unmoor.lifecycle.termination.eviction import Memory
 from unmoor.model import names
 from unmoor.model.core.node import Node
@@ -56,10 +56,10 @@ def _announce(command: Disruption, node: Node) -> tuple[Patch, ...]:
     return (patch,) if patch else ()
 
 
-def get_drain_options(view: View, node: Node) -> drain.DrainOptions:
+def get_drain_options(view: View, node: Node) -> DrainOptions:
     """Return the options of a command's drain before the node is deleted."""
     deadline = forced_drain.get_deadline(view, node)
-    return drain.DrainOptions(
+    return DrainOptions(
         method=Method.TERMINATION,
         excludes_from_load_balancers=names.EXCLUDE_FROM_LOAD_BALANCERS in node.metadata.labels,
         deadline=deadline,

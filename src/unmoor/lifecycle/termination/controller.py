@@ -28,7 +28,13 @@ from unmoor.lifecycle.effects import (
     remove_finalizer,
 )
 from unmoor.lifecycle.step import Step, join
-from unmoor.lifecycle.termination import announcement, drain, surge_undo, volume_detach
+from unmoor.lifecycle.termination import (
+    announcement,
+    drain,
+    surge_undo,
+    volume_detach,
+)
+from unmoor.lifecycle.termination.drain_options import DrainOptions
 from unmoor.lifecycle.termination.eviction import Memory, memory_for_node
 from unmoor.model import names
 from unmoor.model.core.node import Node
@@ -165,7 +171,7 @@ def determine_phase(view: View, key: str, memory: Memory | None, moment: Moment)
             else None
         )
         return waiting or RemovingNodeFinalizer(node, "its instance is terminating")
-    progress = drain.reconcile(view, node, drain_options(view, node), memory, moment)
+    progress = drain.reconcile(view, node, get_drain_options(view, node), memory, moment)
     if not progress.is_drained:
         return DrainingNode(node, progress)
     return _when_drained(view, node, progress, moment)
@@ -204,14 +210,14 @@ def _detaching_since(progress: drain.DrainProgress, moment: Moment) -> float:
     return moment.mono if since is None else since
 
 
-def drain_options(view: View, node: Node) -> drain.DrainOptions:
+def get_drain_options(view: View, node: Node) -> DrainOptions:
     deadline, forced = find_deadline(view, node), forced_drain.get_deadline(view, node)
     if node.has_drain_signal and forced.at and deadline.at and forced.at < deadline.at:
         deadline = forced  # The drain began before the deletion.
     max_grace_s = forced.max_grace_s
     if deadline.length_s and voluntary_drain.is_deleted_by_command(view, node):
         max_grace_s = deadline.length_s * forced_drain.MAX_GRACE_SHARE
-    return drain.DrainOptions(
+    return DrainOptions(
         method=Method.TERMINATION,
         excludes_from_load_balancers=True,
         deadline=msgspec.structs.replace(deadline, max_grace_s=max_grace_s),

@@ -10,7 +10,7 @@ reported as *returning*, and ``returning_pods`` decides when it is evicted a las
 from __future__ import annotations
 
 from collections.abc import Mapping
-from typing import TypeAlias
+from typing import NamedTuple, TypeAlias
 
 import msgspec
 
@@ -38,15 +38,20 @@ PdbsByPod: TypeAlias = Mapping[str, tuple[PodDisruptionBudget, ...]]
 """The PDBs of each pod in the current eviction group, by pod UID."""
 
 
+class PdbAllowance(NamedTuple):
+    """How many disruptions a PDB allows. ``pdb`` is its UID, or its name if it has none."""
+
+    pdb: str
+    disruptions: int
+
+
 class EvictionAttempt(msgspec.Struct, frozen=True):
-    """The eviction state of one pod. ``pdbs`` holds the disruptions each PDB allowed at the last
-    attempt.
-    """
+    """The eviction state of one pod. ``pdbs`` is what its PDBs allowed at the last attempt."""
 
     ref: Ref
     count: int = 0
     not_before: float = 0.0
-    pdbs: tuple[tuple[str, int], ...] = ()
+    pdbs: tuple[PdbAllowance, ...] = ()
     is_accepted: bool = False
 
 
@@ -79,10 +84,15 @@ class Memory(msgspec.Struct, frozen=True):
     unready_since: float | None = None
     """Since when a repair has had nothing left but the unready pods that it may delete."""
     kept_since: WaitTimers = {}
+    """The timers of the pods that wait for their workloads."""
     reported_waits: frozenset[tuple[str, Reason]] = frozenset()
     """The waits and timeouts that the metrics have counted, each with the UID of its pod."""
     published: dict[Publish, float] = {}
     """When each event was last published."""
+
+    def get_cordoned_at(self, moment: Moment) -> float:
+        """A cordon that no earlier step has seen counts from now."""
+        return moment.mono if self.cordoned_at is None else self.cordoned_at
 
 
 class EvictionUpdate(msgspec.Struct, frozen=True):
@@ -111,36 +121,27 @@ def record_results(
         for pod in view.pods_on(node.name)
         if pod.is_deleting
     }
-    timeouts = get_stuck_timeouts(view, terminating)
-    live = filter_counted(view.pods_on(node.name), moment, timeouts)
-    attempts: dict[str, EvictionAttempt] = {}
-    evicted_events: list[Publish] = []
+    live = filter_counted(view.pods_on(node.name), moment, get_stuck_timeouts(view, terminating))
     live_uids = {pod.uid for pod in live}
     accepted = find_newly_accepted(view, memory)
-    for uid, attempt in sorted((memory.attempts | accepted).items()):
-        if uid in accepted:
-            evicted_events.append(
-                Publish(
-                    regarding=attempt.ref,
-                    reason="Evicted",
-                    message=f"evicted from node {node.name}, which is being drained",
-                )
-            )
-        if uid in live_uids:
-            attempts[uid] = attempt
-    evicted_uids = {*accepted, *(pod.uid for pod in live if pod.is_evicted)}
-    # An uncordon lets pods bind again, so a new cordon restarts the wait.
-    since = moment.mono if memory.cordoned_at is None else memory.cordoned_at
-    cordoned_at = since if is_cordoned else None
-    is_progressing = bool(evicted_events) or any(pod.is_deleting for pod in live)
+    attempts = memory.attempts | accepted
+    evicted_uids = {*accepted, *memory.deleted_uids, *(pod.uid for pod in live if pod.is_evicted)}
+    is_progressing = bool(accepted) or any(pod.is_deleting for pod in live)
     updated = msgspec.structs.replace(
         memory,
-        attempts=attempts,
-        counts=memory.counts.update(live, evicted_uids | memory.deleted_uids),
-        cordoned_at=cordoned_at,
+        attempts={uid: attempts[uid] for uid in sorted(attempts) if uid in live_uids},
+        counts=memory.counts.update(live, evicted_uids),
+        # An uncordon lets pods bind again, so a new cordon restarts the wait.
+        cordoned_at=memory.get_cordoned_at(moment) if is_cordoned else None,
         terminating=terminating,
         progressed_at=moment.mono if is_progressing else memory.progressed_at,
     )
+
+    message = f"evicted from node {node.name}, which is being drained"
+    evicted_events = [
+        Publish(regarding=accepted[uid].ref, reason="Evicted", message=message)
+        for uid in sorted(accepted)
+    ]
     verdicts = _returning_verdicts(view, node, updated, live, method)
     return EvictionUpdate(updated, (*evicted_events, *publish_all(verdicts)), verdicts)
 
@@ -189,46 +190,58 @@ def _returning_verdicts(
 def evict_due(
     view: View, plan: DrainPlan, pdbs_by_pod: PdbsByPod, memory: Memory, moment: Moment
 ) -> Step[Memory]:
+    """Evict the plan's pods whose backoff is over, and wake up when the next one is."""
     attempts = dict(memory.attempts)
-    retry_at = memory.returning_retry_at
-    due_at = _returning_due_at(view, plan, pdbs_by_pod, memory, moment)
+    returning_due_at = _returning_due_at(view, plan, pdbs_by_pod, memory, moment)
+    returning_retry_at = memory.returning_retry_at
     effects: list[AnyEffect] = []
     wake_times: list[float] = []
     for pod in plan.to_evict:
-        pdbs = _pdb_state(pdbs_by_pod[pod.uid])
-        attempt = attempts.get(pod.uid) or _initial_attempt(view, pod, memory, pdbs, moment)
-        if attempt is not None:
-            attempts[pod.uid] = attempt
-        is_relaxed = attempt is not None and _has_pdb_relaxed(attempt, pdbs)
+        pdbs = _get_allowances(pdbs_by_pod[pod.uid])
+        last = attempts.get(pod.uid) or _initial_attempt(view, pod, memory, pdbs, moment)
+        if last is not None:
+            attempts[pod.uid] = last
+
         if is_returning(view, memory, pod):
-            allowed_at = due_at
-        elif attempt is None or is_relaxed:
-            allowed_at = moment.mono
+            due_at = returning_due_at
+        elif last is None or _has_pdb_relaxed(last, pdbs):
+            due_at = moment.mono
         else:
-            allowed_at = _next_attempt_at(view, pod.uid, attempt)
-        if moment.mono < allowed_at:
-            wake_times.append(allowed_at)
+            due_at = _next_attempt_at(view, pod.uid, last)
+        if moment.mono < due_at:
+            wake_times.append(due_at)
             continue
         if len(effects) >= MAX_EVICTIONS_PER_STEP:
             wake_times.append(moment.mono)
             break
-        count = attempt.count if attempt is not None and not is_relaxed else 0
-        wait_s = _backoff_s(view, count)
-        effects.append(Evict(ref=object_ref(pod), cause=f"draining its node, attempt {count + 1}"))
-        wake_times.append(moment.after(wait_s))
-        attempts[pod.uid] = EvictionAttempt(
-            ref=object_ref(pod),
-            count=count + 1,
-            not_before=moment.after(wait_s),
-            pdbs=pdbs,
-            is_accepted=attempt is not None and attempt.is_accepted,
-        )
+
+        attempt = _build_next_attempt(view, pod, last, pdbs, moment)
+        attempts[pod.uid] = attempt
+        effects.append(Evict(ref=attempt.ref, cause=f"draining its node, attempt {attempt.count}"))
+        wake_times.append(attempt.not_before)
         if is_returning(view, memory, pod):
-            retry_at = max(retry_at, moment.after(wait_s))
-    return Step(
-        effects=tuple(effects),
-        memory=msgspec.structs.replace(memory, attempts=attempts, returning_retry_at=retry_at),
-        wake_at=earliest(*wake_times),
+            returning_retry_at = max(returning_retry_at, attempt.not_before)
+    memory = msgspec.structs.replace(
+        memory, attempts=attempts, returning_retry_at=returning_retry_at
+    )
+    return Step(effects=tuple(effects), memory=memory, wake_at=earliest(*wake_times))
+
+
+def _build_next_attempt(
+    view: View,
+    pod: Pod,
+    last: EvictionAttempt | None,
+    pdbs: tuple[PdbAllowance, ...],
+    moment: Moment,
+) -> EvictionAttempt:
+    """The backoff is 100 ms after the first attempt, 200 ms after the second, and so on."""
+    earlier = 0 if last is None or _has_pdb_relaxed(last, pdbs) else last.count
+    return EvictionAttempt(
+        ref=object_ref(pod),
+        count=earlier + 1,
+        not_before=moment.after(_backoff_s(view, earlier)),
+        pdbs=pdbs,
+        is_accepted=last is not None and last.is_accepted,
     )
 
 
@@ -249,19 +262,15 @@ def _returning_due_at(
 def _find_restrictive_pdbs(
     view: View, plan: DrainPlan, pdbs_by_pod: PdbsByPod, memory: Memory
 ) -> dict[Key, int]:
-    """Return the PDBs that forbid evicting all returning pods at once, with the disruptions
-    needed.
-    """
+    """Return how many disruptions each PDB would have to allow for all returning pods at once."""
     pods = [pod for pod in plan.to_evict if is_returning(view, memory, pod)]
-    return (
-        pdb_deadlock.find_too_strict_pdbs(pods, lambda pod: pdbs_by_pod[pod.uid])
-        if len(pods) > 1
-        else {}
-    )
+    if len(pods) <= 1:
+        return {}
+    return pdb_deadlock.find_too_strict_pdbs(pods, lambda pod: pdbs_by_pod[pod.uid])
 
 
 def _initial_attempt(
-    view: View, pod: Pod, memory: Memory, pdbs: tuple[tuple[str, int], ...], moment: Moment
+    view: View, pod: Pod, memory: Memory, pdbs: tuple[PdbAllowance, ...], moment: Moment
 ) -> EvictionAttempt | None:
     """Delay the first eviction of a replacement pod, longer with each return."""
     evictions = memory.counts.get_earlier_evictions(pod)
@@ -274,10 +283,10 @@ def _initial_attempt(
     )
 
 
-def _has_pdb_relaxed(attempt: EvictionAttempt, pdbs: tuple[tuple[str, int], ...]) -> bool:
+def _has_pdb_relaxed(attempt: EvictionAttempt, pdbs: tuple[PdbAllowance, ...]) -> bool:
     if not attempt.count or attempt.is_accepted or pdbs == attempt.pdbs:
         return False
-    return all(allowed > 0 for _, allowed in pdbs)
+    return all(allowance.disruptions > 0 for allowance in pdbs)
 
 
 def _next_attempt_at(view: View, uid: str, attempt: EvictionAttempt) -> float:
@@ -292,8 +301,8 @@ def _backoff_s(view: View, attempts: int) -> float:
     return exponential_delay_s(timing.eviction_backoff_s, attempts, timing.max_eviction_backoff_s)
 
 
-def _pdb_state(pdbs: tuple[PodDisruptionBudget, ...]) -> tuple[tuple[str, int], ...]:
-    return tuple((pdb.uid or pdb.name, pdb.status.disruptions_allowed) for pdb in pdbs)
+def _get_allowances(pdbs: tuple[PodDisruptionBudget, ...]) -> tuple[PdbAllowance, ...]:
+    return tuple(PdbAllowance(pdb.uid or pdb.name, pdb.status.disruptions_allowed) for pdb in pdbs)
 
 
 def blocked_verdicts(

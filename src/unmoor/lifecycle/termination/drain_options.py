@@ -1,0 +1,48 @@
+"""The ways in which the drains of a termination, a command and ``unmoor drain`` differ."""
+
+from __future__ import annotations
+
+import msgspec
+
+from unmoor.model import names
+from unmoor.model.core.node import Node
+from unmoor.model.disruption import MovedOwner
+from unmoor.model.moment import Moment
+from unmoor.policy.drain.drain import DrainDeadline
+from unmoor.policy.verdict import Method
+
+
+class DrainOptions(msgspec.Struct, frozen=True, kw_only=True):
+    """The options of a drain. The defaults are those of ``unmoor drain``."""
+
+    method: Method = Method.DRAIN
+    excludes_from_load_balancers: bool = False
+    deadline: DrainDeadline = DrainDeadline()
+    moved: tuple[MovedOwner, ...] | None = None
+    """The owners of the node's pods, if the drain is voluntary although it has no Disruption."""
+    purpose: str = ""
+    """The disruption method of such a drain."""
+    surges: bool = False
+    """Pods may surge although the drain has no Disruption."""
+    is_node_claim: bool = False
+    """The node is terminated as in Karpenter v1: it gets the disrupted taint, and pods with
+    ``karpenter.sh/do-not-disrupt`` stay until the deadline is near.
+    """
+    is_forced: bool = False
+    """A command took the node under its ``terminationGracePeriod``. Every protected pod stays until
+    the deadline is near, and then a pod that its PDB holds is deleted in time to stop gracefully.
+    """
+    postpones_deletions: bool = False
+    """This step deletes no pod for the deadline, because other pods must move first."""
+
+    def is_past_deadline(self, moment: Moment) -> bool:
+        left_s = self.deadline.get_remaining_s(moment.wall)
+        return left_s is not None and left_s <= 0
+
+
+def missing_labels(node: Node, options: DrainOptions) -> dict[str, str]:
+    if not options.excludes_from_load_balancers:
+        return {}
+    if names.EXCLUDE_FROM_LOAD_BALANCERS in node.metadata.labels:
+        return {}
+    return {names.EXCLUDE_FROM_LOAD_BALANCERS: names.EXCLUDE_FROM_LOAD_BALANCERS_VALUE}
