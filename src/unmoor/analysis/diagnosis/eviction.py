@@ -10,13 +10,13 @@ from unmoor.analysis import released_pods, surge_advice
 from unmoor.analysis.diagnosis import gates, timing
 from unmoor.analysis.diagnosis.schema import GateCheck, GateResult, GateSection
 from unmoor.lifecycle.termination import volume_detach
-from unmoor.lifecycle.termination.controller import get_drain_options
 from unmoor.lifecycle.termination.events import (
     STALLED_S,
     STRICT_PDB_STALLED_S,
     describe_eviction_priority,
     describe_stuck_pod,
 )
+from unmoor.lifecycle.termination.node_phase import get_drain_options
 from unmoor.model import names
 from unmoor.model.config.settings import LAST_REPLICA_WAIT, RECOVERY_TIMEOUT
 from unmoor.model.core.meta import Key

@@ -20,7 +20,7 @@ class ReplicaKey(NamedTuple):
     """What a pod shares with its replacement. Only a StatefulSet keeps the name."""
 
     owner_uid: str
-    pod_name: str
+    pod_name: str | None
 
 
 class CountedPod(NamedTuple):
@@ -44,7 +44,10 @@ class EvictionCounts(msgspec.Struct, frozen=True):
         return counted.earlier_evictions if counted else 0
 
     def update(self, node_pods: Sequence[Pod], evicted_uids: Container[str]) -> EvictionCounts:
-        """Pass the counts of the pods that have left on to those that have arrived."""
+        """Pass the counts of the pods that have left on to those that have arrived.
+
+        If a pod with a count of 1 is evicted, the next pod of its owner on this node has 2.
+        """
         running_uids = {pod.uid for pod in node_pods if not pod.is_deleting}
         known = dict(self.pods)
         departed = dict(self.departed)
@@ -58,7 +61,7 @@ class EvictionCounts(msgspec.Struct, frozen=True):
         for pod in node_pods:
             if pod.uid in known or (owner := pod.metadata.controller) is None:
                 continue
-            key = ReplicaKey(owner.uid, pod.name if is_stateful(pod) else "")
+            key = ReplicaKey(owner.uid, pod.name if is_stateful(pod) else None)
             counts = departed.get(key, ())
             known[pod.uid] = CountedPod(key, counts[-1] if counts else 0)
             departed[key] = counts[:-1]

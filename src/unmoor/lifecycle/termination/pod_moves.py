@@ -7,7 +7,7 @@ ReplicaSet create a pod. ``surge_undo`` handles a surge that no drain continues.
 from __future__ import annotations
 
 from collections import Counter, deque
-from collections.abc import Container, Iterable
+from collections.abc import Container, Iterable, Mapping
 
 from msgspec.structs import replace
 
@@ -51,38 +51,56 @@ def move_pods(
     ``due`` are the pods whose turn it is. If one waits for the surge of a pod whose UID is
     ``allowed``, that surge starts ahead of its turn.
     """
-    view, step, releasing = ctx.view, Step[Memory](), Counter[str]()
+    view = ctx.view
     # A pod that its PDB holds must not take the turn of a replica that could go.
-    due = sorted(due, key=lambda pod: is_blocked_by_pdbs(pod, get_pdbs(view, pod)))
-    queue, seen = deque([*due, *(p for p in ctx.retried_surges if p.uid in allowed)]), set[str]()
-    reported, metrics = set(memory.reported_waits), list[MetricSample]()
+    queue = deque(sorted(due, key=lambda pod: is_blocked_by_pdbs(pod, get_pdbs(view, pod))))
+    queue += (pod for pod in ctx.retried_surges if pod.uid in allowed)
+    moves: dict[str, PodMove] = {}
+    releases_by_deployment = Counter[str]()
+    step = Step[Memory]()
     while queue:
-        if (pod := queue.popleft()).uid in seen:
+        pod = queue.popleft()
+        if pod.uid in moves:
             continue
-        seen.add(pod.uid)
         move = decision.decide(ctx, pod)
+        moves[pod.uid] = move
         queue += (other for other in move.awaited if other.uid in allowed)
         if move.action is MoveAction.SURGE:
-            deployment = deployments.get_deployment(view, pod)
-            if deployment and surge_start.may_release(
-                view, pod, deployment, releasing[deployment.uid], ctx.moment
-            ):
-                releasing[deployment.uid] += 1
-                patch = surge_patches.release(view, pod, deployment, method, ctx.moment)
-                step = join(step, Step(effects=(patch,)))
+            step = join(step, _release(ctx, method, pod, releases_by_deployment))
         elif move.action is MoveAction.UNDO_SURGE or _must_restore(ctx, pod, move):
             step = join(step, undo(view, ctx.drain.node, pod, ctx.moment))
         elif move.action is MoveAction.EVICT:
             ctx.evicting.append(pod)
-        if move.reason is None:
-            continue
-        if move.reason in _METRICS and (pod.uid, move.reason) not in reported:
-            reported.add((pod.uid, move.reason))
+        if move.reason is not None:
+            step = join(step, Step(verdicts=(report(ctx, method, pod, move),)))
+    return join(step, _record_waits(ctx, moves, memory))
+
+
+def _release(
+    ctx: MoveContext, method: Method, pod: Pod, releases_by_deployment: Counter[str]
+) -> Step[Memory]:
+    """Release the pod if ``maxSurge`` allows it, and count it among this step's releases."""
+    if (deployment := deployments.get_deployment(ctx.view, pod)) is None:
+        return Step()
+    releasing = releases_by_deployment[deployment.uid]
+    if not surge_start.may_release(ctx.view, pod, deployment, releasing, ctx.moment):
+        return Step()
+    releases_by_deployment[deployment.uid] += 1
+    return Step(effects=(surge_patches.release(ctx.view, pod, deployment, method, ctx.moment),))
+
+
+def _record_waits(ctx: MoveContext, moves: Mapping[str, PodMove], memory: Memory) -> Step[Memory]:
+    """Keep the timers for the next step, and count each wait once. ``moves`` is by pod UID."""
+    reported = set(memory.reported_waits)
+    metrics = []
+    for uid, move in moves.items():
+        if move.reason in _METRICS and (uid, move.reason) not in reported:
+            reported.add((uid, move.reason))
             metrics.append(_METRICS[move.reason])
-        step = join(step, Step(verdicts=(report(ctx, method, pod, move),)))
-    timers = {uid: waits for uid, waits in memory.kept_since.items() if uid not in seen}
+    # A pod that was not due in this step keeps its timers.
+    timers = {uid: waits for uid, waits in memory.kept_since.items() if uid not in moves}
     memory = replace(memory, kept_since=timers | ctx.timers, reported_waits=frozenset(reported))
-    return join(step, Step(memory=memory, metrics=tuple(metrics)))
+    return Step(memory=memory, metrics=tuple(metrics))
 
 
 def _must_restore(ctx: MoveContext, pod: Pod, move: PodMove) -> bool:

@@ -2,16 +2,17 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
-from itertools import islice
-from typing import Any
+from collections.abc import Iterable, Iterator
+from typing import Any, NamedTuple
 
 from unmoor.lifecycle.effects import Patch
 from unmoor.lifecycle.step import Step, report_step
 from unmoor.lifecycle.termination import surge_patches
 from unmoor.lifecycle.termination.surge_undo import RETRY_S
 from unmoor.model.core.node import Node
+from unmoor.model.core.pod import Pod
 from unmoor.model.moment import Moment
+from unmoor.model.state.observations import Observation
 from unmoor.model.state.snapshot import View
 from unmoor.policy.holds import held_drains
 from unmoor.policy.pod_moves import (
@@ -26,6 +27,16 @@ from unmoor.policy.verdict import Method, Verdict
 MAX_DRY_RUNS_PER_STEP = 1_000
 
 
+class _DryRun(NamedTuple):
+    """A patch to try, and its result so far. ``verb`` says what the patch does to the pod."""
+
+    node: Node
+    pod: Pod
+    verb: str
+    patch: Patch
+    result: Observation[Any] | None
+
+
 def dry_run(
     view: View, nodes: Iterable[Node], method: Method, since: float, moment: Moment
 ) -> Step[Any] | None:
@@ -36,30 +47,40 @@ def dry_run(
     if not surge_eligibility.is_possible(view):
         return None
     is_late = moment.mono >= since + view.settings.timing.surge_timeout_s
-    due, failures, is_waiting = list[Patch](), dict[str, Verdict](), False
-    for node in nodes:
-        is_overdue = held_drains.is_overdue(view, node, method, moment)
-        pods = view.pods_on(node.name)
-        for pod in (
-            p for p in pods if not (is_overdue and surge_give_up.has_deadline(view, node, p))
-        ):
-            for verb, patch in surge_patches.list_dry_runs(view, pod, moment):
-                assert patch.dry_run is not None
-                result = view.observation(patch.dry_run, pod.uid)
-                if result is None or result.at.mono < since:
-                    due.append(patch)
-                elif result.problem and not surge_eligibility.must_surge(view, pod):
-                    continue
-                elif (problem := result.problem) and (is_late or is_denial(problem)):
-                    cause = f"it could not be {verb} {surge_rejections.describe_rejection(problem)}"
-                    failures.setdefault(
-                        node.name,
-                        surge_failure.build_failure_verdict(view, node, [pod], method, cause),
-                    )
-                elif problem:
-                    is_waiting = True
-                    due += [patch] if moment.mono >= result.retry_at(RETRY_S) else []
+    due: list[Patch] = []
+    failures: dict[str, Verdict] = {}
+    is_retrying = False
+    for run in _list_dry_runs(view, nodes, method, moment):
+        if run.result is None or run.result.at.mono < since:
+            due.append(run.patch)
+            continue
+        problem = run.result.problem
+        if problem is None or not surge_eligibility.must_surge(view, run.pod):
+            continue
+        if is_late or is_denial(problem):
+            cause = f"it could not be {run.verb} {surge_rejections.describe_rejection(problem)}"
+            verdict = surge_failure.build_failure_verdict(view, run.node, [run.pod], method, cause)
+            failures.setdefault(run.node.name, verdict)
+            continue
+        is_retrying = True
+        if moment.mono >= run.result.retry_at(RETRY_S):
+            due.append(run.patch)
+
     if failures:
         return report_step(*failures.values())
-    effects = tuple(islice(due, MAX_DRY_RUNS_PER_STEP))
-    return Step(effects=effects, wake_at=moment.after(RETRY_S)) if due or is_waiting else None
+    if due or is_retrying:
+        return Step(effects=tuple(due[:MAX_DRY_RUNS_PER_STEP]), wake_at=moment.after(RETRY_S))
+    return None
+
+
+def _list_dry_runs(
+    view: View, nodes: Iterable[Node], method: Method, moment: Moment
+) -> Iterator[_DryRun]:
+    for node in nodes:
+        is_overdue = held_drains.is_overdue(view, node, method, moment)
+        for pod in view.pods_on(node.name):
+            if is_overdue and surge_give_up.has_deadline(view, node, pod):
+                continue  # A rejected patch could no longer keep the node.
+            for verb, patch in surge_patches.list_dry_runs(view, pod, moment):
+                assert patch.dry_run is not None
+                yield _DryRun(node, pod, verb, patch, view.observation(patch.dry_run, pod.uid))

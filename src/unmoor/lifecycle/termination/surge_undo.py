@@ -81,7 +81,8 @@ def undo(view: View, node: Node, pod: Pod, moment: Moment) -> Step[Any]:
     if not isinstance(effect, Evict):
         return Step(effects=(effect,) if effect else ())
     last = view.observation(QueryKind.EVICTION, pod.uid)
-    step = Step[Any](effects=(effect,) if not last or moment.mono >= last.retry_at(RETRY_S) else ())
+    is_due = last is None or moment.mono >= last.retry_at(RETRY_S)
+    step = Step[Any](effects=(effect,) if is_due else ())
     if last is None or last.problem is None:
         return step
     cause = f"{planned.cause}, and its eviction is refused: {last.problem.message}"
