@@ -11,7 +11,6 @@ cut off a later drain.
 
 from __future__ import annotations
 
-from contextlib import suppress
 from datetime import datetime
 
 from unmoor.lifecycle.effects import Delete, patch_metadata
@@ -20,14 +19,16 @@ from unmoor.lifecycle.termination.drain import DrainProgress
 from unmoor.lifecycle.termination.eviction import Memory
 from unmoor.model import names
 from unmoor.model.core.node import Node
+from unmoor.model.core.pod import Pod
 from unmoor.model.disruption import Disruption
+from unmoor.model.karpenter.node_claim import NodeClaim
 from unmoor.model.moment import Moment, add_seconds, rfc3339
 from unmoor.model.state.snapshot import View
 from unmoor.policy.drain import forced_drain, unready_pods
 from unmoor.policy.drain.pod_protection import check_do_not_disrupt
 from unmoor.policy.holds import held_drains
 from unmoor.policy.pod_moves.floor_check import check_floor
-from unmoor.policy.pod_moves.types import MoveAction
+from unmoor.policy.pod_moves.types import MoveAction, MoveContext, PodMove
 from unmoor.policy.verdict import Reason
 
 
@@ -43,38 +44,60 @@ def has_waiting_pods(view: View, command: Disruption, node: Node, moment: Moment
     them. It still gets its time to stop, and no neighbour waits beyond the deadline.
     """
     ctx = held_drains.build_context(view, command, node, moment)
-    for pod, move in held_drains.list_moves(ctx):
-        if pod.grace_s > ctx.drain.max_grace_s and not ctx.drain.must_stop_waiting(pod):
-            return True  # Karpenter would let its grace period claim all of the node's period.
-        if move.reason is Reason.PDB_BLOCKED or check_do_not_disrupt(pod, moment):
-            continue  # Karpenter waits for these too.
-        floor = check_floor(ctx, pod)
-        if (floor and floor.may_wait) or move.action is not MoveAction.EVICT:
-            return True
+    if any(_would_go_too_early(ctx, pod, move) for pod, move in held_drains.list_moves(ctx)):
+        return True
     # Karpenter would take the node out of its load balancers.
-    return not all(map(ctx.drain.must_stop_waiting, held_drains.list_reachable_targets(view, node)))
+    targets = held_drains.list_reachable_targets(view, node)
+    return any(not ctx.drain.must_stop_waiting(pod) for pod in targets)
+
+
+def _would_go_too_early(ctx: MoveContext, pod: Pod, move: PodMove) -> bool:
+    if pod.grace_s > ctx.drain.max_grace_s and not ctx.drain.must_stop_waiting(pod):
+        return True  # Karpenter would let its grace period claim all of the node's period.
+    if move.reason is Reason.PDB_BLOCKED or check_do_not_disrupt(pod, ctx.moment):
+        return False  # Karpenter waits for these too.
+    if move.action is not MoveAction.EVICT:
+        return True
+    floor = check_floor(ctx, pod)
+    return floor is not None and floor.may_wait
 
 
 def pass_on(view: View, node: Node, moment: Moment) -> Step[Memory] | None:
-    """Set the deadline on the node's deleted claim. Return None if the drain has no deadline."""
-    deadline, claim = forced_drain.get_deadline(view, node), view.node_claim_for_node(node)
-    at = deadline.at
-    longest_s = max((pod.grace_s for pod in view.pods_on(node.name)), default=0)
-    grace_s = min(longest_s, deadline.max_grace_s)
-    cause = "terminationGracePeriod counts from the start of the drain"
-    if unready_pods.list_due(view, node, moment):
+    """Set the deadline on the node's deleted claim. Return None if the drain has no deadline.
+
+    Take a drain that began at 10:00 with a period of one hour. If its claim is deleted at 10:50,
+    the deadline stays 11:00. If unmoor was down and deletes it at 11:05, a pod with a grace period
+    of two minutes has until 11:07.
+    """
+    deadline = forced_drain.get_deadline(view, node)
+    longest_grace_s = max((pod.grace_s for pod in view.pods_on(node.name)), default=0)
+    grace_s = min(longest_grace_s, deadline.max_grace_s)
+    if unready_pods.list_due(view, node, moment):  # This is the end of a repair.
         grace_s = min(grace_s, forced_drain.get_grace_period_s(view, node) or grace_s)
-        at, cause = moment.plus(grace_s), "PDBs wait only for pods that are not ready"
-    if at is None:
+        at = moment.plus(grace_s)
+        cause = "PDBs wait only for pods that are not ready"
+    elif deadline.at is not None:
+        at = deadline.at
+        cause = "terminationGracePeriod counts from the start of the drain"
+    else:
         return None
+
+    claim = view.node_claim_for_node(node)
     if claim is None or (deleted_at := claim.metadata.deletion_timestamp) is None:
         return Step()
-    # The deletion may have come late, as when unmoor was down. Pods still get their time to stop.
     at = max(at, add_seconds(deleted_at, grace_s))
     if deadline.length_s is not None:  # A node that is yet to expire has a later deadline.
         at = min(at, add_seconds(deleted_at, deadline.length_s))
-    key = names.KARPENTER_TERMINATION_TIME
-    with suppress(ValueError, TypeError):  # A missing or malformed time is replaced.
-        if datetime.fromisoformat(claim.metadata.annotations.get(key, "")) <= at:
-            return Step()
-    return Step(effects=(patch_metadata(claim, annotations={key: rfc3339(at)}, cause=cause),))
+    if _is_terminated_by(claim, at):
+        return Step()
+    annotations = {names.KARPENTER_TERMINATION_TIME: rfc3339(at)}
+    return Step(effects=(patch_metadata(claim, annotations=annotations, cause=cause),))
+
+
+def _is_terminated_by(claim: NodeClaim, at: datetime) -> bool:
+    """Return whether the claim has this deadline or an earlier one."""
+    text = claim.metadata.annotations.get(names.KARPENTER_TERMINATION_TIME, "")
+    try:
+        return datetime.fromisoformat(text) <= at
+    except (ValueError, TypeError):
+        return False  # The time is missing or malformed, or has no zone.

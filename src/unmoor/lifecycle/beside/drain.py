@@ -75,15 +75,21 @@ def _start_all(
 ) -> tuple[AnyEffect, ...]:
     """Begin the command's drains that nothing holds, if ``node`` is the first that remains."""
     members = view.nodes_in(command.name)
-    if node is not next((m for m in members if _get_drained_claim(view, command, m)), None):
+    first = next((member for member in members if _get_drained_claim(view, command, member)), None)
+    if node is not first:
         return ()
-    unstarted = (m for m in members if not held_drains.has_begun(view, command, m))
-    nodes = [m for m in unstarted if _get_drained_claim(view, command, m)]
-    if not nodes or eviction_check.describe_cancellation(view, command):
+    unstarted = [
+        member
+        for member in members
+        if not held_drains.has_begun(view, command, member)
+        if _get_drained_claim(view, command, member)
+    ]
+    if not unstarted or eviction_check.describe_cancellation(view, command):
         return ()
-    held = {v.subject.name for v in held_nodes.check_drains(view, command, nodes, moment)}
-    free = (n for n in nodes if n.name not in held)
-    return tuple(effect for n in free for effect in announcement.begin_drain(view, command, n))
+    holds = held_nodes.check_drains(view, command, unstarted, moment)
+    held_names = {verdict.subject.name for verdict in holds}
+    free = (member for member in unstarted if member.name not in held_names)
+    return tuple(patch for each in free for patch in announcement.begin_drain(view, command, each))
 
 
 def _drain_node(
@@ -94,26 +100,35 @@ def _drain_node(
     memory: Memory | None,
     moment: Moment,
 ) -> Step[Memory]:
-    poll_at = moment.after(view.settings.timing.drain_poll_interval_s)
     if step := announcement.announce_if_due(view, command, node, memory, moment):
         must_stop = eviction_check.find_stop(view, command, node, moment)
         return replace(step, effects=()) if must_stop else step
+
+    progress = _plan_step(view, command, node, memory, moment)
+    poll_at = moment.after(view.settings.timing.drain_poll_interval_s)
+    wait = Step(memory=memory, wake_at=poll_at)
+    # The check visits the whole command, and most steps of a large one only wait.
+    would_act = bool(progress.step.effects) or progress.is_drained
+    if would_act and eviction_check.find_stop(view, command, node, moment):
+        return wait
+    if deadline.needs_deletion(progress):
+        # unmoor may not delete pods here. Karpenter does so once the claim is deleted.
+        return join(wait, _delete_claim(view, command, node, claim))
+    if progress.is_drained:
+        return join(progress.step, _delete_claim(view, command, node, claim))
+    return progress.step
+
+
+def _plan_step(
+    view: View, command: Disruption, node: Node, memory: Memory | None, moment: Moment
+) -> drain.DrainProgress:
+    """Return the drain's next step, without its deletions while other pods must move first."""
     options = announcement.get_drain_options(view, node)
     progress = drain.reconcile(view, node, options, memory, moment)
     if deadline.needs_deletion(progress) and deadline.has_waiting_pods(view, command, node, moment):
         options = replace(options, postpones_deletions=True)
         progress = drain.reconcile(view, node, options, memory, moment)
-    progress = drain.confirm(view, node, options.method, progress, moment)
-    # The check visits the whole command, and most steps of a large one only wait.
-    if (progress.step.effects or progress.is_drained) and eviction_check.find_stop(
-        view, command, node, moment
-    ):
-        return Step(memory=memory, wake_at=poll_at)
-    if deadline.needs_deletion(progress):
-        return join(Step(memory=memory, wake_at=poll_at), _delete_claim(view, command, node, claim))
-    if not progress.is_drained:
-        return progress.step
-    return join(progress.step, _delete_claim(view, command, node, claim))
+    return drain.confirm(view, node, options.method, progress, moment)
 
 
 def _delete_claim(view: View, command: Disruption, node: Node, claim: NodeClaim) -> Step[Memory]:

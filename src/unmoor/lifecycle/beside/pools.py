@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from typing import NamedTuple
+
 from unmoor.lifecycle.status.node_pool import build_error_verdicts
 from unmoor.lifecycle.step import Step, join, report_step
 from unmoor.model.config.parsers import ALL
@@ -19,6 +21,13 @@ SETTLE_S = 15.0
 """After any edit, Karpenter briefly reports a pool as not Ready. A user may also apply the halves
 of a handover one after the other.
 """
+
+
+class _Problem(NamedTuple):
+    """The reason and the message of a pool's event."""
+
+    event: str
+    message: str
 
 
 def reconcile(view: View, key: str, memory: float | None, moment: Moment) -> Step[float]:
@@ -39,25 +48,23 @@ def _report_problem(
     due_at = moment.after(SETTLE_S) if memory is None else memory
     if moment.mono < due_at:
         return Step(memory=due_at, wake_at=due_at)
-    event, message = problem
     verdict = Verdict(
         subject=object_ref(pool),
         method=Method.LIFECYCLE,
         reason=Reason.NODE_POOL_SKIPPED,
-        message=message,
-        event=event,
+        message=problem.message,
+        event=problem.event,
         is_warning=True,
     )
     return join(report_step(verdict), Step(memory=due_at))
 
 
-def _find_problem(view: View, pool: NodePool) -> tuple[str, str] | None:
-    """Return the reason and the message of the pool's event."""
+def _find_problem(view: View, pool: NodePool) -> _Problem | None:
     if incomplete := handover_state.describe_missing_half(pool):
-        return "HandoverIncomplete", ": ".join(incomplete)
+        return _Problem("HandoverIncomplete", ": ".join(incomplete))
     if permission.is_handed_over(pool) and (problem := permission.check_launch(view, pool)):
-        return "ReplacementsBlocked", f"unmoor launches no replacements here: {problem}"
+        return _Problem("ReplacementsBlocked", f"unmoor launches no replacements here: {problem}")
     is_acted_on = permission.is_handed_over(pool) and not view.identity.is_observing
     if is_acted_on and view.identity.is_surge_forbidden and surge_default.is_wanted(view, pool):
-        return None if view.settings.surge == ALL else ("SurgeNotPermitted", NOT_PERMITTED)
+        return None if view.settings.surge == ALL else _Problem("SurgeNotPermitted", NOT_PERMITTED)
     return None

@@ -68,7 +68,8 @@ from unmoor.policy.verdict import Method, Reason, Verdict
 
 
 def reconcile(view: View, key: str, memory: Memory | None, moment: Moment) -> Step[Memory]:
-    step, node = _reconcile_phase(view, key, memory, moment), view.node(key)
+    step = _reconcile_phase(view, key, memory, moment)
+    node = view.node(key)
     return step if node is None else join(step, surge_undo.undo_abandoned(view, node, moment))
 
 
@@ -189,7 +190,8 @@ def _poll_instance(view: View, node: Node, moment: Moment) -> Step[Memory]:
 
 
 def _wait_for_detach(view: View, phase: AwaitingDetach, moment: Moment) -> Step[Memory]:
-    node, volumes = phase.node, phase.volumes
+    node = phase.node
+    volumes = phase.volumes
     since = node_phase.get_detaching_since(phase.progress, moment)
     verdict = Verdict(
         subject=object_ref(node),
@@ -219,7 +221,8 @@ def _wait_for_out_of_service(
 
     The wait ends when the volumes have detached, or after ``timing.volumeDetachTimeout``.
     """
-    node, timing = phase.node, view.settings.timing
+    node = phase.node
+    timing = view.settings.timing
     volumes = format_items(phase.volumes, "volume")
     verdict = Verdict(
         subject=object_ref(node),

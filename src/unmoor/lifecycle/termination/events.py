@@ -189,9 +189,11 @@ def eviction_error_verdict(
     pdbs = get_pdbs(view, pod)
     # The eviction API refuses a pod that several PDBs select, whatever they allow.
     if len(pdbs) > 1 and is_blocked_by_pdbs(pod, pdbs):
-        reason, message = Reason.MULTIPLE_PDBS, describe_pdb_block(view, pod, pdbs)
+        reason = Reason.MULTIPLE_PDBS
+        message = describe_pdb_block(view, pod, pdbs)
     elif problem.kind is ProblemKind.TOO_MANY_REQUESTS and is_blocked_by_pdbs(pod, pdbs):
-        reason, message = Reason.PDB_BLOCKED, describe_pdb_block(view, pod, pdbs)
+        reason = Reason.PDB_BLOCKED
+        message = describe_pdb_block(view, pod, pdbs)
     else:
         reason = Reason.EVICTION_REJECTED
         message = (

@@ -85,7 +85,8 @@ def list_for_repair(
         return []
     deletions: list[PodDeletion] = []
     for pod in unready_pods.list_due(view, node, moment)[:MAX_DELETIONS_PER_STEP]:
-        cause, version = unready_pods.describe(view, node, pod), pod.metadata.resource_version
+        cause = unready_pods.describe(view, node, pod)
+        version = pod.metadata.resource_version
         message = f"deleting pod {'/'.join(pod.key)} to repair node {node.name}: {cause}"
         verdict = events.drain_warning(pod, options.method, Reason.PDB_BLOCKED, message)
         delete = Delete(ref=object_ref(pod), resource_version=version, cause=cause)

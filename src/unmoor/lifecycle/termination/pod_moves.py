@@ -116,7 +116,8 @@ def _must_restore(ctx: MoveContext, pod: Pod, move: PodMove) -> bool:
 
 
 def report(ctx: MoveContext, method: Method, pod: Pod, move: PodMove) -> Verdict:
-    node, is_evicted = ctx.drain.node, move.action is MoveAction.EVICT
+    node = ctx.drain.node
+    is_evicted = move.action is MoveAction.EVICT
     assert move.reason is not None
     if move.reason is Reason.SURGE_SKIPPED:
         return build_skip_verdict(node, pod, method, move.cause)

@@ -46,7 +46,8 @@ def release(view: View, pod: Pod, deployment: Deployment, method: Method, moment
         },
         "ownerReferences": msgspec.to_builtins([*_list_own_owners(pod), owner]),
     }
-    cause, metrics = "starting its replacement first", (MetricSample("surges_started_total"),)
+    cause = "starting its replacement first"
+    metrics = (MetricSample("surges_started_total"),)
     return patch_if_unchanged(pod, {"metadata": metadata}, cause=cause, metrics=metrics)
 
 
@@ -73,7 +74,8 @@ def restore(pod: Pod, moment: Moment) -> Patch:
         "labels": {names.POD_TEMPLATE_HASH: pod.metadata.annotations[names.SURGE_HASH]},
         "annotations": {names.SURGE_SINCE: rfc3339(moment.wall)},
     }
-    cause, metrics = "undoing its surge", (MetricSample("surges_undone_total"),)
+    cause = "undoing its surge"
+    metrics = (MetricSample("surges_undone_total"),)
     return patch_if_unchanged(pod, {"metadata": metadata}, cause=cause, metrics=metrics)
 
 
