@@ -26,10 +26,9 @@ from unmoor.model import kinds
 from unmoor.model.core.pod import Pod
 from unmoor.model.moment import Moment
 from unmoor.policy.consolidation.method import propose, should_disrupt
-from unmoor.policy.consolidation.settled import MAX_SETTLED_S
 from unmoor.policy.context.context import DisruptionContext
 from unmoor.policy.context.simulation import SchedulingSimulation
-from unmoor.policy.methods import registry as methods_registry
+from unmoor.policy.methods import last_search
 from unmoor.policy.selection import eligibility
 from unmoor.policy.soft_taints.ranks import rank_nodes
 from unmoor.policy.verdict import Method
@@ -102,7 +101,9 @@ def measure(nodes: int, pods: int) -> dict[str, Any]:
     figures["changed_pods"] = change_pods(cluster.store, names, 0)
     figures |= {f"changed_{key}": value for key, value in measure_pass(cluster).items()}
     change_pods(cluster.store, names, 2)
-    cluster.moment = Moment(cluster.moment.wall, cluster.moment.after(MAX_SETTLED_S))
+    cluster.moment = Moment(
+        cluster.moment.wall, cluster.moment.after(last_search.MAX_NODE_RESULT_AGE_S)
+    )
     figures |= {f"rested_{key}": value for key, value in measure_pass(cluster).items()}
     figures |= {"peak_mb": memory_mb()}
     figures |= asyncio.run(_measure_loop_latency(cluster, names))
@@ -184,7 +185,9 @@ def measure_pass(cluster: ProjectedCluster) -> dict[str, Any]:
     simulation = RejectingSimulation(ctx.simulation)
     ctx.__dict__["simulation"] = simulation
     before = simulation.simulation_count
-    proposal = methods_registry.propose(ctx)
+    proposal, cluster.last_search = last_search.propose(
+        ctx, (), cluster.last_search, may_delay=False
+    )
     cpu_s = watch.cpu_s
     assert proposal.command is None, proposal.command
     rejected = {

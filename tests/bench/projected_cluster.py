@@ -73,6 +73,7 @@ class ProjectedCluster:
         self.store.record(QueryKind.INSTANCE_TYPES, builders.SCHEME, observation)
         self.moves: Counter[tuple[str, str]] = Counter()
         self._simulator = SimulationCache()
+        self.last_search = None
         self._launched = 0
         self.moment = MOMENT
         sharing = {kind.type: ObjectInterner(kind.type) for kind in RESOURCES_BY_KIND.values()}
@@ -94,6 +95,7 @@ class ProjectedCluster:
     def clear_caches(self) -> None:
         """Make the next pass start without caches."""
         self._simulator = SimulationCache()
+        self.last_search = None
 
     def price_usd_per_h(self) -> float:
         """Return the total price of the nodes with a known price."""

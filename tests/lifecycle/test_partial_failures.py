@@ -35,7 +35,6 @@ from tests.support.lifecycle.reconcilers import (
 )
 from tests.support.policy import priced_cluster
 from unmoor.lifecycle.disruption.due import LastRun
-from unmoor.lifecycle.disruption.idle import IdleSearch
 from unmoor.lifecycle.effects import AnyEffect, Evict, Launch, Publish
 from unmoor.lifecycle.step import Step
 from unmoor.model import names
@@ -47,6 +46,7 @@ from unmoor.model.moment import Moment
 from unmoor.model.state.observations import Problem
 from unmoor.model.state.snapshot import View
 from unmoor.policy.drift.static import build_hash_annotations
+from unmoor.policy.methods.last_search import LastSearch
 
 RECONCILERS = (DISRUPTION, TERMINATION, MACHINE, CONDITIONS)
 PROVISIONING_RECONCILERS = (PROVISIONING, MACHINE)
@@ -71,7 +71,7 @@ def _without_caches(value: Any) -> Any:
     if isinstance(value, msgspec.Struct):
         fields = msgspec.structs.asdict(value) | dict.fromkeys(CACHE_FIELDS)
         return type(value), _without_caches(fields)
-    if isinstance(value, IdleSearch):
+    if isinstance(value, LastSearch):
         return value._replace(view=None)  # Views are compared by identity.
     if isinstance(value, LastRun):
         return value._replace(step=_without_caches(value.step))

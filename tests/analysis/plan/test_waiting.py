@@ -10,7 +10,7 @@ from unmoor.analysis.plan.planner import Planner, PlanScope
 from unmoor.analysis.plan.projection import Projection
 from unmoor.model import names
 from unmoor.model.formatting import format_monthly
-from unmoor.policy.consolidation.settled import MIN_PODS
+from unmoor.policy.consolidation.kept_nodes import MIN_PODS
 
 DELETED = {"deletionTimestamp": NOW}
 POOL = node_pool(disruption={"budgets": [{"nodes": "10%"}]})

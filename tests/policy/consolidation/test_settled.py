@@ -1,4 +1,4 @@
-"""Tests that a search that found nothing is repeated only after a relevant change."""
+"""Tests that a search that found nothing is repeated only for the nodes that have changed."""
 
 from __future__ import annotations
 
@@ -21,6 +21,7 @@ from unmoor.model.config.settings import Settings
 from unmoor.policy.consolidation import method as consolidation_method
 from unmoor.policy.context.context import DisruptionContext
 from unmoor.policy.context.simulation import MAX_VIEW_LAG, SimulationCache
+from unmoor.policy.methods import last_search
 
 pytestmark = BOTH_KINDS
 
@@ -39,12 +40,15 @@ def full_nodes(*, without: str = "") -> list[Any]:
 def search_again():
     """Search a full cluster. The result searches another, and returns the work that this took."""
     simulator = SimulationCache()
+    last = None
 
     def run(*objects, **overrides):
+        nonlocal last
         cluster = make_context(*objects, **overrides)
         ctx = DisruptionContext(cluster.view, cluster.moment, simulator)
         budget = ctx.work.search_left
-        return consolidation_method.propose(ctx), budget - ctx.work.search_left
+        proposal, last = last_search.propose(ctx, (), last, may_delay=False)
+        return proposal, budget - ctx.work.search_left
 
     assert run(*full_nodes())[0].command is None
     return run

@@ -13,7 +13,7 @@ from tests.support.policy.priced_cluster import (
 from tests.support.policy.ready_pods import ready
 from unmoor.model.config.settings import Settings
 from unmoor.policy.consolidation import method
-from unmoor.policy.consolidation.settled import MIN_PODS
+from unmoor.policy.consolidation.kept_nodes import MIN_PODS
 from unmoor.policy.consolidation.trial_history import MAX_POD_SEARCHES, SKIPPED_SEARCHES
 from unmoor.policy.context.context import DisruptionContext
 from unmoor.policy.context.simulation import SimulationCache

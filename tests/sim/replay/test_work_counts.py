@@ -13,24 +13,34 @@ from unmoor.sim.traces.objects import send_events
 from unmoor.snapshot.instance_types import PriceSource
 
 SCENARIO = ReplayScenario(trace="services", mode="beside", seed=1, hours=0.2, deployments=16)
-LIMITS = {"searches": 70, "upkeeps": 400, "disruption reconciles": 1_000, "reconciles": 2_900}
+LIMITS = {
+    "searches": 70,
+    "upkeeps": 400,
+    "search reconciles": 1_000,
+    "disruption reconciles": 1_000,
+    "reconciles": 2_900,
+}
 """These allow for other commands. The first two are exceeded if the controller skips nothing."""
+SEARCH_RECONCILER = "deprovisioning"
 PASS_METRIC, UPKEEP_METRIC = "deprovisioning_eligible_machines", "deprovisioning_paused"
 """Only a step that has run that part reports its metric."""
 
 
 async def count_work(snapshot, trace):
-    counts, backoff = Counter(), None
+    counts = Counter()
+    last_search = None
 
     def count(record):
-        nonlocal backoff
+        nonlocal last_search
         counts["reconciles"] += 1
         counts["disruption reconciles"] += record.reconciler == "disruption-commands"
+        counts["search reconciles"] += record.reconciler == SEARCH_RECONCILER
         metrics = {sample.name for sample in record.step.metrics}
         counts["upkeeps"] += UPKEEP_METRIC in metrics
         if PASS_METRIC in metrics:
-            previous, backoff = backoff, record.step.memory.search.backoff
-            counts["searches"] += backoff is None or backoff is not previous
+            current = record.step.memory.search.last_searches[False]
+            counts["searches"] += current is None or current is not last_search
+            last_search = current
 
     env = TraceCluster(snapshot, seed=SCENARIO.seed, mode=SCENARIO.mode)
     async with env, asyncio.TaskGroup() as tasks:

@@ -28,12 +28,12 @@ from unmoor.model.formatting import pluralize
 from unmoor.model.kinds import NODE_POOLS, NODES, PODS
 from unmoor.model.moment import Moment, rfc3339
 from unmoor.model.state.snapshot import View
-from unmoor.policy.consolidation.settled import MIN_PODS
+from unmoor.policy.consolidation.kept_nodes import MIN_PODS
 from unmoor.policy.context.context import DisruptionContext
 from unmoor.policy.health import node_health
 from unmoor.policy.holds import budget_accounting
 from unmoor.policy.holds.find import find_open_breakers, get_exempt_methods
-from unmoor.policy.methods import deadlines, timers, waiting
+from unmoor.policy.methods import deadlines, last_search, timers, waiting
 from unmoor.policy.methods import registry as methods_registry
 from unmoor.policy.replacement import unknown_types
 from unmoor.policy.selection import eligibility
@@ -119,7 +119,7 @@ class Planner:
         self.verdicts: tuple[Verdict, ...] = ()
         """The methods' verdicts for the remaining nodes."""
         self.caches = caches or PlanCaches()
-        self.caches.simulator.settled.clear()
+        self._last_search: last_search.LastSearch | None = None
         self.caches.simulator.turns.clear()
         self.caches.simulator.trial_history.clear()
         self._predictor = PlacementPredictor(
@@ -241,7 +241,10 @@ class Planner:
                 self.projection.put(deadlines.with_start(node, ctx.moment))
 
     def _propose(self, ctx: DisruptionContext) -> Proposal:
-        return methods_registry.propose(ctx, self._methods)
+        proposal, self._last_search = last_search.propose(
+            ctx, self._methods, self._last_search, may_delay=False
+        )
+        return proposal
 
     def _next_command(self, index: int) -> Command | None:
         failing = running_removals.list_failing_status_checks(self.projection)
@@ -347,7 +350,7 @@ class Planner:
     def _is_idle_after(self, delay_s: float, verdicts: tuple[Verdict, ...]) -> bool:
         """Return whether a pass after this delay would do nothing, with no window closed since."""
         later = self.new_context(delay_s)
-        settled = dict(later.settled)
+        earlier_search = self._last_search
         proposal = self._propose(later)
         if (
             proposal.command is None
@@ -355,8 +358,8 @@ class Planner:
             and not deadlines.find_started(later, proposal.verdicts)
         ):
             return True
-        later.settled.clear()  # The earlier passes must not remember a search from their future.
-        later.settled.update(settled)
+        # The earlier passes must not remember a search from their future.
+        self._last_search = earlier_search
         later.trial_history.clear()
         return False
 

@@ -4,8 +4,7 @@ It has two reconcilers, so that a running command never waits for a search. ``se
 proposer, and ``controller`` the commands, of which ``due`` skips those that only wait. In both,
 ``isolation`` contains the errors of their other parts.
 
-- ``proposer`` asks the methods for a command, unless ``idle`` knows that nothing has changed.
-  ``search_backoff`` runs consolidation less often while it finds nothing.
+- ``proposer`` asks the methods for a command, as often as ``policy/methods/last_search.py`` says.
   ``record`` stores the command as a Disruption. ``observe_mode`` follows those that are never run.
 - ``orchestration`` runs each stored command. ``phases`` works out its next step, ``replacements``
   launches its new nodes, and ``drivers`` marks and deletes the old ones as the mode requires. If a

@@ -3,17 +3,15 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Collection, Iterable, Iterator
+from collections.abc import Collection, Iterable, Iterator, Mapping
 from typing import Any
 
 import msgspec
 
 from unmoor.lifecycle import live_reads
-from unmoor.lifecycle.disruption import idle, running_work, search_backoff
 from unmoor.lifecycle.disruption import observe_mode as disruption_observe_mode
-from unmoor.lifecycle.disruption.idle import IdleSearch
+from unmoor.lifecycle.disruption import running_work
 from unmoor.lifecycle.disruption.record import build_create_effect
-from unmoor.lifecycle.disruption.search_backoff import SearchBackoff
 from unmoor.lifecycle.effects import AnyEffect, MetricSample, Publish, publish_all
 from unmoor.lifecycle.node_claim import disruption_conditions, registration
 from unmoor.lifecycle.provisioning import exclusions
@@ -26,8 +24,8 @@ from unmoor.policy.context.simulation import SimulationCache
 from unmoor.policy.holds import table
 from unmoor.policy.holds.find import find_holds, find_open_breakers, get_exempt_methods
 from unmoor.policy.holds.types import HoldContext
-from unmoor.policy.methods import registry as methods_registry
-from unmoor.policy.methods import waiting
+from unmoor.policy.methods import last_search, waiting
+from unmoor.policy.methods.last_search import LastSearch
 from unmoor.policy.modes.modes import get_mode
 from unmoor.policy.modes.observe_mode import (
     get_assumed_removed,
@@ -46,7 +44,9 @@ class Memory(msgspec.Struct, frozen=True):
     commands at ``observed_offset``. ``simulator`` caches results between searches.
     ``tainting`` names the nodes that the last search tried to taint while they wait for their work
     (``waiting``), and ``malformed_costs`` the restart cost annotations that have been reported.
-    ``idle`` is set if the last search left nothing to do, and ``backoff`` if it found no saving.
+    ``has_patched_nodes`` is set if it changed such a taint or a deadline, which may have failed.
+    ``last_searches`` has the searches of the last pass, by whether they were of observed nodes. One
+    that found a command is None.
     """
 
     simulator: SimulationCache
@@ -54,8 +54,8 @@ class Memory(msgspec.Struct, frozen=True):
     observed_offset: int = 0
     tainting: frozenset[str] = frozenset()
     malformed_costs: frozenset[str] = frozenset()
-    idle: IdleSearch | None = None
-    backoff: SearchBackoff | None = None
+    has_patched_nodes: bool = False
+    last_searches: Mapping[bool, LastSearch | None] = {}
 
 
 def circuit_breaker_gauges(view: View, breakers: Iterable[Hold]) -> Iterator[MetricSample]:
@@ -75,7 +75,7 @@ def reconcile(view: View, memory: Memory, moment: Moment) -> Step[Memory]:
     breakers += find_holds(HoldContext(view, moment), None, table.select("apply-only"))
     if breakers:
         exempt = get_exempt_methods(view, breakers)
-        memory = msgspec.structs.replace(memory, idle=None, backoff=None)
+        memory = msgspec.structs.replace(memory, last_searches={})
         rest = _search(view, memory, moment, exempt) if exempt else _untaint(view, memory, moment)
         report = report_holds(view, breakers, "disruption is on hold: ")
         step = join(join(report, Step(memory=memory, wake_at=_next_pass_at(view, moment))), rest)
@@ -104,8 +104,9 @@ def _search(view: View, memory: Memory, moment: Moment, only: Collection[str] = 
             observed,
             Step(effects=live_reads.cloud_queries_due(view, moment), memory=fresh, wake_at=due),
         )
-    if memory.idle and not memory.event_offset and memory.idle.is_current(view, moment):
-        queries = live_reads.cloud_queries_due(view, moment) if memory.idle.needs_types else ()
+    if _may_skip_pass(view, memory, moment):
+        needs_types = any(last and last.is_simulated for last in memory.last_searches.values())
+        queries = live_reads.cloud_queries_due(view, moment) if needs_types else ()
         memory = msgspec.structs.replace(memory, observed_offset=offset)
         return join(observed, Step(queries, memory, wake_at=_next_pass_at(view, moment)))
     result = _propose(view, memory, moment, only)
@@ -127,17 +128,16 @@ def _search(view: View, memory: Memory, moment: Moment, only: Collection[str] = 
     if command is not None and not (awaits_cloud or is_outdated):
         events = disruption_observe_mode.observed_events(command) if result.is_observed else ()
         effects = (build_create_effect(view, command, moment), *events, *effects)
-    idle_search = None
-    if result.backoff and result.backoff is memory.backoff:
-        idle_search = memory.idle  # Consolidation has not seen this view.
-    elif not (command or only or result.node_effects):
-        idle_search = idle.record_search(
-            result.ctx, proposal.verdicts, memory.idle, needs_types=needs_types
-        )
     step = Step(
         effects=effects,
         memory=Memory(
-            memory.simulator, page, offset, result.tainting, malformed, idle_search, result.backoff
+            simulator=memory.simulator,
+            event_offset=page,
+            observed_offset=offset,
+            tainting=result.tainting,
+            malformed_costs=malformed,
+            has_patched_nodes=bool(result.node_effects),
+            last_searches=result.last_searches,
         ),
         verdicts=proposal.verdicts,
         wake_at=(
@@ -148,6 +148,12 @@ def _search(view: View, memory: Memory, moment: Moment, only: Collection[str] = 
         metrics=tuple(_list_gauges(view, result)),
     )
     return join(observed, step)
+
+
+def _may_skip_pass(view: View, memory: Memory, moment: Moment) -> bool:
+    if memory.event_offset or memory.has_patched_nodes or not memory.last_searches:
+        return False
+    return all(last and last.covers_pass(view, moment) for last in memory.last_searches.values())
 
 
 def _next_pass_at(view: View, moment: Moment) -> float:
@@ -204,27 +210,21 @@ class _SearchResult(msgspec.Struct, frozen=True):
     ctx: DisruptionContext
     node_effects: tuple[AnyEffect, ...]
     tainting: frozenset[str]
-    backoff: SearchBackoff | None
+    last_searches: Mapping[bool, LastSearch | None]
 
 
 def _propose(view: View, memory: Memory, moment: Moment, only: Collection[str]) -> _SearchResult:
     excluded = exclusions.find_exclusions(view, {}, moment)
     ctx = DisruptionContext(view, moment, memory.simulator, excluded)
-    proposal, backoff = (
-        (Proposal(), None)
-        if view.identity.is_observing
-        else search_backoff.propose(ctx, only, memory.backoff)
-    )
-    started, stale = (
-        ([], []) if view.identity.is_observing else waiting.find_changes(ctx, proposal.verdicts)
-    )
-    started = [found for found in started if not only or found.spec.method in only]
-    taints = (*running_work.add_taints(ctx, started), *running_work.remove_taints(stale))
-    tainting = frozenset(found.candidate.node.name for found in started)
-    if not view.identity.is_observing:
-        patched = tainting.union(node.name for node in stale)
-        taints += tuple(running_work.update_deadlines(ctx, proposal.verdicts, patched))
-    result = _SearchResult(proposal, ctx.is_simulated, False, ctx, taints, tainting, backoff)
+    last = memory.last_searches.get(False)
+    if view.identity.is_observing:  # It has no nodes of its own to search.
+        proposal = Proposal()
+        last = last_search.record(ctx, proposal, last)
+        taints, tainting = tuple[AnyEffect, ...](), frozenset[str]()
+    else:
+        proposal, last = last_search.propose(ctx, only, last, may_delay=True)
+        taints, tainting = _patch_waiting_nodes(ctx, proposal, only)
+    result = _SearchResult(proposal, ctx.is_simulated, False, ctx, taints, tainting, {False: last})
     if proposal.command is not None or not is_any_observed(view) or is_at_observed_limit(view):
         return result
     observe_ctx = DisruptionContext(
@@ -234,14 +234,37 @@ def _propose(view: View, memory: Memory, moment: Moment, only: Collection[str]) 
         excluded,
         observed_removals=get_assumed_removed(view),
     )
-    observed = methods_registry.propose(observe_ctx, only)
+    observed, last_observed = last_search.propose(
+        observe_ctx, only, memory.last_searches.get(True), may_delay=False
+    )
     is_simulated = ctx.is_simulated or observe_ctx.is_simulated
     merged = _merge_proposals(proposal, observed)
     # The verdicts refer to the candidates of a search, and an observer has run only the second.
     searched = observe_ctx if view.identity.is_observing else ctx
     return msgspec.structs.replace(
-        result, proposal=merged, is_simulated=is_simulated, is_observed=True, ctx=searched
+        result,
+        proposal=merged,
+        is_simulated=is_simulated,
+        is_observed=True,
+        ctx=searched,
+        last_searches={False: last, True: last_observed},
     )
+
+
+def _patch_waiting_nodes(
+    ctx: DisruptionContext, proposal: Proposal, only: Collection[str]
+) -> tuple[tuple[AnyEffect, ...], frozenset[str]]:
+    """Return the patches for nodes that wait for their work, and the names of those to taint."""
+    started, stale = waiting.find_changes(ctx, proposal.verdicts)
+    started = [found for found in started if not only or found.spec.method in only]
+    tainting = frozenset(found.candidate.node.name for found in started)
+    patched = tainting.union(node.name for node in stale)
+    patches = (
+        *running_work.add_taints(ctx, started),
+        *running_work.remove_taints(stale),
+        *running_work.update_deadlines(ctx, proposal.verdicts, patched),
+    )
+    return patches, tainting
 
 
 def _merge_proposals(first: Proposal, second: Proposal) -> Proposal:

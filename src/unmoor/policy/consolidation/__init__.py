@@ -16,10 +16,9 @@ one search, which has three parts:
 3. ``evaluation.verify`` verifies them. It places the pods with ``fit``, and applies the rules in
    ``repack``, ``repack_types`` and ``partial_drains``.
 
-``settled`` skips a search that has just found nothing. It remembers only reasons against a removal,
-so a saving can be late, but no command rests on an old result. ``trial_history`` likewise spares
-the trials what recent searches have done. ``splitting`` divides the winner's replacement if that
-keeps replicas apart.
+``kept_nodes`` remembers why each node stays, so that a later search can try only those that have
+changed. ``trial_history`` likewise spares the trials what recent searches have done. ``splitting``
+divides the winner's replacement if that keeps replicas apart.
 
 ``drifted_targets`` rejects a removal that would undo a held rollout. ``validation`` repeats the
 verification while the command runs, and ``verdicts`` says why a node stays.

@@ -15,12 +15,12 @@ from unmoor.model.formatting import format_usd_per_h, pluralize
 from unmoor.model.moment import Moment
 from unmoor.policy.consolidation import node_sets, trial_history
 from unmoor.policy.consolidation.bounds import Bounds
+from unmoor.policy.consolidation.kept_nodes import KeptNodes
 from unmoor.policy.consolidation.lookahead import suggest_better
 from unmoor.policy.consolidation.merges import suggest_merges
 from unmoor.policy.consolidation.partial_drains import to_records
 from unmoor.policy.consolidation.rollout_wait import find_new_replacements, find_waiting
 from unmoor.policy.consolidation.search import Search
-from unmoor.policy.consolidation.settled import SearchMemory
 from unmoor.policy.consolidation.splitting import split_replacements
 from unmoor.policy.consolidation.suggestion import Tier
 from unmoor.policy.consolidation.target import Target
@@ -83,6 +83,7 @@ def get_budget_reason(candidate: Candidate) -> str:
 def propose(ctx: DisruptionContext) -> Proposal:
     """Return the command that the search finds, or a verdict for each node."""
     scan = _scan(ctx)
+    kept = ctx.get_cached(KeptNodes)  # A restricted context has a cache of its own.
     if scan.candidates:
         ctx = estimated_prices.restrict(ctx)
     order = ctx.view.settings.consolidation_order or FEWEST_PODS
@@ -96,7 +97,7 @@ def propose(ctx: DisruptionContext) -> Proposal:
         unknown = RemovalRejection(Reason.TYPES_UNKNOWN, "instance types are not available yet")
         scan = scan.with_verdicts({c.node.uid: to_event_verdict(c, unknown) for c in allowed})
         return build_proposal(scan, (), "")
-    found = _find_removal(ctx, allowed, target)
+    found = _find_removal(ctx, allowed, target, kept)
     if isinstance(found, Removal):
         return _propose_removal(ctx, scan, split_replacements(ctx, found))
     waiting, reason = {}, Reason.COMMAND_RUNNING
@@ -125,22 +126,22 @@ def _scan(ctx: DisruptionContext) -> CandidateScan:
 
 
 def _find_removal(
-    ctx: DisruptionContext, nodes: Sequence[Candidate], target: Target
+    ctx: DisruptionContext, nodes: Sequence[Candidate], target: Target, kept: KeptNodes
 ) -> Removal | Mapping[str, RemovalRejection]:
     """Return the best removal of some of these nodes, or else why each one stays, by name."""
     ctx.get_cached(Bounds).screen(nodes)
 
-    # A settled cluster is searched again only if a node that has changed can go alone.
-    memory, changed = SearchMemory(ctx, nodes), None
-    if memory.is_settled and (changed := memory.try_changed_nodes()) is None:
-        return memory.keep()
+    from_changed = kept.try_changed(ctx, nodes)
+    if isinstance(from_changed, Mapping):
+        return from_changed
 
     search, due = Search(ctx), [c for c in nodes if not target.is_waiting(c)]
     history = trial_history.begin_search(ctx, nodes)
-    if best := search.run(_suggest(ctx, search, history, nodes, target)) or changed:
+    if best := search.run(_suggest(ctx, search, history, nodes, target)) or from_changed:
         trial_history.keep(ctx, history)
         return Search(ctx).run(suggest_better(ctx, best, due)) or best
-    memory.record(causes := find_causes(ctx, due, search))
+    causes = find_causes(ctx, due, search)
+    kept.record_all(ctx, nodes, causes)
     return causes
 
 

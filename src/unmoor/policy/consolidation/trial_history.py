@@ -14,7 +14,9 @@ from collections.abc import Hashable, Sequence
 from typing import NamedTuple
 
 from unmoor.model.core.pod import Pod
-from unmoor.policy.consolidation.settled import MIN_PODS, get_configuration
+from unmoor.model.kinds import CAPACITY_BUFFERS, NODE_OVERLAYS, NODE_POOLS
+from unmoor.model.state.snapshot import View
+from unmoor.policy.consolidation.kept_nodes import MIN_PODS
 from unmoor.policy.context.context import DisruptionContext
 from unmoor.policy.types import Candidate
 
@@ -78,6 +80,16 @@ def begin_search(ctx: DisruptionContext, nodes: Sequence[Candidate]) -> TrialHis
         history.advance()
         return history
     return TrialHistory(configuration, is_large=is_large)
+
+
+def get_configuration(view: View) -> object:
+    """Return what users have configured, to be compared with an earlier result."""
+    return (
+        view.settings,
+        [(p.definition, p.metadata.annotations) for p in view.sorted(NODE_POOLS)],
+        [overlay.spec for overlay in view.sorted(NODE_OVERLAYS)],
+        [buffer.spec for buffer in view.sorted(CAPACITY_BUFFERS)],
+    )
 
 
 def keep(ctx: DisruptionContext, history: TrialHistory) -> None:

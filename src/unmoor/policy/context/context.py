@@ -80,7 +80,7 @@ class DisruptionContext:
         self.is_simulated = False
         """Whether a method has used the simulation."""
         self.work = WorkBudget(len(view.all(NODES)))
-        self.settled, self.turns = self._simulator.settled, self._simulator.turns
+        self.turns = self._simulator.turns
         self.trial_history = self._simulator.trial_history
         self.cached: dict[object, object] = {}
         """The results of ``get_cached``, by the function that built them."""

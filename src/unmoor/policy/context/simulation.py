@@ -386,8 +386,6 @@ class SimulationCache:
         self._last: _CachedSimulation | None = None
         self._first_pass_at: float | None = None
         self._candidate_cache: CandidateCache | None = None
-        self.settled: dict[bool, object] = {}
-        """The last consolidation search that found nothing, by whether the pass is observing."""
         self.trial_history: dict[bool, object] = {}
         """What the trials have learned in the last searches, by whether the pass is observing."""
         self.placed_pending: frozenset[Key] = frozenset()

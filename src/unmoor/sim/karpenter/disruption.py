@@ -16,7 +16,6 @@ from msgspec.structs import replace
 
 from unmoor.engine.cluster_state import Exclusions
 from unmoor.lifecycle import live_reads
-from unmoor.lifecycle.disruption.idle import EARLY_S, MIN_UNCHANGED_S
 from unmoor.lifecycle.effects import AnyEffect, Delete, Patch, patch_if_unchanged
 from unmoor.lifecycle.provisioning import node_claim_template
 from unmoor.lifecycle.provisioning.exclusions import find_exclusions
@@ -30,6 +29,7 @@ from unmoor.model.state.snapshot import View
 from unmoor.policy.context.simulation import SimulationCache
 from unmoor.policy.cost.removal import Removal
 from unmoor.policy.methods import timers
+from unmoor.policy.methods.last_search import EARLY_S, MIN_UNCHANGED_S
 from unmoor.policy.schedules import budgets
 from unmoor.sim.karpenter.methods import METHODS, NOMINATION_S, KarpenterPass, validate
 from unmoor.sim.karpenter.provisioning import SYNC_RETRY_S, is_synced

@@ -2,7 +2,7 @@
 
 import pytest
 
-from tests.support.builders import at, disruption
+from tests.support.builders import at, disruption, replace_fields
 from tests.support.policy.priced_cluster import (
     LARGE,
     SMALL,
@@ -13,19 +13,24 @@ from tests.support.policy.priced_cluster import (
     pod,
 )
 from tests.support.policy.rolling_replacement import due_node
-from unmoor.lifecycle.disruption import search_backoff
 from unmoor.model import names
+from unmoor.model.config.settings import Settings
 from unmoor.model.core.meta import with_meta
-from unmoor.model.disruption import DisruptionPhase
+from unmoor.model.disruption import DisruptionPhase, MovedOwner
 from unmoor.model.moment import rfc3339
+from unmoor.policy.methods import last_search
 from unmoor.policy.verdict import Method, Reason
 
-FULL = (*node("a", SMALL), *(pod(f"web-{i}", "a", "20m") for i in range(search_backoff.MIN_PODS)))
+FULL = (
+    *node("a", SMALL),
+    *(pod(f"web-{i}", "a", "20m") for i in range(last_search.MIN_PODS_FOR_DELAY)),
+)
 WASTEFUL = (*node("b", LARGE), pod("api-1", "b"))
 
 
-def propose(last, after_s, *others):
-    return search_backoff.propose(make_context(FULL, *others, after_s=after_s), (), last)
+def propose(last, after_s, *others, may_delay=True):
+    ctx = make_context(FULL, *others, after_s=after_s)
+    return last_search.propose(ctx, (), last, may_delay=may_delay)
 
 
 @pytest.fixture
@@ -60,6 +65,28 @@ CHANGES = {
 @pytest.mark.parametrize(("others", "after_s", "removed"), CHANGES.values(), ids=CHANGES)
 def test_only_an_ordinary_saving_waits_for_the_delay(backoff, others, after_s, removed):
     assert disrupted_nodes(propose(backoff, after_s, others)[0]) == removed
+
+
+def test_a_plan_or_an_observer_does_not_wait_for_the_delay():
+    _, last = propose(None, 0, may_delay=False)
+
+    assert disrupted_nodes(propose(last, 10, WASTEFUL, may_delay=False)[0]) == ["b"]
+
+
+def test_the_delay_ends_with_a_cooldown():
+    """The pod of node b has moved, and its cooldown ends after 15 seconds."""
+    settings = Settings(workload_move_cooldown_s=600)
+    owner = MovedOwner("ReplicaSet", "shop", "api", "uid-ReplicaSet-api")
+    done = disruption(phase=DisruptionPhase.SUCCEEDED, nodes=("gone",), finished_at=at(15 - 600))
+    objects = (FULL, WASTEFUL, replace_fields(done, spec__moved=(owner,)))
+
+    removed, last = [], None
+    for now_s in (0, 10, 20):
+        ctx = make_context(*objects, settings=settings, after_s=now_s)
+        proposal, last = last_search.propose(ctx, (), last, may_delay=True)
+        removed.append(disrupted_nodes(proposal))
+
+    assert removed == [[], [], ["b"]]
 
 
 def test_a_pause_shows_in_the_next_pass(backoff):
