@@ -26,5 +26,6 @@ Each package is named for its subject, and imports only from those below it.
 | ``modes`` | whether unmoor may act at all, and what differs beside Karpenter |
 
 All packages share the modules beside them, such as the ``types`` of commands and the table of
-``backoffs``. Every decision comes with a ``verdict``. This package does no I/O and reads no clock.
+``backoffs``, whose rows read ``command_series``. Every decision comes with a ``verdict``. This
+package does no I/O and reads no clock.
 """

@@ -1,24 +1,45 @@
-"""The table of backoffs: how long each cause of failure delays the next attempt.
+"""The table of backoffs: for how long a finished Disruption affects later decisions.
 
-Failures are read from the Disruptions, so they survive a restart. The table therefore also decides
-which of those must not be pruned.
+Decisions read their history from the Disruptions, so that it survives a restart. ``get_rule`` says
+how long each cause of failure delays the next attempt. ``list_rows`` has a row for that and for
+every other reader of finished commands, and a command is pruned only once no row keeps it.
+
+A row describes commands by what they have recorded, and never asks its reader. It may therefore
+keep more than the reader needs, but must never keep less.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from datetime import datetime
+from functools import partial
 from math import inf
 from typing import NamedTuple
 
-from unmoor.model.disruption import Disruption, DisruptionPhase
+from unmoor.model.config.settings import Settings
+from unmoor.model.disruption import (
+    Disruption,
+    DisruptionPhase,
+)
 from unmoor.model.failures import FailureCause
-from unmoor.model.kinds import DISRUPTIONS, NODE_POOLS, NODES
-from unmoor.model.moment import HOUR, Moment, add_seconds, exponential_delay_s
+from unmoor.model.kinds import (
+    DISRUPTIONS,
+    NODE_POOLS,
+    NODES,
+)
+from unmoor.model.moment import HOUR, MINUTE, Moment, add_seconds, exponential_delay_s
 from unmoor.model.state.snapshot import View
+from unmoor.policy.command_series import CommandSeries, Series
 
 KEPT_FAILURES = 5
 """Failures are also counted as attempts, so this many are kept even if fewer set the delay."""
+DEFAULT_WORKLOAD_COOLDOWN_S = 30 * MINUTE
+SUCCESSOR_MEMORY_S = 4 * HOUR
+"""For this long, a finished command is read for what it has shown about its workloads."""
+REPAIR_VERIFY_PERIOD_S = 1 * HOUR
+"""A replacement that is healthy for this long shows that its repair has worked."""
+REPAIR_HALT_S = 6 * HOUR
+"""Repair is tried again this long after the launch of the node that halted it."""
 _POOL_CAUSES = frozenset({FailureCause.LAUNCH, FailureCause.BREAKER})
 """The causes whose subject is a pool. A successful replacement resets their count."""
 
@@ -78,6 +99,12 @@ def get_halt_rule(view: View) -> BackoffRule:
     return BackoffRule(first_s, max_s, inf, min_kept=KEPT_FAILURES)
 
 
+def get_workload_cooldown_s(settings: Settings) -> float:
+    """Return for how long a move counts as recent."""
+    cooldown_s = settings.workload_move_cooldown_s
+    return DEFAULT_WORKLOAD_COOLDOWN_S if cooldown_s is None else cooldown_s
+
+
 def list_recent(
     view: View, cause: FailureCause, subject: str | None, moment: Moment
 ) -> list[Disruption]:
@@ -119,24 +146,84 @@ def get_retry_time(
     return add_seconds(since, delay_s) if moment.is_recent(since, delay_s) else None
 
 
-def find_needed_history(view: View, moment: Moment) -> Iterator[str]:
-    """Name the commands whose failures still count, so that they are not pruned.
+class Row(NamedTuple):
+    """The commands that a reader depends on, in one series for each subject, oldest first.
 
-    A failure that never expires is kept for the longest delay, or as one of the last of its node.
-    A success is kept for as long as the failures that would count again without it.
+    A command is kept for ``for_s`` after its end, and at any age while it is among the ``last`` of
+    a series.
     """
+
+    reader: str
+    list_series: Callable[[], Series]
+    for_s: float = 0.0
+    last: int = 0
+
+    def list_kept(self, moment: Moment) -> Iterator[Disruption]:
+        for series in self.list_series() if self.for_s or self.last else ():
+            for newer, command in enumerate(reversed(series)):
+                ended_at = command.status.finished_at or command.created_at
+                if newer < self.last or moment.is_recent(ended_at, self.for_s):
+                    yield command
+
+
+def list_rows(view: View) -> Iterator[Row]:
+    """Yield a row for each reader of finished commands."""
+    history = CommandSeries(view)
+    timing = view.settings.timing
+    cooldown_s = get_workload_cooldown_s(view.settings)
+    recovery_s = max(timing.workload_recovery_timeout_s, history.get_slowest_start_s())
+
+    yield Row("workload cooldown", history.moves, for_s=cooldown_s)
+    yield Row("recovery, and the breaker for unschedulable pods", history.moves, for_s=recovery_s)
+    yield Row("reserved capacity", history.moves, for_s=timing.unschedulable_timeout_s)
+    yield Row("successors of moved pods", history.moves_in_doubt, for_s=SUCCESSOR_MEMORY_S)
+    yield Row("lost replicas, their breaker and their domain", history.unrecovered, for_s=inf)
+    yield Row("the evidence that ends those holds", history.moves_after_unrecovered, last=1)
+
     for cause in filter(view.failures, FailureCause):
-        rule, needed = get_rule(view, cause), list_recent(view, cause, None, moment)
-        if cause is FailureCause.VALIDATION:  # Observed commands are withdrawn too often to keep.
-            needed = [command for command in needed if not command.spec.is_observed]
-        if rule.memory_s == inf:
-            needed = [c for c in needed if moment.is_recent(c.status.finished_at, rule.max_s)]
-        if cause in _POOL_CAUSES:
-            subjects = [pool.name for pool in view.sorted(NODE_POOLS)]
-            needed += filter(None, (_find_reset(view, cause, pool) for pool in subjects))
-        else:
-            subjects = [node.uid for node in view.all(NODES).values()]
-        if kept := rule.count_kept():
-            for subject in subjects:
-                needed += list_consecutive(view, cause, subject)[-kept:]
-        yield from (command.name for command in needed)
+        rule = get_rule(view, cause)
+        # A failure that never expires is kept for the longest delay, and then as one of the last.
+        memory_s = rule.max_s if rule.memory_s == inf else rule.memory_s
+        yield Row(f"backoff: {cause}", partial(_list_failed, view, cause), for_s=memory_s)
+        yield Row(f"count: {cause}", partial(_list_by_subject, view, cause), last=rule.count_kept())
+        yield Row(f"reset: {cause}", partial(_list_resets, view, cause), last=1)
+    yield Row("the plain plan for a retry", history.cancelled_replacements, last=1)
+    yield Row("halted repair", history.repairs, for_s=REPAIR_VERIFY_PERIOD_S + REPAIR_HALT_S)
+
+    yield Row("stage of a rollout", history.rollout_milestones, last=1)
+    yield Row("verdict on a wave", history.rollout_unjudged, for_s=inf)
+    yield Row("retry of a rollout", history.rollout_failures, last=get_halt_rule(view).count_kept())
+    yield Row("nodes of a failed template", history.with_failed_nodes, for_s=inf)
+    yield Row("repeated drift", history.drift_replacements, for_s=timing.max_replacement_backoff_s)
+    yield Row("turns in a long rollout", history.in_drifted_pools, last=1)
+    yield Row("pace", history.paced_drains, last=1)
+    yield Row("current domain", history.drains_by_topology_key, last=1)
+
+    yield Row("termination, and the cleanup of replacements", history.still_named, for_s=inf)
+    # These fall back to a default, so they make do with what the history limit leaves.
+    yield Row("estimates of durations, lasting savings and the scheduler's scoring", history.moves)
+
+
+def _list_failed(view: View, cause: FailureCause) -> Series:
+    failed = view.failures(cause)
+    if cause is FailureCause.VALIDATION:  # Observed commands are withdrawn too often to keep.
+        return [[command for command in failed if not command.spec.is_observed]]
+    return [failed]
+
+
+def _list_by_subject(view: View, cause: FailureCause) -> Series:
+    """Return the consecutive failures of each pool, workload or node that still exists."""
+    if cause in _POOL_CAUSES:
+        subjects = [pool.name for pool in view.sorted(NODE_POOLS)]
+    elif cause is FailureCause.WORKLOAD_SURGE:
+        exclusions = (e for c in view.failures(cause) for e in c.status.excluded.values())
+        subjects = [uid for e in exclusions for uid in e.owners if view.count_pods_owned_by(uid)]
+    else:
+        subjects = [node.uid for node in view.all(NODES).values()]
+    return (list_consecutive(view, cause, subject) for subject in subjects)
+
+
+def _list_resets(view: View, cause: FailureCause) -> Series:
+    """A success is kept for as long as the failures that would count again without it."""
+    resets = (_find_reset(view, cause, pool.name) for pool in view.sorted(NODE_POOLS))
+    return ([reset] for reset in resets if reset)

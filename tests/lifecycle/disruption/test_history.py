@@ -8,19 +8,24 @@ from tests.support import builders
 from tests.support.builders import disruption
 from tests.support.lifecycle.environment import FakeEnvironment
 from tests.support.lifecycle.reconcilers import DISRUPTION
-from tests.support.policy.priced_cluster import consolidating_pool
+from tests.support.policy.priced_cluster import consolidating_pool, pod
 from unmoor.lifecycle.disruption.cleanup import find_prunable
+from unmoor.model import names
 from unmoor.model.config.settings import Settings
 from unmoor.model.config.timing import Timing
+from unmoor.model.core.meta import with_meta
 from unmoor.model.disruption import (
     NOT_RECOVERED,
+    RECOVERED_LATE,
     DisruptionPhase,
     ExclusionReason,
+    Health,
+    HealthResult,
     MovedOwner,
     NodeExclusion,
     ReplacementSpec,
 )
-from unmoor.model.moment import HOUR
+from unmoor.model.moment import HOUR, MINUTE
 from unmoor.policy.health.pool_breaker import find_backoffs
 
 MOVED = (MovedOwner("ReplicaSet", "shop", "web", "uid-rs"),)
@@ -150,3 +155,70 @@ def test_pruning_does_not_shorten_the_delay_of_a_breaker(first_s, threshold, kep
     view = builders.make_view(pool, *left, settings=Settings(**settings))
     assert find_backoffs(view, builders.moment())["default"].retry_at == builders.at(1800)
     assert left == commands[:kept]
+
+
+def finished(name="old", method="consolidation", phase=DisruptionPhase.SUCCEEDED, **fields):
+    command = disruption(name, method=method, phase=phase, nodes=("n",), finished_at=builders.NOW)
+    return builders.replace_fields(command, **fields)
+
+
+NEW = (ReplacementSpec("m-new", "default"),)
+SLOW = (MovedOwner("ReplicaSet", "shop", "web", "uid-rs", start_seconds=3600),)
+
+
+@pytest.mark.parametrize(
+    ("command", "kept_s"),
+    [
+        pytest.param(finished(spec__moved=SLOW), HOUR, id="pods that start slowly"),
+        pytest.param(finished(method="repair"), 7 * HOUR, id="a repair"),
+        pytest.param(finished(method="drift", spec__replacements=NEW), 30 * MINUTE, id="drift"),
+    ],
+)
+def test_a_command_is_kept_while_its_result_may_start_a_hold(command, kept_s):
+    claim = builders.node_claim("m-new")
+
+    assert list_pruned(command, claim, after_s=kept_s - 1) == []
+    assert list_pruned(command, claim, after_s=kept_s) == ["old"]
+
+
+SUBJECTS = {
+    "a node of a failed template": (
+        finished(
+            spec__replacements=NEW, status__health={"default": Health(HealthResult.POD_NOT_READY)}
+        ),
+        builders.node_claim("m-new"),
+    ),
+    "a workload whose surge failed": (
+        excluding("old", ExclusionReason.SURGE_FAILED, ("uid-ReplicaSet-web",)),
+        pod("web-1", "elsewhere"),
+    ),
+    "a node whose replacement was cancelled": (
+        finished(phase=DisruptionPhase.CANCELLED, spec__replacements=NEW),
+        builders.node("n"),
+    ),
+    "a node that still terminates": (
+        finished(),
+        with_meta(
+            builders.node("n"),
+            annotations={names.DISRUPTION: "old"},
+            deletion_timestamp=builders.NOW,
+        ),
+    ),
+}
+
+
+@pytest.mark.parametrize(("command", "subject"), SUBJECTS.values(), ids=SUBJECTS)
+def test_a_command_is_kept_at_any_age_while_its_subject_exists(command, subject):
+    assert list_pruned(command, subject, after_s=100 * HOUR) == []
+    assert list_pruned(command, after_s=100 * HOUR) == ["old"]
+
+
+@pytest.mark.parametrize(
+    ("outcome", "pruned"), [(NOT_RECOVERED, ["b"]), (RECOVERED_LATE, ["a", "b", "c"])]
+)
+def test_the_breaker_keeps_a_workload_without_pods_and_the_last_success(outcome, pruned):
+    failed = finished("a", spec__moved=MOVED, status__message="timed out", status__outcome=outcome)
+    other = (MovedOwner("ReplicaSet", "shop", "api", "uid-api"),)
+    successes = [finished(name, spec__moved=other) for name in "bc"]
+
+    assert list_pruned(failed, *successes, after_s=100 * HOUR) == pruned

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from tests.support.app import kubectl_dumps, rollouts
-from tests.support.builders import at, condition, disruption, replace_fields
+from tests.support.builders import at, condition, disruption, moment, replace_fields
 from tests.support.policy.priced_cluster import (
     consolidating_pool,
     disrupted_nodes,
@@ -374,7 +374,9 @@ def test_only_a_failure_that_lasts_exempts_a_node_from_the_canary(
 def test_the_command_that_ended_a_failure_is_kept_with_it():
     later = (command(n, ended_s, PASSED, "x") for n, ended_s in (("b", 99), ("c", 98), ("d", 97)))
 
-    assert set(rollout.find_needed_history(context(OLD_FAILURE, *later).view)) == {"a", "b", "d"}
+    ctx = context(OLD_FAILURE, *later)
+
+    assert [c.name for c in cleanup.find_prunable(ctx.view, moment(86_400))] == ["c"]
 
 
 @pytest.mark.parametrize("revision", ["x", "reverted"])

@@ -33,8 +33,8 @@ from unmoor.model.config.settings import Settings, observes_everything
 from unmoor.model.core.node_faults import HEALTHY_STATUS
 from unmoor.model.disruption import DisruptionPhase, PoolShare
 from unmoor.model.moment import rfc3339
+from unmoor.policy.backoffs import REPAIR_HALT_S
 from unmoor.policy.health.node_health import parse_rules
-from unmoor.policy.holds import repair_holds
 from unmoor.policy.methods import registry, repair, waiting
 from unmoor.policy.schedules.annotation_errors import validate_annotations
 from unmoor.policy.verdict import Reason
@@ -333,7 +333,7 @@ def test_sick_replacement_halts_and_keeps_its_command():
     assert "kubectl delete disruption repair-1" in get_verdict(repair.propose(ctx), "a").message
     assert find_prunable(ctx.view, ctx.moment) == []
     assert reason(relapsed) is Reason.UNHEALTHY
-    later = make_context(pool(), relapsed, done, after_s=repair_holds.HALT_S - 8900)
+    later = make_context(pool(), relapsed, done, after_s=REPAIR_HALT_S - 8900)
     assert disrupted_nodes(repair.propose(later)) == ["a"]
     assert reason(sick("a", created_at=at(-8900)), done) is Reason.UNHEALTHY
 

@@ -15,6 +15,7 @@ from tests.support.builders import (
 )
 from tests.support.lifecycle.workload_recovery import web
 from unmoor.analysis.explain.pod import explain_pod
+from unmoor.lifecycle.disruption.cleanup import find_prunable
 from unmoor.model import names
 from unmoor.model.config.settings import Settings
 from unmoor.model.core.meta import ObjectMeta, OwnerReference
@@ -30,12 +31,11 @@ from unmoor.model.disruption import (
     StallReason,
 )
 from unmoor.model.kinds import KIND_BY_TYPE, KINDS
-from unmoor.model.moment import rfc3339
+from unmoor.model.moment import HOUR, rfc3339
 from unmoor.policy.context.candidate_cache import CandidateCache
 from unmoor.policy.holds import table
 from unmoor.policy.holds.find import find_holds
 from unmoor.policy.holds.types import HoldContext
-from unmoor.policy.pod_moves.workload_recovery import LostReplicas
 from unmoor.policy.selection import eligibility
 from unmoor.policy.types import Candidate, accept_candidate
 from unmoor.policy.verdict import Method, Reason
@@ -104,15 +104,17 @@ def test_node_stays_if_no_command_has_seen_the_workload_recover(commands, stays)
     [
         ((web(1), pod("web-1")), False),
         ((pod("web-1"),), False),
-        ((web(3), pod("web-1", is_ready=False)), False),
+        ((web(3), pod("web-1", is_ready=False)), True),
         ((web(3), pod("web-1", is_ready=False), pod("web-2", on="b")), True),
     ],
 )
 def test_node_goes_if_no_replica_is_missing_or_its_own_are_not_ready(objects, is_needed):
-    view = build_store(GAVE_UP, *objects).freeze()
+    store = build_store(GAVE_UP, *objects)
+    store.configure(Settings(disruption_history_limit=0))
+    view = store.freeze()
 
     assert list_blockers(CandidateCache(view, moment())) == []
-    assert LostReplicas(view).list_needed_history() == [GAVE_UP.name] * is_needed
+    assert find_prunable(view, moment(24 * HOUR)) == ([] if is_needed else [GAVE_UP])
 
 
 def job(succeeded, **spec):

@@ -132,9 +132,10 @@ def test_no_control_delays_a_repair():
     assert disrupted_nodes(proposal) == ["a"]
 
 
-def test_pruning_keeps_the_last_drain_of_a_pace_and_the_last_domain():
+def test_pruning_keeps_the_last_paced_drain_of_each_method_and_the_last_domain():
     history = (
         command(-9000, name="old"),
+        command(-8500, name="paced-drift"),
         command(-8000, name="domain", node_pool="other"),
         command(-7000, method="expiration", name="older"),
         command(-6000, method="expiration", name="paced"),

@@ -34,6 +34,7 @@ from unmoor.model.karpenter import node_pool
 from unmoor.model.karpenter.api import Origin
 from unmoor.model.karpenter.node_pool import NodePool
 from unmoor.policy import pods
+from unmoor.policy.backoffs import get_workload_cooldown_s
 from unmoor.policy.consolidation.verdicts import STRANDED_POD_REASONS
 from unmoor.policy.context import unsimulated
 from unmoor.policy.context.bill import read_bill
@@ -179,7 +180,7 @@ def _continue_without(
     # The workload cooldown ends by itself, so wait for that and search all nodes. Anything else
     # would find different commands than the controller does.
     if is_cooling := planner.is_complete and cause.name == cooldown.WORKLOAD_SETTING:
-        wait_s = scope.wait_s + cooldown.get_workload_cooldown_s(projection.settings)
+        wait_s = scope.wait_s + get_workload_cooldown_s(projection.settings)
         scope, edits = replace(scope, wait_s=wait_s), []
     else:
         scope = replace(scope, nodes=frozenset(nodes))

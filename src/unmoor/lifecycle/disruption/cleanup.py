@@ -9,7 +9,6 @@ touched.
 from __future__ import annotations
 
 from collections.abc import Iterable
-from itertools import islice
 from typing import Any
 
 from unmoor.lifecycle import live_reads
@@ -23,13 +22,6 @@ from unmoor.model.kinds import DISRUPTIONS, NODES, object_ref
 from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
 from unmoor.policy import backoffs
-from unmoor.policy.consolidation import long_rollouts
-from unmoor.policy.cost.cooldown import get_workload_cooldown_s
-from unmoor.policy.drift import rollout
-from unmoor.policy.holds import repair_holds
-from unmoor.policy.pod_moves import failed_workloads, successor
-from unmoor.policy.pod_moves.workload_recovery import LostReplicas, get_timeout_s
-from unmoor.policy.schedules import domains, pace
 from unmoor.policy.verdict import Method, Reason, Verdict
 
 MAX_DELETIONS_PER_STEP = 100
@@ -94,38 +86,18 @@ def _roll_back(node: Node, cause: str, *, was_uncordoned: bool = False) -> Step[
 def find_prunable(view: View, moment: Moment) -> list[Disruption]:
     """Return a batch of finished commands beyond the history limit, oldest first.
 
-    Observe-mode commands are counted separately. Commands that a cooldown, a backoff, a rollout, a
-    pace, an unrecovered workload or the circuit breaker still depends on are kept regardless.
+    Observe-mode commands are counted separately. Those that the table of backoffs keeps stay.
     """
-    finished = [command for command in view.sorted(DISRUPTIONS) if command.is_finished]
-    # A replacement NodeClaim's cleanup depends on the outcome of its command.
-    referenced = {m.replacement_for for m in replacement_cleanup.find_replacements(view)}
-    finished = [c for c in finished if not c.is_deleting and c.name not in referenced]
+    finished = [c for c in view.all(DISRUPTIONS).values() if c.is_finished and not c.is_deleting]
     finished.sort(key=lambda command: command.sort_key)
-    prunable: list[Disruption] = []
+    prunable: dict[str, Disruption] = {}
     for is_observed in (False, True):
         group = [command for command in finished if command.spec.is_observed is is_observed]
-        excess = group[: max(len(group) - view.settings.disruption_history_limit, 0)]
-        prunable += [c for c in excess if not _has_recent_moves(view, c, moment)]
-    needed = set(backoffs.find_needed_history(view, moment) if prunable else ())
-    if all(command.name in needed for command in prunable):
-        return []  # This is so in most passes, and the lookups below read every moved workload.
-    needed.update(
-        rollout.find_needed_history(view),
-        long_rollouts.find_needed_history(view, moment),
-        LostReplicas(view).list_needed_history(),
-        failed_workloads.find_needed_history(view, moment),
-        repair_holds.find_needed_history(view, moment),
-        pace.find_needed_history(view),
-        domains.find_needed_history(view, moment.wall),
-    )
-    prunable = [c for c in prunable if c.name not in needed]
-    unused = (c for c in prunable if not successor.is_needed_history(view, c, moment))
-    return list(islice(unused, MAX_DELETIONS_PER_STEP))
-
-
-def _has_recent_moves(view: View, command: Disruption, moment: Moment) -> bool:
-    if command.spec.is_observed or command.failed_validation or not command.all_moved:
-        return False
-    within_s = max(get_workload_cooldown_s(view.settings), get_timeout_s(view, command.moved))
-    return moment.is_recent(command.status.finished_at, within_s)
+        excess = max(len(group) - view.settings.disruption_history_limit, 0)
+        prunable |= {command.name: command for command in group[:excess]}
+    for row in backoffs.list_rows(view) if prunable else ():
+        for command in row.list_kept(moment):
+            prunable.pop(command.name, None)
+        if not prunable:
+            break
+    return [*prunable.values()][:MAX_DELETIONS_PER_STEP]

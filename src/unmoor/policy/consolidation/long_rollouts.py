@@ -10,7 +10,6 @@ costs the rollout no time.
 
 from __future__ import annotations
 
-from collections.abc import Iterator
 from typing import NamedTuple
 
 from unmoor.model.disruption import Disruption
@@ -55,11 +54,6 @@ def find_turn(ctx: DisruptionContext) -> Turn | None:
         return None
     last = voluntary_commands.list_ahead(ctx.view)[-1]
     return Turn(pools, any(by_pool[pool] is last for pool in pools))
-
-
-def find_needed_history(view: View, moment: Moment) -> Iterator[str]:
-    """Name the commands that the turn depends on, so that they are not pruned."""
-    return (command.name for command in _find_last_rollout_commands(view, moment).values())
 
 
 def _find_last_rollout_commands(view: View, moment: Moment) -> dict[str, Disruption]:

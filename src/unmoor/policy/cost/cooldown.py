@@ -20,7 +20,8 @@ from unmoor.model import names
 from unmoor.model.config.settings import Settings
 from unmoor.model.disruption import MovedOwner
 from unmoor.model.kinds import DISRUPTIONS
-from unmoor.model.moment import HOUR, MINUTE, add_seconds, rfc3339
+from unmoor.model.moment import HOUR, add_seconds, rfc3339
+from unmoor.policy.backoffs import get_workload_cooldown_s
 from unmoor.policy.context.context import DisruptionContext
 from unmoor.policy.cost import estimated_prices
 from unmoor.policy.pod_moves import workload_recovery
@@ -29,7 +30,6 @@ from unmoor.policy.verdict import Reason
 
 WORKLOAD_SETTING = "unmoor.workloadMoveCooldown"
 INSTANCE_TYPE_SETTING = "unmoor.instanceTypeCooldown"
-DEFAULT_WORKLOAD_COOLDOWN_S = 30 * MINUTE
 DEFAULT_INSTANCE_TYPE_COOLDOWN_S = 6 * HOUR
 
 
@@ -49,12 +49,6 @@ class WorkloadCooldown(NamedTuple):
 def has_thresholds(candidate: Candidate) -> bool:
     """Return whether the cooldowns and the minimum savings ratio apply to a node by default."""
     return candidate.node_pool.origin.defaults.has_thresholds
-
-
-def get_workload_cooldown_s(settings: Settings) -> float:
-    """Return for how long a move counts as recent."""
-    cooldown_s = settings.workload_move_cooldown_s
-    return DEFAULT_WORKLOAD_COOLDOWN_S if cooldown_s is None else cooldown_s
 
 
 def _has_workload_cooldown(settings: Settings, candidate: Candidate) -> bool:

@@ -29,6 +29,7 @@ from unmoor.model.karpenter.node_pool import BALANCED, NodePool
 from unmoor.model.memo import cached_property
 from unmoor.model.moment import HOUR
 from unmoor.model.state.snapshot import View
+from unmoor.policy.backoffs import get_workload_cooldown_s
 from unmoor.policy.context.context import DisruptionContext
 from unmoor.policy.cost import cooldown, cost, restart_cost
 from unmoor.policy.cost.horizon import DEFAULT_H, MIN_H, HorizonEstimator
@@ -191,7 +192,7 @@ class Objective:
 
     def _get_weight(self, pod: Pod, horizon_h: float, min_factor: float) -> float:
         factor, moved_at = 1.0, self._estimator.get_move_end(pod)
-        if moved_at and cooldown.get_workload_cooldown_s(self._ctx.view.settings):
+        if moved_at and get_workload_cooldown_s(self._ctx.view.settings):
             within_h = SECOND_MOVE_REPAYMENT_H + self._ctx.moment.since_s(moved_at) / HOUR
             factor = max(horizon_h / within_h, RECENT_MOVE_FACTOR if self._was_moved(pod) else 1.0)
         return max(factor, min_factor) * max(cost.get_eviction_cost(pod), 0.0)
@@ -199,7 +200,7 @@ class Objective:
     def _was_moved(self, pod: Pod) -> bool:
         if (end := self._estimator.get_move_end(pod)) is None:
             return False
-        recent_s = cooldown.get_workload_cooldown_s(self._ctx.view.settings)
+        recent_s = get_workload_cooldown_s(self._ctx.view.settings)
         return self._ctx.moment.since_s(end) < recent_s
 
     def get_worth(

@@ -57,7 +57,6 @@ from unmoor.model.moment import MAX_TIME, MIN_TIME, Moment, add_seconds, rfc3339
 from unmoor.model.state.snapshot import View
 from unmoor.policy import backoffs
 from unmoor.policy.drift.rollout_health import (
-    UNTESTED,
     Undecided,
     find_failing_pods,
     find_late_success,
@@ -424,35 +423,3 @@ def is_bad_node(view: View, node: Node) -> bool:
     if first is None or first.spec.revisions[pool.name] != outdated[0].spec.revisions[pool.name]:
         return False  # A newer node may have a template that came after the failed one.
     return is_all_down and claim.created_at >= first.created_at
-
-
-def _find_recovery(history: list[Disruption], pool: NodePool) -> Disruption | None:
-    """Return the first healthy command after the latest failure."""
-    failures = _list_failures(history, pool)
-    later = history[: history.index(failures[0])] if failures else []
-    return next((c for c in reversed(later) if _is_proven([c], pool)), None)
-
-
-def find_needed_history(view: View) -> Iterator[str]:
-    """Name the few commands that the stages depend on, so that they are not pruned."""
-    kept = backoffs.get_halt_rule(view).count_kept()
-    for pool in view.sorted(NODE_POOLS):
-        history, current = list_history(view, pool), _list_current(view, pool)
-        healthy = (c for c in current if _is_healthy(c.status.health.get(pool.name)))
-        failures = _list_failures(current, pool)
-        untested = (c for c in current if c.status.health.get(pool.name) == UNTESTED)
-        needed = (
-            *(command for command in current if pool.name not in command.status.health),
-            *history[:1],
-            *history[len(current) :][:1],  # It separates the current commands from older ones.
-            next(healthy, None) or next((c for c in untested if c.replacements), None),
-            next((c for c in _list_since_halt(view, current, pool) if c.has_drained), None)
-            if failures
-            else None,
-            *failures[:kept],
-            *_list_tolerated(current, pool)[:kept],
-            *_list_failures(history, pool)[:1],
-            _find_bad_start(history, pool),
-            _find_recovery(history, pool),
-        )
-        yield from (command.name for command in needed if command)

@@ -26,9 +26,10 @@ from unmoor.model.disruption import Disruption, DisruptionPhase
 from unmoor.model.duration import format_duration
 from unmoor.model.formatting import format_names
 from unmoor.model.karpenter.node_pool import NodePool
-from unmoor.model.kinds import DISRUPTIONS, NODE_POOLS, NODES
+from unmoor.model.kinds import DISRUPTIONS, NODES
 from unmoor.model.moment import Moment, add_seconds, rfc3339
 from unmoor.model.state.snapshot import View
+from unmoor.policy.backoffs import REPAIR_HALT_S, REPAIR_VERIFY_PERIOD_S
 from unmoor.policy.health import node_health
 from unmoor.policy.health.node_health import Fault
 from unmoor.policy.health.node_recovery import get_recovery_time, has_started
@@ -40,10 +41,6 @@ from unmoor.policy.verdict import Ends, Hold, Method, Reason, Scope
 MAX_UNHEALTHY_PERCENT = 20
 RECOVERY_S = 600.0
 """How long a node that has recovered still counts as part of an outage."""
-VERIFY_PERIOD_S = 3600.0
-"""A replacement that is healthy for this long shows that its repair has worked."""
-HALT_S = 6 * 3600.0
-"""Repair is tried again this long after the launch of the node that halted it."""
 
 
 def check(ctx: HoldContext, candidate: Candidate) -> Iterator[Hold]:
@@ -59,7 +56,7 @@ def _find_hold(
     """Return why the pool's nodes in this zone are not repaired now."""
     if node_health.is_enabled(pool):
         for command, node, fault in _find_failed_repairs(view, pool, moment):
-            until = add_seconds(node.created_at, HALT_S)
+            until = add_seconds(node.created_at, REPAIR_HALT_S)
             return Hold(
                 Reason.REPAIR_HALTED,
                 f"repair is halted in {pool.display_name}: node {node.name} was launched after "
@@ -85,15 +82,6 @@ def _find_hold(
         )
         return Hold(Reason.REPAIR_QUEUED, message, "", Ends.SOON)
     return None
-
-
-def find_needed_history(view: View, moment: Moment) -> Iterator[str]:
-    """Name the commands that halt a pool's repair or may yet do so, so that they are not pruned."""
-    for pool in filter(node_health.is_enabled, view.sorted(NODE_POOLS)):
-        for command in _filter_repairs(view.sorted(DISRUPTIONS), pool):
-            if moment.is_recent(command.metadata.creation_timestamp, 2 * VERIFY_PERIOD_S):
-                yield command.name
-        yield from (command.name for command, _, _ in _find_failed_repairs(view, pool, moment))
 
 
 def _list_draining(view: View) -> Iterator[Disruption]:
@@ -134,13 +122,13 @@ def _find_failed_repairs(
         created_at, fault = node.metadata.creation_timestamp, _find_fault(node, pool, moment)
         if node.is_deleting or not (node.node_pool_name and created_at and fault):
             continue
-        is_late = fault.since > add_seconds(created_at, VERIFY_PERIOD_S)
-        if is_late or moment.since_s(created_at) >= HALT_S:
+        is_late = fault.since > add_seconds(created_at, REPAIR_VERIFY_PERIOD_S)
+        if is_late or moment.since_s(created_at) >= REPAIR_HALT_S:
             continue
         claim = view.node_claim_for_node(node)
         for command in commands:
             started_at = command.metadata.creation_timestamp or created_at
-            is_later = started_at < created_at <= add_seconds(started_at, VERIFY_PERIOD_S)
+            is_later = started_at < created_at <= add_seconds(started_at, REPAIR_VERIFY_PERIOD_S)
             is_own = claim is not None and claim.name in command.status.launched
             if is_own or (is_later and node.node_pool_name == pool.name):
                 yield command, node, fault

@@ -238,18 +238,6 @@ def _may_refuse_all_pods(
     return moment.is_recent(since, MAX_REFUSED_HOLD_S) and not _has_new_pod(view, since)
 
 
-def find_needed_history(view: View, moment: Moment) -> Iterator[str]:
-    """Name the commands that the breaker depends on, so that they are not pruned.
-
-    A single failure counts, since the next one opens the breaker. The last success may close it.
-    """
-    failed = list_failed(view, moment)
-    yield from (found.command.name for found in failed)
-    successes = [c for c in view.sorted(DISRUPTIONS) if _has_recovered_workloads(c)]
-    if failed and successes:
-        yield max(successes, key=lambda command: command.created_at).name
-
-
 def _has_recovered_workloads(command: Disruption) -> bool:
     has_succeeded = command.phase is DisruptionPhase.SUCCEEDED and not command.status.message
     return has_succeeded and bool(command.moved)

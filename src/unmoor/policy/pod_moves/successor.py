@@ -18,8 +18,9 @@ from unmoor.model.core.pod import Pod
 from unmoor.model.disruption import Disruption, MovedOwner
 from unmoor.model.kinds import DISRUPTIONS, REPLICA_SETS
 from unmoor.model.memo import cached_property
-from unmoor.model.moment import HOUR, Moment
+from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
+from unmoor.policy.backoffs import SUCCESSOR_MEMORY_S
 from unmoor.policy.health import node_health
 from unmoor.policy.pod_moves import (
     last_replica,
@@ -32,9 +33,6 @@ from unmoor.policy.pod_moves import (
 )
 from unmoor.policy.pod_moves.workload_health import StartFailure, Workload
 from unmoor.policy.verdict import EVENTUAL_METHODS
-
-MEMORY_S = 4 * HOUR
-"""For this long, a finished command is read for what it has shown about its workloads."""
 
 
 class SuccessorState(Enum):
@@ -232,25 +230,7 @@ class Successors:
 
 
 def _has_drained_recently(command: Disruption, moment: Moment) -> bool:
-    return command.has_drained and moment.is_recent(command.status.finished_at, MEMORY_S)
-
-
-def is_needed_history(view: View, command: Disruption, moment: Moment) -> bool:
-    """Return whether ``find_moved_unready`` or ``list_lost`` may depend on a finished command.
-
-    They do not once its pods have ready successors, so a healthy cluster keeps no extra history.
-    """
-    if not _has_drained_recently(command, moment):
-        return False
-    for owner in command.moved:
-        pods = [p for p in view.pods_owned_by(owner.uid) if not (p.is_deleting or p.is_terminal)]
-        if any(not p.is_ready and workload_recovery.may_have_moved(command, p) for p in pods):
-            return True
-        if pods and all(pod.created_at < command.created_at for pod in pods):
-            workload = workload_health.get_workload(view, pods[0])
-            if workload and workload.replicas is None:
-                return True
-    return False
+    return command.has_drained and moment.is_recent(command.status.finished_at, SUCCESSOR_MEMORY_S)
 
 
 def _awaits_load_balancers(view: View, pod: Pod, moment: Moment) -> bool:

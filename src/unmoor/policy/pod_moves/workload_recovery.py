@@ -324,11 +324,6 @@ class LostReplicas:
             if not is_exempt and (found := self._find(uid)):
                 yield found
 
-    def list_needed_history(self) -> list[str]:
-        """Name the commands that protect a ready pod, so that they are not pruned."""
-        found = filter(None, map(self._find, self._records))
-        return [command.name for command, workload in found if workload.ready]
-
     def _find(self, uid: str) -> tuple[Disruption, UnrecoveredWorkload] | None:
         if uid not in self._found:
             unrecovered = (

@@ -23,7 +23,6 @@ from unmoor.model.config.settings import DEFAULT_MAX_WAIT_S, MAX_WAIT
 from unmoor.model.core.node import Node
 from unmoor.model.disruption import Disruption
 from unmoor.model.karpenter.node_pool import NodePool
-from unmoor.model.kinds import NODE_POOLS
 from unmoor.model.moment import add_seconds, rfc3339
 from unmoor.model.state.snapshot import View
 from unmoor.model.validation import FieldError, truncate_text
@@ -233,12 +232,3 @@ def get_current_domain(view: View, pool: NodePool, method: str, now: datetime) -
         return holds[0].value
     last = find_last_command(view, key, method)
     return last.spec.domains[key] if last else ""
-
-
-def find_needed_history(view: View, now: datetime) -> Iterator[str]:
-    """Name the commands that hold a domain or were the last in one, so that they are not pruned."""
-    for key in sorted(filter(None, {get_key(pool) for pool in view.all(NODE_POOLS).values()})):
-        yield from (hold.command.name for hold in find_holds(view, key, now))
-        for method in sorted({c.spec.method for c in voluntary_commands.list_ahead(view)}):
-            if last := find_last_command(view, key, method):
-                yield last.name

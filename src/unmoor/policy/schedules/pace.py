@@ -24,7 +24,6 @@ from unmoor.model import duration, names
 from unmoor.model.annotation_lists import ListFormat
 from unmoor.model.disruption import Disruption
 from unmoor.model.karpenter.node_pool import NodePool
-from unmoor.model.kinds import NODE_POOLS
 from unmoor.model.moment import MAX_TIME, add_seconds, rfc3339
 from unmoor.model.state.snapshot import View
 from unmoor.model.validation import FieldError, FieldProblem, truncate_text
@@ -117,15 +116,6 @@ def check(
     until = rfc3339(wait.until)
     evidence = {"disruption": name, "until": until}
     return RemovalRejection(Reason.PACE, f"{message}, until {until}", evidence)
-
-
-def find_needed_history(view: View) -> Iterator[str]:
-    """Name the last drain of each pace, so that it is not pruned."""
-    for pool in view.sorted(NODE_POOLS):
-        for pace in parse_paces(pool)[0]:
-            drains = _list_drains(voluntary_commands.list_ahead(view), pool, pace)
-            if ended := [(end, command.name) for command, end in drains if end]:
-                yield max(ended)[1]
 
 
 def _list_drains(
