@@ -16,7 +16,7 @@ SCENARIO = ReplayScenario(trace="services", mode="beside", seed=1, hours=0.2, de
 LIMITS = {
     "searches": 70,
     "upkeeps": 400,
-    "search reconciles": 1_000,
+    "search reconciles": 300,
     "disruption reconciles": 1_000,
     "reconciles": 2_900,
 }
