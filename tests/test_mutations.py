@@ -151,6 +151,7 @@ def test_mutations_of_a_statement(tmp_path, body, changes):
     ("mutation", "expected"),
     [
         (("a.py", "f", "first"), ["first"]),
+        (("moved.py", "f", "first"), ["first"]),
         (("a.py", "f", "new"), ["second", "first"]),
         (("a.py", "new", "new"), ["other function", "second", "first"]),
         (("new.py", "new", "new"), ["other file", "other function", "second", "first"]),
@@ -162,7 +163,7 @@ def test_new_code_gets_the_tests_of_the_closest_recorded_code(tmp_path, mutation
         MutationId("a.py", "f", "first", 0),
         MutationId("a.py", "f", "second", 0),
         MutationId("a.py", "g", "other function", 0),
-        MutationId("b.py", "f", "other file", 0),
+        MutationId("b.py", "h", "other file", 0),
     ]
     record.append_probes(path, probes)
     for index, probe in enumerate(probes):

@@ -90,9 +90,11 @@ def select_tests(tests: Iterable[RecordedTest], mutation: MutationId) -> list[Re
 
 
 def _find_closest(probed: frozenset[MutationId], mutation: MutationId) -> frozenset[MutationId]:
-    """For code that is newer than the record, fall back on its function, its file, or all files."""
+    """Return the mutation itself, or else those in the closest code that the record has."""
     if mutation in probed:
         return frozenset([mutation])
     in_file = frozenset(other for other in probed if other.path == mutation.path)
-    in_function = frozenset(other for other in in_file if other.function == mutation.function)
-    return in_function or in_file or probed
+    # The function may have moved to another file.
+    in_function = frozenset(other for other in probed if other.function == mutation.function)
+    alike = frozenset(other for other in in_function if other.change == mutation.change)
+    return alike or in_function & in_file or in_function or in_file or probed
