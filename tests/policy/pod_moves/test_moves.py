@@ -1,0 +1,600 @@
+"""The details of the move of the first pod in each row: its timeouts, message and warning."""
+
+from tests.support import builders
+from tests.support.builders import at, moment, node, pdb
+from tests.support.policy.tables import (
+    FULL_QUOTA,
+    HASH,
+    OPT_OUT,
+    TOLERATING,
+    Like,
+    ago,
+    build_view,
+    crashing,
+    deployment,
+    draining,
+    edit,
+    flapping,
+    host,
+    mounting,
+    moved,
+    pending,
+    released,
+    replica,
+    replica_set,
+    revision,
+    row,
+    seen,
+    spreading,
+    stateful_set,
+    table,
+    terminating,
+    unready,
+    volume_claim,
+)
+from unmoor.model import names
+from unmoor.model.moment import HOUR
+from unmoor.model.state.observations import QueryKind
+from unmoor.policy.pod_moves import decision
+from unmoor.policy.pod_moves.types import MoveAction, MoveContext, VoluntaryDrain
+
+WEB, OLD = replica(), released()
+ADOPTED = builders.node_pool(annotations={names.SURGE_BY_DEFAULT: "true"})
+ASKED = deployment(annotations={names.SURGE: "true"})
+PAIR = [WEB, deployment(2), replica("web-1")]
+LAST = [WEB, replica_set(2), pending()]
+QUORUM = [replica(kind="StatefulSet"), replica("web-1", kind="StatefulSet"), stateful_set(3)]
+FIVE = [QUORUM, [replica(f"web-{index}", kind="StatefulSet") for index in (2, 3)], stateful_set(5)]
+DELETED = node("a", disruption="now", deleted_at=at(0))
+DELETED_BY_COMMAND = node(
+    "a", disruption="now", deleted_at=at(0), annotations={names.DELETED_BY: "now"}
+)
+SET_WAIT = {"unmoor.lastReplicaWait": "2m"}
+THROTTLED = seen(QueryKind.WRITE, "web-0", problem="TOO_MANY_REQUESTS")
+SKEW = "node(s) didn't match pod topology spread constraints"
+
+
+def move(action, *parts, **fields):
+    return Like(*parts, action=MoveAction[action], **fields)
+
+
+EVICT, SURGE = move("EVICT", reason=None), move("SURGE")
+
+
+def build_context(objects, options, *, has_started):
+    view = build_view([draining(), objects], options)
+    drain = VoluntaryDrain(
+        view.node("a"),
+        options.get("method", "drift"),
+        ago(options.get("started_s", 10)) if has_started else None,
+        options.get("moved", ()),
+        left_s=options.get("left_s"),
+        is_overdue=options.get("is_overdue", False),
+        may_surge=options.get("may_surge", True),
+    )
+    return MoveContext(view, drain, moment())
+
+
+@table(
+    row(
+        "the last replica waits",
+        move("WAIT", "until another replica", "5m (unmoor.lastReplicaWait)", is_warning=False),
+        LAST,
+        waited_s=299,
+    ),
+    row(
+        "then keeps its node",
+        move("KEEP", "within 5m", "last serving replica", without="load balancer", is_warning=True),
+        LAST,
+        waited_s=300,
+    ),
+    row(
+        "or goes at the node's deadline",
+        move("EVICT", "although no other replica", is_warning=True),
+        LAST,
+        waited_s=300,
+        is_overdue=True,
+    ),
+    row("or with a deleted node", move("EVICT", "although no other"), LAST, DELETED, waited_s=300),
+    row(
+        "unless that only saves money",
+        move("WAIT", is_warning=True),
+        LAST,
+        DELETED,
+        waited_s=300,
+        method="consolidation",
+    ),
+    row("or after a wait that is set", move("EVICT", "2m"), LAST, waited_s=120, settings=SET_WAIT),
+    row(
+        "or if it runs to completion",
+        move("EVICT", "although"),
+        replica(spec={"restartPolicy": "Never"}),
+        LAST[1:],
+        waited_s=300,
+    ),
+    row(
+        "a recorded start adds time",
+        move("WAIT", "15m (recorded"),
+        LAST,
+        waited_s=899,
+        moved=(moved(start_seconds=900), moved("api", start_seconds=HOUR)),
+    ),
+    row(
+        "so does minReadySeconds",
+        move("WAIT"),
+        LAST,
+        deployment(2, minReadySeconds=60),
+        waited_s=359,
+    ),
+    row(
+        "so does a terminating sibling",
+        move("WAIT"),
+        WEB,
+        replica_set(2),
+        terminating(left_s=HOUR),
+        waited_s=600,
+    ),
+    row(
+        "an eviction in flight is no failure",
+        move("WAIT"),
+        PAIR,
+        seen=seen(QueryKind.EVICTION, "web-1"),
+        waited_s=HOUR,
+    ),
+    row("a deadline is near", EVICT, LAST, left_s=30),
+    row("an evicted pod", EVICT, LAST, seen=seen(QueryKind.EVICTION, "web-0")),
+    row("an unreachable pod", EVICT, LAST, host("a", "Unknown", disruption="now")),
+    row("a pod that returns", EVICT, LAST, returning=True),
+    row("during consolidation", move("WAIT"), LAST, returning=True, method="consolidation"),
+    row("beside another replica", EVICT, QUORUM, returning=True, method="consolidation"),
+    row("a majority", move("WAIT", "must keep its majority"), QUORUM),
+    row("a crashing member needs none", EVICT, flapping("web-0", kind="StatefulSet"), QUORUM[1:]),
+    row(
+        "nor does a gang",
+        EVICT,
+        replica(kind="StatefulSet", labels={names.GANG_LABELS[0]: "all"}),
+        QUORUM[1:],
+    ),
+    row("nor a node that a user deletes", EVICT, QUORUM, DELETED),
+    row("but one that its command deletes", move("WAIT"), QUORUM, DELETED_BY_COMMAND),
+    row("its turn", move("WAIT", "moves 1 pod at a time"), FIVE, waited_s=599),
+    row(
+        "it does not come",
+        move("KEEP", "only 4 of its 5 pods", without="no other replica"),
+        FIVE,
+        waited_s=600,
+    ),
+    row(
+        "at the node's deadline",
+        move("EVICT", "after 10m", "only 4 of", is_warning=True),
+        FIVE,
+        waited_s=600,
+        is_overdue=True,
+    ),
+    row("a wait that is set", move("EVICT", "after 2m"), FIVE, waited_s=120, settings=SET_WAIT),
+    row(
+        "does not shorten one for a majority", move("WAIT"), QUORUM, waited_s=120, settings=SET_WAIT
+    ),
+    row(
+        "a member is unreachable",
+        EVICT,
+        FIVE,
+        node("c"),
+        replica("web-4", kind="StatefulSet", on="c"),
+        host("c", "Unknown"),
+    ),
+    row(
+        "or crashes at times",
+        EVICT,
+        FIVE,
+        replica("web-4", kind="StatefulSet", restarts=5, since_s=9, age_s=5 * HOUR),
+        replica("web-3", 60, kind="StatefulSet"),
+        host("c", "True"),
+        stateful_set(5),
+    ),
+    row(
+        "a scale-down takes a replica",
+        move("WAIT"),
+        QUORUM,
+        [replica(f"web-{i}", kind="StatefulSet") for i in (2, 3)],
+        seen=seen(QueryKind.EVICTION, "web-1"),
+    ),
+    row(
+        "a PDB that enforces the floor reports the wait",
+        EVICT,
+        QUORUM,
+        pdb(min_available=2, needed=2, healthy=2),
+    ),
+    row(
+        "unless it counts other pods too",
+        move("WAIT"),
+        QUORUM,
+        pdb(min_available=2, needed=2, healthy=3),
+    ),
+    row(
+        "an evicted member is its own",
+        EVICT,
+        QUORUM,
+        replica("web-2", kind="StatefulSet"),
+        pdb(min_available=2, needed=2, healthy=3),
+        seen=seen(QueryKind.EVICTION, "web-1"),
+    ),
+    row(
+        "a new error",
+        move("WAIT", "would not come back", "scale it down", is_warning=False),
+        PAIR,
+        crashing(age_s=30),
+    ),
+    row("a lasting one", move("WAIT", is_warning=True), PAIR, crashing(), waited_s=59),
+    row("a minute later", move("KEEP", is_warning=True), PAIR, crashing(), waited_s=60),
+    row(
+        "the node's wait is over",
+        move("WAIT", "another replica"),
+        PAIR,
+        crashing(),
+        is_overdue=True,
+    ),
+    row("the node is deleted", move("WAIT", "another replica"), PAIR, crashing(), DELETED),
+    row(
+        "the repair is the cure",
+        move("WAIT", "another replica"),
+        PAIR,
+        crashing(on="a"),
+        edit(
+            node("a", disruption="now"),
+            status={
+                "conditions": [
+                    {"type": "Ready", "status": "True"},
+                    {"type": "KernelDeadlock", "status": "True"},
+                ]
+            },
+        ),
+        method="repair",
+    ),
+    # Surges.
+    row("a drain without surges", EVICT, WEB, ASKED, may_surge=False),
+    row("a surge after an eviction", EVICT, WEB, ASKED, seen=seen(QueryKind.EVICTION, "web-0")),
+    row(
+        "an annotated pod cannot surge",
+        move("EVICT", "tolerates", reason="surge-skipped"),
+        replica(spec=TOLERATING),
+        ASKED,
+    ),
+    row("nobody expects it of an unready one", EVICT, unready("web-0"), ASKED),
+    row(
+        "a denied default",
+        move("EVICT", "denied"),
+        WEB,
+        deployment(),
+        ADOPTED,
+        seen=seen(QueryKind.WRITE, "web-0", problem="FORBIDDEN"),
+    ),
+    row("a rollout", move("WAIT", "rolling out"), WEB, deployment(), revision(), ADOPTED),
+    row(
+        "until the node's wait is over",
+        move("EVICT", "rolling out"),
+        WEB,
+        replica("next-1"),
+        deployment(),
+        revision(),
+        ADOPTED,
+        is_overdue=True,
+    ),
+    row(
+        "unless it is annotated",
+        move("WAIT", "rolling out"),
+        WEB,
+        ASKED,
+        revision(),
+        is_overdue=True,
+    ),
+    row(
+        "best effort waits for it too",
+        move("WAIT", "rolling out"),
+        replica(annotations={names.SURGE: "best-effort"}),
+        deployment(),
+        revision(),
+    ),
+    row(
+        "Deployments are being listed",
+        move("WAIT", reason=None),
+        WEB,
+        ASKED,
+        identity={"awaits_surge_kinds": True},
+    ),
+    row(
+        "for too long",
+        move("KEEP", "has not listed"),
+        WEB,
+        ASKED,
+        identity={"awaits_surge_kinds": True},
+        started_s=600,
+    ),
+    row("one of two", SURGE, PAIR, ADOPTED),
+    row("at its deadline", move("EVICT", "deadline is near"), PAIR, ADOPTED, left_s=30),
+    row("on a node that a user deletes", EVICT, PAIR, ADOPTED, DELETED),
+    row("on an overdue node", SURGE, PAIR, ADOPTED, is_overdue=True),
+    row(
+        "while Deployments are listed",
+        move("WAIT", reason=None),
+        PAIR,
+        ADOPTED,
+        identity={"awaits_surge_kinds": True},
+    ),
+    row("in a rollout", move("WAIT", "rolling out"), PAIR, ADOPTED, revision(), unready("next-1")),
+    row(
+        "which is broken",
+        move("EVICT", "rolling out"),
+        PAIR,
+        ADOPTED,
+        revision(),
+        crashing("next-1"),
+    ),
+    row(
+        "or slow",
+        move("EVICT", "rolling out"),
+        PAIR,
+        ADOPTED,
+        revision(),
+        unready("next-1"),
+        started_s=600,
+    ),
+    row("its patch is throttled", SURGE, PAIR, ADOPTED, seen=THROTTLED, started_s=44),
+    row(
+        "for too long",
+        move("EVICT", "cannot be released"),
+        PAIR,
+        ADOPTED,
+        seen=THROTTLED,
+        started_s=45,
+    ),
+    row(
+        "its sibling is starting",
+        move("WAIT", "another replica"),
+        WEB,
+        deployment(2),
+        unready(),
+        ADOPTED,
+    ),
+    row(
+        "a released pod waits",
+        move("WAIT", "its replacement", without="no room"),
+        OLD,
+        deployment(),
+        unready(),
+    ),
+    row("for room", move("WAIT", "no room"), released(since_s=300), deployment(), pending()),
+    row(
+        "it is replaced",
+        move("EVICT", "replaced by a ready pod"),
+        OLD,
+        deployment(),
+        replica("web-1"),
+    ),
+    row(
+        "even on a deleted node",
+        move("EVICT", "replaced by a ready pod"),
+        OLD,
+        deployment(2),
+        replica("web-1"),
+        replica("web-2"),
+        DELETED,
+    ),
+    row("where the last of two waits", move("WAIT"), OLD, deployment(2), unready(), DELETED),
+    row("and is not restored", move("WAIT"), OLD, deployment(2, refusal=FULL_QUOTA), DELETED),
+    row(
+        "and a single replica times out",
+        move("EVICT", "did not become ready"),
+        released(since_s=HOUR),
+        deployment(),
+        crashing(),
+        pdb(),
+        DELETED,
+    ),
+    row("it is not needed", move("EVICT", "not needed"), OLD, deployment(0)),
+    row(
+        "it is being adopted",
+        move("WAIT", reason=None),
+        released(labels={names.SURGING: "command", **HASH}),
+        deployment(),
+    ),
+    row(
+        "a quota refuses a third",
+        move("UNDO_SURGE"),
+        OLD,
+        deployment(2, refusal=FULL_QUOTA),
+        replica("web-1"),
+    ),
+    row(
+        "which a stopping pod still uses",
+        move("WAIT"),
+        OLD,
+        deployment(2, refusal=FULL_QUOTA),
+        replica("web-1"),
+        released("web-2", gone_by=at(HOUR)),
+        waited_s=299,
+    ),
+    row(
+        "for five minutes",
+        move("UNDO_SURGE"),
+        OLD,
+        deployment(2, refusal=FULL_QUOTA),
+        replica("web-1"),
+        released("web-2", gone_by=at(HOUR)),
+        waited_s=300,
+    ),
+    row(
+        "its eviction is in flight",
+        move("WAIT"),
+        OLD,
+        deployment(2, refusal=FULL_QUOTA),
+        replica("web-1"),
+        seen=seen(QueryKind.EVICTION_IN_FLIGHT, "web-0"),
+    ),
+    row(
+        "best effort, the last of two",
+        move("KEEP"),
+        released(since_s=HOUR, annotations={names.SURGE: "best-effort"}),
+        deployment(2),
+        crashing(),
+    ),
+    row(
+        "which has opted out",
+        move("EVICT"),
+        released(since_s=HOUR, annotations={names.SURGE: "best-effort"}),
+        deployment(2, annotations=OPT_OUT),
+        crashing(),
+    ),
+    row(
+        "or is not ready",
+        move("EVICT"),
+        released(since_s=HOUR, annotations={names.SURGE: "best-effort"}, is_ready=False),
+        deployment(2),
+        crashing(),
+    ),
+    row(
+        "or needs no wait",
+        move("EVICT"),
+        released(since_s=HOUR, annotations={names.SURGE: "best-effort"}),
+        deployment(2),
+        crashing(),
+        settings={"unmoor.lastReplicaWait": "off"},
+    ),
+    row(
+        "a neighbour that opted out does not wait",
+        EVICT,
+        replica("db-0", annotations=OPT_OUT),
+        replica_set(1, "db"),
+        WEB,
+        ASKED,
+    ),
+    row(
+        "nor one that runs to completion",
+        EVICT,
+        replica("db-0", spec={"restartPolicy": "Never"}),
+        replica_set(1, "db"),
+        WEB,
+        ASKED,
+    ),
+    row(
+        "nor one on a deleted node",
+        EVICT,
+        replica("db-0"),
+        replica_set(1, "db"),
+        WEB,
+        ASKED,
+        DELETED,
+    ),
+    row(
+        "nor one in a drain without surges",
+        EVICT,
+        replica("db-0"),
+        replica_set(1, "db"),
+        WEB,
+        ASKED,
+        may_surge=False,
+    ),
+    row(
+        "any other does",
+        move("WAIT", "surge of pod shop/web-0"),
+        replica("db-0"),
+        replica_set(1, "db"),
+        WEB,
+        ASKED,
+    ),
+)
+def test_the_move_during_a_drain(objects, options, expected):
+    first = build_context(objects, options, has_started=True)
+    decision.decide(first, objects[0])
+    ctx = MoveContext(first.view, first.drain, moment(options.get("waited_s", 0)), first.timers)
+    ctx.returning = [objects[0].uid] if "returning" in options else []
+
+    assert decision.decide(ctx, objects[0]) == expected
+
+
+@table(
+    row("a healthy workload", EVICT, PAIR),
+    row("a single replica", EVICT, WEB, replica_set()),
+    row("a bare pod", EVICT, replica(owners=())),
+    row("the last replica", move("KEEP", "last serving replica"), LAST),
+    row("which is not ready either", EVICT, crashing("web-0"), LAST[1:]),
+    row(
+        "which runs to completion",
+        EVICT,
+        replica(spec={"restartPolicy": "Never"}),
+        LAST[1:],
+        method="consolidation",
+    ),
+    row("after the node's wait", EVICT, LAST, is_overdue=True),
+    row("its sibling starts", EVICT, WEB, replica_set(2), unready()),
+    row(
+        "which no saving relies on",
+        move("KEEP"),
+        WEB,
+        replica_set(2),
+        unready(),
+        method="consolidation",
+    ),
+    row(
+        "its sibling was evicted",
+        EVICT,
+        WEB,
+        replica_set(3),
+        replica("web-1"),
+        pending("web-2"),
+        seen=seen(QueryKind.EVICTION, "web-1"),
+    ),
+    row(
+        "its sibling is kept out by it",
+        EVICT,
+        replica(spec=spreading()),
+        replica_set(2),
+        pending(why=SKEW),
+    ),
+    row(
+        "a third member starts",
+        EVICT,
+        QUORUM,
+        unready("web-2", kind="StatefulSet"),
+        method="consolidation",
+    ),
+    row(
+        "too few members start",
+        move("KEEP", "majority"),
+        QUORUM,
+        stateful_set(7),
+        unready("web-2", kind="StatefulSet"),
+        pending("web-3", kind="StatefulSet"),
+    ),
+    row(
+        "a new error",
+        move("KEEP", "would not come back", is_warning=False),
+        PAIR,
+        crashing(age_s=30),
+    ),
+    row("a lasting one", move("KEEP", is_warning=True), PAIR, crashing()),
+    row("on an overdue node", EVICT, PAIR, crashing(), is_overdue=True),
+    row(
+        "a shared volume",
+        move("KEEP", "its own claim"),
+        replica(spec=mounting()),
+        replica("api-0", spec=mounting()),
+        volume_claim(),
+    ),
+    row("a surge", SURGE, WEB, ASKED),
+    row("in a drain without surges", EVICT, WEB, ASKED, may_surge=False),
+    row("after an eviction", EVICT, WEB, ASKED, seen=seen(QueryKind.EVICTION, "web-0")),
+    row("that is skipped", move("EVICT", "tolerates"), replica(spec=TOLERATING), ASKED),
+    row(
+        "that must wait",
+        move("KEEP", "cannot surge", yields_to_max_wait=False),
+        WEB,
+        ASKED,
+        revision(),
+    ),
+    row("an annotated last replica", SURGE, LAST, deployment(2, annotations={names.SURGE: "true"})),
+)
+def test_the_move_before_a_drain(objects, options, expected):
+    ctx = build_context(objects, options, has_started=False)
+
+    assert decision.decide_before_drain(ctx, objects[0]) == expected
