@@ -7,7 +7,7 @@ metadata:
   name: unmoor-reader
 rules:
   - apiGroups: [""]
-    resources: [nodes, pods, podtemplates, services, namespaces, persistentvolumeclaims, persistentvolumes]
+    resources: [nodes, pods, events, podtemplates, services, namespaces, persistentvolumeclaims, persistentvolumes]
     verbs: [list]
   - apiGroups: [""]
     resources: [configmaps]

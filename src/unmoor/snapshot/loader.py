@@ -130,6 +130,8 @@ def assemble(
     completeness.report_inconsistencies(found)
     controller = _detect_autoscaler(found)
     store = _build_store(found, cluster_name, prices.commitments)
+    for event in found.events:
+        store.put(kinds.EVENTS, event)
     _set_mode(found, store, mode)
     is_managed = controller is NodeAutoscaler.UNMOOR
     has_pools = bool(found.objects["NodePool"] or found.objects["Provisioner"])

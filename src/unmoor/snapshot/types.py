@@ -18,7 +18,7 @@ import msgspec
 from unmoor.kube.codec import Codec
 from unmoor.model import karpenter_v1, kinds, names, usage_record
 from unmoor.model.cloudprovider.types import InstanceType
-from unmoor.model.cluster import ConfigMap
+from unmoor.model.cluster import ConfigMap, Event
 from unmoor.model.config import settings
 from unmoor.model.config.karpenter_options import KarpenterOptions, is_karpenter, read_options
 from unmoor.model.core.meta import JSON, Key, Object, Ref, with_meta
@@ -283,6 +283,8 @@ class Inventory:
         self.karpenter_options: KarpenterOptions | None = None
         """What Karpenter's Deployment says, if the input has it."""
         self.installation = Installation()
+        self.events: list[Event] = []
+        """The warning events of a live cluster, if they were requested."""
         self.replaced: dict[tuple[str, Key], Any] = {}
         """The first version of each object that a later path has replaced."""
         self._from_earlier_paths: set[tuple[str, Key]] = set()

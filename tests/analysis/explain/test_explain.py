@@ -43,6 +43,7 @@ from unmoor.analysis.plan.projection import Projection
 from unmoor.lifecycle.disruption import search
 from unmoor.lifecycle.effects import Create
 from unmoor.model import kinds, names
+from unmoor.model.core.meta import with_meta
 from unmoor.model.core.taint import LESS_PREFERRED
 from unmoor.model.disruption import (
     ActualCosts,
@@ -278,7 +279,8 @@ def test_unschedulable_pod_lists_closest_destinations(on: str, outcome: str) -> 
         ((NODE_A, pod("web-1", "a", **TIMED_PROTECTION)), "blocking"),
         ((NODE_A, pod("web-1", "a", status={"phase": "Succeeded"}), EXHAUSTED_PDB), "ignored"),
         ((WEB,), "orphaned"),
-        ((pod("web-1", ""),), "placeable"),
+        ((with_meta(pod("web-1", ""), creation_timestamp=NOW),), "placeable"),
+        ((pod("web-1", ""),), "not-provisioned"),  # It has waited for its node since long ago.
         ((pod("web-1", "", cpu="lots"),), "unplaceable"),
         ((pod("web-1", "", spec={"schedulingGates": [{"name": "x"}]}),), "not-provisioned"),
     ],

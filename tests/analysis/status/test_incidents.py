@@ -90,6 +90,7 @@ TAINTED = merge(
 GAME = annotated(replica("game-0", NAME), PROTECTED)
 PENDING = with_condition(unready("cart-0", ""), "PodScheduled", "False", reason="Unschedulable")
 PENDING["status"]["phase"] = "Pending"
+PENDING["spec"]["containers"][0]["resources"] = {"requests": {"cpu": "9000"}}
 REJECTED = {"reason": "EvictionRejected", "message": "a webhook denies the eviction"}
 INCIDENTS = {
     "a lost node": (LOST, "stopped reporting: pod shop/db-0 is stuck", "terminate its instance"),
@@ -113,7 +114,11 @@ INCIDENTS = {
         "Deployment shop/cart has no ready pod: pod shop/cart-0 is in ImagePullBackOff",
         "kubectl describe -n shop pod/cart-0",
     ),
-    "no room": ([NODE, PENDING], "shop/cart-0 is unschedulable", "explain pod/shop/cart-0"),
+    "no room": (
+        [NODE, PENDING],
+        "Pending, because no existing or new node fits",
+        "pod/shop/cart-0",
+    ),
     "refused pods": ([NODE, *deployment(refusal="webhook down")[:2]], "webhook down", "rs/cart"),
 }
 

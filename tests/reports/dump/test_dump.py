@@ -257,7 +257,8 @@ def test_reader_role_grants_exactly_the_input_kinds() -> None:
         for plural in rule["resources"]
     }
     assert granted == {
-        (resource.group, resource.plural, "list") for resource in INPUT_KINDS.values()
+        (resource.group, resource.plural, "list")
+        for resource in (*INPUT_KINDS.values(), kinds.EVENTS)
     }
 
 

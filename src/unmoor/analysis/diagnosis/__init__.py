@@ -5,4 +5,7 @@ into named checks, and ``timing`` says when each began and ends.
 
 The other modules each explain one subject, in the form of ``schema``: a ``disruption``, an
 ``eviction`` that waits, ``partial_drains``, a node's ``outage``, or the ``failure`` of a rollout.
+
+``pending``, ``workloads`` and ``launches`` find why a pod has no node, why a workload lacks pods
+and why a pool gets no nodes. They share ``causes``, and ``fixes`` says how a pod would fit.
 """

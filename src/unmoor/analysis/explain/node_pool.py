@@ -10,7 +10,8 @@ from datetime import datetime
 
 from msgspec.structs import replace
 
-from unmoor.analysis.diagnosis import gates
+from unmoor.analysis.diagnosis import gates, launches
+from unmoor.analysis.diagnosis.causes import build_cause_gate
 from unmoor.analysis.diagnosis.focus import FocusedContext
 from unmoor.analysis.diagnosis.schema import Explanation, GateCheck, GateResult, GateSection
 from unmoor.analysis.explain import calendar
@@ -188,6 +189,9 @@ def _launch_gates(ctx: DisruptionContext, pool: NodePool) -> Iterator[GateCheck]
     if hold := template.hold:
         result = GateResult.INFO if hold.allows_probe else GateResult.REFUSE
         yield GateCheck("launch hold", result, hold.message)
+    # A pool that is not ready has no instance types, which has been said above.
+    if not template.problem and (cause := launches.find_launch_failure(ctx.view, ctx.moment, pool)):
+        yield build_cause_gate("launches", cause)
     yield build_limits_gate(template)
 
 

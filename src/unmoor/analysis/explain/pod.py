@@ -9,8 +9,10 @@ from collections.abc import Iterator
 from msgspec.structs import replace
 
 from unmoor.analysis.diagnosis import eviction, gates, outage, partial_drains
+from unmoor.analysis.diagnosis.causes import build_cause_gate
 from unmoor.analysis.diagnosis.fixes import describe_fix
 from unmoor.analysis.diagnosis.focus import FocusedContext
+from unmoor.analysis.diagnosis.pending import PendingCauses, simulate_provisioning
 from unmoor.analysis.diagnosis.schema import Explanation, GateCheck, GateResult, GateSection
 from unmoor.analysis.explain import placement
 from unmoor.analysis.explain.node import explain_in_context
@@ -18,7 +20,6 @@ from unmoor.engine.pods import replacement
 from unmoor.engine.reasons import group_by_destination
 from unmoor.engine.results import SchedulingResult
 from unmoor.engine.scheduling.nodes import PodUsageCache
-from unmoor.lifecycle.provisioning.controller import Memory, schedule_pods
 from unmoor.model import device_resources, names, resources
 from unmoor.model.core.node import Node
 from unmoor.model.core.pod import Pod
@@ -34,7 +35,7 @@ from unmoor.policy.holds import protected_pods, replicas, table
 from unmoor.policy.holds.find import find_holds
 from unmoor.policy.holds.types import Deadline, HoldContext
 from unmoor.policy.jobs import job_failure, running_work, waiting_taint
-from unmoor.policy.provisioning import offerings, pending_pods
+from unmoor.policy.provisioning import pending_pods
 from unmoor.policy.replacement import static_replacement
 from unmoor.policy.selection import causes
 from unmoor.policy.types import to_verdict
@@ -170,7 +171,7 @@ def _workload_gates(ctx: DisruptionContext, node: Node, pod: Pod) -> Iterator[Ga
 
 def _simulate_move(ctx: DisruptionContext, pod: Pod) -> SchedulingResult:
     if pod in pending_pods.list_displaced_pods(ctx.view, ctx.moment):
-        return _simulate_provisioning(ctx.view, ctx.moment)
+        return simulate_provisioning(ctx.view, ctx.moment)
     if ctx.simulation is None:
         return SchedulingResult()
     if candidate := ctx.candidate_cache.candidates.get(pod.node_name):
@@ -178,20 +179,13 @@ def _simulate_move(ctx: DisruptionContext, pod: Pod) -> SchedulingResult:
     return ctx.simulation.simulate_removal([pod.node_name])
 
 
-def _simulate_provisioning(view: View, moment: Moment) -> SchedulingResult:
-    types, pending = (
-        tuple(offerings.get_types_by_name(view).values()),
-        pending_pods.get_pending_pods(view, moment),
-    )
-    return schedule_pods(view, pending, types, Memory(), moment)[1]
-
-
 def _explain_pending(view: View, moment: Moment, pod: Pod) -> Explanation:
     name, since = "unschedulable", pod.metadata.creation_timestamp
     if message := pending_pods.check_provisionable(view, pod):
         gate = GateCheck(name, GateResult.REFUSE, message, str(Reason.NOT_PROVISIONABLE))
         return _build_explanation(view, pod, "not-provisioned", [gate])
-    plan = _simulate_provisioning(view, moment)
+    pending = PendingCauses(view, moment)
+    plan = pending.plan
     first = GateCheck(name, GateResult.PASS, "the scheduler marked it Unschedulable", since=since)
     if pod.key not in plan.placements:
         for node in view.sorted(NODES):
@@ -202,8 +196,12 @@ def _explain_pending(view: View, moment: Moment, pod: Pod) -> Explanation:
                 )
                 gate = GateCheck(gates.PLACEMENT, GateResult.PASS, message)
                 return _build_explanation(view, pod, "placeable", [first, gate])
-    outcome = "unplaceable" if pod.key not in plan.placements else "placeable"
-    return _build_explanation(view, pod, outcome, [first, *_placement_gates(view, plan, pod)], plan)
+    checks = [first, *_placement_gates(view, plan, pod)]
+    outcome = "placeable" if pod.key in plan.placements else "unplaceable"
+    if cause := pending.find_launch_failure(pod):
+        checks.insert(1, build_cause_gate("launch", cause))
+        outcome = "not-provisioned" if pod.key in plan.placements else outcome
+    return _build_explanation(view, pod, outcome, checks, plan)
 
 
 def _placement_gates(view: View, plan: SchedulingResult, pod: Pod) -> Iterator[GateCheck]:

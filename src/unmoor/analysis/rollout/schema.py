@@ -61,7 +61,7 @@ class PoolRollout(ReportStruct, kw_only=True):
     is set if the rollout of an adopted pool is in progress and no controller holds the Lease.
     In standalone mode, it is set only if that Lease exists.
     ``is_blocked`` is set if only blocked nodes are left. ``cause`` and ``remedy`` are set during a
-    halt, and before it as soon as the new nodes are seen to fail.
+    halt, and before it as soon as the new nodes are seen to fail, or cannot be launched.
     """
 
     name: str

@@ -8,7 +8,7 @@ from msgspec.structs import replace
 
 from unmoor.analysis.diagnosis.failure import RolloutFailure, find_failure
 from unmoor.analysis.diagnosis.schema import GateCheck
-from unmoor.analysis.status.incidents import find_node_incidents
+from unmoor.analysis.status.nodes import find_broken_nodes
 from unmoor.model.karpenter.node_pool import NodePool
 from unmoor.policy.context.context import DisruptionContext
 from unmoor.policy.holds.budget_accounting import (
@@ -53,6 +53,5 @@ def correct_budget_remedy(
     if not failure and (not_ready := list_not_ready(ctx, pool.name)):
         # Unlike status, explain lists no incidents above the budget, so it gives their remedy here.
         return replace(gate, remedy=describe_not_ready(ctx.view, not_ready))
-    incidents = ctx.get_cached(find_node_incidents)
-    broken = next((node.name for node, _ in incidents if node.node_pool_name == pool.name), None)
+    broken = find_broken_nodes(ctx).get(pool.name)
     return replace(gate, remedy=get_incident_remedy(failure, broken) or gate.remedy)

@@ -12,15 +12,17 @@ from unmoor.analysis.diagnosis.disruption import describe_state, describe_withou
 from unmoor.analysis.diagnosis.focus import FocusedContext
 from unmoor.analysis.node_holds import NodeHolds
 from unmoor.analysis.partial_drains import list_recorded
+from unmoor.analysis.status import symptoms
 from unmoor.analysis.status.budget_remedy import find_rollout_failures
 from unmoor.analysis.status.groups import HoldSummary, describe_cause, summarize_holds
-from unmoor.analysis.status.incidents import WORKLOAD, find_node_incidents, list_incidents
+from unmoor.analysis.status.nodes import find_broken_nodes
 from unmoor.analysis.status.schema import (
     Activity,
     CommandStatus,
     ControllerState,
     HoldGroup,
     PoolStatus,
+    ProblemKind,
     SetupProblem,
     StatusReport,
 )
@@ -37,6 +39,11 @@ from unmoor.policy.verdict import Ends, Reason, Scope
 
 _NOT_ACTING = {Reason.NOT_MANAGED, Reason.OBSERVED}
 _COST_DRIVEN = frozenset(spec.method for spec in METHODS if spec.is_cost_driven)
+_KINDS = tuple(ProblemKind)
+_SIDE_ISSUES = {ProblemKind.WORKLOAD, ProblemKind.PENDING, ProblemKind.POOL, ProblemKind.SETTING}
+"""These do not explain what unmoor does, so the answer goes on to say that."""
+HEADLINE_CHARS = 220
+"""About this much fits in the first three lines of a terminal."""
 
 
 def build_status(view: View, moment: Moment, setup: Setup) -> StatusReport:
@@ -50,13 +57,14 @@ def build_status(view: View, moment: Moment, setup: Setup) -> StatusReport:
     since = setup.controller.leader_since
     started_at = moment.mono - moment.since_s(since) if since else -inf
     failures = dict(find_rollout_failures(ctx, owned))
-    of_nodes = find_node_incidents(ctx)
-    broken = {node.node_pool_name: node.name for node, _ in reversed(of_nodes)}
+    broken = find_broken_nodes(ctx)
     summary = summarize_holds(ctx, [*evaluated.values()], started_at, failures, broken)
-    incidents = list_incidents(ctx, of_nodes, failures, summary.nodes)
+    due = [found for found in summary.free if _is_due(found)]
     commands = tuple(_list_commands(view, setup.controller.state))
     problems = list_problems(view, moment.wall, setup)
+    problems += symptoms.list_problems(ctx, setup, summary.nodes, due, failures)
     problems += _list_missed_expiries(view, moment, owned)
+    problems.sort(key=_rank)
     statuses = sorted(
         _list_pools(view, setup, summary, set(evaluated)),
         key=lambda pool: (pool.owner != NO_OWNER, pool.owner != UNMOOR, -pool.nodes),
@@ -71,17 +79,9 @@ def build_status(view: View, moment: Moment, setup: Setup) -> StatusReport:
         state, answer = Activity.INACTIVE, _answer_inactive(setup, statuses)
     else:
         state, answer = _answer_waiting(summary, owned)
-    if incidents:
-        headline = _answer_incidents(incidents)
-        if found:  # Nothing else may recover, or be true, until this problem is solved.
-            answer = f"{answer} {headline}"
-        else:  # A workload that is down does not explain what unmoor does.
-            answer = f"{headline} {answer}" if incidents[0].kind == WORKLOAD else headline
-        position = 1 if found else 0
-        problems[position:position] = incidents
     return StatusReport(
         state=state,
-        answer=answer,
+        answer=_add_problems(answer, problems, is_blocked=found is not None),
         controller=setup.controller,
         problems=tuple(problems),
         pools=tuple(statuses),
@@ -155,7 +155,7 @@ def _answer_problems(problems: Sequence[SetupProblem]) -> tuple[Activity, str] |
     for problem in problems:
         if problem.pools:
             pools = f"pool{'s' if problem.pools[1:] else ''} {format_names(problem.pools)}"
-            return Activity.UNSERVED, f"Nothing disrupts {pools}, because {problem.cause}."
+            return Activity.UNSERVED, f"Nothing disrupts {pools}, because {problem.summary}."
         if problem.kind == INPUT:
             return Activity.UNKNOWN, f"The status may be wrong, because {problem.cause}."
         if problem.kind == "crd":
@@ -163,10 +163,36 @@ def _answer_problems(problems: Sequence[SetupProblem]) -> tuple[Activity, str] |
     return None
 
 
-def _answer_incidents(incidents: Sequence[SetupProblem]) -> str:
-    cause, others = incidents[0].summary.rstrip("."), len(incidents) - 1
-    more = f" See below for {pluralize(others, 'more problem')}." if others else ""
-    return f"{cause[0].upper()}{cause[1:]}.{more}"
+def _is_news(problem: SetupProblem) -> bool:
+    return problem.kind in _KINDS and not (problem.pools or problem.is_long_standing)
+
+
+def _rank(problem: SetupProblem) -> tuple[int, int]:
+    """First comes what stops unmoor or makes the status wrong, and then the news."""
+    if _is_news(problem):
+        return 1, _KINDS.index(ProblemKind(problem.kind))
+    if problem.pools or problem.kind in {INPUT, "crd"}:
+        return 0, 0
+    return 2, problem.is_long_standing
+
+
+def _add_problems(answer: str, problems: Sequence[SetupProblem], *, is_blocked: bool) -> str:
+    """Lead with the first problem, and with as many more as fit in the headline.
+
+    With ``is_blocked``, the answer names a problem of the installation. That stays first, since
+    nothing else may recover, or be true, until it is solved.
+    """
+    if not (news := [problem for problem in problems if _is_news(problem)]):
+        return answer
+    summaries = (problem.summary.rstrip(".") for problem in news)
+    first, *others = (f"{text[0].upper()}{text[1:]}." for text in summaries)
+    headline = f"{answer} {first}" if is_blocked else first
+    while others and len(headline) + len(others[0]) < HEADLINE_CHARS:
+        headline += f" {others.pop(0)}"
+    if others:
+        headline += f" See below for {pluralize(len(others), 'more problem')}."
+    is_explained = is_blocked or any(problem.kind not in _SIDE_ISSUES for problem in news)
+    return headline if is_explained else f"{headline} {answer}"
 
 
 def _answer_running(commands: Sequence[CommandStatus], groups: Sequence[HoldGroup]) -> str:

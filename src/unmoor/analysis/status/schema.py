@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from datetime import datetime
 from enum import StrEnum
 
@@ -9,6 +10,7 @@ from msgspec import UNSET, UnsetType
 from msgspec.structs import force_setattr
 
 from unmoor.analysis.plan.schema import PlanPartialDrain, ReportStruct
+from unmoor.model.message import Message, join_clauses
 
 
 class ControllerState(StrEnum):
@@ -34,11 +36,32 @@ class ControllerStatus(ReportStruct):
     has_observer: bool = False
 
 
+class ProblemKind(StrEnum):
+    """The problems for the headline, in order. A kind precedes those that it can cause."""
+
+    ZONE = "zone"
+    LOST_NODE = "lost-node"
+    ROLLOUT = "rollout"
+    SURGE = "surge"
+    DRAIN = "drain"
+    NODE = "node"
+    WORKLOAD = "workload"
+    PENDING = "pending"
+    LAUNCH = "launch"
+    TERMINATION = "termination"
+    PROGRESS = "progress"
+    HANDOVER = "handover"
+    POOL = "pool"
+    SETTING = "setting"
+
+
 class SetupProblem(ReportStruct):
     """Something that is missing or broken, such as a controller, a permission or a node.
 
     It keeps unmoor from disrupting ``pools``. If there are none, it may only hide a fact.
-    ``summary`` stands for the cause in a headline.
+    ``summary`` is the cause without its details, for a headline. ``objects`` names what has the
+    symptom, as in ``deployment/shop/cart``. A problem that ``is_long_standing`` began more than a
+    day ago, and stays out of the headline.
     """
 
     kind: str
@@ -46,9 +69,17 @@ class SetupProblem(ReportStruct):
     remedy: str
     pools: tuple[str, ...] = ()
     summary: str = ""
+    objects: tuple[str, ...] = ()
+    is_long_standing: bool = False
 
     def __post_init__(self) -> None:
         force_setattr(self, "summary", self.summary or self.cause)
+
+
+def build_problem(kind: ProblemKind, message: Message, objects: Iterable[str] = ()) -> SetupProblem:
+    cause = join_clauses(message.cause, message.detail, message.note)
+    refs = tuple(dict.fromkeys(objects))
+    return SetupProblem(kind, cause, message.remedy, summary=message.cause, objects=refs)
 
 
 class PoolStatus(ReportStruct, kw_only=True):

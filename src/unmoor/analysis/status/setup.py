@@ -6,14 +6,20 @@ from collections.abc import Iterator, Mapping
 from datetime import datetime
 from typing import Any, NamedTuple
 
-from unmoor.analysis.status.schema import ControllerState, ControllerStatus, SetupProblem
+from unmoor.analysis.status.schema import (
+    ControllerState,
+    ControllerStatus,
+    ProblemKind,
+    SetupProblem,
+)
 from unmoor.model import handover, names
 from unmoor.model.cloudprovider import price_status
 from unmoor.model.formatting import format_names, format_price_book
 from unmoor.model.installation import Installation, Leader
 from unmoor.model.karpenter.api import Origin
 from unmoor.model.karpenter.node_pool import NodePool
-from unmoor.model.kinds import DISRUPTIONS, NODE_CLAIMS, NODE_POOLS, PROVISIONERS, Resource
+from unmoor.model.kinds import DISRUPTIONS, LEASES, NODE_CLAIMS, NODE_POOLS, PROVISIONERS, Resource
+from unmoor.model.message import Message
 from unmoor.model.moment import MIN_TIME, rfc3339
 from unmoor.model.state.snapshot import View
 from unmoor.policy.modes import handover_state, karpenter_lease, modes, permission
@@ -21,6 +27,7 @@ from unmoor.policy.modes import handover_state, karpenter_lease, modes, permissi
 UNMOOR, KARPENTER, NO_OWNER = "unmoor", "karpenter", "none"
 INPUT = "input"
 """The kind of a problem that may make the whole answer wrong."""
+_KARPENTER_STOPPED = "Karpenter is not running"
 
 
 class Setup(NamedTuple):
@@ -125,7 +132,7 @@ def _check_missing_pools(view: View, setup: Setup) -> Iterator[SetupProblem]:
     for name, nodes in orphans.items():
         cause = f"NodePool {name} does not exist, so nothing replaces {format_names(nodes)}"
         remedy = "recreate the NodePool, or remove its nodes with kubectl delete node"
-        yield SetupProblem("pool", cause, remedy)
+        yield SetupProblem(ProblemKind.POOL, cause, remedy)
 
 
 def _check_crds(setup: Setup, owned: tuple[str, ...]) -> Iterator[SetupProblem]:
@@ -165,12 +172,35 @@ def _check_controller(setup: Setup, pools: list[NodePool]) -> Iterator[SetupProb
 def _check_karpenter(
     view: View, now: datetime, setup: Setup, owned: tuple[str, ...]
 ) -> Iterator[SetupProblem]:
-    """The controller's rule for this reads Karpenter's Lease, which a report's view lacks."""
-    if owned and setup.installation.leaders is not None and view.settings.require_karpenter_lease:
-        leases = setup.installation.list_leases(karpenter_lease.LEASE_NAME)
-        status = karpenter_lease.judge_leases(leases, now)
-        if remedy := permission.get_karpenter_remedy(status):
-            yield SetupProblem(KARPENTER, status.message, remedy, owned)
+    status = _judge_karpenter(view, now, setup)
+    is_required = owned and view.settings.require_karpenter_lease
+    if is_required and status and (remedy := permission.get_karpenter_remedy(status)):
+        summary = _KARPENTER_STOPPED if status.state == "stale" else status.message
+        yield SetupProblem(KARPENTER, status.message, remedy, owned, summary)
+
+
+def _judge_karpenter(
+    view: View, now: datetime, setup: Setup
+) -> karpenter_lease.KarpenterStatus | None:
+    """Only the view of a controller that acts beside Karpenter has that Lease itself."""
+    name = karpenter_lease.LEASE_NAME
+    if setup.installation.leaders is not None:
+        return karpenter_lease.judge_leases(setup.installation.list_leases(name), now)
+    if view.identity.is_beside and not view.identity.is_observing:
+        return karpenter_lease.judge_leases((x for x in view.sorted(LEASES) if x.name == name), now)
+    return None
+
+
+def find_stopped_provisioner(view: View, now: datetime, setup: Setup) -> Message | None:
+    """Say so if the controller that launches nodes has stopped. Without a Lease, it may run."""
+    if setup.autoscaler == KARPENTER:
+        status = _judge_karpenter(view, now, setup)
+        if status and status.state == "stale":
+            remedy = permission.get_karpenter_remedy(status)
+            return Message(_KARPENTER_STOPPED, remedy, status.message)
+    elif setup.autoscaler == UNMOOR and setup.controller.state is ControllerState.STOPPED:
+        return Message("unmoor, which launches the nodes, is not running", "start `unmoor run`")
+    return None
 
 
 def _check_handovers(setup: Setup) -> Iterator[SetupProblem]:
@@ -179,6 +209,6 @@ def _check_handovers(setup: Setup) -> Iterator[SetupProblem]:
         if incomplete := handover_state.describe_missing_half(pool):
             cause = f"the handover of {pool.display_ref} is incomplete: {incomplete[0]}"
             frozen = (name,) if owner == NO_OWNER else ()
-            yield SetupProblem("handover", cause, incomplete[1], frozen)
+            yield SetupProblem(ProblemKind.HANDOVER, cause, incomplete[1], frozen)
         elif owner == UNMOOR and (unserved := handover_state.describe_unserved(pool)):
-            yield SetupProblem("handover", *unserved, (name,))
+            yield SetupProblem(ProblemKind.HANDOVER, *unserved, (name,))

@@ -70,7 +70,6 @@ def explain(
     a node that is down, it shows what happens next to its pods and volumes.
     """
     from unmoor.analysis.explain.setup import add_problems  # noqa: PLC0415
-    from unmoor.analysis.status.setup import list_problems  # noqa: PLC0415
     from unmoor.reports.render import reports  # noqa: PLC0415 - heavy
     from unmoor.snapshot.loader import without_gc  # noqa: PLC0415
     from unmoor.snapshot.setup import get_setup  # noqa: PLC0415
@@ -99,13 +98,12 @@ def explain(
     module = importlib.import_module(f"unmoor.analysis.{package}.{topic}")
     explain_subject = getattr(module, f"explain_{topic}")
     with without_gc():
-        snapshot = read_snapshot(source, edits=edits)
+        snapshot = read_snapshot(source, edits=edits, reads_warnings=True)
         view, moment = snapshot.store, snapshot.moment
         subject = _resolve_object(view, kind, kind_arg, parts, snapshot.warnings())
         explanation = explain_subject(view, moment, subject, *extra_args)
         if not is_shutdown:
-            problems = list_problems(view, moment.wall, get_setup(snapshot))
-            explanation = add_problems(explanation, subject, problems)
+            explanation = add_problems(explanation, subject, view, moment.wall, get_setup(snapshot))
         is_brief = explanation.object.startswith("node/") and not (verbose or is_shutdown)
         reports.print_explanation(snapshot, output, explanation, is_brief=is_brief)
         gc.freeze()  # This avoids a full collection just before exit.

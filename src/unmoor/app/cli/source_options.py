@@ -204,17 +204,22 @@ def read_prices(source: SourceOptions) -> PriceSource:
 
 
 def read_snapshot(
-    source: SourceOptions, *, keeps_raw: bool = False, edits: Sequence[str] = ()
+    source: SourceOptions,
+    *,
+    keeps_raw: bool = False,
+    edits: Sequence[str] = (),
+    reads_warnings: bool = False,
 ) -> ClusterSnapshot:
     """Read the cluster, with progress on stderr. The caller prints the snapshot's warnings.
 
     ``keeps_raw`` also keeps each object's original JSON, which is needed to export it. ``edits``
-    are the ``--set`` arguments. Raises Failure and API client errors.
+    are the ``--set`` arguments. ``reads_warnings`` adds the warning events of a live cluster.
+    Raises Failure and API client errors.
     """
     from unmoor.snapshot import loader as snapshot_loader  # noqa: PLC0415 - heavy
 
     prices = read_prices(source)
-    with read_inventory(source, keeps_raw=keeps_raw) as objects:
+    with read_inventory(source, keeps_raw=keeps_raw, reads_warnings=reads_warnings) as objects:
         snapshot = snapshot_loader.assemble(objects, prices, source.cluster_name, source.mode)
     if objects.replaced:
         from unmoor.snapshot.overrides import apply_replacements  # noqa: PLC0415
@@ -250,7 +255,9 @@ def reporting_damage(snapshot: ClusterSnapshot) -> Iterator[None]:
 
 
 @contextmanager
-def read_inventory(source: SourceOptions, *, keeps_raw: bool) -> Iterator[Inventory]:
+def read_inventory(
+    source: SourceOptions, *, keeps_raw: bool, reads_warnings: bool = False
+) -> Iterator[Inventory]:
     """Yield the objects as they were read, before NodePools and node groups are converted.
 
     Progress is shown until the block ends.
@@ -270,7 +277,7 @@ def read_inventory(source: SourceOptions, *, keeps_raw: bool) -> Iterator[Invent
         else:
             import asyncio  # noqa: PLC0415 - for a live cluster only
 
-            asyncio.run(_read_live(source, objects))
+            asyncio.run(_read_live(source, objects, reads_warnings=reads_warnings))
         yield objects
 
 
@@ -282,7 +289,7 @@ def log_to_stderr() -> None:
         structlog.configure(logger_factory=lambda *_: structlog.PrintLogger(sys.stderr))
 
 
-async def _read_live(source: SourceOptions, objects: Inventory) -> None:
+async def _read_live(source: SourceOptions, objects: Inventory, *, reads_warnings: bool) -> None:
     from unmoor.app.connect import connect  # noqa: PLC0415 - imports aiohttp
     from unmoor.kube.rest_config import ConfigError  # noqa: PLC0415
     from unmoor.runtime.clock import SystemClock  # noqa: PLC0415
@@ -292,6 +299,8 @@ async def _read_live(source: SourceOptions, objects: Inventory) -> None:
     objects.source = f"context {source.context}" if source.context else "the live cluster"
     try:
         async with connect(source.kubeconfig, source.context, SystemClock()) as api:
+            if reads_warnings:
+                await live.read_warnings(api, objects)
             await live.read_cluster(api, api.server_clock, objects)
     except ConfigError as error:
         raise Failure(f"{error}. Without a cluster, use --from FILE or --sample") from None

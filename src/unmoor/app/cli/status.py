@@ -30,10 +30,11 @@ from unmoor.app.cli.source_options import SourceOptions, read_snapshot, set_opti
 def status(source: SourceOptions, edits: tuple[str, ...], output: str, *, shows_all: bool) -> None:
     """Show what unmoor is doing, and why nothing is happening. Read-only.
 
-    Problems come first, such as lost nodes, stuck drains and workloads that are down. Then follow
-    the owner of each pool, the running commands, the holds with their remedies, and the controller.
+    Problems come first, each with its cause: pods that stay Pending, workloads below their floor,
+    failed launches, nodes that are down or make no progress, and ignored settings. Then follow the
+    owner of each pool, the running commands, the holds with their remedies, and the controller.
 
-    It does not simulate where pods would go or what that would save: `unmoor explain node/NAME`
+    It does not show where pods would go or what that would save: `unmoor explain node/NAME`
     and `unmoor plan` do. It exits with 0 whatever it finds, unless it cannot read the nodes.
     """
     from unmoor.analysis.status.report import build_status  # noqa: PLC0415 - heavy
@@ -42,7 +43,7 @@ def status(source: SourceOptions, edits: tuple[str, ...], output: str, *, shows_
     from unmoor.snapshot.setup import get_setup  # noqa: PLC0415
 
     with without_gc():
-        snapshot = read_snapshot(source, edits=edits)
+        snapshot = read_snapshot(source, edits=edits, reads_warnings=True)
         report = build_status(snapshot.store, snapshot.moment, get_setup(snapshot))
         status_text.print_status(snapshot, output, report, shows_all=shows_all)
         gc.freeze()  # This avoids a full collection just before exit.

@@ -130,11 +130,25 @@ class DeploymentSpec(WorkloadSpec):
         return _scale_down(self.strategy.rolling_update.max_unavailable, self.desired)
 
 
+class DeploymentCondition(Struct):
+    """API reference: apps/v1 DeploymentCondition, without the texts that change in a rollout."""
+
+    type: str = ""
+    status: str = "Unknown"
+    last_transition_time: datetime | None = None
+
+
+class DeploymentStatus(WorkloadStatus):
+    """Observed counts of a Deployment, and since when it has or lacks its minimum availability."""
+
+    conditions: tuple[DeploymentCondition, ...] = ()
+
+
 class Deployment(Object):
     """API reference: apps/v1 Deployment."""
 
     spec: DeploymentSpec = DeploymentSpec()
-    status: WorkloadStatus = WorkloadStatus()
+    status: DeploymentStatus = DeploymentStatus()
 
 
 class StatefulSetStatus(WorkloadStatus):

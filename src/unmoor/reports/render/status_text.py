@@ -10,7 +10,13 @@ from typing import NamedTuple
 
 import msgspec
 
-from unmoor.analysis.status.schema import CommandStatus, HoldGroup, PoolStatus, StatusReport
+from unmoor.analysis.status.schema import (
+    CommandStatus,
+    HoldGroup,
+    PoolStatus,
+    ProblemKind,
+    StatusReport,
+)
 from unmoor.analysis.status.setup import KARPENTER, UNMOOR
 from unmoor.model.duration import format_rounded
 from unmoor.model.formatting import escape_unprintable, format_names, pluralize
@@ -82,7 +88,8 @@ def format_status(
 
 
 def _is_ordinary(group: HoldGroup, now: datetime) -> bool:
-    if group.ends != Ends.AT_TIME or group.scope != Scope.NODE or group.reason == Reason.PAUSED:
+    is_special = group.reason in {Reason.PAUSED, Reason.REPLACEMENT_FAILED}
+    if group.ends != Ends.AT_TIME or group.scope != Scope.NODE or is_special:
         return group.ends == Ends.SOON
     return group.until is not None and (group.until - now).total_seconds() <= MAX_ORDINARY_WAIT_S
 
@@ -129,10 +136,16 @@ def describe_problems(report: StatusReport) -> list[Item]:
 
 
 def describe_holds(report: StatusReport, now: datetime, *, shows_all: bool = False) -> list[Item]:
-    """A long remedy is not repeated if a problem already has it."""
+    """A long remedy, and the cause of a halt, are not repeated if a problem already has them."""
     given = {problem.remedy for problem in report.problems if len(problem.remedy) > WIDTH}
-    items = (_describe_hold(g, now) for g in report.holds if shows_all or not _is_ordinary(g, now))
-    return [i._replace(remedy=f"see {PROBLEMS}") if i.remedy in given else i for i in items]
+    has_halt = any(problem.kind == ProblemKind.ROLLOUT for problem in report.problems)
+    items = []
+    for group in (g for g in report.holds if shows_all or not _is_ordinary(g, now)):
+        item = _describe_hold(group, now)
+        if has_halt and group.reason == Reason.ROLLOUT_HALTED:
+            item = Item(item.heading, remedy=f"see {PROBLEMS}")
+        items.append(item._replace(remedy=f"see {PROBLEMS}") if item.remedy in given else item)
+    return items
 
 
 def _describe_hold(group: HoldGroup, now: datetime) -> Item:

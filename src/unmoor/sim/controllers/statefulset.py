@@ -12,13 +12,16 @@ pod.
 
 from __future__ import annotations
 
+from http import HTTPStatus
 from typing import ClassVar
 
+from unmoor.lifecycle.effects import Publish
 from unmoor.model.core.meta import JSON
 from unmoor.model.core.pod import Pod
 from unmoor.model.core.workload import StatefulSet
-from unmoor.model.kinds import PODS, PVCS, REVISIONS, STATEFUL_SETS
+from unmoor.model.kinds import PODS, PVCS, REVISIONS, STATEFUL_SETS, object_ref
 from unmoor.model.moment import Moment
+from unmoor.runtime.ports import ApiError
 from unmoor.sim.controller import ControllerContext, Key
 from unmoor.sim.controllers.controller_revision import (
     REVISION_HASH_LABEL,
@@ -104,7 +107,23 @@ class StatefulSetController(WorkloadController):
                 *({"name": key, **_claim_source(f"{key}-{name}")} for key in claims_by_name),
                 *(v for v in template_volumes if v["name"] not in claims_by_name),
             ]
-        await self.create_pod(owner, name, template, overrides)
+        try:
+            await self.create_pod(owner, name, template, overrides)
+        except ApiError as error:
+            # A StatefulSet has no condition for a refusal, so the event is its only trace.
+            if error.code == HTTPStatus.FORBIDDEN:
+                message = (
+                    f"create Pod {name} in StatefulSet {owner.name} failed error: {error.message}"
+                )
+                self.ctx.record_event(
+                    Publish(
+                        regarding=object_ref(owner),
+                        reason="FailedCreate",
+                        message=message,
+                        is_warning=True,
+                    )
+                )
+            raise
 
     async def _create_claim(
         self, owner: StatefulSet, name: str, template: JSON, spec: JSON

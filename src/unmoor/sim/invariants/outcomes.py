@@ -104,11 +104,13 @@ PROGRESS = (
     "provisioners-say-what-they-have",
     "stateful-pods-leave-dead-nodes",
     "stateful-pods-run-again",
+    "status-is-quiet-when-healthy",
+    "status-lists-lasting-symptoms",
     "the-lock-is-held-again",
     "the-ranking-leaves-no-pod-pending",
     "unmoor-comes-to-rest",
 )
-"""Every wait ended, and left nothing behind."""
+"""Every wait ended or was reported, and left nothing behind."""
 
 OUTCOMES = (
     dict.fromkeys(AVAILABILITY, "availability")

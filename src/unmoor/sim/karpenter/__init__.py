@@ -18,7 +18,7 @@ where Karpenter's own options are unknown. It differs from Karpenter in these wa
   does.
 - It does not repair nodes, and no node drifts merely because its instance type is no longer
   offered.
-- It publishes no events or metrics.
+- It publishes no metrics, and no event except InsufficientCapacityError.
 """
 
 VERSION = 2

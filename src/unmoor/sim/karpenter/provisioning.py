@@ -37,7 +37,7 @@ def get_demand(view: View, moment: Moment) -> PendingPods:
 
 
 def reconcile(view: View, _key: str, memory: Memory | None, moment: Moment) -> Step[Memory]:
-    # The model publishes no events, so it never diagnoses why a pod is unschedulable.
+    # The model publishes no events for pods, so it never diagnoses why one is unschedulable.
     memory = replace(memory or Memory(solver=Solver(optimizes_cost=False)), diagnose_at=inf)
     if not is_synced(view):
         return Step(memory=memory, wake_at=moment.after(SYNC_RETRY_S))

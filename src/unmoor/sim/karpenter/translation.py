@@ -92,10 +92,15 @@ def translate_writes(reconciler: Reconciler) -> Reconciler:
 
     def reconcile(view: View, key: Any, memory: Any, moment: Moment) -> Step[Any]:
         step = reconciler.step(view, key, memory, moment)
-        effects = (_translate_effect(view, e) for e in step.effects if not isinstance(e, Publish))
+        effects = (_translate_effect(view, e) for e in step.effects if _is_karpenters(e))
         return Step(effects=tuple(effects), memory=step.memory, wake_at=step.wake_at)
 
     return replace(reconciler, step=reconcile)
+
+
+def _is_karpenters(effect: AnyEffect) -> bool:
+    """Karpenter has this event too. It is the only trace of a launch that found no capacity."""
+    return not isinstance(effect, Publish) or effect.reason == "InsufficientCapacityError"
 
 
 def _translate_effect(view: View, effect: AnyEffect) -> AnyEffect:

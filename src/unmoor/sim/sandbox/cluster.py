@@ -65,6 +65,7 @@ SCHEDULER = "default-scheduler"
 """The source of FailedScheduling events."""
 EVENT_SOURCES = {
     "FailedAttachVolume": "attachdetach-controller",
+    "FailedCreate": "statefulset-controller",
     "ForceDetached": "attachdetach-controller",
     "TaintManagerEviction": "taint-eviction-controller",
 }

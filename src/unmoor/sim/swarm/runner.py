@@ -34,6 +34,7 @@ from unmoor.sim.invariants import deadlines, hold_causes, holds, liveness, rollo
 from unmoor.sim.invariants.audit import AuditLog
 from unmoor.sim.invariants.ground_truth import GroundTruth, InvariantTolerances, name_of, uid_of
 from unmoor.sim.invariants.safety import InvariantChecker, InvariantViolation
+from unmoor.sim.invariants.status import StatusChecker
 from unmoor.sim.invariants.tally import Tally
 from unmoor.sim.node.kubelet import KubeletDelays
 from unmoor.sim.swarm import (
@@ -45,6 +46,7 @@ from unmoor.sim.swarm import (
     rollouts,
     spread,
     stalls,
+    status,
     surges,
     versions,
     work,
@@ -174,6 +176,8 @@ class SwarmRun:
             max_concurrent_commands=int(scenario.settings.get(CONCURRENCY_SETTING, 0)) or None,
         )
         self._checker = self._new_checker()
+        read_status = partial(status.read_status, self._env)
+        self._status = StatusChecker(self._truth, read_status, self._checker.report)
         kubectl = DirectApi(self._env.server, manager="kubectl")
         self._user = RandomUser(kubectl, self._env.clock, scenario, self._tolerances)
         self._chaos = ChaosRunner(
@@ -494,6 +498,7 @@ class SwarmRun:
         end = self._time_s() + limit_s
         while not predicate() and self._time_s() < end:
             await self._env.clock.sleep(min(CHECK_INTERVAL_S, end - self._time_s()))
+            await self._status.sample()
 
     def _is_up(self) -> bool:
         expected = len(self._scenario.node_claims)

@@ -19,6 +19,7 @@ from unmoor.model.core.meta import JSON
 from unmoor.model.installation import Leader
 from unmoor.model.kinds import (
     CONFIG_MAPS,
+    EVENTS,
     LEASES,
     OPTIONAL_KINDS,
     REPORT_KINDS,
@@ -37,6 +38,7 @@ from unmoor.snapshot.types import (
 )
 
 PAGE_SIZE = 500
+MAX_EVENT_PAGES = 20
 MAX_RETRIES = 3
 """The retry limit per page for transient errors, and per list for an expired continue token."""
 MAX_RETRY_DELAY_S = 10.0
@@ -75,6 +77,20 @@ async def read_cluster(
     # A Lease expires within seconds, so it is read last.
     await _read_leaders(api, inventory)
     inventory.taken_at = clock.now().wall
+
+
+async def read_warnings(api: Api, inventory: Inventory) -> None:
+    """Add the warning events. They only explain symptoms, so the input is complete without them.
+
+    The scheduler's are left out, since they are many and only repeat a condition of their pods.
+    """
+    query, token = Query(fields="type=Warning,reason!=FailedScheduling"), ""
+    with suppress(ApiError, Unreachable):
+        for _ in range(MAX_EVENT_PAGES):
+            page = await api.list(EVENTS, query, limit=PAGE_SIZE, continue_token=token)
+            inventory.events += page.items
+            if not (token := page.next):
+                return
 
 
 async def _read_leaders(api: Api, inventory: Inventory) -> None:

@@ -1,0 +1,189 @@
+"""Measures a workload against its floor, and finds why its pods fail or are missing."""
+
+from __future__ import annotations
+
+from datetime import datetime
+from typing import NamedTuple
+
+from unmoor.analysis.diagnosis.causes import RETRY_S, find_warning, quote_warning
+from unmoor.engine.pods.volumes import get_claim_names
+from unmoor.model import kinds
+from unmoor.model.core.meta import find_condition
+from unmoor.model.core.pod import Pod
+from unmoor.model.core.workload import Deployment, ReplicaSet, StatefulSet
+from unmoor.model.formatting import join_limited
+from unmoor.model.message import Message
+from unmoor.model.moment import Moment, add_seconds
+from unmoor.model.state.snapshot import View
+from unmoor.model.validation import truncate_text
+from unmoor.policy import pods as pod_kinds
+from unmoor.policy.drain import drain
+from unmoor.policy.pod_moves import workload_health
+from unmoor.policy.pod_moves.floor import compute_floor
+from unmoor.policy.pod_moves.workload_health import MIN_FAILING_S, Workload, pod_status, refusals
+
+
+class Readiness(NamedTuple):
+    """``desired`` is None for an owner of an unknown kind."""
+
+    workload: Workload
+    ready: int
+    desired: int | None
+    floor: int
+
+    @property
+    def is_below_floor(self) -> bool:
+        return self.ready < self.floor
+
+    def __str__(self) -> str:
+        if not self.ready:
+            return f"{self.workload} has no ready pod"
+        of = "" if self.desired is None else f" of {self.desired:,}"
+        return f"{self.workload} has {self.ready:,}{of} pod{'' if self.desired == 1 else 's'} ready"
+
+
+def get_workload(view: View, pod: Pod) -> Workload:
+    """A pod that is no replica gets a workload without controllers, which only names its owner."""
+    if not pod.runs_to_completion and (workload := workload_health.get_workload(view, pod)):
+        return workload
+    kind, name = pod_kinds.get_workload(view, pod)
+    return Workload(kind, pod.namespace, name.removeprefix(f"{pod.namespace}/"), ())
+
+
+def to_workload(view: View, owner: ReplicaSet | StatefulSet) -> Workload:
+    parent = owner.metadata.controller
+    if isinstance(owner, ReplicaSet) and parent and parent.qualified_kind == kinds.DEPLOYMENTS.kind:
+        return workload_health.merge_revisions(view, owner.namespace, parent)
+    kind = kinds.object_ref(owner).kind
+    return Workload(kind, owner.namespace, owner.name, (owner.uid,), owner.spec.desired)
+
+
+def format_ref(workload: Workload) -> str:
+    return f"{workload.kind.lower()}/{workload.namespace}/{workload.name}"
+
+
+def get_owner(view: View, workload: Workload) -> Deployment | StatefulSet | None:
+    if workload.kind == kinds.DEPLOYMENTS.kind:
+        return view.get(kinds.DEPLOYMENTS, workload.name, workload.namespace)
+    if workload.kind == kinds.STATEFUL_SETS.kind:
+        return view.get(kinds.STATEFUL_SETS, workload.name, workload.namespace)
+    return None
+
+
+def measure(view: View, moment: Moment, workload: Workload) -> Readiness:
+    """A workload has a floor even if it has declined the protections that keep it."""
+    owner, pod = get_owner(view, workload), next(workload.list_pods(view), None)
+    ready = sum(1 for _ in workload.list_reliable(view, moment))
+    if isinstance(owner, Deployment):
+        # During a surge, the old pod serves although it has left its ReplicaSet.
+        released = (p for p in view.pods_owned_by(owner.uid) if p.is_released)
+        ready += sum(workload_health.is_serving(view, p) for p in released)
+    desired = owner.spec.desired if owner else workload.replicas
+    floor = compute_floor(owner.spec if owner else None, drain.get_pdbs(view, pod) if pod else ())
+    is_wanted = desired != 0 and not (owner and owner.is_deleting)
+    return Readiness(workload, ready, desired, floor if is_wanted else 0)
+
+
+def get_failing_since(pod: Pod) -> datetime:
+    """The Ready condition changes with each crash, so the restarts date a crash loop."""
+    if pod.gone_by or not pod.node_name:
+        return pod.gone_by or pod.created_at
+    restarts = max((status.restart_count for status in pod.restarted_containers), default=0)
+    since = add_seconds(pod_status.get_failed_at(pod), -restarts * pod_status.MAX_BACKOFF_S)
+    return max(since, pod_status.get_started_at(pod))
+
+
+def diagnose_pod(view: View, moment: Moment, pod: Pod) -> Message | None:
+    """Return why a bound pod does not serve, unless it may still become ready by itself."""
+    name, describe = "/".join(pod.key), f"`kubectl describe -n {pod.namespace} pod/{pod.name}`"
+    if pod.is_deleting:
+        if not pod.is_stuck(moment.wall, RETRY_S):
+            return None
+        if finalizers := join_limited(pod.metadata.finalizers):
+            message = f"pod {name} is stuck in Terminating, with the finalizer {finalizers}"
+            return Message(message, "check the controller that owns that finalizer")
+        return Message(f"pod {name} is stuck in Terminating", "check the kubelet of its node")
+    limit_s = workload_health.get_start_limit_s(view, pod)
+    failure = workload_health.describe_failure(pod, limit_s, moment)
+    if not failure or workload_health.has_new_error(pod, moment):
+        return None
+    if images := pod.unpulled_images:
+        failure += f" for the image {truncate_text(images[0])}"
+    elif volume := _find_attached_elsewhere(view, pod):
+        failure += f": {volume}"
+    elif workload_health.get_start_error(pod) != workload_health.CRASH_LOOP:
+        failure += quote_warning(view, pod) or _describe_wait(pod)
+    return Message(failure, f"fix the error that {describe} shows")
+
+
+def _describe_wait(pod: Pod) -> str:
+    if workload_health.get_start_error(pod) or pod.restarted_containers:
+        return ""
+    statuses = (*pod.status.init_container_statuses, *pod.status.container_statuses)
+    if reason := next((s.state.waiting.reason for s in statuses if s.state.waiting), ""):
+        return f", and is in {truncate_text(reason)}"
+    return ", although it is running" if pod.status.phase == "Running" else ""
+
+
+def _find_attached_elsewhere(view: View, pod: Pod) -> str:
+    if pod.status.phase != "Pending":
+        return ""
+    claims = (view.get(kinds.PVCS, name, pod.namespace) for name in get_claim_names(pod))
+    for volume in (claim.spec.volume_name for claim in claims if claim and claim.spec.volume_name):
+        attachments = view.all(kinds.ATTACHMENTS).values()
+        nodes = {
+            a.spec.node_name for a in attachments if a.spec.source.persistent_volume_name == volume
+        }
+        if nodes and pod.node_name not in nodes:
+            return f"volume {volume} is still attached to node {min(nodes)}"
+    return ""
+
+
+def diagnose_owner(view: View, moment: Moment, owner: ReplicaSet | StatefulSet) -> Message | None:
+    """Return why an owner does not create the pods that it lacks."""
+    kind = "rs" if isinstance(owner, ReplicaSet) else "sts"
+    remedy = f"fix the error that `kubectl describe -n {owner.namespace} {kind}/{owner.name}` shows"
+    if owner.is_deleting:
+        return None
+    if isinstance(owner, ReplicaSet):
+        failure = find_condition(owner.status.conditions, "ReplicaFailure")
+        if failure is None or not workload_health.describe_refusal(view, owner):
+            return None
+        return Message(
+            f"new pods are refused: {truncate_text(failure.message or failure.reason)}", remedy
+        )
+    # A manifest has no creation time, and no pods either.
+    is_settled = moment.since_s(owner.metadata.creation_timestamp) >= RETRY_S
+    if not is_settled or view.count_pods_owned_by(owner.uid) >= owner.spec.desired:
+        return None
+    event = find_warning(view, owner)
+    if event and event.reason == "FailedCreate" and _is_current(view, owner, event.last_timestamp):
+        return Message(f"new pods are refused: {truncate_text(event.message)}", remedy)
+    if refusals.is_refused(view, owner, moment):
+        return Message(
+            "its missing pods are not created, probably refused by a quota or webhook", remedy
+        )
+    return None
+
+
+def _is_current(view: View, owner: StatefulSet, refused_at: datetime | None) -> bool:
+    """A refusal is over once the owner has created another pod."""
+    pods = view.pods_owned_by(owner.uid)
+    return refused_at is not None and all(pod.created_at <= refused_at for pod in pods)
+
+
+def get_unavailable_since(view: View, workload: Workload) -> datetime | None:
+    """Return since when a Deployment has been below its floor. That outlasts any of its pods."""
+    owner = get_owner(view, workload)
+    conditions = owner.status.conditions if isinstance(owner, Deployment) else ()
+    found = (c for c in conditions if c.type == "Available" and c.status == "False")
+    return next((condition.last_transition_time for condition in found), None)
+
+
+def is_recovering(view: View, moment: Moment, workload: Workload, since: datetime) -> bool:
+    """Return whether the workload's pods may still be starting, or have lately become ready."""
+    pods = [*workload.list_pods(view)]
+    if any(p.is_ready and moment.is_recent(p.ready_changed_at, MIN_FAILING_S) for p in pods):
+        return True
+    start_s = workload_health.get_start_limit_s(view, pods[0]) if pods else MIN_FAILING_S
+    return moment.since_s(since) < start_s + MIN_FAILING_S - RETRY_S

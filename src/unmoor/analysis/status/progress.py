@@ -1,0 +1,92 @@
+"""Finds the nodes that are due and have no hold, but for which no command starts."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from datetime import datetime
+
+from unmoor.analysis.diagnosis import gates, timing
+from unmoor.analysis.diagnosis.causes import LATE_S, NOT_FOUND
+from unmoor.analysis.diagnosis.focus import FocusedContext
+from unmoor.analysis.node_holds import NodeHolds, may_last, to_hold
+from unmoor.analysis.status.schema import (
+    ControllerState,
+    ControllerStatus,
+    ProblemKind,
+    SetupProblem,
+    build_problem,
+)
+from unmoor.model.disruption import DisruptionPhase
+from unmoor.model.formatting import pluralize
+from unmoor.model.kinds import DISRUPTIONS
+from unmoor.model.message import Message
+from unmoor.policy.context.context import DisruptionContext
+from unmoor.policy.methods.registry import select_methods
+from unmoor.policy.verdict import EVENTUAL_METHODS, Method
+
+MAX_SIMULATED_NODES = 3
+"""The cause is sought for this many nodes of each pool and method, as each needs a simulation."""
+
+
+def list_problems(
+    ctx: DisruptionContext, due: Sequence[NodeHolds], controller: ControllerStatus
+) -> Iterator[SetupProblem]:
+    """``due`` has the nodes without a hold."""
+    groups: dict[tuple[str, Method], list[NodeHolds]] = {}
+    for found in due:
+        if (
+            found.method in EVENTUAL_METHODS
+            and ctx.moment.since_s(_get_due_time(ctx, found)) >= LATE_S
+        ):
+            groups.setdefault((found.candidate.node_pool.name, found.method), []).append(found)
+    for (pool, method), group in groups.items():
+        if _is_active(ctx, pool) or ctx.moment.is_recent(controller.leader_since, LATE_S):
+            continue
+        names = [found.candidate.node.name for found in group]
+        cause = _find_cause(ctx, group[:MAX_SIMULATED_NODES])
+        # Unless a controller is known to run, its absence is the likely cause.
+        if cause is None or (
+            cause.cause == NOT_FOUND and controller.state is not ControllerState.RUNNING
+        ):
+            continue
+        symptom = f"{pluralize(len(names), 'node')} of pool {pool} {'are' if names[1:] else 'is'}"
+        yield build_problem(
+            ProblemKind.PROGRESS,
+            cause.after(f"{symptom} due for {method}, but no command starts: "),
+            (f"node/{name}" for name in names),
+        )
+
+
+def _get_due_time(ctx: DisruptionContext, found: NodeHolds) -> datetime | None:
+    [spec], node = select_methods({found.method}), found.candidate.node
+    trigger = spec.should_disrupt(found.candidate, ctx.moment)
+    return timing.get_start_time(ctx, node, trigger) or node.ready_changed_at
+
+
+def _is_active(ctx: DisruptionContext, pool: str) -> bool:
+    """Return whether a command in the pool is running, or has just succeeded."""
+    for command in ctx.view.all(DISRUPTIONS).values():
+        has_succeeded = command.phase is DisruptionPhase.SUCCEEDED
+        is_recent = has_succeeded and ctx.moment.is_recent(command.status.finished_at, LATE_S)
+        if (command.is_running or is_recent) and pool in (command.spec.node_pools or {pool}):
+            return True
+    return False
+
+
+def _find_cause(outer: DisruptionContext, group: Sequence[NodeHolds]) -> Message | None:
+    """Run the method as ``explain node`` does. Return None for a wait that ends by itself."""
+    nodes = {found.candidate.node.name: found.candidate.node for found in group}
+    ctx = FocusedContext(outer.view, outer.moment, nodes.values())
+    [spec] = select_methods({group[0].method})
+    proposal = spec.propose(ctx)
+    blocking = [v for v in proposal.verdicts if v.is_blocking and v.subject.name in nodes]
+    if proposal.command is not None or not blocking:
+        remedy = "if none starts within a minute, read the controller's log"
+        return Message(NOT_FOUND, remedy, "in the simulation, a command could start now")
+    for verdict in blocking:
+        if may_last(to_hold(ctx, verdict)):
+            name = verdict.subject.name
+            gate = gates.build_gate(ctx, nodes[name], "", verdict)
+            remedy = verdict.parts.remedy if verdict.parts else ""
+            return Message(gate.summary, gate.remedy or remedy or f"see unmoor explain node/{name}")
+    return None

@@ -1,0 +1,119 @@
+"""Lists what is wrong in the cluster. Each check starts from a symptom, and then seeks its cause.
+
+| symptom | module |
+|---|---|
+| pods stay Pending, or a workload stays below its floor | ``workloads`` |
+| a pool is not ready, or its launches or its rollout fail | this one |
+| a due node makes no progress without a hold | ``progress`` |
+| a setting is not applied | this one |
+| a node is down, or its removal is stuck | ``nodes`` |
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterator, Mapping, Sequence
+
+from unmoor.analysis.diagnosis import launches
+from unmoor.analysis.diagnosis.failure import RolloutFailure
+from unmoor.analysis.diagnosis.pending import PendingCauses
+from unmoor.analysis.mistakes.objects import list_mistakes
+from unmoor.analysis.mistakes.types import MINOR_RULES, Mistake
+from unmoor.analysis.node_holds import NodeHolds
+from unmoor.analysis.status import nodes, progress, workloads
+from unmoor.analysis.status.schema import ProblemKind, SetupProblem, build_problem
+from unmoor.analysis.status.setup import INPUT, UNMOOR, Setup, find_stopped_provisioner
+from unmoor.model.config import commitments
+from unmoor.model.karpenter.node_pool import NodePool
+from unmoor.model.kinds import CONFIG_MAPS, NODE_POOLS, PODS
+from unmoor.model.message import Message
+from unmoor.model.moment import Moment
+from unmoor.model.state.snapshot import View
+from unmoor.policy.context.context import DisruptionContext
+
+
+def list_problems(
+    ctx: DisruptionContext,
+    setup: Setup,
+    held: Sequence[NodeHolds],
+    due: Sequence[NodeHolds],
+    rollouts: Mapping[str, RolloutFailure],
+) -> list[SetupProblem]:
+    """``held`` has the holds of each node, and ``due`` the due nodes that have none."""
+    view, moment = ctx.view, ctx.moment
+    problems = [*nodes.list_problems(ctx, held), *_list_rollout_problems(view, rollouts)]
+    checked = ((p, _check_pool(view, moment, p, rollouts)) for p in setup.list_pools(view))
+    failures = {pool.display_ref: cause for pool, cause in checked if cause}
+    findings = _check_workloads(ctx, setup, problems, failures)
+    problems += workloads.build_problems(moment, findings)
+    named = {ref for f in findings if not f.is_long_standing(moment) for ref in f.pool_refs}
+    for ref, cause in failures.items():
+        if ref not in named:
+            problems.append(build_problem(ProblemKind.LAUNCH, cause, [ref]))
+    unexplained = [
+        found
+        for found in due
+        if setup.get_owner((pool := found.candidate.node_pool).name) == UNMOOR
+        if pool.name not in rollouts and pool.display_ref not in failures
+    ]
+    problems += progress.list_problems(ctx, unexplained, setup.controller)
+    return [*problems, *_check_settings(view)]
+
+
+def _list_rollout_problems(
+    view: View, rollouts: Mapping[str, RolloutFailure]
+) -> Iterator[SetupProblem]:
+    for name, failure in rollouts.items():
+        cause = f"the rollout of pool {name} is {failure.state}: {failure.cause}"
+        failing = (pod for node in failure.nodes for pod in view.pods_on(node) if not pod.is_ready)
+        refs = (str(view.pool_ref(name)), *nodes.list_owners(view, failing))
+        yield build_problem(ProblemKind.ROLLOUT, Message(cause, failure.remedy), refs)
+
+
+def _check_pool(
+    view: View, moment: Moment, pool: NodePool, failing_rollouts: Collection[str]
+) -> Message | None:
+    """The problem of a failing rollout already says what is wrong with the pool's new nodes."""
+    if pool.name in failing_rollouts:
+        return launches.check_readiness(view, moment, pool)
+    claims = view.present_node_claims(pool.name)
+    stuck = filter(None, (launches.check_claim(view, moment, claim) for claim in claims))
+    return launches.find_launch_failure(view, moment, pool) or next(stuck, None)
+
+
+def _check_workloads(
+    ctx: DisruptionContext,
+    setup: Setup,
+    known: Sequence[SetupProblem],
+    failures: Mapping[str, Message],
+) -> list[workloads.Finding]:
+    """Leave out a workload that has its floor, if a failing surge or rollout names it already."""
+    view, moment = ctx.view, ctx.moment
+    if any(gap.kind == INPUT for gap in setup.gaps) and not view.all(PODS):
+        return []  # The pods could not be read.
+    pending = PendingCauses(view, moment, find_stopped_provisioner(view, moment.wall, setup))
+    down = {node.name for node, _ in ctx.get_cached(nodes.find_outages)}
+    kinds = {ProblemKind.SURGE, ProblemKind.ROLLOUT}
+    named = {ref for problem in known if problem.kind in kinds for ref in problem.objects}
+    return [
+        finding._replace(pool_refs=tuple(r for r, c in failures.items() if c == finding.cause))
+        for finding in workloads.WorkloadCheck(view, moment, pending, down).list_findings()
+        if finding.is_below_floor or finding.ref not in named
+    ]
+
+
+def _check_settings(view: View) -> Iterator[SetupProblem]:
+    """Of the minor mistakes that ``unmoor check`` lists, only a pool's ignored keys count."""
+    pools = {pool.display_ref for pool in view.sorted(NODE_POOLS)}
+    mistakes = list_mistakes(view)
+    if problem := view.settings.commitments.problem:
+        subject = str(CONFIG_MAPS.ref(view.identity.settings_name, view.identity.namespace))
+        cause = f"{commitments.SETTING} is invalid: {problem}"
+        mistakes.append(Mistake("commitments-invalid", subject, cause, "correct it"))
+    for mistake in mistakes:
+        is_pool_key = mistake.rule == "key-ignored" and mistake.subject in pools
+        if mistake.rule in MINOR_RULES and not is_pool_key:
+            continue
+        # There is only one ConfigMap with settings, and its long name would fill the headline.
+        place = "" if mistake.rule == "setting-invalid" else f" of {mistake.subject}"
+        cause = f"a setting{place} is not applied: {mistake.cause}"
+        yield build_problem(ProblemKind.SETTING, Message(cause, mistake.remedy), [mistake.subject])

@@ -1,0 +1,205 @@
+"""Finds the pods that stay Pending, and the workloads that stay below their floor.
+
+A workload is also listed if its new pods are refused, or if every pod of a new revision fails.
+Workloads with the same cause are one problem.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterator, Sequence
+from datetime import datetime
+from typing import NamedTuple
+
+from msgspec.structs import replace
+
+from unmoor.analysis.diagnosis import workloads
+from unmoor.analysis.diagnosis.causes import NOT_FOUND, RETRY_S
+from unmoor.analysis.diagnosis.pending import PendingCauses
+from unmoor.analysis.diagnosis.workloads import Readiness
+from unmoor.analysis.status.schema import ProblemKind, SetupProblem, build_problem
+from unmoor.model import kinds
+from unmoor.model.core.pod import Pod
+from unmoor.model.core.workload import REVISION_HASH
+from unmoor.model.duration import format_rounded
+from unmoor.model.formatting import format_names, join_limited, pluralize
+from unmoor.model.message import Message, join_clauses
+from unmoor.model.moment import HOUR, Moment
+from unmoor.model.state.snapshot import View
+from unmoor.policy.pod_moves.workload_health import Workload
+
+LONG_STANDING_S = 24 * HOUR
+"""A workload that has been broken for this long is probably known to be, and is no news."""
+MAX_DIAGNOSED_PODS = 20
+"""The pods of one workload tend to fail alike, so only its oldest ones are diagnosed."""
+
+
+class Finding(NamedTuple):
+    """One workload's symptom. ``unscheduled`` is 0 unless ``cause`` is about pods without a node.
+
+    A Job, a DaemonSet and a bare pod have no floor, and so no ``readiness``. ``pool_refs`` has the
+    pools whose failure to launch is the cause.
+    """
+
+    workload: Workload
+    readiness: Readiness | None
+    cause: Message
+    since: datetime | None
+    unscheduled: int = 0
+    pool_refs: tuple[str, ...] = ()
+
+    @property
+    def ref(self) -> str:
+        return workloads.format_ref(self.workload)
+
+    def is_long_standing(self, moment: Moment) -> bool:
+        return moment.since_s(self.since) >= LONG_STANDING_S
+
+    @property
+    def is_below_floor(self) -> bool:
+        return self.readiness is not None and self.readiness.is_below_floor
+
+    @property
+    def ready_share(self) -> float:
+        """It is 1 for a workload that has its floor."""
+        readiness = self.readiness
+        return readiness.ready / readiness.floor if readiness and self.is_below_floor else 1.0
+
+
+class WorkloadCheck:
+    """The pods on ``down_nodes`` are left to the problems of those nodes."""
+
+    def __init__(
+        self, view: View, moment: Moment, pending: PendingCauses, down_nodes: Collection[str]
+    ) -> None:
+        self._view, self._moment = view, moment
+        self._pending, self._down_nodes = pending, down_nodes
+
+    def list_findings(self) -> list[Finding]:
+        """Return the findings, starting with the workloads that have lost the most."""
+        suspects, refusals = self._group_suspects(), dict(self._list_refusals())
+        unavailable = dict.fromkeys(self._list_unavailable())
+        findings = (
+            self._check(workload, suspects.get(workload, []), refusals.get(workload))
+            for workload in {**suspects, **refusals, **unavailable}
+        )
+        return sorted(filter(None, findings), key=lambda f: (f.ready_share, -f.unscheduled))
+
+    def _group_suspects(self) -> dict[Workload, list[Pod]]:
+        view, grouped = self._view, dict[Workload, list[Pod]]()
+        pods = view.all(kinds.PODS).values()
+        suspects = (p for p in pods if not p.is_ready or p.is_deleting or p.restarted_containers)
+        for pod in sorted(suspects, key=lambda pod: (pod.created_at, pod.key)):
+            # A finished pod that is deleted still keeps a StatefulSet from recreating it.
+            if pod.is_deleting or not pod.is_terminal:
+                grouped.setdefault(workloads.get_workload(view, pod), []).append(pod)
+        return grouped
+
+    def _list_refusals(self) -> Iterator[tuple[Workload, Message]]:
+        view = self._view
+        for owner in (*view.sorted(kinds.REPLICA_SETS), *view.sorted(kinds.STATEFUL_SETS)):
+            if cause := workloads.diagnose_owner(view, self._moment, owner):
+                yield workloads.to_workload(view, owner), cause
+
+    def _list_unavailable(self) -> Iterator[Workload]:
+        """Yield the Deployments that lack pods, of which none may exist."""
+        for deployment in self._view.sorted(kinds.DEPLOYMENTS):
+            if deployment.status.available_replicas < deployment.spec.desired:
+                revisions = self._view.replica_sets_owned_by(deployment.uid)
+                yield from (
+                    workloads.to_workload(self._view, revision) for revision in revisions[:1]
+                )
+
+    def _check(
+        self, workload: Workload, pods: list[Pod], refusal: Message | None
+    ) -> Finding | None:
+        view, moment = self._view, self._moment
+        readiness = workloads.measure(view, moment, workload) if workload.controller_uids else None
+        is_below = readiness is not None and readiness.is_below_floor
+        live = [pod for pod in pods if pod.node_name not in self._down_nodes]
+        counted = live if is_below else [pod for pod in live if self._matters(workload, pod)]
+        since = workloads.get_unavailable_since(view, workload) if is_below else None
+        unscheduled = [pod for pod in counted if not (pod.node_name or pod.is_deleting)]
+        bound = [pod for pod in counted if pod.node_name]
+        # The larger group explains more of what is missing.
+        for group in sorted((bound, unscheduled), key=len, reverse=True):
+            if failures := self._diagnose(group):
+                since = since or max(workloads.get_failing_since(pod) for pod, _ in failures)
+                count = len(group) if group is unscheduled else 0
+                return Finding(workload, readiness, failures[0][1], since, count)
+        if refusal:
+            return Finding(workload, readiness, refusal, since)
+        if since and live == pods and not workloads.is_recovering(view, moment, workload, since):
+            ref = f"-n {workload.namespace} {workload.kind.lower()}/{workload.name}"
+            return Finding(
+                workload, readiness, Message(NOT_FOUND, f"see `kubectl describe {ref}`"), since
+            )
+        return None
+
+    def _matters(self, workload: Workload, pod: Pod) -> bool:
+        """Return whether a failure of this pod is a problem although no floor is violated."""
+        if pod.is_deleting or pod.is_gated or self._view.get_failed_node(pod.pinned_node):
+            return False
+        if pod.status.phase == "Pending":
+            # An init container may run for hours.
+            return not any(s.state.may_be_running for s in pod.status.init_container_statuses)
+        revisions = {_get_revision(ready) for ready in workload.list_serving(self._view)}
+        return bool(revisions) and _get_revision(pod) not in revisions
+
+    def _diagnose(self, pods: Sequence[Pod]) -> list[tuple[Pod, Message]]:
+        failures = []
+        # The newest pod shows whether the failure is recent.
+        for pod in (*pods[:-1][:MAX_DIAGNOSED_PODS], *pods[-1:]):
+            cause = None
+            if pod.node_name:
+                cause = workloads.diagnose_pod(self._view, self._moment, pod)
+            elif self._moment.since_s(pod.metadata.creation_timestamp) >= RETRY_S:
+                cause = self._pending.find(pod)
+            if cause:
+                failures.append((pod, cause))
+        return failures
+
+
+def _get_revision(pod: Pod) -> tuple[str, str]:
+    owner = pod.metadata.controller
+    return owner.uid if owner else "", pod.metadata.labels.get(REVISION_HASH, "")
+
+
+def build_problems(moment: Moment, findings: Sequence[Finding]) -> Iterator[SetupProblem]:
+    groups: dict[tuple[bool, str], list[Finding]] = {}
+    for finding in findings:
+        key = finding.cause.cause if finding.unscheduled else finding.ref
+        groups.setdefault((finding.is_long_standing(moment), key), []).append(finding)
+    for (is_old, _), group in groups.items():
+        first = group[0]
+        below = join_limited(str(f.readiness) for f in group if f.is_below_floor)
+        age = f"this began {format_rounded(moment.since_s(first.since))} ago"
+        detail = join_clauses(first.cause.detail, below if group[1:] else "", age if is_old else "")
+        is_pending = first.unscheduled and not first.is_below_floor
+        problem = build_problem(
+            ProblemKind.PENDING if is_pending else ProblemKind.WORKLOAD,
+            Message(_describe(group), first.cause.remedy, detail),
+            (*(finding.ref for finding in group), *first.pool_refs),
+        )
+        yield replace(problem, is_long_standing=is_old)
+
+
+def _describe(group: Sequence[Finding]) -> str:
+    first, count = group[0], sum(finding.unscheduled for finding in group)
+    cause, verb = first.cause.cause, "is" if count == 1 else "are"
+    if not count:
+        readiness = first.readiness
+        if readiness and (readiness.is_below_floor or readiness.ready < (readiness.desired or 0)):
+            return f"{readiness}: {cause}"
+        if first.workload.kind == kinds.PODS.kind:
+            return cause
+        return f"new pods of {first.workload} do not start: {cause}"
+    if group[1:]:
+        names = format_names([f"{f.workload.namespace}/{f.workload.name}" for f in group])
+        symptom = f"{pluralize(count, 'pod')} of {names} are Pending"
+    elif first.is_below_floor:
+        symptom = f"{first.readiness}, and {count:,} {verb} Pending"
+    elif first.workload.kind == kinds.PODS.kind:
+        symptom = f"pod {first.workload.namespace}/{first.workload.name} is Pending"
+    else:
+        symptom = f"{pluralize(count, 'pod')} of {first.workload} {verb} Pending"
+    return f"{symptom}, {'but' if cause == NOT_FOUND else 'because'} {cause}"

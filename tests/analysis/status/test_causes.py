@@ -1,0 +1,197 @@
+"""The symptoms and causes that ``unmoor status`` finds in a dump."""
+
+import json
+
+import pytest
+
+from tests.support.app.kubectl_dumps import load_snapshot, obj
+from tests.support.app.rollouts import annotated, busy_node, dump, rolled_pool
+from tests.support.app.running_work import after
+from tests.support.app.v1_dumps import run
+from tests.support.app.workloads import DAY_S, deployment, owner, replica, unready, with_claim
+from unmoor.analysis.status.report import build_status
+from unmoor.analysis.status.schema import ControllerState, ControllerStatus
+from unmoor.model import kinds, names
+from unmoor.model.cluster import Event, ObjectReference
+from unmoor.model.core.meta import ObjectMeta
+from unmoor.model.moment import Moment
+from unmoor.sim.apiserver.json_patch import merge
+from unmoor.snapshot.setup import get_setup
+
+POOL, NODE = rolled_pool(), busy_node("a")
+
+
+def read(*items):
+    return json.loads(run(dump(*items), "status", "-o", "json"))
+
+
+def with_status(item, **status):
+    return merge(item, {"status": status})
+
+
+def with_meta(item, **metadata):
+    return merge(item, {"metadata": metadata})
+
+
+def condition(kind, status, minutes=7, **more):
+    return {"type": kind, "status": status, "lastTransitionTime": after(minutes=-minutes), **more}
+
+
+def database(replicas, *pods):
+    counts = {"replicas": len(pods), "readyReplicas": len(pods)}
+    return [with_status(owner("db", replicas, "StatefulSet"), **counts), *pods]
+
+
+def member(ordinal):
+    return replica(f"db-{ordinal}", "a", kind="StatefulSet")
+
+
+def starting_claim(minutes, *conditions, provider_id=None):
+    claim = with_meta(busy_node("new")[1], creationTimestamp=after(minutes=-minutes))
+    return with_status(claim, providerID=provider_id, nodeName=None, conditions=list(conditions))
+
+
+def unavailable(minutes):
+    parent, revision, _ = deployment("cart", ["a"])
+    return [with_status(parent, conditions=[condition("Available", "False", minutes)]), revision]
+
+
+FINALIZED = {"deletionTimestamp": after(minutes=-11), "finalizers": ["example.com/backup"]}
+SYMPTOMS = {
+    "a database without its only pod": (database(1), "shop/db has no ready pod", "refused"),
+    "a quorum with one of three members": (
+        database(3, member(0)),
+        "shop/db has 1 of 3 pods ready",
+        "refused",
+    ),
+    "a member with a finalizer": (
+        [owner("db", 1, "StatefulSet"), with_meta(member(0), **FINALIZED)],
+        "shop/db has no ready pod",
+        "the finalizer example.com/backup",
+    ),
+    "a Deployment without any sign": (unavailable(9), "has no ready pod", "no cause was found"),
+    "an instance that does not register": (
+        [starting_claim(6, condition("Launched", "True"), provider_id="aws:///us-east-1a/i-9")],
+        "NodeClaim",
+        "has not registered",
+    ),
+    "an error of the cloud": (
+        [starting_claim(3, condition("Launched", "Unknown", reason="Denied", message="no role"))],
+        "Launches of NodePool main fail",
+        "no role",
+    ),
+    "a claim with a finalizer": (
+        [with_meta(starting_claim(60), **FINALIZED)],
+        "is stuck",
+        "example.com/backup",
+    ),
+}
+
+
+@pytest.mark.parametrize(("items", "symptom", "cause"), SYMPTOMS.values(), ids=SYMPTOMS)
+def test_the_headline_has_the_symptom_and_the_cause(items, symptom, cause):
+    headline = " ".join(run(dump(POOL, *NODE, *items), "status").splitlines()[:3])
+
+    assert symptom in headline
+    assert cause in headline
+
+
+@pytest.mark.parametrize(
+    "items",
+    [
+        [starting_claim(4, condition("Launched", "True"), provider_id="aws:///us-east-1a/i-9")],
+        unavailable(2),
+        [with_meta(database(1)[0], creationTimestamp=after(seconds=-5))],
+        [with_meta(database(1)[0], creationTimestamp=None)],
+        database(0),
+    ],
+    ids=["a new node", "a new Deployment", "a new StatefulSet", "a manifest", "scaled to zero"],
+)
+def test_a_start_is_no_problem(items):
+    assert read(POOL, *NODE, *items)["problems"] == []
+
+
+@pytest.mark.parametrize(
+    "items",
+    [
+        [unready("cart-0", "a", "ImagePullBackOff", age_s=3 * DAY_S)],
+        [*unavailable(3 * 24 * 60), unready("cart-0", "a", "ImagePullBackOff")],
+    ],
+    ids=["with its first pod", "with a pod that has moved since"],
+)
+def test_a_workload_that_was_broken_for_days_stays_out_of_the_headline(items):
+    report = read(POOL, *NODE, *items, unready("web-0", "a", "CrashLoopBackOff"))
+
+    assert "shop/web has no ready pod" in report["answer"]
+    assert "cart" not in report["answer"]
+    assert [problem["isLongStanding"] for problem in report["problems"]] == [False, True]
+    assert "this began 3d ago" in report["problems"][1]["cause"]
+
+
+def test_a_warning_event_supplies_the_cause():
+    snapshot = load_snapshot(POOL, *NODE, *database(1))
+    event = Event(
+        metadata=ObjectMeta(name="db.1", namespace="shop"),
+        involved_object=ObjectReference(uid="StatefulSet-db"),
+        reason="FailedCreate",
+        message="admission webhook policy.example.com denied the request",
+        last_timestamp=snapshot.moment.wall,
+    )
+    snapshot.store.put(kinds.EVENTS, event)
+
+    assert (
+        event.message in build_status(snapshot.store, snapshot.moment, get_setup(snapshot)).answer
+    )
+
+
+def test_karpenters_record_of_failed_registrations_is_a_problem():
+    unhealthy = condition("NodeRegistrationHealthy", "False", message="Failed to register node")
+
+    report = read(with_status(POOL, conditions=[unhealthy]), *NODE)
+
+    assert report["answer"].startswith("The nodes of NodePool main do not register")
+
+
+def test_an_adopted_pool_that_has_lost_its_budget_leads_the_headline():
+    pool = annotated(rolled_pool(is_adopted=False), {names.ADOPTED: "true"})
+
+    answer = read(pool, *NODE)["answer"]
+
+    assert "without unmoor's budget of 0" in answer
+    assert "no pool is adopted" not in answer
+
+
+def test_a_coming_forced_detach_leads_the_headline():
+    handle = "kubernetes.io/csi/ebs.csi.aws.com^vol-1"
+    lost = with_status(NODE[0], conditions=[condition("Ready", "Unknown")], volumesInUse=[handle])
+    volume = {"csi": {"driver": "ebs.csi.aws.com", "volumeHandle": "vol-1"}}
+    attachment = {"nodeName": "a", "source": {"persistentVolumeName": "pv-1"}}
+    items = [
+        *(lost, NODE[1], *busy_node("b")),
+        obj("CSINode", "a"),
+        obj("PersistentVolume", "pv-1", spec=volume),
+        obj("VolumeAttachment", "csi-1", spec=attachment),
+        obj("PersistentVolumeClaim", "data-db-0", spec={"volumeName": "pv-1"}),
+        with_claim(unready("db-0", "b", "ContainerCreating", kind="StatefulSet")),
+    ]
+
+    report = read(POOL, *items)
+
+    assert "volume pv-1 will be force detached" in report["answer"][:200]
+    assert "volume pv-1 is still attached to node a" in report["problems"][1]["cause"]
+
+
+@pytest.mark.parametrize(
+    ("selector", "cause"), [({"disk": "ssd"}, "disk"), (None, "no cause was found")]
+)
+def test_a_due_node_without_a_hold_or_a_command_is_a_problem(selector, cause):
+    node, claim, pod = busy_node("old", "Drifted")
+    snapshot = load_snapshot(POOL, node, claim, merge(pod, {"spec": {"nodeSelector": selector}}))
+    running = ControllerStatus(ControllerState.RUNNING, "")
+    setup = get_setup(snapshot)._replace(controller=running, gaps=())
+    later = Moment(snapshot.moment.plus(600), snapshot.moment.after(600))
+
+    answer = build_status(snapshot.store, later, setup).answer
+
+    assert answer.startswith("1 node of pool main is due for drift, but no command starts"), answer
+    assert cause in answer[:240]

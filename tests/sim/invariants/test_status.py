@@ -1,0 +1,95 @@
+"""The swarm's judge of ``unmoor status``, with the real report and with planted bugs."""
+
+import pytest
+from msgspec.structs import replace
+
+from tests.support.sim.simulated_cluster import CONFIG_MAP, POOL, STANDALONE, with_cluster
+from unmoor.analysis.status.report import build_status
+from unmoor.analysis.status.schema import ProblemKind, SetupProblem
+from unmoor.model import kinds, names
+from unmoor.sim.apiserver.pod_admission import REFUSE_PODS
+from unmoor.sim.invariants import status
+from unmoor.sim.swarm.status import read_snapshot, summarize
+from unmoor.snapshot.setup import get_setup
+
+pytestmark = pytest.mark.slow
+WEB = kinds.DEPLOYMENTS.ref("web", "default")
+
+
+async def start(cluster):
+    cluster.add_pool(disruption={"consolidateAfter": "Never"})
+    cluster.deploy(replicas=2)
+    await cluster.start()
+    await cluster.until(lambda: cluster.count_ready() == 2)
+
+
+async def judge(cluster, duration_s, bugs):
+    """Return the violated invariants by bug. Each bug edits the report before it is judged."""
+    violated = {name: set() for name in bugs}
+
+    def build_checker(name):
+        async def read_status():
+            snapshot = await read_snapshot(cluster.env)
+            report = build_status(snapshot.store, snapshot.moment, get_setup(snapshot))
+            # The test's controller has no Lease, which would explain any node of its pool.
+            problems = tuple(problem for problem in report.problems if not problem.pools)
+            return summarize(bugs[name](replace(report, problems=problems)))
+
+        return status.StatusChecker(
+            cluster.truth, read_status, lambda invariant, _: violated[name].add(invariant)
+        )
+
+    checkers, end_s = [build_checker(name) for name in bugs], cluster.now_s() + duration_s
+    while cluster.now_s() < end_s:
+        await cluster.run_for(status.SAMPLE_INTERVAL_S + 1)
+        for checker in checkers:
+            await checker.sample()
+    return violated
+
+
+def keep_a_pod_pending(cluster):
+    cluster.server.patch(WEB, {"spec": {"template": {"spec": {"nodeSelector": {"disk": "ssd"}}}}})
+
+
+def refuse_pods(cluster):
+    cluster.annotate(WEB, {REFUSE_PODS: "a webhook denies it"})
+    cluster.scale("web", 4)
+
+
+def misspell_the_class(cluster):
+    cluster.server.patch(POOL, {"spec": {"template": {"spec": {"nodeClassRef": {"name": "x"}}}}})
+
+
+def drift_while_paused(cluster):
+    cluster.annotate(POOL, {names.PAUSED: "true"})
+    cluster.server.patch(POOL, {"spec": {"template": {"metadata": {"labels": {"a": "b"}}}}})
+
+
+def misspell_a_setting(cluster):
+    cluster.server.patch(CONFIG_MAP, {"data": {"unmoor.pause": "true"}})
+
+
+@pytest.mark.parametrize(
+    "incident",
+    [keep_a_pod_pending, refuse_pods, misspell_the_class, drift_while_paused, misspell_a_setting],
+)
+@with_cluster(STANDALONE)
+async def test_a_status_that_omits_a_lasting_symptom_is_caught(cluster, incident):
+    await start(cluster)
+    bugs = {"none": lambda r: r, "silent": lambda r: replace(r, problems=(), holds=())}
+
+    incident(cluster)
+    violated = await judge(cluster, status.LASTING_S + 90, bugs)
+
+    assert violated == {"none": set(), "silent": {status.LISTS_SYMPTOMS}}
+
+
+@with_cluster(STANDALONE)
+async def test_a_false_alarm_is_caught(cluster):
+    await start(cluster)
+    alarm = SetupProblem(ProblemKind.PENDING, "2 pods are Pending", "")
+    bugs = {"none": lambda r: r, "alarm": lambda r: replace(r, problems=(alarm,))}
+
+    violated = await judge(cluster, 60, bugs)
+
+    assert violated == {"none": set(), "alarm": {status.LISTS_NOTHING_ELSE}}
