@@ -133,7 +133,7 @@ def describe_runs(published: dict[str, Any]) -> str:
             options = tuple(list_options(name, record))
             commands.setdefault(version, {}).setdefault(options, []).append(name)
             for caveat in list_caveats(name, record):
-                caveats.setdefault(caveat, []).append(f"`{name}`")
+                caveats.setdefault(caveat, []).append(f"`BENCH={name}`")
             notes.append(CAVEATS.get((name, record["commit"]), ""))
     parts = []
     for version, runs in commands.items():
@@ -158,6 +158,7 @@ def render_readme(
         theirs, ours = (ready_chart.describe_lowest(series, n) for n in policies.DEFAULT_PAIR.runs)
         text = f"Ready pods fall to {theirs} under Karpenter, and to {ours} with unmoor"
         parts.append(f"![{text}]({READY_CHART})")
+        parts.append("This is the first run with the bad image. A line ends when its run does.")
     if losses := tables.describe_noticeable_losses(comparisons):
         parts.append(f"**Where Karpenter wins.** {losses}")
     return files | {"README.md": replace_block(ROOT / "README.md", "\n\n".join(parts))}

@@ -208,7 +208,7 @@ def test_the_page_says_if_the_model_has_changed(saved: dict, age: int) -> None:
     files = page.render_results(saved)
 
     named = re.findall(f"^- (.*) ran with {page.EARLIER_MODEL}", files[page.PAGE], re.MULTILINE)
-    assert sorted(re.findall("`(.*?)`", "".join(named))) == ["calibration", "day"] * age
+    assert sorted(re.findall("`BENCH=(.*?)`", "".join(named))) == ["calibration", "day"] * age
 
 
 def test_each_policy_is_compared_with_itself(saved: dict) -> None:
