@@ -37,7 +37,6 @@ from unmoor.host.state_file import StateFile
 from unmoor.model import handover, names, usage_record
 from unmoor.model.config.settings import Settings
 from unmoor.model.kinds import KINDS
-from unmoor.policy.drift.rollout_health import UNTESTED
 from unmoor.sim.virtual_time import run
 from unmoor.snapshot.loader import SnapshotOptions, from_files
 
@@ -238,7 +237,7 @@ def test_an_unused_canary_is_recognized_by_its_stored_text(path):
 
     command = msgspec.convert(stored, KINDS["Disruption"].type)
 
-    assert command.status.health == {"default": UNTESTED}
+    assert command.status.health["default"].is_untested
 
 
 @each_cluster("*-room-*.json.gz")

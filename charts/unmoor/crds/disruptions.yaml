@@ -261,6 +261,10 @@ spec:
               summary:
                 description: Abbreviated list of the nodes, for display.
                 type: string
+              trigger:
+                description: Why the nodes of a replacement are due, such as their
+                  drift.
+                type: string
             type: object
           status:
             default: {}
@@ -397,6 +401,9 @@ spec:
                       type: object
                     type: array
                 type: object
+              cause:
+                description: Why an observed command has ended.
+                type: string
               drainedAt:
                 description: When its last node was gone.
                 format: date-time
@@ -447,6 +454,10 @@ spec:
                       - PodNotReady
                       - AlertFiring
                       type: string
+                    untested:
+                      description: Whether it is inconclusive because no pod ran on
+                        the new nodes.
+                      type: boolean
                   required:
                   - result
                   type: object

@@ -257,7 +257,7 @@ def _sum_observed(
     delays_s = [
         part.entry.duration_seconds or 0.0 for part in ended for _ in _list_matched(view, part)
     ]
-    withdrawn = [p.entry.message for p in ended if not (p.command.is_matched or p.entry.run_by)]
+    withdrawn = [p.command for p in ended if not (p.command.is_matched or p.entry.run_by)]
     return ObservedPool(
         pool=pool,
         seconds=_count_seconds(min(map(get_start, parts)), now),
@@ -279,7 +279,7 @@ def _sum_observed(
         matched_after_seconds=sum(delays_s) / len(delays_s) if delays_s else None,
         executed=sum(bool(part.entry.run_by) for part in ended),
         withdrawn=len(withdrawn),
-        last_withdrawal=withdrawn[-1].removeprefix("observed only: ") if withdrawn else "",
+        last_withdrawal=withdrawn[-1].observed_cause if withdrawn else "",
         has_ended=not _is_still_observed(view, pool),
     )
 

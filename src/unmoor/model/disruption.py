@@ -14,7 +14,7 @@ from enum import StrEnum
 import msgspec
 from msgspec import field
 
-from unmoor.model import names
+from unmoor.model import names, stored_texts
 from unmoor.model.core.meta import Object, Struct
 from unmoor.model.moment import MIN_TIME
 from unmoor.model.requirement import NodeSelectorRequirement
@@ -132,6 +132,8 @@ class DisruptionSpec(Struct):
 
     ``action`` is "delete" or "replace". ``summary`` and ``replacement_summary`` are short lists of
     the nodes and replacements, for display. ``saving_per_hour`` is in USD, or "" if it is unknown.
+    ``trigger`` is why the nodes of a replacement are due, such as their drift, and ``reason`` adds
+    what the command does.
 
     With ``is_observed``, the command is only reported. With ``is_concurrent``, its pools allow
     several commands at once. With ``is_repack``, its replacements are sized for pods that are
@@ -149,6 +151,7 @@ class DisruptionSpec(Struct):
     method: str = ""
     action: str = ""
     reason: str = ""
+    trigger: str = ""
     is_observed: bool = field(default=False, name="observed")
     is_concurrent: bool = field(default=False, name="concurrent")
     is_repack: bool = field(default=False, name="repack")
@@ -276,12 +279,20 @@ class Health(Struct):
     """The result of a command for one pool's rollout.
 
     It is recorded once, unless the ``pod`` (``namespace/name``) that failed becomes ready late,
-    or the template is replaced while that pod is down.
+    or the template is replaced while that pod is down. ``untested`` is read through
+    ``is_untested``.
     """
 
     result: HealthResult
     message: str = ""
     pod: str = ""
+    untested: bool = False
+
+    @property
+    def is_untested(self) -> bool:
+        """Whether the result is inconclusive because no pod was ready on the new nodes."""
+        is_marked = self.untested or stored_texts.is_untested_canary(self.message)
+        return self.result is HealthResult.INCONCLUSIVE and is_marked
 
     @property
     def is_failure(self) -> bool:
@@ -359,9 +370,9 @@ class DisruptionStatus(Struct):
 
     ``health`` has the result for each pool in ``spec.revisions``, once it is known.
     ``last_unready_at`` is when a new node or a moved pod was last seen unready in the bake time.
-    Once an observed command has ended, ``outcome`` is an ``ObservedOutcome``, and ``matched_nodes``
-    names its nodes that something else has removed. Any other command has an ``outcome`` only if
-    its workloads did not recover in time.
+    Once an observed command has ended, ``outcome`` is an ``ObservedOutcome``, ``cause`` says why it
+    has ended, and ``matched_nodes`` names its nodes that something else has removed. Any other
+    command has an ``outcome`` only if its workloads did not recover in time.
     """
 
     phase: DisruptionPhase = DisruptionPhase.PENDING
@@ -383,6 +394,7 @@ class DisruptionStatus(Struct):
     health: dict[str, Health] = {}
     last_unready_at: datetime | None = None
     outcome: str = ""
+    cause: str = ""
     matched_nodes: tuple[str, ...] = ()
     scoring: ScoringEvidence | None = None
     added: AddedReplacements = AddedReplacements()
@@ -507,6 +519,19 @@ class Disruption(Object):
         reasons = {exclusion.reason for exclusion in self.status.excluded.values()}
         is_cancelled = self.phase is DisruptionPhase.CANCELLED
         return is_cancelled and not reasons.isdisjoint(_REPLACEMENT_FAILURES)
+
+    @property
+    def has_given_up_recovery(self) -> bool:
+        """Whether it has succeeded without seeing the evicted workloads become ready again."""
+        if self.phase is not DisruptionPhase.SUCCEEDED:
+            return False
+        is_recorded = self.status.outcome in {NOT_RECOVERED, RECOVERED_LATE}
+        return is_recorded or stored_texts.has_given_up_recovery(self.status.message)
+
+    @property
+    def observed_cause(self) -> str:
+        """Why an observed command has ended."""
+        return self.status.cause or stored_texts.read_observed_cause(self.status.message)
 
     @property
     def has_failed_health(self) -> bool:

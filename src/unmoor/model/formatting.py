@@ -10,6 +10,8 @@ import re
 from collections.abc import Iterable, Sequence
 from math import floor, isfinite, log10
 
+from unmoor.model import stored_texts
+
 MIN_DIGITS = 4
 """Prices keep this many decimals, or significant digits if small, so none prints as zero."""
 UNKNOWN = "unknown"
@@ -46,9 +48,8 @@ def format_usd_per_h(price: float | None, book: str = "") -> str:
 
 
 def format_price_book(name: str) -> str:
-    """Return a price book's name for display. Annotations and JSON keep the older spelling."""
-    name = name.replace(" +0 %", "")
-    return name.replace("catalogue ", "catalog ").replace("spot assumed", "spot estimated")
+    """Return a price book's name for display."""
+    return stored_texts.respell_price_book(name)
 
 
 def format_dollars(amount: float) -> str:

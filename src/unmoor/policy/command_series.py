@@ -74,7 +74,9 @@ class CommandSeries:
             owners = {owner.uid for command in unrecovered for owner in command.moved}
             yield from self._by(lambda c: (o.uid for o in c.moved if o.uid in owners))
             yield from self._where(
-                lambda c: c.moved and c.phase is DisruptionPhase.SUCCEEDED and not c.status.message
+                lambda c: (
+                    c.moved and c.phase is DisruptionPhase.SUCCEEDED and not c.has_given_up_recovery
+                )
             )
 
     def cancelled_replacements(self) -> Series:
@@ -218,7 +220,7 @@ def _has_left_short(view: View, command: Disruption) -> bool:
 
 def _has_moved_on(command: Disruption) -> bool:
     """Only a success without a message shows that the command has seen its workloads recover."""
-    is_clean = command.phase is DisruptionPhase.SUCCEEDED and not command.status.message
+    is_clean = command.phase is DisruptionPhase.SUCCEEDED and not command.has_given_up_recovery
     return command.has_drained and not is_clean
 
 

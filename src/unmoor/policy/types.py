@@ -162,7 +162,8 @@ class Command(msgspec.Struct, frozen=True, kw_only=True):
 
     ``plan`` holds the pod placements and the replacements. ``saving_usd_per_h`` is None if a price
     is unknown or the saving was not computed. If the text of ``reason`` states a saving, ``cause``
-    is the same text without it. ``is_repack`` and ``next_nodes`` are as in a Disruption's spec.
+    is the same text without it. ``trigger``, ``is_repack`` and ``next_nodes`` are as in a
+    Disruption's spec.
     """
 
     method: Method
@@ -171,6 +172,7 @@ class Command(msgspec.Struct, frozen=True, kw_only=True):
     plan: SchedulingResult = SchedulingResult()
     saving_usd_per_h: float | None = None
     cause: str = ""
+    trigger: str = ""
     is_repack: bool = False
     next_nodes: tuple[str, ...] = ()
     partial_drains: tuple[PartialDrain, ...] = ()

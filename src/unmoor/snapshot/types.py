@@ -16,7 +16,7 @@ from typing import Any, NamedTuple, TypeVar
 import msgspec
 
 from unmoor.kube.codec import Codec
-from unmoor.model import karpenter_v1, kinds, names, usage_record
+from unmoor.model import karpenter_v1, kinds, names, stored_texts, usage_record
 from unmoor.model.cloudprovider.types import InstanceType
 from unmoor.model.cluster import ConfigMap, Event
 from unmoor.model.config import settings
@@ -182,9 +182,9 @@ class ClusterSnapshot(msgspec.Struct, frozen=True, kw_only=True):
 
 T = TypeVar("T", bound=Object)
 
-RBAC_REMEDY = "grant deploy/rbac-reader.yaml"
-FORBIDDEN = f"forbidden; {RBAC_REMEDY}"
-"""The error of a list that lacks permission. Dumps store this text, so it must not change."""
+RBAC_REMEDY = stored_texts.FORBIDDEN_LIST.remedy
+FORBIDDEN = str(stored_texts.FORBIDDEN_LIST)
+"""The error of a list that lacks permission."""
 INPUT_KINDS: dict[str, Resource[Any]] = {
     resource.kind: resource
     for resource in (

@@ -26,7 +26,7 @@ from tests.support.policy.rolling_replacement import (
 from tests.support.pool_kinds import BOTH_KINDS
 from unmoor.model import names
 from unmoor.model.config.settings import Settings
-from unmoor.policy.command_reasons import format_reason, has_cause
+from unmoor.policy.command_reasons import format_reason
 from unmoor.policy.methods import expiration
 from unmoor.policy.methods import registry as methods_registry
 from unmoor.policy.types import MAX_COMMAND_NODES
@@ -318,5 +318,3 @@ def test_command_reason_keeps_the_stored_format() -> None:
     reason = format_reason("AMIDrift: ami-1 -> ami-2", "evicting 1 pod")
 
     assert reason == "AMIDrift: ami-1 -> ami-2; evicting 1 pod"
-    assert has_cause(reason, "AMIDrift: ami-1 -> ami-2")
-    assert not has_cause(reason, "AMIDrift: ami-1")

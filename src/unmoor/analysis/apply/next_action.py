@@ -210,9 +210,8 @@ def _find_cordoned_by_apply(view: View, nodes: Sequence[Node]) -> tuple[Node, ..
 def _check_workload_recovery(
     view: View, disruptions: Sequence[Disruption], nodes: Sequence[Node], cordoned: tuple[Node, ...]
 ) -> AwaitRecoveryAction | None:
-    # A succeeded Disruption has a message only if its wait for recovery timed out.
-    for disruption in disruptions:
-        if disruption.status.message and workload_recovery.find_unrecovered(view, disruption.moved):
+    for disruption in (d for d in disruptions if d.has_given_up_recovery):
+        if workload_recovery.find_unrecovered(view, disruption.moved):
             return AwaitRecoveryAction(
                 disruption.moved, "to continue without waiting, make a new plan"
             )

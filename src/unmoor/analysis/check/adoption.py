@@ -158,7 +158,7 @@ def check_handovers(cluster: CheckContext, facts: HandoverFacts) -> Iterator[Fin
             if not (facts.is_manifests and suggestion):  # A misspelled manifest is invalid.
                 yield cluster.make_finding("value-unknown", subject, cause, unknown_values.REMEDY)
         for found in list_differences(cluster, facts, name):
-            if found.cause in unknown or (is_unserved and found.cause == NO_CONTROLLER):
+            if found.cause in unknown or (is_unserved and found.rule == "adopt-no-controller"):
                 continue
             is_skipped = found.rule == "adopt-pool-unserved" and permission.is_handed_over(pool)
             rule = "handover-unserved" if is_skipped else found.rule
@@ -470,10 +470,10 @@ def _check_spot_prices(view: View, facts: HandoverFacts, pool: NodePool) -> Iter
     if not estimated_prices.may_launch_spot(view, pool):
         return
     if facts.spot_prices:
-        problem = truncate_text(facts.spot_prices.partition(": ")[2], MAX_PROBLEM_CHARS)
+        problem = price_status.parse_annotation(facts.spot_prices).problem
         cause = "the controller has only estimated spot prices"
         if problem:
-            cause += f" ({problem})"
+            cause += f" ({truncate_text(problem, MAX_PROBLEM_CHARS)})"
         remedy = "let the controller read Karpenter's prices, or give it --prices or --cloud aws"
     else:
         cause = "no controller has reported real spot prices yet"

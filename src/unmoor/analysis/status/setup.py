@@ -12,7 +12,7 @@ from unmoor.analysis.status.schema import (
     ProblemKind,
     SetupProblem,
 )
-from unmoor.model import handover, names
+from unmoor.model import handover, names, stored_texts
 from unmoor.model.cloudprovider import price_status
 from unmoor.model.formatting import format_names, format_price_book
 from unmoor.model.installation import Installation, Leader
@@ -89,7 +89,7 @@ def judge_controller(installation: Installation, now: datetime) -> ControllerSta
 
 def describe_prices(source: str, spot_prices: str) -> str:
     """Describe the annotations of a Lease. Older controllers write only the second."""
-    kind, _, problem = spot_prices.partition(": ")
+    kind, problem = price_status.parse_annotation(spot_prices)
     spot = f"spot prices are {kind}" if kind and not source else ""
     if kind == price_status.ESTIMATED:
         spot = "without real spot prices, consolidation neither launches nor replaces spot nodes"
@@ -114,8 +114,8 @@ def list_problems(view: View, now: datetime, setup: Setup) -> list[SetupProblem]
             SetupProblem(INPUT, cause, f"read the cluster with --namespace {leader.namespace}")
         )
     if problem := setup.installation.lease_problem:
-        error, _, remedy = problem.partition("; ")
-        cause = f"leases cannot be listed in all namespaces ({error})"
+        error = stored_texts.read_list_error(problem)
+        cause, remedy = f"leases cannot be listed in all namespaces ({error.cause})", error.remedy
         problems.append(SetupProblem("permission" if remedy else "request", cause, remedy))
     return sorted((*problems, *setup.gaps), key=lambda p: (not p.pools, p.kind != INPUT))
 

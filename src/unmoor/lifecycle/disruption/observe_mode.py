@@ -37,7 +37,7 @@ from unmoor.lifecycle.effects import (
 )
 from unmoor.lifecycle.provisioning import exclusions
 from unmoor.lifecycle.step import Step
-from unmoor.model import names
+from unmoor.model import names, stored_texts
 from unmoor.model.core.meta import Condition, Ref
 from unmoor.model.disruption import DisruptedNode, Disruption, DisruptionPhase, ObservedOutcome
 from unmoor.model.formatting import format_names, pluralize
@@ -285,7 +285,8 @@ def _patch_phase(
 ) -> Patch:
     status = phase_status(command, phase, moment) | (ending or {})
     if message:
-        status["message"] = f"observed only: {message}"
+        status["message"] = stored_texts.OBSERVED_LEAD_IN + message
+        status["cause"] = message
     body = {"status": msgspec.to_builtins(status)}
     return patch_if_unchanged(
         command, body, subresource="status", cause=message or f"phase {phase}"

@@ -112,6 +112,7 @@ def _build_spec(view: View, command: Command, name: str, moment: Moment) -> Disr
         method=command.method,
         action="replace" if has_replacements else "delete",
         reason=command.reason,
+        trigger=command.trigger,
         is_observed=is_observed,
         is_concurrent=all(_is_concurrent(view, node) for node in command.drained_nodes),
         is_repack=command.is_repack,

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from datetime import datetime
+from typing import NamedTuple
 
 import msgspec
 
@@ -10,6 +11,19 @@ from unmoor.model import names
 
 REAL, ESTIMATED = "real", "estimated"
 """The values of the annotation ``unmoor.dev/spot-prices``. A cause may follow after a colon."""
+
+
+class SpotPrices(NamedTuple):
+    """The parts of that annotation. ``kind`` is ``REAL`` or ``ESTIMATED``."""
+
+    kind: str
+    problem: str
+
+
+def parse_annotation(text: str) -> SpotPrices:
+    """Read what ``PriceStatus.annotation`` has written."""
+    kind, _, problem = text.partition(":")
+    return SpotPrices(kind, problem.removeprefix(" "))
 
 
 class PriceStatus(msgspec.Struct, frozen=True, kw_only=True):

@@ -239,6 +239,7 @@ def _disruption_spec() -> JSON:
         method=schema.string("Disruption method: expiration, drift, emptiness and so on."),
         action=schema.string("Whether the nodes are deleted, or replaced first."),
         reason=schema.string("Human-readable reason."),
+        trigger=schema.string("Why the nodes of a replacement are due, such as their drift."),
         observed=schema.boolean("If true, the command is recorded but not executed."),
         concurrent=schema.boolean("If true, its pools allow several commands at once."),
         repack=schema.boolean("If true, its replacements are sized for a set eviction order."),
@@ -279,6 +280,7 @@ def _health_schema() -> JSON:
         | {"enum": [result.value for result in HealthResult]},
         message=schema.string("Human-readable explanation."),
         pod=schema.string("The pod that did not become ready."),
+        untested=schema.boolean("Whether it is inconclusive because no pod ran on the new nodes."),
     )
 
 
@@ -320,6 +322,7 @@ def _disruption_status() -> JSON:
         phase=schema.string("Current phase.") | phases,
         phaseSince=schema.time("When the current phase began."),
         message=schema.string("Human-readable explanation of the outcome."),
+        cause=schema.string("Why an observed command has ended."),
         leftOut=schema.map_type(exclusion, "Nodes that were dropped from the command, by name."),
         launched=schema.map_type(schema.string(), "UIDs of the created replacements, by name."),
         skipped=schema.array_type(

@@ -15,6 +15,7 @@ from collections.abc import Collection, Iterable, Iterator
 from datetime import datetime
 from typing import NamedTuple
 
+from unmoor.model import stored_texts
 from unmoor.model.config.settings import RECOVERY_TIMEOUT, SURGE_TIMEOUT
 from unmoor.model.core.meta import find_condition, parse_key
 from unmoor.model.core.node import Node
@@ -45,7 +46,7 @@ from unmoor.policy.pod_moves.failed_workloads import MIN_DOWN_S
 
 SURGE_TIMEOUT_SHARE = 0.9
 """The new pod of a surge is judged shortly before the surge times out, which deletes that pod."""
-UNTESTED = Health(HealthResult.INCONCLUSIVE, "no pod is ready on a node that it launched")
+UNTESTED = Health(HealthResult.INCONCLUSIVE, stored_texts.UNTESTED_CANARY, untested=True)
 
 
 class Undecided(NamedTuple):
@@ -139,6 +140,12 @@ def judge(
     return Undecided(message, until=until)
 
 
+def is_untested(command: Disruption, pool: str) -> bool:
+    """Return whether the command's new nodes in the pool stayed without a ready pod."""
+    health = command.status.health.get(pool)
+    return health is not None and health.is_untested
+
+
 def _has_used_earlier_canary(view: View, command: Disruption, pool: str) -> bool:
     """Return whether a moved pod is ready on a node that stayed empty during its own command.
 
@@ -148,7 +155,7 @@ def _has_used_earlier_canary(view: View, command: Disruption, pool: str) -> bool
     return any(
         pod.is_ready and workload_recovery.may_have_moved(command, pod)
         for earlier in view.all(DISRUPTIONS).values()
-        if earlier.status.health.get(pool) == UNTESTED
+        if is_untested(earlier, pool)
         if earlier.spec.revisions.get(pool) == command.spec.revisions.get(pool)
         for node in _list_new_nodes(view, earlier, pool)
         for pod in view.pods_on(node.name)
@@ -159,7 +166,7 @@ def _has_used_earlier_canary(view: View, command: Disruption, pool: str) -> bool
 def _has_failed(command: Disruption, item: _Unready, bake_s: float, moment: Moment) -> bool:
     ended_at = command.ended_at
     # What was ready when the command ended may recover, but has a limited time to stay ready.
-    was_ready = command.phase is DisruptionPhase.SUCCEEDED and not command.status.message
+    was_ready = command.phase is DisruptionPhase.SUCCEEDED and not command.has_given_up_recovery
     is_late = ended_at is not None and moment.since_s(ended_at) >= bake_s + item.timeout_s
     return is_late or (not was_ready and moment.since_s(item.since) >= item.timeout_s)
 

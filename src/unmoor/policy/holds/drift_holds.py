@@ -19,7 +19,7 @@ from unmoor.model.kinds import DISRUPTIONS
 from unmoor.model.moment import add_seconds, rfc3339
 from unmoor.model.state.observations import QueryKind
 from unmoor.model.state.snapshot import View
-from unmoor.policy.command_reasons import describe_condition, has_cause, strip_names
+from unmoor.policy.command_reasons import describe_condition, has_trigger, strip_names
 from unmoor.policy.context.candidate_cache import CandidateCache
 from unmoor.policy.drift import rollout
 from unmoor.policy.drift.static import get_node_class
@@ -105,10 +105,7 @@ def _check_replacement_drifted(
     is_karpenters = get_mode(ctx.view.identity).karpenter_marks_drift
     if is_karpenters and _is_edited_since(ctx, candidate, command):
         return None
-    old_names = [name for node in command.spec.nodes for name in (node.name, node.node_claim)]
-    reason = strip_names(command.spec.reason, old_names)
-    # A Disruption records the drift that it was meant to fix only as text, in spec.reason.
-    if not has_cause(reason, _get_drift_signature(candidate)):
+    if not has_trigger(command.spec, _get_drift_signature(candidate)):
         return None
     until = rfc3339(add_seconds(created_at, backoff_s))
     cause = (

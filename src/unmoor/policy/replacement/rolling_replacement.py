@@ -301,7 +301,9 @@ def _to_proposal(
     batch, plan, is_repack = choice
     reason = format_reason(cause, _describe_work(batch, plan))
     proposal = build_proposal(scan, batch, reason, prefer_prepaid(ctx, batch, plan))
-    command = proposal.command and msgspec.structs.replace(proposal.command, is_repack=is_repack)
+    command = proposal.command and msgspec.structs.replace(
+        proposal.command, trigger=cause, is_repack=is_repack
+    )
     return msgspec.structs.replace(proposal, command=command)
 
 

@@ -179,7 +179,15 @@ _STANDARD_CONDITION = re.compile(
     r"KernelDeadlock|ReadonlyFilesystem"
 )
 """The condition types of pods and nodes that are kept. Others may have user-chosen names."""
-_DROPPED_FIELDS = {"message", "summary", "replacementSummary", "priceBook", "clusterDNS"}
+_DROPPED_FIELDS = {
+    "message",
+    "cause",
+    "trigger",
+    "summary",
+    "replacementSummary",
+    "priceBook",
+    "clusterDNS",
+}
 _KEPT_VALUES = {
     "namespace": {names.NODE_LEASES},
     "provisioningStrategy": {ACTIVE_CAPACITY},

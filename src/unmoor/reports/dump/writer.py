@@ -13,6 +13,7 @@ import msgspec
 from msgspec.structs import replace
 
 from unmoor.model import kinds, names
+from unmoor.model.cloudprovider import price_status
 from unmoor.model.cloudprovider.types import InstanceType
 from unmoor.model.core.meta import JSON, Ref, without_nulls
 from unmoor.model.formatting import escape_json
@@ -161,7 +162,7 @@ def _get_installation(
                 namespace=anonymizer.anonymize_name(own) if leader.namespace == own else "withheld",
                 holder=leader.holder and "withheld",
                 prices="",
-                spot_prices=leader.spot_prices.partition(":")[0],
+                spot_prices=price_status.parse_annotation(leader.spot_prices).kind,
             )
             for leader in installation.leaders
         )
