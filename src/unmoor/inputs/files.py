@@ -15,6 +15,8 @@ from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import IO
 
+from unmoor.model.message import Message
+
 MAX_FILE_BYTES = 16 * 2**20
 """Kubeconfigs, kubelet configurations, price lists and expectations."""
 MAX_DOCUMENT_BYTES = 100 * 2**20
@@ -23,27 +25,32 @@ MAX_DEPTH = 100
 CHUNK_BYTES = 2**20
 KUBECTL_NOISE = rb"\s*+(?:Warning: |[EWI]\d{4} |Cluster info dumped)[^\n]*"
 """A line that kubectl prints beside its output."""
-OUT_OF_MEMORY = "larger than this process's memory limit; split it"
+OUT_OF_MEMORY = Message("larger than this process's memory limit", "split it")
 
 _SIZE_REMEDY = "check the path, or split the file"
 _LEADING_NOISE = re.compile(rb"(?:%b)*\s*" % KUBECTL_NOISE)
 _JSON_START = re.compile(rb'\{\s*+["}]|\[')
 _PACKED = {
-    b"\x1f\x8b": "a gzip archive; unpack it first",
-    b"BZh": "a bzip2 archive; unpack it first",
-    b"\xfd7zXZ": "an xz archive; unpack it first",
-    b"\x28\xb5\x2f\xfd": "a zstd archive; unpack it first",
-    b"PK\3\4": "a zip archive or a workbook; unpack it first, or save it as CSV",
-    b"\xd0\xcf\x11\xe0": "an Excel workbook; save it as CSV",
+    b"\x1f\x8b": Message("a gzip archive", "unpack it first"),
+    b"BZh": Message("a bzip2 archive", "unpack it first"),
+    b"\xfd7zXZ": Message("an xz archive", "unpack it first"),
+    b"\x28\xb5\x2f\xfd": Message("a zstd archive", "unpack it first"),
+    b"PK\3\4": Message("a zip archive or a workbook", "unpack it first, or save it as CSV"),
+    b"\xd0\xcf\x11\xe0": Message("an Excel workbook", "save it as CSV"),
 }
 
 
 class InputError(ValueError):
-    """Unreadable input. The caller adds the file name; ``position`` may be ""."""
+    """Unreadable input. The caller adds the file name; ``position`` may be "".
 
-    def __init__(self, problem: str, position: str = "") -> None:
-        super().__init__(f"{position}: {problem}" if position else problem)
-        self.problem, self.position = problem, position
+    ``problem`` is the whole message. The errors of reading a file also have it in its ``parts``.
+    """
+
+    def __init__(self, problem: Message | str, position: str = "") -> None:
+        super().__init__(f"{position}: {problem}" if position else str(problem))
+        self.problem = str(problem)
+        self.parts = problem if isinstance(problem, Message) else Message(problem)
+        self.position = position
 
 
 class LimitError(InputError):
@@ -52,19 +59,20 @@ class LimitError(InputError):
 
 def too_large(limit: int, remedy: str = _SIZE_REMEDY) -> LimitError:
     size = f"{limit / 2**30:.2g} GiB" if limit >> 30 else f"{limit >> 20} MiB"
-    return LimitError(f"larger than the limit of {size}; {remedy}")
+    return LimitError(Message(f"larger than the limit of {size}", remedy))
 
 
 @contextmanager
 def open_file(path: str | Path) -> Iterator[IO[bytes]]:
     """Open a file; a failure to open or read it raises InputError."""
     if "\0" in str(path):
-        raise InputError("embedded null byte; correct the path")
+        raise InputError(Message("embedded null byte", "correct the path"))
     try:
         with Path(path).open("rb") as stream:
             yield stream
     except OSError as error:
-        raise InputError(f"{error.strerror}; check the path and its permissions") from None
+        message = Message(str(error.strerror), "check the path and its permissions")
+        raise InputError(message) from None
 
 
 def is_special(path: Path) -> bool:

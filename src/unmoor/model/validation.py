@@ -46,7 +46,8 @@ def hint_at_pasted_lines(text: str) -> str:
 class FieldError(msgspec.Struct, frozen=True, order=True):
     """One validation error: object, field, value, problem and remedy.
 
-    ``object`` is written as ``nodepool/default``; ``field`` is the API field path.
+    ``object`` is written as ``nodepool/default``; ``field`` is the API field path. ``kept``
+    names what stays in use instead of the value, if anything does.
     """
 
     object: str
@@ -54,11 +55,18 @@ class FieldError(msgspec.Struct, frozen=True, order=True):
     value: str
     problem: str
     remedy: str
+    kept: str = ""
 
     @property
     def cause(self) -> str:
         value = f" is {self.value!r}" if self.value else ""
-        return f"{self.field}{value}: {self.problem}"
+        kept = f", keeping {self.kept}" if self.kept else ""
+        return f"{self.field}{value}: {self.problem}{kept}"
+
+    @property
+    def message(self) -> str:
+        """The error without its object."""
+        return str(Message(self.cause, self.remedy))
 
     def explain(self, consequence: str) -> Message:
         """Return a message that gives the error as the reason for its ``consequence``."""
@@ -67,7 +75,7 @@ class FieldError(msgspec.Struct, frozen=True, order=True):
         return Message(f"{consequence}, because {cause}", self.remedy)
 
     def __str__(self) -> str:
-        return f"{self.object}: {self.cause}; {self.remedy}"
+        return f"{self.object}: {self.message}"
 
 
 def describe_input_problem(file: str, position: str, subject: str, problem: str) -> str:

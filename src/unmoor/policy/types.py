@@ -101,7 +101,7 @@ class RemovalRejection(msgspec.Struct, frozen=True):
     """Why nodes cannot be removed: the reason, message and evidence for a verdict.
 
     ``nodes`` names those without which the others might be removable. ``cause``, ``detail``,
-    ``remedy`` and ``note`` are the parts of a ``Message``.
+    ``remedy`` and ``note`` are the parts of a ``Message``. Only reports show ``report_remedy``.
     """
 
     reason: Reason
@@ -111,6 +111,7 @@ class RemovalRejection(msgspec.Struct, frozen=True):
     detail: str = ""
     remedy: str = ""
     note: str = ""
+    report_remedy: str = ""
 
     @classmethod
     def from_message(

@@ -440,6 +440,8 @@ class Verdict(msgspec.Struct, frozen=True, gc=False, kw_only=True):
     """Other objects on which the event is published, such as the node's NodeClaim."""
     parts: Message | None = None
     """What follows the lead-in of ``message``. It is None if the message is a single clause."""
+    report_remedy: str = ""
+    """A remedy that only reports show. A hold has its own."""
     hold: Hold | None = None
     """The hold that the verdict reports, if a rule of the table has blocked the node."""
 

@@ -388,7 +388,7 @@ def _build_store(inventory: Inventory, cluster_name: str, override: str | None) 
     if config is not None:
         parsed, errors = settings.read(config.data, name=name)
         for error in errors:
-            inventory.report(config, str(error).removeprefix(f"{error.object}: "))
+            inventory.report(config, error.message)
     # The v1 objects of a cluster that unmoor does not manage are added later.
     api = _find_managed_api(inventory) or KarpenterApi.V1ALPHA5
     node_claims = list(map(kinds.to_core, objects[kinds.served_as("NodeClaim", api).kind].values()))

@@ -36,7 +36,8 @@ def diagnose(nodes: int, queries: int) -> tuple[list[str], int]:
     """Return the messages and the lookup count for repeated diagnoses in one pass."""
     failures, ctx = CountingFailures(), make_context(*(node(f"n{index}") for index in range(nodes)))
     messages = [
-        ctx.explain_unschedulable(SchedulingResult(unschedulable=failures)) for _ in range(queries)
+        str(ctx.explain_unschedulable(SchedulingResult(unschedulable=failures)))
+        for _ in range(queries)
     ]
     return messages, failures.lookups
 

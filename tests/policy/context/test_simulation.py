@@ -48,7 +48,7 @@ def test_pods_move_to_node_with_capacity() -> None:
     assert outcome.is_feasible
     assert outcome.node_claims == ()
     assert outcome.placements == {("shop", "web-1"): "b"}
-    assert diagnose(outcome) == ""
+    assert str(diagnose(outcome)) == ""
 
 
 def test_pods_are_priced_again_when_the_hold_on_their_pool_ends() -> None:
@@ -101,8 +101,8 @@ def test_diagnosis_names_unschedulable_pods() -> None:
 
     assert not outcome.is_feasible
     assert len(outcome.unschedulable) == 7
-    assert diagnose(outcome).startswith("pod shop/web-0: ")
-    assert diagnose(outcome).endswith(" and 2 others")
+    assert diagnose(outcome).cause.startswith("pod shop/web-0: ")
+    assert diagnose(outcome).detail.endswith(" and 2 others")
 
 
 def test_node_load_and_free_capacity() -> None:

@@ -31,18 +31,37 @@ class Severity(StrEnum):
 
 
 _DRAIN_HANGS = "nodes with these pods are never removed, and draining them hangs"
-_DRIFT_MAY_STOP = "once the pool is adopted, drifted nodes may never be replaced"
-_NOTHING_DISRUPTS = "once the pool is adopted, nothing consolidates it or replaces drifted nodes"
+_ONCE_ADOPTED = "once the pool is adopted, "
+_DRIFT_MAY_STOP = "drifted nodes may never be replaced"
+_NOTHING_DISRUPTS = "nothing consolidates it or replaces drifted nodes"
 UNSAFE_RULES = {
-    "adopt-karpenter-too-old": "once the pool is adopted, replacements fail or are misconfigured",
+    "adopt-karpenter-too-old": "replacements fail or are misconfigured",
     "adopt-pool-unserved": _NOTHING_DISRUPTS,
     "adopt-write-denied": _DRIFT_MAY_STOP,
     "adopt-auto-mode": _DRIFT_MAY_STOP,
-    "adopt-pool-unsupported": "once the pool is adopted, nodes stay or are replaced wrongly",
-    "adopt-pod-keeps-node": "once the pool is adopted, these nodes are replaced late, or never",
+    "adopt-pool-unsupported": "nodes stay or are replaced wrongly",
+    "adopt-pod-keeps-node": "these nodes are replaced late, or never",
     "adopt-limit-reached": _DRIFT_MAY_STOP,
 }
-"""The rules for which ``unmoor adopt`` refuses a pool, each with its impact."""
+"""The rules for which ``unmoor adopt`` refuses a pool, each with its impact once it is adopted."""
+_ADOPTION_NOTES = {
+    "adopt-no-controller": _NOTHING_DISRUPTS,
+    "adopt-no-karpenter-lease": _NOTHING_DISRUPTS,
+    "adopt-disruption-held": "its nodes may stay",
+    "adopt-work-delays-node": "drift waits for the pods",
+    "adopt-surge-keeps-node": "drift waits for a surge",
+    "adopt-larger-pods": "its nodes may cost more",
+    "adopt-spot-zones": "its spot nodes may cost more",
+    "adopt-small-pool": "it may cost up to one node more or less",
+    "adopt-no-prices": "consolidation may save less",
+    "adopt-spot-prices-estimated": "consolidation may save less than Karpenter's",
+    "adopt-no-deletion-costs": "a scale-down no longer prefers the nodes that go next",
+    "adopt-option-overridden": "the setting applies",
+    "adopt-option-ignored": "moved pods may not fit",
+    "adopt-types-unknown": "consolidation launches only the types of existing nodes",
+    "adopt-overlay-prices": "consolidation and reports may use another pool's prices",
+}
+"""The other rules whose impact begins with the adoption."""
 RULES: Mapping[str, tuple[Severity, str]] = {
     "pdb-never-allows": (Severity.ERROR, _DRAIN_HANGS),
     "pdb-single-replica": (
@@ -184,43 +203,11 @@ RULES: Mapping[str, tuple[Severity, str]] = {
     "handover-unserved": (Severity.ERROR, "nothing consolidates it or replaces drifted nodes"),
     "handover-incomplete": (Severity.WARNING, "unmoor disrupts none of its nodes"),
     **{
-        rule: (Severity.WARNING, f"{impact}, so adopt refuses it without --force")
+        rule: (Severity.WARNING, f"{_ONCE_ADOPTED}{impact}, so adopt refuses it without --force")
         for rule, impact in UNSAFE_RULES.items()
     },
-    "adopt-no-controller": (Severity.INFO, _NOTHING_DISRUPTS),
-    "adopt-no-karpenter-lease": (Severity.INFO, _NOTHING_DISRUPTS),
-    "adopt-disruption-held": (
-        Severity.INFO,
-        "once the pool is adopted, its nodes may stay",
-    ),
-    "adopt-work-delays-node": (Severity.INFO, "once the pool is adopted, drift waits for the pods"),
-    "adopt-surge-keeps-node": (Severity.INFO, "once the pool is adopted, drift waits for a surge"),
+    **{rule: (Severity.INFO, _ONCE_ADOPTED + impact) for rule, impact in _ADOPTION_NOTES.items()},
     "adopt-claims-pending": (Severity.INFO, "a pod that loses its device may stay Pending"),
-    "adopt-larger-pods": (Severity.INFO, "once the pool is adopted, its nodes may cost more"),
-    "adopt-spot-zones": (Severity.INFO, "once the pool is adopted, its spot nodes may cost more"),
-    "adopt-small-pool": (
-        Severity.INFO,
-        "once the pool is adopted, it may cost up to one node more or less",
-    ),
-    "adopt-no-prices": (Severity.INFO, "once the pool is adopted, consolidation may save less"),
-    "adopt-spot-prices-estimated": (
-        Severity.INFO,
-        "once the pool is adopted, consolidation may save less than Karpenter's",
-    ),
-    "adopt-no-deletion-costs": (
-        Severity.INFO,
-        "once the pool is adopted, a scale-down no longer prefers the nodes that go next",
-    ),
-    "adopt-option-overridden": (Severity.INFO, "once the pool is adopted, the setting applies"),
-    "adopt-option-ignored": (Severity.INFO, "once the pool is adopted, moved pods may not fit"),
-    "adopt-types-unknown": (
-        Severity.INFO,
-        "once the pool is adopted, consolidation launches only the types of existing nodes",
-    ),
-    "adopt-overlay-prices": (
-        Severity.INFO,
-        "once the pool is adopted, consolidation and reports may use another pool's prices",
-    ),
     "adopt-value-ignored": (Severity.INFO, "unmoor does not apply the value as Karpenter does"),
     "adopt-gitops": (Severity.INFO, "a sync may revert the handover, or half of it"),
     "shutdown-exceeds-limit": (
@@ -269,7 +256,7 @@ _OVERRIDDEN_RULES = frozenset(
 
 def get_adopted_impact(rule: str) -> str:
     """Return the impact of a rule of ``adopt`` on a pool that is adopted already."""
-    return UNSAFE_RULES.get(rule, RULES[rule][1]).removeprefix("once the pool is adopted, ")
+    return (UNSAFE_RULES | _ADOPTION_NOTES).get(rule, RULES[rule][1])
 
 
 class Finding(ReportStruct):

@@ -19,6 +19,7 @@ from unmoor.model.core.node import Node
 from unmoor.model.formatting import format_names
 from unmoor.model.karpenter.node_claim import NodeClaim
 from unmoor.model.kinds import PODS
+from unmoor.model.message import Message
 from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
 from unmoor.policy.context.candidate_cache import CandidateCache
@@ -59,11 +60,12 @@ class FocusedContext(DisruptionContext):
         cache.restrict(lambda node: node.name in self._names or not node.is_initialized)
         return cache
 
-    def explain_unschedulable(self, outcome: SchedulingResult) -> str:
+    def explain_unschedulable(self, outcome: SchedulingResult) -> Message:
         """Return why the pods are unschedulable, or only their names in a large cluster."""
         if has_details(self.view):
             return diagnose(outcome)
-        return f"unschedulable: {format_names(tuple('/'.join(k) for k in outcome.unschedulable))}"
+        pods = ["/".join(key) for key in outcome.unschedulable]
+        return Message(f"unschedulable: {format_names(pods)}")
 
 
 class _CacheWithConditions(CandidateCache):

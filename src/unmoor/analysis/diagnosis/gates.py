@@ -26,7 +26,6 @@ from unmoor.model.message import Message
 from unmoor.model.state.snapshot import View
 from unmoor.model.validation import truncate_text
 from unmoor.policy.context.context import DisruptionContext
-from unmoor.policy.cost import objective
 from unmoor.policy.cost.removal import MIN_SAVINGS_SETTING
 from unmoor.policy.holds import budget_accounting, table
 from unmoor.policy.holds.find import find_holds
@@ -89,13 +88,6 @@ REMEDIES: Mapping[Reason, str] = {
     Reason.PRICE_UNKNOWN: "provide its price with --prices",
 }
 """Remedies for verdicts from outside the table. See ``remedies`` for those that depend on pods."""
-_SAVING_REMEDIES = {
-    names.RESTART_COST: f"lower that pod's annotation {names.RESTART_COST}",
-    objective.SETTING: f"lower {objective.SETTING}",
-    "unmoor.balanced": "raise unmoor.balanced",
-    "consolidationPolicy": "choose another consolidationPolicy",
-}
-"""The remedy for a low saving, by what its message names. Other causes have none."""
 
 
 def _list_gates(rules: Iterable[Rule], without: Iterable[Gate] = ()) -> list[Gate]:
@@ -158,8 +150,7 @@ def _get_verdict_remedy(ctx: DisruptionContext, node: Node, verdict: Verdict) ->
         return hold.remedy if hold.omits_remedy else ""
     if verdict.reason is Reason.LOW_SAVINGS_OR_COOLDOWN:
         if not (setting := verdict.evidence.get("setting")):
-            named = (fix for name, fix in _SAVING_REMEDIES.items() if name in verdict.message)
-            return next(named, "")
+            return verdict.report_remedy
         return "" if setting == MIN_SAVINGS_SETTING else f"lower {setting}"
     return REMEDIES.get(verdict.reason, "").format(terms=get_node_terms(ctx, node))
 

@@ -101,7 +101,7 @@ def list_holds(view: View, moment: Moment, pool: NodePool) -> tuple[GateCheck, .
     failed = (check for check in checks if check.result is GateResult.REFUSE)
     # A budget in percent allows nothing in an empty pool, but holds no node either.
     has_nodes = any(node.node_pool_name == pool.name for node in view.present_nodes())
-    return tuple(check for check in failed if has_nodes or not check.name.startswith("budget"))
+    return tuple(check for check in failed if has_nodes or check.reason != Reason.BUDGET_EXHAUSTED)
 
 
 def _describe_rollout(ctx: DisruptionContext, pool: NodePool) -> dict[str, str]:

@@ -445,7 +445,7 @@ def _check_pinned_node(pod: Pod, view: View) -> Iterator[FilterFailure]:
 def _check_resource_claims(pod: Pod) -> Iterator[FilterFailure]:
     for claim in pod.spec.resource_claims:
         if claim.problem:
-            yield FilterFailure(Constraint.DEVICE, claim.name, claim.problem)
+            yield FilterFailure(Constraint.DEVICE, claim.name, str(claim.problem))
 
 
 def _check_term_counts(

@@ -27,6 +27,7 @@ __all__ = [
     "Secret",
     "TokenAuth",
     "TokenFileAuth",
+    "TokenFileError",
     "is_valid_token",
     "read_token",
 ]
@@ -36,6 +37,15 @@ InteractiveMode: TypeAlias = Literal["Never", "IfAvailable", "Always"]
 
 class AuthError(Exception):
     """Credentials could not be obtained. The message has a remedy and no secrets."""
+
+
+class TokenFileError(AuthError):
+    """A token file cannot be used."""
+
+    def __init__(self, path: Path, problem: str, remedy: str) -> None:
+        self.problem = f"token file {path}: {problem}"
+        self.remedy = remedy
+        super().__init__(f"{self.problem}: {remedy}")
 
 
 class AnonymousAuth(msgspec.Struct, frozen=True):
@@ -109,19 +119,19 @@ def is_valid_token(text: str) -> bool:
 
 
 def read_token(path: Path) -> str:
-    """Read a token file. Raises AuthError with the file name and a remedy."""
+    """Read a token file. Raises TokenFileError."""
     try:
         token = read_small_file(path, "ascii").strip()
     except OSError as error:
-        raise AuthError(
-            f"token file {path}: {error.strerror}: check the path and its permissions"
+        raise TokenFileError(
+            path, str(error.strerror), "check the path and its permissions"
         ) from None
     except UnicodeDecodeError:
-        raise AuthError(f"token file {path}: invalid token: must be ASCII text") from None
+        raise TokenFileError(path, "invalid token", "must be ASCII text") from None
     if not token:
-        raise AuthError(f"token file {path}: file is empty: write a token to it")
+        raise TokenFileError(path, "file is empty", "write a token to it")
     if not is_valid_token(token):
-        raise AuthError(f"token file {path}: invalid token: must not contain spaces or line breaks")
+        raise TokenFileError(path, "invalid token", "must not contain spaces or line breaks")
     return token
 
 

@@ -20,7 +20,6 @@ from unmoor.kube.auth.oidc import parse_jwt_expiry
 from unmoor.kube.auth.types import (
     AnonymousAuth,
     Auth,
-    AuthError,
     BasicAuth,
     ExecAuth,
     Impersonation,
@@ -29,6 +28,7 @@ from unmoor.kube.auth.types import (
     Secret,
     TokenAuth,
     TokenFileAuth,
+    TokenFileError,
     is_valid_token,
     read_token,
 )
@@ -153,9 +153,8 @@ def _parse_static_auth(user: _RawAuthInfo, reader: EntryReader) -> Auth:
         path = reader.resolve_path("tokenFile", user.token_file)
         try:
             read_token(path)
-        except AuthError as error:
-            problem, _, remedy = str(error).rpartition(": ")
-            reader.fail("tokenFile", problem, remedy)
+        except TokenFileError as error:
+            reader.fail("tokenFile", error.problem, error.remedy)
         return TokenFileAuth(path)
     if user.token:
         token = user.token.strip()

@@ -100,8 +100,7 @@ def _parse_file(path: Path) -> dict[str, Any]:
     try:
         text = read_text(path)
     except InputError as error:
-        problem, _, remedy = error.problem.partition("; ")
-        raise ConfigError(str(path), "kubeconfig", problem, remedy) from None
+        raise ConfigError(str(path), "kubeconfig", error.parts.cause, error.parts.remedy) from None
     try:
         document: object = next(iter(load_documents(text)), {})  # kubectl reads only the first.
     except InputError as error:

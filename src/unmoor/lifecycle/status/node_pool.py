@@ -237,7 +237,7 @@ def _for_node_pool(
 def _active_condition(errors: tuple[FieldError, ...]) -> Condition:
     if not errors:
         return conditions.true(ACTIVE)
-    shown = [str(e).removeprefix(f"{e.object}: ") for e in errors[:MAX_CONDITION_ERRORS]]
+    shown = [error.message for error in errors[:MAX_CONDITION_ERRORS]]
     more = len(errors) - len(shown)
     return conditions.false(
         ACTIVE, "Invalid", ". ".join([*shown, f"{more} more fields are invalid"] if more else shown)

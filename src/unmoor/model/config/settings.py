@@ -575,17 +575,17 @@ def read(
             value = setting.value(DEFAULTS) if raw is None else setting.parse(raw)
         except ValueError as error:
             value = setting.value(fallback)
-            problem = f"invalid value{_KEEPING}{setting.text(fallback) or 'it unset'}"
+            kept = setting.text(fallback) or "it unset"
             if isinstance(error, CommitmentError):
                 # The error quotes the cell. Without earlier commitments, any node may be prepaid.
                 has_earlier = bool(fallback.commitments.entries)
                 value = fallback.commitments if has_earlier else Commitments(problem=str(error))
                 kept = "the last valid one" if has_earlier else "on-demand nodes that have pods"
-                raw, problem = "", f"invalid value{_KEEPING}{kept}"
+                raw = ""
             remedy = str(error)
             if raw == "false" and re.search(rf"\b{parsers.OFF}\b", remedy):
                 remedy += f'; write "{parsers.OFF}" in quotes, or YAML reads it as false'
-            errors.append(FieldError("", f"data[{key}]", raw or "", problem, remedy))
+            errors.append(FieldError("", f"data[{key}]", raw or "", "invalid value", remedy, kept))
         values[setting.group][setting.attribute] = value
     settings = Settings(
         aws=msgspec.structs.replace(DEFAULTS.aws, **values["aws"]),
@@ -618,9 +618,8 @@ def _find_written_defaults(
 def format_flag_error(error: FieldError, prefix: str = "") -> str:
     """Format an error of ``read`` for the command line, without the note on which value is kept."""
     key = error.field.removeprefix("data[").removesuffix("]")
-    problem = error.problem.partition(_KEEPING)[0]
     value = "" if key == "unmoor.commitments" else f" is {error.value!r}"
-    return f"{prefix}{key}{value}: {problem}; {error.remedy}"
+    return f"{prefix}{key}{value}: {error.problem}; {error.remedy}"
 
 
 def _get_group(settings: Settings, group: str) -> Settings | AWSSettings | Timing:
@@ -686,12 +685,11 @@ def _enforce_ordering(
         timing = msgspec.structs.replace(settings.timing, **previous)
         settings = msgspec.structs.replace(settings, timing=timing)
         remedy = f"keep {' <= '.join(keys)}"
-        problem = f"conflicting values{_KEEPING}the last valid ones"
-        errors.append(FieldError("", f"data[{keys[0]}]", shown, problem, remedy))
+        field, kept = f"data[{keys[0]}]", "the last valid ones"
+        errors.append(FieldError("", field, shown, "conflicting values", remedy, kept))
     return settings, errors
 
 
-_KEEPING = ", keeping "
 _ASCENDING = (
     ("lease_retry_interval_s", "lease_renew_timeout_s", "lease_duration_s"),
     ("eviction_backoff_s", "max_eviction_backoff_s"),

@@ -14,6 +14,7 @@ from msgspec import field
 from unmoor.model.core.label_selector import LabelSelector
 from unmoor.model.core.meta import Struct
 from unmoor.model.core.node_selector import NodeSelector, NodeSelectorTerm
+from unmoor.model.message import Message
 
 DO_NOT_SCHEDULE = "DoNotSchedule"
 SCHEDULE_ANYWAY = "ScheduleAnyway"
@@ -294,9 +295,10 @@ class PodResourceClaim(Struct):
         return ()
 
     @property
-    def problem(self) -> str:
-        """Why the claim is not simulated, or ""."""
-        return "only the pod's template has this claim, so its devices are unknown; restart the pod"
+    def problem(self) -> Message | None:
+        """Why the claim is not simulated, if it is not."""
+        cause = "only the pod's template has this claim, so its devices are unknown"
+        return Message(cause, "restart the pod")
 
     @property
     def extended_resources(self) -> tuple[str, ...]:
@@ -322,7 +324,7 @@ class ResolvedClaim(PodResourceClaim):
     """
 
     counts: tuple[tuple[str, int], ...] = ()
-    cause: str = ""
+    why_not_simulated: Message | None = None
     instance_type: str = ""
     served: tuple[str, ...] = ()
     needs: tuple[DeviceNeed, ...] = ()
@@ -336,8 +338,8 @@ class ResolvedClaim(PodResourceClaim):
         return self.counts
 
     @property
-    def problem(self) -> str:
-        return self.cause
+    def problem(self) -> Message | None:
+        return self.why_not_simulated
 
 
 class ExtendedResourceRequest(Struct):

@@ -27,17 +27,28 @@ from unmoor.model.core.pod import Pod
 from unmoor.model.core.pod_spec import DeviceNeed, PodResourceClaim, ResolvedClaim
 from unmoor.model.device_index import Selection, get_selection
 from unmoor.model.device_selectors import find_syntax_error
+from unmoor.model.message import Message
 from unmoor.model.state import extended_resources, node_devices
 from unmoor.model.state.expected_devices import get_pool_devices
 from unmoor.model.state.snapshot import View
 
 _ACCESS = "add it to the input, or grant list and watch on"
-_OTHERWISE = "which is not simulated; move the pod yourself, or"
-_OTHERWISE_PENDING = "which is not simulated; start a node for the pod yourself, or"
 
 
 class _NotSimulatedError(Exception):
-    """The message says why a claim cannot be counted, and what to do about it."""
+    """Says why a claim cannot be counted, and what to do about it."""
+
+    def __init__(self, cause: str, remedy: str) -> None:
+        self.message = Message(cause, remedy)
+        super().__init__(str(self.message))
+
+
+class _UnsupportedError(_NotSimulatedError):
+    """A claim uses a feature that is not simulated. ``alternative`` avoids that feature."""
+
+    def __init__(self, usage: str, alternative: str, *, is_pending: bool = False) -> None:
+        by_hand = "start a node for the pod yourself" if is_pending else "move the pod yourself"
+        super().__init__(f"{usage}, which is not simulated", f"{by_hand}, or {alternative}")
 
 
 class _UnpublishedError(_NotSimulatedError):
@@ -137,7 +148,7 @@ def _resolve(view: View, pod: Pod, entry: PodResourceClaim) -> ResolvedClaim:
     except _NotSimulatedError as error:
         held = node_devices.list_held(view, pod, entry)
         needs = [DeviceNeed(resources=view.device_index.list_resources(*item)) for item in held]
-        resolved = replace(resolved, cause=str(error))
+        resolved = replace(resolved, why_not_simulated=error.message)
     counts = resources.total(dict.fromkeys(need.resources, need.count) for need in needs)
     return replace(resolved, counts=tuple(sorted(counts.items())))
 
@@ -166,9 +177,9 @@ def _list_needs(view: View, pod: Pod, entry: PodResourceClaim) -> tuple[list[Dev
             return [DeviceNeed(resources=(name,)) for name in held], type_name
         else:
             raise _NotSimulatedError(
-                f"no known device satisfies the selectors of {subject} and its DeviceClass; "
+                f"no known device satisfies the selectors of {subject} and its DeviceClass",
                 "correct them, or start one node with such devices, for example in a NodePool with "
-                "spec.replicas"
+                "spec.replicas",
             )
     return needs, ""
 
@@ -177,23 +188,24 @@ def _get_source(view: View, pod: Pod, entry: PodResourceClaim) -> tuple[str, Dev
     """Return what the claim of a new pod would request, and a name for that in messages."""
     name = entry.resource_claim_template_name
     if pod.is_daemon_or_static:
-        raise _NotSimulatedError("the claims of per-node pods stay on their node")
+        raise _NotSimulatedError("the claims of per-node pods stay on their node", remedy="")
     if entry.extended_resources:
         subject = f"the request for {entry.name}"
         if pod.node_name:
             return subject, _get_allocated(view, pod, entry).spec.devices
         return subject, extended_resources.build_claim(view, pod, entry.extended_resources)
     if not (name or entry.resource_claim_name):
-        raise _NotSimulatedError("the input omits the claim's source; take a new dump")
+        raise _NotSimulatedError("the input omits the claim's source", "take a new dump")
     if not name:
-        raise _NotSimulatedError(
-            f"resourceClaimName {entry.resource_claim_name!r} names a claim that pods can share, "
-            f"{_OTHERWISE if pod.node_name else _OTHERWISE_PENDING} use resourceClaimTemplateName"
+        raise _UnsupportedError(
+            f"resourceClaimName {entry.resource_claim_name!r} names a claim that pods can share",
+            "use resourceClaimTemplateName",
+            is_pending=not pod.node_name,
         )
     subject = f"ResourceClaimTemplate {pod.namespace}/{name}"
     if (template := view.get(kinds.CLAIM_TEMPLATES, name, pod.namespace)) is None:
         raise _NotSimulatedError(
-            f"{subject} was not found; create it, {_ACCESS} resourceclaimtemplates"
+            f"{subject} was not found", f"create it, {_ACCESS} resourceclaimtemplates"
         )
     return subject, template.spec.claim.devices
 
@@ -203,13 +215,12 @@ def _list_selections(
 ) -> Iterator[tuple[Selection, int]]:
     """Yield the selection and the number of devices of each request."""
     if feature := next(_list_unsupported(wanted), ""):
-        otherwise = _OTHERWISE_PENDING if is_pending else _OTHERWISE
-        raise _NotSimulatedError(f"{subject} uses {feature}, {otherwise} do without it")
+        raise _UnsupportedError(f"{subject} uses {feature}", "do without it", is_pending=is_pending)
     for request in filter(None, (request.exactly for request in wanted.requests)):
         name = request.device_class_name
         if (device_class := view.get(kinds.DEVICE_CLASSES, name)) is None:
             raise _NotSimulatedError(
-                f"DeviceClass {name} was not found; create it, {_ACCESS} deviceclasses"
+                f"DeviceClass {name} was not found", f"create it, {_ACCESS} deviceclasses"
             )
         selection = get_selection(device_class, request)
         for owner, own in (
@@ -217,11 +228,12 @@ def _list_selections(
             (subject, selection),
         ):
             if error := next(filter(None, map(find_syntax_error, own)), ""):
-                raise _NotSimulatedError(f"{owner} has an invalid selector ({error}); correct it")
+                raise _NotSimulatedError(f"{owner} has an invalid selector ({error})", "correct it")
             if problem := view.device_index.problems.get(own):
                 raise _NotSimulatedError(
-                    f"{owner} has {problem}; change the selectors, and test with has() for an "
-                    "attribute that some devices lack"
+                    f"{owner} has {problem}",
+                    "change the selectors, and test with has() for an attribute that some "
+                    "devices lack",
                 )
         yield selection, max(request.count, 1)
 
@@ -241,7 +253,7 @@ def _list_unsupported(wanted: DeviceClaim) -> Iterator[str]:
 def _get_allocated(view: View, pod: Pod, entry: PodResourceClaim) -> ResourceClaim:
     if (claim := node_devices.find_allocated(view, pod, entry)) is None:
         raise _NotSimulatedError(
-            f"no allocated ResourceClaim was found for it; {_ACCESS} resourceclaims"
+            "no allocated ResourceClaim was found for it", f"{_ACCESS} resourceclaims"
         )
     return claim
 
@@ -255,10 +267,11 @@ def _get_own_claim(
     if claim.spec.devices != wanted:
         raise _NotSimulatedError(
             f"{subject} differs from its template {entry.resource_claim_template_name}, which was "
-            "replaced; restart the pod"
+            "replaced",
+            "restart the pod",
         )
     if any(consumer.uid != pod.uid for consumer in claim.status.reserved_for):
-        raise _NotSimulatedError(f"{subject} is shared, {_OTHERWISE} give each pod its own claim")
+        raise _UnsupportedError(f"{subject} is shared", "give each pod its own claim")
     return claim
 
 
@@ -272,9 +285,9 @@ def _check_published(view: View, result: AllocatedDevice, node: str) -> None:
     specs = [item.spec for item in view.slices_in_pool(result.pool_id)]
     listed = (d for spec in specs for d in spec.devices if d.name == result.device)
     if not all(d.is_whole for d in listed) or any(spec.node_name != node for spec in specs):
-        raise _NotSimulatedError(
-            f"device {result.device} in {pool} is not a whole device of this node, "
-            f"{_OTHERWISE} request a whole one"
+        raise _UnsupportedError(
+            f"device {result.device} in {pool} is not a whole device of this node",
+            "request a whole one",
         )
     cause = (
         f"{pool} is incomplete: it does not have spec.pool.resourceSliceCount ResourceSlices of "
@@ -283,6 +296,7 @@ def _check_published(view: View, result: AllocatedDevice, node: str) -> None:
         else f"{pool} no longer has device {result.device}"
     )
     raise _UnpublishedError(
-        f"{cause}; check the driver and that resourceslices can be read, or run "
-        f'"unmoor replace node/{node}"'
+        cause,
+        "check the driver and that resourceslices can be read, or run "
+        f'"unmoor replace node/{node}"',
     )

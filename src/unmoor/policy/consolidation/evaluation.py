@@ -13,6 +13,7 @@ from msgspec.structs import replace
 from unmoor.engine.results import NewNodeClaim, SchedulingResult, subtract_outages
 from unmoor.model.core.meta import Key
 from unmoor.model.formatting import format_names
+from unmoor.model.message import Message
 from unmoor.policy.consolidation import drifted_targets, partial_drains, repack
 from unmoor.policy.consolidation.fit import EVICTION_ORDERS, Fit, simulate_fit
 from unmoor.policy.consolidation.suggestion import Suggestion
@@ -145,7 +146,7 @@ def _find_room_for_surges(
 
 
 def _reject_pods(nodes: Sequence[Candidate], pods: Sequence[Key]) -> RemovalRejection:
-    rejection = reject_unschedulable(format_names(["/".join(key) for key in pods]))
+    rejection = reject_unschedulable(Message(format_names(["/".join(key) for key in pods])))
     return replace(rejection, nodes=_select_to_keep(nodes, pods))
 
 

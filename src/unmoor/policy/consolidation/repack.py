@@ -116,7 +116,8 @@ def _select_types(
     limit = worth.get_max_repack_price(nodes, price, len(used), room_cost)
     if sum(node_claim.price_usd_per_h or 0.0 for node_claim in used) > limit:
         message = f"the saving would not repay the evictions ({objective.SETTING})"
-        return RemovalRejection(Reason.LOW_SAVINGS_OR_COOLDOWN, message)
+        remedy = f"lower {objective.SETTING}"
+        return RemovalRejection(Reason.LOW_SAVINGS_OR_COOLDOWN, message, report_remedy=remedy)
     listed = repack_types.TypeSelector(ctx, nodes, moved_first).select(used, limit) if used else []
     if listed is None:
         message = "no cheaper instance types satisfy the limits, minValues and the spot rule"

@@ -157,6 +157,7 @@ def to_event_verdict(candidate: Candidate, rejection: RemovalRejection) -> Verdi
         return verdict  # No event: this is brief, and not specific to this node.
     return replace(
         verdict,
+        report_remedy=rejection.report_remedy,
         event=UNCONSOLIDATABLE,
         also_publish_on=(object_ref(candidate.node_claim),),
         evidence={"machine": candidate.node_claim.name, **rejection.evidence},

@@ -24,6 +24,7 @@ from unmoor.model.formatting import pluralize
 from unmoor.model.karpenter.node_pool import NodePool
 from unmoor.model.kinds import DISRUPTIONS, NODE_POOLS, NODES
 from unmoor.model.memo import cached_property
+from unmoor.model.message import Message
 from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
 from unmoor.policy.context import concurrency, unschedulable_pods
@@ -204,7 +205,7 @@ class DisruptionContext:
         holds = {name: NodePoolHold(cause) for name, cause in causes.items()}
         return replace(self.exclusions, holds={**self.exclusions.holds, **holds})
 
-    def explain_unschedulable(self, outcome: SchedulingResult) -> str:
+    def explain_unschedulable(self, outcome: SchedulingResult) -> Message:
         """Return why the outcome's pods are unschedulable.
 
         A diagnosis is much slower than the simulation. In a large cluster, only the first few calls
@@ -214,7 +215,7 @@ class DisruptionContext:
             first, *others = outcome.unschedulable
             more = f" and {pluralize(len(others), 'other')}" if others else ""
             note = "details are reported only for the first nodes of a pass"
-            return f"pod {'/'.join(first)}{more}; {note}"
+            return Message(f"pod {'/'.join(first)}{more}", detail=note)
         self.work.charge_diagnosis()
         return diagnose(outcome)
 

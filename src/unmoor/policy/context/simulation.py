@@ -31,6 +31,7 @@ from unmoor.model.core.pod import Pod
 from unmoor.model.disruption import EvictionPriority
 from unmoor.model.formatting import pluralize
 from unmoor.model.memo import cached_property
+from unmoor.model.message import Message, join_clauses
 from unmoor.model.moment import Moment
 from unmoor.model.names import ZONAL_SHIFT
 from unmoor.model.resources import Resources
@@ -613,13 +614,14 @@ def _get_extra_node_claims(
     return tuple(node_claim for node_claim in plan.node_claims if node_claim.name in chosen)
 
 
-def diagnose(plan: SchedulingResult) -> str:
-    """Return why pods are unschedulable, or "". Expensive; use it only for messages."""
+def diagnose(plan: SchedulingResult) -> Message:
+    """Return why pods are unschedulable, with the first as the cause. This is expensive."""
     unschedulable = list(plan.unschedulable)
     messages = [
         ": ".join([f"pod {'/'.join(pod)}", *map(str, plan.unschedulable[pod][:1])])
         for pod in unschedulable[:MAX_LISTED_FAILURES]
     ]
-    more = len(unschedulable) - len(messages)
-    suffix = f" and {pluralize(more, 'other')}" if more else ""
-    return f"{'; '.join(messages)}{suffix}"
+    if more := len(unschedulable) - len(messages):
+        messages[-1] += f" and {pluralize(more, 'other')}"
+    first, *others = messages or [""]
+    return Message(first, detail=join_clauses(*others))

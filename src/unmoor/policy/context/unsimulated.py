@@ -41,6 +41,7 @@ from unmoor.model.core.pod_spec import (
 )
 from unmoor.model.device_resources import PoolDevices
 from unmoor.model.karpenter.node_pool import node_requirements
+from unmoor.model.message import Message
 from unmoor.model.requirement import (
     EXISTS,
     IN,
@@ -108,9 +109,9 @@ def find_gap(view: View, pod: Pod) -> Gap | None:
         return Gap(cause, "select the node by a label that its replacement has too")
     predicted = _predict(view, pod)
     for claim in predicted.spec.resource_claims:
-        if claim.problem:
-            cause, _, remedy = claim.problem.partition("; ")
-            return Gap(f"spec.resourceClaims {claim.name}: {cause}", f"{remedy}, or {_OTHER_POOL}")
+        if problem := claim.problem:
+            cause = f"spec.resourceClaims {claim.name}: {problem.cause}"
+            return Gap(cause, f"{problem.remedy}, or {_OTHER_POOL}")
     if predicted.spec.scheduling_gates:
         return Gap("its template has spec.schedulingGates, which are not simulated", _OTHER_POOL)
     for local in _list_ignored_volumes(view, pod):
@@ -137,26 +138,28 @@ def _predict(view: View, pod: Pod) -> Pod:
     """Return the pod's replacement, with a problem if the devices of new nodes are unknown."""
     predicted = predict_replacement(view, pod)
     claims = predicted.spec.resource_claims
-    if not (claims and (cause := _describe_unknown_devices(view, predicted))):
+    if not (claims and (problem := _explain_unknown_devices(view, predicted))):
         return predicted
     unknown = (
-        c if c.problem else ResolvedClaim(name=c.name, cause=cause, served=c.extended_resources)
+        c
+        if c.problem
+        else ResolvedClaim(name=c.name, why_not_simulated=problem, served=c.extended_resources)
         for c in claims
     )
     return replace(predicted, spec=replace(predicted.spec, resource_claims=tuple(unknown)))
 
 
-def _describe_unknown_devices(view: View, pod: Pod) -> str:
+def _explain_unknown_devices(view: View, pod: Pod) -> Message | None:
     """Return a message if the pool has changed to types that are not known to have the devices."""
     node = view.node(pod.node_name)
     pool = view.node_pool(node.node_pool_name) if node else None
     needed = resources.total(dict(claim.devices) for claim in pod.spec.resource_claims)
     if node is None or pool is None or needed.keys() <= set(view.device_index.gpu_resources):
-        return ""
+        return None
     try:
         allowed = node_requirements(pool)
     except RequirementError:
-        return ""
+        return None
     own = node.metadata.labels.get(names.INSTANCE_TYPE, "")
     known = get_pool_devices(view).get(pool.name, PoolDevices()).by_type
     suitable = [own, *(name for name, amounts in known.items() if resources.fits(needed, amounts))]
@@ -165,10 +168,11 @@ def _describe_unknown_devices(view: View, pod: Pod) -> str:
         filter(None, map(types.get, suitable))
     )
     if not types or any(filter_compatible(resolved, allowed)):
-        return ""
-    return (
+        return None
+    return Message(
         f"{pool.display_name} no longer allows {own}, and the devices of its other instance types "
-        "are unknown; start one node of such a type"
+        "are unknown",
+        "start one node of such a type",
     )
 
 

@@ -21,7 +21,8 @@ from unmoor.policy.context.context import DisruptionContext
 from unmoor.policy.context.simulation import SchedulingSimulation
 from unmoor.policy.cost import cost
 from unmoor.policy.modes import ownership
-from unmoor.policy.types import Candidate
+from unmoor.policy.types import Candidate, RemovalRejection
+from unmoor.policy.verdict import Reason
 
 EPSILON = 1e-9
 
@@ -30,11 +31,17 @@ class _Rule(NamedTuple):
     """``source`` is the field that sets the rule, and ``node_cost`` is in units of one pod."""
 
     source: str
+    remedy: str
     factor: float
     node_cost: float = 0.0
 
 
-_POLICY_RULE = _Rule(f"consolidationPolicy {BALANCED}", factor=2.0, node_cost=1.0)
+_POLICY_RULE = _Rule(
+    f"consolidationPolicy {BALANCED}",
+    "choose another consolidationPolicy",
+    factor=2.0,
+    node_cost=1.0,
+)
 """Karpenter's rule."""
 
 
@@ -54,12 +61,12 @@ def check_balance(
     nodes: Sequence[Candidate],
     saving: float | None,
     partly_drained: Sequence[Candidate] = (),
-) -> str:
+) -> RemovalRejection | None:
     """Apply ``check_score`` to a command of unmoor's own.
 
     Karpenter scores a replacement at another price, so ``karpenter_rules`` checks its removals.
     """
-    return "" if ctx.follows_karpenter else check_score(ctx, nodes, saving, partly_drained)
+    return None if ctx.follows_karpenter else check_score(ctx, nodes, saving, partly_drained)
 
 
 def check_score(
@@ -67,12 +74,12 @@ def check_score(
     nodes: Sequence[Candidate],
     saving: float | None,
     partly_drained: Sequence[Candidate] = (),
-) -> str:
-    """Return why the saving does not justify the disruption, or "" if it does in every pool."""
+) -> RemovalRejection | None:
+    """Return why the saving does not justify the disruption, or None if it does in every pool."""
     pools = {c.node_pool.name: c.node_pool for c in (*nodes, *partly_drained)}
     rules = [(name, rule) for name in sorted(pools) for rule in _list_rules(ctx, pools[name])]
     if not rules or (simulation := ctx.simulation) is None:
-        return ""
+        return None
     removed = _sum_weights(simulation, ((c.node, c.pods) for c in nodes))
     for name, partial in _sum_weights(
         simulation, ((c.node, c.pods) for c in partly_drained)
@@ -88,21 +95,24 @@ def check_score(
         pool_saving = (saving or 0.0) * weight.price / removed_price if removed_price else 0.0
         ratio = compute_balance_score(pool_saving, weight.disruption, total)
         if ratio * rule.factor < 1 - EPSILON:
-            return (
+            cause = (
                 f"it would save {pool_saving / (total.price or 1):.1%} of the cost of "
                 f"{ctx.view.pool_terms(name).noun} {name} and disrupt "
                 f"{weight.disruption / (total.disruption or 1):.1%} of its pods"
                 f"{' and nodes' if rule.node_cost else ''}, which is below the ratio that "
                 f"{rule.source} requires"
             )
-    return ""
+            return RemovalRejection(
+                Reason.LOW_SAVINGS_OR_COOLDOWN, cause, report_remedy=rule.remedy
+            )
+    return None
 
 
 def _list_rules(ctx: DisruptionContext, pool: NodePool) -> Iterator[_Rule]:
     if pool.spec.disruption.consolidation_policy == BALANCED:
         yield _POLICY_RULE
     if (factor := ctx.view.settings.balanced_factor) is not None:
-        yield _Rule(f"unmoor.balanced ({factor:g})", factor)
+        yield _Rule(f"unmoor.balanced ({factor:g})", "raise unmoor.balanced", factor)
 
 
 def compute_balance_score(saving: float, disruption: float, total: BalanceWeight) -> float:

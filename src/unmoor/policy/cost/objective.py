@@ -271,8 +271,13 @@ class Objective:
                 f"{removing} would save {format_usd_per_h(saving_usd_per_h)}, which does not "
                 "repay its evictions"
             )
-            detail = restart_cost.describe(*max(restarts, key=itemgetter(0)))
-            return RemovalRejection(Reason.LOW_SAVINGS_OR_COOLDOWN, message, detail=detail)
+            usd, costliest = max(restarts, key=itemgetter(0))
+            return RemovalRejection(
+                Reason.LOW_SAVINGS_OR_COOLDOWN,
+                message,
+                detail=restart_cost.describe(usd, costliest),
+                report_remedy=restart_cost.get_remedy(costliest) or "",
+            )
         pods = [pod for candidate in nodes for pod in candidate.pods]
         moved, hours = sum(map(self._was_moved, pods)), self.get_horizon_h(nodes)
         message = (

@@ -24,6 +24,7 @@ from unmoor.model import names
 from unmoor.model.cloudprovider.capacity_reservations import may_use
 from unmoor.model.cloudprovider.types import InstanceType
 from unmoor.model.formatting import format_usd_per_h
+from unmoor.model.message import Message
 from unmoor.model.requirement import Requirements
 from unmoor.policy.context.context import DisruptionContext
 from unmoor.policy.context.simulation import SchedulingSimulation
@@ -71,10 +72,10 @@ class Removal(msgspec.Struct, frozen=True):
         return bool(self.plan.node_claims)
 
 
-def reject_unschedulable(details: str) -> RemovalRejection:
-    return RemovalRejection(
-        Reason.PODS_UNSCHEDULABLE, f"not all pods would schedule, such as {details}"
-    )
+def reject_unschedulable(pods: Message) -> RemovalRejection:
+    """The cause of ``pods`` names a pod, and may say why it does not fit."""
+    message = pods.after("not all pods would schedule, such as ")
+    return RemovalRejection.from_message(Reason.PODS_UNSCHEDULABLE, message)
 
 
 def reject_infeasible(
@@ -212,10 +213,9 @@ def check_limits_and_balance(ctx: DisruptionContext, removal: Removal) -> Remova
     ):
         if violation := check(ctx, removal.nodes, removal.plan.node_claims):
             return violation
-    message = balanced.check_balance(
+    return balanced.check_balance(
         ctx, removal.nodes, removal.saving_usd_per_h, removal.partly_drained
     )
-    return RemovalRejection(Reason.LOW_SAVINGS_OR_COOLDOWN, message) if message else None
 
 
 def get_billed_price(ctx: DisruptionContext, nodes: Collection[Candidate]) -> float | None:

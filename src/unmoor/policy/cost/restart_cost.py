@@ -28,6 +28,13 @@ def describe(usd: float, pod: Pod) -> str:
     return f"pod {name} would lose work that has cost {usd:.3g} USD, so wait for it to finish"
 
 
+def get_remedy(pod: Pod) -> str | None:
+    """Return how to lower the pod's restart cost, if the user has stated it."""
+    if running_work.get_restart_cost_usd(pod) is None:
+        return None
+    return f"lower that pod's annotation {names.RESTART_COST}"
+
+
 def get_cost_usd(ctx: DisruptionContext, candidate: Candidate, pod: Pod) -> float:
     if pod.is_deleting:
         return 0.0

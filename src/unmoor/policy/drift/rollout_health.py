@@ -31,6 +31,7 @@ from unmoor.model.disruption import (
 )
 from unmoor.model.karpenter.node_claim import CLAIM_DRIFTED, READY
 from unmoor.model.kinds import DISRUPTIONS, PODS
+from unmoor.model.message import join_clauses
 from unmoor.model.moment import MAX_TIME, Moment, add_seconds, rfc3339
 from unmoor.model.state.snapshot import View
 from unmoor.policy import pods
@@ -256,7 +257,8 @@ def judge_canary(
         message = f"{alerts.SETTING} returned {status.fired} while the canary was baking"
         return Health(HealthResult.ALERT_FIRING, message)
     if status.error and isinstance(result, Health):
-        return Undecided(f"{alerts.SETTING} cannot be answered: {status.error}")
+        error = join_clauses(status.error, status.advice)
+        return Undecided(f"{alerts.SETTING} cannot be answered: {error}")
     return result
 
 

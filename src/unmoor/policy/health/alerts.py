@@ -37,6 +37,7 @@ class AlertStatus(msgspec.Struct, frozen=True, omit_defaults=True, rename="camel
     """The last result of ``query``: its first ``series``, or the ``error`` that prevented one.
 
     ``fired_at`` is when it last returned a series, and ``fired`` is the first of those.
+    ``advice`` says how to get a result if no controller has recorded one.
     """
 
     query: str
@@ -44,6 +45,7 @@ class AlertStatus(msgspec.Struct, frozen=True, omit_defaults=True, rename="camel
     error: str = ""
     fired_at: Annotated[datetime, msgspec.Meta(tz=True)] | None = None
     fired: str = ""
+    advice: str = ""
 
     def encode(self) -> str:
         return msgspec.json.encode(self).decode()
@@ -64,17 +66,18 @@ def get_status(view: View, moment: Moment) -> AlertStatus | None:
     annotations = config.metadata.annotations if config else {}
     recorded = decode_status(annotations.get(names.ALERT_STATUS, ""))
     if recorded is None or recorded.query != query:
-        error = (
-            "no controller has recorded a result; run one with --prometheus-url, or add "
-            f"--set settings.{SETTING}= to a report to leave the query out"
+        recorded = AlertStatus(
+            query,
+            error="no controller has recorded a result",
+            advice=f"run one with --prometheus-url, or add --set settings.{SETTING}= to a report "
+            "to leave the query out",
         )
-        recorded = AlertStatus(query, error=error)
     return _observe(view, recorded, moment) if view.identity.has_prometheus else recorded
 
 
 def _observe(view: View, recorded: AlertStatus, moment: Moment) -> AlertStatus:
     """Return the observed state. The record only tells when the query fired before a restart."""
-    status = msgspec.structs.replace(recorded, series=(), error="")
+    status = msgspec.structs.replace(recorded, series=(), error="", advice="")
     if (firing := view.observation(QueryKind.FIRING_ALERTS, status.query)) and firing.result:
         fired_at = firing.at.wall.replace(microsecond=0)
         status = msgspec.structs.replace(status, fired_at=fired_at, fired=firing.result[0])
@@ -103,7 +106,7 @@ def find_hold(view: View, moment: Moment) -> Hold | None:
         message = f"{SETTING} cannot be answered: {status.error}"
         remedy = "restore the controller's access to Prometheus, or fix the query"
         # One failed request or a restart should not cost a command its replacements.
-        return build(message, remedy, Ends.WITH_CAUSE, may_wait=True)
+        return build(message, remedy, Ends.WITH_CAUSE, detail=status.advice, may_wait=True)
     if status.fired_at is None or not moment.is_recent(status.fired_at, QUIET_S):
         return None
     until = add_seconds(status.fired_at, QUIET_S)

@@ -16,6 +16,7 @@ from unmoor.engine.results import SchedulingResult
 from unmoor.model.core.meta import Key
 from unmoor.model.core.pod import Pod
 from unmoor.model.formatting import format_names, join_limited, pluralize
+from unmoor.model.message import Message
 from unmoor.policy.context.buffer_placement import list_stranded_buffers
 from unmoor.policy.context.context import DisruptionContext
 from unmoor.policy.context.simulation import SchedulingSimulation
@@ -59,7 +60,7 @@ def reject_blocking_pod(
     if blocking.failure is NO_DESTINATION:
         failures = simulation.explain_launch(pod) if ctx.work.can_explain else ()
         cause = join_limited(map(str, failures), "; ") or blocking.failure.message
-    rejection = reject_unschedulable(f"pod {'/'.join(pod.key)}: {cause}")
+    rejection = reject_unschedulable(Message(f"pod {'/'.join(pod.key)}: {cause}"))
     return _add_refusals(ctx, node, [pod], rejection)
 
 

@@ -68,7 +68,7 @@ def read_recording(file: str) -> Recording:
     try:
         return _parse(Path(file).name, read_text(file, MAX_DOCUMENT_BYTES, _SIZE_REMEDY))
     except InputError as error:
-        if error.problem != OUT_OF_MEMORY:
+        if error.parts is not OUT_OF_MEMORY:
             raise Failure(f"--demand {file}: {error}") from None
     except MemoryError:
         pass  # The samples are freed only after this block.
