@@ -6,6 +6,7 @@ from collections.abc import Iterable
 
 from unmoor.analysis.plan.schema import ReportStruct
 from unmoor.model.kinds import NODES
+from unmoor.model.message import mentions
 from unmoor.model.state.snapshot import View
 from unmoor.policy.modes.observe_mode import get_assumed_removed
 from unmoor.policy.verdict import NOT_APPLICABLE_REASONS, Method, Reason, Verdict
@@ -43,7 +44,7 @@ def group_kept_nodes(view: View, verdicts: Iterable[Verdict]) -> dict[str, list[
     for pool, reason in sorted(groups, key=lambda key: (key[0], -len(groups[key]), key[1])):
         name = min(by_node := groups[pool, reason])
         text = by_node[name].body
-        example = text if name in text else f"on node {name}, {text}"
+        example = text if mentions(text, name) else f"on node {name}, {text}"
         group = KeptNodes(str(reason), len(by_node), example, tuple(sorted(by_node)))
         by_pool.setdefault(pool, []).append(group)
     return by_pool

@@ -6,6 +6,8 @@ the remedy a line of its own.
 
 from __future__ import annotations
 
+import re
+
 import msgspec
 
 
@@ -26,6 +28,14 @@ class Message(msgspec.Struct, frozen=True, gc=False):
     def after(self, lead_in: str) -> Message:
         """Return the message with ``lead_in`` at the start of its cause."""
         return msgspec.structs.replace(self, cause=lead_in + self.cause)
+
+
+def mentions(text: str, name: str) -> bool:
+    """Return whether the text has the name as a whole word.
+
+    This only keeps a report from saying a name twice. Nothing else may depend on it.
+    """
+    return re.search(rf"(?<![\w./-]){re.escape(name)}(?!\.?[\w-])", text) is not None
 
 
 def join_clauses(*clauses: str | None) -> str:

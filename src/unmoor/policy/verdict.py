@@ -442,6 +442,8 @@ class Verdict(msgspec.Struct, frozen=True, gc=False, kw_only=True):
     """What follows the lead-in of ``message``. It is None if the message is a single clause."""
     report_remedy: str = ""
     """A remedy that only reports show. A hold has its own."""
+    failed_owners: tuple[str, ...] = ()
+    """The UIDs of the ReplicaSets whose surges failed, if the verdict reports that."""
     hold: Hold | None = None
     """The hold that the verdict reports, if a rule of the table has blocked the node."""
 

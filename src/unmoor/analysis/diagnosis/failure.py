@@ -12,6 +12,7 @@ from unmoor.model.disruption import Disruption, Health
 from unmoor.model.karpenter.node_claim import CLAIM_DRIFTED
 from unmoor.model.karpenter.node_pool import NodePool
 from unmoor.model.kinds import PODS
+from unmoor.model.message import mentions
 from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
 from unmoor.policy.drift import rollout, rollout_health
@@ -79,7 +80,7 @@ def _describe_halt(
     nodes = dict(_list_failing_nodes(view, moment, pool, command)) if command else {}
     pod = view.all(PODS).get(parse_key(halt.health.pod)) if halt.health.pod else None
     if pod and not pod.is_ready:
-        if (error := workload_health.get_start_error(pod)) and error not in cause:
+        if (error := workload_health.get_start_error(pod)) and not mentions(cause, error):
             cause += f" ({error})"
         nodes.setdefault(pod.node_name, cause)
     return RolloutFailure(cause, f"{REVERT}; otherwise {halt.retry_advice}", nodes, halt)

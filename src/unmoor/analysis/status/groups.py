@@ -14,6 +14,7 @@ from unmoor.analysis.status import limits
 from unmoor.analysis.status.budget_remedy import get_incident_remedy
 from unmoor.analysis.status.schema import HoldGroup
 from unmoor.model.karpenter.node_pool import NodePool
+from unmoor.model.message import mentions
 from unmoor.model.moment import MAX_TIME
 from unmoor.policy.context.context import DisruptionContext
 from unmoor.policy.holds import pauses, table
@@ -172,5 +173,5 @@ def describe_cause(group: HoldGroup) -> str:
         return cause
     if group.scope == Scope.NODE:
         node = f"node {group.nodes[0]}"
-        return cause if node in cause else f"on {node}, {cause}"
-    return cause if f" {group.pools[0]} " in f"{cause} " else f"in pool {group.pools[0]}, {cause}"
+        return cause if mentions(cause, node) else f"on {node}, {cause}"
+    return cause if mentions(cause, group.pools[0]) else f"in pool {group.pools[0]}, {cause}"

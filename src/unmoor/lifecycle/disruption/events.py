@@ -33,7 +33,6 @@ from unmoor.policy.health.pool_breaker import PoolBackoff
 from unmoor.policy.health.zone_outage import Outage
 from unmoor.policy.methods.registry import get_method
 from unmoor.policy.modes.karpenter_lease import RESTART_GRACE_S
-from unmoor.policy.pod_moves import surge_failure
 from unmoor.policy.pod_moves.workload_recovery import UnrecoveredWorkload
 from unmoor.policy.verdict import Method, Reason, Verdict
 
@@ -164,10 +163,8 @@ def verdict_exclusion(verdict: Verdict) -> NodeExclusion:
     return NodeExclusion(
         reason=_EXCLUSION_REASONS.get(verdict.reason, ExclusionReason.INELIGIBLE),
         # The hold of a failed surge adds the remedy that applies by then.
-        message=verdict.cause
-        if surge_failure.FAILED_OWNERS in verdict.evidence
-        else verdict.message,
-        owners=tuple(str(verdict.evidence.get(surge_failure.FAILED_OWNERS, "")).split()),
+        message=verdict.cause if verdict.failed_owners else verdict.message,
+        owners=verdict.failed_owners,
     )
 
 

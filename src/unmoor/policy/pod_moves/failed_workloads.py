@@ -239,8 +239,8 @@ def _may_refuse_all_pods(
 
 
 def _has_recovered_workloads(command: Disruption) -> bool:
-    has_succeeded = command.phase is DisruptionPhase.SUCCEEDED and not command.status.message
-    return has_succeeded and bool(command.moved)
+    has_succeeded = command.phase is DisruptionPhase.SUCCEEDED
+    return has_succeeded and not command.has_given_up_recovery and bool(command.moved)
 
 
 def _has_new_pod(view: View, since: datetime) -> bool:

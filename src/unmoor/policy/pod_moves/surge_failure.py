@@ -41,8 +41,6 @@ QUOTA_GRACE_S = 10.0
 """A ReplicaSet retries several times within this period, so one failed request ends no surge."""
 ADMISSION_GRACE_S = 45.0
 """Lets a webhook restart. A ReplicaSet doubles its delay, and retries after about 20 and 41 s."""
-FAILED_OWNERS = "failedOwners"
-"""The evidence key for the UIDs of the ReplicaSets whose surges failed, separated by spaces."""
 
 
 def find_failure(
@@ -208,7 +206,8 @@ def build_failure_verdict(
         reason=Reason.SURGE_FAILED,
         message=f"{cause}; {describe_remedy(view, failed[0])}",
         parts=Message(cause),
-        evidence={"pod": name, FAILED_OWNERS: " ".join(owners)},
+        evidence={"pod": name, "failedOwners": " ".join(owners)},
+        failed_owners=tuple(owners),
         event="SurgeFailed",
         is_warning=True,
         also_publish_on=(kinds.object_ref(failed[0]),),

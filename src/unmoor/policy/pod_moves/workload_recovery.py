@@ -365,7 +365,7 @@ def has_stopped_waiting(command: Disruption) -> bool:
     if command.is_observed or command.is_deleting or command.status.outcome == RECOVERED_LATE:
         return False
     if command.phase is DisruptionPhase.SUCCEEDED:
-        return bool(command.status.message)  # It has one only if the wait was cut short.
+        return command.has_given_up_recovery
     if command.phase is DisruptionPhase.CANCELLED:
         return command.has_drained
     return bool(command.stall) or command.has_failed_health

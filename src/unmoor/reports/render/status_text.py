@@ -20,6 +20,7 @@ from unmoor.analysis.status.schema import (
 from unmoor.analysis.status.setup import KARPENTER, UNMOOR
 from unmoor.model.duration import format_rounded
 from unmoor.model.formatting import escape_unprintable, format_names, pluralize
+from unmoor.model.message import mentions
 from unmoor.model.moment import rfc3339
 from unmoor.policy.verdict import Ends, Reason, Scope
 from unmoor.reports import terminal
@@ -157,8 +158,7 @@ def _describe_hold(group: HoldGroup, now: datetime) -> Item:
         at = f"{group.until.astimezone(UTC):%Y-%m-%d %H:%M} UTC"
         latest = "" if group.ends == Ends.AT_TIME else " at the latest"
         end = f"ends in {_format_span(now, group.until)}{latest} ({at})"
-    words = group.cause.replace(":", " ")
-    needs_place = group.scope == "node" and f"node {group.nodes[0]} " not in words
+    needs_place = group.scope == "node" and not mentions(group.cause, f"node {group.nodes[0]}")
     place = f"on {group.nodes[0]}, " if needs_place else ""
     example = "for example, " if group.is_example else ""
     heading = f"{group.rule}: {subject}{methods}, {end}"
