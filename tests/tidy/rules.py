@@ -20,6 +20,18 @@ VAGUE_NAMES = {"common", "helper", "helpers", "manager", "misc", "util", "utils"
 CODE = re.compile(r"\b(R\d{1,2}|[TV]\d{3}|[CDEFINSTW]\d{2})\b")
 CODE_IN_NAME = re.compile(r"test_(r\d|[cdefinrstvw]\d{2,3})_")
 
+MESSAGE_FIELDS = {"cause", "detail", "full_cause", "message", "problem", "remedy", "summary"}
+TEXT_METHODS = {
+    "endswith",
+    "partition",
+    "removeprefix",
+    "removesuffix",
+    "rpartition",
+    "rsplit",
+    "split",
+    "startswith",
+}
+
 MOCKS = {"mock", "pytest_mock", "unittest.mock"}
 
 # Built from pieces, so that the rule does not find itself.
@@ -125,6 +137,34 @@ def hidden_conditions(source: Source) -> Iterator[str]:
                 yield _at(source, node.iter)
         elif isinstance(node, ast.BinOp) and isinstance(node.op, ast.Mult):
             yield from (_at(source, n) for n in (node.left, node.right) if _is_truth_value(n))
+
+
+def parsed_messages(source: Source) -> Iterator[str]:
+    """Places that cut a text between its clauses, or that cut or search a field of a message.
+
+    A message that is first copied to a variable is found only if it is cut between its clauses.
+    """
+    for node in ast.walk(source.module):
+        match node:
+            case ast.Call(func=ast.Attribute(value=text, attr=method), args=[first, *_]):
+                if method in TEXT_METHODS and (_is_message(text) or _is_clause_break(first)):
+                    yield _at(source, node)
+            case ast.Compare(ops=[ast.In() | ast.NotIn()], comparators=[text]) if _is_message(text):
+                yield _at(source, node)
+            case _:
+                pass
+
+
+def _is_message(node: ast.expr) -> bool:
+    return isinstance(node, ast.Attribute) and node.attr in MESSAGE_FIELDS
+
+
+def _is_clause_break(node: ast.expr) -> bool:
+    match node:
+        case ast.Constant(value=str(text)) | ast.JoinedStr(values=[ast.Constant(value=text), *_]):
+            return text.startswith(("; ", ". "))
+        case _:
+            return False
 
 
 def _has_empty_branch(node: ast.expr) -> bool:

@@ -66,7 +66,9 @@ def test_every_exception_has_a_reason() -> None:
 
 
 def test_exceptions_name_known_rules() -> None:
-    assert sorted(EXCEPTIONS) == sorted([*LIMITS, "sleeps"]), f"{LIST} has other sections"
+    assert sorted(EXCEPTIONS) == sorted([*LIMITS, "sleeps", "parsed_messages"]), (
+        f"{LIST} has other sections"
+    )
 
 
 def test_no_test_sleeps_without_a_reason() -> None:
@@ -128,6 +130,16 @@ def test_source_writes_conditions_with_if() -> None:
     ]
 
     assert hidden == [], "write an `if`, not a loop over nothing or a product with a truth value"
+
+
+def test_source_parses_only_the_messages_of_other_programs() -> None:
+    listed = EXCEPTIONS["parsed_messages"].keys()
+    sources = (source for source in tree.sources() if source.path.startswith("src/"))
+    found = {source.path: [*rules.parsed_messages(source)] for source in sources}
+
+    unlisted = [place for path in found.keys() - listed for place in found[path]]
+    assert sorted(unlisted) == [], f"use a field, or name the text's author in {LIST}"
+    assert [path for path in listed if not found.get(path)] == [], f"remove them from {LIST}"
 
 
 def test_no_test_is_named_after_a_code() -> None:
@@ -257,6 +269,22 @@ def test_codes_are_found(line: str, *, is_found: bool) -> None:
 )
 def test_hidden_conditions_are_found(line: str, *, is_found: bool) -> None:
     assert list(rules.hidden_conditions(source(line))) == (["tests/bad.py:1"] if is_found else [])
+
+
+@pytest.mark.parametrize(
+    ("line", "is_found"),
+    [
+        ('text.partition("; ")', True),
+        ('text.removesuffix(f"; {remedy}")', True),
+        ('hold.remedy.removeprefix("fix it, or ")', True),
+        ("setting in verdict.message", True),
+        ('key.partition("/")', False),
+        ('"; ".join(clauses)', False),
+        ("gate.message in shown", False),
+    ],
+)
+def test_parsed_messages_are_found(line: str, *, is_found: bool) -> None:
+    assert list(rules.parsed_messages(source(line))) == (["tests/bad.py:1"] if is_found else [])
 
 
 def test_mentions_are_found_with_their_line() -> None:
