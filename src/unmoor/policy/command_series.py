@@ -199,7 +199,7 @@ class _RolloutHistory:
         # Without a healthy command, a later one may yet test a canary that has stayed empty.
         inconclusive = self._filter(current, HealthResult.INCONCLUSIVE)
         untested = [
-            c for c in inconclusive if c.replacements and not c.status.health[self._pool].pod
+            c for c in inconclusive if c.replacements and c.status.health[self._pool].is_untested
         ]
         yield self._filter(current, HealthResult.HEALTHY) or untested
         if failed := self._filter(commands, *HEALTH_FAILURES):

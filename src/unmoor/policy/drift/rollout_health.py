@@ -141,7 +141,7 @@ def judge(
     return Undecided(message, until=until)
 
 
-def is_untested(command: Disruption, pool: str) -> bool:
+def _is_untested(command: Disruption, pool: str) -> bool:
     """Return whether the command's new nodes in the pool stayed without a ready pod."""
     health = command.status.health.get(pool)
     return health is not None and health.is_untested
@@ -156,7 +156,7 @@ def _has_used_earlier_canary(view: View, command: Disruption, pool: str) -> bool
     return any(
         pod.is_ready and workload_recovery.may_have_moved(command, pod)
         for earlier in view.all(DISRUPTIONS).values()
-        if is_untested(earlier, pool)
+        if _is_untested(earlier, pool)
         if earlier.spec.revisions.get(pool) == command.spec.revisions.get(pool)
         for node in _list_new_nodes(view, earlier, pool)
         for pod in view.pods_on(node.name)
