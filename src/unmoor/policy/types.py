@@ -164,7 +164,7 @@ class Command(msgspec.Struct, frozen=True, kw_only=True):
     ``plan`` holds the pod placements and the replacements. ``saving_usd_per_h`` is None if a price
     is unknown or the saving was not computed. If the text of ``reason`` states a saving, ``cause``
     is the same text without it. ``trigger``, ``is_repack`` and ``next_nodes`` are as in a
-    Disruption's spec.
+    Disruption's spec. In a plan, the trigger of a termination says who deletes the nodes.
     """
 
     method: Method

@@ -13,9 +13,9 @@ from tests.support.policy.ready_pods import patch, ready
 from tests.support.policy.rollout_controls import BY_ZONE, command, namespace, window
 from unmoor.analysis.check.runner import run_checks
 from unmoor.analysis.plan.build import build_plan
-from unmoor.analysis.plan.expired_nodes import EXPIRED_BY_KARPENTER
 from unmoor.analysis.plan.planner import Planner, PlanScope
 from unmoor.analysis.plan.projection import Projection
+from unmoor.analysis.plan.schema import Deletion
 from unmoor.analysis.rollout_estimate import estimate_rounds
 from unmoor.analysis.status.report import build_status
 from unmoor.analysis.status.schema import ControllerState, ControllerStatus
@@ -240,7 +240,7 @@ def test_check_and_status_warn_of_the_deletions_that_a_hold_causes(objects, sett
 
     [finding] = (f for f in run_checks(view, moment()) if f.rule == "expires-unreplaced")
 
-    deleted = tuple(n for c in plan(view) if c.reason == EXPIRED_BY_KARPENTER for n in c.nodes)
+    deleted = tuple(n for c in plan(view) if c.deletion is Deletion.EXPIRY for n in c.nodes)
     assert finding.nodes == deleted
     assert cause in finding.why
     assert any(
@@ -290,7 +290,7 @@ def test_check_and_the_plan_name_the_nodes_that_karpenter_deletes():
     document = build_plan(view, moment(), SCOPE)
     [finding] = (f for f in run_checks(view, moment()) if f.rule == "expires-unreplaced")
 
-    deletions = [c for c in document.commands if c.reason == EXPIRED_BY_KARPENTER]
+    deletions = [c for c in document.commands if c.deletion is Deletion.EXPIRY]
     assert tuple(n for c in deletions for n in c.nodes) == finding.nodes
     assert finding.nodes == ("default002", "default003")
     assert deletions[0].start_seconds == 1.5 * HOUR + 2

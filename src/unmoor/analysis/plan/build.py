@@ -104,6 +104,7 @@ def draft_plan(
         ),
         is_complete=planner.is_complete,
         end=planner.end_reason + _describe_remaining_rollout(planner, commands, rollouts),
+        end_detail=planner.end_detail or UNSET,
         scale_ups=tuple(planner.scale_up.scale_ups),
         mode=get_mode(view.identity).name,
         repack=(repack and repack.describe(commands, after)) or UNSET,

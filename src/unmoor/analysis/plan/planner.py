@@ -52,6 +52,12 @@ DEFAULT_WAIT_S = 900.0
 ROUNDING_S = 0.05
 """Allows for the rounding in verdicts, which give the time left to a tenth of a second."""
 SCHEDULED_REASONS = frozenset({Reason.BUDGET_EXHAUSTED, Reason.OUTSIDE_WINDOW})
+_DELETION_REASONS = {
+    schema.Deletion.MANUAL: "deleted manually",
+    schema.Deletion.RUNNING: running_removals.ALREADY_BEING_REMOVED,
+    schema.Deletion.STATUS_CHECK: node_health.DELETED_BY_KARPENTER,
+    schema.Deletion.EXPIRY: EXPIRED_BY_KARPENTER,
+}
 
 
 class PlanScope(msgspec.Struct, frozen=True, kw_only=True):
@@ -112,6 +118,8 @@ class Planner:
         self.passes, self._max_passes = 0, max_passes
         self._skips_cooldowns = skips_cooldowns
         self.end_reason = ""
+        self.end_detail = ""
+        """The part of ``end_reason`` that qualifies "no further savings"."""
         self.is_complete = False
         """Planning ended because no method had another command, and was not cut short."""
         self.is_final = False
@@ -146,7 +154,7 @@ class Planner:
         deleted = tuple(filter(self.projection.node, self.scope.deleted))
         for index in range(first, first + steps):
             command = (
-                self._build_deletion(deleted, "deleted manually")
+                self._build_deletion(deleted, schema.Deletion.MANUAL)
                 if deleted and index == first
                 else self._next_command(index)
             )
@@ -197,6 +205,8 @@ class Planner:
             risks = (schema.PlanRisk(kind, pod, deadlock.message), *risks)
         reserved = _build_reservations(self._nominations, command, step)
         evict_first = self._predictor.evict_first
+        if command.method is Method.TERMINATION and command.trigger:
+            step = replace(step, deletion=schema.Deletion(command.trigger))
         return replace(step, risks=risks, reserved=reserved, evict_first=evict_first)
 
     def new_context(self, delay_s: float = 0.0) -> DisruptionContext:
@@ -249,7 +259,7 @@ class Planner:
     def _next_command(self, index: int) -> Command | None:
         failing = running_removals.list_failing_status_checks(self.projection)
         if node_names := tuple(node.name for node in failing if self.scope.includes(node)):
-            return self._build_deletion(node_names, node_health.DELETED_BY_KARPENTER)
+            return self._build_deletion(node_names, schema.Deletion.STATUS_CHECK)
         if not (breakers := self._wait_for_breakers()):
             return self._search(index, self.scope.methods)
         exempt = frozenset[str](get_exempt_methods(self.projection, breakers))
@@ -269,7 +279,7 @@ class Planner:
                 self._stop("its budget of work is spent")
                 return None
             if expired := self._expired.delete_due():
-                return self._build_deletion(expired, EXPIRED_BY_KARPENTER)
+                return self._build_deletion(expired, schema.Deletion.EXPIRY)
             searches_first = not idle_s and self._may_postpone_scale_up(index)
             if not searches_first:
                 self.scale_up.sync(index)
@@ -285,7 +295,7 @@ class Planner:
             waits_s = running_removals.get_waits_s(self.projection) if next_ready_s == inf else {}
             if finishing := tuple(name for name, wait_s in waits_s.items() if not wait_s):
                 running_removals.prepare_to_finish(self.projection, finishing)
-                return self._build_deletion(finishing, running_removals.ALREADY_BEING_REMOVED)
+                return self._build_deletion(finishing, schema.Deletion.RUNNING)
             next_ready_s = min(next_ready_s, *waits_s.values(), inf)
             window_end = _find_window_end(ctx, proposal.verdicts)
             window_s = (window_end - ctx.moment.wall).total_seconds() if window_end else inf
@@ -323,18 +333,19 @@ class Planner:
         """End a plan in which nothing more can happen for ``idle_s``."""
         self.is_complete = True
         self.verdicts = verdicts
-        self.end_reason = "no further savings"
+        self.end_detail = ""
         for rejection in filter(None, (state.rejection for state in ctx.rollouts.values())):
-            self.end_reason += f" ({rejection.message})"
+            self.end_detail += f" ({rejection.message})"
         self.is_final = idle_s == inf
         if not self.is_final:
             minutes = format_duration(-(-idle_s // 60) * 60)
-            self.end_reason += f" in the next {minutes}"
+            self.end_detail += f" in the next {minutes}"
             if window_end := _find_window_end(ctx, verdicts):
                 is_closed = any(v.reason is Reason.OUTSIDE_WINDOW for v in verdicts)
                 change = "a node may next go" if is_closed else "a disruption budget's window ends"
-                self.end_reason += f" ({change} at {rfc3339(window_end)})"
-            self.end_reason += "; use a longer --wait to plan further"
+                self.end_detail += f" ({change} at {rfc3339(window_end)})"
+            self.end_detail += "; use a longer --wait to plan further"
+        self.end_reason = f"no further savings{self.end_detail}"
 
     def _list_cooldown_passes_s(
         self, ctx: DisruptionContext, verdicts: tuple[Verdict, ...], change_s: float, idle_s: float
@@ -408,8 +419,9 @@ class Planner:
         )
         self.verdicts = tuple(v for scan in scans for r in scan.results for v in r.verdicts)
         self.end_reason = reason
+        self.end_detail = ""
 
-    def _build_deletion(self, node_names: tuple[str, ...], reason: str) -> Command:
+    def _build_deletion(self, node_names: tuple[str, ...], deletion: schema.Deletion) -> Command:
         """Return a command that deletes these nodes.
 
         Like a manual deletion, it ignores protections and whether the pods fit elsewhere.
@@ -428,7 +440,8 @@ class Planner:
         self._nominations = _get_nominations(ctx)
         command = Command(
             method=Method.TERMINATION,
-            reason=reason,
+            reason=_DELETION_REASONS[deletion],
+            trigger=deletion,
             nodes=tuple(nodes),
             plan=simulation.simulate_removal(node_names) if simulation else SchedulingResult(),
         )

@@ -169,6 +169,15 @@ def list_workloads(
     return tuple(sorted({risk.workload or f"Pod {risk.pod}" for risk in found}))
 
 
+class Deletion(StrEnum):
+    """Who or what deletes the nodes of a command whose method is termination."""
+
+    MANUAL = "manual"
+    RUNNING = "running"
+    STATUS_CHECK = "status-check"
+    EXPIRY = "expiry"
+
+
 class PlanCommand(ReportStruct):
     """Nodes that are disrupted together.
 
@@ -195,6 +204,9 @@ class PlanCommand(ReportStruct):
 
     disruption is set if the command has already started. Such commands come first. Their nodes,
     replacements and savings are those of the whole command, and their moves are those that remain.
+
+    deletion is set for a termination: manual for --delete, running if the nodes are already being
+    removed, and status-check or expiry if Karpenter deletes them for that cause.
     """
 
     method: str
@@ -222,6 +234,7 @@ class PlanCommand(ReportStruct):
     list_saving_per_hour: float | msgspec.UnsetType = msgspec.UNSET
     partial_drains: tuple[PlanPartialDrain, ...] | msgspec.UnsetType = msgspec.UNSET
     disruption: str | msgspec.UnsetType = msgspec.UNSET
+    deletion: Deletion | msgspec.UnsetType = msgspec.UNSET
 
 
 class PlanCommitments(ReportStruct):
@@ -434,6 +447,8 @@ class PlanDocument(ReportStruct):
 
     If a command has already started, before is the cluster without its changes, and there is no
     karpenterEstimate.
+
+    endDetail is the part of end that qualifies "no further savings", if a complete plan has one.
     """
 
     at: datetime
@@ -446,6 +461,7 @@ class PlanDocument(ReportStruct):
     is_complete: bool
     end: str
     scale_ups: tuple[PlanScaleUp, ...] = msgspec.field(default=(), name="arrivals")
+    end_detail: str | msgspec.UnsetType = msgspec.UNSET
     what_if: tuple[str, ...] = ()
     baseline: PlanBaseline | msgspec.UnsetType = msgspec.UNSET
     repack: PlanRepack | msgspec.UnsetType = msgspec.UNSET

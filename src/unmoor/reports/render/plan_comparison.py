@@ -86,8 +86,11 @@ def find_outcomes(plan: PlanDocument) -> ComparedOutcomes | None:
     return ComparedOutcomes(own, estimate) if estimate and estimate.is_complete else None
 
 
-def compare_with_karpenter(plan: PlanDocument) -> str:
-    """Say what Karpenter would reach and how unmoor differs from that, or "" if it is unknown."""
+def compare_with_karpenter(plan: PlanDocument, *, is_brief: bool = False) -> str:
+    """Say what Karpenter would reach and how unmoor differs from that, or "" if it is unknown.
+
+    A brief text lacks only the general note on packing, since the holds explain a higher cost.
+    """
     if (outcomes := find_outcomes(plan)) is None:
         return ""
     own, other = outcomes
@@ -114,18 +117,19 @@ def compare_with_karpenter(plan: PlanDocument) -> str:
         amount = "about as much as" if is_similar else _format_difference(-gain)
         text = f"would end at an estimated {_format(other_price)}. "
         text += f"unmoor's result costs {amount} Karpenter's"
-    note = _explain_higher_cost(plan, -gain) if gain < 0 and not is_similar else ""
+    costs_more = gain < 0 and not is_similar
+    note = _explain_higher_cost(plan, -gain, is_brief=is_brief) if costs_more else ""
     return f"{subject} {text}{_compare_outages(own, other)}.{note}{_compare_nodes(own, other)}"
 
 
-def _explain_higher_cost(plan: PlanDocument, extra_usd_per_h: float) -> str:
+def _explain_higher_cost(plan: PlanDocument, extra_usd_per_h: float, *, is_brief: bool) -> str:
     """Name the holds. Packing is a cause only if their nodes cost less than the difference."""
     held = dict(_group_by_hold(plan.nodes if plan.karpenter_estimate else ()))
     causes = [f"{pluralize(len(held[reason]), 'node')} {OWN_HOLDS[reason]}" for reason in held]
     text = f" unmoor keeps {', and '.join(causes)}." if causes else ""
     held_usd_per_h = sum(map(_sum_prices, held.values()))
     is_explained = held_usd_per_h >= (1 - SIMILAR_SAVING_SHARE) * extra_usd_per_h
-    return text if is_explained else f"{text} {TIGHT_PACKING_NOTE}"
+    return text if is_explained or is_brief else f"{text} {TIGHT_PACKING_NOTE}"
 
 
 def _group_by_hold(nodes: Sequence[PlanNode]) -> Iterator[tuple[Reason, list[PlanNode]]]:

@@ -13,9 +13,8 @@ from math import isclose
 from typing import NamedTuple
 
 from unmoor.analysis.plan.blockers import is_cooldown
-from unmoor.analysis.plan.expired_nodes import EXPIRED_BY_KARPENTER
-from unmoor.analysis.plan.running_removals import ALREADY_BEING_REMOVED
 from unmoor.analysis.plan.schema import (
+    Deletion,
     PlanBlocker,
     PlanCommand,
     PlanDocument,
@@ -38,7 +37,6 @@ from unmoor.model.formatting import (
 from unmoor.model.moment import MAX_TIME
 from unmoor.model.names import DO_NOT_DISRUPT
 from unmoor.policy.cost.savings import sum_usd
-from unmoor.policy.health.node_health import DELETED_BY_KARPENTER
 from unmoor.policy.holds import table
 from unmoor.policy.verdict import Ends, Method, Reason
 from unmoor.reports.render import plan_cautions, plan_comparison
@@ -174,8 +172,8 @@ def _describe_running(plan: PlanDocument) -> str:
     )
 
 
-def format_footer(plan: PlanDocument) -> str:
-    note = "" if all(row.shows_moves for row in list_costs(plan)) else f" {MOVES_NOTE}"
+def format_footer(plan: PlanDocument, *, is_brief: bool = False) -> str:
+    note = "" if is_brief or all(row.shows_moves for row in list_costs(plan)) else f" {MOVES_NOTE}"
     return _describe_manager(plan) + _describe_prices(plan) + note
 
 
@@ -238,7 +236,7 @@ def _describe_net_saving(plan: PlanDocument) -> str:
     """A node that Karpenter or a user removes counts as saved, even if another replaces it."""
     before, after = plan.before.price_per_hour, plan.after.price_per_hour
     count = sum(len(scale_up.launched) for scale_up in plan.scale_ups)
-    is_running = any(command.reason == ALREADY_BEING_REMOVED for command in plan.commands)
+    is_running = any(command.deletion is Deletion.RUNNING for command in plan.commands)
     if not (count and is_running) or before is None or after is None:
         return ""
     net = format_saving(plan, subtract_prices(before, after))
@@ -356,8 +354,8 @@ def _describe_commands(plan: PlanDocument) -> Iterator[str]:
         wait = (
             f", after waiting {format_approx_duration(start_s)}" if start_s >= LONG_WAIT_S else ""
         )
-        by_karpenter = {DELETED_BY_KARPENTER, EXPIRED_BY_KARPENTER}
-        subject = "This plan" if any(c.reason in by_karpenter for c in commands) else "unmoor"
+        by_karpenter = {Deletion.STATUS_CHECK, Deletion.EXPIRY}
+        subject = "This plan" if any(c.deletion in by_karpenter for c in commands) else "unmoor"
         yield (
             f"{subject} removes {removed}{f' and launches {launched:,}' if launched else ''}, in "
             f"{pluralize(len(commands), 'command')}{_describe_span(plan, commands, 'over')}{wait}."
@@ -408,9 +406,9 @@ def _describe_estimate(estimate: PlanRollout) -> str:
 
 def _describe_rollouts(plan: PlanDocument) -> Iterator[str]:
     for command in plan.commands:
-        if command.reason == DELETED_BY_KARPENTER:
+        if command.deletion is Deletion.STATUS_CHECK:
             yield f"No repair protects the pods of {format_names(command.nodes)}: {command.reason}."
-    if expired := [n for c in plan.commands if c.reason == EXPIRED_BY_KARPENTER for n in c.nodes]:
+    if expired := [n for c in plan.commands if c.deletion is Deletion.EXPIRY for n in c.nodes]:
         yield f"Karpenter deletes {format_names(expired)} at expireAfter, before any replacement."
     rollouts = group_rollouts(plan)
     for method, commands in rollouts.items():
@@ -469,10 +467,10 @@ def _describe_deadlines(plan: PlanDocument) -> str:
 
 def _describe_end(plan: PlanDocument) -> str:
     """Say why a complete plan ends. One that is cut short has a caution instead."""
-    if not plan.is_complete or (not plan.commands and plan.end == "no further savings"):
+    if not plan.is_complete or not (plan.commands or plan.end_detail):
         return ""
     known = " at the known prices" if plan.before.unpriced_nodes else ""
-    end = plan.end.replace("savings", f"savings{known}", 1)
+    end = f"no further savings{known}{plan.end_detail or ''}"
     return f"{'After that there' if plan.commands else 'There'} are {end}."
 
 

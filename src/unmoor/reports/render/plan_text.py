@@ -225,11 +225,9 @@ def _shorten_summary(plan: PlanDocument, limits: _Limits) -> plan_summary.Summar
         caution if caution in (plan.cautions or ()) else shorten(caution, limits.paragraph_chars)
         for caution in summary.cautions
     ]
-    comparison = summary.comparison
-    if limits.fixes < plan_summary.MAX_FIXES:
-        # Only the general note may go, since the protections explain this plan's higher cost.
-        comparison = comparison.removesuffix(f" {plan_comparison.TIGHT_PACKING_NOTE}")
-    footer = summary.footer.removesuffix(f" {plan_summary.MOVES_NOTE}")
+    is_brief = limits.fixes < plan_summary.MAX_FIXES
+    comparison = plan_comparison.compare_with_karpenter(plan, is_brief=is_brief)
+    footer = plan_summary.format_footer(plan, is_brief=True)
     return summary._replace(
         comparison=comparison, sections=sections, cautions=cautions, footer=footer
     )
