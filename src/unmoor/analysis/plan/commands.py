@@ -83,7 +83,6 @@ def execute_and_describe(
     stored: Disruption | None = None,
 ) -> schema.PlanCommand:
     """Apply a command to the projection and describe it. The plan begins at ``start_s`` 0."""
-    moment = projection.moment
     nodes = [*filter(None, (projection.node(ref.name) for ref in command.nodes))]
     command = lost_data.without_stranded_pods(projection, command)
     pods_by_node = {node.name: _list_evictable(projection, node) for node in nodes}
@@ -100,7 +99,7 @@ def execute_and_describe(
     risks = (*(pod.risk for pod in held if pod.risk), *_list_risks(projection, command, evictions))
     cost = sum(get_disruption_cost(candidate, projection.moment) for candidate in candidates)
     drained = [(node, pod) for node, pod in evictions if node.name in pods_by_node]
-    grace_s = [get_effective_grace_s(projection, moment, node, pod) for node, pod in drained]
+    grace_s = [get_effective_grace_s(projection, projection.moment, *pair) for pair in drained]
     grace_s += (pod.wait_s for pod in held)
     uses = ((budget.used, budget.allowed) for budget in budgets)
     wait_s = _estimate_wait_s(projection, command, evicted.values())

@@ -72,9 +72,10 @@ def list_finishable(view: Projection) -> list[RunningCommand]:
 
 
 def _read_progress(view: Projection, command: Disruption) -> RunningCommand:
-    actual = command.status.actual
-    prices = {n.name: parse_usd(n.price_usd_per_hour) for n in (actual.nodes if actual else ())}
     remaining = view.list_remaining_nodes(command)
+    if (actual := command.status.actual) is None:
+        return RunningCommand(command, remaining, {})
+    prices = {node.name: parse_usd(node.price_usd_per_hour) for node in actual.nodes}
     gone = (node.name for node in command.nodes if node not in remaining)
     return RunningCommand(command, remaining, {n: prices[n] for n in gone if n in prices})
 
