@@ -130,8 +130,7 @@ def assemble(
     completeness.report_inconsistencies(found)
     controller = _detect_autoscaler(found)
     store = _build_store(found, cluster_name, prices.commitments)
-    for event in found.events:
-        store.put(kinds.EVENTS, event)
+    _add_events(found, store)
     _set_mode(found, store, mode)
     is_managed = controller is NodeAutoscaler.UNMOOR
     has_pools = bool(found.objects["NodePool"] or found.objects["Provisioner"])
@@ -181,6 +180,11 @@ def assemble(
         is_one_namespace=bool(namespace_warning),
         is_manifests=completeness.has_only_manifests(found),
     )
+
+
+def _add_events(found: Inventory, store: Store) -> None:
+    for event in found.events:
+        store.put(kinds.EVENTS, event)
 
 
 def _set_mode(found: Inventory, store: Store, mode: str) -> None:

@@ -56,6 +56,12 @@ def unavailable(minutes):
     return [with_status(parent, conditions=[condition("Available", "False", minutes)]), revision]
 
 
+def slow_deploy():
+    parent, old, serving = deployment("cart", ["a"])
+    new = with_meta(old, name="next", uid="ReplicaSet-next")
+    return [parent, old, serving, new, unready("next-0", "a", age_s=7 * 60)]
+
+
 FINALIZED = {"deletionTimestamp": after(minutes=-11), "finalizers": ["example.com/backup"]}
 SYMPTOMS = {
     "a database without its only pod": (database(1), "shop/db has no ready pod", "refused"),
@@ -104,8 +110,9 @@ def test_the_headline_has_the_symptom_and_the_cause(items, symptom, cause):
         [with_meta(database(1)[0], creationTimestamp=after(seconds=-5))],
         [with_meta(database(1)[0], creationTimestamp=None)],
         database(0),
+        slow_deploy(),
     ],
-    ids=["a new node", "a new Deployment", "a new StatefulSet", "a manifest", "scaled to zero"],
+    ids=["a node", "a Deployment", "a StatefulSet", "a manifest", "no replicas", "a slow deploy"],
 )
 def test_a_start_is_no_problem(items):
     assert read(POOL, *NODE, *items)["problems"] == []

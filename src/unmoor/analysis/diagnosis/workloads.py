@@ -5,7 +5,7 @@ from __future__ import annotations
 from datetime import datetime
 from typing import NamedTuple
 
-from unmoor.analysis.diagnosis.causes import RETRY_S, find_warning, quote_warning
+from unmoor.analysis.diagnosis.causes import NOT_FOUND, RETRY_S, find_warning, quote_warning
 from unmoor.engine.pods.volumes import get_claim_names
 from unmoor.model import kinds
 from unmoor.model.core.meta import find_condition
@@ -13,7 +13,7 @@ from unmoor.model.core.pod import Pod
 from unmoor.model.core.workload import Deployment, ReplicaSet, StatefulSet
 from unmoor.model.formatting import join_limited
 from unmoor.model.message import Message
-from unmoor.model.moment import Moment, add_seconds
+from unmoor.model.moment import MINUTE, Moment, add_seconds
 from unmoor.model.state.snapshot import View
 from unmoor.model.validation import truncate_text
 from unmoor.policy import pods as pod_kinds
@@ -21,6 +21,9 @@ from unmoor.policy.drain import drain
 from unmoor.policy.pod_moves import workload_health
 from unmoor.policy.pod_moves.floor import compute_floor
 from unmoor.policy.pod_moves.workload_health import MIN_FAILING_S, Workload, pod_status, refusals
+
+MAX_CREATING_S = 9 * MINUTE
+"""However slowly an application starts, its first container should be running by then."""
 
 
 class Readiness(NamedTuple):
@@ -93,6 +96,12 @@ def get_failing_since(pod: Pod) -> datetime:
     return max(since, pod_status.get_started_at(pod))
 
 
+def has_begun(pod: Pod) -> bool:
+    """A pod is still Pending while an init container runs, which may take hours."""
+    is_initializing = any(s.state.may_be_running for s in pod.status.init_container_statuses)
+    return pod.status.phase != "Pending" or is_initializing
+
+
 def diagnose_pod(view: View, moment: Moment, pod: Pod) -> Message | None:
     """Return why a bound pod does not serve, unless it may still become ready by itself."""
     name, describe = "/".join(pod.key), f"`kubectl describe -n {pod.namespace} pod/{pod.name}`"
@@ -103,7 +112,11 @@ def diagnose_pod(view: View, moment: Moment, pod: Pod) -> Message | None:
             message = f"pod {name} is stuck in Terminating, with the finalizer {finalizers}"
             return Message(message, "check the controller that owns that finalizer")
         return Message(f"pod {name} is stuck in Terminating", "check the kubelet of its node")
-    limit_s = workload_health.get_start_limit_s(view, pod)
+    # The pods of an earlier revision show how long a start takes, too.
+    peer = next(get_workload(view, pod).list_serving(view), pod)
+    limit_s = max(workload_health.get_start_limit_s(view, p) for p in (pod, peer))
+    if not has_begun(pod):
+        limit_s = min(limit_s, MAX_CREATING_S)
     failure = workload_health.describe_failure(pod, limit_s, moment)
     if not failure or workload_health.has_new_error(pod, moment):
         return None
@@ -170,6 +183,18 @@ def _is_current(view: View, owner: StatefulSet, refused_at: datetime | None) -> 
     """A refusal is over once the owner has created another pod."""
     pods = view.pods_owned_by(owner.uid)
     return refused_at is not None and all(pod.created_at <= refused_at for pod in pods)
+
+
+def explain_shortage(view: View, workload: Workload) -> Message:
+    """Explain a workload that has long lacked pods, although none of them has failed for long."""
+    ref = f"-n {workload.namespace} {workload.kind.lower()}/{workload.name}"
+    remedy = f"see `kubectl describe {ref}`"
+    unready = [pod for pod in workload.list_pods(view) if not pod.is_ready]
+    for pod in unready:
+        if error := workload_health.get_start_error(pod):
+            return Message(f"pod {'/'.join(pod.key)} is in {error}", remedy)
+    detail = "its unready pods are new, so something may keep replacing them" if unready else ""
+    return Message(NOT_FOUND, remedy, detail)
 
 
 def get_unavailable_since(view: View, workload: Workload) -> datetime | None:

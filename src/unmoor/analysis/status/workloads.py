@@ -19,16 +19,19 @@ from unmoor.analysis.diagnosis.workloads import Readiness
 from unmoor.analysis.status.schema import ProblemKind, SetupProblem, build_problem
 from unmoor.model import kinds
 from unmoor.model.core.pod import Pod
-from unmoor.model.core.workload import REVISION_HASH
+from unmoor.model.core.workload import REVISION_HASH, ReplicaSet, StatefulSet
 from unmoor.model.duration import format_rounded
 from unmoor.model.formatting import format_names, join_limited, pluralize
 from unmoor.model.message import Message, join_clauses
-from unmoor.model.moment import HOUR, Moment
+from unmoor.model.moment import HOUR, MINUTE, Moment
 from unmoor.model.state.snapshot import View
+from unmoor.policy.pod_moves import workload_health
 from unmoor.policy.pod_moves.workload_health import Workload
 
 LONG_STANDING_S = 24 * HOUR
 """A workload that has been broken for this long is probably known to be, and is no news."""
+PROGRESS_DEADLINE_S = 10 * MINUTE
+"""By default, Kubernetes too gives a new revision this long before it calls a rollout failed."""
 MAX_DIAGNOSED_PODS = 20
 """The pods of one workload tend to fail alike, so only its oldest ones are diagnosed."""
 
@@ -96,7 +99,9 @@ class WorkloadCheck:
 
     def _list_refusals(self) -> Iterator[tuple[Workload, Message]]:
         view = self._view
-        for owner in (*view.sorted(kinds.REPLICA_SETS), *view.sorted(kinds.STATEFUL_SETS)):
+        owners: list[ReplicaSet | StatefulSet] = [*view.sorted(kinds.REPLICA_SETS)]
+        owners += view.sorted(kinds.STATEFUL_SETS)
+        for owner in owners:
             if cause := workloads.diagnose_owner(view, self._moment, owner):
                 yield workloads.to_workload(view, owner), cause
 
@@ -116,7 +121,7 @@ class WorkloadCheck:
         readiness = workloads.measure(view, moment, workload) if workload.controller_uids else None
         is_below = readiness is not None and readiness.is_below_floor
         live = [pod for pod in pods if pod.node_name not in self._down_nodes]
-        counted = live if is_below else [pod for pod in live if self._matters(workload, pod)]
+        counted = live if is_below else self._select_stuck(workload, live)
         since = workloads.get_unavailable_since(view, workload) if is_below else None
         unscheduled = [pod for pod in counted if not (pod.node_name or pod.is_deleting)]
         bound = [pod for pod in counted if pod.node_name]
@@ -129,21 +134,26 @@ class WorkloadCheck:
         if refusal:
             return Finding(workload, readiness, refusal, since)
         if since and live == pods and not workloads.is_recovering(view, moment, workload, since):
-            ref = f"-n {workload.namespace} {workload.kind.lower()}/{workload.name}"
-            return Finding(
-                workload, readiness, Message(NOT_FOUND, f"see `kubectl describe {ref}`"), since
-            )
+            return Finding(workload, readiness, workloads.explain_shortage(view, workload), since)
         return None
 
-    def _matters(self, workload: Workload, pod: Pod) -> bool:
-        """Return whether a failure of this pod is a problem although no floor is violated."""
-        if pod.is_deleting or pod.is_gated or self._view.get_failed_node(pod.pinned_node):
-            return False
-        if pod.status.phase == "Pending":
-            # An init container may run for hours.
-            return not any(s.state.may_be_running for s in pod.status.init_container_statuses)
-        revisions = {_get_revision(ready) for ready in workload.list_serving(self._view)}
-        return bool(revisions) and _get_revision(pod) not in revisions
+    def _select_stuck(self, workload: Workload, pods: Sequence[Pod]) -> list[Pod]:
+        """Return the pods whose failure is a problem although their workload has its floor."""
+        view, stuck = self._view, []
+        serving = {_get_revision(pod) for pod in workload.list_serving(view)}
+        for pod in pods:
+            if pod.is_deleting or pod.is_gated or view.get_failed_node(pod.pinned_node):
+                continue
+            has_error = bool(workload_health.get_start_error(pod) or pod.restarted_containers)
+            if pod.status.phase == "Pending":
+                is_stuck = has_error or not workloads.has_begun(pod)
+            else:
+                is_overdue = workload_health.get_unready_s(pod, self._moment) >= PROGRESS_DEADLINE_S
+                is_new_revision = bool(serving) and _get_revision(pod) not in serving
+                is_stuck = is_new_revision and (has_error or is_overdue)
+            if is_stuck:
+                stuck.append(pod)
+        return stuck
 
     def _diagnose(self, pods: Sequence[Pod]) -> list[tuple[Pod, Message]]:
         failures = []
