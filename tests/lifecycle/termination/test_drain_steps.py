@@ -1,12 +1,12 @@
 """Single steps of the drain of node ``a``, as tables of their effects and verdicts."""
 
 import pytest
-from unmoor.lifecycle.termination.drain_options import DrainOptions
 
 from tests.support import builders
-from tests.support.builders import at, moment, node, pdb
+from tests.support.builders import at, moment, node, pdb, replace_fields
 from tests.support.policy.rollout_controls import window
 from tests.support.policy.tables import (
+    FULL_QUOTA,
     HASH,
     PROTECTED,
     TOLERATING,
@@ -15,9 +15,11 @@ from tests.support.policy.tables import (
     build_view,
     claim_with_period,
     command,
+    crashing,
     deployment,
     draining,
     edit,
+    local_service,
     pending,
     pool,
     released,
@@ -34,7 +36,15 @@ from tests.support.policy.tables import (
 )
 from unmoor.lifecycle.beside import deadline
 from unmoor.lifecycle.effects import Delete, Evict, Patch
-from unmoor.lifecycle.termination import drain, eviction, surge, surge_patches, surge_undo
+from unmoor.lifecycle.termination import (
+    announcement,
+    drain,
+    eviction,
+    surge,
+    surge_patches,
+    surge_undo,
+)
+from unmoor.lifecycle.termination.drain_options import DrainOptions
 from unmoor.model import names
 from unmoor.model.moment import HOUR, rfc3339
 from unmoor.model.state.observations import QueryKind
@@ -204,6 +214,21 @@ def run_drain(objects, options):
         pdb(healthy=0),
         command(method="repair"),
         memory={"unready_since": moment(-60).mono},
+    ),
+    row(
+        "a surge without room is undone",
+        ["patch web-0"],
+        released(),
+        deployment(2, refusal=FULL_QUOTA),
+        replica("web-1"),
+    ),
+    row("a released pod terminates", [], released(gone_by=at(9)), ASKED, replica("web-1")),
+    row(
+        "Karpenter leaves a pod that tolerates its taint",
+        ["evict api-0"],
+        replica(spec=TOLERATING),
+        replica("api-0"),
+        identity={"skips_tolerating_pods": True},
     ),
 )
 def test_the_writes_of_a_step(objects, options, expected):
@@ -641,3 +666,67 @@ def test_the_deadline_that_karpenter_gets(objects, options, expected):
     assert written == (
         expected and [{names.KARPENTER_TERMINATION_TIME: rfc3339(at(s))} for s in expected]
     )
+
+
+def test_a_repair_times_its_unready_pod_from_the_first_step():
+    cluster = [unready("web-0"), pdb(healthy=0), command(method="repair")]
+
+    assert run_drain(cluster, {}).memory.unready_since == moment().mono
+    assert run_drain([cluster, WEB], {"memory": {"unready_since": 0}}).memory.unready_since is None
+
+
+@pytest.mark.parametrize(("left_s", "expected"), [(1811, []), (1810, ["evict web-0"])])
+def test_a_grace_period_claims_half_of_the_deadline_of_a_direct_apply(left_s, expected):
+    view = build_view([node(is_cordoned=True), LAST, replica(grace_s=604800)])
+    reconcile = drain.manual_drain_step(
+        DrainDeadline(at(left_s), length_s=HOUR), (), purpose="drift"
+    )
+
+    assert summarize(reconcile(view, "a", None, moment())) == expected
+
+
+@table(
+    row("no targets", ["labels"], WEB),
+    row("a target that can go", ["labels"], PAIR, local_service()),
+    row("one that must wait", ["annotations"], LAST, local_service()),
+    row(
+        "once the drain has begun",
+        None,
+        LAST,
+        local_service(),
+        node(disruption="now", annotations={names.DRAINING: "now"}),
+    ),
+)
+def test_a_drain_begins_unannounced_while_clients_need_a_pod(objects, options, expected):
+    view, memory = build_view([draining(), objects], options), eviction.Memory(cordoned_at=1)
+
+    step = announcement.announce_if_due(
+        view, view.disruption("now"), view.node("a"), memory, moment()
+    )
+
+    assert (step and [*step.effects[0].body["metadata"]]) == expected
+    assert step is None or step.memory.cordoned_at is None
+
+
+@pytest.mark.parametrize(
+    "others", [(), (replace_fields(builders.owner("Trace", "t"), controller=False),)]
+)
+def test_the_end_of_an_undo_removes_only_the_deployment_as_an_owner(others):
+    pod = released(owners=(*others, *released().metadata.owner_references))
+
+    owners = surge_patches.remove_marks(pod).body["metadata"]["ownerReferences"]
+
+    assert (owners and [owner["kind"] for owner in owners]) == (["Trace"] if others else None)
+
+
+@pytest.mark.parametrize(("started_s", "expected"), [(599, "rolling out"), (600, "failed")])
+def test_the_timeouts_of_a_drain_without_a_command_count_from_its_start(started_s, expected):
+    cluster = [node(is_cordoned=True), WEB, ASKED, revision(), crashing("next-1")]
+    options = {
+        "drain": {"moved": (), "surges": True},
+        "memory": {"started_at": moment(-started_s).mono},
+    }
+
+    verdicts = run_drain(cluster, options).step.verdicts
+
+    assert Like(expected, is_warning=expected == "failed") in verdicts

@@ -227,3 +227,12 @@ def test_how_many_returning_pods_leave_together(objects, options, expected):
     returning = ReturningPods(view, view.node("a"), DrainDeadline(), memory, moment())
 
     assert len(returning.find_leaving_together()) == expected
+
+
+def test_a_pdb_is_not_reported_twice_before_the_last_eviction():
+    view = build_view([draining(), WEB, pdb()], {"settings": THRESHOLD})
+    memory = remember(view, {"returns": 2})
+
+    returning = ReturningPods(view, view.node("a"), DrainDeadline(), memory, moment())
+
+    assert returning.report_blocked(DrainPlan((WEB,)), Method.DRAIN) == []

@@ -1,6 +1,6 @@
 """When a command for node ``a`` is still valid, is planned again, or adds a replacement."""
 
-from tests.support.builders import at, replace_fields
+from tests.support.builders import at, pdb, replace_fields
 from tests.support.policy.priced_cluster import MEDIUM, consolidating_pool, make_context, node, pod
 from tests.support.policy.rollout_controls import NO_CANARY
 from tests.support.policy.tables import (
@@ -23,6 +23,9 @@ WITH_PODS = {"moved_pods": 1}
 SPARE = node("b", MEDIUM)
 STATIC = edit(consolidating_pool(), spec={"replicas": 1})
 FROM_A_PLAN = {"annotations": {names.PLAN: "plan"}}
+READY = {"conditions": [{"type": "Ready", "status": "True"}]}
+BARE = [pod(f"web-{index}", "a", "1", owners=[], status=READY) for index in (1, 2)]
+ONE_OF_TWO = pdb(allowed=1, healthy=2)
 
 
 def chosen(name="a", **fields):
@@ -181,8 +184,37 @@ def failed_launch(name):
         pod("api-1", "b", "3"),
         SHIFTED,
     ),
+    row(
+        "its pool's limit is reached",
+        None,
+        drift(),
+        consolidating_pool(limits={"resources": {"cpu": "1"}}),
+    ),
 )
 def test_how_many_replacements_a_command_adds(objects, options, expected):
     plan = added_replacements.plan(*arguments(objects, options))
 
     assert (plan and len(plan.node_claims)) == expected
+
+
+@table(
+    row("the second node would deadlock", ["c"]),
+    row(
+        "unless its drain is forced",
+        [],
+        edit(chosen("c")[1], spec={"terminationGracePeriod": "1h"}),
+    ),
+)
+def test_which_nodes_would_use_up_a_pdb_with_bare_pods(objects, options, expected):
+    cluster = [
+        drift(nodes=("a", "c")),
+        chosen("c"),
+        BARE,
+        edit(BARE[1], spec={"nodeName": "c"}),
+        ONE_OF_TWO,
+    ]
+    ctx, own, nodes = arguments([cluster, objects], options)
+
+    found = validation.find_deadlocked_nodes(ctx.view, own, nodes, ctx.moment)
+
+    assert [verdict.subject.name for verdict in found] == expected

@@ -5,6 +5,7 @@ import pytest
 from tests.support import builders
 from tests.support.builders import at, moment, node, pdb, replace_fields
 from tests.support.policy.tables import (
+    PROTECTED,
     Like,
     ago,
     build_view,
@@ -150,6 +151,16 @@ def cancels(*parts):
                 node("c", deleted_at=at(0)),
             ),
         )
+    ),
+    row(
+        "a protected pod stays on the partly drained node",
+        None,
+        replica("api-1", annotations=PROTECTED),
+    ),
+    row(
+        "but not on the node that goes",
+        cancels("node a is held"),
+        replica("api-0", annotations=PROTECTED),
     ),
 )
 def test_what_stops_the_evictions(objects, options, expected):

@@ -2,6 +2,7 @@
 
 from tests.support import builders
 from tests.support.builders import at, condition, moment, node
+from tests.support.policy import priced_cluster
 from tests.support.policy.tables import (
     OLD_S,
     TOLERATING,
@@ -9,14 +10,16 @@ from tests.support.policy.tables import (
     ago,
     build_view,
     command,
+    edit,
     host,
+    moved,
     pending,
     replica,
     row,
     table,
 )
 from unmoor.model import names
-from unmoor.policy.commands import placement_accuracy, terminating_nodes
+from unmoor.policy.commands import placement_accuracy, scoring_evidence, terminating_nodes
 
 
 def new(index, on="b", **fields):
@@ -58,3 +61,51 @@ def test_whether_a_pod_could_land_on_a_terminating_node(objects, options, expect
     view = build_view([tainted, terminating_claim(179), objects], options)
 
     assert terminating_nodes.describe_wait(view, objects[:1], moment()) == expected
+
+
+def placed(name, on, age_s=9, cpu="500m", **spec):
+    return edit(
+        priced_cluster.pod(name, on, cpu, spec=spec), metadata={"creationTimestamp": ago(age_s)}
+    )
+
+
+def ready_since(name, since_s, status="True"):
+    conditions = [{"type": "Ready", "status": status, "lastTransitionTime": ago(since_s)}]
+    return edit(
+        priced_cluster.node(name, priced_cluster.MEDIUM)[0], status={"conditions": conditions}
+    )
+
+
+@table(
+    row("on the emptier node", (1, 0), placed("web-1", "a")),
+    row("on the fuller one", (0, 1), placed("web-1", "b")),
+    row("at the start of the drain", (1, 0), placed("web-1", "a", 600)),
+    row("before it", None, placed("web-1", "a", 601)),
+    row("it has no node", None, placed("web-1", "")),
+    row("another scheduler", None, placed("web-1", "a", schedulerName="other")),
+    row(
+        "the strategy is set",
+        None,
+        placed("web-1", "a"),
+        settings={"unmoor.schedulerScoring": "MostAllocated"},
+    ),
+    row("a pod that was not moved", (1, 0), placed("web-1", "a"), placed("api-1", "b", 5)),
+    row("the other node was not ready yet", None, placed("web-1", "a"), ready_since("b", 599)),
+    row("it had just become ready", (1, 0), placed("web-1", "a"), ready_since("b", 600)),
+    row("it is not ready", None, placed("web-1", "a"), ready_since("b", OLD_S, "False")),
+    row(
+        "the order within a second matters",
+        None,
+        placed("web-1", "a"),
+        placed("api-1", "a", cpu="3"),
+    ),
+    row("an earlier pod counts", (0, 1), placed("web-1", "a"), placed("api-1", "a", 20, "3")),
+)
+def test_which_scoring_strategy_a_placement_shows(objects, options, expected):
+    cluster = [ready_since("a", OLD_S), ready_since("b", OLD_S), placed("db-1", "b", OLD_S, "2")]
+
+    found = scoring_evidence.collect(
+        build_view([cluster, objects], options), command(spec={"moved": (moved(),)})
+    )
+
+    assert (found and (found.least_allocated, found.most_allocated)) == expected

@@ -9,6 +9,7 @@ from tests.support.policy.tables import (
     build_view,
     claim_with_period,
     command,
+    crashing,
     deployment,
     draining,
     edit,
@@ -87,6 +88,15 @@ def arguments(objects, options):
     row("another zone may come first", True, PAIR, pool(BY_ZONE)),
     row("but its pod terminates", False, PAIR, pool(BY_ZONE), terminating("web-0")),
     row("or is new", False, PAIR, pool(BY_ZONE), replica(age_s=60)),
+    row("a neighbour waits for a surge", True, SINGLE, replica("db-0"), replica_set(1, "db")),
+    row("a forced drain has a deadline anyway", True, LAST, claim_with_period()),
+    row("a failing successor on an overdue node", True, PAIR, crashing(), OVERDUE),
+    row(
+        "a quorum on a node that a user has deleted",
+        False,
+        MEMBERS,
+        node(disruption="now", deleted_at=at(0)),
+    ),
 )
 def test_whether_the_deletion_waits_for_the_drain(objects, options, expected):
     assert held_drains.delays_deletion(*arguments(objects, options)) == expected
@@ -125,6 +135,15 @@ def test_whether_floors_apply_after_the_deletion(objects, options, expected):
     row("an open window", True, PAIR, replica(annotations=OPEN)),
     row("a closed one", False, PAIR, replica(annotations=CLOSED)),
     row("of another pod", True, PAIR, replica("api-0", annotations=CLOSED)),
+    row(
+        "a PDB of its leader",
+        True,
+        PAIR,
+        replica(labels={"app": "web", "role": "primary"}),
+        pdb(selector={"role": "primary"}),
+    ),
+    row("the Service selects all its labels", False, LAST, replica(labels={"app": "web"})),
+    row("a single replica that is yet to surge", False, SINGLE),
 )
 def test_whether_the_node_may_leave_its_load_balancers(objects, options, expected):
     assert (
@@ -166,3 +185,12 @@ def test_whether_karpenter_would_evict_a_pod_that_must_wait(objects, options, ex
         deadline.has_waiting_pods(*arguments([claim_with_period("1h"), objects], options))
         == expected
     )
+
+
+@table(
+    row("not yet", False, WEB),
+    row("a surge", True, released()),
+    row("before validation", False, released(), command("Launching")),
+)
+def test_whether_the_drain_has_begun(objects, options, expected):
+    assert held_drains.has_begun(*arguments(objects, options)[:3]) == expected

@@ -7,6 +7,7 @@ import pytest
 
 from tests.support import builders, local_volumes
 from tests.support.builders import at, condition, moment, node, pdb, replace_fields
+from tests.support.policy.hold_stages import StagedCluster
 from tests.support.policy.rollout_controls import BY_ZONE, window
 from tests.support.policy.tables import (
     OLD_S,
@@ -45,14 +46,20 @@ from unmoor.model.core.storage import PersistentVolume
 from unmoor.model.disruption import (
     NOT_RECOVERED,
     ExclusionReason,
+    Health,
+    HealthResult,
     NodeExclusion,
     PoolShare,
     ReplacementSpec,
     Stall,
     StallReason,
 )
+from unmoor.model.karpenter.node_class import NodeClass
 from unmoor.model.moment import HOUR, MINUTE, rfc3339
 from unmoor.policy.command_reasons import format_reason
+from unmoor.policy.context.context import DisruptionContext
+from unmoor.policy.drift import rollout
+from unmoor.policy.holds import budget_accounting
 from unmoor.policy.holds import table as rules
 from unmoor.policy.holds.find import find_holds
 from unmoor.policy.holds.types import HoldContext, Stage
@@ -387,6 +394,21 @@ SHORT = edit(pdb(), status={"expectedPods": 2})
         method="repair",
     ),
     row("drift does not", held(), WEB, unready(on="a"), pdb(policy="AlwaysAllow")),
+    row(
+        "bare pods would use it up",
+        held("shop/web", is_pdb_exhausted=False),
+        replica(owners=()),
+        replica("web-1", on="a", owners=()),
+        pdb(allowed=1, healthy=2),
+    ),
+    row(
+        "a repair while its status is stale",
+        held("delete the unready"),
+        WEB,
+        unready(on="a"),
+        edit(pdb(), metadata={"generation": 2}, status={"observedGeneration": 1}),
+        method="repair",
+    ),
 )
 def test_a_pdb(objects, options, expected):
     assert check("pdbs", objects, options) == expected
@@ -1277,6 +1299,224 @@ REBOOTING = builders.node_claim(
     ),
     row("before the drain", [], TAKEN, host("a", "True", 600), stage="eviction"),
     row("or has failed", [], WEB, TAKEN, host("a", "False", 9), stage="eviction"),
+    row(
+        "not by a starting node in a command that it has left",
+        [],
+        node("b", labels=UNINITIALIZED, is_ready=False),
+    ),
 )
 def test_budgets(objects, options, expected):
     assert check("budgets", [BUDGET, objects], options) == expected
+
+
+def test_within_a_command_the_first_node_by_name_loses_its_data_first():
+    earlier = [
+        with_data(name="web-1", on="0"),
+        disk("data-web-1", "0"),
+        node("0"),
+        command(nodes=("a", "0")),
+    ]
+
+    assert check("local-data", [FIRST, OVERDUE, earlier], {"settings": LIMITED}) == held("node 0")
+
+
+HANDED_OVER = StagedCluster("beside").build_view().node_pool("default")
+KARPENTERS = [node(is_ours=False), builders.node_claim(is_ours=False)]
+
+
+@table(
+    row("an adopted pool", [], HANDED_OVER),
+    row("which is released", held("not handed over any more", is_warning=False)),
+    row(
+        "whose budget was removed",
+        held("not handed over", is_warning=True),
+        builders.with_budgets(HANDED_OVER),
+    ),
+    row(
+        "which is deleted",
+        held("was deleted"),
+        edit(HANDED_OVER, metadata={"deletionTimestamp": at(0)}),
+    ),
+    row(
+        "a second NodeClaim",
+        held("exactly one"),
+        HANDED_OVER,
+        builders.node_claim("twin", provider_id="sim:///a", is_ours=False),
+    ),
+    row("one of a standalone unmoor", held("exactly one"), HANDED_OVER, builders.node_claim()),
+)
+def test_a_command_loses_its_node_beside_karpenter(objects, options, expected):
+    assert (
+        check(
+            "ownership", [KARPENTERS, objects], options | {"identity": BESIDE, "stage": "pending"}
+        )
+        == expected
+    )
+
+
+@pytest.mark.parametrize(
+    ("rule", "options", "expected"),
+    [
+        ("ownership", {"identity": BESIDE}, held("not handed over", has_event=False)),
+        (
+            "observe-mode",
+            {"settings": {"unmoor.observe": "drift"}},
+            held("default is only observed"),
+        ),
+        ("budgets", {"settings": {CLUSTER_LIMIT: "0"}}, held(CLUSTER_LIMIT)),
+        (
+            "apply-only",
+            {"settings": {"unmoor.applyOnly": "true"}, "identity": {"is_observing": True}},
+            [],
+        ),
+    ],
+)
+def test_the_holds_of_a_whole_pool(rule, options, expected):
+    view = build_view([], options)
+
+    ctx = HoldContext(view, moment(), Method.DRIFT)
+
+    assert find_holds(ctx, view.node_pool("default"), rules.select(rule)) == expected
+
+
+@pytest.mark.parametrize(
+    ("key", "expected"), [(CLUSTER_LIMIT, held(CLUSTER_LIMIT)), (POOL_LIMIT, [])]
+)
+def test_only_the_limit_of_the_cluster_holds_all_of_it(key, expected):
+    settings = {CLUSTER_LIMIT: "9", key: "0"}
+
+    ctx = HoldContext(build_view([], {"settings": settings}), moment())
+
+    assert find_holds(ctx, None, rules.select("budgets")) == expected
+
+
+@table(
+    row(
+        "two workloads fail",
+        held("2 workloads have not recovered", may_wait=False),
+        crashing("api-1", 70),
+        crashing("db-1", 70),
+    ),
+    row("one may only be slow", held(may_wait=True), crashing("api-1", 70), unready("db-1", 70)),
+    row(
+        "a command that moves nothing",
+        [],
+        crashing("api-1", 70),
+        crashing("db-1", 70),
+        command("Pending"),
+    ),
+)
+def test_the_breaker_for_unrecovered_workloads(objects, options, expected):
+    own = command("Pending", spec={"moved": (moved(),)})
+
+    found = check(
+        "workloads-not-recovered",
+        [own, evicting("api", "db", phase="Deleting"), objects],
+        options | {"stage": "pending"},
+    )
+
+    assert found == expected
+
+
+def node_class(version="1", *images):
+    status = {"amis": [{"id": image} for image in images]}
+    return named(
+        NodeClass,
+        "default",
+        None,
+        status,
+        namespace="",
+        annotations={names.KARPENTER_CLASS_HASH: version},
+    )
+
+
+def launched_from(image="", **annotations):
+    claim = drifted(
+        "b", 600, is_ours=False, annotations={names.KARPENTER_CLASS_HASH: "1", **annotations}
+    )
+    return replace_fields(claim, status__image_id=image)
+
+
+@table(
+    row("the same template", SAME_WAY, launched_from("old"), node_class("1", "old")),
+    row("no known images", SAME_WAY, launched_from("old"), node_class()),
+    row("an unknown image", SAME_WAY, launched_from(), node_class("1", "new")),
+    row("a new image", [], launched_from("old"), node_class("1", "new")),
+    row("a new class", [], launched_from(), node_class("2")),
+    row("a new pool", [], launched_from(**{names.KARPENTER_POOL_HASH: "old"}), node_class()),
+)
+def test_an_edit_ends_the_hold_of_a_replacement_that_karpenter_marks_drifted(
+    objects, options, expected
+):
+    cluster = [drifted("a"), replaced_by_b(), objects]
+
+    assert check("drift", cluster, options | {"identity": BESIDE}) == expected
+
+
+@table(
+    row("no budget", {}, pool()),
+    row("one of three is in use", {"default": 2}, pool(None, "3"), TAKEN),
+    row("more than all", {"default": 0}, pool(None, "0"), TAKEN),
+)
+def test_how_many_disruptions_a_budget_still_allows(objects, options, expected):
+    view = build_view(objects, options)
+    nodes = [HoldContext(view, moment()).to_candidate(view.node("a"))]
+
+    allowed = budget_accounting.get_allowed_disruptions(
+        DisruptionContext(view, moment()), nodes, lambda _: "Drifted"
+    )
+
+    assert allowed == expected
+
+
+SAME_IMAGE = {"containers": [{"name": "main", "image": "web:1"}]}
+NOT_THE_POOL = held("for the same image", without="rollout")
+
+
+@table(
+    row("on a new node of a halted rollout", held("whose rollout is halted", "fix the template")),
+    row("no rollout is halted", NOT_THE_POOL, command("Succeeded", "canary", ended_s=60)),
+    row("on a drifted node", NOT_THE_POOL, drifted("b")),
+    row("on a node without a claim", NOT_THE_POOL, node("b", provider_id="other")),
+    row(
+        "in a pool that is gone",
+        NOT_THE_POOL,
+        builders.node_claim("m-b", node_name="b", node_pool="gone"),
+    ),
+)
+def test_a_failed_pull_points_to_a_halted_template(objects, options, expected):
+    view, health = build_view([]), {"default": Health(HealthResult.NODE_NOT_READY, "it failed")}
+    revisions = {"default": rollout.get_revision(view, view.node_pool("default"))}
+    canary = command(
+        "Succeeded", "canary", ended_s=60, health=health, spec={"revisions": revisions}
+    )
+    failing = replica("api-1", 600, error="ErrImagePull", spec=SAME_IMAGE)
+    cluster = [WEB, replica_set(), failing, builders.node_claim("m-b", node_name="b"), canary]
+
+    assert check("replicas", [cluster, objects], options) == expected
+
+
+@table(
+    row("a serving pod", held("would not come back", "shop/web-1"), WEB),
+    row("a broken pod has nothing to lose", [], crashing("web-0")),
+    row("nor has an overdue node a choice", [], WEB, node(annotations=waiting_since(100 * HOUR))),
+)
+def test_a_rollout_leaves_the_pods_of_a_workload_that_fails_on_new_nodes(
+    objects, options, expected
+):
+    view = build_view([])
+    spec = {"revisions": {"default": rollout.get_revision(view, view.node_pool("default"))}}
+    healthy = {"default": Health(HealthResult.HEALTHY)}
+    canary = command("Succeeded", "canary", 3 * HOUR, ended_s=2 * HOUR, health=healthy, spec=spec)
+    running = command(
+        name="other", age_s=HOUR, nodes=("gone",), spec=spec | {"moved": (moved(ready=4),)}
+    )
+    others = [
+        unready(age_s=30 * MINUTE),
+        replica("web-2", 60),
+        replica("web-3", 60),
+        replica_set(4),
+    ]
+    cluster = [others, builders.node_claim("m-b", node_name="b"), canary, running]
+
+    assert check("replicas", [cluster, objects], options) == expected

@@ -1,7 +1,7 @@
 """The details of the move of the first pod in each row: its timeouts, message and warning."""
 
 from tests.support import builders
-from tests.support.builders import at, moment, node, pdb
+from tests.support.builders import at, moment, node, pdb, replace_fields
 from tests.support.policy.tables import (
     FULL_QUOTA,
     HASH,
@@ -10,12 +10,15 @@ from tests.support.policy.tables import (
     Like,
     ago,
     build_view,
+    claim_with_period,
+    command,
     crashing,
     deployment,
     draining,
     edit,
     flapping,
     host,
+    local_service,
     mounting,
     moved,
     pending,
@@ -33,8 +36,15 @@ from tests.support.policy.tables import (
     volume_claim,
 )
 from unmoor.model import names
-from unmoor.model.moment import HOUR
-from unmoor.model.state.observations import QueryKind
+from unmoor.model.disruption import (
+    ExclusionReason,
+    Health,
+    HealthResult,
+    NodeExclusion,
+    ReplacementSpec,
+)
+from unmoor.model.moment import HOUR, rfc3339
+from unmoor.model.state.observations import Observation, QueryKind
 from unmoor.policy.pod_moves import decision
 from unmoor.policy.pod_moves.types import MoveAction, MoveContext, VoluntaryDrain
 
@@ -52,12 +62,59 @@ DELETED_BY_COMMAND = node(
 SET_WAIT = {"unmoor.lastReplicaWait": "2m"}
 THROTTLED = seen(QueryKind.WRITE, "web-0", problem="TOO_MANY_REQUESTS")
 SKEW = "node(s) didn't match pod topology spread constraints"
+REVISION = {"revisions": {"default": "1"}}
+BEST_EFFORT = {names.SURGE: "best-effort"}
+SHARING = [
+    replica(spec=mounting()),
+    replica("web-1", on="a", spec=mounting()),
+    replica_set(2),
+    volume_claim(),
+]
+EXCLUDED = {names.EXCLUDE_FROM_LOAD_BALANCERS: ""}
+ON_NEW_NODE = builders.node_claim("m-b", node_name="b")
+HALTED = command(
+    "Succeeded",
+    "canary",
+    ended_s=60,
+    spec={"replacements": (ReplacementSpec("m-a"),)},
+    health={"default": Health(HealthResult.POD_NOT_READY)},
+)
 
 
 def move(action, *parts, **fields):
     return Like(*parts, action=MoveAction[action], **fields)
 
 
+def failed_surge(app="web", on="a"):
+    excluded = {on: NodeExclusion(ExclusionReason.SURGE_FAILED, "", (moved(app).uid,))}
+    return command(
+        "Cancelled",
+        "earlier",
+        2 * HOUR,
+        ended_s=HOUR,
+        nodes=(on,),
+        excluded=excluded,
+        spec=REVISION,
+    )
+
+
+def judged(result, age_s, pod="shop/api-1", revision="1"):
+    """Return a command that has found this about the pods on a template."""
+    health = {"default": Health(HealthResult[result], pod=pod)}
+    return command(
+        "Succeeded", f"at-{age_s}", age_s, spec={"revisions": {"default": revision}}, health=health
+    )
+
+
+def restored(since_s=5, **annotations):
+    marks = {names.SURGE_SINCE: rfc3339(ago(since_s)), **annotations}
+    return replica(labels={"app": "web", names.SURGING: "command", **HASH}, annotations=marks)
+
+
+RETRY = [deployment(), ADOPTED, failed_surge(), command(spec=REVISION)]
+FAILED_AGAIN = [released(since_s=HOUR), RETRY, crashing()]
+BAD_TEMPLATE = [FAILED_AGAIN, judged("POD_NOT_READY", 900)]
+KEPT, GIVEN_UP = move("KEEP", reason="surge-failed"), move("EVICT", reason="surge-skipped")
 EVICT, SURGE = move("EVICT", reason=None), move("SURGE")
 
 
@@ -502,6 +559,337 @@ def build_context(objects, options, *, has_started):
         WEB,
         ASKED,
     ),
+    # Surges that have failed before.
+    row(
+        "a retry on an overdue node",
+        move("WAIT"),
+        released(since_s=599),
+        RETRY,
+        unready(),
+        is_overdue=True,
+    ),
+    row("gets no extension", GIVEN_UP, released(since_s=600), RETRY, unready(), is_overdue=True),
+    row(
+        "unless it has succeeded",
+        move("EVICT", "replaced by"),
+        released(since_s=600),
+        RETRY,
+        replica("web-1"),
+        is_overdue=True,
+    ),
+    row(
+        "or a PDB holds the pod",
+        move("WAIT"),
+        released(since_s=600),
+        RETRY,
+        unready(),
+        pdb(),
+        claim_with_period(),
+        is_overdue=True,
+    ),
+    row(
+        "which only a deadline passes",
+        GIVEN_UP,
+        released(since_s=600),
+        RETRY,
+        unready(),
+        pdb(),
+        claim_with_period(),
+        is_overdue=True,
+        left_s=HOUR,
+    ),
+    row(
+        "a first attempt gets one",
+        move("WAIT"),
+        released(since_s=600),
+        deployment(),
+        unready(),
+        is_overdue=True,
+    ),
+    row("a drain without a command never gives up", KEPT, FAILED_AGAIN, node("a"), is_overdue=True),
+    row(
+        "an annotation waits for the period",
+        KEPT,
+        released(since_s=HOUR),
+        RETRY,
+        ASKED,
+        pending(why=SKEW, spec=spreading()),
+        claim_with_period(),
+    ),
+    row("a bad template", KEPT, BAD_TEMPLATE, is_overdue=True),
+    row(
+        "that has worked since", GIVEN_UP, BAD_TEMPLATE, judged("HEALTHY", 800, ""), is_overdue=True
+    ),
+    row(
+        "results without pods",
+        KEPT,
+        BAD_TEMPLATE,
+        judged("INCONCLUSIVE", 800, ""),
+        judged("INCONCLUSIVE", 700, ""),
+        is_overdue=True,
+    ),
+    row(
+        "another bad template",
+        GIVEN_UP,
+        FAILED_AGAIN,
+        judged("POD_NOT_READY", 900, revision="0"),
+        is_overdue=True,
+    ),
+    row("an unready pod proves nothing", KEPT, BAD_TEMPLATE, ON_NEW_NODE, is_overdue=True),
+    row(
+        "nor does a DaemonSet",
+        KEPT,
+        BAD_TEMPLATE,
+        ON_NEW_NODE,
+        builders.daemon_pod(on="b"),
+        is_overdue=True,
+    ),
+    row(
+        "nor a drifted node",
+        KEPT,
+        BAD_TEMPLATE,
+        replace_fields(ON_NEW_NODE, status__conditions=(builders.condition("Drifted"),)),
+        replica("db-1"),
+        is_overdue=True,
+    ),
+    row("a restored pod that was given up", EVICT, restored(10), RETRY, is_overdue=True),
+    row("in an earlier drain", SURGE, restored(11), RETRY, is_overdue=True),
+    row("or as best effort", EVICT, restored(**BEST_EFFORT), deployment()),
+    row("or that must still surge", SURGE, restored(), ASKED),
+    row(
+        "a single replica at its deadline", move("EVICT", "deadline is near"), WEB, ASKED, left_s=40
+    ),
+    row("a second earlier", SURGE, WEB, ASKED, left_s=41),
+    row(
+        "one of two on an overdue node",
+        move("EVICT", "failed before"),
+        PAIR,
+        ADOPTED,
+        failed_surge(),
+        is_overdue=True,
+    ),
+    row("or before that", SURGE, PAIR, ADOPTED, failed_surge()),
+    row(
+        "both pods take turns",
+        SURGE,
+        PAIR,
+        replica("web-2", on="a"),
+        deployment(3),
+        ADOPTED,
+        failed_surge(),
+    ),
+    row(
+        "a sibling found no room",
+        move("EVICT", "no room"),
+        PAIR,
+        ADOPTED,
+        edit(
+            restored(),
+            metadata={
+                "name": "web-1",
+                "uid": "other",
+                "ownerReferences": [*WEB.metadata.owner_references, *OLD.metadata.owner_references],
+            },
+            spec={"nodeName": "b"},
+        ),
+    ),
+    row(
+        "a released pod while Deployments are listed",
+        move("WAIT", reason=None),
+        OLD,
+        deployment(),
+        identity={"awaits_surge_kinds": True},
+    ),
+    row(
+        "a saving waits for a retry on another node",
+        move("WAIT", "surge of pod shop/api-1"),
+        PAIR,
+        replica("api-1"),
+        deployment(1, "api"),
+        ADOPTED,
+        failed_surge("api", "b"),
+        node("b", disruption="now"),
+        method="consolidation",
+        may_surge=False,
+    ),
+    row(
+        "drift does not",
+        EVICT,
+        PAIR,
+        replica("api-1"),
+        deployment(1, "api"),
+        ADOPTED,
+        failed_surge("api", "b"),
+        node("b", disruption="now"),
+        may_surge=False,
+    ),
+    row(
+        "nor if that failed elsewhere",
+        EVICT,
+        PAIR,
+        replica("api-1"),
+        deployment(1, "api"),
+        ADOPTED,
+        failed_surge("api", "c"),
+        node("b", disruption="now"),
+        method="consolidation",
+        may_surge=False,
+    ),
+    # Volumes, load balancers and broken replicas.
+    row("a PDB lets one volume's pods go together", EVICT, SHARING, pdb(allowed=2)),
+    row("or does not", move("WAIT", "allow 2 disruptions"), SHARING, pdb(allowed=1)),
+    row("which a deleted node ignores", EVICT, SHARING, pdb(allowed=1), DELETED),
+    row(
+        "the other target is excluded",
+        move("KEEP", "excluded from its load balancer"),
+        WEB,
+        replica("web-1"),
+        replica_set(2),
+        local_service(),
+        node("b", labels=EXCLUDED),
+        waited_s=300,
+    ),
+    row(
+        "so is this one",
+        EVICT,
+        PAIR,
+        local_service(),
+        node("b", labels=EXCLUDED),
+        node("a", labels=EXCLUDED),
+    ),
+    row(
+        "a drain excludes both",
+        EVICT,
+        PAIR,
+        local_service(),
+        node("b", labels=EXCLUDED, disruption="x"),
+        node("a", labels=EXCLUDED, disruption="now"),
+    ),
+    row(
+        "a user has excluded the other",
+        move("WAIT"),
+        PAIR,
+        local_service(),
+        node("b", labels=EXCLUDED),
+        node("a", labels=EXCLUDED, disruption="now"),
+    ),
+    row(
+        "its exclusion is in flight",
+        move("WAIT"),
+        PAIR,
+        local_service(),
+        node("b", disruption="x"),
+        seen={(QueryKind.EXCLUSION_IN_FLIGHT, "uid-node-b"): Observation(moment(-29), True)},
+    ),
+    row(
+        "or has failed",
+        EVICT,
+        PAIR,
+        local_service(),
+        node("b", disruption="x"),
+        seen={(QueryKind.EXCLUSION_IN_FLIGHT, "uid-node-b"): Observation(moment(-30), True)},
+    ),
+    row(
+        "a member was broken before",
+        EVICT,
+        FIVE,
+        pending("web-4", kind="StatefulSet"),
+        moved=(moved(ready=4, kind="StatefulSet", broken=1),),
+    ),
+    row(
+        "or has broken since",
+        move("WAIT"),
+        FIVE,
+        pending("web-4", kind="StatefulSet"),
+        moved=(moved(ready=4, kind="StatefulSet", broken=0),),
+    ),
+    row(
+        "a stuck release has no other replica",
+        EVICT,
+        WEB,
+        deployment(),
+        revision(),
+        crashing("next-1"),
+    ),
+    row(
+        "a node that halted a rollout is the cure",
+        move("EVICT", "although"),
+        WEB,
+        replica_set(2),
+        crashing(on="a"),
+        HALTED,
+        waited_s=300,
+    ),
+    row(
+        "another node is not",
+        move("KEEP"),
+        WEB,
+        replica_set(2),
+        crashing(on="a"),
+        replace_fields(HALTED, spec__replacements=(ReplacementSpec("m-b"),)),
+        waited_s=300,
+    ),
+    row(
+        "Karpenter ignores failures",
+        EVICT,
+        FIVE,
+        crashing("web-4", kind="StatefulSet"),
+        is_karpenter=True,
+    ),
+    row(
+        "a failure waits for a terminating sibling",
+        move("WAIT"),
+        WEB,
+        replica_set(3),
+        flapping(),
+        terminating("web-2", 2 * HOUR),
+        waited_s=59,
+    ),
+    row(
+        "a deleted node's pod relies on another's",
+        EVICT,
+        PAIR,
+        DELETED,
+        node("b", disruption="x", deleted_at=at(0)),
+        command(name="x", nodes=("b",)),
+    ),
+    row(
+        "any other pod does not",
+        move("WAIT"),
+        PAIR,
+        node("b", disruption="x", deleted_at=at(0)),
+        command(name="x", nodes=("b",)),
+    ),
+    row(
+        "a released pod of two needs its floor",
+        move("WAIT", "its replacement"),
+        OLD,
+        deployment(2),
+        unready(),
+        unready("web-2"),
+    ),
+    row(
+        "an error that is always new",
+        move("WAIT", "would not come back"),
+        PAIR,
+        crashing(age_s=-570),
+        waited_s=599,
+    ),
+    row(
+        "keeps the node at the timeout",
+        move("KEEP", is_warning=False),
+        PAIR,
+        crashing(age_s=-570),
+        waited_s=600,
+    ),
+    row(
+        "a single replica that surges waits for no other surge",
+        SURGE,
+        WEB,
+        ASKED,
+        replica("api-0"),
+        deployment(1, "api", annotations={names.SURGE: "true"}),
+    ),
 )
 def test_the_move_during_a_drain(objects, options, expected):
     first = build_context(objects, options, has_started=True)
@@ -598,3 +986,13 @@ def test_the_move_before_a_drain(objects, options, expected):
     ctx = build_context(objects, options, has_started=False)
 
     assert decision.decide_before_drain(ctx, objects[0]) == expected
+
+
+def test_a_wait_starts_again_when_the_queue_advances():
+    first = build_context([FIVE, node("b", is_cordoned=True)], {}, has_started=True)
+    decision.decide(first, QUORUM[0])
+    view = build_view([draining(), FIVE])
+
+    ctx = MoveContext(view, first.drain, moment(HOUR), first.timers)
+
+    assert decision.decide(ctx, QUORUM[0]) == move("WAIT")

@@ -18,6 +18,7 @@ from tests.support.policy.tables import (
     mounting,
     released,
     replica,
+    replica_set,
     revision,
     row,
     seen,
@@ -198,3 +199,17 @@ def test_why_a_pod_is_not_evicted_to_make_room(objects, options, expected):
         movable_pods.find_obstacle(view, objects[0], moment(), options.get("leaving", ()))
         == expected
     )
+
+
+@table(
+    row("one of two", (False, True), WEB, replica_set(2)),
+    row("the only one", (True, False), WEB, replica_set(1)),
+    row("a bare pod", (False, False), replica(owners=())),
+)
+def test_whether_a_pod_is_a_single_replica_or_one_of_several(objects, options, expected):
+    view, pod = build_view(objects, options), objects[0]
+
+    assert (
+        movable_pods.is_single_replica(view, pod),
+        movable_pods.is_replica_of_several(view, pod),
+    ) == expected

@@ -1,5 +1,7 @@
 """What is known of a pod's successor, and which of its siblings count as available."""
 
+import pytest
+
 from tests.support import builders
 from tests.support.builders import at, moment, node
 from tests.support.policy.tables import (
@@ -16,8 +18,10 @@ from tests.support.policy.tables import (
     draining,
     flapping,
     host,
+    local_service,
     mounting,
     moved,
+    named,
     pending,
     released,
     replica,
@@ -32,15 +36,15 @@ from tests.support.policy.tables import (
     unready,
     volume_claim,
 )
-from unmoor.model import names
+from unmoor.model import kinds, names
 from unmoor.model.moment import HOUR
+from unmoor.model.pod_group import PodGroup
 from unmoor.model.state.observations import QueryKind
 from unmoor.policy.pod_moves import (
     availability,
     last_replica,
     pod_constraints,
     pod_groups,
-    successor,
     surge_room,
     workload_health,
 )
@@ -174,43 +178,45 @@ def test_which_pods_could_lose_their_shared_volume(objects, options, expected):
 
 
 @table(
-    row("it only looks new", (True, True), finished(), unready(age_s=95)),
-    row("it is from a scale-up", (False, False), finished(), unready(age_s=94)),
-    row(
-        "even if the command gave up", (False, True), finished(message="gave up"), unready(age_s=94)
-    ),
+    row("it only looks new", True, finished(), unready(age_s=95)),
+    row("it is from a scale-up", False, finished(), unready(age_s=94)),
+    row("even if the command gave up", False, finished(message="gave up"), unready(age_s=94)),
     row(
         "it is older than the command",
-        (False, False),
+        False,
         finished(),
         unready(age_s=700, status={"startTime": ago(9)}),
     ),
-    row("it has failed", (False, True), finished(), crashing(age_s=95)),
-    row("it terminates", (False, False), finished(), unready(age_s=95, gone_by=at(5))),
-    row("it has finished", (False, False), finished(), unready(age_s=95, phase="Failed")),
-    row("it is ready", (False, False), finished(), replica("web-1", 95)),
+    row("it has failed", False, finished(), crashing(age_s=95)),
+    row("it terminates", False, finished(), unready(age_s=95, gone_by=at(5))),
+    row("it has finished", False, finished(), unready(age_s=95, phase="Failed")),
+    row("it is ready", False, finished(), replica("web-1", 95)),
     row(
         "it replaces a ready pod",
-        (False, True),
+        False,
         finished(spec={"moved": (moved(ready=2),)}),
         unready(age_s=95),
     ),
-    row(
-        "the command did not drain", (False, False), finished(phase="Cancelled"), unready(age_s=95)
-    ),
+    row("the command did not drain", False, finished(phase="Cancelled"), unready(age_s=95)),
     row(
         "the command is old",
-        (False, False),
+        False,
         finished(4 * HOUR, message="gave up"),
         unready(age_s=4 * HOUR),
     ),
+    row(
+        "a moved pod has failed",
+        False,
+        finished(spec={"moved": (moved(ready=1),)}),
+        replica("web-1", 95, error="RunContainerError"),
+    ),
 )
-def test_whether_a_moved_pod_was_unready_before_and_keeps_its_command(objects, options, expected):
+def test_whether_a_moved_pod_was_unready_before(objects, options, expected):
     view = build_view([WEB, replica_set(2), objects], options)
 
     is_found = bool(Successors(view, moment()).find_moved_unready(WEB))
 
-    assert (is_found, successor.is_needed_history(view, objects[0], moment())) == expected
+    assert is_found == expected
 
 
 @table(
@@ -223,7 +229,7 @@ def test_whether_an_unknown_owner_has_lost_pods(objects, options, expected):
 
     lost = Successors(view, moment()).list_lost(workload_health.get_workload(view, WEB))
 
-    assert bool(lost) == successor.is_needed_history(view, finished(), moment()) == expected
+    assert bool(lost) == expected
 
 
 def new_claim(age_s=60, **fields):
@@ -359,6 +365,15 @@ AUTOMATIC = {names.VOLCANO_GROUP: "podgroup-uid-ReplicaSet-web"}
         replica(annotations={names.VOLCANO_GROUP: "all"}),
         replica_set(),
     ),
+    *(
+        row(
+            f"a PodGroup of {count}",
+            expected,
+            replica(spec={"schedulingGroup": {"podGroupName": "all"}}),
+            named(PodGroup, "all", {"schedulingPolicy": {"gang": {"minCount": count}}}),
+        )
+        for count, expected in ((1, None), (2, Like("gang")))
+    ),
 )
 def test_the_gang_of_a_pod(objects, options, expected):
     assert pod_groups.get_gang(build_view(objects, options), objects[0]) == expected
@@ -433,6 +448,20 @@ MEMBERS = [replica(kind="StatefulSet"), stateful_set(3)]
         ["STARTING"],
         unready(),
         released("web-2", annotations={names.SURGE_REPLICAS: "1"}),
+    ),
+    row(
+        "excluded by a user",
+        ["EXCLUDED"],
+        PEER,
+        local_service(),
+        node("b", labels={names.EXCLUDE_FROM_LOAD_BALANCERS: ""}),
+    ),
+    row(
+        "or by a drain",
+        ["EXCLUDED_BY_DRAIN"],
+        PEER,
+        local_service(),
+        draining("b", labels={names.EXCLUDE_FROM_LOAD_BALANCERS: ""}),
     ),
 )
 def test_the_states_of_the_other_replicas(objects, options, expected):
@@ -519,3 +548,11 @@ def test_which_replica_is_expected_to_go_last(objects, options, expected):
     )
 
     assert kept == {builders.pod(name).uid for name in expected}
+
+
+@pytest.mark.parametrize(("size", "is_gang"), [(1, False), (2, True)])
+def test_a_pod_group_of_volcano_states_its_size(size, is_gang):
+    pod = replica(annotations={names.VOLCANO_GROUP: "all"})
+    group = named(kinds.VOLCANO_POD_GROUPS.type, "all", {"minMember": size})
+
+    assert bool(pod_groups.get_gang(build_view([pod, group]), pod)) == is_gang

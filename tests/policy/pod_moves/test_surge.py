@@ -22,6 +22,7 @@ from tests.support.policy.tables import (
     edit,
     host,
     mounting,
+    named,
     pending,
     released,
     replica,
@@ -36,6 +37,7 @@ from tests.support.policy.tables import (
     volume_claim,
 )
 from unmoor.model import names
+from unmoor.model.core.network import NetworkPolicy, Service
 from unmoor.model.disruption import ExclusionReason, NodeExclusion
 from unmoor.model.moment import HOUR
 from unmoor.model.state.observations import Problem, ProblemKind, QueryKind
@@ -48,6 +50,7 @@ from unmoor.policy.pod_moves import (
     surge_rejections,
     surge_start,
     surge_timeout,
+    surge_undo,
 )
 
 WEB, OLD = replica(), released()
@@ -61,6 +64,8 @@ EVICTED = seen(QueryKind.EVICTION, "web-0")
 BY_HASH = {"selector": {"app": "web", **HASH}, "allowed": 1}
 SURGES = Like(obstacle=None, keeps_node=False)
 LOST_HOST = [node("b", deleted_at=at(0))]
+HASH_SELECTOR = {"matchLabels": HASH}
+AS_PEER = {"ingress": [{"from": [{"podSelector": HASH_SELECTOR}]}]}
 
 
 def surge_view(objects, options):
@@ -271,6 +276,46 @@ def restored(**fields):
     ),
     row("a StatefulSet of two", None, replica(kind="StatefulSet"), stateful_set(2)),
     row("a gang", None, replica(labels={"app": "web", names.GANG_LABELS[0]: "all", **HASH}), PAIR),
+    row(
+        "a Service selects the hash",
+        refused("Service shop/s"),
+        WEB,
+        ASKED,
+        named(Service, "s", {"selector": HASH}),
+    ),
+    row(
+        "in another namespace",
+        SURGES,
+        WEB,
+        named(Service, "s", {"selector": HASH}, namespace="other"),
+    ),
+    row(
+        "or another hash",
+        SURGES,
+        WEB,
+        named(Service, "s", {"selector": {names.POD_TEMPLATE_HASH: "v2"}}),
+    ),
+    row(
+        "a NetworkPolicy's peer",
+        refused("NetworkPolicy other/p"),
+        WEB,
+        ASKED,
+        named(NetworkPolicy, "p", AS_PEER, namespace="other"),
+    ),
+    row(
+        "the setting leaves a pair alone",
+        None,
+        WEB,
+        PAIR,
+        builders.node_pool(),
+        settings={"unmoor.surge": "all"},
+    ),
+    row(
+        "a Service has all its labels",
+        SURGES,
+        WEB,
+        named(Service, "s", {"selector": {"app": "web"}}),
+    ),
 )
 def test_whether_a_pod_surges(objects, options, expected):
     assert surge_eligibility.decide(surge_view(objects, options), objects[0]) == expected
@@ -431,6 +476,14 @@ def test_how_many_pods_move_at_once(objects, options, expected):
     row("before this pod existed", False, replica(age_s=60), PAIR, failed_surge()),
     row("in a record without owners", True, WEB, PAIR, failed_surge(())),
     row("another workload has", False, WEB, PAIR, failed_surge(("other",))),
+    row("as this pod was created", True, replica(age_s=HOUR), PAIR, failed_surge()),
+    row(
+        "in a command that still runs",
+        True,
+        WEB,
+        PAIR,
+        edit(failed_surge(), status={"finishedAt": None}),
+    ),
 )
 def test_whether_a_surge_is_open(objects, options, expected):
     view = surge_view(objects, options)
@@ -506,6 +559,21 @@ def available(ready, of_which):
     row("or earlier", False, OLD, PAIR, released("web-2", 90)),
     row("which is not ready", False, OLD, PAIR, released("web-2", 30, is_ready=False)),
     row("which is being restored", False, OLD, PAIR, restored(name="web-2", since_s=30)),
+    row(
+        "its Deployment is not listed",
+        True,
+        OLD,
+        replica("web-1"),
+        edit(deployment()[0], metadata={"uid": "new"}),
+        available(1, 1)[1],
+    ),
+    row(
+        "then only its status counts",
+        False,
+        OLD,
+        replica("web-1"),
+        edit(deployment()[0], metadata={"uid": "new"}),
+    ),
 )
 def test_whether_a_released_pod_is_replaced(objects, options, expected):
     assert surge.is_replaced(surge_view(objects, options), objects[0]) == expected
@@ -765,6 +833,12 @@ CLOSED = edit(pdb(min_available=None, max_unavailable=1), status={"expectedPods"
         WEB,
         edit(NO_EVICTION, status={"disruptedPods": {"web-0": at(0)}}),
     ),
+    row(
+        "after its timeout",
+        (False, True),
+        LATE,
+        edit(HALF, status={"disruptionsAllowed": 0, "expectedPods": 2}),
+    ),
 )
 def test_whether_a_pdb_is_closed_by_the_release_or_holds_the_pod(objects, options, expected):
     arguments = (surge_view(objects, options), objects[0], moment())
@@ -793,6 +867,7 @@ BOTH = [node("a", disruption="now"), node("b", disruption="now")]
         replica("web-1", annotations=PROTECTED),
     ),
     row("its node is gone", True, replica(on="gone")),
+    row("or cannot surge", True, BOTH, command(nodes=("b", "a")), unready()),
 )
 def test_max_surge_limits_the_released_pods(objects, options, expected):
     view = surge_view([WEB, PAIR, objects], options)
@@ -815,3 +890,74 @@ def test_whether_the_wait_for_a_surge_ends(objects, options, expected):
     view = surge_view(objects, options)
 
     assert surge_give_up.has_deadline(view, view.node("a"), objects[0]) == expected
+
+
+@table(
+    row("one pod would surge", True, WEB, replica("db-0")),
+    row("one is released", True, OLD, replica("db-0")),
+    row("none", False, replica("db-0")),
+)
+def test_whether_a_node_has_a_surge(objects, options, expected):
+    assert surge_start.is_requested_on(surge_view(objects, options), "a") == expected
+
+
+@table(
+    row("it surges", False, WEB),
+    row("it cannot", True, replica(spec=TOLERATING)),
+    row("it is down already", False, unready("web-0")),
+    row("it has a sibling", False, replica(spec=TOLERATING), PAIR),
+)
+def test_whether_a_drain_takes_a_workload_down(objects, options, expected):
+    assert batches.goes_down(surge_view(objects, options), objects[0]) == expected
+
+
+def undone(action, cause=None):
+    return Like(action=surge_undo.UndoAction[action], **({"cause": Like(cause)} if cause else {}))
+
+
+MARKED = replica(labels={names.SURGING: "command", **HASH})
+NEXT_PODS = [replica(f"next-{index}") for index in (1, 2)]
+
+
+@table(
+    row("its marks are left", undone("REMOVE_MARKS"), MARKED),
+    row("which cannot be removed", undone("KEEP", "cannot be removed"), MARKED, seen=DENIED),
+    row("no hash was recorded", undone("REMOVE_MARKS"), edit(OLD, metadata={"annotations": {}})),
+    row(
+        "it has finished",
+        undone("EVICT", "has finished"),
+        released(phase="Failed", is_ready=False, annotations=PROTECTED),
+    ),
+    row(
+        "it is unready and has no ReplicaSet",
+        undone("EVICT", "was deleted"),
+        released(is_ready=False),
+        revision(1, "web", deletion_timestamp=at(0)),
+    ),
+    row("scaled to zero", undone("EVICT", "would delete it"), OLD, deployment(0)),
+    row("under a PDB", undone("RESTORE"), OLD, deployment(0), pdb()),
+    row(
+        "a rollout has the other pods",
+        undone("MARK_SURPLUS"),
+        OLD,
+        replica("web-1", 30),
+        deployment(3),
+        revision(1, "web"),
+        revision(2),
+        NEXT_PODS,
+    ),
+    row(
+        "or lacks one",
+        undone("EVICT", "scaled down"),
+        OLD,
+        replica("web-1", 30),
+        replica("web-2", 30),
+        deployment(3),
+        revision(1, "web"),
+        revision(2),
+        NEXT_PODS[0],
+        released("web-3", 9, annotations={names.SURGE_HASH: "v0"}),
+    ),
+)
+def test_the_next_step_of_an_undo(objects, options, expected):
+    assert surge_undo.decide(surge_view(objects, options), objects[0], moment()) == expected

@@ -483,6 +483,20 @@ def test_the_count_of_broken_replicas(objects, options, expected):
         PULL_FAILS,
         replica("api-0", 9, spec=SAME_IMAGE),
     ),
+    row(
+        "a sibling always pulls only its sidecar",
+        FOR_THE_IMAGE,
+        WEB,
+        PULL_FAILS,
+        replica(
+            "api-0",
+            9,
+            spec=SAME_IMAGE
+            | {
+                "initContainers": [{"name": "proxy", "image": "proxy", "imagePullPolicy": "Always"}]
+            },
+        ),
+    ),
 )
 def test_the_failure_of_a_successor(objects, options, expected):
     assert StartFailures(build_view(objects), moment()).find(objects[0], **options) == expected
