@@ -210,6 +210,18 @@ async def test_a_rollout_has_no_end_while_its_launches_fail(cluster):
     assert (await read(cluster))[1].problems == ()
 
 
+@with_cluster(STANDALONE)
+async def test_the_simulator_publishes_the_refusal_of_a_stateful_set(cluster):
+    published = []
+    cluster.env.ctx.record_event = published.append
+
+    refuse_a_database(cluster)
+    await cluster.run_for(5)
+
+    assert (published[0].reason, published[0].regarding.name) == ("FailedCreate", "db")
+    assert "a webhook denies it" in published[0].message
+
+
 @with_cluster(BESIDE_MODEL)
 async def test_pods_wait_because_karpenter_has_stopped(cluster):
     await start(cluster)

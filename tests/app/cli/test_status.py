@@ -13,10 +13,11 @@ from tests.support.model.v1_manifests import hashed_node_pool
 from tests.support.real_time import wait_until
 from unmoor.app.cli import main
 from unmoor.app.operator.beside import BesideOptions
-from unmoor.model import handover, names
+from unmoor.model import handover, kinds, names
 from unmoor.model.core.meta import Ref
-from unmoor.model.moment import rfc3339_micro
+from unmoor.model.moment import rfc3339, rfc3339_micro
 from unmoor.policy.modes.karpenter_lease import LEASE_NAME as KARPENTER
+from unmoor.sim import fixtures
 from unmoor.snapshot.instance_types import PriceSource
 
 POOL = Ref("NodePool", "default")
@@ -149,6 +150,31 @@ async def test_it_names_a_missing_permission_instead_of_guessing(cluster, kind):
     assert report["state"] == "unknown"
     assert f"the permission to list {kind.lower()}s is missing" in report["answer"]
     assert report["problems"][0]["remedy"] == "grant deploy/rbac-reader.yaml"
+
+
+@pytest.mark.parametrize("may_list", [True, False])
+async def test_it_quotes_a_warning_event_if_it_may_list_events(cluster, may_list):
+    template = fixtures.pod_template("db", {}, containers=[{"name": "db", "image": "db"}])
+    database = fixtures.workload(kinds.STATEFUL_SETS, "db", "default", template, replicas=1)
+    uid = (await cluster.api.create(*database))["metadata"]["uid"]
+    later = cluster.clock.now().plus(300)
+    event = {
+        "metadata": {"name": "db.1"},
+        "involvedObject": {"kind": "StatefulSet", "namespace": "default", "name": "db", "uid": uid},
+        "type": "Warning",
+        "reason": "FailedCreate",
+        "message": "exceeded quota: pods",
+        "lastTimestamp": rfc3339(later.replace(microsecond=0)),
+    }
+    await cluster.api.create(Ref("Event", "db.1", namespace="default"), event)
+    if not may_list:
+        cluster.forbidden.add(("list", "Event"))
+
+    result = await cluster.run("status", "-o", "json", get_date=lambda: later)
+
+    answer = json.loads(result.stdout)["answer"]
+    assert "StatefulSet default/db has no ready pod" in answer
+    assert ("exceeded quota" in answer) is may_list
 
 
 async def test_a_controller_that_cannot_be_seen_is_not_called_absent(cluster):
