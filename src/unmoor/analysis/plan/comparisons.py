@@ -136,7 +136,8 @@ def _plan_baseline(
     with_edit = _count_unscheduled_pods(draft.planner, draft.document.commands)
     extra_pods = with_edit - _count_unscheduled_pods(planner, commands)
     is_final = planner.is_final and draft.planner.is_final
-    return {"baseline": schema.PlanBaseline(build_totals(planner.projection), extra_pods, is_final)}
+    outcome = _describe_outcome(planner, commands)
+    return {"baseline": schema.PlanBaseline(outcome.after, extra_pods, is_final, outcome.pod_moves)}
 
 
 def _count_unscheduled_pods(planner: Planner, commands: Sequence[schema.PlanCommand]) -> int:

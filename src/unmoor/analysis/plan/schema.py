@@ -271,6 +271,7 @@ class PlanBaseline(ReportStruct):
     after: PlanTotals
     more_pods_without_node: int
     is_final: bool
+    pod_moves: int | msgspec.UnsetType = msgspec.UNSET
 
 
 class PlanOutcome(ReportStruct):

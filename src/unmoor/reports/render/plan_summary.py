@@ -340,6 +340,13 @@ def _describe_effect(plan: PlanDocument) -> str:
         f"Without the edit the plan ends at {baseline_end}, so the edit "
         f"{format_saving(plan, change)}."
     )
+    if isinstance(base.pod_moves, int):
+        moves = sum(len(command.moves) for command in plan.commands)
+        if (plan.after.nodes, moves) != (base.after.nodes, base.pod_moves):
+            text += (
+                f" It takes the nodes from {base.after.nodes:,} to {plan.after.nodes:,}, and the "
+                f"pod moves from {base.pod_moves:,} to {moves:,}."
+            )
     if extra_pods := base.more_pods_without_node:
         pods = pluralize(abs(extra_pods), "more pod" if extra_pods > 0 else "fewer pod")
         text += f" It leaves {pods} unschedulable."

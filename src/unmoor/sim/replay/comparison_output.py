@@ -44,11 +44,15 @@ _WINNERS = {
 def render_text(comparison: ReplayComparison, snapshot: ClusterSnapshot) -> Iterator[str]:
     """Yield lines for ``terminal.echo_lines``."""
     yield from (*_wrap(_describe_scenario(comparison, snapshot)), "")
+    printed: set[str] = set()
     for own in comparison.by_policy:
         yield from _format_text_table(_list_rows(own))
         for sentence in own.summary:
             yield from _wrap(sentence)
-        yield from ("", *_wrap(_describe_phases(own)), "")
+        yield ""
+        if (phases := _describe_phases(own)) not in printed:
+            printed.add(phases)
+            yield from (*_wrap(phases), "")
     for caution in comparison.cautions:
         yield from (*_wrap(f"Caution: {caution}"), "")
     if packing := _list_packing_rows(comparison):
