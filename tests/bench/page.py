@@ -59,6 +59,9 @@ CAVEATS = {
         "The real rollouts of 0.7.0 kept both cores busy for up to 13 minutes, which may have "
         "delayed every controller."
     ),
+    (rollout.REAL, "483df0d2"): (
+        "During the real rollouts of 0.8.0, jobs of a lower priority kept both cores busy."
+    ),
 }
 """What the figures of a run do not show, by benchmark and commit. A new run drops its caveat."""
 SIMULATED = (mixed.NAME, day.NAME, broken.NAME, rollout.SIMULATED, calibration.NAME)

@@ -282,7 +282,9 @@ def test_the_losses_of_the_readme_are_measures_of_the_benchmarks() -> None:
 @pytest.mark.parametrize(("name", "commit"), page.CAVEATS)
 def test_a_caveat_stays_until_its_benchmark_is_repeated(name, commit) -> None:
     for at in (commit, "later"):
-        files = page.render_pages(PUBLISHED | {name: PUBLISHED[name] | {"commit": at}})
+        files = page.render_pages(
+            PUBLISHED | {name: PUBLISHED[name] | {"commit": at, "earlier": []}}
+        )
 
         assert (page.CAVEATS[name, commit] in files[page.PAGE]) == (at == commit)
 
