@@ -14,6 +14,7 @@ from tests.support.policy.tables import (
     edit,
     host,
     local_service,
+    named,
     pending,
     pool,
     replica,
@@ -26,8 +27,10 @@ from unmoor.lifecycle.beside import drain, pools, prices
 from unmoor.lifecycle.effects import Delete, Evict, Patch, Publish
 from unmoor.lifecycle.termination.eviction import Memory
 from unmoor.model import names
+from unmoor.model.cloudprovider.overlays import KARPENTER_BOOK
 from unmoor.model.cloudprovider.price_status import PriceStatus
 from unmoor.model.core import taint
+from unmoor.model.karpenter.node_overlay import NodeOverlay
 from unmoor.model.moment import HOUR
 from unmoor.model.state.observations import Observation, QueryKind
 from unmoor.policy.pod_moves import load_balancers
@@ -90,11 +93,22 @@ def test_the_problem_of_a_pool_is_reported_after_15_seconds(objects, options, ex
 
 
 def priced(**status):
-    return {(QueryKind.PRICES, ""): Observation(moment(), PriceStatus(source="aws", **status))}
+    return {
+        (QueryKind.PRICES, ""): Observation(moment(), PriceStatus(**{"source": "aws"} | status))
+    }
 
 
 FAILING = priced(problem="denied")
 CANNOT_READ = [Like("cannot read prices (denied)", without="apply until", is_warning=True)]
+ONLY_DEFAULT = [{"key": names.NODE_POOL, "operator": "In", "values": ["default"]}]
+OVERLAY = named(
+    NodeOverlay,
+    "half",
+    {"requirements": ONLY_DEFAULT, "priceAdjustment": "-50%"},
+    {"conditions": [condition("Ready")]},
+    namespace="",
+)
+UNEVEN = [ADOPTED, pool(name="batch"), OVERLAY]
 OBSERVER = BESIDE | {"is_observing": True}
 
 
@@ -113,6 +127,13 @@ OBSERVER = BESIDE | {"is_observing": True}
     row("which is observed", CANNOT_READ, pool({names.OBSERVE: "true"}), seen=FAILING),
     row("or has an observer", CANNOT_READ, pool(), seen=FAILING, identity=OBSERVER),
     row("an observer leaves an adopted pool", [], ADOPTED, seen=FAILING, identity=OBSERVER),
+    row(
+        "Karpenter's metrics mix overlays",
+        [Like("NodeOverlay half", is_warning=True)],
+        UNEVEN,
+        seen=priced(source=KARPENTER_BOOK),
+    ),
+    row("other prices do not", [], UNEVEN, seen=priced()),
 )
 def test_a_warning_about_prices_is_repeated_every_half_hour(objects, options, expected):
     view = build_view(objects, {"identity": BESIDE} | options)

@@ -1,11 +1,19 @@
 """When a command for node ``a`` is still valid, is planned again, or adds a replacement."""
 
 from tests.support.builders import at, pdb, replace_fields
-from tests.support.policy.priced_cluster import MEDIUM, consolidating_pool, make_context, node, pod
+from tests.support.policy.priced_cluster import (
+    LARGE,
+    MEDIUM,
+    consolidating_pool,
+    make_context,
+    node,
+    pod,
+)
 from tests.support.policy.rollout_controls import NO_CANARY
 from tests.support.policy.tables import (
     PROTECTED,
     Like,
+    affinity,
     build_view,
     command,
     edit,
@@ -218,3 +226,43 @@ def test_which_nodes_would_use_up_a_pdb_with_bare_pods(objects, options, expecte
     found = validation.find_deadlocked_nodes(ctx.view, own, nodes, ctx.moment)
 
     assert [verdict.subject.name for verdict in found] == expected
+
+
+@table(
+    row("one pod waits for the other", Like("shop/web")),
+    row("their PDB lets both go", None, pdb(allowed=2, healthy=2, needed=0, min_available=0)),
+    row("a forced drain ends that", None, edit(chosen()[1], spec={"terminationGracePeriod": "1h"})),
+)
+def test_a_drain_that_would_deadlock_is_cancelled(objects, options, expected):
+    """The evicted pod must run beside its sibling, which the PDB keeps on the cordoned node."""
+    pair = [pod(f"web-{index}", "a", status=READY, spec=affinity()) for index in (1, 2)]
+
+    verdict = validation.validate_command(
+        *arguments([drift(), SPARE, pair, ONE_OF_TWO, objects], options)
+    )
+
+    assert verdict == expected
+
+
+def repack(**fields):
+    """Two small nodes replace the nodes ``a`` and ``c``, of which ``c`` has been excluded."""
+    spec = {
+        "replacements": tuple(
+            ReplacementSpec(name, "default", instance_types=("small",)) for name in "xy"
+        ),
+        "moves": {"machine/x": ("shop/web-1",), "machine/y": ("shop/api-1",)},
+        "is_repack": True,
+    }
+    status = {"nodes": ("a", "c"), "excluded": {"c": NodeExclusion(ExclusionReason.INELIGIBLE)}}
+    return saving(**{"spec": spec} | status | fields)
+
+
+@table(
+    row("one has lost its pod", ("y",), repack()),
+    row("no node was excluded", (), repack(excluded={})),
+    row("the other would not be enough", (), repack(), pod("web-1", "a", "3")),
+)
+def test_a_repack_skips_the_replacement_of_an_excluded_node(objects, options, expected):
+    cluster = [node("a", LARGE, disruption="now"), pod("web-1", "a", "1"), objects]
+
+    assert validation.find_surplus_replacements(*arguments(cluster, options)) == expected
