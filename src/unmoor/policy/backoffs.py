@@ -159,7 +159,9 @@ class Row(NamedTuple):
     last: int = 0
 
     def list_kept(self, moment: Moment) -> Iterator[Disruption]:
-        for series in self.list_series() if self.for_s or self.last else ():
+        if not (self.for_s or self.last):
+            return
+        for series in self.list_series():
             for newer, command in enumerate(reversed(series)):
                 ended_at = command.status.finished_at or command.created_at
                 if newer < self.last or moment.is_recent(ended_at, self.for_s):

@@ -95,7 +95,9 @@ def find_prunable(view: View, moment: Moment) -> list[Disruption]:
         group = [command for command in finished if command.spec.is_observed is is_observed]
         excess = max(len(group) - view.settings.disruption_history_limit, 0)
         prunable |= {command.name: command for command in group[:excess]}
-    for row in backoffs.list_rows(view) if prunable else ():
+    if not prunable:
+        return []
+    for row in backoffs.list_rows(view):
         for command in row.list_kept(moment):
             prunable.pop(command.name, None)
         if not prunable:
