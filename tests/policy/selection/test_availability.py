@@ -4,7 +4,7 @@ import msgspec
 import pytest
 from msgspec.structs import replace
 
-from tests.support.builders import replace_fields, with_budgets
+from tests.support.builders import at, replace_fields, with_budgets
 from tests.support.engine.states import ZONES, instance_type
 from tests.support.policy.priced_cluster import (
     consolidating_pool,
@@ -18,6 +18,8 @@ from unmoor.engine.cluster_state import Exclusions, NodePoolHold
 from unmoor.lifecycle.disruption.record import build_create_effect
 from unmoor.model import names
 from unmoor.model.config.settings import Settings
+from unmoor.model.core.meta import with_meta
+from unmoor.model.core.taint import LESS_PREFERRED, SOFT_TAINT
 from unmoor.model.disruption import Disruption, DisruptionPhase
 from unmoor.policy.commands.validation import validate_command
 from unmoor.policy.context.context import DisruptionContext
@@ -126,6 +128,27 @@ def test_two_replacements_keep_replicas_apart_unless_one_is_much_cheaper(method,
     assert [new.instance_types[0] for new in command.replacements] == expected
     assert len({new.requirements for new in command.replacements}) == len(expected)
     assert validate_command(ctx, command, [*ctx.candidate_cache.candidates.values()]) is None
+
+
+def test_replicas_are_kept_apart_beside_a_drifted_node_with_a_soft_taint():
+    """The drifted node has the most room for ``api-1``, but its taint keeps that pod away."""
+    tiny = offered("tiny", 2, 0.9)
+    held, claim, _ = replica("held", 2, tiny, Method.DRIFT, taints=(LESS_PREFERRED, SOFT_TAINT))
+    waiting = {names.WAITING_SINCE: at(-60).isoformat()}
+    held = with_meta(held, annotations=held.metadata.annotations | waiting)
+    holding = replace_fields(pod("job-1", "held", "100m"), spec__scheduler_name="custom")
+    objects = (replica("a", 0), replica("b", 1), pod("api-1", "a", "200m"), held, claim, holding)
+    others = [
+        (*replica(name, zone, **KEPT)[:2], pod(f"{name}-1", name, "2"))
+        for zone, name in enumerate("cd")
+    ]
+    ctx = build_context(*objects, *others, types=(OLD, HALF, WHOLE, tiny))
+    ctx.view.settings = replace(SETTINGS, consolidation_order="fewest-pods")
+
+    command = registry.propose(ctx).command
+
+    assert [new.instance_types[0] for new in command.replacements] == ["half", "half"]
+    assert "held" not in command.plan.placements.values()
 
 
 @pytest.mark.parametrize("method", [Method.CONSOLIDATION, Method.DRIFT])

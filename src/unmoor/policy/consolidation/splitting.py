@@ -7,7 +7,7 @@ from msgspec.structs import replace
 from unmoor.engine.results import NewNodeClaim
 from unmoor.model.names import ZONE
 from unmoor.model.requirement import Requirements
-from unmoor.policy.consolidation import repack_types
+from unmoor.policy.consolidation import drifted_targets, repack_types
 from unmoor.policy.consolidation.evaluation import check_drain, get_worth, verify
 from unmoor.policy.consolidation.suggestion import Suggestion
 from unmoor.policy.context.context import DisruptionContext
@@ -30,6 +30,7 @@ def split_replacements(ctx: DisruptionContext, removal: Removal) -> Removal:
     suggestion = Suggestion(nodes, is_repack=True, replacements=claims or (), is_chosen=True)
     if not claims or not isinstance(split := verify(ctx, suggestion), Removal):
         return removal
+    split = drifted_targets.steer(ctx, split)
     before, after = (len(availability.find_concentrated(r.plan)) for r in (removal, split))
     is_better = (
         after < before
