@@ -73,11 +73,7 @@ class CommandSeries:
         if unrecovered:
             owners = {owner.uid for command in unrecovered for owner in command.moved}
             yield from self._by(lambda c: (o.uid for o in c.moved if o.uid in owners))
-            yield from self._where(
-                lambda c: (
-                    c.moved and c.phase is DisruptionPhase.SUCCEEDED and not c.has_given_up_recovery
-                )
-            )
+            yield from self._where(lambda c: c.moved and _has_seen_recovery(c))
 
     def cancelled_replacements(self) -> Series:
         """By node, while it exists."""
@@ -219,9 +215,12 @@ def _has_left_short(view: View, command: Disruption) -> bool:
 
 
 def _has_moved_on(command: Disruption) -> bool:
-    """Only a success without a message shows that the command has seen its workloads recover."""
-    is_clean = command.phase is DisruptionPhase.SUCCEEDED and not command.has_given_up_recovery
-    return command.has_drained and not is_clean
+    """Return whether the command has evicted pods, and has not seen their workloads recover."""
+    return command.has_drained and not _has_seen_recovery(command)
+
+
+def _has_seen_recovery(command: Disruption) -> bool:
+    return command.phase is DisruptionPhase.SUCCEEDED and not command.has_given_up_recovery
 
 
 def _may_lack_pods(view: View, owner: MovedOwner) -> bool:

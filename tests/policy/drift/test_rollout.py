@@ -252,6 +252,24 @@ def test_pruning_keeps_only_what_the_stage_depends_on():
     assert [c.name for c in cleanup.find_prunable(ctx.view, ctx.moment)] == ["a", "b"]
 
 
+def test_pruning_does_not_take_a_cancelled_command_for_the_unused_canary():
+    """Both are inconclusive and have replacements, but only the canary's node can be tested."""
+    cancelled = command(
+        "b",
+        8000,
+        HealthResult.INCONCLUSIVE,
+        status__phase=DisruptionPhase.CANCELLED,
+        spec__replacements=(ReplacementSpec("m-never-launched", "default"),),
+    )
+    objects = (command("a", 9000, **UNUSED), cancelled, *FOLLOWER)
+    ctx = context(*objects)
+
+    pruned = cleanup.find_prunable(ctx.view, ctx.moment)
+
+    assert [c.name for c in pruned] == ["b"]
+    assert context(*(o for o in objects if o not in pruned)).rollouts["default"].stage is Stage.WAVE
+
+
 @pytest.mark.parametrize(("result", "is_replaced"), [(FAILED, True), (PASSED, False)])
 def test_after_a_fix_a_failed_command_that_is_stalled_gives_up_its_new_node(result, is_replaced):
     launched = {"status__launched": {"m-new": "uid-machine-m-new"}}
