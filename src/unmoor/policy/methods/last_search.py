@@ -2,20 +2,18 @@
 
 The result of that search is reused, and the less has changed since, the longer.
 
-| what has changed | the result is reused | meanwhile, a pass runs |
-|---|---|---|
-| a trigger | not at all | |
-| anything else | for 30 seconds, then for a minute | the other methods |
-| anything else, for the nodes that are no more promising | for five minutes | the changed nodes |
-| nothing | for as long as nothing has changed, up to 15 minutes | nothing |
+- After a trigger, the next pass searches all nodes. A trigger is a change of the configuration, the
+  progress of a command, a pause, or a node that becomes empty.
+- After any other change, only the other methods run for 30 seconds, or for a minute if the search
+  before also found nothing. Consolidation then tries the nodes that have become more promising, and
+  all nodes once its last full search is five minutes old. A small cluster is quick to search, so it
+  has neither delay.
+- Without any change, only the age of pods can make a small saving worth its evictions. So whole
+  passes are skipped, for as long as the cluster has already stood still, and up to 15 minutes.
 
-A trigger is the configuration, the progress of a command, a pause, or a node that becomes empty.
-The end of a timed wait, such as a cooldown, also starts a search. Without any change, only the age
-of pods can make a small saving worth its evictions.
-
-A small cluster is quick to search, so only the last row applies to it. The result holds only
-reasons against a removal. A saving can therefore be late, but no command rests on an old result,
-and losing it only makes the search run sooner.
+The end of a timed wait, such as a cooldown, also starts a search. The result holds only reasons
+against a removal. A saving can therefore be late, but no command rests on an old result, and losing
+it only makes the search run sooner.
 """
 
 from __future__ import annotations
