@@ -22,7 +22,7 @@ from unmoor.runtime.ports import Clock, PortError
 from unmoor.snapshot import loader
 from unmoor.snapshot.instance_types import PriceSource
 from unmoor.snapshot.sources import live
-from unmoor.snapshot.types import ClusterSnapshot, Inventory
+from unmoor.snapshot.types import FORBIDDEN, ClusterSnapshot, Inventory
 
 _RUNNING = "what is running"
 
@@ -145,9 +145,7 @@ async def find_holds(
     except (Failure, PortError) as error:
         pauser.warnings.append(f"could not check what still holds disruption: {error}")
         return None
-    if unread := [
-        kind for kind, cause in inventory.planning_errors.items() if "forbidden" in cause
-    ]:
+    if unread := [kind for kind, error in inventory.planning_errors.items() if error == FORBIDDEN]:
         pauser.warnings.append(f"a hold may be missing: you may not list {format_names(unread)}")
     objects: dict[str, list[str]] = {}
     for subject, message in list_remaining_holds(snapshot, pauser.request.pool_names):

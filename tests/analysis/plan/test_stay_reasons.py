@@ -75,6 +75,7 @@ def test_the_cause_follows_the_reason_that_it_belongs_to():
 
     assert "2 nodes stay because an annotation protects the node. One of them is node a" in text
     assert "1 node stays because an annotation protects a pod." in text
+    assert f'is node a (it has the annotation "{names.DO_NOT_DISRUPT}").' in text
 
 
 @pytest.mark.parametrize(

@@ -141,7 +141,8 @@ def _describe_fix(view: View, held: Sequence[Pod], pdb: PodDisruptionBudget, edi
     if not (held and pdb.needs_all_pods and pdb.status.expected_pods):
         return pdb_advice.through_manager(pdb, edit)
     remedy = surge_advice.describe_pdb_remedy(view, held[0], pdb)
-    link = "without a surge" if surge_advice.ACTION in remedy else "for example"
+    _, surge_option = surge_advice.advise_on_pdb(view, held[0], pdb)
+    link = "without a surge" if surge_option else "for example"
     return f"{remedy}; {link}, {edit}"
 
 

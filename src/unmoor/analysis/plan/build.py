@@ -307,6 +307,8 @@ def _build_nodes(
         if not verdict.is_blocking:
             message = "it is a candidate, but the plan ends before reaching it"
             skip = replace(skip, reason=str(Reason.AWAITING_NEXT_COMMAND), message=message)
+        elif verdict.cause != verdict.body:
+            skip = replace(skip, summary=verdict.cause)
         skip_reasons.setdefault(verdict.subject.name, []).append(skip)
     scale_ups = planner.scale_up.scale_ups
     launched_before = {

@@ -368,7 +368,8 @@ class PlanSkipReason(ReportStruct):
 
     ``constraints`` lists why the closest other node refuses one of its pods, if that is the cause.
     ``deadline`` is when this cause stops keeping the node, if its wait is limited. ``ends`` is set
-    if the method would otherwise take the node: soon, at-time, with-cause or by-user.
+    if the method would otherwise take the node: soon, at-time, with-cause or by-user. ``summary``
+    is the message without its details and remedy, if it has any.
     """
 
     method: str
@@ -377,6 +378,7 @@ class PlanSkipReason(ReportStruct):
     constraints: str = ""
     deadline: datetime | msgspec.UnsetType = msgspec.UNSET
     ends: str | msgspec.UnsetType = msgspec.UNSET
+    summary: str | msgspec.UnsetType = msgspec.UNSET
 
 
 class PlanNode(ReportStruct, kw_only=True):

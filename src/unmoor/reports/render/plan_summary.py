@@ -53,7 +53,6 @@ from unmoor.reports.render.plan_wording import (
     group_rollouts,
     join_names,
     name_blocker,
-    shorten,
     subtract_prices,
 )
 
@@ -397,7 +396,7 @@ def _describe_stays(plan: PlanDocument) -> Iterator[str]:
         yield f"{pluralize(count, 'node')} {verb} because {phrase}."
         if phrase == common[0][0] and not _format_consolidation_saving(plan):
             name = next(name for name, stay in stays.items() if stay.phrase == phrase)
-            cause = shorten(stays[name].message, 0).removesuffix(".")
+            cause = stays[name].summary or stays[name].message
             yield f"{'That' if count == 1 else 'One of them'} is node {name} ({cause})."
     for option, count in Counter(excluded.values()).items():
         yield f"The option {option} excludes {pluralize(count, 'node')}."

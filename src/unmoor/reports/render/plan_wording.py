@@ -44,10 +44,14 @@ class Section(NamedTuple):
 
 
 class Stay(NamedTuple):
-    """Why a node is kept: a clause that can follow "because", and the details."""
+    """Why a node is kept: a clause that can follow "because", and the details.
+
+    ``summary`` is a shorter form of the message, if it has one.
+    """
 
     phrase: str
     message: str
+    summary: str | None = None
 
 
 REASON_PHRASES: dict[str, str] = {
@@ -257,7 +261,8 @@ def describe_stay(node: PlanNode) -> Stay:
     relevant = (skip for skip in node.skip_reasons if skip.reason not in NOT_APPLICABLE_REASONS)
     skip = next(relevant, node.skip_reasons[-1])
     is_off = skip.reason == Reason.NOT_CONFIGURED
-    return Stay(f"{skip.method} is off" if is_off else describe_reason(skip.reason), skip.message)
+    phrase = f"{skip.method} is off" if is_off else describe_reason(skip.reason)
+    return Stay(phrase, skip.message, skip.summary or None)
 
 
 def group_rollouts(plan: PlanDocument) -> dict[str, list[PlanCommand]]:
