@@ -17,16 +17,9 @@ from math import inf
 from typing import NamedTuple
 
 from unmoor.model.config.settings import Settings
-from unmoor.model.disruption import (
-    Disruption,
-    DisruptionPhase,
-)
+from unmoor.model.disruption import Disruption, DisruptionPhase
 from unmoor.model.failures import FailureCause
-from unmoor.model.kinds import (
-    DISRUPTIONS,
-    NODE_POOLS,
-    NODES,
-)
+from unmoor.model.kinds import DISRUPTIONS, NODE_POOLS, NODES
 from unmoor.model.moment import HOUR, MINUTE, Moment, add_seconds, exponential_delay_s
 from unmoor.model.state.snapshot import View
 from unmoor.policy.command_series import CommandSeries, Series
@@ -36,6 +29,8 @@ KEPT_FAILURES = 5
 DEFAULT_WORKLOAD_COOLDOWN_S = 30 * MINUTE
 SUCCESSOR_MEMORY_S = 4 * HOUR
 """For this long, a finished command is read for what it has shown about its workloads."""
+MAX_MIN_READY_S = 1 * HOUR
+"""A command ends once its pods are Ready. Their ``minReadySeconds`` count for at most this long."""
 REPAIR_VERIFY_PERIOD_S = 1 * HOUR
 """A replacement that is healthy for this long shows that its repair has worked."""
 REPAIR_HALT_S = 6 * HOUR
@@ -178,6 +173,8 @@ def list_rows(view: View) -> Iterator[Row]:
     yield Row("workload cooldown", history.moves, for_s=cooldown_s)
     yield Row("recovery, and the breaker for unschedulable pods", history.moves, for_s=recovery_s)
     yield Row("reserved capacity", history.moves, for_s=timing.unschedulable_timeout_s)
+    min_ready_s = min(history.get_longest_min_ready_s(), MAX_MIN_READY_S)
+    yield Row("queues of the next wave", history.moves, for_s=min_ready_s)
     yield Row("successors of moved pods", history.moves_in_doubt, for_s=SUCCESSOR_MEMORY_S)
     yield Row("lost replicas, their breaker and their domain", history.unrecovered, for_s=inf)
     yield Row("the evidence that ends those holds", history.moves_after_unrecovered, last=1)

@@ -14,6 +14,7 @@ from unmoor.model import names
 from unmoor.model.config.settings import Settings
 from unmoor.model.config.timing import Timing
 from unmoor.model.core.meta import with_meta
+from unmoor.model.core.workload import Deployment
 from unmoor.model.disruption import (
     NOT_RECOVERED,
     RECOVERED_LATE,
@@ -179,6 +180,16 @@ def test_a_command_is_kept_while_its_result_may_start_a_hold(command, kept_s):
 
     assert list_pruned(command, claim, after_s=kept_s - 1) == []
     assert list_pruned(command, claim, after_s=kept_s) == ["old"]
+
+
+@pytest.mark.parametrize(("min_ready_s", "kept_s"), [(2700, 2700), (7200, HOUR)])
+def test_a_command_is_kept_until_its_moved_pods_are_available(min_ready_s, kept_s):
+    named = with_meta(Deployment(), name="web", namespace="shop")
+    deployment = builders.replace_fields(named, spec__min_ready_seconds=min_ready_s)
+    command = finished(spec__moved=MOVED)
+
+    assert list_pruned(command, deployment, after_s=kept_s - 1) == []
+    assert list_pruned(command, deployment, after_s=kept_s) == ["old"]
 
 
 SUBJECTS = {

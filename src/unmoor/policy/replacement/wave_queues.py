@@ -14,8 +14,9 @@ from typing import NamedTuple
 from unmoor.model.core.node import Node
 from unmoor.model.core.pod import Pod
 from unmoor.model.disruption import Disruption
-from unmoor.model.moment import HOUR, MINUTE, Moment, add_seconds, rfc3339
+from unmoor.model.moment import MINUTE, Moment, add_seconds, rfc3339
 from unmoor.model.state.snapshot import View
+from unmoor.policy.backoffs import MAX_MIN_READY_S
 from unmoor.policy.context.context import DisruptionContext
 from unmoor.policy.drain import forced_drain, reclaim
 from unmoor.policy.holds import other_commands
@@ -32,8 +33,6 @@ from unmoor.policy.verdict import FORCING_METHODS, Ends, Hold, Method, Reason
 SOON_S = 5 * MINUTE
 """It is well above the time of a launch, so the next replacement is ready before the queue ends."""
 SLOW_WORKLOAD_S = 10 * MINUTE
-MAX_MIN_READY_S = 1 * HOUR
-"""A command ends once its pods are Ready. Their ``minReadySeconds`` count for at most this long."""
 USUAL_STOP_S = 30
 """Few pods use a longer grace period in full, so only a deadline is checked against all of it."""
 
