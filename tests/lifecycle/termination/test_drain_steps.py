@@ -62,6 +62,7 @@ CLOSED = replica(annotations=window("13:00", "14:00"))
 EXCLUDED = {names.EXCLUDE_FROM_LOAD_BALANCERS: "karpenter"}
 LAG = {"unmoor.loadBalancerWait": "2m"}
 FORCED = {"is_forced": True}
+CRITICAL = replica(priority_class=names.SYSTEM_CLUSTER_CRITICAL)
 RECLAIMED = builders.node_claim(annotations={names.RECLAIM_AT: rfc3339(at(100))})
 CLOSED_PDB = edit(pdb(min_available=None, max_unavailable=1), status={"expectedPods": 0})
 
@@ -229,6 +230,21 @@ def run_drain(objects, options):
         replica(spec=TOLERATING),
         replica("api-0"),
         identity={"skips_tolerating_pods": True},
+    ),
+    row(
+        "a critical pod waits after a spot warning",
+        ["evict api-0"],
+        CRITICAL,
+        replica("api-0", grace_s=5),
+        RECLAIMED,
+    ),
+    row(
+        "unless the deadline is earlier",
+        ["evict web-0", "evict api-0"],
+        CRITICAL,
+        replica("api-0", grace_s=5),
+        RECLAIMED,
+        left_s=35,
     ),
 )
 def test_the_writes_of_a_step(objects, options, expected):

@@ -261,6 +261,15 @@ def repack(**fields):
     row("one has lost its pod", ("y",), repack()),
     row("no node was excluded", (), repack(excluded={})),
     row("the other would not be enough", (), repack(), pod("web-1", "a", "3")),
+    row(
+        "one has lost half of its pods",
+        ("y",),
+        edit(
+            repack(),
+            spec={"moves": {"machine/x": ["shop/web-1"], "machine/y": ["shop/api-1", "shop/db-1"]}},
+        ),
+        pod("db-1", "a", "100m"),
+    ),
 )
 def test_a_repack_skips_the_replacement_of_an_excluded_node(objects, options, expected):
     cluster = [node("a", LARGE, disruption="now"), pod("web-1", "a", "1"), objects]

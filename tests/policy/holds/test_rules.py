@@ -465,6 +465,13 @@ PAIR = [WEB, replica_set(2)]
         replica_set(1, "api"),
         volume_claim(),
     ),
+    row(
+        "the last replica does not depend on the checks of health",
+        held("last serving"),
+        PAIR,
+        pending(),
+        is_karpenter=True,
+    ),
 )
 def test_a_workload_that_cannot_spare_a_pod(objects, options, expected):
     assert check("replicas", objects, options) == expected

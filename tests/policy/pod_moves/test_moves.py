@@ -890,6 +890,14 @@ def build_context(objects, options, *, has_started):
         replica("api-0"),
         deployment(1, "api", annotations={names.SURGE: "true"}),
     ),
+    row(
+        "a repair does not wait for a shared volume",
+        EVICT,
+        SHARING,
+        pdb(allowed=1),
+        host("a", "False", disruption="now"),
+        method="repair",
+    ),
 )
 def test_the_move_during_a_drain(objects, options, expected):
     first = build_context(objects, options, has_started=True)

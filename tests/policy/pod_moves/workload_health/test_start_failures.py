@@ -497,6 +497,25 @@ def test_the_count_of_broken_replicas(objects, options, expected):
             },
         ),
     ),
+    row(
+        "a bare pod cannot pull it",
+        FOR_THE_IMAGE,
+        WEB,
+        edit(PULL_FAILS, metadata={"ownerReferences": []}),
+    ),
+    row(
+        "a running pod there cannot either",
+        FOR_THE_IMAGE,
+        WEB,
+        PULL_FAILS,
+        replica("db-1", 9, error=PULL, spec=SAME_IMAGE),
+    ),
+    row(
+        "members also have other volumes",
+        None,
+        member(replica, "web-0", spec={"volumes": [{"name": "tmp"}]}),
+        crashing(**WITH_DATA),
+    ),
 )
 def test_the_failure_of_a_successor(objects, options, expected):
     assert StartFailures(build_view(objects), moment()).find(objects[0], **options) == expected
