@@ -48,6 +48,8 @@ def read_record(path: Path) -> dict[str, RecordedTest]:
     probes: list[MutationId] = []
     probed = frozenset[MutationId]()
     for number, line in enumerate(path.read_bytes().splitlines() if path.exists() else [], 1):
+        if not line.strip():
+            continue
         try:
             entry = json.loads(line)
             if "probes" in entry:
