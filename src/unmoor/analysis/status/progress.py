@@ -45,9 +45,7 @@ def list_problems(
         names = [found.candidate.node.name for found in group]
         cause = _find_cause(ctx, group[:MAX_SIMULATED_NODES])
         # Unless a controller is known to run, its absence is the likely cause.
-        if cause is None or (
-            cause.cause == NOT_FOUND and controller.state is not ControllerState.RUNNING
-        ):
+        if cause.cause == NOT_FOUND and controller.state is not ControllerState.RUNNING:
             continue
         symptom = f"{pluralize(len(names), 'node')} of pool {pool} {'are' if names[1:] else 'is'}"
         yield build_problem(
@@ -73,8 +71,8 @@ def _is_active(ctx: DisruptionContext, pool: str) -> bool:
     return False
 
 
-def _find_cause(outer: DisruptionContext, group: Sequence[NodeHolds]) -> Message | None:
-    """Run the method as ``explain node`` does. Return None for a wait that ends by itself."""
+def _find_cause(outer: DisruptionContext, group: Sequence[NodeHolds]) -> Message:
+    """Run the method as ``explain node`` does."""
     nodes = {found.candidate.node.name: found.candidate.node for found in group}
     ctx = FocusedContext(outer.view, outer.moment, nodes.values())
     [spec] = select_methods({group[0].method})
@@ -83,10 +81,9 @@ def _find_cause(outer: DisruptionContext, group: Sequence[NodeHolds]) -> Message
     if proposal.command is not None or not blocking:
         remedy = "if none starts within a minute, read the controller's log"
         return Message(NOT_FOUND, remedy, "in the simulation, a command could start now")
-    for verdict in blocking:
-        if may_last(to_hold(ctx, verdict)):
-            name = verdict.subject.name
-            gate = gates.build_gate(ctx, nodes[name], "", verdict)
-            remedy = verdict.parts.remedy if verdict.parts else ""
-            return Message(gate.summary, gate.remedy or remedy or f"see unmoor explain node/{name}")
-    return None
+    # No hold shows these verdicts, and the node has waited for long, so even a short wait counts.
+    verdict = min(blocking, key=lambda verdict: not may_last(to_hold(ctx, verdict)))
+    name = verdict.subject.name
+    gate = gates.build_gate(ctx, nodes[name], "", verdict)
+    remedy = gate.remedy or (verdict.parts.remedy if verdict.parts else "")
+    return Message(gate.summary, remedy or f"see unmoor explain node/{name}")
