@@ -347,10 +347,15 @@ def _finish_conversion(
 
 
 def _find_managed_api(inventory: Inventory) -> KarpenterApi | None:
-    """Return the API version of the claims that unmoor manages, or None if it manages none."""
+    """Return the API version of the claims that unmoor manages, or None if it manages none.
+
+    A few claims of a standalone unmoor do not hide that the cluster's pools are adopted.
+    """
     for api in (KarpenterApi.V1ALPHA5, KarpenterApi.V1):
         claims = inventory.objects[kinds.served_as("NodeClaim", api).kind].values()
-        if any(claim.metadata.annotations.get(names.MANAGED_BY) for claim in claims):
+        managed = sum(bool(claim.metadata.annotations.get(names.MANAGED_BY)) for claim in claims)
+        is_stray = 2 * managed < len(claims) and has_adopted_pool(inventory)
+        if managed and not is_stray:
             return api
     return None
 

@@ -202,3 +202,13 @@ def test_a_due_node_without_a_hold_or_a_command_is_a_problem(selector, cause):
 
     assert answer.startswith("1 node of pool main is due for drift, but no command starts"), answer
     assert cause in answer[:240]
+
+
+def test_a_stray_claim_of_a_standalone_controller_hides_no_adopted_pool():
+    node, claim, _ = busy_node("stray")
+    stray = annotated(claim, {names.MANAGED_BY: "other"})
+
+    report = read(POOL, *NODE, *busy_node("old", "Drifted"), node, stray)
+
+    assert report["pools"][0]["due"] >= 1
+    assert report["input"]["controller"] == "karpenter"
