@@ -20,6 +20,7 @@ SAFETY_CODE = [
     for package in (
         "policy/pod_moves",
         "policy/holds",
+        "policy/repair",
         "policy/commands",
         "lifecycle/termination",
         "lifecycle/beside",

@@ -1,31 +1,33 @@
 """Disruption, provisioning and shutdown decisions, with a verdict for each node.
 
-Each package is named for its subject, and imports only from those below it.
+A subject such as ``drift``, ``repair`` or ``schedules`` has its own rules. ``holds`` turns them
+into reasons to keep a node, ``methods`` proposes a command for the other nodes, and ``commands``
+checks it while it runs. A package imports only from those in the rows below its own.
 
 | package | what it decides |
 |---|---|
 | ``soft_taints`` | which nodes new pods should avoid |
 | ``commands`` | whether a running command may go on |
-| ``methods`` | which nodes are due for repair, expiration, drift or emptiness, and in what order |
-| ``replacement`` | which due nodes go together, and what is launched for them |
+| ``methods`` | which command comes next: repair, expiration, drift or emptiness |
+| ``replacement`` | the waves of a rollout, and what is launched for them |
 | ``consolidation`` | which nodes are removed to save money |
 | ``rescheduling`` | where kube-scheduler will put the evicted pods |
 | ``selection`` | which nodes are candidates, and which may share a command |
-| ``holds`` | what keeps a node that a method would remove |
-| ``cost`` | whether a saving is worth its evictions |
+| ``holds`` | what keeps a node, such as a spent budget or a circuit breaker |
+| ``cost`` | whether a saving is worth its evictions, and stays within the pool's limits |
 | ``context`` | the state of one pass, and its scheduling simulation |
 | ``expiration`` | when an aging node is due |
 | ``schedules`` | what budgets, windows and paces allow |
-| ``drift`` | which nodes have drifted, and whether their rollout goes on or halts |
+| ``drift`` | which nodes have drifted, and the canary, waves and halts of their rollout |
 | ``jobs`` | which pods have work that an eviction would lose |
 | ``pod_moves`` | whether a pod is evicted, surges or waits |
 | ``drain`` | the order and the deadline of a drain, and what PDBs allow |
-| ``health`` | which nodes, zones and pools are failing |
+| ``repair`` | which unhealthy nodes are due, and when repairs must stop |
+| ``health`` | which zones and pools are failing, and whether an alert fires |
 | ``shutdown`` | what happens in a reboot, and to the pods of a lost machine |
 | ``provisioning`` | which pods need a node, and what a pool may launch |
-| ``modes`` | whether unmoor may act at all, and what differs beside Karpenter |
+| ``modes`` | whether unmoor is paused or only observes, and what differs beside Karpenter |
 
 All packages share the modules beside them, such as the ``types`` of commands and the table of
-``backoffs``, whose rows read ``command_series``. Every decision comes with a ``verdict``. This
-package does no I/O and reads no clock.
+``backoffs``. Every decision comes with a ``verdict``. This package does no I/O and reads no clock.
 """

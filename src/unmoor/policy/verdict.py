@@ -15,6 +15,7 @@ import msgspec
 
 from unmoor.model.core.meta import Key, Ref
 from unmoor.model.message import Message, join_clauses
+from unmoor.model.moment import rfc3339
 
 Evidence: TypeAlias = dict[str, str | int | float | bool]
 
@@ -413,6 +414,11 @@ class Hold(msgspec.Struct, frozen=True, gc=False):
     def full_cause(self) -> str:
         """Everything but the remedy, for a report that shows the remedy by itself."""
         return join_clauses(self.cause, self.detail, self.note)
+
+
+def describe_until(until: datetime | None) -> dict[str, str | int | float | bool]:
+    """Return the evidence for the end of a hold."""
+    return {"until": rfc3339(until)} if until else {}
 
 
 class Verdict(msgspec.Struct, frozen=True, gc=False, kw_only=True):

@@ -15,7 +15,7 @@ from unmoor.model.cloudprovider.types import InstanceType
 from unmoor.model.core.node import Node
 from unmoor.model.karpenter.node_pool import NodePool
 from unmoor.model.quantity import QuantityError
-from unmoor.policy.health.node_health import is_broken
+from unmoor.policy.repair.node_health import is_broken
 
 
 def measure_allocatable(

@@ -42,7 +42,7 @@ from unmoor.model import kinds, names
 from unmoor.model.device_resources import CATALOG_GPU, NVIDIA_DRIVER, only_devices
 from unmoor.model.handover import ZERO_BUDGET
 from unmoor.model.state.expected_devices import get_pool_devices, update_record
-from unmoor.policy.health.node_health import list_unhealthy
+from unmoor.policy.repair.node_health import list_unhealthy
 from unmoor.reports.dump.writer import build_anonymizer, encode_dump
 from unmoor.runtime.cache.store import Store
 from unmoor.snapshot.instance_types import PriceSource

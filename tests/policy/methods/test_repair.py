@@ -34,8 +34,8 @@ from unmoor.model.core.node_faults import HEALTHY_STATUS
 from unmoor.model.disruption import DisruptionPhase, PoolShare
 from unmoor.model.moment import rfc3339
 from unmoor.policy.backoffs import REPAIR_HALT_S
-from unmoor.policy.health.node_health import parse_rules
 from unmoor.policy.methods import registry, repair, waiting
+from unmoor.policy.repair.node_health import parse_rules
 from unmoor.policy.schedules.annotation_errors import validate_annotations
 from unmoor.policy.verdict import Reason
 from unmoor.reports.dump.anonymize import _anonymize_repair_rules

@@ -21,10 +21,10 @@ from unmoor.model.moment import rfc3339
 from unmoor.model.requirement import Requirements
 from unmoor.policy.drain import lifetime
 from unmoor.policy.drift import rollout
-from unmoor.policy.health import node_health
 from unmoor.policy.holds import budget_accounting
 from unmoor.policy.modes.ownership import is_managed_node_claim
 from unmoor.policy.provisioning.unready_nodes import has_failed_to_initialize
+from unmoor.policy.repair import node_health
 from unmoor.policy.replacement import unknown_types
 from unmoor.policy.schedules import budgets, windows
 from unmoor.policy.schedules.durations import estimate_round_s, measure_replacements

@@ -30,11 +30,11 @@ from unmoor.model.moment import Moment, rfc3339
 from unmoor.model.state.snapshot import View
 from unmoor.policy.consolidation.kept_nodes import MIN_PODS
 from unmoor.policy.context.context import DisruptionContext
-from unmoor.policy.health import node_health
 from unmoor.policy.holds import budget_accounting
 from unmoor.policy.holds.find import find_open_breakers, get_exempt_methods
 from unmoor.policy.methods import deadlines, last_search, timers, waiting
 from unmoor.policy.methods import registry as methods_registry
+from unmoor.policy.repair import node_health
 from unmoor.policy.replacement import unknown_types
 from unmoor.policy.selection import eligibility
 from unmoor.policy.types import Command, Proposal

@@ -20,9 +20,9 @@ from unmoor.model.core.pod import Pod
 from unmoor.model.karpenter.api import Origin
 from unmoor.policy import pods
 from unmoor.policy.drain import drain, pod_protection
-from unmoor.policy.health.node_health import is_left_to_karpenter
 from unmoor.policy.modes.ownership import is_managed_node
 from unmoor.policy.pod_moves import surge_eligibility, workload_health
+from unmoor.policy.repair.node_health import is_left_to_karpenter
 
 ALREADY_BEING_REMOVED = "already being removed"
 """The reason of the command with which a plan finishes the running removals."""

@@ -18,9 +18,9 @@ from unmoor.model.kinds import NODE_POOLS, NODES, object_ref
 from unmoor.model.moment import Moment, rfc3339
 from unmoor.model.state.observations import QueryKind
 from unmoor.model.state.snapshot import View
-from unmoor.policy.health import node_health
 from unmoor.policy.modes import observe_mode, ownership
 from unmoor.policy.modes.modes import get_mode
+from unmoor.policy.repair import node_health
 from unmoor.policy.verdict import Method
 
 POLL_INTERVAL_S = 60.0

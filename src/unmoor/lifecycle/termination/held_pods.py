@@ -17,8 +17,8 @@ from unmoor.model.state.snapshot import View
 from unmoor.policy.commands import held_nodes
 from unmoor.policy.drain import reclaim, voluntary_drain
 from unmoor.policy.drain.pod_protection import check_do_not_disrupt, get_pod_protection
-from unmoor.policy.health import node_health
 from unmoor.policy.jobs import running_work
+from unmoor.policy.repair import node_health
 from unmoor.policy.verdict import Method, Reason, Verdict
 
 MAX_REPORTED_PROTECTED = 3

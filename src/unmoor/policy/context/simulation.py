@@ -40,12 +40,12 @@ from unmoor.policy.context import buffer_placement, pending_claims, unsimulated
 from unmoor.policy.context.buffer_placement import BufferDemand
 from unmoor.policy.context.candidate_cache import CandidateCache
 from unmoor.policy.context.work import WorkBudget
-from unmoor.policy.health import node_health
 from unmoor.policy.modes import modes
 from unmoor.policy.provisioning import nomination, pool_rules
 from unmoor.policy.provisioning.buffers import is_virtual
 from unmoor.policy.provisioning.pending_pods import PendingPods
 from unmoor.policy.provisioning.reservations import PendingMoves
+from unmoor.policy.repair import node_health
 
 if TYPE_CHECKING:
     from unmoor.engine.removal.refusals import Refusals

@@ -31,8 +31,8 @@ from unmoor.model.message import Message, join_clauses
 from unmoor.model.moment import HOUR, add_seconds, rfc3339
 from unmoor.model.state.snapshot import View
 from unmoor.policy.drain import forced_drain
-from unmoor.policy.health import node_health
 from unmoor.policy.modes.modes import get_mode
+from unmoor.policy.repair import node_health
 from unmoor.policy.verdict import Hold
 
 SETTING = MAX_WAIT

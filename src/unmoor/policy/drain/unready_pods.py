@@ -22,8 +22,8 @@ from unmoor.policy import pods
 from unmoor.policy.drain import drain, forced_drain
 from unmoor.policy.drain.pod_protection import get_pod_protection
 from unmoor.policy.drain.voluntary_drain import get_draining_command
-from unmoor.policy.health import node_health
 from unmoor.policy.modes.modes import get_mode
+from unmoor.policy.repair import node_health
 from unmoor.policy.types import Candidate
 from unmoor.policy.verdict import Method
 

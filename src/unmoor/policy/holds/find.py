@@ -15,7 +15,6 @@ from unmoor.model.karpenter.node_pool import NodePool
 from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
 from unmoor.policy.drain import forced_drain, max_wait
-from unmoor.policy.health import node_health
 from unmoor.policy.holds import table
 from unmoor.policy.holds.types import (
     Action,
@@ -24,6 +23,7 @@ from unmoor.policy.holds.types import (
     Rule,
     Stage,
 )
+from unmoor.policy.repair import node_health
 from unmoor.policy.types import Candidate, build_failure, to_verdict
 from unmoor.policy.verdict import EVENTUAL_METHODS, Hold, Method, Reason, Scope, Verdict
 

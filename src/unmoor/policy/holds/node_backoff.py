@@ -13,7 +13,7 @@ from unmoor.model.moment import MAX_TIME, Moment, add_seconds, rfc3339
 from unmoor.model.state.snapshot import View
 from unmoor.policy import backoffs
 from unmoor.policy.drain import max_wait
-from unmoor.policy.holds.types import HoldContext, describe_until
+from unmoor.policy.holds.types import HoldContext
 from unmoor.policy.pod_moves import (
     surge,
     surge_eligibility,
@@ -21,7 +21,15 @@ from unmoor.policy.pod_moves import (
     surge_give_up,
 )
 from unmoor.policy.types import Candidate
-from unmoor.policy.verdict import EVENTUAL_METHODS, Ends, Evidence, Hold, Method, Reason
+from unmoor.policy.verdict import (
+    EVENTUAL_METHODS,
+    Ends,
+    Evidence,
+    Hold,
+    Method,
+    Reason,
+    describe_until,
+)
 
 
 def check(ctx: HoldContext, candidate: Candidate) -> Iterator[Hold]:

@@ -7,11 +7,11 @@ from collections.abc import Iterator
 from unmoor.policy import pods
 from unmoor.policy.context import unsimulated
 from unmoor.policy.drain import do_not_disrupt, max_wait
-from unmoor.policy.holds.types import HoldContext, describe_until
+from unmoor.policy.holds.types import HoldContext
 from unmoor.policy.jobs import running_work
 from unmoor.policy.pod_moves import decision, surge_eligibility
 from unmoor.policy.types import Candidate
-from unmoor.policy.verdict import Ends, Hold, Reason
+from unmoor.policy.verdict import Ends, Hold, Reason, describe_until
 
 
 def check_readable(ctx: HoldContext, candidate: Candidate) -> Iterator[Hold]:

@@ -16,10 +16,10 @@ from unmoor.model.moment import rfc3339
 from unmoor.policy.drain import max_wait
 from unmoor.policy.expiration import upcoming_windows
 from unmoor.policy.holds import held_drains
-from unmoor.policy.holds.types import HoldContext, describe_until
+from unmoor.policy.holds.types import HoldContext
 from unmoor.policy.schedules import domains, drain_timing, pace, pod_windows, windows
 from unmoor.policy.types import Candidate, RemovalRejection
-from unmoor.policy.verdict import EVENTUAL_METHODS, Ends, Hold, Reason
+from unmoor.policy.verdict import EVENTUAL_METHODS, Ends, Hold, Reason, describe_until
 
 
 def check_pool_windows(ctx: HoldContext, pool: NodePool, reason: str) -> Iterator[Hold]:

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Sequence
-from datetime import datetime
 from enum import StrEnum
 from math import inf
 from typing import NamedTuple, TypeAlias, TypeVar, cast
@@ -18,7 +17,7 @@ from unmoor.model.karpenter.node_claim import NodeClaim
 from unmoor.model.karpenter.node_pool import NodePool, with_disruption
 from unmoor.model.kinds import AnyResource
 from unmoor.model.memo import cached_property
-from unmoor.model.moment import Moment, rfc3339
+from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
 from unmoor.policy import displaced_pods, pods
 from unmoor.policy.context.candidate_cache import CandidateCache
@@ -268,8 +267,3 @@ class HoldContext:
         if key not in self.results:
             self.results[key] = build()
         return cast("_T", self.results[key])
-
-
-def describe_until(until: datetime | None) -> dict[str, str | int | float | bool]:
-    """Return the evidence for the end of a hold."""
-    return {"until": rfc3339(until)} if until else {}

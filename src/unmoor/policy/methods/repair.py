@@ -20,10 +20,10 @@ from unmoor.model.validation import truncate_text
 from unmoor.policy.command_reasons import format_reason
 from unmoor.policy.context.context import DisruptionContext
 from unmoor.policy.drain import unready_pods
-from unmoor.policy.health import node_health
 from unmoor.policy.holds import table
 from unmoor.policy.holds.find import find_verdicts
 from unmoor.policy.holds.types import HoldContext
+from unmoor.policy.repair import node_health
 from unmoor.policy.replacement import rolling_replacement
 from unmoor.policy.replacement.rolling_replacement import RollingMethod
 from unmoor.policy.schedules import budgets

@@ -21,7 +21,6 @@ from unmoor.model.memo import cached_property
 from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
 from unmoor.policy.backoffs import SUCCESSOR_MEMORY_S
-from unmoor.policy.health import node_health
 from unmoor.policy.pod_moves import (
     last_replica,
     pod_constraints,
@@ -32,6 +31,7 @@ from unmoor.policy.pod_moves import (
     workload_recovery,
 )
 from unmoor.policy.pod_moves.workload_health import StartFailure, Workload
+from unmoor.policy.repair import node_health
 from unmoor.policy.verdict import EVENTUAL_METHODS
 
 

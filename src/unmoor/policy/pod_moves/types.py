@@ -17,12 +17,12 @@ from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
 from unmoor.policy.drain import reclaim
 from unmoor.policy.drain.voluntary_drain import is_deleted_by_command
-from unmoor.policy.health import node_health
 from unmoor.policy.pod_moves import availability, leaving_nodes, surge, surge_start
 from unmoor.policy.pod_moves.availability import Availability
 from unmoor.policy.pod_moves.floor import Floor
 from unmoor.policy.pod_moves.successor import Successors
 from unmoor.policy.pod_moves.workload_health import StartFailure, Workload
+from unmoor.policy.repair import node_health
 from unmoor.policy.verdict import EVENTUAL_METHODS, Reason
 
 

@@ -35,12 +35,12 @@ from unmoor.policy.cost import buffer_room, capacity_reservations, committed_cap
 from unmoor.policy.cost.removal import Removal, reject_infeasible, reject_unschedulable
 from unmoor.policy.drain import forced_drain, max_wait, pdb_deadlock
 from unmoor.policy.drift import rollout
-from unmoor.policy.health import node_health
 from unmoor.policy.holds import budget_accounting, local_data, table
 from unmoor.policy.holds.types import Deadline
 from unmoor.policy.modes import observe_mode
 from unmoor.policy.modes.modes import get_mode, is_ranked, uses_soft_taints
 from unmoor.policy.provisioning.reservations import find_over_limits
+from unmoor.policy.repair import node_health
 from unmoor.policy.replacement import (
     gangs,
     single_replicas,

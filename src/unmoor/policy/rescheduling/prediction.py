@@ -20,9 +20,9 @@ from unmoor.policy.context.work import FILTER_COST, MAX_STEP_SHARE, PREDICTION_B
 from unmoor.policy.cost import buffer_room
 from unmoor.policy.drain import unready_pods
 from unmoor.policy.drain.pdb_deadlock import PdbLookup
-from unmoor.policy.health import node_health
 from unmoor.policy.pod_moves import pod_groups
 from unmoor.policy.provisioning.buffers import list_buffer_names
+from unmoor.policy.repair import node_health
 from unmoor.policy.rescheduling import (
     deadlock_check,
     drain_simulation,

@@ -33,7 +33,7 @@ from unmoor.model.karpenter.unknown_values import BUDGET_REASONS, resolve_reason
 from unmoor.model.message import Message
 from unmoor.model.moment import add_seconds
 from unmoor.model.validation import FieldError, truncate_text
-from unmoor.policy.health import node_health
+from unmoor.policy.repair import node_health
 from unmoor.policy.schedules import windows
 
 EMPTY = "Empty"

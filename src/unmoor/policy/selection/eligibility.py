@@ -29,13 +29,13 @@ from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
 from unmoor.policy.context.candidate_cache import CandidateCache
 from unmoor.policy.context.context import DisruptionContext
-from unmoor.policy.health import node_health
 from unmoor.policy.holds import table
 from unmoor.policy.holds.find import find_holds
 from unmoor.policy.holds.types import HoldContext
 from unmoor.policy.modes import ownership
 from unmoor.policy.modes.modes import get_mode
 from unmoor.policy.provisioning.unready_nodes import has_failed_to_initialize
+from unmoor.policy.repair import node_health
 from unmoor.policy.types import (
     Candidate,
     CandidateResult,

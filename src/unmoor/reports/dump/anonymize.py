@@ -49,9 +49,10 @@ from unmoor.model.label_aliases import find_aliases
 from unmoor.model.moment import rfc3339
 from unmoor.model.validation import ONE_INTEGER
 from unmoor.policy.expiration import expiry
-from unmoor.policy.health import alerts, node_health
+from unmoor.policy.health import alerts
 from unmoor.policy.modes import pause
 from unmoor.policy.pod_moves import surge_eligibility
+from unmoor.policy.repair import node_health
 from unmoor.policy.schedules import domains
 from unmoor.policy.shutdown import agent_annotation, out_of_service_taint, status
 from unmoor.policy.shutdown.out_of_service_taint import TAINT

@@ -17,7 +17,7 @@ from unmoor.model.core.pod import Pod
 from unmoor.model.state import extended_resources, node_devices
 from unmoor.model.state.device_claims import resolve_node, resolve_pod
 from unmoor.model.state.snapshot import View
-from unmoor.policy.health import node_health
+from unmoor.policy.repair import node_health
 from unmoor.runtime.cache.device_matches import DeviceMatches
 
 _DEVICE_KINDS = frozenset(resource.kind for resource in kinds.DEVICE_RESOURCES)

@@ -37,7 +37,7 @@ from unmoor.model.requirement import IN
 from unmoor.model.resources import CPU, EPHEMERAL_STORAGE, MEMORY, PODS
 from unmoor.model.state.snapshot import View
 from unmoor.model.validation import ErrorList, truncate_text
-from unmoor.policy.health.node_health import is_broken
+from unmoor.policy.repair.node_health import is_broken
 from unmoor.snapshot import capacity_reservations, completeness, instance_types, node_sizes
 from unmoor.snapshot.conversion.karpenter_v1 import CLASS_SUFFIX
 from unmoor.snapshot.types import Inventory
