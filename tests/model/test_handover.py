@@ -8,7 +8,7 @@ import pytest
 from tests.support.model.v1_manifests import node_pool
 from unmoor.model import handover, names
 from unmoor.model.handover import ZERO_BUDGET
-from unmoor.policy.schedules.budgets import Budget
+from unmoor.policy.budgets.budgets import Budget
 from unmoor.sim.apiserver.json_patch import merge
 
 FIVE, STOP = {"nodes": "5"}, {"nodes": "0"}

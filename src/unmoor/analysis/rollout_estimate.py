@@ -24,11 +24,12 @@ from unmoor.model.formatting import pluralize
 from unmoor.model.karpenter.node_claim import CLAIM_DRIFTED
 from unmoor.model.karpenter.node_pool import NodePool
 from unmoor.model.moment import HOUR, add_seconds, rfc3339
+from unmoor.policy.budgets import budgets
 from unmoor.policy.context.context import DisruptionContext
 from unmoor.policy.drain import max_wait
 from unmoor.policy.drift import rollout
 from unmoor.policy.holds.budget_accounting import get_budget_counts
-from unmoor.policy.schedules import budgets, domains, pace, pod_windows, windows
+from unmoor.policy.schedules import domains, pace, pod_windows, windows
 from unmoor.policy.schedules.durations import estimate_round_s, measure_replacements
 from unmoor.policy.schedules.round_assignment import (
     CurrentDomain,

@@ -17,7 +17,8 @@ checks it while it runs. A package imports only from those in the rows below its
 | ``cost`` | whether a saving is worth its evictions, and stays within the pool's limits |
 | ``context`` | the state of one pass, and its scheduling simulation |
 | ``expiration`` | when an aging node is due |
-| ``schedules`` | what budgets, windows and paces allow |
+| ``schedules`` | when windows and paces let nodes go |
+| ``budgets`` | how many nodes of a pool may go at once |
 | ``drift`` | which nodes have drifted, and the canary, waves and halts of their rollout |
 | ``jobs`` | which pods have work that an eviction would lose |
 | ``pod_moves`` | whether a pod is evicted, surges or waits |

@@ -55,8 +55,9 @@ from unmoor.model.disruption import (
 )
 from unmoor.model.karpenter.node_claim import CLAIM_EMPTY
 from unmoor.model.moment import rfc3339
+from unmoor.policy.budgets import budgets
 from unmoor.policy.methods.registry import METHODS
-from unmoor.policy.schedules import budgets
+from unmoor.policy.schedules import allowed_times
 
 
 def explain_node_a(*objects: Any, **overrides: Any) -> Explanation:
@@ -209,7 +210,7 @@ def test_circuit_breaker_closes_at_reported_time() -> None:
 def test_gapless_budget_windows_never_expire() -> None:
     pool = budgeted_node_pool({"nodes": "0", "schedule": "@daily", "duration": "24h"})
 
-    assert budgets.get_next_allowed_time(pool, budgets.EMPTY, 5, 0, NOW) is None
+    assert allowed_times.get_next_allowed_time(pool, budgets.EMPTY, 5, 0, NOW) is None
 
 
 def test_all_blockers_are_reported_with_start_times() -> None:

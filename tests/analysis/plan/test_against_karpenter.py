@@ -22,11 +22,11 @@ from unmoor.model.karpenter.node_claim import CLAIM_DRIFTED
 from unmoor.model.karpenter.node_pool import Budget, with_disruption
 from unmoor.model.kinds import PODS
 from unmoor.model.moment import HOUR
+from unmoor.policy.budgets.budgets import UNDERUTILIZED
 from unmoor.policy.consolidation import karpenter_rules
 from unmoor.policy.consolidation.node_sets import filter_within_budgets
 from unmoor.policy.cost.removal import try_removal
 from unmoor.policy.rescheduling.prediction import Drain, predict_drain
-from unmoor.policy.schedules.budgets import UNDERUTILIZED
 from unmoor.policy.verdict import Reason
 
 SCOPE = PlanScope(wait_s=8 * HOUR)

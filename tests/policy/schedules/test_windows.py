@@ -19,7 +19,7 @@ from unmoor.model import names
 from unmoor.model.karpenter.node_pool import Budget, with_disruption
 from unmoor.model.moment import rfc3339
 from unmoor.policy.methods import registry
-from unmoor.policy.schedules import budgets, windows
+from unmoor.policy.schedules import allowed_times, windows
 from unmoor.policy.verdict import Method, Reason
 from unmoor.reports.render.reports import format_explanation
 
@@ -135,7 +135,7 @@ def test_budgets_apply_inside_a_window(length, expected):
     closed = Budget(nodes="0", schedule="0 0 * * sat", duration=length)
     both = with_disruption(pool(WINDOWS), budgets=(closed,))
 
-    allowed_at = budgets.get_next_allowed_time(both, "Drifted", 1, 0, NOW)
+    allowed_at = allowed_times.get_next_allowed_time(both, "Drifted", 1, 0, NOW)
 
     assert (allowed_at and rfc3339(allowed_at)) == expected
 

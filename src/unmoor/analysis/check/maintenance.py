@@ -17,13 +17,14 @@ from unmoor.model.karpenter.node_claim import CLAIM_DRIFTED
 from unmoor.model.kinds import NODE_POOLS
 from unmoor.model.moment import add_seconds, rfc3339
 from unmoor.model.state.snapshot import View
+from unmoor.policy.budgets import budgets
 from unmoor.policy.drain import lifetime
 from unmoor.policy.drift import rollout
 from unmoor.policy.expiration import expiry
 from unmoor.policy.health import alerts
 from unmoor.policy.holds import expiry_forecast
 from unmoor.policy.modes import pause
-from unmoor.policy.schedules import budgets, domains, pod_windows, windows
+from unmoor.policy.schedules import allowed_times, domains, pod_windows, windows
 from unmoor.policy.schedules.durations import estimate_round_s, measure_replacements
 from unmoor.policy.schedules.rounds import read_limits
 from unmoor.policy.types import Candidate
@@ -39,7 +40,7 @@ def check_backlog(cluster: CheckContext) -> Iterator[Finding]:
             if period is None:
                 continue
             due = [c for c in members if c.pods and _is_due(view, c, reason, period.start)]
-            start = budgets.get_next_allowed_time(pool, reason, len(members), 0, period.start)
+            start = allowed_times.get_next_allowed_time(pool, reason, len(members), 0, period.start)
             if not due or start is None:
                 continue
             needed_s, basis = _estimate_backlog(cluster, due, reason, start)

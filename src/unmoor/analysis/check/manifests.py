@@ -10,7 +10,7 @@ from unmoor.model.karpenter.node_claim import NEVER, parse_seconds
 from unmoor.model.karpenter.node_pool import NodePool
 from unmoor.model.karpenter.unknown_values import list_unknown_values
 from unmoor.model.validation import truncate_text
-from unmoor.policy.schedules import budgets
+from unmoor.policy.budgets import budgets
 
 SKIPPED_RULES = (
     "alert-query-holds",

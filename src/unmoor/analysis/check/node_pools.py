@@ -19,6 +19,7 @@ from unmoor.model.karpenter.node_pool import validate
 from unmoor.model.kinds import NODE_CLAIMS, NODE_POOLS
 from unmoor.model.moment import rfc3339
 from unmoor.model.requirement import Requirements
+from unmoor.policy.budgets import budgets
 from unmoor.policy.drain import lifetime
 from unmoor.policy.drift import rollout
 from unmoor.policy.holds import budget_accounting
@@ -26,7 +27,7 @@ from unmoor.policy.modes.ownership import is_managed_node_claim
 from unmoor.policy.provisioning.unready_nodes import has_failed_to_initialize
 from unmoor.policy.repair import node_health
 from unmoor.policy.replacement import unknown_types
-from unmoor.policy.schedules import budgets, windows
+from unmoor.policy.schedules import allowed_times, windows
 from unmoor.policy.schedules.durations import estimate_round_s, measure_replacements
 from unmoor.policy.types import Candidate
 
@@ -47,7 +48,7 @@ def check_configuration(cluster: CheckContext) -> Iterator[Finding]:
         blocked = [
             reason
             for reason in budgets.list_reasons(pool)
-            if not budgets.get_next_allowed_time(
+            if not allowed_times.get_next_allowed_time(
                 pool, reason, len(nodes) or 1, 0, cluster.moment.wall
             )
         ]

@@ -12,9 +12,9 @@ from unmoor.analysis.kept_nodes import NOT_BLOCKERS
 from unmoor.analysis.node_holds import to_hold
 from unmoor.model import handover
 from unmoor.model.kinds import NODE_POOLS
+from unmoor.policy.budgets import budgets
 from unmoor.policy.methods import repair
 from unmoor.policy.repair import node_health
-from unmoor.policy.schedules import budgets
 from unmoor.policy.verdict import Ends, Reason
 
 

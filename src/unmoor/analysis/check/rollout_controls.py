@@ -12,11 +12,12 @@ from unmoor.model import names
 from unmoor.model.duration import format_duration
 from unmoor.model.formatting import join_limited, pluralize
 from unmoor.model.validation import truncate_text
+from unmoor.policy.budgets import budgets
 from unmoor.policy.drain import lifetime
 from unmoor.policy.jobs import running_work
 from unmoor.policy.modes.permission import is_handed_over
 from unmoor.policy.pod_moves.pod_groups import Gang, get_group
-from unmoor.policy.schedules import budgets, domains, pace, pod_windows, windows
+from unmoor.policy.schedules import domains, pace, pod_windows, windows
 from unmoor.policy.types import Candidate
 
 _REMEDIES = {

@@ -25,12 +25,13 @@ from unmoor.model.karpenter.node_pool import NodePool
 from unmoor.model.message import Message
 from unmoor.model.state.snapshot import View
 from unmoor.model.validation import truncate_text
+from unmoor.policy.budgets import budgets
 from unmoor.policy.context.context import DisruptionContext
 from unmoor.policy.cost.removal import MIN_SAVINGS_SETTING
 from unmoor.policy.holds import budget_accounting, table
 from unmoor.policy.holds.find import find_holds
 from unmoor.policy.holds.types import Gate, HoldContext, Rule
-from unmoor.policy.schedules import budgets, windows
+from unmoor.policy.schedules import allowed_times, windows
 from unmoor.policy.verdict import Hold, Reason, Verdict
 
 # The trigger gate checks whether a method applies to the node, for example because it drifted.
@@ -267,7 +268,7 @@ def build_budget_gate(ctx: DisruptionContext, node_pool: NodePool, reason: str) 
     budget = budgets.get_allowed(node_pool, reason, nodes, now)
     use = budget_accounting.describe_use(ctx, node_pool.name, reason)
     message = f"{budget.message}; {use}" if budget.message else "no budget applies now"
-    until = budgets.get_next_allowed_time(node_pool, reason, nodes, disrupting, now)
+    until = allowed_times.get_next_allowed_time(node_pool, reason, nodes, disrupting, now)
     if until == now:
         return GateCheck(reason, GateResult.PASS, message)
     if closed := windows.explain_closed(node_pool, reason, now):

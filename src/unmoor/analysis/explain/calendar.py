@@ -12,7 +12,8 @@ from unmoor.model.formatting import format_names
 from unmoor.model.karpenter.node_pool import NodePool
 from unmoor.model.moment import add_seconds, rfc3339
 from unmoor.model.state.snapshot import View
-from unmoor.policy.schedules import budgets, pod_windows, windows
+from unmoor.policy.budgets import budgets
+from unmoor.policy.schedules import pod_windows, windows
 from unmoor.policy.schedules.pod_windows import Source
 from unmoor.policy.schedules.windows import Window
 

@@ -30,6 +30,7 @@ from unmoor.model.karpenter.node_pool import NodePool, validate
 from unmoor.model.karpenter.unknown_values import explain_holds
 from unmoor.model.moment import MAX_TIME, Moment
 from unmoor.model.state.snapshot import View
+from unmoor.policy.budgets import budgets
 from unmoor.policy.context.context import DisruptionContext
 from unmoor.policy.cost.savings import NodePricer
 from unmoor.policy.holds import table
@@ -37,7 +38,7 @@ from unmoor.policy.holds.find import find_holds
 from unmoor.policy.holds.types import HoldContext
 from unmoor.policy.methods import registry as methods_registry
 from unmoor.policy.replacement import unknown_types
-from unmoor.policy.schedules import annotation_errors, budgets, domains, pace, windows
+from unmoor.policy.schedules import annotation_errors, domains, pace, windows
 from unmoor.policy.selection import eligibility
 from unmoor.policy.verdict import Hold, Reason
 

@@ -11,13 +11,14 @@ from unmoor.model.core.node import Node
 from unmoor.model.core.pod import Pod
 from unmoor.model.karpenter.node_pool import NodePool
 from unmoor.model.validation import FieldError, truncate_text
+from unmoor.policy.budgets import budgets
 from unmoor.policy.cost import cost
 from unmoor.policy.drain import drain, pod_protection
 from unmoor.policy.jobs import running_work
 from unmoor.policy.methods import repair
 from unmoor.policy.modes import pause
 from unmoor.policy.pod_moves import surge_eligibility
-from unmoor.policy.schedules import annotation_errors, budgets, pace, windows
+from unmoor.policy.schedules import annotation_errors, pace, windows
 
 _NOTHING_IS_DISRUPTED = (
     "nothing is disrupted: unmoor neither consolidates the pool nor replaces its drifted or "

@@ -35,6 +35,7 @@ from unmoor.model.karpenter.api import Origin
 from unmoor.model.karpenter.node_pool import NodePool
 from unmoor.policy import pods
 from unmoor.policy.backoffs import get_workload_cooldown_s
+from unmoor.policy.budgets import budgets
 from unmoor.policy.consolidation.verdicts import STRANDED_POD_REASONS
 from unmoor.policy.context import unsimulated
 from unmoor.policy.context.bill import read_bill
@@ -47,7 +48,7 @@ from unmoor.policy.holds import budget_accounting
 from unmoor.policy.jobs import running_work
 from unmoor.policy.modes import observe_mode, pause
 from unmoor.policy.pod_moves import surge_eligibility
-from unmoor.policy.schedules import budgets, drain_timing, pace, pod_windows, windows
+from unmoor.policy.schedules import drain_timing, pace, pod_windows, windows
 from unmoor.policy.types import Candidate
 from unmoor.policy.verdict import Method, Reason, Verdict
 

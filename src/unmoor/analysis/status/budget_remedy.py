@@ -10,13 +10,13 @@ from unmoor.analysis.diagnosis.failure import RolloutFailure, find_failure
 from unmoor.analysis.diagnosis.schema import GateCheck
 from unmoor.analysis.status.nodes import find_broken_nodes
 from unmoor.model.karpenter.node_pool import NodePool
+from unmoor.policy.budgets import budgets
 from unmoor.policy.context.context import DisruptionContext
 from unmoor.policy.holds.budget_accounting import (
     describe_not_ready,
     get_budget_counts,
     list_not_ready,
 )
-from unmoor.policy.schedules import budgets
 from unmoor.policy.verdict import Reason
 
 

@@ -24,13 +24,14 @@ from unmoor.model.core.node import Node
 from unmoor.model.core.pod import Pod
 from unmoor.model.karpenter.node_claim import CLAIM_DRIFTED
 from unmoor.model.karpenter.node_pool import NodePool
+from unmoor.policy.budgets import budgets
 from unmoor.policy.consolidation import long_rollouts, repack, rollout_wait
 from unmoor.policy.consolidation.fit import EVICTION_ORDERS, Fit, simulate_fit
 from unmoor.policy.consolidation.suggestion import Suggestion
 from unmoor.policy.context.context import DisruptionContext
 from unmoor.policy.cost.removal import Removal
 from unmoor.policy.drain import max_wait
-from unmoor.policy.schedules import budgets
+from unmoor.policy.schedules import allowed_times
 from unmoor.policy.selection.open_nodes import get_open_nodes
 from unmoor.policy.types import Candidate, RemovalRejection
 from unmoor.policy.verdict import Reason
@@ -107,7 +108,7 @@ def _list_drifted(ctx: DisruptionContext, pool: NodePool) -> list[Node]:
     claims = [claim for claim in view.present_node_claims(pool.name) if claim.has(CLAIM_DRIFTED)]
     if not claims or view.settings.drift_enabled is False:
         return []
-    if budgets.get_next_allowed_time(pool, budgets.DRIFTED, 1, 0, ctx.moment.wall) is None:
+    if allowed_times.get_next_allowed_time(pool, budgets.DRIFTED, 1, 0, ctx.moment.wall) is None:
         return []
     return [node for claim in claims for node in view.nodes_by_provider_id(claim.provider_id)]
 

@@ -16,11 +16,11 @@ from msgspec.structs import replace
 from unmoor.engine.scheduling.instance_selection import predict_launch
 from unmoor.model.config.settings import ANNOTATED, DEFAULTS, EVICT, Settings
 from unmoor.model.state.snapshot import OperatorIdentity
+from unmoor.policy.budgets import budgets
 from unmoor.policy.consolidation.node_sets import filter_within_budgets, select_empty
 from unmoor.policy.context.context import DisruptionContext
 from unmoor.policy.cost import balanced, cost
 from unmoor.policy.cost.removal import Removal, get_total_price, try_removal
-from unmoor.policy.schedules import budgets
 from unmoor.policy.types import Candidate
 
 T = TypeVar("T")

@@ -16,9 +16,9 @@ from unmoor.model.disruption import Disruption
 from unmoor.model.karpenter.node_claim import CLAIM_DRIFTED
 from unmoor.model.moment import MINUTE, Moment
 from unmoor.model.state.snapshot import View
+from unmoor.policy.budgets import voluntary_commands
 from unmoor.policy.context.context import DisruptionContext
 from unmoor.policy.drift import rollout
-from unmoor.policy.schedules import voluntary_commands
 from unmoor.policy.types import Command
 from unmoor.policy.verdict import EVENTUAL_METHODS, Method
 

@@ -7,6 +7,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from itertools import accumulate, chain, zip_longest
 from math import ceil
 
+from unmoor.policy.budgets import budgets
 from unmoor.policy.consolidation import repack
 from unmoor.policy.consolidation.bounds import Bounds
 from unmoor.policy.consolidation.suggestion import Suggestion, Tier
@@ -14,7 +15,6 @@ from unmoor.policy.consolidation.target import Target
 from unmoor.policy.context.context import DisruptionContext
 from unmoor.policy.cost import buffer_room, cooldown, objective
 from unmoor.policy.drain import pdb_deadlock
-from unmoor.policy.schedules import budgets
 from unmoor.policy.selection import batches
 from unmoor.policy.types import MAX_COMMAND_NODES, Candidate, CandidateScan
 from unmoor.policy.verdict import Method

@@ -20,11 +20,11 @@ from unmoor.model.core.node import Node
 from unmoor.model.karpenter.node_claim import CLAIM_DRIFTED
 from unmoor.model.kinds import NODE_CLAIMS, NODE_POOLS
 from unmoor.model.moment import MINUTE, Moment, add_seconds
+from unmoor.policy.budgets import budgets
 from unmoor.policy.consolidation import long_rollouts
 from unmoor.policy.context.context import DisruptionContext
 from unmoor.policy.context.node_fit import NodeFit
 from unmoor.policy.holds import budget_accounting
-from unmoor.policy.schedules import budgets
 from unmoor.policy.selection import eligibility
 from unmoor.policy.types import (
     Candidate,

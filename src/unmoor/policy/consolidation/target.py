@@ -8,6 +8,7 @@ from unmoor.model.disruption import Disruption, DisruptionPhase
 from unmoor.model.karpenter.node_pool import NodePool
 from unmoor.model.kinds import NODE_POOLS
 from unmoor.model.memo import cached_property
+from unmoor.policy.budgets import budgets
 from unmoor.policy.consolidation.estimate import rank_nodes
 from unmoor.policy.context.context import DisruptionContext
 from unmoor.policy.context.node_fit import NodeFit, without_command
@@ -17,7 +18,7 @@ from unmoor.policy.modes import observe_mode, pause
 from unmoor.policy.modes.modes import get_mode, is_ranked, uses_soft_taints
 from unmoor.policy.pod_moves import workload_recovery
 from unmoor.policy.provisioning.reservations import find_pending_moves
-from unmoor.policy.schedules import budgets
+from unmoor.policy.schedules import allowed_times
 from unmoor.policy.types import Candidate, CandidateScan
 from unmoor.policy.verdict import Method, Reason, Verdict
 
@@ -173,5 +174,5 @@ def _has_waves(ctx: DisruptionContext, pool: NodePool) -> bool:
     """Observe mode, a budget of zero or a maintenance window may keep all of a pool's nodes."""
     is_observed = bool(observe_mode.get_observe_reason(ctx.view, Method.CONSOLIDATION, pool))
     now = ctx.moment.wall
-    is_open = budgets.get_next_allowed_time(pool, budgets.UNDERUTILIZED, 1, 0, now) == now
+    is_open = allowed_times.get_next_allowed_time(pool, budgets.UNDERUTILIZED, 1, 0, now) == now
     return objective.applies_to(ctx.view, pool) and is_observed is ctx.is_observing and is_open

@@ -15,6 +15,7 @@ from unmoor.engine.trials.search import TrialSearch
 from unmoor.engine.trials.values import TINY
 from unmoor.model import names
 from unmoor.model.core.pod import Pod
+from unmoor.policy.budgets import budgets
 from unmoor.policy.consolidation import partial_drains, repack
 from unmoor.policy.consolidation.bounds import Bounds
 from unmoor.policy.consolidation.node_sets import (
@@ -33,7 +34,6 @@ from unmoor.policy.cost.removal import get_billed_price
 from unmoor.policy.pod_moves.batches import get_batch_size
 from unmoor.policy.pod_moves.movable_pods import is_single_replica
 from unmoor.policy.rescheduling.eviction_order import order_workloads
-from unmoor.policy.schedules import budgets
 from unmoor.policy.types import Candidate
 
 MAX_NODES = 150

@@ -18,11 +18,12 @@ from unmoor.model.karpenter.node_claim import NodeClaim
 from unmoor.model.karpenter.node_pool import NodePool
 from unmoor.model.moment import MAX_TIME, MIN_TIME, add_seconds
 from unmoor.model.state.snapshot import View
+from unmoor.policy.budgets import budgets
+from unmoor.policy.budgets.voluntary_commands import get_eviction_reason
 from unmoor.policy.drain import lifetime
 from unmoor.policy.expiration import expiry_schedule
 from unmoor.policy.modes.modes import get_mode
-from unmoor.policy.schedules import budgets, pod_windows, windows
-from unmoor.policy.schedules.voluntary_commands import get_eviction_reason
+from unmoor.policy.schedules import pod_windows, windows
 
 EXPIRES_SOON = "ExpiresSoon"
 """The reason of an Expired condition that is set before ``expireAfter``."""

@@ -31,11 +31,12 @@ from unmoor.model.kinds import NODE_POOLS
 from unmoor.model.memo import cached_property
 from unmoor.model.moment import HOUR, MINUTE, Moment
 from unmoor.model.state.snapshot import View
+from unmoor.policy.budgets import budgets
 from unmoor.policy.drain import lifetime
 from unmoor.policy.modes.modes import get_mode
 from unmoor.policy.pod_moves import pod_groups
 from unmoor.policy.pods import filter_counted, get_stuck_timeouts
-from unmoor.policy.schedules import budgets, domains, pod_windows, rounds, windows
+from unmoor.policy.schedules import domains, pod_windows, rounds, windows
 from unmoor.policy.schedules.durations import estimate_round_s, measure_replacements
 from unmoor.policy.schedules.round_assignment import (
     Calendar,

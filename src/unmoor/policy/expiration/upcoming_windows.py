@@ -14,8 +14,9 @@ from unmoor.model.karpenter.node_claim import CLAIM_DRIFTED
 from unmoor.model.karpenter.node_pool import NodePool
 from unmoor.model.moment import add_seconds, rfc3339
 from unmoor.model.state.snapshot import View
+from unmoor.policy.budgets import budgets
 from unmoor.policy.expiration.expiry import get_expiry
-from unmoor.policy.schedules import budgets, pace, pod_windows, windows
+from unmoor.policy.schedules import pace, pod_windows, windows
 from unmoor.policy.types import RemovalRejection
 from unmoor.policy.verdict import Reason
 

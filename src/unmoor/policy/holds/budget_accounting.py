@@ -30,6 +30,8 @@ from unmoor.model.formatting import format_names, pluralize
 from unmoor.model.karpenter.node_pool import NodePool
 from unmoor.model.kinds import NODES
 from unmoor.model.state.snapshot import View
+from unmoor.policy.budgets import budgets
+from unmoor.policy.budgets.budgets import AllowedDisruptions
 from unmoor.policy.context import concurrency
 from unmoor.policy.context.context import DisruptionContext
 from unmoor.policy.health import zone_outage
@@ -38,8 +40,7 @@ from unmoor.policy.holds.types import HoldContext, Stage
 from unmoor.policy.modes import observe_mode, ownership
 from unmoor.policy.modes.ownership import is_managed_node
 from unmoor.policy.pod_moves import stall
-from unmoor.policy.schedules import budgets
-from unmoor.policy.schedules.budgets import AllowedDisruptions
+from unmoor.policy.schedules import allowed_times
 from unmoor.policy.schedules.drain_timing import find_in_other_domains
 from unmoor.policy.shutdown.non_graceful import describe_lost_remedy, needs_rescue
 from unmoor.policy.types import (
@@ -211,7 +212,7 @@ def get_next_allowed_time(
     """Return when the budgets next allow removing the node if no other node changes, or None."""
     nodes, in_use = get_budget_counts(ctx, candidate.node_pool.name, reason)
     in_use = 0 if is_exempt(ctx, candidate) else in_use
-    return budgets.get_next_allowed_time(
+    return allowed_times.get_next_allowed_time(
         candidate.node_pool, reason, nodes or 1, in_use, ctx.moment.wall
     )
 
@@ -318,7 +319,7 @@ class _BudgetTracker:
         """Name the nodes that use the budget. If waiting does not help, publish an event."""
         name, allowed = pool.name, self.get_allowed(pool, reason)
         if (key := (name, reason, in_use)) not in self._ends:
-            self._ends[key] = budgets.get_next_allowed_time(
+            self._ends[key] = allowed_times.get_next_allowed_time(
                 pool, reason, counts.nodes[name] or 1, in_use, self._now
             )
         build = partial(_build, Reason.BUDGET_EXHAUSTED, until=self._ends[key])

@@ -24,6 +24,7 @@ from unmoor.model.kinds import NODE_POOLS
 from unmoor.model.message import join_clauses
 from unmoor.model.moment import Moment, rfc3339
 from unmoor.model.state.snapshot import View
+from unmoor.policy.budgets import budgets
 from unmoor.policy.drain import lifetime, max_wait
 from unmoor.policy.expiration.expiry import get_expiry
 from unmoor.policy.expiration.expiry_schedule import (
@@ -34,7 +35,7 @@ from unmoor.policy.expiration.expiry_schedule import (
 from unmoor.policy.holds import table
 from unmoor.policy.holds.find import find_holds
 from unmoor.policy.holds.types import HoldContext
-from unmoor.policy.schedules import budgets, domains, pace, rounds, windows
+from unmoor.policy.schedules import domains, pace, rounds, windows
 from unmoor.policy.schedules.round_assignment import (
     Calendar,
     PoolTiming,

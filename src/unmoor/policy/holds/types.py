@@ -20,6 +20,7 @@ from unmoor.model.memo import cached_property
 from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
 from unmoor.policy import displaced_pods, pods
+from unmoor.policy.budgets import voluntary_commands
 from unmoor.policy.context.candidate_cache import CandidateCache
 from unmoor.policy.context.context import DisruptionContext
 from unmoor.policy.modes import ownership
@@ -28,7 +29,6 @@ from unmoor.policy.pod_moves.types import (
     MoveContext,
     VoluntaryDrain,
 )
-from unmoor.policy.schedules import voluntary_commands
 from unmoor.policy.types import Candidate
 from unmoor.policy.verdict import DISRUPTION_METHODS, Hold, Method, Reason, Scope
 

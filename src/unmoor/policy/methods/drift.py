@@ -10,6 +10,7 @@ from collections.abc import Mapping
 from unmoor.model import names
 from unmoor.model.karpenter.node_claim import CLAIM_DRIFTED
 from unmoor.model.moment import Moment
+from unmoor.policy.budgets import budgets
 from unmoor.policy.command_reasons import describe_condition
 from unmoor.policy.context.context import DisruptionContext
 from unmoor.policy.holds import table
@@ -17,7 +18,6 @@ from unmoor.policy.holds.find import find_verdicts
 from unmoor.policy.holds.types import HoldContext
 from unmoor.policy.replacement import rolling_replacement
 from unmoor.policy.replacement.rolling_replacement import RollingMethod
-from unmoor.policy.schedules import budgets
 from unmoor.policy.selection import eligibility
 from unmoor.policy.types import (
     Candidate,

@@ -13,9 +13,9 @@ from unmoor.model.formatting import pluralize
 from unmoor.model.karpenter.node_claim import CLAIM_EMPTY
 from unmoor.model.message import Message
 from unmoor.model.moment import Moment, add_seconds
+from unmoor.policy.budgets import budgets
 from unmoor.policy.context.context import DisruptionContext
 from unmoor.policy.cost import buffer_room
-from unmoor.policy.schedules import budgets
 from unmoor.policy.selection import batches, eligibility
 from unmoor.policy.types import (
     Candidate,

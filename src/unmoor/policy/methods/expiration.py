@@ -10,12 +10,12 @@ from unmoor.model import names
 from unmoor.model.duration import format_duration
 from unmoor.model.karpenter.node_claim import CLAIM_EXPIRED
 from unmoor.model.moment import Moment
+from unmoor.policy.budgets import budgets
 from unmoor.policy.context.context import DisruptionContext
 from unmoor.policy.drain import lifetime
 from unmoor.policy.expiration.expiry import EXPIRES_SOON
 from unmoor.policy.replacement import rolling_replacement
 from unmoor.policy.replacement.rolling_replacement import RollingMethod
-from unmoor.policy.schedules import budgets
 from unmoor.policy.selection import eligibility
 from unmoor.policy.types import Candidate, Proposal, accept_candidate, reject_candidate
 from unmoor.policy.verdict import Method, Reason, Verdict

@@ -21,6 +21,7 @@ from unmoor.model.disruption import Disruption, DisruptionPhase
 from unmoor.model.kinds import object_ref
 from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
+from unmoor.policy.budgets import budgets
 from unmoor.policy.consolidation import long_rollouts, rollout_wait
 from unmoor.policy.consolidation import method as consolidation_method
 from unmoor.policy.consolidation import validation as consolidation_validation
@@ -33,7 +34,6 @@ from unmoor.policy.methods import drift, emptiness, expiration, repair, unused_n
 from unmoor.policy.modes.modes import get_mode
 from unmoor.policy.replacement.rolling_replacement import RollingMethod, find_due_nodes
 from unmoor.policy.rescheduling.prediction import Drain, predict_drain
-from unmoor.policy.schedules import budgets
 from unmoor.policy.selection import eligibility
 from unmoor.policy.selection.availability import Availability
 from unmoor.policy.selection.eligibility import ShouldDisrupt

@@ -17,6 +17,7 @@ from unmoor.model.duration import format_duration
 from unmoor.model.message import Message
 from unmoor.model.moment import Moment, rfc3339
 from unmoor.model.validation import truncate_text
+from unmoor.policy.budgets import budgets
 from unmoor.policy.command_reasons import format_reason
 from unmoor.policy.context.context import DisruptionContext
 from unmoor.policy.drain import unready_pods
@@ -26,7 +27,6 @@ from unmoor.policy.holds.types import HoldContext
 from unmoor.policy.repair import node_health
 from unmoor.policy.replacement import rolling_replacement
 from unmoor.policy.replacement.rolling_replacement import RollingMethod
-from unmoor.policy.schedules import budgets
 from unmoor.policy.selection import eligibility
 from unmoor.policy.types import (
     Candidate,

@@ -8,11 +8,12 @@ from __future__ import annotations
 from datetime import datetime
 
 from unmoor.model.karpenter.node_claim import CLAIM_DRIFTED
+from unmoor.policy.budgets import budgets, voluntary_commands
 from unmoor.policy.context.context import DisruptionContext
 from unmoor.policy.drift import rollout
 from unmoor.policy.methods import drift
 from unmoor.policy.replacement.rolling_replacement import find_due_nodes
-from unmoor.policy.schedules import budgets, pace, voluntary_commands
+from unmoor.policy.schedules import pace
 from unmoor.policy.types import Candidate, Command
 from unmoor.policy.verdict import Method
 

@@ -41,7 +41,7 @@ from unmoor.policy.methods.registry import MethodSpec
 from unmoor.policy.modes import observe_mode
 from unmoor.policy.provisioning.resource_usage import compute_usage
 from unmoor.policy.replacement import gangs, rolling_replacement
-from unmoor.policy.schedules import budgets
+from unmoor.policy.schedules import allowed_times
 from unmoor.policy.selection import eligibility
 from unmoor.policy.types import Candidate, CandidateResult, CandidateScan
 from unmoor.policy.verdict import EVENTUAL_METHODS, FORCING_METHODS, Ends, Reason, Verdict
@@ -187,7 +187,7 @@ def _may_wait(ctx: DisruptionContext, found: WaitingNode) -> bool:
     if _is_open_ended(ctx, found) and not (is_unhealthy and _can_grow(view, pool, node)):
         return False
     nodes, reason = len(view.present_node_claims(pool.name)), found.spec.budget_reason
-    allowed_at = budgets.get_next_allowed_time(pool, reason(found.candidate), nodes, 0, now)
+    allowed_at = allowed_times.get_next_allowed_time(pool, reason(found.candidate), nodes, 0, now)
     if allowed_at is None or node.is_waiting:
         return allowed_at is not None
     holds = HoldContext.for_pass(ctx, found.spec.method)

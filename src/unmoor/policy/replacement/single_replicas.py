@@ -25,6 +25,7 @@ from unmoor.model.karpenter.node_pool import NodePool
 from unmoor.model.kinds import NODE_POOLS
 from unmoor.model.moment import HOUR
 from unmoor.model.state.snapshot import View
+from unmoor.policy.budgets import budgets
 from unmoor.policy.context.context import DisruptionContext
 from unmoor.policy.context.node_fit import NodeFit
 from unmoor.policy.context.simulation import is_reschedulable
@@ -36,7 +37,7 @@ from unmoor.policy.modes.modes import get_mode, uses_soft_taints
 from unmoor.policy.provisioning.reservations import find_over_limits
 from unmoor.policy.replacement.wave_queues import is_slow_workload
 from unmoor.policy.rescheduling.prediction import Drain, build_expected_node, predict_drain
-from unmoor.policy.schedules import budgets, durations
+from unmoor.policy.schedules import allowed_times, durations
 from unmoor.policy.selection.availability import Availability
 from unmoor.policy.selection.open_nodes import is_counted_by_karpenter
 
@@ -71,7 +72,9 @@ def _list_outdated(ctx: DisruptionContext) -> list[Node]:
             continue
         if rollout.find_halt(view, pool, ctx.moment):
             continue  # The old nodes are the ones that are known to work.
-        allowed_at = budgets.get_next_allowed_time(pool, budgets.DRIFTED, 1, 0, ctx.moment.wall)
+        allowed_at = allowed_times.get_next_allowed_time(
+            pool, budgets.DRIFTED, 1, 0, ctx.moment.wall
+        )
         has_drift = view.settings.drift_enabled is not False and allowed_at is not None
         outdated += (
             node

@@ -17,6 +17,7 @@ from unmoor.model.disruption import Disruption
 from unmoor.model.moment import MINUTE, Moment, add_seconds, rfc3339
 from unmoor.model.state.snapshot import View
 from unmoor.policy.backoffs import MAX_MIN_READY_S
+from unmoor.policy.budgets import voluntary_commands
 from unmoor.policy.context.context import DisruptionContext
 from unmoor.policy.drain import forced_drain, reclaim
 from unmoor.policy.holds import other_commands
@@ -25,7 +26,7 @@ from unmoor.policy.pod_moves import availability, pod_groups, surge_eligibility
 from unmoor.policy.pod_moves.availability import ReplicaState
 from unmoor.policy.pod_moves.floor import get_floor
 from unmoor.policy.pod_moves.workload_health import Workload, get_workload
-from unmoor.policy.schedules import durations, pace, voluntary_commands
+from unmoor.policy.schedules import durations, pace
 from unmoor.policy.schedules.durations import Limit
 from unmoor.policy.types import Candidate
 from unmoor.policy.verdict import FORCING_METHODS, Ends, Hold, Method, Reason

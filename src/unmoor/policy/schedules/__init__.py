@@ -1,7 +1,8 @@
-"""Budgets, windows, paces and topology domains: how many nodes may go, and when.
+"""Windows, paces and topology domains: when nodes may go.
 
-``budgets``, ``windows``, ``pod_windows``, ``pace`` and ``domains`` each evaluate one control, and
-``annotation_errors`` reports invalid ones. ``drain_timing`` applies them to a running drain.
+``windows``, ``pod_windows``, ``pace`` and ``domains`` each evaluate one control, and
+``annotation_errors`` reports invalid ones. ``allowed_times`` combines the windows with scheduled
+budgets, and ``drain_timing`` applies the controls to a running drain.
 
 The other modules estimate times. ``durations`` says how long a node's replacement takes, and
 ``workload_queues`` how long a workload needs. ``rounds`` and ``round_assignment`` group the nodes

@@ -27,9 +27,10 @@ from unmoor.model.config.parsers import AUTO
 from unmoor.model.karpenter.node_pool import NodePool
 from unmoor.model.key_mistakes import find_ignored_keys, list_pool_locations
 from unmoor.model.validation import FieldError, truncate_text
+from unmoor.policy.budgets import budgets
 from unmoor.policy.modes import pause
 from unmoor.policy.repair import node_health
-from unmoor.policy.schedules import budgets, domains, pace, windows
+from unmoor.policy.schedules import domains, pace, windows
 
 
 def validate_annotations(node_pool: NodePool) -> tuple[FieldError, ...]:

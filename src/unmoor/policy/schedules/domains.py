@@ -26,10 +26,10 @@ from unmoor.model.karpenter.node_pool import NodePool
 from unmoor.model.moment import add_seconds, rfc3339
 from unmoor.model.state.snapshot import View
 from unmoor.model.validation import FieldError, truncate_text
+from unmoor.policy.budgets import voluntary_commands
 from unmoor.policy.pod_moves import stall, workload_recovery
 from unmoor.policy.pod_moves.workload_health import OPT_OUT_REMEDY
 from unmoor.policy.pod_moves.workload_recovery import UnrecoveredWorkload
-from unmoor.policy.schedules import voluntary_commands
 from unmoor.policy.types import Candidate, Command, RemovalRejection
 from unmoor.policy.verdict import Reason
 

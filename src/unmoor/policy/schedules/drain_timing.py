@@ -14,8 +14,9 @@ from unmoor.model.core.pod import Pod
 from unmoor.model.disruption import Disruption, DisruptionPhase
 from unmoor.model.message import Message
 from unmoor.model.state.snapshot import View
+from unmoor.policy.budgets import voluntary_commands
 from unmoor.policy.drain import max_wait
-from unmoor.policy.schedules import domains, pod_windows, voluntary_commands
+from unmoor.policy.schedules import domains, pod_windows
 from unmoor.policy.types import (
     Candidate,
     reject_candidate,

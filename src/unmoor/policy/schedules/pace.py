@@ -27,7 +27,8 @@ from unmoor.model.karpenter.node_pool import NodePool
 from unmoor.model.moment import MAX_TIME, add_seconds, rfc3339
 from unmoor.model.state.snapshot import View
 from unmoor.model.validation import FieldError, FieldProblem, truncate_text
-from unmoor.policy.schedules import voluntary_commands, windows
+from unmoor.policy.budgets import voluntary_commands
+from unmoor.policy.schedules import windows
 from unmoor.policy.types import RemovalRejection
 from unmoor.policy.verdict import Reason
 

@@ -25,7 +25,8 @@ from unmoor.model.message import Message
 from unmoor.model.moment import MINUTE, add_seconds, rfc3339
 from unmoor.model.state.snapshot import View
 from unmoor.model.validation import FieldError
-from unmoor.policy.schedules import budgets, windows
+from unmoor.policy.budgets import budgets
+from unmoor.policy.schedules import allowed_times, windows
 
 MIN_OVERLAP_S = 5 * MINUTE
 """A shorter time is over before a replacement is ready, so it does not count as an overlap."""
@@ -112,12 +113,12 @@ def get_next_open_time(
     """Return the first time from ``now`` at which the pods' windows are open, and the pool's
     windows and scheduled budgets allow a node to go. Return None if there is none.
     """
-    at = budgets.get_next_allowed_time(pool, reason, 1, 0, now)
+    at = allowed_times.get_next_allowed_time(pool, reason, 1, 0, now)
     if at is None or not sources:
         return at
     for start, end in list_overlaps(pool, sources, reason, at):
         if at < start:
-            at = budgets.get_next_allowed_time(pool, reason, 1, 0, start)
+            at = allowed_times.get_next_allowed_time(pool, reason, 1, 0, start)
         if at is None or at < end:
             return at
     return None

@@ -15,7 +15,8 @@ from typing import NamedTuple
 from unmoor.model.karpenter.node_pool import Budget, NodePool
 from unmoor.model.moment import HOUR
 from unmoor.model.state.snapshot import View
-from unmoor.policy.schedules import budgets, pace, windows
+from unmoor.policy.budgets import budgets
+from unmoor.policy.schedules import allowed_times, pace, windows
 from unmoor.policy.types import MAX_BATCH_NODES
 
 LAUNCH_S = 60
@@ -107,7 +108,9 @@ def _split_day(
     """Return the parts of a day in which the windows are open, each with its active budgets."""
     since, until = (datetime.fromtimestamp(d * DAY_S, UTC) for d in (day, day + 1))
     openings = windows.list_common_openings(window_texts, reason, since)
-    active = {budget: budgets.list_active_times(budget, since, until) for budget in pool_budgets}
+    active = {
+        budget: allowed_times.list_active_times(budget, since, until) for budget in pool_budgets
+    }
     edges = {at for times in (openings, *active.values()) for pair in times for at in pair}
     return tuple(
         (start.timestamp(), end.timestamp(), tuple(b for b in active if _covers(active[b], start)))

@@ -36,7 +36,7 @@ from unmoor.policy.methods.registry import MethodSpec
 from unmoor.policy.modes import observe_mode, ownership, pause
 from unmoor.policy.modes.modes import get_mode, is_ranked, uses_soft_taints
 from unmoor.policy.replacement import single_replicas
-from unmoor.policy.schedules import budgets
+from unmoor.policy.schedules import allowed_times
 from unmoor.policy.selection import eligibility
 from unmoor.policy.selection.open_nodes import (
     OpenNodes,
@@ -293,7 +293,7 @@ def _find_leaving(
             # After a halt, the old nodes are the ones that are known to work.
             is_active[pool.name, reason] = not (
                 observe_mode.get_observe_reason(ctx.view, spec.method, pool)
-                or budgets.get_next_allowed_time(pool, reason, 1, 0, ctx.moment.wall) is None
+                or allowed_times.get_next_allowed_time(pool, reason, 1, 0, ctx.moment.wall) is None
                 or rollout.find_halt(ctx.view, pool, ctx.moment)
             )
         if is_active[pool.name, reason]:

@@ -26,11 +26,11 @@ from unmoor.model.core.meta import Ref
 from unmoor.model.core.node import Node
 from unmoor.model.moment import MINUTE, Moment
 from unmoor.model.state.snapshot import View
+from unmoor.policy.budgets import budgets
 from unmoor.policy.context.simulation import SimulationCache
 from unmoor.policy.cost.removal import Removal
 from unmoor.policy.methods import timers
 from unmoor.policy.methods.last_search import EARLY_S, MIN_UNCHANGED_S
-from unmoor.policy.schedules import budgets
 from unmoor.sim.karpenter.methods import METHODS, NOMINATION_S, KarpenterPass, validate
 from unmoor.sim.karpenter.provisioning import SYNC_RETRY_S, is_synced
 from unmoor.sim.karpenter.rest import Rest, update_rest

@@ -22,6 +22,7 @@ from unmoor.model.karpenter.node_pool import NodePool
 from unmoor.model.moment import Moment
 from unmoor.model.state.observations import QueryKind
 from unmoor.model.state.snapshot import View
+from unmoor.policy.budgets import budgets
 from unmoor.policy.consolidation import karpenter_rules as rules
 from unmoor.policy.consolidation.node_sets import filter_within_budgets
 from unmoor.policy.context.context import DisruptionContext
@@ -35,7 +36,6 @@ from unmoor.policy.holds import budget_accounting
 from unmoor.policy.provisioning import offerings
 from unmoor.policy.provisioning.reservations import PendingMoves
 from unmoor.policy.replacement.karpenter_replacement import find_outdated
-from unmoor.policy.schedules import budgets
 from unmoor.policy.types import Candidate
 from unmoor.sim.karpenter.provisioning import get_demand
 

@@ -10,8 +10,8 @@ import pytest
 
 from tests.support.builders import node_pool, provisioner, with_budgets
 from unmoor.model import names
-from unmoor.policy.schedules import budgets
-from unmoor.policy.schedules.budgets import DRIFTED, EMPTY, UNDERUTILIZED
+from unmoor.policy.budgets import budgets
+from unmoor.policy.budgets.budgets import DRIFTED, EMPTY, UNDERUTILIZED
 
 MONDAY = datetime(2026, 11, 30, 12, 0, tzinfo=UTC)
 

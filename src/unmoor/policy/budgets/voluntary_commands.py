@@ -5,7 +5,7 @@ from __future__ import annotations
 from unmoor.model.disruption import Disruption
 from unmoor.model.kinds import DISRUPTIONS
 from unmoor.model.state.snapshot import View
-from unmoor.policy.schedules import budgets
+from unmoor.policy.budgets import budgets
 from unmoor.policy.verdict import Method
 
 _REASONS: dict[str, str] = {

@@ -16,7 +16,6 @@ from __future__ import annotations
 import re
 from collections.abc import Iterable, Mapping, Sequence
 from datetime import UTC, datetime
-from itertools import islice, takewhile
 from math import ceil
 from types import MappingProxyType
 
@@ -34,7 +33,6 @@ from unmoor.model.message import Message
 from unmoor.model.moment import add_seconds
 from unmoor.model.validation import FieldError, truncate_text
 from unmoor.policy.repair import node_health
-from unmoor.policy.schedules import windows
 
 EMPTY = "Empty"
 DRIFTED = "Drifted"
@@ -150,29 +148,6 @@ def get_most_restrictive(
     return AllowedDisruptions(limit, Message(cause))
 
 
-def get_next_allowed_time(
-    node_pool: NodePool, reason: str, nodes: int, disrupting: int, now: datetime
-) -> datetime | None:
-    """Return the first time from ``now`` at which more than ``disrupting`` nodes are allowed,
-    and the pool's maintenance windows allow the reason.
-
-    Return None if that never happens, or not within ``MAX_WINDOWS`` windows.
-    """
-    parsed, errors = parse_budgets(node_pool)
-    if errors:
-        return None
-    exhausted = [
-        b for b in parsed if applies_to(b, reason) and get_node_limit(b, nodes) <= disrupting
-    ]
-    at: datetime | None = now
-    for _ in range(MAX_WINDOWS):
-        gap = at and find_gap(exhausted, at)
-        at = gap and windows.get_next_open_time(node_pool, reason, gap)
-        if at is None or at == gap:
-            return at
-    return None
-
-
 def find_gap(budgets: Sequence[Budget], now: datetime) -> datetime | None:
     """Return the first time from ``now`` at which none of these valid budgets is active."""
     at = now
@@ -182,7 +157,7 @@ def find_gap(budgets: Sequence[Budget], now: datetime) -> datetime | None:
             return at
         if active.schedule is None or active.duration is None:
             break
-        hits = CronSim(_to_cron(active.schedule), add_seconds(at.astimezone(UTC), 1), reverse=True)
+        hits = CronSim(to_cron(active.schedule), add_seconds(at.astimezone(UTC), 1), reverse=True)
         at = add_seconds(next(hits, at), duration.parse(active.duration))
     return None
 
@@ -196,20 +171,10 @@ def is_active(budget: Budget, now: datetime) -> bool:
     if budget.schedule is None or budget.duration is None:
         return True
     earliest_start = add_seconds(now.astimezone(UTC), -duration.parse(budget.duration))
-    for hit in CronSim(_to_cron(budget.schedule), add_seconds(earliest_start, -1)):
+    for hit in CronSim(to_cron(budget.schedule), add_seconds(earliest_start, -1)):
         if hit > earliest_start:
             return hit <= now
     return False
-
-
-def list_active_times(budget: Budget, since: datetime, until: datetime) -> list[windows.Opening]:
-    """Return when a valid budget is active between two times in UTC, and possibly beyond them."""
-    if budget.schedule is None or budget.duration is None:
-        return [windows.Opening(since, until)]
-    cron, length_s = _to_cron(budget.schedule), duration.parse(budget.duration)
-    before = islice(CronSim(cron, add_seconds(since, 1), reverse=True), 1)
-    hits = (*before, *takewhile(lambda hit: hit < until, CronSim(cron, since)))
-    return windows.merge(windows.Opening(hit, add_seconds(hit, length_s)) for hit in hits)
 
 
 def get_node_limit(budget: Budget, nodes: int) -> int:
@@ -219,7 +184,7 @@ def get_node_limit(budget: Budget, nodes: int) -> int:
     return int(text) if match is None else ceil(int(match[1]) * nodes / MAX_PERCENT)
 
 
-def _to_cron(schedule: str) -> str:
+def to_cron(schedule: str) -> str:
     """Expand a macro, and replace ``?``, which means the same as ``*`` in every field."""
     return MACROS.get(schedule, schedule).replace("?", "*")
 
@@ -273,7 +238,7 @@ def _check_duration(text: str) -> str:
 
 
 def _check_schedule(schedule: str) -> str:
-    fields = _to_cron(schedule)
+    fields = to_cron(schedule)
     if len(fields.split()) != CRON_FIELDS:
         return "it is not a valid schedule"
     try:
