@@ -232,7 +232,7 @@ class Settings(msgspec.Struct, frozen=True, kw_only=True):
         int,
         "unmoor.disruptionHistoryLimit",
         parsers.int_parser(0),
-        "number of finished Disruptions to keep as history",
+        "number of finished Disruptions to keep, besides those that are still needed",
     ] = 100
     startup_delay_s: Annotated[
         float,
