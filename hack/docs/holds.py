@@ -4,6 +4,7 @@ from collections import defaultdict
 from collections.abc import Iterator
 
 from hack.docs.markup import code, table
+from unmoor.analysis.diagnosis.gates import get_display_name
 from unmoor.policy.holds import table as holds
 from unmoor.policy.holds.types import Action, Cell, Deadline, Enforced, Rule
 from unmoor.policy.verdict import Method
@@ -14,8 +15,8 @@ _ACTIONS = {Action.RELEASE: "releases", Action.WAIT: "waits", Action.RECHECK: "r
 
 def render_lines() -> Iterator[str]:
     """A *hold* keeps a node that a method would otherwise remove. `unmoor status` shows the holds
-    of your cluster under the names of these rules. A node without a hold still stays if its pods
-    fit nowhere else, or if its removal would save too little.
+    of your cluster under the names of these rules, or under the name in parentheses. A node without
+    a hold still stays if its pods fit nowhere else, or if its removal would save too little.
     """
     yield from ("", "## The rules", "")
     yield "Every rule keeps a node out of new commands. A deadline ends a hold against a node that"
@@ -39,7 +40,9 @@ def _describe_rule(rule: Rule) -> tuple[str, ...]:
     if rule.max_wait_case:
         deadlines.append(f"{code(Deadline.MAX_WAIT)} if {rule.max_wait_case}")
     deadline, reasons = ", or ".join(deadlines), ", ".join(map(code, rule.reasons))
-    return code(rule.name), rule.summary, rule.scope, ", ".join(exempt), deadline, reasons
+    shown = get_display_name(rule.name)
+    name = code(rule.name) if shown == rule.name else f"{code(rule.name)} ({shown})"
+    return name, rule.summary, rule.scope, ", ".join(exempt), deadline, reasons
 
 
 def _describe_stages(rule: Rule) -> tuple[str, ...]:

@@ -107,6 +107,14 @@ def list_method_gates() -> list[Gate]:
     return [*_list_gates(table.TURNS + table.BUDGETS, earlier), *_SEARCH]
 
 
+def get_display_name(rule_name: str) -> str:
+    """Return what people read for a rule: the name of its gate, unless other causes share that."""
+    shared = {SAFEGUARD, *(gate.name for gate in (*ELIGIBILITY, *_SEARCH))}
+    gate = next((rule.gate.name for rule in table.RULES if rule.name == rule_name), SAFEGUARD)
+    has_own_gate = gate not in shared and sum(r.gate.name == gate for r in table.RULES) == 1
+    return gate if has_own_gate else rule_name
+
+
 def find_rule(reason: str) -> Rule | None:
     return next((rule for rule in table.RULES if reason in rule.reasons), None)
 

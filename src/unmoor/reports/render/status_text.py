@@ -10,6 +10,7 @@ from typing import NamedTuple
 
 import msgspec
 
+from unmoor.analysis.diagnosis.gates import get_display_name
 from unmoor.analysis.status.schema import (
     CommandStatus,
     HoldGroup,
@@ -161,7 +162,7 @@ def _describe_hold(group: HoldGroup, now: datetime) -> Item:
     needs_place = group.scope == "node" and not mentions(group.cause, f"node {group.nodes[0]}")
     place = f"on {group.nodes[0]}, " if needs_place else ""
     example = "for example, " if group.is_example else ""
-    heading = f"{group.rule}: {subject}{methods}, {end}"
+    heading = f"{get_display_name(group.rule)}: {subject}{methods}, {end}"
     return Item(heading, f"{example}{place}{group.cause}", group.remedy)
 
 
