@@ -15,7 +15,7 @@ from unmoor.engine.scheduling.nodes import PodUsageCache
 from unmoor.model.core.pod import Pod
 
 if TYPE_CHECKING:
-    from unmoor.engine.binpacking.instance_types import InstanceTypeCache
+    from unmoor.engine.binpacking.kept_packer import KeptPacker
 
 
 class Solver:
@@ -27,15 +27,17 @@ class Solver:
         self._optimizes_cost = optimizes_cost
         self._usage_cache = usage_cache or PodUsageCache()
         self._owns_cache = usage_cache is None
-        self._type_cache: InstanceTypeCache | None = None
+        self._packer: KeptPacker | None = None
         self._last: tuple[SolveInputs, SchedulingResult] | None = None
 
     def release_view(self) -> None:
-        """Drop the cached result before an idle period.
+        """Drop the cached result and the packer before an idle period.
 
-        The result holds a view, which uses more memory the further the cluster moves on from it.
+        Both hold a view, which uses more memory the further the cluster moves on from it.
         """
         self._last = None
+        if self._packer is not None:
+            self._packer.release()
 
     def solve(self, state: ClusterState, pods: Iterable[Pod]) -> SchedulingResult:
         """Return a feasible result that costs no more than the reference scheduler's.
@@ -43,24 +45,18 @@ class Solver:
         Never raises for the content of an API object: an invalid pod is reported as unschedulable,
         with field and value, and does not affect other pods.
         """
-        from unmoor.engine.binpacking import instance_types, scheduler  # noqa: PLC0415 - numpy takes a tenth of a second
+        from unmoor.engine.binpacking import kept_packer, scheduler  # noqa: PLC0415 - numpy takes a tenth of a second
 
         last, self._last = self._last, None
         pending = tuple(pods)
         if last is not None and last[0].matches(state, pending):
             result = scheduler.reuse_result(last[1])
         else:
-            self._type_cache = self._type_cache or instance_types.InstanceTypeCache()
+            self._packer = self._packer or kept_packer.KeptPacker(optimize=self._optimizes_cost)
             pod_count = len(pending) + sum(len(node.pods) for node in state.nodes)
             if self._owns_cache and self._usage_cache.count > 2 * pod_count:
                 self._usage_cache = PodUsageCache()  # Most cached pods no longer exist.
-            result = scheduler.solve(
-                state,
-                pending,
-                optimize=self._optimizes_cost,
-                type_cache=self._type_cache,
-                usage_cache=self._usage_cache,
-            )
+            result = self._packer.solve(state, list(pending), self._usage_cache)
         self._last = SolveInputs(state, pending), result
         return result
 

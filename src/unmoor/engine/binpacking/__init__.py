@@ -4,4 +4,5 @@
 ``first_fit`` or ``best_score``, and then ``new_node_claims``, whose ``instance_types`` are narrowed
 by ``node_claim_fit``. The three ``topology`` modules enforce spread and affinity. Afterwards,
 ``cost_optimizer`` makes the new nodes cheaper. Repacks also use ``sizing`` and ``efficiency``.
+``kept_packer`` reuses one packer for the solves of provisioning.
 """

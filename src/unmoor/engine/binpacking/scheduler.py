@@ -258,29 +258,28 @@ PotentialDomainIds = tuple[tuple[str, tuple[int, ...]], ...]
 """By label, the sorted domains in which new NodeClaims could be launched."""
 
 
-def solve(
-    state: ClusterState,
-    pods: Iterable[Pod],
-    *,
-    optimize: bool = False,
-    type_cache: InstanceTypeCache | None = None,
-    usage_cache: PodUsageCache | None = None,
-) -> SchedulingResult:
+def solve(state: ClusterState, pods: Iterable[Pod], *, optimize: bool = False) -> SchedulingResult:
     """Place ``pods`` as the reference scheduler does, then ``optimize`` the cost if set.
 
     Never raises for an invalid pod.
     """
     pending = list(pods)
-    packer = BinPacker(state, pending, type_cache, usage_cache)
-    packer.begin(pending)
+    packer = BinPacker(state, pending)
+    prices = pack(packer, pending, optimize=optimize)
+    diagnoser = Diagnoser(packer)
+    return build_result(packer, prices, lambda: diagnoser)
+
+
+def pack(packer: BinPacker, pods: list[Pod], *, optimize: bool) -> PriceIndex:
+    """Run the packer on ``pods``, and return the prices that its result needs."""
+    packer.begin(pods)
     packer.run()
     prices = PriceIndex(packer.types)
     if optimize:
         packer.placements = cost_optimizer.optimize_costs(
             packer.node_claims, prices, packer.placements
         )
-    diagnoser = Diagnoser(packer)
-    return build_result(packer, prices, lambda: diagnoser)
+    return prices
 
 
 class Scorer(Protocol):
