@@ -7,7 +7,7 @@ A command that loses room before its launch first launches what it has planned. 
 enough, because another command's pod that took this room leaves its own planned room free.
 
 The command of a reviewed plan gets no further node. Nor does one for empty nodes, which has not
-passed the rules for moving pods.
+passed the rules for moving pods. Static pools get none either.
 """
 
 from __future__ import annotations

@@ -12,7 +12,10 @@ starts after a delay that doubles with each failure, provided that the moved pod
   ``timing.workloadRecoveryTimeout``. Otherwise the rollout halts.
 - Once the template is proven, one failing workload holds only its own nodes, and a second one
   halts the rollout. A failed surge takes nothing down, so it does not count.
-- Before that, the failed surge of one workload leads to a canary on another node.
+- A workload whose moved pod has been unready for longer than the bake time and its usual start time
+  keeps its other nodes. With two such workloads, no wave starts.
+- Before the template is proven, the failed surge of one workload leads to a canary on another
+  node.
 - After an edit of the template, a command whose pods are late on its new nodes fails at once. Such
   nodes do not wait for the canary of the edited template.
 - An unready pod counts only against the command that moved it, and only if its workload has fewer
