@@ -451,7 +451,7 @@ def test_a_node_whose_volume_is_needed_only_by_running_work_takes_no_new_pods():
     data = [*volume("work", spec_of(LOCAL, term("a"))), step("s", "a", volumes=[mount("work")])]
     taint = f"due to get the taint {names.WAITING}"
 
-    assert taint in read_report([drift_pool(), *drifted(), *data], "explain", "node/a")
+    assert taint in read_report([drift_pool(), *drifted(), *data], "explain", "node/a", "-v")
     assert taint not in read_report(
-        [drift_pool(), *drifted(), *data, *database()], "explain", "node/a"
+        [drift_pool(), *drifted(), *data, *database()], "explain", "node/a", "-v"
     )

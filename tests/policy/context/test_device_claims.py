@@ -468,7 +468,8 @@ def test_the_order_of_events_does_not_change_the_devices():
         assert dict(claim.devices) == {f"{DRIVER}/dra-any": 1}
 
     store.drop(kinds.CLAIM_TEMPLATES, inventory.sorted(kinds.CLAIM_TEMPLATES)[0])
-    assert "was not found" in store.get(kinds.PODS, "p", "shop").spec.resource_claims[0].problem
+    problem = store.get(kinds.PODS, "p", "shop").spec.resource_claims[0].problem
+    assert "was not found" in str(problem)
 
 
 EXTENDED = "example.com/gpu"

@@ -47,8 +47,7 @@ def test_new_images_are_published_and_announced() -> None:
     assert ref == SIMULATED_CLOUD_CONFIG
     assert body["metadata"] == {"name": ref.name, "namespace": ref.namespace}
     assert body["data"] == {"images": "ami-a family=AL2\nami-b family=Bottlerocket"}
-    expected = "publish a new image: ami-a, ami-b; unmoor checks for images every 60 seconds"
-    assert stages.describe_new_images(images) == expected
+    assert stages.describe_new_images(images) == "publish a new image: ami-a, ami-b"
 
 
 def instance(

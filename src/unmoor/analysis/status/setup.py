@@ -23,6 +23,7 @@ from unmoor.model.message import Message
 from unmoor.model.moment import MIN_TIME, rfc3339
 from unmoor.model.state.snapshot import View
 from unmoor.policy.modes import handover_state, karpenter_lease, modes, permission
+from unmoor.policy.modes.modes import get_mode
 
 UNMOOR, KARPENTER, NO_OWNER = "unmoor", "karpenter", "none"
 INPUT = "input"
@@ -186,7 +187,7 @@ def _judge_karpenter(
     name = karpenter_lease.LEASE_NAME
     if setup.installation.leaders is not None:
         return karpenter_lease.judge_leases(setup.installation.list_leases(name), now)
-    if view.identity.is_beside and not view.identity.is_observing:
+    if get_mode(view.identity).needs_karpenter and not view.identity.is_observing:
         return karpenter_lease.judge_leases((x for x in view.sorted(LEASES) if x.name == name), now)
     return None
 

@@ -99,8 +99,9 @@ class WorkloadCheck:
 
     def _list_refusals(self) -> Iterator[tuple[Workload, Message]]:
         view = self._view
-        owners: list[ReplicaSet | StatefulSet] = [*view.sorted(kinds.REPLICA_SETS)]
-        owners += view.sorted(kinds.STATEFUL_SETS)
+        replica_sets = view.sorted(kinds.REPLICA_SETS)
+        stateful_sets = view.sorted(kinds.STATEFUL_SETS)
+        owners: list[ReplicaSet | StatefulSet] = [*replica_sets, *stateful_sets]
         for owner in owners:
             if cause := workloads.diagnose_owner(view, self._moment, owner):
                 yield workloads.to_workload(view, owner), cause
