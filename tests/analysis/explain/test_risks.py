@@ -59,6 +59,21 @@ def test_the_json_has_the_same_risks_as_the_plan():
     assert explanation["risks"] == plan_commands(items)[0]["risks"]
 
 
+def test_a_risk_that_arises_only_with_another_node_is_named():
+    replicas = [pod(f"web-{name}", name, {names.WORKLOAD_PROTECTION: "false"}) for name in "ab"]
+    owner = {"apiVersion": "apps/v1", "kind": "ReplicaSet", "name": "web", "uid": "web"}
+    for replica in replicas:
+        replica["metadata"]["ownerReferences"] = [owner | {"controller": True}]
+    items = [node_pool(), *member("a"), *member("b"), *replicas]
+    command = plan_commands(items)[0]
+    assert sorted(command["nodes"]) == ["a", "b"]
+
+    explanation = json.loads(run(items, "explain", "node/a", "-o", "json"))
+
+    assert [risk["kind"] for risk in explanation["risks"]] == ["all-replicas"]
+    assert explanation["risks"] == [r for r in command["risks"] if r["pod"] == "shop/web-a"]
+
+
 def test_no_pod_at_risk_is_left_out_to_fit_the_screen():
     pods = [bare_pod(f"debug-{number:02}", "a") for number in range(50)]
 

@@ -17,25 +17,40 @@ from unmoor.policy.types import Command
 from unmoor.policy.verdict import Method
 
 WORK_BUDGET = 20_000
-"""Limits how long the plan waits for the node, in the units of ``count_affordable_passes``."""
+"""Limits how long each plan waits for the node, in the units of ``count_affordable_passes``."""
 
 
 def list_risks(view: View, moment: Moment, node: Node, method: Method) -> tuple[PlanRisk, ...]:
-    """Return the risks that ``unmoor plan --node`` names for the node.
+    """Return the risks that ``unmoor plan`` names for the node, with and without ``--node``.
 
-    If that plan keeps it, a later one may still remove it, alone or with other nodes. The result is
-    then the risks of evicting its pods by ``method``, assuming that they fit elsewhere.
+    They differ if the whole plan removes the node together with others, such as those with the
+    remaining replicas of a workload. If the node's own plan keeps it, a later one may still remove
+    it. Its risks are then those of evicting its pods by ``method``, assuming that they fit
+    elsewhere. In a large cluster, ``WORK_BUDGET`` covers only the whole plan's first commands.
     """
     initial = Projection(view, moment)
-    scope = PlanScope(nodes=frozenset({node.name}))
-    passes = max(count_affordable_passes(initial, WORK_BUDGET), 1)
-    planner = Planner(Projection(initial, moment), scope, max_passes=passes)
-    planned = next((command for command in planner if node.name in command.nodes), None)
-    command = planned or _assume_removal(initial, node, method)
+    passes = count_affordable_passes(initial, WORK_BUDGET)
+    with_others = _find_removal(initial, node, PlanScope(), passes) if passes else None
+    alone = _find_removal(initial, node, PlanScope(nodes=frozenset({node.name})), max(passes, 1))
+    risks = _select_risks(view, node, with_others) if with_others else []
+    named = {(risk.kind, risk.pod) for risk in risks}
+    others = _select_risks(view, node, alone or _assume_removal(initial, node, method))
+    return (*risks, *(risk for risk in others if (risk.kind, risk.pod) not in named))
+
+
+def _select_risks(view: View, node: Node, command: PlanCommand) -> list[PlanRisk]:
+    """Return the command's risks for the pods and the local volumes of one of its nodes."""
     subjects = {"/".join(pod.key) for pod in view.pods_on(node.name)}
     lost = lost_data.list_lost(view, command.nodes)
     subjects.update(lost_data.get_subject(local) for on, local in lost if on.name == node.name)
-    return tuple(risk for risk in name_workloads(view, command).risks if risk.pod in subjects)
+    return [risk for risk in name_workloads(view, command).risks if risk.pod in subjects]
+
+
+def _find_removal(
+    initial: Projection, node: Node, scope: PlanScope, max_passes: int
+) -> PlanCommand | None:
+    planner = Planner(Projection(initial, initial.moment), scope, max_passes=max_passes)
+    return next((command for command in planner if node.name in command.nodes), None)
 
 
 def _assume_removal(view: Projection, node: Node, method: Method) -> PlanCommand:
