@@ -129,9 +129,10 @@ def test_a_node_that_terminates_after_its_command_saves_only_the_difference():
     [command] = plan_commands(items)
 
     assert (command["disruption"], command["savingPerHour"]) == ("consolidation-1", 0.384 - 0.192)
-    text = read_report(items, "plan", "-v")
-    assert "This includes all of consolidation-1, which has already started." in text
-    assert "Before the running command 1 280" in text
+    for flags in ((), ("-v",)):
+        text = read_report(items, "plan", *flags)
+        assert "This includes all of consolidation-1, which has already started." in text
+        assert "Before the running command 1 280" in text
 
 
 @pytest.mark.parametrize(

@@ -294,7 +294,7 @@ def test_what_if_is_compared_with_baseline() -> None:
     assert saving in effect_row(without_pdb)
     assert "A longer --wait may change that." in effect_row(without_pdb)
     before, after = (sum(len(c["moves"]) for c in p["commands"]) for p in (base, without_pdb))
-    assert f"the pod moves from {before} to {after}." in effect_row(without_pdb)
+    assert f"moves {after} pods instead of {before}." in effect_row(without_pdb)
 
 
 FULL = [

@@ -12,9 +12,12 @@ from datetime import UTC
 from math import isclose
 from typing import NamedTuple
 
+from msgspec import UNSET
+
 from unmoor.analysis.plan.blockers import is_cooldown
 from unmoor.analysis.plan.schema import (
     Deletion,
+    PlanBaseline,
     PlanBlocker,
     PlanCommand,
     PlanDocument,
@@ -153,7 +156,8 @@ def summarize(plan: PlanDocument, limit: int | None = None, max_fixes: int = MAX
     return Summary(
         f"Plan for {plan.source or 'the cluster'} at {time}",
         format_headline(plan),
-        _describe_running(plan) or plan_comparison.compare_with_karpenter(plan),
+        _describe_running(plan)
+        or plan_comparison.compare_with_karpenter(plan, is_brief=max_fixes < MAX_FIXES),
         plan_cautions.list_cautions(plan, 1 if limit == 0 else limit),
         list_costs(plan),
         [section for section in sections if section.text or section.entries],
@@ -164,10 +168,10 @@ def summarize(plan: PlanDocument, limit: int | None = None, max_fixes: int = MAX
 def _describe_running(plan: PlanDocument) -> str:
     if not (running := plan.running):
         return ""
-    subject = "which have" if running[1:] else "which has"
+    verb = "have" if running[1:] else "has"
     return (
-        f"This includes all of {format_names(running)}, {subject} already started. While a command "
-        "runs, there is no comparison with Karpenter."
+        f"This includes all of {format_names(running)}, which {verb} already started. "
+        "While a command runs, there is no comparison with Karpenter."
     )
 
 
@@ -339,17 +343,21 @@ def _describe_effect(plan: PlanDocument) -> str:
         f"Without the edit the plan ends at {baseline_end}, so the edit "
         f"{format_saving(plan, change)}."
     )
-    if isinstance(base.pod_moves, int):
-        moves = sum(len(command.moves) for command in plan.commands)
-        if (plan.after.nodes, moves) != (base.after.nodes, base.pod_moves):
-            text += (
-                f" It takes the nodes from {base.after.nodes:,} to {plan.after.nodes:,}, and the "
-                f"pod moves from {base.pod_moves:,} to {moves:,}."
-            )
+    text += _describe_nodes_and_moves(plan, base)
     if extra_pods := base.more_pods_without_node:
         pods = pluralize(abs(extra_pods), "more pod" if extra_pods > 0 else "fewer pod")
         text += f" It leaves {pods} unschedulable."
     return text + ("" if base.is_final else " A longer --wait may change that.")
+
+
+def _describe_nodes_and_moves(plan: PlanDocument, base: PlanBaseline) -> str:
+    changes, moves = [], plan_comparison.build_outcome(plan).pod_moves
+    if plan.after.nodes != base.after.nodes:
+        nodes = pluralize(plan.after.nodes, "node")
+        changes.append(f"ends with {nodes} instead of {base.after.nodes:,}")
+    if base.pod_moves not in {UNSET, moves}:
+        changes.append(f"moves {pluralize(moves, 'pod')} instead of {base.pod_moves:,}")
+    return f" With it, the plan {', and '.join(changes)}." if changes else ""
 
 
 def _describe_commands(plan: PlanDocument) -> Iterator[str]:

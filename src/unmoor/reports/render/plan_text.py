@@ -20,7 +20,7 @@ from rich.text import Text
 from unmoor.analysis.plan.schema import PlanDocument, PlanNode, PlanPod
 from unmoor.model.formatting import HOURS_PER_MONTH, format_dollars, pluralize
 from unmoor.model.names import SPOT
-from unmoor.reports.render import plan_comparison, plan_details, plan_summary
+from unmoor.reports.render import plan_details, plan_summary
 from unmoor.reports.render.plan_wording import (
     LabeledText,
     Section,
@@ -225,12 +225,8 @@ def _shorten_summary(plan: PlanDocument, limits: _Limits) -> plan_summary.Summar
         caution if caution in (plan.cautions or ()) else shorten(caution, limits.paragraph_chars)
         for caution in summary.cautions
     ]
-    is_brief = limits.fixes < plan_summary.MAX_FIXES
-    comparison = plan_comparison.compare_with_karpenter(plan, is_brief=is_brief)
     footer = plan_summary.format_footer(plan, is_brief=True)
-    return summary._replace(
-        comparison=comparison, sections=sections, cautions=cautions, footer=footer
-    )
+    return summary._replace(sections=sections, cautions=cautions, footer=footer)
 
 
 def _lay_out_summary(
