@@ -62,8 +62,11 @@ class BenchSize(NamedTuple):
     rollout_seeds: str = "621,622,623"
     """Do not tune on these either."""
     rollout_deployments: int = 30
-    rollout_minutes: int = 50
-    """A rollout that is not over by then counts as unfinished. A bad image gets half of that."""
+    rollout_minutes: int = 120
+    """A rollout that is not over by then counts as unfinished. A bad image gets half of that.
+
+    Seed 622 has a PDB under which 23 slowly starting pods move one at a time, for over an hour.
+    """
     rollout_jobs: int = 1
     kill_every_s: int = 0
     """How often ``rollout-real`` kills unmoor's controller, or 0. Such a run is not published."""

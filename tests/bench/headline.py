@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Any, NamedTuple
 
-from tests.bench import records, rollout, trace_head_to_head
+from tests.bench import records, rollout, trace_head_to_head, unfinished
 from tests.bench.policies import BALANCED_PAIR, DEFAULT_PAIR
 from tests.bench.tables import render_table
 from unmoor.model.formatting import pluralize
@@ -55,19 +55,12 @@ class RealRollout(NamedTuple):
             cells = (f"{count} of {round(per_run * self.runs)}" for count in counts)
             yield (f"{self.case.capitalize()} image: {COUNTED[label]}", *cells)
 
-    def count_unfinished(self, title: str, kind_of_node: str) -> Iterator[Row]:
-        """Yield a row if a run was stopped, with the nodes that it had yet to replace."""
-        counts = {
-            name: round(self.get(f", {name}: runs that did not finish") or 0)
-            for name in DEFAULT_PAIR.runs
-        }
-        cells = []
-        for name, count in counts.items():
-            nodes = self.sum_runs(name, "nodes left drifted")
-            cause = f", with {pluralize(nodes, kind_of_node)} left" if count and nodes else ""
-            cells.append(f"{count} of {self.runs}{cause}")
-        if any(counts.values()):
-            yield (title, *cells)
+    def count_unfinished(self, title: str) -> Iterator[Row]:
+        """Yield a row if a run was stopped."""
+        figures = records.load_figures(self.record)
+        both = [unfinished.summarize(figures, self.case, name) for name in DEFAULT_PAIR.runs]
+        if any(runs.count for runs in both):
+            yield (title, *(f"{r}, with {r.cause}" if r.cause else str(r) for r in both))
 
     def describe(self) -> str:
         runs = f"{pluralize(self.runs, 'run')} on {self.get(': nodes before'):.0f} nodes"
@@ -90,12 +83,12 @@ def _list_rollout_rows(rollouts: dict[str, RealRollout]) -> Iterator[Row]:
     if bad := rollouts.get("bad"):
         minutes = bad.limit_minutes / 2 - REVERT_AFTER_S / 60
         title = f"Bad image: runs not recovered {minutes:g} minutes after the revert"
-        yield from bad.count_unfinished(title, "bad node")
+        yield from bad.count_unfinished(title)
     if good := rollouts.get("good"):
         seconds = (good.get(f", {name}: time until done") or 0 for name in DEFAULT_PAIR.runs)
         yield ("Good image: mean time to replace the pool", *(f"{s / 60:.0f} min" for s in seconds))
         title = f"Good image: runs stopped at the limit of {good.limit_minutes:g} minutes"
-        yield from good.count_unfinished(title, "old node")
+        yield from good.count_unfinished(title)
 
 
 def _list_consolidation_rows(record: dict[str, Any]) -> Iterator[Row]:

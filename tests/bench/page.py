@@ -125,12 +125,12 @@ def list_caveats(name: str, record: dict[str, Any]) -> Iterator[str]:
 
 
 def describe_runs(published: dict[str, Any]) -> str:
-    """Return the commands of each measured version, and then each caveat once."""
+    """Return the commands that measured the page, by version, and then each caveat once."""
     # An option applies to the whole command, so only benchmarks with the same options share one.
     commands: dict[str, dict[tuple[str, ...], list[str]]] = {}
     caveats: dict[str, list[str]] = {}
     notes = []
-    for name in published:
+    for name in (name for name in published if name not in registry.ONLY_IN_DATA):
         for record in list_records(published, name):
             version = f"unmoor {record['machine']['unmoor']} at commit `{record['commit']}`"
             options = tuple(list_options(name, record))
@@ -161,7 +161,7 @@ def render_readme(
         theirs, ours = (ready_chart.describe_lowest(series, n) for n in policies.DEFAULT_PAIR.runs)
         text = f"Ready pods fall to {theirs} under Karpenter, and to {ours} with unmoor"
         parts.append(f"![{text}]({READY_CHART})")
-        parts.append("This is the first run with the bad image. A line ends when its run does.")
+        parts.append("The chart shows the first bad-image run. A line ends when its run does.")
     if losses := tables.describe_noticeable_losses(comparisons):
         parts.append(f"**Where Karpenter wins.** {losses}")
     return files | {"README.md": replace_block(ROOT / "README.md", "\n\n".join(parts))}
@@ -194,6 +194,7 @@ def render_pages(published: dict[str, Any]) -> dict[str, str]:
         day=figures[day.NAME],
         summary=tables.render_summary(days),
         broken=render_optional(broken.NAME, tables.render_broken),
+        limit_minutes=BenchSize().rollout_minutes,
         rollouts=tables.render_rollouts(published),
         losses=tables.render_losses((*main, real, *static, *days)),
         rollout_losses=tables.describe_rollout_losses(rollouts),

@@ -25,8 +25,11 @@ SPEED = (
     sizing.BENCHMARK,
 )
 COMPARISONS = (trace_head_to_head.BENCHMARK, calibration.BENCHMARK, mixed.BENCHMARK, day.BENCHMARK)
-DEFAULT = (*SPEED, *COMPARISONS, broken.BENCHMARK)
+ONLY_IN_DATA = ("binpacking", "record", "redfish", "agent")
+"""No page shows the figures of these benchmarks. They are only in performance.json."""
+DEFAULT = (*(b for b in SPEED if b.name not in ONLY_IN_DATA), *COMPARISONS, broken.BENCHMARK)
 ON_REQUEST = (
+    *(b for b in SPEED if b.name in ONLY_IN_DATA),
     head_to_head.BENCHMARK,
     *rollout.BENCHMARKS,
     plan_speed.BENCHMARK,

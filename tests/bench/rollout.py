@@ -30,7 +30,7 @@ from typing import Any, NamedTuple
 
 import msgspec
 
-from tests.bench import head_to_head, leftovers, policies, results, trace_head_to_head
+from tests.bench import head_to_head, leftovers, policies, results, trace_head_to_head, unfinished
 from tests.bench.availability_meter import BELOW_FLOOR, WORKLOADS, AvailabilityMeter
 from tests.bench.harness import ROOT, Benchmark, BenchSize, Figure
 from tests.bench.head_to_head import POOL
@@ -46,13 +46,14 @@ from unmoor.sim.replay import trace_cluster
 from unmoor.sim.replay.report import ReplayScenario
 from unmoor.sim.replay.rollout import STAGES, RolloutPlayer
 from unmoor.sim.replay.run import replay
+from unmoor.sim.replay.world import Restored
 from unmoor.sim.traces.generator import PROFILES
 from unmoor.sim.traces.objects import send_events
 from unmoor.snapshot.instance_types import PriceSource
 from unmoor.snapshot.types import ClusterSnapshot
 
 SIMULATED, REAL = "rollout-simulated", "rollout-real"
-WATCHED = (*trace_head_to_head.WATCHED, kinds.DISRUPTIONS)
+WATCHED = (*trace_head_to_head.WATCHED, kinds.DISRUPTIONS, kinds.PDBS)
 CASES = {
     "busy": ("busy", "good", "a good image during deploys"),
     "good": ("services", "good", "a good image"),
@@ -75,7 +76,7 @@ _SHARED = {
     "statefulSetMajoritiesLost": ("StatefulSets that lost their majority", ""),
     "evictions": ("evictions", ""),
     "launchedNodes": ("nodes launched", ""),
-    "driftedNodesAfter": ("nodes left drifted", ""),
+    "driftedNodesAfter": (unfinished.NODES, ""),
 }
 _STAGE_NAMES = ("its replacement", "evictions", "only surges", "pods to stop", "its deletion")
 MEASURES = {
@@ -123,15 +124,17 @@ def measure_simulated(scenario: ReplayScenario, pairs: Sequence[policies.Pair]) 
 
 
 async def _replay(snapshot: ClusterSnapshot, scenario: ReplayScenario) -> dict[str, Any]:
-    meters: list[AvailabilityMeter] = []
-    report = await replay(
-        snapshot,
-        scenario,
-        on_start=lambda env: meters.append(AvailabilityMeter(env.ctx.store, env.clock)),
-    )
+    started: list[tuple[Store, AvailabilityMeter]] = []
+
+    def on_start(env: Restored) -> None:
+        started.append((env.ctx.store, AvailabilityMeter(env.ctx.store, env.clock)))
+
+    report = await replay(snapshot, scenario, on_start=on_start)
     assert not report.crashes, report.crashes
     totals = msgspec.to_builtins(report.stats) | msgspec.to_builtins(report.rollout)
-    return totals | meters[0].get_result()
+    [(store, availability)] = started
+    totals[unfinished.BLOCKING_PDBS] = unfinished.find_blocking_pdbs(store)
+    return totals | availability.get_result()
 
 
 def measure_real(
@@ -214,6 +217,7 @@ async def play(
     totals = recorder.get_result()
     result = {key: totals[own] for key, own in _REAL_TOTALS.items()}
     result |= msgspec.to_builtins(player.get_stats())
+    result[unfinished.BLOCKING_PDBS] = unfinished.find_blocking_pdbs(store)
     end_s = min(end_s, clock.now().mono + LAST_PODS_S)
     while not availability.are_all_ready and clock.now().mono < end_s:
         await clock.sleep(SAMPLE_S)
@@ -293,8 +297,7 @@ def _list_figures(case: str, runs: policies.Runs) -> Iterator[Figure]:
         if key in WITH_RANGE:
             yield from policies.list_ranges(f"{case}, {label}", unit, values)
     for name, seeds in runs.items():
-        unfinished = sum(not run["isFinished"] for run in seeds)
-        yield Figure(f"{case}, {name}: runs that did not finish", unfinished, "")
+        yield from unfinished.list_figures(f"{case}, {name}", seeds)
 
 
 def _flatten(result: dict[str, Any], bake_s: float, limit_s: float) -> dict[str, Any]:

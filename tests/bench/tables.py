@@ -4,9 +4,10 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping, Sequence
+from functools import partial
 from typing import Any, NamedTuple, TypeAlias
 
-from tests.bench import broken, command_meter, day, mixed, policies, records, rollout
+from tests.bench import broken, command_meter, day, mixed, policies, records, rollout, unfinished
 from tests.bench.harness import Figure
 from tests.bench.policies import BALANCED_PAIR, DEFAULT_PAIR
 from unmoor.model.formatting import pluralize
@@ -49,9 +50,10 @@ ROLLOUT_ROWS = (
     "price ten minutes later",
     "nodes ten minutes later",
     "nodes at the end",
-    "runs that did not finish",
 )
-PARTS_OF_ROLLOUT_TIME = ("a node waits for", "time without")
+UNFINISHED_ROWS = (unfinished.RUNS, "cause (nodes summed over those runs)")
+PARTS_OF_MEASURES = ("a node waits for", "time without", unfinished.BLOCKED_NODES)
+"""The labels with these prefixes only break down another measure of a rollout."""
 MODEL = "model of Karpenter"
 ONLY_UNMOOR = ("ranking writes per node and hour", command_meter.LABEL)
 BALANCED_TITLE = " with `Balanced` under both"
@@ -215,7 +217,7 @@ def render_losses(comparisons: Sequence[Comparison]) -> str:
 
 def describe_rollout_losses(comparisons: Iterable[Comparison]) -> str:
     losses = dict.fromkeys(label for c in split_by_policy(comparisons) for label in c.list_losses())
-    won = ", ".join(label for label in losses if not label.startswith(PARTS_OF_ROLLOUT_TIME))
+    won = ", ".join(label for label in losses if not label.startswith(PARTS_OF_MEASURES))
     return f"Karpenter wins these measures in at least one kind of rollout: {won}." if won else ""
 
 
@@ -243,12 +245,21 @@ def render_rollouts(published: dict[str, Any]) -> str:
                 for label in ROLLOUT_ROWS
             )
             corner = f"{c.baseline} / unmoor{BALANCED_TITLE if c.pair.policy else ''}"
-            columns.setdefault(corner, []).append([title, *cells])
+            columns.setdefault(corner, []).append([title, *cells, *_format_unfinished(case, c)])
     tables = []
     for corner, cases in columns.items():
-        header, *rows = zip((corner, *ROLLOUT_ROWS), *cases, strict=True)
+        header, *rows = zip((corner, *ROLLOUT_ROWS, *UNFINISHED_ROWS), *cases, strict=True)
         tables.append(render_table(header, (row for row in rows if any(row[1:]))))
     return "\n\n".join(tables)
+
+
+def _format_unfinished(case: str, comparison: Comparison) -> tuple[str, str]:
+    """Return the cells of ``UNFINISHED_ROWS``."""
+    summarize = partial(unfinished.summarize, comparison.figures, case)
+    theirs = min(map(summarize, comparison.list_baselines()), key=lambda runs: runs.count)
+    ours = summarize(comparison.pair.unmoor)
+    causes = f"{theirs.cause or '-'} / {ours.cause or '-'}" if theirs.count or ours.count else ""
+    return f"{theirs} / {ours}", causes
 
 
 def describe_noticeable_losses(comparisons: Iterable[Comparison]) -> str:

@@ -31,6 +31,7 @@ from tests.bench import (
     rollout,
     tables,
     trace_head_to_head,
+    unfinished,
 )
 from tests.bench.harness import ROOT, Benchmark, BenchSize, Figure
 from tests.bench.scheduling_meter import SchedulingMeter
@@ -41,6 +42,7 @@ from unmoor.runtime.cache.store import Store
 from unmoor.sim import karpenter
 from unmoor.sim.apiserver import LENIENT_ALL_KINDS, ApiServer
 from unmoor.sim.manifests.seed import seed_cluster
+from unmoor.sim.replay.rollout import CONSOLIDATION_S
 from unmoor.sim.traces import generator
 
 TINY = BenchSize(nodes=60, pods=900, placed_pods=100)
@@ -362,6 +364,58 @@ def test_the_readme_has_the_real_rollout_and_the_page_has_each_policy(saved) -> 
     readme = page.render_results(saved)["README.md"]
     assert "| 50 min | 15 min |" in readme
     assert "limit of 50 minutes | 1 of 1, with 2 old nodes left | 0 of 1 |" in readme
+
+
+def test_a_plain_make_bench_runs_only_what_a_page_shows() -> None:
+    def render_figures(published):
+        files = page.render_pages(published)
+        return files | {page.PAGE: files[page.PAGE].partition("# Versions and commands")[0]}
+
+    def is_shown(name):
+        changed = [f | {"value": f["value"] + 9} for f in PUBLISHED[name]["figures"]]
+        record = PUBLISHED[name] | {"figures": changed}
+        return render_figures(PUBLISHED | {name: record}) != render_figures(PUBLISHED)
+
+    assert [b.name for b in registry.DEFAULT if not is_shown(b.name)] == []
+    assert [name for name in registry.ONLY_IN_DATA if is_shown(name)] == []
+
+
+def test_the_time_limit_of_a_rollout_outlasts_the_pdbs_of_its_seeds() -> None:
+    size = BenchSize()
+    seeds = map(int, size.rollout_seeds.split(","))
+    scenarios = (rollout.build_scenario("good", s, size.rollout_deployments, 1) for s in seeds)
+    workloads = (w for scenario in scenarios for w in scenario.generate_trace().workloads)
+
+    slowest_s = max(w.replicas * w.start_s for w in workloads if w.has_pdb)
+
+    # Consolidation may move a pod again, and the nodes take their time too.
+    assert size.rollout_minutes * 60 >= 1.5 * slowest_s + CONSOLIDATION_S
+
+
+@pytest.mark.parametrize(
+    ("case", "nodes", "pdbs", "cause"),
+    [
+        ("good", 3, {"a": ["shop/web"]}, "3 old nodes left (1 blocked by a PDB)"),
+        ("good", 3, {}, "3 old nodes left"),
+        ("bad", 1, None, "1 bad node left"),
+        ("bad", 0, {}, "workloads still down"),
+        ("good", 0, {}, "consolidation cut short"),
+    ],
+)
+def test_an_unfinished_run_has_its_total_and_its_cause(saved, case, nodes, pdbs, cause) -> None:
+    result = make_rollouts(case, 5, 6)
+    first, second = (seed["Karpenter"] for seed in result["raw"]["cases"][case].values())
+    first |= {"isFinished": False, "driftedNodesAfter": nodes}
+    if pdbs is not None:  # Older results lack them.
+        for seed in result["raw"]["cases"][case].values():
+            seed["unmoor"][unfinished.BLOCKING_PDBS] = {}
+        first[unfinished.BLOCKING_PDBS], second[unfinished.BLOCKING_PDBS] = pdbs, {}
+
+    files = page.render_results(saved | {rollout.REAL: result})
+
+    assert "| runs that did not finish | 1 of 2 / 0 of 2 |" in files[page.PAGE]
+    assert f"| {cause} / - |" in files[page.PAGE]
+    assert f"| 1 of 2, with {cause} | 0 of 2 |" in files["README.md"]
 
 
 def make_rollouts(case: str, *workloads_down: int) -> dict:

@@ -16,6 +16,7 @@ from tests.bench import (
     policies,
     results,
     rollout,
+    unfinished,
 )
 from tests.bench.harness import ROOT, BenchSize
 from tests.support import builders
@@ -84,8 +85,23 @@ def test_a_busy_rollout_with_kills_reports_its_restarts_and_leaves_nothing_behin
     assert (result["isFinished"], result["workloadsDown"]) == (True, 0)
     assert result[rollout.RESTARTS] == (result["rolloutSeconds"] + 600) // 240
     assert result[rollout.LEFT_BEHIND] == []
+    assert result[unfinished.BLOCKING_PDBS] == {}
     assert result["nodesAfter"] >= nodes > 0
     assert (result["workloads"], *result["templateChangeSeconds"]) == (3, 2)
+
+
+@pytest.mark.slow
+def test_a_stopped_rollout_names_the_pdb_that_blocks_its_nodes():
+    """The four pods of app-0 need 179 s to start, and its PDB lets them move one at a time."""
+    scenario = rollout.build_scenario("good", seed=2, deployments=3, minutes=8)
+
+    runs = rollout.measure_simulated(scenario, [policies.DEFAULT_PAIR])
+
+    for run in runs.values():
+        blocking = run[unfinished.BLOCKING_PDBS]
+        assert not run["isFinished"]
+        assert 0 < len(blocking) <= run["driftedNodesAfter"]
+        assert {pdb for pdbs in blocking.values() for pdb in pdbs} == {"default/app-0"}
 
 
 def test_the_floor_is_that_of_the_rolling_update():
