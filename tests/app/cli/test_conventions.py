@@ -125,6 +125,29 @@ def test_help_fits_80_columns_and_groups_many_options(
     assert ("\nUsual options:\n" in out) == (len(flags) > MAX_UNGROUPED_OPTIONS)
 
 
+@pytest.mark.parametrize("command", ["plan", "run", "sim replay", "sim up"])
+def test_short_help_shows_the_usual_options_on_one_screen(command: str, monkeypatch) -> None:
+    monkeypatch.setenv("COLUMNS", "80")
+
+    code, out, _ = invoke(*command.split(), "-h")
+
+    assert code == 0
+    assert len(out.splitlines()) < 40
+    assert re.findall(r"^([A-Z][\w ]+):$", out, re.MULTILINE) == ["Usual options", "Examples"]
+    assert out.endswith(f"{command} --help` for all options and examples.\n")
+    assert "Other options:" in invoke(*command.split(), "-h", "--help")[1]
+
+
+@pytest.mark.parametrize("command", [*list_commands(), ("demo",)], ids=" ".join)
+def test_help_does_not_break_a_name_at_a_hyphen(command: tuple[str, ...], monkeypatch) -> None:
+    monkeypatch.setenv("COLUMNS", "80")
+
+    _, out, _ = invoke(*command, "--help")
+
+    assert not re.findall(r"\S*\w-$", out, re.MULTILINE)
+    assert "\N{NON-BREAKING HYPHEN}" not in out
+
+
 def test_overview_and_the_next_prompt_fit_a_terminal_of_80_by_40(monkeypatch) -> None:
     monkeypatch.setenv("COLUMNS", "80")
 

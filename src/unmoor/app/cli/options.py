@@ -58,6 +58,10 @@ SHARED_OPTION_GROUPS = {
 }
 """The headings of the flags that several commands have, unless a command lists them itself."""
 
+MAX_SHORT_HELP_EXAMPLES = 3
+_SHORT_HELP_KEY = "unmoor.short_help"
+_UNBREAKABLE_HYPHEN = "\N{NON-BREAKING HYPHEN}"
+
 EXAMPLE_COLUMNS = 80
 _SHELL_WORD = re.compile(r"""(?:--[\w-]+ (?!-))?(?:'[^']*'|"[^"]*"|\S)+""")
 """A word of a command line, or a flag with its value."""
@@ -65,8 +69,33 @@ _SHELL_WORD = re.compile(r"""(?:--[\w-]+ (?!-))?(?:'[^']*'|"[^"]*"|\S)+""")
 F = TypeVar("F", bound=Callable[..., Any])
 
 
+class _HelpFormatter(click.HelpFormatter):
+    """Breaks lines only at spaces, so that a flag or an annotation can be copied in one piece."""
+
+    def write(self, string: str) -> None:
+        super().write(string.replace(_UNBREAKABLE_HYPHEN, "-"))
+
+    def write_text(self, text: str) -> None:
+        super().write_text(text.replace("-", _UNBREAKABLE_HYPHEN))
+
+    def write_dl(
+        self, rows: Iterable[tuple[str, str]], col_max: int = 30, col_spacing: int = 2
+    ) -> None:
+        rows = [(term, text.replace("-", _UNBREAKABLE_HYPHEN)) for term, text in rows]
+        super().write_dl(rows, col_max, col_spacing)
+
+
+class _Context(click.Context):
+    formatter_class: type[click.HelpFormatter] = _HelpFormatter
+
+
 class CliCommand(click.Command):
-    """A command whose help ends with examples and the exit codes."""
+    """A command whose help ends with examples and the exit codes.
+
+    If the command has ``option_groups``, ``-h`` shows only the first group, and ``--help`` all.
+    """
+
+    context_class: type[click.Context] = _Context
 
     def __init__(
         self,
@@ -91,6 +120,7 @@ class CliCommand(click.Command):
 
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
         """Parse the arguments; suggest ``--from`` for a stray one, which is most likely a dump."""
+        ctx.meta[_SHORT_HELP_KEY] = "-h" in args and "--help" not in args
         if not any("--from" in param.opts for param in self.params):
             return super().parse_args(ctx, args)
         ctx.allow_extra_args = True
@@ -98,12 +128,35 @@ class CliCommand(click.Command):
             ctx.fail(f"unexpected argument {stray[0]!r}; to read a dump, use --from {stray[0]}")
         return stray
 
+    def get_help_option_names(self, ctx: click.Context) -> list[str]:
+        """Return both flags in any context, because click caches those of the first one."""
+        del ctx
+        return ["-h", "--help"]
+
+    def format_help(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
+        """Print the whole help, or one screen of it for ``-h``."""
+        if not (self.option_groups and ctx.meta.get(_SHORT_HELP_KEY)):
+            super().format_help(ctx, formatter)
+            return
+        self.format_usage(ctx, formatter)
+        formatter.write_paragraph()
+        with formatter.indentation():
+            formatter.write_text(" ".join((self.help or "").partition("\n\n")[0].split()))
+        rows = self._describe_options(ctx)
+        heading, group = next(iter(self._group_options([*rows]).items()))
+        with formatter.section(heading):
+            formatter.write_dl([rows[param] for param in group], col_max=MAX_FLAG_COLUMNS)
+        _write_examples(ctx, formatter, self.examples[:MAX_SHORT_HELP_EXAMPLES])
+        formatter.write_paragraph()
+        formatter.write_text(f"Run `{ctx.command_path} --help` for all options and examples.")
+
+    def _describe_options(self, ctx: click.Context) -> dict[click.Parameter, tuple[str, str]]:
+        options = (param for param in self.get_params(ctx) if isinstance(param, click.Option))
+        return {option: row for option in options if (row := option.get_help_record(ctx))}
+
     def format_options(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
         """Print the options, in groups if there are many."""
-        options = (param for param in self.get_params(ctx) if isinstance(param, click.Option))
-        rows: dict[click.Parameter, tuple[str, str]] = {
-            option: row for option in options if (row := option.get_help_record(ctx))
-        }
+        rows = self._describe_options(ctx)
         if len(rows) <= MAX_UNGROUPED_OPTIONS:
             super().format_options(ctx, formatter)
             return
@@ -124,13 +177,19 @@ class CliCommand(click.Command):
 
     def format_epilog(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
         """Print the examples, then the exit codes."""
-        prefix = "kubectl " if ctx.find_root().info_name == PLUGIN_NAME else ""
-        with formatter.section("Examples"):
-            for example in self.examples:
-                line = example.replace("unmoor ", f"{prefix}unmoor ", 1)
-                formatter.write(f"{_wrap_example(line, formatter.current_indent)}\n")
+        _write_examples(ctx, formatter, self.examples)
         formatter.write_paragraph()
         formatter.write_text(f"{EXIT_CODES} {self.more_exit_codes}".strip())
+
+
+def _write_examples(
+    ctx: click.Context, formatter: click.HelpFormatter, examples: Iterable[str]
+) -> None:
+    prefix = "kubectl " if ctx.find_root().info_name == PLUGIN_NAME else ""
+    with formatter.section("Examples"):
+        for example in examples:
+            line = example.replace("unmoor ", f"{prefix}unmoor ", 1)
+            formatter.write(f"{_wrap_example(line, formatter.current_indent)}\n")
 
 
 def _wrap_example(example: str, indent: int) -> str:
@@ -237,7 +296,13 @@ def log_options(function: F) -> F:
         ),
     )(function)
     levels = click.Choice(["debug", "info", "warning", "error"])
-    return click.option("--log-level", type=levels, default="info", show_default=True)(function)
+    return click.option(
+        "--log-level",
+        type=levels,
+        default="info",
+        show_default=True,
+        help="The lowest level that is logged.",
+    )(function)
 
 
 def fencing_option(function: F) -> F:

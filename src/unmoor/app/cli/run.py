@@ -62,9 +62,9 @@ def _validate_cluster_name(_context: click.Context, _option: click.Parameter, va
     examples=(
         "unmoor run --mode beside",
         "unmoor run --mode beside --observe",
+        "unmoor run --cluster-name shop --cloud aws",
         "unmoor run --mode rescue --cluster-name shop --fencing redfish --redfish-config bmc.yaml",
         "unmoor run --cluster-name shop",
-        "unmoor run --cluster-name shop --cloud aws",
         "unmoor run --context kind --cloud simulated --cluster-name shop --log-level debug",
         "unmoor run --cluster-name shop --cloud simulated --prices prices.csv --keep-rest",
         "unmoor run --cluster-name shop --cloud simulated --observe",
@@ -86,8 +86,9 @@ def _validate_cluster_name(_context: click.Context, _option: click.Parameter, va
     help=(
         "beside: Karpenter launches and terminates nodes, and unmoor disrupts those of the "
         "NodePools handed over with `unmoor adopt`. It needs no --cloud, which then only lists "
-        "instance types and prices. rescue: only taint the nodes that --fencing reports as "
-        "powered off, which needs neither Karpenter nor a cloud."
+        "instance types and prices. standalone: unmoor also launches and terminates nodes, in "
+        "place of Karpenter. rescue: only taint the nodes that --fencing reports as powered off, "
+        "which needs neither Karpenter nor a cloud."
     ),
 )
 @click.option(
@@ -194,10 +195,11 @@ def _validate_cluster_name(_context: click.Context, _option: click.Parameter, va
 )
 @output_option
 def run(output: str, log_level: str, log_format: str, **kwargs: Any) -> None:
-    """Run the controller until SIGTERM or SIGINT.
+    """Run the controller, which removes and replaces nodes. On a cluster that runs Karpenter, pass
+    --mode beside.
 
-    Prints the bound ports to stdout and logs to stderr. A second signal, at least one second later,
-    exits immediately.
+    It prints the bound ports to stdout, logs to stderr, and runs until SIGTERM or SIGINT. A second
+    signal, at least one second later, exits immediately.
     """
     service = ServiceOutput(output, log_level, log_format)
     with service.report_failure():

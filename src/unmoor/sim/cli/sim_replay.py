@@ -144,6 +144,7 @@ def _parse_settings(_context: object, _option: object, pairs: tuple[str, ...]) -
     cls=CliCommand,
     short_help="Run unmoor on a copy of a cluster, in virtual time.",
     examples=(
+        "unmoor sim replay --sample --compare",
         "unmoor sim replay --from cluster.json.gz --hours 2",
         "unmoor sim replay --from cluster.json.gz --churn 0 --expect expect.yaml",
         "unmoor sim replay --from cluster.json.gz --demand replicas.csv",

@@ -87,7 +87,8 @@ EXAMPLES = (
     show_default=True,
     help=(
         "beside: a model of Karpenter manages the cluster, and you start unmoor yourself, to "
-        "rehearse observing, adopting and releasing a NodePool."
+        "rehearse observing, adopting and releasing a NodePool. standalone: unmoor manages the "
+        "cluster without Karpenter."
     ),
 )
 @click.option(
