@@ -127,7 +127,8 @@ def test_default_output_tells_a_story_in_70_lines_of_80_columns() -> None:
         *("revert the image", "all 11 pods are ready", "unmoor release"),
         *("kubectl delete node", "waited until a PDB", "An empty node", "removed 1 node"),
         *("deleted 3 nodes, which saves 0.459 USD/h", "replaced 1 node", "publish a new image"),
-        *("removed 5 nodes", "will be reclaimed", "keeps the expired node", "do-not-evict"),
+        *("removed 5 nodes", "will be reclaimed", "launched 1 node, evicted 2 pods"),
+        *("keeps the expired node", "do-not-evict", "launched 1 node, evicted 1 pod"),
         *("shutdown phase 1", "shutdown phase 2", "out-of-service", "force-deleted"),
     ]
     assert_in_order(text, milestones)

@@ -25,6 +25,7 @@ from unmoor.model.core.pod import Pod
 from unmoor.model.disruption import Disruption, DisruptionPhase
 from unmoor.model.formatting import format_names, format_usd_per_h, pluralize
 from unmoor.model.karpenter.node_claim import CLAIM_EXPIRED
+from unmoor.model.stored_texts import respell_price_book
 from unmoor.runtime.cache.informer import Informer
 from unmoor.runtime.cache.store import Store
 from unmoor.runtime.operator import OperatorOptions
@@ -165,7 +166,7 @@ class Demo:
     async def _run_stages(self) -> DemoResult:
         timeline, costs = self._timeline, self._timeline.costs
         self._on_stage("Without Karpenter, unmoor also launches the nodes")
-        timeline.add("cluster", f"prices: {self._prices}")
+        timeline.add("cluster", f"prices: {respell_price_book(self._prices)}")
         timeline.highlight(
             "you", f"apply {pluralize(len(self._objects), 'manifest')} to an empty cluster"
         )
@@ -209,7 +210,7 @@ class Demo:
         """Report what unmoor has done in the current stage."""
         timeline = self._timeline
         counts = timeline.counts - self._counts_before_stage
-        self._counts_before_stage = timeline.counts.copy()
+        self._reset_outcome()
         changes = [
             f"{verb} {pluralize(counts[key], noun)}" for key, verb, noun in OUTCOMES if counts[key]
         ]
@@ -217,6 +218,10 @@ class Demo:
         cost = timeline.costs.hourly_cost().describe("USD/h")
         timeline.highlight("unmoor", ", ".join(changes) or "changed nothing")
         timeline.add("cluster", f"now {nodes}, {cost}")
+
+    def _reset_outcome(self) -> None:
+        """Leave what has happened so far, such as a stage's preparation, out of the next report."""
+        self._counts_before_stage = self._timeline.counts.copy()
 
     # Stage 1: startup.
 
@@ -431,6 +436,7 @@ class Demo:
             return [DemoCheck("there is a spot node to interrupt", passed=False)]
         node_claim = max(spot, key=lambda node_claim: len(store.pods_on(node_claim.node_name)))
         ready, name = stages.count_ready_by_owner(store), node_claim.node_name
+        self._reset_outcome()
         warning = f"{name} will be reclaimed in 2 minutes"
         timeline.add("cluster", warning, is_warning=True)
         await self._env.machines.send_notice(instance_id(node_claim.provider_id), SPOT_WARNING)
@@ -464,6 +470,7 @@ class Demo:
             description = f"the node of a pod with {names.DO_NOT_EVICT} expired"
             return [DemoCheck(description, passed=False, detail=f"waited {STARTUP_TIMEOUT_S:g} s")]
         name = self._list_protected()[0].node_name
+        self._reset_outcome()
         timeline.add("unmoor", f"node {name} has expired")
         await self._env.clock.sleep(PROTECTED_S)
         ready, kept = stages.count_ready_by_owner(store), self._list_protected()

@@ -24,7 +24,7 @@ from unmoor.model.cluster import Instance
 from unmoor.model.core.meta import find_condition
 from unmoor.model.core.node import Node
 from unmoor.model.core.pod import Pod
-from unmoor.model.disruption import Disruption, DisruptionPhase
+from unmoor.model.disruption import NOT_RECOVERED, Disruption, DisruptionPhase
 from unmoor.model.formatting import format_names, format_usd_per_h, pluralize
 from unmoor.model.karpenter.node_claim import CLAIM_DRIFTED, CLAIM_INITIALIZED, NodeClaim
 from unmoor.model.state.observations import Problem, ProblemKind
@@ -286,9 +286,11 @@ class Timeline:
         detail = f": {new.status.message}" if new.status.message else ""
         if old is None and new.spec.reason:
             detail = f": {new.spec.reason}"
-            if new.spec.replacements:
-                detail += f"; replacement: {new.spec.replacement_summary}"
-        text = f"disruption {new.name} ({nodes}) is {new.phase}{detail}"
+            if count := len(new.spec.replacements):
+                types = new.spec.replacement_summary.removeprefix(f"{count}: ")
+                detail += f"; {'replacement' if count == 1 else 'replacements'}: {types}"
+        outcome = f" ({NOT_RECOVERED})" if new.status.outcome == NOT_RECOVERED else ""
+        text = f"disruption {new.name} ({nodes}) is {new.phase}{outcome}{detail}"
         self.add("unmoor", text)
         if new.phase in {DisruptionPhase.OBSERVED, DisruptionPhase.SUCCEEDED}:
             self.add("unmoor", _describe_result(new))
