@@ -197,6 +197,8 @@ async def test_sample_is_readable(
             "ip-10-0-29-153"
         )
         assert "`" not in await page.inner_text("body")
+        assert (await page.inner_text("body")).count("assumed to surge") == 1
+        assert await page.locator("#map").evaluate("map => map.scrollHeight <= map.clientHeight")
         await page.locator("#step").fill("2")
         await page.locator("#step").blur()
 

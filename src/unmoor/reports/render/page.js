@@ -3,6 +3,7 @@
 "use strict";
 
 const MAX_LABELED_NODES = 300; // above this, nodes are drawn as small squares without labels
+const MAX_UNSCROLLED_NODES = 30; // on a phone, a longer map gets its own scroll bar
 const PAGE_SIZE = 50; // rows added to a list at a time
 const LEVELS = 5;
 
@@ -188,6 +189,7 @@ function drawMap() {
   const receivers = new Set(plan.commands[state.step - 1]?.moves.map((move) => move[2]));
   const isDense = shown.size > MAX_LABELED_NODES;
   byId("map").classList.toggle("dense", isDense);
+  byId("map").classList.toggle("long", shown.size > MAX_UNSCROLLED_NODES);
   for (const node of plan.nodes) node.tile.toggleAttribute("hidden", !shown.has(node));
   for (const node of shown) {
     const modifiers = (receivers.has(node.name) ? " receiving" : "") + (node === state.selected ? " selected" : "");
@@ -295,7 +297,7 @@ function drawSummary() {
   byId("blockers-note").append(...formatProse(plan.blockersNote));
   list(byId("blockers"), plan.blockers, blockerRow);
   list(byId("warnings"), plan.warnings, (text) => element("p", "row", prose("span", "", text)));
-  byId("warnings").parentElement.hidden = !plan.warnings.length;
+  byId("warnings").parentElement.hidden = plan.warnings.length < 2; // a single one is at the top
 }
 
 function addGroup(name) {
