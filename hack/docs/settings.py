@@ -121,7 +121,6 @@ COMMON_SETTINGS = {
     "unmoor.maxDisruptedNodes": "limit disruption across all pools",
     "unmoor.runningJobs": "wait for every Job, or for none",
     "unmoor.spotToSpot": "replace spot nodes with cheaper spot nodes",
-    "unmoor.lastReplicaWait": "give slow pods more time before their last ready replica is evicted",
     "unmoor.loadBalancerWait": "let a load balancer deregister a node before its drain",
     "unmoor.driftBakeTime": "test a new image for longer before the rollout goes on",
     "unmoor.expirationLeadTime": "replace nodes earlier, before Karpenter expires them",
@@ -196,11 +195,13 @@ def infer_unit(setting: Setting) -> str:
             return "count"
         case "off":
             return "number, or off"
-        case _ if setting.attribute.endswith("_percent") or setting.key.endswith("Ratio"):
+        case _ if setting.attribute.endswith(("_percent", "_jitter")) or setting.key.endswith(
+            "Ratio"
+        ):
             return "fraction"
         case _ if setting.attribute.endswith("_usd_per_h"):
             return "number"
-        case _ if setting.attribute.endswith("_enabled"):
+        case _ if setting.attribute.endswith(("_enabled", "_canary")):
             return "true, false, or unset"
         case _:
             return "text"
