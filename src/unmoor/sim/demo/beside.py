@@ -21,7 +21,7 @@ from unmoor.cloud.simulated.provider import SimulatedCloud
 from unmoor.model import kinds
 from unmoor.model.config.settings import CONFIG_MAP_NAME, NAMESPACE
 from unmoor.model.core.pod import Pod
-from unmoor.model.disruption import Disruption
+from unmoor.model.disruption import Disruption, HealthResult
 from unmoor.model.formatting import format_usd_per_h, pluralize, round_usd
 from unmoor.model.karpenter.api import KarpenterApi
 from unmoor.policy.verdict import Reason
@@ -160,12 +160,14 @@ class BesideDemo:
         await self._set_ready_label("false")
         await self._wait_until(lambda: self._has_halted)
         replaced = len(old_nodes - self._list_nodes())
-        if self._has_halted:
+        results = {h.result for c in self._list_commands() for h in c.status.health.values()}
+        is_halted = self._has_halted and HealthResult.POD_NOT_READY in results
+        if is_halted:
             timeline.highlight("unmoor", "halted the rollout: the moved pods are not ready")
         ready = f"{len(self._list_ready_pods())} of {ready_before} pods are ready"
         kept = f"{len(old_nodes) - replaced} of {len(old_nodes)} old nodes remain"
         timeline.highlight("cluster", f"{ready}, and {kept}")
-        self._check("the bad image halted at the first node", self._has_halted and replaced <= 1)
+        self._check("the bad image halted at the first node", is_halted and replaced <= 1)
 
     async def _revert_image(self) -> None:
         self._timeline.highlight("you", "revert the image")
