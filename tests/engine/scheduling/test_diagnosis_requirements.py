@@ -53,20 +53,20 @@ def required(*parts: tuple[str, str, str]) -> Requirements:
             [(names.ARCH, "In", "amd64"), (CPU, "Gt", "3")],
             (names.ARCH,),
             "no type satisfies kubernetes.io/arch In [amd64] (a default: add a requirement to "
-            "override it) together with the other requirements; options: arm64",
+            f"override it) together with {CPU} > 3; options: arm64",
             id="a default",
         ),
         pytest.param(
             [(names.OS, "In", "linux"), ("team", "In", "blue"), (CPU, "Gt", "16")],
             (),
-            f"no type satisfies {CPU} > 16 together with the other requirements; options: 2, 4, 16",
+            f"no type satisfies {CPU} > 16; options: 2, 4, 16",
             id="one of three, numbers sorted by value",
         ),
         pytest.param(
             [(names.INSTANCE_TYPE, "In", "m5.large"), (names.ZONE, "In", ZONES[2])],
             (),
-            f"no type satisfies {names.INSTANCE_TYPE} In [m5.large] together with the other "
-            "requirements; options: m6g.xlarge",
+            f"no type satisfies {names.INSTANCE_TYPE} In [m5.large] together with "
+            f"{names.ZONE} In [{ZONES[2]}]; options: m6g.xlarge",
             id="type not offered in the zone",
         ),
         pytest.param(
@@ -76,8 +76,8 @@ def required(*parts: tuple[str, str, str]) -> Requirements:
                 (CPU, "In", "16"),
             ],
             (),
-            f"no type satisfies {names.INSTANCE_TYPE} In [m5.large] together with the other "
-            "requirements; options: m6g.xlarge",
+            f"no type satisfies {names.INSTANCE_TYPE} In [m5.large] together with "
+            f"{names.ARCH} In [arm64]; options: m6g.xlarge",
             id="one that contradicts two",
         ),
     ],
@@ -99,7 +99,7 @@ def test_names_conflicting_pair() -> None:
 
     assert message == (
         f"no type satisfies {CPU} In [16] and {names.ARCH} In [amd64] together with the other "
-        "requirements; change one of them"
+        "requirements; change both"
     )
 
 

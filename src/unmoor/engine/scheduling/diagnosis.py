@@ -2,7 +2,7 @@
 
 A requirement whose values no type offers is reported first, with the closest existing value, since
 it is usually a typo. Otherwise the one or two requirements whose removal leaves a type are
-reported. Unavailable offerings count as offered.
+reported, with those that they contradict. Unavailable offerings count as offered.
 
 If a Provisioner's default requirement is the cause, the message names it and the fix. If size is
 the cause, it names the largest type.
@@ -191,9 +191,23 @@ def _explain_conflict(
     offered = (
         _format_options(_offered_values(first.key, others))
         if len(conflicting) == 1
-        else "change one of them"
+        else "change both"
     )
-    return f"no type satisfies {text} together with the other requirements; {offered}"
+    return f"no type satisfies {text}{_describe_opposing(conflicting, remaining, types)}; {offered}"
+
+
+def _describe_opposing(
+    conflicting: Sequence[Requirement], remaining: Requirements, types: Sequence[InstanceType]
+) -> str:
+    """Name the remaining requirements without which there would be no conflict."""
+    needed = [req for req in remaining if req.key not in NON_TYPE_LABELS]
+    if len(conflicting) > 1 or len(needed) > MAX_REQUIREMENTS_FOR_PAIRS:
+        return " together with the other requirements"
+    for req in tuple(needed):
+        fewer = [other for other in needed if other is not req]
+        if not is_offered(types, Requirements.all_of([*conflicting, *fewer])):
+            needed = fewer
+    return f" together with {' and '.join(map(str, needed))}" if needed else ""
 
 
 def _format_options(options: Collection[str]) -> str:
