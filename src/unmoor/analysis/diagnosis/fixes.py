@@ -24,6 +24,7 @@ _FIXES: Mapping[Constraint, str] = {
     Constraint.INSTANCE_TYPE: "change its requests or requirements to match an available type",
     Constraint.LIMITS: "raise the limit on {subject}",
 }
+_NEED_ANOTHER_DOMAIN = frozenset({Constraint.SPREAD, Constraint.POD_ANTI_AFFINITY})
 
 
 def describe_fix(view: View, destinations: Iterable[FilterFailures]) -> str:
@@ -36,9 +37,12 @@ def describe_fix(view: View, destinations: Iterable[FilterFailures]) -> str:
         )
         fixes = [_describe_one_fix(view, failure) for failure in merged]
         if all(fixes) and (name := failures[0].destination):
-            is_new = view.node(name) is None
-            place = f"a new node of {view.pool_terms(name).noun} {name}" if is_new else name
-            return f"on {place}, {' and '.join(dict.fromkeys(fixes))}"
+            fix = " and ".join(dict.fromkeys(fixes))
+            if view.node(name):
+                return f"on {name}, {fix}"
+            if len(failures) == 1 and failures[0].constraint in _NEED_ANOTHER_DOMAIN:
+                fix += ", or allow more values of that label in the pool"
+            return f"to fit on a new node of {view.pool_terms(name).noun} {name}, {fix}"
     return ""
 
 
