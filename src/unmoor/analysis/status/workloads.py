@@ -1,6 +1,6 @@
 """Finds the pods that stay Pending, and the workloads that stay below their floor.
 
-A workload is also listed if its new pods are refused, or if every pod of a new revision fails.
+A workload is also listed if its new pods are refused, or if every pod of one revision fails.
 Workloads with the same cause are one problem.
 """
 
@@ -29,7 +29,7 @@ from unmoor.policy.pod_moves import workload_health
 from unmoor.policy.pod_moves.workload_health import Workload
 
 LONG_STANDING_S = 24 * HOUR
-"""A workload that has been broken for this long is probably known to be, and is no news."""
+"""A workload that has been broken for this long stays out of the headline."""
 PROGRESS_DEADLINE_S = 10 * MINUTE
 """By default, Kubernetes too gives a new revision this long before it calls a rollout failed."""
 MAX_DIAGNOSED_PODS = 20
@@ -141,7 +141,9 @@ class WorkloadCheck:
     def _select_stuck(self, workload: Workload, pods: Sequence[Pod]) -> list[Pod]:
         """Return the pods whose failure is a problem although their workload has its floor."""
         view, stuck = self._view, []
-        serving = {_get_revision(pod) for pod in workload.list_serving(view)}
+        is_daemon_set = workload.kind == kinds.DAEMON_SETS.kind
+        ready = _list_ready_siblings(view, pods) if is_daemon_set else workload.list_serving(view)
+        serving = {_get_revision(pod) for pod in ready}
         for pod in pods:
             if pod.is_deleting or pod.is_gated or view.get_failed_node(pod.pinned_node):
                 continue
@@ -150,8 +152,9 @@ class WorkloadCheck:
                 is_stuck = has_error or not workloads.has_begun(pod)
             else:
                 is_overdue = workload_health.get_unready_s(pod, self._moment) >= PROGRESS_DEADLINE_S
-                is_new_revision = bool(serving) and _get_revision(pod) not in serving
-                is_stuck = is_new_revision and (has_error or is_overdue)
+                # A DaemonSet has no floor, so only this check notices that all its pods fail.
+                is_failing = (is_daemon_set or bool(serving)) and _get_revision(pod) not in serving
+                is_stuck = is_failing and (has_error or is_overdue)
             if is_stuck:
                 stuck.append(pod)
         return stuck
@@ -168,6 +171,11 @@ class WorkloadCheck:
             if cause:
                 failures.append((pod, cause))
         return failures
+
+
+def _list_ready_siblings(view: View, pods: Sequence[Pod]) -> Iterator[Pod]:
+    uids = dict.fromkeys(pod.metadata.controller.uid for pod in pods if pod.metadata.controller)
+    return (pod for uid in uids for pod in view.pods_owned_by(uid) if pod.is_ready)
 
 
 def _get_revision(pod: Pod) -> tuple[str, str]:
@@ -203,6 +211,8 @@ def _describe(group: Sequence[Finding]) -> str:
             return f"{readiness}: {cause}"
         if first.workload.kind == kinds.PODS.kind:
             return cause
+        if first.workload.kind == kinds.DAEMON_SETS.kind:
+            return f"pods of {first.workload} fail: {cause}"
         return f"new pods of {first.workload} do not start: {cause}"
     if group[1:]:
         names = format_names([f"{f.workload.namespace}/{f.workload.name}" for f in group])
