@@ -1,4 +1,9 @@
-"""Finds the nodes that are due and have no hold, but for which no command starts."""
+"""Finds the nodes that are due and have no hold, but for which no command starts.
+
+A node whose hold has just ended looks the same until the controller's next pass. A hold that ended
+at a set time is found by checking the holds of an earlier moment. One that an edit ended leaves no
+trace, so ``unmoor status`` reads the cluster again before it reports a problem without a cause.
+"""
 
 from __future__ import annotations
 
@@ -6,9 +11,9 @@ from collections.abc import Iterator, Sequence
 from datetime import datetime
 
 from unmoor.analysis.diagnosis import gates, timing
-from unmoor.analysis.diagnosis.causes import LATE_S, NOT_FOUND
+from unmoor.analysis.diagnosis.causes import LATE_S, NOT_FOUND, RETRY_S
 from unmoor.analysis.diagnosis.focus import FocusedContext
-from unmoor.analysis.node_holds import NodeHolds, may_last, to_hold
+from unmoor.analysis.node_holds import NodeHolds, list_node_holds, may_last, to_hold
 from unmoor.analysis.status.schema import (
     ControllerState,
     ControllerStatus,
@@ -20,12 +25,14 @@ from unmoor.model.disruption import DisruptionPhase
 from unmoor.model.formatting import pluralize
 from unmoor.model.kinds import DISRUPTIONS
 from unmoor.model.message import Message
+from unmoor.model.moment import Moment
 from unmoor.policy.context.context import DisruptionContext
 from unmoor.policy.methods.registry import select_methods
 from unmoor.policy.verdict import EVENTUAL_METHODS, Method
 
 MAX_SIMULATED_NODES = 3
 """The cause is sought for this many nodes of each pool and method, as each needs a simulation."""
+_WAIT_REMEDY = "if none starts within a minute, read the controller's log"
 
 
 def list_problems(
@@ -45,7 +52,8 @@ def list_problems(
         names = [found.candidate.node.name for found in group]
         cause = _find_cause(ctx, group[:MAX_SIMULATED_NODES])
         # Unless a controller is known to run, its absence is the likely cause.
-        if cause.cause == NOT_FOUND and controller.state is not ControllerState.RUNNING:
+        is_running = controller.state is ControllerState.RUNNING
+        if cause.cause == NOT_FOUND and (not is_running or _were_just_held(ctx, group)):
             continue
         symptom = f"{pluralize(len(names), 'node')} of pool {pool} {'are' if names[1:] else 'is'}"
         yield build_problem(
@@ -53,6 +61,23 @@ def list_problems(
             cause.after(f"{symptom} due for {method}, but no command starts: "),
             (f"node/{name}" for name in names),
         )
+
+
+def needs_second_read(problem: SetupProblem) -> bool:
+    """Return whether the controller's next pass may end the problem."""
+    return problem.remedy == _WAIT_REMEDY
+
+
+def _were_just_held(ctx: DisruptionContext, group: Sequence[NodeHolds]) -> bool:
+    """Return whether each node had a hold that has expired within the last ``RETRY_S``."""
+    nodes, now = [found.candidate.node for found in group], ctx.moment
+    earlier = FocusedContext(ctx.view, Moment(now.plus(-RETRY_S), now.after(-RETRY_S)), nodes)
+    released = {
+        found.candidate.node.name
+        for found in list_node_holds(earlier, group[0].method)
+        if any(hold.until and hold.until <= now.wall for hold in found.holds)
+    }
+    return all(node.name in released for node in nodes)
 
 
 def _get_due_time(ctx: DisruptionContext, found: NodeHolds) -> datetime | None:
@@ -79,8 +104,9 @@ def _find_cause(outer: DisruptionContext, group: Sequence[NodeHolds]) -> Message
     proposal = spec.propose(ctx)
     blocking = [v for v in proposal.verdicts if v.is_blocking and v.subject.name in nodes]
     if proposal.command is not None or not blocking:
-        remedy = "if none starts within a minute, read the controller's log"
-        return Message(NOT_FOUND, remedy, "in the simulation, a command could start now")
+        return Message(
+            NOT_FOUND, _WAIT_REMEDY, "a command could start now, so a hold may just have ended"
+        )
     # No hold shows these verdicts, and the node has waited for long, so even a short wait counts.
     verdict = min(blocking, key=lambda verdict: not may_last(to_hold(ctx, verdict)))
     name = verdict.subject.name

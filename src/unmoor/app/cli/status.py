@@ -2,12 +2,21 @@
 
 from __future__ import annotations
 
+import asyncio
 import gc
+from collections.abc import Callable
+from typing import TYPE_CHECKING
 
 import click
 
 from unmoor.app.cli.options import CliCommand, output_option
 from unmoor.app.cli.source_options import SourceOptions, read_snapshot, set_option, source_options
+
+if TYPE_CHECKING:
+    from unmoor.analysis.status.schema import StatusReport
+    from unmoor.snapshot.types import ClusterSnapshot
+
+MAX_SECOND_READ_DELAY_S = 15.0
 
 
 @click.command(
@@ -37,13 +46,31 @@ def status(source: SourceOptions, edits: tuple[str, ...], output: str, *, shows_
     It does not show where pods would go or what that would save: `unmoor explain node/NAME`
     and `unmoor plan` do. It exits with 0 whatever it finds, unless it cannot read the nodes.
     """
-    from unmoor.analysis.status.report import build_status  # noqa: PLC0415 - heavy
-    from unmoor.reports.render import status_text  # noqa: PLC0415
+    from unmoor.reports.render import status_text  # noqa: PLC0415 - heavy
     from unmoor.snapshot.loader import without_gc  # noqa: PLC0415
-    from unmoor.snapshot.setup import get_setup  # noqa: PLC0415
 
     with without_gc():
-        snapshot = read_snapshot(source, edits=edits, reads_warnings=True)
-        report = build_status(snapshot.store, snapshot.moment, get_setup(snapshot))
+        snapshot, report = read_status(
+            lambda: read_snapshot(source, edits=edits, reads_warnings=True),
+            is_live=not (source.paths or source.sample or edits),
+        )
         status_text.print_status(snapshot, output, report, shows_all=shows_all)
         gc.freeze()  # This avoids a full collection just before exit.
+
+
+def read_status(
+    read: Callable[[], ClusterSnapshot], *, is_live: bool
+) -> tuple[ClusterSnapshot, StatusReport]:
+    """Read a live cluster again if the controller's next pass may end one of its problems."""
+    from unmoor.analysis.status.progress import needs_second_read  # noqa: PLC0415 - heavy
+    from unmoor.analysis.status.report import build_status  # noqa: PLC0415
+    from unmoor.snapshot.setup import get_setup  # noqa: PLC0415
+
+    snapshot = read()
+    report = build_status(snapshot.store, snapshot.moment, get_setup(snapshot))
+    if not (is_live and any(map(needs_second_read, report.problems))):
+        return snapshot, report
+    click.echo("A due node has no hold. Waiting for the controller's next pass...", err=True)
+    interval_s = snapshot.store.settings.timing.disruption_interval_s
+    asyncio.run(asyncio.sleep(min(1.5 * interval_s, MAX_SECOND_READ_DELAY_S)))
+    return read_status(read, is_live=False)
