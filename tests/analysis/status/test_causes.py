@@ -1,21 +1,28 @@
 """The symptoms and causes that ``unmoor status`` finds in a dump."""
 
 import json
+from datetime import datetime, timedelta
 
 import pytest
+from msgspec.structs import replace
 
-from tests.support.app.kubectl_dumps import load_snapshot, obj
-from tests.support.app.rollouts import annotated, busy_node, dump, rolled_pool
-from tests.support.app.running_work import after
+from tests.support.app.kubectl_dumps import load_snapshot, obj, read_inventory
+from tests.support.app.rollouts import annotated, busy_node, drift_command, dump, rolled_pool
+from tests.support.app.running_work import after, settings
 from tests.support.app.v1_dumps import run
 from tests.support.app.workloads import DAY_S, deployment, owner, replica, unready, with_claim
 from unmoor.analysis.status.report import build_status
 from unmoor.analysis.status.schema import ControllerState, ControllerStatus
+from unmoor.app.cli.status import read_status
 from unmoor.model import kinds, names
 from unmoor.model.cluster import Event, ObjectReference
 from unmoor.model.core.meta import ObjectMeta
+from unmoor.model.installation import Installation, Leader
 from unmoor.model.moment import Moment
+from unmoor.policy.modes.karpenter_lease import LEASE_NAME as KARPENTER_LEASE
 from unmoor.sim.apiserver.json_patch import merge
+from unmoor.snapshot.instance_types import PriceSource
+from unmoor.snapshot.loader import assemble
 from unmoor.snapshot.setup import get_setup
 
 POOL, NODE = rolled_pool(), busy_node("a")
@@ -202,6 +209,116 @@ def test_a_due_node_without_a_hold_or_a_command_is_a_problem(selector, cause):
 
     assert answer.startswith("1 node of pool main is due for drift, but no command starts"), answer
     assert cause in answer[:240]
+
+
+def drifted_for_long(*items, pool=POOL, renewed_s=0):
+    """Return a snapshot with both controllers. unmoor renewed its Lease ``renewed_s`` ago."""
+    node, claim, pod = busy_node("old", "Drifted")
+    conditions = [
+        c | {"lastTransitionTime": after(hours=-3)} for c in claim["status"]["conditions"]
+    ]
+    text = dump(pool, node, with_status(claim, conditions=conditions), pod, *items)
+    snapshot = assemble(read_inventory(text.encode()), PriceSource(""))
+    ages = {names.CONTROLLER_LEASE: renewed_s, KARPENTER_LEASE: 0}
+    common = {"namespace": "karpenter", "holder": "a", "duration_seconds": 15}
+    leaders = (
+        Leader(name=n, renewed_at=snapshot.moment.plus(-s), **common) for n, s in ages.items()
+    )
+    return replace(snapshot, installation=Installation(leaders=tuple(leaders)))
+
+
+def build(snapshot):
+    return build_status(snapshot.store, snapshot.moment, get_setup(snapshot))
+
+
+def paused_until(end):
+    return annotated(POOL, {names.PAUSED: f"by=ops, until={end}"})
+
+
+def frozen_until(end):
+    start = datetime.fromisoformat(end) - timedelta(hours=4)
+    freeze = {"nodes": "0", "schedule": f"{start.minute} {start.hour} * * *", "duration": "4h"}
+    budgets = [*POOL["spec"]["disruption"]["budgets"], freeze]
+    return merge(POOL, {"spec": {"disruption": {"budgets": budgets}}})
+
+
+@pytest.mark.parametrize(("ended_s", "expected"), [(60, []), (300, ["progress"])])
+@pytest.mark.parametrize("hold", [paused_until, frozen_until])
+def test_a_node_whose_hold_has_just_expired_is_no_problem(hold, ended_s, expected):
+    pool = hold(after(seconds=-ended_s))
+
+    assert [problem.kind for problem in build(drifted_for_long(pool=pool)).problems] == expected
+
+
+@pytest.mark.parametrize(("is_live", "expected"), [(True, []), (False, ["progress"])])
+def test_a_live_cluster_is_read_again_before_a_lack_of_progress_is_reported(is_live, expected):
+    fast = merge(settings(), {"data": {"timing.disruptionInterval": "100ms"}})
+    states = [[fast], [fast, drift_command("c", "old", phase="Pending")]]
+
+    _, report = read_status(lambda: drifted_for_long(*states.pop(0)), is_live=is_live)
+
+    assert [problem.kind for problem in report.problems] == expected
+
+
+def test_the_headline_counts_the_nodes_that_wait_for_a_stopped_controller():
+    answer = build(drifted_for_long(renewed_s=600)).answer
+
+    assert "because the controller has stopped" in answer
+    assert answer.endswith("1 node is due.")
+
+
+def pending(name, **spec):
+    pod = unready(name, "")
+    conditions = [condition("PodScheduled", "False", reason="Unschedulable")]
+    return merge(with_status(pod, phase="Pending", conditions=conditions), {"spec": spec})
+
+
+def requiring(*pairs):
+    requirements = [{"key": key, "operator": "In", "values": values} for key, values in pairs]
+    return merge(POOL, {"spec": {"template": {"spec": {"requirements": requirements}}}})
+
+
+def test_the_headline_names_both_requirements_of_a_pool_that_contradict_each_other():
+    pool = requiring((names.INSTANCE_FAMILY, ["c7g", "m7g"]), (names.ARCH, ["amd64"]))
+    large = [{"name": "c", "resources": {"requests": {"cpu": "30"}}}]
+
+    screen = run(dump(pool, *NODE, pending("cart-0", containers=large)), "status")
+
+    headline = " ".join(screen.splitlines()[:3])
+    assert "Pending, because NodePool main can launch no node" in headline
+    assert "In [c7g, m7g] together with kubernetes.io/arch In [amd64]" in headline
+    assert "[...]" not in screen
+
+
+def test_a_pod_that_needs_another_zone_is_offered_a_change_to_the_pool():
+    term = {"topologyKey": names.ZONE, "labelSelector": {"matchLabels": {"app": "cart"}}}
+    affinity = {"podAntiAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": [term]}}
+    pool = requiring((names.ZONE, [NODE[0]["metadata"]["labels"][names.ZONE]]))
+
+    report = read(pool, *NODE, replica("cart-0", "a"), pending("cart-1", affinity=affinity))
+
+    assert "or allow more values of that label in the pool" in report["problems"][0]["remedy"]
+
+
+def daemon(name, revision, *, is_ready=False):
+    crashing = unready(name, "a", "CrashLoopBackOff", kind="DaemonSet")
+    pod = replica(name, "a", kind="DaemonSet") if is_ready else crashing
+    return with_meta(pod, labels={"controller-revision-hash": revision})
+
+
+@pytest.mark.parametrize(
+    ("other", "is_listed"),
+    [
+        (daemon("logs-1", "2"), True),
+        (daemon("logs-1", "1", is_ready=True), True),
+        (daemon("logs-1", "2", is_ready=True), False),
+    ],
+    ids=["every pod", "a new revision", "one pod"],
+)
+def test_a_daemon_set_is_a_problem_if_all_pods_of_a_revision_fail(other, is_listed):
+    answer = read(POOL, *NODE, obj("DaemonSet", "logs"), daemon("logs-0", "2"), other)["answer"]
+
+    assert answer.startswith("Pods of DaemonSet shop/logs fail: pod shop/logs-0") == is_listed
 
 
 def test_a_stray_claim_of_a_standalone_controller_hides_no_adopted_pool():

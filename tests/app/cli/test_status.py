@@ -76,7 +76,7 @@ async def test_an_older_controller_still_says_why_it_lacks_spot_prices(cluster):
     ("lease", "state", "cause"),
     [
         (None, "absent", "no controller holds the Lease"),
-        ({"age_s": 700}, "stopped", "no controller holds the Lease"),
+        ({"age_s": 700}, "stopped", "the controller has stopped"),
         ({"name": names.OBSERVER_LEASE}, "observing", "runs with --observe"),
         ({"annotations": {names.MODE: "standalone"}}, "running", "runs in standalone mode"),
     ],

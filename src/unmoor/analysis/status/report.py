@@ -41,9 +41,11 @@ _NOT_ACTING = {Reason.NOT_MANAGED, Reason.OBSERVED}
 _COST_DRIVEN = frozenset(spec.method for spec in METHODS if spec.is_cost_driven)
 _KINDS = tuple(ProblemKind)
 _SIDE_ISSUES = {ProblemKind.WORKLOAD, ProblemKind.PENDING, ProblemKind.POOL, ProblemKind.SETTING}
-"""These do not explain what unmoor does, so the answer goes on to say that."""
+"""These do not explain what unmoor does, so the answer goes on to say that if there is room."""
 HEADLINE_CHARS = 220
 """About this much fits in the first three lines of a terminal."""
+ANSWER_CHARS = 340
+"""About this much fits in the five lines after which the answer is cut off."""
 
 
 def build_status(view: View, moment: Moment, setup: Setup) -> StatusReport:
@@ -69,7 +71,7 @@ def build_status(view: View, moment: Moment, setup: Setup) -> StatusReport:
         _list_pools(view, setup, summary, set(evaluated)),
         key=lambda pool: (pool.owner != NO_OWNER, pool.owner != UNMOOR, -pool.nodes),
     )
-    if found := _answer_problems(problems):
+    if found := _answer_problems(problems, statuses):
         state, answer = found
     elif commands and setup.controller.state is not ControllerState.STOPPED:
         # Karpenter ignores the holds that were found in its pools.
@@ -151,11 +153,16 @@ def _list_pools(
         )
 
 
-def _answer_problems(problems: Sequence[SetupProblem]) -> tuple[Activity, str] | None:
+def _answer_problems(
+    problems: Sequence[SetupProblem], statuses: Sequence[PoolStatus]
+) -> tuple[Activity, str] | None:
     for problem in problems:
         if problem.pools:
             pools = f"pool{'s' if problem.pools[1:] else ''} {format_names(problem.pools)}"
-            return Activity.UNSERVED, f"Nothing disrupts {pools}, because {problem.summary}."
+            answer = f"Nothing disrupts {pools}, because {problem.summary}."
+            if due := sum(pool.due or 0 for pool in statuses if pool.name in problem.pools):
+                answer += f" {pluralize(due, 'node')} {'is' if due == 1 else 'are'} due."
+            return Activity.UNSERVED, answer
         if problem.kind == INPUT:
             return Activity.UNKNOWN, f"The status may be wrong, because {problem.cause}."
         if problem.kind == "crd":
@@ -163,13 +170,13 @@ def _answer_problems(problems: Sequence[SetupProblem]) -> tuple[Activity, str] |
     return None
 
 
-def _is_news(problem: SetupProblem) -> bool:
+def _is_for_headline(problem: SetupProblem) -> bool:
     return problem.kind in _KINDS and not (problem.pools or problem.is_long_standing)
 
 
 def _rank(problem: SetupProblem) -> tuple[int, int]:
-    """First comes what stops unmoor or makes the status wrong, and then the news."""
-    if _is_news(problem):
+    """A problem that stops unmoor or makes the status wrong precedes those of the headline."""
+    if _is_for_headline(problem):
         return 1, _KINDS.index(ProblemKind(problem.kind))
     if problem.pools or problem.kind in {INPUT, "crd"}:
         return 0, 0
@@ -182,17 +189,18 @@ def _add_problems(answer: str, problems: Sequence[SetupProblem], *, is_blocked: 
     With ``is_blocked``, the answer names a problem of the installation. That stays first, since
     nothing else may recover, or be true, until it is solved.
     """
-    if not (news := [problem for problem in problems if _is_news(problem)]):
+    if not (leading := [problem for problem in problems if _is_for_headline(problem)]):
         return answer
-    summaries = (problem.summary.rstrip(".") for problem in news)
+    summaries = (problem.summary.rstrip(".") for problem in leading)
     first, *others = (f"{text[0].upper()}{text[1:]}." for text in summaries)
     headline = f"{answer} {first}" if is_blocked else first
     while others and len(headline) + len(others[0]) < HEADLINE_CHARS:
         headline += f" {others.pop(0)}"
     if others:
         headline += f" See below for {pluralize(len(others), 'more problem')}."
-    is_explained = is_blocked or any(problem.kind not in _SIDE_ISSUES for problem in news)
-    return headline if is_explained else f"{headline} {answer}"
+    is_explained = is_blocked or any(problem.kind not in _SIDE_ISSUES for problem in leading)
+    whole = f"{headline} {answer}"
+    return headline if is_explained or len(whole) > ANSWER_CHARS else whole
 
 
 def _answer_running(commands: Sequence[CommandStatus], groups: Sequence[HoldGroup]) -> str:
@@ -227,7 +235,7 @@ def _answer_waiting(summary: HoldSummary, pools: Sequence[NodePool]) -> tuple[Ac
             return Activity.HELD, f"{lead}: {describe_cause(group)}."
         return Activity.IDLE, (
             f"{lead}, but nothing holds {count} due for {method}. If none starts, "
-            f"`unmoor explain node/{name}` shows whether the pods fit elsewhere."
+            f"`unmoor explain node/{name}` shows why."
         )
     if group and (not free or not group.nodes):
         return Activity.HELD, f"{lead}: {describe_cause(group)}."

@@ -156,6 +156,10 @@ def _check_controller(setup: Setup, pools: list[NodePool]) -> Iterator[SetupProb
         return
     if controller.state is ControllerState.OBSERVING:
         cause = "the only controller runs with --observe"
+    elif controller.state is ControllerState.STOPPED:
+        cause = (
+            f"the controller has stopped, and no longer renews the Lease {names.CONTROLLER_LEASE}"
+        )
     elif controller.state is not ControllerState.RUNNING:
         cause = f"no controller holds the Lease {names.CONTROLLER_LEASE}"
     elif has_karpenter and controller.mode == modes.STANDALONE.name:
