@@ -14,7 +14,13 @@ from msgspec.structs import replace
 from unmoor.lifecycle.effects import MetricSample, Patch, set_conditions, with_condition
 from unmoor.model.core.meta import Condition
 from unmoor.model.karpenter.api import KarpenterApi
-from unmoor.model.karpenter.node_claim import CLAIM_LAUNCHED, LIFECYCLE_CONDITIONS, READY, NodeClaim
+from unmoor.model.karpenter.node_claim import (
+    AWAITING_RECONCILIATION,
+    CLAIM_LAUNCHED,
+    LIFECYCLE_CONDITIONS,
+    READY,
+    NodeClaim,
+)
 from unmoor.model.moment import Moment
 
 
@@ -84,7 +90,7 @@ def merge(
     ]
     has_progressed = any(condition.type in LIFECYCLE_CONDITIONS for condition in changed)
     if has_progressed and api is KarpenterApi.V1 and node_claim.condition(CLAIM_LAUNCHED) is None:
-        changed.insert(0, false(CLAIM_LAUNCHED, "AwaitingReconciliation"))
+        changed.insert(0, false(CLAIM_LAUNCHED, AWAITING_RECONCILIATION))
     for condition in changed:
         after = with_condition(after, _for_claim(node_claim, condition), moment.wall)
     if has_progressed:

@@ -211,12 +211,13 @@ def test_a_due_node_without_a_hold_or_a_command_is_a_problem(selector, cause):
     assert cause in answer[:240]
 
 
-def drifted_for_long(*items, pool=POOL, renewed_s=0):
+def drifted_for_long(*items, pool=POOL, renewed_s=0, selector=None):
     """Return a snapshot with both controllers. unmoor renewed its Lease ``renewed_s`` ago."""
     node, claim, pod = busy_node("old", "Drifted")
     conditions = [
         c | {"lastTransitionTime": after(hours=-3)} for c in claim["status"]["conditions"]
     ]
+    pod = merge(pod, {"spec": {"nodeSelector": selector}})
     text = dump(pool, node, with_status(claim, conditions=conditions), pod, *items)
     snapshot = assemble(read_inventory(text.encode()), PriceSource(""))
     ages = {names.CONTROLLER_LEASE: renewed_s, KARPENTER_LEASE: 0}
@@ -229,6 +230,22 @@ def drifted_for_long(*items, pool=POOL, renewed_s=0):
 
 def build(snapshot):
     return build_status(snapshot.store, snapshot.moment, get_setup(snapshot))
+
+
+@pytest.mark.parametrize(
+    ("method", "selector", "expected"),
+    [
+        ("consolidation", {"disk": "ssd"}, ["progress"]),
+        ("consolidation", None, []),
+        ("drift", {"disk": "ssd"}, []),
+    ],
+)
+def test_consolidation_does_not_hide_a_due_node_that_cannot_go(method, selector, expected):
+    command = merge(drift_command("c"), {"spec": {"method": method}})
+
+    report = build(drifted_for_long(command, selector=selector))
+
+    assert [problem.kind for problem in report.problems] == expected
 
 
 def paused_until(end):

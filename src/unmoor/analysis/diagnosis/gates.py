@@ -20,7 +20,7 @@ from unmoor.model.core.node import Node
 from unmoor.model.core.pdb import PodDisruptionBudget
 from unmoor.model.core.pod import Pod
 from unmoor.model.karpenter.api import PoolTerms
-from unmoor.model.karpenter.node_claim import CLAIM_INITIALIZED
+from unmoor.model.karpenter.node_claim import AWAITING_RECONCILIATION, CLAIM_INITIALIZED
 from unmoor.model.karpenter.node_pool import NodePool
 from unmoor.model.message import Message
 from unmoor.model.state.snapshot import View
@@ -178,9 +178,7 @@ def describe_initialization(view: View, node: Node) -> str:
         return "it has no NodeClaim"
     # The condition comes from the controller that initializes the node, which may be Karpenter.
     condition = claim.condition(CLAIM_INITIALIZED)
-    is_pending = (
-        condition and not condition.is_true and condition.reason != "AwaitingReconciliation"
-    )
+    is_pending = condition and not condition.is_true and condition.reason != AWAITING_RECONCILIATION
     if condition and is_pending and condition.message:
         return truncate_text(condition.message)
     blocker = initialization_blocker(view, claim, node)

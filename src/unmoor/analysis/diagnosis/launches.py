@@ -22,7 +22,12 @@ from unmoor.model.disruption import Disruption, DisruptionPhase
 from unmoor.model.failures import FailureCause
 from unmoor.model.formatting import pluralize
 from unmoor.model.karpenter.api import Origin
-from unmoor.model.karpenter.node_claim import CLAIM_LAUNCHED, READY, NodeClaim
+from unmoor.model.karpenter.node_claim import (
+    AWAITING_RECONCILIATION,
+    CLAIM_LAUNCHED,
+    READY,
+    NodeClaim,
+)
 from unmoor.model.karpenter.node_pool import ACTIVE, NodePool, validate
 from unmoor.model.kinds import DISRUPTIONS
 from unmoor.model.message import Message, join_clauses
@@ -87,7 +92,7 @@ def check_claim(view: View, moment: Moment, claim: NodeClaim) -> Message | None:
     age_s = moment.since_s(claim.metadata.creation_timestamp)
     launch = claim.condition(CLAIM_LAUNCHED)
     # Karpenter leaves the condition Unknown after an error, with another reason than at first.
-    has_error = bool(launch and not launch.is_true and launch.reason != "AwaitingReconciliation")
+    has_error = bool(launch and not launch.is_true and launch.reason != AWAITING_RECONCILIATION)
     if claim.is_initialized or claim.is_deleting or age_s < (RETRY_S if has_error else LATE_S):
         return None
     return describe_start(view, claim)
@@ -95,7 +100,7 @@ def check_claim(view: View, moment: Moment, claim: NodeClaim) -> Message | None:
 
 def describe_start(view: View, claim: NodeClaim) -> Message | None:
     """Say which step of its start a NodeClaim has not completed."""
-    pool, remedy = f"{claim.terms.noun} {claim.node_pool_name}", _describe(claim)
+    pool, remedy = f"{claim.terms.noun} {claim.node_pool_name}", _suggest_describe(claim)
     if nodes := view.nodes_by_provider_id(claim.provider_id):
         if nodes[0].is_initialized or nodes[0].is_deleting:
             return None
@@ -106,7 +111,7 @@ def describe_start(view: View, claim: NodeClaim) -> Message | None:
         message = f"the instance of {claim.display_name} has not registered as a node"
         return Message(message, REGISTRATION_REMEDY)
     launch = claim.condition(CLAIM_LAUNCHED)
-    if launch and launch.message and launch.reason != "AwaitingReconciliation":
+    if launch and launch.message and launch.reason != AWAITING_RECONCILIATION:
         return Message(f"launches of {pool} fail: {truncate_text(launch.message)}", remedy)
     return Message(
         f"{claim.display_name} has not been launched{quote_warning(view, claim)}", remedy
@@ -135,7 +140,7 @@ def _list_shortage_events(view: View, moment: Moment, pool: NodePool) -> Iterato
             yield event.message
 
 
-def _describe(claim: NodeClaim) -> str:
+def _suggest_describe(claim: NodeClaim) -> str:
     return f"see `kubectl describe {claim.terms.claim_kind.lower()}/{claim.name}`"
 
 

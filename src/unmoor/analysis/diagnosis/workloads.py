@@ -23,7 +23,10 @@ from unmoor.policy.pod_moves.floor import compute_floor
 from unmoor.policy.pod_moves.workload_health import MIN_FAILING_S, Workload, pod_status, refusals
 
 MAX_CREATING_S = 9 * MINUTE
-"""However slowly an application starts, its first container should be running by then."""
+"""However slowly an application starts, its first container should be running by then.
+
+That leaves a minute to report a pod before it has been Pending for ten.
+"""
 
 
 class Readiness(NamedTuple):
@@ -211,4 +214,5 @@ def is_recovering(view: View, moment: Moment, workload: Workload, since: datetim
     if any(p.is_ready and moment.is_recent(p.ready_changed_at, MIN_FAILING_S) for p in pods):
         return True
     start_s = workload_health.get_start_limit_s(view, pods[0]) if pods else MIN_FAILING_S
+    # With the usual start limit, this reports an outage ``RETRY_S`` before it is ten minutes old.
     return moment.since_s(since) < start_s + MIN_FAILING_S - RETRY_S

@@ -40,20 +40,24 @@ def list_problems(
 ) -> Iterator[SetupProblem]:
     """``due`` has the nodes without a hold."""
     groups: dict[tuple[str, Method], list[NodeHolds]] = {}
-    for found in due:
+    for due_node in due:
+        pool, method = due_node.candidate.node_pool.name, due_node.method
         if (
-            found.method in EVENTUAL_METHODS
-            and ctx.moment.since_s(_get_due_time(ctx, found)) >= LATE_S
+            method in EVENTUAL_METHODS
+            and ctx.moment.since_s(_get_due_time(ctx, due_node)) >= LATE_S
         ):
-            groups.setdefault((found.candidate.node_pool.name, found.method), []).append(found)
+            groups.setdefault((pool, method), []).append(due_node)
     for (pool, method), group in groups.items():
-        if _is_active(ctx, pool) or ctx.moment.is_recent(controller.leader_since, LATE_S):
+        active = _list_active_methods(ctx, pool)
+        if active & EVENTUAL_METHODS or ctx.moment.is_recent(controller.leader_since, LATE_S):
             continue
-        names = [found.candidate.node.name for found in group]
-        cause = _find_cause(ctx, group[:MAX_SIMULATED_NODES])
+        names = [due_node.candidate.node.name for due_node in group]
+        # Another method's command explains a short wait, but steady consolidation must not hide
+        # a node that cannot go.
+        cause = _find_cause(ctx, group[:MAX_SIMULATED_NODES], must_last=bool(active))
         # Unless a controller is known to run, its absence is the likely cause.
         is_running = controller.state is ControllerState.RUNNING
-        if cause.cause == NOT_FOUND and (not is_running or _were_just_held(ctx, group)):
+        if cause.cause == NOT_FOUND and (active or not is_running or _were_just_held(ctx, group)):
             continue
         symptom = f"{pluralize(len(names), 'node')} of pool {pool} {'are' if names[1:] else 'is'}"
         yield build_problem(
@@ -70,39 +74,44 @@ def needs_second_read(problem: SetupProblem) -> bool:
 
 def _were_just_held(ctx: DisruptionContext, group: Sequence[NodeHolds]) -> bool:
     """Return whether each node had a hold that has expired within the last ``RETRY_S``."""
-    nodes, now = [found.candidate.node for found in group], ctx.moment
+    nodes, now = [due_node.candidate.node for due_node in group], ctx.moment
     earlier = FocusedContext(ctx.view, Moment(now.plus(-RETRY_S), now.after(-RETRY_S)), nodes)
     released = {
-        found.candidate.node.name
-        for found in list_node_holds(earlier, group[0].method)
-        if any(hold.until and hold.until <= now.wall for hold in found.holds)
+        due_node.candidate.node.name
+        for due_node in list_node_holds(earlier, group[0].method)
+        if any(hold.until and hold.until <= now.wall for hold in due_node.holds)
     }
     return all(node.name in released for node in nodes)
 
 
-def _get_due_time(ctx: DisruptionContext, found: NodeHolds) -> datetime | None:
-    [spec], node = select_methods({found.method}), found.candidate.node
-    trigger = spec.should_disrupt(found.candidate, ctx.moment)
+def _get_due_time(ctx: DisruptionContext, due_node: NodeHolds) -> datetime | None:
+    [spec], node = select_methods({due_node.method}), due_node.candidate.node
+    trigger = spec.should_disrupt(due_node.candidate, ctx.moment)
     return timing.get_start_time(ctx, node, trigger) or node.ready_changed_at
 
 
-def _is_active(ctx: DisruptionContext, pool: str) -> bool:
-    """Return whether a command in the pool is running, or has just succeeded."""
+def _list_active_methods(ctx: DisruptionContext, pool: str) -> set[str]:
+    """Return the methods of the pool's commands that are running, or have just succeeded."""
+    methods = set()
     for command in ctx.view.all(DISRUPTIONS).values():
         has_succeeded = command.phase is DisruptionPhase.SUCCEEDED
         is_recent = has_succeeded and ctx.moment.is_recent(command.status.finished_at, LATE_S)
         if (command.is_running or is_recent) and pool in (command.spec.node_pools or {pool}):
-            return True
-    return False
+            methods.add(command.spec.method)
+    return methods
 
 
-def _find_cause(outer: DisruptionContext, group: Sequence[NodeHolds]) -> Message:
-    """Run the method as ``explain node`` does."""
-    nodes = {found.candidate.node.name: found.candidate.node for found in group}
+def _find_cause(
+    outer: DisruptionContext, group: Sequence[NodeHolds], *, must_last: bool
+) -> Message:
+    """Run the method as ``explain node`` does. With ``must_last``, a wait is no cause."""
+    nodes = {due_node.candidate.node.name: due_node.candidate.node for due_node in group}
     ctx = FocusedContext(outer.view, outer.moment, nodes.values())
     [spec] = select_methods({group[0].method})
     proposal = spec.propose(ctx)
     blocking = [v for v in proposal.verdicts if v.is_blocking and v.subject.name in nodes]
+    if must_last:
+        blocking = [verdict for verdict in blocking if may_last(to_hold(ctx, verdict))]
     if proposal.command is not None or not blocking:
         return Message(
             NOT_FOUND, _WAIT_REMEDY, "a command could start now, so a hold may just have ended"

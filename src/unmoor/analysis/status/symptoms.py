@@ -50,9 +50,9 @@ def list_problems(
         if ref not in named:
             problems.append(build_problem(ProblemKind.LAUNCH, cause, [ref]))
     unexplained = [
-        found
-        for found in due
-        if setup.get_owner((pool := found.candidate.node_pool).name) == UNMOOR
+        due_node
+        for due_node in due
+        if setup.get_owner((pool := due_node.candidate.node_pool).name) == UNMOOR
         if pool.name not in rollouts and pool.display_ref not in failures
     ]
     problems += progress.list_problems(ctx, unexplained, setup.controller)

@@ -26,6 +26,8 @@ CLAIM_REGISTERED = "Registered"
 CLAIM_INITIALIZED = "Initialized"
 READY = "Ready"
 """This condition is True only when all LIFECYCLE_CONDITIONS are."""
+AWAITING_RECONCILIATION = "AwaitingReconciliation"
+"""The reason of a condition that its controller has not evaluated yet."""
 CLAIM_DRIFTED = "Drifted"
 CLAIM_EMPTY = "Empty"
 """The emptiness TTL counts from this condition's lastTransitionTime.
