@@ -24,6 +24,7 @@ from unmoor.model.kinds import NODES, PROVISIONERS
 from unmoor.policy.context.context import DisruptionContext
 from unmoor.policy.methods import registry as methods_registry
 from unmoor.policy.verdict import Reason
+from unmoor.reports.render.plan_wording import RISK_PHRASES
 from unmoor.snapshot.loader import from_files
 
 ROOT = Path(__file__).parents[3]
@@ -194,7 +195,7 @@ def test_what_if_changes_explanation_and_adds_note() -> None:
 
 LABELS = """
     Why About Fix Since Until in ago not evaluated Planned pod destinations Closest for and why each
-    does fit Nodes filtered out by more As of from prices Note unmoor explain
+    does fit Nodes filtered out by more As of from prices Note unmoor explain Risks if it is removed
 """
 """The words that the text of an explanation adds to the content of its JSON."""
 
@@ -216,6 +217,8 @@ def test_json_has_every_fact_of_the_text(kind: str) -> None:
 
         # The time until a timestamp follows from the timestamp.
         facts = split_words(re.sub(r"Z \((in \w+|\w+ ago)\)", "Z", text)) - split_words(LABELS)
+        for risk in document.get("risks", ()):
+            facts -= split_words(RISK_PHRASES[risk["kind"]])  # The JSON has the kind instead.
         assert facts <= split_words(json.dumps(document, ensure_ascii=False))
         shown = re.findall(r"^  (pass|BLOCKED|n/a|info) ", text, re.MULTILINE)
         statuses = (gate["status"] for section in document["sections"] for gate in section["gates"])

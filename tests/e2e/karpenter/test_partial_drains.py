@@ -40,7 +40,10 @@ def create_fleet(beside, pool):
         karpenter.deploy(workload)
         kubectl("cordon", nodes[number])
     kubectl("uncordon", nodes[3])
-    karpenter.deploy(deployment(f"{pool}-web", pool=pool))
+    web = deployment(f"{pool}-web", pool=pool)
+    # By default, a rolling update of two replicas keeps both, so neither could leave to make room.
+    web["spec"]["strategy"] = {"rollingUpdate": {"maxUnavailable": 1}}
+    karpenter.deploy(web)
     kubectl("uncordon", nodes[1])
     kubectl("scale", f"deployment/{pool}-web", "--replicas=2")
     karpenter.wait(f"deployment/{pool}-web", "--for=jsonpath={.status.readyReplicas}=2")
