@@ -167,7 +167,7 @@ async def min_ready_seconds_delay_availability(harness: ConformanceHarness) -> N
         return [(s.get("readyReplicas", 0), s.get("availableReplicas", 0)) for s in statuses]
 
     for name, resource in workloads.items():
-        await harness.create(resource, name, harness.workload(name, 2) | {"minReadySeconds": 3600})
+        await harness.create(resource, name, harness.workload(name, 2) | {"minReadySeconds": 500})
     await harness.until("ready and available pods", counts, [(2, 0), (1, 0)])
 
     for name, resource in workloads.items():
