@@ -11,6 +11,7 @@ from datetime import datetime
 from math import inf
 from typing import NamedTuple
 
+from unmoor.model import names
 from unmoor.model.config import settings
 from unmoor.model.core.meta import JSON
 from unmoor.model.moment import HOUR, MINUTE
@@ -248,7 +249,9 @@ def _has_restarted(pod: JSON) -> bool:
 
 
 def _is_out_of_service(node: JSON) -> bool:
-    return any(taint["effect"] == "NoExecute" for taint in node["spec"].get("taints") or ())
+    """Kubernetes acts on the out-of-service taint whichever effect it has."""
+    taints = node["spec"].get("taints") or ()
+    return any(t["effect"] == "NoExecute" or t["key"] == names.OUT_OF_SERVICE for t in taints)
 
 
 def _is_due(truth: GroundTruth, claim: JSON) -> bool:
