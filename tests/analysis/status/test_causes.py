@@ -69,6 +69,12 @@ def slow_deploy():
     return [parent, old, serving, new, unready("next-0", "a", age_s=7 * 60)]
 
 
+def bound_late(reason, minutes=25):
+    """Return the only pod of a database, which has just got a node after these minutes."""
+    pod = unready("db-0", "a", reason, age_s=30, kind="StatefulSet")
+    return database(1, with_meta(pod, creationTimestamp=after(minutes=-minutes)))
+
+
 FINALIZED = {"deletionTimestamp": after(minutes=-11), "finalizers": ["example.com/backup"]}
 SYMPTOMS = {
     "a database without its only pod": (database(1), "shop/db has no ready pod", "refused"),
@@ -81,6 +87,16 @@ SYMPTOMS = {
         [owner("db", 1, "StatefulSet"), with_meta(member(0), **FINALIZED)],
         "shop/db has no ready pod",
         "the finalizer example.com/backup",
+    ),
+    "a member that fails after a long wait for a node": (
+        bound_late("ImagePullBackOff"),
+        "shop/db has no ready pod",
+        "db-0 is in ImagePullBackOff",
+    ),
+    "a member that starts after a long wait for a node": (
+        bound_late("ContainerCreating"),
+        "shop/db has no ready pod",
+        "db-0 waited 24m for a node",
     ),
     "a Deployment without any sign": (unavailable(9), "has no ready pod", "no cause was found"),
     "an instance that does not register": (
@@ -118,8 +134,12 @@ def test_the_headline_has_the_symptom_and_the_cause(items, symptom, cause):
         [with_meta(database(1)[0], creationTimestamp=None)],
         database(0),
         slow_deploy(),
+        bound_late("ContainerCreating", minutes=3),
     ],
-    ids=["a node", "a Deployment", "a StatefulSet", "a manifest", "no replicas", "a slow deploy"],
+    ids=[
+        *("a node", "a Deployment", "a StatefulSet", "a manifest", "no replicas"),
+        *("a slow deploy", "a pod that needed a new node"),
+    ],
 )
 def test_a_start_is_no_problem(items):
     assert read(POOL, *NODE, *items)["problems"] == []

@@ -2,15 +2,17 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from datetime import datetime
 from typing import NamedTuple
 
-from unmoor.analysis.diagnosis.causes import NOT_FOUND, RETRY_S, find_warning, quote_warning
+from unmoor.analysis.diagnosis.causes import LATE_S, NOT_FOUND, RETRY_S, find_warning, quote_warning
 from unmoor.engine.pods.volumes import get_claim_names
 from unmoor.model import kinds
 from unmoor.model.core.meta import find_condition
 from unmoor.model.core.pod import Pod
 from unmoor.model.core.workload import Deployment, ReplicaSet, StatefulSet
+from unmoor.model.duration import format_rounded
 from unmoor.model.formatting import join_limited
 from unmoor.model.message import Message
 from unmoor.model.moment import MINUTE, Moment, add_seconds
@@ -196,6 +198,11 @@ def explain_shortage(view: View, workload: Workload) -> Message:
     for pod in unready:
         if error := workload_health.get_start_error(pod):
             return Message(f"pod {'/'.join(pod.key)} is in {error}", remedy)
+    for pod in unready:
+        waited_s = (pod_status.get_started_at(pod) - pod.created_at).total_seconds()
+        if waited_s >= LATE_S:
+            cause = f"pod {'/'.join(pod.key)} waited {format_rounded(waited_s)} for a node"
+            return Message(f"{cause}, and is only now starting", remedy)
     detail = "its unready pods are new, so something may keep replacing them" if unready else ""
     return Message(NOT_FOUND, remedy, detail)
 
@@ -206,6 +213,21 @@ def get_unavailable_since(view: View, workload: Workload) -> datetime | None:
     conditions = owner.status.conditions if isinstance(owner, Deployment) else ()
     found = (c for c in conditions if c.type == "Available" and c.status == "False")
     return next((condition.last_transition_time for condition in found), None)
+
+
+def estimate_unavailable_since(pods: Iterable[Pod]) -> datetime | None:
+    """Return since when all of these pods have been missing, for an owner that does not record it.
+
+    A Pending pod has been missing since its creation, however late it got a node.
+    """
+    return max(
+        (
+            pod.created_at if pod.status.phase == "Pending" else pod_status.get_failed_at(pod)
+            for pod in pods
+            if not pod.is_ready
+        ),
+        default=None,
+    )
 
 
 def is_recovering(view: View, moment: Moment, workload: Workload, since: datetime) -> bool:
