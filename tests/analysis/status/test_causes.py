@@ -366,3 +366,15 @@ def test_a_stray_claim_of_a_standalone_controller_hides_no_adopted_pool():
 
     assert report["pools"][0]["due"] >= 1
     assert report["input"]["controller"] == "karpenter"
+
+
+@pytest.mark.parametrize(("is_replacement", "due"), [(True, 0), (False, 1)])
+def test_an_empty_node_is_not_due_while_it_waits_for_the_pods_of_a_command(is_replacement, due):
+    node, claim, _ = busy_node("new")
+    if is_replacement:
+        claim = annotated(claim, {names.REPLACEMENT_FOR: "drift-1"})
+    command = drift_command("drift-1", "a", phase="Launching")
+
+    report = read(POOL, *NODE, command, node, claim)
+
+    assert report["pools"][0]["due"] == due

@@ -120,7 +120,9 @@ def _list_commands(view: View, controller: ControllerState) -> Iterator[CommandS
 
 
 def _is_due(found: NodeHolds) -> bool:
-    return found.is_triggered and not (found.method in _COST_DRIVEN and found.candidate.pods)
+    """A replacement is empty only until the pods of its command arrive."""
+    is_needed = found.candidate.pods or found.candidate.node_claim.replacement_for
+    return found.is_triggered and not (found.method in _COST_DRIVEN and is_needed)
 
 
 def _list_pools(
