@@ -56,6 +56,8 @@ async def run_and_signal(
         "-c",
         PROGRAM.format(begin=begin, clean_up=clean_up, tail=tail, same_s=same_s),
         stdout=asyncio.subprocess.PIPE,
+        # If the tests themselves run under nohup, the program would inherit an ignored SIGHUP.
+        preexec_fn=lambda: signal.signal(signal.SIGHUP, signal.SIG_DFL),
     )
     assert process.stdout is not None
     clock = asyncio.get_running_loop()
