@@ -183,6 +183,22 @@ async def test_recreate_creates_no_pod_until_all_old_pods_are_gone() -> None:
         await cluster.until(is_done)
 
 
+@pytest.mark.parametrize(
+    ("strategy", "status"), [({"type": "Recreate"}, "False"), (rolling(0, 1), "True")]
+)
+@in_virtual_time
+async def test_only_a_rolling_update_is_available_while_a_pod_is_missing(strategy, status) -> None:
+    cluster = Cluster()
+    async with cluster.run_controllers(*components(cluster)):
+        await deploy(cluster, strategy)
+        ref = DEPLOYMENTS.ref("db", "default")
+        await cluster.patch(ref, {"spec": {"replicas": 5}})  # The node has room for four.
+        await cluster.wait(60)
+
+        conditions = cluster.server.get(ref)["status"]["conditions"]
+        assert {c["type"]: c["status"] for c in conditions}["Available"] == status
+
+
 @in_virtual_time
 async def test_rollout_of_unready_template_stalls_and_can_be_fixed() -> None:
     cluster = Cluster()

@@ -368,7 +368,9 @@ class DeploymentController(WorkloadController):
         count = sum(rs.status.available_replicas for rs in sets)
         available = ("Available", "True", "MinimumReplicasAvailable")
         verb = "has"
-        if count < desired - resolve_bounds(spec.get("strategy") or {}, desired).unavailable:
+        bounds = resolve_bounds(spec.get("strategy") or {}, desired)
+        # As in Kubernetes, only a rolling update tolerates unavailable pods.
+        if count < desired - (0 if bounds.is_recreate else bounds.unavailable):
             available, verb = ("Available", "False", "MinimumReplicasUnavailable"), "does not have"
         newest = [rs.status for rs in sets if rs.name == name]
         is_done = [rs.available_replicas for rs in newest] == [desired] and count == desired
