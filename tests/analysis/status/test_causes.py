@@ -378,3 +378,9 @@ def test_an_empty_node_is_not_due_while_it_waits_for_the_pods_of_a_command(is_re
     report = read(POOL, *NODE, command, node, claim)
 
     assert report["pools"][0]["due"] == due
+
+
+def test_a_node_that_joined_without_a_node_claim_is_no_failed_launch():
+    node = with_meta(NODE[0], labels={names.INITIALIZED: None})
+
+    assert read(POOL, node, NODE[2])["problems"] == []

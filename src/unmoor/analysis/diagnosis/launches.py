@@ -89,6 +89,8 @@ def check_readiness(view: View, moment: Moment, pool: NodePool) -> Message | Non
 
 def check_claim(view: View, moment: Moment, claim: NodeClaim) -> Message | None:
     """Return why a NodeClaim has no working node, unless it is only starting."""
+    if claim.is_generated:
+        return None  # Nothing shows that the pool launched this node.
     age_s = moment.since_s(claim.metadata.creation_timestamp)
     launch = claim.condition(CLAIM_LAUNCHED)
     # Karpenter leaves the condition Unknown after an error, with another reason than at first.

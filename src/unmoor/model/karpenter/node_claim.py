@@ -113,6 +113,8 @@ class NodeClaim(Object):
     api: KarpenterApi = KarpenterApi.V1
     origin: Origin = Origin.NODE_POOL
     unknown_fields: tuple[str, ...] = ()
+    is_generated: bool = False
+    """A report made it up for a node that has no NodeClaim."""
 
     @property
     def terms(self) -> PoolTerms:

@@ -108,6 +108,7 @@ def adopt_node(store: Store, node: Node, node_pool: NodePool) -> None:
         spec=NodeClaimSpec(termination_grace_period=grace_period),
         api=node_pool.api,
         origin=node_pool.origin,
+        is_generated=True,
         status=NodeClaimStatus(
             node_name=node.name,
             provider_id=node.provider_id,
