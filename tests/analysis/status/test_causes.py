@@ -178,6 +178,28 @@ def test_a_warning_event_supplies_the_cause():
     )
 
 
+@pytest.mark.parametrize(
+    ("replicas", "minutes", "is_listed"),
+    [(3, 10, True), (3, 1, False), (3, 40, False), (1, 10, False)],
+    ids=["a long outage", "a short one", "an earlier one", "a single replica's update"],
+)
+def test_the_warning_of_a_replaced_member_dates_an_outage(replicas, minutes, is_listed):
+    new = unready("db-0", "a", "ContainerCreating", age_s=20, kind="StatefulSet")
+    state = with_status(owner("db", replicas, "StatefulSet"), replicas=1)
+    snapshot = load_snapshot(POOL, *NODE, state, new)
+    created_at = snapshot.moment.wall - timedelta(minutes=minutes)
+    event = Event(
+        metadata=ObjectMeta(name="db-0.1", namespace="shop", creation_timestamp=created_at),
+        involved_object=ObjectReference(kind="Pod", namespace="shop", name="db-0", uid="replaced"),
+        reason="FailedScheduling",
+    )
+    snapshot.store.put(kinds.EVENTS, event)
+
+    report = build_status(snapshot.store, snapshot.moment, get_setup(snapshot))
+
+    assert any("shop/db has no ready pod" in p.cause for p in report.problems) == is_listed
+
+
 def test_karpenters_record_of_failed_registrations_is_a_problem():
     unhealthy = condition("NodeRegistrationHealthy", "False", message="Failed to register node")
 

@@ -45,4 +45,6 @@ def quote_warning(view: View, obj: Object) -> str:
 
 @memoize(EVENTS)
 def _index_warnings(view: View) -> Mapping[str, Event]:
-    return {e.involved_object.uid: e for e in list_warnings(view) if e.involved_object.uid}
+    """A scheduling failure is also in the pod's condition, and is outdated once it is bound."""
+    events = (event for event in list_warnings(view) if event.reason != "FailedScheduling")
+    return {event.involved_object.uid: event for event in events if event.involved_object.uid}

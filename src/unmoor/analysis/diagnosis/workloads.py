@@ -6,7 +6,14 @@ from collections.abc import Iterable
 from datetime import datetime
 from typing import NamedTuple
 
-from unmoor.analysis.diagnosis.causes import LATE_S, NOT_FOUND, RETRY_S, find_warning, quote_warning
+from unmoor.analysis.diagnosis.causes import (
+    LATE_S,
+    NOT_FOUND,
+    RETRY_S,
+    find_warning,
+    list_warnings,
+    quote_warning,
+)
 from unmoor.engine.pods.volumes import get_claim_names
 from unmoor.model import kinds
 from unmoor.model.core.meta import find_condition
@@ -29,6 +36,8 @@ MAX_CREATING_S = 9 * MINUTE
 
 That leaves a minute to report a pod before it has been Pending for ten.
 """
+SAME_OUTAGE_S = 20 * MINUTE
+"""An older warning about a replaced pod probably belongs to an outage that has ended."""
 
 
 class Readiness(NamedTuple):
@@ -225,6 +234,29 @@ def estimate_unavailable_since(pods: Iterable[Pod]) -> datetime | None:
             pod.created_at if pod.status.phase == "Pending" else pod_status.get_failed_at(pod)
             for pod in pods
             if not pod.is_ready
+        ),
+        default=None,
+    )
+
+
+def find_first_warning(
+    view: View, moment: Moment, readiness: Readiness, pods: Iterable[Pod]
+) -> datetime | None:
+    """Return when the warnings began for the StatefulSet pods that these pods have replaced.
+
+    A new pod keeps the name of the old one, so its events can date an outage that is older than
+    the pod. A single replica is left out, since each of its rolling updates looks the same.
+    """
+    if readiness.workload.kind != kinds.STATEFUL_SETS.kind or readiness.desired == 1:
+        return None
+    uids = {pod.key: pod.uid for pod in pods if not pod.is_ready}
+    return min(
+        (
+            event.created_at
+            for event in list_warnings(view)
+            if (ref := event.involved_object).kind == kinds.PODS.kind
+            if uids.get((ref.namespace, ref.name)) not in {None, ref.uid}
+            if moment.is_recent(event.last_timestamp or event.created_at, SAME_OUTAGE_S)
         ),
         default=None,
     )

@@ -134,8 +134,9 @@ class WorkloadCheck:
                 return Finding(workload, readiness, failures[0][1], since, count)
         if refusal:
             return Finding(workload, readiness, refusal, since)
-        if is_below and not since:
-            since = workloads.estimate_unavailable_since(pods)
+        if readiness and is_below and not since:
+            warned_at = workloads.find_first_warning(view, moment, readiness, pods)
+            since = warned_at or workloads.estimate_unavailable_since(pods)
         if since and live == pods and not workloads.is_recovering(view, moment, workload, since):
             return Finding(workload, readiness, workloads.explain_shortage(view, workload), since)
         return None

@@ -82,15 +82,16 @@ async def read_cluster(
 async def read_warnings(api: Api, inventory: Inventory) -> None:
     """Add the warning events. They only explain symptoms, so the input is complete without them.
 
-    The scheduler's are left out, since they are many and only repeat a condition of their pods.
+    The scheduler's are listed separately, since they can be so many that they would hide the rest.
     """
-    query, token = Query(fields="type=Warning,reason!=FailedScheduling"), ""
     with suppress(ApiError, Unreachable):
-        for _ in range(MAX_EVENT_PAGES):
-            page = await api.list(EVENTS, query, limit=PAGE_SIZE, continue_token=token)
-            inventory.events += page.items
-            if not (token := page.next):
-                return
+        for operator in ("!=", "="):
+            query, token = Query(fields=f"type=Warning,reason{operator}FailedScheduling"), ""
+            for _ in range(MAX_EVENT_PAGES):
+                page = await api.list(EVENTS, query, limit=PAGE_SIZE, continue_token=token)
+                inventory.events += page.items
+                if not (token := page.next):
+                    break
 
 
 async def _read_leaders(api: Api, inventory: Inventory) -> None:
