@@ -9,6 +9,7 @@ import traceback
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
 from enum import StrEnum
+from functools import partial
 from multiprocessing.sharedctypes import RawValue
 from pathlib import Path
 
@@ -22,7 +23,8 @@ from hack.mutations.record import RecordedTest
 # A test is in an endless loop once it needs this much more CPU time than it did in the record.
 TIMEOUT_FACTOR = 5
 TIMEOUT_MARGIN_S = 3.0
-PROGRESS_INTERVAL = 250
+TESTS_PER_PROCESS = 1000
+"""A single process that records all tests runs out of memory."""
 INTERNAL_ERROR = 70
 
 
@@ -72,9 +74,16 @@ class Runner:
     def _complete_record(self) -> list[RecordedTest]:
         recorded = record.read_record(self.record_path)
         if missing := [name for name in self._items if name not in recorded]:
-            if _fork(lambda: self._record(missing)):
-                pytest.exit("a test ended the process that recorded it", returncode=2)
-            recorded = record.read_record(self.record_path)
+            record.append_probes(self.record_path, [mutation.id for mutation in self.mutations])
+        for start in range(0, len(missing), TESTS_PER_PROCESS):
+            print(f"recording test {start + 1} of {len(missing)}", flush=True)
+            names = missing[start : start + TESTS_PER_PROCESS]
+            if status := _fork(partial(self._record, names)):
+                recorded = record.read_record(self.record_path)
+                name = next((name for name in names if name not in recorded), names[-1])
+                message = f"the recording process ended with status {status} during {name}"
+                pytest.exit(message, returncode=2)
+        recorded = record.read_record(self.record_path)
         tests = [recorded[name] for name in self._items]
         for test in tests:
             if not test.has_passed:
@@ -83,10 +92,7 @@ class Runner:
 
     def _record(self, names: Sequence[str]) -> bool:
         probes = self.code.instrument(self.mutations)
-        record.append_probes(self.record_path, [mutation.id for mutation in self.mutations])
         for index, name in enumerate(names):
-            if index % PROGRESS_INTERVAL == 0:
-                print(f"recording test {index + 1} of {len(names)}", flush=True)
             probes.triggered.clear()
             start_s = time.process_time()
             has_passed = self._run(names, index)
