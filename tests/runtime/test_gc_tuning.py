@@ -30,6 +30,17 @@ def _default_gc_thresholds() -> Iterator[None]:
     gc.unfreeze()
 
 
+@pytest.fixture
+def double_heap(monkeypatch):
+    """Report a larger heap. Really doubling it takes gigabytes after thousands of other tests."""
+
+    def double() -> None:
+        blocks = (GROWTH_FACTOR + 1) * sys.getallocatedblocks()
+        monkeypatch.setattr(sys, "getallocatedblocks", lambda: blocks)
+
+    return double
+
+
 def test_only_young_generations_are_collected_during_a_pass() -> None:
     tuner, collections = GcTuner(), []
     gc.callbacks.append(lambda phase, info: collections.append((phase, info["generation"])))
@@ -46,7 +57,7 @@ def test_only_young_generations_are_collected_during_a_pass() -> None:
     assert len(kept) <= gc.get_freeze_count()
 
 
-def test_frozen_objects_are_collected_when_the_heap_doubles() -> None:
+def test_frozen_objects_are_collected_when_the_heap_doubles(double_heap) -> None:
     tuner = GcTuner(min_frozen=1)
     with tuner.during_pass():
         kept = Cycle()
@@ -56,10 +67,13 @@ def test_frozen_objects_are_collected_when_the_heap_doubles() -> None:
     assert weak() is not None  # it is frozen
 
     with tuner.during_pass():
-        extra = [Cycle() for _ in range(GROWTH_FACTOR * sys.getallocatedblocks())]
+        pass
+    assert weak() is not None
+
+    with tuner.during_pass():
+        double_heap()
 
     assert weak() is None
-    assert all(item.itself is item for item in extra)
 
 
 def test_failed_pass_restores_the_thresholds() -> None:
@@ -92,7 +106,7 @@ def test_overlapping_passes_restore_the_thresholds_when_the_last_ends():
     assert gc.get_threshold() == DEFAULT
 
 
-def test_garbage_does_not_grow_while_a_long_pass_overlaps_the_others():
+def test_garbage_does_not_grow_while_a_long_pass_overlaps_the_others(double_heap):
     tuner = GcTuner(min_frozen=1)
     with tuner.during_pass():
         with tuner.during_pass():
@@ -100,7 +114,6 @@ def test_garbage_does_not_grow_while_a_long_pass_overlaps_the_others():
         garbage = weakref.ref(cycle)
         del cycle
         with tuner.during_pass():
-            kept = [[] for _ in range(GROWTH_FACTOR * sys.getallocatedblocks())]
+            double_heap()
 
-        assert kept
         assert garbage() is None
