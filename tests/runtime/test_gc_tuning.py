@@ -1,7 +1,6 @@
 """Full collections stay out of passes, and frozen garbage is eventually collected."""
 
 import gc
-import sys
 import weakref
 from collections.abc import Iterator
 from contextlib import ExitStack
@@ -30,15 +29,13 @@ def _default_gc_thresholds() -> Iterator[None]:
     gc.unfreeze()
 
 
-@pytest.fixture
-def double_heap(monkeypatch):
-    """Report a larger heap. Really doubling it takes gigabytes after thousands of other tests."""
+class Heap:
+    """Only counts blocks. Doubling the real heap takes gigabytes after thousands of other tests."""
 
-    def double() -> None:
-        blocks = (GROWTH_FACTOR + 1) * sys.getallocatedblocks()
-        monkeypatch.setattr(sys, "getallocatedblocks", lambda: blocks)
+    blocks = 1000
 
-    return double
+    def double(self) -> None:
+        self.blocks = GROWTH_FACTOR * self.blocks + 1
 
 
 def test_only_young_generations_are_collected_during_a_pass() -> None:
@@ -57,8 +54,9 @@ def test_only_young_generations_are_collected_during_a_pass() -> None:
     assert len(kept) <= gc.get_freeze_count()
 
 
-def test_frozen_objects_are_collected_when_the_heap_doubles(double_heap) -> None:
-    tuner = GcTuner(min_frozen=1)
+def test_frozen_objects_are_collected_when_the_heap_doubles() -> None:
+    heap = Heap()
+    tuner = GcTuner(min_frozen=1, count_blocks=lambda: heap.blocks)
     with tuner.during_pass():
         kept = Cycle()
     weak = weakref.ref(kept)
@@ -71,7 +69,7 @@ def test_frozen_objects_are_collected_when_the_heap_doubles(double_heap) -> None
     assert weak() is not None
 
     with tuner.during_pass():
-        double_heap()
+        heap.double()
 
     assert weak() is None
 
@@ -106,14 +104,15 @@ def test_overlapping_passes_restore_the_thresholds_when_the_last_ends():
     assert gc.get_threshold() == DEFAULT
 
 
-def test_garbage_does_not_grow_while_a_long_pass_overlaps_the_others(double_heap):
-    tuner = GcTuner(min_frozen=1)
+def test_garbage_does_not_grow_while_a_long_pass_overlaps_the_others():
+    heap = Heap()
+    tuner = GcTuner(min_frozen=1, count_blocks=lambda: heap.blocks)
     with tuner.during_pass():
         with tuner.during_pass():
             cycle = Cycle()
         garbage = weakref.ref(cycle)
         del cycle
         with tuner.during_pass():
-            double_heap()
+            heap.double()
 
         assert garbage() is None

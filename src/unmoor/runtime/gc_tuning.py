@@ -16,7 +16,7 @@ import asyncio
 import gc
 import sys
 import threading
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 
 from unmoor.runtime.cache.informer import Informer
@@ -48,9 +48,14 @@ MIN_FROZEN_OBJECTS = 200_000
 class GcTuner:
     """Prevents automatic full garbage collections while the whole cluster is being evaluated."""
 
-    def __init__(self, min_frozen: int = MIN_FROZEN_OBJECTS) -> None:
+    def __init__(
+        self,
+        min_frozen: int = MIN_FROZEN_OBJECTS,
+        count_blocks: Callable[[], int] = sys.getallocatedblocks,
+    ) -> None:
         """No full collection runs while the heap has fewer than ``min_frozen`` allocated blocks."""
         self._min_frozen = min_frozen
+        self._count_blocks = count_blocks
         self._max_frozen: int | None = None
         self._lock = threading.Lock()
         self._passes = 0
@@ -78,10 +83,10 @@ class GcTuner:
         gc.freeze()
         # Count allocated blocks, because gc.get_freeze_count() would stop all threads while it
         # walks every frozen object.
-        if self._max_frozen is not None and sys.getallocatedblocks() <= self._max_frozen:
+        if self._max_frozen is not None and self._count_blocks() <= self._max_frozen:
             return
         if self._max_frozen is not None:
             gc.unfreeze()
             gc.collect()
             gc.freeze()
-        self._max_frozen = max(self._min_frozen, GROWTH_FACTOR * sys.getallocatedblocks())
+        self._max_frozen = max(self._min_frozen, GROWTH_FACTOR * self._count_blocks())
