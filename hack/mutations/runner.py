@@ -24,7 +24,7 @@ from hack.mutations.record import RecordedTest
 TIMEOUT_FACTOR = 5
 TIMEOUT_MARGIN_S = 3.0
 TESTS_PER_PROCESS = 1000
-"""A single process that records all tests runs out of memory."""
+"""Memory grows with each test, so a new process takes over after this many."""
 INTERNAL_ERROR = 70
 
 

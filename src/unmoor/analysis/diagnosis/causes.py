@@ -45,6 +45,6 @@ def quote_warning(view: View, obj: Object) -> str:
 
 @memoize(EVENTS)
 def _index_warnings(view: View) -> Mapping[str, Event]:
-    """A scheduling failure is also in the pod's condition, and is outdated once it is bound."""
+    """Leave out scheduling failures, since the pod's condition has the current one."""
     events = (event for event in list_warnings(view) if event.reason != "FailedScheduling")
     return {event.involved_object.uid: event for event in events if event.involved_object.uid}

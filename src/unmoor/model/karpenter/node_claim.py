@@ -114,7 +114,7 @@ class NodeClaim(Object):
     origin: Origin = Origin.NODE_POOL
     unknown_fields: tuple[str, ...] = ()
     is_generated: bool = False
-    """A report made it up for a node that has no NodeClaim."""
+    """Whether a report generated this claim in memory, for a node that has none."""
 
     @property
     def terms(self) -> PoolTerms:

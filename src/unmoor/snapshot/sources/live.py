@@ -82,7 +82,7 @@ async def read_cluster(
 async def read_warnings(api: Api, inventory: Inventory) -> None:
     """Add the warning events. They only explain symptoms, so the input is complete without them.
 
-    The scheduler's are listed separately, since they can be so many that they would hide the rest.
+    Scheduling failures are listed separately, so that they cannot use up the limit on pages.
     """
     with suppress(ApiError, Unreachable):
         for operator in ("!=", "="):
