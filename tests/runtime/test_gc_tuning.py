@@ -1,9 +1,12 @@
 """Full collections stay out of passes, and frozen garbage is eventually collected."""
 
 import gc
+import subprocess
+import sys
 import weakref
 from collections.abc import Iterator
 from contextlib import ExitStack
+from textwrap import dedent
 
 import pytest
 
@@ -116,3 +119,29 @@ def test_garbage_does_not_grow_while_a_long_pass_overlaps_the_others():
             heap.double()
 
         assert garbage() is None
+
+
+def test_the_real_heap_is_counted_by_default():
+    """A new process has a small heap, which is cheap to double."""
+    script = """
+        import sys, weakref
+        from unmoor.runtime.gc_tuning import GROWTH_FACTOR, GcTuner
+
+        class Cycle:
+            pass
+
+        tuner = GcTuner(min_frozen=1)
+        with tuner.during_pass():
+            cycle = Cycle()
+            cycle.itself = cycle
+        garbage = weakref.ref(cycle)
+        del cycle
+        for count in (0, GROWTH_FACTOR * sys.getallocatedblocks()):
+            with tuner.during_pass():
+                kept = [Cycle() for _ in range(count)]
+            print("collected" if garbage() is None else "frozen")
+    """
+
+    output = subprocess.check_output([sys.executable, "-c", dedent(script)], text=True)
+
+    assert output.split() == ["frozen", "collected"]
