@@ -11,6 +11,7 @@ from tests.support.app.rollouts import annotated, busy_node, drift_command, dump
 from tests.support.app.running_work import after, settings
 from tests.support.app.v1_dumps import run
 from tests.support.app.workloads import DAY_S, deployment, owner, replica, unready, with_claim
+from unmoor.analysis.rollout.status import get_status
 from unmoor.analysis.status.report import build_status
 from unmoor.analysis.status.schema import ControllerState, ControllerStatus
 from unmoor.app.cli.status import read_status
@@ -406,3 +407,14 @@ def test_a_node_that_joined_without_a_node_claim_is_no_failed_launch():
     node = with_meta(NODE[0], labels={names.INITIALIZED: None})
 
     assert read(POOL, node, NODE[2])["problems"] == []
+
+
+def test_a_rollout_names_the_requirements_that_contradict_each_other():
+    pool = requiring((names.INSTANCE_FAMILY, ["c7g", "m7g"]), (names.ARCH, ["amd64"]))
+    snapshot = drifted_for_long(pool=pool)
+
+    rollout = get_status(snapshot.store, snapshot.moment, snapshot.store.node_pool("main"))
+
+    assert "NodePool main can launch no node" in rollout.cause
+    assert rollout.remedy.startswith("correct spec.template.spec.requirements")
+    assert rollout.estimated_end is None

@@ -17,6 +17,7 @@ from unmoor.analysis.diagnosis.causes import (
     quote_warning,
 )
 from unmoor.engine import node_classes
+from unmoor.engine.scheduling.diagnosis import explain_requirements
 from unmoor.model.core.meta import find_condition
 from unmoor.model.disruption import Disruption, DisruptionPhase
 from unmoor.model.failures import FailureCause
@@ -28,7 +29,7 @@ from unmoor.model.karpenter.node_claim import (
     READY,
     NodeClaim,
 )
-from unmoor.model.karpenter.node_pool import ACTIVE, NodePool, validate
+from unmoor.model.karpenter.node_pool import ACTIVE, NodePool, node_requirements, validate
 from unmoor.model.kinds import DISRUPTIONS
 from unmoor.model.message import Message, join_clauses
 from unmoor.model.moment import MIN_TIME, MINUTE, Moment
@@ -85,6 +86,17 @@ def check_readiness(view: View, moment: Moment, pool: NodePool) -> Message | Non
     source = next((c for c in failed if c.type != REGISTRATION_HEALTHY), ready)
     detail = truncate_text(source.message or source.reason or source.status)
     return Message(f"{subject}: {detail}", f"see `kubectl describe {pool.display_ref}`")
+
+
+def check_requirements(view: View, pool: NodePool) -> Message | None:
+    """Return why no instance type fits the pool. It matters only while something needs a node."""
+    types = tuple(offerings.get_types_by_name(view).values())
+    resolved = node_classes.for_node_pool(view, pool).resolve(types)
+    conflict = explain_requirements(node_requirements(pool), resolved, pool.defaulted_keys)
+    if not conflict:
+        return None
+    remedy = f"correct {pool.terms.requirements} of {pool.display_ref}"
+    return Message(f"{pool.display_name} can launch no node: {conflict}", remedy)
 
 
 def check_claim(view: View, moment: Moment, claim: NodeClaim) -> Message | None:

@@ -7,17 +7,15 @@ from functools import cached_property
 from unmoor.analysis.diagnosis import launches
 from unmoor.analysis.diagnosis.causes import LATE_S, NOT_FOUND, quote_warning
 from unmoor.analysis.diagnosis.fixes import describe_fix
-from unmoor.engine import node_classes
 from unmoor.engine.pods.volumes import get_claim_names
 from unmoor.engine.reasons import Constraint, FilterFailures, group_by_destination
 from unmoor.engine.results import SchedulingResult
-from unmoor.engine.scheduling.diagnosis import explain_requirements
 from unmoor.lifecycle.provisioning.controller import Memory, schedule_pods
 from unmoor.model.core.meta import find_condition
 from unmoor.model.core.pod import Pod
 from unmoor.model.formatting import join_limited
 from unmoor.model.karpenter.node_claim import NodeClaim
-from unmoor.model.karpenter.node_pool import NodePool, node_requirements
+from unmoor.model.karpenter.node_pool import NodePool
 from unmoor.model.kinds import PVCS
 from unmoor.model.message import Message, join_clauses
 from unmoor.model.moment import Moment
@@ -43,7 +41,7 @@ class PendingCauses:
     def __init__(self, view: View, moment: Moment, stopped: Message | None = None) -> None:
         self._view, self._moment, self._stopped = view, moment, stopped
         self._failures: dict[str, Message | None] = {}
-        self._conflicts: dict[str, str] = {}
+        self._conflicts: dict[str, Message | None] = {}
 
     @cached_property
     def plan(self) -> SchedulingResult:
@@ -121,20 +119,14 @@ class PendingCauses:
         pool = self._view.node_pool(closest[0].destination)
         is_unusable = closest[0].constraint is Constraint.NODE_POOL
         if pool and is_unusable and (conflict := self._check_requirements(pool)):
-            remedy = f"correct {pool.terms.requirements} of {pool.display_ref}"
-            return Message(f"{pool.display_name} can launch no node: {conflict}", remedy)
+            return conflict
         fix = describe_fix(self._view, [closest])
         cause = f"no existing or new node fits: {join_limited(map(str, closest))}"
         return Message(cause, join_clauses(fix, _refer_to_explain(pod)))
 
-    def _check_requirements(self, pool: NodePool) -> str:
-        """Return why no instance type satisfies the pool's own requirements, or ""."""
+    def _check_requirements(self, pool: NodePool) -> Message | None:
         if pool.name not in self._conflicts:
-            types = tuple(offerings.get_types_by_name(self._view).values())
-            resolved = node_classes.for_node_pool(self._view, pool).resolve(types)
-            self._conflicts[pool.name] = explain_requirements(
-                node_requirements(pool), resolved, pool.defaulted_keys
-            )
+            self._conflicts[pool.name] = launches.check_requirements(self._view, pool)
         return self._conflicts[pool.name]
 
     def _is_pool_or_pod(self, failures: FilterFailures) -> bool:
