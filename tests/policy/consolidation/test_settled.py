@@ -17,6 +17,7 @@ from tests.support.policy.priced_cluster import (
     pod,
 )
 from tests.support.pool_kinds import BOTH_KINDS
+from unmoor.model import names
 from unmoor.model.config.settings import Settings
 from unmoor.policy.consolidation import method as consolidation_method
 from unmoor.policy.context.context import DisruptionContext
@@ -73,6 +74,21 @@ def test_a_change_of_settings_or_pools_starts_a_search(search_again) -> None:
 
 def test_a_node_that_can_go_is_found_at_once(search_again) -> None:
     assert search_again(*full_nodes(without="big-n3"))[0].command is not None
+
+
+def test_a_node_that_becomes_empty_is_found_at_once(search_again) -> None:
+    others = [obj for obj in full_nodes() if getattr(obj, "node_name", "") != "n3"]
+
+    assert disrupted_nodes(search_again(*others, node("n3"))[0]) == ["n3"]
+
+
+def test_the_first_pod_of_a_node_does_not_start_a_full_search(search_again) -> None:
+    kept = node("kept", MEDIUM, annotations={names.DO_NOT_CONSOLIDATE: names.TRUE})
+    _, full_search = search_again(*full_nodes(), kept, after_s=300)
+
+    _, work = search_again(*full_nodes(), kept, pod("first", "kept"), after_s=310)
+
+    assert work == 0 < full_search
 
 
 def test_sets_are_searched_too_once_a_single_node_can_go(search_again) -> None:

@@ -2,12 +2,12 @@
 
 The result of that search is reused, and the less has changed since, the longer.
 
-- After a trigger, the next pass searches all nodes. A trigger is a change of the configuration, the
-  progress of a command, a pause, or a node that becomes empty.
+- After a change of the configuration, the progress of a command or a pause, the next pass searches
+  all nodes.
 - After any other change, only the other methods run for 30 seconds, or for a minute if the search
   before also found nothing. Consolidation then tries the nodes that have become more promising, and
   all nodes once its last full search is five minutes old. A small cluster is quick to search, so it
-  has neither delay.
+  has neither delay. A node that becomes empty or gets its first pod ends the first delay.
 - Without any change, only the age of pods can make a small saving worth its evictions. So whole
   passes are skipped, for as long as the cluster has already stood still, and up to 15 minutes.
 
@@ -79,6 +79,13 @@ class _Work(Enum):
     ALL_NODES = auto()
 
 
+class _Triggers(NamedTuple):
+    """What starts a search as soon as it changes. Only ``for_all_nodes`` makes it a full one."""
+
+    for_all_nodes: object = None
+    empty_nodes: Sequence[str] = ()
+
+
 class LastSearch(NamedTuple):
     """A search that found nothing: what it read, its result, and how long that may be reused.
 
@@ -86,7 +93,7 @@ class LastSearch(NamedTuple):
     """
 
     at: float
-    triggers: object
+    triggers: _Triggers
     view: View | None
     unchanged_since: float
     proposal: Proposal
@@ -129,32 +136,33 @@ def propose(
     return proposal, search if may_delay else search._replace(reuse_if_changed_s=0.0)
 
 
-def _choose_work(ctx: DisruptionContext, last: LastSearch | None, triggers: object) -> _Work:
-    if last is None or last.triggers != triggers:
+def _choose_work(ctx: DisruptionContext, last: LastSearch | None, triggers: _Triggers) -> _Work:
+    if last is None or last.triggers.for_all_nodes != triggers.for_all_nodes:
         return _Work.ALL_NODES
     # Drift would use the budget at once if consolidation let its turn in a long rollout pass.
     is_own_turn = ctx.get_cached(long_rollouts.find_turn) is not None
-    if last.is_within(last.reuse_if_changed_s, ctx.moment) and not is_own_turn:
+    is_delayed = last.triggers == triggers and last.is_within(last.reuse_if_changed_s, ctx.moment)
+    if is_delayed and not is_own_turn:
         return _Work.NONE
     if ctx.moment.mono < last.nodes.all_tried_at + MAX_NODE_RESULT_AGE_S:
         return _Work.CHANGED_NODES
     return _Work.ALL_NODES
 
 
-def _list_triggers(ctx: DisruptionContext, only: Collection[str]) -> object:
-    """Return what calls for a search of all nodes as soon as it changes."""
+def _list_triggers(ctx: DisruptionContext, only: Collection[str]) -> _Triggers:
     view = ctx.view
     cache = ctx.candidate_cache
     commands = (c for c in view.sorted(DISRUPTIONS) if not is_left_to_observer(view, c))
-    return (
+    for_all_nodes = (
         frozenset(only),
         get_configuration(view),
         [(command.uid, command.phase) for command in commands],
         [command.uid for command in ctx.other_commands if command.stall],
         [command.uid for command in ctx.get_cached(list_moving_waves)],
         [node.name for node in cache.nodes if names.PAUSED in node.metadata.annotations],
-        [n.name for n in cache.nodes if n.is_initialized and not cache.get_counted_pods(n.name)],
     )
+    empty = [n.name for n in cache.nodes if n.is_initialized and not cache.get_counted_pods(n.name)]
+    return _Triggers(for_all_nodes, empty)
 
 
 def _propose_without_search(ctx: DisruptionContext, last: LastSearch) -> Proposal | None:
@@ -175,7 +183,10 @@ def _propose_without_search(ctx: DisruptionContext, last: LastSearch) -> Proposa
 
 
 def record(
-    ctx: DisruptionContext, proposal: Proposal, last: LastSearch | None, triggers: object = None
+    ctx: DisruptionContext,
+    proposal: Proposal,
+    last: LastSearch | None,
+    triggers: _Triggers = _Triggers(),
 ) -> LastSearch:
     """Return what to remember of a search that has found no command."""
     now = ctx.moment.mono
