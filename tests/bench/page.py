@@ -51,13 +51,9 @@ PAGE, DATA, CHART = (
 INSTALL, READY_CHART = "docs/adopt/install.md", "docs/images/ready-pods.svg"
 BEGIN, END = "<!-- `make performance` writes this block. -->", "<!-- End of the block. -->"
 CAVEATS = {
-    ("calibration", "1dcaa0cf"): (
+    (mixed.NAME, "1dcaa0cf"): (
         "The earlier model caused more evictions and downtime than real Karpenter, which favours "
         "unmoor."
-    ),
-    (rollout.REAL, "1dcaa0cf"): (
-        "The real rollouts of 0.7.0 kept both cores busy for up to 13 minutes, which may have "
-        "delayed every controller."
     ),
     (rollout.REAL, "483df0d2"): (
         "During the real rollouts of 0.8.0, jobs of a lower priority kept both cores busy."
