@@ -418,3 +418,11 @@ def test_a_rollout_names_the_requirements_that_contradict_each_other():
     assert "NodePool main can launch no node" in rollout.cause
     assert rollout.remedy.startswith("correct spec.template.spec.requirements")
     assert rollout.estimated_end is None
+
+
+def test_a_rollout_to_a_family_that_the_catalog_lacks_is_not_failing():
+    snapshot = drifted_for_long(pool=requiring((names.INSTANCE_FAMILY, ["m12i"])))
+
+    rollout = get_status(snapshot.store, snapshot.moment, snapshot.store.node_pool("main"))
+
+    assert rollout.cause == ""

@@ -16,6 +16,7 @@ from unmoor.analysis.diagnosis.causes import (
     list_warnings,
     quote_warning,
 )
+from unmoor.analysis.diagnosis.focus import FocusedContext
 from unmoor.engine import node_classes
 from unmoor.engine.scheduling.diagnosis import explain_requirements
 from unmoor.model.core.meta import find_condition
@@ -38,6 +39,7 @@ from unmoor.model.validation import truncate_text
 from unmoor.policy import backoffs
 from unmoor.policy.drift import rollout
 from unmoor.policy.provisioning import offerings
+from unmoor.policy.replacement import unknown_types
 from unmoor.policy.verdict import EVENTUAL_METHODS
 
 CAPACITY_REMEDY = "allow more instance types, zones or capacity types, or wait for capacity"
@@ -88,12 +90,15 @@ def check_readiness(view: View, moment: Moment, pool: NodePool) -> Message | Non
     return Message(f"{subject}: {detail}", f"see `kubectl describe {pool.display_ref}`")
 
 
-def check_requirements(view: View, pool: NodePool) -> Message | None:
+def check_requirements(view: View, moment: Moment, pool: NodePool) -> Message | None:
     """Return why no instance type fits the pool. It matters only while something needs a node."""
+    if validate(pool):
+        return None
     types = tuple(offerings.get_types_by_name(view).values())
     resolved = node_classes.for_node_pool(view, pool).resolve(types)
     conflict = explain_requirements(node_requirements(pool), resolved, pool.defaulted_keys)
-    if not conflict:
+    ctx = FocusedContext(view, moment, ())
+    if not conflict or unknown_types.may_have_newer_types(ctx, pool.name):
         return None
     remedy = f"correct {pool.terms.requirements} of {pool.display_ref}"
     return Message(f"{pool.display_name} can launch no node: {conflict}", remedy)

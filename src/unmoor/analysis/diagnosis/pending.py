@@ -126,7 +126,7 @@ class PendingCauses:
 
     def _check_requirements(self, pool: NodePool) -> Message | None:
         if pool.name not in self._conflicts:
-            self._conflicts[pool.name] = launches.check_requirements(self._view, pool)
+            self._conflicts[pool.name] = launches.check_requirements(self._view, self._moment, pool)
         return self._conflicts[pool.name]
 
     def _is_pool_or_pod(self, failures: FilterFailures) -> bool:

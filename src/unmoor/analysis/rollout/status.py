@@ -85,7 +85,7 @@ def get_status(
     if failure:
         end, estimate = None, f"unknown, because the rollout is {failure.state}"
     elif has_old_nodes and (
-        launch := find_launch_failure(view, moment, pool) or check_requirements(view, pool)
+        launch := find_launch_failure(view, moment, pool) or check_requirements(view, moment, pool)
     ):
         end, estimate = None, "unknown, because the pool gets no new nodes"
         failure = RolloutFailure(launch.cause, launch.remedy, {})
