@@ -8,8 +8,10 @@ from typing import Any
 
 import pytest
 
+from tests.support.engine.states import instance_type
 from tests.support.policy.priced_cluster import (
     MEDIUM,
+    TYPES,
     consolidating_pool,
     disrupted_nodes,
     make_context,
@@ -76,10 +78,14 @@ def test_a_node_that_can_go_is_found_at_once(search_again) -> None:
     assert search_again(*full_nodes(without="big-n3"))[0].command is not None
 
 
-def test_a_node_that_becomes_empty_is_found_at_once(search_again) -> None:
-    others = [obj for obj in full_nodes() if getattr(obj, "node_name", "") != "n3"]
+@pytest.mark.parametrize("price", [0.1, 0.0])
+def test_a_cheap_node_that_becomes_empty_is_found_at_once(search_again, price) -> None:
+    cheap = instance_type("cheap", cpu=2, memory_gib=8, pods=100, price=price)
+    cluster, types = (*full_nodes(), node("c", cheap)), (*TYPES, cheap)
+    pinned = pod("pinned", "c", spec={"nodeSelector": {names.INSTANCE_TYPE: "cheap"}})
+    assert search_again(*cluster, pinned, types=types, after_s=300)[0].command is None
 
-    assert disrupted_nodes(search_again(*others, node("n3"))[0]) == ["n3"]
+    assert disrupted_nodes(search_again(*cluster, types=types, after_s=310)[0]) == ["c"]
 
 
 def test_the_first_pod_of_a_node_does_not_start_a_full_search(search_again) -> None:
