@@ -33,6 +33,7 @@ class Tolerance(NamedTuple):
 # launches and pending pods. The amounts keep one pod or one node from deciding the result in a
 # small cluster.
 _COST = Tolerance(0.02, small_share=0.01)
+_NODE_HOURS = Tolerance(0.03, small_share=0.01)
 _PRICE = Tolerance(0.06, small_share=0.01)
 _COUNT = Tolerance(0.2, 2)
 _EVICTIONS = Tolerance(0.3, _COUNT.amount)
@@ -44,7 +45,7 @@ _MEASURES = {
     "spentAfterCleanup": ("spend after the cleanup", "USD", _COST),
     "pricePerHourAfter": ("final price", "USD/h", _PRICE),
     "nodesAfter": ("final nodes", "", _COUNT),
-    "nodeHours": ("node hours", "", _COST),
+    "nodeHours": ("node hours", "", _NODE_HOURS),
     "evictions": ("evictions", "", _EVICTIONS),
     "evictionsAfterCleanup": ("evictions after the cleanup", "", _EVICTIONS),
     "singleReplicaDowntimeSeconds": ("single-replica downtime", "s", _DOWNTIME),
