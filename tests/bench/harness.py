@@ -30,7 +30,7 @@ class BenchSize(NamedTuple):
     real_minutes: int = 20
     """The size and duration of the head-to-head."""
     trace: str = "services"
-    trace_seeds: str = "101,102,103"
+    trace_seeds: str = "1101,1102,1103"
     """Tune on other seeds, so that the published figures are not fitted to these."""
     trace_minutes: int = 60
     trace_deployments: int = 30

@@ -52,8 +52,8 @@ INSTALL, READY_CHART = "docs/adopt/install.md", "docs/images/ready-pods.svg"
 BEGIN, END = "<!-- `make performance` writes this block. -->", "<!-- End of the block. -->"
 CAVEATS = {
     (mixed.NAME, "1dcaa0cf"): (
-        "The earlier model caused more evictions and downtime than real Karpenter, which favours "
-        "unmoor."
+        "The earlier model caused 45 to 71 % more evictions than real Karpenter, and more "
+        "downtime, which favours unmoor."
     ),
     (rollout.REAL, "483df0d2"): (
         "During the real rollouts of 0.8.0, jobs of a lower priority kept both cores busy."
@@ -71,7 +71,7 @@ def describe_machines(published: dict[str, Any]) -> str:
         machine = "{processor}, {memory}, {system}, {python}".format(**record["machine"])
         machines.setdefault(machine, []).append(f"`BENCH={name}`")
     usual = max(machines, key=lambda machine: len(machines[machine]))
-    others = [f"{', '.join(names)} ran on {m}." for m, names in machines.items() if m != usual]
+    others = [f"{_join(names)} ran on {m}." for m, names in machines.items() if m != usual]
     return "\n".join((*others, f"All {'other ' if others else ''}benchmarks ran on {usual}."))
 
 
