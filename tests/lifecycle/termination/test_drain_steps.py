@@ -529,6 +529,16 @@ def test_the_dry_runs_of_a_surge(objects, options, expected):
     assert (step and (len(summarize(step)), [*step.verdicts])) == expected
 
 
+def test_the_dry_run_of_a_restore_leaves_the_pod_without_a_controller():
+    """A ReplicaSet adopts only a pod that has no controller."""
+    view = build_view([WEB, ASKED])
+
+    step = surge.dry_run(view, [view.node("a")], Method.DRIFT, moment(-60).mono, moment())
+
+    owners = step.effects[-1].body["metadata"]["ownerReferences"]
+    assert [(o["kind"], bool(o.get("controller"))) for o in owners] == [("Deployment", False)]
+
+
 @pytest.mark.parametrize(
     ("others", "expected"),
     [
