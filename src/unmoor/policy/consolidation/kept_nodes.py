@@ -114,7 +114,8 @@ class KeptNodes:
 def _has_changed(ctx: DisruptionContext, earlier: _KeptNode | None, now: _Prospect) -> bool:
     if earlier is None or earlier.cause is DEFERRED:
         return True
-    if now.restrictions < earlier.prospect.restrictions:  # Without a price, no gain shows this.
+    # The comparison of gains below would miss this for a node without a price.
+    if now.restrictions < earlier.prospect.restrictions:
         return True
     until = earlier.cause.evidence.get("until")
     if until is not None and until <= rfc3339(ctx.moment.wall):

@@ -7,7 +7,8 @@ The result of that search is reused, and the less has changed since, the longer.
 - After any other change, only the other methods run for 30 seconds, or for a minute if the search
   before also found nothing. Consolidation then tries the nodes that have become more promising, and
   all nodes once its last full search is five minutes old. A small cluster is quick to search, so it
-  has neither delay. A node that becomes empty or gets its first pod starts that search at once.
+  has neither delay. If a node becomes empty or gets its first pod, consolidation does not wait, but
+  still tries only the more promising nodes.
 - Without any change, only the age of pods can make a small saving worth its evictions. So whole
   passes are skipped, for as long as the cluster has already stood still, and up to 15 minutes.
 
