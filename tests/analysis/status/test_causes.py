@@ -338,11 +338,13 @@ def requiring(*pairs):
     return merge(POOL, {"spec": {"template": {"spec": {"requirements": requirements}}}})
 
 
+CONFLICTING = requiring((names.INSTANCE_FAMILY, ["c7g", "m7g"]), (names.ARCH, ["amd64"]))
+
+
 def test_the_headline_names_both_requirements_of_a_pool_that_contradict_each_other():
-    pool = requiring((names.INSTANCE_FAMILY, ["c7g", "m7g"]), (names.ARCH, ["amd64"]))
     large = [{"name": "c", "resources": {"requests": {"cpu": "30"}}}]
 
-    screen = run(dump(pool, *NODE, pending("cart-0", containers=large)), "status")
+    screen = run(dump(CONFLICTING, *NODE, pending("cart-0", containers=large)), "status")
 
     headline = " ".join(screen.splitlines()[:3])
     assert "Pending, because NodePool main can launch no node" in headline
@@ -410,8 +412,7 @@ def test_a_node_that_joined_without_a_node_claim_is_no_failed_launch():
 
 
 def test_a_rollout_names_the_requirements_that_contradict_each_other():
-    pool = requiring((names.INSTANCE_FAMILY, ["c7g", "m7g"]), (names.ARCH, ["amd64"]))
-    snapshot = drifted_for_long(pool=pool)
+    snapshot = drifted_for_long(pool=CONFLICTING)
 
     rollout = get_status(snapshot.store, snapshot.moment, snapshot.store.node_pool("main"))
 
@@ -426,3 +427,51 @@ def test_a_rollout_to_a_family_that_the_catalog_lacks_is_not_failing():
     rollout = get_status(snapshot.store, snapshot.moment, snapshot.store.node_pool("main"))
 
     assert rollout.cause == ""
+
+
+def test_conflicting_requirements_are_a_problem_as_soon_as_a_node_must_go():
+    assert read(POOL, *NODE, with_meta(CONFLICTING, name="unused", uid="unused"))["problems"] == []
+
+    [problem] = read(CONFLICTING, *busy_node("old", "Drifted"))["problems"]
+
+    assert problem["remedy"].startswith("correct spec.template.spec.requirements")
+
+
+def test_explain_promises_no_end_to_a_pool_with_conflicting_requirements():
+    text = run(dump(CONFLICTING, *busy_node("old", "Drifted")), "explain", "nodepool/main")
+
+    assert "replacing 1 drifted node has no known end" in text
+
+
+def test_a_topology_spread_does_not_hide_the_conflicting_requirements_of_a_pool():
+    spread = {"maxSkew": 1, "topologyKey": names.ZONE, "whenUnsatisfiable": "DoNotSchedule"}
+    spread |= {"minDomains": 2, "labelSelector": {"matchLabels": {"app": "cart"}}}
+    constraints = {"spec": {"topologySpreadConstraints": [spread]}}
+    pods = (merge(replica(f"cart-{i}", node), constraints) for i, node in enumerate(["old", "a"]))
+    cluster = dump(CONFLICTING, *NODE, *busy_node("old", "Drifted")[:2], *pods)
+
+    [gate, *_] = json.loads(run(cluster, "explain", "node/old", "-o", "json"))["because"]
+
+    assert "topology spread" in gate["message"]
+    assert "together with kubernetes.io/arch In [amd64]" in gate["message"]
+    assert gate["remedy"].startswith("correct spec.template.spec.requirements")
+
+
+def test_a_rollout_names_the_label_whose_requirements_leave_no_value():
+    pool = requiring((names.INSTANCE_FAMILY, ["c6i"]), (names.INSTANCE_FAMILY, ["m6i"]))
+    snapshot = drifted_for_long(pool=pool)
+
+    rollout = get_status(snapshot.store, snapshot.moment, snapshot.store.node_pool("main"))
+
+    assert f"no node: {names.INSTANCE_FAMILY} allows no value, because its" in rollout.cause
+
+
+def test_a_paused_node_may_go_to_a_family_that_the_catalog_lacks():
+    pool = with_meta(
+        requiring((names.INSTANCE_FAMILY, ["m12i"])), annotations={names.PAUSED: "true"}
+    )
+
+    text = run(dump(pool, *busy_node("old", "Drifted")), "explain", "node/old")
+
+    assert "drift is blocked (pause" in text
+    assert "would stay even without that" not in text

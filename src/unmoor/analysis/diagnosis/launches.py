@@ -69,6 +69,11 @@ def find_launch_failure(view: View, moment: Moment, pool: NodePool) -> Message |
     )
 
 
+def find_replacement_failure(view: View, moment: Moment, pool: NodePool) -> Message | None:
+    """Return why the pool cannot replace the nodes that are due, even if no launch was tried."""
+    return find_launch_failure(view, moment, pool) or check_requirements(view, moment, pool)
+
+
 def check_readiness(view: View, moment: Moment, pool: NodePool) -> Message | None:
     """A pool's Ready condition may only name another condition, so its node class is read too."""
     is_new = moment.is_recent(pool.metadata.creation_timestamp, VALIDATION_S)

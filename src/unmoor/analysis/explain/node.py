@@ -47,6 +47,7 @@ from unmoor.policy.holds.types import Deadline, HoldContext
 from unmoor.policy.methods import registry as methods_registry
 from unmoor.policy.methods import repair, waiting
 from unmoor.policy.modes.modes import get_mode
+from unmoor.policy.replacement import unknown_types
 from unmoor.policy.schedules import domains, pace, pod_windows, windows
 from unmoor.policy.selection import causes, eligibility
 from unmoor.policy.types import (
@@ -423,6 +424,9 @@ def _explain_blocked(
     blocking = (
         simulation.find_unremovable([node.name], ctx.work).get(node.name) if simulation else None
     )
+    is_due = triggered[0].method in EVENTUAL_METHODS
+    if blocking and is_due and unknown_types.may_fit(ctx, node.name, blocking.pod):
+        blocking = None
     if blocking and not failed_gates & _SIMULATED_GATES:
         cause = causes.reject_blocking_pod(ctx, node.name, blocking).message
         return _drop_remedies(report, f"the node would stay even without that, because {cause}")

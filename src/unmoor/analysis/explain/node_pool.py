@@ -114,6 +114,8 @@ def _describe_rollout(ctx: DisruptionContext, pool: NodePool) -> dict[str, str]:
     if estimate is None or not estimate.nodes:
         return {}
     nodes = pluralize(estimate.nodes, "drifted node")
+    if estimate.ends_at and launches.find_replacement_failure(ctx.view, ctx.moment, pool):
+        return {"rollout": f"replacing {nodes} has no known end, since the pool gets no new nodes"}
     return {"rollout": f"replacing {nodes} {estimate.describe(ctx.moment.wall)}"}
 
 

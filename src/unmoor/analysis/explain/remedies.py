@@ -12,6 +12,7 @@ from msgspec.structs import replace
 
 from unmoor.analysis.diagnosis.fixes import describe_fix
 from unmoor.analysis.diagnosis.focus import has_details
+from unmoor.analysis.diagnosis.launches import check_requirements
 from unmoor.analysis.plan.lost_capacity import find_stuck_destination
 from unmoor.analysis.plan.projection import Projection
 from unmoor.engine.pods.pod_info import build_required_pod_info
@@ -53,6 +54,10 @@ def list_remedies(
         yield f"make node {stuck} start pods again: {STUCK_NODE_REMEDY}"
         return
     outcome = simulation.simulate_removal([name])
+    pool = candidate.node_pool
+    if not outcome.is_feasible and (conflict := check_requirements(ctx.view, ctx.moment, pool)):
+        yield conflict.remedy
+        return
     pods = causes.find_pods(simulation, name, causes.list_stranded_pods(outcome))
     fixes = []
     for pod in pods[:MAX_PODS]:

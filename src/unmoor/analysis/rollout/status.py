@@ -17,7 +17,7 @@ from unmoor.analysis.diagnosis import gates
 from unmoor.analysis.diagnosis.disruption import describe_state, describe_without_controller
 from unmoor.analysis.diagnosis.failure import REVERT, RolloutFailure, find_failure
 from unmoor.analysis.diagnosis.focus import FocusedContext
-from unmoor.analysis.diagnosis.launches import check_requirements, find_launch_failure
+from unmoor.analysis.diagnosis.launches import find_replacement_failure
 from unmoor.analysis.node_holds import list_node_holds, may_last, offer_surges, to_hold
 from unmoor.analysis.rollout import unmarked_drift
 from unmoor.analysis.rollout.schema import (
@@ -84,9 +84,7 @@ def get_status(
     end, estimate = _estimate_end(view, moment, pool, blocked) if is_open else (None, "")
     if failure:
         end, estimate = None, f"unknown, because the rollout is {failure.state}"
-    elif has_old_nodes and (
-        launch := find_launch_failure(view, moment, pool) or check_requirements(view, moment, pool)
-    ):
+    elif has_old_nodes and (launch := find_replacement_failure(view, moment, pool)):
         end, estimate = None, "unknown, because the pool gets no new nodes"
         failure = RolloutFailure(launch.cause, launch.remedy, {})
     is_moving = unproven or counts[NodeProgress.RUNNING] or counts[NodeProgress.WAITING]

@@ -26,9 +26,9 @@ from unmoor.model.config import commitments
 from unmoor.model.karpenter.node_pool import NodePool
 from unmoor.model.kinds import CONFIG_MAPS, NODE_POOLS, PODS
 from unmoor.model.message import Message
-from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
 from unmoor.policy.context.context import DisruptionContext
+from unmoor.policy.verdict import EVENTUAL_METHODS
 
 
 def list_problems(
@@ -41,7 +41,9 @@ def list_problems(
     """``held`` has the holds of each node, and ``due`` the due nodes that have none."""
     view, moment = ctx.view, ctx.moment
     problems = [*nodes.list_problems(ctx, held), *_list_rollout_problems(view, rollouts)]
-    checked = ((p, _check_pool(view, moment, p, rollouts)) for p in setup.list_pools(view))
+    must_go = (found for found in held if found.is_triggered and found.method in EVENTUAL_METHODS)
+    replacing = {found.candidate.node_pool.name for found in must_go}
+    checked = ((p, _check_pool(ctx, p, rollouts, replacing)) for p in setup.list_pools(view))
     failures = {pool.display_ref: cause for pool, cause in checked if cause}
     findings = _check_workloads(ctx, setup, problems, failures)
     problems += workloads.build_problems(moment, findings)
@@ -70,14 +72,23 @@ def _list_rollout_problems(
 
 
 def _check_pool(
-    view: View, moment: Moment, pool: NodePool, failing_rollouts: Collection[str]
+    ctx: DisruptionContext,
+    pool: NodePool,
+    failing_rollouts: Collection[str],
+    replacing: Collection[str],
 ) -> Message | None:
-    """The problem of a failing rollout already says what is wrong with the pool's new nodes."""
+    """``replacing`` names the pools with a node that must go.
+
+    The problem of a failing rollout already says what is wrong with the pool's new nodes.
+    """
+    view, moment = ctx.view, ctx.moment
     if pool.name in failing_rollouts:
         return launches.check_readiness(view, moment, pool)
     claims = view.present_node_claims(pool.name)
     stuck = filter(None, (launches.check_claim(view, moment, claim) for claim in claims))
-    return launches.find_launch_failure(view, moment, pool) or next(stuck, None)
+    is_replacing = pool.name in replacing
+    find = launches.find_replacement_failure if is_replacing else launches.find_launch_failure
+    return find(view, moment, pool) or next(stuck, None)
 
 
 def _check_workloads(

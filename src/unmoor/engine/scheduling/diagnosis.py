@@ -73,6 +73,8 @@ def explain_requirements(
     """
     if not types or is_offered(types, requirements):
         return ""
+    if contradiction := find_contradiction(requirements):
+        return contradiction
     if names.ZONE_ID in requirements and not _offered_values(names.ZONE_ID, types):
         return (
             f"{requirements.get(names.ZONE_ID)} cannot be evaluated, because no subnet or node "
@@ -89,6 +91,14 @@ def explain_requirements(
             if is_offered(types, _without(requirements, conflicting)):
                 return _explain_conflict(conflicting, requirements, types, defaults)
     return "no instance type satisfies all requirements"
+
+
+def find_contradiction(requirements: Requirements) -> str:
+    """Name a label for which the requirements leave no value, or return ""."""
+    for req in requirements:
+        if req.is_unsatisfiable:
+            return f"{req}, because its requirements contradict each other; change one of them"
+    return ""
 
 
 def check_node_pool_exists(

@@ -542,9 +542,8 @@ def _explain_invalid_requirements(
     compatible: tuple[InstanceType, ...],
 ) -> str:
     """Return what is wrong with the requirements, or "" if some offering satisfies them."""
-    for req in requirements:
-        if req.is_unsatisfiable:
-            return f"{req}, because they contradict each other; change one of them"
+    if contradiction := diagnosis.find_contradiction(requirements):
+        return contradiction
     if cause := diagnosis.explain_requirements(requirements, types, node_pool.defaulted_keys, 1):
         return cause
     return "" if compatible else "no instance type satisfies them; relax them"

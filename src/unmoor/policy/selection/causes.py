@@ -89,6 +89,7 @@ def _add_refusals(
 ) -> RemovalRejection:
     if not pods:
         return rejection
+    rejection = _add_pool_problem(ctx, node, rejection)
     if not ctx.work.can_explain:
         return refer_to_explain(node, rejection)
     ctx.work.charge_explanation(EXPLANATION_COST)
@@ -103,6 +104,18 @@ def _add_refusals(
         rejection.with_note(describe_refusals(refusals) + more),
         evidence=rejection.evidence | {"constraints": ", ".join(sorted(constraints))},
     )
+
+
+def _add_pool_problem(
+    ctx: DisruptionContext, name: str, rejection: RemovalRejection
+) -> RemovalRejection:
+    """A pod may report only its topology spread, when the cause is a pool without new nodes."""
+    node = ctx.view.node(name)
+    template = node and ctx.required_simulation.get_template(node.node_pool_name)
+    if not template or template.is_config_valid or template.problem in rejection.message:
+        return rejection
+    is_unschedulable = rejection.reason is Reason.PODS_UNSCHEDULABLE
+    return rejection.with_note(template.problem) if is_unschedulable else rejection
 
 
 def refer_to_explain(node: str, rejection: RemovalRejection) -> RemovalRejection:
