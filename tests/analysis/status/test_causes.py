@@ -475,3 +475,33 @@ def test_a_paused_node_may_go_to_a_family_that_the_catalog_lacks():
 
     assert "drift is blocked (pause" in text
     assert "would stay even without that" not in text
+
+
+def test_a_failure_of_another_method_is_named_after_that_method():
+    pool = requiring((names.INSTANCE_FAMILY, ["m12i"]))
+
+    text = run(dump(pool, *busy_node("old", "Drifted")), "explain", "node/old")
+
+    assert text.startswith("Node old can be replaced by drift")
+    assert "[consolidation] not all pods would schedule" in text
+
+
+def test_the_error_of_an_invalid_pool_is_not_given_as_a_second_cause():
+    invalid = [{"key": names.INSTANCE_GENERATION, "operator": "Gt", "values": ["abc"]}]
+    pool = merge(POOL, {"spec": {"template": {"spec": {"requirements": invalid}}}})
+
+    text = run(dump(pool, *busy_node("old", "Drifted")), "explain", "node/old")
+
+    assert "its NodePool is invalid" in text
+    assert "would stay even without that" not in text
+
+
+def test_the_fix_for_a_pod_that_needs_another_family_names_the_pool():
+    node, claim, pod = busy_node("old", "Drifted")
+    pod = merge(pod, {"spec": {"nodeSelector": {names.INSTANCE_FAMILY: "r6i"}}})
+    cluster = dump(requiring((names.INSTANCE_FAMILY, ["m6i"])), node, claim, pod)
+
+    [gate, *_] = json.loads(run(cluster, "explain", "node/old", "-o", "json"))["because"]
+
+    name = pod["metadata"]["name"]
+    assert gate["remedy"].startswith(f"to fit pod shop/{name} on a new node of NodePool main, ")

@@ -42,7 +42,7 @@ def describe_fix(view: View, destinations: Iterable[FilterFailures]) -> str:
                 return f"on {name}, {fix}"
             if len(failures) == 1 and failures[0].constraint in _NEED_ANOTHER_DOMAIN:
                 fix += ", or allow more values of that label in the pool"
-            return f"to fit on a new node of {view.pool_terms(name).noun} {name}, {fix}"
+            return f"on a new node of {view.pool_terms(name).noun} {name}, {fix}"
     return ""
 
 

@@ -102,8 +102,7 @@ def check_requirements(view: View, moment: Moment, pool: NodePool) -> Message | 
     types = tuple(offerings.get_types_by_name(view).values())
     resolved = node_classes.for_node_pool(view, pool).resolve(types)
     conflict = explain_requirements(node_requirements(pool), resolved, pool.defaulted_keys)
-    ctx = FocusedContext(view, moment, ())
-    if not conflict or unknown_types.may_have_newer_types(ctx, pool.name):
+    if not conflict or unknown_types.may_have_newer_types(FocusedContext(view, moment), pool.name):
         return None
     remedy = f"correct {pool.terms.requirements} of {pool.display_ref}"
     return Message(f"{pool.display_name} can launch no node: {conflict}", remedy)

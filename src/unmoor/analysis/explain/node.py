@@ -427,7 +427,9 @@ def _explain_blocked(
     is_due = triggered[0].method in EVENTUAL_METHODS
     if blocking and is_due and unknown_types.may_fit(ctx, node.name, blocking.pod):
         blocking = None
-    if blocking and not failed_gates & _SIMULATED_GATES:
+    # An invalid pool launches nothing, so its pods may well fit once it is corrected.
+    is_invalid = any(gate.reason == Reason.NODE_POOL_INVALID for gate in report.because)
+    if blocking and not (is_invalid or failed_gates & _SIMULATED_GATES):
         cause = causes.reject_blocking_pod(ctx, node.name, blocking).message
         return _drop_remedies(report, f"the node would stay even without that, because {cause}")
     multi_node = {str(spec.method) for spec in methods_registry.METHODS if spec.is_cost_driven}

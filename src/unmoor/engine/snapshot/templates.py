@@ -542,6 +542,7 @@ def _explain_invalid_requirements(
     compatible: tuple[InstanceType, ...],
 ) -> str:
     """Return what is wrong with the requirements, or "" if some offering satisfies them."""
+    # No type has a custom label, so the types alone would not show a contradiction on one.
     if contradiction := diagnosis.find_contradiction(requirements):
         return contradiction
     if cause := diagnosis.explain_requirements(requirements, types, node_pool.defaulted_keys, 1):

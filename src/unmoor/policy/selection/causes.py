@@ -16,7 +16,7 @@ from unmoor.engine.results import SchedulingResult
 from unmoor.model.core.meta import Key
 from unmoor.model.core.pod import Pod
 from unmoor.model.formatting import format_names, join_limited, pluralize
-from unmoor.model.message import Message
+from unmoor.model.message import Message, mentions
 from unmoor.policy.context.buffer_placement import list_stranded_buffers
 from unmoor.policy.context.context import DisruptionContext
 from unmoor.policy.context.simulation import SchedulingSimulation
@@ -110,12 +110,13 @@ def _add_pool_problem(
     ctx: DisruptionContext, name: str, rejection: RemovalRejection
 ) -> RemovalRejection:
     """A pod may report only its topology spread, when the cause is a pool without new nodes."""
-    node = ctx.view.node(name)
-    template = node and ctx.required_simulation.get_template(node.node_pool_name)
-    if not template or template.is_config_valid or template.problem in rejection.message:
+    if rejection.reason is not Reason.PODS_UNSCHEDULABLE or not (node := ctx.view.node(name)):
         return rejection
-    is_unschedulable = rejection.reason is Reason.PODS_UNSCHEDULABLE
-    return rejection.with_note(template.problem) if is_unschedulable else rejection
+    template = ctx.required_simulation.get_template(node.node_pool_name)
+    if template is None or template.is_config_valid:
+        return rejection
+    is_named = mentions(rejection.message, str(ctx.view.pool_ref(template.node_pool)))
+    return rejection if is_named else rejection.with_note(template.problem)
 
 
 def refer_to_explain(node: str, rejection: RemovalRejection) -> RemovalRejection:

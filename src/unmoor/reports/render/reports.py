@@ -143,7 +143,7 @@ def _list_brief_details(explanation: Explanation, now: datetime) -> Iterator[lis
     """Yield the rest, except for the risks and the checks that passed."""
     shown = {gate.message for gate in explanation.because}
     others = {
-        gate.message: gate
+        gate.message: _name_after_method(section, gate)
         for section in explanation.sections
         for gate in section.gates
         if gate.status in {"BLOCKED", GateResult.INFO} and gate.message not in shown
@@ -152,6 +152,12 @@ def _list_brief_details(explanation: Explanation, now: datetime) -> Iterator[lis
     yield from ([*_format_unschedulable(pod)] for pod in explanation.unplaced)
     yield [*_format_facts(explanation)]
     yield [*_format_moves(explanation)]
+
+
+def _name_after_method(section: GateSection, gate: GateCheck) -> GateCheck:
+    """Without its method, a failure would seem to contradict an answer about another one."""
+    is_failure = section.method and gate.status == "BLOCKED"
+    return msgspec.structs.replace(gate, name=section.method) if is_failure else gate
 
 
 def _format_risks(explanation: Explanation, limit: int | None) -> Iterator[str]:
