@@ -8,6 +8,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from datetime import datetime
 from itertools import islice
+from typing import TYPE_CHECKING
 
 from msgspec.structs import replace
 
@@ -59,6 +60,9 @@ from unmoor.policy.types import (
     to_verdict,
 )
 from unmoor.policy.verdict import EVENTUAL_METHODS, NOT_APPLICABLE_REASONS, Method, Reason, Verdict
+
+if TYPE_CHECKING:
+    from unmoor.engine.removal.single_nodes import BlockingPod
 
 MAX_DETAILED_PODS = 3
 """For this many unschedulable pods, the report lists the nodes on which they come closest to
@@ -420,13 +424,7 @@ def _explain_blocked(
         noted.add(SIZE_GATE)
     notes = (g for section in report.sections for g in section.gates if g.name in noted)
     report = replace(report, answer=answer, because=(*report.because, *method_failures, *notes))
-    simulation = ctx.simulation
-    blocking = (
-        simulation.find_unremovable([node.name], ctx.work).get(node.name) if simulation else None
-    )
-    is_due = triggered[0].method in EVENTUAL_METHODS
-    if blocking and is_due and unknown_types.may_fit(ctx, node.name, blocking.pod):
-        blocking = None
+    blocking = _find_blocking_pod(ctx, node, triggered[0].method)
     # An invalid pool launches nothing, so its pods may well fit once it is corrected.
     is_invalid = any(gate.reason == Reason.NODE_POOL_INVALID for gate in report.because)
     if blocking and not (is_invalid or failed_gates & _SIMULATED_GATES):
@@ -457,6 +455,14 @@ def _explain_blocked(
     return replace(
         report, moves=placement.describe_moves(ctx.view, plan), unplaced=(*detailed, *others)
     )
+
+
+def _find_blocking_pod(ctx: DisruptionContext, node: Node, method: str) -> BlockingPod | None:
+    """Return a pod that fits nowhere. A node that must go may get a type that is not known."""
+    found = ctx.simulation.find_unremovable([node.name], ctx.work) if ctx.simulation else {}
+    if (blocking := found.get(node.name)) and method in EVENTUAL_METHODS:
+        return None if unknown_types.may_fit(ctx, node.name, blocking.pod) else blocking
+    return blocking
 
 
 def _describe_staying_alone(ctx: DisruptionContext, node: Node, cause: str) -> str:
