@@ -78,6 +78,11 @@ def bound_late(reason, minutes=25):
 
 FINALIZED = {"deletionTimestamp": after(minutes=-11), "finalizers": ["example.com/backup"]}
 SYMPTOMS = {
+    "a database whose status still counts a deleted pod": (
+        [with_status(owner("db", 3, "StatefulSet"), replicas=2, readyReplicas=1), member(0)],
+        "shop/db has 1 of 3 pods ready",
+        "are not created",
+    ),
     "a database without its only pod": (database(1), "shop/db has no ready pod", "refused"),
     "a quorum with one of three members": (
         database(3, member(0)),

@@ -186,7 +186,9 @@ def diagnose_owner(view: View, moment: Moment, owner: ReplicaSet | StatefulSet) 
     event = find_warning(view, owner)
     if event and event.reason == "FailedCreate" and _is_current(view, owner, event.last_timestamp):
         return Message(f"new pods are refused: {truncate_text(event.message)}", remedy)
-    if refusals.is_refused(view, owner, moment):
+    # Unlike a drain, a report does not wait for a current status, which may never be written.
+    is_short = owner.status.ready_replicas < owner.spec.desired
+    if is_short and refusals.should_create_pod(view, owner, moment):
         return Message(
             "its missing pods are not created, probably refused by a quota or webhook", remedy
         )

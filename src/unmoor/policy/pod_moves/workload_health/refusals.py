@@ -44,7 +44,12 @@ def is_refused(view: View, stateful_set: StatefulSet, moment: Moment) -> bool:
     count = view.count_pods_owned_by(stateful_set.uid)
     status = stateful_set.status
     is_status_current = count == status.replicas == status.ready_replicas
-    if not is_status_current or count >= stateful_set.spec.desired:
+    return is_status_current and should_create_pod(view, stateful_set, moment)
+
+
+def should_create_pod(view: View, stateful_set: StatefulSet, moment: Moment) -> bool:
+    """Return whether a StatefulSet lacks pods, and has none that it could be waiting for."""
+    if view.count_pods_owned_by(stateful_set.uid) >= stateful_set.spec.desired:
         return False
     pods = view.pods_owned_by(stateful_set.uid)
     return not view.count_unready_pods(stateful_set.uid) and not any(
