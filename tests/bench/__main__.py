@@ -60,6 +60,7 @@ def main() -> None:
         ("BENCH", args["names"], groups),
         ("--trace", [args["trace"]], [name for name in PROFILES if not PROFILES[name].pools]),
         ("--day-traces", filter(None, args["day_traces"].split(",")), day.RUNS),
+        ("--mixed-traces", args["mixed_traces"].split(","), PROFILES),
         ("--rollout-cases", args["rollout_cases"].split(","), rollout.CASES),
         ("--rollout-policies", args["rollout_policies"].split(","), policies.PAIRS),
     ):

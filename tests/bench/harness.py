@@ -46,6 +46,7 @@ class BenchSize(NamedTuple):
     """A name under which the replays of Karpenter are kept for later runs."""
     day_jobs: int = 2
     """How many replays run at the same time."""
+    mixed_traces: str = "mixed"
     mixed_seeds: str = "801,802,803,804"
     """Do not tune on these either."""
     mixed_hours: float = 3.0

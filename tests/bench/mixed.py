@@ -4,7 +4,8 @@ make bench BENCH=mixed
 make bench BENCH="mixed --mixed-seeds 1,2 --mixed-deployments 60"
 
 The first hour removes the waste that the cluster began with, so it is reported apart from the rest.
-Each seed also runs without the PDBs that allow no eviction, which shows their part of the saving.
+With ``--mixed-traces mixed,mixed-unblocked``, each seed also runs without the PDBs that allow no
+eviction, which shows their part of the saving.
 The replays are those of ``day``, so ``--day-jobs`` and ``--day-baselines`` apply here too.
 """
 
@@ -21,7 +22,6 @@ from unmoor.model.moment import HOUR
 from unmoor.sim.replay import cleanup
 
 NAME = "mixed"
-TRACES = ("mixed", "mixed-unblocked")
 PERIODS = {"in the first hour": cleanup.get_total, "after the first hour": cleanup.get_total_after}
 SERIES = {"spend": (day.SPEND_TOTALS, "USD"), "evictions": (policies.EVICTION_TOTALS, "")}
 CANCELLED = "commands that were cancelled"
@@ -30,7 +30,7 @@ LOST_SEEDS = "seeds with more spend and more evictions than Karpenter"
 
 def run(size: BenchSize, directory: Path | None = None) -> dict[str, Any]:
     size = size._replace(
-        day_traces=",".join(TRACES),
+        day_traces=size.mixed_traces,
         day_seeds=size.mixed_seeds,
         day_hours=size.mixed_hours,
         day_deployments=size.mixed_deployments,

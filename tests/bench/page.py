@@ -51,7 +51,7 @@ PAGE, DATA, CHART = (
 INSTALL, READY_CHART = "docs/adopt/install.md", "docs/images/ready-pods.svg"
 BEGIN, END = "<!-- `make performance` writes this block. -->", "<!-- End of the block. -->"
 CAVEATS = {
-    (mixed.NAME, "1dcaa0cf"): (
+    (rollout.SIMULATED, "1dcaa0cf"): (
         "The earlier model caused 45 to 71 % more evictions than real Karpenter, and more "
         "downtime, which favours unmoor."
     ),
@@ -67,8 +67,8 @@ EARLIER_MODEL = "an earlier model of Karpenter"
 
 def describe_machines(published: dict[str, Any]) -> str:
     machines: dict[str, list[str]] = {}
-    for name, record in published.items():
-        machine = "{processor}, {memory}, {system}, {python}".format(**record["machine"])
+    for name in (name for name in published if name not in registry.ONLY_IN_DATA):
+        machine = "{processor}, {memory}, {system}, {python}".format(**published[name]["machine"])
         machines.setdefault(machine, []).append(f"`BENCH={name}`")
     usual = max(machines, key=lambda machine: len(machines[machine]))
     others = [f"{_join(names)} ran on {m}." for m, names in machines.items() if m != usual]

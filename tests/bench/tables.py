@@ -58,8 +58,8 @@ MODEL = "model of Karpenter"
 ONLY_UNMOOR = ("ranking writes per node and hour", command_meter.LABEL)
 BALANCED_TITLE = " with `Balanced` under both"
 VARIANT_TITLES = {
-    day.RANKING: " with the ranking",
-    day.PACKING: " with MostAllocated",
+    day.RANKING: " (with the ranking)",
+    day.PACKING: " (with MostAllocated)",
     day.BOTH_BALANCED: BALANCED_TITLE,
 }
 SPEED_ROWS = {

@@ -343,7 +343,8 @@ def test_the_readme_has_the_real_rollout_and_the_page_has_each_policy(saved) -> 
         times = {"Karpenter": 650, "unmoor": seconds, "Balanced": 600, "unmoor-Balanced": 800}
         seeds = {"1": {controller: make_result(s) for controller, s in times.items()}}
         saved[name] = saved["day"] | {
-            "raw": {"cases": {"good": seeds}, "failed": [], "bake_s": 180, "limit_s": 3000}
+            "size": BenchSize(rollout_minutes=50)._asdict(),
+            "raw": {"cases": {"good": seeds}, "failed": [], "bake_s": 180, "limit_s": 3000},
         }
 
     files = page.render_results(saved)
@@ -528,9 +529,9 @@ def test_day_is_continued_trace_by_trace(saved: dict, tmp_path: Path) -> None:
 
     text = page.render_results(saved)[page.PAGE]
 
-    assert "| 0.02 h of `openb` with MostAllocated |" in text
+    assert "| 0.02 h of `openb` (with MostAllocated) |" in text
     assert "| 0.02 h of `quiet` |" in text
-    assert "| 0.02 h of `quiet` with the ranking |" in text
+    assert "| 0.02 h of `quiet` (with the ranking) |" in text
     assert " of `services` |" not in text
     assert [file.stat().st_mtime_ns == at for file, at in written.items()] == [True] * 4
 
