@@ -238,7 +238,8 @@ def test_problem_explains_unavailability_and_retry_time() -> None:
         pytest.param(
             requiring(make_requirement("team", "In", "a"), make_requirement("team", "NotIn", "a")),
             (SMALL,),
-            "spec.requirements: team allows no value, because its requirements contradict",
+            "spec.requirements: team allows no value, because its requirements contradict each "
+            "other",
             id="contradiction on a custom label",
         ),
         pytest.param(
