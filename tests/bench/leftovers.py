@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Collection, Iterator
 
 from unmoor.app.uninstall.findings import OWN_TAINTS
 from unmoor.model import kinds, names
@@ -15,17 +15,24 @@ from unmoor.runtime.ports import Api, Clock
 POLL_S, LIMIT_S = 2, 15 * MINUTE
 
 
-async def wait_for_cleanup(view: View, api: Api, clock: Clock, pool: str) -> list[str]:
+def find_unscheduled_pods(view: View) -> set[str]:
+    """Return their UIDs. A cluster can begin with a DaemonSet pod whose node has filled up."""
+    return {pod.uid for pod in view.sorted(kinds.PODS) if not pod.node_name}
+
+
+async def wait_for_cleanup(
+    view: View, api: Api, clock: Clock, pool: str, unscheduled_before: Collection[str]
+) -> list[str]:
     """Turn consolidation off so that no command starts, and return what outlasts the wait."""
     patch = {"spec": {"disruption": {"consolidateAfter": "Never"}}}
     await api.patch(kinds.NODE_POOLS.ref(pool), patch)
     end_s = clock.now().mono + LIMIT_S
-    while (leftovers := list(find_leftovers(view))) and clock.now().mono < end_s:
+    while any(find_leftovers(view, unscheduled_before)) and clock.now().mono < end_s:
         await clock.sleep(POLL_S)
-    return leftovers
+    return list(find_leftovers(view, unscheduled_before))
 
 
-def find_leftovers(view: View) -> Iterator[str]:
+def find_leftovers(view: View, unscheduled_before: Collection[str]) -> Iterator[str]:
     for command in view.sorted(kinds.DISRUPTIONS):
         if command.is_running:
             yield f"Disruption {command.name} is still in phase {command.phase}"
@@ -37,6 +44,8 @@ def find_leftovers(view: View) -> Iterator[str]:
         if claim.is_deleting or not claim.is_initialized:
             yield f"NodeClaim {claim.name} is being deleted, or was never initialized"
     for pod in view.sorted(kinds.PODS):
+        if pod.uid in unscheduled_before and not pod.node_name:
+            continue
         if pod.is_released:
             yield f"Pod {pod.name} is still released for a surge"
         elif not (pod.is_ready or pod.is_terminal):

@@ -201,6 +201,7 @@ async def play(
     recorder = trace_head_to_head.Recorder(karpenter, store, clock)
     player = RolloutPlayer(store, clock, recorder.meter, recorder.get_cost)
     availability = AvailabilityMeter(store, clock)
+    unscheduled = leftovers.find_unscheduled_pods(store)
     await trace_head_to_head.start_consolidation(api, name)
     end_s = clock.now().mono + scenario.hours * 3600
     async with asyncio.TaskGroup() as tasks:
@@ -227,7 +228,9 @@ async def play(
         result[RESTARTS] = killer.restarts
         # An unfinished rollout goes on with its commands, so nothing counts as left behind yet.
         if player.is_finished:
-            result[LEFT_BEHIND] = await leftovers.wait_for_cleanup(store, api, clock, POOL)
+            result[LEFT_BEHIND] = await leftovers.wait_for_cleanup(
+                store, api, clock, POOL, unscheduled
+            )
             print(f"{name} left behind: {result[LEFT_BEHIND] or 'nothing'}", file=sys.stderr)
     return result
 

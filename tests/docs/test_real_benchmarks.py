@@ -155,13 +155,23 @@ def test_what_counts_as_left_behind():
     clean = builders.node(), builders.node_claim(), builders.pod()
     unready = builders.pod("web-2", is_ready=False)
 
-    found = leftovers.find_leftovers(builders.make_view(*clean, tainted, unused, unready))
+    found = leftovers.find_leftovers(builders.make_view(*clean, tainted, unused, unready), ())
 
     assert list(found) == [
         f"Node b has the taint {names.DISRUPTED}",
         "NodeClaim m-b is still marked as a replacement",
         "Pod web-2 is not ready",
     ]
+
+
+def test_a_pod_that_never_had_a_node_is_not_left_behind():
+    waiting, placed, later = (builders.pod(name, on="", is_ready=False) for name in "abc")
+    before = leftovers.find_unscheduled_pods(builders.make_view(waiting, placed, builders.pod()))
+    placed = builders.pod("b", is_ready=False)
+
+    found = leftovers.find_leftovers(builders.make_view(waiting, placed, later), before)
+
+    assert list(found) == ["Pod b is not ready", "Pod c is not ready"]
 
 
 def test_anything_left_behind_is_an_error():
