@@ -43,9 +43,8 @@ def find_leftovers(view: View, unscheduled_before: Collection[str]) -> Iterator[
             yield f"NodeClaim {claim.name} is still marked as a replacement"
         if claim.is_deleting or not claim.is_initialized:
             yield f"NodeClaim {claim.name} is being deleted, or was never initialized"
-    for pod in view.sorted(kinds.PODS):
-        if pod.uid in unscheduled_before and not pod.node_name:
-            continue
+    pods = (p for p in view.sorted(kinds.PODS) if p.node_name or p.uid not in unscheduled_before)
+    for pod in pods:
         if pod.is_released:
             yield f"Pod {pod.name} is still released for a surge"
         elif not (pod.is_ready or pod.is_terminal):
