@@ -50,16 +50,6 @@ PAGE, DATA, CHART = (
 )
 INSTALL, READY_CHART = "docs/adopt/install.md", "docs/images/ready-pods.svg"
 BEGIN, END = "<!-- `make performance` writes this block. -->", "<!-- End of the block. -->"
-CAVEATS = {
-    (rollout.SIMULATED, "1dcaa0cf"): (
-        "The earlier model caused 45 to 71 % more evictions than real Karpenter, and more "
-        "downtime, which favours unmoor."
-    ),
-    (rollout.REAL, "483df0d2"): (
-        "During the real rollouts of 0.8.0, jobs of a lower priority kept both cores busy."
-    ),
-}
-"""What the figures of a run do not show, by benchmark and commit. A new run drops its caveat."""
 SIMULATED = (mixed.NAME, day.NAME, broken.NAME, rollout.SIMULATED, calibration.NAME)
 """The benchmarks in which Karpenter is a model."""
 EARLIER_MODEL = "an earlier model of Karpenter"
@@ -125,7 +115,6 @@ def describe_runs(published: dict[str, Any]) -> str:
     # An option applies to the whole command, so only benchmarks with the same options share one.
     commands: dict[str, dict[tuple[str, ...], list[str]]] = {}
     caveats: dict[str, list[str]] = {}
-    notes = []
     for name in (name for name in published if name not in registry.ONLY_IN_DATA):
         for record in list_records(published, name):
             version = f"unmoor {record['machine']['unmoor']} at commit `{record['commit']}`"
@@ -133,13 +122,13 @@ def describe_runs(published: dict[str, Any]) -> str:
             commands.setdefault(version, {}).setdefault(options, []).append(name)
             for caveat in list_caveats(name, record):
                 caveats.setdefault(caveat, []).append(f"`BENCH={name}`")
-            notes.append(CAVEATS.get((name, record["commit"]), ""))
     parts = []
     for version, runs in commands.items():
         lines = (f'make bench BENCH="{" ".join((*n, *options))}"' for options, n in runs.items())
         parts += [f"These commands measured {version}:", "\n".join(("```sh", *lines, "```"))]
-    notes = [f"{_join(names)} {caveat}" for caveat, names in caveats.items()] + notes
-    return "\n\n".join((*parts, "\n".join(f"- {note}" for note in notes if note)))
+    if caveats:
+        parts.append("\n".join(f"- {_join(names)} {caveat}" for caveat, names in caveats.items()))
+    return "\n\n".join(parts)
 
 
 def _join(names: list[str]) -> str:

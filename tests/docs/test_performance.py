@@ -281,16 +281,6 @@ def test_the_losses_of_the_readme_are_measures_of_the_benchmarks() -> None:
     assert set().union(*tables.NOTICEABLE_LOSSES.values()) <= measured
 
 
-@pytest.mark.parametrize(("name", "commit"), page.CAVEATS)
-def test_a_caveat_stays_until_its_benchmark_is_repeated(name, commit) -> None:
-    for at in (commit, "later"):
-        files = page.render_pages(
-            PUBLISHED | {name: PUBLISHED[name] | {"commit": at, "earlier": []}}
-        )
-
-        assert (page.CAVEATS[name, commit] in files[page.PAGE]) == (at == commit)
-
-
 def test_a_result_replaces_only_its_own_benchmark_and_names_its_run(saved: dict) -> None:
     machine = saved["sizing"]["machine"] | {"processor": "8 x other", "unmoor": "9.0"}
     new = saved["sizing"] | {"machine": machine, "commit": "abc"}
