@@ -16,7 +16,7 @@ POLL_S, LIMIT_S = 2, 15 * MINUTE
 
 
 def find_unscheduled_pods(view: View) -> set[str]:
-    """Return their UIDs. A cluster can begin with a DaemonSet pod whose node has filled up."""
+    """Return the UIDs of pods without a node, such as a DaemonSet pod whose node is full."""
     return {pod.uid for pod in view.sorted(kinds.PODS) if not pod.node_name}
 
 

@@ -58,7 +58,7 @@ EARLIER_MODEL = "an earlier model of Karpenter"
 def describe_machines(published: dict[str, Any]) -> str:
     machines: dict[str, list[str]] = {}
     for name in (name for name in published if name not in registry.ONLY_IN_DATA):
-        machine = "{processor}, {memory}, {system}, {python}".format(**published[name]["machine"])
+        machine = "{processor}, {memory}, {python}".format(**published[name]["machine"])
         machines.setdefault(machine, []).append(f"`BENCH={name}`")
     usual = max(machines, key=lambda machine: len(machines[machine]))
     others = [f"{_join(names)} ran on {m}." for m, names in machines.items() if m != usual]

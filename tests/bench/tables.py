@@ -38,15 +38,15 @@ NOTICEABLE_LOSSES = {
 REAL_ROWS = ("spend", "evictions", policies.AFTER_CLEANUP, *NODES, *DOWNTIMES)
 MIXED_ROWS = (
     *(f"{name} {when}" for when in mixed.PERIODS for name in mixed.SERIES),
-    *NODES,
+    "node hours",
     *DOWNTIMES,
 )
+TIME, TIME_DIFFERENCE = "time until done", "unmoor's difference in time"
+ROLLOUT_SUMMARY = ("workloads that fell below their floor", "workloads that went down", "evictions")
 ROLLOUT_ROWS = (
-    "workloads that fell below their floor",
-    "workloads that went down",
+    *ROLLOUT_SUMMARY,
     "workloads that lost their majority",
-    "evictions",
-    "time until done",
+    TIME,
     "price ten minutes later",
     "nodes ten minutes later",
     "nodes at the end",
@@ -130,6 +130,9 @@ class Comparison(NamedTuple):
         better = min(filter(None, played), key=lambda figure: figure.value)
         return [better, self.figures[f"{self.prefix}{self.pair.unmoor}: {label}"]]
 
+    def format_pair(self, label: str) -> str:
+        return " / ".join(map(str, self.get_pair(label))) if label in self.list_labels() else ""
+
     def format_change(self, label: str) -> str:
         """Return unmoor's difference from Karpenter, with its range if there are several seeds."""
         text = format_difference(*self.get_pair(label)) if label in self.list_labels() else ""
@@ -196,7 +199,7 @@ def _filter_measured(labels: Iterable[str], comparisons: Iterable[Comparison]) -
 
 
 def render_summary(days: Sequence[Comparison]) -> str:
-    labels = _filter_measured(("spend", "evictions", policies.AFTER_CLEANUP, "node hours"), days)
+    labels = _filter_measured(("spend", "evictions", "node hours"), days)
     comparisons = split_by_policy(days)
     rows = ((c.title, *map(c.format_change, labels)) for c in comparisons)
     return render_table(("unmoor's difference from Karpenter", *labels), rows)
@@ -234,23 +237,41 @@ def list_rollouts(published: dict[str, Any]) -> Iterator[tuple[str, Comparison]]
 
 
 def render_rollouts(published: dict[str, Any]) -> str:
-    """Return a table for each kind of Karpenter and each policy, with a column for each case."""
+    """Return the real rollouts with a column for each case, and the simulated ones with a row."""
     columns: dict[str, list[list[str]]] = {}
+    simulated = []
     for case, comparison in list_rollouts(published):
         seeds = comparison.figures[f"{case}: seeds"]
         title = f"{comparison.title}, {pluralize(round(seeds.value), 'seed')}"
         for c in comparison.split_by_policy():
-            cells = (
-                " / ".join(map(str, c.get_pair(label))) if label in c.list_labels() else ""
-                for label in ROLLOUT_ROWS
-            )
-            corner = f"{c.baseline} / unmoor{BALANCED_TITLE if c.pair.policy else ''}"
-            columns.setdefault(corner, []).append([title, *cells, *_format_unfinished(case, c)])
+            if c.baseline == MODEL:
+                label = "the same with `Balanced`" if c.pair.policy else title
+                simulated.append((label, *_summarize_rollout(case, c)))
+            else:
+                corner = f"{c.baseline} / unmoor{BALANCED_TITLE if c.pair.policy else ''}"
+                columns.setdefault(corner, []).append([title, *_format_rollout(case, c)])
     tables = []
     for corner, cases in columns.items():
-        header, *rows = zip((corner, *ROLLOUT_ROWS, *UNFINISHED_ROWS), *cases, strict=True)
+        labels = (corner, *ROLLOUT_ROWS, TIME_DIFFERENCE, *UNFINISHED_ROWS)
+        header, *rows = zip(labels, *cases, strict=True)
         tables.append(render_table(header, (row for row in rows if any(row[1:]))))
+    if simulated:
+        header = (f"{MODEL} / unmoor", *ROLLOUT_SUMMARY, TIME_DIFFERENCE)
+        tables.append(render_table(header, simulated))
     return "\n\n".join(tables)
+
+
+def _format_rollout(case: str, comparison: Comparison) -> Iterator[str]:
+    yield from map(comparison.format_pair, ROLLOUT_ROWS)
+    yield comparison.format_change(TIME)
+    yield from _format_unfinished(case, comparison)
+
+
+def _summarize_rollout(case: str, comparison: Comparison) -> Iterator[str]:
+    """The times of unfinished runs cannot be compared, so their counts stand in that cell."""
+    yield from map(comparison.format_pair, ROLLOUT_SUMMARY)
+    counts, causes = _format_unfinished(case, comparison)
+    yield f"unfinished: {counts}" if causes else comparison.format_change(TIME)
 
 
 def _format_unfinished(case: str, comparison: Comparison) -> tuple[str, str]:
@@ -277,6 +298,7 @@ def render_calibration(figures: Figures) -> str:
         pair = figures[f"{name}, real"], figures[f"{name}, model"]
         errors.setdefault(run, {})[label] = format_difference(*pair)
     labels = dict.fromkeys(label for run in errors.values() for label in run)
+    labels.pop("nodes before", None)  # The model starts from the same cluster.
     rows = ((label, *(run.get(label, "") for run in errors.values())) for label in labels)
     return render_table(("the model's difference from real Karpenter", *errors), rows)
 

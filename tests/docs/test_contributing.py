@@ -45,7 +45,7 @@ def test_each_named_file_exists(page: Path) -> None:
 
 
 def test_pages_and_paths_are_found() -> None:
-    assert "model/names.py" in find_paths(INTERNALS[0].read_text())
+    assert "lifecycle/step.py" in find_paths(INTERNALS[0].read_text())
 
 
 def test_each_placeholder_has_an_example_that_is_used() -> None:

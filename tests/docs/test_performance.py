@@ -98,6 +98,12 @@ def test_the_readme_has_at_most_900_words() -> None:
     assert len((ROOT / "README.md").read_text().split()) <= 900
 
 
+def test_the_manual_is_no_longer_than_that_of_0_7_0() -> None:
+    words = sum(len(file.read_text().split()) for file in (ROOT / "docs").rglob("*.md"))
+
+    assert words <= 52_706
+
+
 def test_default_requests_cover_the_smallest_measured_cluster() -> None:
     values = yaml.safe_load((ROOT / "charts/unmoor/values.yaml").read_text())
     requests = {
@@ -341,9 +347,13 @@ def test_the_readme_has_the_real_rollout_and_the_page_has_each_policy(saved) -> 
 
     assert "time to replace the pool | 11 min | 15 min |" in files["README.md"]
     assert "runs stopped" not in files["README.md"]
-    default, _, balanced = files[page.PAGE].partition("model of Karpenter / unmoor with `Balanced`")
-    assert "| time until done | 650 s / 700 s |" in default
+    real, _, simulated = files[page.PAGE].partition("| model of Karpenter / unmoor |")
+    default, _, balanced = real.partition("/ unmoor with `Balanced`")
+    assert "| time until done | 650 s / 900 s |" in default
     assert "| time until done | 600 s / 800 s |" in balanced
+    assert "| unmoor's difference in time | +33.3 % (+33.3 to +33.3) |" in balanced
+    assert "9 nodes, 1 seed | 0 / 0 | 0 / 0 | 0 / 0 | +7.7 % (+7.7 to +7.7) |" in simulated
+    assert "| the same with `Balanced` | 0 / 0 | 0 / 0 | 0 / 0 | +33.3 % (" in simulated
     assert "| nodes ten minutes later | 0 / 0 |" in default
     assert "| evictions | 0 / 0 |" in files[page.PAGE]
     assert "rollout: time until done." in get_section(files, "Where Karpenter wins")
@@ -406,6 +416,8 @@ def test_an_unfinished_run_has_its_total_and_its_cause(saved, case, nodes, pdbs,
 
     assert "| runs that did not finish | 1 of 2 / 0 of 2 |" in files[page.PAGE]
     assert f"| {cause} / - |" in files[page.PAGE]
+    simulated = page.render_results(saved | {rollout.SIMULATED: result})[page.PAGE]
+    assert "| unfinished: 1 of 2 / 0 of 2 |" in simulated
     assert f"| 1 of 2, with {cause} | 0 of 2 |" in files["README.md"]
 
 
