@@ -115,7 +115,9 @@ def describe_runs(published: dict[str, Any]) -> str:
     # An option applies to the whole command, so only benchmarks with the same options share one.
     commands: dict[str, dict[tuple[str, ...], list[str]]] = {}
     caveats: dict[str, list[str]] = {}
-    for name in (name for name in published if name not in registry.ONLY_IN_DATA):
+    shown = (name for name in published if name not in registry.ONLY_IN_DATA)
+    # The real trace comes first, because `calibration` reads its results.
+    for name in sorted(shown, key=lambda name: name != trace_head_to_head.NAME):
         for record in list_records(published, name):
             version = f"unmoor {record['machine']['unmoor']} at commit `{record['commit']}`"
             options = tuple(list_options(name, record))
