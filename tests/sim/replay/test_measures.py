@@ -1,10 +1,13 @@
 """What a comparison concludes from the reports of its replays."""
 
+import json
 from itertools import accumulate
 
 import pytest
 from msgspec.structs import replace
 
+from tests.bench import calibration, page
+from tests.bench.harness import ROOT
 from tests.support.app.kubectl_dumps import load_snapshot
 from tests.support.app.v1_dumps import member, node_pool
 from unmoor.sim.replay.comparison import add_other_policy, compare_reports
@@ -58,6 +61,24 @@ def test_only_a_difference_beyond_the_models_error_has_a_winner(field, key, thei
 
     assert measures[key].winner == winner
     assert ("about the same in every measure" in text) == (winner == "tie")
+
+
+@pytest.mark.parametrize("run", ["trace", "trace with Balanced"])
+def test_the_published_error_of_the_model_decides_no_comparison(run):
+    figures = page.load_figures(json.loads((ROOT / page.DATA).read_text())[calibration.NAME])
+
+    def build_published(source):
+        stats = {
+            measure.model: figures[f"{run}: {label}, {source}"].value
+            for label, measure in calibration.MEASURES.items()
+        }
+        report = build_report()
+        return replace(report, stats=replace(report.stats, **stats))
+
+    # The published errors are shares of the real figures, so those are the baseline.
+    measures, _ = compare(build_published("real"), build_published("model"))
+
+    assert [key for key, m in measures.items() if m.winner in ("karpenter", "unmoor")] == []
 
 
 @pytest.mark.parametrize(

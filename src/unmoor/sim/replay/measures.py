@@ -37,7 +37,7 @@ _NODE_HOURS = Tolerance(0.03, small_share=0.01)
 _PRICE = Tolerance(0.06, small_share=0.01)
 _COUNT = Tolerance(0.2, 2)
 _EVICTIONS = Tolerance(0.3, _COUNT.amount)
-_DOWNTIME = Tolerance(0.6, 10)
+_DOWNTIME = Tolerance(0.7, 10)
 _SHARE = Tolerance(0, 0.03)
 _MEASURES = {
     "bill": ("bill with commitments", "USD", _COST),
