@@ -116,7 +116,7 @@ def describe_runs(published: dict[str, Any]) -> str:
     commands: dict[str, dict[tuple[str, ...], list[str]]] = {}
     caveats: dict[str, list[str]] = {}
     shown = (name for name in published if name not in registry.ONLY_IN_DATA)
-    # The real trace comes first, because `calibration` reads its results.
+    # `head-to-head-trace` comes first, because `calibration` reads its results.
     for name in sorted(shown, key=lambda name: name != trace_head_to_head.NAME):
         for record in list_records(published, name):
             version = f"unmoor {record['machine']['unmoor']} at commit `{record['commit']}`"

@@ -75,7 +75,7 @@ def test_the_published_error_of_the_model_decides_no_comparison(run):
         report = build_report()
         return replace(report, stats=replace(report.stats, **stats))
 
-    # The published errors are shares of the real figures, so those are the baseline.
+    # Each published error is a share of the real figure, so the real run takes Karpenter's place.
     measures, _ = compare(build_published("real"), build_published("model"))
 
     assert [key for key, m in measures.items() if m.winner in ("karpenter", "unmoor")] == []

@@ -29,7 +29,7 @@ class Tolerance(NamedTuple):
         return Tolerance(min(self.share, self.small_share), self.amount).covers(own, other)
 
 
-# `make bench BENCH=calibration` measures the errors that the tolerances must cover, except for
+# `make bench BENCH=calibration` measures the mean errors that the tolerances must cover, except for
 # launches and pending pods. The amounts keep one pod or one node from deciding the result in a
 # small cluster.
 _COST = Tolerance(0.02, small_share=0.01)
@@ -63,7 +63,7 @@ _OUTAGES = {
     **{key: measure for key, measure in _MEASURES.items() if measure[2] is _DOWNTIME},
 }
 _MOVES = {
-    # In `make bench BENCH=rollout`, the model evicts about as many pods as real Karpenter.
+    # This tolerance is an assumption, because the model's error in rollouts is not measured.
     "evictions": ("evictions", "", _COUNT),
     "nodesAfter": _MEASURES["nodesAfter"],
     "launchedNodes": _MEASURES["launchedNodes"],
