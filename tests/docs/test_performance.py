@@ -98,10 +98,10 @@ def test_the_readme_has_at_most_900_words() -> None:
     assert len((ROOT / "README.md").read_text().split()) <= 900
 
 
-def test_the_manual_is_no_longer_than_that_of_0_7_0() -> None:
-    words = sum(len(file.read_text().split()) for file in (ROOT / "docs").rglob("*.md"))
+def test_the_manual_with_the_changelog_is_no_longer_than_that_of_0_8_0() -> None:
+    files = (ROOT / "CHANGELOG.md", *(ROOT / "docs").rglob("*.md"))
 
-    assert words <= 52_706
+    assert sum(len(file.read_text().split()) for file in files) <= 58_506
 
 
 def test_default_requests_cover_the_smallest_measured_cluster() -> None:
