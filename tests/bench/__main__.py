@@ -21,7 +21,7 @@ from tests.bench.instruments import Stopwatch
 from tests.bench.registry import BENCHMARKS, DEFAULT, SPEED
 from unmoor.sim.traces.generator import PROFILES
 
-STATED_SIZES = ("broken_", "day_", "mixed_", "real_", "rollout_", "trace")
+STATED_SIZES = ("broken_", "day_", "drains_", "mixed_", "real_", "rollout_", "trace")
 """The page states the sizes with these prefixes. It assumes the defaults of the others."""
 
 

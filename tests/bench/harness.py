@@ -58,6 +58,8 @@ class BenchSize(NamedTuple):
     broken_hours: float = 2.0
     broken_deployments: int = 40
     broken_jobs: int = 2
+    drains_seeds: str = "901,902,903"
+    """Do not tune on these either."""
     rollout_cases: str = "busy,good,on-demand,stateful,bad"
     rollout_policies: str = "default,Balanced"
     rollout_seeds: str = "621,622,623"

@@ -11,6 +11,7 @@ import pytest
 from tests.bench import (
     availability_meter,
     calibration,
+    external_drains,
     head_to_head,
     leftovers,
     policies,
@@ -19,6 +20,7 @@ from tests.bench import (
     unfinished,
 )
 from tests.bench.harness import ROOT, BenchSize
+from tests.promise import drainers, simulated
 from tests.support import builders
 from unmoor.model import kinds, names
 from unmoor.model.core.taint import Taint
@@ -188,3 +190,20 @@ def test_anything_left_behind_is_an_error():
     ]
     assert figures["busy: restarts of unmoor in a run"].value == 6
     assert figures["busy, nodes ten minutes later / Karpenter's, highest"].value == 2
+
+
+@pytest.mark.slow
+def test_external_drains_count_the_workloads_of_a_shared_node():
+    case = external_drains.generate_case(1, drainers.KUBECTL_DRAIN)
+    runs = {}
+    for actor in external_drains.ACTORS:
+        result = virtual_time.run(simulated.perform(case, actor, external_drains.SharedNodeRun))
+        runs[actor] = [external_drains.summarize(case, result)]
+
+    figures = {f.name: f.value for f in external_drains.read({case.method: runs})}
+
+    unprotected = sum(workload.pdb == "none" for workload in (case, *case.others))
+    assert figures["kubectl drain, alone: workloads"] == 10
+    assert figures["kubectl drain, alone: workloads that went down"] == unprotected > 0
+    assert figures["kubectl drain, webhook: workloads below their floor"] == 0
+    assert figures["drains that did not finish"] == 0

@@ -123,8 +123,11 @@ class DrainerRun(Run):
         await self._until(lambda: self._is_available() and not self._has_released_pod())
         return True
 
+    def _list_pods(self):
+        return [*self.history.pods.values()]
+
     def _has_released_pod(self):
-        return any(names.SURGING in pod["metadata"]["labels"] for pod in self.history.pods.values())
+        return any(names.SURGING in pod["metadata"]["labels"] for pod in self._list_pods())
 
     async def _remove(self, node):
         if self.case.method == KUBECTL_DRAIN:
@@ -175,8 +178,8 @@ class RealDrainerRun(DrainerRun):
         [claim] = (o for o in node["metadata"]["ownerReferences"] if o["kind"] == "NodeClaim")
         await self.api.delete(kinds.NODE_CLAIMS.ref(claim["name"]))
         await self.cluster.clock.sleep(SPOT_NOTICE_S)
-        for name, pod in [*self.history.pods.items()]:
+        for pod in self._list_pods():
             if pod["spec"].get("nodeName") == node["metadata"]["name"]:
-                ref = kinds.PODS.ref(name, pod["metadata"]["namespace"])
+                ref = kinds.PODS.ref(pod["metadata"]["name"], pod["metadata"]["namespace"])
                 with suppress(ApiError):  # It may have stopped meanwhile.
                     await self.api.delete(ref, DeleteOptions(uid=pod["metadata"]["uid"], grace_s=0))

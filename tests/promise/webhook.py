@@ -68,7 +68,7 @@ def run_real(cases):
         # The first list of a new kind can get a 429, which kubectl retries.
         karpenter.plane.get("disruptions")
         asyncio.run(real.run_all(karpenter, cases, None, partial(perform, ACTORS[:2])))
-        with _run_webhook(karpenter.plane):
+        with run_webhook(karpenter.plane):
             asyncio.run(real.run_all(karpenter, cases, None, partial(perform, ACTORS[2:])))
     outcomes = {n: errors.get(n) or Runs(*(results[n][a] for a in ACTORS)) for n in cases}
     if not errors and not any(judge_drainer(cases[n], runs).faults for n, runs in outcomes.items()):
@@ -77,7 +77,7 @@ def run_real(cases):
 
 
 @contextmanager
-def _run_webhook(plane):
+def run_webhook(plane):
     log_file = plane.directory / "webhook.log"
     command = [
         *(UNMOOR, "run", "--mode=webhook", "--webhook-url=https://127.0.0.1", "--webhook-port=0"),
