@@ -1,4 +1,5 @@
 # Unit tests of the alert rules, for `promtool test rules`. Replica a leads, and b led before.
+# test_chart.py also runs every test on several clusters.
 rule_files: [../../charts/unmoor/files/alerts.yaml]
 tests:
   - name: a failover is quiet, a lasting absence is not, and another job does not count
@@ -17,6 +18,21 @@ tests:
             exp_annotations:
               summary: No replica of unmoor leads, or none can be scraped.
               runbook: docs/operate/monitoring.md#unmoornoleader
+  - name: unmoor disappears, with its targets
+    interval: 1m
+    input_series:
+      - {series: 'unmoor_leader{job="unmoor", instance="a"}', values: "1x9 stale"}
+      - {series: 'up{job="unmoor", instance="a"}', values: "1x9 stale"}
+    alert_rule_test:
+      - {alertname: UnmoorNoLeader, eval_time: 14m}
+      - {alertname: UnmoorNoLeader, eval_time: 16m, exp_alerts: *no_leader}
+      - {alertname: UnmoorNoLeader, eval_time: 3h, exp_alerts: *no_leader}
+  - name: a target has never been scraped
+    interval: 1m
+    input_series:
+      - {series: 'up{job="unmoor", instance="a"}', values: "0x10"}
+    alert_rule_test:
+      - {alertname: UnmoorNoLeader, eval_time: 6m, exp_alerts: *no_leader}
   - name: nothing is scraped
     interval: 1m
     alert_rule_test:

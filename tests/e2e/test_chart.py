@@ -339,6 +339,49 @@ def test_alerts_pass_their_unit_tests():
     check("promtool", "test", "rules", Path(__file__).with_name("alerts_test.yaml"))
 
 
+def spread_over_clusters(test):
+    """Return a test of one cluster as a test of two such clusters, each with its own alerts.
+
+    In a third cluster, the same instances all lead and every series is 1. That hides or causes an
+    alert of the others if a rule matches series of different clusters.
+    """
+    clusters = ("east", "west")
+    inputs = [
+        {"series": given["series"].replace("{", f'{{cluster="{cluster}", '), "values": values}
+        for given in test["input_series"]
+        for cluster, values in (
+            dict.fromkeys(clusters, given["values"]) | {"ones": "1x999"}
+        ).items()
+    ]
+    inputs.append({"series": 'unmoor_leader{cluster="ones", job="unmoor"}', "values": "1x999"})
+
+    def to_query(case):
+        firing = {"alertname": case["alertname"], "alertstate": "firing"}
+
+        def select(labels):
+            return ", ".join(f'{name}="{value}"' for name, value in (firing | labels).items())
+
+        samples = [
+            {"labels": f'ALERTS{{cluster="{cluster}", {select(alert["exp_labels"])}}}', "value": 1}
+            for alert in case.get("exp_alerts", ())
+            for cluster in clusters
+        ]
+        query = f'ALERTS{{cluster!="ones", {select({})}}}'
+        return {"expr": query, "eval_time": case["eval_time"], "exp_samples": samples}
+
+    queries = [to_query(case) for case in test["alert_rule_test"]]
+    return test | {"input_series": inputs, "alert_rule_test": [], "promql_expr_test": queries}
+
+
+def test_alerts_pass_their_unit_tests_for_each_cluster_of_one_prometheus(tmp_path):
+    tests = yaml.safe_load(Path(__file__).with_name("alerts_test.yaml").read_text())["tests"]
+    spread = [spread_over_clusters(test) for test in tests if "input_series" in test]
+    document = {"rule_files": [str(CHART / "files/alerts.yaml")], "tests": spread}
+    (tmp_path / "tests.yaml").write_text(json.dumps(document))
+
+    check("promtool", "test", "rules", tmp_path / "tests.yaml")
+
+
 def test_dashboard_queries_parse(tmp_path):
     panels = json.loads((CHART / "files/dashboard.json").read_text())["panels"]
     rules = [

@@ -1,10 +1,17 @@
 # Each alert has a runbook in docs/operate/monitoring.md. The queries select the job, because Karpenter exports
 # some of the same names. Gauges count only on the leader, since a former leader keeps its last values.
+# Every `by` and `on` lists `cluster`, so that one Prometheus can hold many clusters. The label may be absent.
 groups:
   - name: unmoor
     rules:
       - alert: UnmoorNoLeader
-        expr: absent(unmoor_leader{job="unmoor"} == 1)
+        # absent() cannot name a cluster, so each cluster that has a target, or had a replica within a day, needs a leader.
+        expr: >-
+          max by (cluster) (
+            max_over_time(unmoor_leader{job="unmoor"}[1d])
+            or absent_over_time(unmoor_leader{job="unmoor"}[1d])
+            or up{job="unmoor"}
+          ) unless on (cluster) unmoor_leader{job="unmoor"} == 1
         for: 5m
         labels:
           severity: critical
@@ -14,7 +21,7 @@ groups:
       - alert: UnmoorReconcilesFailing
         # A failed reconcile is retried within 10 seconds, so occasional conflicts stay below this rate.
         expr: >-
-          sum by (job, namespace, controller) (
+          sum by (cluster, job, namespace, controller) (
             increase(controller_runtime_reconcile_errors_total{job="unmoor"}[5m])
           ) > 15
         for: 15m
@@ -25,11 +32,11 @@ groups:
           runbook: docs/operate/monitoring.md#unmoorreconcilesfailing
       - alert: UnmoorHandoverUnserved
         expr: >-
-          max by (job, namespace, provisioner, state) (
-            unmoor_nodepool_handover{job="unmoor", state!="served"} and on (job, instance) unmoor_leader == 1
+          max by (cluster, job, namespace, provisioner, state) (
+            unmoor_nodepool_handover{job="unmoor", state!="served"} and on (cluster, job, instance) unmoor_leader == 1
           )
-          unless on (job, provisioner) (
-            unmoor_nodepool_handover{job="unmoor", state="served"} and on (job, instance) unmoor_leader == 1
+          unless on (cluster, job, provisioner) (
+            unmoor_nodepool_handover{job="unmoor", state="served"} and on (cluster, job, instance) unmoor_leader == 1
           )
         for: 15m
         labels:
@@ -39,8 +46,8 @@ groups:
           runbook: docs/operate/monitoring.md#unmoorhandoverunserved
       - alert: UnmoorSpotPricesEstimated
         expr: >-
-          max by (job, namespace, provisioner) (
-            unmoor_nodepool_spot_prices_estimated{job="unmoor"} and on (job, instance) unmoor_leader == 1
+          max by (cluster, job, namespace, provisioner) (
+            unmoor_nodepool_spot_prices_estimated{job="unmoor"} and on (cluster, job, instance) unmoor_leader == 1
           ) > 0
         for: 15m
         labels:
@@ -50,8 +57,8 @@ groups:
           runbook: docs/operate/monitoring.md#unmoorspotpricesestimated
       - alert: UnmoorDrainStalled
         expr: >-
-          max by (job, namespace, blocker) (
-            unmoor_deprovisioning_stalled_commands{job="unmoor"} and on (job, instance) unmoor_leader == 1
+          max by (cluster, job, namespace, blocker) (
+            unmoor_deprovisioning_stalled_commands{job="unmoor"} and on (cluster, job, instance) unmoor_leader == 1
           ) > 0
         for: 15m
         labels:
@@ -61,8 +68,8 @@ groups:
           runbook: docs/operate/monitoring.md#unmoordrainstalled
       - alert: UnmoorCircuitBreakerOpen
         expr: >-
-          max by (job, namespace, brake) (
-            unmoor_deprovisioning_braked{job="unmoor", brake!="quiet-after-start"} and on (job, instance) unmoor_leader == 1
+          max by (cluster, job, namespace, brake) (
+            unmoor_deprovisioning_braked{job="unmoor", brake!="quiet-after-start"} and on (cluster, job, instance) unmoor_leader == 1
           ) > 0
         for: 30m
         labels:
@@ -72,8 +79,8 @@ groups:
           runbook: docs/operate/monitoring.md#unmoorcircuitbreakeropen
       - alert: UnmoorWorkloadNotRecovered
         expr: >-
-          max by (job, namespace) (
-            unmoor_workloads_not_recovered{job="unmoor"} and on (job, instance) unmoor_leader == 1
+          max by (cluster, job, namespace) (
+            unmoor_workloads_not_recovered{job="unmoor"} and on (cluster, job, instance) unmoor_leader == 1
           ) > 0
         for: 2m
         labels:
@@ -85,14 +92,14 @@ groups:
         # A search that finds a command may not run the later methods, so gaps are bridged. A failed
         # surge or switchover has longer gaps, since its node is not blocked during a new attempt.
         expr: >-
-          max by (job, namespace, reason) (
+          max by (cluster, job, namespace, reason) (
             (
               max_over_time(
                 unmoor_deprovisioning_blocked_nodes{job="unmoor", reason=~"pods-cannot-start|last-replica|max-unavailable|surge-blocked|workload-not-recovered"}[5m]
               ) or max_over_time(
                 unmoor_deprovisioning_blocked_nodes{job="unmoor", reason=~"surge-failed|no-switchover"}[90m]
               )
-            ) and on (job, instance) unmoor_leader == 1
+            ) and on (cluster, job, instance) unmoor_leader == 1
           ) > 0
         for: 6h
         labels:
@@ -102,8 +109,8 @@ groups:
           runbook: docs/operate/monitoring.md#unmoorunhealthyworkloadkeepsnodes
       - alert: UnmoorNodeCannotStartPods
         expr: >-
-          max by (job, namespace) (
-            unmoor_nodes_not_starting_pods{job="unmoor"} and on (job, instance) unmoor_leader == 1
+          max by (cluster, job, namespace) (
+            unmoor_nodes_not_starting_pods{job="unmoor"} and on (cluster, job, instance) unmoor_leader == 1
           ) > 0
         for: 10m
         labels:
@@ -113,8 +120,8 @@ groups:
           runbook: docs/operate/monitoring.md#unmoornodecannotstartpods
       - alert: UnmoorZoneDown
         expr: >-
-          max by (job, namespace, zone) (
-            unmoor_zone_down{job="unmoor"} and on (job, instance) unmoor_leader == 1
+          max by (cluster, job, namespace, zone) (
+            unmoor_zone_down{job="unmoor"} and on (cluster, job, instance) unmoor_leader == 1
           ) > 0
         for: 15m
         labels:
@@ -124,8 +131,8 @@ groups:
           runbook: docs/operate/monitoring.md#unmoorzonedown
       - alert: UnmoorNodesExpireUnreplaced
         expr: >-
-          max by (job, namespace, provisioner) (
-            unmoor_nodes_expiring_unreplaced{job="unmoor"} and on (job, instance) unmoor_leader == 1
+          max by (cluster, job, namespace, provisioner) (
+            unmoor_nodes_expiring_unreplaced{job="unmoor"} and on (cluster, job, instance) unmoor_leader == 1
           ) > 0
         for: 15m
         labels:
@@ -135,8 +142,8 @@ groups:
           runbook: docs/operate/monitoring.md#unmoornodesexpireunreplaced
       - alert: UnmoorInstanceStuckTerminating
         expr: >-
-          max by (job, namespace) (
-            unmoor_instances_stuck_terminating{job="unmoor"} and on (job, instance) unmoor_leader == 1
+          max by (cluster, job, namespace) (
+            unmoor_instances_stuck_terminating{job="unmoor"} and on (cluster, job, instance) unmoor_leader == 1
           ) > 0
         for: 5m
         labels:
@@ -146,8 +153,8 @@ groups:
           runbook: docs/operate/monitoring.md#unmoorinstancestuckterminating
       - alert: UnmoorRecordNotWritten
         expr: >-
-          max by (job, namespace) (
-            unmoor_record_lag_seconds{job="unmoor"} and on (job, instance) unmoor_leader == 1
+          max by (cluster, job, namespace) (
+            unmoor_record_lag_seconds{job="unmoor"} and on (cluster, job, instance) unmoor_leader == 1
           ) > 3600
         for: 15m
         labels:
@@ -158,8 +165,8 @@ groups:
       - alert: UnmoorLocalVolumeKeepsNode
         # A search that finds a command for another node may not look at this one, so short gaps are bridged.
         expr: >-
-          max by (job, namespace, node) (
-            max_over_time(unmoor_deprovisioning_local_volume_hold{job="unmoor"}[5m]) and on (job, instance) unmoor_leader == 1
+          max by (cluster, job, namespace, node) (
+            max_over_time(unmoor_deprovisioning_local_volume_hold{job="unmoor"}[5m]) and on (cluster, job, instance) unmoor_leader == 1
           ) > 0
         for: 1h
         labels:
@@ -170,11 +177,11 @@ groups:
       - alert: UnmoorPodWindowKeepsNode
         # Every valid window opens within a week, so a node that has been due for eight days has missed one.
         expr: >-
-          max by (job, namespace, node) (
+          max by (cluster, job, namespace, node) (
             (
               max_over_time(unmoor_deprovisioning_pod_window_wait_seconds{job="unmoor", has_opening="false"}[5m])
               or max_over_time(unmoor_deprovisioning_pod_window_wait_seconds{job="unmoor"}[5m]) > 8 * 24 * 3600
-            ) and on (job, instance) unmoor_leader == 1
+            ) and on (cluster, job, instance) unmoor_leader == 1
           )
         for: 15m
         labels:
@@ -184,8 +191,8 @@ groups:
           runbook: docs/operate/monitoring.md#unmoorpodwindowkeepsnode
       - alert: UnmoorNodeClassStale
         expr: >-
-          max by (job, namespace, provisioner) (
-            unmoor_deprovisioning_node_class_stale{job="unmoor"} and on (job, instance) unmoor_leader == 1
+          max by (cluster, job, namespace, provisioner) (
+            unmoor_deprovisioning_node_class_stale{job="unmoor"} and on (cluster, job, instance) unmoor_leader == 1
           ) > 0
         for: 10m
         labels:
@@ -195,8 +202,8 @@ groups:
           runbook: docs/operate/monitoring.md#unmoornodeclassstale
       - alert: UnmoorRolloutHalted
         expr: >-
-          max by (job, namespace, provisioner) (
-            unmoor_deprovisioning_rollout_halted{job="unmoor"} and on (job, instance) unmoor_leader == 1
+          max by (cluster, job, namespace, provisioner) (
+            unmoor_deprovisioning_rollout_halted{job="unmoor"} and on (cluster, job, instance) unmoor_leader == 1
           ) > 0
         for: 10m
         labels:
@@ -206,9 +213,9 @@ groups:
           runbook: docs/operate/monitoring.md#unmoorrollouthalted
       - alert: UnmoorDomainNotRecovered
         expr: >-
-          max by (job, namespace) (
+          max by (cluster, job, namespace) (
             max_over_time(unmoor_deprovisioning_blocked_nodes{job="unmoor", reason="domain-not-recovered"}[5m])
-            and on (job, instance) unmoor_leader == 1
+            and on (cluster, job, instance) unmoor_leader == 1
           ) > 0
         for: 15m
         labels:
@@ -218,7 +225,7 @@ groups:
           runbook: docs/operate/monitoring.md#unmoordomainnotrecovered
       - alert: UnmoorInterruptionQueueLag
         expr: >-
-          histogram_quantile(0.9, sum by (job, namespace, le) (
+          histogram_quantile(0.9, sum by (cluster, job, namespace, le) (
             rate(karpenter_interruption_message_latency_time_seconds_bucket{job="unmoor"}[10m])
           )) > 30
         for: 5m
@@ -229,9 +236,9 @@ groups:
           runbook: docs/operate/monitoring.md#unmoorinterruptionqueuelag
       - alert: UnmoorLaunchesFailing
         expr: >-
-          sum by (job, namespace) (increase(karpenter_cloudprovider_errors_total{job="unmoor", method="Create"}[10m])) > 0
+          sum by (cluster, job, namespace) (increase(karpenter_cloudprovider_errors_total{job="unmoor", method="Create"}[10m])) > 0
           or
-          sum by (job, namespace) (
+          sum by (cluster, job, namespace) (
             increase(karpenter_deprovisioning_replacement_machine_launch_failure_counter{job="unmoor"}[1h])
           ) > 1.5
         for: 15m
@@ -243,8 +250,8 @@ groups:
       - alert: UnmoorWebhookUnreachable
         # UnmoorNoLeader covers the case in which no replica runs the self-check.
         expr: >-
-          max by (job, namespace) (
-            unmoor_webhook_unreachable{job="unmoor"} and on (job, instance) unmoor_leader == 1
+          max by (cluster, job, namespace) (
+            unmoor_webhook_unreachable{job="unmoor"} and on (cluster, job, instance) unmoor_leader == 1
           ) > 0
         for: 5m
         labels:
@@ -254,8 +261,8 @@ groups:
           runbook: docs/operate/monitoring.md#unmoorwebhookunreachable
       - alert: UnmoorWebhookHoldsDrain
         expr: >-
-          max by (job, namespace, node_name) (
-            unmoor_webhook_held_seconds{job="unmoor"} and on (job, instance) unmoor_leader == 1
+          max by (cluster, job, namespace, node_name) (
+            unmoor_webhook_held_seconds{job="unmoor"} and on (cluster, job, instance) unmoor_leader == 1
           ) > 900
         labels:
           severity: warning

@@ -19,11 +19,12 @@ QUERIES = [
     *((t["expr"], t.get("legendFormat", "")) for p in DASHBOARD["panels"] for t in p["targets"]),
     *((v["query"], "") for v in DASHBOARD["templating"]["list"] if v["type"] == "query"),
 ]
-TARGET_LABELS = {"job", "instance", "namespace"}
+TARGET_LABELS = {"cluster", "job", "instance", "namespace"}
 """Prometheus adds these to every series."""
 
 
 def list_exported():
+    yield "up", TARGET_LABELS
     for prefix, definitions in METRICS_BY_PREFIX.items():
         for metric in definitions:
             name, labels = f"{prefix}_{metric.name}", TARGET_LABELS | set(metric.labels)
@@ -76,3 +77,12 @@ def test_alert_has_a_runbook_and_unit_tests_that_fire_and_stay_quiet(alert):
     assert alert["annotations"]["runbook"] == f"docs/operate/monitoring.md#{name.lower()}"
     assert f"\n### {name}\n" in (ROOT / "docs/operate/monitoring.md").read_text()
     assert {"exp_alerts" in case for case in cases if case["alertname"] == name} == {True, False}
+
+
+@pytest.mark.parametrize("panel", DASHBOARD["panels"], ids=lambda panel: panel["id"])
+def test_panel_shows_only_the_selected_clusters(panel):
+    for target in panel["targets"]:
+        selectors = re.findall(r"\{[^}]*}", target["expr"])
+
+        assert {'cluster=~"$cluster"' in selector for selector in selectors} == {True}
+        assert not re.search(r"\bon \((?!cluster\b)", target["expr"])

@@ -83,6 +83,7 @@ def test_eligible_metric_is_emitted_only_between_commands() -> None:
         "deprovisioning_rollout_halted",
         "deprovisioning_node_class_stale",
         "instances_stuck_terminating",
+        "nodes_drifted",
         "nodes_not_starting_pods",
         "workloads_not_recovered",
         "zone_down",

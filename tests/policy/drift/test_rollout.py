@@ -309,6 +309,13 @@ def test_the_wait_for_a_node_class_has_a_metric_for_its_alert(generation, condit
     assert stale == [None, value]
 
 
+def test_a_metric_counts_the_drifted_nodes_that_remain():
+    old = (*rollouts.busy_node("a", "Drifted"), *rollouts.busy_node("b", "Drifted"))
+    snapshot = kubectl_dumps.load_snapshot(rollouts.rolled_pool(), *old, *rollouts.busy_node("new"))
+    samples = rollout_controller.reconcile(snapshot.store, snapshot.moment).metrics
+    assert [s.value for s in samples if s.name == rollout_controller.DRIFTED_METRIC] == [None, 2]
+
+
 TOLERATED = {"status__health": {"default": Health(HealthResult.INCONCLUSIVE, "why", "shop/db-1")}}
 
 

@@ -293,6 +293,7 @@ UNMOOR_METRICS = (
         "limits of their pool or the lead time leave too little time to replace them.",
         "provisioner",
     ),
+    _gauge("nodes_drifted", "Drifted nodes that remain, until they are deleted.", "provisioner"),
     _gauge("zone_down", "1 for each zone that is down, which holds consolidation.", "zone"),
     _gauge(
         "workloads_not_recovered",

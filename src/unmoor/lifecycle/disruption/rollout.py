@@ -1,4 +1,4 @@
-"""Records the result of each command of a rollout, and reports halted rollouts.
+"""Records the result of each command of a rollout, and reports halts and drifted nodes.
 
 A result is recorded once. A halt therefore lasts for its delay even if the pods that caused it are
 gone, and a later outage of a workload does not count against a template that has passed. Only a pod
@@ -15,6 +15,7 @@ import msgspec
 from unmoor.lifecycle.effects import MetricSample, Patch, patch_if_unchanged
 from unmoor.lifecycle.step import Step, join, report_step
 from unmoor.model.disruption import HEALTH_FAILURES, Health
+from unmoor.model.karpenter.node_claim import CLAIM_DRIFTED
 from unmoor.model.kinds import NODE_POOLS, object_ref
 from unmoor.model.moment import Moment, rfc3339
 from unmoor.model.state.snapshot import View
@@ -24,6 +25,7 @@ from unmoor.policy.verdict import Method, Reason, Verdict
 
 METRIC = "deprovisioning_rollout_halted"
 STALE_CLASS_METRIC = "deprovisioning_node_class_stale"
+DRIFTED_METRIC = "nodes_drifted"
 MAX_RESULTS_PER_STEP = 100
 UNREADY_RECORD_INTERVAL_S = 10.0
 
@@ -45,7 +47,9 @@ def _record_results(view: View, moment: Moment) -> Iterator[Patch]:
 def reconcile(view: View, moment: Moment) -> Step[Any]:
     patches = [] if view.identity.is_observing else [*_record_results(view, moment)]
     # A sample without a value drops the series of deleted pools.
-    metrics = [MetricSample(name, value=None) for name in (METRIC, STALE_CLASS_METRIC)]
+    metrics = [
+        MetricSample(name, value=None) for name in (METRIC, STALE_CLASS_METRIC, DRIFTED_METRIC)
+    ]
     verdicts = []
     for pool in view.sorted(NODE_POOLS):
         is_own = not get_mode(view.identity).check_disruption(view, pool)
@@ -53,6 +57,8 @@ def reconcile(view: View, moment: Moment) -> Step[Any]:
         metrics.append(
             MetricSample(STALE_CLASS_METRIC, {"provisioner": pool.name}, float(is_stale))
         )
+        drifted = sum(claim.has(CLAIM_DRIFTED) for claim in view.present_node_claims(pool.name))
+        metrics.append(MetricSample(DRIFTED_METRIC, {"provisioner": pool.name}, drifted))
         halt = rollout.find_halt(view, pool, moment)
         for cause in HEALTH_FAILURES:
             is_cause = halt is not None and halt.health.result is cause
