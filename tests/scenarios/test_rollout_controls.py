@@ -9,12 +9,12 @@ import pytest
 from tests.support.scenarios import fleet, objects
 from tests.support.scenarios.fleet import POOL, REPLICAS
 from tests.support.sim.simulated_cluster import STANDALONE, with_cluster
-from unmoor.analysis.rollout_estimate import Control, estimate_drift
 from unmoor.model import kinds, names
 from unmoor.model.cluster import SPOT_WARNING
 from unmoor.model.disruption import DisruptionPhase
 from unmoor.model.moment import rfc3339
 from unmoor.policy.context.context import DisruptionContext
+from unmoor.policy.forecast.estimate import Control, estimate_drift
 
 pytestmark = pytest.mark.slow
 

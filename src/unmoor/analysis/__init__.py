@@ -2,7 +2,7 @@
 
 ``plan``, ``apply``, ``explain``, ``check``, ``status`` and ``rollout`` each compute the result of
 one command, which ``reports`` renders. They run the controller's own rules, and share
-``diagnosis``, ``node_holds`` and ``mistakes``, so that they agree with it and with each other.
+``diagnosis``, ``policy.forecast`` and ``mistakes``, so that they agree with it and with each other.
 
 ``usage_report`` computes ``unmoor report``. Its verdicts come from ``usage_comparison``, which uses
 ``usage_prices`` and ``usage_statistics``.

@@ -4,13 +4,17 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
 
+from msgspec.structs import replace
+
 from unmoor.model import handover, names
 from unmoor.model.core.pdb import PodDisruptionBudget
 from unmoor.model.core.pod import Pod
 from unmoor.model.state.snapshot import View
 from unmoor.policy.context.context import DisruptionContext
 from unmoor.policy.drain import drain, pdb_advice
+from unmoor.policy.forecast.node_holds import NodeHolds
 from unmoor.policy.pod_moves import surge_eligibility, surge_refusals, surge_rejections
+from unmoor.policy.verdict import Hold
 from unmoor.policy.workloads import deployments
 
 ACTION = f"annotate the Deployment with {names.SURGE}=true to start the new pod first"
@@ -55,6 +59,20 @@ def advise_on_pdb(view: View, pod: Pod, pdb: PodDisruptionBudget) -> tuple[str, 
 def describe_pdb_remedy(view: View, pod: Pod, pdb: PodDisruptionBudget) -> str:
     """Return the remedy that every report gives for a PDB that keeps a node."""
     return pdb_advice.get_remedy(view, pod, pdb) + advise_on_pdb(view, pod, pdb)[1]
+
+
+def offer_surges(ctx: DisruptionContext, found: NodeHolds) -> NodeHolds:
+    """Give each PDB the remedy of the reports. That of the controller does not mention a surge."""
+
+    def advise(hold: Hold) -> Hold:
+        node, name = found.candidate.node.name, hold.evidence.get("budget")
+        blocked = find_blocked_pod(ctx, node, name) if hold.is_pdb_exhausted else None
+        if blocked is None:
+            return hold
+        _, option = advise_on_pdb(ctx.view, *blocked)
+        return replace(hold, remedy=hold.remedy + option)
+
+    return found._replace(holds=tuple(map(advise, found.holds)))
 
 
 def find_blocked_pod(

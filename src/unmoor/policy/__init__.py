@@ -6,6 +6,7 @@ checks it while it runs. A package imports only from those in the rows below its
 
 | package | what it decides |
 |---|---|
+| ``forecast`` | when a rollout ends, and which workloads keep its nodes until when |
 | ``soft_taints`` | which nodes new pods should avoid |
 | ``commands`` | whether a running command may go on |
 | ``methods`` | which command comes next: repair, expiration, drift or emptiness |

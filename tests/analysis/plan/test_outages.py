@@ -19,9 +19,9 @@ from tests.support.app.running_work import (
 )
 from tests.support.app.v1_dumps import ON_DEMAND, member, plan, read_report, requirement
 from tests.support.app.workloads import deployment, owner, replica
-from unmoor.analysis.rollout_estimate import estimate_drift
 from unmoor.model import names
 from unmoor.policy.context.context import DisruptionContext
+from unmoor.policy.forecast.estimate import estimate_drift
 from unmoor.policy.replacement.single_replicas import find_misplaced
 from unmoor.policy.rescheduling.prediction import Drain
 from unmoor.policy.schedules.durations import estimate_round_s

@@ -6,9 +6,9 @@ from tests.support.app.kubectl_dumps import load_snapshot
 from tests.support.app.running_work import after, commands, drift_pool, pool, risks, settings
 from tests.support.app.v1_dumps import member, read_report
 from tests.support.app.workloads import deployment, owner, replica
-from unmoor.analysis.rollout_estimate import estimate_drift
 from unmoor.model import names
 from unmoor.policy.context.context import DisruptionContext
+from unmoor.policy.forecast.estimate import estimate_drift
 from unmoor.sim.apiserver.json_patch import merge
 
 NO_CANARY = settings(driftCanary="false")

@@ -16,7 +16,6 @@ from unmoor.analysis.plan.build import build_plan
 from unmoor.analysis.plan.planner import Planner, PlanScope
 from unmoor.analysis.plan.projection import Projection
 from unmoor.analysis.plan.schema import Deletion
-from unmoor.analysis.rollout_estimate import estimate_rounds
 from unmoor.analysis.status.report import build_status
 from unmoor.analysis.status.schema import ControllerState, ControllerStatus
 from unmoor.analysis.status.setup import Setup
@@ -28,6 +27,7 @@ from unmoor.policy.context.context import DisruptionContext
 from unmoor.policy.expiration.conditions import with_derived_conditions
 from unmoor.policy.expiration.expiry import get_expiry
 from unmoor.policy.expiration.expiry_schedule import get_schedule
+from unmoor.policy.forecast.estimate import estimate_rounds
 from unmoor.policy.holds.expiry_forecast import find_missed
 from unmoor.policy.types import Candidate
 from unmoor.reports.render.page import render_page

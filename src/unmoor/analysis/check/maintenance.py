@@ -9,7 +9,6 @@ from math import ceil
 
 from unmoor.analysis.check.adoption import HandoverFacts
 from unmoor.analysis.check.finding import CheckContext, Finding
-from unmoor.analysis.rollout_estimate import count_at_once
 from unmoor.model import names
 from unmoor.model.duration import format_duration
 from unmoor.model.formatting import pluralize
@@ -21,6 +20,7 @@ from unmoor.policy.budgets import budgets
 from unmoor.policy.drain import lifetime
 from unmoor.policy.drift import rollout
 from unmoor.policy.expiration import expiry
+from unmoor.policy.forecast.estimate import count_at_once
 from unmoor.policy.health import alerts
 from unmoor.policy.holds import expiry_forecast
 from unmoor.policy.modes import pause

@@ -9,10 +9,10 @@ from itertools import chain
 from unmoor.analysis.check.finding import CheckContext, Finding
 from unmoor.analysis.diagnosis.focus import FocusedContext
 from unmoor.analysis.kept_nodes import NOT_BLOCKERS
-from unmoor.analysis.node_holds import to_hold
 from unmoor.model import handover
 from unmoor.model.kinds import NODE_POOLS
 from unmoor.policy.budgets import budgets
+from unmoor.policy.forecast.node_holds import to_hold
 from unmoor.policy.methods import repair
 from unmoor.policy.repair import node_health
 from unmoor.policy.verdict import Ends, Reason

@@ -7,13 +7,13 @@ from itertools import chain
 
 from unmoor.analysis.check.adoption import HandoverFacts
 from unmoor.analysis.check.finding import CheckContext, Finding
-from unmoor.analysis.rollout_estimate import Control, estimate_rounds
 from unmoor.model import names
 from unmoor.model.duration import format_duration
 from unmoor.model.formatting import join_limited, pluralize
 from unmoor.model.validation import truncate_text
 from unmoor.policy.budgets import budgets
 from unmoor.policy.drain import lifetime
+from unmoor.policy.forecast.estimate import Control, estimate_rounds
 from unmoor.policy.jobs import running_work
 from unmoor.policy.modes.permission import is_handed_over
 from unmoor.policy.schedules import domains, pace, pod_windows, windows

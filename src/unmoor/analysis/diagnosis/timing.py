@@ -7,7 +7,6 @@ from __future__ import annotations
 
 from datetime import datetime
 
-from unmoor.analysis.node_holds import to_hold
 from unmoor.model.core.meta import find_condition
 from unmoor.model.core.node import Node
 from unmoor.model.core.pdb import PodDisruptionBudget
@@ -16,6 +15,7 @@ from unmoor.model.kinds import PDBS
 from unmoor.policy.context.context import DisruptionContext
 from unmoor.policy.drain import do_not_disrupt
 from unmoor.policy.expiration import expiry
+from unmoor.policy.forecast.node_holds import to_hold
 from unmoor.policy.types import Candidate
 from unmoor.policy.verdict import Reason, Verdict
 

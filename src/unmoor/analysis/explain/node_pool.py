@@ -15,7 +15,6 @@ from unmoor.analysis.diagnosis.causes import build_cause_gate
 from unmoor.analysis.diagnosis.focus import FocusedContext
 from unmoor.analysis.diagnosis.schema import Explanation, GateCheck, GateResult, GateSection
 from unmoor.analysis.explain import calendar
-from unmoor.analysis.rollout_estimate import estimate_drift
 from unmoor.analysis.status.budget_remedy import correct_budget_remedy
 from unmoor.analysis.status.groups import describe_cause, summarize_holds
 from unmoor.analysis.status.limits import describe_usage
@@ -33,6 +32,7 @@ from unmoor.model.state.snapshot import View
 from unmoor.policy.budgets import budgets
 from unmoor.policy.context.context import DisruptionContext
 from unmoor.policy.cost.savings import NodePricer
+from unmoor.policy.forecast.estimate import estimate_drift
 from unmoor.policy.holds import table
 from unmoor.policy.holds.find import find_holds
 from unmoor.policy.holds.types import HoldContext

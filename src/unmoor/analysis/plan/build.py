@@ -11,13 +11,11 @@ from typing import NamedTuple
 from msgspec import UNSET, UnsetType
 from msgspec.structs import replace
 
-from unmoor.analysis.node_holds import is_held, to_hold
 from unmoor.analysis.plan import blockers, lost_capacity, running_commands, schema
 from unmoor.analysis.plan.commands import MONEY_DIGITS, round_hourly, to_monthly
 from unmoor.analysis.plan.lower_bound import compute_lower_bound
 from unmoor.analysis.plan.planner import Planner, PlanScope
 from unmoor.analysis.plan.projection import Projection
-from unmoor.analysis.rollout_estimate import estimate_drift
 from unmoor.engine.scheduling.nodes import PodUsageCache
 from unmoor.model import names, resources
 from unmoor.model.cloudprovider.types import has_estimated_price
@@ -35,6 +33,8 @@ from unmoor.policy.context.bill import BillTotals, has_commitments, read_bill
 from unmoor.policy.context.context import DisruptionContext
 from unmoor.policy.cost import objective
 from unmoor.policy.drain import max_wait
+from unmoor.policy.forecast.estimate import estimate_drift
+from unmoor.policy.forecast.node_holds import is_held, to_hold
 from unmoor.policy.methods.registry import select_methods
 from unmoor.policy.modes.modes import get_mode
 from unmoor.policy.pods import get_top_owner

@@ -21,7 +21,6 @@ from enum import StrEnum
 
 import msgspec
 
-from unmoor.analysis.node_holds import to_hold
 from unmoor.engine.cluster_state import ClusterState, StateNode
 from unmoor.engine.lower_bound import problem
 from unmoor.engine.lower_bound.problem import NodeOptions
@@ -34,6 +33,7 @@ from unmoor.policy.consolidation.method import METHOD, should_disrupt
 from unmoor.policy.context.context import DisruptionContext
 from unmoor.policy.context.simulation import is_reschedulable
 from unmoor.policy.cost.objective import allows_partial_drains
+from unmoor.policy.forecast.node_holds import to_hold
 from unmoor.policy.pod_moves.movable_pods import is_replica_of_several
 from unmoor.policy.provisioning import offerings
 from unmoor.policy.selection import eligibility

@@ -22,7 +22,6 @@ from unmoor.analysis.diagnosis.disruption import describe_state, describe_withou
 from unmoor.analysis.diagnosis.failure import REVERT, RolloutFailure, find_failure
 from unmoor.analysis.diagnosis.focus import FocusedContext
 from unmoor.analysis.diagnosis.launches import find_replacement_failure
-from unmoor.analysis.node_holds import list_node_holds, may_last, offer_surges, to_hold
 from unmoor.analysis.rollout import unmarked_drift
 from unmoor.analysis.rollout.schema import (
     NodeProgress,
@@ -31,7 +30,7 @@ from unmoor.analysis.rollout.schema import (
     RolloutNode,
     RolloutState,
 )
-from unmoor.analysis.rollout_estimate import estimate_drift
+from unmoor.analysis.surge_advice import offer_surges
 from unmoor.model.core.meta import with_meta
 from unmoor.model.core.node import Node
 from unmoor.model.disruption import Disruption, Health
@@ -44,6 +43,8 @@ from unmoor.model.state.snapshot import View
 from unmoor.policy.context.context import DisruptionContext
 from unmoor.policy.drift import rollout
 from unmoor.policy.drift.rollout_health import Undecided
+from unmoor.policy.forecast.estimate import estimate_drift
+from unmoor.policy.forecast.node_holds import list_node_holds, may_last, to_hold
 from unmoor.policy.holds import table
 from unmoor.policy.holds.find import find_holds
 from unmoor.policy.holds.types import HoldContext

@@ -9,14 +9,15 @@ from typing import NamedTuple
 from msgspec.structs import replace
 
 from unmoor.analysis.diagnosis.failure import RolloutFailure
-from unmoor.analysis.node_holds import NodeHolds, list_node_holds, may_last, offer_surges
 from unmoor.analysis.status import limits
 from unmoor.analysis.status.budget_remedy import get_incident_remedy
 from unmoor.analysis.status.schema import HoldGroup
+from unmoor.analysis.surge_advice import offer_surges
 from unmoor.model.karpenter.node_pool import NodePool
 from unmoor.model.message import mentions
 from unmoor.model.moment import MAX_TIME
 from unmoor.policy.context.context import DisruptionContext
+from unmoor.policy.forecast.node_holds import NodeHolds, list_node_holds, may_last
 from unmoor.policy.holds import pauses, table
 from unmoor.policy.holds.find import find_holds
 from unmoor.policy.holds.types import HoldContext

@@ -5,7 +5,6 @@ The table of holds has no such rule, because the controller finds this out in it
 
 from __future__ import annotations
 
-from unmoor.analysis.node_holds import NodeHolds
 from unmoor.engine.cluster_state import NodeClaimTemplate
 from unmoor.engine.limits import NODE_COUNT, get_usage
 from unmoor.engine.pods.requests import pod_requests
@@ -14,6 +13,7 @@ from unmoor.engine.snapshot.state_node import effective_capacity
 from unmoor.model import resources
 from unmoor.model.formatting import join_limited, pluralize
 from unmoor.policy.context.context import DisruptionContext
+from unmoor.policy.forecast.node_holds import NodeHolds
 from unmoor.policy.modes.modes import get_mode
 from unmoor.policy.provisioning import offerings, pool_rules
 from unmoor.policy.types import Candidate

@@ -12,7 +12,6 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator
 
 from unmoor.analysis.diagnosis import eviction, outage, workloads
-from unmoor.analysis.node_holds import NodeHolds
 from unmoor.analysis.status.schema import ProblemKind, SetupProblem, build_problem
 from unmoor.lifecycle.termination.events import STALLED_S
 from unmoor.model.core.node import Node
@@ -24,6 +23,7 @@ from unmoor.model.moment import Moment, rfc3339
 from unmoor.model.state.snapshot import View
 from unmoor.policy.context.context import DisruptionContext
 from unmoor.policy.drain import stuck_instances
+from unmoor.policy.forecast.node_holds import NodeHolds
 from unmoor.policy.pod_moves import surge, surge_failure
 from unmoor.policy.shutdown.non_graceful import get_lost_node_status
 from unmoor.policy.verdict import Reason

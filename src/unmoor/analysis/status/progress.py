@@ -13,7 +13,6 @@ from datetime import datetime
 from unmoor.analysis.diagnosis import gates, timing
 from unmoor.analysis.diagnosis.causes import LATE_S, NOT_FOUND, RETRY_S
 from unmoor.analysis.diagnosis.focus import FocusedContext
-from unmoor.analysis.node_holds import NodeHolds, list_node_holds, may_last, to_hold
 from unmoor.analysis.status.schema import (
     ControllerState,
     ControllerStatus,
@@ -27,6 +26,7 @@ from unmoor.model.kinds import DISRUPTIONS
 from unmoor.model.message import Message
 from unmoor.model.moment import Moment
 from unmoor.policy.context.context import DisruptionContext
+from unmoor.policy.forecast.node_holds import NodeHolds, list_node_holds, may_last, to_hold
 from unmoor.policy.methods.registry import select_methods
 from unmoor.policy.verdict import EVENTUAL_METHODS, Method
 

@@ -10,7 +10,6 @@ from msgspec import UNSET
 
 from unmoor.analysis.diagnosis.disruption import describe_state, describe_without_controller
 from unmoor.analysis.diagnosis.focus import FocusedContext
-from unmoor.analysis.node_holds import NodeHolds
 from unmoor.analysis.partial_drains import list_recorded
 from unmoor.analysis.status import symptoms
 from unmoor.analysis.status.budget_remedy import find_rollout_failures
@@ -33,6 +32,7 @@ from unmoor.model.karpenter.node_pool import NodePool
 from unmoor.model.kinds import DISRUPTIONS
 from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
+from unmoor.policy.forecast.node_holds import NodeHolds
 from unmoor.policy.holds import expiry_forecast
 from unmoor.policy.methods.registry import METHODS
 from unmoor.policy.modes import observe_mode, ownership

@@ -18,7 +18,6 @@ from unmoor.analysis.diagnosis.failure import RolloutFailure
 from unmoor.analysis.diagnosis.pending import PendingCauses
 from unmoor.analysis.mistakes.objects import list_mistakes
 from unmoor.analysis.mistakes.types import MINOR_RULES, Mistake
-from unmoor.analysis.node_holds import NodeHolds
 from unmoor.analysis.status import nodes, progress, workloads
 from unmoor.analysis.status.schema import ProblemKind, SetupProblem, build_problem
 from unmoor.analysis.status.setup import INPUT, UNMOOR, Setup, find_stopped_provisioner
@@ -28,6 +27,7 @@ from unmoor.model.kinds import CONFIG_MAPS, NODE_POOLS, PODS
 from unmoor.model.message import Message
 from unmoor.model.state.snapshot import View
 from unmoor.policy.context.context import DisruptionContext
+from unmoor.policy.forecast.node_holds import NodeHolds
 from unmoor.policy.verdict import EVENTUAL_METHODS
 
 

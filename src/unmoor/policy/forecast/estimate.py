@@ -17,7 +17,6 @@ from enum import StrEnum
 from math import ceil, inf
 from typing import NamedTuple
 
-from unmoor.analysis.node_holds import list_node_holds, may_last
 from unmoor.model.core.node import Node
 from unmoor.model.duration import format_duration, format_rounded
 from unmoor.model.formatting import pluralize
@@ -28,6 +27,7 @@ from unmoor.policy.budgets import budgets
 from unmoor.policy.context.context import DisruptionContext
 from unmoor.policy.drain import max_wait
 from unmoor.policy.drift import rollout
+from unmoor.policy.forecast.node_holds import list_node_holds, may_last
 from unmoor.policy.holds.budget_accounting import get_budget_counts
 from unmoor.policy.schedules import domains, pace, pod_windows, windows
 from unmoor.policy.schedules.durations import estimate_round_s, measure_replacements

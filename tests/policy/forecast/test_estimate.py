@@ -17,9 +17,9 @@ from unmoor.analysis.explain.node import explain_node
 from unmoor.analysis.explain.node_pool import explain_node_pool
 from unmoor.analysis.plan.build import build_plan
 from unmoor.analysis.plan.planner import PlanScope
-from unmoor.analysis.rollout_estimate import Control, estimate_drift
 from unmoor.model import names
 from unmoor.model.config.settings import Settings
+from unmoor.policy.forecast.estimate import Control, estimate_drift
 from unmoor.reports.render.page import render_page
 
 FOUR = (*drifted("a", "1"), *drifted("b", "2"), *drifted("c", "3"), *drifted("d", "1"))

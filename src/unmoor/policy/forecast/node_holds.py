@@ -1,4 +1,4 @@
-"""Lists what holds each node, for the reports. It runs the table of holds, and no simulation.
+"""Lists what holds each node. It runs the table of holds, and no simulation.
 
 The controller stops at the first section of the table that holds a node. A report needs every hold,
 since the node goes only when the last one has ended.
@@ -13,7 +13,6 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
-from unmoor.analysis import surge_advice
 from unmoor.model.kinds import PODS
 from unmoor.model.message import Message
 from unmoor.policy.context.context import DisruptionContext
@@ -82,20 +81,6 @@ def list_node_holds(
             shared = {_get_key(h): h for h in find_holds(context, candidate.node_pool, table.RULES)}
             holds = [shared.get(_get_key(hold), hold) for hold in holds]
         yield NodeHolds(candidate, method, (*holds, *own), not trigger.is_blocking)
-
-
-def offer_surges(ctx: DisruptionContext, found: NodeHolds) -> NodeHolds:
-    """Give each PDB the remedy of the reports. That of the controller does not mention a surge."""
-
-    def advise(hold: Hold) -> Hold:
-        node, name = found.candidate.node.name, hold.evidence.get("budget")
-        blocked = surge_advice.find_blocked_pod(ctx, node, name) if hold.is_pdb_exhausted else None
-        if blocked is None:
-            return hold
-        _, option = surge_advice.advise_on_pdb(ctx.view, *blocked)
-        return replace(hold, remedy=hold.remedy + option)
-
-    return found._replace(holds=tuple(map(advise, found.holds)))
 
 
 def _get_key(hold: Hold) -> tuple[object, ...]:
