@@ -79,6 +79,7 @@ TOPICS = {
         "unmoor.loadBalancerWait",
         "unmoor.runningJobs",
         "unmoor.maxWait*",
+        "unmoor.deadlineDeletesPods",
         "unmoor.webhookCordonWait",
         "unmoor.returningPodsThreshold",
         "unmoor.drainDeadline",

@@ -51,6 +51,11 @@ USER_KEYS = (
     ),
     _safeguard(names.PACE, POOL, "It sets the least time between two drains."),
     _safeguard(
+        names.ROLLOUT_DEADLINE,
+        POOL,
+        "Drifted nodes go by this time, or this long after their drift.",
+    ),
+    _safeguard(
         names.ROLLOUT_TOPOLOGY_KEY, POOL, "Drains stay in one value of this node label at a time."
     ),
     _safeguard(names.REPAIR, POOL, "It lists the conditions for which a node is replaced."),
@@ -125,6 +130,9 @@ STATE_KEYS = (
         "counts as another controller's, and blocks expiration, drift and repair.",
     ),
     KeySpec(names.ZONE_OUTAGES, NODE, "It records when zones failed. Remove it to forget that."),
+    KeySpec(
+        names.ENFORCED_DEADLINE, NODE, "Its pods' protections have given way to this deadline."
+    ),
     KeySpec(names.WAITING_FOR, NODE, "It has the causes of a wait, and how much later each began."),
     KeySpec(names.WAITING_SINCE, NODE, "The deadline of a wait was announced at this time."),
     KeySpec(names.STATUS_CHECK_FAILED, NODE, "A status check has been failing since this time."),

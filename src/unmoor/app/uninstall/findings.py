@@ -111,6 +111,7 @@ class Leftovers:
             names.STATUS_CHECK_FAILED,
             names.WAITING_SINCE,
             names.WAITING_FOR,
+            names.ENFORCED_DEADLINE,
             names.ZONE_OUTAGES,
             names.HELD_SINCE,
             names.HELD_WORKLOADS,

@@ -126,6 +126,7 @@ def observes_everything(observed: tuple[str, ...]) -> bool:
     return {*observed, "repair"} == set(METHODS)
 
 
+DEADLINE_DELETES_PODS = "unmoor.deadlineDeletesPods"
 MAX_WAIT = "unmoor.maxWait"
 DEFAULT_MAX_WAIT_S = 72 * 3600.0
 LAST_REPLICA_WAIT = "unmoor.lastReplicaWait"
@@ -417,6 +418,13 @@ class Settings(msgspec.Struct, frozen=True, kw_only=True):
         "start drift with one node, and halt it if new nodes or their pods are not ready; unset: "
         "on for NodePools, off for Provisioners",
     ] = None
+    deadline_deletes_pods: Annotated[
+        bool,
+        DEADLINE_DELETES_PODS,
+        parsers.parse_bool,
+        "a rollout's deadline may delete a pod whose PDB refuses its eviction, and that cannot "
+        "surge; the chart's deadline.deletePods sets it",
+    ] = False
     drift_bake_time_s: Annotated[
         float,
         "unmoor.driftBakeTime",

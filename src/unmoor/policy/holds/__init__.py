@@ -6,6 +6,7 @@ which read their facts from the packages below. CONTRIBUTING.md has the steps to
 
 ``held_drains`` applies the decisions of ``policy.pod_moves`` to the nodes of a command, and
 ``expiry_forecast`` finds the held nodes that Karpenter will delete before they are replaced.
+``deadline_overrides`` says what gives way to a pool's deadline, and ``deadline_schedule`` when.
 
 A hold reaches no further than its evidence. One workload holds its own nodes, and one template its
 pool. Only the user, or a cause that shows in several workloads or on many nodes, holds the cluster.

@@ -214,6 +214,16 @@ class RunningWork:
                 cause = f"it belongs to {get_group(pod)}, which also runs on other nodes"
                 yield ProtectedWork(pod, Reason.GANG, cause)
 
+    def would_lose_work(self, node: Node, pod: Pod) -> bool:
+        """Return whether the pod keeps its node until a wait or a deadline ends."""
+        view = self._view
+        if not (pod.runs_to_completion and is_enabled(view, view.node_pool(node.node_pool_name))):
+            return False
+        owner = pod.metadata.controller
+        running = (p for p in view.pods_on(node.name) if not (p.is_terminal or p.is_deleting))
+        evictions = sum(other.metadata.controller == owner for other in running)
+        return self._has_work(pod) and bool(self._describe_loss(node, pod, evictions))
+
     def _describe_loss(self, node: Node, pod: Pod, evictions: int) -> str:
         if not pod.runs_to_completion:
             return ""

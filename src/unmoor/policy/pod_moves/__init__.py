@@ -19,6 +19,7 @@ calls ``decision.decide`` for that, and candidates and plans call ``decision.dec
 | what happens when a new pod is late | ``late_pods``, ``late_moves``, ``move_clock`` |
 | how a surge is undone, or kept by a PDB | ``surge_undo``, ``surge_pdbs`` |
 | what pods do on the nodes from before a rollout | ``old_template`` |
+| when a pod bypasses a PDB at a rollout's deadline | ``pdb_turns`` |
 | whether a pod's node can stay | ``leaving_nodes`` |
 | which pods a partial drain may take | ``movable_pods`` |
 | whether moved pods have come back | ``workload_recovery``, ``failed_workloads`` |

@@ -25,7 +25,7 @@ from unmoor.model.memo import by_identity, memoize
 from unmoor.model.requirement import RequirementError
 from unmoor.model.state.snapshot import View
 from unmoor.model.validation import truncate_text
-from unmoor.policy.drain import drain
+from unmoor.policy.drain import drain, pdb_bypass, rollout_deadline
 from unmoor.policy.pod_moves import surge, surge_default, surge_refusals
 from unmoor.policy.pod_moves.floor import get_floor_if_limiting
 from unmoor.policy.pod_moves.surge_rejections import (
@@ -193,7 +193,7 @@ def has_fallback(view: View, pod: Pod) -> bool:
     deployment = get_deployment(view, pod)
     if deployment is None or (replicas := deployment.spec.desired) <= 1:
         return False
-    pdbs = drain.get_pdbs(view, pod)
+    pdbs = pdb_bypass.get_binding_pdbs(view, pod)
     allows_eviction = all(_allows_eviction(pdb, replicas) for pdb in pdbs)
     return allows_eviction and get_annotation(view, pod) is None
 
@@ -220,7 +220,10 @@ def _find_lack_of_room(view: View, pod: Pod) -> str | None:
 
 
 def suits_default(view: View, pod: Pod) -> bool:
-    """Return whether the floor of the pod's Deployment is all its replicas."""
+    """Return whether the floor of the pod's Deployment, or its overridden PDB, keeps all pods."""
+    pdb = find_strict_pdb(view, pod) if rollout_deadline.is_enforced_on(view, pod) else None
+    if pdb and rollout_deadline.overrides_pdb(view, pod, pdb):
+        return not _is_unsuited(view, pod)
     deployment = get_deployment(view, pod)
     if deployment and deployment.spec.max_unavailable:
         return False
@@ -228,7 +231,11 @@ def suits_default(view: View, pod: Pod) -> bool:
         floor = get_floor_if_limiting(view, pod)
         if deployment is None or floor is None or floor.pods < floor.replicas:
             return False
-    return not (_is_restarted_knative_pod(pod) or workload_health.is_opted_out(view, pod))
+    return not _is_unsuited(view, pod)
+
+
+def _is_unsuited(view: View, pod: Pod) -> bool:
+    return _is_restarted_knative_pod(pod) or workload_health.is_opted_out(view, pod)
 
 
 def _is_restarted_knative_pod(pod: Pod) -> bool:
@@ -334,7 +341,35 @@ def passes_pdb(view: View, pod: Pod, pdb: PodDisruptionBudget) -> bool:
     return decision.is_annotated or _may_pass(view, pod, pdb)
 
 
+def find_strict_pdb(view: View, pod: Pod) -> PodDisruptionBudget | None:
+    """Return the only PDB of a Deployment's pod, if its surge may pass that only at a deadline."""
+    pdbs, deployment = drain.get_pdbs(view, pod), get_deployment(view, pod)
+    if len(pdbs) != 1 or deployment is None or not deployment.spec.desired:
+        return None
+    annotation = get_annotation(view, pod)
+    if (annotation and annotation.value != names.FALSE) or _may_pass_by_default(view, pod, pdbs[0]):
+        return None
+    return None if _allows_eviction(pdbs[0], deployment.spec.desired) else pdbs[0]
+
+
+def surges_at_deadline(view: View, pod: Pod) -> bool:
+    """Return whether a surge gets the pod past its PDB once a rollout's deadline overrides that."""
+    pdbs = drain.get_pdbs(view, pod)
+    if len(pdbs) != 1 or not is_one_pod_short(pdbs[0], pod):
+        return False
+    if pod.is_released or decide(view, pod) is not None:
+        return pod.is_released or will_surge(view, pod)
+    if not (is_possible(view) and find_strict_pdb(view, pod)) or get_annotation(view, pod):
+        return False
+    is_wanted = surge_default.applies_to(view, pod.node_name, _get_default_mark(view, pod))
+    return is_wanted and not (_is_unsuited(view, pod) or surge_refusals.find_refusal(view, pod))
+
+
 def _may_pass(view: View, pod: Pod, pdb: PodDisruptionBudget) -> bool:
+    return rollout_deadline.overrides_pdb(view, pod, pdb) or _may_pass_by_default(view, pod, pdb)
+
+
+def _may_pass_by_default(view: View, pod: Pod, pdb: PodDisruptionBudget) -> bool:
     deployment = get_deployment(view, pod)
     is_enabled = surge_default.applies_to(view, pod.node_name, names.SURGE_PASSES_PDBS)
     return is_enabled and requires_only_availability(

@@ -6,6 +6,7 @@
 | ``unmoor.dev/windows`` | no node is disrupted |
 | ``unmoor.dev/pace`` | no node is disrupted |
 | ``unmoor.dev/rollout-topology-key`` | nodes are drained one at a time |
+| ``unmoor.dev/rollout-deadline`` | no deadline applies |
 | ``unmoor.dev/repair`` | no node is repaired |
 | ``unmoor.dev/observe`` | treated as ``true`` |
 | ``unmoor.dev/soft-taints`` | treated as ``false`` |
@@ -28,6 +29,7 @@ from unmoor.model.karpenter.node_pool import NodePool
 from unmoor.model.key_mistakes import find_ignored_keys, list_pool_locations
 from unmoor.model.validation import FieldError, truncate_text
 from unmoor.policy.budgets import budgets
+from unmoor.policy.drain import rollout_deadline
 from unmoor.policy.modes import pause
 from unmoor.policy.repair import node_health
 from unmoor.policy.schedules import domains, pace, windows
@@ -62,6 +64,9 @@ def _find_problems(annotations: Mapping[str, str]) -> Iterator[tuple[str, str, s
         value = annotations.get(mark, "")
         if value.strip().lower() not in {"", names.TRUE, names.FALSE}:
             yield mark, value, "it is treated as false", "use true or false"
+    value = annotations.get(names.ROLLOUT_DEADLINE, "")
+    if value and rollout_deadline.parse(value) is None:
+        yield names.ROLLOUT_DEADLINE, value, "no deadline applies", rollout_deadline.REMEDY
     value = annotations.get(names.PAUSED, "")
     if (parsed := pause.parse_pause(value)) is not None and parsed.parse_error:
         yield names.PAUSED, value, parsed.parse_error, pause.INVALID_TIME_REMEDY

@@ -83,7 +83,7 @@ def find_limit(view: View, pod: Pod, starting: int = 0) -> Limit | None:
 def build_limit(view: View, pod: Pod, workload: workload_health.Workload, size: int) -> Limit:
     stop_s = pod.grace_s if workload.may_await_stop else 0
     min_ready_s = floor.min_ready_s if (floor := get_floor(view, pod)) else 0
-    return Limit(workload, size, stop_s, _estimate_start_s(view, [pod]) + min_ready_s)
+    return Limit(workload, size, stop_s, estimate_start_s(view, [pod]) + min_ready_s)
 
 
 def group_ready(view: View, pods: Iterable[Pod]) -> dict[workload_health.Workload, list[Pod]]:
@@ -147,7 +147,7 @@ def estimate_round_s(
     for members in rounds:
         pods = [pod for member in members for pod in member.pods]
         limited = _count_limited_in_round(view, members, at_once, sample_of)
-        moves_s.append(_estimate_start_s(view, pods) + _estimate_queue_s(view, pods, limited))
+        moves_s.append(estimate_start_s(view, pods) + _estimate_queue_s(view, pods, limited))
     return max(measured_s, mean(moves_s))
 
 
@@ -209,7 +209,7 @@ def estimate_drain_s(
     batch adds the time for a pod to start. Meanwhile, other pods wait for up to ``wait_s``.
     """
     batches = max((ceil(used / max(allowed, 1)) for used, allowed in uses), default=1)
-    start_s = _estimate_start_s(view, evicted)
+    start_s = estimate_start_s(view, evicted)
     drain_s = max(grace_s) + max(batches * start_s, wait_s + start_s) if grace_s else 0
     drain_s = max(drain_s, view.settings.timing.cordon_propagation_delay_s) + NODE_DELETE_S
     return ceil(view.settings.load_balancer_wait_s + drain_s)
@@ -253,11 +253,11 @@ def _estimate_queue_s(view: View, evicted: Sequence[Pod], limited: Counter[Limit
     waiting = {pod.node_name for pod in evicted if goes_down(view, pod)}
     neighbours = (pod for pod in evicted if pod.node_name in waiting)
     if surging := [pod for pod in neighbours if surge_eligibility.will_surge(view, pod)]:
-        waits_s.append(_estimate_start_s(view, surging))
+        waits_s.append(estimate_start_s(view, surging))
     return max(waits_s, default=0.0)
 
 
-def _estimate_start_s(view: View, evicted: Iterable[Pod]) -> float:
+def estimate_start_s(view: View, evicted: Iterable[Pod]) -> float:
     """Estimate how long the slowest of these pods needs until its successor is ready."""
     by_owner = {owner.uid: pod for pod in evicted if (owner := pod.metadata.controller)}
     starts = (workload_health.get_start_time(view, pod).usual_s for pod in by_owner.values())

@@ -1,0 +1,251 @@
+"""Decides when the protections on each node give way, so that its pool meets its deadline.
+
+The remaining nodes are put into rounds, backwards from the deadline. Blocked nodes come last, since
+the others go at once. Each round starts as late as the later ones, the pool's budgets, windows and
+pace, and a canary that has yet to bake allow. So the nodes give way one round after another, and a
+round that ends early leaves the next one's pods their time.
+
+A round has ``MARGIN`` times its estimated length, and the longest grace period of its pods. Pools
+share one sequence of rounds if they have a topology key in common, or a limit of the cluster keeps
+them from going at once.
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Iterator, Mapping, Sequence
+from datetime import UTC, datetime
+from enum import IntEnum, auto
+from math import ceil, inf
+from statistics import median
+from typing import NamedTuple
+
+from unmoor.model.core.node import Node
+from unmoor.model.core.pod import Pod
+from unmoor.model.karpenter.node_claim import CLAIM_DRIFTED, CLAIM_INITIALIZED
+from unmoor.model.karpenter.node_pool import NodePool
+from unmoor.model.kinds import NODE_POOLS
+from unmoor.model.memo import memoize
+from unmoor.model.message import Message
+from unmoor.model.moment import MINUTE, Moment
+from unmoor.model.state.snapshot import View
+from unmoor.policy import pods
+from unmoor.policy.budgets import budgets
+from unmoor.policy.drain import rollout_deadline
+from unmoor.policy.drain.forced_drain import MAX_GRACE_SHARE
+from unmoor.policy.drift import rollout
+from unmoor.policy.expiration.expiry_schedule import list_gangs
+from unmoor.policy.holds import deadline_overrides
+from unmoor.policy.jobs.running_work import RunningWork
+from unmoor.policy.modes import ownership
+from unmoor.policy.pod_moves import pdb_turns
+from unmoor.policy.schedules import domains, durations, rounds, windows
+from unmoor.policy.schedules.round_assignment import Calendar, PoolTiming, shorten_periods
+
+MARGIN = 1.5
+TOGETHER_S = 10 * MINUTE
+"""Nodes whose deadlines are this close count as having drifted together."""
+HORIZON_DAYS = 62
+"""The openings of a pool are listed for this long before a deadline."""
+_MAX_TIMESTAMP = datetime(9000, 1, 1, tzinfo=UTC).timestamp()
+
+
+class GiveWay(NamedTuple):
+    """When a pod's protections give way, or else why they ``never`` do."""
+
+    at: datetime | None = None
+    never: Message | None = None
+
+
+def explain_pod(view: View, node: Node, pod: Pod, moment: Moment) -> GiveWay | None:
+    """Say what the node's deadline does to a pod that blocks it. Return None without a deadline."""
+    if (at := get_give_way_time(view, node, moment)) is None:
+        return None
+    is_refused = pdb_turns.is_wait_futile(view, pod, moment)
+    never = deadline_overrides.explain_lasting_pdb(view, pod) if is_refused else None
+    return GiveWay(never=never) if never else GiveWay(at)
+
+
+def get_give_way_time(view: View, node: Node, moment: Moment) -> datetime | None:
+    """Return when the protections on the node give way. That is now if they are due or have."""
+    if rollout_deadline.get_deadline(view, node) is None:
+        return None
+    if rollout_deadline.is_enforced(view, node):
+        return moment.wall
+    return get_times(view, moment).get(node.name)
+
+
+@memoize()
+def get_times(view: View, moment: Moment) -> Mapping[str, datetime]:
+    """Return that time for each node with a deadline, by name."""
+    with_deadline = (pool for pool in view.sorted(NODE_POOLS) if rollout_deadline.read(pool))
+    backlogs = [b for pool in with_deadline if (b := _Backlog(view, pool, moment)).nodes]
+    starts: dict[str, float] = {}
+    for group in _group(view, backlogs):
+        starts |= _find_starts(group)
+    now = moment.wall
+    return {
+        name: now if start < now.timestamp() + 1 else datetime.fromtimestamp(int(start), UTC)
+        for name, start in _align_gangs(view, starts).items()
+    }
+
+
+def _align_gangs(view: View, starts: Mapping[str, float]) -> dict[str, float]:
+    """Give all nodes of a gang its earliest start, since one command replaces them."""
+    gangs = {name: set(list_gangs(view, name)) for name in starts}
+    latest_first = sorted(starts, key=starts.__getitem__, reverse=True)
+    earliest = {gang: starts[name] for name in latest_first for gang in gangs[name]}
+    return {n: min([start, *(earliest[g] for g in gangs[n])]) for n, start in starts.items()}
+
+
+class _Turn(IntEnum):
+    """The order in which nodes with the same deadline go."""
+
+    RUNNING = auto()
+    FREE = auto()
+    """Nothing protects its pods any more, or the deadline cannot help it."""
+    BLOCKED = auto()
+
+
+class _DueNode(NamedTuple):
+    """``deadline`` is in seconds since the epoch. ``max_stop_s`` caps a pod's grace period."""
+
+    name: str
+    deadline: float
+    turn: _Turn
+    domain: str
+    pods: Sequence[Pod]
+    max_stop_s: float
+
+
+class _Backlog:
+    """The nodes of one pool that have a deadline, and what limits their rounds."""
+
+    def __init__(self, view: View, pool: NodePool, moment: Moment) -> None:
+        self.view, self.pool, self.moment = view, pool, moment
+        self._work = RunningWork(view, moment)
+        claims = view.present_node_claims(pool.name)
+        found = (n for c in claims for n in view.nodes_by_provider_id(c.provider_id))
+        self.nodes = [*filter(None, map(self._read_node, found))]
+        self.limits = rounds.read_limits(view, pool, max(len(claims), 1), budgets.DRIFTED)
+        if not self.nodes:
+            return
+        last_days = {int(node.deadline // rounds.DAY_S) for node in self.nodes}
+        today = int(moment.wall.timestamp() // rounds.DAY_S)
+        days = {d for last in last_days for d in range(max(today, last - HORIZON_DAYS), last + 1)}
+        self._periods = rounds.list_periods(self.limits, (windows.get_text(pool),), days)
+        ready = ((claim.created_at, claim.since(CLAIM_INITIALIZED)) for claim in claims)
+        launches_s = [(at - since).total_seconds() for since, at in ready if at and at > since]
+        self._launch_s = median(launches_s or [rounds.LAUNCH_S])
+        self._measured_s = durations.measure_replacements(view)[0] or 0.0
+        state = rollout.get_rollout(view, pool, moment)
+        is_running = any(node.turn is _Turn.RUNNING for node in self.nodes)
+        self.needs_canary = bool(state and state.stage is rollout.Stage.CANARY and not is_running)
+
+    def _read_node(self, node: Node) -> _DueNode | None:
+        view, moment = self.view, self.moment
+        deadline, claim = rollout_deadline.get_deadline(view, node), view.node_claim_for_node(node)
+        if deadline is None or claim is None:
+            return None
+        live = pods.filter_counted(view.pods_on(node.name), moment, pods.get_stuck_timeouts(view))
+        if ownership.is_being_removed(view, node) and not (live and node.disruption):
+            return None
+        length_s = (deadline - (claim.since(CLAIM_DRIFTED) or deadline)).total_seconds()
+        domain = domains.get_domain(self.pool, node)
+        return _DueNode(
+            node.name,
+            min(deadline.timestamp(), _MAX_TIMESTAMP),
+            self._get_turn(node),
+            domain.value if domain else "",
+            live,
+            max(length_s * MAX_GRACE_SHARE, rollout_deadline.MIN_GRACE_S),
+        )
+
+    def _get_turn(self, node: Node) -> _Turn:
+        view, moment = self.view, self.moment
+        if node.disruption:
+            return _Turn.RUNNING
+        is_blocked = not rollout_deadline.is_enforced(view, node) and any(
+            deadline_overrides.list_protections(view, node, pod, moment, self._work)
+            for pod in view.pods_on(node.name)
+            if not (pod.is_terminal or pod.is_deleting)
+            if not pod.is_daemon_or_static or pod.metadata.annotations
+        )
+        return _Turn.BLOCKED if is_blocked else _Turn.FREE
+
+    def find_last_start(self, members: Sequence[_DueNode], end: float) -> tuple[float, int]:
+        """Return the last start of a round that ends in time, and how many nodes may go then."""
+        launch_s, drain_s, stop_s = self._estimate(members)
+        length_s = MARGIN * max(launch_s + drain_s, self._measured_s - stop_s) + stop_s
+        timing = PoolTiming(self.pool.name, "", length_s, self.limits.interval_s)
+        calendar = Calendar(timing, shorten_periods(self._periods, length_s))
+        start = calendar.find_last_start(min(end, *(node.deadline for node in members)) - length_s)
+        return start, calendar.find_start(start)[1] if start > -inf else 1
+
+    def _estimate(self, members: Sequence[_DueNode]) -> tuple[float, float, float]:
+        """Return the time until the drain, that of the drain, and the last pod's time to stop."""
+        view, timing = self.view, self.view.settings.timing
+        moved = [pod for node in members for pod in node.pods]
+        max_stop_s = min(node.max_stop_s for node in members)
+        queues_s = (
+            (ceil(count / limit.pods) - 1) * limit.cap_stop(max_stop_s).batch_s
+            for limit, count in durations.count_limited(view, moved).items()
+        )
+        drain_s = view.settings.load_balancer_wait_s + max(queues_s, default=0.0)
+        drain_s += durations.estimate_start_s(view, moved) + durations.NODE_DELETE_S
+        launch_s = timing.disruption_interval_s + timing.cordon_propagation_delay_s + self._launch_s
+        return launch_s, drain_s, min(max((pod.grace_s for pod in moved), default=0), max_stop_s)
+
+
+def _group(view: View, backlogs: Sequence[_Backlog]) -> list[list[_Backlog]]:
+    """Group the pools whose rounds follow one another."""
+    cluster = rounds.read_cluster_limits(view)
+    at_once = sum(backlog.limits.count_largest_round() for backlog in backlogs)
+    if at_once > cluster.max_nodes or len(backlogs) > cluster.max_rounds:
+        return [[*backlogs]]
+    groups = defaultdict[object, list[_Backlog]](list)
+    for backlog in backlogs:
+        groups[domains.get_key(backlog.pool) or (backlog.pool.name,)].append(backlog)
+    return [*groups.values()]
+
+
+def _find_starts(group: Sequence[_Backlog]) -> dict[str, float]:
+    """Return the start of each node's round. It is minus infinity if none is early enough."""
+    queue, starts, end = _sort_by_turn(group), dict[str, float](), inf
+    blocked = [(backlog, node) for backlog, node in queue if node.turn is _Turn.BLOCKED]
+    canaries = {backlog: node.name for backlog, node in blocked[::-1] if backlog.needs_canary}
+    next_starts: dict[_Backlog, float] = {}
+    while queue:
+        backlog, last = queue.pop()
+        interval_s = backlog.limits.interval_s
+        is_canary = canaries.get(backlog) == last.name
+        gap_s = max(interval_s, backlog.view.settings.drift_bake_time_s if is_canary else 0.0)
+        end = min(end, next_starts.get(backlog, inf) - gap_s)
+        members, (start, at_once) = [last], backlog.find_last_start([last], end)
+        while queue and len(members) < at_once and not is_canary:
+            owner, node = queue[-1]
+            is_apart = owner is not backlog or node.domain != last.domain
+            if is_apart or node.name == canaries.get(backlog) or node.deadline < start - interval_s:
+                break
+            members.append(queue.pop()[1])
+        end = next_starts[backlog] = backlog.find_last_start(members, end)[0]
+        # A free node that goes at once must leave the blocked ones of its round a whole interval.
+        is_mixed = {node.turn for node in members} >= {_Turn.FREE, _Turn.BLOCKED}
+        starts |= {node.name: end - (interval_s if is_mixed else 0.0) for node in members}
+    return starts
+
+
+def _sort_by_turn(group: Sequence[_Backlog]) -> list[tuple[_Backlog, _DueNode]]:
+    ordered = sorted(((b, n) for b in group for n in b.nodes), key=lambda pair: pair[1].deadline)
+    common = dict(_list_common_deadlines([node for _, node in ordered]))
+    return sorted(
+        ordered,
+        key=lambda p: (common[p[1].name], p[1].turn, p[1].domain, p[0].pool.name, p[1].name),
+    )
+
+
+def _list_common_deadlines(ordered: Sequence[_DueNode]) -> Iterator[tuple[str, float]]:
+    common = -inf
+    for node in ordered:
+        common = common if node.deadline - common < TOGETHER_S else node.deadline
+        yield node.name, common
