@@ -254,6 +254,12 @@ UNMOOR_METRICS = (
         "reason",
     ),
     _gauge(
+        "deprovisioning_workload_blocked_nodes",
+        "Drifted, expired or unhealthy nodes that the pods of a namespace keep. The label is not "
+        "called `namespace`, which Prometheus sets to that of the controller.",
+        "workload_namespace",
+    ),
+    _gauge(
         "deprovisioning_local_volume_hold",
         "1 for each node that would be removed, but that a local volume keeps without a deadline. "
         "`claim` is one of its claims. Nodes with `karpenter.sh/do-not-disrupt` are left out.",

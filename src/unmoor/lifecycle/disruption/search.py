@@ -15,7 +15,7 @@ from typing import Any
 import msgspec
 from msgspec.structs import replace
 
-from unmoor.lifecycle.disruption import missed_expiry, proposer
+from unmoor.lifecycle.disruption import blockers, forecast, missed_expiry, proposer
 from unmoor.lifecycle.disruption.isolation import isolate
 from unmoor.lifecycle.disruption.ranking import rank_if_due
 from unmoor.lifecycle.step import Step, join
@@ -23,6 +23,7 @@ from unmoor.model.disruption import Disruption, DisruptionPhase
 from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
 from unmoor.policy.context import concurrency
+from unmoor.policy.context.context import DisruptionContext
 from unmoor.policy.context.simulation import SimulationCache
 from unmoor.policy.holds import table
 from unmoor.policy.holds.find import find_holds
@@ -49,6 +50,9 @@ class Memory(msgspec.Struct, frozen=True):
     """The UIDs of the commands that ran during the last reconcile."""
     forecast_at: float = -inf
     """When the nodes that will expire are next counted."""
+    blockers_at: float = -inf
+    """When the nodes that are due are next reported."""
+    warnings: blockers.SentWarnings = {}
 
 
 def reconcile(view: View, key: str, memory: Memory | None, moment: Moment) -> Step[Memory]:
@@ -58,6 +62,10 @@ def reconcile(view: View, key: str, memory: Memory | None, moment: Moment) -> St
     if moment.mono >= state.forecast_at and not view.identity.is_observing:
         step = isolate(view, partial(missed_expiry.report, view, moment))
         state = replace(state, forecast_at=moment.after(missed_expiry.INTERVAL_S))
+    if moment.mono >= state.blockers_at and not view.identity.is_observing:
+        step = join(step, reported := _report_due_nodes(view, state, moment))
+        due_at = moment.after(forecast.INTERVAL_S)
+        state = replace(state, blockers_at=due_at, warnings=reported.memory or {})
     rank = partial(rank_if_due, view, state.ranking, state.known_commands, state.simulator, moment)
     ranked = isolate(view, rank)
     step = join(step, ranked)
@@ -70,6 +78,13 @@ def reconcile(view: View, key: str, memory: Memory | None, moment: Moment) -> St
         step = join(step, proposer.report_holds(view, failures))
         return join(step, Step(memory=replace(state, search_at=0.0)))
     return join(step, _propose_if_due(view, commands, state, moment))
+
+
+def _report_due_nodes(view: View, memory: Memory, moment: Moment) -> Step[Any]:
+    last = memory.search.last_searches.get(False) if memory.search else None
+    ctx = DisruptionContext(view, moment, memory.simulator)
+    verdicts = last.proposal.verdicts if last else ()
+    return isolate(view, partial(forecast.report, ctx, verdicts, memory.warnings))
 
 
 def _has_returned_budget(command: Disruption) -> bool:

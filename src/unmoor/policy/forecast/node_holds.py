@@ -6,7 +6,7 @@ since the node goes only when the last one has ended.
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from datetime import datetime
 from math import inf
 from typing import NamedTuple
@@ -49,6 +49,7 @@ _ENDS_OUTSIDE_TABLE = {
     Reason.REPAIR_INVALID: Ends.BY_USER,
 }
 """For the verdicts that a method gives by itself. Any other ends with its cause."""
+_SIMULATED_REASONS = frozenset({Reason.PODS_UNSCHEDULABLE, Reason.NODE_POOL_CONSTRAINT})
 
 
 class NodeHolds(NamedTuple):
@@ -61,11 +62,11 @@ class NodeHolds(NamedTuple):
 
 
 def list_node_holds(
-    ctx: DisruptionContext, method: Method, started_at: float = -inf
+    ctx: DisruptionContext, method: Method, started_at: float = -inf, *, lists_all: bool = False
 ) -> Iterator[NodeHolds]:
     """Yield the nodes to which the method applies, except those that are starting or leaving."""
     [spec], context = select_methods({method}), HoldContext.for_pass(ctx, method)
-    context.started_at = started_at
+    context.started_at, context.lists_all = started_at, lists_all
     for result in spec.screen(ctx, eligibility.scan_pass(ctx, method, spec.should_disrupt)).results:
         if (candidate := ctx.candidate_cache.candidates.get(result.verdict.subject.name)) is None:
             continue
@@ -81,6 +82,31 @@ def list_node_holds(
             shared = {_get_key(h): h for h in find_holds(context, candidate.node_pool, table.RULES)}
             holds = [shared.get(_get_key(hold), hold) for hold in holds]
         yield NodeHolds(candidate, method, (*holds, *own), not trigger.is_blocking)
+
+
+def list_due_nodes(
+    ctx: DisruptionContext, method: Method, verdicts: Iterable[Verdict]
+) -> list[NodeHolds]:
+    """Return the nodes that the method would remove, with the holds of all of their pods.
+
+    ``verdicts`` come from a search, which alone shows whether those pods fit elsewhere.
+    """
+    rejected = {v.subject.name: v for v in verdicts if v.method is method and _is_simulated(v)}
+    due = []
+    for found in list_node_holds(ctx, method, lists_all=True):
+        holds, verdict = found.holds, rejected.get(found.candidate.node.name)
+        if verdict and all(hold.reason is not verdict.reason for hold in holds):
+            holds = (*holds, to_hold(ctx, verdict))
+        if found.is_triggered:
+            due.append(found._replace(holds=holds))
+    return due
+
+
+def _is_simulated(verdict: Verdict) -> bool:
+    """Return whether the simulation of the node's drain has rejected it."""
+    if verdict.hold:
+        return not verdict.hold.rule
+    return verdict.is_blocking and verdict.reason in _SIMULATED_REASONS
 
 
 def _get_key(hold: Hold) -> tuple[object, ...]:

@@ -53,7 +53,7 @@ def find_holds(
     for rule in selected:
         if rule.node is None:
             found = _check_shared(ctx, rule, subject.node_pool, reason)
-        elif rule.is_reused and ctx.command is None:
+        elif rule.is_reused and ctx.command is None and not ctx.lists_all:
             reused = ctx.cache.get_reused_holds(subject, ctx.method) if reused is None else reused
             if rule.name not in reused:
                 reused[rule.name] = _run(ctx, rule, Scope.NODE, rule.node, subject)
@@ -125,7 +125,7 @@ def _run(
             return ()
         # Each workload has a wait of its own, so all their holds are read.
         has_waits = ctx.method in EVENTUAL_METHODS and first.reason in workload_waits.REASONS
-        is_limited = scope is Scope.NODE and not (ctx.is_draining or has_waits)
+        is_limited = scope is Scope.NODE and not (ctx.is_draining or has_waits or ctx.lists_all)
         holds = (first, *islice(found, MAX_HOLDS_PER_RULE - 1 if is_limited else None))
     except Exception as error:  # noqa: BLE001 - it must neither let a node go nor stop other pools
         return (build_failure(rule.name, scope, error),)
@@ -153,7 +153,7 @@ def _apply_deadline(
 
 def _select_reported(ctx: HoldContext, rule: Rule, holds: Iterable[Hold]) -> list[Hold]:
     """Prefer the holds without an announced deadline, since only reported waits are started."""
-    if rule.node is None or ctx.is_draining:
+    if rule.node is None or ctx.is_draining or ctx.lists_all:
         return [*holds]
     return sorted(holds, key=_has_announced_deadline)[:MAX_HOLDS_PER_RULE]
 

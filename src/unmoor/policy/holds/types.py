@@ -155,6 +155,8 @@ class HoldContext:
     """The monotonic time of the controller's first pass."""
     reason = ""
     """A budget reason that replaces the method's own."""
+    lists_all = False
+    """Set if every pod that keeps a node is wanted, and not only the first few of each rule."""
 
     def __init__(self, view: View, moment: Moment, method: Method = Method.LIFECYCLE) -> None:
         self.view, self.moment, self.method = view, moment, method

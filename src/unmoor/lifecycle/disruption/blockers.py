@@ -1,0 +1,117 @@
+"""Warns each workload that keeps a due node in its own namespace, and counts those nodes.
+
+The event goes on the workload and on its blocking pods, where ``kubectl describe`` shows it to a
+team that cannot read nodes.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from math import inf
+from typing import NamedTuple, TypeAlias
+
+from unmoor.lifecycle.effects import MetricSample, Publish
+from unmoor.lifecycle.step import Step
+from unmoor.model.core.meta import Ref
+from unmoor.model.core.pod import Pod
+from unmoor.model.formatting import pluralize
+from unmoor.model.kinds import KINDS, object_ref
+from unmoor.model.message import join_clauses
+from unmoor.model.moment import MINUTE, Moment, rfc3339
+from unmoor.model.state.snapshot import View
+from unmoor.policy.context.context import DisruptionContext
+from unmoor.policy.forecast.blockers import BlockingPod, list_blockers
+from unmoor.policy.forecast.node_holds import NodeHolds
+from unmoor.policy.verdict import Reason
+from unmoor.policy.workloads import deployments
+
+EVENT = "BlocksNodeReplacement"
+METRIC = "deprovisioning_workload_blocked_nodes"
+MAX_PODS_PER_WORKLOAD = 20
+MAX_EVENTS_PER_PASS = 200
+MIN_INTERVAL_S = 5 * MINUTE
+"""A workload is warned at most this often, unless another kind of deadline applies to it."""
+REPEAT_INTERVAL_S = 30 * MINUTE
+"""The API server deletes an event after an hour, so an unchanged one is repeated."""
+
+
+class SentWarning(NamedTuple):
+    """The events that a workload last got, and the monotonic time of that."""
+
+    at: float = -inf
+    limited_by: str = ""
+    events: tuple[Publish, ...] = ()
+
+    def covers(self, new: SentWarning) -> bool:
+        interval_s = REPEAT_INTERVAL_S if new.events == self.events else MIN_INTERVAL_S
+        return new.limited_by == self.limited_by and new.at < self.at + interval_s
+
+
+SentWarnings: TypeAlias = Mapping[str, SentWarning]
+"""The last warning of each workload, by name."""
+
+
+def report(
+    ctx: DisruptionContext, held: Iterable[NodeHolds], sent: SentWarnings
+) -> Step[SentWarnings]:
+    view, moment = ctx.view, ctx.moment
+    # Karpenter or nothing replaces an observed node, so unmoor has nothing to announce.
+    own = (node for node in held if all(h.reason is not Reason.OBSERVED for h in node.holds))
+    blockers = list_blockers(ctx, own)
+    # A PDB stops blocking for a moment whenever one of its pods moves, which must not reset this.
+    recent = {
+        name: last for name, last in sent.items() if moment.mono < last.at + REPEAT_INTERVAL_S
+    }
+    events: list[Publish] = []
+    for name in sorted(blockers, key=lambda name: sent.get(name, SentWarning()).at):
+        warning = _build_warning(view, blockers[name], moment)
+        if len(events) < MAX_EVENTS_PER_PASS and not sent.get(name, SentWarning()).covers(warning):
+            events += warning.events
+            recent[name] = warning
+    return Step(tuple(events), recent, metrics=tuple(_list_gauges(blockers.values())))
+
+
+def _build_warning(view: View, blocking: Sequence[BlockingPod], moment: Moment) -> SentWarning:
+    first, *others = blocking
+    messages = {object_ref(b.pod): _describe(b) for b in blocking[:MAX_PODS_PER_WORKLOAD]}
+    if owner := _get_owner_ref(view, first.pod):
+        more = f"this workload has {pluralize(len(others), 'more blocking pod')}" if others else ""
+        messages[owner] = join_clauses(_describe(first), more)
+    events = (
+        Publish(regarding=ref, reason=EVENT, message=message, is_warning=True)
+        for ref, message in messages.items()
+    )
+    return SentWarning(moment.mono, first.limited_by, tuple(events))
+
+
+def _describe(blocking: BlockingPod) -> str:
+    hold = blocking.hold
+    if blocking.limited_by:  # The hold's note has the time.
+        end = "unmoor then moves the pod"
+    elif hold.until:
+        end = f"unmoor waits until {rfc3339(hold.until)}, and then moves the pod"
+    else:
+        end = "no deadline ends this wait"
+    due = f"node {blocking.pod.node_name} is due for replacement ({blocking.method})"
+    return join_clauses(f"{due}, but {hold.full_cause}", end, hold.remedy)
+
+
+def _get_owner_ref(view: View, pod: Pod) -> Ref | None:
+    """Return the pod's Deployment, or else its controller if unmoor knows that kind."""
+    if deployment := deployments.get_deployment(view, pod):
+        return object_ref(deployment)
+    owner = pod.metadata.controller
+    if owner is None or owner.qualified_kind not in KINDS:
+        return None
+    parent = view.get(KINDS[owner.kind], owner.name, pod.namespace)
+    if parent and (top := parent.metadata.controller) and top.qualified_kind in KINDS:
+        owner = top
+    return Ref(owner.kind, owner.name, pod.namespace, owner.uid)
+
+
+def _list_gauges(blockers: Iterable[Sequence[BlockingPod]]) -> Iterator[MetricSample]:
+    yield MetricSample(METRIC, value=None)  # It drops the series of namespaces that block no more.
+    kept = {(b.pod.namespace, b.pod.node_name) for blocking in blockers for b in blocking}
+    for namespace, count in sorted(Counter(namespace for namespace, _ in kept).items()):
+        yield MetricSample(METRIC, {"workload_namespace": namespace}, count)
