@@ -92,9 +92,10 @@ def _list_protected_pods(
             return (pod for pod in running if pod.key in keys)
         case Reason.OTHER_DOMAIN:  # Its pods wait for another zone, which they cannot change.
             return ()
-    if hold.pods:
-        return filter(None, map(view.all(PODS).get, hold.pods))
-    return (pod for pod in running if "/".join(pod.key) == hold.evidence.get("pod"))
+        case _ if hold.pods:
+            return filter(None, map(view.all(PODS).get, hold.pods))
+        case _:
+            return (pod for pod in running if "/".join(pod.key) == hold.evidence.get("pod"))
 
 
 def _list_in_drains(ctx: DisruptionContext) -> Iterator[BlockingPod]:
