@@ -73,7 +73,13 @@ def report(*objects, since=None):
 def test_observed_saving_counts_only_while_a_command_was_valid():
     pools, text = report(
         *node("c", SMALL),
-        command("matched", {"web": ("a", "1")}, start=-10 * HOUR, finished_at=at(-8 * HOUR)),
+        command(
+            "matched",
+            {"web": ("a", "1")},
+            start=-10 * HOUR,
+            finished_at=at(-8 * HOUR),
+            matched_nodes=("a",),
+        ),
         command(
             "withdrawn",
             {"web": ("b", "1")},

@@ -184,7 +184,7 @@ def test_readiness_requires_the_writes_that_the_mode_is_granted(mode, api):
         if not resource.endswith("/finalizers")
     }
 
-    assert set(map(str, permissions.list_writes(options))) == granted - {"patch disruptions"}
+    assert set(map(str, permissions.list_writes(options))) == granted
 
 
 @pytest.mark.parametrize(

@@ -191,8 +191,7 @@ def release(request, tmp_path_factory):
     return directory
 
 
-@pytest.mark.parametrize("applies_crd", [True, False], ids=["new-crd", "old-crd"])
-def test_an_upgrade_finishes_the_command_and_drifts_nothing(cluster, release, applies_crd):
+def test_an_upgrade_finishes_the_command_and_drifts_nothing(cluster, release):
     program = "import unmoor.app.cli as c, sys; assert c.__file__.startswith(sys.path[0]); c.main()"
     old, env = [sys.executable, "-P", "-c", program], {"PYTHONPATH": str(release / "src")}
     crds = subprocess.check_output([*old, "crds"], env=os.environ | env, text=True)
@@ -202,8 +201,7 @@ def test_an_upgrade_finishes_the_command_and_drifts_nothing(cluster, release, ap
     node = cluster.begin_replacement()
     [other] = cluster.plane.get("machines", f"-l{names.PROVISIONER_NAME}=default")["items"]
 
-    if applies_crd:
-        cluster.apply_crds(current_crds("unmoor.dev"))
+    cluster.apply_crds(current_crds("unmoor.dev"))
     previous.terminate()
     assert previous.wait() == 0
     cluster.start("new", [UNMOOR, *args])

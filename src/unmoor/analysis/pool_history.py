@@ -254,9 +254,7 @@ def _sum_observed(
         if part.command.is_active_observation and all(map(view.node, part.entry.nodes))
     ]
     ended = [part for part in parts if part.command.is_finished]
-    delays_s = [
-        part.entry.duration_seconds or 0.0 for part in ended for _ in _list_matched(view, part)
-    ]
+    delays_s = [part.entry.duration_seconds or 0.0 for part in ended for _ in _list_matched(part)]
     withdrawn = [p.command for p in ended if not (p.command.is_matched or p.entry.run_by)]
     return ObservedPool(
         pool=pool,
@@ -284,12 +282,8 @@ def _sum_observed(
     )
 
 
-def _list_matched(view: View, part: _Part) -> list[str]:
-    """An outdated CRD does not store the names, so the nodes that are gone are used then."""
-    if not part.command.is_matched:
-        return []
-    recorded = set(part.command.status.matched_nodes)
-    return [name for name in part.nodes if (name in recorded if recorded else not view.node(name))]
+def _list_matched(part: _Part) -> list[str]:
+    return [name for name in part.nodes if name in part.command.status.matched_nodes]
 
 
 def _sum_savings(

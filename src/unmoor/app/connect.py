@@ -23,6 +23,9 @@ from unmoor.model.kinds import (
 from unmoor.runtime.ports import Api, ApiError, Clock, Unreachable
 from unmoor.runtime.tasks import gather_in_order
 
+APPLY_DISRUPTION_CRD = "unmoor crds --mode beside | kubectl apply -f -"
+"""It suits every mode, since it leaves the CRDs of Karpenter alone."""
+
 
 @asynccontextmanager
 async def connect(kubeconfig: str, context: str, clock: Clock) -> AsyncIterator[KubeApi]:
@@ -95,7 +98,7 @@ def _describe_crd_remedy(required: list[Resource[Any]], missing: list[Resource[A
     Such a CRD may exist even if its kind is missing here, because it serves another version.
     """
     if missing == [DISRUPTIONS]:
-        return "install the CRD with `unmoor crds --mode beside | kubectl apply -f -`"
+        return f"install the CRD with `{APPLY_DISRUPTION_CRD}`"
     flag = " --api v1" if NODE_CLAIMS in required else ""
     remedy = (
         f"add the missing CRDs with `unmoor crds{flag} | kubectl create -f -`, which leaves "

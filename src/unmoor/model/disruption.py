@@ -12,7 +12,7 @@ reference would delete them with the history.
 
 A search for leftovers at startup could not tell whose they are, a taint alone cannot group nodes,
 and a ConfigMap has no schema. A Pending command that is planned again replaces its spec in one
-write, because ``kubectl`` and older releases would not see a second plan in the status.
+write, because ``kubectl`` would not see a second plan in the status.
 """
 
 from __future__ import annotations
@@ -337,10 +337,7 @@ class ObservedOutcome(StrEnum):
 NOT_RECOVERED, RECOVERED_LATE = "NotRecovered", "RecoveredLate"
 """The outcomes of a command that has ended without all the ready pods that it began with."""
 NO_SWITCHOVER = "NoSwitchover"
-"""The ``status.cause`` of a command that kept a node because its leader did not switch over.
-
-An outdated CRD would reject a new ``ExclusionReason``, and the cordon would then stay.
-"""
+"""The ``status.cause`` of a command that kept a node because its leader did not switch over."""
 
 
 class ScoringEvidence(Struct):
@@ -445,10 +442,7 @@ class Disruption(Object):
 
     @property
     def is_matched(self) -> bool:
-        """Whether an observed command ended because something else removed one of its nodes.
-
-        This does not read ``status.outcome``, which the API server drops if the CRD is outdated.
-        """
+        """Whether an observed command ended because something else removed one of its nodes."""
         return self.phase is DisruptionPhase.OBSERVED and self.status.finished_at is not None
 
     @property
@@ -499,12 +493,6 @@ class Disruption(Object):
     def has_displaced_pods(self) -> bool:
         """Whether a partial drain may have evicted a pod."""
         return self.status.partial_drain.tainted_at is not None
-
-    @property
-    def has_lost_partial_drains(self) -> bool:
-        """Whether the API server has dropped ``spec.partialDrains``, as the CRD is outdated."""
-        had_drains = names.HAS_PARTIAL_DRAINS in self.metadata.annotations
-        return had_drains and not self.spec.partial_drains
 
     @property
     def has_drained(self) -> bool:

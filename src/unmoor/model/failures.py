@@ -31,7 +31,7 @@ class FailureCause(StrEnum):
     SURGE = auto()
     """The node stayed because the surge of one of its pods failed."""
     WORKLOAD_SURGE = auto()
-    """The same, by the UID of the pod's ReplicaSet. An outdated CRD does not store that."""
+    """The same, by the UID of the pod's ReplicaSet."""
     RECOVERY = auto()
     """The node stayed because the pods that the command had evicted did not recover."""
     SWITCHOVER = auto()
@@ -80,8 +80,7 @@ def _list_failures(command: Disruption) -> Iterator[tuple[FailureCause, str]]:
             if status.launched or not command.exceeded_limits:
                 yield FailureCause.BREAKER, pool
     # A command that was cancelled before its partial drains began has evicted nothing.
-    has_failed_drain = status.partial_drain.started_at and (is_cancelled or not command.nodes)
-    if has_failed_drain or command.has_lost_partial_drains:
+    if status.partial_drain.started_at and (is_cancelled or not command.nodes):
         yield from ((FailureCause.MAKING_ROOM, node.uid) for node in spec.nodes)
         yield from ((FailureCause.PARTIAL_DRAIN, drain.node.uid) for drain in spec.partial_drains)
         yield from ((FailureCause.PARTIAL_DRAIN, o.uid) for o in status.partial_drain.owners)

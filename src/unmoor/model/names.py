@@ -218,7 +218,7 @@ DISRUPTED = "unmoor.dev/disrupted"
 MAKING_ROOM = "unmoor.dev/making-room"
 """The NoSchedule taint on a partly drained node while pods leave. Its value names the command."""
 HAS_PARTIAL_DRAINS = "unmoor.dev/has-partial-drains"
-"""On a Disruption with ``spec.partialDrains``, to show if an outdated CRD has dropped the field."""
+"""On a Disruption with ``spec.partialDrains``."""
 TO_BE_DELETED = "ToBeDeletedByClusterAutoscaler"
 """cluster-autoscaler's taint on a node that it drains.
 

@@ -106,13 +106,11 @@ def list_recent(
     view: View, cause: FailureCause, subject: str | None, moment: Moment
 ) -> list[Disruption]:
     """Return the commands whose failures still count, in the order in which they ended."""
-    recent = []
-    for command in view.failures(cause, subject):
-        # An outdated CRD drops the partial drains as soon as the command is created.
-        is_lost = cause is FailureCause.MAKING_ROOM and command.has_lost_partial_drains
-        failed_at = command.created_at if is_lost else command.status.finished_at
-        if moment.is_recent(failed_at, get_rule(view, cause).memory_s):
-            recent.append(command)
+    recent = (
+        command
+        for command in view.failures(cause, subject)
+        if moment.is_recent(command.status.finished_at, get_rule(view, cause).memory_s)
+    )
     return sorted(recent, key=lambda command: command.status.finished_at or moment.wall)
 
 

@@ -7,7 +7,6 @@ import pytest
 from tests.support.sim.partial_drains import (
     WEB,
     add_three_nodes,
-    build_command,
     expect_end,
     list_evicted,
     list_node_marks,
@@ -382,19 +381,6 @@ async def test_a_rejected_taint_cancels_it(cluster):
     )
     assert "denied by a policy" in cluster.list_events("FailedDraining")[0]
     assert list_evicted(cluster) == []
-
-
-@with_cluster(BESIDE_MODEL)
-async def test_an_outdated_crd_turns_partial_drains_off(cluster):
-    await add_three_nodes(cluster)
-    ref, body = build_command(cluster, launches=True)
-    del body["spec"]["partialDrains"]
-    cluster.writes.clear()
-    await cluster.env.api.create(ref, body)
-
-    await expect_end(cluster, "Cancelled", "the Disruption CRD is outdated")
-    assert {call.ref.kind for call in cluster.writes} <= {"Disruption", "Event"}
-    assert list_movable_pods(cluster) == []
 
 
 @with_cluster(STANDALONE)

@@ -52,9 +52,7 @@ class _Review(msgspec.Struct):
 def list_writes(options: OperatorOptions) -> list[Permission]:
     """Return the writes that the chart grants in this mode.
 
-    Leader election reports its own Lease, and only some API servers check ``finalizers``. The roles
-    of earlier releases cannot patch a Disruption's spec, which only turns a new plan into a
-    cancellation.
+    Leader election reports its own Lease, and only some API servers check ``finalizers``.
     """
     pools, claims, classes = (
         kinds.served_as(resource.kind, options.api)
@@ -70,6 +68,7 @@ def list_writes(options: OperatorOptions) -> list[Permission]:
     if options.is_observing:
         return writes
     writes += [Permission("patch", kinds.NODES), Permission("create", kinds.PODS, "eviction")]
+    writes.append(Permission("patch", kinds.DISRUPTIONS))
     writes += [Permission(verb, claims) for verb in ("create", "patch", "delete")]
     if options.is_beside:
         return writes

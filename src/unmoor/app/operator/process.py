@@ -22,6 +22,7 @@ from unmoor.app.observability.pod_startup import PodStartupObserver
 from unmoor.app.observability.pool_log import PoolLog, log_pools
 from unmoor.app.operator.beside import BesideOptions
 from unmoor.app.operator.beside_startup import check_crds, log_handover, suggest_beside_mode
+from unmoor.app.operator.crd_check import check_disruption_crd
 from unmoor.app.operator.initial_settings import log_misplaced_settings, read_initial_settings
 from unmoor.app.operator.live_prices import LiveCatalog
 from unmoor.app.operator.permissions import WritePermissions, list_writes
@@ -34,6 +35,7 @@ from unmoor.app.webhook.server import WebhookOptions, WebhookServer
 from unmoor.cloud.plugins import CloudContext, CloudFactory
 from unmoor.errors import Failure
 from unmoor.host.systemd import SystemdNotifier
+from unmoor.kube.client import KubeApi
 from unmoor.model import kinds, names
 from unmoor.model.cloudprovider.pricing import PriceBook
 from unmoor.model.config import settings
@@ -237,7 +239,9 @@ async def run(options: RunOptions, on_bound: Callable[[BoundPorts], None]) -> No
             await _run_controller(controller, recorder, notifier, permissions, readiness, options)
 
 
-async def _await_setup(api: Api, clock: Clock, options: RunOptions) -> tuple[RunOptions, Settings]:
+async def _await_setup(
+    api: KubeApi, clock: Clock, options: RunOptions
+) -> tuple[RunOptions, Settings]:
     """Check the cluster and read the settings.
 
     With ``wait_for_setup`` a Failure is logged once, and ``/readyz`` reports it until it is fixed.
@@ -248,6 +252,8 @@ async def _await_setup(api: Api, clock: Clock, options: RunOptions) -> tuple[Run
         while True:
             try:
                 checked = await _check_cluster(api, clock, options)
+                if kinds.DISRUPTIONS in checked.watched:
+                    await check_disruption_crd(api)
                 return checked, await read_initial_settings(
                     api, options.namespace, options.settings_name
                 )

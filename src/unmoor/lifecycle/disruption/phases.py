@@ -85,9 +85,7 @@ from unmoor.policy.types import Candidate, CandidateResult, Command
 from unmoor.policy.verdict import Reason, Verdict
 
 MAX_CHANGE_ATTEMPTS = 4
-"""Bounds the patches that change a plan. An outdated CRD drops ``status.added`` without an error,
-and an outdated role forbids a patch of the spec.
-"""
+"""Bounds the patches that change a plan, since the API server may refuse each of them."""
 CHANGE_TIMEOUT_SHARE = 0.4
 """No plan changes later in the phase, since a timeout would be blamed on the template."""
 
@@ -322,9 +320,6 @@ def _revalidate(
 
 
 def _while_pending(view: View, command: Disruption, memory: Memory, moment: Moment) -> Situation:
-    if command.has_lost_partial_drains:
-        verdict = validation.build_cancelled_verdict(command, partial_drains.OUTDATED_CRD)
-        return ValidationFailed(msgspec.structs.replace(verdict, is_warning=True))
     nodes = stall.list_remaining_nodes(view, command)
     if uncordoned := tuple(node for node in nodes if _was_uncordoned(view, node, command)):
         return NodesUncordoned(uncordoned)

@@ -62,7 +62,7 @@ class Memory(msgspec.Struct, frozen=True):
     """The selectors when this process first saw the class. Different ones mean that it was edited.
     """
     patched_subnets: frozenset[Subnet] = frozenset()
-    """The subnets in the last status patch, kept because an older CRD drops their ``zoneID``."""
+    """The subnets in the last status patch, kept because Karpenter's CRD may drop ``zoneID``."""
 
 
 def reconcile(view: View, key: str, memory: Memory | None, moment: Moment) -> Step[Memory]:

@@ -44,10 +44,6 @@ from unmoor.policy.workloads import workload_health
 
 TIMEOUT_S = 5 * MINUTE
 """This is enough for a pod to terminate, or for a node to start if its planned room was taken."""
-OUTDATED_CRD = (
-    "the API server dropped spec.partialDrains, because the Disruption CRD is outdated; update the "
-    "CRD, and delete this Disruption to allow partial drains again at once"
-)
 
 
 def build_status(view: View, command: Disruption, moment: Moment) -> PartialDrainStatus | None:

@@ -36,18 +36,11 @@ def may_make_room_for(ctx: DisruptionContext, candidate: Candidate) -> bool:
     return not backoffs.list_recent(ctx.view, FailureCause.MAKING_ROOM, uid, ctx.moment)
 
 
-def _is_crd_outdated(ctx: DisruptionContext) -> bool:
-    failed = backoffs.list_recent(ctx.view, FailureCause.MAKING_ROOM, None, ctx.moment)
-    return any(command.has_lost_partial_drains for command in failed)
-
-
 def _find_rule(ctx: DisruptionContext, candidate: Candidate, pod: Pod) -> str:
     """Return the setting or the earlier command because of which the pod stays, or ""."""
     view, uids = ctx.view, (candidate.node.uid, (pod.metadata.controller or pod).uid)
     if not objective.allows_partial_drains(view, candidate.node_pool):
         return "unmoor.repack is off, or unmoor.consolidationOrder is set"
-    if ctx.get_cached(_is_crd_outdated):
-        return "the Disruption CRD is outdated, and cannot store a partial drain"
     if any(backoffs.list_recent(view, FailureCause.PARTIAL_DRAIN, uid, ctx.moment) for uid in uids):
         return "a recent partial drain of its node or its workload removed no node"
     alone = [replace(candidate, pods=(pod,))]

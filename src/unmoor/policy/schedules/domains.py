@@ -169,7 +169,7 @@ def find_hold_against(
 
 
 def _list_running_values(view: View, command: Disruption, key: str) -> list[str]:
-    """The record is missing if the key is newer than the command, or if the CRD is outdated."""
+    """The record is missing if the key is newer than the command."""
     if key in command.spec.domains:
         return [command.spec.domains[key]]
     nodes = stall.list_remaining_nodes(view, command)
