@@ -250,13 +250,14 @@ def test_a_default_surge_of_0_8_0_keeps_its_mark_and_its_trigger():
     assert (command["spec"]["trigger"], get_phase(command)) == ("Drifted", "Succeeded")
 
 
-def test_an_observed_command_of_0_8_0_keeps_its_cause():
-    items = read_cluster(DIRECTORY / "0.8.0" / "standalone-pools-idle.json.gz")["items"]
-    [stored] = (c for c in by_name(items, "Disruption").values() if "cause" in c["status"])
+@each_cluster("*-undo-failed.json.gz")
+def test_a_failed_surge_names_its_workload(path):
+    items = read_cluster(path)["items"]
+    [stored], [replica_set] = (by_name(items, k).values() for k in ("Disruption", "ReplicaSet"))
 
-    command = msgspec.convert(stored, KINDS["Disruption"].type)
+    [exclusion] = msgspec.convert(stored, KINDS["Disruption"].type).status.excluded.values()
 
-    assert command.observed_cause == stored["status"]["cause"]
+    assert exclusion.owners == (replica_set["metadata"]["uid"],)
 
 
 @each_cluster("*-room-*.json.gz")

@@ -1,4 +1,4 @@
-"""The texts that releases up to 0.7.0 stored in place of a field are still recognized.
+"""The texts that releases up to 0.7.0 stored in place of a field are converted to that field.
 
 They are spelled out as those releases wrote them, so that a reworded constant fails here.
 """
@@ -7,11 +7,10 @@ import msgspec
 import pytest
 
 from unmoor.model import stored_texts
-from unmoor.model.disruption import Disruption, DisruptionSpec, Health
+from unmoor.model.disruption import Disruption
 from unmoor.model.formatting import format_price_book
 from unmoor.model.message import Message
-from unmoor.policy.command_reasons import format_reason, has_trigger
-from unmoor.policy.drift.rollout_health import UNTESTED
+from unmoor.policy.command_reasons import has_trigger
 
 UNUSED_CANARY = "no pod is ready on a node that it launched"
 WORK = "launching 1 replacement, then evicting 1 pod"
@@ -32,13 +31,10 @@ def decode_status(**status):
     ],
 )
 def test_an_unused_canary_is_recognized(stored, is_untested):
-    assert msgspec.convert(stored, Health).is_untested is is_untested
-
-
-def test_a_new_unused_canary_has_the_field_and_the_text_for_an_outdated_crd():
-    expected = {"result": "Inconclusive", "message": UNUSED_CANARY, "untested": True}
-
-    assert msgspec.to_builtins(UNTESTED) == expected
+    assert (
+        decode_status(health={"default": stored}).status.health["default"].is_untested
+        is is_untested
+    )
 
 
 @pytest.mark.parametrize(
@@ -55,13 +51,19 @@ def test_a_new_unused_canary_has_the_field_and_the_text_for_an_outdated_crd():
 )
 def test_the_drift_that_a_command_was_meant_to_fix_is_recognized(stored, trigger, expected):
     nodes = [{"name": "a", "uid": "uid-a", "machine": "m-a"}]
-    spec = msgspec.convert(stored | {"nodes": nodes}, DisruptionSpec)
+    spec = msgspec.convert({"spec": stored | {"method": "drift", "nodes": nodes}}, Disruption).spec
 
     assert has_trigger(spec, trigger) is expected
 
 
-def test_a_new_reason_shows_its_trigger_to_an_outdated_crd():
-    assert has_trigger(DisruptionSpec(reason=format_reason("Drifted", WORK)), "Drifted")
+@pytest.mark.parametrize(
+    ("method", "count", "is_repack"),
+    [("consolidation", 2, True), ("consolidation", 1, False), ("drift", 2, False)],
+)
+def test_a_repack_of_0_2_0_is_recognized_by_its_replacements(method, count, is_repack):
+    spec = {"method": method, "replacements": [{"name": f"r-{i}"} for i in range(count)]}
+
+    assert msgspec.convert({"spec": spec}, Disruption).spec.is_repack is is_repack
 
 
 @pytest.mark.parametrize(
@@ -72,7 +74,7 @@ def test_a_new_reason_shows_its_trigger_to_an_outdated_crd():
     ],
 )
 def test_the_end_of_an_observed_command_is_read(status):
-    assert decode_status(**status).observed_cause == "node a no longer exists"
+    assert decode_status(phase="Observed", **status).status.cause == "node a no longer exists"
 
 
 @pytest.mark.parametrize(

@@ -277,7 +277,7 @@ def _sum_observed(
         matched_after_seconds=sum(delays_s) / len(delays_s) if delays_s else None,
         executed=sum(bool(part.entry.run_by) for part in ended),
         withdrawn=len(withdrawn),
-        last_withdrawal=withdrawn[-1].observed_cause if withdrawn else "",
+        last_withdrawal=withdrawn[-1].status.cause if withdrawn else "",
         has_ended=not _is_still_observed(view, pool),
     )
 

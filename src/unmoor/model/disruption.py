@@ -22,6 +22,7 @@ from enum import StrEnum
 
 import msgspec
 from msgspec import field
+from msgspec.structs import force_setattr, replace
 
 from unmoor.model import names, stored_texts
 from unmoor.model.core.meta import Object, Struct
@@ -310,8 +311,7 @@ class Health(Struct):
     @property
     def is_untested(self) -> bool:
         """Whether the result is inconclusive because no pod was ready on the new nodes."""
-        is_marked = self.untested or stored_texts.is_untested_canary(self.message)
-        return self.result is HealthResult.INCONCLUSIVE and is_marked
+        return self.result is HealthResult.INCONCLUSIVE and self.untested
 
     @property
     def is_failure(self) -> bool:
@@ -428,6 +428,11 @@ class Disruption(Object):
     spec: DisruptionSpec = DisruptionSpec()
     status: DisruptionStatus = DisruptionStatus()
 
+    def __post_init__(self) -> None:
+        """Convert what an earlier release has stored, however the object is decoded."""
+        force_setattr(self, "spec", _convert_spec(self.spec))
+        force_setattr(self, "status", _convert_status(self))
+
     @property
     def phase(self) -> DisruptionPhase:
         return self.status.phase
@@ -451,9 +456,7 @@ class Disruption(Object):
 
     @property
     def is_repack(self) -> bool:
-        """Version 0.2.0 did not write the field, and its repacks had several replacements."""
-        spec = self.spec
-        return spec.is_repack or (spec.method == "consolidation" and len(spec.replacements) > 1)
+        return self.spec.is_repack
 
     @property
     def replans(self) -> int:
@@ -536,15 +539,8 @@ class Disruption(Object):
     @property
     def has_given_up_recovery(self) -> bool:
         """Whether it has succeeded without seeing the evicted workloads become ready again."""
-        if self.phase is not DisruptionPhase.SUCCEEDED:
-            return False
-        is_recorded = self.status.outcome in {NOT_RECOVERED, RECOVERED_LATE}
-        return is_recorded or stored_texts.has_given_up_recovery(self.status.message)
-
-    @property
-    def observed_cause(self) -> str:
-        """Why an observed command has ended."""
-        return self.status.cause or stored_texts.read_observed_cause(self.status.message)
+        has_succeeded = self.phase is DisruptionPhase.SUCCEEDED
+        return has_succeeded and self.status.outcome in {NOT_RECOVERED, RECOVERED_LATE}
 
     @property
     def has_failed_health(self) -> bool:
@@ -634,3 +630,31 @@ class Disruption(Object):
             for node in self.spec.nodes
             if node.name in excluded and excluded[node.name].reason is ExclusionReason.UNCORDONED
         )
+
+
+def _convert_spec(spec: DisruptionSpec) -> DisruptionSpec:
+    """Fill in ``repack``, which 0.3.0 added, and ``trigger``, which 0.8.0 added."""
+    if spec.method == "consolidation" and len(spec.replacements) > 1 and not spec.is_repack:
+        return replace(spec, is_repack=True)
+    if spec.method == "drift" and not spec.trigger:
+        return replace(spec, trigger=stored_texts.read_trigger(spec.reason))
+    return spec
+
+
+def _convert_status(command: Disruption) -> DisruptionStatus:
+    """Fill in the fields of the status that releases up to 0.7.0 did not write."""
+    status = command.status
+    if status.message and command.is_observed and not status.cause:
+        status = replace(status, cause=stored_texts.read_observed_cause(status.message))
+    # A command that succeeds has a message only if it has stopped waiting for its workloads.
+    if status.message and status.phase is DisruptionPhase.SUCCEEDED and not status.outcome:
+        status = replace(status, outcome=NOT_RECOVERED)
+    for pool, health in status.health.items():
+        if not health.untested and stored_texts.is_untested_canary(health.message):
+            status = replace(status, health=status.health | {pool: replace(health, untested=True)})
+    for node, exclusion in status.excluded.items():
+        # Up to 0.5.0, a failed surge counted for all the workloads that were to move.
+        if exclusion.reason is ExclusionReason.SURGE_FAILED and not exclusion.owners:
+            converted = replace(exclusion, owners=tuple(owner.uid for owner in command.all_moved))
+            status = replace(status, excluded=status.excluded | {node: converted})
+    return status

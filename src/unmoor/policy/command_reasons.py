@@ -5,22 +5,19 @@ from __future__ import annotations
 import re
 from collections.abc import Iterable
 
-from unmoor.model import stored_texts
 from unmoor.model.core.meta import ConditionState
 from unmoor.model.disruption import DisruptionSpec
 
 
 def format_reason(trigger: str, work: str) -> str:
-    """Join the parts of ``spec.reason``. See ``stored_texts`` before you change the format."""
+    """Join the parts of ``spec.reason``."""
     return f"{trigger}; {work}"
 
 
 def has_trigger(spec: DisruptionSpec, trigger: str) -> bool:
     """Return whether the command's nodes were due for ``trigger``, which has no names in it."""
     own_names = [name for node in spec.nodes for name in (node.name, node.node_claim)]
-    if spec.trigger:
-        return strip_names(spec.trigger, own_names) == trigger
-    return stored_texts.names_trigger(strip_names(spec.reason, own_names), trigger)
+    return strip_names(spec.trigger, own_names) == trigger
 
 
 def strip_names(text: str, object_names: Iterable[str]) -> str:

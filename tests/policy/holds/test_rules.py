@@ -233,7 +233,6 @@ PERIOD = claim_with_period("1h")
         FAILED_SURGE,
     ),
     row("on another node", held("said earlier"), WEB, replace_fields(FAILED_SURGE, spec__nodes=())),
-    row("in a record without owners", held("said earlier"), WEB, excluded("SURGE_FAILED", 60)),
     row("of another workload", [], replica("api-0"), deployment(1, "api"), FAILED_SURGE),
     row("an old one", [], WEB, OLDER_FAILURE),
     row("two", held("said earlier", "12:29:00"), WEB, FAILED_SURGE, OLDER_FAILURE),

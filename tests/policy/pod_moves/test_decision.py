@@ -117,7 +117,7 @@ def surging(successor, minutes, app="web", replicas=1, **options):
 
 
 def failed(app="web", revision="1", **status):
-    owners = (builders.owner("ReplicaSet", app).uid,) if app else ()
+    owners = (builders.owner("ReplicaSet", app).uid,)
     status |= {"excluded": {"a": NodeExclusion(ExclusionReason.SURGE_FAILED, "", owners)}}
     status |= {"phase": DisruptionPhase.CANCELLED, "finished_at": at(-2 * HOUR)}
     command = builders.disruption("earlier", method="drift", created_at=at(-3 * HOUR), **status)
@@ -368,7 +368,6 @@ CASES = [
     case("a distant grace period", FAILED, CRASHING + failed(), period="24h"),
     case("the end of the grace period", SKIPPED, CRASHING, period="1h"),
     case("maxWait", SKIPPED, CRASHING + failed(), overdue=True),
-    case("maxWait, a record without owners", SKIPPED, CRASHING + failed(""), overdue=True),
     case("maxWait, a PDB", FAILED, [*CRASHING, *failed(), pdb()], overdue=True),
     case("maxWait, annotated", FAILED, ASKED + failed(), overdue=True),
     case("a grace period, annotated", SKIPPED, ASKED + failed(), overdue=True, period="24h"),

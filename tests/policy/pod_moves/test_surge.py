@@ -490,7 +490,6 @@ def test_whether_a_surge_is_open(objects, options, expected):
     row("on its node", True, WEB, PAIR, failed_surge()),
     row("on another node", True, WEB, PAIR, failed_surge(on="b")),
     row("before this pod existed", False, replica(age_s=60), PAIR, failed_surge()),
-    row("in a record without owners", True, WEB, PAIR, failed_surge(())),
     row("another workload has", False, WEB, PAIR, failed_surge(("other",))),
     row("as this pod was created", True, replica(age_s=HOUR), PAIR, failed_surge()),
     row(

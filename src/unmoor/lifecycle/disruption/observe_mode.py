@@ -41,7 +41,7 @@ from unmoor.lifecycle.effects import (
 )
 from unmoor.lifecycle.provisioning import exclusions
 from unmoor.lifecycle.step import Step
-from unmoor.model import names, stored_texts
+from unmoor.model import names
 from unmoor.model.core.meta import Condition, Ref
 from unmoor.model.disruption import DisruptedNode, Disruption, DisruptionPhase, ObservedOutcome
 from unmoor.model.formatting import format_names, pluralize
@@ -289,7 +289,7 @@ def _patch_phase(
 ) -> Patch:
     status = phase_status(command, phase, moment) | (ending or {})
     if message:
-        status["message"] = stored_texts.OBSERVED_LEAD_IN + message
+        status["message"] = f"observed only: {message}"
         status["cause"] = message
     body = {"status": msgspec.to_builtins(status)}
     return patch_if_unchanged(

@@ -25,7 +25,6 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
-from unmoor.model import stored_texts
 from unmoor.model.core.meta import parse_key
 from unmoor.model.core.node import Node
 from unmoor.model.disruption import (
@@ -50,7 +49,9 @@ from unmoor.policy.pod_moves.failed_workloads import MIN_DOWN_S
 from unmoor.policy.pod_moves.late_pods import LateOutcome, LatePod
 from unmoor.policy.workloads import workload_health
 
-UNTESTED = Health(HealthResult.INCONCLUSIVE, stored_texts.UNTESTED_CANARY, untested=True)
+UNTESTED = Health(
+    HealthResult.INCONCLUSIVE, "no pod is ready on a node that it launched", untested=True
+)
 
 
 class Undecided(NamedTuple):

@@ -96,9 +96,7 @@ def check_failed_surges(ctx: HoldContext, candidate: Candidate) -> Iterator[Hold
     started again. The end of the node's wait allows one attempt at once.
     """
     view, node = ctx.view, candidate.node
-    if not (
-        view.failures(FailureCause.WORKLOAD_SURGE) or view.failures(FailureCause.SURGE, node.uid)
-    ):
+    if not view.failures(FailureCause.WORKLOAD_SURGE):
         return
     holds = {}
     for pod in candidate.pods:

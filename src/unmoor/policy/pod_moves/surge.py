@@ -245,19 +245,13 @@ class FailedSurge(NamedTuple):
 def list_failures(view: View, pod: Pod) -> dict[str, FailedSurge]:
     """Return the failed surges of the pod's ReplicaSet since the pod was created, by command."""
     owner_uid = get_replica_set_uid(view, pod)
-    commands = [*view.failures(FailureCause.WORKLOAD_SURGE, owner_uid)]
-    if node := view.node(pod.node_name):
-        commands += view.failures(FailureCause.SURGE, node.uid)
-    failures = {}
-    for command in commands:
-        if pod.created_at > (command.status.finished_at or MAX_TIME):
-            continue
-        for node_name, exclusion in command.status.excluded.items():
-            # An outdated CRD drops the owners. The record then counts for every pod of its node.
-            is_for_whole_node = not exclusion.owners and node_name == pod.node_name
-            if is_for_whole_node or owner_uid in exclusion.owners:
-                failures[command.name] = FailedSurge(command, exclusion)
-    return failures
+    return {
+        command.name: FailedSurge(command, exclusion)
+        for command in view.failures(FailureCause.WORKLOAD_SURGE, owner_uid)
+        if pod.created_at <= (command.status.finished_at or MAX_TIME)
+        for exclusion in command.status.excluded.values()
+        if owner_uid in exclusion.owners
+    }
 
 
 @memoize(key=by_surge)
