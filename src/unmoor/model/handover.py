@@ -8,8 +8,8 @@ A user may have a budget that is identical to unmoor's. The annotation records h
 so that none is mistaken for unmoor's after a user has reverted the list of budgets.
 
 A new handover can also mark the pool so that its Deployments surge by default. The mark is an
-annotation of its own, so users can change it, and an earlier release still reads the handover.
-Releases 0.6.0 and 0.7.0 set two narrower marks, for single replicas and for their PDBs.
+annotation of its own, so users can change it. Two narrower marks, which releases 0.6.0 and 0.7.0
+set instead, control single replicas and PDBs. Decisions see only ``read_surge_scopes``.
 
 ``adopt``, ``release`` and ``uninstall`` take a budget of zero for the user's own if it is the
 pool's first, or if the user wrote it without ``reasons``.
@@ -18,6 +18,7 @@ pool's first, or if the user wrote it without ``reasons``.
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
+from enum import Enum, auto
 from typing import Annotated, Literal, TypeVar
 
 import msgspec
@@ -39,8 +40,23 @@ DEFAULT_REASONS = ("Empty", "Drifted", "Underutilized")
 DEFAULT_BUDGET: JSON = {"nodes": "10%"}
 DEFAULT_DISRUPTION: JSON = {"consolidateAfter": "0s"}
 MAX_BUDGETS = 50
-SURGE_MARKS = (names.SURGE_BY_DEFAULT, names.SURGE_SINGLE_REPLICAS, names.SURGE_PASSES_PDBS)
 AUTO_MODE_POOLS = ("system", "general-purpose")
+
+
+class SurgeScope(Enum):
+    """What a pool's marks allow the Deployments that have not asked for a surge."""
+
+    SEVERAL_REPLICAS = auto()
+    SINGLE_REPLICAS = auto()
+    PAST_PDBS = auto()
+
+
+_MARK_BY_SCOPE = {
+    SurgeScope.SEVERAL_REPLICAS: names.SURGE_BY_DEFAULT,
+    SurgeScope.SINGLE_REPLICAS: names.SURGE_SINGLE_REPLICAS,
+    SurgeScope.PAST_PDBS: names.SURGE_PASSES_PDBS,
+}
+SURGE_MARKS = tuple(_MARK_BY_SCOPE.values())
 
 
 class _Record(
@@ -133,16 +149,26 @@ def list_marks(annotations: Mapping[str, str]) -> list[str]:
     return [mark for mark in SURGE_MARKS if spelling.get_word(annotations, mark) == names.TRUE]
 
 
-def is_marked(annotations: Mapping[str, str], mark: str = names.SURGE_SINGLE_REPLICAS) -> bool:
-    """Return whether the pool has the mark, by default the one that lets single replicas surge.
+def read_surge_scopes(annotations: Mapping[str, str]) -> frozenset[SurgeScope]:
+    """Return what the pool's marks allow.
 
-    The current mark implies each narrower one that the pool does not set itself. If it is "false",
-    it turns them all off.
+    The general mark implies each narrower one that the pool does not set itself. No other scope
+    applies without single replicas, and none at all if the general mark is "false".
     """
-    if spelling.get_word(annotations, names.SURGE_BY_DEFAULT) == names.FALSE:
-        return False
-    deciding = mark if mark in annotations else names.SURGE_BY_DEFAULT
-    return spelling.get_word(annotations, deciding) == names.TRUE
+    general = spelling.get_word(annotations, names.SURGE_BY_DEFAULT)
+    scopes = frozenset(
+        scope
+        for scope, mark in _MARK_BY_SCOPE.items()
+        if (spelling.get_word(annotations, mark) if mark in annotations else general) == names.TRUE
+    )
+    return (
+        scopes if general != names.FALSE and SurgeScope.SINGLE_REPLICAS in scopes else frozenset()
+    )
+
+
+def is_marked(annotations: Mapping[str, str]) -> bool:
+    """Return whether any Deployment surges by default in the pool."""
+    return bool(read_surge_scopes(annotations))
 
 
 def get_new_marks(annotations: Mapping[str, str]) -> dict[str, str]:

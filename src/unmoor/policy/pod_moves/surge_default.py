@@ -1,6 +1,6 @@
 """Decides in which pools Deployments surge although their owners have not asked for it.
 
-``unmoor adopt`` marks a pool for that, so a pool that an earlier release adopted is not affected.
+``unmoor adopt`` marks a pool for that.
 A node that another client drains under the eviction webhook counts as marked, unless its pool
 turns the mark off.
 A mark counts unless ``unmoor.surge`` is ``annotated``, or unmoor lacks the permission.
@@ -10,6 +10,7 @@ from __future__ import annotations
 
 from unmoor.model import handover, names
 from unmoor.model.config.settings import ANNOTATED
+from unmoor.model.handover import SurgeScope
 from unmoor.model.karpenter.api import Origin
 from unmoor.model.karpenter.node_pool import NodePool
 from unmoor.model.kinds import NODE_POOLS
@@ -17,21 +18,21 @@ from unmoor.model.state.snapshot import View
 from unmoor.policy.drain import drainers
 
 
-def is_wanted(view: View, pool: NodePool, mark: str = names.SURGE_SINGLE_REPLICAS) -> bool:
-    """Return whether the pool has the mark, or would get it from the adoption that is assumed."""
+def is_wanted(view: View, pool: NodePool, scope: SurgeScope = SurgeScope.SINGLE_REPLICAS) -> bool:
+    """Return whether the pool's marks allow that, or those of the adoption that is assumed."""
     if view.settings.surge == ANNOTATED:
         return False
     annotations = pool.metadata.annotations
     if view.identity.assumes_adoption and pool.origin is Origin.NODE_POOL:
         annotations = annotations | handover.get_new_marks(annotations)
-    return handover.is_marked(annotations) and handover.is_marked(annotations, mark)
+    return scope in handover.read_surge_scopes(annotations)
 
 
-def list_pools(view: View, mark: str = names.SURGE_SINGLE_REPLICAS) -> list[str]:
-    return [pool.name for pool in view.sorted(NODE_POOLS) if is_wanted(view, pool, mark)]
+def list_pools(view: View, scope: SurgeScope = SurgeScope.SINGLE_REPLICAS) -> list[str]:
+    return [pool.name for pool in view.sorted(NODE_POOLS) if is_wanted(view, pool, scope)]
 
 
-def applies_to(view: View, node_name: str, mark: str = names.SURGE_SINGLE_REPLICAS) -> bool:
+def applies_to(view: View, node_name: str, scope: SurgeScope = SurgeScope.SINGLE_REPLICAS) -> bool:
     if view.settings.surges_on_every_node:
         return True
     node = view.node(node_name)
@@ -39,10 +40,12 @@ def applies_to(view: View, node_name: str, mark: str = names.SURGE_SINGLE_REPLIC
     if node is not None and drainers.is_guarded(view, node):
         marks = {names.SURGE_BY_DEFAULT: names.TRUE} | (pool.metadata.annotations if pool else {})
         is_allowed = view.settings.surge != ANNOTATED and not view.identity.is_surge_forbidden
-        return is_allowed and handover.is_marked(marks) and handover.is_marked(marks, mark)
-    return pool is not None and not view.identity.is_surge_forbidden and is_wanted(view, pool, mark)
+        return is_allowed and scope in handover.read_surge_scopes(marks)
+    return (
+        pool is not None and not view.identity.is_surge_forbidden and is_wanted(view, pool, scope)
+    )
 
 
 def list_marked_pools(view: View) -> list[list[str]]:
-    """Return the pools of each mark, so that a cache can notice a change."""
-    return [list_pools(view, mark) for mark in handover.SURGE_MARKS]
+    """Return the pools of each scope, so that a cache can notice a change."""
+    return [list_pools(view, scope) for scope in SurgeScope]

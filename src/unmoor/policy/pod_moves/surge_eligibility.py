@@ -20,6 +20,7 @@ from unmoor.model.core import taint
 from unmoor.model.core.pdb import PodDisruptionBudget, compute_pdb_counts, scale_int_or_percent
 from unmoor.model.core.pod import Pod
 from unmoor.model.core.workload import Deployment, ReplicaSet
+from unmoor.model.handover import SurgeScope
 from unmoor.model.karpenter.node_pool import NodePool, node_requirements
 from unmoor.model.memo import by_identity, memoize
 from unmoor.model.requirement import RequirementError
@@ -133,7 +134,7 @@ def _decide_on_request(view: View, pod: Pod, annotation: SurgeAnnotation | None)
 
 
 def _decide_by_default(view: View, pod: Pod) -> SurgeDecision | None:
-    if not surge_default.applies_to(view, pod.node_name, _get_default_mark(view, pod)):
+    if not surge_default.applies_to(view, pod.node_name, _get_scope(view, pod)):
         return None
     if not suits_default(view, pod) or surge_refusals.find_refusal(view, pod):
         return None
@@ -184,8 +185,10 @@ def _needs_all_pods(view: View, pod: Pod, deployment: Deployment, pdb: PodDisrup
     return status.disruptions_allowed > 0 and status.desired_healthy >= status.expected_pods - extra
 
 
-def _get_default_mark(view: View, pod: Pod) -> str:
-    return names.SURGE_SINGLE_REPLICAS if _is_single_replica(view, pod) else names.SURGE_BY_DEFAULT
+def _get_scope(view: View, pod: Pod) -> SurgeScope:
+    return (
+        SurgeScope.SINGLE_REPLICAS if _is_single_replica(view, pod) else SurgeScope.SEVERAL_REPLICAS
+    )
 
 
 def has_fallback(view: View, pod: Pod) -> bool:
@@ -263,7 +266,7 @@ def list_surging_by_default(view: View, pool_name: str) -> Iterator[Pod]:
     deployments = (d for d in view.all(kinds.DEPLOYMENTS).values() if not d.spec.max_unavailable)
     for replica_set in (rs for d in deployments for rs in view.replica_sets_owned_by(d.uid)):
         for pod in view.pods_owned_by(replica_set.uid):
-            if not surge_default.is_wanted(view, pool, _get_default_mark(view, pod)):
+            if not surge_default.is_wanted(view, pool, _get_scope(view, pod)):
                 continue
             if _may_run_in(view, pod, pool) and _surges_by_default_once_ready(view, pod):
                 yield pod
@@ -361,7 +364,7 @@ def surges_at_deadline(view: View, pod: Pod) -> bool:
         return pod.is_released or will_surge(view, pod)
     if not (is_possible(view) and find_strict_pdb(view, pod)) or get_annotation(view, pod):
         return False
-    is_wanted = surge_default.applies_to(view, pod.node_name, _get_default_mark(view, pod))
+    is_wanted = surge_default.applies_to(view, pod.node_name, _get_scope(view, pod))
     return is_wanted and not (_is_unsuited(view, pod) or surge_refusals.find_refusal(view, pod))
 
 
@@ -371,7 +374,7 @@ def _may_pass(view: View, pod: Pod, pdb: PodDisruptionBudget) -> bool:
 
 def _may_pass_by_default(view: View, pod: Pod, pdb: PodDisruptionBudget) -> bool:
     deployment = get_deployment(view, pod)
-    is_enabled = surge_default.applies_to(view, pod.node_name, names.SURGE_PASSES_PDBS)
+    is_enabled = surge_default.applies_to(view, pod.node_name, SurgeScope.PAST_PDBS)
     return is_enabled and requires_only_availability(
         pdb, deployment.spec.desired if deployment else 1
     )
