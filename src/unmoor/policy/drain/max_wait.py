@@ -125,13 +125,9 @@ def get_first_start(node: Node) -> datetime | None:
     return start if start.tzinfo else None
 
 
-def read_causes(node: Node) -> dict[str, int] | None:
-    """Return for each cause how many seconds after the first start its wait began.
-
-    It is None for a wait that a release before 0.9.0 has stored, which covers any cause.
-    """
-    if (text := node.metadata.annotations.get(names.WAITING_FOR)) is None:
-        return None
+def read_causes(node: Node) -> dict[str, int]:
+    """Return for each cause how many seconds after the first start its wait began."""
+    text = node.metadata.annotations.get(names.WAITING_FOR, "{}")
     try:
         return msgspec.json.decode(text, type=dict[str, _Delay])
     except msgspec.DecodeError:
@@ -139,9 +135,14 @@ def read_causes(node: Node) -> dict[str, int] | None:
 
 
 def get_start(node: Node, cause: str = NODE) -> datetime | None:
-    """Return when the deadline for this cause was announced."""
-    if (first := get_first_start(node)) is None or (causes := read_causes(node)) is None:
+    """Return when the deadline for this cause was announced.
+
+    Releases up to 0.8.0 stored no causes, so the start of such a wait counts for any cause.
+    """
+    first = get_first_start(node)
+    if first is None or names.WAITING_FOR not in node.metadata.annotations:
         return first
+    causes = read_causes(node)
     return add_seconds(first, causes[cause]) if cause in causes else None
 
 

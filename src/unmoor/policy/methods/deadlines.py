@@ -62,7 +62,7 @@ def _must_announce(ctx: DisruptionContext, candidate: Candidate, verdict: Verdic
     is_stored = max_wait.get_valid_start(node, ctx.moment.wall, _get_cause(verdict))
     return not (
         (has_period and verdict.reason is Reason.RUNNING_WORK)
-        or (is_stored and max_wait.read_causes(node) is not None)
+        or (is_stored and _get_cause(verdict) in max_wait.read_causes(node))
         or _is_paused(ctx, node)
         or observe_mode.get_observe_reason(ctx.view, verdict.method, candidate.node_pool)
     )
@@ -113,15 +113,12 @@ def _is_due(ctx: DisruptionContext, node: Node) -> bool:
 def build_annotations(node: Node, verdicts: Iterable[Verdict], moment: Moment) -> dict[str, str]:
     """Return the annotations that start the waits for the causes of these verdicts."""
     now = moment.wall
-    first = max_wait.get_first_start(node)
-    causes: dict[str, int]
+    first, causes = max_wait.get_first_start(node), max_wait.read_causes(node)
     if first is None or first > add_seconds(now, max_wait.MAX_CLOCK_SKEW_S):
-        first, causes, delay_s = now, {}, 0
-    elif (stored := max_wait.read_causes(node)) is None:
-        causes, delay_s = {}, 0  # The start that an earlier release has stored is for these causes.
-    else:
-        causes, delay_s = stored, max(ceil((now - first).total_seconds()), 0)
-    causes |= {_get_cause(verdict): delay_s for verdict in verdicts}
+        first, causes = now, {}
+    for cause in map(_get_cause, verdicts):
+        start = max_wait.get_valid_start(node, now, cause) or now
+        causes[cause] = max(ceil((start - first).total_seconds()), 0)
     return {names.WAITING_SINCE: rfc3339(first), names.WAITING_FOR: _encode(causes)}
 
 
