@@ -3,7 +3,17 @@
 from collections.abc import Iterator
 
 from hack.docs.markup import code, table
-from unmoor.model import keys
+from unmoor.model import keys, names
+
+STATE_FOR_USERS = (
+    names.DISRUPTION,
+    names.CORDONED,
+    names.VOLUNTARY_DISRUPTION,
+    names.ZONE_OUTAGES,
+    names.MANAGED_BY,
+    names.DEVICES,
+)
+"""The annotations of the controller's state that a user may have to read, set or remove."""
 
 SECTIONS = (
     (
@@ -18,8 +28,12 @@ SECTIONS = (
     ),
     (
         "What unmoor sets",
-        "These keys hold [the controller's state](../../src/unmoor/lifecycle/__init__.py).",
-        keys.STATE_KEYS,
+        "These and further keys hold [its state](../../src/unmoor/lifecycle/__init__.py).",
+        tuple(
+            spec
+            for spec in keys.STATE_KEYS
+            if spec.form is not keys.KeyForm.ANNOTATION or spec.key in STATE_FOR_USERS
+        ),
     ),
     (
         "In the simulator",
@@ -34,7 +48,7 @@ def render_lines() -> Iterator[str]:
     object that are listed for it. A key for a Pod may be in a workload's pod template, and a key
     for a Node in a pool's template, where a change drifts the nodes. `unmoor plan` and
     `unmoor check` report a key that is misspelled or in the wrong place. The source also
-    lists the keys that appear only in dumps and plans.
+    lists the keys that only unmoor reads, and those that appear only in dumps and plans.
     """
     for title, introduction, specs in SECTIONS:
         yield from ("", f"## {title}", "", introduction)

@@ -19,7 +19,7 @@ from statistics import mean
 from tests.bench.harness import Benchmark, Figure
 from tests.promise import manifests, real
 from tests.promise.bad_days import RunWithNeighbours
-from tests.promise.drainers import DRAINERS, DrainerCase, DrainerRun, RealDrainerRun
+from tests.promise.drainers import DRAINERS, KUBECTL_DRAIN, DrainerCase, DrainerRun, RealDrainerRun
 from tests.promise.webhook import run_webhook
 from tests.support.controlplane import binaries_or_skip
 from tests.support.e2e.karpenter import NODE_CLASS, karpenter_cluster
@@ -129,13 +129,14 @@ def run(size):
 
 
 def read(raw):
+    seeds = raw[KUBECTL_DRAIN]["alone"]
+    yield Figure("seeds", len(seeds), "")
+    yield Figure("workloads", sum(len(run["workloads"]) for run in seeds), "")
     for drainer, actors in raw.items():
         for actor, runs in actors.items():
             prefix = f"{drainer}, {actor}"
             workloads = [workload for run in runs for workload in run["workloads"]]
             below = sum(workload["fewest"] < workload["floor"] for workload in workloads)
-            yield Figure(f"{prefix}: runs", len(runs), "")
-            yield Figure(f"{prefix}: workloads", len(workloads), "")
             yield Figure(f"{prefix}: {BELOW_FLOOR}", below, "")
             yield Figure(f"{prefix}: {DOWN}", sum(not w["fewest"] for w in workloads), "")
             yield Figure(f"{prefix}: {TIME}", mean(run["duration_s"] for run in runs), "s")

@@ -8,16 +8,14 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Any, NamedTuple
 
-from tests.bench import records, rollout, trace_head_to_head, unfinished
+from tests.bench import external_drains, records, rollout, trace_head_to_head, unfinished
 from tests.bench.policies import BALANCED_PAIR, DEFAULT_PAIR
-from tests.bench.tables import render_table
+from tests.bench.tables import render_drains, render_table
 from unmoor.model.formatting import pluralize
 from unmoor.sim.replay.rollout import REVERT_AFTER_S
 
 COUNTED = {
-    "workloads that fell below their floor": (
-        "workloads with fewer ready pods than their rolling update keeps"
-    ),
+    "workloads that fell below their floor": "workloads below their floor",
     "workloads that went down": "workloads that went down",
 }
 """The README's words for each count of workloads. The promise comes first."""
@@ -93,15 +91,12 @@ def _list_rollout_rows(rollouts: dict[str, RealRollout]) -> Iterator[Row]:
 
 def _list_consolidation_rows(record: dict[str, Any]) -> Iterator[Row]:
     figures = records.load_figures(record)
-    for label in ("spend", "evictions"):
+    for label, digits in (("spend", ".3g"), ("evictions", ".0f")):
         cells = []
         for name, balanced in zip(DEFAULT_PAIR.runs, BALANCED_PAIR.runs, strict=True):
             own, other = figures[f"{name}: {label}"], figures.get(f"{balanced}: {label}")
-            if label == "spend":
-                cells.append(str(own))
-            else:
-                with_balanced = f" ({other.value:.0f} with `Balanced`)" if other else ""
-                cells.append(f"{own.value:.0f}{with_balanced}")
+            with_balanced = f" ({other.value:{digits}} with `Balanced`)" if other else ""
+            cells.append(f"{own if own.unit else format(own.value, digits)}{with_balanced}")
         yield (f"Consolidation: mean {label} in {figures['duration']}", *cells)
 
 
@@ -116,9 +111,17 @@ def _describe_versions(rollouts: dict[str, RealRollout], traced: dict[str, Any])
     return "\n".join(f"Measured with {v}: {'; '.join(own)}." for v, own in by_version.items())
 
 
+def _render_drains(record: dict[str, Any]) -> str:
+    figures = records.load_figures(record)
+    runs = pluralize(round(figures["seeds"].value), "run")
+    versions = records.describe_versions(record)
+    return f"{render_drains(figures)}\n\nMeasured with {versions}: {runs} of one node each."
+
+
 def render_headline(published: dict[str, Any]) -> str:
-    """Return the table, and the versions that its rows measured."""
+    """Return the tables, and the versions that their rows measured."""
     rollouts, traced = find_rollouts(published), published[trace_head_to_head.NAME]
     rows = (*_list_rollout_rows(rollouts), *_list_consolidation_rows(traced))
     table = render_table(("lower is better", "Karpenter", "with unmoor"), rows)
-    return f"{table}\n\n{_describe_versions(rollouts, traced)}"
+    drains = map(_render_drains, records.list_records(published, external_drains.NAME))
+    return "\n\n".join((*drains, table, _describe_versions(rollouts, traced)))

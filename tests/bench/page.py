@@ -20,6 +20,7 @@ from tests.bench import (
     broken,
     calibration,
     day,
+    external_drains,
     headline,
     mixed,
     policies,
@@ -106,7 +107,8 @@ def list_caveats(name: str, record: dict[str, Any]) -> Iterator[str]:
             "ran unmoor with only the default policy, so each difference is from the better of "
             "Karpenter's two."
         )
-    if record["traces"] != generator.VERSION and registry.BENCHMARKS[name] not in registry.SPEED:
+    has_trace = registry.BENCHMARKS[name] not in (*registry.SPEED, external_drains.BENCHMARK)
+    if has_trace and record["traces"] != generator.VERSION:
         yield "ran before the traces changed, so new results differ."
 
 
@@ -173,6 +175,7 @@ def render_pages(published: dict[str, Any]) -> dict[str, str]:
         return render(figures[name]) if name in published else ""
 
     page = TEMPLATE.read_text().format(
+        drains=render_optional(external_drains.NAME, tables.render_drains),
         mixed=render_optional(mixed.NAME, tables.render_mixed),
         real=traced,
         real_size=published[trace_head_to_head.NAME]["size"],

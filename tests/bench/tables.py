@@ -7,9 +7,20 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from functools import partial
 from typing import Any, NamedTuple, TypeAlias
 
-from tests.bench import broken, command_meter, day, mixed, policies, records, rollout, unfinished
+from tests.bench import (
+    broken,
+    command_meter,
+    day,
+    external_drains,
+    mixed,
+    policies,
+    records,
+    rollout,
+    unfinished,
+)
 from tests.bench.harness import Figure
 from tests.bench.policies import BALANCED_PAIR, DEFAULT_PAIR
+from tests.promise import drainers
 from unmoor.model.formatting import pluralize
 
 Figures: TypeAlias = Mapping[str, Figure]
@@ -62,6 +73,12 @@ VARIANT_TITLES = {
     day.PACKING: " (with MostAllocated)",
     day.BOTH_BALANCED: BALANCED_TITLE,
 }
+DRAINER_TITLES = {
+    drainers.KUBECTL_DRAIN: "`kubectl drain`",
+    drainers.DELETE_NODE: "`kubectl delete node`",
+    drainers.DRIFT: "Karpenter's own drift",
+    drainers.SPOT: "an imitated spot warning",
+}
 SPEED_ROWS = {
     "sync": {
         "time to sync": "Listing 5,000 nodes and 150,000 pods at startup",
@@ -89,6 +106,24 @@ SPEED_ROWS = {
 def render_table(header: Sequence[str], rows: Iterable[Sequence[object]]) -> str:
     rule = ["---", *("---:" for _ in header[1:])]
     return "\n".join(f"| {' | '.join(map(str, row))} |" for row in (header, rule, *rows))
+
+
+def render_drains(figures: Figures) -> str:
+    def render_cell(drainer: str, label: str) -> str:
+        return " / ".join(str(figures[f"{drainer}, {a}: {label}"]) for a in external_drains.ACTORS)
+
+    header = (
+        "without / with the webhook",
+        f"workloads below their floor, of {figures['workloads']}",
+        "workloads down",
+        "mean time",
+    )
+    labels = (external_drains.BELOW_FLOOR, external_drains.DOWN, external_drains.TIME)
+    rows = (
+        (title, *(render_cell(drainer, label) for label in labels))
+        for drainer, title in DRAINER_TITLES.items()
+    )
+    return render_table(header, rows)
 
 
 class Comparison(NamedTuple):

@@ -11,6 +11,8 @@ from tests.tidy import tree
 from unmoor.app.cli import main
 
 CALL = re.compile(r"(?:^|[|&;] +)unmoor ([^|&>#\n]+)", re.MULTILINE)
+CALL_WITH_MODES = re.compile(r"unmoor (?:run|crds|sim up)(?: [-|>][^`\n]*|$)", re.MULTILINE)
+"""An example has an option or ends its line, unlike the name of a command in a sentence."""
 BLOCKS = [
     (page, block)
     for page in guides.list_pages()
@@ -36,6 +38,25 @@ def test_every_call_has_known_commands_and_flags():
         parse(main, shlex.split(call))
 
 
+def list_help_texts(command, context=None):
+    context = click.Context(command, context, command.name, terminal_width=1000)
+    yield command.get_help(context)
+    if isinstance(command, click.Group):
+        for name in command.list_commands(context):
+            yield from list_help_texts(command.get_command(context, name), context)
+
+
+def test_every_example_gives_its_mode():
+    """These commands default to standalone mode, which few readers want."""
+    pages = [(tree.ROOT / page).read_text() for page in guides.list_pages()]
+    texts = (text.replace("\\\n", "") for text in (*pages, *list_help_texts(main)))
+
+    calls = {call for text in texts for call in CALL_WITH_MODES.findall(text)}
+
+    assert "unmoor sim up --mode webhook" in calls
+    assert [call for call in sorted(calls) if not re.search("--mode|--help", call)] == []
+
+
 @pytest.mark.parametrize("call", ["plna", "plan --smaple", "sim up --sped 2"])
 def test_mistyped_call_is_found(call):
     with pytest.raises(click.UsageError):
@@ -47,6 +68,7 @@ def test_every_block_is_run_or_says_why_not():
         "",
         guides.EXITS_WITH_1,
         guides.INSTALLS,
+        guides.DRAINS,
         guides.SIGNS,
         guides.BARE_METAL,
         guides.ON_NODE,

@@ -21,6 +21,7 @@ from tests.bench import (
     broken,
     command_meter,
     day,
+    external_drains,
     head_to_head,
     interrupted_cluster,
     mixed,
@@ -35,6 +36,7 @@ from tests.bench import (
 )
 from tests.bench.harness import ROOT, Benchmark, BenchSize, Figure
 from tests.bench.scheduling_meter import SchedulingMeter
+from tests.promise.drainers import DRAINERS
 from tests.support import builders
 from unmoor.model import kinds, names, quantity
 from unmoor.model.core.meta import with_meta
@@ -157,6 +159,27 @@ def test_new_results_are_published(saved: dict) -> None:
     assert [last > first for first, _, last in heights] == [False, True, False, True]
 
 
+def test_the_drains_of_others_have_sums_and_their_own_versions(saved: dict) -> None:
+    def make_run(duration_s, *fewest):
+        workloads = [{"floor": 2, "fewest": count} for count in fewest]
+        return {"workloads": workloads, "duration_s": duration_s, "has_finished": True, "load": 1}
+
+    alone, webhook = [make_run(10, 0, 1), make_run(30, 1, 2)], [make_run(50, 2, 3)] * 2
+    raw = {drainer: {"alone": alone, "webhook": webhook} for drainer in DRAINERS}
+    machine = saved["day"]["machine"] | {"unmoor": "9.0"}
+    saved[external_drains.NAME] = saved["day"] | {"raw": raw, "machine": machine}
+
+    files = page.render_results(saved)
+
+    for name in ("README.md", page.PAGE):
+        assert "below their floor, of 4 |" in files[name]
+        assert "| `kubectl drain` | 3 / 0 | 1 / 0 | 20 s / 50 s |" in files[name]
+    assert re.findall("Measured with unmoor (.*?) ", files["README.md"]) == [
+        "9.0",
+        saved["day"]["machine"]["unmoor"],
+    ]
+
+
 def test_docs_say_where_karpenter_wins(saved: dict) -> None:
     files = page.render_results(saved)
 
@@ -236,6 +259,7 @@ def test_each_policy_is_compared_with_itself(saved: dict) -> None:
     assert "| nodes at the end | 47 | 63 | +34.0 % |" in balanced
     assert "| nodes at the end | 1 of 2 |" in balanced
     assert "the better of" not in files[page.PAGE]
+    assert "| 10 USD (11 with `Balanced`) | 8.5 USD (9.9 with `Balanced`) |" in files["README.md"]
     assert "| 200 (100 with `Balanced`) | 115 (90 with `Balanced`) |" in files["README.md"]
     assert "unmoor runs more nodes or" in files["README.md"]
     assert files[page.CHART].count("<polyline") == 8
@@ -440,7 +464,7 @@ def make_rollouts(case: str, *workloads_down: int) -> dict:
 def test_the_readme_has_counts_with_totals_and_draws_the_first_seed(saved) -> None:
     files = page.render_results(saved | {rollout.REAL: make_rollouts("bad", 5, 6)})
 
-    assert "rolling update keeps | 22 of 40 | 0 of 40 |" in files["README.md"]
+    assert "workloads below their floor | 22 of 40 | 0 of 40 |" in files["README.md"]
     assert "| Bad image: workloads that went down | 11 of 40 | 0 of 40 |" in files["README.md"]
     assert "Good image" not in files["README.md"]
     assert (

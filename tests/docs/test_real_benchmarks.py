@@ -203,7 +203,7 @@ def test_external_drains_count_the_workloads_of_a_shared_node():
     figures = {f.name: f.value for f in external_drains.read({case.method: runs})}
 
     unprotected = sum(workload.pdb == "none" for workload in (case, *case.others))
-    assert figures["kubectl drain, alone: workloads"] == 10
+    assert figures["workloads"] == 10
     assert figures["kubectl drain, alone: workloads that went down"] == unprotected > 0
     assert figures["kubectl drain, webhook: workloads below their floor"] == 0
     assert figures["drains that did not finish"] == 0

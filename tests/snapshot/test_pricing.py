@@ -204,7 +204,9 @@ async def test_empty_sim_up_prints_cost_summary(tmp_path: Path) -> None:
     process.send_signal(signal.SIGTERM)
     summary, _ = await asyncio.wait_for(process.communicate(), sim_up.TIMEOUT_S)
 
-    run_command = f"unmoor run --cloud simulated --kubeconfig {path} --prices=+10%"
+    run_command = (
+        f"unmoor run --mode standalone --cloud simulated --kubeconfig {path} --prices=+10%"
+    )
     assert run_command in " ".join(banner.decode().split())
     assert b"Prices: catalog " in banner
     cost = b"cost now: 0 USD/h; at startup: 0 USD/h\nspent: 0 USD"

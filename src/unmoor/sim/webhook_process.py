@@ -4,8 +4,12 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
+import msgspec
+
 from unmoor.app.webhook.registration import build_webhook
-from unmoor.runtime.operator import WEBHOOK_MODE_KINDS, OperatorOptions
+from unmoor.model import names
+from unmoor.runtime.leader_election import LeaseTimes
+from unmoor.runtime.operator import WEBHOOK_MODE_KINDS, Operator, OperatorOptions
 from unmoor.runtime.ports import Unreachable
 from unmoor.runtime.trace import Observer
 from unmoor.sim.environment import ControllerProcess, Environment
@@ -18,9 +22,22 @@ OPTIONS = OperatorOptions(
 class WebhookProcess(ControllerProcess):
     """It is registered from the start, so the server fails open while the process is not ready."""
 
-    def __init__(self, env: Environment, *, observers: Sequence[Observer] = ()) -> None:
-        super().__init__(env, OPTIONS, observers=observers)
+    def __init__(
+        self, env: Environment, *, observers: Sequence[Observer] = (), has_lease: bool = False
+    ) -> None:
+        """``unmoor status`` finds the process only by its Lease."""
+        leading = msgspec.structs.replace(
+            OPTIONS, lease=LeaseTimes(), lease_name=names.WEBHOOK_LEASE
+        )
+        super().__init__(env, leading if has_lease else OPTIONS, observers=observers)
         env.server.webhooks.in_process.append((build_webhook({}), self._review))
+
+    def _prepare(self, controller: Operator) -> None:
+        """No network lies between the server and the webhook, so there is nothing to check."""
+        super()._prepare(controller)
+        if controller.leader is not None:
+            status = {names.MODE: "webhook", names.WEBHOOK_STATUS: names.WEBHOOK_REACHABLE}
+            controller.leader.get_annotations = status.copy
 
     async def _review(self, body: bytes) -> bytes:
         controller = self.controller

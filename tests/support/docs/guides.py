@@ -15,6 +15,7 @@ TUTORIALS = ("docs/adopt/rehearse.md", TOUR)
 """These pages start a simulated cluster, and hack/docs/tutorial.py runs them."""
 EXITS_WITH_1 = "test: exits with 1"
 INSTALLS = "test: installs from the package index"
+DRAINS = "test: drains the simulated cluster"
 SIGNS = "test: needs a cluster that signs certificates"
 BARE_METAL = "test: needs nodes with BMCs"
 ON_NODE = "test: runs as root on a node"

@@ -22,8 +22,8 @@ _OLD_API_NOTE = (
     cls=CliCommand,
     examples=(
         "unmoor crds --mode beside | kubectl apply -f -",
-        "unmoor crds --api v1 | kubectl create -f -",
-        "unmoor crds --api v1 -o json > crds.json",
+        "unmoor crds --mode standalone --api v1 | kubectl create -f -",
+        "unmoor crds --mode standalone --api v1 -o json > crds.json",
     ),
 )
 @click.option(

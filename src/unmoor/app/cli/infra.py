@@ -45,7 +45,7 @@ def _check_cluster_name(_context: click.Context, _option: click.Parameter, name:
 )
 @output_option
 def aws(cluster_name: str, output: str) -> None:
-    """Print the CloudFormation template for `unmoor run --cloud aws`, as YAML or JSON.
+    """Print the CloudFormation template for standalone mode on AWS, as YAML or JSON.
 
     It creates the interruption queue and its EventBridge rules, the node role with its instance
     profile and access entry, and the controller's role for EKS Pod Identity or IRSA. The stack's

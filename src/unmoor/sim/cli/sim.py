@@ -28,7 +28,7 @@ if TYPE_CHECKING:
 def sim() -> None:
     """Simulate clusters, nodes and instances.
 
-    Example: unmoor sim up --api v1
+    Example: unmoor sim up --mode beside
     """
 
 
@@ -58,9 +58,9 @@ sim.add_command(replay)
 def nodes(kubeconfig: str, context: str, speed: float, seed: int, output: str) -> None:
     """Run hollow kubelets and simulated cloud instances until SIGTERM or SIGINT.
 
-    Each Instance that `unmoor run --cloud simulated` creates becomes a node whose pods start, run
-    and stop without containers. Nodes labelled sim.unmoor.dev/hollow=true also get a hollow
-    kubelet. The cluster's own scheduler and controllers are used.
+    Each Instance that `unmoor run --mode standalone --cloud simulated` creates becomes a node
+    whose pods start, run and stop without containers. Nodes labelled sim.unmoor.dev/hollow=true
+    also get a hollow kubelet. The cluster's own scheduler and controllers are used.
     """
     from unmoor.app import signals  # noqa: PLC0415 - heavy
     from unmoor.app.observability.logging import configure_logging  # noqa: PLC0415 - heavy

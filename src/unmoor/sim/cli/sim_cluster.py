@@ -30,7 +30,7 @@ MAX_PODS = 100_000
     short_help="Generate a synthetic cluster as manifests.",
     examples=(
         "unmoor sim cluster --api v1 --nodes 100 --seed 7 -o json > cluster.json",
-        "unmoor sim cluster --api v1 --nodes 20 | unmoor sim up --load -",
+        "unmoor sim cluster --api v1 --nodes 20 | unmoor sim up --mode standalone --load -",
         "unmoor sim cluster --api v1 --hard --only zone-spread,host-port --seed 3",
     ),
 )
@@ -72,8 +72,8 @@ def cluster(
     """Generate a cluster and print it: pools, nodes, workloads, running and pending pods.
 
     Text output is YAML documents; JSON output is one List. The same seed gives identical output.
-    `unmoor sim up --load` loads it unchanged. `kubectl apply -f` also works, but the API server
-    assigns new UIDs, so the workloads recreate their pods.
+    `unmoor sim up` loads it unchanged with --load. `kubectl apply -f` also works, but the API
+    server assigns new UIDs, so the workloads recreate their pods.
     """
     from unmoor.cloud.catalog.instance_types import ec2_types  # noqa: PLC0415 - heavy
     from unmoor.sim.clusters import generator, v1  # noqa: PLC0415

@@ -47,17 +47,18 @@ MIN_HINT_CHARS = 3
 anything.
 """
 EXAMPLES = (
+    "unmoor sim up --mode webhook",
     "unmoor sim up --mode beside",
     "unmoor sim up --mode beside --load cluster.json.gz",
-    "unmoor sim up --api v1",
-    "unmoor sim up --api v1 --port 0 --kubeconfig /tmp/a.kubeconfig --speed 10",
-    "unmoor sim up --load ./manifests --faults api,node-dies",
+    "unmoor sim up --mode standalone --api v1",
+    "unmoor sim up --mode standalone --port 0 --kubeconfig /tmp/a.kubeconfig --speed 10",
+    "unmoor sim up --mode standalone --load ./manifests --faults api,node-dies",
     (
         "kubectl get nodes,pods,rs,deploy,ds,sts,jobs,pdb,nodeclaims,nodepools,ec2nodeclasses "
-        "-A -o json | unmoor sim up --load -"
+        "-A -o json | unmoor sim up --mode beside --load -"
     ),
-    "unmoor sim up --api v1 --no-controller",
-    "unmoor run --cloud simulated --kubeconfig unmoor-sim.kubeconfig",
+    "unmoor sim up --mode standalone --api v1 --no-controller",
+    "unmoor run --mode standalone --cloud simulated --kubeconfig unmoor-sim.kubeconfig",
     (
         "kubectl annotate node NAME sim.unmoor.dev/shutdown=reboot"
         " sim.unmoor.dev/kubelet-config='shutdownGracePeriod: 30s'"
@@ -82,13 +83,14 @@ EXAMPLES = (
 )
 @click.option(
     "--mode",
-    type=click.Choice(("standalone", "beside")),
+    type=click.Choice(("standalone", "beside", "webhook")),
     default="standalone",
     show_default=True,
     help=(
         "beside: a model of Karpenter manages the cluster, and you start unmoor yourself, to "
         "rehearse observing, adopting and releasing a NodePool. standalone: unmoor manages the "
-        "cluster without Karpenter."
+        "cluster without Karpenter. webhook: only the eviction webhook runs, on two fixed nodes, "
+        "and protects a `kubectl drain` of node-1."
     ),
 )
 @click.option(
@@ -123,15 +125,15 @@ EXAMPLES = (
     type=click.Choice(("v1", "v1alpha5")),
     help=(
         "Serve NodePools (v1) or Provisioners (v1alpha5). Defaults to the version of the loaded "
-        "objects, or else v1alpha5. --mode beside always serves v1."
+        "objects, or else v1alpha5 in standalone mode. --mode beside always serves v1."
     ),
 )
 @click.option(
     "--no-controller",
     is_flag=True,
     help=(
-        "Do not run unmoor: no node is launched until you start `unmoor run --cloud simulated` "
-        "separately."
+        "Do not run unmoor: no node is launched until you start `unmoor run --mode standalone "
+        "--cloud simulated` separately."
     ),
 )
 @click.option(
@@ -193,24 +195,24 @@ def up(
     configure_logging(level="error", log_format="text")
     kubeconfig: Path = kwargs.pop("kubeconfig")
     api, report = kwargs.pop("api"), ManifestReport()
-    is_beside = kwargs.pop("mode") == "beside"
-    controller_off_flag = "--no-controller" if kwargs.pop("no_controller") else ""
-    if is_beside:
-        controller_off_flag = "--mode beside"
-    example = "beside" if is_beside else DEFAULT_EXAMPLES[api or "v1alpha5"]
+    mode, no_controller = kwargs.pop("mode"), kwargs.pop("no_controller")
+    is_beside, off_flag = mode == "beside", _find_off_flag(mode, no_controller=no_controller)
+    api = api or ("v1" if mode == "webhook" and not load else None)
+    example = DEFAULT_EXAMPLES[api or "v1alpha5"] if mode == "standalone" else mode
     objects = _read_objects(load, report, example, is_empty=kwargs.pop("empty"))
     prices, keep_rest = kwargs.pop("prices"), kwargs.pop("keep_rest")
     catalog = _load_catalog(objects if is_beside and load else [], prices, keep_rest=keep_rest)
     options = SandboxOptions(
-        faults=_parse_faults(faults, controller_off_flag),
+        faults=_parse_faults(faults, off_flag),
         cluster=(cluster := infer_cluster_name(objects, DEFAULT_CLUSTER)),
         api=_choose_api(objects, api, is_beside=is_beside),
         objects=_add_instances(objects, cluster),
         manifest_report=report,
         catalog=catalog,
         controller_manager=controller_manager_options.pop_controller_manager_options(kwargs),
-        has_controller=not controller_off_flag,
+        has_controller=not off_flag,
         has_karpenter=is_beside,
+        has_webhook=mode == "webhook" and not no_controller,
         **kwargs,
     )
     _warn_about_setup(options)
@@ -219,6 +221,13 @@ def up(
     if len(objects) >= SLOW_LOAD_OBJECTS and not quiet:
         terminal.echo(f"unmoor: loading {len(objects):,} objects", err=True)
     _serve(options, printer, kubeconfig)
+
+
+def _find_off_flag(mode: str, *, no_controller: bool) -> str:
+    """Return the option that turns the standalone controller off, if one does."""
+    if mode != "standalone":
+        return f"--mode {mode}"
+    return "--no-controller" if no_controller else ""
 
 
 def _serve(options: SandboxOptions, printer: SandboxPrinter, kubeconfig: Path) -> None:
@@ -312,6 +321,8 @@ def _warn_about_setup(options: SandboxOptions) -> None:
                 f"--speed {options.speed:g}: `unmoor run` follows your clock, so it will misjudge "
                 "the ages of nodes and of Karpenter's Lease; omit --speed to rehearse an adoption"
             )
+        return
+    if options.has_webhook:  # It manages no NodeClaims.
         return
     objects, cluster = options.objects, options.cluster
     for kind in ("Machine", "NodeClaim"):
@@ -451,12 +462,16 @@ class _TextPrinter:
         echo(f"\n  [bold]export KUBECONFIG={path}[/bold]\n")
         if info.has_karpenter:
             echo(_describe_rehearsal(info.node_pools, self._prices), markup=False)
+        elif info.has_webhook:
+            node = info.nodes[0].name if info.nodes else "NAME"
+            echo("The eviction webhook is running. Export that variable in another terminal,")
+            echo(f"and try:\n\n  kubectl drain {node} --ignore-daemonsets\n")
         elif info.has_controller:
             echo(f"unmoor manages {pluralize(info.node_claims, terms.claim_noun)}.")
         else:
             echo(
                 "unmoor is not running. To start it, run in another terminal:\n\n  unmoor run "
-                f"--cloud simulated --kubeconfig {path}{self._prices}\n"
+                f"--mode standalone --cloud simulated --kubeconfig {path}{self._prices}\n"
             )
         echo(f"Prices: {format_price_book(info.prices)}.")
         if info.api is KarpenterApi.V1ALPHA5:

@@ -43,6 +43,7 @@ from unmoor.sim.manifests.reader import ManifestList, ManifestReport
 from unmoor.sim.manifests.recorded_cloud import RecordedCloud
 from unmoor.sim.sandbox import karpenter_dump
 from unmoor.sim.sandbox.kubeconfig import KubeconfigFile
+from unmoor.sim.webhook_process import WebhookProcess
 from unmoor.snapshot.pricing import PricedCatalog
 
 WARMUP_S = 120.0
@@ -91,7 +92,8 @@ WATCHED = (
 class SandboxOptions(msgspec.Struct, frozen=True, kw_only=True):
     """Options of ``unmoor sim up``. ``cluster`` is the cluster name; ``port`` 0 picks a free port.
 
-    ``has_controller`` runs unmoor in the cluster, and ``has_karpenter`` the model of Karpenter.
+    ``has_controller`` runs unmoor in the cluster, ``has_webhook`` only its eviction webhook, and
+    ``has_karpenter`` the model of Karpenter.
     """
 
     objects: ManifestList
@@ -105,6 +107,7 @@ class SandboxOptions(msgspec.Struct, frozen=True, kw_only=True):
     seed: int = 1
     has_controller: bool = True
     has_karpenter: bool = False
+    has_webhook: bool = False
     faults: tuple[str, ...] = ()
     controller_manager: ControllerManagerOptions = ControllerManagerOptions()
 
@@ -132,6 +135,7 @@ class SandboxInfo(msgspec.Struct, frozen=True, kw_only=True):
     speed: float
     has_controller: bool
     has_karpenter: bool
+    has_webhook: bool
     node_pools: tuple[str, ...]
 
 
@@ -281,6 +285,8 @@ class Sandbox:
         process: ControllerProcess
         if self._options.has_karpenter:
             process = SimKarpenter(env, observers=[self._timeline.on_karpenter_step])
+        elif self._options.has_webhook:
+            process = WebhookProcess(env, observers=[self._timeline.on_step], has_lease=True)
         elif self._options.has_controller:
             process = faults.process = ControllerProcess(
                 env,
@@ -336,6 +342,7 @@ class Sandbox:
                 speed=self._options.speed,
                 has_controller=self._options.has_controller,
                 has_karpenter=self._options.has_karpenter,
+                has_webhook=self._options.has_webhook,
                 node_pools=tuple(pool.name for pool in self._store.sorted(kinds.NODE_POOLS)),
             )
         )

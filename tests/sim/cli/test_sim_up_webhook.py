@@ -1,0 +1,32 @@
+"""``unmoor sim up --mode webhook`` protects a drain without a second process."""
+
+import asyncio
+
+import pytest
+
+from tests.support.app.loopback_cluster import UNMOOR
+from tests.support.sim.sim_up import start_sim
+from unmoor.model import kinds
+from unmoor.runtime.clock import SystemClock
+from unmoor.sim import kubectl_drain
+
+pytestmark = pytest.mark.slow
+
+
+async def test_the_only_replica_is_evicted_after_its_successor_is_ready(tmp_path):
+    kubeconfig = tmp_path / "kubeconfig"
+    async with start_sim(kubeconfig, "--mode=webhook", "--speed=5", api_version=None) as cluster:
+        [old] = await cluster.list_all(kinds.PODS)
+        await kubectl_drain.drain(cluster.api, SystemClock(), "node-1")
+        [new] = await cluster.list_all(kinds.PODS)
+        status = await asyncio.create_subprocess_exec(
+            UNMOOR, "status", f"--kubeconfig={kubeconfig}", stdout=asyncio.subprocess.PIPE
+        )
+        printed, _ = await status.communicate()
+        assert await cluster.stop() == 0
+
+    texts = [event.get("text") for event in cluster.events]
+    ready = texts.index(f"pod default/{new['metadata']['name']} is ready on node-2")
+    assert ready < texts.index(f"evicted default/{old['metadata']['name']}")
+    assert b"The eviction webhook is reachable" in printed
+    assert cluster.stderr == ""
