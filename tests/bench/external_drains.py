@@ -8,15 +8,14 @@ seeds and drainers run at once. The webhook sees every drain, so the runs withou
 import asyncio
 import json
 import os
-import tempfile
+import shutil
 from contextlib import nullcontext
 from dataclasses import dataclass, replace
 from functools import partial
-from pathlib import Path
 from random import Random
 from statistics import mean
 
-from tests.bench.harness import Benchmark, Figure
+from tests.bench.harness import ROOT, Benchmark, Figure
 from tests.promise import manifests, real
 from tests.promise.bad_days import RunWithNeighbours
 from tests.promise.drainers import DRAINERS, KUBECTL_DRAIN, DrainerCase, DrainerRun, RealDrainerRun
@@ -25,6 +24,8 @@ from tests.support.controlplane import binaries_or_skip
 from tests.support.e2e.karpenter import NODE_CLASS, karpenter_cluster
 
 NAME = "external-drains"
+LOGS = ROOT / ".benchmarks" / NAME
+"""The logs of the last run, which show why a workload fell below its floor."""
 ACTORS = ("alone", "webhook")
 DEPLOYMENT_REPLICAS = (1, 1, 2, 2, 3, 5)
 STATEFUL_SET_REPLICAS = (2, 3)
@@ -91,7 +92,11 @@ def summarize(case, result):
     measured = zip((case, *case.others), (result, *result.neighbours.values()), strict=True)
     return {
         "workloads": [
-            {"floor": compute_floor(own), "fewest": measurement.fewest_available}
+            {
+                "floor": compute_floor(own),
+                "fewest": measurement.fewest_available,
+                "losses": [(round(x.after_s), x.node, x.available) for x in measurement.losses],
+            }
             for own, measurement in measured
         ],
         "duration_s": result.duration_s,
@@ -104,13 +109,12 @@ def run(size):
     seeds = size.drains_seeds.split(",")
     cases = dict(enumerate(generate_case(seed, d) for d in DRAINERS for seed in seeds))
     raw = {drainer: {actor: [] for actor in ACTORS} for drainer in DRAINERS}
-    with (
-        tempfile.TemporaryDirectory(prefix="unmoor-bench-") as directory,
-        karpenter_cluster(Path(directory), type_names=manifests.TYPES, speed=1) as karpenter,
-    ):
+    shutil.rmtree(LOGS, ignore_errors=True)
+    LOGS.mkdir(parents=True)
+    with karpenter_cluster(LOGS, type_names=manifests.TYPES, speed=1) as karpenter:
         plane = karpenter.plane
         kubectl = (binaries_or_skip() / "kubectl", f"--kubeconfig={plane.kubeconfig}")
-        kubectl += (f"--cache-dir={directory}/kubectl-cache",)
+        kubectl += (f"--cache-dir={LOGS}/kubectl-cache",)
         delay = json.dumps({"spec": {"nodeRegistrationDelay": f"{REGISTRATION_S}s"}})
         plane.kubectl("patch", NODE_CLASS["kind"], NODE_CLASS["name"], "--type=merge", "-p", delay)
         # The first list of a new kind can get a 429, which kubectl retries.
