@@ -149,7 +149,7 @@ def render_settings() -> Iterator[str]:
     yield ""
     yield "A change applies without a restart. A setting applies beside Karpenter and in standalone"
     yield "mode, unless its row names other modes. [Intervals and timeouts](timings.md) have their"
-    yield "own page, and the [keys of earlier releases](compatibility.md) keep working."
+    yield "own page."
     for title, patterns in TOPICS.items():
         keys = (key for pattern in patterns for key in by_key if fnmatchcase(key, pattern))
         yield from ("", f"## {title}")

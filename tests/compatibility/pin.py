@@ -1,4 +1,4 @@
-"""Pins a release: writes the record and the fixtures in ``releases/VERSION/``.
+"""Pins a release: writes its record, which replaces the last one, and its fixtures.
 
 Run it once, with the code of the release: ``python -m tests.compatibility.pin VERSION``.
 """
@@ -138,6 +138,7 @@ def main(version):
         for name, collect in outputs.SECTIONS.items():
             sections[name] = collect(release, directory)
     for name, section in sections.items():
+        (record.LATEST / f"{name}.txt").unlink(missing_ok=True)
         record.write(release / f"{name}.txt", section)
 
 

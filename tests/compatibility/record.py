@@ -9,6 +9,8 @@ from pathlib import Path
 
 DIRECTORY = Path(__file__).parent / "releases"
 RELEASES = sorted(path for path in DIRECTORY.iterdir() if path.is_dir())
+LATEST = RELEASES[-1]
+"""Only this release has a record of names. Every release keeps the data that it stored."""
 REQUIRES = " requires"
 
 

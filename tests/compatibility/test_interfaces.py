@@ -1,4 +1,4 @@
-"""Today's code offers everything that each release offered (docs/reference/compatibility.md)."""
+"""Today's code offers what the latest release offered (docs/reference/compatibility.md)."""
 
 import re
 from importlib import import_module
@@ -16,10 +16,8 @@ from unmoor.cloud import fencing
 from unmoor.host.drop_ins import DropIns
 from unmoor.host.logind import DbusLogind
 from unmoor.host.state_file import StateFile
-from unmoor.model.config import aliases, settings
+from unmoor.model.config import settings
 from unmoor.model.fencing import FencingTarget, PowerState
-from unmoor.model.handover import SURGE_MARKS
-from unmoor.model.names import SURGE_BY_DEFAULT
 from unmoor.policy.shutdown import config
 from unmoor.runtime.clock import SystemClock
 from unmoor.runtime.shutdown.driver import ShutdownDriver
@@ -33,93 +31,61 @@ SAMPLE_VALUES = (
     *("https://example.com", "arn:aws:iam::123456789012:role/example", COMMITMENTS),
 )
 """Every setting accepts one of these that is not its default."""
-each_release = pytest.mark.parametrize("release", record.RELEASES, ids=lambda path: path.name)
-NEVER_EFFECTIVE = {
-    "cadence.unsyncedWait",
-    "cadence.multiConsolidationLimit",
-    "cadence.singleConsolidationLimit",
-    "cadence.consolidationMemory",
-    "cadence.notFoundGrace",
-    "cadence.launchMemory",
-    "cadence.nodeMetrics",
-}
-"""The keys that 0.1.0 accepted without using them. No other key may lose its effect."""
+INTENDED_BREAKS = [
+    "unmoor.model.pod:Pod lost is_naked",
+    "unmoor.model.pod:Pod lost is_of_its_node",
+]
+"""The changelog has an upgrade step for each. Empty this list when you pin a release."""
+
+
+def read_record(name):
+    released = record.read(record.LATEST / f"{name}.txt")
+    assert released
+    return released
 
 
 def read_section(title):
     return PAGE.read_text().split(f"\n## {title}\n")[1].partition("\n## ")[0]
 
 
-@pytest.mark.parametrize(
-    ("release", "name"),
-    [
-        pytest.param(release, name, id=f"{name}-{release.name}")
-        for release in record.RELEASES
-        for name in interfaces.SECTIONS
-        if (release.name, name) != ("0.1.0", "chart-values")  # That release has no chart.
-    ],
-)
-def test_nothing_declared_was_removed(release, name):
-    released = record.read(release / f"{name}.txt")
-
-    assert released
-    assert record.find_breaks(released, interfaces.SECTIONS[name]()) == []
+@pytest.mark.parametrize("name", interfaces.SECTIONS)
+def test_nothing_declared_was_removed(name):
+    assert record.find_breaks(read_record(name), interfaces.SECTIONS[name]()) == []
 
 
 @pytest.mark.slow
 @pytest.mark.parametrize("name", outputs.SECTIONS)
 def test_no_json_key_or_route_was_removed(name, tmp_path):
-    current = None
-    for release in reversed(record.RELEASES):
-        if current is None or name == "output-reports":  # Only their keys depend on the dump.
-            current = outputs.SECTIONS[name](release, tmp_path)
-        released = record.read(release / f"{name}.txt")
+    current = outputs.SECTIONS[name](record.LATEST, tmp_path)
 
-        assert released
-        assert record.find_breaks(released, with_implied_marks(current)) == [], release.name
+    assert record.find_breaks(read_record(name), current) == []
 
 
-def with_implied_marks(keys):
-    """The patch of an adoption has one surge annotation, which implies the two earlier ones."""
-    return {
-        owner: found | {*SURGE_MARKS} if SURGE_BY_DEFAULT in found else found
-        for owner, found in keys.items()
-    }
-
-
-@each_release
-def test_the_python_api_accepts_the_same_calls(release):
-    released = record.read(release / "python.txt")
+def test_the_python_api_accepts_the_same_calls():
+    released = read_record("python")
     names = [owner for owner in released if owner.partition(":")[2].isidentifier()]
 
-    assert record.find_breaks(released, interfaces.python_api(names)) == []
+    assert record.find_breaks(released, interfaces.python_api(names)) == INTENDED_BREAKS
 
 
-@each_release
-def test_the_public_modules_are_documented(release):
-    modules = {owner.partition(":")[0] for owner in record.read(release / "python.txt")}
+def test_the_public_modules_are_documented():
+    modules = {owner.partition(":")[0] for owner in read_record("python")}
 
     assert [module for module in sorted(modules) if f"`{module}`" not in PAGE.read_text()] == []
 
 
-@each_release
-def test_settings_are_still_read_and_changed_defaults_are_documented(release):
+def test_settings_are_still_read_and_changed_defaults_are_documented():
     defaults = settings.read({})
-    for key, default_parts in record.read(release / "settings.txt").items():
+    for key, default_parts in read_record("settings").items():
         value, errors = settings.read({key: " ".join(default_parts)} if default_parts else {})
 
         assert errors == (), key
         value = replace(value, written_defaults=frozenset())  # It only records that the key is set.
-        row = f"| `{aliases.current_key(key)}` | `{' '.join(default_parts)}` |"
+        row = f"| `{key}` | `{' '.join(default_parts)}` |"
         assert value == defaults[0] or row in CHANGELOG.read_text(), f"{key}: new default"
         results = [settings.read({key: text}) for text in SAMPLE_VALUES]
         accepted = [result for result in results if not result[1]]
-        has_effect = any(result != defaults for result in accepted)
-        assert has_effect == (key not in NEVER_EFFECTIVE), f"{key} is ignored or rejected"
-
-
-def test_only_keys_that_never_had_an_effect_are_ignored():
-    assert set(aliases.IGNORED_KEYS) == NEVER_EFFECTIVE
+        assert any(result != defaults for result in accepted), f"{key} is ignored or rejected"
 
 
 def test_every_name_in_the_python_api_table_can_be_imported():

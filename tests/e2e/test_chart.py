@@ -102,6 +102,8 @@ def test_plain_manifest_is_up_to_date(file):
         ("beside", {"image": {"repository": "a/unmoor:1"}}, "/image/repository"),
         ("beside", {"resources": {"limits": {"memory": "2GB"}}}, "/resources/limits/memory"),
         ("beside", {"settings": {"unmoor.pause": "true"}}, '"unmoor.pause"'),
+        ("beside", {"settings": {"unmoor.nodesGoingMost": "1"}}, '"unmoor.nodesGoingMost"'),
+        ("beside", {"settings": {"cadence.drainPoll": "7s"}}, '"cadence.drainPoll"'),
         ("beside", {"aws": {"roleArn": ROLE}}, f"aws.roleArn is {ROLE}"),
         ("beside", {"api": "v1alpha5"}, "api is v1alpha5"),
         ("beside", {"affinity": {"nodeAfinity": {}}}, "'nodeAfinity'"),

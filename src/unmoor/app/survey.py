@@ -1,4 +1,4 @@
-"""Keeps the imports of earlier releases working (docs/reference/compatibility.md)."""
+"""Exports names of the documented Python API (docs/reference/compatibility.md)."""
 
 from unmoor.snapshot.loader import SnapshotOptions as Options
 from unmoor.snapshot.loader import assemble, from_files

@@ -1,4 +1,4 @@
-"""Keeps an import path of an earlier release working (docs/reference/compatibility.md)."""
+"""Exports names of the documented Python API (docs/reference/compatibility.md)."""
 
 from unmoor.runtime.shutdown.ports import Killer, LocalNode, ShutdownPorts
 

@@ -1,7 +1,7 @@
 """Watches the kinds that a surge needs, for which a cluster need not grant the permission.
 
 Deployments and Services are always watched, since every drain reads their ``maxUnavailable`` and
-``externalTrafficPolicy``. The roles of earlier releases may forbid that, which is reported once.
+``externalTrafficPolicy``. A user's own role may forbid that, which is reported once.
 NetworkPolicies are watched only once a pod may surge.
 
 If a user has asked for surges, a missing permission keeps the nodes and is reported on every retry.

@@ -308,7 +308,7 @@ class Inventory:
 
     @property
     def planning_errors(self) -> dict[str, str]:
-        """The errors of the lists that a plan may need. Older roles cannot list webhooks."""
+        """The errors of the lists that a plan may need. No plan needs the webhooks."""
         return {k: error for k, error in self.list_errors.items() if k not in kinds.WEBHOOK_KINDS}
 
     def start_path(self) -> None:

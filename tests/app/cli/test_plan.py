@@ -135,14 +135,6 @@ def test_invalid_what_if_suggests_fix(arguments: str, expected: str) -> None:
     assert expected in result.stderr
 
 
-def test_ignored_setting_is_reported_as_having_no_effect() -> None:
-    result = run("--set", "settings.cadence.nodeMetrics=x", "--steps=1")
-
-    assert result.exit_code == 0
-    assert "WHAT IF unmoor ignores cadence.nodeMetrics" in " ".join(result.stdout.split())
-    assert "may change that" not in " ".join(result.stdout.split())
-
-
 def test_rollout_lists_only_eligible_nodes_as_blocked() -> None:
     scope = ("--provisioner", "cart", "--steps", "1")
 

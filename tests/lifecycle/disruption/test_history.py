@@ -11,7 +11,7 @@ from tests.support.lifecycle.reconcilers import DISRUPTION
 from tests.support.policy.priced_cluster import consolidating_pool, pod
 from unmoor.lifecycle.disruption.cleanup import find_prunable
 from unmoor.model import names
-from unmoor.model.config.settings import Settings
+from unmoor.model.config.settings import Settings, read
 from unmoor.model.config.timing import Timing
 from unmoor.model.core.meta import with_meta
 from unmoor.model.core.workload import Deployment
@@ -58,6 +58,14 @@ def test_commands_in_cooldown_are_kept_despite_history_limit(
 
     env.run(DISRUPTION, for_s=20, tick_s=10)
     assert env.names("Disruption") == []
+
+
+@pytest.mark.parametrize(("data", "pruned"), [({}, 1), ({"unmoor.keptDisruptions": "500"}, 0)])
+def test_nothing_is_pruned_while_a_setting_is_unknown(data, pruned):
+    settings, _ = read(data | {"unmoor.disruptionHistoryLimit": "0"})
+    view = builders.make_view(finished(), settings=settings)
+
+    assert len(find_prunable(view, builders.moment(24 * HOUR))) == pruned
 
 
 def test_command_is_kept_for_a_workload_that_arrived_after_its_creation():

@@ -12,7 +12,7 @@ from tests.tidy import markdown, tree
 from unmoor.app.cli import main
 from unmoor.app.observability.metric_definitions import METRICS_BY_PREFIX, MetricType
 from unmoor.model import keys, names
-from unmoor.model.config.settings import ACCEPTED_KEYS
+from unmoor.model.config.settings import BY_KEY
 
 CHART = tree.ROOT / "charts/unmoor"
 METRIC = re.compile(rf"(?<![\w/.-])((?:{'|'.join(METRICS_BY_PREFIX)})_[a-z0-9_*]+)(\{{[^}}]*\}})?")
@@ -97,7 +97,7 @@ def _list_settings() -> set[str]:
     """Return the settings, and the chart values, packages and entry points of the same form."""
     values = yaml.safe_load((CHART / "values.yaml").read_text())
     return {
-        *ACCEPTED_KEYS,
+        *BY_KEY,
         *(f"aws.{key}" for key in values["aws"]),
         *(f"unmoor.{path.stem}" for path in (tree.ROOT / "src/unmoor").iterdir()),
         "unmoor.clouds",

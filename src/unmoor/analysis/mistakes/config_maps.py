@@ -24,7 +24,7 @@ def check_settings(view: View) -> Iterator[Mistake]:
             if error.field != f"data[{commitments.SETTING}]":  # It has a rule of its own.
                 yield Mistake("setting-invalid", subject, error.cause, error.remedy)
         reported = {error.field for error in errors}
-        for key in sorted(config.data.keys() - settings.ACCEPTED_KEYS):
+        for key in sorted(config.data.keys() - settings.BY_KEY.keys()):
             if f"data[{key}]" not in reported:
                 cause = f"data[{truncate_text(key)}] is not a setting of unmoor"
                 remedy = "remove it, unless another program reads it"

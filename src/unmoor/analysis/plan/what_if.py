@@ -7,7 +7,7 @@ than ignored.
 from __future__ import annotations
 
 import re
-from collections.abc import Collection, Iterable, Mapping
+from collections.abc import Collection, Iterable
 from contextlib import suppress
 from datetime import datetime
 from difflib import get_close_matches
@@ -22,7 +22,8 @@ from unmoor.lifecycle import conditions
 from unmoor.lifecycle.node_claim import disruption_conditions
 from unmoor.model import duration, kinds, names
 from unmoor.model.cluster import ConfigMap
-from unmoor.model.config import aliases, settings
+from unmoor.model.config import settings
+from unmoor.model.config.old_keys import OLD_KEYS
 from unmoor.model.core.meta import ObjectMeta
 from unmoor.model.core.pdb import PodDisruptionBudget, compute_pdb_counts
 from unmoor.model.formatting import join_limited, pluralize
@@ -67,16 +68,13 @@ class WhatIfError(ValueError):
     """An edit that cannot be made."""
 
 
-def require_choice(
-    noun: str, value: str, choices: Collection[str], renamed: Mapping[str, str] | None = None
-) -> str:
+def require_choice(noun: str, value: str, choices: Collection[str]) -> str:
     """Return ``value`` if it is one of ``choices``; otherwise raise with a suggestion."""
     if value in choices:
         return value
-    renamed = renamed or {}
-    matches = get_close_matches(value, [*choices, *renamed], n=1)
+    matches = get_close_matches(value, choices, n=1)
     hint = (
-        f'did you mean "{renamed.get(matches[0], matches[0])}"?'
+        f'did you mean "{matches[0]}"?'
         if matches
         else f"available: {join_limited(sorted(choices)) or 'none'}"
     )
@@ -179,11 +177,11 @@ def recompute_pdb_status(view: Projection, pdb: PodDisruptionBudget) -> PodDisru
 
 def _set_settings(view: Projection, data: dict[str, str]) -> None:
     for key in data:
-        if key not in settings.ACCEPTED_KEYS:
-            require_choice("setting", key, settings.BY_KEY, aliases.ALIASES)
+        if key not in OLD_KEYS:  # Reading the settings gives a better error for those.
+            require_choice("setting", key, settings.BY_KEY)
     meta = ObjectMeta(name=view.identity.settings_name, namespace=view.identity.namespace)
     config_map = view.get(kinds.CONFIG_MAPS, meta.name, meta.namespace) or ConfigMap(metadata=meta)
-    before, after = config_map.data, aliases.override(config_map.data, data)
+    before, after = config_map.data, config_map.data | data
     view.put(replace(config_map, data=after))
     view.settings, errors = settings.read(
         after, settings.Settings(karpenter=view.settings.karpenter)

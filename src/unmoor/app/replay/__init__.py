@@ -1,1 +1,1 @@
-"""Holds only an import path of earlier releases. Replays are in ``unmoor.sim.replay``."""
+"""Holds only a documented import path. Replays are in ``unmoor.sim.replay``."""

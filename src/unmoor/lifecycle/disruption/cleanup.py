@@ -88,6 +88,8 @@ def find_prunable(view: View, moment: Moment) -> list[Disruption]:
 
     Observe-mode commands are counted separately. Those that the table of backoffs keeps stay.
     """
+    if view.settings.errors:
+        return []  # The faulty setting may be the user's limit, and the default may be lower.
     finished = [c for c in view.all(DISRUPTIONS).values() if c.is_finished and not c.is_deleting]
     finished.sort(key=lambda command: command.sort_key)
     prunable: dict[str, Disruption] = {}

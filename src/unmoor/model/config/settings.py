@@ -20,10 +20,10 @@ import msgspec
 
 from unmoor.model import duration, names, spelling
 from unmoor.model.config import parsers
-from unmoor.model.config.aliases import ALIASES, IGNORED_KEYS, current_key
 from unmoor.model.config.commitments import Commitments
 from unmoor.model.config.commitments_file import CommitmentError, parse_commitments
 from unmoor.model.config.karpenter_options import IGNORE, PREFERENCE_POLICIES, KarpenterOptions
+from unmoor.model.config.old_keys import OLD_KEYS
 from unmoor.model.config.parsers import AUTO, NEVER, OFF
 from unmoor.model.config.timing import Timing
 from unmoor.model.moment import HOUR, MINUTE
@@ -582,17 +582,15 @@ def read(
     """Parse a ConfigMap's ``data`` into settings and errors, sorted by key.
 
     A missing key has its default. A key with an invalid value keeps its value from ``last_good``,
-    or else the default. If a setting appears under both its old and its current name, the current
-    one wins. Unknown keys are errors only if they have one of unmoor's prefixes or resemble a
-    setting. ``name`` is the ConfigMap's name, for messages. Karpenter's options are those of
-    ``last_good``.
+    or else the default. Unknown keys are errors only if they have one of unmoor's prefixes or
+    resemble a setting. ``name`` is the ConfigMap's name, for messages. Karpenter's options are
+    those of ``last_good``.
     """
     fallback = DEFAULTS if last_good is None else last_good
-    written = {current_key(key): key for key in data if current_key(key) not in data}
     values: dict[str, dict[str, object]] = {"": {}, "aws": {}, "timing": {}}
     errors = [*_check_unknown_keys(data)]
     for setting in SETTINGS:
-        key = written.get(setting.key, setting.key)
+        key = setting.key
         raw = data.get(key)
         try:
             value = setting.value(DEFAULTS) if raw is None else setting.parse(raw)
@@ -619,11 +617,11 @@ def read(
     settings = msgspec.structs.replace(
         settings, written_defaults=_find_written_defaults(data, settings, fallback)
     )
-    settings, conflicts = _enforce_ordering(settings, fallback, written)
+    settings, conflicts = _enforce_ordering(settings, fallback)
     errors += conflicts
     own = tuple(sorted(error for error in errors if _is_meant_for_unmoor(_get_key(error))))
     settings = msgspec.structs.replace(settings, errors=own)
-    ordered = sorted((*errors, *_check_alias_conflicts(data)))
+    ordered = sorted(errors)
     return settings, tuple(msgspec.structs.replace(e, object=f"configmap/{name}") for e in ordered)
 
 
@@ -647,13 +645,12 @@ def _find_written_defaults(
     data: Mapping[str, str], settings: Settings, fallback: Settings
 ) -> frozenset[str]:
     """Return the ``START_TIMEOUTS`` that are set to their defaults, or were before a bad edit."""
-    texts = {current_key(key): text for key, text in data.items()}
     return frozenset(
         key
         for key in START_TIMEOUTS
-        if key in texts and not settings.is_set(key)
+        if key in data and not settings.is_set(key)
         if key in fallback.written_defaults
-        or BY_KEY[key].is_same_value(texts[key], BY_KEY[key].default_text())
+        or BY_KEY[key].is_same_value(data[key], BY_KEY[key].default_text())
     )
 
 
@@ -677,13 +674,12 @@ def _get_group(settings: Settings, group: str) -> Settings | AWSSettings | Timin
 @lru_cache(maxsize=1024)
 def suggest_key(key: str) -> str:
     """Return the setting that a key is or resembles, whatever its prefix and its case, or ""."""
-    if key in ACCEPTED_KEYS:
-        return current_key(key)
+    if key in BY_KEY or key in OLD_KEYS:
+        return OLD_KEYS.get(key, key)
     if key.startswith("aws.tags."):  # The rest is the name of a tag, which can be anything.
         return ""
-    known = {name: current_key(name) for name in (*ALIASES, *BY_KEY)}
     # A shared prefix would make any two short names look alike.
-    by_name = {name.rpartition(".")[2]: current for name, current in known.items()}
+    by_name = {known.rpartition(".")[2]: known for known in BY_KEY}
     name = re.sub(r"(?i)^(.*[./]|(unmoor|timing|aws)[_-]?)", "", key.strip(" ."))
     return spelling.suggest(name, by_name)
 
@@ -691,7 +687,7 @@ def suggest_key(key: str) -> str:
 def has_own_keys(data: Iterable[str]) -> bool:
     """Return whether a ConfigMap of any name is evidently meant to hold unmoor's settings."""
     return any(
-        suggest_key(key) if key.startswith("unmoor.") else key in ACCEPTED_KEYS
+        suggest_key(key) if key.startswith("unmoor.") else (key in BY_KEY or key in OLD_KEYS)
         for key in data
         if key.startswith(OWN_PREFIXES)
     )
@@ -700,29 +696,23 @@ def has_own_keys(data: Iterable[str]) -> bool:
 def _check_unknown_keys(data: Mapping[str, str]) -> Iterator[FieldError]:
     for key, raw in data.items():
         has_own_prefix = key.lower().startswith(OWN_PREFIXES)
-        if key not in ACCEPTED_KEYS and (has_own_prefix or suggest_key(key)):
-            match = suggest_key(key) or names.closest_match(key, [*BY_KEY, *ALIASES])
-            remedy = f"did you mean {current_key(match)}?" if match else "remove it"
+        if key in OLD_KEYS:
+            remedy = f"rename it to {OLD_KEYS[key]}" if OLD_KEYS[key] else "remove it"
+            yield FieldError("", f"data[{key}]", raw, "unknown key", remedy)
+        elif key not in BY_KEY and (has_own_prefix or suggest_key(key)):
+            match = suggest_key(key) or names.closest_match(key, BY_KEY)
+            remedy = f"did you mean {match}?" if match else "remove it"
             yield FieldError("", f"data[{key}]", raw, "unknown key", remedy)
 
 
-def _check_alias_conflicts(data: Mapping[str, str]) -> Iterator[FieldError]:
-    for old, new in ALIASES.items():
-        if old in data and new in data and not BY_KEY[new].is_same_value(data[old], data[new]):
-            problem = f"overridden by its new name {new}, which is {data[new]!r}"
-            yield FieldError("", f"data[{old}]", data[old], problem, f"remove {old}")
-
-
-def _enforce_ordering(
-    settings: Settings, fallback: Settings, written: Mapping[str, str]
-) -> tuple[Settings, list[FieldError]]:
+def _enforce_ordering(settings: Settings, fallback: Settings) -> tuple[Settings, list[FieldError]]:
     """Reset each ``_ASCENDING`` group of timings that is out of order to its last valid values."""
     errors = []
     for attributes in _ASCENDING:
         values = [getattr(settings.timing, attribute) for attribute in attributes]
         if values == sorted(values):
             continue
-        keys = [written.get(key, key) for key in map(_timing_key, attributes)]
+        keys = [*map(_timing_key, attributes)]
         shown = " > ".join(duration.format_duration(value) for value in values)
         previous = {attribute: getattr(fallback.timing, attribute) for attribute in attributes}
         timing = msgspec.structs.replace(settings.timing, **previous)
@@ -764,7 +754,6 @@ SETTINGS = tuple(_declared_settings())
 """Every key, in the order of the reference page."""
 
 BY_KEY = {setting.key: setting for setting in SETTINGS}
-ACCEPTED_KEYS = frozenset({*BY_KEY, *ALIASES, *IGNORED_KEYS})
 STARTUP_KEYS = frozenset(
     {"timing.leaseDuration", "timing.leaseRenewTimeout", "timing.leaseRetryInterval"}
 )

@@ -168,8 +168,6 @@ class Pod(Object):
         """A per-node pod: it exists only as long as its node, and new nodes get their own."""
         return self.is_daemon or self.is_static
 
-    is_of_its_node = is_daemon_or_static  # Release 0.1.0 used this name.
-
     @property
     def is_terminal(self) -> bool:
         return self.status.phase in {"Succeeded", "Failed"}
@@ -186,8 +184,6 @@ class Pod(Object):
     def is_unmanaged(self) -> bool:
         """A bare pod: no controller will create a replacement."""
         return self.metadata.controller is None and not self.is_static
-
-    is_naked = is_unmanaged  # Release 0.1.0 used this name.
 
     @property
     def has_surge_marks(self) -> bool:

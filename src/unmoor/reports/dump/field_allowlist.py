@@ -14,6 +14,7 @@ from msgspec import inspect
 
 from unmoor.model import names, usage_record
 from unmoor.model.config import settings
+from unmoor.model.config.old_keys import OLD_KEYS
 from unmoor.model.core import mount_pods
 from unmoor.model.core.meta import JSON, Object
 from unmoor.model.core.network import IP_TARGET_ANNOTATIONS
@@ -57,7 +58,9 @@ _AWS_SETTINGS = {
     "aws.vmMemoryOverheadPercent",
 }
 """The ``aws.*`` settings in a dump. The others identify the account, and no plan needs them."""
-_SETTINGS = _AWS_SETTINGS | {key for key in settings.ACCEPTED_KEYS if not key.startswith("aws.")}
+_SETTINGS = _AWS_SETTINGS | {
+    key for key in (*settings.BY_KEY, *OLD_KEYS) if not key.startswith("aws.")
+}
 _REPLAY_FIELDS: dict[str, dict[str, Any]] = {
     "PodSpec": {"preemptionPolicy": Any},
     "ConditionState": {"lastTransitionTime": Any},

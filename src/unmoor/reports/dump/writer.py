@@ -28,6 +28,7 @@ from unmoor.runtime.ports import Undecodable
 from unmoor.snapshot import revisions
 from unmoor.snapshot.conversion.node_groups import minimum_sizes
 from unmoor.snapshot.loader import FALLBACK_TIME
+from unmoor.snapshot.sources import old_dumps
 from unmoor.snapshot.sources.documents import DumpHeader
 from unmoor.snapshot.types import INPUT_KINDS, PROGRESS_OBJECTS, Inventory, SkippedInput
 
@@ -121,6 +122,7 @@ def _build_header(inventory: Inventory, anonymizer: Anonymizer | None) -> DumpHe
     skipped = [entry for entry in inventory.skipped if entry.problem not in holds]
     header = DumpHeader(
         taken_at=inventory.taken_at or inventory.newest or FALLBACK_TIME,
+        format=old_dumps.FORMAT,
         listed=tuple(sorted(inventory.listed)),
         known_kinds=tuple(sorted(inventory.known_kinds)),
         list_errors=inventory.list_errors,

@@ -28,7 +28,6 @@ from unmoor.analysis.plan.schema import (
     RiskKind,
     list_workloads,
 )
-from unmoor.model.config.aliases import IGNORED_KEYS
 from unmoor.model.formatting import (
     HOURS_PER_MONTH,
     format_dollars,
@@ -319,13 +318,8 @@ def describe_what_if(plan: PlanDocument, limit: int | None = None) -> str:
     """
     if not plan.what_if:
         return ""
-    keys = [flag.removeprefix("--set settings.").partition("=")[0] for flag in plan.what_if]
-    ignored = tuple(key for key in keys if key in IGNORED_KEYS)
-    sentences = []
-    if ignored:
-        sentences.append(f"unmoor ignores {format_names(ignored)}, so that has no effect.")
-    if len(ignored) < len(keys) and any(not flag.startswith("--at") for flag in plan.what_if):
-        sentences.append(_describe_effect(plan))
+    has_edits = any(not flag.startswith("--at") for flag in plan.what_if)
+    sentences = [_describe_effect(plan)] if has_edits else []
     flags = " ".join(plan.what_if[: None if limit is None else limit * FLAGS_PER_NAME])
     if limit is not None and (omitted := plan.what_if[limit * FLAGS_PER_NAME :]):
         count = pluralize(len(omitted), "more option" if flags else "option")

@@ -24,7 +24,7 @@ from unmoor.app.cli.source_options import (
     status_line,
 )
 from unmoor.errors import Failure
-from unmoor.model.config import aliases, settings
+from unmoor.model.config import settings
 from unmoor.model.formatting import pluralize
 from unmoor.model.moment import HOUR
 from unmoor.reports import terminal
@@ -135,8 +135,6 @@ def _parse_settings(_context: object, _option: object, pairs: tuple[str, ...]) -
     overrides = dict(pair.split("=", 1) for pair in pairs)
     if errors := settings.read(overrides)[1]:
         raise click.BadParameter(settings.format_flag_error(errors[0]))
-    for key in filter(overrides.__contains__, aliases.IGNORED_KEYS):
-        terminal.echo(f"unmoor: --setting {key} has no effect", err=True)
     return overrides
 
 

@@ -29,6 +29,7 @@ from unmoor.model.validation import truncate_text
 from unmoor.sim.apiserver.crd.controller import CRD_RESOURCE, resource_from_crd
 from unmoor.sim.apiserver.passive_kinds import SERVED_KINDS
 from unmoor.sim.manifests import validation
+from unmoor.snapshot.sources import old_dumps
 
 ManifestList: TypeAlias = list[tuple[Ref, JSON]]
 
@@ -190,7 +191,9 @@ def _expand_list(document: Any, where: str) -> list[Any]:
             f"{where}: items of a {kind} is {truncate_text(repr(items))}: expected a list"
         )
     if kind == LIST:
-        return items
+        header = document.get("unmoor")
+        is_old_dump = isinstance(header, dict) and "format" not in header
+        return [*map(old_dumps.convert_object, items)] if is_old_dump else items
     # The items of a typed list such as PodList may omit their kind.
     type_meta = {"apiVersion": document.get("apiVersion"), "kind": kind.removesuffix(LIST)}
     return [{**type_meta, **item} if isinstance(item, dict) else item for item in items]

@@ -10,7 +10,6 @@ from collections.abc import Mapping
 
 from unmoor.model import kinds, names
 from unmoor.model.config import settings
-from unmoor.model.config.aliases import override
 from unmoor.model.core.meta import JSON, OwnerReference, Ref
 from unmoor.model.karpenter.drift_fields import DriftReason
 from unmoor.model.karpenter.node_claim import CLAIM_DRIFTED
@@ -74,7 +73,7 @@ def prepare_objects(snapshot: ClusterSnapshot, overrides: Mapping[str, str]) -> 
 def merge_settings(view: View, overrides: Mapping[str, str]) -> dict[str, str]:
     """Return the entries of the settings ConfigMap, with these overrides."""
     config = view.get(kinds.CONFIG_MAPS, view.identity.settings_name, view.identity.namespace)
-    return override(config.data if config else {}, overrides)
+    return {**(config.data if config else {}), **overrides}
 
 
 def get_replay_scoring(view: View, overrides: Mapping[str, str]) -> str:

@@ -146,7 +146,6 @@ class Restored(Environment):
             epoch=survey.moment.wall,
         )
         self.survey, self.mode = survey, mode
-        self.stage = self.ctx  # `stage` is what `ctx` was called in release 0.1.0.
         scoring = get_replay_scoring(survey.store, settings)
         self.scheduler: SimController = SimScheduler(self.ctx, scoring)
         self.successors = replay.PodReplacer(self.ctx, self.server.get)

@@ -17,7 +17,7 @@ from unmoor.inputs import files
 from unmoor.model.config.karpenter_options import KarpenterOptions
 from unmoor.model.installation import Installation
 from unmoor.runtime.ports import Undecodable
-from unmoor.snapshot.sources import chart_values
+from unmoor.snapshot.sources import chart_values, old_dumps
 from unmoor.snapshot.types import (
     DECODE_ERRORS,
     InputLocation,
@@ -51,9 +51,10 @@ _FIRST_RELEASE_KINDS = (
 
 
 class DumpHeader(msgspec.Struct, frozen=True, rename="camel"):
-    """The ``unmoor`` header of a dump; its fields mirror those of an Inventory."""
+    """The ``unmoor`` header of a dump. Most fields mirror those of an Inventory."""
 
     taken_at: Annotated[datetime, msgspec.Meta(tz=True)]
+    format: int = 1
     listed: tuple[str, ...] = ()
     known_kinds: tuple[str, ...] = ()
     list_errors: dict[str, str] = msgspec.field(default={}, name="refused")
@@ -251,5 +252,7 @@ def _add_document(
         inventory.settings_key = header.settings or inventory.settings_key
         inventory.installation = header.installation or inventory.installation
         inventory.karpenter_options = header.karpenter or inventory.karpenter_options
-    for index, item in enumerate(document.items or ()):
+    items = document.items or []
+    is_old_dump = header is not None and header.format < old_dumps.FORMAT
+    for index, item in enumerate(map(old_dumps.convert_raw, items) if is_old_dump else items):
         inventory.add(item, _item_location(location, index), default)

@@ -37,7 +37,7 @@ def _read_owner(view: View, owner: Object) -> str | None:
         # Earlier releases did not read a custom parent, so its ReplicaSets may have the annotation.
         is_custom = kinds.KINDS[ref.qualified_kind] in kinds.CUSTOM_OWNER_RESOURCES
         return parent.metadata.annotations.get(key, own if is_custom else None)
-    # An older role may not list Deployments. Kubernetes copies their annotations, but only to
+    # The role may not list Deployments. Kubernetes copies their annotations, but only to
     # the newest ReplicaSet, which in a stuck release is not the one that serves.
     active = (revision for revision in view.replica_sets_owned_by(ref.uid) if revision.spec.desired)
     newest = max(active, key=lambda revision: revision.created_at, default=owner)

@@ -1,10 +1,13 @@
-"""Settings keys of earlier releases, which are still accepted."""
+"""The settings keys of 0.1.0 that are no longer accepted.
+
+Old dumps are converted with this table, and the error for such a key names its successor.
+"""
 
 from __future__ import annotations
 
 from collections.abc import Mapping
 
-ALIASES: Mapping[str, str] = {
+OLD_KEYS: Mapping[str, str] = {
     "unmoor.returningPodsRounds": "unmoor.returningPodsThreshold",
     "unmoor.keptDisruptions": "unmoor.disruptionHistoryLimit",
     "unmoor.quietAfterStart": "unmoor.startupDelay",
@@ -96,26 +99,12 @@ ALIASES: Mapping[str, str] = {
     "cadence.leaseDuration": "timing.leaseDuration",
     "cadence.leaseRenewLimit": "timing.leaseRenewTimeout",
     "cadence.leaseRetry": "timing.leaseRetryInterval",
+    "cadence.unsyncedWait": "",
+    "cadence.multiConsolidationLimit": "",
+    "cadence.singleConsolidationLimit": "",
+    "cadence.consolidationMemory": "",
+    "cadence.notFoundGrace": "",
+    "cadence.launchMemory": "",
+    "cadence.nodeMetrics": "",
 }
-"""The current key for each old one."""
-
-IGNORED_KEYS = (
-    "cadence.unsyncedWait",
-    "cadence.multiConsolidationLimit",
-    "cadence.singleConsolidationLimit",
-    "cadence.consolidationMemory",
-    "cadence.notFoundGrace",
-    "cadence.launchMemory",
-    "cadence.nodeMetrics",
-)
-"""Keys that are accepted and have no effect."""
-
-
-def current_key(key: str) -> str:
-    return ALIASES.get(key, key)
-
-
-def override(data: Mapping[str, str], changes: Mapping[str, str]) -> dict[str, str]:
-    """Merge ``changes`` into a ConfigMap's data, replacing a setting under either of its keys."""
-    changed = set(map(current_key, changes))
-    return {key: raw for key, raw in data.items() if current_key(key) not in changed} | {**changes}
+"""The current key for each old one, or "" if it never had an effect."""
