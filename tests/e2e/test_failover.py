@@ -8,12 +8,12 @@ import json
 import os
 import signal
 import subprocess
-import sys
 from collections import Counter
 from datetime import UTC, datetime
 
 import pytest
 
+from tests.support.e2e import releases
 from tests.support.e2e.account import Account, audited_plane
 from tests.support.e2e.deployment import DEPLOY, UNMOOR
 from tests.support.e2e.karpenter import conditions, requirement
@@ -25,16 +25,6 @@ from unmoor.model.crds.definitions import all_crds
 
 pytestmark = pytest.mark.e2e
 
-RELEASES = {
-    "0.1.0": "ef46e87",
-    "0.2.0": "95ab7e9a",
-    "0.3.0": "3f903583",
-    "0.4.0": "0bffa424",
-    "0.5.0": "5b72311f",
-    "0.6.0": "fd5f88e9",
-    "0.7.0": "ef38d241",
-    "0.8.0": "4332e694",
-}
 VALUES = {"cloud": "simulated", "api": "v1alpha5", "aws": {"region": ""}}
 LOCAL = ("--address=127.0.0.1", "--metrics-port=0", "--health-port=0")
 CLASS = {"apiVersion": "karpenter.k8s.aws/v1alpha1", "kind": "AWSNodeTemplate"}
@@ -178,22 +168,9 @@ def test_the_standby_finishes_the_command(cluster, fault):
         assert cluster.log_file("first").read_text().count("waiting for the lease") == 2
 
 
-@pytest.fixture(scope="module", params=RELEASES)
-def release(request, tmp_path_factory):
-    """The source tree of a release."""
-    commit = RELEASES[request.param]
-    command = ["git", "archive", commit, "src", "deploy"]
-    archive = subprocess.run(command, cwd=DEPLOY.parent, capture_output=True, check=False)
-    if archive.returncode != 0:
-        pytest.skip(f"the commit {commit} is not in this checkout: run `git fetch --unshallow`")
-    directory = tmp_path_factory.mktemp("release")
-    subprocess.run(["tar", "-x"], cwd=directory, input=archive.stdout, check=True)
-    return directory
-
-
-def test_an_upgrade_finishes_the_command_and_drifts_nothing(cluster, release):
-    program = "import unmoor.app.cli as c, sys; assert c.__file__.startswith(sys.path[0]); c.main()"
-    old, env = [sys.executable, "-P", "-c", program], {"PYTHONPATH": str(release / "src")}
+@pytest.mark.parametrize("version", releases.COMMITS)
+def test_an_upgrade_finishes_the_command_and_drifts_nothing(cluster, version, tmp_path_factory):
+    old, env = releases.PROGRAM, releases.extract(version, tmp_path_factory.mktemp("release"))
     crds = subprocess.check_output([*old, "crds"], env=os.environ | env, text=True)
     cluster.install(crds, lambda: Account.from_deploy(cluster.plane))
     args = ("run", "--cloud=simulated", "--cluster-name=shop", *LOCAL)

@@ -29,9 +29,12 @@ FAST_SETTINGS = {
 class Beside:
     """The controller's process, and queries for its effects. ``start`` is its only entry point."""
 
-    def __init__(self, karpenter: Karpenter, mode: str = "beside") -> None:
+    def __init__(self, karpenter: Karpenter, mode: str = "beside", account=None) -> None:
+        self.program = (UNMOOR,)
         self.karpenter, self.plane = karpenter, karpenter.plane
-        self.account = Account.from_chart(self.plane, mode, release=mode, namespace=NAMESPACE)
+        self.account = account or Account.from_chart(
+            self.plane, mode, release=mode, namespace=NAMESPACE
+        )
         self.log_file = self.plane.directory / f"{mode}.log"
         self.process = None
         prices = self.plane.directory / "spot-prices.json"
@@ -45,7 +48,7 @@ class Beside:
 
     def start(self, *args: str) -> None:
         command = [
-            *(UNMOOR, *self.account.args, f"--kubeconfig={self.account.kubeconfig}"),
+            *(*self.program, *self.account.args, f"--kubeconfig={self.account.kubeconfig}"),
             *("--identity=unmoor", "--log-format=text", *self.price_args, *args),
         ]
         environment = os.environ | self.env
