@@ -176,6 +176,7 @@ def render_pages(published: dict[str, Any]) -> dict[str, str]:
 
     page = TEMPLATE.read_text().format(
         drains=render_optional(external_drains.NAME, tables.render_drains),
+        drains_load=render_optional(external_drains.NAME, tables.describe_load),
         mixed=render_optional(mixed.NAME, tables.render_mixed),
         real=traced,
         real_size=published[trace_head_to_head.NAME]["size"],

@@ -126,6 +126,10 @@ def render_drains(figures: Figures) -> str:
     return render_table(header, rows)
 
 
+def describe_load(figures: Figures) -> str:
+    return f"All seeds ran at once, at a mean load average of {figures['mean load']}."
+
+
 class Comparison(NamedTuple):
     """The figures of both controllers on one cluster, whose names start with ``prefix``."""
 
