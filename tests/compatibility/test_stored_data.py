@@ -5,6 +5,7 @@ from datetime import UTC, datetime
 
 import msgspec
 import pytest
+from msgspec.structs import replace
 
 from tests.compatibility.clusters import (
     MAX_WAIT_S,
@@ -29,6 +30,7 @@ from tests.compatibility.record import DIRECTORY, RELEASES, find_breaks, new_sec
 from tests.support.sim.partial_drains import expect_end
 from tests.support.sim.simulated_cluster import BESIDE, STANDALONE, V1ALPHA5, SimulatedCluster
 from unmoor.analysis.apply.next_action import ApplyMode
+from unmoor.analysis.plan.schema import with_digest
 from unmoor.app.apply import plan_file
 from unmoor.app.apply.cluster import TargetCluster
 from unmoor.app.apply.runner import PlanRunner
@@ -603,6 +605,20 @@ def test_the_plan_file_loads_whole_and_is_applied(release):
             return as_json(applying.results)
 
     assert [result["state"] for result in run(apply())] == ["done"] * len(plan.commands)
+
+
+@pytest.mark.parametrize("count", [1, 2])
+def test_a_repack_in_a_plan_of_0_2_0_is_recognized_by_its_replacements(count):
+    stored = plan_file.read_plan((DIRECTORY / "0.2.0" / "plan.json").read_bytes(), "plan.json")
+    command = next(command for command in stored.commands if command.replacements)
+    command = replace(
+        command, method="consolidation", replacements=command.replacements[:1] * count
+    )
+    text = msgspec.json.encode(with_digest(replace(stored, commands=(command,))))
+
+    [command] = plan_file.read_plan(text, "plan.json").commands
+
+    assert command.is_repack is (count == 2)
 
 
 @each_release

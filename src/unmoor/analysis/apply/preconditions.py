@@ -227,8 +227,7 @@ def validate_command(
     ctx = DisruptionContext(view, moment, exclusions=exclusions.find_exclusions(view, {}, moment))
     spec = get_method_spec(draft)
     assert spec is not None, "revalidate_nodes rejects unknown methods"
-    is_repack = planned.is_repack or (spec.is_cost_driven and len(planned.replacements) > 1)
-    if is_repack:
+    if planned.is_repack:
         removal = _simulate_repack(ctx, spec, candidates, planned.replacements, drains)
     else:
         placement = _simulate_placement(ctx, spec, candidates, planned.replacements)
@@ -239,11 +238,15 @@ def validate_command(
         nodes=tuple(candidate.identity for candidate in candidates),
         plan=removal.plan,
         partial_drains=partial_drains.to_records(removal),
-        is_repack=is_repack,
+        is_repack=planned.is_repack,
         saving_usd_per_h=planned.saving_per_hour if has_all_nodes else None,
     )
     disruption = msgspec.convert(record.build_create_effect(view, command, moment).body, Disruption)
-    if not is_repack and spec.validate and (failure := spec.validate(ctx, disruption, candidates)):
+    if (
+        not planned.is_repack
+        and spec.validate
+        and (failure := spec.validate(ctx, disruption, candidates))
+    ):
         _raise_if_blocked([failure])
     rejection = backoff.check_validation_backoff(ctx, removal, spec.method)
     if rejection := rejection or _check_drain(ctx, spec, command):

@@ -5,8 +5,9 @@ from __future__ import annotations
 from typing import IO
 
 import msgspec
+from msgspec.structs import replace
 
-from unmoor.analysis.plan.schema import API_VERSION, PlanDocument, matches_digest
+from unmoor.analysis.plan.schema import API_VERSION, PlanCommand, PlanDocument, matches_digest
 from unmoor.errors import Failure
 from unmoor.inputs.documents import load_document
 from unmoor.inputs.files import MAX_DOCUMENT_BYTES, LimitError, read_bytes, to_text
@@ -35,7 +36,14 @@ def read_plan(text: bytes, name: str) -> PlanDocument:
         raise Failure(f"{name} is not a plan: {error}; {REMEDY}") from None
     if problem:
         raise Failure(f"{name} {problem}; {REMEDY}")
-    return plan
+    return replace(plan, commands=tuple(map(_convert_command, plan.commands)))
+
+
+def _convert_command(command: PlanCommand) -> PlanCommand:
+    """Plans without the field ``isRepack`` show a repack only by its several replacements."""
+    if command.method == "consolidation" and len(command.replacements) > 1:
+        return replace(command, is_repack=True)
+    return command
 
 
 def _validate(plan: PlanDocument, document: object) -> str:
