@@ -109,12 +109,13 @@ def test_node_stays_if_no_command_has_seen_the_workload_recover(commands, stays)
     ],
 )
 def test_node_goes_if_no_replica_is_missing_or_its_own_are_not_ready(objects, is_needed):
-    store = build_store(GAVE_UP, *objects)
+    cancelled = command("Cancelled", actual=ActualCosts())
+    store = build_store(cancelled, *objects)
     store.configure(Settings(disruption_history_limit=0))
     view = store.freeze()
 
     assert list_blockers(CandidateCache(view, moment())) == []
-    assert find_prunable(view, moment(24 * HOUR)) == ([] if is_needed else [GAVE_UP])
+    assert find_prunable(view, moment(24 * HOUR)) == ([] if is_needed else [cancelled])
 
 
 def job(succeeded, **spec):
