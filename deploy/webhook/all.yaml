@@ -61,6 +61,15 @@ rules:
     resources: [pods/eviction]
     resourceNames: [unmoor-webhook-check]
     verbs: [create]
+  # Karpenter announces a spot warning only with an event.
+  - apiGroups: [""]
+    resources: [events]
+    verbs: [list, watch]
+  # This shows whether a second installation runs in another namespace.
+  - apiGroups: [coordination.k8s.io]
+    resources: [leases]
+    resourceNames: [unmoor-webhook]
+    verbs: [list]
   # The roles of the other modes already have the rest.
   - apiGroups: [""]
     resources: [nodes, pods]

@@ -329,3 +329,19 @@ def test_a_controller_that_has_moved_to_another_namespace_leads(
         assert election.leaders() == [1]
 
     run_election(scenario, count=1)
+
+
+def test_a_second_installation_of_the_webhook_stops_without_leading() -> None:
+    async def scenario(election: Election) -> None:
+        for namespace in ("first", "second"):
+            webhook = Candidate(election.server, "x", namespace=namespace, name="unmoor-webhook")
+            election.candidates.append(webhook)
+            webhook.start()
+            await advance_time(10.0)
+
+        assert election.leaders() == [0, 1]
+        assert not webhook.changes
+        with pytest.raises(SecondControllerError, match="Lease first/unmoor-webhook"):
+            webhook.task.result()
+
+    run_election(scenario, count=1)

@@ -13,6 +13,7 @@ from tests.support.sim.webhook_cluster import (
 )
 from unmoor.lifecycle.effects import Evict
 from unmoor.model import kinds, names
+from unmoor.model.config import settings as config
 from unmoor.runtime.operator import RESCUE_MODE_KINDS
 from unmoor.sim import fixtures
 from unmoor.sim.invariants.ground_truth import name_of
@@ -21,7 +22,6 @@ from unmoor.sim.node import pod_start
 
 CORDON_WAIT_S = 600
 ONE_MOVE_S = START_S + 3 * RETRY_S
-WEB = kinds.DEPLOYMENTS.ref("web", "default")
 RESCUE_MODE = {"is_webhook_only": False, "is_rescue_only": True, "watched": RESCUE_MODE_KINDS}
 PARALLEL = {"podManagementPolicy": "Parallel"}
 
@@ -35,10 +35,9 @@ async def start_on_a(cluster, replicas=1, mode=None, **deployment):
     cluster.add_nodes("b")
 
 
-def break_new_pods(cluster):
-    cluster.server.patch(
-        WEB, {"metadata": {"annotations": {pod_start.STUCK: pod_start.CRASH_LOOP}}}
-    )
+def break_new_pods(cluster, kind=kinds.DEPLOYMENTS):
+    stuck = {"metadata": {"annotations": {pod_start.STUCK: pod_start.CRASH_LOOP}}}
+    cluster.server.patch(kind.ref("web", "default"), stuck)
 
 
 @with_webhook_cluster
@@ -106,6 +105,26 @@ async def test_a_spot_node_is_held_only_within_its_notice(cluster, boot_s, fewes
 
     assert boot_s + await cluster.time(client) <= 90
     assert cluster.fewest == {"web": fewest}
+
+
+@pytest.mark.parametrize("identity", ["leader", "standby"])
+@with_webhook_cluster
+async def test_the_termination_handler_is_known_by_its_user_and_gets_two_minutes(cluster, identity):
+    """It only cordons the on-demand node, and its time includes the pod's 30 seconds to stop."""
+    cluster.add_nodes("a")
+    cluster.deploy(terminationGracePeriodSeconds=30)
+    await cluster.start()
+    await cluster.settle(1)
+    cluster.cordon("a")
+    user = "system:serviceaccount:kube-system:aws-node-termination-handler"
+    review = build_review(name_of(*cluster.pods()), user=user)
+
+    refused = []
+    for _ in range(5):
+        refused.append(bool(get_refusal(await cluster.webhook(identity).review(review))))
+        await cluster.run_for(21)
+
+    assert refused == [True, True, True, True, False]
 
 
 # The client gives up, uncordons, or is run again.
@@ -327,6 +346,86 @@ async def test_new_pods_that_fail_do_not_lower_the_floor(cluster):
     assert await cluster.time(client) < 20
 
 
+# The timed exceptions of unmoor's own drains.
+
+
+async def start_broken(cluster, replicas, kind):
+    """Run all replicas on the node a. One of them crashes, as every new pod will."""
+    cluster.add_nodes("a")
+    cluster.deploy("web", replicas, kind, spec=PARALLEL if kind is kinds.STATEFUL_SETS else None)
+    await cluster.until(lambda: cluster.count_ready().total() == replicas)
+    break_new_pods(cluster, kind)
+    cluster.server.delete(kinds.PODS.ref(name_of(cluster.pods()[0]), "default"))
+    await cluster.run_for(400)
+    await cluster.start("leader")
+    await cluster.settle(replicas - 1)
+    cluster.add_nodes("b")
+
+
+def drain_as_karpenter(cluster, node="a"):
+    taint = {"key": names.KARPENTER_DISRUPTED, "effect": "NoSchedule"}
+    patch = {"metadata": {"finalizers": [names.TERMINATION_FINALIZER]}, "spec": {"taints": [taint]}}
+    cluster.server.patch(kinds.NODES.ref(node), patch)
+    cluster.server.delete(kinds.NODES.ref(node))
+    cluster.keep_evicting(node)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("kind", "replicas", "counts"),
+    [
+        (kinds.DEPLOYMENTS, 3, [2, 1, 1]),
+        (kinds.DEPLOYMENTS, 5, [3, 2, 1]),
+        (kinds.STATEFUL_SETS, 5, [3, 3, 3]),
+    ],
+)
+@with_webhook_cluster
+async def test_a_broken_workload_leaves_a_deleted_node_but_stays_up(
+    cluster, kind, replicas, counts
+):
+    await start_broken(cluster, replicas, kind)
+    drain_as_karpenter(cluster)
+
+    seen = []
+    for wait_s in (300, 600, 700):
+        await cluster.run_for(wait_s)
+        seen.append(cluster.fewest["web"])
+
+    assert seen == counts
+
+
+@pytest.mark.slow
+@with_webhook_cluster
+async def test_a_workload_that_breaks_in_karpenter_s_drain_keeps_its_floor(cluster):
+    await start_on_a(cluster, 4)
+    break_new_pods(cluster)
+    drain_as_karpenter(cluster)
+
+    await cluster.run_for(1500)
+
+    assert cluster.fewest == {"web": 3}
+
+
+@with_webhook_cluster
+async def test_the_setting_last_replica_wait_lets_one_pod_go_each_time(cluster):
+    settings = {
+        "metadata": {"name": config.CONFIG_MAP_NAME},
+        "data": {config.LAST_REPLICA_WAIT: "2m"},
+    }
+    cluster.create((kinds.CONFIG_MAPS.ref(config.CONFIG_MAP_NAME, config.NAMESPACE), settings))
+    await start_on_a(cluster, 4)
+    cluster.server.delete(kinds.NODES.ref("b"))
+    drain_as_karpenter(cluster)
+
+    seen = []
+    for _ in range(3):
+        await cluster.run_for(100)
+        seen.append(cluster.fewest["web"])
+
+    assert seen == [3, 2, 1]
+    assert config.LAST_REPLICA_WAIT in cluster.events("EvictionNotHeld")[0]
+
+
 # Several nodes are drained at once.
 
 
@@ -348,9 +447,14 @@ async def test_drains_at_once_never_spend_the_same_pod(cluster, kind, replicas, 
     assert cluster.fewest == {"web": floor}
 
 
-@pytest.mark.parametrize(("pause_s", "is_admitted"), [(60, False), (610, True)])
+@pytest.mark.parametrize(
+    ("ending", "pause_s", "is_admitted"),
+    [(None, 60, False), ("stop", 60, False), ("kill", 60, False), ("stop", 610, True)],
+)
 @with_webhook_cluster
-async def test_a_drain_inherits_the_count_of_an_operator_for_a_while(cluster, pause_s, is_admitted):
+async def test_a_drain_inherits_the_count_of_an_operator_for_a_while(
+    cluster, ending, pause_s, is_admitted
+):
     """The operator never replaces the first member, and the first node is gone."""
     cluster.add_nodes("a", "b", "c")
     owner = {"apiVersion": "example.com/v1", "kind": "Database", "name": "db", "uid": "db"}
@@ -362,6 +466,9 @@ async def test_a_drain_inherits_the_count_of_an_operator_for_a_while(cluster, pa
     await cluster.settle(3)
     await cluster.time(cluster.drain("a"))
     cluster.server.delete(kinds.NODES.ref("a"))
+    await cluster.run_for(2)
+    if ending:
+        await getattr(cluster.replicas.pop("leader"), ending)()
     await cluster.run_for(pause_s)
 
     cluster.cordon("b")
@@ -381,6 +488,19 @@ async def test_an_admitted_eviction_that_never_happens_stops_counting(cluster):
 
     await cluster.run_for(31)
     assert not get_refusal(await cluster.webhook().review(build_review("web-2")))
+
+
+@with_webhook_cluster
+async def test_a_new_leader_counts_an_eviction_that_it_has_not_seen(cluster):
+    await start_on_a(cluster, 3, kind=kinds.STATEFUL_SETS, spec=PARALLEL)
+    cluster.cordon("a")
+    assert not get_refusal(await cluster.webhook().review(build_review("web-0")))
+
+    await cluster.replicas.pop("leader").stop()
+    await cluster.run_for(3)
+
+    refusal = get_refusal(await cluster.webhook("standby").review(build_review("web-1")))
+    assert "must keep its majority" in refusal
 
 
 @with_webhook_cluster

@@ -97,6 +97,17 @@ rules:
     resources: [pods/eviction]
     resourceNames: [unmoor-webhook-check]
     verbs: [create]
+  # Karpenter announces a spot warning only with an event.
+  - apiGroups: [""]
+    resources: [events]
+    verbs: [list, watch]
+  {{- if eq .Values.mode "webhook" }}
+  # This shows whether a second installation runs in another namespace.
+  - apiGroups: [coordination.k8s.io]
+    resources: [leases]
+    resourceNames: [unmoor-webhook]
+    verbs: [list]
+  {{- end }}
   {{- if has .Values.mode (list "webhook" "rescue") }}
   # The roles of the other modes already have the rest.
   - apiGroups: [""]

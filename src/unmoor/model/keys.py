@@ -174,6 +174,7 @@ STATE_KEYS = (
     KeySpec(names.STUCK_INSTANCES, POOL, "It lists instances that do not finish terminating."),
     KeySpec(names.ALERT_STATUS, ("ConfigMap",), "It has the last result of the alert query."),
     KeySpec(names.WEBHOOK_ADDRESS, ("Lease",), "The leader's webhook listens at this address."),
+    KeySpec(names.WEBHOOK_COUNTS, ("Lease",), "The next leader counts these admitted evictions."),
     KeySpec(names.MODE, ("Lease",), "It names the mode in which the controller runs."),
     KeySpec(names.WEBHOOK_STATUS, ("Lease",), "It has the result of the webhook's self-check."),
     KeySpec(names.PRICE_SOURCE, ("Lease",), "It names the source of the controller's prices."),

@@ -86,6 +86,10 @@ class LeaderElector:
         """By namespace, the last version of its Lease, and when that was first seen."""
         self.get_annotations: Callable[[], Mapping[str, str | None]] = dict
         """Returns the annotations that are written with each renewal. None removes one."""
+        self.get_counts: Callable[[], str | None] | None = None
+        """Returns what the webhook's next leader must know. It is published with the Lease."""
+        self.inherit_counts: Callable[[str], None] = lambda _: None
+        """Receives those of the last leader, before this replica acts."""
         self.address = ""
         """Where the other replicas reach this one's webhook. It is published with the Lease."""
         self.holder_address = ""
@@ -163,8 +167,8 @@ class LeaderElector:
 
     async def _is_held_elsewhere(self) -> bool:
         """Return whether another namespace has a Lease that may be in use, and raise if it is."""
-        if self._ref.name != LEASE_NAME:
-            return False  # The other modes start no drain of their own.
+        if self._ref.name not in {LEASE_NAME, names.WEBHOOK_LEASE}:
+            return False  # The other modes move no pods by themselves.
         try:
             page = await self._api.list(LEASES, Query(fields=f"metadata.name={self._ref.name}"))
         except ApiError as error:
@@ -183,7 +187,7 @@ class LeaderElector:
         if self._observed.get(namespace, (renewal,))[0] != renewal:
             raise SecondControllerError(
                 f"another controller is running: {holder} renews the Lease {namespace}/"
-                f"{lease.name}, and both would drain the same nodes; stop that controller, or pass "
+                f"{lease.name}, and both would move the same pods; stop that controller, or pass "
                 f"--namespace {namespace} to run this one as its standby"
             )
         duration_s = lease.spec.lease_duration_seconds or self._times.duration_s
@@ -213,8 +217,10 @@ class LeaderElector:
         if holder == self._identity:
             # A conflict here raises but does not end leadership, because it may only mean that
             # someone edited the Lease's labels.
-            if not self.may_act() and await self._is_held_elsewhere():
-                return False
+            if not self.may_act():
+                if await self._is_held_elsewhere():
+                    return False
+                self.inherit_counts(published.get(names.WEBHOOK_COUNTS, ""))
             await self._write(lease, {})
             return True
         version = str(lease["metadata"]["resourceVersion"])
@@ -222,6 +228,7 @@ class LeaderElector:
         duration_s = float(spec.get("leaseDurationSeconds") or self._times.duration_s)
         if holder and not self._is_expired(namespace, version, duration_s):
             return False
+        self.inherit_counts(published.get(names.WEBHOOK_COUNTS, ""))
         acquisition = {
             "acquireTime": rfc3339_micro(self._clock.now().wall),
             "leaseTransitions": min(int(spec.get("leaseTransitions") or 0) + 1, MAX_TRANSITIONS),
@@ -277,7 +284,8 @@ class LeaderElector:
 
     def _list_annotations(self) -> dict[str, str | None]:
         address = {names.WEBHOOK_ADDRESS: self.address} if self.address else {}
-        return {**self.get_annotations(), **address}
+        counts = {names.WEBHOOK_COUNTS: self.get_counts()} if self.get_counts else {}
+        return {**self.get_annotations(), **address, **counts}
 
     def _holder_fields(self, now: datetime) -> JSON:
         return {

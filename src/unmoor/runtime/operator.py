@@ -23,6 +23,7 @@ from unmoor.model.karpenter.api import KarpenterApi
 from unmoor.model.kinds import Resource
 from unmoor.model.state.observations import Observation, QueryKind
 from unmoor.model.state.snapshot import OperatorIdentity
+from unmoor.policy.drain import drainers
 from unmoor.policy.modes import karpenter_lease
 from unmoor.policy.workloads import pod_groups
 from unmoor.runtime.cache.informer import ErrorHandler, Informer, InvalidObjectMessage, ignore_error
@@ -107,8 +108,11 @@ WEBHOOK_MODE_KINDS: tuple[Resource[Any], ...] = (
     kinds.VOLUMES,
     kinds.NAMESPACES,
     kinds.NODE_CLAIMS,
+    kinds.EVENTS,
 )
-"""The kinds that webhook mode watches. NodeClaims are optional there."""
+"""The kinds that webhook mode watches. NodeClaims are optional there, and the only events are
+Karpenter's spot warnings.
+"""
 
 
 OnLeadership = Callable[[bool], None]
@@ -302,6 +306,8 @@ class Operator:
                 namespace=self.options.namespace,
                 fields=f"metadata.name={self.options.settings_name}",
             ),
+            # Nodes have no namespace, so their events are in the default one.
+            "Event": Query(namespace="default", fields=f"reason={drainers.WARNING_EVENT}"),
             "Lease": Query(fields=f"metadata.name={karpenter_lease.LEASE_NAME}")
             if self.options.is_beside
             else Query(namespace=names.NODE_LEASES),

@@ -2,7 +2,8 @@
 
 Each replica admits what concerns no floor. Only the leader decides on the rest, and it counts an
 admitted eviction before it looks at the next request. So two requests never spend the same spare
-pod. The other replica passes them on, to the address on the Lease.
+pod. The other replica passes them on, to the address on the Lease, from which the next leader also
+inherits the counts.
 
 An answer runs on the event loop and reads the live view, so it never waits for a pass.
 """
@@ -26,6 +27,7 @@ from unmoor.model.state.observations import Observation, QueryKind
 from unmoor.policy.drain import drainers
 from unmoor.policy.webhook import answer, external_drain
 from unmoor.policy.webhook.answer import Answer, Result
+from unmoor.runtime import webhook_counts
 from unmoor.runtime.leader_election import LeaderElector
 from unmoor.runtime.ports import Api, PortError, Unreachable
 from unmoor.runtime.reconcile.loop import ReconcileLoop
@@ -63,6 +65,11 @@ class EvictionWebhook:
         self._store, self._clock = loop.store, loop.clock
         self._outage: _Outage | None = None
         self._store.subscribe(self._forget_ended)
+        self._store.subscribe(self._record_baseline)
+        if leader is not None:
+            store, now = self._store, self._clock.now
+            leader.get_counts = lambda: webhook_counts.encode(store, now())
+            leader.inherit_counts = lambda text: webhook_counts.inherit(store, text, now())
 
     @property
     def address(self) -> str:
@@ -110,7 +117,7 @@ class EvictionWebhook:
         moment = self._clock.now()
         try:
             with self._store.memos.unchanged():
-                decided = answer.answer(self._store, node, pod, moment)
+                decided = answer.answer(self._store, node, pod, request.username, moment)
             self._count(node, pod, decided, moment)
         except Exception:  # noqa: BLE001  # a bug; it is recorded, and must not block a drain
             self._record(Step(), moment, crash=traceback.format_exc())
@@ -147,7 +154,7 @@ class EvictionWebhook:
         seen = store.observation(QueryKind.EXTERNAL_DRAIN, node.name)
         is_changed = seen is None or seen.result != decided.record
         if is_held:
-            store.record(QueryKind.REFUSED_EVICTION, pod.uid, Observation(moment, result=True))
+            store.record(QueryKind.REFUSED_EVICTION, pod.uid, Observation(moment, decided.timers))
             # If the eviction is unmoor's own, its pod must not count against the next request.
             store.forget_observation(QueryKind.EVICTION_IN_FLIGHT, pod.uid)
         elif decided.record is not None:
@@ -168,6 +175,19 @@ class EvictionWebhook:
             store.forget_observation(QueryKind.DRAINED_OWNER, uid)
         if owner := external_drain.find_count_to_share(store, record, pod, moment):
             store.record(QueryKind.DRAINED_OWNER, owner.uid, Observation(moment, owner))
+
+    def _record_baseline(self, kind: str, old: Any | None, new: Any | None) -> None:
+        """Count the workloads of a deleted node before Karpenter evicts their broken pods.
+
+        Those evictions are admitted unseen, and the new pods would seem to break in the drain.
+        """
+        if kind != kinds.NODES.kind or old is None or new is None or not new.is_deleting:
+            return
+        store, moment = self._store, self._clock.now()
+        is_new = store.observation(QueryKind.EXTERNAL_DRAIN, new.name) is None
+        if is_new and self._loop.is_running and drainers.is_guarded(store, new):
+            record = external_drain.get_record(store, new, moment)
+            store.record(QueryKind.EXTERNAL_DRAIN, new.name, Observation(moment, record))
 
     def _forget_ended(self, kind: str, old: Any | None, new: Any | None) -> None:
         """Drop what is known about a pod that is gone, and about a node that has lost its sign."""
@@ -193,7 +213,7 @@ class EvictionWebhook:
     def _answer_without_leader(self, request: EvictionRequest) -> bytes:
         moment, earlier = self._clock.now(), self._outage
         drained = self._get_drained(request)
-        if drained is None or answer.has_given_way(self._store, *drained, moment):
+        if drained is None or answer.has_given_way(self._store, *drained, request.username, moment):
             return encode_response(request)
         is_new = earlier is None or moment.mono >= earlier.last_at + OUTAGE_TTL_S
         first_at = moment.mono if earlier is None or is_new else earlier.first_at

@@ -29,7 +29,9 @@ from tests.support.policy.tables import (
 )
 from tests.support.sim.webhook_cluster import build_review
 from unmoor.model import names
+from unmoor.model.cluster import Event, ObjectReference
 from unmoor.model.core.admission_review import decode_request
+from unmoor.model.core.meta import ObjectMeta
 from unmoor.model.moment import HOUR, rfc3339
 from unmoor.model.state.observations import QueryKind
 from unmoor.policy.drain import drainers
@@ -61,7 +63,7 @@ def ask(objects, options):
     pod = answer.find_pod(view, decode_request(build_review("web-0", "shop")))
     if pod is None or drainers.find_drainer(view, view.node("a")) is None:
         return UNCONCERNED
-    return answer.answer(view, view.node("a"), pod, moment())
+    return answer.answer(view, view.node("a"), pod, "admin", moment())
 
 
 def get_result(objects, options):
@@ -76,6 +78,20 @@ def deleted_claim(age_s, *conditions, **fields):
 
 def ending_in(left_s):
     return deleted_claim(60, annotations={names.KARPENTER_TERMINATION_TIME: rfc3339(at(left_s))})
+
+
+DRIFTED_SPOT = [marked(KARPENTER, labels=SPOT, held_s=600), deleted_claim(600, "DisruptionReason")]
+HANDLER = "aws-node-termination-handler"
+ASG_TAINT = f"{HANDLER}/asg-lifecycle-termination"
+
+
+def warning(age_s, name="warning", uid=None):
+    return Event(
+        metadata=ObjectMeta(name=name, namespace="default"),
+        involved_object=ObjectReference(kind="Node", name="a", uid=uid or marked().uid),
+        reason="SpotInterrupted",
+        first_timestamp=ago(age_s),
+    )
 
 
 def recordoned(age_s):
@@ -122,6 +138,12 @@ def recordoned(age_s):
         edit(deleted_claim(80), spec={"expireAfter": "1m"}),
         identity={"is_webhook_only": True},
     ),
+    row("warned in a drift", HELD, DRIFTED_SPOT, warning(79)),
+    row("end of that notice", GAVE_WAY, DRIFTED_SPOT, warning(80), warning(5, name="repeated")),
+    row("another node's warning", HELD, DRIFTED_SPOT, warning(80, uid="other")),
+    row("handler's taint", HELD, marked(ASG_TAINT, held_s=79, is_cordoned=True)),
+    row("end of its drain", GAVE_WAY, marked(ASG_TAINT, held_s=80, is_cordoned=True)),
+    row("its label", GAVE_WAY, marked(held_s=80, labels={f"{HANDLER}/event-id": "reboot"})),
     row("scaled-down spot", HELD, marked(AUTOSCALER, held_s=85, labels=SPOT)),
 )
 def test_the_sign_on_the_node_says_when_a_single_replica_goes(objects, options, expected):
@@ -141,6 +163,7 @@ MEMBERS = [replica(kind="StatefulSet"), unready(kind="StatefulSet")]
     row("own eviction", ADMITTED, seen=seen(QueryKind.EVICTION_IN_FLIGHT, "web-0")),
     row("another client", HELD),
     row("another client, after ten minutes", GAVE_WAY, marked(disruption="now", held_s=600)),
+    row("another client, after a spot warning", GAVE_WAY, warning(80)),
     row("another process's pending or past command", HELD, identity=WEBHOOK_ONLY),
     row("another process's drain", ADMITTED, in_command(names.DRAINING), identity=WEBHOOK_ONLY),
     row("its early deletion", ADMITTED, in_command(names.DELETED_BY), identity=WEBHOOK_ONLY),
@@ -210,6 +233,24 @@ QUORUM = [stateful_set(3), replicas(3, "StatefulSet")]
 )
 def test_a_pod_is_held_only_for_its_floor(objects, options, expected):
     assert get_result([marked(), *objects], options) is expected
+
+
+def drifted(age_s):
+    since = {"type": "Drifted", "status": "True", "lastTransitionTime": rfc3339(ago(age_s))}
+    return edit(deleted_claim(5), status={"conditions": [since]})
+
+
+@table(
+    row("not drifted", ADMITTED),
+    row("broken before the drift", ADMITTED, drifted(60)),
+    row("broken since the drift", HELD, drifted(72 * HOUR)),
+)
+def test_a_broken_workload_leaves_a_deleted_node_unless_drift_may_be_why(
+    objects, options, expected
+):
+    broken = [deployment(4), replicas(3), crashing("web-3"), marked(KARPENTER, deleted_at=ago(5))]
+
+    assert get_result([broken, *objects], options) is expected
 
 
 @pytest.mark.parametrize(

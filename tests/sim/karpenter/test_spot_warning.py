@@ -125,3 +125,20 @@ async def test_drift_of_a_spot_node_is_marked_as_voluntary_and_outlasts_the_noti
         env.server.patch(POOL, {"spec": {"template": {"metadata": {"labels": {"a": "b"}}}}})
 
         assert await count_fewest_ready(env) == 1
+
+
+@pytest.mark.slow
+@in_virtual_time
+async def test_a_warning_during_drift_ends_the_wait_within_its_notice():
+    async with running(has_webhook=True, start_s=400) as env:
+        [instance] = env.ctx.store.sorted(kinds.INSTANCES)
+        env.server.patch(POOL, {"spec": {"template": {"metadata": {"labels": {"a": "b"}}}}})
+        await until(env.server, lambda: any(pod.is_released for pod in list_ready(env)), 600)
+        await env.clock.sleep(150)
+
+        await env.machines.send_notice(instance.name, SPOT_WARNING)
+
+        await env.clock.sleep(60)
+        assert list_ready(env)
+        await env.clock.sleep(30)
+        assert not list_ready(env)

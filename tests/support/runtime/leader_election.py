@@ -60,12 +60,13 @@ class Candidate:
         skew_s: float = 0.0,
         times: LeaseTimes = TIMES,
         namespace: str = "karpenter",
+        name: str = "unmoor",
     ) -> None:
         self.api = Connection(server)
         clock = VirtualClock()
         clock.skew_s = skew_s
         self.leader = LeaderElector(
-            self.api, clock, identity=identity, namespace=namespace, times=times
+            self.api, clock, identity=identity, namespace=namespace, name=name, times=times
         )
         self.changes: list[tuple[float, bool]] = []
         self.problems: list[str] = []

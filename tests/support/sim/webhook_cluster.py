@@ -142,6 +142,18 @@ class WebhookCluster:
         self._stack.callback(task.cancel)
         return task
 
+    def keep_evicting(self, node):
+        """Try each pod every ten seconds, and the unready ones first. This sets no cordon."""
+
+        async def run():
+            while pods := self.pods(on=node):
+                await self.run_for(1)
+                for pod in sorted(pods, key=lambda pod: has_condition(pod, "Ready")):
+                    await self.evict(pod)
+                await self.run_for(9)
+
+        self._stack.callback(asyncio.create_task(run()).cancel)
+
     async def time(self, *drains, timeout_s=900):
         """Wait for the drains, and return the time until their last eviction."""
         started_s = self.env.clock.now().mono

@@ -40,7 +40,7 @@ class QueryKind(StrEnum):
     ADMITTED_EVICTION = "admitted-eviction"
     """Pod UID -> True, when the webhook last admitted its eviction from a drained node."""
     REFUSED_EVICTION = "refused-eviction"
-    """Pod UID -> True, when the webhook last refused its eviction."""
+    """Pod UID -> the timers of its waits, when the webhook last refused its eviction."""
     EXTERNAL_DRAIN = "external-drain"
     """Node name -> the webhook's DrainRecord, from the first request until the sign is gone."""
     DRAINED_OWNER = "drained-owner"

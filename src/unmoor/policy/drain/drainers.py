@@ -8,11 +8,12 @@ that it survives a restart, and is cleared with the sign.
 | none, or the node is unreachable, or it has ``unmoor.dev/webhook: "false"`` | at once |
 | a command of unmoor | at once for its own evictions, and the pods that it leaves to Karpenter |
 | a spot warning, or a spot node that may have had one | in time for the pod's grace period |
+| a mark of aws-node-termination-handler, or its own request | as after a spot warning |
 | Karpenter's taint | in time for the node's deadline, or else after ``unmoor.maxWait`` |
 | cluster-autoscaler's taint | before its two minutes end |
 | any other cordon | after ``unmoor.webhookCordonWait`` |
 
-Any other eviction from the node of a command is held as under a cordon.
+Any other eviction from the node of a command is held as under a cordon, or within a spot notice.
 """
 
 from __future__ import annotations
@@ -22,7 +23,7 @@ from enum import Enum
 from math import inf
 from typing import NamedTuple
 
-from unmoor.model import names, spelling
+from unmoor.model import kinds, names, spelling
 from unmoor.model.config.settings import DEFAULT_MAX_WAIT_S
 from unmoor.model.core import taint
 from unmoor.model.core.meta import find_condition
@@ -40,11 +41,12 @@ AUTOSCALER_WAIT_S = 90.0
 """cluster-autoscaler retries every 10 seconds, and keeps the node after two minutes."""
 SPOT_NOTICE_S = 120.0
 SHORT_SPOT_NOTICE_S = 30.0
+WARNING_EVENT = "SpotInterrupted"
+"""If Karpenter is draining a node already, this event is its only sign of a spot warning."""
+_HANDLER = "aws-node-termination-handler"
+"""It gives up after two minutes, whatever it drains for, and the instance then ends."""
 _SHORT_NOTICE_PROVIDERS = ("gce://", "azure://")
-_WARNING_TAINTS = (
-    "aws-node-termination-handler/spot-itn",
-    "cloud.google.com/impending-node-termination",
-)
+_WARNING_TAINTS = (f"{_HANDLER}/spot-itn", "cloud.google.com/impending-node-termination")
 _WARNING_CONDITION = "PreemptionScheduled"
 _VOLUNTARY_CONDITION = "DisruptionReason"
 
@@ -54,6 +56,7 @@ class Drainer(Enum):
 
     COMMAND = "by a command of unmoor"
     SPOT = "as a spot node that may have been warned"
+    HANDLER = f"by {_HANDLER}"
     KARPENTER = "by Karpenter"
     AUTOSCALER = "by cluster-autoscaler"
     CORDON = "after a cordon"
@@ -69,15 +72,24 @@ class Deadline(NamedTuple):
 @memoize(key=by_identity)
 def find_drainer(view: View, node: Node) -> Drainer | None:
     """Return the row of the table that matches the node, or None for the first."""
-    if not _has_sign(view, node) or node.is_unreachable or _is_opted_out(node):
+    if not _has_sign(view, node) or node.is_unreachable or is_opted_out(node):
         return None
     if _is_drained_by_command(view, node):
         return Drainer.COMMAND
     if _has_spot_warning(view, node) or (_is_spot(node) and not _is_voluntary(view, node)):
         return Drainer.SPOT
+    if _has_handler_mark(node):
+        return Drainer.HANDLER
     if node.has_taint(names.KARPENTER_DISRUPTED):
         return Drainer.KARPENTER
     return Drainer.AUTOSCALER if _has_autoscaler_taint(node) else Drainer.CORDON
+
+
+def find_drainer_for_user(view: View, node: Node, username: str) -> Drainer | None:
+    """By default, the handler only cordons a node, so that just its requests identify it."""
+    drainer = find_drainer(view, node)
+    is_handler = drainer not in {None, Drainer.SPOT} and _HANDLER in username
+    return Drainer.HANDLER if is_handler else drainer
 
 
 def is_guarded(view: View, node: Node) -> bool:
@@ -103,8 +115,8 @@ def is_held_briefly(view: View, node: Node, pod: Pod) -> bool:
     """Return whether the pod goes so soon that a drain which can wait must not rely on it."""
     if not is_guarded(view, node):
         return False
-    is_spot_drain = find_drainer(view, node) is Drainer.SPOT and not _is_only_cordoned(view, node)
-    return is_spot_drain or is_left_by_command(view, node, pod)
+    has_notice = find_drainer(view, node) in {Drainer.SPOT, Drainer.HANDLER}
+    return (has_notice and not _is_only_cordoned(view, node)) or is_left_by_command(view, node, pod)
 
 
 def _is_only_cordoned(view: View, node: Node) -> bool:
@@ -123,10 +135,10 @@ def get_held_since(node: Node) -> datetime | None:
     return max([since, *filter(None, cordons)])
 
 
-def get_deadline(view: View, node: Node, since: datetime) -> Deadline:
-    """Return when the webhook gives way, if the wait began at ``since``."""
-    drainer = find_drainer(view, node)
-    if drainer is Drainer.SPOT:
+def get_deadline(view: View, node: Node, since: datetime, username: str = "") -> Deadline:
+    """Return when the webhook gives way to this user, if the wait began at ``since``."""
+    drainer = find_drainer_for_user(view, node, username)
+    if drainer in {Drainer.SPOT, Drainer.HANDLER} or (drainer and _has_spot_warning(view, node)):
         ends = (_get_reclaim_time(view, node, since), _get_termination_time(view, node))
         return Deadline(min(filter(None, ends)), includes_grace=True)
     if drainer is Drainer.KARPENTER:
@@ -147,7 +159,7 @@ def _has_sign(view: View, node: Node) -> bool:
     return node.has_taint(names.TO_BE_DELETED) or _has_spot_warning(view, node)
 
 
-def _is_opted_out(node: Node) -> bool:
+def is_opted_out(node: Node) -> bool:
     return spelling.get_word(node.metadata.annotations, names.WEBHOOK) == names.FALSE
 
 
@@ -180,6 +192,12 @@ def _has_autoscaler_taint(node: Node) -> bool:
     return any(t.key == names.TO_BE_DELETED and not taint.is_drain_signal(t) for t in taints)
 
 
+def _has_handler_mark(node: Node) -> bool:
+    """Its taints are off by default, and it labels a node only for scheduled maintenance."""
+    keys = (*(t.key for t in node.spec.taints), *node.metadata.labels)
+    return any(key.startswith(f"{_HANDLER}/") for key in keys)
+
+
 def _is_spot(node: Node) -> bool:
     return names.get_capacity_type(node.metadata.labels) == names.SPOT
 
@@ -188,7 +206,15 @@ def _has_spot_warning(view: View, node: Node) -> bool:
     condition = find_condition(node.status.conditions, _WARNING_CONDITION)
     if (condition and condition.is_true) or any(map(node.has_taint, _WARNING_TAINTS)):
         return True
-    return reclaim.get_reclaim_time(view, node) is not None
+    return node.uid in _get_warning_times(view) or reclaim.get_reclaim_time(view, node) is not None
+
+
+@memoize(kinds.EVENTS)
+def _get_warning_times(view: View) -> dict[str, datetime]:
+    """Return when each object first got Karpenter's event, by UID."""
+    events = (event for event in view.all(kinds.EVENTS).values() if event.reason == WARNING_EVENT)
+    times = [(e.first_timestamp or e.created_at, e.involved_object.uid) for e in events]
+    return {uid: time for time, uid in sorted(times, reverse=True) if uid}
 
 
 def _is_voluntary(view: View, node: Node) -> bool:
@@ -206,7 +232,8 @@ def _get_reclaim_time(view: View, node: Node, since: datetime) -> datetime:
     if recorded := reclaim.get_reclaim_time(view, node):
         return recorded
     removed = (node, *view.node_claims_by_provider_id(node.provider_id))
-    warned_at = min([since, *filter(None, (obj.metadata.deletion_timestamp for obj in removed))])
+    signs = (since, *filter(None, (obj.metadata.deletion_timestamp for obj in removed)))
+    warned_at = _get_warning_times(view).get(node.uid) or min(signs)
     is_short = node.provider_id.startswith(_SHORT_NOTICE_PROVIDERS)
     return add_seconds(warned_at, SHORT_SPOT_NOTICE_S if is_short else SPOT_NOTICE_S)
 

@@ -175,7 +175,8 @@ def is_queued(view: View, pod: Pod, state: ReplicaState) -> bool:
         return False
     if command := view.disruption(node.disruption):
         return not has_returned(pod, command)
-    return node.is_cordoned  # The drains of the CLI have no Disruption.
+    # The drains of the CLI and of other clients have no Disruption.
+    return node.is_cordoned or drainers.is_guarded(view, node)
 
 
 def _is_stalled(view: View, pod: Pod, state: ReplicaState, moment: Moment) -> bool:
@@ -210,12 +211,12 @@ def count_recoverable(
     five, because the drain may be the cause.
     """
     desired = workload.replicas or 0
-    broken_before = _count_broken_before(view, workload, now, moved, moment)
+    broken_before = count_broken_before(view, workload, now, moved, moment)
     unreliable = now.counts[ReplicaState.UNRELIABLE] + now.counts[ReplicaState.NOT_SERVING]
     return desired - broken_before - unreliable - now.stalled
 
 
-def _count_broken_before(
+def count_broken_before(
     view: View, workload: Workload, now: Availability, moved: Sequence[MovedOwner], moment: Moment
 ) -> int:
     """Count the broken pods that cannot be due to the drain. The lower of two estimates counts.

@@ -11,6 +11,7 @@ from enum import Enum, auto
 from unmoor.model.config.settings import LAST_REPLICA_WAIT
 from unmoor.model.core.node import Node
 from unmoor.model.core.pod import Pod
+from unmoor.model.karpenter.node_claim import CLAIM_DRIFTED
 from unmoor.model.kinds import DISRUPTIONS
 from unmoor.model.state.snapshot import View
 from unmoor.policy import pods
@@ -64,7 +65,7 @@ def forecast(ctx: MoveContext, pod: Pod, wait_end: WaitEnd) -> LateOutcome:
 
 def get_wait_end(ctx: MoveContext, pod: Pod) -> WaitEnd | None:
     """Return what has ended the wait for the pod's workload. Before a drain, the holds apply it."""
-    if ctx.drain.is_optional or ctx.drain.started is None:
+    if ctx.drain.is_optional or ctx.drain.is_external or ctx.drain.started is None:
         return None
     cause = describe_workload(ctx.view, pod)
     return max_wait.get_end(ctx.view, ctx.drain.node, ctx.moment.wall, cause)
@@ -85,16 +86,21 @@ def _add_wait_end(ctx: MoveContext, pod: Pod, late: LatePod, wait_end: WaitEnd) 
         template=ctx.rollout.get_template(owner_uid),
         cannot_start=ctx.successors.cannot_start(pod),
     )
-    # A released pod has no controller, so its floor is that of the other replicas.
-    others = surge.list_unreleased(view, surge.list_replica_sets(view, pod))
-    replica = next(others, None) if pod.is_released else pod_groups.find_replica(view, pod) or pod
-    if replica is None or (floor := get_floor_in_drain(view, replica, ctx.drain.moved)) is None:
+    if (floor := _find_floor(ctx, pod)) is None:
         return late
     available = _count_available(ctx, pod, floor)
     return late._replace(
         is_below_floor=available < _count_expected(ctx, floor),
         costs_majority=floor.majority > 0 and available == floor.majority,
     )
+
+
+def _find_floor(ctx: MoveContext, pod: Pod) -> Floor | None:
+    """A released pod has no controller, so its floor is that of the other replicas."""
+    view = ctx.view
+    others = surge.list_unreleased(view, surge.list_replica_sets(view, pod))
+    replica = next(others, None) if pod.is_released else pod_groups.find_replica(view, pod) or pod
+    return None if replica is None else get_floor_in_drain(view, replica, ctx.drain.moved)
 
 
 def _count_available(ctx: MoveContext, pod: Pod, floor: Floor) -> int:
@@ -127,7 +133,7 @@ def _count_expected(ctx: MoveContext, floor: Floor) -> int:
 def _is_surge_required(ctx: MoveContext, pod: Pod, wait_end: WaitEnd | None) -> bool:
     """Only a drain with a deadline gets past a PDB that refuses the eviction."""
     view = ctx.view
-    if ctx.is_leaving or (wait_end and ctx.drain.left_s is not None):
+    if _is_node_leaving(ctx, pod) or (wait_end and ctx.drain.left_s is not None):
         return False
     if surge_pdbs.is_held_by_pdb(view, pod, ctx.moment):
         return True
@@ -135,13 +141,36 @@ def _is_surge_required(ctx: MoveContext, pod: Pod, wait_end: WaitEnd | None) -> 
     return not (is_best_effort or surge_pdbs.has_deadline(view, ctx.drain.node, pod))
 
 
-def _is_due_node_leaving(ctx: MoveContext, _: Pod) -> bool:
+def _is_due_node_leaving(ctx: MoveContext, pod: Pod) -> bool:
     """A saving justifies no outage, even if its node can no longer stay."""
-    return ctx.is_leaving and not ctx.drain.is_optional
+    return _is_node_leaving(ctx, pod) and not ctx.drain.is_optional
 
 
-def _is_node_leaving(ctx: MoveContext, _: Pod) -> bool:
+def _is_node_leaving(ctx: MoveContext, pod: Pod) -> bool:
+    """Karpenter deletes every node that it drains, so there that alone frees no pod."""
+    if ctx.drain.is_external:
+        return ctx.drain.node.is_deleting and _is_broken_anyway(ctx, pod)
     return ctx.is_leaving
+
+
+def _is_broken_anyway(ctx: MoveContext, pod: Pod) -> bool:
+    """Return whether the workload lacked pods before the drain, and survives without this one.
+
+    A pod that was created since the node drifted may fail because of the new template. It must
+    not let each further drain take another replica.
+    """
+    view = ctx.view
+    if (floor := _find_floor(ctx, pod)) is None:
+        return False
+    broken_before = availability.count_broken_before(
+        view, floor.workload, ctx.measure(floor), ctx.drain.moved, ctx.moment
+    )
+    if not broken_before or _count_available(ctx, pod, floor) <= max(floor.majority, 1):
+        return False
+    claim = view.node_claim_for_node(ctx.drain.node)
+    drifted_at = claim.since(CLAIM_DRIFTED) if claim else None
+    unready = floor.workload.list_unready(view)
+    return drifted_at is None or any(other.created_at < drifted_at for other in unready)
 
 
 def _repairs_unhealthy_node(ctx: MoveContext, _: Pod) -> bool:

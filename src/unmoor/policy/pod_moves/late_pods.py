@@ -43,7 +43,8 @@ rollout. That workload's later failures then count like those after the canary.
 
 **Exceptions.** These evict the next batch when the clock ends, although the wait has not:
 
-- The node is deleted or interrupted.
+- The node is deleted or interrupted. Under the webhook, the workload must have been broken before,
+  and keeps its last pod and its majority.
 - The node is unhealthy and being repaired, and the pod does not surge.
 - The node has halted a rollout and has an unready replica, and the pod does not surge.
 - The surge is best-effort, or its second attempt shows that the old pod is in the new one's way.

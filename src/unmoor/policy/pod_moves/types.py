@@ -115,11 +115,11 @@ class VoluntaryDrain(NamedTuple):
     @property
     def is_optional(self) -> bool:
         """No saving justifies an outage, so such a drain is cancelled or stalls instead."""
-        return self.method not in EVENTUAL_METHODS
+        return not (self.method in EVENTUAL_METHODS or self.is_external)
 
     @property
     def is_external(self) -> bool:
-        """Another client evicts the pods. Only its deadline ends a wait, even on a deleted node."""
+        """Another client evicts the pods, and the webhook can hold them even on a deleted node."""
         return self.method == Method.EVICTION
 
     def must_stop_waiting(self, pod: Pod) -> bool:

@@ -15,7 +15,13 @@ from unmoor.model.state.snapshot import View
 from unmoor.policy.drain import drainers, voluntary_drain
 from unmoor.policy.drain.drain import describe_pdb_block, get_pdbs, is_blocked_by_pdbs
 from unmoor.policy.pod_moves import decision, late_moves, load_balancers, surge
-from unmoor.policy.pod_moves.types import MoveAction, MoveContext, PodMove, VoluntaryDrain
+from unmoor.policy.pod_moves.types import (
+    MoveAction,
+    MoveContext,
+    PodMove,
+    VoluntaryDrain,
+    WaitTimers,
+)
 from unmoor.policy.verdict import Reason
 from unmoor.policy.webhook import external_drain
 from unmoor.policy.webhook.external_drain import DrainRecord
@@ -23,6 +29,8 @@ from unmoor.policy.workloads import workload_health
 
 _VPA_USER = "vpa-updater"
 _DESCHEDULER_ANNOTATION = ("requested-by", "sigs.k8s.io/descheduler")
+_TIMEOUT_REASONS = frozenset({Reason.MAX_UNAVAILABLE, Reason.LAST_REPLICA_TIMEOUT})
+"""An eviction with such a reason goes below the floor, because the pod's clock has ended."""
 
 
 class Result(StrEnum):
@@ -37,11 +45,15 @@ class Result(StrEnum):
 
 
 class Answer(NamedTuple):
-    """``record`` is that of the node's drain after this answer, unless unmoor evicts the pod."""
+    """``record`` is that of the node's drain after this answer, unless unmoor evicts the pod.
+
+    ``timers`` are those of a held pod, for the answer to its client's next attempt.
+    """
 
     result: Result
     message: str = ""
     record: DrainRecord | None = None
+    timers: WaitTimers = {}
 
 
 def find_pod(view: View, request: EvictionRequest) -> Pod | None:
@@ -62,35 +74,39 @@ def _is_rebalancing(request: EvictionRequest) -> bool:
     return is_descheduler or request.username.endswith(_VPA_USER)
 
 
-def answer(view: View, node: Node, pod: Pod, moment: Moment) -> Answer:
+def answer(view: View, node: Node, pod: Pod, username: str, moment: Moment) -> Answer:
     """Decide on the eviction of a pod from a node that has a drainer."""
     if _is_own_eviction(view, node, pod) or drainers.is_left_by_command(view, node, pod):
         return Answer(Result.ADMITTED)
     record = external_drain.get_record(view, node, moment)
-    drain = external_drain.build_drain(view, node, record, moment)
+    drain = external_drain.build_drain(view, node, record, moment, username)
     # The deadline is applied below, so that the answer can say what it has cost.
-    move = decision.decide(MoveContext(view, drain._replace(left_s=None), moment), pod)
+    timers = external_drain.get_timers(view, pod, moment)
+    ctx = MoveContext(view, drain._replace(left_s=None), moment, timers)
+    move = decision.decide(ctx, pod)
     if move.action is MoveAction.EVICT:
         may_refuse = not (view.identity.is_observing or drain.must_stop_waiting(pod))
         if may_refuse and (block := _find_repeated_pdb_block(view, pod)):
             # The PDB holds the pod, so the webhook's own wait does not begin.
             return Answer(Result.HELD, block, record)
+        if move.reason in _TIMEOUT_REASONS:
+            return Answer(Result.GAVE_WAY, move.message, record)
         return Answer(Result.ADMITTED, record=record)
     cause = _describe_move(view, pod, move)
     if drain.must_stop_waiting(pod):
-        return Answer(Result.GAVE_WAY, _describe_giving_way(view, node, pod), record)
+        return Answer(Result.GAVE_WAY, _describe_giving_way(view, node, pod, username), record)
     if view.identity.is_observing:
         return Answer(
             Result.OBSERVED, f"without --observe, this eviction would be refused: {cause}", record
         )
-    message = f"{cause}; {_describe_remedy(view, drain, pod)}"
-    return Answer(Result.HELD, message, record._replace(since=drain.started))
+    message = f"{cause}; {_describe_remedy(view, drain, pod, username)}"
+    return Answer(Result.HELD, message, record._replace(since=drain.started), ctx.timers)
 
 
-def has_given_way(view: View, node: Node, pod: Pod, moment: Moment) -> bool:
+def has_given_way(view: View, node: Node, pod: Pod, username: str, moment: Moment) -> bool:
     """Return whether the table admits the eviction, which needs no count."""
     record = external_drain.read_stored(node, moment) or DrainRecord(())
-    drain = external_drain.build_drain(view, node, record, moment)
+    drain = external_drain.build_drain(view, node, record, moment, username)
     return drain.must_stop_waiting(pod) or drainers.is_left_by_command(view, node, pod)
 
 
@@ -126,15 +142,15 @@ def _describe_move(view: View, pod: Pod, move: PodMove) -> str:
     return move.message or surge.describe_wait(pod)
 
 
-def _describe_remedy(view: View, drain: VoluntaryDrain, pod: Pod) -> str:
-    end = external_drain.get_end(view, drain, pod)
+def _describe_remedy(view: View, drain: VoluntaryDrain, pod: Pod, username: str) -> str:
+    end = external_drain.get_end(view, drain, pod, username)
     wait = f"keep retrying, until {rfc3339(end)} at most" if end else "keep retrying"
     command = f"kubectl annotate --overwrite node {drain.node.name} {names.WEBHOOK}=false"
     return f"{wait}, or accept the downtime with `{command}`"
 
 
-def _describe_giving_way(view: View, node: Node, pod: Pod) -> str:
-    drainer = drainers.find_drainer(view, node) or drainers.Drainer.CORDON
+def _describe_giving_way(view: View, node: Node, pod: Pod, username: str) -> str:
+    drainer = drainers.find_drainer_for_user(view, node, username) or drainers.Drainer.CORDON
     return (
         f"pod {'/'.join(pod.key)} is evicted although {late_moves.describe_workload(view, pod)} "
         f"cannot spare it, because node {node.name} is drained {drainer.value}, and its wait "

@@ -17,7 +17,7 @@ from unmoor.model.state.observations import QueryKind
 from unmoor.model.state.snapshot import View
 from unmoor.policy.drain import drainers, max_wait, reclaim
 from unmoor.policy.pod_moves import workload_recovery
-from unmoor.policy.pod_moves.types import VoluntaryDrain
+from unmoor.policy.pod_moves.types import VoluntaryDrain, WaitTimers
 from unmoor.policy.verdict import Method
 from unmoor.policy.workloads import workload_health
 
@@ -60,10 +60,12 @@ def read_stored(node: Node, moment: Moment) -> DrainRecord | None:
         return DrainRecord((), since)
 
 
-def build_drain(view: View, node: Node, record: DrainRecord, moment: Moment) -> VoluntaryDrain:
+def build_drain(
+    view: View, node: Node, record: DrainRecord, moment: Moment, username: str = ""
+) -> VoluntaryDrain:
     """Return a drain whose ``must_stop_waiting`` says whether the table gives way for a pod."""
     since = record.since or moment.wall
-    deadline = drainers.get_deadline(view, node, since)
+    deadline = drainers.get_deadline(view, node, since, username)
     left_s = None
     if deadline.at is not None:
         margin_s = 0.0 if deadline.includes_grace else reclaim.MARGIN_S
@@ -107,13 +109,19 @@ def find_count_to_share(
     return own if own.replicas >= recent.replicas else None
 
 
-def get_end(view: View, drain: VoluntaryDrain, pod: Pod) -> datetime | None:
+def get_end(view: View, drain: VoluntaryDrain, pod: Pod, username: str) -> datetime | None:
     """Return when the table gives way for the pod."""
     assert drain.started is not None
-    deadline = drainers.get_deadline(view, drain.node, drain.started)
+    deadline = drainers.get_deadline(view, drain.node, drain.started, username)
     if deadline.at is None or not deadline.includes_grace:
         return deadline.at
     return add_seconds(deadline.at, -pod.grace_s - reclaim.MARGIN_S)
+
+
+def get_timers(view: View, pod: Pod, moment: Moment) -> WaitTimers:
+    """Return the timers of the pod's last refusal. They start again if its client has given up."""
+    refusal = view.observation(QueryKind.REFUSED_EVICTION, pod.uid)
+    return (refusal.result or {}) if refusal and is_awaited(view, pod, moment) else {}
 
 
 def is_awaited(view: View, pod: Pod, moment: Moment) -> bool:

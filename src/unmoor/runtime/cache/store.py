@@ -310,9 +310,10 @@ class Store(View):
 
     def forget_observations(self) -> None:
         """Drop the observations that are only a cache. No query could restore past evictions."""
-        evicted = self._observations[QueryKind.EVICTED_PODS]
+        evictions = (QueryKind.EVICTED_PODS, QueryKind.ADMITTED_EVICTION, QueryKind.DRAINED_OWNER)
+        kept = {kind: self._observations[kind] for kind in evictions}
         self._observations.clear()
-        self._observations[QueryKind.EVICTED_PODS] = evicted
+        self._observations.update(kept)
 
     def record_renewal(self, old: Lease | None, new: Lease | None, now_s: float) -> None:
         """Note when a Lease appeared or was renewed. Unlike an observation, this is never dropped
