@@ -43,6 +43,7 @@ def helm(plane, *args):
     options = (IN_NAMESPACE, f"--kubeconfig={plane.kubeconfig}")
     result = chart.run_tool("helm", *args, *options, stdin=json.dumps(VALUES))
     assert result.returncode == 0, result.stderr
+    return result.stdout
 
 
 def install(plane, *options):
@@ -143,17 +144,30 @@ def test_the_chart_and_the_flag_register_the_same_webhook(plane):
     assert entry == build_webhook(entry["clientConfig"])
 
 
+def apply(plane, server_side, change):
+    """Apply the rendered chart, as Argo CD and Flux's kustomize-controller do."""
+    rendered = helm(
+        plane, "template", "unmoor", CHART, chart.values_option("webhook"), "-f-", change
+    )
+    conflicts = ("--force-conflicts",) if server_side.endswith("true") else ()
+    plane.kubectl("apply", server_side, *conflicts, "--filename=-", input=rendered)
+
+
 @pytest.mark.parametrize("is_server_side", ["true", "false"])
-def test_an_upgrade_keeps_the_certificate(plane, is_server_side):
+@pytest.mark.parametrize("upgrade", [install, apply], ids=["helm", "kubectl"])
+def test_an_upgrade_keeps_the_certificate(plane, upgrade, is_server_side):
     bundle = [{"op": "add", "path": "/webhooks/0/clientConfig/caBundle", "value": "YQ=="}]
     plane.kubectl("patch", CONFIGURATION, "--type=json", f"--patch={json.dumps(bundle)}", AS_UNMOOR)
     data = '--patch={"data":{"tls.crt":"YQ=="}}'
     plane.kubectl("patch", "secret/unmoor-webhook", IN_NAMESPACE, data, AS_UNMOOR)
 
-    install(plane, f"--server-side={is_server_side}", "--set=webhook.exemptUsers={ansible,other}")
+    user = f"{upgrade.__name__}-{is_server_side}"
+    upgrade(
+        plane, f"--server-side={is_server_side}", f"--set=webhook.exemptUsers={{ansible,{user}}}"
+    )
 
     [entry] = plane.get(CONFIGURATION)["webhooks"]
-    assert "other" in entry["matchConditions"][1]["expression"]
+    assert user in entry["matchConditions"][1]["expression"]
     assert decode(entry["clientConfig"]["caBundle"]) == "a"
     assert decode(plane.get("secret/unmoor-webhook", IN_NAMESPACE)["data"]["tls.crt"]) == "a"
 
@@ -183,14 +197,20 @@ def list_pods_on(plane, node):
     ]
 
 
+@pytest.fixture(scope="module")
+def nodes(plane):
+    plane.create(*(crd for crd in all_crds() if crd["spec"]["group"] == names.SIM_GROUP))
+    plane.wait_for_crds()
+    with run_process(plane.kubeconfig, plane.directory / "sim.log", "sim", "nodes", "--speed=20"):
+        yield
+
+
+@pytest.mark.usefixtures("nodes")
 def test_a_drain_is_held_throughout_a_renewal_of_the_certificate(plane, account):
     """The new pod has no room until node b exists. unmoor's own pod is not held."""
     assert "no controller serves" in run_command(plane, "status")
-    plane.create(*(crd for crd in all_crds() if crd["spec"]["group"] == names.SIM_GROUP))
-    plane.wait_for_crds()
     plane.create(karpenter.deployment("web", pool="", nodeSelector={}))
-    nodes = run_process(plane.kubeconfig, plane.directory / "sim.log", "sim", "nodes", "--speed=20")
-    with nodes, two_replicas(plane, account) as replicas, ThreadPoolExecutor(1) as executor:
+    with two_replicas(plane, account) as replicas, ThreadPoolExecutor(1) as executor:
         plane.kubectl("rollout", "status", "deployment/web")
         plane.kubectl("rollout", "status", "deployment/unmoor", IN_NAMESPACE)
         plane.kubectl("label", "namespace/kube-public", f"{names.WEBHOOK}=false")
@@ -218,7 +238,11 @@ def test_a_drain_is_held_throughout_a_renewal_of_the_certificate(plane, account)
     assert account.find_forbidden() == set()
 
 
+@pytest.mark.usefixtures("nodes")
 def test_uninstall_removes_the_webhook_and_a_url_is_registered_until_the_end(plane):
+    """At its end, the process also restores a pod whose surge has no room."""
+    plane.create(node_manifest("c", {"labels": NODE_LABELS | {"team": "solo"}}))
+    plane.create(karpenter.deployment("solo", pool="", nodeSelector={"team": "solo"}))
     plane.kubectl("annotate", "node/a", "--overwrite", f"{names.HELD_SINCE}=2027-01-01T00:00:00Z")
 
     assert f"{CONFIGURATION}: delete" in run_command(plane, "uninstall", "--yes")
@@ -230,4 +254,10 @@ def test_uninstall_removes_the_webhook_and_a_url_is_registered_until_the_end(pla
     with running(plane, "outside", "run", IN_NAMESPACE, *args, *local) as wait_for:
         wait_for("the webhook is reachable")
         assert is_held(plane)
+        plane.kubectl("rollout", "status", "deployment/solo")
+        drain = ("drain", "c", "--pod-selector=app=solo", "--timeout=1s")
+        assert "keep retrying" in plane.kubectl(*drain, check=False).stderr
+        until("the surge", lambda: names.SURGING in str(list_pods_on(plane, "c")))
     assert plane.get("validatingwebhookconfigurations")["items"] == []
+    assert names.SURGING not in str(list_pods_on(plane, "c"))
+    assert plane.get("deployment/solo")["status"]["readyReplicas"] == 1

@@ -1,4 +1,4 @@
-"""Undoes surges for ``unmoor drain --surge`` and ``unmoor uninstall``, as the controller does.
+"""Undoes surges for ``drain --surge``, ``uninstall`` and ``--webhook-url``, as the controller does.
 
 These commands do not stay to wait for a Deployment, so they report a pod that must remain released.
 """
@@ -44,9 +44,10 @@ class SurgeUndoer:
         self._api, self._clock, self._dry_run = api, clock, dry_run
         self._denials: dict[tuple[QueryKind, str], Observation[Any]] = {}
 
-    async def run(self, node: str = "") -> AsyncIterator[UndoResult]:
+    async def run(self, node: str = "", releaser: str = "") -> AsyncIterator[UndoResult]:
         """Yield a result for each pod with the marks of a surge. Raises the API port's errors."""
-        query = Query(labels=names.SURGING, fields=f"spec.nodeName={node}" if node else "")
+        labels = f"{names.SURGING}={releaser}" if releaser else names.SURGING
+        query = Query(labels=labels, fields=f"spec.nodeName={node}" if node else "")
         page = await self._api.list(kinds.PODS, query)
         for entry in page.undecodable:
             yield UndoResult(entry.ref.key, UndoAction.KEEP, "it cannot be decoded")

@@ -182,6 +182,20 @@ async def test_the_next_leader_takes_a_url_over_and_keeps_it_when_the_first_ends
     assert (await installed.api.list(kinds.VALIDATING_WEBHOOKS.raw())).items == ()
 
 
+async def test_a_process_that_is_restarted_at_its_url_is_trusted_before_it_leads(installed):
+    await installed.api.delete(CONFIGURATION)
+    for is_leader in (True, False):
+        registration = UrlRegistration(
+            installed.api, NAME, lambda: "https://127.0.0.1:1", lambda leads=is_leader: leads
+        )
+        replica = installed.add_replica(registration)
+
+        await replica.sync()
+
+        trust = certificate.build_client_context(installed.read_bundle())
+        shake_hands(trust, replica, "127.0.0.1")
+
+
 async def test_the_self_check_reports_a_webhook_that_has_failed_open_for_a_while(installed):
     """Nothing listens behind the Service, so the API server admits the dry run."""
     [replica] = await start(installed, 1)

@@ -44,8 +44,8 @@ class Registration(Protocol):
         """Return the configuration, or None if the API server is not meant to call this process."""
         ...
 
-    async def withdraw(self) -> None:
-        """Remove what must not outlast the process."""
+    async def withdraw(self) -> bool:
+        """Remove what must not outlast the process, and return whether that ends the webhook."""
         ...
 
 
@@ -79,12 +79,17 @@ class ChartRegistration:
     async def provide_configuration(self) -> JSON:
         return await self._api.get(self._configuration)
 
-    async def withdraw(self) -> None:
+    async def withdraw(self) -> bool:
         """The chart's objects stay for the other replicas."""
+        return False
 
 
 class UrlRegistration:
-    """Only the leader registers, so the API server calls the process that counts evictions."""
+    """Only the leader registers, so the API server calls the process that counts evictions.
+
+    A process that was killed leaves its configuration behind. The API server then calls its
+    successor at that URL, which must be trusted while it still waits for the Lease.
+    """
 
     remedy = f"use a kubeconfig that may get, create, patch and delete {VALIDATING_WEBHOOKS.plural}"
 
@@ -96,7 +101,6 @@ class UrlRegistration:
         self._api, self._get_url, self._is_leader = api, get_url, is_leader
         self._ref = VALIDATING_WEBHOOKS.ref(name)
         self._pair: KeyPair | None = None
-        self._has_led = False
 
     async def provide_key_pair(self, now: datetime) -> KeyPair:
         if self._pair is None or certificate.needs_renewal(self._pair, self.host, now):
@@ -104,12 +108,11 @@ class UrlRegistration:
         return self._pair
 
     async def provide_configuration(self) -> JSON | None:
-        if not self._is_leader():
-            return None
-        self._has_led = True
         found = await self._find()
         if found is not None and self._is_own(found):
             return found
+        if not self._is_leader():
+            return None
         body = {
             "apiVersion": VALIDATING_WEBHOOKS.api_version,
             "kind": VALIDATING_WEBHOOKS.kind,
@@ -121,11 +124,13 @@ class UrlRegistration:
         log.info("registered the webhook", configuration=self._ref.name, url=self._get_url())
         return configuration
 
-    async def withdraw(self) -> None:
+    async def withdraw(self) -> bool:
         """Delete the configuration, unless the next leader has taken it over."""
-        if self._has_led and (found := await self._find()) and self._is_own(found):
-            unchanged = DeleteOptions(resource_version=found["metadata"]["resourceVersion"])
-            await self._api.delete(self._ref, unchanged)
+        if (found := await self._find()) is None or not self._is_own(found):
+            return False
+        unchanged = DeleteOptions(resource_version=found["metadata"]["resourceVersion"])
+        await self._api.delete(self._ref, unchanged)
+        return True
 
     async def _find(self) -> JSON | None:
         try:

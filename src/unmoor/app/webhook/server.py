@@ -13,15 +13,19 @@ import aiohttp
 import structlog
 
 from unmoor.app.operator.probes import ALL_INTERFACES, listen
+from unmoor.app.surge_undo import SurgeUndoer
 from unmoor.app.webhook.handler import PATH, LeaderClient, build_routes
 from unmoor.app.webhook.registration import ChartRegistration, Registration, UrlRegistration
 from unmoor.app.webhook.rotation import CertificateRotation
 from unmoor.app.webhook.self_check import SelfCheck
+from unmoor.model import names
 from unmoor.model.formatting import format_host_port
+from unmoor.policy.pod_moves.surge_undo import UndoAction
 from unmoor.runtime.operator import Operator
 from unmoor.runtime.ports import PortError
 
 WITHDRAW_TIMEOUT_S = 2.0
+UNDO_TIMEOUT_S = 4.0
 RESTART_S = 5.0
 
 log = structlog.get_logger()
@@ -97,13 +101,32 @@ class WebhookServer:
     async def _withdraw(self) -> None:
         try:
             async with asyncio.timeout(WITHDRAW_TIMEOUT_S):
-                await self._registration.withdraw()
+                has_ended = await self._registration.withdraw()
         except (PortError, TimeoutError) as error:
             log.warning(
                 "cannot remove the webhook's configuration",
                 problem=str(error) or "timed out",
                 remedy="run `unmoor uninstall`, unless another replica has taken over",
             )
+            return
+        if has_ended and not self._controller.options.is_observing:
+            await self._undo_surges()
+
+    async def _undo_surges(self) -> None:
+        """Nothing restarts a process outside the cluster, so its released pods would stay."""
+        ports, remedy = self._controller.ports, "start unmoor again, or run `unmoor uninstall`"
+        results = SurgeUndoer(ports.api, ports.clock).run(releaser=names.SURGED_BY_WEBHOOK)
+        try:
+            async with asyncio.timeout(UNDO_TIMEOUT_S):
+                async for key, action, cause in results:
+                    pod = "/".join(key)
+                    if action is UndoAction.KEEP:
+                        log.warning("a surge is not undone", pod=pod, problem=cause, remedy=remedy)
+                    else:
+                        log.info("ended a surge", pod=pod)
+        except (PortError, TimeoutError) as error:
+            problem = str(error) or "timed out"
+            log.warning("a pod may still be released", problem=problem, remedy=remedy)
 
 
 async def _stop(task: asyncio.Task[None]) -> None:
