@@ -354,3 +354,16 @@ def check_new_rows():
             assert "an audit is running" in text, (name, text)
         assert rollout["estimatedEnd"] is None, name
         assert f"| `{name}` |" in "".join(holds_page.render_lines())
+
+
+def test_webhook_mode_shows_no_hold_of_a_pool_that_is_not_adopted():
+    items = [rolled_pool(is_adopted=False), *busy_node("a", annotations=PROTECTED)]
+    leader = {"name": names.WEBHOOK_LEASE, "namespace": "karpenter", "holder": "unmoor-0"}
+    leader |= {"renewedAt": NOW, "mode": "webhook", "webhook": names.WEBHOOK_REACHABLE}
+    installed = merge(json.loads(dump(*items)), {"unmoor": {"installation": {"leaders": [leader]}}})
+
+    status = json.loads(run(json.dumps(installed), "status", "-o", "json"))
+
+    assert read(items)["holds"]
+    assert status["answer"] == "The eviction webhook is reachable. It holds no drain."
+    assert status["holds"] == []

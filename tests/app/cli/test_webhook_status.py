@@ -8,6 +8,7 @@ from click.testing import CliRunner
 from tests.support.app.loopback_cluster import LoopbackCluster
 from tests.support.builders import node_manifest, pod_manifest
 from unmoor.app.cli import main
+from unmoor.app.webhook.registration import build_webhook
 from unmoor.model import kinds, names
 from unmoor.model.moment import rfc3339, rfc3339_micro
 
@@ -15,18 +16,18 @@ from unmoor.model.moment import rfc3339, rfc3339_micro
 @pytest.fixture
 async def cluster(tmp_path):
     """The cluster has no CRD."""
-    created = LoopbackCluster(tmp_path)
+    created = LoopbackCluster(tmp_path, serves_passive_kinds=True)
     created.unserved_kinds = {k for k, resource in kinds.KINDS.items() if not resource.is_built_in}
     await created.api.create(kinds.NAMESPACES.ref("karpenter"), {"metadata": {"name": "karpenter"}})
     return created
 
 
-async def add_lease(cluster, status):
+async def add_lease(cluster, status, name=names.WEBHOOK_LEASE, mode="webhook", holder="unmoor-0"):
     at = rfc3339_micro(cluster.clock.now().wall)
-    spec = {"holderIdentity": "unmoor-0", "leaseDurationSeconds": 600, "renewTime": at}
-    annotations = {names.MODE: "webhook", names.WEBHOOK_STATUS: status}
-    body = {"metadata": {"name": names.WEBHOOK_LEASE, "annotations": annotations}, "spec": spec}
-    await cluster.api.create(kinds.LEASES.ref(names.WEBHOOK_LEASE, "karpenter"), body)
+    spec = {"holderIdentity": holder, "leaseDurationSeconds": 600, "renewTime": at}
+    annotations = {names.MODE: mode, names.WEBHOOK_STATUS: status}
+    body = {"metadata": {"name": name, "annotations": annotations}, "spec": spec}
+    await cluster.api.create(kinds.LEASES.ref(name, "karpenter"), body)
 
 
 async def add_held_node(cluster, name, *, held_s, has_pod=True):
@@ -67,6 +68,60 @@ async def test_status_leads_with_a_failing_self_check(cluster):
     assert report["answer"].startswith("The eviction webhook is unreachable")
     assert report["problems"][0]["cause"].endswith("the API server admitted a dry run")
     assert report["webhook"]["state"] == "unreachable"
+
+
+async def read_status(cluster):
+    return json.loads((await cluster.run("status", "-o", "json")).stdout)
+
+
+async def test_status_names_a_node_that_is_still_opted_out(cluster):
+    await add_lease(cluster, names.WEBHOOK_REACHABLE)
+    await add_held_node(cluster, "hurried", held_s=60)
+    opt_out = {"metadata": {"annotations": {names.WEBHOOK: "false"}}}
+    await cluster.api.patch(kinds.NODES.ref("hurried"), opt_out)
+
+    report = await read_status(cluster)
+
+    assert report["answer"] == "The eviction webhook is reachable. It holds no drain."
+    [problem] = report["problems"]
+    assert problem["remedy"] == f"run `kubectl annotate node hurried {names.WEBHOOK}-`"
+
+
+async def test_status_asks_for_no_crd_if_the_webhook_has_never_had_a_leader(cluster):
+    webhook = build_webhook({"url": "https://127.0.0.1"})
+    body = {"metadata": {"name": "unmoor-webhook"}, "webhooks": [webhook]}
+    await cluster.api.create(kinds.VALIDATING_WEBHOOKS.ref("unmoor-webhook"), body)
+
+    report = await read_status(cluster)
+
+    assert report["answer"].startswith("The eviction webhook is unreachable")
+    assert [problem["kind"] for problem in report["problems"]] == ["webhook"]
+
+
+async def test_status_names_a_pod_that_a_stopped_webhook_has_left_released(cluster):
+    await add_lease(cluster, names.WEBHOOK_REACHABLE, holder="")
+    await add_held_node(cluster, "a", held_s=60)
+    assert (await read_status(cluster))["answer"].startswith("The eviction webhook has stopped")
+    marks = {
+        "labels": {names.SURGING: names.SURGED_BY_WEBHOOK},
+        "annotations": {names.SURGE_HASH: "abc"},
+    }
+    await cluster.api.patch(kinds.PODS.ref("web-a", "default"), {"metadata": marks})
+
+    report = await read_status(cluster)
+
+    assert report["answer"].startswith("A surge has released pod default/web-a")
+    assert "kubectl delete pod web-a" in report["problems"][0]["remedy"]
+
+
+async def test_status_reports_a_second_controller_with_the_webhook(cluster):
+    await add_lease(cluster, names.WEBHOOK_REACHABLE)
+    await add_lease(cluster, names.WEBHOOK_REACHABLE, names.RESCUE_LEASE, "rescue", "rescue-0")
+
+    report = await read_status(cluster)
+
+    assert report["answer"] == "Several controllers serve the eviction webhook."
+    assert "karpenter/rescue-0" in report["problems"][0]["cause"]
 
 
 @pytest.mark.parametrize(

@@ -26,7 +26,7 @@ from unmoor.analysis.status.schema import (
     StatusReport,
 )
 from unmoor.analysis.status.setup import INPUT, KARPENTER, NO_OWNER, UNMOOR, Setup, list_problems
-from unmoor.analysis.status.webhook import check_webhook, describe_activity
+from unmoor.analysis.status.webhook import assume_webhook_mode, check_webhook, describe_activity
 from unmoor.model.formatting import format_names, pluralize
 from unmoor.model.karpenter.node_pool import NodePool
 from unmoor.model.kinds import DISRUPTIONS
@@ -51,12 +51,15 @@ ANSWER_CHARS = 340
 
 def build_status(view: View, moment: Moment, setup: Setup) -> StatusReport:
     """Evaluate unmoor's pools. If it has none, evaluate all pools as if it had."""
+    setup = assume_webhook_mode(view, setup)
     pools = setup.list_pools(view)
     owned = [pool for pool in pools if setup.get_owner(pool.name) == UNMOOR]
     evaluated = {pool.name: pool for pool in owned or pools}
     ctx = FocusedContext(
         view, moment, (n for n in view.present_nodes() if n.node_pool_name in evaluated)
     )
+    if is_webhook_only := setup.controller.mode == "webhook" and not owned:
+        evaluated = {}  # No hold applies to the drains of others.
     since = setup.controller.leader_since
     started_at = moment.mono - moment.since_s(since) if since else -inf
     failures = dict(find_rollout_failures(ctx, owned))
@@ -67,7 +70,7 @@ def build_status(view: View, moment: Moment, setup: Setup) -> StatusReport:
     problems = list_problems(view, moment.wall, setup)
     problems += symptoms.list_problems(ctx, setup, summary.nodes, due, failures)
     problems += _list_missed_expiries(view, moment, owned)
-    webhook, webhook_problems = check_webhook(view, moment.wall, setup)
+    webhook, webhook_problems = check_webhook(view, moment, setup)
     problems = sorted((*problems, *webhook_problems), key=_rank)
     statuses = sorted(
         _list_pools(view, setup, summary, set(evaluated)),
@@ -83,11 +86,10 @@ def build_status(view: View, moment: Moment, setup: Setup) -> StatusReport:
         state, answer = Activity.INACTIVE, _answer_inactive(setup, statuses)
     else:
         state, answer = _answer_waiting(summary, owned)
-    if webhook and not (found or webhook_problems):
-        if setup.controller.mode == "webhook" and not owned:
-            answer = describe_activity(webhook)
-        elif webhook.drains:
-            answer = f"{describe_activity(webhook)} {answer}"
+    if is_webhook_only and not found:
+        answer = describe_activity(webhook)
+    elif webhook and webhook.drains and not found:
+        answer = f"{describe_activity(webhook)} {answer}"
     return StatusReport(
         state=state,
         answer=_add_problems(answer, problems, is_blocked=found is not None),

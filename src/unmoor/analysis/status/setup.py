@@ -91,7 +91,7 @@ def judge_controller(installation: Installation, now: datetime) -> ControllerSta
         return ControllerStatus(ControllerState.ABSENT, message)
     when = f" since {rfc3339(last.renewed_at.replace(microsecond=0))}" if last.renewed_at else ""
     message = f"stopped: its Lease {last.namespace}/{last.name} has not been renewed{when}"
-    mode = last.mode if last.name == names.WEBHOOK_LEASE else ""
+    mode = last.mode if last.mode == "webhook" else ""
     return ControllerStatus(ControllerState.STOPPED, message, mode=mode)
 
 

@@ -6,9 +6,14 @@ Lease means that nothing answers, so that the API server admits every eviction.
 
 from __future__ import annotations
 
+from collections.abc import Iterator, Sequence
 from datetime import datetime
 
+from msgspec.structs import replace
+
+from unmoor.analysis.released_pods import describe_abandonment, describe_remedy
 from unmoor.analysis.status.schema import (
+    ControllerState,
     HeldDrainStatus,
     ProblemKind,
     SetupProblem,
@@ -18,8 +23,11 @@ from unmoor.analysis.status.schema import (
 from unmoor.analysis.status.setup import Setup, find_leader
 from unmoor.model import names
 from unmoor.model.formatting import format_names
-from unmoor.model.kinds import VALIDATING_WEBHOOKS
+from unmoor.model.installation import Leader
+from unmoor.model.kinds import PODS, VALIDATING_WEBHOOKS, object_ref
+from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
+from unmoor.policy.drain.drainers import is_opted_out
 from unmoor.policy.webhook.held_drains import HeldDrain, list_held
 
 _UNREACHABLE = "the eviction webhook is unreachable, so the drains of others are not protected"
@@ -33,12 +41,32 @@ _START_REMEDY = (
 )
 
 
+def assume_webhook_mode(view: View, setup: Setup) -> Setup:
+    """Until a controller has led, the configuration is all that shows what is installed."""
+    if setup.controller.state is not ControllerState.ABSENT or not _list_configurations(view):
+        return setup
+    message = "not found: no namespace has a Lease of unmoor"
+    return setup._replace(controller=replace(setup.controller, message=message, mode="webhook"))
+
+
 def check_webhook(
-    view: View, now: datetime, setup: Setup
+    view: View, moment: Moment, setup: Setup
 ) -> tuple[WebhookStatus | None, list[SetupProblem]]:
     """Return no status if the cluster has no webhook, or if the Leases are not known."""
-    leaders = (find_leader(setup.installation, name, now) for name in names.OWN_LEASES)
-    leader = next((leader for leader in leaders if leader and leader.webhook), None)
+    found = (find_leader(setup.installation, name, moment.wall) for name in names.OWN_LEASES)
+    leaders = [leader for leader in found if leader and leader.webhook]
+    acting = [leader for leader in leaders if leader.name != names.OBSERVER_LEASE]
+    status, problems = _judge(view, moment.wall, setup, next(iter(leaders), None))
+    has_controller = None if setup.installation.leaders is None else bool(acting)
+    problems += _check_released_pods(view, moment, has_controller=has_controller)
+    if acting:
+        problems += (*_check_second_leader(acting), *_check_opt_outs(view))
+    return status, problems
+
+
+def _judge(
+    view: View, now: datetime, setup: Setup, leader: Leader | None
+) -> tuple[WebhookStatus | None, list[SetupProblem]]:
     if leader is None:
         configured = _list_configurations(view)
         if not configured or setup.installation.leaders is None:
@@ -55,8 +83,43 @@ def check_webhook(
     return WebhookStatus(state, message, drains), []
 
 
-def describe_activity(status: WebhookStatus) -> str:
+def _check_released_pods(
+    view: View, moment: Moment, *, has_controller: bool | None
+) -> Iterator[SetupProblem]:
+    for pod in view.sorted(PODS):
+        if pod.metadata.labels.get(names.SURGING) != names.SURGED_BY_WEBHOOK:
+            continue
+        if cause := describe_abandonment(view, pod, moment, has_controller=has_controller):
+            remedy = describe_remedy(view, pod, has_controller=has_controller)
+            yield SetupProblem(ProblemKind.SURGE, cause, remedy, objects=(str(object_ref(pod)),))
+
+
+def _check_second_leader(acting: Sequence[Leader]) -> Iterator[SetupProblem]:
+    """Two controllers of one mode find each other's Lease, but those of different modes do not."""
+    if acting[1:]:
+        holders = format_names([f"{leader.namespace}/{leader.holder}" for leader in acting])
+        summary = "several controllers serve the eviction webhook"
+        cause = f"{summary} ({holders}), so they may refuse each other's spare pods and surge twice"
+        remedy = "turn the webhook off in all but one, or remove the one with --mode webhook"
+        yield SetupProblem(ProblemKind.WEBHOOK, cause, remedy, summary=summary)
+
+
+def _check_opt_outs(view: View) -> Iterator[SetupProblem]:
+    """The annotation outlasts the drain for which it was set. It stays out of the headline."""
+    nodes = sorted(n.name for n in view.present_nodes() if is_opted_out(n) and not n.is_deleting)
+    if nodes:
+        cause = (
+            f"the eviction webhook protects no drain of node{'s' if nodes[1:] else ''} "
+            f'{format_names(nodes)}, because of the annotation {names.WEBHOOK}: "false"'
+        )
+        remedy = f"run `kubectl annotate node {'NAME' if nodes[1:] else nodes[0]} {names.WEBHOOK}-`"
+        yield SetupProblem("opt-out", cause, remedy, objects=tuple(f"node/{n}" for n in nodes))
+
+
+def describe_activity(status: WebhookStatus | None) -> str:
     """Return a sentence for the answer."""
+    if status is None:
+        return "The eviction webhook has stopped, so the drains of others are not protected."
     if nodes := [drain.node for drain in status.drains]:
         drains = "drains of nodes" if nodes[1:] else "drain of node"
         return f"The eviction webhook holds the {drains} {format_names(nodes)}."
