@@ -16,7 +16,7 @@ from unmoor.app.agent.options import ConfigOptions, load_config
 from unmoor.app.cli import main
 from unmoor.errors import Failure
 from unmoor.inputs.documents import load_documents
-from unmoor.inputs.files import InputError, LimitError
+from unmoor.inputs.files import InputError, LimitError, to_text
 from unmoor.kube.rest_config import ConfigError
 from unmoor.model import kinds
 from unmoor.policy.shutdown.config import Parsed
@@ -96,6 +96,22 @@ def test_every_reader_names_what_it_refuses(tmp_path: Path, reader: str, problem
     with pytest.raises((Failure, ConfigError)) as raised:
         READERS[reader][1](tmp_path / "file")
     assert problem in f"{raised.value} {getattr(raised.value, 'details', '')}"
+
+
+@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16", "utf-32", "cp1252"])
+@pytest.mark.parametrize("text", ["", "{}", "é\n", "£5", "a: ½\n", "€ per hour;1\xa0000", "a~{b~}"])
+def test_a_short_text_is_not_taken_for_another_encoding(text: str, encoding: str) -> None:
+    assert to_text(text.encode(encoding)) == text
+
+
+@pytest.mark.parametrize("encoding", ["utf-8", "cp1252"])
+def test_the_first_accent_may_be_at_the_end_of_a_long_file(encoding: str) -> None:
+    assert to_text(("a: 1\n" * 200_000 + "b: é\n").encode(encoding)).endswith("b: é\n")
+
+
+def test_a_binary_file_is_named_as_such() -> None:
+    with pytest.raises(InputError, match="not a text file"):
+        to_text(b"\x89PNG\r\n\x1a\n\0\0\0\rIHDR")
 
 
 @pytest.mark.parametrize("prefix", ["", "a: "], ids=["json", "yaml"])

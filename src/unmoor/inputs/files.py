@@ -21,6 +21,11 @@ MAX_FILE_BYTES = 16 * 2**20
 """Kubeconfigs, kubelet configurations, price lists and expectations."""
 MAX_DOCUMENT_BYTES = 100 * 2**20
 """Manifests, plans and YAML dumps."""
+ENCODINGS = (
+    *("ascii", "utf-8", "utf-8-sig", "cp1252"),
+    *("utf-16", "utf-16-le", "utf-16-be", "utf-32", "utf-32-le", "utf-32-be"),
+)
+"""With a second legacy code page among them, short files would be misread."""
 MAX_DEPTH = 100
 CHUNK_BYTES = 2**20
 KUBECTL_NOISE = rb"\s*+(?:Warning: |[EWI]\d{4} |Cluster info dumped)[^\n]*"
@@ -123,23 +128,35 @@ def reject_packed(data: bytes) -> None:
             raise InputError(problem)
 
 
+def to_text(data: bytes) -> str:
+    """Decode a file that users edit, in any of ``ENCODINGS``. Raises InputError."""
+    import chardet  # noqa: PLC0415 - slow to import
+
+    reject_packed(data)
+    # By default only the start is examined, but the first accent may be on the last line.
+    encoding = chardet.detect(
+        data, max_bytes=MAX_DOCUMENT_BYTES, include_encodings=ENCODINGS, compat_names=False
+    )["encoding"]
+    if encoding is None:
+        raise InputError(Message("not a text file", "check the path, or save it as UTF-8"))
+    return _transcode(data, encoding).decode(errors="replace")
+
+
 def to_utf8(data: bytes) -> bytes:
-    """Convert UTF-16 and UTF-32, drop a byte order mark, and turn CR line ends into LF."""
-    encoding = json.detect_encoding(data)
+    """Convert a dump or a credential from UTF-16 or UTF-32.
+
+    Unlike :func:`to_text`, this looks at four bytes only, and rejects nothing. A dump may have
+    gigabytes, and the intact objects of a damaged one are still read.
+    """
+    return _transcode(data, json.detect_encoding(data))
+
+
+def _transcode(data: bytes, encoding: str) -> bytes:
+    """Return UTF-8 without a byte order mark, and with LF for CR line ends."""
     if not encoding.startswith("utf-8"):
         data = data.decode(encoding, errors="replace").encode()
     data = data.removeprefix(codecs.BOM_UTF8)
     return data if b"\n" in data else data.replace(b"\r", b"\n")
-
-
-def to_text(data: bytes) -> str:
-    """Decode as :func:`to_utf8` does; what is not Unicode is taken for Windows-1252."""
-    reject_packed(data)
-    data = to_utf8(data)
-    try:
-        return data.decode()
-    except UnicodeDecodeError:
-        return data.decode("cp1252", errors="replace")
 
 
 def content_start(data: bytes) -> int:

@@ -146,7 +146,13 @@ INVALID_CONFIGS: dict[str, tuple[Any, str, str, str]] = {
     ),
     "not YAML": (f"a: [\ntoken: *{SECRET_MARKER}", "line 2, column 8", "not YAML", "correct"),
     "a tag": (f"token: !{SECRET_MARKER} x", "line 1, column 8", "not YAML", "correct"),
-    "a control character": (f"token: \x01{SECRET_MARKER}", "kubeconfig", "not YAML", "correct"),
+    "a control character": (
+        f"token: \x01{SECRET_MARKER * 20}",
+        "kubeconfig",
+        "not YAML",
+        "correct",
+    ),
+    "binary": (f"token: \x01{SECRET_MARKER}", "kubeconfig", "not a text file", "check the path"),
     "not a mapping": (f"- {SECRET_MARKER}", "kind", "not a kubeconfig", "kind: Config"),
     "another kind": (
         {"kind": "Pod", "x": SECRET_MARKER},

@@ -266,7 +266,7 @@ ALIAS_BOMB = "a0: &a0 [x]\n" + "".join(
             id="too-many-pods",
         ),
         pytest.param("", "contains no manifests", id="empty"),
-        pytest.param("\x00", "neither JSON nor valid YAML", id="binary"),
+        pytest.param("\x00", "not a text file", id="binary"),
     ],
 )
 def test_invalid_manifest_is_one_line_error(tmp_path: Path, text: str, expected: str) -> None:
