@@ -39,8 +39,8 @@ async def test_throttled_call_is_retried(aws, aws_client):
     assert len(aws.calls) == 2
 
 
-async def test_calls_beyond_the_burst_wait_for_the_rate_limit(aws):
-    waits = []
+async def test_calls_and_pages_beyond_the_burst_wait_for_the_rate_limit(aws):
+    aws.page_size, waits = 4, []
 
     class FrozenClock:
         moment = aws.clock.now()
@@ -52,8 +52,9 @@ async def test_calls_beyond_the_burst_wait_for_the_rate_limit(aws):
             waits.append(delay_s)
 
     async with AwsClient(AWSSettings, FrozenClock()) as client:
-        for _ in range(52):
-            await client.call("ec2:DescribeInstanceTypeOfferings")
+        for _ in range(50):
+            await client.call("ec2:DescribeSubnets")
+        await client.paginate("ec2:DescribeSubnets", "Subnets")
 
     assert waits == pytest.approx([0.1, 0.2])
 

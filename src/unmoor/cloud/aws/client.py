@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import asyncio
 import os
-from collections.abc import Callable
-from contextlib import AsyncExitStack
+from collections.abc import AsyncIterator, Callable
+from contextlib import AsyncExitStack, asynccontextmanager
 from typing import Any, Self
 
 import aiohttp
@@ -90,31 +90,31 @@ class AwsClient:
 
     async def call(self, action: str, *, region: str = "", **parameters: Any) -> JSON:
         """Call an action by its IAM name, as in ``ec2:DescribeSubnets``."""
-        service, _, operation = action.partition(":")
-        if service == "ec2":
-            await self._wait_for_rate_limit(operation)
-        try:
-            client = await self._client(service, region or self.region)
-            response: JSON = await getattr(client, xform_name(operation))(**parameters)
-        except Exception as error:  # noqa: BLE001 - the SDK has no common base class
-            # No chaining: a traceback of the SDK may show the request, and with it user data.
-            raise _port_error(action, error) from None
+        async with self._operation(action, region) as (client, method):
+            response: JSON = await getattr(client, method)(**parameters)
         return response
 
     async def paginate(
         self, action: str, key: str, *, region: str = "", **parameters: Any
     ) -> list[Any]:
         """Return the items under ``key`` of all pages. One failed page fails the whole call."""
-        items: list[Any] = []
-        while True:
-            page = await self.call(action, region=region, **parameters)
-            items += page.get(key, ())
-            token = "Marker" if action.startswith("iam:") else "NextToken"
-            if not page.get(token):
-                return items
-            parameters[token] = page[token]
+        async with self._operation(action, region) as (client, method):
+            pages = client.get_paginator(method).paginate(**parameters)
+            return [item async for page in pages for item in page.get(key, ())]
 
-    async def _wait_for_rate_limit(self, operation: str) -> None:
+    @asynccontextmanager
+    async def _operation(self, action: str, region: str) -> AsyncIterator[tuple[Any, str]]:
+        """Yield the SDK's client and the name of its method, and convert the errors of both."""
+        service, _, operation = action.partition(":")
+        try:
+            yield await self._client(service, region or self.region), xform_name(operation)
+        except Exception as error:  # noqa: BLE001 - the SDK has no common base class
+            # No chaining: a traceback of the SDK may show the request, and with it user data.
+            raise _port_error(action, error) from None
+
+    async def _wait_for_rate_limit(self, model: Any, **_: object) -> None:
+        """The SDK awaits this before each call to EC2, and so before each page."""
+        operation = model.name
         if operation not in self._buckets:
             rate = DESCRIBE_RATE if operation.startswith("Describe") else MUTATE_RATE
             self._buckets[operation] = TokenBucket(*rate)
@@ -128,6 +128,9 @@ class AwsClient:
             if key not in self._clients:
                 self._clients[key] = await self._open.enter_async_context(
                     session.create_client(service, region_name=region, config=_config())
+                )
+                self._clients[key].meta.events.register(
+                    "before-call.ec2", self._wait_for_rate_limit
                 )
             return self._clients[key]
 
