@@ -29,7 +29,11 @@ class LineTooLongError(Exception):
 
 
 class LineSplitter:
-    """Splits a chunked stream into lines. A long line is joined once, when it ends."""
+    """Splits a chunked stream into lines. A long line is joined once, when it ends.
+
+    aiohttp's ``readline`` copies a long line again for each chunk, and needs a timeout for each
+    line, which slows down a busy watch.
+    """
 
     def __init__(self, max_bytes: int = MAX_LINE_BYTES) -> None:
         self._max_bytes = max_bytes

@@ -376,7 +376,11 @@ class _Row:
 
 
 def _parse_times(text: str) -> Iterator[datetime]:
-    """Yield every time that the text may stand for. Without a time zone it is in UTC."""
+    """Yield every time that the text may stand for. Without a time zone it is in UTC.
+
+    The formats are listed, because a parser that guesses, such as dateutil, completes "2028" or
+    "May" from today's date.
+    """
     if re.fullmatch(r"[0-9]{5}", text):
         yield spreadsheets.EPOCH + timedelta(days=int(text))
     with suppress(ValueError, OverflowError):

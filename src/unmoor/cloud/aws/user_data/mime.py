@@ -58,6 +58,7 @@ def make_part(content_type: str, body: str) -> str:
 
 
 def join(parts: Sequence[str]) -> str:
+    """Keep every byte of the parts. ``email.generator`` would turn a CR in a script into LF."""
     candidates = (f"unmoor-boundary-{number}" for number in itertools.count())
     boundary = next(name for name in candidates if not any(name in part for part in parts))
     header = f'MIME-Version: 1.0\nContent-Type: multipart/mixed; boundary="{boundary}"\n\n'
