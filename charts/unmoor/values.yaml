@@ -103,6 +103,15 @@ affinity: {}
 podAnnotations: {}
 podLabels: {}
 
+# Admits connections only to the ports of the probes, the metrics and the webhook. See docs/adopt/install.md.
+networkPolicy:
+  enabled: false
+  # The peers that may read the metrics, and those from which the API server calls the webhook. An empty list admits any.
+  metricsFrom: []
+  webhookFrom: []
+  # Egress rules, to which DNS and the other replica are added. With an empty list, the policy does not cover egress.
+  egress: []
+
 # These two need the Prometheus Operator. `labels` must match the selectors of your Prometheus.
 serviceMonitor:
   enabled: false

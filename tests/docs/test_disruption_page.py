@@ -92,7 +92,7 @@ def test_example_annotation_enables_observe_mode() -> None:
 
 
 def test_example_settings_are_valid() -> None:
-    page = (tree.ROOT / "docs/adopt/install.md").read_text()
+    page = (tree.ROOT / "docs/adopt/install.md").read_text().partition("## Settings")[2]
     [config] = [yaml.safe_load(block) for kind, block in FENCE.findall(page) if kind == "yaml"]
     read, errors = settings.read(config["settings"])
 

@@ -66,6 +66,16 @@ def test_the_workflow_packages_the_chart_with_the_image_that_it_pushes():
     assert build["environment"] == publish["environment"]
 
 
+def test_the_manual_verifies_what_the_workflow_signs():
+    steps = yaml.safe_load((tree.ROOT / WORKFLOW).read_text())["jobs"]["sign"]["steps"]
+    manual = (tree.ROOT / "docs/adopt/install.md").read_text()
+
+    signed = re.findall(r'cosign sign --yes "\$REPOSITORY/(\S+)@', str(steps))
+
+    assert f"for artifact in {' '.join(signed)}; do" in manual
+    assert f"/{WORKFLOW}@refs/tags/v{__version__}\n" in manual
+
+
 @pytest.mark.parametrize("path", [WORKFLOW, "docs/adopt/install.md", "Containerfile"])
 def test_the_image_is_built_for_both_architectures(path):
     [command] = re.findall(r"docker (?:buildx )?build .*", (tree.ROOT / path).read_text())
