@@ -23,3 +23,7 @@ class Failure(click.ClickException):
         for prefix, text in (("unmoor: ", self.message), *(("  ", line) for line in self.details)):
             line = " ".join(text.splitlines())  # Server errors can span several lines.
             click.echo(prefix + escape_unprintable(line), file=file or sys.stderr)
+
+
+class ClusterForbidden(Failure):
+    """The user may not read the cluster as a whole, but perhaps one namespace."""

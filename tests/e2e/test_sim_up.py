@@ -57,7 +57,7 @@ def test_kubectl_walkthrough(tmp_path: Path) -> None:
             seen = read_until(watch, "Terminating", "Pending")
         assert {"Terminating", "Pending"} <= seen
         events = ("get", "events", "--namespace=shop", "--field-selector=reason=Evicted")
-        evicted = f"evicted from node {deleted}, which is being drained"
+        evicted = f"evicted from node {deleted}: the node was deleted"
         eventually("event", lambda: evicted in cluster.kubectl(*events))
 
         patch = (

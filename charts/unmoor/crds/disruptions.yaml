@@ -645,6 +645,61 @@ spec:
                 description: When the current phase began.
                 format: date-time
                 type: string
+              podMoves:
+                description: The pods that the command has moved.
+                properties:
+                  lastUID:
+                    description: UID of the last pod that was stored or counted.
+                    type: string
+                  omitted:
+                    description: Number of records that did not fit, and are only
+                      in the log.
+                    format: int64
+                    type: integer
+                  records:
+                    description: One record for each pod, oldest first.
+                    items:
+                      properties:
+                        action:
+                          description: Evicted, Surged, Deleted or LeftToKarpenter.
+                          type: string
+                        cause:
+                          description: Human-readable cause.
+                          type: string
+                        command:
+                          description: Name of the Disruption.
+                          type: string
+                        method:
+                          description: Machine-readable cause.
+                          type: string
+                        movedAt:
+                          description: When the API server accepted the request.
+                          format: date-time
+                          type: string
+                        namespace:
+                          type: string
+                        node:
+                          type: string
+                        overridden:
+                          description: The protections that gave way.
+                          items:
+                            type: string
+                          type: array
+                        overriddenBy:
+                          description: The deadline or action to which they gave way.
+                          type: string
+                        pod:
+                          type: string
+                        uid:
+                          type: string
+                        workload:
+                          description: The pod's workload, as Kind/name.
+                          type: string
+                        workloadUID:
+                          type: string
+                      type: object
+                    type: array
+                type: object
               scoring:
                 description: Moved pods whose node only one of kube-scheduler's strategies
                   would choose.

@@ -4,6 +4,7 @@
 one command, which ``reports`` renders. They run the controller's own rules, and share
 ``diagnosis``, ``policy.forecast`` and ``mistakes``, so that they agree with it and with each other.
 
+``history``, ``pool_history`` and ``move_history`` compute ``unmoor history``.
 ``usage_report`` computes ``unmoor report``. Its verdicts come from ``usage_comparison``, which uses
 ``usage_prices`` and ``usage_statistics``.
 """

@@ -5,6 +5,7 @@ Actual savings use the prices recorded when the command ran, not current prices.
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Iterable, Sequence
 from datetime import datetime
 
@@ -16,10 +17,12 @@ from unmoor.analysis.plan.schema import PlanPartialDrain, ReportStruct
 from unmoor.model.disruption import Disruption, DisruptionPhase, Stall
 from unmoor.model.formatting import format_names, parse_usd
 from unmoor.model.kinds import DISRUPTIONS
+from unmoor.model.moment import MAX_TIME, MIN_TIME
 from unmoor.model.state.snapshot import View
 from unmoor.policy.cost.savings import subtract_prices, sum_usd
 
 USD_DIGITS = 6
+MANUAL_ACTION = "drain/manual"
 
 
 class HistoryEntry(ReportStruct):
@@ -32,6 +35,8 @@ class HistoryEntry(ReportStruct):
     ``run_by`` names the commands that later did what an observed command had proposed.
     The nodes of ``partial_drains`` stay, and the pods that left them count in ``pods_moved``.
     ``rollout_failure`` says what did not become healthy on a new template, whatever the phase.
+    ``overrides`` counts the pods whose protections gave way, by what ended them. ``drained_by``
+    names the manual drains that had taken pods from its nodes before.
     """
 
     name: str
@@ -56,6 +61,12 @@ class HistoryEntry(ReportStruct):
     run_by: tuple[str, ...] = ()
     partial_drains: tuple[PlanPartialDrain, ...] | UnsetType = UNSET
     rollout_failure: str | UnsetType = UNSET
+    overrides: dict[str, int] | UnsetType = UNSET
+    drained_by: tuple[str, ...] | UnsetType = UNSET
+
+    @property
+    def is_manual(self) -> bool:
+        return self.action == MANUAL_ACTION
 
 
 class HistoryTotals(ReportStruct):
@@ -63,7 +74,8 @@ class HistoryTotals(ReportStruct):
 
     ``succeeded`` leaves out those that then failed a rollout's health check. ``compared`` counts
     those whose predicted and actual savings are both known. ``real_saving_per_hour`` leaves out
-    what scaling has since undone. ``pods_moved`` also counts the pods of cancelled commands.
+    what scaling has since undone. ``pods_moved`` also counts the pods of cancelled commands
+    and of manual drains.
     """
 
     succeeded: int
@@ -88,7 +100,7 @@ def list_commands(view: View, since: datetime | None = None) -> list[Disruption]
 
 
 def sum_entries(entries: Sequence[HistoryEntry], undone_per_hour: float = 0.0) -> HistoryTotals:
-    completed = [entry for entry in entries if entry.phase == DisruptionPhase.SUCCEEDED]
+    completed = [e for e in entries if e.phase == DisruptionPhase.SUCCEEDED and not e.is_manual]
     finished = [entry for entry in entries if DisruptionPhase(entry.phase).is_final]
     with_actual = [entry for entry in completed if entry.real_saving_per_hour is not None]
     comparable = [entry for entry in with_actual if entry.predicted_saving_per_hour is not None]
@@ -116,6 +128,7 @@ def build_entries(view: View, commands: Iterable[Disruption]) -> tuple[HistoryEn
     An observer withdraws a command when its pool is adopted, before the object could record that.
     """
     runs, entries = _find_runs(view), []
+    manual = [build_entry(drain) for drain in list_commands(view) if drain.is_manual_drain]
     for command in commands:
         entry = build_entry(command)
         if command.phase is DisruptionPhase.CANCELLED and (by_node := runs.get(command.name)):
@@ -127,8 +140,16 @@ def build_entries(view: View, commands: Iterable[Disruption]) -> tuple[HistoryEn
             message = f"unmoor later ran {part} as {format_names(run_by)}"
             outcome = "Executed" if is_whole else "PartlyExecuted"
             entry = replace(entry, outcome=outcome, message=message, run_by=run_by)
-        entries.append(entry)
+        entries.append(replace(entry, drained_by=_list_earlier_drains(entry, manual) or UNSET))
     return tuple(entries)
+
+
+def _list_earlier_drains(entry: HistoryEntry, manual: Iterable[HistoryEntry]) -> tuple[str, ...]:
+    """A node that a user has drained is removed as an empty one, which would hide its pods."""
+    if entry.is_manual:
+        return ()
+    earlier = (d for d in manual if (d.started_at or MIN_TIME) <= (entry.finished_at or MAX_TIME))
+    return tuple(drain.name for drain in earlier if drain.nodes[0] in entry.nodes)
 
 
 def _find_runs(view: View) -> dict[str, dict[str, str]]:
@@ -155,6 +176,7 @@ def build_entry(command: Disruption) -> HistoryEntry:
     if (displaced := status.partial_drain.pods_moved) and (pods is not None or command.is_finished):
         pods = (pods or 0) + displaced
     failures = [h for _, h in sorted(status.health.items()) if h.is_failure or h.is_tolerated]
+    overrides = Counter(m.overridden_by for m in status.pod_moves.records if m.overridden)
     entry = HistoryEntry(
         name=command.name,
         action=command.action,
@@ -177,7 +199,11 @@ def build_entry(command: Disruption) -> HistoryEntry:
         pools=tuple(sorted(spec.node_pools)),
         partial_drains=list_recorded(command) or UNSET,
         rollout_failure="; ".join(h.message or h.result for h in failures) or UNSET,
+        overrides=dict(overrides) or UNSET,
     )
+    if command.is_manual_drain:
+        moved = len(status.pod_moves.records) + status.pod_moves.omitted
+        return replace(entry, action=MANUAL_ACTION, nodes=(spec.summary,), pods_moved=moved)
     if saving is None or status.actual is None or (bill := status.actual.bill) is None:
         return entry
     # The recorded saving is that of all nodes together, so it is unknown for a part of them.

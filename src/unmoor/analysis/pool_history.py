@@ -17,6 +17,7 @@ from unmoor.analysis import lasting_savings
 from unmoor.analysis.history import USD_DIGITS, HistoryEntry, build_entries
 from unmoor.analysis.kept_nodes import KeptNodes, group_kept_nodes
 from unmoor.analysis.plan.schema import ReportStruct
+from unmoor.lifecycle.disruption.cleanup import group_finished
 from unmoor.lifecycle.provisioning import exclusions
 from unmoor.model import names
 from unmoor.model.disruption import Disruption, DisruptionPhase
@@ -140,12 +141,11 @@ def summarize(
     observed: dict[str, list[_Part]] = {}
     succeeded: dict[str, list[_Part]] = {}
     for command, entry in zip(commands, build_entries(view, commands), strict=True):
-        has_succeeded = command.phase is DisruptionPhase.SUCCEEDED
+        has_succeeded = command.phase is DisruptionPhase.SUCCEEDED and not command.is_manual_drain
         if includes_node(command, node) if command.is_observed else has_succeeded:
             for pool, part in _split_by_pool(view, command, entry):
                 (observed if command.is_observed else succeeded).setdefault(pool, []).append(part)
-    finished = [c.is_observed for c in view.all(DISRUPTIONS).values() if c.is_finished]
-    kept = max(finished.count(True), finished.count(False))
+    kept = max(map(len, group_finished(view)), default=0)
     launched = lasting_savings.list_scale_up_nodes(view) if succeeded else []
     return PoolHistory(
         observed=tuple(
@@ -184,7 +184,8 @@ def _count_displaced(view: View, command: Disruption, pool: str) -> int:
 def includes_node(command: Disruption, node: str) -> bool:
     """Return whether the command includes the named node. An empty name matches every command."""
     refs = (*command.spec.nodes, *(drain.node for drain in command.spec.partial_drains))
-    return not node or any(ref.name == node for ref in refs)
+    is_drained = command.is_manual_drain and command.spec.summary == node
+    return not node or is_drained or any(ref.name == node for ref in refs)
 
 
 def add_blockers(history: PoolHistory, view: View, moment: Moment) -> PoolHistory:

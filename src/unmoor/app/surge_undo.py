@@ -9,12 +9,14 @@ from collections.abc import AsyncIterator
 from http import HTTPStatus
 from typing import Any, NamedTuple
 
+from unmoor.app.moves import report_move
 from unmoor.lifecycle.effects import Evict, Patch
 from unmoor.lifecycle.termination.surge_patches import unmark_surplus
 from unmoor.lifecycle.termination.surge_undo import build_effect
 from unmoor.model import kinds, names
 from unmoor.model.core.meta import Key, Object
 from unmoor.model.kinds import Resource
+from unmoor.model.move_record import MoveRecord
 from unmoor.model.state.observations import Observation, QueryKind
 from unmoor.model.state.snapshot import View
 from unmoor.policy.pod_moves import surge_undo
@@ -42,6 +44,8 @@ class SurgeUndoer:
 
     def __init__(self, api: Api, clock: Clock, *, dry_run: bool = False) -> None:
         self._api, self._clock, self._dry_run = api, clock, dry_run
+        self.moves: list[MoveRecord] = []
+        """The records of the pods that it has evicted."""
         self._denials: dict[tuple[QueryKind, str], Observation[Any]] = {}
 
     async def run(self, node: str = "", releaser: str = "") -> AsyncIterator[UndoResult]:
@@ -95,7 +99,7 @@ class SurgeUndoer:
         is_restoring = planned.action in surge_undo.RESTORING_ACTIONS
         if self._dry_run and is_restoring:
             return UndoResult(key, UndoAction.REMOVE_MARKS)
-        effect = None if self._dry_run else build_effect(planned, moment)
+        effect = None if self._dry_run else build_effect(view, planned, moment)
         try:
             await self._send(effect)
         except ApiError as error:
@@ -123,3 +127,4 @@ class SurgeUndoer:
         elif effect is not None:
             body = build_eviction_body(effect.ref)
             await self._api.create(effect.ref, body, subresource="eviction")
+            self.moves += [await report_move(self._api, self._clock, move) for move in effect.moves]

@@ -5,7 +5,7 @@ verdicts and a requeue time. Nothing here performs I/O or reads a clock.
 
 - ``disruption`` proposes and runs commands, and ``termination`` drains their nodes. ``beside`` has
   the steps that differ when Karpenter launches and terminates the instances.
-- ``webhook`` surges the pods in the drains of other clients.
+- ``webhook`` surges the pods in the drains of other clients. ``moves`` records each moved pod.
 - Without Karpenter, ``provisioning`` creates NodeClaims, ``node_claim`` launches them, and
   ``interruption`` handles the cloud's notices.
 - ``shutdown`` handles reboots and lost machines, ``status`` reports on pools, node classes and

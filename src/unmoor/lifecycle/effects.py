@@ -24,6 +24,7 @@ from unmoor.model.core.meta import Condition, Key, Object, OwnerReference, Ref
 from unmoor.model.core.node import Node
 from unmoor.model.karpenter.api import KarpenterApi
 from unmoor.model.kinds import KINDS, object_ref
+from unmoor.model.move_record import MoveRecord
 from unmoor.model.state.observations import QueryKind
 from unmoor.policy.verdict import Verdict
 
@@ -85,18 +86,22 @@ class Delete(Effect, frozen=True, kw_only=True):
 
     ``resource_version`` is set where a concurrent update should prevent the deletion. Patches of
     the objects that it ``precedes`` wait while it is in flight, so that they cannot overtake it.
+    ``moves`` are recorded if it succeeds.
     """
 
     ref: Ref
     resource_version: str = ""
     grace_s: int | None = None
     precedes: tuple[Ref, ...] = ()
+    moves: tuple[MoveRecord, ...] = ()
 
 
 class Evict(Effect, frozen=True, kw_only=True):
     """Evict a pod through the Eviction API, which enforces PDBs. The UID is a precondition."""
 
     ref: Ref
+    moves: tuple[MoveRecord, ...] = ()
+    """The pod's record, which is kept if the eviction succeeds."""
 
 
 class Launch(Effect, frozen=True, kw_only=True):

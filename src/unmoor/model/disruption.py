@@ -27,10 +27,13 @@ from msgspec.structs import force_setattr, replace
 from unmoor.model import names, stored_texts
 from unmoor.model.core.meta import Object, Struct
 from unmoor.model.moment import MIN_TIME
+from unmoor.model.move_record import StoredMoves
 from unmoor.model.requirement import NodeSelectorRequirement
 
 CHOSEN_BY_KARPENTER = "chosen by Karpenter"
 """The price book of a replacement whose instance type, and so its price, is left to Karpenter."""
+MANUAL_DRAIN = "drain"
+"""The method of the Disruption that ``unmoor drain`` stores afterwards."""
 
 
 class DisruptionPhase(StrEnum):
@@ -387,7 +390,8 @@ class DisruptionStatus(Struct):
     ``moved`` has the owners of the pods that were bound to the nodes between creation and
     validation. ``evict_first`` has the owners whose pods must be scheduled before other pods are
     evicted. ``unschedulable`` names the replacement pods that fit on no node, by owner UID.
-    Pods that are created after ``drained_at`` were not moved by the command.
+    Pods that are created after ``drained_at`` were not moved by the command. ``pod_moves`` has the
+    record of each pod that was.
 
     ``health`` has the result for each pool in ``spec.revisions``, once it is known.
     ``last_unready_at`` is when a new node or a moved pod was last seen unready in the bake time.
@@ -420,6 +424,7 @@ class DisruptionStatus(Struct):
     matched_nodes: tuple[str, ...] = ()
     scoring: ScoringEvidence | None = None
     added: AddedReplacements = AddedReplacements()
+    pod_moves: StoredMoves = StoredMoves()
 
 
 class Disruption(Object):
@@ -451,8 +456,13 @@ class Disruption(Object):
         return self.phase is DisruptionPhase.OBSERVED and self.status.finished_at is not None
 
     @property
+    def is_manual_drain(self) -> bool:
+        """Whether this only records the pods that ``unmoor drain`` has moved. It never runs."""
+        return self.spec.method == MANUAL_DRAIN and not self.spec.nodes
+
+    @property
     def is_finished(self) -> bool:
-        return self.phase.is_final or self.is_matched
+        return self.phase.is_final or self.is_matched or self.is_manual_drain
 
     @property
     def is_repack(self) -> bool:
@@ -468,7 +478,9 @@ class Disruption(Object):
 
     @property
     def is_running(self) -> bool:
-        return not (self.phase.is_final or self.is_deleting or self.is_observed)
+        return not (
+            self.phase.is_final or self.is_deleting or self.is_observed or self.is_manual_drain
+        )
 
     @property
     def is_evicting(self) -> bool:

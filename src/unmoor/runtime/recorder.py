@@ -271,9 +271,10 @@ class EventRecorder:
 
     def _body(self, series: _Series, now: datetime) -> JSON:
         event, ref = series.event, self._ref(series)
+        resource = KINDS.get(event.regarding.kind)  # A workload may be of any kind.
         regarding: dict[str, Any] = {
             "kind": event.regarding.kind,
-            "apiVersion": KINDS[event.regarding.kind].api_version,
+            "apiVersion": resource.api_version if resource else "",
             "namespace": event.regarding.namespace,
             "name": event.regarding.name,
             "uid": event.regarding.uid,

@@ -77,6 +77,7 @@ def test_every_command_has_example_and_output_option(command: tuple[str, ...]) -
     assert f"Examples:\n  unmoor {' '.join(command)}" in out
     has_pages = command in {("plan",), ("sim", "replay")}
     formats = "text|markdown|json|html" if has_pages else "text|json"
+    formats += "|csv" if command == ("history",) else ""
     assert (
         f"--output [{'text|markdown|json|csv|html' if command == ('report',) else formats}]" in out
     )

@@ -44,13 +44,49 @@ async def test_drain_respects_pdb_and_leaves_node_cordoned(cluster: LoopbackClus
 
     code, lines, err = await drain(cluster, "node/a")
 
-    assert (code, err) == (0, "")
+    assert code == 0
+    records = [json.loads(line) for line in err.splitlines()]
+    assert [(r["message"], r["workload"]) for r in records] == [("moved pod", "Deployment/web")] * 2
     assert lines[0] == "node/a cordoned"
     assert sum(line.endswith(" deleted") for line in lines) == 2
     assert lines[-1].startswith("node/a drained: 2 pods in ")
     assert cluster.running_pods("a") == []
     assert is_cordoned(cluster, "a")
     assert not is_cordoned(cluster, "b")
+
+
+@pytest.mark.slow
+async def test_history_shows_a_forced_drain(cluster: LoopbackCluster) -> None:
+    await cluster.create_deployment("web", 2, available=2)
+    await wait_for_pods(cluster, 2)
+    pods = cluster.running_pods("a")
+
+    _, _, err = await drain(cluster, "a", "--deadline", "1s")
+
+    logged = [json.loads(line) for line in err.splitlines() if line.startswith("{")]
+    stored = json.loads((await cluster.run("history", "--pods", "-o", "json")).stdout)["moves"]
+    assert sorted(move["pod"] for move in stored) == sorted(pods)
+    for line, move in zip(logged, stored, strict=True):
+        assert move.items() < line.items()
+        assert (move["action"], move["overriddenBy"]) == ("Deleted", "unmoor drain --deadline")
+        assert move["overridden"] == ["PDB web", "grace period"]
+    text = (await cluster.run("history", "--node", "a")).stdout
+    assert "1 manual drain moved 2 pods." in text
+    assert "forced: unmoor drain --deadline overrode the protections of 2 pods" in text
+
+
+@pytest.mark.slow
+async def test_a_drain_that_cannot_be_stored_says_so(cluster: LoopbackCluster) -> None:
+    await cluster.create_deployment("web", 1)
+    await wait_for_pods(cluster, 1)
+    await cluster.create_node("b")
+    cluster.forbidden.add(("create", "Disruption"))
+
+    code, _, err = await drain(cluster, "a")
+
+    record, warning = err.splitlines()
+    assert (code, json.loads(record)["action"]) == (0, "Evicted")
+    assert warning.startswith("warning: unmoor history will not show this drain")
 
 
 @pytest.mark.slow

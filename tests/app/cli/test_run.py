@@ -95,7 +95,7 @@ async def test_node_claim_is_launched_and_deleted_node_is_drained(cluster: Loopb
         _, metrics = await unmoor.get("metrics_port", "/metrics")
         await unmoor.stop()
 
-    order = ["cordoned node", "evicted pod", "terminated instance", "removed finalizer from node"]
+    order = ["cordoned node", "moved pod", "terminated instance", "removed finalizer from node"]
     assert [message for message in messages if message in order] == order
     assert launched["machine"] == "m1"
     assert launched["provider-id"].startswith("sim:///")

@@ -227,8 +227,9 @@ def test_undoing_a_surge_evicts_a_pod_whose_replica_set_is_gone() -> None:
         metadata = {"labels": labels, "annotations": {names.SURGE_HASH: "gone"}}
         await harness.api.patch(PODS.ref(name, "default"), {"metadata": metadata})
 
-        notes = await surges.restore_pods(harness.api, harness.env.clock, "a")
+        notes = await surges.restore_pods(harness.api, harness.env.clock, "a", moves := [])
 
+        assert [(move.pod, move.method) for move in moves] == [(name, "drain")]
         assert notes == [
             f"evicted pod default/{name}, which is not needed: its ReplicaSet was deleted"
         ]

@@ -108,5 +108,5 @@ async def test_takeover_keeps_the_fleet_and_can_terminate_its_nodes(fleet):
 
     [launch] = fleet.aws.fleets.launches.values()
     assert launch.template["IamInstanceProfile"] == {"Name": PROFILE}
-    assert "evicted pod" in unmoor.messages()
+    assert "moved pod" in unmoor.messages()
     assert [line for line in unmoor.log if line["level"] == "error"] == []

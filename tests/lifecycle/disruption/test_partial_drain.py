@@ -55,7 +55,7 @@ async def test_small_pods_leave_first_and_the_large_one_takes_their_room(cluster
     assert (progress.finished_at - progress.started_at).total_seconds() < 4
     stays, goes = cluster.node_names["stays"], cluster.node_names["goes"]
     message = (
-        f"evicted from node {stays} to make room for default/{big.name}, so that "
+        f"evicted from node {stays}: to make room for default/{big.name}, so that "
         f"{goes} can be removed, which saves {spec.saving_per_hour} USD/h "
         f"({cluster.last_command.name})"
     )

@@ -31,6 +31,7 @@ from unmoor.lifecycle.effects import (
     RecordRanks,
     Terminate,
 )
+from unmoor.lifecycle.moves.events import build_events
 from unmoor.lifecycle.step import Step
 from unmoor.model.cloudprovider.types import CloudInstance, InstanceState, InstanceType
 from unmoor.model.config.settings import Settings
@@ -39,6 +40,7 @@ from unmoor.model.core.pod import Pod
 from unmoor.model.karpenter.discovery import Selection
 from unmoor.model.kinds import KIND_BY_TYPE, KINDS, PODS, object_ref, to_core, to_wire
 from unmoor.model.moment import Moment
+from unmoor.model.move_record import MoveRecord
 from unmoor.model.state.observations import Observation, Problem, ProblemKind, QueryKind
 from unmoor.model.state.snapshot import OperatorIdentity, View
 from unmoor.policy.drain.drain import get_pdbs
@@ -77,6 +79,8 @@ class FakeEnvironment:
         self.skew_s = 0.0
         """How far the controller's wall clock is ahead of the servers'."""
         self.effects: list[AnyEffect] = []
+        self.moves: dict[str, MoveRecord] = {}
+        """The records of the moved pods, by UID."""
         self.metrics: list[MetricSample] = []
         self.fails: EffectPredicate = lambda _: False
         """Requests that never arrive."""
@@ -109,6 +113,7 @@ class FakeEnvironment:
 
     def events(self, reason: str = "") -> list[Publish]:
         published = [effect for effect in self.effects if isinstance(effect, Publish)]
+        published += (event for move in self.moves.values() for event in build_events(move))
         return [event for event in published if reason in {"", event.reason}]
 
     def effects_by_type(self, kind: type[Any]) -> list[Any]:
@@ -174,6 +179,7 @@ class FakeEnvironment:
                     problem = self._time_out(effect)
             if problem is None:
                 self.metrics += effect.metrics
+                self.moves = {move.uid: move for move in getattr(effect, "moves", ())} | self.moves
             else:
                 self._is_dirty = True
             # As in the real loop: a failure is retried later, a result requeues at once.

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 
 from unmoor.analysis.diagnosis.schema import GateCheck, GateResult
+from unmoor.lifecycle.moves.events import POD_MOVED
 from unmoor.model.cluster import Event
 from unmoor.model.core.meta import Object
 from unmoor.model.kinds import EVENTS
@@ -45,6 +46,7 @@ def quote_warning(view: View, obj: Object) -> str:
 
 @memoize(EVENTS)
 def _index_warnings(view: View) -> Mapping[str, Event]:
-    """Leave out scheduling failures, since the pod's condition has the current one."""
-    events = (event for event in list_warnings(view) if event.reason != "FailedScheduling")
+    """Leave out scheduling failures, since the pod's condition has the current one, and moves."""
+    ignored = {"FailedScheduling", POD_MOVED}
+    events = (event for event in list_warnings(view) if event.reason not in ignored)
     return {event.involved_object.uid: event for event in events if event.involved_object.uid}

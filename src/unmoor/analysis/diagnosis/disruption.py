@@ -47,6 +47,8 @@ def explain_disruption(view: View, moment: Moment, command: Disruption) -> Expla
             if not view.is_gone(node)
         ),
     )
+    if command.is_manual_drain:
+        return _explain_manual_drain(entry)
     pods = "unknown" if entry.pods_moved is None else entry.pods_moved
     actual, predicted = entry.real_saving_per_hour, entry.predicted_saving_per_hour
     return Explanation(
@@ -69,6 +71,16 @@ def explain_disruption(view: View, moment: Moment, command: Disruption) -> Expla
             for to, keys in sorted(command.moves.items())
             for pod in keys
         },
+    )
+
+
+def _explain_manual_drain(entry: history.HistoryEntry) -> Explanation:
+    [node], pods = entry.nodes, pluralize(entry.pods_moved or 0, "pod")
+    return Explanation(
+        object=f"disruption/{entry.name}",
+        outcome=entry.phase.lower(),
+        answer=f"Disruption {entry.name} records that unmoor drain moved {pods} from node {node}.",
+        facts={"pods": f"unmoor history --pods --node {node}"},
     )
 
 

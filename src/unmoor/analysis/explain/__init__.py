@@ -12,7 +12,9 @@ The ``outcome`` of a node is ``removable``, ``waiting``, ``stays``, ``stays-alon
 ``not-provisioned``, ``stuck`` or ``orphaned``.
 
 A pod is ``released`` by a surge, ``stuck`` on a node that is down, and ``orphaned`` if its node is
-not in the input. A NodeClaim has the outcome of its node or ``no-node``, a pool is ``active`` or
+not in the input. From ``pod_events``, it is ``moved``, ``gone``, ``blocking`` or ``unknown``.
+
+A NodeClaim has the outcome of its node or ``no-node``, a pool is ``active`` or
 ``restricted``, and a Disruption has its phase. A shutdown is ``graceful``, ``at-risk``,
 ``inactive`` or ``unknown``, unless the node is already ``shutting-down``, ``lost``, ``not-ready``,
 ``out-of-service`` or ``ready-but-out-of-service``.

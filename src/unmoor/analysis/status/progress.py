@@ -94,7 +94,7 @@ def _list_active_methods(ctx: DisruptionContext, pool: str) -> set[str]:
     """Return the methods of the pool's commands that are running, or have just succeeded."""
     methods = set()
     for command in ctx.view.all(DISRUPTIONS).values():
-        has_succeeded = command.phase is DisruptionPhase.SUCCEEDED
+        has_succeeded = command.phase is DisruptionPhase.SUCCEEDED and not command.is_manual_drain
         is_recent = has_succeeded and ctx.moment.is_recent(command.status.finished_at, LATE_S)
         if (command.is_running or is_recent) and pool in (command.spec.node_pools or {pool}):
             methods.add(command.spec.method)

@@ -18,10 +18,12 @@ from unmoor.analysis.apply.next_action import MakeRoomAction
 from unmoor.analysis.apply.preconditions import PreconditionError
 from unmoor.app.apply.cluster import TargetCluster, is_rejection
 from unmoor.app.drain.runner import DrainEvent, DrainPorts, NodeDrainer
+from unmoor.app.moves import report_move
 from unmoor.errors import Failure
 from unmoor.lifecycle import effects
-from unmoor.lifecycle.disruption.events import made_room_event
 from unmoor.lifecycle.disruption.partial_drain import build_taint_patch
+from unmoor.lifecycle.moves.causes import MoveCause
+from unmoor.lifecycle.moves.records import build_for_partial_drain
 from unmoor.model import names
 from unmoor.model.core.meta import JSON
 from unmoor.model.core.node import Node
@@ -206,6 +208,7 @@ class NodeRemover:
                 self._report_drain_event,
                 drain.check_aborted,
             )
+            drainer.cause = MoveCause(drain.method, f"a user ran unmoor apply for {drain.method}")
             drainer.watch(drain.list_watched(), view, drain.candidate.node_claim)
             if moved:
                 drainer.keep_serving(moved, drain.method, view.settings)
@@ -323,7 +326,7 @@ class _PartialDrainer:
             if step is None:
                 return
             self._check_deadline(step.cause)
-            if cause := await self._evict(step.pod) if step.pod else step.cause:
+            if cause := await self._evict(snapshot.store, step.pod) if step.pod else step.cause:
                 self._target.report(f"waiting: {cause}")
             else:
                 backoff = self._target.backoff()
@@ -342,7 +345,7 @@ class _PartialDrainer:
             limit = format_duration(partial_drains.TIMEOUT_S)
             raise Failure(f"its partial drain has not finished within {limit}", [cause])
 
-    async def _evict(self, pod: Pod) -> str:
+    async def _evict(self, view: View, pod: Pod) -> str:
         """Return why the eviction was refused, or ""."""
         api, clock = self._target.api, self._target.clock
         ref, name = object_ref(pod), "/".join(pod.key)
@@ -352,9 +355,6 @@ class _PartialDrainer:
             if error.code not in _RETRIED_EVICTION_CODES:
                 raise
             return f"pod {name} was not evicted: {error.message}"
-        drain = next(d for d in self._command.partial_drains if name in d.pods)
         self._target.report(f"pod {name}: evicted to make room on node {pod.node_name}")
-        recorder = EventRecorder(api, clock, component="unmoor-apply")
-        recorder.publish(made_room_event(self._command, drain, ref), clock.now().wall)
-        await recorder.flush()
+        await report_move(api, clock, build_for_partial_drain(view, self._command, pod))
         return ""

@@ -140,6 +140,9 @@ def drain(nodes: tuple[str, ...], *, dry_run: bool, **kwargs: Any) -> None:
     started. Run the same command again to resume, or `kubectl uncordon` to make the node
     schedulable again.
 
+    Each moved pod is logged to standard error. If unmoor is installed, `unmoor history --pods`
+    shows it too.
+
     A DURATION has units, as in 1h30m, 90s or 300ms; a bare integer means seconds.
 
     --dry-run sends dry-run evictions to the API server; exit code 1 means that an eviction is
@@ -214,20 +217,30 @@ class _DrainSession:
     async def _drain_node(
         self, api: KubeApi, clock: Clock, name: str, printer: DrainPrinter
     ) -> DrainResult:
+        from unmoor.app.drain.history import ManualDrain  # noqa: PLC0415
         from unmoor.app.drain.runner import DrainPorts, NodeDrainer  # noqa: PLC0415
         from unmoor.model.config.timing import Timing  # noqa: PLC0415
         from unmoor.runtime.recorder import EventRecorder  # noqa: PLC0415
 
         recorder = EventRecorder(api, clock, component="unmoor-drain")
         recorder_task = asyncio.create_task(recorder.run())
+        manual, is_drained = ManualDrain(name, clock.now().wall), False
+        drainer = self._current = NodeDrainer(
+            DrainPorts(api, clock, recorder), name, printer.print_event
+        )
+        drainer.cause = drainer.cause._replace(command=manual.name)
         try:
-            self._current = NodeDrainer(DrainPorts(api, clock, recorder), name, printer.print_event)
             if self._options.surge:
-                self._current.enable_surges("all", Timing().surge_timeout_s)
-            return await self._current.run(
+                drainer.enable_surges("all", Timing().surge_timeout_s)
+            result = await drainer.run(
                 deadline_s=self._options.deadline_s, timeout_s=self._options.timeout_s
             )
+            is_drained = result.is_drained
+            return result
         finally:
+            now = clock.now().wall
+            if warning := await manual.store(api, drainer.moves, now, is_drained=is_drained):
+                terminal.echo(f"warning: {warning}", err=True)
             with suppress(TimeoutError):
                 await asyncio.wait_for(recorder.flush(), EVENT_FLUSH_TIMEOUT_S)
             recorder_task.cancel()

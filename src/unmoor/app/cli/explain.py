@@ -12,11 +12,12 @@ import click
 from unmoor.app.cli.options import CliCommand, output_option
 from unmoor.app.cli.shutdown_options import override_options
 from unmoor.app.cli.source_options import SourceOptions, read_snapshot, set_option, source_options
-from unmoor.errors import Failure
+from unmoor.errors import ClusterForbidden, Failure
 
 if TYPE_CHECKING:
     from unmoor.analysis.shutdown_preview import ShutdownOverrides
     from unmoor.model.state.snapshot import View
+    from unmoor.snapshot.types import ClusterSnapshot
 
 _KIND_ALIASES = {kind: kind for kind in ("node", "pod", "disruption")} | {
     "no": "node",
@@ -27,6 +28,10 @@ _KIND_ALIASES = {kind: kind for kind in ("node", "pod", "disruption")} | {
 """Maps each accepted spelling to the name of the module that explains that kind."""
 MAX_SUGGESTION_CANDIDATES = 5_000
 """Caps the names that are compared with a misspelled one."""
+
+
+class _NotFound(Failure):
+    """The input has no object of that name."""
 
 
 @click.command(
@@ -65,6 +70,8 @@ def explain(
     provisioner/NAME), or disruption/NAME. The conclusion comes first, then each blocker with its
     fix and its expiry time.
 
+    For a pod that is gone, or with access to one namespace only, it shows what unmoor has reported.
+
     "shutdown node/NAME" shows the phases of the node's graceful shutdown and the pods that may be
     cut off, using the configuration that its agent reports or --config and the shutdown flags. For
     a node that is down, it shows what happens next to its pods and volumes.
@@ -98,15 +105,42 @@ def explain(
     module = importlib.import_module(f"unmoor.analysis.{package}.{topic}")
     explain_subject = getattr(module, f"explain_{topic}")
     with without_gc():
-        snapshot = read_snapshot(source, edits=edits, reads_warnings=True)
+        if (found := _find_subject(source, edits, (kind, kind_arg), parts, output)) is None:
+            return
+        snapshot, subject = found
         view, moment = snapshot.store, snapshot.moment
-        subject = _resolve_object(view, kind, kind_arg, parts, snapshot.warnings())
         explanation = explain_subject(view, moment, subject, *extra_args)
         if not is_shutdown:
             explanation = add_problems(explanation, subject, view, moment.wall, get_setup(snapshot))
         is_brief = explanation.object.startswith("node/") and not (verbose or is_shutdown)
         reports.print_explanation(snapshot, output, explanation, is_brief=is_brief)
         gc.freeze()  # This avoids a full collection just before exit.
+
+
+def _find_subject(
+    source: SourceOptions,
+    edits: tuple[str, ...],
+    kinds: tuple[str, str],
+    parts: list[str],
+    output: str,
+) -> tuple[ClusterSnapshot, object] | None:
+    """Return None for a pod that the cluster does not show, once its past has been printed."""
+    from unmoor.app.cli import explain_pod  # noqa: PLC0415 - heavy
+
+    kind, kind_arg = kinds
+    try:
+        snapshot = read_snapshot(source, edits=edits, reads_warnings=True)
+    except ClusterForbidden:
+        if kind != "pod" or edits:
+            raise
+        explain_pod.explain_in_namespace(source, parts, output)
+        return None
+    try:
+        return snapshot, _resolve_object(snapshot.store, kind, kind_arg, parts, snapshot.warnings())
+    except _NotFound:
+        if kind != "pod" or not explain_pod.print_past(snapshot, source, parts, output):
+            raise
+        return None
 
 
 def _resolve_object(
@@ -141,4 +175,4 @@ def _resolve_object(
         if suggestions
         else f"available: {available}"
     )
-    raise Failure(f"{kind_arg}/{full_name} not found; {hint}", warnings)
+    raise _NotFound(f"{kind_arg}/{full_name} not found; {hint}", warnings)

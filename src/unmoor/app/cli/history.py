@@ -1,12 +1,14 @@
-"""``unmoor history``: lists past commands with predicted and actual savings."""
+"""``unmoor history``: lists past commands with their savings, or the pods that they moved."""
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
+import re
+from datetime import UTC, datetime
+from typing import TYPE_CHECKING, Any, NamedTuple
 
 import click
 
-from unmoor.app.cli.options import DURATION, CliCommand, output_option
+from unmoor.app.cli.options import DURATION, CliCommand
 from unmoor.app.cli.source_options import SourceOptions, read_snapshot, source_options
 
 if TYPE_CHECKING:
@@ -14,35 +16,128 @@ if TYPE_CHECKING:
     from unmoor.snapshot.types import ClusterSnapshot
 
 
+class TimeParam(click.ParamType[float | datetime]):
+    """A time in RFC 3339, or a duration before now in seconds."""
+
+    name = "time"
+
+    def convert(
+        self, value: Any, param: click.Parameter | None, ctx: click.Context | None
+    ) -> float | datetime:
+        if not re.match(r"\d{4}-", value):
+            return DURATION.convert(value, param, ctx)
+        try:
+            at = datetime.fromisoformat(value)
+        except ValueError:
+            self.fail(f"{value!r} is not a time such as 2026-03-01T09:00:00Z", param, ctx)
+        return at if at.tzinfo else at.replace(tzinfo=UTC)
+
+
+class HistoryOptions(NamedTuple):
+    """The command-line options of ``unmoor history``."""
+
+    pods: bool
+    since: float | datetime | None
+    until: float | datetime | None
+    node: str
+    pod_namespace: str
+    workload: str
+    output: str
+
+
 @click.command(
     cls=CliCommand,
-    examples=("unmoor history --since 24h", "unmoor history --from cluster.json.gz -o json"),
+    examples=(
+        "unmoor history --since 24h",
+        "unmoor history --pods -n shop --workload deployment/web",
+        "unmoor history --pods --since 2026-03-01 --until 2026-04-01 -o csv",
+        "unmoor history --from cluster.json.gz -o json",
+    ),
 )
+@click.option("--pods", is_flag=True, help="List the moved pods instead of the commands.")
 @click.option(
     "--since",
-    type=DURATION,
-    help="Omit commands that finished more than this long ago, such as 24h.",
+    type=TimeParam(),
+    help="Omit what ended before this time: a duration ago, such as 24h, or a date or time in UTC.",
+)
+@click.option("--until", type=TimeParam(), help="With --pods, omit the moves after this time.")
+@click.option("--node", default="", metavar="NAME", help="Show only what concerns this node.")
+@click.option(
+    "-n",
+    "--pod-namespace",
+    default="",
+    metavar="NAME",
+    help="With --pods, show only the pods of this namespace.",
 )
 @click.option(
-    "--node", default="", metavar="NAME", help="Show only commands that include this node."
+    "--workload",
+    default="",
+    metavar="[KIND/]NAME",
+    help="With --pods, show only the pods of this workload, such as deployment/web.",
 )
 @source_options
-@output_option
-def history(since: float | None, node: str, source: SourceOptions, output: str) -> None:
-    """Sum up what unmoor saved, or would have saved, and list its commands.
+@click.option(
+    "-o",
+    "--output",
+    type=click.Choice(["text", "json", "csv"]),
+    default="text",
+    show_default=True,
+    help="Output format. csv needs --pods.",
+)
+def history(source: SourceOptions, **kwargs: Any) -> None:
+    """Sum up what unmoor saved, or would have saved, and list its commands or the moved pods.
 
     For each observed pool it shows what unmoor would have saved, which nodes Karpenter removed too,
     and what blocks the others. For each adopted pool it shows the result of `unmoor report`.
     Reads the Disruption objects and the daily record that the controller keeps. Read-only.
+
+    With --pods, it shows when and why each pod moved, and which protections were overridden.
     """
+    options = HistoryOptions(**kwargs)
+    has_filter = options.until is not None or options.pod_namespace or options.workload
+    if not options.pods and (has_filter or options.output == "csv"):
+        raise click.UsageError("--until, --pod-namespace, --workload and -o csv need --pods")
+    snapshot = read_snapshot(source)
+    if options.pods:
+        _print_moves(snapshot, options)
+    else:
+        _print_commands(snapshot, options)
+
+
+def _resolve_time(snapshot: ClusterSnapshot, time: float | datetime | None) -> datetime | None:
+    return snapshot.moment.plus(-time) if isinstance(time, float) else time
+
+
+def _print_moves(snapshot: ClusterSnapshot, options: HistoryOptions) -> None:
+    from unmoor.analysis.move_history import MoveFilter, build_move_history  # noqa: PLC0415 - heavy
+    from unmoor.reports import terminal  # noqa: PLC0415
+    from unmoor.reports.render import move_output, reports  # noqa: PLC0415 - heavy
+
+    since, until = (_resolve_time(snapshot, time) for time in (options.since, options.until))
+    if since and until and until < since:
+        raise click.UsageError("--until is before --since, so no move can match")
+    is_explicit = click.get_current_context().get_parameter_source("namespace")
+    if is_explicit is click.core.ParameterSource.COMMANDLINE and not options.pod_namespace:
+        terminal.echo("note: --namespace is that of the settings; -n selects pods", err=True)
+    selected = MoveFilter(options.pod_namespace, options.workload, options.node, since, until)
+    result = build_move_history(snapshot.store, selected)
+    if options.output == "csv":
+        click.echo(move_output.render_csv(result.moves), nl=False)
+        for note in (*move_output.describe_coverage(result.coverage), *snapshot.warnings()):
+            terminal.echo(note, err=True)
+        return
+    report = {"moves": [move.to_fields() for move in result.moves], "coverage": result.coverage}
+    reports.print_report(snapshot, options.output, report, move_output.format_text(result))
+
+
+def _print_commands(snapshot: ClusterSnapshot, options: HistoryOptions) -> None:
     from unmoor.analysis import pool_history  # noqa: PLC0415 - heavy
     from unmoor.analysis.history import build_entries, list_commands, sum_entries  # noqa: PLC0415
     from unmoor.analysis.plan.build import describe_commitments  # noqa: PLC0415
     from unmoor.policy.context import bill  # noqa: PLC0415
     from unmoor.reports.render import history_text, reports  # noqa: PLC0415 - heavy
 
-    snapshot = read_snapshot(source)
-    start = None if since is None else snapshot.moment.plus(-since)
+    start, node, output = _resolve_time(snapshot, options.since), options.node, options.output
     view, moment = snapshot.store, snapshot.moment
     commands = list_commands(view, start)
     entries = build_entries(view, (c for c in commands if pool_history.includes_node(c, node)))

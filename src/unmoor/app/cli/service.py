@@ -31,7 +31,7 @@ class ServiceOutput:
         from unmoor.app.observability import logging  # noqa: PLC0415 - heavy
 
         if log_format == "auto":
-            log_format = "terminal" if os.isatty(2) else "json"
+            log_format = logging.choose_format()
         logging.configure_logging(level=log_level, log_format=log_format)
         logging.capture_library_output()
         self._output, self._log = output, logging.log

@@ -15,7 +15,7 @@ from unmoor.model.core.meta import Ref
 from unmoor.model.core.pod import Pod
 from unmoor.model.core.workload import ReplicaSet, StatefulSet
 from unmoor.model.formatting import format_names
-from unmoor.model.kinds import NODES, PODS, Resource
+from unmoor.model.kinds import NODES, PODS, REPLICA_SETS, Resource
 from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
 from unmoor.policy.jobs.job_failure import describe_job_failure
@@ -105,6 +105,21 @@ async def _describe_stuck_nodes(api: Api, drained: str, nodes: View, moment: Mom
         f"evicted pods may be scheduled to node {name}, but {cause}; cordon that node first"
         for name, cause in stuck.items()
     ]
+
+
+async def list_replica_sets(api: Api, pods: Iterable[Pod]) -> list[ReplicaSet]:
+    """Return those ReplicaSets of the pods that the user may list."""
+    keys = {
+        (pod.namespace, owner.name)
+        for pod in pods
+        if (owner := pod.metadata.controller) and owner.qualified_kind == REPLICA_SETS.kind
+    }
+    replica_sets: list[ReplicaSet] = []
+    for namespace, name in sorted(keys):
+        with suppress(ApiError):
+            query = Query(namespace=namespace, fields=f"metadata.name={name}")
+            replica_sets += (await api.list(REPLICA_SETS, query)).items
+    return replica_sets
 
 
 async def list_all(

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import sys
 from types import TracebackType
 from typing import Protocol, Self
 
@@ -95,7 +96,12 @@ class LiveTablePrinter:
         from rich.live import Live  # noqa: PLC0415
 
         self._console = Console(highlight=False)
-        self._live = Live(console=self._console, auto_refresh=False, transient=True)
+        self._live = Live(
+            console=self._console,
+            auto_refresh=False,
+            transient=True,
+            redirect_stderr=sys.stderr.isatty(),  # The records of moved pods may go to a file.
+        )
         self._rows: dict[str, DrainEvent] = {}
 
     def __enter__(self) -> Self:

@@ -23,10 +23,11 @@ from unmoor.analysis.diagnosis import outage
 from unmoor.app.api_availability import ApiAvailabilityMonitor
 from unmoor.app.drain import drain_warnings, local_data, surges
 from unmoor.app.drain.drain_warnings import DrainWarning
-from unmoor.app.drain.owner_notes import describe_lost_pods
-from unmoor.app.observability.logging import Deduplicator
+from unmoor.app.drain.owner_notes import describe_lost_pods, list_replica_sets
+from unmoor.app.observability.logging import Deduplicator, print_move
 from unmoor.errors import Failure
 from unmoor.lifecycle.effects import Patch
+from unmoor.lifecycle.moves import causes
 from unmoor.lifecycle.step import Step
 from unmoor.lifecycle.termination import drain
 from unmoor.lifecycle.termination.events import describe_stuck_pod
@@ -48,6 +49,7 @@ from unmoor.model.kinds import (
     Resource,
 )
 from unmoor.model.moment import Moment
+from unmoor.model.move_record import MoveRecord
 from unmoor.model.state.observations import ProblemKind
 from unmoor.model.state.snapshot import View
 from unmoor.policy.drain.drain import DrainDeadline
@@ -59,6 +61,7 @@ from unmoor.runtime.cache.store import Store
 from unmoor.runtime.ports import Api, Clock, Query, Recorder
 from unmoor.runtime.reconcile.interpreter import Interpreter
 from unmoor.runtime.reconcile.loop import InlineExecutor, ReconcileLoop
+from unmoor.runtime.reconcile.moves import subscribe_moves
 from unmoor.runtime.reconcile.reconciler import Reconciler, WatchSpec
 from unmoor.runtime.trace import StepRecord, Trace, format_trace
 
@@ -129,10 +132,15 @@ class NodeDrainer:
         """None until the node has been read."""
         self.may_have_written = False
         self.moved = 0
+        self.cause = causes.MANUAL
+        """What the records of the moved pods say. Set it before ``run``."""
+        self.moves: list[MoveRecord] = []
         self._ports = ports
         self._on_event = on_event
         self._abort_reason = abort_reason
         self._store = Store()
+        subscribe_moves(self._store, self.moves.append)
+        subscribe_moves(self._store, print_move)
         self._moved_owners: tuple[MovedOwner, ...] | None = None
         self._purpose = ""
         self._surges = False
@@ -207,7 +215,9 @@ class NodeDrainer:
     async def _restore_pods(self) -> None:
         try:
             async with asyncio.timeout(RESTORE_TIMEOUT_S):
-                notes = await surges.restore_pods(self._ports.api, self._ports.clock, self.node)
+                notes = await surges.restore_pods(
+                    self._ports.api, self._ports.clock, self.node, self.moves
+                )
         except TimeoutError:
             notes = [f"a pod may still be released; run `unmoor drain --surge {self.node}` again"]
         for note in notes:
@@ -269,6 +279,11 @@ class NodeDrainer:
                     self._store, drained, clock.now()
                 )
                 self._store.configure(replace(self._store.settings, surges_on_every_node=True))
+            if REPLICA_SETS not in watched:  # The records name the pods' Deployments.
+                for owner in await list_replica_sets(
+                    self._ports.api, self._store.pods_on(self.node)
+                ):
+                    self._store.put(REPLICA_SETS, owner)
             await self._report_warnings()
             await self._report_local_volumes()
             self.may_have_written = True
@@ -280,7 +295,11 @@ class NodeDrainer:
             for resource in (NODES, PODS, PDBS)
         )
         reconcile = drain.manual_drain_step(
-            deadline, self._moved_owners, purpose=self._purpose, surges=self._surges
+            deadline,
+            self._moved_owners,
+            purpose=self._purpose,
+            surges=self._surges,
+            cause=self.cause,
         )
 
         def step(view: View, key: str, memory: Memory | None, moment: Moment) -> Step[Memory]:

@@ -13,6 +13,7 @@ from unmoor.model import kinds
 from unmoor.model.core.pod import Pod
 from unmoor.model.kinds import Resource
 from unmoor.model.moment import Moment
+from unmoor.model.move_record import MoveRecord
 from unmoor.model.state.snapshot import View
 from unmoor.policy.pod_moves import surge_rejections
 from unmoor.policy.pod_moves.surge_undo import UndoAction
@@ -69,15 +70,18 @@ async def try_patches(api: Api, view: View, pod: Pod, moment: Moment) -> str:
     return ""
 
 
-async def restore_pods(api: Api, clock: Clock, node: str) -> list[str]:
-    """Undo the surges on the node, and describe the outcome."""
+async def restore_pods(api: Api, clock: Clock, node: str, moves: list[MoveRecord]) -> list[str]:
+    """Undo the surges on the node, and describe the outcome. Evictions are added to ``moves``."""
     notes, problem, remedy = list[str](), "", f"run `unmoor drain --surge {node}` again"
     for _ in range(MAX_ATTEMPTS):
+        undoer = SurgeUndoer(api, clock)
         try:
-            async for key, action, cause in SurgeUndoer(api, clock).run(node):
+            async for key, action, cause in undoer.run(node):
                 notes.append(_NOTES[action].format(pod="/".join(key), cause=cause, remedy=remedy))
         except PortError as error:
             problem = str(error)
         else:
             return notes
+        finally:
+            moves += undoer.moves
     return [*notes, f"a pod may still be released from its ReplicaSet ({problem}); {remedy}"]

@@ -27,7 +27,7 @@ from unmoor.lifecycle.effects import (
 )
 from unmoor.model import names
 from unmoor.model.karpenter.node_claim import NodeClaim
-from unmoor.model.kinds import DISRUPTIONS, LEASES
+from unmoor.model.kinds import DISRUPTIONS, LEASES, PODS
 from unmoor.model.state.observations import ProblemKind, QueryKind
 from unmoor.model.state.snapshot import View
 from unmoor.policy.provisioning import offerings
@@ -76,6 +76,8 @@ def format_verdict(verdict: Verdict) -> LogLine:
 
 def format_outcome(outcome: EffectOutcome, view: View | None = None) -> Iterator[LogLine]:
     """Yield the lines for an executed effect; some effects have none."""
+    if outcome.problem is None and _is_recorded_move(outcome.effect):
+        return
     line = (
         _format_failure(outcome)
         if outcome.problem is not None
@@ -96,6 +98,13 @@ def format_outcome(outcome: EffectOutcome, view: View | None = None) -> Iterator
             else None,
         }
         yield "debug", "offering marked unavailable", fields
+
+
+def _is_recorded_move(effect: AnyEffect) -> bool:
+    """The pod's record is logged instead of such an effect."""
+    return (
+        isinstance(effect, Evict | Delete) and effect.ref.kind == PODS.kind and bool(effect.moves)
+    )
 
 
 def format_pending_pods(record: StepRecord) -> LogLine | None:

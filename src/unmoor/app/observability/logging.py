@@ -8,6 +8,7 @@ recent steps for the same key. Object bodies are never logged, and effects carry
 from __future__ import annotations
 
 import logging
+import os
 import sys
 import warnings
 from collections import OrderedDict
@@ -39,6 +40,7 @@ from unmoor.lifecycle.effects import (
 from unmoor.model.config.timing import Timing
 from unmoor.model.formatting import escape_json
 from unmoor.model.kinds import Resource
+from unmoor.model.move_record import MoveRecord
 from unmoor.model.state.snapshot import View
 from unmoor.policy.verdict import Reason, Verdict
 from unmoor.runtime.cache.informer import InvalidObjectMessage
@@ -98,27 +100,47 @@ MAX_FIELD_CHARS = 2_000
 """Longer log fields are truncated, since objects and API responses can hold text of any length."""
 SLOW_PASS_INTERVAL_S = 60.0
 """A longer gap between two searches for nodes to disrupt is unusual, and is logged."""
+MOVED_POD = "moved pod"
+_INFO_LOGGER = structlog.make_filtering_bound_logger(logging.INFO)
 
 log = structlog.get_logger()
 
 
 def configure_logging(*, level: str, log_format: str, stream: TextIO | None = None) -> None:
     """Set up structlog for this process. ``log_format`` is "json", "text" or "terminal"."""
-    shared: list[Any] = [
-        structlog.processors.add_log_level,
-        structlog.processors.TimeStamper(fmt="iso", utc=True, key="time"),
-        structlog.processors.format_exc_info,
-        _truncate_fields,
-    ]
-    renderer: Any = {"json": _render_json, "text": _render_text, "terminal": render_entry}[
-        log_format
-    ]
     structlog.configure(
-        processors=[*shared, renderer],
+        processors=_list_processors(log_format),
         wrapper_class=structlog.make_filtering_bound_logger(getattr(logging, level.upper())),
         logger_factory=structlog.PrintLoggerFactory(stream or sys.stderr),
         cache_logger_on_first_use=False,
     )
+
+
+def choose_format() -> str:
+    """Return the format that suits standard error."""
+    return "terminal" if os.isatty(2) else "json"
+
+
+def _list_processors(log_format: str) -> list[Any]:
+    renderers = {"json": _render_json, "text": _render_text, "terminal": render_entry}
+    return [
+        structlog.processors.add_log_level,
+        structlog.processors.TimeStamper(fmt="iso", utc=True, key="time"),
+        structlog.processors.format_exc_info,
+        _truncate_fields,
+        renderers[log_format],
+    ]
+
+
+def log_move(move: MoveRecord) -> None:
+    """Write a pod's record to the log. It is the durable copy, so no log level suppresses it."""
+    structlog.wrap_logger(None, wrapper_class=_INFO_LOGGER).info(MOVED_POD, **move.to_fields())
+
+
+def print_move(move: MoveRecord) -> None:
+    """Write the same line to standard error, for a command that has no log."""
+    stderr, processors = structlog.PrintLogger(sys.stderr), _list_processors(choose_format())
+    structlog.wrap_logger(stderr, processors, _INFO_LOGGER).info(MOVED_POD, **move.to_fields())
 
 
 def capture_library_output() -> None:

@@ -13,6 +13,7 @@ from unmoor.model.formatting import escape_unprintable
 SENTENCE_FIELDS = {
     "because": "",
     "why": "",
+    "cause": "",
     "problem": "",
     "error": "",
     "detail": "",
@@ -36,7 +37,9 @@ def render_entry(_logger: Any, _method: str, event: MutableMapping[str, Any]) ->
     traces = [line for key in TRACE_FIELDS for line in str(event.pop(key, "")).splitlines()]
     if level == "info":
         event.pop("controller", None)
-    fields = ", ".join(f"{key}={value}" for key, value in event.items() if value not in (None, ""))
+    fields = ", ".join(
+        f"{key}={value}" for key, value in event.items() if value not in (None, "", ())
+    )
     lines = _wrap(f"{time:%H:%M:%S} ", f"{head}: {fields}" if fields else head)
     lines += [line for sentence in sentences for line in _wrap(INDENT, sentence)]
     return "\n".join((*lines, *map(escape_unprintable, traces)))

@@ -16,7 +16,7 @@ from unmoor import __version__
 from unmoor.app.connect import check_served, connect, detect_api
 from unmoor.app.karpenter import check_stopped, fail_when_started
 from unmoor.app.observability.cloud_metrics import MeteredCloud
-from unmoor.app.observability.logging import LogObserver
+from unmoor.app.observability.logging import LogObserver, log_move
 from unmoor.app.observability.metrics import Metrics
 from unmoor.app.observability.pod_startup import PodStartupObserver
 from unmoor.app.observability.pool_log import PoolLog, log_pools
@@ -73,6 +73,7 @@ from unmoor.runtime.ports import (
     get_status_checks,
 )
 from unmoor.runtime.reconcile.executor import ThreadExecutor
+from unmoor.runtime.reconcile.moves import subscribe_moves
 from unmoor.runtime.reconcile.registry import select_reconcilers
 from unmoor.runtime.recorder import EventRecorder
 
@@ -222,6 +223,7 @@ async def run(options: RunOptions, on_bound: Callable[[BoundPorts], None]) -> No
             _follow_prices(stack, catalog, controller)
         live.view = log_observer.view = pool_log.view = controller.store
         log_observer.trace = controller.trace
+        subscribe_moves(controller.store, log_move)
         _attach_metrics(metrics, controller, webhook)
         _log_startup(options, controller)
         if options.observe and options.api is KarpenterApi.V1 and options.mode == "standalone":

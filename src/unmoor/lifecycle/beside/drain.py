@@ -16,12 +16,14 @@ from unmoor.lifecycle.disruption import events
 from unmoor.lifecycle.effects import AnyEffect, Delete, MetricSample, Publish
 from unmoor.lifecycle.step import Step, join
 from unmoor.lifecycle.termination import announcement, drain, surge_undo
+from unmoor.lifecycle.termination.drain_options import describe_moves
 from unmoor.lifecycle.termination.eviction import Memory
 from unmoor.model.core.node import Node
 from unmoor.model.disruption import Disruption, DisruptionPhase
 from unmoor.model.karpenter.node_claim import NodeClaim
 from unmoor.model.kinds import object_ref
 from unmoor.model.moment import Moment
+from unmoor.model.move_record import MoveKind, MoveRecord
 from unmoor.model.state.snapshot import View
 from unmoor.policy import pods
 from unmoor.policy.commands import eviction_check, held_nodes
@@ -113,7 +115,8 @@ def _drain_node(
         return wait
     if deadline.needs_deletion(progress):
         # unmoor may not delete pods here. Karpenter does so once the claim is deleted.
-        return join(wait, _delete_claim(view, command, node, claim))
+        moves = _describe_remaining_pods(view, node, moment)
+        return join(wait, _delete_claim(view, command, node, claim, moves))
     if progress.is_drained:
         return join(progress.step, _delete_claim(view, command, node, claim))
     return progress.step
@@ -131,7 +134,19 @@ def _plan_step(
     return drain.confirm(view, node, options.method, progress, moment)
 
 
-def _delete_claim(view: View, command: Disruption, node: Node, claim: NodeClaim) -> Step[Memory]:
+def _describe_remaining_pods(view: View, node: Node, moment: Moment) -> tuple[MoveRecord, ...]:
+    records = describe_moves(view, node, announcement.get_drain_options(view, node), moment)
+    left = pods.filter_evictable(view.pods_on(node.name), moment, pods.get_stuck_timeouts(view))
+    return tuple(records.build(p, MoveKind.LEFT_TO_KARPENTER) for p in left if not p.is_deleting)
+
+
+def _delete_claim(
+    view: View,
+    command: Disruption,
+    node: Node,
+    claim: NodeClaim,
+    moves: tuple[MoveRecord, ...] = (),
+) -> Step[Memory]:
     labels = {"reason": command.action, "provisioner": claim.node_pool_name}
     delete = Delete(
         ref=object_ref(claim),
@@ -139,6 +154,7 @@ def _delete_claim(view: View, command: Disruption, node: Node, claim: NodeClaim)
         precedes=(object_ref(command), object_ref(node)),
         cause=f"{command.name}: {command.spec.reason}",
         metrics=(MetricSample("machines_terminated", labels),),
+        moves=moves,
     )
     recorded = next(recorded for recorded in command.nodes if recorded.uid == node.uid)
     return Step(effects=(delete, *events.terminating_events(view, node, recorded, command)))

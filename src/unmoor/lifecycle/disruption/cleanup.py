@@ -83,18 +83,24 @@ def _roll_back(node: Node, cause: str, *, was_uncordoned: bool = False) -> Step[
     return Step(effects=(patch,), verdicts=(verdict,))
 
 
+def group_finished(view: View) -> list[list[Disruption]]:
+    """Return the finished commands, the observed ones and the manual drains, each oldest first."""
+    finished = (c for c in view.all(DISRUPTIONS).values() if c.is_finished and not c.is_deleting)
+    groups: dict[tuple[bool, bool], list[Disruption]] = {}
+    for command in sorted(finished, key=lambda command: command.sort_key):
+        groups.setdefault((command.spec.is_observed, command.is_manual_drain), []).append(command)
+    return [groups[key] for key in sorted(groups)]
+
+
 def find_prunable(view: View, moment: Moment) -> list[Disruption]:
     """Return a batch of finished commands beyond the history limit, oldest first.
 
-    Observe-mode commands are counted separately. Those that the table of backoffs keeps stay.
+    Each group has the limit to itself. Those that the table of backoffs keeps stay.
     """
     if view.settings.errors:
         return []  # The faulty setting may be the user's limit, and the default may be lower.
-    finished = [c for c in view.all(DISRUPTIONS).values() if c.is_finished and not c.is_deleting]
-    finished.sort(key=lambda command: command.sort_key)
     prunable: dict[str, Disruption] = {}
-    for is_observed in (False, True):
-        group = [command for command in finished if command.spec.is_observed is is_observed]
+    for group in group_finished(view):
         excess = max(len(group) - view.settings.disruption_history_limit, 0)
         prunable |= {command.name: command for command in group[:excess]}
     if not prunable:

@@ -9,7 +9,6 @@ from collections.abc import Mapping, Sequence
 from typing import Any
 
 from unmoor.lifecycle.effects import Publish, publish
-from unmoor.model.core.meta import Ref
 from unmoor.model.core.node import Node
 from unmoor.model.disruption import (
     DisruptedNode,
@@ -17,10 +16,9 @@ from unmoor.model.disruption import (
     DisruptionPhase,
     ExclusionReason,
     NodeExclusion,
-    PartialDrain,
     Stall,
 )
-from unmoor.model.formatting import format_names, format_usd_per_h, parse_usd, pluralize
+from unmoor.model.formatting import format_names, pluralize
 from unmoor.model.karpenter.node_claim import NodeClaim
 from unmoor.model.karpenter.node_pool import NodePool
 from unmoor.model.kinds import CONFIG_MAPS, object_ref
@@ -187,18 +185,6 @@ def replanned_event(command: Disruption, failure: Verdict, new_plan: str) -> Pub
     cause = failure.body
     message = f"{command.name} is changing its plan: {cause}; the new plan is {new_plan}"
     return Publish(regarding=object_ref(command), reason="DeprovisioningReplanned", message=message)
-
-
-def made_room_event(command: Disruption, drain: PartialDrain, pod: Ref) -> Publish:
-    saving = None if command.has_excluded_nodes else parse_usd(command.spec.saving_per_hour)
-    outcome = f", which saves {format_usd_per_h(saving)}" if saving else ""
-    others = format_names(drain.room_for) if drain.room_for else "other pods"
-    message = (
-        f"evicted from node {drain.node.name} to make room for {others}, so that "
-        f"{format_names([node.name for node in command.nodes])} can be removed{outcome} "
-        f"({command.name})"
-    )
-    return Publish(regarding=pod, reason="Evicted", message=message)
 
 
 def describe_no_candidates(command: Disruption) -> str:

@@ -15,8 +15,8 @@ import msgspec
 from msgspec.structs import replace
 
 from unmoor.lifecycle import live_reads
-from unmoor.lifecycle.disruption import events
-from unmoor.lifecycle.effects import Patch, patch_if_unchanged
+from unmoor.lifecycle.effects import Evict, Patch, patch_if_unchanged
+from unmoor.lifecycle.moves.records import build_for_partial_drain
 from unmoor.lifecycle.rejected_writes import check_rejected_write
 from unmoor.lifecycle.step import Step, join, report_step
 from unmoor.lifecycle.termination import eviction
@@ -47,10 +47,12 @@ def reconcile(view: View, key: str, memory: Memory | None, moment: Moment) -> St
             return Step()
         read_step = live_reads.confirm_command_gone(view, tainted[0], key, moment)
         return join(poll, read_step or _set_taints(view, tainted, ""))
-    step = _report_evictions(view, command, memory or Memory(started_at=moment.mono))
     if command.is_making_room:
-        return join(join(step, poll), _advance(view, command, step.memory or Memory(), moment))
-    step = replace(step, memory=None)
+        memory = memory or Memory(started_at=moment.mono)
+        accepted = eviction.find_newly_accepted(view, memory)
+        memory = replace(memory, attempts=memory.attempts | accepted)
+        return join(replace(poll, memory=memory), _advance(view, command, memory, moment))
+    step = Step[Memory]()
     if command.has_displaced_pods and command.status.partial_drain.pods_moved is None:
         step = join(step, _record(command, podsMoved=_count_moved(view, command)))
     return join(join(step, poll), _set_taints(view, tainted, "")) if tainted else step
@@ -92,7 +94,10 @@ def _evict(view: View, command: Disruption, memory: Memory, moment: Moment) -> S
     if step.effects and _must_stop(view, command, moment):
         return Step(memory=memory)
     cause = f"making room for {command.name}"
-    return replace(step, effects=tuple(replace(evict, cause=cause) for evict in step.effects))
+    moves = {pod.uid: build_for_partial_drain(view, command, pod) for pod in pods}
+    evictions = (effect for effect in step.effects if isinstance(effect, Evict))
+    effects = (replace(evict, cause=cause, moves=(moves[evict.ref.uid],)) for evict in evictions)
+    return replace(step, effects=tuple(effects))
 
 
 def _must_stop(view: View, command: Disruption, moment: Moment) -> bool:
@@ -100,17 +105,6 @@ def _must_stop(view: View, command: Disruption, moment: Moment) -> bool:
         command.status.partial_drain.started_at
     ) >= partial_drains.get_timeout_s(command)
     return is_late or eviction_check.find_stop(view, command, None, moment) is not None
-
-
-def _report_evictions(view: View, command: Disruption, memory: Memory) -> Step[Memory]:
-    accepted = eviction.find_newly_accepted(view, memory)
-    notices = tuple(
-        events.made_room_event(command, drain, accepted[uid].ref)
-        for drain in command.spec.partial_drains
-        for uid in drain.pods.values()
-        if uid in accepted
-    )
-    return Step(notices, replace(memory, attempts=memory.attempts | accepted))
 
 
 def _count_moved(view: View, command: Disruption) -> int:

@@ -18,6 +18,7 @@ from msgspec.structs import replace
 
 from unmoor.lifecycle import event_dedupe, live_reads
 from unmoor.lifecycle.effects import cordon, publish_all
+from unmoor.lifecycle.moves import causes
 from unmoor.lifecycle.rejected_writes import check_rejected_write
 from unmoor.lifecycle.step import Step, join, report_step
 from unmoor.lifecycle.termination import (
@@ -28,7 +29,7 @@ from unmoor.lifecycle.termination import (
     pod_selection,
     surge,
 )
-from unmoor.lifecycle.termination.drain_options import DrainOptions, missing_labels
+from unmoor.lifecycle.termination.drain_options import DrainOptions, describe_moves, missing_labels
 from unmoor.lifecycle.termination.drain_phase import (
     AwaitingLoadBalancers,
     AwaitingScheduler,
@@ -210,12 +211,14 @@ def _evict(
         *selection.step.verdicts,
         *events.stuck_pod_verdicts(node, options.method, plan),
     )
+    removals = (*evictions.effects, *(deletion.effect for deletion in deletions))
+    if removals:
+        removals = describe_moves(view, node, options, moment, verdicts).attach(removals)
     poll_at = moment.after(view.settings.timing.drain_poll_interval_s)
     step = Step(
         effects=(
-            *evictions.effects,
+            *removals,
             *selection.step.effects,
-            *(deletion.effect for deletion in deletions),
             *publish_all(verdicts, events.MAX_POD_EVENTS_PER_STEP + MAX_LISTED_NAMES),
         ),
         memory=evictions.memory,
@@ -237,10 +240,13 @@ def manual_drain_step(
     *,
     purpose: str = "",
     surges: bool = False,
+    cause: causes.MoveCause = causes.MANUAL,
 ) -> Callable[[View, str, Memory | None, Moment], Step[Memory]]:
     if moved is not None and deadline.length_s is not None:
         deadline = replace(deadline, max_grace_s=deadline.length_s * MAX_GRACE_SHARE)
-    options = DrainOptions(deadline=deadline, moved=moved, purpose=purpose, surges=surges)
+    options = DrainOptions(
+        deadline=deadline, moved=moved, purpose=purpose, surges=surges, cause=cause
+    )
 
     def step(view: View, key: str, memory: Memory | None, moment: Moment) -> Step[Memory]:
         node = view.node(key)

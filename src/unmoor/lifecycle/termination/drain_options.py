@@ -2,14 +2,20 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
+
 import msgspec
 
+from unmoor.lifecycle.moves import causes
+from unmoor.lifecycle.moves.overrides import Overrides
+from unmoor.lifecycle.moves.records import DrainRecords
 from unmoor.model import names
 from unmoor.model.core.node import Node
 from unmoor.model.disruption import MovedOwner
 from unmoor.model.moment import Moment
+from unmoor.model.state.snapshot import View
 from unmoor.policy.drain.drain import DrainDeadline
-from unmoor.policy.verdict import Method
+from unmoor.policy.verdict import Method, Verdict
 
 
 class DrainOptions(msgspec.Struct, frozen=True, kw_only=True):
@@ -22,6 +28,8 @@ class DrainOptions(msgspec.Struct, frozen=True, kw_only=True):
     """The owners of the node's pods, if the drain is voluntary although it has no Disruption."""
     purpose: str = ""
     """The disruption method of such a drain."""
+    cause: causes.MoveCause = causes.MANUAL
+    """What the records of the moved pods say, if the drain is not the controller's."""
     surges: bool = False
     """Pods may surge although the drain has no Disruption."""
     is_node_claim: bool = False
@@ -38,6 +46,15 @@ class DrainOptions(msgspec.Struct, frozen=True, kw_only=True):
     def is_past_deadline(self, moment: Moment) -> bool:
         left_s = self.deadline.get_remaining_s(moment.wall)
         return left_s is not None and left_s <= 0
+
+
+def describe_moves(
+    view: View, node: Node, options: DrainOptions, moment: Moment, verdicts: Sequence[Verdict] = ()
+) -> DrainRecords:
+    is_manual = options.method is Method.DRAIN
+    cause = options.cause if is_manual else causes.describe_drain(view, node)
+    overrides = Overrides(view, node, options.deadline, cause.method, moment)
+    return DrainRecords(view, cause, overrides, verdicts)
 
 
 def missing_labels(node: Node, options: DrainOptions) -> dict[str, str]:

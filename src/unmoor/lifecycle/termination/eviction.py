@@ -112,7 +112,7 @@ def memory_for_node(node: Node, memory: Memory | None, moment: Moment) -> Memory
 def record_results(
     view: View, node: Node, memory: Memory, moment: Moment, *, method: Method, is_cordoned: bool
 ) -> EvictionUpdate:
-    """Record eviction results. Each accepted eviction is published and counted once.
+    """Record eviction results. Each accepted eviction is counted once.
 
     ``is_cordoned`` means that the cordon and any load balancer label are in place.
     """
@@ -137,13 +137,8 @@ def record_results(
         progressed_at=moment.mono if is_progressing else memory.progressed_at,
     )
 
-    message = f"evicted from node {node.name}, which is being drained"
-    evicted_events = [
-        Publish(regarding=accepted[uid].ref, reason="Evicted", message=message)
-        for uid in sorted(accepted)
-    ]
     verdicts = _returning_verdicts(view, node, updated, live, method)
-    return EvictionUpdate(updated, (*evicted_events, *publish_all(verdicts)), verdicts)
+    return EvictionUpdate(updated, publish_all(verdicts), verdicts)
 
 
 def find_newly_accepted(view: View, memory: Memory) -> dict[str, EvictionAttempt]:

@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import Any
 
 from unmoor.lifecycle.effects import Evict, Patch
+from unmoor.lifecycle.moves.records import build_for_undo
 from unmoor.lifecycle.step import Step, join, report_step
 from unmoor.lifecycle.termination import surge_patches
 from unmoor.model import names
@@ -93,7 +94,7 @@ def undo(view: View, node: Node, pod: Pod, moment: Moment) -> Step[Any]:
     planned = surge_undo.decide(view, pod, moment)
     if planned.action is UndoAction.KEEP:
         return report_step(_build_kept_verdict(node, pod, planned.cause))
-    effect = build_effect(planned, moment)
+    effect = build_effect(view, planned, moment)
     if not isinstance(effect, Evict):
         return Step(effects=(effect,) if effect else ())
     last = view.observation(QueryKind.EVICTION, pod.uid)
@@ -105,7 +106,7 @@ def undo(view: View, node: Node, pod: Pod, moment: Moment) -> Step[Any]:
     return join(step, report_step(_build_kept_verdict(node, pod, cause)))
 
 
-def build_effect(planned: UndoStep, moment: Moment) -> Patch | Evict | None:
+def build_effect(view: View, planned: UndoStep, moment: Moment) -> Patch | Evict | None:
     match planned.action:
         case UndoAction.MARK_SURPLUS:
             return surge_patches.mark_surplus(planned.pod)
@@ -114,7 +115,8 @@ def build_effect(planned: UndoStep, moment: Moment) -> Patch | Evict | None:
         case UndoAction.REMOVE_MARKS:
             return surge_patches.remove_marks(planned.pod)
         case UndoAction.EVICT:
-            return Evict(ref=object_ref(planned.pod), cause=planned.cause)
+            move = build_for_undo(view, planned.pod, planned.cause)
+            return Evict(ref=object_ref(planned.pod), cause=planned.cause, moves=(move,))
         case _:
             return None
 

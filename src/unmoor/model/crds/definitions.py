@@ -313,14 +313,41 @@ def _actual_costs_schema() -> JSON:
     )
 
 
-def _disruption_status() -> JSON:
-    exclusion = schema.object_type(
+def _pod_moves_schema() -> JSON:
+    record = schema.object_type(
+        movedAt=schema.time("When the API server accepted the request."),
+        namespace=schema.string(),
+        pod=schema.string(),
+        uid=schema.string(),
+        workload=schema.string("The pod's workload, as Kind/name."),
+        workloadUID=schema.string(),
+        node=schema.string(),
+        action=schema.string("Evicted, Surged, Deleted or LeftToKarpenter."),
+        method=schema.string("Machine-readable cause."),
+        cause=schema.string("Human-readable cause."),
+        command=schema.string("Name of the Disruption."),
+        overridden=schema.array_type(schema.string(), "The protections that gave way."),
+        overriddenBy=schema.string("The deadline or action to which they gave way."),
+    )
+    return schema.object_type(
+        "The pods that the command has moved.",
+        records=schema.array_type(record, "One record for each pod, oldest first."),
+        omitted=schema.integer("Number of records that did not fit, and are only in the log."),
+        lastUID=schema.string("UID of the last pod that was stored or counted."),
+    )
+
+
+def _exclusion_schema() -> JSON:
+    return schema.object_type(
         required=("reason",),
         reason=schema.string("Machine-readable reason.")
         | {"enum": [item.value for item in ExclusionReason]},
         message=schema.string("Human-readable explanation."),
         owners=schema.array_type(schema.string(), "UIDs of the controllers whose pods kept it."),
     )
+
+
+def _disruption_status() -> JSON:
     phases = {"enum": [p.value for p in DisruptionPhase], "default": DisruptionPhase.PENDING.value}
     status = schema.object_type(
         "Progress of the command.",
@@ -328,7 +355,9 @@ def _disruption_status() -> JSON:
         phaseSince=schema.time("When the current phase began."),
         message=schema.string("Human-readable explanation of the outcome."),
         cause=schema.string("Why an observed command has ended."),
-        leftOut=schema.map_type(exclusion, "Nodes that were dropped from the command, by name."),
+        leftOut=schema.map_type(
+            _exclusion_schema(), "Nodes that were dropped from the command, by name."
+        ),
         launched=schema.map_type(schema.string(), "UIDs of the created replacements, by name."),
         skipped=schema.array_type(
             schema.string(), "Replacements that were not launched, since nodes were dropped."
@@ -345,6 +374,7 @@ def _disruption_status() -> JSON:
             "Owners whose pods are evicted first, in ascending order of turn.",
         ),
         partialDrain=_partial_drain_status_schema(),
+        podMoves=_pod_moves_schema(),
         actual=_actual_costs_schema(),
         lastUnreadyAt=schema.time("When the bake time last began again."),
         health=schema.map_type(_health_schema(), "Results for the rollouts, by pool."),

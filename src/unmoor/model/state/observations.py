@@ -119,6 +119,8 @@ class QueryKind(StrEnum):
     """A Prometheus query -> its last ALERTS result that had a series."""
     EVICTED_PODS = "evicted-pods"
     """Pod UID -> the Eviction that the watch showed, whatever requested it, for a few minutes."""
+    MOVE = "move"
+    """Pod UID -> the MoveRecord of a pod that this process has moved, for a few minutes."""
     RECORD = "record"
     """The name of the daily record's ConfigMap -> that ConfigMap, which is not watched."""
     OBJECT = "object"

@@ -38,6 +38,7 @@ def format_history(
 ) -> Iterator[str]:
     if not entries:
         yield "No commands are recorded. A running unmoor keeps each as a Disruption object."
+        yield "A node that a user or the cloud deleted has no command; see the log."
     for sentence in _format_totals(entries, totals, pools):
         yield from wrap("", sentence)
     if commitments is not None:
@@ -68,14 +69,19 @@ def format_history(
 def _format_totals(
     entries: Sequence[HistoryEntry], totals: HistoryTotals, pools: PoolHistory
 ) -> Iterator[str]:
+    manual = [entry for entry in entries if entry.is_manual]
+    entries = [entry for entry in entries if not entry.is_manual]
+    moved_by_hand = sum(entry.pods_moved or 0 for entry in manual)
     observed = sum(entry.phase == DisruptionPhase.OBSERVED for entry in entries)
     finished = sum(DisruptionPhase(entry.phase).is_final for entry in entries)
     if finished:
         yield (
             f"{totals.succeeded} of {pluralize(finished, 'finished command')} succeeded: "
             f"{pluralize(totals.nodes_removed, 'node')} removed, "
-            f"{pluralize(totals.pods_moved, 'pod')} moved."
+            f"{pluralize(totals.pods_moved - moved_by_hand, 'pod')} moved."
         )
+    if manual:
+        yield f"{pluralize(len(manual), 'manual drain')} moved {pluralize(moved_by_hand, 'pod')}."
     if failed := [entry.name for entry in entries if entry.rollout_failure]:
         yield f"The health check of a rollout failed for {format_names(failed)}."
     if unrecovered := sum(entry.outcome == NOT_RECOVERED for entry in entries):
@@ -169,7 +175,7 @@ def _format_observed(pool: ObservedPool) -> Iterator[str]:
 
 def _format_commands(entries: Sequence[HistoryEntry]) -> Iterator[str]:
     header = ("NAME", "PHASE", "TOOK", "NODES", "PODS", "PREDICTED", "ACTUAL")
-    heading, *rows = _format_table([header, *map(_build_row, entries)])
+    heading, *rows = format_table([header, *map(_build_row, entries)])
     yield from ("", heading)
     for entry, row in zip(entries, rows, strict=True):
         yield row
@@ -183,6 +189,10 @@ def _list_notes(entry: HistoryEntry) -> Iterator[str]:
     started = f"started {rfc3339(entry.started_at)}" if entry.started_at else ""
     yield ", ".join(filter(None, (entry.outcome, started, _name_nodes(entry))))
     yield entry.message
+    for limit, count in (entry.overrides or {}).items():
+        yield f"forced: {limit} overrode the protections of {pluralize(count, 'pod')}"
+    if entry.drained_by:
+        yield f"a user had drained it before: {format_names(entry.drained_by)}"
     if entry.stalled:
         yield f"stalled: {entry.stalled.message}"
     if entry.rollout_failure:
@@ -202,18 +212,18 @@ def _name_nodes(entry: HistoryEntry) -> str:
 
 def _build_row(entry: HistoryEntry) -> tuple[str, ...]:
     savings = (entry.predicted_saving_per_hour, entry.real_saving_per_hour)
-    nodes = len(entry.nodes)
+    nodes, moved = len(entry.nodes), "-" if entry.pods_moved is None else str(entry.pods_moved)
     return (
         entry.name,
-        entry.phase,
+        "Manual" if entry.is_manual else entry.phase,
         "-" if entry.duration_seconds is None else format_duration(round(entry.duration_seconds)),
         f"{nodes - len(entry.left_out)} of {nodes}" if entry.left_out else str(nodes),
-        f"{'-' if entry.pods_moved is None else entry.pods_moved} ({entry.predicted_pods_moved})",
+        moved if entry.is_manual else f"{moved} ({entry.predicted_pods_moved})",
         *("-" if amount is None else format_usd(amount) for amount in savings),
     )
 
 
-def _format_table(rows: Sequence[Sequence[str]]) -> Iterator[str]:
+def format_table(rows: Sequence[Sequence[str]]) -> Iterator[str]:
     widths = [max(map(len, column)) for column in zip(*rows, strict=True)]
     gap = "  " if sum(widths) + 2 * (len(widths) - 1) <= TABLE_WIDTH else " "
     return (gap.join(map(str.ljust, row, widths)).rstrip() for row in rows)

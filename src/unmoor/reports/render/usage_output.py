@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import csv
 import io
-import re
 from collections.abc import Iterator, Sequence
 from importlib.resources import files
 from string import Template
@@ -12,15 +11,12 @@ from string import Template
 import msgspec
 
 from unmoor.analysis.usage_report import PoolReport, ReportDay, UsageReport
-from unmoor.model.formatting import escape_unprintable
 from unmoor.reports.render import usage_wording
 from unmoor.reports.render.page import hash_for_csp, to_elements
 from unmoor.reports.render.plan_markdown import quote
 from unmoor.reports.render.reports import wrap
+from unmoor.reports.render.spreadsheets import protect_cell
 from unmoor.reports.render.usage_chart import render_charts
-
-_CONVERTED = re.compile(r"true|false|(jan|feb|mar|apr|may|jun|jul|aug|sep|oct|nov|dec)[-.\d]+")
-"""Valid pool names that a spreadsheet turns into a truth value or a date."""
 
 
 def _list_adopted_first(report: UsageReport) -> list[PoolReport]:
@@ -67,15 +63,9 @@ def render_csv(report: UsageReport) -> str:
     writer = csv.writer(out, lineterminator="\n")
     writer.writerow(("pool", *ReportDay.__struct_fields__))
     for pool in report.pools:
-        name = _protect_cell(pool.pool)
+        name = protect_cell(pool.pool)
         writer.writerows((name, *msgspec.structs.astuple(day)) for day in pool.days)
     return out.getvalue()
-
-
-def _protect_cell(text: str) -> str:
-    """Prefix what a spreadsheet might take for a formula, a number or a date."""
-    text = escape_unprintable(text)
-    return text if text[:1].isalpha() and not _CONVERTED.fullmatch(text) else f"'{text}"
 
 
 def render_page(report: UsageReport, cautions: Sequence[str] = ()) -> str:

@@ -71,6 +71,7 @@ from unmoor.runtime.ports import (
     build_eviction_body,
 )
 from unmoor.runtime.reconcile.interruption_inbox import InterruptionInbox
+from unmoor.runtime.reconcile.moves import MoveTracker
 from unmoor.runtime.reconcile.reconciler import SINGLETON_KEY
 from unmoor.runtime.reconcile.write_order import WriteOrder
 from unmoor.runtime.trace import EffectOutcome
@@ -170,6 +171,7 @@ class Interpreter:
         self._fencing_calls = asyncio.Semaphore(self.max_fencing_calls)
         self._node_list_lock = asyncio.Lock()
         self._order = WriteOrder()
+        self.moves = MoveTracker(store, clock, self._send_event)
         self._inbox = InterruptionInbox(None, store, clock)
         self.status_checks: StatusChecks | None = None
         self.prometheus: Prometheus | None = None
@@ -220,11 +222,14 @@ class Interpreter:
         if not may_act():
             return EffectOutcome(effect, Problem(ProblemKind.FAILED, "not leading"))
         try:
-            repeat_s = event_dedupe.dedupe_interval_s(effect, self._store.settings.timing)
-            self._recorder.publish(effect, self._clock.now().wall, repeat_s)
+            self._send_event(effect)
         except Exception:  # noqa: BLE001  # a bug; reported as a crash
             return EffectOutcome(effect, _INTERNAL_ERROR, traceback.format_exc())
         return EffectOutcome(effect)
+
+    def _send_event(self, event: Publish) -> None:
+        repeat_s = event_dedupe.dedupe_interval_s(event, self._store.settings.timing)
+        self._recorder.publish(event, self._clock.now().wall, repeat_s)
 
     async def _execute_one(
         self, effect: _AsyncEffect, may_act: MayAct, *, is_urgent: bool
@@ -273,9 +278,10 @@ class Interpreter:
             case Create():
                 return await self._create(effect)
             case Delete():
-                return await self._write(effect.ref, lambda: self._delete(effect))
+                deletion = self._write(effect.ref, lambda: self._delete(effect))
+                return await self.moves.track(effect, deletion)
             case Evict():
-                return await self._evict(effect)
+                return await self.moves.track(effect, self._evict(effect))
             case Launch():
                 return await self._launch(effect)
             case Terminate():

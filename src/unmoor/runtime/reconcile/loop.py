@@ -183,7 +183,7 @@ class ReconcileLoop:
             self._pause_search()
         for worker in self._workers:
             if worker.reconciler.triggered_by is kind:
-                worker.enqueue(subject)
+                worker.enqueue(SINGLETON_KEY if worker.reconciler.is_singleton else subject)
 
     def _pause_search(self) -> None:
         executor = self.executors[ExecutionMode.SEARCH_WORKER]

@@ -30,6 +30,7 @@ from unmoor.lifecycle.disruption import (
 from unmoor.lifecycle.disruption import controller as disruption_controller
 from unmoor.lifecycle.interruption import controller as interruption_controller
 from unmoor.lifecycle.interruption import polling
+from unmoor.lifecycle.moves import storage as move_storage
 from unmoor.lifecycle.node_claim import (
     consistency,
     disruption_conditions,
@@ -606,6 +607,12 @@ RECONCILERS: tuple[Reconciler, ...] = (
         ),
     ),
     Reconciler(
+        name="pod-moves",
+        step=move_storage.reconcile,
+        triggered_by=QueryKind.MOVE,
+        is_singleton=True,
+    ),
+    Reconciler(
         name="alert-query", step=alert_query.poll, is_singleton=True, observations_expire=True
     ),
     Reconciler(name="alert-status", step=alert_query.record, triggered_by=QueryKind.ALERTS),
@@ -752,7 +759,7 @@ BESIDE_RECONCILERS: tuple[Reconciler, ...] = (
         for entry in RECONCILERS
         if entry.name in {"deprovisioning", "alert-query", "alert-status", "unreadable", "settings"}
         or entry.name in {"status-checks", "status-check-results", "waiting-daemons", "steering"}
-        or entry.name in {"disruption-commands", "partial-drain"}
+        or entry.name in {"disruption-commands", "partial-drain", "pod-moves"}
     ),
 )
 """The reconcilers that run beside Karpenter, which does everything else."""

@@ -13,7 +13,7 @@ from typing import Any
 import msgspec
 from msgspec.structs import replace
 
-from unmoor.errors import Failure
+from unmoor.errors import ClusterForbidden, Failure
 from unmoor.model import karpenter_v1, names, usage_record
 from unmoor.model.core.meta import JSON
 from unmoor.model.installation import Leader
@@ -62,7 +62,8 @@ async def read_cluster(
             if error.code == HTTPStatus.UNAUTHORIZED:
                 reason = "the credentials were rejected; check the user in the kubeconfig"
             if error.code == HTTPStatus.UNAUTHORIZED or kind == "Node":
-                raise Failure(
+                failure = ClusterForbidden if is_forbidden else Failure
+                raise failure(
                     f"cannot list {resource.plural} ({error.message}): {reason}"
                 ) from None
             inventory.list_errors[kind] = reason

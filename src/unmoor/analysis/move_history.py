@@ -1,0 +1,100 @@
+"""Lists the pods that the stored commands have moved, and says which moves are missing."""
+
+from __future__ import annotations
+
+from datetime import datetime
+from typing import NamedTuple
+
+from msgspec.structs import replace
+
+from unmoor.analysis.history import build_entry, list_commands
+from unmoor.analysis.plan.schema import ReportStruct
+from unmoor.analysis.pool_history import includes_node
+from unmoor.lifecycle.disruption.cleanup import group_finished
+from unmoor.model.disruption import Disruption
+from unmoor.model.move_record import MoveRecord
+from unmoor.model.state.snapshot import View
+
+
+class MoveFilter(NamedTuple):
+    """An empty field matches every move. ``workload`` is a name, or ``kind/name``."""
+
+    namespace: str = ""
+    workload: str = ""
+    node: str = ""
+    since: datetime | None = None
+    until: datetime | None = None
+
+    def matches(self, move: MoveRecord) -> bool:
+        workload = move.workload.lower()
+        return (
+            self.namespace in {"", move.namespace}
+            and self.workload.lower() in {"", workload, workload.partition("/")[2]}
+            and self.node in {"", move.node}
+            and self.overlaps(move.moved_at, move.moved_at)
+        )
+
+    def overlaps(self, start: datetime, end: datetime | None) -> bool:
+        ends_before = self.since is not None and end is not None and end < self.since
+        return not ends_before and (self.until is None or start <= self.until)
+
+
+class MoveCoverage(ReportStruct):
+    """What the stored commands can show.
+
+    They reach back to ``since``, which is None if there are none. With ``is_truncated``, the
+    history limit has been reached, so earlier commands may have been deleted. ``omitted`` counts,
+    by command, the records that did not fit. The ``unrecorded`` commands moved pods but have no
+    records, as those of releases before 0.9.0.
+    """
+
+    since: datetime | None
+    is_truncated: bool
+    omitted: dict[str, int]
+    unrecorded: tuple[str, ...]
+
+
+class MoveHistory(NamedTuple):
+    """The matching moves, oldest first."""
+
+    moves: tuple[MoveRecord, ...]
+    coverage: MoveCoverage
+
+
+def build_move_history(view: View, selected: MoveFilter) -> MoveHistory:
+    commands = [command for command in list_commands(view) if not command.is_observed]
+    moves = (
+        replace(move, command=command.name)
+        for command in commands
+        for move in command.status.pod_moves.records
+        if selected.matches(move)
+    )
+    relevant = [
+        command
+        for command in commands
+        if includes_node(command, selected.node)
+        if selected.overlaps(_get_start(command), command.status.finished_at)
+    ]
+    limits = _list_limits(view)
+    coverage = MoveCoverage(
+        since=max(limits, default=min(map(_get_start, commands), default=None)),
+        is_truncated=bool(limits),
+        omitted={c.name: count for c in relevant if (count := c.status.pod_moves.omitted)},
+        unrecorded=tuple(command.name for command in relevant if _lacks_records(command)),
+    )
+    return MoveHistory(tuple(sorted(moves, key=lambda move: move.moved_at)), coverage)
+
+
+def _get_start(command: Disruption) -> datetime:
+    return min(command.created_at, command.status.started_at or command.created_at)
+
+
+def _list_limits(view: View) -> list[datetime]:
+    """Return from when each full group is complete. Backoffs keep a few older commands."""
+    limit = max(view.settings.disruption_history_limit, 1)
+    executed = (group for group in group_finished(view) if not group[0].spec.is_observed)
+    return [_get_start(group[-limit]) for group in executed if len(group) >= limit]
+
+
+def _lacks_records(command: Disruption) -> bool:
+    return not command.status.pod_moves.last_uid and bool(build_entry(command).pods_moved)

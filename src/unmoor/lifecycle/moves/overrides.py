@@ -1,0 +1,87 @@
+"""Names the protections that a pod still has when a drain moves it, and what ends them."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator
+
+from unmoor.model import names
+from unmoor.model.config.settings import MAX_WAIT
+from unmoor.model.core.node import Node
+from unmoor.model.core.pod import Pod
+from unmoor.model.moment import Moment
+from unmoor.model.state.snapshot import View
+from unmoor.policy.budgets import voluntary_commands
+from unmoor.policy.drain import drain, forced_drain, max_wait
+from unmoor.policy.drain.drain import DrainDeadline
+from unmoor.policy.drain.pod_protection import get_pod_protection
+from unmoor.policy.jobs.running_work import RunningWork
+from unmoor.policy.schedules import pod_windows
+from unmoor.policy.verdict import EVENTUAL_METHODS, Method, Reason, Verdict
+
+FLOOR = "availability floor"
+GRACE_PERIOD = "grace period"
+RUNNING_WORK = "running work"
+_FLOOR_REASONS = frozenset({Reason.LAST_REPLICA_TIMEOUT, Reason.MAX_UNAVAILABLE})
+
+
+class Overrides:
+    """Evaluates the pods of one step of a drain. ``method`` is why the node is removed."""
+
+    def __init__(
+        self, view: View, node: Node, deadline: DrainDeadline, method: str, moment: Moment
+    ) -> None:
+        self._view, self._node, self._deadline = view, node, deadline
+        self._method, self._moment = method, moment
+        self._work = RunningWork(view, moment)
+
+    def list_protections(
+        self, pod: Pod, verdicts: Iterable[Verdict], *, is_deleted: bool
+    ) -> Iterator[str]:
+        """``verdicts`` are those of the step, which report the evictions that break a floor."""
+        view, moment = self._view, self._moment
+        pdbs = drain.get_pdbs(view, pod)
+        if is_deleted and drain.is_blocked_by_pdbs(pod, pdbs):
+            yield from (f"PDB {pdb.name}" for pdb in pdbs)
+        if protection := get_pod_protection(pod, moment):
+            yield protection.annotation
+        if self._has_running_work(pod):
+            yield RUNNING_WORK
+        reason = voluntary_commands.get_budget_reason(self._method, is_empty=False)
+        windows = pod_windows.get_source(view, pod)
+        if windows and reason and not windows.is_open(reason, moment.wall):
+            yield names.MAINTENANCE_WINDOWS
+        about_pod = (v for v in verdicts if v.evidence.get("pod") == "/".join(pod.key))
+        if any(v.reason in _FLOOR_REASONS and not v.is_blocking for v in about_pod):
+            yield FLOOR
+        left_s = self._deadline.get_remaining_s(moment.wall)
+        if left_s is not None and pod.grace_s > max(left_s, 0) + drain.DEADLINE_SLACK_S:
+            yield GRACE_PERIOD
+
+    def _has_running_work(self, pod: Pod) -> bool:
+        """Consolidation has no deadline, so it still sees the work that a deadline has released."""
+        if self._method not in EVENTUAL_METHODS or not pod.runs_to_completion:
+            return False
+        holds = self._work.find_holds(self._node, [pod], Method.CONSOLIDATION)
+        return any(hold.reason is Reason.RUNNING_WORK for hold in holds)
+
+    def name_limit(self, pod: Pod, protections: tuple[str, ...]) -> str:
+        """Name the deadline, or the action of a user or the cloud, that ends the protections."""
+        view, node, deadline = self._view, self._node, self._deadline
+        if self._method == Method.DRAIN:
+            is_due = deadline.is_urgent(pod, self._moment.wall)
+            return "unmoor drain --deadline" if is_due else "unmoor drain"
+        if self._method == Method.INTERRUPTION:
+            return "the interruption"
+        if deadline.at is not None:
+            if names.DRAIN_DEADLINE in node.metadata.annotations and not view.identity.is_beside:
+                return names.DRAIN_DEADLINE
+            has_period = forced_drain.get_grace_period_s(view, node) is not None
+            return "terminationGracePeriod" if has_period else "unmoor.drainDeadline"
+        if self._method == Method.TERMINATION:
+            return "the node's deletion"
+        expiry = max_wait.get_deadline(view, node, None, pod.grace_s)
+        if expiry is not None and self._moment.wall >= expiry:
+            return "expireAfter"
+        if max_wait.get_first_start(node) is not None and not protections[0].startswith("PDB "):
+            return MAX_WAIT
+        return "the drain's timeout" if protections == (FLOOR,) else f"the {self._method}"

@@ -1,0 +1,61 @@
+"""Renders ``unmoor history --pods`` as text or CSV."""
+
+from __future__ import annotations
+
+import csv
+import io
+from collections.abc import Iterator, Sequence
+
+from unmoor.analysis.move_history import MoveCoverage, MoveHistory
+from unmoor.model.formatting import format_names, pluralize
+from unmoor.model.moment import rfc3339
+from unmoor.model.move_record import MoveRecord
+from unmoor.reports.render.history_text import format_table
+from unmoor.reports.render.reports import wrap
+from unmoor.reports.render.spreadsheets import protect_cell
+
+
+def format_text(history: MoveHistory) -> Iterator[str]:
+    moves = history.moves
+    yield f"{pluralize(len(moves), 'pod')} moved." if moves else "No stored move matches."
+    for sentence in describe_coverage(history.coverage):
+        yield from wrap("", sentence)
+    if not moves:
+        return
+    header = ("TIME", "ACTION", "POD")
+    cells = ((rfc3339(m.moved_at), m.action, f"{m.namespace}/{m.pod}") for m in moves)
+    heading, *rows = format_table([header, *cells])
+    yield from ("", heading)
+    for move, row in zip(moves, rows, strict=True):
+        yield row
+        yield from wrap("  ", f"{move.workload or 'bare pod'}, node {move.node}, {move.command}")
+        yield from wrap("  ", move.cause)
+        yield from wrap("  ", move.describe_overrides())
+
+
+def describe_coverage(coverage: MoveCoverage) -> Iterator[str]:
+    if coverage.since is None:
+        yield "No commands are stored."
+    else:
+        yield f"The stored commands reach back to {rfc3339(coverage.since)}."
+    if coverage.is_truncated:
+        yield "Older commands may have been deleted; unmoor.disruptionHistoryLimit keeps more."
+    for command, count in coverage.omitted.items():
+        yield f"{command} was too large to store {pluralize(count, 'more move')}."
+    if coverage.unrecorded:
+        yield (
+            f"No pods are stored for {format_names(coverage.unrecorded)}, for example because an "
+            "earlier release ran them."
+        )
+    yield 'The lines "moved pod" in the log also have the moves of nodes without a command.'
+
+
+def render_csv(moves: Sequence[MoveRecord]) -> str:
+    text = io.StringIO()
+    writer = csv.DictWriter(text, list(MoveRecord().to_fields()), lineterminator="\n")
+    writer.writeheader()
+    for move in moves:
+        fields = move.to_fields() | {"overridden": "; ".join(move.overridden)}
+        cells = {key: protect_cell(str(value)) for key, value in fields.items() if value}
+        writer.writerow(cells | {"movedAt": rfc3339(move.moved_at)})
+    return text.getvalue()
