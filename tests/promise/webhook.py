@@ -21,7 +21,7 @@ from tests.promise.judge import Runs
 from tests.promise.runs import SetupError
 from tests.support.controlplane import binaries_or_skip
 from tests.support.e2e.deployment import UNMOOR
-from tests.support.e2e.karpenter import NAMESPACE, karpenter_cluster
+from tests.support.e2e.karpenter import NAMESPACE, NO_LEADER_ELECTION, karpenter_cluster
 from tests.support.real_time import eventually
 from unmoor.app.observability.logging import configure_logging
 from unmoor.sim import virtual_time
@@ -52,7 +52,8 @@ def run_real(cases):
     print(f"The logs are in {directory}, which is kept after a failure.", flush=True)
     results, errors = defaultdict(dict), {}
     options = {"type_names": manifests.TYPES, "feature_gates": real.FEATURE_GATES}
-    with karpenter_cluster(directory, **options) as karpenter:
+    # On a busy machine, Karpenter would lose its Lease and exit.
+    with karpenter_cluster(directory, args=(NO_LEADER_ELECTION,), **options) as karpenter:
         kubectl = (binaries_or_skip() / "kubectl", f"--kubeconfig={karpenter.plane.kubeconfig}")
         kubectl += (f"--cache-dir={directory / 'kubectl-cache'}",)
 
