@@ -11,6 +11,11 @@ observe: false
 # Unless you set it, it is true in mode beside on Kubernetes 1.30 or newer, and with the webhook. Otherwise it is false.
 surge: {}
 
+deadline:
+  # Lets a pool's unmoor.dev/rollout-deadline delete a pod whose PDB refuses its eviction, and that cannot surge.
+  # This grants delete on pods. See SECURITY.md.
+  deletePods: false
+
 # The eviction webhook keeps workloads available in the drains of kubectl, node groups and Karpenter. It needs Kubernetes 1.30.
 # It leaves out kube-system, and namespaces with the label unmoor.dev/webhook: "false".
 webhook:

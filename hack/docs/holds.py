@@ -36,7 +36,7 @@ def render_lines() -> Iterator[str]:
 
 def _describe_rule(rule: Rule) -> tuple[str, ...]:
     exempt = (method for method in Method if method in holds.ALL_METHODS - rule.methods)
-    deadlines = [code(rule.yields_to)] if rule.yields_to else []
+    deadlines = [*map(code, rule.yields_to)]
     if rule.max_wait_case:
         deadlines.append(f"{code(Deadline.MAX_WAIT)} if {rule.max_wait_case}")
     deadline, reasons = ", or ".join(deadlines), ", ".join(map(code, rule.reasons))

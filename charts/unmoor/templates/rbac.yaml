@@ -137,6 +137,12 @@ rules:
     verbs: [update]
   {{- end }}
   {{- end }}
+  {{- if and $acts (eq .Values.mode "beside") (.Values.deadline).deletePods }}
+  # A rollout's deadline deletes a pod whose PDB refuses its eviction.
+  - apiGroups: [""]
+    resources: [pods]
+    verbs: [delete]
+  {{- end }}
   {{- if and $acts $standalone }}
   # Pods are deleted only for drain deadlines and unmoor.shutdownPodHistoryLimit.
   - apiGroups: [""]

@@ -10,6 +10,9 @@ metadata:
 {{- if and (eq .Values.mode "rescue") (not (hasKey (.Values.settings | default dict) "unmoor.outOfService")) }}
   {{- $_ := set $implied "unmoor.outOfService" "true" }}
 {{- end }}
+{{- if (.Values.deadline).deletePods }}
+  {{- $_ := set $implied "unmoor.deadlineDeletesPods" "true" }}
+{{- end }}
 {{- with merge $implied .Values.settings }}
 data:
   {{- range $key, $value := . }}

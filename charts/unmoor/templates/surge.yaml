@@ -4,6 +4,7 @@
 {{- $enabled = and (eq .Values.mode "beside") (semverCompare ">=1.30.0-0" .Capabilities.KubeVersion.Version) }}
 {{- end }}
 {{- if or $enabled (include "unmoor.hasWebhook" .) }}
+{{- $deletes := or (eq .Values.mode "standalone") (and (eq .Values.mode "beside") (.Values.deadline).deletePods) }}
 {{- $name := printf "%s-surge" .Release.Name -}}
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
@@ -34,7 +35,7 @@ spec:
     resourceRules:
       - apiGroups: [""]
         apiVersions: [v1]
-        operations: [UPDATE{{ if ne .Values.mode "standalone" }}, DELETE{{ end }}]
+        operations: [UPDATE{{ if not $deletes }}, DELETE{{ end }}]
         resources: [pods]
         scope: Namespaced
   matchConditions:

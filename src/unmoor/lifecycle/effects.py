@@ -97,11 +97,16 @@ class Delete(Effect, frozen=True, kw_only=True):
 
 
 class Evict(Effect, frozen=True, kw_only=True):
-    """Evict a pod through the Eviction API, which enforces PDBs. The UID is a precondition."""
+    """Evict a pod through the Eviction API, which enforces PDBs. The UID is a precondition.
+
+    With ``bypasses_pdbs``, the pod is deleted instead. A ``grace_s`` of None keeps its own.
+    """
 
     ref: Ref
     moves: tuple[MoveRecord, ...] = ()
     """The pod's record, which is kept if the eviction succeeds."""
+    grace_s: int | None = None
+    bypasses_pdbs: bool = False
 
 
 class Launch(Effect, frozen=True, kw_only=True):

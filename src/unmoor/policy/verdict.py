@@ -404,6 +404,8 @@ class Hold(msgspec.Struct, frozen=True, gc=False):
     """Whether a running command waits for the end of the hold, instead of releasing the node."""
     yields_to_max_wait: bool = False
     """Set if the user has not asked for this hold, unlike for the others of its rule."""
+    outlasts_deadline: Message | None = None
+    """Why a rollout's deadline does not end this hold, unlike the others of its rule."""
     is_pdb_exhausted: bool = False
     """A PDB allows too few evictions, so a report may offer a surge as a further remedy."""
     scope: Scope | None = None

@@ -302,13 +302,14 @@ class SendsInterruptions(Protocol):
         ...
 
 
-def build_eviction_body(ref: Ref) -> JSON:
+def build_eviction_body(ref: Ref, grace_s: int | None = None) -> JSON:
     """Return the Eviction of exactly this pod, not of a later one with the same name."""
+    grace = {} if grace_s is None else {"gracePeriodSeconds": grace_s}
     return {
         "apiVersion": "policy/v1",
         "kind": "Eviction",
         "metadata": {"name": ref.name, "namespace": ref.namespace},
-        "deleteOptions": {"preconditions": {"uid": ref.uid}},
+        "deleteOptions": {"preconditions": {"uid": ref.uid}, **grace},
     }
 
 

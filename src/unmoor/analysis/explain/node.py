@@ -41,7 +41,7 @@ from unmoor.policy.context.concurrency import CommandLocks
 from unmoor.policy.context.context import DisruptionContext
 from unmoor.policy.cost.objective import allows_partial_drains
 from unmoor.policy.cost.savings import NodePricer
-from unmoor.policy.drain import forced_drain, leaders
+from unmoor.policy.drain import forced_drain, leaders, rollout_deadline
 from unmoor.policy.holds import budget_accounting, table
 from unmoor.policy.holds.find import find_holds
 from unmoor.policy.holds.types import Deadline, HoldContext
@@ -188,7 +188,9 @@ def _mark_overridden(
         message = f"{gate.message}; this does not hold {method}"
     elif gate.reason == Reason.PDB_BLOCKED and (note := _describe_switchover(ctx, node, method)):
         message = note
-    elif rule.yields_to is not Deadline.GRACE_PERIOD and node.name in ctx.overdue_nodes:
+    elif Deadline.ROLLOUT in rule.yields_to and rollout_deadline.is_enforced(ctx.view, node):
+        message = f"{gate.message}; {method} goes ahead, because of {Deadline.ROLLOUT}"
+    elif Deadline.GRACE_PERIOD not in rule.yields_to and node.name in ctx.overdue_nodes:
         message = f"{gate.message}; {method} goes ahead, because the node's wait is over"
     elif gate.reason == Reason.GANG:
         message = f"it has a pod of a gang, whose due nodes {method} replaces together"

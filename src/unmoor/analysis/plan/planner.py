@@ -233,6 +233,10 @@ class Planner:
             for node in tainted:
                 self.projection.put(node)
             ctx = self.new_context()
+        if enforced := [*deadlines.find_enforcements(ctx)]:
+            for node, deadline in enforced:
+                self.projection.put(deadlines.with_enforcement(node, deadline))
+            ctx = self.new_context()
         started, stale = waiting.find_changes(ctx)
         for found in started:
             self.projection.put(waiting.with_taint(found.candidate.node, ctx.moment))

@@ -24,7 +24,9 @@ from unmoor.model.disruption import Disruption
 from unmoor.model.karpenter.node_claim import NodeClaim
 from unmoor.model.moment import Moment, add_seconds, rfc3339
 from unmoor.model.state.snapshot import View
-from unmoor.policy.drain import forced_drain, unready_pods
+from unmoor.policy.drain import forced_drain, rollout_deadline, unready_pods
+from unmoor.policy.drain.drain import is_blocked_by_pdbs
+from unmoor.policy.drain.pdb_bypass import get_binding_pdbs
 from unmoor.policy.drain.pod_protection import check_do_not_disrupt
 from unmoor.policy.holds import held_drains
 from unmoor.policy.pod_moves.floor_check import check_floor
@@ -76,6 +78,10 @@ def pass_on(view: View, node: Node, moment: Moment) -> Step[Memory] | None:
         grace_s = min(grace_s, forced_drain.get_grace_period_s(view, node) or grace_s)
         at = moment.plus(grace_s)
         cause = "PDBs wait only for pods that are not ready"
+    elif _awaits_protected_daemons(view, node, moment):
+        grace_s = min(grace_s, rollout_deadline.get_allowed_grace_s(view, node, moment))
+        at = moment.plus(grace_s)
+        cause = f"{names.ROLLOUT_DEADLINE} ends the protection of its DaemonSet pods"
     elif deadline.at is not None:
         at = deadline.at
         cause = "terminationGracePeriod counts from the start of the drain"
@@ -92,6 +98,17 @@ def pass_on(view: View, node: Node, moment: Moment) -> Step[Memory] | None:
         return Step()
     annotations = {names.KARPENTER_TERMINATION_TIME: rfc3339(at)}
     return Step(effects=(patch_metadata(claim, annotations=annotations, cause=cause),))
+
+
+def _awaits_protected_daemons(view: View, node: Node, moment: Moment) -> bool:
+    """A drain evicts no DaemonSet pod, but Karpenter would wait for one with do-not-disrupt."""
+    if not rollout_deadline.is_enforced_in_drain(view, node):
+        return False
+    left = [pod for pod in view.pods_on(node.name) if not pod.is_terminal]
+    return any(check_do_not_disrupt(pod, moment) for pod in left) and all(
+        pod.is_daemon_or_static and not is_blocked_by_pdbs(pod, get_binding_pdbs(view, pod))
+        for pod in left
+    )
 
 
 def _is_terminated_by(claim: NodeClaim, at: datetime) -> bool:

@@ -15,7 +15,13 @@ from typing import Any
 import msgspec
 from msgspec.structs import replace
 
-from unmoor.lifecycle.disruption import blockers, forecast, missed_expiry, proposer
+from unmoor.lifecycle.disruption import (
+    blockers,
+    forecast,
+    missed_expiry,
+    proposer,
+    rollout_deadline,
+)
 from unmoor.lifecycle.disruption.isolation import isolate
 from unmoor.lifecycle.disruption.ranking import rank_if_due
 from unmoor.lifecycle.step import Step, join
@@ -50,6 +56,8 @@ class Memory(msgspec.Struct, frozen=True):
     """The UIDs of the commands that ran during the last reconcile."""
     forecast_at: float = -inf
     """When the nodes that will expire are next counted."""
+    enforce_at: float = -inf
+    """When the deadlines of rollouts are next checked."""
     blockers_at: float = -inf
     """When the nodes that are due are next reported."""
     warnings: blockers.SentWarnings = {}
@@ -57,8 +65,23 @@ class Memory(msgspec.Struct, frozen=True):
 
 def reconcile(view: View, key: str, memory: Memory | None, moment: Moment) -> Step[Memory]:
     del key
-    state, step = memory or Memory(), Step[Any]()
+    state, timing = memory or Memory(), view.settings.timing
     state.simulator.drop_stale_views(view)
+    if moment.mono < state.enforce_at or view.identity.is_observing:
+        return _rank_and_search(view, state, moment)
+    # A running drain may wait for a deadline while no search runs, so this has its own timer.
+    tick_at = moment.after(moment.until_tick_s(timing.disruption_interval_s))
+    state = replace(state, enforce_at=tick_at)
+    enforced = isolate(view, partial(rollout_deadline.reconcile, view, moment))
+    if not enforced.effects:
+        return join(enforced, _rank_and_search(view, state, moment))
+    # The next search sees all the nodes that give way together.
+    soon = moment.after(timing.disruption_requeue_delay_s)
+    return join(enforced, Step(memory=replace(state, search_at=0.0), wake_at=soon))
+
+
+def _rank_and_search(view: View, state: Memory, moment: Moment) -> Step[Memory]:
+    step = Step[Any]()
     if moment.mono >= state.forecast_at and not view.identity.is_observing:
         step = isolate(view, partial(missed_expiry.report, view, moment))
         state = replace(state, forecast_at=moment.after(missed_expiry.INTERVAL_S))
@@ -76,7 +99,7 @@ def reconcile(view: View, key: str, memory: Memory | None, moment: Moment) -> St
     if commands and (holds := find_holds(HoldContext(view, moment), None, order_rule)):
         failures = [hold for hold in holds if hold.reason is Reason.RULE_FAILED]
         step = join(step, proposer.report_holds(view, failures))
-        return join(step, Step(memory=replace(state, search_at=0.0)))
+        return join(step, Step(memory=replace(state, search_at=0.0), wake_at=state.enforce_at))
     return join(step, _propose_if_due(view, commands, state, moment))
 
 

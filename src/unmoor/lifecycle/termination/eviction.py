@@ -16,6 +16,7 @@ import msgspec
 
 from unmoor.lifecycle.effects import AnyEffect, Evict, Publish, publish_all
 from unmoor.lifecycle.step import Step
+from unmoor.lifecycle.termination import deadline_evictions
 from unmoor.lifecycle.termination.events import drain_warning, eviction_error_verdict
 from unmoor.lifecycle.termination.eviction_counts import EvictionCounts
 from unmoor.model.core.meta import Key, Ref
@@ -212,7 +213,8 @@ def evict_due(
 
         attempt = _build_next_attempt(view, pod, last, pdbs, moment)
         attempts[pod.uid] = attempt
-        effects.append(Evict(ref=attempt.ref, cause=f"draining its node, attempt {attempt.count}"))
+        evict = Evict(ref=attempt.ref, cause=f"draining its node, attempt {attempt.count}")
+        effects.append(deadline_evictions.adapt(view, pod, evict, moment))
         wake_times.append(attempt.not_before)
         if is_returning(view, memory, pod):
             returning_retry_at = max(returning_retry_at, attempt.not_before)

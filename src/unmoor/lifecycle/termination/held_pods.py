@@ -15,7 +15,7 @@ from unmoor.model.kinds import object_ref
 from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
 from unmoor.policy.commands import held_nodes
-from unmoor.policy.drain import reclaim, voluntary_drain
+from unmoor.policy.drain import reclaim, rollout_deadline, voluntary_drain
 from unmoor.policy.drain.pod_protection import check_do_not_disrupt, get_pod_protection
 from unmoor.policy.jobs import running_work
 from unmoor.policy.repair import node_health
@@ -37,6 +37,8 @@ def find_protected(
     """Put off evicting pods with do-not-disrupt, unless the cloud is reclaiming the instance."""
     keeps_pods = options.is_node_claim or options.is_forced
     if not keeps_pods or reclaim.get_remaining_s(view, node, moment) is not None:
+        return HeldPods()
+    if rollout_deadline.is_enforced_in_drain(view, node):
         return HeldPods()
     get_protection = get_pod_protection if options.is_forced else check_do_not_disrupt
     kept = {
@@ -65,7 +67,7 @@ def list_protected_daemons(
     view: View, node: Node, options: DrainOptions, moment: Moment
 ) -> list[Pod]:
     """Return the DaemonSet and static pods for which a forced drain keeps the node running."""
-    if not options.is_forced:
+    if not options.is_forced or rollout_deadline.is_enforced_in_drain(view, node):
         return []
     return [
         pod

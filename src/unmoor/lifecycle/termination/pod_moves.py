@@ -20,10 +20,12 @@ from unmoor.model.config.settings import LAST_REPLICA_WAIT, RECOVERY_TIMEOUT
 from unmoor.model.core.pod import Pod
 from unmoor.model.kinds import object_ref
 from unmoor.model.state.snapshot import View
+from unmoor.policy.drain import pdb_bypass
 from unmoor.policy.drain.drain import get_pdbs, is_blocked_by_pdbs
 from unmoor.policy.pod_moves import (
     decision,
     last_replica,
+    pdb_turns,
     surge,
     surge_eligibility,
     surge_failure,
@@ -63,7 +65,7 @@ def move_pods(
         pod = queue.popleft()
         if pod.uid in moves:
             continue
-        move = decision.decide(ctx, pod)
+        move = _decide(ctx, pod)
         moves[pod.uid] = move
         queue += (other for other in move.awaited if other.uid in allowed)
         if move.action is MoveAction.SURGE:
@@ -75,6 +77,17 @@ def move_pods(
         if move.reason is not None:
             step = join(step, Step(verdicts=(report(ctx, method, pod, move),)))
     return join(step, _record_waits(ctx, moves, memory))
+
+
+def _decide(ctx: MoveContext, pod: Pod) -> PodMove:
+    """A pod that would be deleted despite its PDB also waits for the PDB's moving pods."""
+    view, move = ctx.view, decision.decide(ctx, pod)
+    if move.action is not MoveAction.EVICT or not pdb_bypass.is_needed(view, pod):
+        return move
+    if pdb_turns.has_turn(view, pod, ctx.evicting, ctx.moment):
+        return move
+    cause = f"pod {'/'.join(pod.key)} waits until the other pods of its PDB have moved"
+    return PodMove(MoveAction.WAIT, Reason.PDB_BLOCKED, cause)
 
 
 def _get_move_order(view: View, pod: Pod) -> tuple[bool, bool]:

@@ -29,7 +29,7 @@ from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
 from unmoor.policy.drain import reclaim, voluntary_drain
 from unmoor.policy.drain.drain import DrainPlan
-from unmoor.policy.drain.pod_protection import get_pod_protection
+from unmoor.policy.drain.rollout_deadline import is_still_protected
 from unmoor.policy.drift import rollout
 from unmoor.policy.holds import held_drains
 from unmoor.policy.pod_moves.types import MoveContext, VoluntaryDrain
@@ -67,7 +67,7 @@ def select_pods(
     if voluntary := _build_voluntary_drain(view, node, options, memory, moment):
         ctx = MoveContext(view, voluntary, moment, memory.kept_since)
         ctx.returning = returning.find_leaving_together()
-        due = (*_list_released(plan, moment), *plan.to_evict)
+        due = (*_list_released(view, plan, moment), *plan.to_evict)
         allowed = _find_allowed_surges(ctx, options)
         moves = pod_moves.move_pods(ctx, options.method, due, allowed, memory)
         plan = replace(plan, to_evict=tuple(ctx.evicting))
@@ -111,12 +111,12 @@ def _build_voluntary_drain(
     return voluntary._replace(left_s=left_s, max_grace_s=options.deadline.max_grace_s)
 
 
-def _list_released(plan: DrainPlan, moment: Moment) -> list[Pod]:
+def _list_released(view: View, plan: DrainPlan, moment: Moment) -> list[Pod]:
     """A released pod has had its turn. If it has become protected, it goes only with the plan."""
     if plan.to_force_delete:
         return []
     released = (pod for pod in plan.waiting if pod.is_released and not pod.is_deleting)
-    return [pod for pod in released if not get_pod_protection(pod, moment)]
+    return [pod for pod in released if not is_still_protected(view, pod, moment)]
 
 
 def _find_allowed_surges(ctx: MoveContext, options: DrainOptions) -> set[str]:

@@ -31,7 +31,7 @@ from unmoor.policy.context.context import DisruptionContext
 from unmoor.policy.context.simulation import diagnose, is_reschedulable
 from unmoor.policy.cost import buffer_room, cooldown
 from unmoor.policy.displaced_pods import list_present
-from unmoor.policy.drain import drain, forced_drain, pdb_deadlock, unready_pods
+from unmoor.policy.drain import forced_drain, pdb_bypass, pdb_deadlock, unready_pods
 from unmoor.policy.holds import zonal_shift
 from unmoor.policy.methods.registry import get_method, get_method_spec
 from unmoor.policy.provisioning import buffers, reservations
@@ -238,7 +238,7 @@ def find_deadlocked_nodes(
     view: View, command: Disruption, nodes: Sequence[Candidate], moment: Moment
 ) -> tuple[Verdict, ...]:
     """Return verdicts for nodes whose drain would deadlock together with the others."""
-    get_pdbs, method = partial(drain.get_pdbs, view), command.spec.method
+    get_pdbs, method = partial(pdb_bypass.get_binding_pdbs, view), command.spec.method
     nodes = [c for c in nodes if not forced_drain.is_forced(view, c.node, method, moment.wall)]
     drainable = {c.node.uid: c.pods for c in pdb_deadlock.filter_deadlock_free(nodes, get_pdbs)}
     evicted = [pod for pods in drainable.values() for pod in pods]

@@ -10,7 +10,8 @@ it ``is_over``, those causes no longer keep the node. Budgets, windows, PDBs and
 
 A wait belongs to its cause. Each workload that cannot spare its pods has its own, and
 ``pod_moves.late_pods`` says what its end does. All other causes share the wait of the ``NODE``, so
-that one Job after another cannot prolong it.
+that one Job after another cannot prolong it. A pool's ``rollout_deadline`` can end that wait
+earlier, but never the wait for a workload or for local data.
 
 No default destroys data, so a node with a local volume has only a limit that the user has set. If
 Karpenter would find no other place for the volume's pod, it has none at all.
@@ -37,7 +38,7 @@ from unmoor.model.karpenter.node_claim import CLAIM_DRIFTED, CLAIM_EXPIRED
 from unmoor.model.message import Message, join_clauses
 from unmoor.model.moment import HOUR, add_seconds, rfc3339
 from unmoor.model.state.snapshot import View
-from unmoor.policy.drain import forced_drain
+from unmoor.policy.drain import forced_drain, rollout_deadline
 from unmoor.policy.modes.modes import get_mode
 from unmoor.policy.repair import node_health
 from unmoor.policy.verdict import Hold
@@ -191,12 +192,19 @@ def goes_without_room(view: View, node: Node, now: datetime) -> bool:
     claim, pool = view.node_claim_for_node(node), view.node_pool(node.node_pool_name)
     if claim is None or pool is None or not claim.origin.defaults.removes_without_room:
         return False
+    if rollout_deadline.is_enforced(view, node) and not has_timed_out(view, node, now):
+        return False
     if claim.has(CLAIM_EXPIRED) and not get_mode(view.identity).expires_before_karpenter:
         return True
     return (fault := node_health.find_fault(node, pool)) is not None and fault.due_at <= now
 
 
 def is_over(view: View, node: Node, now: datetime) -> bool:
+    """Return whether the node's wait has timed out, or a rollout's deadline has ended it."""
+    return has_timed_out(view, node, now) or rollout_deadline.is_enforced(view, node)
+
+
+def has_timed_out(view: View, node: Node, now: datetime) -> bool:
     """Return whether the deadline that was announced for the node has passed."""
     deadline = get_deadline(view, node, start) if (start := get_start(node)) else None
     return deadline is not None and now >= deadline

@@ -23,6 +23,14 @@ def is_allowed(view: View, pod: Pod) -> bool:
     return not is_exempt(view, pod)
 
 
+def is_needed(view: View, pod: Pod) -> bool:
+    """Return whether the drain of the pod's node deletes it instead of evicting it."""
+    node = view.node(pod.node_name)
+    if node is None or not rollout_deadline.is_enforced_in_drain(view, node):
+        return False
+    return is_allowed(view, pod) and drain.is_blocked_by_pdbs(pod, drain.get_pdbs(view, pod))
+
+
 def is_exempt(view: View, pod: Pod) -> bool:
     pdbs = drain.get_pdbs(view, pod)
     return any(rollout_deadline.explain_exemption(view, pod, pdb) for pdb in pdbs)

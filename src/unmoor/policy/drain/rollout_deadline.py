@@ -5,7 +5,7 @@ drifted before it, so an old value forces nothing. An invalid value counts as no
 
 ``holds.deadline_schedule`` decides when the protections on a node give way. The controller then
 stores the deadline in an annotation of the node, and from then on it ``is_enforced``. So neither a
-restart nor a new estimate brings a protection back during a drain. A later deadline does.
+restart nor a new estimate brings a protection back during a drain. An extension or a pause does.
 """
 
 from __future__ import annotations
@@ -23,12 +23,15 @@ from unmoor.model.karpenter.node_claim import CLAIM_DRIFTED
 from unmoor.model.karpenter.node_pool import NodePool
 from unmoor.model.moment import Moment, add_seconds, to_utc
 from unmoor.model.state.snapshot import View
-from unmoor.policy.drain import pdb_advice
+from unmoor.policy.drain import pdb_advice, voluntary_drain
 from unmoor.policy.drain.pod_protection import get_pod_protection
+from unmoor.policy.verdict import EVENTUAL_METHODS
 
 REMEDY = 'use a positive duration such as "7d", or a time such as "2026-12-01T18:00:00Z"'
 MIN_GRACE_S = 60
 """A deadline shortens no grace period below this, even if it is over."""
+REMOVAL_S = 30
+"""A shortened grace period ends this long before the deadline, so that the node can go in time."""
 
 
 class RolloutDeadline(NamedTuple):
@@ -78,6 +81,18 @@ def is_enforced(view: View, node: Node | None) -> bool:
 
 def is_enforced_on(view: View, pod: Pod) -> bool:
     return is_enforced(view, view.node(pod.node_name))
+
+
+def is_enforced_in_drain(view: View, node: Node) -> bool:
+    """Only a command that replaces a due node deletes a pod or shortens its grace period."""
+    command = voluntary_drain.get_draining_command(view, node) if is_enforced(view, node) else None
+    return command is not None and command.spec.method in EVENTUAL_METHODS
+
+
+def get_allowed_grace_s(view: View, node: Node, moment: Moment) -> int:
+    """Return how long a pod may take to stop if it leaves a node with a deadline now."""
+    left_s = ((get_deadline(view, node) or moment.wall) - moment.wall).total_seconds()
+    return max(int(left_s) - REMOVAL_S, MIN_GRACE_S)
 
 
 def is_still_protected(view: View, pod: Pod, moment: Moment) -> bool:

@@ -14,8 +14,8 @@ from unmoor.model.core.node import Node
 from unmoor.model.karpenter.node_pool import NodePool
 from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
-from unmoor.policy.drain import forced_drain, max_wait
-from unmoor.policy.holds import table, workload_waits
+from unmoor.policy.drain import forced_drain, max_wait, rollout_deadline
+from unmoor.policy.holds import deadline_schedule, table, workload_waits
 from unmoor.policy.holds.types import (
     Action,
     Deadline,
@@ -50,10 +50,11 @@ def find_holds(
         ]
     holds: list[Hold] = []
     reason, reused = ctx.get_reason(subject), None
+    may_reuse = not (ctx.command or ctx.lists_all or rollout_deadline.read(subject.node_pool))
     for rule in selected:
         if rule.node is None:
             found = _check_shared(ctx, rule, subject.node_pool, reason)
-        elif rule.is_reused and ctx.command is None and not ctx.lists_all:
+        elif rule.is_reused and may_reuse:
             reused = ctx.cache.get_reused_holds(subject, ctx.method) if reused is None else reused
             if rule.name not in reused:
                 reused[rule.name] = _run(ctx, rule, Scope.NODE, rule.node, subject)
@@ -143,12 +144,24 @@ def _apply_deadline(
     node = candidate.node
     if ctx.method not in EVENTUAL_METHODS or holds[0].reason is Reason.RULE_FAILED:
         return holds
-    if rule.yields_to is Deadline.GRACE_PERIOD and _is_forced(ctx, node):
+    has_deadline = _yields_to_rollout(ctx, rule, node)
+    if has_deadline and rollout_deadline.is_enforced(ctx.view, node):
+        holds = tuple(hold for hold in holds if hold.outlasts_deadline)
+    if holds and Deadline.GRACE_PERIOD in rule.yields_to and _is_forced(ctx, node):
         ctx.overridden.setdefault(node.name, holds[0])
         return ()
-    if rule.yields_to is Deadline.MAX_WAIT or all(hold.yields_to_max_wait for hold in holds):
-        return workload_waits.limit(ctx, candidate, holds)
+    if Deadline.MAX_WAIT in rule.yields_to or all(hold.yields_to_max_wait for hold in holds):
+        holds = tuple(workload_waits.limit(ctx, candidate, holds))
+    if has_deadline:
+        return [deadline_schedule.add_end(ctx.view, node, hold, ctx.moment) for hold in holds]
     return holds
+
+
+def _yields_to_rollout(ctx: HoldContext, rule: Rule, node: Node) -> bool:
+    """Direct ``apply`` has no deadline, and Karpenter does not read that of a rollout."""
+    if Deadline.ROLLOUT not in rule.yields_to or not rollout_deadline.get_deadline(ctx.view, node):
+        return False
+    return bool(ctx.command.name) if ctx.command else not ctx.state.follows_karpenter
 
 
 def _select_reported(ctx: HoldContext, rule: Rule, holds: Iterable[Hold]) -> list[Hold]:

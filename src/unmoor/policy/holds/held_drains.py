@@ -13,8 +13,15 @@ from unmoor.model.kinds import PDBS
 from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
 from unmoor.policy import pods
-from unmoor.policy.drain import drain, forced_drain, leaders, pdb_advice, voluntary_drain
-from unmoor.policy.drain.pod_protection import get_pod_protection
+from unmoor.policy.drain import (
+    drain,
+    forced_drain,
+    leaders,
+    pdb_advice,
+    pdb_bypass,
+    voluntary_drain,
+)
+from unmoor.policy.drain.rollout_deadline import is_still_protected
 from unmoor.policy.drift import rollout
 from unmoor.policy.pod_moves import (
     availability,
@@ -164,7 +171,7 @@ def may_leave_load_balancers(view: View, command: Disruption, node: Node, moment
         return False
     ctx = build_context(view, command, node, moment)
     for pod in targets:
-        if get_pod_protection(pod, moment) or batches.goes_down(view, pod):
+        if is_still_protected(view, pod, moment) or batches.goes_down(view, pod):
             return False
         if decision.decide(ctx, pod).action is not MoveAction.EVICT:
             return False
@@ -182,7 +189,7 @@ def _exceeds_pdb(view: View, evicted: list[Pod]) -> bool:
         pdb.key
         for pod in evicted
         for pdb in drain.get_consumed_pdbs(view, pod)
-        if not pdb_advice.selects_leader(view, pod, pdb)
+        if not (pdb_advice.selects_leader(view, pod, pdb) or pdb_bypass.is_allowed(view, pod))
     )
     return any(
         count > view.all(PDBS)[key].status.disruptions_allowed for key, count in used.items()

@@ -49,7 +49,7 @@ def check(ctx: HoldContext, candidate: Candidate) -> Iterator[Hold]:
         for local in [local for local in confined if not _is_simulated(local)][:1]:
             ends = Ends.BY_USER if local.is_scaled_down else Ends.WITH_CAUSE
             yield _build(local, _describe(local), _get_remedy(node, local), ends)
-    elif max_wait.is_over(view, node, moment.wall):
+    elif max_wait.has_timed_out(view, node, moment.wall):
         if missing := _explain_missing_replica(view, node, moment):
             cause = (
                 f"{_describe(used[0])}, and only one node of a workload loses its data at a time"
@@ -162,7 +162,9 @@ def _explain_missing_replica(view: View, node: Node, moment: Moment) -> Message 
         excused = own
         if serving.isdisjoint(own):
             # Replicas that are down on several overdue nodes must not wait for each other.
-            overdue = (n for n in view.sorted(NODES) if max_wait.is_over(view, n, moment.wall))
+            overdue = (
+                n for n in view.sorted(NODES) if max_wait.has_timed_out(view, n, moment.wall)
+            )
             excused = _list_replicas(view, overdue)[workload]
         if len(serving | excused) < (desired := _count_desired(view, workload)):
             return Message(

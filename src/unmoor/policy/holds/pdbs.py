@@ -6,21 +6,46 @@ leader with a ready standby is left to the rule in ``switchover``.
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
+
+from msgspec.structs import replace
 
 from unmoor.model.core.pdb import PodDisruptionBudget
 from unmoor.model.core.pod import Pod
 from unmoor.model.message import Message
+from unmoor.model.state.snapshot import View
 from unmoor.policy.context import concurrency
-from unmoor.policy.drain import drain, leaders, pdb_advice, pdb_deadlock, unready_pods
+from unmoor.policy.drain import (
+    drain,
+    leaders,
+    pdb_advice,
+    pdb_deadlock,
+    rollout_deadline,
+    unready_pods,
+)
+from unmoor.policy.holds.deadline_overrides import explain_lasting_pdb
 from unmoor.policy.holds.types import HoldContext
 from unmoor.policy.pod_moves import surge_eligibility
 from unmoor.policy.types import Candidate
 from unmoor.policy.verdict import EVENTUAL_METHODS, Ends, Hold, Method, Reason
 
 
-def check(ctx: HoldContext, candidate: Candidate) -> Iterator[Hold]:
+def check(ctx: HoldContext, candidate: Candidate) -> Iterable[Hold]:
     """Report each PDB once, however many of its pods are on the node."""
+    view, found = ctx.view, _find(ctx, candidate)
+    if rollout_deadline.get_deadline(view, candidate.node) is None:
+        return (hold for hold, _ in found)
+    holds = (replace(h, outlasts_deadline=_explain_lasting(view, pods)) for h, pods in found)
+    # Only the first few holds are read, and one without an end must be among them.
+    return sorted(holds, key=lambda hold: hold.outlasts_deadline is None)
+
+
+def _explain_lasting(view: View, pods: Iterable[Pod]) -> Message | None:
+    return next(filter(None, (explain_lasting_pdb(view, pod) for pod in pods)), None)
+
+
+def _find(ctx: HoldContext, candidate: Candidate) -> Iterator[tuple[Hold, Iterable[Pod]]]:
+    """Yield each hold with the pods that its PDB selects on the node."""
     reported: set[tuple[str, ...]] = set()
     cache, blocking = ctx.cache, ctx.list_evictable(candidate)
     view, node, is_repair = ctx.view, candidate.node, ctx.method is Method.REPAIR
@@ -44,14 +69,13 @@ def check(ctx: HoldContext, candidate: Candidate) -> Iterator[Hold]:
         ):
             continue
         if found := _list_leaders(ctx, pod, pdbs[0]):
-            yield from (
-                _build_without_standby(each) for each in found if not each.has_ready_standby
-            )
+            alone = (each for each in found if not each.has_ready_standby)
+            yield from ((_build_without_standby(each), [pod]) for each in alone)
             continue
         reported.add(pdb_names)
         message = drain.explain_pdb_block(view, pod, pdbs)
         if has_multiple:
-            yield Hold(
+            hold = Hold(
                 Reason.MULTIPLE_PDBS,
                 message.cause,
                 message.remedy,
@@ -59,13 +83,19 @@ def check(ctx: HoldContext, candidate: Candidate) -> Iterator[Hold]:
                 pods=(pod.key,),
                 may_wait=False,
             )
+            yield hold, _select(ctx, blocking, pdbs[0])
             continue
         if is_repair:
             message = _add_alternative(message, unready_pods.describe_remedy(view, node, pdbs[0]))
         is_exhausted = drain.explain_outdated_status(pdbs[0], pod) is None
-        yield _build(pdbs[0], message, is_exhausted=is_exhausted)
+        yield _build(pdbs[0], message, is_exhausted=is_exhausted), _select(ctx, blocking, pdbs[0])
     for pdb in pdb_deadlock.find_deadlocked_pdbs(blocking, cache.get_pdbs):
-        yield _build(pdb, pdb_deadlock.explain_deadlock(pdb), is_exhausted=False)
+        hold = _build(pdb, pdb_deadlock.explain_deadlock(pdb), is_exhausted=False)
+        yield hold, _select(ctx, blocking, pdb)
+
+
+def _select(ctx: HoldContext, pods: Iterable[Pod], pdb: PodDisruptionBudget) -> Iterator[Pod]:
+    return (pod for pod in pods if pdb in ctx.cache.get_pdbs(pod))
 
 
 def _list_leaders(ctx: HoldContext, pod: Pod, pdb: PodDisruptionBudget) -> list[leaders.LeaderPod]:

@@ -240,7 +240,7 @@ PROTECTIONS = (
         (Reason.PDB_BLOCKED, Reason.MULTIPLE_PDBS),
         _until_drain(Enforced("the Eviction API checks it"), launching=WAIT),
         node=pdbs.check,
-        yields_to=Deadline.GRACE_PERIOD,
+        yields_to=(Deadline.GRACE_PERIOD, Deadline.ROLLOUT),
         is_reused=True,
     ),
     Rule(
@@ -251,7 +251,7 @@ PROTECTIONS = (
         Stages(WAIT, Ignore("the drain requests the switchover"), WAIT, WAIT),
         node=switchover.check,
         methods=EVENTUAL_METHODS,
-        yields_to=Deadline.GRACE_PERIOD,
+        yields_to=(Deadline.GRACE_PERIOD,),
     ),
     Rule(
         "pod-annotations",
@@ -260,7 +260,7 @@ PROTECTIONS = (
         (Reason.DO_NOT_EVICT,),
         _ALWAYS,
         node=protected_pods.check_annotations,
-        yields_to=Deadline.GRACE_PERIOD,
+        yields_to=(Deadline.GRACE_PERIOD, Deadline.ROLLOUT),
         is_reused=True,
     ),
     Rule(
@@ -270,7 +270,7 @@ PROTECTIONS = (
         (Reason.OTHER_SCHEDULER,),
         _until_drain(_PLANNED),
         node=protected_pods.check_schedulers,
-        yields_to=Deadline.MAX_WAIT,
+        yields_to=(Deadline.MAX_WAIT, Deadline.ROLLOUT),
         is_reused=True,
     ),
     Rule(
@@ -280,7 +280,7 @@ PROTECTIONS = (
         (Reason.SURGE_BLOCKED,),
         _until_drain(Enforced("the drain keeps the pod until it has surged"), launching=WAIT),
         node=protected_pods.check_surges,
-        yields_to=Deadline.GRACE_PERIOD,
+        yields_to=(Deadline.GRACE_PERIOD,),
         max_wait_case="a stuck Deployment rollout blocks a default surge",
         is_reused=True,
     ),
@@ -305,7 +305,7 @@ PROTECTIONS = (
         ),
         _until_drain(Enforced("the drain keeps the pod, and later the node"), launching=WAIT),
         node=replicas.check,
-        yields_to=Deadline.MAX_WAIT,
+        yields_to=(Deadline.MAX_WAIT,),
     ),
     Rule(
         "running-work",
@@ -314,7 +314,7 @@ PROTECTIONS = (
         (Reason.RUNNING_WORK, Reason.GANG),
         _until_drain(Ignore("the drain itself uses up the retries that validation has counted")),
         node=protected_pods.check_work,
-        yields_to=Deadline.MAX_WAIT,
+        yields_to=(Deadline.MAX_WAIT, Deadline.ROLLOUT),
     ),
     Rule(
         "overdue",
@@ -396,6 +396,7 @@ TURNS = (
         node=timing.check_pod_windows,
         methods=_VOLUNTARY,
         reads=(kinds.NAMESPACES,),
+        yields_to=(Deadline.ROLLOUT,),
     ),
     Rule(
         "pool-windows",
@@ -491,4 +492,4 @@ def select_by_action(
 @cache
 def list_reasons(deadline: Deadline) -> frozenset[Reason]:
     """Return the reasons of the rules that yield to this deadline."""
-    return frozenset(reason for r in RULES if r.yields_to is deadline for reason in r.reasons)
+    return frozenset(reason for r in RULES if deadline in r.yields_to for reason in r.reasons)

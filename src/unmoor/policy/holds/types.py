@@ -10,6 +10,7 @@ from typing import NamedTuple, TypeAlias, TypeVar, cast
 
 import msgspec
 
+from unmoor.model import names
 from unmoor.model.core.meta import ObjectMeta
 from unmoor.model.core.node import Node
 from unmoor.model.core.pod import Pod
@@ -98,6 +99,7 @@ class Deadline(StrEnum):
 
     MAX_WAIT = "unmoor.maxWait"
     GRACE_PERIOD = "terminationGracePeriod"
+    ROLLOUT = names.ROLLOUT_DEADLINE
 
 
 class Gate(NamedTuple):
@@ -125,7 +127,7 @@ class Rule(msgspec.Struct, frozen=True, eq=False):
     pool: Callable[[HoldContext, NodePool, str], Iterable[Hold]] | None = None
     node: Callable[[HoldContext, Candidate], Iterable[Hold]] | None = None
     methods: frozenset[Method] = DISRUPTION_METHODS
-    yields_to: Deadline | None = None
+    yields_to: tuple[Deadline, ...] = ()
     max_wait_case: str = ""
     """A clause for the manual that says when the check sets ``Hold.yields_to_max_wait``."""
     reads: tuple[AnyResource, ...] = ()

@@ -36,7 +36,7 @@ from unmoor.model.memo import cached_property
 from unmoor.model.moment import Moment, rfc3339
 from unmoor.model.state.snapshot import View
 from unmoor.model.validation import truncate_text
-from unmoor.policy.drain import drain, forced_drain, max_wait
+from unmoor.policy.drain import drain, forced_drain, max_wait, rollout_deadline
 from unmoor.policy.jobs import job_failure, pod_progress
 from unmoor.policy.types import Candidate
 from unmoor.policy.verdict import EVENTUAL_METHODS, FORCING_METHODS, Reason
@@ -192,6 +192,8 @@ class RunningWork:
         if not node_pods or not is_enabled(view, view.node_pool(node.node_pool_name)):
             return
         is_eventual = method in EVENTUAL_METHODS
+        if is_eventual and rollout_deadline.is_enforced(view, node):
+            return
         evictions = Counter(pod.metadata.controller for pod in node_pods if not pod.is_deleting)
         for pod in filter(self._has_work, node_pods):
             if pod.is_deleting:

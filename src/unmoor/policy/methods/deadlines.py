@@ -17,14 +17,16 @@ from unmoor.model.core.node import Node
 from unmoor.model.moment import Moment, add_seconds, rfc3339
 from unmoor.model.state.snapshot import View
 from unmoor.policy.context.context import DisruptionContext
-from unmoor.policy.drain import max_wait
-from unmoor.policy.holds import workload_waits
+from unmoor.policy.drain import max_wait, rollout_deadline
+from unmoor.policy.drift import rollout
+from unmoor.policy.holds import deadline_schedule, workload_waits
 from unmoor.policy.methods import registry as methods_registry
 from unmoor.policy.methods import waiting
 from unmoor.policy.modes import observe_mode, pause
 from unmoor.policy.modes.modes import get_mode
+from unmoor.policy.modes.ownership import is_being_removed
 from unmoor.policy.types import Candidate, CandidateResult
-from unmoor.policy.verdict import EVENTUAL_METHODS, Reason, Verdict
+from unmoor.policy.verdict import EVENTUAL_METHODS, Method, Reason, Verdict
 
 _NO_WAIT: dict[str, str | None] = {names.WAITING_SINCE: None, names.WAITING_FOR: None}
 _PROTECTIONS = frozenset({Reason.DO_NOT_DISRUPT, Reason.DO_NOT_EVICT})
@@ -94,6 +96,36 @@ def find_stale(ctx: DisruptionContext) -> Iterator[tuple[Node, dict[str, str | N
                 yield node, {names.WAITING_FOR: _encode(kept)} if kept else _NO_WAIT
 
 
+def find_enforcements(ctx: DisruptionContext) -> Iterator[tuple[Node, str | None]]:
+    """Yield the nodes whose protections give way now, each with its rollout's deadline.
+
+    A node comes with None if they apply again, as after a pause or an extension of the deadline.
+    """
+    view, now = ctx.view, ctx.moment.wall
+    times = {} if ctx.follows_karpenter else deadline_schedule.get_times(view, ctx.moment)
+    for node in ctx.candidate_cache.nodes:
+        is_marked = names.ENFORCED_DEADLINE in node.metadata.annotations
+        is_time = node.name in times and times[node.name] <= now
+        if not (is_marked or is_time):
+            continue
+        applies = _is_due(ctx, node) and not _is_paused(ctx, node)
+        if applies and rollout_deadline.is_enforced(view, node):
+            continue
+        deadline = rollout_deadline.get_deadline(view, node)
+        if deadline and applies and is_time and _may_drift_act(ctx, node):
+            yield node, rfc3339(deadline)
+        elif is_marked and not is_being_removed(view, node):
+            yield node, None
+
+
+def _may_drift_act(ctx: DisruptionContext, node: Node) -> bool:
+    view, pool = ctx.view, ctx.view.node_pool(node.node_pool_name)
+    if pool is None or view.settings.drift_enabled is False or view.settings.apply_only:
+        return False
+    is_observed = observe_mode.get_observe_reason(view, Method.DRIFT, pool)
+    return not (is_observed or rollout.find_halt(view, pool, ctx.moment))
+
+
 def _is_paused(ctx: DisruptionContext, node: Node) -> bool:
     pool = ctx.view.node_pool(node.node_pool_name)
     return bool(pause.explain_pause(ctx.view, node, pool, ctx.moment))
@@ -131,10 +163,18 @@ def with_start(node: Node, verdicts: Iterable[Verdict], moment: Moment) -> Node:
     return with_meta(node, annotations=annotations)
 
 
+def with_enforcement(node: Node, deadline: str | None) -> Node:
+    others = {k: v for k, v in node.metadata.annotations.items() if k != names.ENFORCED_DEADLINE}
+    added = {names.ENFORCED_DEADLINE: deadline} if deadline else {}
+    return with_meta(node, annotations=others | added)
+
+
 def describe_deadline(view: View, node: Node, verdict: Verdict, moment: Moment) -> str:
     """Return the announcement for a node that starts to wait now."""
     start = max_wait.get_valid_start(node, moment.wall, _get_cause(verdict)) or moment.wall
     deadline = max_wait.get_deadline(view, node, start) or moment.wall
+    if gives_way_at := verdict.evidence.get(deadline_schedule.GIVES_WAY_AT):
+        return f"{verdict.method} waits for node {node.name} until {gives_way_at}: {verdict.body}"
     windows = "its pool's windows" if verdict.reason is Reason.POD_WINDOW else "windows"
     action = "replaces it"
     is_default = max_wait.get_expected_end(view, node) is max_wait.WaitEnd.DEFAULT

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import NamedTuple
 
 from unmoor.model.core.pod import Pod
-from unmoor.policy.drain import drain
+from unmoor.policy.drain import pdb_bypass
 from unmoor.policy.pod_moves import availability, gang_replicas, load_balancers
 from unmoor.policy.pod_moves.availability import Availability, ReplicaState
 from unmoor.policy.pod_moves.floor import Floor, get_floor, get_floor_in_drain, get_revision_floor
@@ -191,5 +191,5 @@ def _is_enforced_by_pdb(ctx: MoveContext, pod: Pod, floor: Floor, needed: int) -
     healthy = replicas.count(ReplicaState.ON_DELETED_NODE) + leaving
     return any(
         pdb.status.desired_healthy >= needed and pdb.status.current_healthy <= healthy
-        for pdb in drain.get_pdbs(ctx.view, pod)
+        for pdb in pdb_bypass.get_binding_pdbs(ctx.view, pod)
     )

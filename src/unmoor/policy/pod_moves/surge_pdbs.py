@@ -7,7 +7,7 @@ from unmoor.model.core.pdb import compute_pdb_counts
 from unmoor.model.core.pod import Pod
 from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
-from unmoor.policy.drain import drain, forced_drain
+from unmoor.policy.drain import drain, forced_drain, pdb_bypass
 from unmoor.policy.pod_moves import last_replica, surge, surge_eligibility, surge_timeout
 from unmoor.policy.pod_moves.surge_rejections import find_rejection, is_denial
 
@@ -16,7 +16,7 @@ def has_deadline(view: View, node: Node, pod: Pod) -> bool:
     """``unmoor.maxWait`` overrides nothing that a user has configured, but a grace period does."""
     if forced_drain.get_grace_period_s(view, node) is not None:
         return True
-    if any(pdb.needs_all_pods for pdb in drain.get_pdbs(view, pod)):
+    if any(pdb.needs_all_pods for pdb in pdb_bypass.get_binding_pdbs(view, pod)):
         return False
     is_annotated = surge_eligibility.get_annotation(view, pod) is not None
     return not is_annotated or surge_eligibility.is_marked_best_effort(view, pod)
@@ -24,7 +24,7 @@ def has_deadline(view: View, node: Node, pod: Pod) -> bool:
 
 def is_held_by_pdb(view: View, pod: Pod, moment: Moment) -> bool:
     """Return whether a PDB refuses the eviction, and there is no use in waiting for it."""
-    pdbs = drain.get_pdbs(view, pod)
+    pdbs = pdb_bypass.get_binding_pdbs(view, pod)
     # A PDB can show an accepted eviction before the pod does.
     is_recorded = any(pod.name in pdb.status.disrupted_pods for pdb in pdbs)
     if is_recorded or last_replica.was_evicted(view, pod):

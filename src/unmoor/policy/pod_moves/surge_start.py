@@ -8,8 +8,8 @@ from unmoor.model.core.workload import Deployment
 from unmoor.model.memo import memoize
 from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
-from unmoor.policy.drain import drain, voluntary_drain
-from unmoor.policy.drain.pod_protection import get_pod_protection
+from unmoor.policy.drain import drain, pdb_bypass, voluntary_drain
+from unmoor.policy.drain.rollout_deadline import is_still_protected
 from unmoor.policy.pod_moves import (
     surge,
     surge_eligibility,
@@ -28,12 +28,12 @@ def _is_open(view: View, pod: Pod, moment: Moment) -> bool:
     if request is None:
         return False
     is_skipped = request.obstacle is not None and not request.keeps_node
-    return not (is_skipped or get_pod_protection(pod, moment) or awaits_pdb(view, pod))
+    return not (is_skipped or is_still_protected(view, pod, moment) or awaits_pdb(view, pod))
 
 
 def awaits_pdb(view: View, pod: Pod) -> bool:
     """Return whether a PDB keeps the pod's surge from starting."""
-    pdbs = drain.get_pdbs(view, pod)
+    pdbs = pdb_bypass.get_binding_pdbs(view, pod)
     if surge_eligibility.find_forbidding_pdb(view, pod):
         return True  # The extra pod of a surge that was just undone may still be in its status.
     if not drain.is_blocked_by_pdbs(pod, pdbs):
@@ -65,7 +65,8 @@ def _count_surges_ahead(view: View, deployment: Deployment, node_name: str, mome
     earlier_nodes = _list_earlier_nodes(view, node_name)
     siblings = surge.list_unreleased(view, view.replica_sets_owned_by(deployment.uid))
     return surge.count_marked(view, deployment).released + sum(
-        not get_pod_protection(sibling, moment) and surge_eligibility.will_surge(view, sibling)
+        not is_still_protected(view, sibling, moment)
+        and surge_eligibility.will_surge(view, sibling)
         for sibling in siblings
         if sibling.node_name in earlier_nodes
     )

@@ -15,7 +15,7 @@ from unmoor.model.disruption import Disruption, DisruptionPhase
 from unmoor.model.message import Message
 from unmoor.model.state.snapshot import View
 from unmoor.policy.budgets import voluntary_commands
-from unmoor.policy.drain import max_wait
+from unmoor.policy.drain import max_wait, rollout_deadline
 from unmoor.policy.schedules import domains, pod_windows
 from unmoor.policy.types import (
     Candidate,
@@ -57,7 +57,10 @@ def list_windowed_pods(
         return
     if not (reason := voluntary_commands.get_eviction_reason(command)):
         return
-    is_over = command.spec.method in EVENTUAL_METHODS and max_wait.is_over(view, node, now)
+    is_due = command.spec.method in EVENTUAL_METHODS
+    if is_due and rollout_deadline.is_enforced(view, node):
+        return
+    is_over = is_due and max_wait.is_over(view, node, now)
     is_draining = command.phase is DisruptionPhase.DELETING
     started_at = (command.status.phase_since if is_draining else None) or now
     for pod in view.pods_on(node.name):

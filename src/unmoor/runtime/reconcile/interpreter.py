@@ -348,7 +348,11 @@ class Interpreter:
         ref = effect.ref
 
         async def evict() -> None:
-            await self._api.create(ref, build_eviction_body(ref), subresource="eviction")
+            if effect.bypasses_pdbs:
+                await self._delete(Delete(ref=ref, grace_s=effect.grace_s, cause=effect.cause))
+            else:
+                body = build_eviction_body(ref, effect.grace_s)
+                await self._api.create(ref, body, subresource="eviction")
 
         problem = await self._write(ref, evict)
         self._record_result(QueryKind.EVICTION, ref.uid, True if problem is None else None, problem)

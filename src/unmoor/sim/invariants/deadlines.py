@@ -14,6 +14,7 @@ from math import inf
 from unmoor.model import names
 from unmoor.model.core.meta import JSON
 from unmoor.runtime.trace import StepRecord
+from unmoor.sim.invariants import rollout_deadlines
 from unmoor.sim.invariants.command_history import CommandHistory
 from unmoor.sim.invariants.ground_truth import (
     created_at,
@@ -131,7 +132,4 @@ class DeadlineTracker:
         return late_s > margin_s
 
     def _get_drift_time(self, node: JSON) -> str:
-        claims = self._truth.node_claims_of(node)
-        conditions = (c for claim in claims for c in get_status(claim).get("conditions") or ())
-        drifts = (c for c in conditions if (c["type"], c["status"]) == ("Drifted", "True"))
-        return next((str(condition["lastTransitionTime"]) for condition in drifts), "")
+        return rollout_deadlines.get_drift_time(self._truth, node)

@@ -8,7 +8,14 @@ from math import inf
 from unmoor.model import names
 from unmoor.model.core.meta import JSON
 from unmoor.sim.apiserver.storage import WriteRecord
-from unmoor.sim.invariants import command_history, concurrency, partial_drains, repair, surge
+from unmoor.sim.invariants import (
+    command_history,
+    concurrency,
+    partial_drains,
+    repair,
+    rollout_deadlines,
+    surge,
+)
 from unmoor.sim.invariants.availability import (
     ConsolidationReplicaInvariant,
     LastReplicaInvariant,
@@ -59,6 +66,7 @@ class ProtectionInvariant(WriteInvariant):
     Expiration and drift may take a node with protected pods if its NodeClaim has a
     ``terminationGracePeriod``. An annotated pod then stays until it needs the rest of the drain to
     stop, and ``a-pod-leaves-by-eviction`` holds PDBs until then. A protected node always stays.
+    A rollout's deadline ends the protection of pods, except by the PDB of a leader or a controller.
     """
 
     name = "what-is-protected-stays"
@@ -98,18 +106,22 @@ class ProtectionInvariant(WriteInvariant):
         yield Check.APPLIES
         cutoff_s = self._truth.time_s() - history.tolerances.staleness_s
         is_protected = self._annotated_at.get(uid_of(pod), cutoff_s) < cutoff_s
+        is_protected = is_protected and not rollout_deadlines.has_given_way(found[0])
         if is_protected and not is_deadline_near(history, found[0], pod):
             yield f'the pod has the annotation "{names.DO_NOT_EVICT}", and the deadline is not near'
 
     def _check_pod(self, node: JSON, pod: JSON, command: JSON, cutoff_s: float) -> Iterator[str]:
         name = f"{pod['metadata']['namespace']}/{name_of(pod)}"
-        if self._annotated_at.get(uid_of(pod), cutoff_s) < cutoff_s:
+        is_annotated = self._annotated_at.get(uid_of(pod), cutoff_s) < cutoff_s
+        if is_annotated and not rollout_deadlines.has_given_way(node):
             yield f'pod {name} has the annotation "{names.DO_NOT_EVICT}"'
         pdbs = [
             pdb
             for pdb in self._truth.all("PodDisruptionBudget")
             if pdb_selects(pdb, pod) and self._pdb_changed_at.get(uid_of(pdb), cutoff_s) < cutoff_s
         ]
+        if all(rollout_deadlines.overrides_pdb(node, pdb) for pdb in pdbs):
+            return
         is_ready = self._ready_at.get(uid_of(pod), cutoff_s) < cutoff_s
         is_repair = command_method(command) == "repair"
         if len(pdbs) > 1 and (is_ready or not is_repair):
@@ -293,6 +305,7 @@ def disruption_invariants(history: CommandHistory) -> tuple[WriteInvariant, ...]
     surges = surge.SurgeInvariant(history)
     return (
         ProtectionInvariant(history),
+        rollout_deadlines.RolloutDeadlineInvariant(history),
         BudgetInvariant(history),
         DrainBudgetInvariant(history),
         WindowInvariant(history),

@@ -9,7 +9,7 @@ from math import inf
 from unmoor.model import names, usage_record
 from unmoor.model.core.meta import JSON
 from unmoor.sim.apiserver.storage import WriteRecord
-from unmoor.sim.invariants import repair, replacements, surge
+from unmoor.sim.invariants import repair, replacements, rollout_deadlines, surge
 from unmoor.sim.invariants.audit import AuditedWrite, AuditLog
 from unmoor.sim.invariants.availability import is_deadline_near
 from unmoor.sim.invariants.command_history import command_node_uids
@@ -137,7 +137,7 @@ def _list_disrupted(
         case "Node", dict(old) if set(list_marks(obj)).difference(list_marks(old)):
             yield obj
         case "Pod", dict(old) if not surge.is_released(old):
-            if write.call.subresource == "eviction" or surge.is_release(entry):
+            if write.call.verb != "patch" or surge.is_release(entry):
                 yield truth.get("Node", old["spec"].get("nodeName", ""))
         case _:
             pass
@@ -168,7 +168,7 @@ def _check_drained_first(
 
 
 def _check_karpenters_work(
-    _checker: InvariantChecker, write: AuditedWrite, entry: WriteRecord
+    checker: InvariantChecker, write: AuditedWrite, entry: WriteRecord
 ) -> Iterator[str]:
     """Only Karpenter provisions, deletes nodes and pods, and writes to pools and instances."""
     kind, call = entry.obj["kind"], write.call
@@ -177,6 +177,9 @@ def _check_karpenters_work(
     yield Check.APPLIES
     if kind == "NodeClaim":
         is_allowed = not call.subresource if entry.old else replacements.is_replacement(entry.obj)
+    elif (kind, call.verb) == ("Pod", "delete"):
+        node = checker.history.recent_node(entry.obj["spec"].get("nodeName", ""))
+        is_allowed = rollout_deadlines.may_delete_pod(checker.truth, node, entry.obj)
     elif kind == "ConfigMap":
         is_allowed = records_alert_status(entry)
     else:

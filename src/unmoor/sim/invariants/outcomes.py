@@ -72,6 +72,7 @@ LIMITS = (
     "one-command-at-a-time",
     "only-adopted-pools-are-disrupted",
     "pods-stay-outside-their-windows",
+    "protections-give-way-only-to-a-deadline",
     "repair-takes-one-unhealthy-node",
     "the-finalizer-holds",
     "the-pace-holds",

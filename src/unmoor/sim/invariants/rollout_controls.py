@@ -17,6 +17,7 @@ from unmoor.model import duration, names
 from unmoor.model.core.meta import JSON
 from unmoor.runtime.trace import StepRecord
 from unmoor.sim.apiserver.storage import WriteRecord
+from unmoor.sim.invariants import rollout_deadlines
 from unmoor.sim.invariants.command_history import CommandHistory, WriteInvariant, command_phase
 from unmoor.sim.invariants.ground_truth import (
     get_annotations,
@@ -283,6 +284,8 @@ def _must_leave(history: CommandHistory, pod: JSON, node: JSON, command: JSON) -
         return True
     if command_method(command) not in {"drift", "expiration"}:
         return False
+    if rollout_deadlines.has_given_way(node):
+        return True
     ends_s = [history.wait_end_s(node)]
     if history.is_forced(node, command):
         grace_s = pod["spec"].get("terminationGracePeriodSeconds", 30)

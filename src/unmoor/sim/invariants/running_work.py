@@ -7,6 +7,7 @@ from collections.abc import Iterator
 from unmoor.model import names
 from unmoor.model.core.meta import JSON
 from unmoor.sim.apiserver.storage import WriteRecord
+from unmoor.sim.invariants import rollout_deadlines
 from unmoor.sim.invariants.availability import DEADLINE_MARGIN_S, is_deadline_near
 from unmoor.sim.invariants.command_history import CommandHistory, WriteInvariant
 from unmoor.sim.invariants.ground_truth import (
@@ -76,6 +77,8 @@ class RunningWorkInvariant(WriteInvariant):
         ends = (self._history.wait_end_s(node), self._gang_deadlines_s.get(_get_gang(pod)))
         needed_s = pod["spec"].get("terminationGracePeriodSeconds", 30) + DEADLINE_MARGIN_S
         at_s = self._truth.time_s() + needed_s + self._history.tolerances.skew_s
+        if rollout_deadlines.has_given_way(node):
+            return True
         is_over = any(end_s is not None and at_s >= end_s for end_s in ends)
         has_period = self._history.grace_period_s(node) is not None
         return is_over or (has_period and is_deadline_near(self._history, node, pod))

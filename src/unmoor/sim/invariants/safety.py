@@ -29,6 +29,7 @@ from unmoor.sim.invariants import (
     provisioning,
     repair,
     replacements,
+    rollout_deadlines,
     spare_capacity,
     surge,
 )
@@ -346,19 +347,22 @@ class InvariantChecker:
 def _pod_leaves_by_eviction(
     checker: InvariantChecker, write: AuditedWrite, entry: WriteRecord
 ) -> Iterator[str]:
-    """A pod is removed only by eviction, or after a drain deadline.
+    """A pod is removed only by eviction, after a drain deadline, or for a rollout's deadline.
 
     A forced drain may delete it as much as the pod's own grace period before the deadline. A
     repair may delete the unready pods that PDBs hold, once no ready pod is left on the node.
     """
     yield Check.APPLIES
     pod = entry.old or entry.obj
-    if write.call.subresource == "eviction":
+    node = checker.history.recent_node(pod["spec"].get("nodeName", ""))
+    is_bypass = write.call.verb == "delete" and rollout_deadlines.may_delete_pod(
+        checker.truth, node, pod
+    )
+    if write.call.subresource == "eviction" or is_bypass:
         checker.truth.record_eviction(pod)
         return
     if write.call.verb == "patch" and surge.is_surge_patch(entry):
         return
-    node = checker.history.recent_node(pod["spec"].get("nodeName", ""))
     if node is not None and repair.may_delete_pod(checker.history, node, pod):
         return
     has_deadline = checker.tolerances.deadline_s is not None or (

@@ -43,6 +43,7 @@ from unmoor.sim.swarm import (
     claims,
     interruptions,
     partial_drains,
+    rollout_deadlines,
     rollouts,
     spread,
     stalls,
@@ -151,6 +152,8 @@ class SwarmRun:
         self._surges = surges.draw_request(scenario.seed) if self._may_stall else surges.NONE
         scenario = surges.with_defaults(scenario) if self._may_stall else scenario
         settings = {**scenario.settings, **self._surges.settings, **interceptor.settings}
+        if self._may_stall and interceptor.allows_rollout_controls:
+            settings |= rollout_deadlines.draw_settings(scenario.seed)
         scenario = self._draw_controls(replace(scenario, settings=settings), interceptor)
         self._scenario, self._seconds = scenario, seconds
         delays = _draw_delays(scenario)
@@ -215,6 +218,10 @@ class SwarmRun:
             self._endless = work.EndlessWork(self._user, scenario.seed)
             self._tolerances.max_wait_s = self._endless.max_wait_s
             self._tolerances.is_max_wait_set = True
+        self._deadlines: rollout_deadlines.RolloutDeadlines | None = None
+        is_allowed = self._may_stall and interceptor.allows_rollout_controls
+        if is_allowed and rollout_deadlines.has_deadlines(scenario.seed):
+            self._deadlines = rollout_deadlines.RolloutDeadlines(self._user, scenario.seed)
         has_claims = self._may_stall and self._user.is_v1 and claims.has_claims(scenario.seed)
         self._claims = claims.ClaimSubmitter(self._user, scenario.seed) if has_claims else None
         self._disturber: surges.SurgeDisturber | None = None
@@ -286,6 +293,7 @@ class SwarmRun:
             **({"work": self._work.run()} if self._work else {}),
             **({"endless work": self._endless.run()} if self._endless else {}),
             **({"rollouts": self._controls.run(self._user)} if self._controls else {}),
+            **({"deadlines": self._deadlines.run()} if self._deadlines else {}),
             **({"claims": self._claims.run()} if self._claims else {}),
             **({"applications": self._applications.run()} if self._applications else {}),
             **({"bad days": self._bad_days.run()} if self._bad_days.faults else {}),
@@ -298,6 +306,8 @@ class SwarmRun:
             self._interruptions.faults_disabled = True
         if self._disturber is not None:
             await self._disturber.end()
+        if self._deadlines is not None:
+            await self._deadlines.end()
         await self._shortages.end()
         await self._bad_days.end()
         await self._user.remove_blockers()
@@ -321,6 +331,7 @@ class SwarmRun:
             **({work.ENDLESS_COVERAGE_POINT: self._endless.submitted} if self._endless else {}),
             **({work.COVERAGE_POINT: self._work.submitted} if self._work else {}),
             **({rollouts.COVERAGE_POINT: self._controls.rollouts} if self._controls else {}),
+            **(self._deadlines.counts if self._deadlines else {}),
             **(+self._disturber.counts if self._disturber else {}),
             **(self._partial_drains.counts if self._partial_drains else {}),
             **{f"interruptions {key}": count for key, count in counts if count},
