@@ -439,9 +439,14 @@ def failed(*parts, is_early=False):
         terminating(left_s=-9, kind="StatefulSet"),
     ),
     row("the command gave up", failed(), gave_up(), pending(age_s=60)),
-    row("long ago", [], gave_up(ended_s=HOUR), pending(age_s=60)),
     row(
-        "which it has recorded",
+        "it was cancelled long ago",
+        [],
+        command("Cancelled", age_s=2 * HOUR, ended_s=HOUR, spec=ONE, actual=ActualCosts()),
+        pending(age_s=60),
+    ),
+    row(
+        "it gave up long ago",
         failed(),
         gave_up(ended_s=HOUR, outcome=NOT_RECOVERED),
         pending(age_s=60),
