@@ -226,6 +226,20 @@ def test_pods_may_be_patched_only_where_a_policy_confines_that(mode, values, ver
     assert ("ValidatingAdmissionPolicyBinding" in kinds) is is_granted
 
 
+@pytest.mark.parametrize("is_requested", [False, True])
+def test_a_deadline_may_delete_pods_only_on_request(is_requested):
+    values = {"deadline": {"deletePods": True}} if is_requested else {}
+    manifests = render("beside", values)
+
+    policy = find(manifests, "ValidatingAdmissionPolicy", "unmoor-surge")
+    [rule] = policy["spec"]["matchConstraints"]["resourceRules"]
+    data = find(manifests, "ConfigMap", settings.CONFIG_MAP_NAME)["data"]
+    assert ("DELETE" not in rule["operations"]) is is_requested
+    assert (settings.DEADLINE_DELETES_PODS in data) is is_requested
+    assert ("delete pods" in list_writes(render("beside", values | NO_SURGE))) is is_requested
+    assert "delete pods" not in list_writes(render("observe", values))
+
+
 def test_rescue_mode_may_only_patch_nodes_and_can_be_switched_off():
     off = render("rescue", {"observe": True, "settings": {"unmoor.outOfService": False}})
 

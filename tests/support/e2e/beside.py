@@ -235,8 +235,8 @@ def is_drifted(claim) -> bool:
 
 
 @contextmanager
-def run_beside(karpenter: Karpenter, mode: str = "beside"):
-    beside = Beside(karpenter, mode)
+def run_beside(karpenter: Karpenter, mode: str = "beside", account=None):
+    beside = Beside(karpenter, mode, account)
     beside.configure()
     beside.start()
     try:
