@@ -171,7 +171,7 @@ class Reason(StrEnum):
     REPLACEMENT_DRIFTED = "born-drifted"
     """The replacement of a drifted node has drifted in the same way."""
     ROLLOUT_WAITING = "rollout-waiting"
-    """The pool's rollout waits for its canary, or for moved pods that are slow to become ready."""
+    """The pool's rollout waits for its canary or for slow pods, or is near its deadline."""
     ROLLOUT_HALTED = "rollout-halted"
     """Nodes of the pool's current template, or pods moved to them, did not become ready."""
     DRIFTED_TARGET = "drifted-target"

@@ -1,6 +1,6 @@
 """One annotation replaces a pool on time, although its pods block every node and unmoor dies."""
 
-from datetime import datetime, timedelta
+from datetime import UTC, datetime, timedelta
 
 import pytest
 
@@ -9,7 +9,6 @@ from tests.support.e2e.beside import get_phase, run_beside
 from tests.support.e2e.karpenter import NAMESPACE, deployment, node_pool
 from unmoor.model import names
 from unmoor.model.moment import rfc3339
-from unmoor.runtime.clock import SystemClock
 from unmoor.sim import fixtures
 
 POOL = "patched"
@@ -30,8 +29,12 @@ def beside(karpenter):
         yield started
 
 
+def read_clock():
+    return datetime.now(UTC)  # noqa: TID251 - real Karpenter runs in real time
+
+
 def deploy_blockers(beside):
-    """Each pod but that of `web` needs a node of its own."""
+    """The pods of `db` and `pinned` each need a node of their own."""
     database = deployment("db", pool=POOL, replicas=2, cpu="5") | {"kind": "StatefulSet"}
     pinned = deployment("pinned", pool=POOL, cpu="5")
     pinned["spec"]["template"]["metadata"]["annotations"] = {names.DO_NOT_DISRUPT: names.TRUE}
@@ -65,7 +68,7 @@ def test_a_blocked_pool_is_replaced_on_time_although_unmoor_is_killed_twice(
     deploy_blockers(beside)
     claims = karpenter.claims(POOL)
     old = {claim["status"]["nodeName"] for claim in claims}
-    started_at = SystemClock().now().wall.replace(microsecond=0)
+    started_at = read_clock().replace(microsecond=0)
 
     annotations = {names.ROLLOUT_DEADLINE: rfc3339(started_at + LENGTH)}
     template = {"metadata": {"labels": {"image": "patched"}}}
@@ -77,7 +80,7 @@ def test_a_blocked_pool_is_replaced_on_time_although_unmoor_is_killed_twice(
     beside.restart()
     beside.until("end", lambda: old.isdisjoint(n["metadata"]["name"] for n in beside.nodes(POOL)))
 
-    ended_at, removals = SystemClock().now().wall, list_removals(beside)
+    ended_at, removals = read_clock(), list_removals(beside)
     record_property("seconds", (ended_at - started_at).total_seconds())
     record_property("removals", [(pod, str(at - started_at)) for pod, _, at in removals])
     assert ended_at <= started_at + LENGTH

@@ -24,8 +24,8 @@ def reconcile(view: View, moment: Moment) -> Step[Any]:
         effects.append(patch_metadata(node, annotations=annotations, cause=cause))
         if deadline:
             message = (
-                f"node {node.name} must be gone by {deadline} ({names.ROLLOUT_DEADLINE}), so PDBs, "
-                "do-not-disrupt, Jobs and windows no longer keep its pods"
+                f"node {node.name} must be gone by {deadline} ({names.ROLLOUT_DEADLINE}), so the "
+                "protections that a deadline overrides no longer keep its pods"
             )
             effects.append(
                 Publish(

@@ -30,7 +30,7 @@ from unmoor.model.karpenter.node_pool import NodePool
 from unmoor.model.kinds import NODE_POOLS
 from unmoor.model.memo import memoize
 from unmoor.model.message import Message, join_clauses
-from unmoor.model.moment import MINUTE, Moment, rfc3339
+from unmoor.model.moment import HOUR, MINUTE, Moment, rfc3339
 from unmoor.model.state.snapshot import View
 from unmoor.policy import pods
 from unmoor.policy.budgets import budgets
@@ -44,7 +44,7 @@ from unmoor.policy.modes import ownership
 from unmoor.policy.pod_moves import pdb_turns
 from unmoor.policy.schedules import domains, durations, rounds, windows
 from unmoor.policy.schedules.round_assignment import Calendar, PoolTiming, shorten_periods
-from unmoor.policy.verdict import Hold
+from unmoor.policy.verdict import Hold, Verdict
 
 GIVES_WAY_AT = "givesWayAt"
 """The evidence key for the time at which a rollout's deadline ends a hold."""
@@ -90,6 +90,12 @@ def add_end(view: View, node: Node, hold: Hold, moment: Moment) -> Hold:
     )
 
 
+def gives_way_soon(verdict: Verdict, moment: Moment) -> bool:
+    """Pods should avoid the verdict's node, since they would soon have to move again."""
+    at = verdict.hold.until if verdict.hold and GIVES_WAY_AT in verdict.evidence else None
+    return at is not None and at <= moment.plus(HOUR)
+
+
 def get_give_way_time(view: View, node: Node, moment: Moment) -> datetime | None:
     """Return when the protections on the node give way. That is now if they are due or have."""
     if rollout_deadline.get_deadline(view, node) is None:
@@ -127,7 +133,7 @@ class _Turn(IntEnum):
 
     RUNNING = auto()
     FREE = auto()
-    """Nothing protects its pods any more, or the deadline cannot help it."""
+    """Nothing protects its pods any more."""
     BLOCKED = auto()
 
 

@@ -1,4 +1,7 @@
-"""Holds the nodes with pods while their pool's rollout is halted or waits for its canary."""
+"""Holds the nodes with pods while their pool's rollout is halted or waits for its canary.
+
+A rollout that is short of time for its deadline also keeps savings from using its budget and pace.
+"""
 
 from __future__ import annotations
 
@@ -7,10 +10,17 @@ from collections.abc import Iterator
 from msgspec.structs import replace
 
 from unmoor.model.karpenter.node_pool import NodePool
+from unmoor.model.moment import MINUTE, rfc3339
+from unmoor.policy.drain import rollout_deadline
 from unmoor.policy.drift import rollout
+from unmoor.policy.holds import deadline_schedule
 from unmoor.policy.holds.types import HoldContext
+from unmoor.policy.schedules import pace
 from unmoor.policy.types import Candidate
-from unmoor.policy.verdict import Ends, Hold, Reason
+from unmoor.policy.verdict import Ends, Hold, Method, Reason, describe_until
+
+SAVING_S = 10 * MINUTE
+"""How long a consolidation is assumed to use the budget."""
 
 
 def check_pool(ctx: HoldContext, pool: NodePool, _reason: str = "") -> Iterator[Hold]:
@@ -32,6 +42,29 @@ def check_node(ctx: HoldContext, candidate: Candidate) -> Iterator[Hold]:
         for hold in ctx.get_cached((check_pool, pool.name), lambda: [*check_pool(ctx, pool)]):
             if not _passes(ctx, candidate, hold):
                 yield hold
+    if ctx.command is None and rollout_deadline.read(pool):
+        key, reason = (_check_deadline, pool.name), ctx.get_reason(candidate)
+        yield from ctx.get_cached((key, reason), lambda: [*_check_deadline(ctx, pool, reason)])
+
+
+def _check_deadline(ctx: HoldContext, pool: NodePool, reason: str) -> Iterator[Hold]:
+    """The hold ends with the deadline, so a node that cannot go does not stop savings for good."""
+    view, interval_s = ctx.view, pace.get_interval_s(pool, reason)
+    is_costly = ctx.method is Method.CONSOLIDATION or (
+        ctx.method is Method.EMPTINESS and interval_s
+    )
+    if not is_costly or ctx.state.follows_karpenter:
+        return
+    soon = ctx.moment.plus(SAVING_S + (interval_s or 0.0))
+    times = deadline_schedule.get_times(view, ctx.moment)
+    nodes = filter(None, (view.node(name) for name, at in times.items() if at <= soon))
+    ends = (rollout_deadline.get_deadline(view, n) for n in nodes if n.node_pool_name == pool.name)
+    if (until := max(filter(None, ends), default=None)) and until > ctx.moment.wall:
+        cause = f"the rollout of {pool.display_name} needs its budget to end by {rfc3339(until)}"
+        evidence = describe_until(until)
+        yield Hold(
+            Reason.ROLLOUT_WAITING, cause, "wait", Ends.AT_TIME, until, evidence, has_event=False
+        )
 
 
 def _passes(ctx: HoldContext, candidate: Candidate, hold: Hold) -> bool:

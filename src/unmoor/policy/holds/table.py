@@ -428,7 +428,7 @@ TURNS = (
     Rule(
         "rollout",
         _SAFEGUARD,
-        "the pool's rollout is halted, or waits for its canary",
+        "the pool's rollout is halted, waits for its canary, or needs the budget for its deadline",
         (Reason.ROLLOUT_WAITING, Reason.ROLLOUT_HALTED),
         _until_drain(_OWN_PODS),
         pool=rollouts.check_pool,
