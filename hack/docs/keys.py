@@ -4,6 +4,7 @@ from collections.abc import Iterator
 
 from hack.docs.markup import code, table
 from unmoor.model import keys, names
+from unmoor.model.config import scopes
 
 STATE_FOR_USERS = (
     names.DISRUPTION,
@@ -54,10 +55,16 @@ def render_lines() -> Iterator[str]:
         yield from ("", f"## {title}", "", introduction)
         yield from table(
             ("key", "on", "meaning"),
-            ((_describe_key(s), ", ".join(s.kinds), s.description) for s in specs),
+            ((_describe_key(s), ", ".join(s.kinds), _describe_meaning(s)) for s in specs),
         )
 
 
 def _describe_key(spec: keys.KeySpec) -> str:
     is_annotation = spec.form is keys.KeyForm.ANNOTATION
     return code(spec.key) if is_annotation else f"{code(spec.key)} ({spec.form})"
+
+
+def _describe_meaning(spec: keys.KeySpec) -> str:
+    if spec.modes == scopes.ALL_MODES:
+        return spec.description
+    return f"{spec.description.removesuffix('.')} ({scopes.describe_modes(spec.modes)})."

@@ -4,64 +4,9 @@ from collections.abc import Iterator
 from fnmatch import fnmatchcase
 
 from hack.docs.markup import code, plain, table
-from unmoor.model.config import parsers
+from unmoor.model.config import parsers, scopes
 from unmoor.model.config.settings import SETTINGS, STARTUP_KEYS, Setting
 
-MODES = {
-    "beside only": (
-        "unmoor.expirationLeadTime",
-        "unmoor.requireKarpenterLease",
-        "timing.karpenter*",
-        "timing.nodePoolHashDelay",
-    ),
-    "standalone only": (
-        "batch*",
-        "unmoor.drainDeadline",
-        "unmoor.instanceGCStartupRuns",
-        "unmoor.shutdownPodHistoryLimit",
-        "aws.clusterCABundle",
-        "aws.clusterEndpoint",
-        "aws.defaultInstanceProfile",
-        "aws.interruptionQueueName",
-        "aws.tags",
-        "timing.*GC*",
-        "timing.startupTaintTimeout",
-        "timing.consistencyCheckInterval",
-        "timing.driftCheckInterval",
-        "timing.nominatedNodeCheckInterval",
-        "timing.missingNodeTimeout",
-        "timing.launchBackoff",
-        "timing.maxLaunchBackoff",
-        "timing.linkRetryInterval",
-        "timing.instanceCheckInterval",
-        "timing.instanceVisibilityTimeout",
-        "timing.terminateRetryInterval",
-        "timing.nodeTemplateRefreshInterval",
-        "timing.discoveryTTL",
-        "timing.interruption*",
-        "timing.scheduledEventsPollInterval",
-        "timing.provisioner*",
-        "timing.failedSchedulingDedupeTTL",
-    ),
-    "standalone and rescue": (
-        "unmoor.outOfService",
-        "timing.power*",
-        "timing.volumeDetachTimeout",
-    ),
-    "all modes": (
-        "unmoor.paused",
-        "unmoor.observe",
-        "timing.watch*",
-        "timing.maxWatchBackoff",
-        "timing.heartbeatTimeout",
-        "timing.eventDedupeTTL",
-        "timing.logDedupeTTL",
-        "timing.leaseDuration",
-        "timing.leaseRenewTimeout",
-        "timing.leaseRetryInterval",
-    ),
-}
-"""Patterns of keys, by the modes that read them. Any other key applies beside and standalone."""
 TOPICS = {
     "Pausing and observing": ("unmoor.paused", "unmoor.observe", "unmoor.applyOnly"),
     "Limits and circuit breakers": (
@@ -172,17 +117,9 @@ def render_timings() -> Iterator[str]:
 def build_row(setting: Setting) -> tuple[str, ...]:
     key = setting.key
     description = plain(setting.description) + ("; read at startup" if key in STARTUP_KEYS else "")
-    if modes := find_modes(key):
-        description += f" ({modes})"
+    if (modes := scopes.get_setting_modes(key)) != scopes.DISRUPTING:
+        description += f" ({scopes.describe_modes(modes)})"
     return code(key), code(setting.default_text()), description
-
-
-def find_modes(key: str) -> str:
-    """Return the modes that read a key, or "" if those are beside and standalone."""
-    for modes, patterns in MODES.items():
-        if any(fnmatchcase(key, pattern) for pattern in patterns):
-            return modes
-    return ""
 
 
 def infer_unit(setting: Setting) -> str:

@@ -6,7 +6,7 @@ import pytest
 from click.testing import CliRunner
 
 from tests.support.app.kubectl_dumps import encode_list, load_snapshot, obj, pod
-from tests.support.app.v1_dumps import member, node_pool, plan, read_report, run
+from tests.support.app.v1_dumps import ALL, member, node_pool, plan, read_report, run
 from unmoor.analysis.mistakes.objects import list_mistakes
 from unmoor.app.cli import main
 from unmoor.model import handover, names
@@ -82,7 +82,6 @@ def check(items, *flags):
         ),
         ([pool(), *annotated(on_claim=PAUSE)], VOID, "nodeclaim/"),
         ([pool(), *annotated({names.DO_NOT_REPAIR: "True"})], "do-not-disrupt-invalid", "node/a"),
-        ([pool(), *annotated({names.DRAIN_DEADLINE: "soon"})], "key-ignored", "such as 10m"),
         (workload(KEEP), VOID, "deployment/shop/web: metadata.annotations"),
         (workload(template={"karpenter.sh/do-not-distrupt": "true"}), VOID, "spec.template"),
         (workload(template={names.DO_NOT_DISRUPT: "1d"}), "do-not-disrupt-invalid", "24h"),
@@ -109,7 +108,7 @@ def test_a_mistake_is_reported_once(items, rule, text):
     [
         [pool(WINDOWS, PAUSE), *annotated(PAUSE, PAUSE)],
         [pool(template=KEEP), *annotated(on_claim=KEEP)],
-        [pool(), *annotated({names.DRAIN_DEADLINE: "1 day", names.REPLACEMENT: "true"})],
+        [pool(), *annotated({names.REPLACEMENT: "true"})],
         [pool({"example.com/paused": "1", "paused": "1", "karpenter.sh/disruption": "1"})],
         [*workload(KEEP, KEEP), obj("Service", "web", {"annotations": KEEP})],
         workload({names.SURGE: "Best-Effort"}),
@@ -126,7 +125,9 @@ def test_what_takes_effect_or_belongs_to_another_tool_is_not_reported(items):
         pool({names.MAINTENANCE_WINDOWS: "saturday"}),
         pool({names.REPAIR: "["}),
         pool(disruption={"budgets": [handover.ZERO_BUDGET]}),
-        pool({names.ADOPTED: "True"}, disruption={"budgets": [handover.ZERO_BUDGET], "new": 1}),
+        pool(
+            {names.ADOPTED: "True"}, disruption={"budgets": [ALL, handover.ZERO_BUDGET], "new": 1}
+        ),
         config({"paused": "true"}),
     ],
 )
@@ -138,6 +139,13 @@ def test_check_fails_on_a_manifest_that_freezes_a_pool_or_voids_a_protection(ite
         1,
         True,
     )
+
+
+@pytest.mark.parametrize(("value", "count"), [("soon", 1), ("1 day", 0)])
+def test_standalone_mode_reads_a_valid_drain_deadline(value, count):
+    snapshot = load_snapshot(pool(), *annotated({names.DRAIN_DEADLINE: value}), mode="standalone")
+
+    assert ["such as 10m" in m.remedy for m in list_mistakes(snapshot.store)] == [True] * count
 
 
 def test_the_short_plan_shows_a_mistake():

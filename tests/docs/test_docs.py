@@ -12,6 +12,7 @@ from hack.docs.generate import Page
 from tests.support.docs.docs import FENCE
 from tests.tidy import tree
 from unmoor.app.cli import COMMANDS
+from unmoor.model.config.scopes import SETTING_MODES
 from unmoor.model.config.settings import BY_KEY
 from unmoor.policy.verdict import Reason
 
@@ -72,7 +73,7 @@ def test_every_reason_has_a_row_and_a_meaning() -> None:
 
 def test_every_setting_has_a_row_and_every_mode_pattern_matches_one() -> None:
     text = "\n".join((*settings.render_settings(), *settings.render_timings()))
-    patterns = [pattern for group in settings.MODES.values() for pattern in group]
+    patterns = [pattern for group in SETTING_MODES.values() for pattern in group]
 
     assert [key for key in BY_KEY if f"\n| `{key}` |" not in text] == []
     assert [pattern for pattern in patterns if not fnmatch.filter(BY_KEY, pattern)] == []

@@ -299,7 +299,9 @@ def test_cluster_name_comes_from_settings_unless_overridden(override: str, clust
     async def scenario(env: OperatorHarness) -> None:
         env.configure(aws__clusterName="harbour")
         await advance_time(1.0)
-        assert env.operator.store.identity == OperatorIdentity(cluster, "", skips_surge_kinds=True)
+        assert env.operator.store.identity == OperatorIdentity(
+            cluster, "", modes=("standalone",), skips_surge_kinds=True
+        )
 
     run_operator(scenario, cluster=override)
 

@@ -15,7 +15,7 @@ from unmoor.analysis.plan.schema import ReportStruct
 from unmoor.analysis.rollout import status, unmarked_drift
 from unmoor.analysis.rollout.schema import PoolRollout, RolloutReport, RolloutState, build_report
 from unmoor.analysis.status.schema import ControllerState
-from unmoor.analysis.status.setup import judge_controller
+from unmoor.analysis.status.setup import check_crds, check_self_report, judge_controller
 from unmoor.app.handover import require_pools
 from unmoor.errors import Failure
 from unmoor.kube.client import KubeApi
@@ -28,6 +28,7 @@ from unmoor.policy.drift import rollout
 from unmoor.policy.modes import permission
 from unmoor.reports.render import rollout_text
 from unmoor.runtime.ports import Api, ApiError, Clock, PortError
+from unmoor.snapshot.setup import get_setup
 from unmoor.snapshot.types import ClusterSnapshot, NodeAutoscaler
 
 MIN_POLL_INTERVAL_S = 5.0
@@ -76,7 +77,12 @@ def select_pools(
     if not pools:
         raise Failure("there are no NodePools, and only their nodes drift", snapshot.warnings())
     require_pools(pools, pool_names)
-    return [pools[name] for name in dict.fromkeys(pool_names or pools)]
+    selected = [pools[name] for name in dict.fromkeys(pool_names or pools)]
+    if any(_get_replacer(snapshot, pool) == status.UNMOOR for pool in selected):
+        # Only the Disruptions show a halt.
+        for problem in check_crds(get_setup(snapshot), tuple(pool.name for pool in selected)):
+            raise Failure(f"cannot tell the state of a rollout: {problem.cause}; {problem.remedy}")
+    return selected
 
 
 def _get_replacer(snapshot: ClusterSnapshot, pool: NodePool) -> str:
@@ -131,6 +137,9 @@ def read_status(
         is_open = found.state in {RolloutState.PROGRESSING, RolloutState.HALTED}
         if is_open and replacer == status.UNMOOR and controller.state is ControllerState.STOPPED:
             found = status.mark_stopped_controller(view, found, controller.message)
+        if is_open and replacer == status.UNMOOR:
+            own = check_self_report(view, snapshot.installation, moment.wall)
+            found = replace(found, waits_for=(*(p.cause for p in own), *found.waits_for))
         statuses.append(found)
     return build_report(statuses)
 

@@ -14,6 +14,29 @@ from unmoor.model.core.meta import ObjectMeta
 _Time = Annotated[datetime, msgspec.Meta(tz=True)]
 
 
+class SelfReport(msgspec.Struct, frozen=True, rename="camel", omit_defaults=True, kw_only=True):
+    """What only the controller knows about itself.
+
+    An older release leaves this annotation as it is, so it counts only while ``holder`` leads.
+    """
+
+    holder: str = ""
+    version: str = ""
+    """It is "" for a release that publishes no report."""
+    kept_settings: tuple[str, ...] = ()
+    """The settings that still apply, although their ConfigMap has been deleted."""
+    missing_permissions: str = ""
+
+    @classmethod
+    def from_lease(cls, lease: Lease) -> SelfReport:
+        text = lease.metadata.annotations.get(names.SELF_REPORT, "")
+        try:
+            report = msgspec.json.decode(text, type=cls)
+        except (msgspec.MsgspecError, UnicodeError):
+            return cls()
+        return report if report.holder == lease.spec.holder_identity else cls()
+
+
 class Leader(msgspec.Struct, frozen=True, rename="camel", omit_defaults=True, kw_only=True):
     """The facts on one leader election Lease. ``holder`` is "" once the Lease is released."""
 
@@ -28,6 +51,7 @@ class Leader(msgspec.Struct, frozen=True, rename="camel", omit_defaults=True, kw
     spot_prices: str = ""
     webhook: str = ""
     """The result of the self-check, if the controller serves the eviction webhook."""
+    report: SelfReport = SelfReport()
 
     @classmethod
     def from_lease(cls, lease: Lease) -> Leader:
@@ -43,6 +67,7 @@ class Leader(msgspec.Struct, frozen=True, rename="camel", omit_defaults=True, kw
             prices=annotations.get(names.PRICE_SOURCE, ""),
             spot_prices=annotations.get(names.SPOT_PRICES, ""),
             webhook=annotations.get(names.WEBHOOK_STATUS, ""),
+            report=SelfReport.from_lease(lease),
         )
 
     def to_lease(self) -> Lease:

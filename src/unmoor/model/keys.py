@@ -9,6 +9,7 @@ from enum import StrEnum
 from typing import NamedTuple
 
 from unmoor.model import names
+from unmoor.model.config.scopes import ALL_MODES, STANDALONE
 
 
 class KeyForm(StrEnum):
@@ -23,7 +24,9 @@ class KeyForm(StrEnum):
 class KeySpec(NamedTuple):
     """One key, and the kinds of object on which it is read.
 
-    If a key that ``is_safeguard`` is ignored, a protection is void or a pool is frozen.
+    If a key that ``is_safeguard`` is ignored, a protection is void or a pool is frozen. A key that
+    users set is read in ``modes``, by the release ``since`` and later ones. With
+    ``needs_adoption``, it does nothing for a pool that Karpenter disrupts.
     """
 
     key: str
@@ -31,6 +34,9 @@ class KeySpec(NamedTuple):
     description: str
     form: KeyForm = KeyForm.ANNOTATION
     is_safeguard: bool = False
+    modes: tuple[str, ...] = ALL_MODES
+    since: str = ""
+    needs_adoption: bool = False
 
 
 POOL = ("NodePool", "Provisioner")
@@ -44,32 +50,44 @@ def _safeguard(key: str, kinds: tuple[str, ...], description: str) -> KeySpec:
     return KeySpec(key, kinds, description, is_safeguard=True)
 
 
+def _control(key: str, kinds: tuple[str, ...], description: str, since: str = "") -> KeySpec:
+    """Return a safeguard that only limits or starts unmoor's own commands."""
+    return KeySpec(key, kinds, description, is_safeguard=True, since=since, needs_adoption=True)
+
+
 USER_KEYS = (
     _safeguard(names.ADOPTED, ("NodePool",), "With a budget of 0, it hands the pool to unmoor."),
-    _safeguard(
+    _control(
         names.MAINTENANCE_WINDOWS, (*POOL, "Namespace", *POD), "It lists the maintenance windows."
     ),
-    _safeguard(names.PACE, POOL, "It sets the least time between two drains."),
-    _safeguard(
+    _control(names.PACE, POOL, "It sets the least time between two drains."),
+    _control(
         names.ROLLOUT_DEADLINE,
         POOL,
         "Drifted nodes go by this time, or this long after their drift.",
+        since="0.9.0",
     ),
-    _safeguard(
+    _control(
         names.ROLLOUT_TOPOLOGY_KEY, POOL, "Drains stay in one value of this node label at a time."
     ),
-    _safeguard(names.REPAIR, POOL, "It lists the conditions for which a node is replaced."),
+    _control(names.REPAIR, POOL, "It lists the conditions for which a node is replaced."),
     _safeguard(names.BUDGETS, ("Provisioner",), "It lists the disruption budgets."),
     _safeguard(names.OBSERVE, POOL, "`true` records commands without running them."),
     _safeguard(
         names.PAUSED, POOL + NODE, "`true` or `by=..., until=..., reason=...` pauses disruption."
     ),
-    KeySpec(names.WEBHOOK, NODE, "`false` makes the webhook admit every eviction from the node."),
+    KeySpec(
+        names.WEBHOOK,
+        NODE,
+        "`false` makes the webhook admit every eviction from the node.",
+        since="0.9.0",
+    ),
     KeySpec(names.RESUME_ROLLOUT, POOL, "The Disruption of this name no longer halts the rollout."),
     KeySpec(
         names.SOFT_TAINTS,
         POOL,
         "`true` ranks the pool's nodes, `auto` taints only leaving ones, and `false` none.",
+        needs_adoption=True,
     ),
     _safeguard(
         names.SURGE_BY_DEFAULT,
@@ -86,8 +104,13 @@ USER_KEYS = (
         POOL,
         "`true` lets those pass a PDB with `minAvailable: 1`, and `false` lets none pass a PDB.",
     ),
-    KeySpec(names.REPLACE, NODE, "`true` has the node replaced."),
-    KeySpec(names.DRAIN_DEADLINE, NODE, "The drain is forced at this time or after this duration."),
+    KeySpec(names.REPLACE, NODE, "`true` has the node replaced.", needs_adoption=True),
+    KeySpec(
+        names.DRAIN_DEADLINE,
+        NODE,
+        "The drain is forced at this time or after this duration.",
+        modes=(STANDALONE,),
+    ),
     _safeguard(
         names.SURGE,
         ("Deployment", "Namespace", *POD),
@@ -176,6 +199,7 @@ STATE_KEYS = (
     KeySpec(names.WEBHOOK_ADDRESS, ("Lease",), "The leader's webhook listens at this address."),
     KeySpec(names.WEBHOOK_COUNTS, ("Lease",), "The next leader counts these admitted evictions."),
     KeySpec(names.MODE, ("Lease",), "It names the mode in which the controller runs."),
+    KeySpec(names.SELF_REPORT, ("Lease",), "It has the controller's version and its own problems."),
     KeySpec(names.WEBHOOK_STATUS, ("Lease",), "It has the result of the webhook's self-check."),
     KeySpec(names.PRICE_SOURCE, ("Lease",), "It names the source of the controller's prices."),
     KeySpec(names.SPOT_PRICES, ("Lease",), "It says whether the controller has real spot prices."),

@@ -267,8 +267,8 @@ class LeaderElector:
                 **self._holder_fields(now),
             },
         }
-        if self.address:
-            body["metadata"]["annotations"] = self._list_annotations()
+        if annotations := {k: v for k, v in self._list_annotations().items() if v is not None}:
+            body["metadata"]["annotations"] = annotations
         await self._api.create(self._ref, body)
 
     async def _write(self, lease: JSON, spec: JSON) -> None:

@@ -13,13 +13,16 @@ from typing import Any
 
 import msgspec
 
+from unmoor import __version__
 from unmoor.lifecycle.moves.records import recognize_external_surge
 from unmoor.lifecycle.usage import controller as usage_controller
 from unmoor.lifecycle.usage import evictions
 from unmoor.model import kinds, names
 from unmoor.model.cluster import AWS_SCHEME
+from unmoor.model.config import scopes
 from unmoor.model.config import settings as config_settings
 from unmoor.model.config.settings import Settings
+from unmoor.model.installation import SelfReport
 from unmoor.model.karpenter.api import KarpenterApi
 from unmoor.model.kinds import Resource
 from unmoor.model.state.observations import Observation, QueryKind
@@ -210,6 +213,8 @@ class Operator:
                 name=OBSERVER_LEASE_NAME if options.is_observing else options.lease_name,
                 times=options.lease,
             )
+            self.leader.get_annotations = self.get_lease_annotations
+        self._kept_settings: tuple[str, ...] = ()
         self._pod_group_named = asyncio.Event()
         self._report = report or ignore_error
         self._on_leadership = on_leadership or _noop
@@ -239,6 +244,21 @@ class Operator:
     def is_ready(self) -> bool:
         """True once every kind has been listed, whether or not this process leads."""
         return self.informer.is_synced
+
+    @property
+    def missing_permissions(self) -> str:
+        """The required kinds that may not be read, or ""."""
+        forbidden = ", ".join(sorted(self.informer.forbidden))
+        return forbidden and f"forbidden to list or watch {forbidden}"
+
+    def get_lease_annotations(self, missing_writes: str = "") -> dict[str, str | None]:
+        report = SelfReport(
+            holder=self.options.identity,
+            version=__version__,
+            kept_settings=self._kept_settings,
+            missing_permissions=self.missing_permissions or missing_writes,
+        )
+        return {names.SELF_REPORT: msgspec.json.encode(report).decode()}
 
     async def run(self, reconcilers: Sequence[Reconciler]) -> None:
         """Run until cancelled; a clean stop releases the Lease."""
@@ -359,6 +379,7 @@ class Operator:
         config_map = new if new is not None else old
         if kind != "ConfigMap" or config_map is None or config_map.key != key:
             return
+        self._kept_settings = () if new else config_settings.list_changed(self.store.settings)
         if new is None:
             message = f"configmap/{key[1]}: {SETTINGS_DELETED_MESSAGE}"
             self._report(kinds.CONFIG_MAPS, InvalidObjectMessage(message))
@@ -393,6 +414,7 @@ def _build_identity(ports: OperatorPorts, options: OperatorOptions) -> OperatorI
         is_rescue_only=options.is_rescue_only,
         has_webhook=options.has_webhook,
         is_webhook_only=options.is_webhook_only,
+        modes=(scopes.BESIDE if options.is_beside else scopes.STANDALONE,),
         class_kind=kinds.NODE_CLASSES.kind if is_aws and options.api is KarpenterApi.V1 else "",
     )
 

@@ -17,14 +17,16 @@ from pathlib import Path
 import msgspec
 
 from unmoor.analysis.mistakes.config_maps import find_unread
+from unmoor.analysis.status.setup import list_leaders
 from unmoor.errors import Failure
 from unmoor.model import kinds, names
 from unmoor.model.cloudprovider.pricing import PriceBook
 from unmoor.model.cloudprovider.types import InstanceType
 from unmoor.model.cluster import AWS_SCHEME, UNKNOWN_SCHEME, ConfigMap
-from unmoor.model.config import commitments, settings
+from unmoor.model.config import commitments, scopes, settings
 from unmoor.model.core.meta import ObjectMeta
 from unmoor.model.formatting import format_names, join_limited
+from unmoor.model.installation import Leader
 from unmoor.model.karpenter.api import KarpenterApi, Origin
 from unmoor.model.karpenter.ignored_fields import (
     describe_ignored_values,
@@ -131,7 +133,7 @@ def assemble(
     controller = _detect_autoscaler(found)
     store = _build_store(found, cluster_name, prices.commitments)
     _add_events(found, store)
-    _set_mode(found, store, mode)
+    _set_mode(found, store, mode, moment)
     is_managed = controller is NodeAutoscaler.UNMOOR
     has_pools = bool(found.objects["NodePool"] or found.objects["Provisioner"])
     if not is_managed and not has_pools:
@@ -187,16 +189,35 @@ def _add_events(found: Inventory, store: Store) -> None:
         store.put(kinds.EVENTS, event)
 
 
-def _set_mode(found: Inventory, store: Store, mode: str) -> None:
+def _set_mode(found: Inventory, store: Store, mode: str, moment: Moment) -> None:
     reports_beside = _is_beside(found, mode)
+    leaders = list_leaders(found.installation, moment.wall)
     store.identity = msgspec.structs.replace(
         store.identity,
         reports_beside=reports_beside,
         assumes_adoption=reports_beside,
         is_surge_forbidden=found.chart_forbids_surge,
+        modes=(mode,) if mode else _find_modes(found, leaders, reports_beside=reports_beside),
+        controller_version=(leaders[0].report.version or scopes.UNVERSIONED) if leaders else "",
     )
     if store.identity.reports_beside and found.karpenter_options:
         store.configure(msgspec.structs.replace(store.settings, karpenter=found.karpenter_options))
+
+
+def _find_modes(
+    inventory: Inventory, leaders: Sequence[Leader], *, reports_beside: bool
+) -> tuple[str, ...]:
+    """Values of the chart describe the next installation, so they precede the running one."""
+    charted = (inventory.chart_values or {}).get("mode")
+    if charted in scopes.ALL_MODES:
+        return (charted,)
+    # A controller that is restarting still counts beside a process in rescue or webhook mode.
+    acting = (x for x in inventory.installation.leaders or () if x.name == names.CONTROLLER_LEASE)
+    if running := {leader.mode for leader in (*leaders, *acting)}.intersection(scopes.ALL_MODES):
+        return tuple(sorted(running))
+    if _find_managed_api(inventory):
+        return (scopes.STANDALONE,)
+    return (scopes.BESIDE,) if reports_beside or inventory.chart_values is not None else ()
 
 
 def _has_controller(inventory: Inventory, moment: Moment) -> bool | None:

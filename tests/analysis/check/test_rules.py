@@ -442,7 +442,7 @@ def test_every_rule_is_tested_and_documented() -> None:
         "node-cannot-attach-volumes",
         "start-exceeds-timeout",
     }
-    elsewhere |= {"capacity-block-ends", "task-outlasts-lead-time"}
+    elsewhere |= {"capacity-block-ends", "task-outlasts-lead-time", "controller-too-old"}
     elsewhere |= {"template-decides-size", "instance-types-unknown"}
     elsewhere |= {"pdb-on-leader", "surge-abandoned", "surge-impossible", "surge-would-help"}
     elsewhere |= {"repair-rule-matches-all", "protection-ignored", "key-ignored", "pause-invalid"}

@@ -201,7 +201,7 @@ def test_a_removal_by_karpenter_refers_to_no_disruption():
     [("standalone", "false", True), ("standalone", "true", False), ("beside", "false", False)],
 )
 def test_the_automatic_rescue_is_offered_where_it_would_apply(mode, value, is_offered):
-    text = cluster(*LOST, settings(outOfService=value))
+    text = cluster(*LOST, settings(outOfService=value) if value == "true" else settings())
 
     for command in (["status"], ["explain", f"node/{NAME}"]):
         assert ("unmoor.outOfService" in run(text, *command, "--mode", mode)) is is_offered

@@ -276,6 +276,21 @@ def test_many_pools_and_long_texts_fit_one_screen_as_text():
     assert "--all lists" not in run(dump(*items), "status", "--all")
 
 
+def test_a_full_screen_still_shows_every_hold_of_the_cluster():
+    items = [settings(paused="reason=upgrade", maxDisruptedNodes="0")]
+    for number in range(30):
+        misspelled = {f"unmoor.dev/{'x' * 60}{number}": "true"}
+        items += [rolled_pool(f"p{number}", annotations=misspelled)]
+        items += busy_node(f"n{number}", "Drifted", pool_name=f"p{number}", annotations=PROTECTED)
+        items += [drift_command(f"c-{number}", phase="Launching")]
+
+    lines = run(dump(*items), "status").splitlines()
+
+    wide = [hold for hold in read(items)["holds"] if hold["scope"] == "cluster"]
+    assert sum("the cluster (" in line for line in lines) == len(wide) > 1
+    assert len(lines) < 40
+
+
 def test_a_long_path_of_the_dump_is_not_left_out():
     report = msgspec.convert(read([POOL, *OLD]), StatusReport)
     source = "/home/someone/incidents/2026-03-02/production-us-east-1.json.gz"

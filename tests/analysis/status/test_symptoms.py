@@ -260,6 +260,47 @@ async def test_a_halt_for_a_startup_taint_is_not_cut_off_or_repeated(cluster):
     assert " ".join(lines[3:]).count(STARTUP_TAINT["key"]) == 1
 
 
+def taint_the_template(cluster, _turn):
+    edit_pool(cluster, spec={"taints": [{"key": "team", "value": "ml", "effect": "NoSchedule"}]})
+
+
+def misspell_the_architecture(cluster, _turn):
+    wrong = {"key": "kubernetes.io/arch", "operator": "In", "values": ["x86_64"]}
+    edit_pool(cluster, spec={"requirements": [wrong]})
+
+
+def strip_the_taint(cluster, _turn):
+    edit_pool(cluster, metadata={"labels": {"edition": "2"}})
+    for name in cluster.tainted():
+        cluster.server.patch(kinds.NODES.ref(name), {"spec": {"taints": []}})
+
+
+def rewrite_the_template(cluster, turn):
+    edit_pool(cluster, metadata={"labels": {"edition": "ab"[turn // 4 % 2]}})
+
+
+INTERFERENCE = {
+    taint_the_template: ("no command starts", "team"),
+    misspell_the_architecture: ("can launch no node", "x86_64"),
+    strip_the_taint: ("is not replaced", "a program untainted"),
+    rewrite_the_template: ("were cancelled", "template of NodePool default has changed again"),
+}
+
+
+@pytest.mark.parametrize("incident", INTERFERENCE, ids=lambda incident: incident.__name__)
+@with_cluster(BESIDE_MODEL)
+async def test_a_rollout_that_cannot_go_on_is_explained_within_a_minute(cluster, incident):
+    await start(cluster)
+
+    for turn in range(18):
+        incident(cluster, turn)
+        await cluster.run_for(3)
+
+    lines = get_screen(*await read(cluster))
+    assert [text for text in INTERFERENCE[incident] if text not in " ".join(lines[:3])] == []
+    assert incident is not strip_the_taint or "needs no action" not in " ".join(lines)
+
+
 def refuse_evictions(call):
     if call.subresource == "eviction":
         raise ApiError(403, "Forbidden", 'cannot create resource "pods/eviction"')

@@ -14,6 +14,7 @@ from tests.support.real_time import wait_until
 from unmoor.app.cli import main
 from unmoor.app.operator.beside import BesideOptions
 from unmoor.model import handover, kinds, names
+from unmoor.model.config.settings import CONFIG_MAP_NAME
 from unmoor.model.core.meta import Ref
 from unmoor.model.moment import rfc3339, rfc3339_micro
 from unmoor.policy.modes.karpenter_lease import LEASE_NAME as KARPENTER
@@ -64,6 +65,16 @@ async def test_it_shows_the_controller_and_its_prices_and_only_lists(cluster):
 )
 def test_a_percentage_is_published_with_the_prices_that_it_adjusts(spec, cloud, pattern):
     assert re.fullmatch(pattern, BesideOptions(PriceSource(spec), spec).describe(cloud))
+
+
+@pytest.mark.parametrize(("holder", "is_named"), [("acme-0_1", True), ("an-earlier-leader", False)])
+async def test_it_names_the_problem_that_the_leader_reports(cluster, holder, is_named):
+    report = {"holder": holder, "missingPermissions": "forbidden to list or watch pods"}
+    await add_lease(cluster, annotations=PUBLISHED | {names.SELF_REPORT: json.dumps(report)})
+
+    answer = (await read(cluster))["answer"]
+
+    assert answer.startswith("The controller is forbidden to list or watch pods.") is is_named
 
 
 async def test_an_older_controller_still_says_why_it_lacks_spot_prices(cluster):
@@ -138,6 +149,9 @@ async def test_it_names_a_missing_crd(cluster, kinds, crd):
     cluster.unserved_kinds |= kinds
 
     assert f"the CRD {crd} is not installed" in (await read(cluster))["answer"]
+    rollout = await cluster.run("rollout", "status")
+    assert (rollout.exit_code, rollout.stdout) == (1, "")
+    assert crd in rollout.stderr or "no NodePools" in rollout.stderr
 
 
 @pytest.mark.parametrize("kind", ["Pod", "NodePool", "NodeClaim", "Disruption", "ConfigMap"])
@@ -200,7 +214,7 @@ async def test_a_dump_keeps_the_state_of_the_controller(cluster, tmp_path, flags
 
 
 @pytest.mark.slow
-async def test_a_real_controller_publishes_its_mode_and_prices(tmp_path):
+async def test_a_real_controller_publishes_its_mode_its_prices_and_deleted_settings(tmp_path):
     cluster = LoopbackCluster(tmp_path, "v1alpha5")
     await cluster.api.create(Ref("Namespace", "karpenter"), {"metadata": {"name": "karpenter"}})
     leases = cluster.server.store.tables["Lease"].objects
@@ -208,6 +222,14 @@ async def test_a_real_controller_publishes_its_mode_and_prices(tmp_path):
         await wait_until("the Lease is renewed", lambda: names.MODE in str(leases), timeout_s=60)
         controller = (await read(cluster))["controller"]
 
+        config = Ref("ConfigMap", CONFIG_MAP_NAME, namespace="karpenter")
+        data = {"unmoor.paused": "true", "unmoor.surge": "false"}
+        await cluster.api.create(config, {"metadata": {"name": config.name}, "data": data})
+        await cluster.api.delete(config)
+        await wait_until("it reports", lambda: "keptSettings" in str(leases), timeout_s=60)
+        answer = (await read(cluster))["answer"]
+
+    assert "was deleted, and the controller still applies its unmoor.paused" in answer
     assert controller["mode"] == "standalone"
     assert controller["prices"].startswith("catalog us-east-1")
 

@@ -7,6 +7,7 @@ from click.testing import CliRunner
 
 from tests.support.app.loopback_cluster import LoopbackCluster
 from tests.support.builders import node_manifest, pod_manifest
+from unmoor import __version__
 from unmoor.app.cli import main
 from unmoor.app.webhook.registration import build_webhook
 from unmoor.model import kinds, names
@@ -25,7 +26,8 @@ async def cluster(tmp_path):
 async def add_lease(cluster, status, name=names.WEBHOOK_LEASE, mode="webhook", holder="unmoor-0"):
     at = rfc3339_micro(cluster.clock.now().wall)
     spec = {"holderIdentity": holder, "leaseDurationSeconds": 600, "renewTime": at}
-    annotations = {names.MODE: mode, names.WEBHOOK_STATUS: status}
+    report = json.dumps({"holder": holder, "version": __version__})
+    annotations = {names.MODE: mode, names.WEBHOOK_STATUS: status, names.SELF_REPORT: report}
     body = {"metadata": {"name": name, "annotations": annotations}, "spec": spec}
     await cluster.api.create(kinds.LEASES.ref(name, "karpenter"), body)
 

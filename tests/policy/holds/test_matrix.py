@@ -234,7 +234,7 @@ def pod_nominated(c):
     c.add(pod("api-1", "", status={"nominatedNodeName": "a"}))
 
 
-@case("node-backoff", "manually uncordoned", UNTIL_DRAIN)
+@case("node-backoff", "untainted or uncordoned", UNTIL_DRAIN)
 def uncordoned_before(c):
     excluded = {"a": NodeExclusion(ExclusionReason.UNCORDONED)}
     c.add(builders.disruption(phase=Phase.CANCELLED, finished_at=at(-100), excluded=excluded))

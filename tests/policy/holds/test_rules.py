@@ -194,7 +194,9 @@ UNRECOVERED = [
     row("an empty node needs none", [], excluded("REPLACEMENT_FAILED", 10)),
     row("another method", [], WEB, excluded("REPLACEMENT_FAILED", 10), method="expiration"),
     row(
-        "uncordoned", held("manually uncordoned", until=at(14 * MINUTE)), excluded("UNCORDONED", 60)
+        "uncordoned",
+        held("untainted or uncordoned", until=at(14 * MINUTE)),
+        excluded("UNCORDONED", 60),
     ),
     row("a quarter of an hour ago", [], excluded("UNCORDONED", 15 * MINUTE)),
     row("a rejected write", held("said earlier", ends=AT_TIME), excluded("WRITE_REFUSED", 60)),

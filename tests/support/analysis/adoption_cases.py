@@ -12,7 +12,7 @@ from tests.support.devices import claim_template, device_class, pod_with_claim, 
 from unmoor.model import names
 from unmoor.model.config.settings import CONFIG_MAP_NAME, NAMESPACE
 from unmoor.model.gitops import LAST_APPLIED
-from unmoor.model.handover import ZERO_BUDGET
+from unmoor.model.handover import DEFAULT_BUDGET, ZERO_BUDGET
 from unmoor.policy.modes.karpenter_lease import KarpenterStatus
 
 ADOPTED = {names.ADOPTED: "true"}
@@ -37,7 +37,7 @@ def with_budgets(*budgets, **options):
 
 
 def adopted(**facts):
-    return with_budgets(ZERO_BUDGET, annotations=ADOPTED, **facts)
+    return with_budgets(DEFAULT_BUDGET, ZERO_BUDGET, annotations=ADOPTED, **facts)
 
 
 def settings(key, value):
@@ -100,7 +100,7 @@ def with_spot(reported, capacity_type=names.SPOT):
 
 def retired(annotations=None, **facts):
     """The pool may launch nothing more, and pool "new" has no limits."""
-    new = pool(budgets=[ZERO_BUDGET] if annotations else [])
+    new = pool(budgets=[DEFAULT_BUDGET, ZERO_BUDGET] if annotations else [])
     new["metadata"] |= {"name": "new", "uid": "new", "annotations": annotations}
     return cluster(new, spec={"limits": {"nodes": "0"}, "weight": 50}, **facts)
 
@@ -149,6 +149,7 @@ CASES = [
     ("handover-incomplete", with_budgets(ZERO_BUDGET), with_budgets({"nodes": "0"})),
     ("handover-incomplete", cluster(annotations=ADOPTED), adopted()),
     ("handover-incomplete", with_budgets(ZERO_BUDGET, annotations={names.ADOPTED: "1"}), adopted()),
+    ("handover-without-budget", with_budgets(ZERO_BUDGET, annotations=ADOPTED), adopted()),
     ("adopt-karpenter-too-old", cluster(serves_v1beta1=True), cluster(serves_v1beta1=False)),
     ("adopt-karpenter-too-old", cluster(annotations={names.KUBELET_COMPATIBILITY: ""}), cluster()),
     ("adopt-auto-mode", cluster(template=AUTO_MODE), cluster()),

@@ -142,11 +142,9 @@ def check_handovers(cluster: CheckContext, facts: HandoverFacts) -> Iterator[Fin
         managed = cluster.managed.get(converted.name, []) if converted else []
         nodes = [candidate.node.name for candidate in managed]
         if incomplete := handover_state.describe_missing_half(pool):
-            finding = cluster.make_finding("handover-incomplete", subject, *incomplete, nodes)
-            half = handover.find_missing_half(
-                pool.metadata.annotations, pool.spec.disruption.budgets
-            )
-            yield _escalate(finding, is_frozen=half == "annotation")
+            yield cluster.make_finding("handover-incomplete", subject, *incomplete, nodes)
+        if lost := handover_state.describe_lost_budget(pool):
+            yield cluster.make_finding("handover-without-budget", subject, *lost, nodes)
         holds = unknown_values.explain_holds(pool) if permission.is_handed_over(pool) else ()
         is_unserved = facts.has_controller is False and permission.is_handed_over(pool)
         if is_unserved:

@@ -140,6 +140,7 @@ RULES: Mapping[str, tuple[Severity, str]] = {
     "value-unknown": (Severity.WARNING, "unmoor does not apply the value as Karpenter does"),
     "protection-ignored": (Severity.ERROR, "it protects nothing"),
     "key-ignored": (Severity.WARNING, "it has no effect"),
+    "controller-too-old": (Severity.ERROR, "it has no effect"),
     "paused": (Severity.WARNING, "unmoor leaves the nodes alone, but Karpenter ignores a pause"),
     "pause-invalid": (Severity.ERROR, "the nodes are neither consolidated nor replaced"),
     "setting-invalid": (Severity.ERROR, "no command starts until it is corrected"),
@@ -215,7 +216,8 @@ RULES: Mapping[str, tuple[Severity, str]] = {
         "new pods avoid these nodes, and Karpenter overlooks their free room",
     ),
     "handover-unserved": (Severity.ERROR, "nothing consolidates it or replaces drifted nodes"),
-    "handover-incomplete": (Severity.WARNING, "unmoor disrupts none of its nodes"),
+    "handover-incomplete": (Severity.ERROR, "unmoor disrupts none of its nodes"),
+    "handover-without-budget": (Severity.ERROR, "no budget limits the disruption of its nodes"),
     **{
         rule: (Severity.WARNING, f"{_ONCE_ADOPTED}{impact}, so adopt refuses it without --force")
         for rule, impact in UNSAFE_RULES.items()

@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from itertools import chain
 
-from unmoor.analysis.check.adoption import HandoverFacts
 from unmoor.analysis.check.finding import CheckContext, Finding
 from unmoor.model import names
 from unmoor.model.duration import format_duration
@@ -15,7 +14,6 @@ from unmoor.policy.budgets import budgets
 from unmoor.policy.drain import lifetime
 from unmoor.policy.forecast.estimate import Control, estimate_rounds
 from unmoor.policy.jobs import running_work
-from unmoor.policy.modes.permission import is_handed_over
 from unmoor.policy.schedules import domains, pace, pod_windows, windows
 from unmoor.policy.types import Candidate
 from unmoor.policy.workloads.pod_groups import Gang, get_group
@@ -26,31 +24,6 @@ _REMEDIES = {
     Control.WINDOWS: f"add or lengthen windows in {names.MAINTENANCE_WINDOWS}",
     Control.POD_WINDOWS: f"add or lengthen the windows of its pods ({names.MAINTENANCE_WINDOWS})",
 }
-
-
-def check_unadopted_pools(cluster: CheckContext, facts: HandoverFacts) -> Iterator[Finding]:
-    """Find controls that protect nothing yet, because Karpenter still disrupts their pool."""
-    view = cluster.view
-    for name, pool in facts.pools.items():
-        # A manifest may belong to a pool that was adopted with the command.
-        if facts.is_manifests or is_handed_over(pool):
-            continue
-        nodes = [candidate.node.name for candidate in cluster.managed.get(name, ())]
-        keys = (names.MAINTENANCE_WINDOWS, names.PACE, names.ROLLOUT_TOPOLOGY_KEY)
-        ignored = [key for key in keys if key in pool.metadata.annotations]
-        sources = {
-            (str(source.ref), node)
-            for node in nodes
-            for reason in windows.REASONS
-            for source in pod_windows.list_sources(view, node, reason)
-        }
-        if not ignored:
-            nodes = [node for _, node in sources]
-        ignored += sorted({f"the windows of {ref}" for ref, _ in sources})
-        if ignored:
-            message = f"the pool is not adopted, and Karpenter ignores {join_limited(ignored)}"
-            fix = f"run `unmoor adopt {pool.display_ref}` before you rely on that"
-            yield cluster.make_finding("key-ignored", pool.display_ref, message, fix, nodes)
 
 
 def check_topology_keys(cluster: CheckContext) -> Iterator[Finding]:

@@ -26,6 +26,7 @@ from unmoor.analysis.check import (
 )
 from unmoor.analysis.check.finding import CheckContext, Finding, Severity
 from unmoor.analysis.mistakes.objects import list_mistakes
+from unmoor.analysis.mistakes.unread import check_unadopted_pools
 from unmoor.analysis.shutdown_preview import ShutdownOverrides
 from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
@@ -94,9 +95,11 @@ def run_checks(
     cluster = CheckContext(view, moment, progress)
     slow = (check for rule, check in _SLOW_CHECKS.items() if rule not in ignored)
     results = [finding for check in (*_CHECKS, *slow) for finding in check(cluster)]
+    # A manifest may belong to a pool that was adopted with the command.
+    unadopted = check_unadopted_pools(view, () if facts.is_manifests else facts.pools.values())
     results += (
         cluster.make_finding(m.rule, m.subject, m.cause, m.remedy, m.nodes, impact=m.impact)
-        for m in list_mistakes(view)
+        for m in (*list_mistakes(view), *unadopted)
     )
     results += applications.check_applications(
         cluster, cluster.evictable, ignored, is_old_dump=facts.is_old_dump
@@ -110,7 +113,6 @@ def run_checks(
     # The list for `unmoor adopt` repeats each pause, which has a rule of its own here.
     pauses = {finding.why for finding in results if finding.rule == "paused"}
     results += (f for f in adoption.check_handovers(cluster, facts) if f.why not in pauses)
-    results += rollout_controls.check_unadopted_pools(cluster, facts)
     results += soft_taints.check_leftovers(cluster, facts)
     if facts.is_manifests:
         invalid = list(manifests.check_manifests(cluster, facts.pools.values()))

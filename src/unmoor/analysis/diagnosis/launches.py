@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from datetime import datetime
+from itertools import takewhile
 
 from unmoor.analysis.diagnosis import gates
 from unmoor.analysis.diagnosis.causes import (
@@ -20,7 +21,7 @@ from unmoor.analysis.diagnosis.focus import FocusedContext
 from unmoor.engine import node_classes
 from unmoor.engine.scheduling.diagnosis import explain_requirements
 from unmoor.model.core.meta import find_condition
-from unmoor.model.disruption import Disruption, DisruptionPhase
+from unmoor.model.disruption import Disruption, DisruptionPhase, ExclusionReason
 from unmoor.model.failures import FailureCause
 from unmoor.model.formatting import pluralize
 from unmoor.model.karpenter.api import Origin
@@ -52,6 +53,9 @@ SHORTAGE_MEMORY_S = 20 * MINUTE
 """An offering without capacity is tried again after at most 15 minutes."""
 VALIDATION_S = 1 * MINUTE
 """A new pool is not Ready until its controller has seen it and its node class."""
+MIN_CANCELLATIONS = 2
+CANCELLATION_MEMORY_S = 30 * MINUTE
+_BEFORE_DRAIN = {DisruptionPhase.PENDING, DisruptionPhase.LAUNCHING}
 _SHORTAGE_EVENT = "InsufficientCapacityError"
 
 
@@ -71,7 +75,11 @@ def find_launch_failure(view: View, moment: Moment, pool: NodePool) -> Message |
 
 def find_replacement_failure(view: View, moment: Moment, pool: NodePool) -> Message | None:
     """Return why the pool cannot replace the nodes that are due, even if no launch was tried."""
-    return find_launch_failure(view, moment, pool) or check_requirements(view, moment, pool)
+    return (
+        find_launch_failure(view, moment, pool)
+        or check_requirements(view, moment, pool)
+        or _check_cancellations(view, moment, pool)
+    )
 
 
 def check_readiness(view: View, moment: Moment, pool: NodePool) -> Message | None:
@@ -201,6 +209,28 @@ def _check_replacements(
     if last.exceeded_limits:
         return Message(f"{subject} would have exceeded its limits", f"raise {pool.terms.limits}")
     return Message(f"{subject} did not start ({truncate_text(last.status.message)})", remedy)
+
+
+def _check_cancellations(view: View, moment: Moment, pool: NodePool) -> Message | None:
+    """A change may cancel any one command, but a series means that something keeps changing."""
+    commands = (
+        command
+        for command in view.all(DISRUPTIONS).values()
+        if command.spec.method in EVENTUAL_METHODS and pool.name in command.spec.node_pools
+        if command.phase not in _BEFORE_DRAIN and not command.spec.is_observed
+    )
+    latest = sorted(commands, key=lambda command: command.sort_key, reverse=True)
+    series = [*takewhile(lambda command: command.phase is DisruptionPhase.CANCELLED, latest)]
+    if len(series) < MIN_CANCELLATIONS:
+        return None
+    exclusions = series[0].status.excluded.values()
+    cause = next((e.message for e in exclusions if e.reason is ExclusionReason.INELIGIBLE), "")
+    if not (cause and moment.is_recent(series[0].status.finished_at, CANCELLATION_MEMORY_S)):
+        return None
+    return Message(
+        f"the last {len(series):,} commands of {pool.display_name} were cancelled: {cause}",
+        f"stop whatever keeps making that change; see unmoor explain disruption/{series[0].name}",
+    )
 
 
 def _list_failed_commands(

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from unmoor.analysis.mistakes import values
+from unmoor.analysis.mistakes import unread, values
 from unmoor.analysis.mistakes.types import Mistake
 from unmoor.model import usage_record
 from unmoor.model.cluster import ConfigMap
@@ -29,6 +29,8 @@ def check_settings(view: View) -> Iterator[Mistake]:
                 cause = f"data[{truncate_text(key)}] is not a setting of unmoor"
                 remedy = "remove it, unless another program reads it"
                 yield Mistake("key-ignored", subject, cause, remedy)
+        for key in sorted(config.data.keys() & settings.BY_KEY.keys()):
+            yield from unread.check_setting(identity, subject, key)
         yield from values.check_pause(subject, pause.SETTING, view.settings.paused)
     yield from (mistake for _, mistake in find_unread(view))
 

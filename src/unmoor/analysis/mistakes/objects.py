@@ -9,7 +9,7 @@ from collections.abc import Iterable, Iterator
 from itertools import chain
 from typing import Any
 
-from unmoor.analysis.mistakes import config_maps, values
+from unmoor.analysis.mistakes import config_maps, unread, values
 from unmoor.analysis.mistakes.types import MINOR_RULES, Mistake
 from unmoor.model import key_mistakes, keys, kinds, names, spelling
 from unmoor.model.core.meta import Object
@@ -51,7 +51,7 @@ def describe_mistakes(view: View) -> tuple[str, ...]:
 
 
 def _check(
-    subject: str, locations: list[KeyLocation], related: Iterable[KeyLocation] = ()
+    view: View, subject: str, locations: list[KeyLocation], related: Iterable[KeyLocation] = ()
 ) -> Iterator[tuple[str, Mistake]]:
     """Yield each mistake with its key. The first location is that of the object itself."""
     for ignored in key_mistakes.find_ignored_keys(subject, locations, related):
@@ -59,6 +59,7 @@ def _check(
         cause = f"{ignored.error.field}: {ignored.error.problem}"
         yield ignored.key, Mistake(rule, subject, cause, ignored.error.remedy)
     for location, key, value in key_mistakes.list_effective(locations):
+        yield from ((key, found) for found in unread.check_key(view.identity, subject, key))
         for check in (values.check_value, values.check_windows):
             yield from ((key, found) for found in check(subject, location.kind, key, value))
 
@@ -84,12 +85,13 @@ def _accepts_any_value(pool: NodePool | None, key: str, mistake: Mistake) -> boo
 def _check_pools(view: View) -> Iterator[Mistake]:
     nodes = view.sorted(kinds.NODES)
     for pool in view.sorted(kinds.NODE_POOLS):
-        found = _check(pool.display_ref, key_mistakes.list_pool_locations(pool))
+        found = _check(view, pool.display_ref, key_mistakes.list_pool_locations(pool))
         kept = (mistake for key, mistake in found if not _accepts_any_value(pool, key, mistake))
         for mistake in chain(values.check_pool(pool), kept):
             yield mistake._replace(
                 nodes=tuple(n.name for n in nodes if n.node_pool_name == pool.name)
             )
+        yield from unread.check_grace_period(view, pool)
 
 
 def _check_nodes(view: View) -> Iterator[Mistake]:
@@ -101,7 +103,7 @@ def _check_nodes(view: View) -> Iterator[Mistake]:
             *list_locations("Node", node.metadata),
             key_mistakes.locate_taints("spec.taints", node.spec.taints),
         ]
-        found = list(_check(f"node/{node.name}", _without(own, inherited), related))
+        found = list(_check(view, f"node/{node.name}", _without(own, inherited), related))
         if claim is not None:
             inherited.update(pair for at in own for pair in at.values.items())
             # A user may have changed a value on the node after it was copied from the claim.
@@ -111,7 +113,7 @@ def _check_nodes(view: View) -> Iterator[Mistake]:
                 if pair[0] in node.metadata.annotations
             )
             locations = _without(list_locations("NodeClaim", claim.metadata), inherited)
-            found += _check(str(kinds.object_ref(claim)), locations, related)
+            found += _check(view, str(kinds.object_ref(claim)), locations, related)
         for key, mistake in found:
             if not _accepts_any_value(pool, key, mistake):
                 yield mistake._replace(nodes=(node.name,))
@@ -148,7 +150,7 @@ def _check_workloads(view: View) -> Iterator[Mistake]:
         nodes.setdefault(subject, set()).add(pod.node_name)
     for subject, listed in locations.items():
         first: dict[tuple[str, str], Mistake] = {}
-        for key, mistake in _check(subject, listed):
+        for key, mistake in _check(view, subject, listed):
             first.setdefault((key, mistake.rule), mistake)
         yield from (m._replace(nodes=tuple(sorted(nodes.get(subject, ())))) for m in first.values())
 
@@ -171,7 +173,7 @@ def _check_others(view: View) -> Iterator[Mistake]:
         objects = () if kind in _SKIPPED else filter(_has_keys, view.all(resource).values())
         for obj in sorted(objects, key=lambda obj: obj.key):
             for key, mistake in _check(
-                str(kinds.object_ref(obj)), list_locations(kind, obj.metadata)
+                view, str(kinds.object_ref(obj)), list_locations(kind, obj.metadata)
             ):
                 # Kustomize and many charts copy a workload's annotations to its Service and PDB.
                 if kind == kinds.NAMESPACES.kind and mistake.rule == "window-invalid":

@@ -8,7 +8,6 @@ trace, so ``unmoor status`` reads the cluster again before it reports a problem 
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
-from datetime import datetime
 
 from unmoor.analysis.diagnosis import gates, timing
 from unmoor.analysis.diagnosis.causes import LATE_S, NOT_FOUND, RETRY_S
@@ -28,10 +27,14 @@ from unmoor.model.moment import Moment
 from unmoor.policy.context.context import DisruptionContext
 from unmoor.policy.forecast.node_holds import NodeHolds, list_node_holds, may_last, to_hold
 from unmoor.policy.methods.registry import select_methods
-from unmoor.policy.verdict import EVENTUAL_METHODS, Method
+from unmoor.policy.verdict import EVENTUAL_METHODS, Hold, Method, Reason
 
 MAX_SIMULATED_NODES = 3
 """The cause is sought for this many nodes of each pool and method, as each needs a simulation."""
+FIRST_PASS_S = 30.0
+"""The controller has looked at a node that has been due for this long."""
+INTERFERENCE = frozenset({Reason.MANUALLY_UNCORDONED, Reason.NODE_UPDATE_REJECTED})
+"""These holds end by themselves, but come back for as long as something works against unmoor."""
 _WAIT_REMEDY = "if none starts within a minute, read the controller's log"
 
 
@@ -42,22 +45,25 @@ def list_problems(
     groups: dict[tuple[str, Method], list[NodeHolds]] = {}
     for due_node in due:
         pool, method = due_node.candidate.node_pool.name, due_node.method
-        if (
-            method in EVENTUAL_METHODS
-            and ctx.moment.since_s(_get_due_time(ctx, due_node)) >= LATE_S
-        ):
+        if method in EVENTUAL_METHODS and _get_wait_s(ctx, due_node) >= FIRST_PASS_S:
             groups.setdefault((pool, method), []).append(due_node)
     for (pool, method), group in groups.items():
         active = _list_active_methods(ctx, pool)
-        if active & EVENTUAL_METHODS or ctx.moment.is_recent(controller.leader_since, LATE_S):
+        if active & EVENTUAL_METHODS:
             continue
+        group.sort(key=lambda due_node: _get_wait_s(ctx, due_node) < LATE_S)
+        is_new_leader = ctx.moment.is_recent(controller.leader_since, LATE_S)
+        is_early = is_new_leader or _get_wait_s(ctx, group[0]) < LATE_S
         names = [due_node.candidate.node.name for due_node in group]
-        # Another method's command explains a short wait, but steady consolidation must not hide
-        # a node that cannot go.
-        cause = _find_cause(ctx, group[:MAX_SIMULATED_NODES], must_last=bool(active))
+        # A short wait is usual at first, and during another method's command. A node that cannot
+        # go is reported even then.
+        must_last = is_early or bool(active)
+        cause = _find_cause(ctx, group[:MAX_SIMULATED_NODES], must_last=must_last)
         # Unless a controller is known to run, its absence is the likely cause.
         is_running = controller.state is ControllerState.RUNNING
-        if cause.cause == NOT_FOUND and (active or not is_running or _were_just_held(ctx, group)):
+        if cause.cause == NOT_FOUND and (
+            must_last or not is_running or _were_just_held(ctx, group)
+        ):
             continue
         symptom = f"{pluralize(len(names), 'node')} of pool {pool} {'are' if names[1:] else 'is'}"
         yield build_problem(
@@ -65,6 +71,19 @@ def list_problems(
             cause.after(f"{symptom} due for {method}, but no command starts: "),
             (f"node/{name}" for name in names),
         )
+
+
+def list_interference(held: Sequence[NodeHolds]) -> Iterator[SetupProblem]:
+    """Report the nodes that must go, but whose commands were undone or refused."""
+    by_reason: dict[Reason, dict[str, Hold]] = {}
+    for found in (f for f in held if f.is_triggered and f.method in EVENTUAL_METHODS):
+        for hold in (hold for hold in found.holds if hold.reason in INTERFERENCE):
+            by_reason.setdefault(hold.reason, {})[found.candidate.node.name] = hold
+    for holds in by_reason.values():
+        name, first = next(iter(holds.items()))
+        others = f" and {len(holds) - 1:,} more are" if len(holds) > 1 else " is"
+        cause = Message(f"node {name}{others} not replaced: {first.cause}", first.remedy)
+        yield build_problem(ProblemKind.PROGRESS, cause, (f"node/{node}" for node in holds))
 
 
 def needs_second_read(problem: SetupProblem) -> bool:
@@ -84,10 +103,10 @@ def _were_just_held(ctx: DisruptionContext, group: Sequence[NodeHolds]) -> bool:
     return all(node.name in released for node in nodes)
 
 
-def _get_due_time(ctx: DisruptionContext, due_node: NodeHolds) -> datetime | None:
+def _get_wait_s(ctx: DisruptionContext, due_node: NodeHolds) -> float:
     [spec], node = select_methods({due_node.method}), due_node.candidate.node
     trigger = spec.should_disrupt(due_node.candidate, ctx.moment)
-    return timing.get_start_time(ctx, node, trigger) or node.ready_changed_at
+    return ctx.moment.since_s(timing.get_start_time(ctx, node, trigger) or node.ready_changed_at)
 
 
 def _list_active_methods(ctx: DisruptionContext, pool: str) -> set[str]:

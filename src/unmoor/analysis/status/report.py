@@ -25,7 +25,15 @@ from unmoor.analysis.status.schema import (
     SetupProblem,
     StatusReport,
 )
-from unmoor.analysis.status.setup import INPUT, KARPENTER, NO_OWNER, UNMOOR, Setup, list_problems
+from unmoor.analysis.status.setup import (
+    IGNORED,
+    INPUT,
+    KARPENTER,
+    NO_OWNER,
+    UNMOOR,
+    Setup,
+    list_problems,
+)
 from unmoor.analysis.status.webhook import assume_webhook_mode, check_webhook, describe_activity
 from unmoor.model.formatting import format_names, pluralize
 from unmoor.model.karpenter.node_pool import NodePool
@@ -192,7 +200,7 @@ def _rank(problem: SetupProblem) -> tuple[int, int]:
         return 1, _KINDS.index(ProblemKind(problem.kind))
     if problem.pools or problem.kind in {INPUT, "crd"}:
         return 0, 0
-    return 2, problem.is_long_standing
+    return 3 if problem.kind == IGNORED else 2, problem.is_long_standing
 
 
 def _add_problems(answer: str, problems: Sequence[SetupProblem], *, is_blocked: bool) -> str:

@@ -41,6 +41,7 @@ class ControllerStatus(ReportStruct):
 class ProblemKind(StrEnum):
     """The problems for the headline, in order. A kind precedes those that it can cause."""
 
+    CONTROLLER = "controller"
     ZONE = "zone"
     LOST_NODE = "lost-node"
     ROLLOUT = "rollout"

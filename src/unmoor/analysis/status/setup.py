@@ -15,19 +15,21 @@ from unmoor.analysis.status.schema import (
 from unmoor.model import handover, names, stored_texts
 from unmoor.model.cloudprovider import price_status
 from unmoor.model.formatting import format_names, format_price_book
-from unmoor.model.installation import Installation, Leader
+from unmoor.model.installation import Installation, Leader, SelfReport
 from unmoor.model.karpenter.api import Origin
 from unmoor.model.karpenter.node_pool import NodePool
 from unmoor.model.kinds import DISRUPTIONS, LEASES, NODE_CLAIMS, NODE_POOLS, PROVISIONERS, Resource
 from unmoor.model.message import Message
 from unmoor.model.moment import MIN_TIME, rfc3339
 from unmoor.model.state.snapshot import View
-from unmoor.policy.modes import handover_state, karpenter_lease, modes, permission
+from unmoor.policy.modes import handover_state, karpenter_lease, modes, pause, permission
 from unmoor.policy.modes.modes import get_mode
 
 UNMOOR, KARPENTER, NO_OWNER = "unmoor", "karpenter", "none"
 INPUT = "input"
 """The kind of a problem that may make the whole answer wrong."""
+IGNORED = "ignored"
+"""The kind of an annotation or a setting without effect that stays out of the headline."""
 _KARPENTER_STOPPED = "Karpenter is not running"
 
 
@@ -64,6 +66,30 @@ def find_leader(installation: Installation, name: str, now: datetime) -> Leader 
     status = karpenter_lease.judge_leases(installation.list_leases(name), now)
     leaders = (installation.leaders or ()) if status.state == "alive" else ()
     return next((x for x in leaders if (x.namespace, x.name) == (status.namespace, name)), None)
+
+
+def list_leaders(installation: Installation, now: datetime) -> list[Leader]:
+    """Return unmoor's Leases that are held. That of the controller that acts comes first."""
+    return [*filter(None, (find_leader(installation, name, now) for name in names.OWN_LEASES))]
+
+
+def check_self_report(view: View, installation: Installation, now: datetime) -> list[SetupProblem]:
+    """Return the problems that the leader has published, since no other object shows them."""
+    leaders, found = list_leaders(installation, now), []
+    report = leaders[0].report if leaders else SelfReport()
+    if report.missing_permissions:
+        cause = f"the controller is {report.missing_permissions}"
+        remedy = "restore its roles and their bindings, for example with `helm upgrade`"
+        found.append(SetupProblem(ProblemKind.CONTROLLER, cause, remedy))
+    if report.kept_settings:
+        kept = sorted(report.kept_settings, key=lambda key: key != pause.SETTING)
+        cause = (
+            f"the ConfigMap {leaders[0].namespace}/{view.identity.settings_name} was deleted, and "
+            f"the controller still applies its {format_names(kept)}"
+        )
+        remedy = "restore it with the settings that you want; a restart would apply the defaults"
+        found.append(SetupProblem(ProblemKind.CONTROLLER, cause, remedy))
+    return found
 
 
 def judge_controller(installation: Installation, now: datetime) -> ControllerStatus:
@@ -108,7 +134,8 @@ def list_problems(view: View, now: datetime, setup: Setup) -> list[SetupProblem]
     """Return what is missing. The problems that leave pools without disruption come first."""
     pools = [pool for pool in view.sorted(NODE_POOLS) if setup.get_owner(pool.name) == UNMOOR]
     owned = tuple(pool.name for pool in pools)
-    problems = [*_check_crds(setup, owned), *_check_controller(setup, pools)]
+    problems = [*check_crds(setup, owned), *_check_controller(setup, pools)]
+    problems += check_self_report(view, setup.installation, now)
     problems += _check_missing_pools(view, setup)
     if setup.autoscaler == KARPENTER:
         problems += (*_check_karpenter(view, now, setup, owned), *_check_handovers(setup))
@@ -144,13 +171,15 @@ def _check_missing_pools(view: View, setup: Setup) -> Iterator[SetupProblem]:
         yield SetupProblem(ProblemKind.POOL, cause, remedy)
 
 
-def _check_crds(setup: Setup, owned: tuple[str, ...]) -> Iterator[SetupProblem]:
+def check_crds(setup: Setup, owned: tuple[str, ...]) -> Iterator[SetupProblem]:
     if setup.controller.mode == "webhook" and not owned:
         return
     unserved = setup.installation.unserved_kinds
     remedies: dict[Resource[Any], str] = {
         DISRUPTIONS: "run `unmoor crds --mode beside | kubectl apply -f -`"
     }
+    if owned:
+        remedies[DISRUPTIONS] += "; halts were stored there, so first pause a halted rollout's pool"
     if PROVISIONERS.kind in unserved:
         remedy = "check --context, or install Karpenter 1.1 or later"
         remedies |= dict.fromkeys((NODE_POOLS, NODE_CLAIMS), remedy)
@@ -181,7 +210,7 @@ def _check_controller(setup: Setup, pools: list[NodePool]) -> Iterator[SetupProb
         remedy += f", or run `unmoor release {'--all' if pools[1:] else pools[0].display_ref}`"
     if controller.state is not ControllerState.RUNNING:
         remedy += "; a controller with --no-leader-election cannot be seen"
-    yield SetupProblem("controller", cause, remedy, tuple(pool.name for pool in pools))
+    yield SetupProblem(ProblemKind.CONTROLLER, cause, remedy, tuple(pool.name for pool in pools))
 
 
 def _check_karpenter(

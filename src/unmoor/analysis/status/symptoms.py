@@ -18,10 +18,19 @@ from unmoor.analysis.diagnosis.failure import RolloutFailure
 from unmoor.analysis.diagnosis.pending import PendingCauses
 from unmoor.analysis.mistakes.objects import list_mistakes
 from unmoor.analysis.mistakes.types import MINOR_RULES, Mistake
+from unmoor.analysis.mistakes.unread import check_unadopted_pools
 from unmoor.analysis.status import nodes, progress, workloads
 from unmoor.analysis.status.schema import ProblemKind, SetupProblem, build_problem
-from unmoor.analysis.status.setup import INPUT, UNMOOR, Setup, find_stopped_provisioner
+from unmoor.analysis.status.setup import (
+    IGNORED,
+    INPUT,
+    UNMOOR,
+    Setup,
+    check_self_report,
+    find_stopped_provisioner,
+)
 from unmoor.model.config import commitments
+from unmoor.model.formatting import format_names
 from unmoor.model.karpenter.node_pool import NodePool
 from unmoor.model.kinds import CONFIG_MAPS, NODE_POOLS, PODS
 from unmoor.model.message import Message
@@ -57,8 +66,10 @@ def list_problems(
         if setup.get_owner((pool := due_node.candidate.node_pool).name) == UNMOOR
         if pool.name not in rollouts and pool.display_ref not in failures
     ]
-    problems += progress.list_problems(ctx, unexplained, setup.controller)
-    return [*problems, *_check_settings(view)]
+    if not check_self_report(view, setup.installation, moment.wall):
+        problems += progress.list_problems(ctx, unexplained, setup.controller)
+    problems += progress.list_interference(held)
+    return [*problems, *_check_settings(view, setup)]
 
 
 def _list_rollout_problems(
@@ -112,19 +123,30 @@ def _check_workloads(
     ]
 
 
-def _check_settings(view: View) -> Iterator[SetupProblem]:
-    """Of the minor mistakes that ``unmoor check`` lists, only a pool's ignored keys count."""
+def _check_settings(view: View, setup: Setup) -> Iterator[SetupProblem]:
+    """Of the minor mistakes, only the keys that a pool ignores are for the headline."""
     pools = {pool.display_ref for pool in view.sorted(NODE_POOLS)}
     mistakes = list_mistakes(view)
     if problem := view.settings.commitments.problem:
         subject = str(CONFIG_MAPS.ref(view.identity.settings_name, view.identity.namespace))
         cause = f"{commitments.SETTING} is invalid: {problem}"
         mistakes.append(Mistake("commitments-invalid", subject, cause, "correct it"))
+    minor = [*check_unadopted_pools(view, setup.karpenter_pools.values())]
     for mistake in mistakes:
         is_pool_key = mistake.rule == "key-ignored" and mistake.subject in pools
         if mistake.rule in MINOR_RULES and not is_pool_key:
+            minor.append(mistake)
             continue
         # There is only one ConfigMap with settings, and its long name would fill the headline.
         place = "" if mistake.rule == "setting-invalid" else f" of {mistake.subject}"
         cause = f"a setting{place} is not applied: {mistake.cause}"
         yield build_problem(ProblemKind.SETTING, Message(cause, mistake.remedy), [mistake.subject])
+    yield from _group_ignored(minor)
+
+
+def _group_ignored(mistakes: Sequence[Mistake]) -> Iterator[SetupProblem]:
+    subjects: dict[tuple[str, str], list[str]] = {}
+    for mistake in mistakes:
+        subjects.setdefault((mistake.cause, mistake.remedy), []).append(mistake.subject)
+    for (cause, remedy), refs in subjects.items():
+        yield SetupProblem(IGNORED, f"{format_names(refs)}: {cause}", remedy, objects=tuple(refs))

@@ -218,7 +218,6 @@ async def run(options: RunOptions, on_bound: Callable[[BoundPorts], None]) -> No
             on_lease_problem=log_observer.log_lease_error,
         )
         webhook = WebhookServer(controller, options.webhook) if options.webhook else None
-        _annotate_lease(controller, options, catalog, webhook)
         if catalog is not None:
             _follow_prices(stack, catalog, controller)
         live.view = log_observer.view = pool_log.view = controller.store
@@ -229,6 +228,7 @@ async def run(options: RunOptions, on_bound: Callable[[BoundPorts], None]) -> No
         if options.observe and options.api is KarpenterApi.V1 and options.mode == "standalone":
             await suggest_beside_mode(api, clock)
         permissions = WritePermissions(api, clock, list_writes(controller.options))
+        _annotate_lease(controller, options, catalog, webhook, permissions)
         await asyncio.gather(
             permissions.review(),
             log_misplaced_settings(api, options.namespace, options.settings_name),
@@ -325,12 +325,14 @@ def _annotate_lease(
     options: RunOptions,
     catalog: LiveCatalog | None,
     webhook: WebhookServer | None,
+    permissions: WritePermissions,
 ) -> None:
     """Publish what ``unmoor status`` cannot read from any other object."""
 
     def get_annotations() -> dict[str, str | None]:
         configured = {names.MODE: options.mode, names.PRICE_SOURCE: options.price_source}
         status = {names.WEBHOOK_STATUS: webhook.self_check.status if webhook else None}
+        status |= controller.get_lease_annotations(permissions.problem)
         return {**configured, **status, **(catalog.get_lease_annotations() if catalog else {})}
 
     if controller.leader is not None:
@@ -506,8 +508,8 @@ def _log_unprotected_nodes(view: View) -> None:
 def _not_ready_reason(
     controller: Operator, permissions: WritePermissions, webhook: WebhookServer | None
 ) -> str:
-    if forbidden := controller.informer.forbidden:
-        return f"forbidden to list or watch {', '.join(sorted(forbidden))}"
+    if missing := controller.missing_permissions:
+        return missing
     if controller.leader is not None and controller.leader.is_forbidden:
         return "forbidden to acquire or renew the leader lease"
     if not controller.is_ready:

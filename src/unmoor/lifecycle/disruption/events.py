@@ -234,9 +234,8 @@ def replacement_lost_verdict(
         subject=object_ref(node),
         method=get_method(command),
         reason=reason,
-        message=f"{command.name} continues without this node: {cause}",
+        message=cause,
         evidence={"disruption": command.name},
-        event="DeprovisioningCancelled",
     )
 
 

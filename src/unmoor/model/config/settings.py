@@ -27,7 +27,7 @@ from unmoor.model.config.old_keys import OLD_KEYS
 from unmoor.model.config.parsers import AUTO, NEVER, OFF
 from unmoor.model.config.timing import Timing
 from unmoor.model.moment import HOUR, MINUTE
-from unmoor.model.validation import FieldError
+from unmoor.model.validation import FieldError, truncate_text
 
 MIN_ASSUME_ROLE_S = 15 * MINUTE
 
@@ -652,6 +652,12 @@ def _find_written_defaults(
         if key in fallback.written_defaults
         or BY_KEY[key].is_same_value(data[key], BY_KEY[key].default_text())
     )
+
+
+def list_changed(settings: Settings) -> tuple[str, ...]:
+    """Return the keys that are invalid or differ from their defaults."""
+    changed = (s.key for s in SETTINGS if s.value(settings) != s.value(DEFAULTS))
+    return tuple(dict.fromkeys((*changed, *(truncate_text(_get_key(e)) for e in settings.errors))))
 
 
 def format_flag_error(error: FieldError, prefix: str = "") -> str:

@@ -92,6 +92,10 @@ class OperatorIdentity(msgspec.Struct, frozen=True):
     """Set in reports on a cluster that Karpenter v1 manages, whose commands would run beside
     Karpenter. Unlike ``is_beside``, it leaves every pool in the report.
     """
+    modes: tuple[str, ...] = ()
+    """The modes in which unmoor runs in the cluster, or would, if those are known."""
+    controller_version: str = ""
+    """In a report, the release of the controller that runs, if one is known to."""
     skips_surge_kinds: bool = False
     """No surge is requested, so Services and NetworkPolicies are not watched."""
     awaits_surge_kinds: bool = False

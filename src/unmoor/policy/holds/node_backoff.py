@@ -77,15 +77,17 @@ def _check_exclusion_cooldown(view: View, node: Node, moment: Moment) -> Hold | 
             continue
         if node.uid in command.uncordoned_uids:
             reason = Reason.MANUALLY_UNCORDONED
-            cause = f"it was manually uncordoned during disruption {command.name}"
+            cause = f"a user or a program untainted or uncordoned it in disruption {command.name}"
+            remedy = "unless you did that, stop whatever edits the taints or cordons of nodes"
         else:
             reason, exclusion = Reason.NODE_UPDATE_REJECTED, command.status.excluded[node.name]
             cause = f"disruption {command.name} excluded it: {exclusion.message}"
+            remedy = ""
         if since is None:
             detail = "skipped until timing.uncordonCooldown after that command ends"
             evidence: Evidence = {"disruption": command.name}
-            return Hold(reason, cause, "", Ends.WITH_CAUSE, evidence=evidence, detail=detail)
-        return _skip_until(reason, cause, command.name, add_seconds(since, cooldown_s))
+            return Hold(reason, cause, remedy, Ends.WITH_CAUSE, evidence=evidence, detail=detail)
+        return _skip_until(reason, cause, command.name, add_seconds(since, cooldown_s), remedy)
     return None
 
 
@@ -143,7 +145,9 @@ def _check_recovery_backoff(view: View, candidate: Candidate, moment: Moment) ->
     return replace(hold, pods=workload_waits.find_pod_of(candidate, exclusion.owners))
 
 
-def _skip_until(reason: Reason, cause: str, command: str, until: datetime) -> Hold:
+def _skip_until(
+    reason: Reason, cause: str, command: str, until: datetime, remedy: str = ""
+) -> Hold:
     evidence = {"disruption": command, **describe_until(until)}
     detail = f"skipped until {rfc3339(until)}"
-    return Hold(reason, cause, "", Ends.AT_TIME, until, evidence, detail=detail)
+    return Hold(reason, cause, remedy, Ends.AT_TIME, until, evidence, detail=detail)

@@ -44,3 +44,13 @@ def describe_missing_half(pool: NodePool) -> tuple[str, str] | None:
     remedy = f"put the output of `unmoor adopt {ref} --print-patch` into the pool's source, "
     remedy += f"or run `unmoor release {ref}`"
     return cause, remedy
+
+
+def describe_lost_budget(pool: NodePool) -> tuple[str, str] | None:
+    """Return the cause and the remedy if the budget of a handover has replaced the default one."""
+    own = handover.user_budgets(pool.metadata.annotations, pool.spec.disruption.budgets)
+    if own or not permission.is_handed_over(pool):
+        return None
+    default = handover.DEFAULT_BUDGET["nodes"]
+    cause = f"its only budget is unmoor's budget of 0, so it has lost the default of {default}"
+    return cause, f'add {{nodes: "{default}"}} to spec.disruption.budgets, or "100%" for no limit'

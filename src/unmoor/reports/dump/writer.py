@@ -17,7 +17,7 @@ from unmoor.model.cloudprovider import price_status
 from unmoor.model.cloudprovider.types import InstanceType
 from unmoor.model.core.meta import JSON, Ref, without_nulls
 from unmoor.model.formatting import escape_json
-from unmoor.model.installation import Installation
+from unmoor.model.installation import Installation, SelfReport
 from unmoor.model.karpenter.api import KarpenterApi
 from unmoor.model.karpenter.hash import node_class_hash, node_pool_hash
 from unmoor.model.karpenter.unknown_values import explain_holds
@@ -168,6 +168,7 @@ def _get_installation(
                 prices="",
                 spot_prices=price_status.parse_annotation(leader.spot_prices).kind,
                 webhook=leader.webhook if leader.webhook in states else "withheld",
+                report=SelfReport(version=leader.report.version),
             )
             for leader in installation.leaders
         )

@@ -11,6 +11,7 @@ from typing import NamedTuple
 import msgspec
 
 from unmoor.analysis.diagnosis.gates import get_display_name
+from unmoor.analysis.status.progress import INTERFERENCE
 from unmoor.analysis.status.schema import (
     CommandStatus,
     HeldDrainStatus,
@@ -91,12 +92,14 @@ def format_status(
     sections = {title: blocks for title, blocks in sections.items() if blocks}
     counts = {title: len(blocks) for title, blocks in sections.items()}
     if not shows_all:
-        counts = _fit(sections, terminal.HEIGHT - len(head) - len(foot))
+        wide = sum(g.scope == Scope.CLUSTER and not _is_ordinary(g, now) for g in report.holds)
+        least = {get_holds_title(report): wide}
+        counts = _fit(sections, least, terminal.HEIGHT - len(head) - len(foot))
     return [*head, *_format_sections(sections, counts), *foot]
 
 
 def _is_ordinary(group: HoldGroup, now: datetime) -> bool:
-    is_special = group.reason in {Reason.PAUSED, Reason.REPLACEMENT_FAILED}
+    is_special = group.reason in {Reason.PAUSED, Reason.REPLACEMENT_FAILED, *INTERFERENCE}
     if group.ends != Ends.AT_TIME or group.scope != Scope.NODE or is_special:
         return group.ends == Ends.SOON
     return group.until is not None and (group.until - now).total_seconds() <= MAX_ORDINARY_WAIT_S
@@ -109,12 +112,14 @@ def describe_waits(report: StatusReport, now: datetime) -> str:
     return f"{subject} an ordinary wait that needs no action" if count else ""
 
 
-def _fit(sections: dict[str, list[list[str]]], height: int) -> dict[str, int]:
-    """Return how many blocks of each section fit.
+def _fit(
+    sections: dict[str, list[list[str]]], least: dict[str, int], height: int
+) -> dict[str, int]:
+    """Return how many blocks of each section fit. Those that ``least`` counts are always shown.
 
     Problems may fill half of the height first. Then the shortest section gets the next block.
     """
-    counts, growing = dict.fromkeys(sections, 0), [*sections]
+    counts, growing = {title: least.get(title, 0) for title in sections}, [*sections]
     while growing:
         used = {title: sum(map(len, sections[title][: counts[title]])) for title in growing}
         is_reserved = PROBLEMS in used and used[PROBLEMS] < height // 2
@@ -148,7 +153,8 @@ def describe_holds(report: StatusReport, now: datetime, *, shows_all: bool = Fal
     given = {problem.remedy for problem in report.problems if len(problem.remedy) > WIDTH}
     has_halt = any(problem.kind == ProblemKind.ROLLOUT for problem in report.problems)
     items = []
-    for group in (g for g in report.holds if shows_all or not _is_ordinary(g, now)):
+    groups = (group for group in report.holds if shows_all or not _is_ordinary(group, now))
+    for group in sorted(groups, key=lambda group: group.scope != Scope.CLUSTER):
         item = _describe_hold(group, now)
         if has_halt and group.reason == Reason.ROLLOUT_HALTED:
             item = Item(item.heading, remedy=f"see {PROBLEMS}")

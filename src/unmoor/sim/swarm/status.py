@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from unmoor.analysis.status.report import build_status
 from unmoor.analysis.status.schema import ProblemKind, StatusReport
-from unmoor.analysis.status.setup import KARPENTER
+from unmoor.analysis.status.setup import IGNORED, KARPENTER
 from unmoor.sim.apiserver.client import DirectApi
 from unmoor.sim.environment import Environment
 from unmoor.sim.invariants.status import ListedStatus
@@ -14,8 +14,10 @@ from unmoor.snapshot.setup import get_setup
 from unmoor.snapshot.sources import live
 from unmoor.snapshot.types import ClusterSnapshot, Inventory
 
-_NO_SYMPTOMS = {"controller", KARPENTER, ProblemKind.HANDOVER, "expiry"}
-"""The swarm stops controllers and reverts handovers at any time, and an expiry is a forecast."""
+_NO_SYMPTOMS = {ProblemKind.CONTROLLER, KARPENTER, ProblemKind.HANDOVER, IGNORED, "expiry"}
+"""The swarm stops controllers and reverts handovers at any time, after which Karpenter ignores
+the annotations of the pool. An expiry is a forecast.
+"""
 
 
 async def read_snapshot(env: Environment) -> ClusterSnapshot:

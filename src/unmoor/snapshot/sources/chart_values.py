@@ -6,7 +6,7 @@ from typing import Any
 
 import msgspec
 
-from unmoor.model.config import commitments, settings
+from unmoor.model.config import commitments, scopes, settings
 from unmoor.model.core.meta import JSON
 from unmoor.model.formatting import format_names
 from unmoor.model.validation import truncate_text
@@ -21,7 +21,6 @@ KEYS = {
     *("networkPolicy", "uiPort", "webhook"),
 }
 """The top-level values of the chart, which is not installed with the package."""
-_MODES = ("beside", "standalone", "rescue", "webhook")
 
 
 class _Feature(msgspec.Struct):
@@ -100,7 +99,11 @@ def _has_own_values(values: JSON) -> bool:
     written = values.get("settings")
     if isinstance(written, dict) and settings.has_own_keys(written):
         return True
-    return values.get("mode") in _MODES or bool(values.get("commitments")) or "observe" in values
+    return (
+        values.get("mode") in scopes.ALL_MODES
+        or bool(values.get("commitments"))
+        or "observe" in values
+    )
 
 
 def _merge(earlier: JSON, later: JSON) -> JSON:
