@@ -20,7 +20,7 @@ SHUTDOWN_SEEDS ?= 1-4
 SHUTDOWN_WIDE ?= 1-60
 SEED ?= 1
 # A stage with a + runs in the background, on the CPU time that the later ones leave unused.
-SOAK ?= install system-packages controlplane chart-tools +swarm-fresh +swarm-shutdowns +mutations soak-e2e random-clusters-fresh promise-real e2e-karpenter-1.15 e2e-kubernetes-1.37 e2e-provider e2e-nodes e2e-apps tutorial soak-slow thorough
+SOAK ?= install system-packages controlplane chart-tools +swarm-fresh +swarm-shutdowns +mutations soak-e2e random-clusters-fresh promise-deadline promise-real e2e-karpenter-1.15 e2e-kubernetes-1.37 e2e-provider e2e-nodes e2e-apps tutorial soak-slow thorough
 
 # Write bytecode files; otherwise every worker and subprocess compiles its modules again.
 PYTEST := PYTHONDONTWRITEBYTECODE= $(BIN)/pytest
@@ -143,6 +143,10 @@ quiz: $(STAMP) ## Check the reports on five prepared clusters against known answ
 promise: $(STAMP) ## Compare drains with each workload's rolling update, on the simulator (SEED=1, CASE=N)
 	@$(PY) -m tests.promise --seed $(SEED) $(if $(CASE),--case $(CASE))
 	@$(if $(CASE),true,$(PY) -m tests.promise.webhook --seed $(SEED))
+
+.PHONY: promise-deadline
+promise-deadline: $(STAMP) ## Measure how 60 simulated rollouts with blockers meet their deadlines (SEED=1 is the first)
+	@$(PY) -m tests.promise.deadline --seed $(SEED)
 
 .PHONY: bench
 bench: $(STAMP) ## Run the benchmarks, or some (BENCH="speed day")

@@ -273,6 +273,23 @@ tests:
               summary: The rollout of pool shop is halted.
               runbook: docs/operate/monitoring.md#unmoorrollouthalted
       - {alertname: UnmoorRolloutHalted, eval_time: 30m}
+  - name: a forecast misses its deadline for a moment, and later until the budget is raised
+    interval: 1m
+    input_series:
+      - series: unmoor_leader{job="unmoor", instance="a"}
+        values: "1x30"
+      - series: unmoor_deprovisioning_rollout_late_nodes{job="unmoor", instance="a", provisioner="shop"}
+        values: "1x2 0x6 3x10 0x9"
+    alert_rule_test:
+      - {alertname: UnmoorRolloutDeadlineAtRisk, eval_time: 6m}
+      - alertname: UnmoorRolloutDeadlineAtRisk
+        eval_time: 16m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: unmoor, provisioner: shop}
+            exp_annotations:
+              summary: The rollout of pool shop is expected to miss its deadline.
+              runbook: docs/operate/monitoring.md#unmoorrolloutdeadlineatrisk
+      - {alertname: UnmoorRolloutDeadlineAtRisk, eval_time: 25m}
   - name: evicted pods are late once, and later fail for ten minutes, as do the pods on a node
     interval: 1m
     input_series:

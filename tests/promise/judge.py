@@ -42,7 +42,7 @@ class Verdict:
 
 def judge(case, runs):
     verdict, day = Verdict(), runs.unmoor.day
-    _judge_losses(case, runs, verdict)
+    judge_losses(case, runs, verdict)
     for name, neighbour in case.list_neighbours().items():
         # Karpenter's run matters only for pods that tolerate the cordon, which these do not.
         restart, unmoor = runs.restart.neighbours[name], runs.unmoor.neighbours[name]
@@ -52,7 +52,7 @@ def judge(case, runs):
             losses = [loss for loss in unmoor.losses if loss.after_s < day.ended_after_s]
             unmoor = replace(unmoor, losses=losses)
         own_runs = Runs(restart, runs.karpenter, replace(unmoor, day=day))
-        _judge_losses(neighbour, own_runs, verdict, f"the neighbour {name}: ")
+        judge_losses(neighbour, own_runs, verdict, f"the neighbour {name}: ")
     _judge_end(case, runs, verdict)
     if day:
         verdict.faults += _judge_rollout(case, day)
@@ -60,7 +60,7 @@ def judge(case, runs):
     return verdict
 
 
-def _judge_losses(case, runs, verdict, prefix=""):
+def judge_losses(case, runs, verdict, prefix=""):
     smallest = case.at_smallest
     required = runs.restart.fewest_available
     if smallest.replicas > 1:

@@ -211,6 +211,17 @@ groups:
         annotations:
           summary: The rollout of pool {{ $labels.provisioner }} is halted.
           runbook: docs/operate/monitoring.md#unmoorrollouthalted
+      - alert: UnmoorRolloutDeadlineAtRisk
+        expr: >-
+          max by (cluster, job, namespace, provisioner) (
+            unmoor_deprovisioning_rollout_late_nodes{job="unmoor"} and on (cluster, job, instance) unmoor_leader == 1
+          ) > 0
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: The rollout of pool {{ $labels.provisioner }} is expected to miss its deadline.
+          runbook: docs/operate/monitoring.md#unmoorrolloutdeadlineatrisk
       - alert: UnmoorDomainNotRecovered
         expr: >-
           max by (cluster, job, namespace) (

@@ -1,5 +1,6 @@
 """The events and the metric for workloads that keep a node which is due."""
 
+import pytest
 from msgspec.structs import replace
 
 from tests.support.builders import at, pdb, replace_fields
@@ -147,8 +148,33 @@ def test_a_warning_is_repeated_before_its_event_expires_and_sooner_if_it_changes
     assert report(KEPT, more, sent=sent, after_s=5 * MINUTE).effects
 
 
-def test_an_owner_of_an_unknown_kind_leaves_the_event_on_the_pod():
+def test_an_owner_of_an_unknown_kind_is_told_too():
     custom = {"apiVersion": "db.example/v1", "kind": "Cluster", "name": "db", "uid": "u"}
     kept = drifted("db", annotations=PROTECTED, owners=[custom | {"controller": True}])
 
-    assert get_messages(report(kept)).keys() == {"pod/shop/db-1"}
+    assert get_messages(report(kept)).keys() == {"pod/shop/db-1", "cluster/shop/db"}
+
+
+def report_with_deadline(deadline_s, *objects, **annotations):
+    annotated = pool({names.ROLLOUT_DEADLINE: rfc3339(at(deadline_s))} | annotations)
+    ctx = make_context(annotated, *objects, settings=NO_CANARY)
+    return forecast.report(ctx, (), report(*objects).memory)
+
+
+def test_a_new_deadline_is_announced_at_once():
+    message = get_messages(report_with_deadline(7200, KEPT))["pod/shop/db-1"]
+
+    assert message.startswith(f"node db is due for replacement by {rfc3339(at(7200))} (drift), ")
+    assert f"({names.ROLLOUT_DEADLINE}); unmoor then moves the pod; remove" in message
+
+
+@pytest.mark.parametrize(("pace", "late"), [("10m", 0), ("3h", 2)])
+def test_the_gauges_count_the_nodes_that_will_miss_the_deadline(pace, late):
+    nodes = (drifted("a"), drifted("b"), drifted("c"), KEPT)
+
+    step = report_with_deadline(7200, *nodes, **{names.PACE: pace})
+
+    assert {s.name: s.value for s in step.metrics if s.labels == {"provisioner": "default"}} == {
+        forecast.DEADLINE_METRIC: at(7200).timestamp(),
+        forecast.LATE_METRIC: late,
+    }

@@ -16,6 +16,7 @@ from unmoor.analysis.plan.commands import MONEY_DIGITS, round_hourly, to_monthly
 from unmoor.analysis.plan.lower_bound import compute_lower_bound
 from unmoor.analysis.plan.planner import Planner, PlanScope
 from unmoor.analysis.plan.projection import Projection
+from unmoor.analysis.plan.rollouts import describe_blockers, describe_deadline
 from unmoor.engine.scheduling.nodes import PodUsageCache
 from unmoor.model import names, resources
 from unmoor.model.cloudprovider.types import has_estimated_price
@@ -32,18 +33,15 @@ from unmoor.model.state.snapshot import View
 from unmoor.policy.context.bill import BillTotals, has_commitments, read_bill
 from unmoor.policy.context.context import DisruptionContext
 from unmoor.policy.cost import objective
-from unmoor.policy.drain import max_wait
+from unmoor.policy.drain import max_wait, rollout_deadline
 from unmoor.policy.forecast.estimate import estimate_drift
-from unmoor.policy.forecast.node_holds import is_held, to_hold
+from unmoor.policy.forecast.node_holds import index_holds, is_held, list_due_nodes, to_hold
 from unmoor.policy.methods.registry import select_methods
 from unmoor.policy.modes.modes import get_mode
 from unmoor.policy.pods import get_top_owner
 from unmoor.policy.provisioning import offerings, pending_pods
 from unmoor.policy.schedules import domains, pace, windows
 from unmoor.policy.verdict import Method, Reason
-
-_STUCK_REASONS = frozenset({Reason.PODS_UNSCHEDULABLE, Reason.NODE_POOL_CONSTRAINT})
-"""The blockers that only the plan's simulation shows."""
 
 
 class PlanDraft(NamedTuple):
@@ -244,14 +242,14 @@ def _estimate_rollouts(
     ctx.candidate_cache.restrict(scope.includes)
     lengths_s = [c.duration_seconds for c in commands if c.method == Method.DRIFT and c.moves]
     assumed = (mean(lengths_s), "as in the plan") if lengths_s else None
-    stuck = {
-        v.subject.name
-        for v in final.verdicts
-        if v.method is Method.DRIFT and v.reason in _STUCK_REASONS
-    }
-    estimates = estimate_drift(ctx, assumed, stuck)
+    due = list_due_nodes(ctx, Method.DRIFT, final.verdicts)
+    estimates = estimate_drift(ctx, assumed, held=index_holds(due))
     for pool in pools:
-        if (found := estimates.get(pool.name)) and found.nodes:
+        if (found := estimates.get(pool.name)) is None:
+            continue
+        deadline = describe_deadline(ctx, pool, due, found)
+        blockers = tuple(describe_blockers(ctx, pool, due, found))
+        if found.nodes or deadline or blockers:
             yield schema.PlanRollout(
                 pool.display_name,
                 found.nodes,
@@ -259,12 +257,18 @@ def _estimate_rollouts(
                 found.ends_at and found.ends_at.replace(microsecond=0),
                 str(found.control),
                 found.describe(initial.moment.wall),
+                deadline or UNSET,
+                blockers or UNSET,
             )
 
 
 def _has_rollout_controls(view: Projection, pool: NodePool) -> bool:
     has_windows = view.has_pod_windows or windows.has_windows(pool)
-    return has_windows or pace.has_pace(pool) or bool(domains.get_key(pool))
+    return (
+        has_windows
+        or pace.has_pace(pool)
+        or bool(domains.get_key(pool) or rollout_deadline.read(pool))
+    )
 
 
 def _describe_remaining_rollout(

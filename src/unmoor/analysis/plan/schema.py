@@ -449,6 +449,60 @@ class PlanIgnoredInput(ReportStruct):
     problem: str
 
 
+class DeadlineObstacle(ReportStruct):
+    """Something that keeps a rollout from meeting its deadline.
+
+    If another value would do, field names the annotation, field or setting. The value is empty if
+    an annotation has to be removed. The deadline is met once all obstacles are out of the way.
+    """
+
+    control: str
+    message: str
+    remedy: str
+    field: str = ""
+    value: str = ""
+
+
+class DeadlineStatus(ReportStruct):
+    """The forecast for the deadline of a rollout.
+
+    If its nodes have different deadlines, at is the first one that is missed, or else the last.
+    """
+
+    at: datetime
+    is_met: bool
+    late_nodes: tuple[str, ...]
+    obstacles: tuple[DeadlineObstacle, ...]
+
+
+class BlockerPod(ReportStruct, kw_only=True):
+    """A pod that keeps a drifted node.
+
+    limitedBy names the deadline that ends its protection at protectedUntil, if one does. movesAt is
+    when the replacement of its node is expected to begin, or null if something keeps that node
+    for an unknown time.
+    """
+
+    name: str
+    node: str
+    reason: str
+    message: str
+    remedy: str
+    protected_until: datetime | None
+    limited_by: str
+    moves_at: datetime | None
+
+
+class BlockerWorkload(ReportStruct):
+    """A workload whose pods keep drifted nodes. movesAt is their first, or null if one has none."""
+
+    namespace: str
+    kind: str
+    name: str
+    moves_at: datetime | None
+    pods: tuple[BlockerPod, ...]
+
+
 class PlanRollout(ReportStruct):
     """An estimate for the replacement of all drifted nodes of a pool, even past the plan's end.
 
@@ -462,6 +516,8 @@ class PlanRollout(ReportStruct):
     ends_at: datetime | None
     decided_by: str
     message: str
+    deadline: DeadlineStatus | msgspec.UnsetType = msgspec.UNSET
+    blockers: tuple[BlockerWorkload, ...] | msgspec.UnsetType = msgspec.UNSET
 
 
 class PlanDocument(ReportStruct):

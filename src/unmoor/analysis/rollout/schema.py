@@ -6,7 +6,7 @@ from collections.abc import Iterable
 from datetime import datetime
 from enum import StrEnum
 
-from unmoor.analysis.plan.schema import ReportStruct
+from unmoor.analysis.plan.schema import BlockerWorkload, DeadlineStatus, ReportStruct
 
 
 class RolloutState(StrEnum):
@@ -62,6 +62,7 @@ class PoolRollout(ReportStruct, kw_only=True):
     In standalone mode, it is set only if that Lease exists.
     ``is_blocked`` is set if only blocked nodes are left. ``cause`` and ``remedy`` are set during a
     halt, and before it as soon as the new nodes are seen to fail, or cannot be launched.
+    ``deadline`` is set while a node remains that has one.
     """
 
     name: str
@@ -80,6 +81,8 @@ class PoolRollout(ReportStruct, kw_only=True):
     is_blocked: bool = False
     cause: str = ""
     remedy: str = ""
+    deadline: DeadlineStatus | None = None
+    blockers: tuple[BlockerWorkload, ...] = ()
 
 
 class RolloutReport(ReportStruct):

@@ -11,8 +11,9 @@ complete until it recovers or is removed.
 from __future__ import annotations
 
 from collections import Counter, defaultdict
-from collections.abc import Iterator, Sequence
+from collections.abc import Container, Iterable, Iterator, Sequence
 from datetime import datetime
+from typing import NamedTuple
 
 from msgspec.structs import replace
 
@@ -22,6 +23,8 @@ from unmoor.analysis.diagnosis.disruption import describe_state, describe_withou
 from unmoor.analysis.diagnosis.failure import REVERT, RolloutFailure, find_failure
 from unmoor.analysis.diagnosis.focus import FocusedContext
 from unmoor.analysis.diagnosis.launches import find_replacement_failure
+from unmoor.analysis.plan.rollouts import describe_blockers, describe_deadline
+from unmoor.analysis.plan.schema import BlockerWorkload, DeadlineObstacle, DeadlineStatus
 from unmoor.analysis.rollout import unmarked_drift
 from unmoor.analysis.rollout.schema import (
     NodeProgress,
@@ -43,8 +46,14 @@ from unmoor.model.state.snapshot import View
 from unmoor.policy.context.context import DisruptionContext
 from unmoor.policy.drift import rollout
 from unmoor.policy.drift.rollout_health import Undecided
-from unmoor.policy.forecast.estimate import estimate_drift
-from unmoor.policy.forecast.node_holds import list_node_holds, may_last, to_hold
+from unmoor.policy.forecast.estimate import Control, estimate_drift
+from unmoor.policy.forecast.node_holds import (
+    index_holds,
+    list_due_nodes,
+    list_node_holds,
+    may_last,
+    to_hold,
+)
 from unmoor.policy.holds import table
 from unmoor.policy.holds.find import find_holds
 from unmoor.policy.holds.types import HoldContext
@@ -74,7 +83,9 @@ def get_status(
     # A halt that precedes the expected image says nothing about it, and that image may be the fix.
     failure = find_failure(view, moment, pool) if is_own and not missing_image else None
     halt = failure.halt if failure else None
-    nodes = _list_nodes(view, moment, pool, failure, is_own=is_own)
+    ctx = _focus(view, moment, {pool.name})
+    ctx.follows_karpenter = not is_own
+    nodes = _list_nodes(ctx, pool, failure, is_own=is_own)
     counts = Counter(node.state for node in nodes)
     unproven = [*_find_unproven(view, moment, pool)] if is_own and not halt else []
     if halt:
@@ -86,12 +97,17 @@ def get_status(
     is_open = is_own and state is not RolloutState.COMPLETE
     has_old_nodes = is_own and len(nodes) > counts[NodeProgress.DONE]
     blocked = {node.name for node in nodes if node.state is NodeProgress.BLOCKED}
-    end, estimate = _estimate_end(view, moment, pool, blocked) if is_open else (None, "")
+    outlook = _look_ahead(ctx, pool, blocked) if is_open else _Outlook()
+    if not is_own and len(nodes) > counts[NodeProgress.DONE]:
+        outlook = _Outlook(blockers=_list_karpenters_blockers(ctx, pool))
+    end, estimate, deadline, blockers = outlook
     if failure:
         end, estimate = None, f"unknown, because the rollout is {failure.state}"
     elif has_old_nodes and (launch := find_replacement_failure(view, moment, pool)):
         end, estimate = None, "unknown, because the pool gets no new nodes"
         failure = RolloutFailure(launch.cause, launch.remedy, {})
+    if failure and deadline and deadline.is_met:
+        deadline = _miss(deadline, nodes, failure.cause, failure.remedy)
     is_moving = unproven or counts[NodeProgress.RUNNING] or counts[NodeProgress.WAITING]
     now = moment.wall
     domain = domains.get_current_domain(view, pool, Method.DRIFT, now) if has_old_nodes else ""
@@ -111,7 +127,23 @@ def get_status(
         is_blocked=bool(blocked) and not is_moving,
         cause=failure.cause if failure else "",
         remedy=failure.remedy if failure else "",
+        deadline=deadline,
+        blockers=blockers,
     )
+
+
+def _focus(view: View, moment: Moment, pools: Container[str]) -> FocusedContext:
+    nodes = (node for node in view.present_nodes() if node.node_pool_name in pools)
+    return FocusedContext(view, moment, nodes)
+
+
+def _miss(
+    deadline: DeadlineStatus, nodes: Iterable[RolloutNode], cause: str, remedy: str
+) -> DeadlineStatus:
+    """Correct a forecast for something that stops the rollout although no hold shows it."""
+    late = tuple(node.name for node in nodes if node.state is not NodeProgress.DONE)
+    obstacles = (DeadlineObstacle(Control.HALT, cause, remedy), *deadline.obstacles)
+    return replace(deadline, is_met=False, late_nodes=late, obstacles=obstacles)
 
 
 def mark_missing_controller(found: PoolRollout) -> PoolRollout:
@@ -150,29 +182,53 @@ def _await_controller(found: PoolRollout) -> PoolRollout:
         estimated_end=None,
         estimate="unknown, because no controller was found",
         lacks_controller=True,
+        deadline=found.deadline
+        and _miss(found.deadline, found.nodes, NO_CONTROLLER, START_CONTROLLER),
     )
 
 
-def _estimate_end(
-    view: View, moment: Moment, pool: NodePool, blocked: set[str]
-) -> tuple[datetime | None, str]:
-    """Return when the last command should have passed its bake time, and what decides that."""
+class _Outlook(NamedTuple):
+    """When the last command should have passed its bake time, and what decides that."""
+
+    end: datetime | None = None
+    estimate: str = ""
+    deadline: DeadlineStatus | None = None
+    blockers: tuple[BlockerWorkload, ...] = ()
+
+
+def _look_ahead(own: DisruptionContext, pool: NodePool, blocked: set[str]) -> _Outlook:
+    view, moment = own.view, own.moment
     key = domains.get_key(pool)
     linked = {p.name for p in view.sorted(NODE_POOLS) if key and domains.get_key(p) == key}
-    nodes = (n for n in view.present_nodes() if n.node_pool_name in {pool.name, *linked})
-    ctx = FocusedContext(view, moment, nodes)
-    if (found := estimate_drift(ctx).get(pool.name)) is None:
+    ctx = _focus(view, moment, linked) if linked else own
+    due = list_due_nodes(ctx, Method.DRIFT, own.get_cached(drift.propose).verdicts)
+    held = index_holds(due)
+    if (found := estimate_drift(ctx, held=held).get(pool.name)) is None:
         judged = rollout.judge_open_commands(view, moment)
         ends = [r.until for _, name, r in judged if name == pool.name and isinstance(r, Undecided)]
-        return (max(filter(None, ends)), "") if ends and all(ends) else (None, "")
+        return _Outlook(max(filter(None, ends)) if ends and all(ends) else None)
+    deadline = describe_deadline(ctx, pool, due, found)
+    blockers = tuple(describe_blockers(ctx, pool, due, found))
     # The first estimate has more nodes, so that it can name a control that blocks them all.
     if found.ends_at and not blocked.issubset(found.blocked):
-        found = estimate_drift(ctx, stuck=blocked)[pool.name]
+        found = estimate_drift(ctx, stuck=blocked, held=held)[pool.name]
     if found.ends_at is None:
-        return None, f"unknown, because of {found.cause}"
+        return _Outlook(None, f"unknown, because of {found.cause}", deadline, blockers)
     bake_s = view.settings.drift_bake_time_s if rollout.has_canary(view, pool) else 0.0
     without = f"; without {pluralize(len(blocked), 'blocked node')}" if blocked else ""
-    return add_seconds(found.ends_at, bake_s), f"mostly because of {found.cause}{without}"
+    # A deadline is for the old nodes, and an end after it would look like a miss.
+    end = found.ends_at if deadline else add_seconds(found.ends_at, bake_s)
+    return _Outlook(end, f"mostly because of {found.cause}{without}", deadline, blockers)
+
+
+def _list_karpenters_blockers(
+    ctx: DisruptionContext, pool: NodePool
+) -> tuple[BlockerWorkload, ...]:
+    due = (
+        node._replace(holds=[hold for hold in node.holds if hold.rule in _KARPENTERS_RULES])
+        for node in list_due_nodes(ctx, Method.DRIFT, ())
+    )
+    return tuple(describe_blockers(ctx, pool, due, None))
 
 
 def _find_unproven(view: View, moment: Moment, pool: NodePool) -> Iterator[str]:
@@ -195,14 +251,14 @@ def _find_unproven(view: View, moment: Moment, pool: NodePool) -> Iterator[str]:
 
 
 def _list_nodes(
-    view: View, moment: Moment, pool: NodePool, failure: RolloutFailure | None, *, is_own: bool
+    ctx: DisruptionContext, pool: NodePool, failure: RolloutFailure | None, *, is_own: bool
 ) -> tuple[RolloutNode, ...]:
+    view, moment = ctx.view, ctx.moment
     claims = sorted(view.present_node_claims(pool.name), key=lambda claim: claim.name)
     pairs = [(c, next(iter(view.nodes_by_provider_id(c.provider_id)), None)) for c in claims]
     due = [node for claim, node in pairs if node and _is_due(claim, node)]
     held: dict[str, list[Hold]] = {}
     if due:
-        ctx = FocusedContext(view, moment, [node for _, node in pairs if node])
         held = (_find_own_holds if is_own else _find_karpenters_holds)(ctx, pool)
     faults = workload_health.StuckNodes(view, moment).find_all()
     faults |= {node.name: "it is NotReady" for _, node in pairs if node and not node.is_ready}
@@ -244,7 +300,7 @@ def _find_own_holds(ctx: DisruptionContext, _pool: NodePool) -> dict[str, list[H
         held[found.candidate.node.name] += by_scope
     # Only the search shows whether the pods fit elsewhere. Its command is not running, so the nodes
     # that it leaves out are only waiting for their turn.
-    for verdict in drift.propose(ctx).verdicts:
+    for verdict in ctx.get_cached(drift.propose).verdicts:
         own = held[verdict.subject.name]
         known = {Reason.AWAITING_NEXT_COMMAND, *(hold.reason for hold in own)}
         if verdict.is_blocking and verdict.subject.kind == "Node" and verdict.reason not in known:

@@ -320,6 +320,16 @@ UNMOOR_METRICS = (
         "provisioner",
     ),
     _gauge(
+        "deprovisioning_rollout_deadline_timestamp_seconds",
+        "The deadline of a pool's rollout, while a node remains that has one.",
+        "provisioner",
+    ),
+    _gauge(
+        "deprovisioning_rollout_late_nodes",
+        "Drifted nodes that are not expected to be gone by their deadline.",
+        "provisioner",
+    ),
+    _gauge(
         "deprovisioning_rollout_halted",
         "1 while a pool's rollout is halted, by reason: `NodeNotReady`, `PodNotReady` or "
         "`AlertFiring`.",

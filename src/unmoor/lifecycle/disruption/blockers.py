@@ -12,19 +12,19 @@ from math import inf
 from typing import NamedTuple, TypeAlias
 
 from unmoor.lifecycle.effects import MetricSample, Publish
+from unmoor.lifecycle.moves.records import find_workload
 from unmoor.lifecycle.step import Step
 from unmoor.model.core.meta import Ref
-from unmoor.model.core.pod import Pod
 from unmoor.model.formatting import pluralize
-from unmoor.model.kinds import KINDS, object_ref
+from unmoor.model.kinds import object_ref
 from unmoor.model.message import join_clauses
 from unmoor.model.moment import MINUTE, Moment, rfc3339
 from unmoor.model.state.snapshot import View
 from unmoor.policy.context.context import DisruptionContext
+from unmoor.policy.drain import rollout_deadline
 from unmoor.policy.forecast.blockers import BlockingPod, list_blockers
 from unmoor.policy.forecast.node_holds import NodeHolds
 from unmoor.policy.verdict import Reason
-from unmoor.policy.workloads import deployments
 
 EVENT = "BlocksNodeReplacement"
 METRIC = "deprovisioning_workload_blocked_nodes"
@@ -74,10 +74,11 @@ def report(
 
 def _build_warning(view: View, blocking: Sequence[BlockingPod], moment: Moment) -> SentWarning:
     first, *others = blocking
-    messages = {object_ref(b.pod): _describe(b) for b in blocking[:MAX_PODS_PER_WORKLOAD]}
-    if owner := _get_owner_ref(view, first.pod):
+    messages = {object_ref(b.pod): _describe(view, b) for b in blocking[:MAX_PODS_PER_WORKLOAD]}
+    if owner := find_workload(view, first.pod):
+        ref = Ref(owner.kind, owner.name, first.pod.namespace, owner.uid)
         more = f"this workload has {pluralize(len(others), 'more blocking pod')}" if others else ""
-        messages[owner] = join_clauses(_describe(first), more)
+        messages[ref] = join_clauses(_describe(view, first), more)
     events = (
         Publish(regarding=ref, reason=EVENT, message=message, is_warning=True)
         for ref, message in messages.items()
@@ -85,7 +86,7 @@ def _build_warning(view: View, blocking: Sequence[BlockingPod], moment: Moment) 
     return SentWarning(moment.mono, first.limited_by, tuple(events))
 
 
-def _describe(blocking: BlockingPod) -> str:
+def _describe(view: View, blocking: BlockingPod) -> str:
     hold = blocking.hold
     if blocking.limited_by:  # The hold's note has the time.
         end = "unmoor then moves the pod"
@@ -93,21 +94,11 @@ def _describe(blocking: BlockingPod) -> str:
         end = f"unmoor waits until {rfc3339(hold.until)}, and then moves the pod"
     else:
         end = "no deadline ends this wait"
-    due = f"node {blocking.pod.node_name} is due for replacement ({blocking.method})"
+    node = view.node(name := blocking.pod.node_name)
+    deadline = rollout_deadline.get_deadline(view, node) if node else None
+    when = f" by {rfc3339(deadline)}" if deadline else ""
+    due = f"node {name} is due for replacement{when} ({blocking.method})"
     return join_clauses(f"{due}, but {hold.full_cause}", end, hold.remedy)
-
-
-def _get_owner_ref(view: View, pod: Pod) -> Ref | None:
-    """Return the pod's Deployment, or else its controller if unmoor knows that kind."""
-    if deployment := deployments.get_deployment(view, pod):
-        return object_ref(deployment)
-    owner = pod.metadata.controller
-    if owner is None or owner.qualified_kind not in KINDS:
-        return None
-    parent = view.get(KINDS[owner.kind], owner.name, pod.namespace)
-    if parent and (top := parent.metadata.controller) and top.qualified_kind in KINDS:
-        owner = top
-    return Ref(owner.kind, owner.name, pod.namespace, owner.uid)
 
 
 def _list_gauges(blockers: Iterable[Sequence[BlockingPod]]) -> Iterator[MetricSample]:

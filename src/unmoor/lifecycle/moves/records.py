@@ -27,7 +27,7 @@ MAX_CAUSE_CHARS = 400
 def build_record(
     view: View, pod: Pod, cause: MoveCause, kind: MoveKind = MoveKind.EVICTED
 ) -> MoveRecord:
-    owner = _find_workload(view, pod)
+    owner = find_workload(view, pod)
     is_surged = kind is MoveKind.EVICTED and pod.is_released
     return MoveRecord(
         namespace=pod.namespace,
@@ -43,7 +43,7 @@ def build_record(
     )
 
 
-def _find_workload(view: View, pod: Pod) -> OwnerReference | None:
+def find_workload(view: View, pod: Pod) -> OwnerReference | None:
     """Return the object that users describe: the parent of a ReplicaSet, or else the controller."""
     if pod.has_surge_marks:
         for reference in pod.metadata.owner_references:

@@ -1,5 +1,6 @@
 """What will happen to the nodes that are due, for the reports and for the controller's warnings.
 
-``node_holds`` lists everything that keeps each node, and ``estimate`` says when a rollout ends.
+``node_holds`` lists everything that keeps each node, and ``blockers`` the workloads behind that.
+``estimate`` says when a rollout ends, and ``deadlines`` whether that is early enough.
 Nothing here decides on a command.
 """

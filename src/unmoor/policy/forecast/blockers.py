@@ -13,17 +13,18 @@ from typing import NamedTuple
 from msgspec.structs import replace
 
 from unmoor.engine.pods import local_volumes
+from unmoor.model import names
 from unmoor.model.core.node import Node
 from unmoor.model.core.pod import Pod
 from unmoor.model.kinds import PODS
 from unmoor.model.moment import MAX_TIME, add_seconds, rfc3339
 from unmoor.policy.context import unschedulable_pods
 from unmoor.policy.context.context import DisruptionContext
-from unmoor.policy.drain import forced_drain, max_wait
+from unmoor.policy.drain import forced_drain, max_wait, rollout_deadline
 from unmoor.policy.drain.drain import DrainDeadline
 from unmoor.policy.drain.voluntary_drain import get_draining_command
-from unmoor.policy.forecast.node_holds import NodeHolds
-from unmoor.policy.holds import table
+from unmoor.policy.forecast.node_holds import NodeHolds, gives_way
+from unmoor.policy.holds import deadline_schedule, table
 from unmoor.policy.holds.find import find_holds
 from unmoor.policy.holds.types import Deadline, HoldContext
 from unmoor.policy.pod_moves.late_moves import describe_workload
@@ -44,6 +45,8 @@ class BlockingPod(NamedTuple):
     @property
     def limited_by(self) -> str:
         """The deadline that ends the hold although its cause remains, or ""."""
+        if gives_way(self.hold):
+            return names.ROLLOUT_DEADLINE
         return str(self.hold.evidence.get(max_wait.LIMITED_BY, ""))
 
 
@@ -112,8 +115,11 @@ def _list_in_drains(ctx: DisruptionContext) -> Iterator[BlockingPod]:
         for hold in find_holds(context, context.to_candidate(node), _DRAIN_RULES):
             if hold.ends is Ends.SOON and not command.stall:
                 continue
+            if rollout_deadline.is_enforced(view, node) and not hold.outlasts_deadline:
+                continue
+            limited = deadline_schedule.add_end(view, node, hold, ctx.moment)
             for pod in _list_protected_pods(ctx, node, method, hold):
-                yield BlockingPod(pod, method, _add_drain_deadline(hold, pod, deadline))
+                yield BlockingPod(pod, method, _add_drain_deadline(limited, pod, deadline))
 
 
 def _add_drain_deadline(hold: Hold, pod: Pod, deadline: DrainDeadline) -> Hold:
@@ -122,4 +128,4 @@ def _add_drain_deadline(hold: Hold, pod: Pod, deadline: DrainDeadline) -> Hold:
         return hold
     evidence = {max_wait.LIMITED_BY: str(Deadline.GRACE_PERIOD), **describe_until(until)}
     note = f"the wait ends by {rfc3339(until)} ({Deadline.GRACE_PERIOD})"
-    return replace(hold, until=until, note=note, evidence={**hold.evidence, **evidence})
+    return replace(hold, until=until, note=note, evidence=evidence)

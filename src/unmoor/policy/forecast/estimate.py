@@ -6,6 +6,10 @@ replacement succeeds.
 
 The table of holds says what keeps the nodes now. A hold with a known end delays them, and one that
 may last stops the pool or leaves its node out. A round takes as long as a command in a plan.
+
+In a pool with a deadline, the order of the nodes and the length of a round are those of the
+controller's ``deadline_schedule``. The rounds ignore the protections that give way to the deadline,
+so they show how early each node could go. Only the end of the rollout includes their wait.
 """
 
 from __future__ import annotations
@@ -18,16 +22,19 @@ from math import ceil, inf
 from typing import NamedTuple
 
 from unmoor.model.core.node import Node
+from unmoor.model.disruption import Stall, StallReason
 from unmoor.model.duration import format_duration, format_rounded
 from unmoor.model.formatting import pluralize
 from unmoor.model.karpenter.node_claim import CLAIM_DRIFTED
 from unmoor.model.karpenter.node_pool import NodePool
-from unmoor.model.moment import HOUR, add_seconds, rfc3339
+from unmoor.model.moment import HOUR, MAX_TIME, add_seconds, rfc3339
+from unmoor.model.state.snapshot import View
 from unmoor.policy.budgets import budgets
 from unmoor.policy.context.context import DisruptionContext
-from unmoor.policy.drain import max_wait
+from unmoor.policy.drain import max_wait, rollout_deadline
 from unmoor.policy.drift import rollout
-from unmoor.policy.forecast.node_holds import list_node_holds, may_last
+from unmoor.policy.forecast.node_holds import gives_way, index_holds, list_node_holds, may_last
+from unmoor.policy.holds import deadline_schedule
 from unmoor.policy.holds.budget_accounting import get_budget_counts
 from unmoor.policy.schedules import domains, pace, pod_windows, windows
 from unmoor.policy.schedules.durations import estimate_round_s, measure_replacements
@@ -62,6 +69,8 @@ class Control(StrEnum):
     POD_WINDOWS = "pod-windows"
     TOPOLOGY_KEY = "topology-key"
     HALT = "halt"
+    DEADLINE = "deadline"
+    """Waiting for protections that give way only as the deadline nears."""
     BLOCKED = "blocked"
     """Another hold keeps the whole pool, or every remaining node."""
 
@@ -77,11 +86,19 @@ _CONTROLS = {
 """The holds that the rounds also meet later. Any other counts as ``Control.BLOCKED``."""
 
 
+class Turn(NamedTuple):
+    """When the replacement of a node can begin and end, in seconds from now."""
+
+    start_s: float
+    end_s: float
+
+
 class RolloutEstimate(NamedTuple):
     """The end of a pool's rollout, or None if ``control`` never lets it end.
 
     ``nodes`` counts those that the estimate covers. ``blocked`` names the other drifted nodes.
-    ``cause`` describes the control, and ``basis`` the time per command.
+    ``cause`` describes the control, and ``basis`` the time per command. ``turns`` has those of
+    the covered nodes, with None for a node whose turn never comes.
     """
 
     nodes: int
@@ -90,6 +107,7 @@ class RolloutEstimate(NamedTuple):
     cause: str
     basis: str
     blocked: tuple[str, ...] = ()
+    turns: Mapping[str, Turn | None] = {}
 
     def describe(self, now: datetime) -> str:
         """Return a clause such as "takes about 3h, until ..., mostly because of its pace of 1h"."""
@@ -110,23 +128,32 @@ def count_at_once(limits: RoundLimits, at: datetime) -> tuple[int, Control]:
 
 
 def estimate_drift(
-    ctx: DisruptionContext, assumed: tuple[float, str] | None = None, stuck: Container[str] = ()
+    ctx: DisruptionContext,
+    assumed: tuple[float, str] | None = None,
+    stuck: Container[str] = (),
+    *,
+    held: Mapping[str, Sequence[Hold]] | None = None,
+    edited: NodePool | None = None,
 ) -> dict[str, RolloutEstimate]:
     """Return an estimate for each pool that has drifted nodes, by name.
 
     ``assumed`` is the length of a command with its basis, for a cluster without a history.
-    ``stuck`` names further blocked nodes, such as those whose pods fit nowhere else.
+    ``stuck`` names further blocked nodes, such as those whose pods fit nowhere else. ``held``
+    has the holds of each drifted node, if they are known. ``edited`` replaces a pool of the view.
     """
     view, cache = ctx.view, ctx.candidate_cache
-    held = {found.candidate.node.name: found.holds for found in list_node_holds(ctx, Method.DRIFT)}
+    held = index_holds(list_node_holds(ctx, Method.DRIFT)) if held is None else held
     due, blocked = list[Candidate](), defaultdict[str, list[str]](list)
     for node in cache.nodes:
         claim, pool = cache.get_node_claim(node), view.node_pool(node.node_pool_name)
         if not (claim and pool and claim.has(CLAIM_DRIFTED)) or claim.is_gone:
             continue
+        pool = edited if edited and edited.name == pool.name else pool
         member = Candidate(node, claim, pool, cache.get_counted_pods(node.name))
-        may_go = node.name in held and not any(map(_blocks_node, held[node.name]))
-        if node.name not in stuck and (_is_leaving(member) or may_go):
+        deadline = rollout_deadline.get_deadline(view, node)
+        may_go = node.name in held and not any(_blocks_node(h, deadline) for h in held[node.name])
+        is_stuck = node.name in stuck or (deadline and find_lasting_stall(view, node))
+        if not is_stuck and (_is_leaving(member) or may_go):
             due.append(member)
         else:
             blocked[pool.name].append(node.name)
@@ -138,8 +165,20 @@ def estimate_drift(
     }
 
 
-def _blocks_node(hold: Hold) -> bool:
+def find_lasting_stall(view: View, node: Node) -> Stall | None:
+    """Return why the node's drain is stalled, unless a grace period or the deadline ends that."""
+    command = view.disruption(node.disruption)
+    if command is None or (stall := command.stall) is None:
+        return None
+    is_protected = stall.reason in {StallReason.PDB, StallReason.POD}
+    may_give_way = is_protected and not rollout_deadline.is_enforced(view, node)
+    return None if may_give_way or stall.reason is StallReason.TERMINATING_POD else stall
+
+
+def _blocks_node(hold: Hold, deadline: datetime | None) -> bool:
     """The rounds know when the windows of pods open, and the deadline if they never do."""
+    if deadline and hold.until and hold.until < deadline:
+        return False
     return hold.scope is Scope.NODE and may_last(hold) and hold.reason is not Reason.POD_WINDOW
 
 
@@ -171,7 +210,8 @@ def estimate_rounds(
             name = backlog.pool.name
             own = [round_ for round_ in assigned if round_.pool == name]
             ends_at, control, cause = _summarize(ctx, backlog, own)
-            estimates[name] = RolloutEstimate(len(by_pool[name]), ends_at, control, cause, basis)
+            turns = _list_turns(backlog, by_pool[name], own)
+            estimates[name] = RolloutEstimate(len(turns), ends_at, control, cause, basis, (), turns)
     return estimates
 
 
@@ -194,6 +234,8 @@ class _Backlog(NamedTuple):
     """When its running commands end."""
     holds: Sequence[_Wait]
     longest_queue: WorkloadQueue | None
+    protected_until: float
+    """When the last node is gone whose protections give way to a deadline."""
 
 
 def _read_backlog(
@@ -206,10 +248,18 @@ def _read_backlog(
     view, now, pool = ctx.view, ctx.moment.wall, members[0].node_pool
     limits = read_limits(view, pool, max(get_budget_counts(ctx, pool.name)[0], 1), reason)
     interval_s, bake_s = limits.interval_s, view.settings.drift_bake_time_s
-    round_s = estimate_round_s(view, ctx.moment, members, count_at_once(limits, now)[0], measured_s)
+    order = deadline_schedule.get_times(view, ctx.moment) if reason == budgets.DRIFTED else {}
+    members = sorted(members, key=lambda member: order.get(member.node.name, MAX_TIME))
+
+    def estimate_s(at_once: int) -> float:
+        if members[0].node.name in order:
+            return deadline_schedule.estimate_round_s(view, pool.name, ctx.moment, at_once)
+        return estimate_round_s(view, ctx.moment, members, at_once, measured_s)
+
+    round_s = estimate_s(count_at_once(limits, now)[0])
     state, canary = ctx.rollouts.get(pool.name) if reason == budgets.DRIFTED else None, None
     if state and state.stage is rollout.Stage.CANARY:
-        canary = estimate_round_s(view, ctx.moment, members, 1, measured_s), max(interval_s, bake_s)
+        canary = estimate_s(1), max(interval_s, bake_s)
 
     waiting, busy_until = [member for member in members if not _is_leaving(member)], 0.0
     if len(waiting) < len(members):
@@ -231,14 +281,29 @@ def _read_backlog(
         last = max(_list_waits(own, now, {}), default=_Wait(0, Control.BLOCKED))
         nodes.append((member.node, last))
     queues = list_long_queues(view, [member.node.name for member in members])
-    return _Backlog(pool, limits, timing, nodes, busy_until, holds, next(iter(queues), None))
+    protected_until = max(_list_protected_ends(ctx, waiting, held, round_s), default=0.0)
+    longest = next(iter(queues), None)
+    return _Backlog(pool, limits, timing, nodes, busy_until, holds, longest, protected_until)
+
+
+def _list_protected_ends(
+    ctx: DisruptionContext,
+    members: Iterable[Candidate],
+    held: Mapping[str, Sequence[Hold]],
+    round_s: float,
+) -> Iterator[float]:
+    """The schedule fits each round before its deadline, also if it is shorter than the mean."""
+    for member in members:
+        ends = [h.until for h in held.get(member.node.name, ()) if h.until and gives_way(h)]
+        if ends and (deadline := rollout_deadline.get_deadline(ctx.view, member.node)):
+            yield (min(add_seconds(max(ends), round_s), deadline) - ctx.moment.wall).total_seconds()
 
 
 def _list_waits(
     holds: Iterable[Hold], now: datetime, ends: Mapping[Control, float]
 ) -> Iterator[_Wait]:
     """Yield the holds that no calendar covers. ``ends`` is for those that wait for a command."""
-    for hold in holds:
+    for hold in (hold for hold in holds if not gives_way(hold)):
         control, cause = _CONTROLS.get(hold.reason, Control.BLOCKED), hold.cause
         if may_last(hold) and hold.scope is not Scope.NODE:
             yield _Wait(inf, control, cause)
@@ -247,12 +312,21 @@ def _list_waits(
             yield _Wait(until, control, cause)
 
 
+def _list_windows(
+    ctx: DisruptionContext, backlog: _Backlog, node: Node
+) -> tuple[pod_windows.Source, ...]:
+    """Return the windows of the node's pods, unless they give way to a deadline."""
+    reason = backlog.limits.reason
+    has_deadline = reason == budgets.DRIFTED and rollout_deadline.get_deadline(ctx.view, node)
+    return () if has_deadline else pod_windows.list_sources(ctx.view, node.name, reason)
+
+
 class _OpenTimes:
     """The openings of a node. A rollout may take years, so they are looked up and not listed."""
 
     def __init__(self, ctx: DisruptionContext, backlog: _Backlog, node: Node) -> None:
         self.pool, self._backlog, self._now = backlog.timing, backlog, ctx.moment.wall
-        self._sources = pod_windows.list_sources(ctx.view, node.name, backlog.limits.reason)
+        self._sources = _list_windows(ctx, backlog, node)
         waits_since = max_wait.get_valid_start(node, self._now) or self._now
         self._deadline = max_wait.get_deadline(ctx.view, node, waits_since)
         self._starts: dict[float, tuple[float, int]] = {}
@@ -284,7 +358,7 @@ def _assign(ctx: DisruptionContext, group: Sequence[_Backlog]) -> list[Round]:
             current[key] = CurrentDomain(value, 0, backlog.busy_until)
         calendars: dict[tuple[str, ...], _OpenTimes] = {}
         for node, hold in backlog.nodes:
-            sources = pod_windows.list_sources(ctx.view, node.name, backlog.limits.reason)
+            sources = _list_windows(ctx, backlog, node)
             if (texts := tuple(source.text for source in sources)) not in calendars:
                 calendars[texts] = _OpenTimes(ctx, backlog, node)
             domain = domains.get_domain(backlog.pool, node)
@@ -294,6 +368,26 @@ def _assign(ctx: DisruptionContext, group: Sequence[_Backlog]) -> list[Round]:
     ranks = {value: rank for rank, value in enumerate(order)}
     requests.sort(key=lambda request: ranks[request.domain])
     return assign_earliest(requests, ClusterLimits(inf, inf), current)
+
+
+def _list_turns(
+    backlog: _Backlog, members: Iterable[Candidate], assigned: Sequence[Round]
+) -> dict[str, Turn | None]:
+    """Return the turn of each node. An empty node has no round, and goes before the first."""
+    first = Turn(assigned[0].start, assigned[0].start) if assigned else None
+    turns = {
+        m.node.name: Turn(0.0, backlog.busy_until) if _is_leaving(m) else first for m in members
+    }
+    turns |= {node.name: None for node, _ in backlog.nodes}
+    turns |= {name: Turn(r.start, r.end) for r in assigned for name in r.nodes}
+    if backlog.longest_queue is None:
+        return turns
+    queued_s = 0.0
+    for name, turn_s in backlog.longest_queue.turns_s:
+        queued_s += turn_s
+        if turn := turns[name]:
+            turns[name] = turn._replace(end_s=max(turn.end_s, queued_s))
+    return turns
 
 
 def _list_timeline(backlog: _Backlog, assigned: Sequence[Round], now: datetime) -> Iterator[_Wait]:
@@ -320,6 +414,7 @@ def _list_timeline(backlog: _Backlog, assigned: Sequence[Round], now: datetime) 
         yield _Wait(inf, Control.POD_WINDOWS)
     if backlog.longest_queue:
         yield _Wait(backlog.longest_queue.length_s, Control.WORKLOAD)
+    yield _Wait(backlog.protected_until, Control.DEADLINE)
 
 
 def _find_opening(backlog: _Backlog, since: float, now: datetime) -> _Wait:
@@ -360,6 +455,7 @@ def _summarize(
         Control.POD_WINDOWS: "the windows of its pods",
         Control.TOPOLOGY_KEY: f"draining one {timing.topology_key} at a time",
         Control.HALT: "its halt",
+        Control.DEADLINE: "protections that give way only as its deadline nears",
         Control.BLOCKED: f"a hold ({hold})",
     }
     if queue := backlog.longest_queue:

@@ -17,7 +17,7 @@ from unmoor.model.kinds import PODS
 from unmoor.model.message import Message
 from unmoor.policy.context.context import DisruptionContext
 from unmoor.policy.drain import drain, max_wait
-from unmoor.policy.holds import table
+from unmoor.policy.holds import deadline_schedule, table
 from unmoor.policy.holds.find import find_holds
 from unmoor.policy.holds.types import HoldContext
 from unmoor.policy.methods.registry import select_methods
@@ -102,6 +102,10 @@ def list_due_nodes(
     return due
 
 
+def index_holds(found: Iterable[NodeHolds]) -> dict[str, Sequence[Hold]]:
+    return {node.candidate.node.name: node.holds for node in found}
+
+
 def _is_simulated(verdict: Verdict) -> bool:
     """Return whether the simulation of the node's drain has rejected it."""
     if verdict.hold:
@@ -115,7 +119,12 @@ def _get_key(hold: Hold) -> tuple[object, ...]:
 
 def may_last(hold: Hold) -> bool:
     """Return whether the hold may outlast any wait. Such a node counts as blocked."""
-    return hold.ends in {Ends.WITH_CAUSE, Ends.BY_USER}
+    return hold.ends in {Ends.WITH_CAUSE, Ends.BY_USER} and not gives_way(hold)
+
+
+def gives_way(hold: Hold) -> bool:
+    """Return whether the hold ends in time for the deadline of a rollout."""
+    return deadline_schedule.GIVES_WAY_AT in hold.evidence
 
 
 def is_held(verdict: Verdict) -> bool:
@@ -156,7 +165,7 @@ def to_hold(ctx: DisruptionContext, verdict: Verdict) -> Hold:
 
 def _correct_end(ctx: DisruptionContext, hold: Hold) -> Hold:
     """A PDB is expected to recover soon only during a drain, and if none of its pods is failing."""
-    if hold.reason is not Reason.PDB_BLOCKED or may_last(hold):
+    if hold.reason is not Reason.PDB_BLOCKED or hold.ends is not Ends.SOON:
         return hold
     pdb = hold.evidence.get("budget")
     recovers = ctx.get_cached(_is_busy) and pdb not in ctx.get_cached(_find_failing_pdbs)

@@ -17,7 +17,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from datetime import UTC, datetime
 from enum import IntEnum, auto
 from math import ceil, inf
-from statistics import median
+from statistics import mean, median
 from typing import NamedTuple
 
 from msgspec.structs import replace
@@ -109,7 +109,7 @@ def get_give_way_time(view: View, node: Node, moment: Moment) -> datetime | None
 def get_times(view: View, moment: Moment) -> Mapping[str, datetime]:
     """Return that time for each node with a deadline, by name."""
     with_deadline = (pool for pool in view.sorted(NODE_POOLS) if rollout_deadline.read(pool))
-    backlogs = [b for pool in with_deadline if (b := _Backlog(view, pool, moment)).nodes]
+    backlogs = [b for pool in with_deadline if (b := _read_backlog(view, pool.name, moment)).nodes]
     starts: dict[str, float] = {}
     for group in _group(view, backlogs):
         starts |= _find_starts(group)
@@ -126,6 +126,19 @@ def _align_gangs(view: View, starts: Mapping[str, float]) -> dict[str, float]:
     latest_first = sorted(starts, key=starts.__getitem__, reverse=True)
     earliest = {gang: starts[name] for name in latest_first for gang in gangs[name]}
     return {n: min([start, *(earliest[g] for g in gangs[n])]) for n, start in starts.items()}
+
+
+def estimate_round_s(view: View, pool_name: str, moment: Moment, at_once: int) -> float:
+    """Return the mean length of the rounds of a pool with a deadline, without the margin."""
+    backlog = _read_backlog(view, pool_name, moment)
+    nodes = [node for _, node in _sort_by_turn([backlog])]
+    starts = range(0, len(nodes), at_once)
+    return mean(backlog.estimate_s(nodes[index : index + at_once], 1.0) for index in starts)
+
+
+@memoize()
+def _read_backlog(view: View, pool_name: str, moment: Moment) -> _Backlog:
+    return _Backlog(view, view.all(NODE_POOLS)["", pool_name], moment)
 
 
 class _Turn(IntEnum):
@@ -205,15 +218,14 @@ class _Backlog:
 
     def find_last_start(self, members: Sequence[_DueNode], end: float) -> tuple[float, int]:
         """Return the last start of a round that ends in time, and how many nodes may go then."""
-        launch_s, drain_s, stop_s = self._estimate(members)
-        length_s = MARGIN * max(launch_s + drain_s, self._measured_s - stop_s) + stop_s
+        length_s = self.estimate_s(members, MARGIN)
         timing = PoolTiming(self.pool.name, "", length_s, self.limits.interval_s)
         calendar = Calendar(timing, shorten_periods(self._periods, length_s))
         start = calendar.find_last_start(min(end, *(node.deadline for node in members)) - length_s)
         return start, calendar.find_start(start)[1] if start > -inf else 1
 
-    def _estimate(self, members: Sequence[_DueNode]) -> tuple[float, float, float]:
-        """Return the time until the drain, that of the drain, and the last pod's time to stop."""
+    def estimate_s(self, members: Sequence[_DueNode], margin: float) -> float:
+        """Return the length of a round. A grace period is an upper bound, and needs no margin."""
         view, timing = self.view, self.view.settings.timing
         moved = [pod for node in members for pod in node.pods]
         max_stop_s = min(node.max_stop_s for node in members)
@@ -224,7 +236,8 @@ class _Backlog:
         drain_s = view.settings.load_balancer_wait_s + max(queues_s, default=0.0)
         drain_s += durations.estimate_start_s(view, moved) + durations.NODE_DELETE_S
         launch_s = timing.disruption_interval_s + timing.cordon_propagation_delay_s + self._launch_s
-        return launch_s, drain_s, min(max((pod.grace_s for pod in moved), default=0), max_stop_s)
+        stop_s = min(max((pod.grace_s for pod in moved), default=0), max_stop_s)
+        return margin * max(launch_s + drain_s, self._measured_s - stop_s) + stop_s
 
 
 def _group(view: View, backlogs: Sequence[_Backlog]) -> list[list[_Backlog]]:

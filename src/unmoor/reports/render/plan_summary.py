@@ -36,7 +36,7 @@ from unmoor.model.formatting import (
     format_price_book,
     pluralize,
 )
-from unmoor.model.moment import MAX_TIME
+from unmoor.model.moment import MAX_TIME, rfc3339
 from unmoor.model.names import DO_NOT_DISRUPT
 from unmoor.policy.cost.savings import sum_usd
 from unmoor.policy.holds import table
@@ -57,6 +57,7 @@ from unmoor.reports.render.plan_wording import (
     name_blocker,
     subtract_prices,
 )
+from unmoor.reports.render.rollout_wording import describe_blocker, describe_forecast
 
 MAX_FIXES = 3
 FLAGS_PER_NAME = 3
@@ -150,7 +151,7 @@ def summarize(plan: PlanDocument, limit: int | None = None, max_fixes: int = MAX
     estimates = sorted(plan.rollouts or (), key=lambda e: e.ends_at or MAX_TIME, reverse=True)
     sections = (
         Section("What if", describe_what_if(plan, limit)),
-        Section("Rollout", " ".join(map(_describe_estimate, estimates))),
+        _build_rollouts(estimates, limit),
         Section("What happens", " ".join(filter(None, events))),
         Section("Commitments", _describe_commitments(plan)),
         _build_outages(plan, limit),
@@ -413,7 +414,28 @@ def _describe_estimate(estimate: PlanRollout) -> str:
     if estimate.ends_at and estimate.blocked_nodes:
         left_out = pluralize(estimate.blocked_nodes, "blocked node")
         nodes = f"{pluralize(estimate.nodes, 'node')}, without {left_out}"
-    return f"The whole rollout of {estimate.pool} ({nodes}) {estimate.message}."
+    text = f"The whole rollout of {estimate.pool} ({nodes}) {estimate.message}."
+    if deadline := estimate.deadline:
+        text += f" Its deadline, {rfc3339(deadline.at)}, {describe_forecast(deadline)}."
+    return text
+
+
+def _build_rollouts(estimates: Sequence[PlanRollout], limit: int | None) -> Section:
+    """List what is in the way of each deadline, and then the workloads that keep nodes."""
+    entries = [
+        Entry(f"In the way of {estimate.pool}: {obstacle.message}. Fix: {obstacle.remedy}.")
+        for estimate in estimates
+        if estimate.deadline
+        for obstacle in estimate.deadline.obstacles
+    ]
+    entries += (
+        Entry(f"In namespace {workload.namespace}, {describe_blocker(workload)}")
+        for estimate in estimates
+        for workload in estimate.blockers or ()
+    )
+    if limit is not None and (more := len(entries[limit + 1 :])):
+        entries[limit + 1 :] = [Entry(f"Add -v to see {more:,} more.")]
+    return Section("Rollout", " ".join(map(_describe_estimate, estimates)), entries)
 
 
 def _describe_rollouts(plan: PlanDocument) -> Iterator[str]:

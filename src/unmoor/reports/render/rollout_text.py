@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from datetime import datetime
+from itertools import groupby
 
 from unmoor.analysis.rollout.schema import (
     NodeProgress,
@@ -16,10 +17,13 @@ from unmoor.analysis.rollout.status import KARPENTER
 from unmoor.model.duration import format_rounded
 from unmoor.model.formatting import format_names
 from unmoor.model.moment import rfc3339
+from unmoor.policy.forecast.estimate import Control
 from unmoor.reports.render.reports import wrap
+from unmoor.reports.render.rollout_wording import describe_blocker, describe_forecast
 
 MAX_GROUPS = 20
 """Caps the holds that are shown for each state of a pool's nodes."""
+MAX_OBSTACLES = 5
 _STATES = {
     RolloutState.PROGRESSING: "is in progress",
     RolloutState.PENDING: "is not known to be complete",
@@ -39,6 +43,9 @@ def format_progress(pool: PoolRollout) -> list[str]:
     domain = f"; current domain {pool.current_domain}" if pool.current_domain else ""
     blocked = _group_by_hold(pool, NodeProgress.BLOCKED)
     causes = [f"the rollout {_describe_state(pool)}"] if pool.cause else []
+    if (deadline := pool.deadline) and not deadline.is_met:
+        obstacles = "; ".join(obstacle.message for obstacle in deadline.obstacles[:1])
+        causes.append(f"the deadline {rfc3339(deadline.at)} is at risk: {obstacles}")
     causes += [f"blocked: {format_names(nodes)}: {hold.message}" for hold, nodes in blocked.items()]
     causes += pool.waits_for
     if not (causes or pool.counts[NodeProgress.RUNNING]):
@@ -76,15 +83,42 @@ def _format_pool(pool: PoolRollout, now: datetime) -> Iterator[str]:
         ("Replaced by", "Karpenter, since the pool is not adopted" if is_karpenters else ""),
         ("Domain", pool.current_domain and f"{pool.topology_key}={pool.current_domain}"),
         ("End", ", ".join(filter(None, (end and f"about {end}", pool.estimate)))),
+        *_list_deadline_facts(pool, now),
         *(("Waits for", message) for message in waits_for if message != pool.cause),
     ]
     for label, text in facts:
         yield from wrap(f"  {label + ':':<13}", text)
     if pool.state is RolloutState.COMPLETE:
         return
+    if pool.blockers:
+        yield from ("", "Blocking workloads", *_format_blockers(pool))
     for state in NodeProgress:
         if pool.counts[state]:
             yield from ("", state.capitalize(), *_format_nodes(pool, state, now))
+
+
+def _list_deadline_facts(pool: PoolRollout, now: datetime) -> Iterator[tuple[str, str]]:
+    if (deadline := pool.deadline) is None:
+        return
+    if deadline.at > now:
+        yield "Deadline", f"{format_time(deadline.at, now)}, which {describe_forecast(deadline)}"
+    else:
+        yield "Deadline", f"{rfc3339(deadline.at)}, which has passed"
+    # The cause and the remedy of a failing rollout are at the top already.
+    obstacles = [o for o in deadline.obstacles if not pool.cause or o.control != Control.HALT]
+    for obstacle in obstacles[:MAX_OBSTACLES]:
+        yield from (("In the way", obstacle.message), ("Fix", obstacle.remedy))
+    if more := len(obstacles[MAX_OBSTACLES:]):
+        yield "In the way", f"{more:,} more; -o json lists them"
+
+
+def _format_blockers(pool: PoolRollout) -> Iterator[str]:
+    for namespace, workloads in groupby(pool.blockers[:MAX_GROUPS], lambda w: w.namespace):
+        yield f"  namespace {namespace}"
+        for workload in workloads:
+            yield from wrap("    ", describe_blocker(workload))
+    if more := len(pool.blockers[MAX_GROUPS:]):
+        yield f"  ... and {more:,} more; -o json lists them."
 
 
 def _group_by_hold(pool: PoolRollout, state: NodeProgress) -> dict[RolloutHold, list[str]]:

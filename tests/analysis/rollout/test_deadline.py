@@ -1,0 +1,186 @@
+"""The forecast for a rollout's deadline and its blockers, in ``rollout status`` and ``plan``."""
+
+import json
+from datetime import datetime, timedelta
+
+import pytest
+
+from tests.support.app.kubectl_dumps import NOW, load_snapshot, obj
+from tests.support.app.rollouts import busy_node, drift_command, node_class, rolled_pool
+from tests.support.app.v1_dumps import plan, read_report, run
+from unmoor.app.rollout import StatusRequest, read_status
+from unmoor.model import names
+from unmoor.model.moment import rfc3339
+
+START = datetime.fromisoformat(NOW)
+PROTECTED = {names.DO_NOT_DISRUPT: "true"}
+NEXT_WEEK = json.dumps(
+    [{"days": [f"{START - timedelta(days=2):%a}".lower()], "start": "02:00", "end": "04:00"}]
+)
+
+
+def after(**length):
+    return rfc3339(START + timedelta(**length))
+
+
+def settings(**data):
+    data = {f"unmoor.{key}": value for key, value in data.items()}
+    return obj("ConfigMap", "karpenter-global-settings", {"namespace": "karpenter"}, data=data)
+
+
+def cluster(deadline, annotations=None, budget="1", nodes=12, *, more=(), **pool):
+    annotations = {names.ROLLOUT_DEADLINE: deadline} | (annotations or {}) if deadline else {}
+    old = [item for n in range(nodes) for item in busy_node(f"old-{n}", "Drifted")]
+    return [
+        rolled_pool(annotations=annotations, budgets=[budget], **pool),
+        node_class(),
+        *old,
+        *more,
+    ]
+
+
+def read(items):
+    [status] = read_status(load_snapshot(*items), StatusRequest(["main"])).pools
+    return status
+
+
+def list_values(status):
+    return [(obstacle.control, obstacle.value) for obstacle in status.deadline.obstacles]
+
+
+def kept(name="kept"):
+    return busy_node(name, "Drifted", pod_annotations=PROTECTED)
+
+
+def strict_pdb(app, **meta):
+    spec = {"maxUnavailable": 0, "selector": {"matchLabels": {"app": app}}}
+    status = {"disruptionsAllowed": 0, "currentHealthy": 1, "desiredHealthy": 1, "expectedPods": 1}
+    return obj("PodDisruptionBudget", app, {"namespace": "shop", **meta}, spec=spec, status=status)
+
+
+def test_a_protection_that_gives_way_does_not_block_the_rollout():
+    status = read(cluster(after(hours=4), more=kept()))
+
+    assert (status.deadline.is_met, status.deadline.obstacles) == (True, ())
+    assert (status.counts["blocked"], status.is_blocked) == (0, False)
+    [workload] = status.blockers
+    [pod] = workload.pods
+    assert (workload.namespace, pod.node, pod.limited_by) == (
+        "shop",
+        "kept",
+        names.ROLLOUT_DEADLINE,
+    )
+    assert START + timedelta(hours=3) < pod.moves_at < status.estimated_end <= status.deadline.at
+
+
+@pytest.mark.parametrize("deadline", [None, "soon", "2020-01-01T00:00:00Z"])
+def test_without_a_deadline_that_applies_blockers_are_listed_without_a_time(deadline):
+    status = read(cluster(deadline, nodes=1, more=kept()))
+
+    assert status.deadline is None
+    assert [(w.namespace, w.moves_at, w.pods[0].reason) for w in status.blockers] == [
+        ("shop", None, "do-not-evict")
+    ]
+
+
+def test_karpenter_has_blockers_but_no_deadline():
+    status = read(cluster(after(hours=4), nodes=1, more=kept(), is_adopted=False))
+
+    assert status.deadline is None
+    assert [(w.moves_at, w.pods[0].limited_by) for w in status.blockers] == [(None, "")]
+
+
+def test_the_budget_that_is_named_would_do_and_a_much_smaller_one_would_not():
+    [(control, value)] = list_values(read(cluster(after(minutes=15))))
+
+    assert control == "budget"
+    assert read(cluster(after(minutes=15), budget=value)).deadline.is_met
+    assert not read(cluster(after(minutes=15), budget=str(int(value) // 2))).deadline.is_met
+
+
+def test_a_budget_of_zero_is_one_obstacle():
+    assert list_values(read(cluster(after(hours=4), budget="0"))) == [("budget", "1")]
+
+
+def test_the_pace_that_is_named_would_do():
+    [(control, value)] = list_values(read(cluster(after(hours=4), {names.PACE: "1h"})))
+
+    assert (control, value) == ("pace", "15m")
+    assert read(cluster(after(hours=4), {names.PACE: value})).deadline.is_met
+
+
+def test_every_control_that_is_in_the_way_is_named():
+    controls = {names.MAINTENANCE_WINDOWS: NEXT_WEEK, names.ROLLOUT_TOPOLOGY_KEY: names.ZONE}
+
+    status = read(cluster(after(minutes=15), controls))
+
+    assert [control for control, _ in list_values(status)] == ["windows", "budget"]
+
+
+@pytest.mark.parametrize(
+    ("key", "value"),
+    [("maxDisruptedNodes", "1"), ("maxConcurrentCommands", "1"), ("driftBakeTime", "1h")],
+)
+def test_a_setting_is_named_with_a_value_that_would_do(key, value):
+    def read_with(value):
+        return read(cluster(after(minutes=15), budget="100%", more=[settings(**{key: value})]))
+
+    [obstacle] = read_with(value).deadline.obstacles
+
+    assert obstacle.field == f"unmoor.{key}"
+    assert read_with(obstacle.value).deadline.is_met
+
+
+@pytest.mark.parametrize("deadline", [after(minutes=1), "1m"])
+def test_if_no_control_helps_a_later_deadline_is_named(deadline):
+    [(control, value)] = list_values(read(cluster(deadline)))
+
+    assert control == "deadline"
+    assert read(cluster(value)).deadline.is_met
+
+
+def test_a_pause_makes_every_node_late():
+    status = read(cluster(after(hours=4), {names.PAUSED: "true"}, nodes=2))
+
+    [obstacle] = status.deadline.obstacles
+    assert status.deadline.late_nodes == ("old-0", "old-1")
+    assert "paused" in obstacle.message
+
+
+@pytest.mark.parametrize(
+    ("reason", "is_met"), [("Finalizer", False), ("PodDisruptionBudget", True)]
+)
+def test_a_stalled_drain_is_late_unless_the_deadline_ends_its_cause(reason, is_met):
+    stalled = {"reason": reason, "message": "it is stuck"}
+    command = drift_command("drift-1", "busy", phase="Deleting", stalled=stalled)
+    node = busy_node("busy", "Drifted", annotations={names.DISRUPTION: "drift-1"})
+
+    deadline = read(cluster(after(hours=4), budget="2", nodes=1, more=[command, *node])).deadline
+
+    assert deadline.is_met is is_met
+    assert [o.message for o in deadline.obstacles] == ["a drain is stalled: it is stuck"][is_met:]
+
+
+def test_a_pdb_that_only_a_deletion_passes_names_the_value_of_the_chart():
+    items = cluster(after(hours=4), nodes=2, more=[strict_pdb("old-1")])
+
+    status = read(items)
+
+    [obstacle] = status.deadline.obstacles
+    assert (status.deadline.late_nodes, status.blockers[0].moves_at) == (("old-1",), None)
+    assert "deadline.deletePods" in obstacle.remedy
+    assert read([*items, settings(deadlineDeletesPods="true")]).deadline.is_met
+
+
+def test_the_text_and_the_plan_have_the_same_forecast():
+    items = cluster(after(hours=4), {names.PACE: "1h"}, nodes=6, more=kept())
+
+    [status] = json.loads(run(items, "rollout", "status", "-o", "json"))["pools"]
+    [planned] = plan(items)["rollouts"]
+
+    assert (planned["deadline"], planned["blockers"]) == (status["deadline"], status["blockers"])
+    for command in (("rollout", "status"), ("plan", "-v")):
+        text = read_report(items, *command)
+        assert "is expected to be missed by 3 nodes" in text
+        assert f"Fix: {status['deadline']['obstacles'][0]['remedy']}" in text
+        assert f"Its pod moves at {status['blockers'][0]['movesAt']}" in text
