@@ -59,6 +59,13 @@ def list_deleted_pods(cluster):
     ]
 
 
+def list_overrides(cluster):
+    """Return the distinct workloads, actions and protections in the records of the moved pods."""
+    moves = [m for command in cluster.commands.values() for m in command.status.pod_moves.records]
+    assert {move.overridden_by for move in moves if move.overridden} == {names.ROLLOUT_DEADLINE}
+    return {(move.workload, move.action, *move.overridden) for move in moves if move.overridden}
+
+
 def list_enforced(cluster):
     nodes = cluster.get_all(kinds.NODES)
     return [n for n in nodes if names.ENFORCED_DEADLINE in n["metadata"].get("annotations", {})]
@@ -85,6 +92,10 @@ async def test_blocked_nodes_go_late_but_in_time_despite_restarts(cluster):
 
     assert sorted(list_deleted_pods(cluster)) == ["db-0", "db-1"]
     assert "Cancelled" not in cluster.phases()
+    assert {
+        ("StatefulSet/db", "Deleted", "PDB db"),
+        ("Job/batch", "Evicted", "running work"),
+    } < list_overrides(cluster)
 
 
 @pytest.mark.parametrize("replicas", [1, 8])
@@ -101,6 +112,7 @@ async def test_a_deployment_surges_past_a_strict_pdb(cluster, replicas, settings
     await wait_until_replaced(cluster, old, 270)
 
     assert (cluster.fewest_ready, list_deleted_pods(cluster)) == (replicas, [])
+    assert list_overrides(cluster) == {("Deployment/web", "Surged", "PDB web", *PROTECTED)}
 
 
 @with_cluster(BESIDE, STANDALONE)
@@ -115,6 +127,7 @@ async def test_a_deadline_that_is_over_moves_one_pod_at_a_time(cluster):
     assert cluster.fewest_ready == 3
     pods = (record.obj["metadata"] for record in cluster.history["Pod"])
     assert {meta.get("deletionGracePeriodSeconds") for meta in pods} - {None, 0} == {60}
+    assert list_overrides(cluster) == {("StatefulSet/db", "Deleted", "PDB db", "grace period")}
 
 
 @with_cluster(BESIDE)

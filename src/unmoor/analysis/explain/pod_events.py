@@ -10,6 +10,7 @@ from datetime import datetime
 from typing import NamedTuple
 
 from unmoor.analysis.diagnosis.schema import Explanation, GateCheck, GateResult
+from unmoor.lifecycle.disruption.blockers import EVENT as BLOCKING_REASON
 from unmoor.lifecycle.moves.events import POD_REASONS, build_events
 from unmoor.model.cluster import Event
 from unmoor.model.core.meta import Key
@@ -18,7 +19,6 @@ from unmoor.model.kinds import PODS
 from unmoor.model.moment import rfc3339
 from unmoor.model.move_record import MoveKind, MoveRecord
 
-BLOCKING_REASON = "BlocksNodeReplacement"
 MAX_EVENTS = 10
 """How many events are shown of the pod, and how many of its owners."""
 

@@ -11,9 +11,10 @@ from unmoor.model.core.pod import Pod
 from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
 from unmoor.policy.budgets import voluntary_commands
-from unmoor.policy.drain import drain, forced_drain, max_wait
+from unmoor.policy.drain import drain, forced_drain, max_wait, rollout_deadline
 from unmoor.policy.drain.drain import DrainDeadline
 from unmoor.policy.drain.pod_protection import get_pod_protection
+from unmoor.policy.holds.deadline_overrides import is_kept_by_pdbs
 from unmoor.policy.jobs.running_work import RunningWork
 from unmoor.policy.schedules import pod_windows
 from unmoor.policy.verdict import EVENTUAL_METHODS, Method, Reason, Verdict
@@ -32,19 +33,25 @@ class Overrides:
     ) -> None:
         self._view, self._node, self._deadline = view, node, deadline
         self._method, self._moment = method, moment
+        self._is_enforced = rollout_deadline.is_enforced_in_drain(view, node)
         self._work = RunningWork(view, moment)
 
     def list_protections(
-        self, pod: Pod, verdicts: Iterable[Verdict], *, is_deleted: bool
+        self, pod: Pod, verdicts: Iterable[Verdict], grace_s: int | None, *, is_deleted: bool
     ) -> Iterator[str]:
-        """``verdicts`` are those of the step, which report the evictions that break a floor."""
+        """``verdicts`` are those of the step, which report the evictions that break a floor.
+
+        ``grace_s`` is the grace period that the request sets, if it sets one.
+        """
         view, moment = self._view, self._moment
         pdbs = drain.get_pdbs(view, pod)
-        if is_deleted and drain.is_blocked_by_pdbs(pod, pdbs):
+        is_bypassed = is_deleted and drain.is_blocked_by_pdbs(pod, pdbs)
+        # At a rollout's deadline, a surge also gets a pod past a PDB that forbids every eviction.
+        if is_bypassed or (self._is_enforced and is_kept_by_pdbs(view, pod, moment)):
             yield from (f"PDB {pdb.name}" for pdb in pdbs)
         if protection := get_pod_protection(pod, moment):
             yield protection.annotation
-        if self._has_running_work(pod):
+        if self._method in EVENTUAL_METHODS and self._work.would_lose_work(self._node, pod):
             yield RUNNING_WORK
         reason = voluntary_commands.get_budget_reason(self._method, is_empty=False)
         windows = pod_windows.get_source(view, pod)
@@ -54,15 +61,9 @@ class Overrides:
         if any(v.reason in _FLOOR_REASONS and not v.is_blocking for v in about_pod):
             yield FLOOR
         left_s = self._deadline.get_remaining_s(moment.wall)
-        if left_s is not None and pod.grace_s > max(left_s, 0) + drain.DEADLINE_SLACK_S:
+        is_cut_off = left_s is not None and pod.grace_s > max(left_s, 0) + drain.DEADLINE_SLACK_S
+        if is_cut_off or (grace_s is not None and grace_s < pod.grace_s):
             yield GRACE_PERIOD
-
-    def _has_running_work(self, pod: Pod) -> bool:
-        """Consolidation has no deadline, so it still sees the work that a deadline has released."""
-        if self._method not in EVENTUAL_METHODS or not pod.runs_to_completion:
-            return False
-        holds = self._work.find_holds(self._node, [pod], Method.CONSOLIDATION)
-        return any(hold.reason is Reason.RUNNING_WORK for hold in holds)
 
     def name_limit(self, pod: Pod, protections: tuple[str, ...]) -> str:
         """Name the deadline, or the action of a user or the cloud, that ends the protections."""
@@ -72,6 +73,8 @@ class Overrides:
             return "unmoor drain --deadline" if is_due else "unmoor drain"
         if self._method == Method.INTERRUPTION:
             return "the interruption"
+        if self._is_enforced and protections != (FLOOR,):  # That deadline lifts no floor.
+            return names.ROLLOUT_DEADLINE
         if deadline.at is not None:
             if names.DRAIN_DEADLINE in node.metadata.annotations and not view.identity.is_beside:
                 return names.DRAIN_DEADLINE

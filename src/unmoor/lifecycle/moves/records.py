@@ -62,11 +62,13 @@ class DrainRecords:
     ) -> None:
         self._view, self._cause, self._overrides, self._verdicts = view, cause, overrides, verdicts
 
-    def build(self, pod: Pod, kind: MoveKind) -> MoveRecord:
+    def build(self, pod: Pod, kind: MoveKind, grace_s: int | None = None) -> MoveRecord:
         record = build_record(self._view, pod, self._cause, kind)
         is_deleted = kind is not MoveKind.EVICTED
         overrides = self._overrides
-        protections = tuple(overrides.list_protections(pod, self._verdicts, is_deleted=is_deleted))
+        protections = tuple(
+            overrides.list_protections(pod, self._verdicts, grace_s, is_deleted=is_deleted)
+        )
         limit = overrides.name_limit(pod, protections) if protections else ""
         return replace(record, overridden=protections, overridden_by=limit)
 
@@ -80,8 +82,9 @@ class DrainRecords:
         pod = self._view.get_by_ref(effect.ref)
         if not isinstance(pod, Pod) or pod.is_deleting:
             return effect
-        kind = MoveKind.EVICTED if isinstance(effect, Evict) else MoveKind.DELETED
-        return replace(effect, moves=(self.build(pod, kind),))
+        is_deleted = isinstance(effect, Delete) or effect.bypasses_pdbs
+        kind = MoveKind.DELETED if is_deleted else MoveKind.EVICTED
+        return replace(effect, moves=(self.build(pod, kind, effect.grace_s),))
 
 
 def build_for_partial_drain(view: View, command: Disruption, pod: Pod) -> MoveRecord:
