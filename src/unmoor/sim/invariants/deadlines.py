@@ -132,4 +132,4 @@ class DeadlineTracker:
         return late_s > margin_s
 
     def _get_drift_time(self, node: JSON) -> str:
-        return rollout_deadlines.get_drift_time(self._truth, node)
+        return rollout_deadlines.get_drift_time(self._truth, node, "Drifted")

@@ -57,10 +57,11 @@ class RolloutDeadlineInvariant(WriteInvariant):
                 known[deadline] = inf
 
 
-def get_drift_time(truth: GroundTruth, node: JSON) -> str:
+def get_drift_time(truth: GroundTruth, node: JSON, *types: str) -> str:
+    """Return since when a condition of one of these types is true, or ""."""
     claims = truth.node_claims_of(node)
     conditions = (c for claim in claims for c in get_status(claim).get("conditions") or ())
-    drifts = (c for c in conditions if (c["type"], c["status"]) == ("Drifted", "True"))
+    drifts = (c for c in conditions if c["type"] in types and c["status"] == "True")
     return next((str(condition["lastTransitionTime"]) for condition in drifts), "")
 
 
@@ -69,7 +70,8 @@ def get_deadline(truth: GroundTruth, node: JSON) -> datetime | None:
     text = get_annotations(truth.node_pool_for(node) or {"metadata": {}}).get(
         names.ROLLOUT_DEADLINE
     )
-    if not text or not (drift_time := get_drift_time(truth, node)):
+    drift_time = get_drift_time(truth, node, "Drifted", "MachineDrifted") if text else ""
+    if not (text and drift_time):
         return None
     drifted_at = datetime.fromisoformat(drift_time)
     if text.endswith("Z"):
