@@ -127,7 +127,10 @@ def render_drains(figures: Figures) -> str:
 
 
 def describe_load(figures: Figures) -> str:
-    return f"All seeds ran at once, at a mean load average of {figures['mean load']}."
+    return (
+        f"All seeds ran at once, at a mean load average of {figures['mean load']}. An overloaded "
+        "machine lengthens the drains, and can cost the webhook its Lease."
+    )
 
 
 class Comparison(NamedTuple):
