@@ -109,7 +109,7 @@ def get_give_way_time(view: View, node: Node, moment: Moment) -> datetime | None
 def get_times(view: View, moment: Moment) -> Mapping[str, datetime]:
     """Return that time for each node with a deadline, by name."""
     with_deadline = (pool for pool in view.sorted(NODE_POOLS) if rollout_deadline.read(pool))
-    backlogs = [b for pool in with_deadline if (b := _read_backlog(view, pool.name, moment)).nodes]
+    backlogs = [b for pool in with_deadline if (b := _Backlog(view, pool, moment)).nodes]
     starts: dict[str, float] = {}
     for group in _group(view, backlogs):
         starts |= _find_starts(group)
@@ -128,17 +128,13 @@ def _align_gangs(view: View, starts: Mapping[str, float]) -> dict[str, float]:
     return {n: min([start, *(earliest[g] for g in gangs[n])]) for n, start in starts.items()}
 
 
+@memoize()
 def estimate_round_s(view: View, pool_name: str, moment: Moment, at_once: int) -> float:
     """Return the mean length of the rounds of a pool with a deadline, without the margin."""
-    backlog = _read_backlog(view, pool_name, moment)
+    backlog = _Backlog(view, view.all(NODE_POOLS)["", pool_name], moment)
     nodes = [node for _, node in _sort_by_turn([backlog])]
     starts = range(0, len(nodes), at_once)
     return mean(backlog.estimate_s(nodes[index : index + at_once], 1.0) for index in starts)
-
-
-@memoize()
-def _read_backlog(view: View, pool_name: str, moment: Moment) -> _Backlog:
-    return _Backlog(view, view.all(NODE_POOLS)["", pool_name], moment)
 
 
 class _Turn(IntEnum):
