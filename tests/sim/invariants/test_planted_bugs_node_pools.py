@@ -216,6 +216,11 @@ async def work_would_not_be_retried(cluster):
     drift_small_nodes(cluster)
 
 
+async def rollout_has_a_week(cluster):
+    await work_would_not_be_retried(cluster)
+    cluster.annotate(POOL, {names.ROLLOUT_DEADLINE: "7d"})
+
+
 async def work_outlasts_max_wait(cluster):
     cluster.configure(unmoor__maxWait="1m")
     await work_would_not_be_retried(cluster)
@@ -284,6 +289,11 @@ BUGS = [
     (disruption_bugs.RunningWorkIgnored, work_would_not_be_retried, "running-work-finishes"),
     (disruption_bugs.DeadlineMissed, work_outlasts_max_wait, deadlines.INVARIANT),
     (disruption_bugs.WaitNeverEnds, work_outlasts_max_wait, deadlines.INVARIANT),
+    (
+        disruption_bugs.RolloutDeadlineShortened,
+        rollout_has_a_week,
+        "protections-give-way-only-to-a-deadline",
+    ),
     (disruption_bugs.DevicesAssumed, only_one_node_has_devices, "claims-find-devices"),
     (handover_bugs.ReleaseMissed, released_pool_drifts, "only-adopted-pools-are-disrupted"),
 ]

@@ -468,6 +468,17 @@ class DeadlineMissed(_ViewBug):
         return {"settings": msgspec.structs.replace(view.settings, max_wait_s=86400.0)}
 
 
+class RolloutDeadlineShortened(_ViewBug):
+    """Reads every rollout deadline as one second."""
+
+    def overrides(self, view: View) -> dict[str, Any]:
+        def node_pool(name: str) -> Any:
+            actual = view.node_pool(name)
+            return actual and with_meta(actual, annotations={names.ROLLOUT_DEADLINE: "1s"})
+
+        return {"node_pool": node_pool}
+
+
 class DevicesAssumed(_ViewBug):
     """Assumes that every node has 16 devices, whatever it has published."""
 
