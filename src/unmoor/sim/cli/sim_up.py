@@ -463,9 +463,9 @@ class _TextPrinter:
         if info.has_karpenter:
             echo(_describe_rehearsal(info.node_pools, self._prices), markup=False)
         elif info.has_webhook:
-            node = info.nodes[0].name if info.nodes else "NAME"
+            first = info.nodes[0].name if info.nodes else "NAME"
             echo("The eviction webhook is running. Export that variable in another terminal,")
-            echo(f"and try:\n\n  kubectl drain {node} --ignore-daemonsets\n")
+            echo(f"and try:\n\n  kubectl drain {first} --ignore-daemonsets\n")
         elif info.has_controller:
             echo(f"unmoor manages {pluralize(info.node_claims, terms.claim_noun)}.")
         else:
