@@ -60,7 +60,7 @@ def generate(seed):
 def _draw_workload(rng, protection):
     kind = rng.choice(("Deployment", "StatefulSet/OrderedReady", "StatefulSet/Parallel"))
     replicas = rng.choice((1, 2) if protection == "job" else (1, 2, 3, 5))
-    stop_s, grace_s = rng.choice(((1, 30), (15, 30), (15, 120), (60, 120)))
+    stop_s, grace_s = rng.choice(((1, 30), (15, 30), (30, 30), (15, 120), (60, 120)))
     case = Case(
         kind=kind,
         replicas=replicas,

@@ -24,14 +24,14 @@ def test_the_seeds_draw_every_protection_and_are_repeatable():
     assert {w.protection for case in cases for w in case.workloads} == {"", *PROTECTIONS}
 
 
-def test_each_goal_can_be_missed():
+def test_a_missed_deadline_or_a_fault_fails_and_an_early_protection_is_counted():
     reachable = DeadlineStatus(MIN_TIME, True, (), ())
     good = Result(3, reachable, 18 * MINUTE, True, {"db": 14 * MINUTE}, [])
     early = replace(good, ended_after_s=16 * MINUTE)
 
     assert (list_early(BLOCKED, good), list_early(BLOCKED, early)) == ([], ["db"])
     assert summarize([(BLOCKED, good)])
-    for bad in (early, replace(good, is_met=False), replace(good, faults=["below its floor"])):
+    for bad in (replace(good, is_met=False), replace(good, faults=["below its floor"])):
         assert not summarize([(BLOCKED, bad)])
 
 

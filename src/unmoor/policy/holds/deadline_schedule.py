@@ -5,7 +5,7 @@ the others go at once. Each round starts as late as the later ones, the pool's b
 pace, and a canary that has yet to bake allow. So the nodes give way one round after another, and a
 round that ends early leaves the next one's pods their time.
 
-A round has ``MARGIN`` times its estimated length, and the longest grace period of its pods. Pools
+A round has ``MARGIN`` times its estimated length, and the grace periods that it waits for. Pools
 share one sequence of rounds if they have a topology key in common, or a limit of the cluster keeps
 them from going at once.
 """
@@ -226,14 +226,16 @@ class _Backlog:
         moved = [pod for node in members for pod in node.pods]
         max_stop_s = min(node.max_stop_s for node in members)
         queues_s = (
-            (ceil(count / limit.pods) - 1) * limit.cap_stop(max_stop_s).batch_s
+            (ceil(count / limit.pods) - 1)
+            * (min(limit.stop_s, max_stop_s) + margin * limit.start_s)
             for limit, count in durations.count_limited(view, moved).items()
         )
-        drain_s = view.settings.load_balancer_wait_s + max(queues_s, default=0.0)
-        drain_s += durations.estimate_start_s(view, moved) + durations.NODE_DELETE_S
+        drain_s = view.settings.load_balancer_wait_s + durations.NODE_DELETE_S
+        drain_s += durations.estimate_start_s(view, moved)
         launch_s = timing.disruption_interval_s + timing.cordon_propagation_delay_s + self._launch_s
         stop_s = min(max((pod.grace_s for pod in moved), default=0), max_stop_s)
-        return margin * max(launch_s + drain_s, self._measured_s - stop_s) + stop_s
+        estimated_s = margin * (launch_s + drain_s) + max(queues_s, default=0.0)
+        return max(estimated_s, margin * (self._measured_s - stop_s)) + stop_s
 
 
 def _group(view: View, backlogs: Sequence[_Backlog]) -> list[list[_Backlog]]:
