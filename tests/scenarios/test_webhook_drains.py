@@ -435,7 +435,7 @@ async def test_the_setting_last_replica_wait_lets_one_pod_go_each_time(cluster):
     ids=["surges", "batches", "quorum"],
 )
 @with_webhook_cluster
-async def test_drains_at_once_never_spend_the_same_pod(cluster, kind, replicas, floor):
+async def test_drains_at_once_never_rely_on_the_same_spare_pod(cluster, kind, replicas, floor):
     cluster.add_nodes("a", "b", "c", pods=replicas // 3)
     cluster.deploy("web", replicas, kind, spec=PARALLEL if kind is kinds.STATEFUL_SETS else None)
     await cluster.start()
@@ -546,7 +546,9 @@ async def test_an_eviction_that_a_pdb_keeps_refusing_leaves_the_spare_pod_to_oth
     ids=["dry-run", "kubectl-dry-run", "vpa", "descheduler"],
 )
 @with_webhook_cluster
-async def test_a_request_that_is_no_drain_changes_nothing(cluster, identity, request_fields):
+async def test_a_request_that_is_not_part_of_a_drain_changes_nothing(
+    cluster, identity, request_fields
+):
     await start_on_a(cluster)
     cluster.cordon("a")
     [pod] = cluster.pods()

@@ -84,7 +84,7 @@ class EvictionWebhook:
     async def review(self, body: bytes) -> bytes:
         """Return the response to an AdmissionReview. Raises InvalidReview."""
         request = decode_request(body)
-        if self._is_leading():
+        if self.is_leading():
             return await self._decide(request)
         if not _is_check(request) and not await self._find_drained(request):
             return encode_response(request)
@@ -98,11 +98,11 @@ class EvictionWebhook:
     async def review_as_leader(self, body: bytes) -> bytes:
         """Answer a review that another replica has passed on. It is never passed on again."""
         request = decode_request(body)
-        if not self._is_leading():
+        if not self.is_leading():
             raise Unreachable("this replica is not the leader")
         return await self._decide(request)
 
-    def _is_leading(self) -> bool:
+    def is_leading(self) -> bool:
         return self._loop.is_running and self._loop.may_act()
 
     async def _decide(self, request: EvictionRequest) -> bytes:
@@ -111,7 +111,7 @@ class EvictionWebhook:
             return encode_response(request, names.WEBHOOK_CHECK_REPLY)
         if (drained := await self._find_drained(request)) is None:
             return encode_response(request)
-        if not self._is_leading():  # The Lease has ended during the read of the node.
+        if not self.is_leading():  # The Lease has ended during the read of the node.
             return self._answer_without_leader(request)
         node, pod = drained
         moment = self._clock.now()
@@ -162,10 +162,10 @@ class EvictionWebhook:
             self._share_count(decided.record, pod, moment)
         if decided.record is not None and (is_changed or is_newly_held):
             store.record(QueryKind.EXTERNAL_DRAIN, node.name, Observation(moment, decided.record))
-        is_unspared = decided.result in {Result.GAVE_WAY, Result.OBSERVED}
-        if is_unspared and (loss := downtime.find_loss(store, pod)):
+        is_below_floor = decided.result in {Result.GAVE_WAY, Result.OBSERVED}
+        if is_below_floor and (loss := downtime.find_loss(store, pod)):
             key = str(loss.workload)
-            store.record(QueryKind.UNSPARED_EVICTION, key, Observation(moment, loss))
+            store.record(QueryKind.EVICTION_BELOW_FLOOR, key, Observation(moment, loss))
 
     def _share_count(self, record: external_drain.DrainRecord, pod: Pod, moment: Moment) -> None:
         """Keep the count of the pod's owner for later drains, and drop those that have expired."""

@@ -39,7 +39,7 @@ from unmoor.policy.webhook import answer
 from unmoor.policy.webhook.answer import Result
 
 ADMITTED, HELD, GAVE_WAY = Result.ADMITTED, Result.HELD, Result.GAVE_WAY
-UNCONCERNED = None
+IGNORED = None
 SINGLE = [deployment(), replica()]
 SPOT = {names.CAPACITY_TYPE: names.SPOT}
 BESIDE = {"is_beside": True}
@@ -57,17 +57,17 @@ def replicas(count, kind="ReplicaSet"):
     return [replica(f"web-{index}", kind=kind) for index in range(count)]
 
 
-def ask(objects, options):
+def get_answer(objects, options):
     identity = {"has_webhook": True} | options.get("identity", {})
     view = build_view(objects, options | {"identity": identity})
     pod = answer.find_pod(view, decode_request(build_review("web-0", "shop")))
     if pod is None or drainers.find_drainer(view, view.node("a")) is None:
-        return UNCONCERNED
+        return IGNORED
     return answer.answer(view, view.node("a"), pod, "admin", moment())
 
 
 def get_result(objects, options):
-    given = ask(objects, options)
+    given = get_answer(objects, options)
     return given and given.result
 
 
@@ -100,9 +100,9 @@ def recordoned(age_s):
 
 
 @table(
-    row("no sign", UNCONCERNED),
-    row("unreachable", UNCONCERNED, marked(ready="Unknown")),
-    row("opted out", UNCONCERNED, marked(KARPENTER, annotations={names.WEBHOOK: "false"})),
+    row("no sign", IGNORED),
+    row("unreachable", IGNORED, marked(ready="Unknown")),
+    row("opted out", IGNORED, marked(KARPENTER, annotations={names.WEBHOOK: "false"})),
     row("cordon", HELD, marked(held_s=599)),
     row("cordon after ten minutes", GAVE_WAY, marked(held_s=600)),
     row("longer wait", HELD, marked(held_s=600), settings={"unmoor.webhookCordonWait": "1h"}),
@@ -146,7 +146,7 @@ def recordoned(age_s):
     row("its label", GAVE_WAY, marked(held_s=80, labels={f"{HANDLER}/event-id": "reboot"})),
     row("scaled-down spot", HELD, marked(AUTOSCALER, held_s=85, labels=SPOT)),
 )
-def test_the_sign_on_the_node_says_when_a_single_replica_goes(objects, options, expected):
+def test_the_sign_on_the_node_decides_when_a_single_replica_is_evicted(objects, options, expected):
     assert get_result([*SINGLE, *objects], options) is expected
 
 
@@ -226,9 +226,9 @@ QUORUM = [stateful_set(3), replicas(3, "StatefulSet")]
         deployment(name="api"),
         released("api-0"),
     ),
-    row("Job", UNCONCERNED, replica(kind="Job")),
-    row("not ready", UNCONCERNED, deployment(), unready("web-0")),
-    row("unknown pod", UNCONCERNED),
+    row("Job", IGNORED, replica(kind="Job")),
+    row("not ready", IGNORED, deployment(), unready("web-0")),
+    row("unknown pod", IGNORED),
     row("observed", Result.OBSERVED, SINGLE, identity={"is_observing": True}),
 )
 def test_a_pod_is_held_only_for_its_floor(objects, options, expected):
@@ -270,7 +270,7 @@ def test_a_broken_workload_leaves_a_deleted_node_unless_drift_may_be_why(
     ],
     ids=["surge", "last replica", "majority", "surge, load balancer", "replica, load balancer"],
 )
-def test_a_refusal_gives_the_cause_the_end_and_the_way_out(objects, cause):
-    way_out = "kubectl annotate --overwrite node a unmoor.dev/webhook=false"
+def test_a_refusal_gives_the_cause_the_end_and_the_remedy(objects, cause):
+    remedy = "kubectl annotate --overwrite node a unmoor.dev/webhook=false"
 
-    assert ask([marked(held_s=60), objects], {}) == Like(cause, rfc3339(at(540)), way_out)
+    assert get_answer([marked(held_s=60), objects], {}) == Like(cause, rfc3339(at(540)), remedy)

@@ -27,7 +27,7 @@ from unmoor.model.installation import Leader
 from unmoor.model.kinds import PODS, VALIDATING_WEBHOOKS, object_ref
 from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
-from unmoor.policy.drain.drainers import is_opted_out
+from unmoor.policy.drain.drainers import describe_opt_out, is_opted_out
 from unmoor.policy.webhook.held_drains import HeldDrain, list_held
 
 _UNREACHABLE = "the eviction webhook is unreachable, so the drains of others are not protected"
@@ -56,7 +56,7 @@ def check_webhook(
     found = (find_leader(setup.installation, name, moment.wall) for name in names.OWN_LEASES)
     leaders = [leader for leader in found if leader and leader.webhook]
     acting = [leader for leader in leaders if leader.name != names.OBSERVER_LEASE]
-    status, problems = _judge(view, moment.wall, setup, next(iter(leaders), None))
+    status, problems = _check_reachability(view, moment.wall, setup, next(iter(leaders), None))
     has_controller = None if setup.installation.leaders is None else bool(acting)
     problems += _check_released_pods(view, moment, has_controller=has_controller)
     if acting:
@@ -64,16 +64,18 @@ def check_webhook(
     return status, problems
 
 
-def _judge(
+def _check_reachability(
     view: View, now: datetime, setup: Setup, leader: Leader | None
 ) -> tuple[WebhookStatus | None, list[SetupProblem]]:
     if leader is None:
         configured = _list_configurations(view)
         if not configured or setup.installation.leaders is None:
             return None, []
-        return _fail(f"no controller serves {format_names(configured)}", _START_REMEDY)
+        return _report_unreachable(
+            f"no controller serves {format_names(configured)}", _START_REMEDY
+        )
     if leader.webhook not in {names.WEBHOOK_REACHABLE, names.WEBHOOK_UNCHECKED}:
-        return _fail(leader.webhook, _NETWORK_REMEDY)
+        return _report_unreachable(leader.webhook, _NETWORK_REMEDY)
     is_checked = leader.webhook == names.WEBHOOK_REACHABLE
     message = "reachable" if is_checked else "starting"
     if leader.name == names.OBSERVER_LEASE:
@@ -99,7 +101,7 @@ def _check_second_leader(acting: Sequence[Leader]) -> Iterator[SetupProblem]:
     if acting[1:]:
         holders = format_names([f"{leader.namespace}/{leader.holder}" for leader in acting])
         summary = "several controllers serve the eviction webhook"
-        cause = f"{summary} ({holders}), so they may refuse each other's spare pods and surge twice"
+        cause = f"{summary} ({holders}), so they may hold pods needlessly and surge twice"
         remedy = "turn the webhook off in all but one, or remove the one with --mode webhook"
         yield SetupProblem(ProblemKind.WEBHOOK, cause, remedy, summary=summary)
 
@@ -117,7 +119,7 @@ def _check_opt_outs(view: View) -> Iterator[SetupProblem]:
 
 
 def describe_activity(status: WebhookStatus | None) -> str:
-    """Return a sentence for the answer."""
+    """Return the sentence on the webhook for the headline of ``unmoor status``."""
     if status is None:
         return "The eviction webhook has stopped, so the drains of others are not protected."
     if nodes := [drain.node for drain in status.drains]:
@@ -126,7 +128,7 @@ def describe_activity(status: WebhookStatus | None) -> str:
     return f"The eviction webhook is {status.message}. It holds no drain."
 
 
-def _fail(cause: str, remedy: str) -> tuple[WebhookStatus, list[SetupProblem]]:
+def _report_unreachable(cause: str, remedy: str) -> tuple[WebhookStatus, list[SetupProblem]]:
     kind = ProblemKind.WEBHOOK
     problem = SetupProblem(kind, f"{_UNREACHABLE}: {cause}", remedy, summary=_UNREACHABLE)
     return WebhookStatus(WebhookState.UNREACHABLE, "unreachable"), [problem]
@@ -150,6 +152,6 @@ def _describe(drain: HeldDrain) -> HeldDrainStatus:
         since=drain.since,
         until=drain.until,
         pods=tuple(sorted("/".join(pod.key) for pod in drain.pods)),
-        remedy="wait, since the pods' EvictionHeld events say why, or accept the downtime with "
-        f"`kubectl annotate --overwrite node {node} {names.WEBHOOK}=false`",
+        remedy="wait, since the pods' EvictionHeld events say why, or "
+        + describe_opt_out(drain.node),
     )

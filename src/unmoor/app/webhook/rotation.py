@@ -63,8 +63,7 @@ class CertificateRotation:
     async def run(self) -> None:
         """Synchronize until cancelled."""
         while True:
-            is_registered = await self.sync()
-            await self._clock.sleep(SYNC_INTERVAL_S if is_registered else RETRY_S)
+            await self._clock.sleep(SYNC_INTERVAL_S if await self.sync() else RETRY_S)
 
     async def sync(self) -> bool:
         """Take the step that is due, and return False if the next should follow soon."""
@@ -98,18 +97,18 @@ class CertificateRotation:
         # A replica that was cut off during a renewal finds its own certificate removed.
         if age_s >= SWITCH_AFTER_S or (is_trusted and served.certificate not in trusted):
             served = pair
-        wanted = trusted
+        desired = trusted
         if age_s >= PRUNE_AFTER_S:
-            wanted = [pair.certificate]
+            desired = [pair.certificate]
         elif not is_trusted:
             kept = trusted[-MAX_KEPT_CERTIFICATES:]
-            wanted = [*dict.fromkeys((*kept, served.certificate, pair.certificate))]
-        if wanted != trusted:
-            await self._publish(configuration, wanted)
+            desired = [*dict.fromkeys((*kept, served.certificate, pair.certificate))]
+        if desired != trusted:
+            await self._publish(configuration, desired)
         if not is_known:
             self._newest = (pair.certificate, self._clock.now().mono)
-        if wanted != self._trusted:
-            self._trusted, self._client_context = wanted, certificate.build_client_context(wanted)
+        if desired != self._trusted:
+            self._trusted, self._client_context = desired, certificate.build_client_context(desired)
         self._serve(served)
         self.webhook = msgspec.convert(entry, Webhook)
 

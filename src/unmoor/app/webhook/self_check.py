@@ -30,7 +30,7 @@ class SelfCheck:
 
     def __init__(self, api: Api, clock: Clock, view: View, rotation: CertificateRotation) -> None:
         self.status = names.WEBHOOK_UNCHECKED
-        """One of the two constants, or else the cause of the failure."""
+        """``WEBHOOK_UNCHECKED``, ``WEBHOOK_REACHABLE``, or else the cause of the failure."""
         self._api, self._clock, self._view, self._rotation = api, clock, view, rotation
         self._failing_since: float | None = None
 
@@ -45,14 +45,14 @@ class SelfCheck:
                 await self.check()
             else:
                 self.status, self._failing_since = names.WEBHOOK_UNCHECKED, None
-            is_settled = self.status == names.WEBHOOK_REACHABLE and self._failing_since is None
-            await self._clock.sleep(INTERVAL_S if is_settled else RETRY_S)
+            has_passed = self.status == names.WEBHOOK_REACHABLE and self._failing_since is None
+            await self._clock.sleep(INTERVAL_S if has_passed else RETRY_S)
 
     async def check(self) -> None:
         try:
             problem = await self._find_problem()
         except Unreachable:
-            return  # That says nothing about the webhook.
+            return  # The API server is unreachable, so the webhook's state is unknown.
         now = self._clock.now().mono
         if not problem:
             if self.status != names.WEBHOOK_REACHABLE:

@@ -43,13 +43,14 @@ class WebhookServer:
     """The listener of a controller's webhook, with its certificate and its self-check."""
 
     def __init__(self, controller: Operator, options: WebhookOptions) -> None:
-        self._controller, self._options = controller, options
+        assert controller.webhook is not None
+        self._controller, self._webhook, self._options = controller, controller.webhook, options
         self._port = options.port
         api, clock = controller.ports.api, controller.ports.clock
         self._registration: Registration
         if options.url:
             name = f"{controller.options.lease_name}-url"
-            self._registration = UrlRegistration(api, name, self._get_url, self._is_leader)
+            self._registration = UrlRegistration(api, name, self._get_url, self._webhook.is_leading)
         else:
             self._registration = ChartRegistration(api, options.name, controller.options.namespace)
         self._rotation = CertificateRotation(api, clock, self._registration)
@@ -65,8 +66,7 @@ class WebhookServer:
     @asynccontextmanager
     async def serve(self, address: str | None) -> AsyncIterator[int]:
         """Serve until the block exits, and yield the bound port."""
-        webhook, rotation = self._controller.webhook, self._rotation
-        assert webhook is not None
+        webhook, rotation = self._webhook, self._rotation
         where = ALL_INTERFACES if address is None else address
         async with AsyncExitStack() as stack:
             session = await stack.enter_async_context(aiohttp.ClientSession())
@@ -78,13 +78,9 @@ class WebhookServer:
             if host := os.environ.get("POD_IP") or address:
                 webhook.address = format_host_port(host, self._port)
             stack.push_async_callback(self._withdraw)
-            for work in (rotation.run, lambda: self.self_check.run(self._is_leader)):
+            for work in (rotation.run, lambda: self.self_check.run(webhook.is_leading)):
                 stack.push_async_callback(_stop, asyncio.create_task(self._keep_running(work)))
             yield self._port
-
-    def _is_leader(self) -> bool:
-        loop = self._controller.loop
-        return loop.is_running and loop.may_act()
 
     def _get_url(self) -> str:
         url = urlsplit(self._options.url)
@@ -101,7 +97,7 @@ class WebhookServer:
     async def _withdraw(self) -> None:
         try:
             async with asyncio.timeout(WITHDRAW_TIMEOUT_S):
-                has_ended = await self._registration.withdraw()
+                is_unregistered = await self._registration.withdraw()
         except (PortError, TimeoutError) as error:
             log.warning(
                 "cannot remove the webhook's configuration",
@@ -109,7 +105,7 @@ class WebhookServer:
                 remedy="run `unmoor uninstall`, unless another replica has taken over",
             )
             return
-        if has_ended and not self._controller.options.is_observing:
+        if is_unregistered and not self._controller.options.is_observing:
             await self._undo_surges()
 
     async def _undo_surges(self) -> None:

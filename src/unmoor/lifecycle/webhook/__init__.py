@@ -1,6 +1,6 @@
-"""What follows from the answers of the eviction webhook, outside its requests.
+"""Acts on the answers of the eviction webhook, outside its requests.
 
 ``controller`` stores a drain's wait on the node, surges the pods that were refused, and ends the
 surges whose client has given up. ``reports`` has the event and the metric of an answer.
-``downtime`` measures what an eviction has cost that a workload could not spare.
+``downtime`` measures how long a workload stays below its floor after an eviction.
 """

@@ -47,8 +47,8 @@ def reconcile(view: View, key: str, memory: Memory | None, moment: Moment) -> St
     if (node := view.node(key)) is None:
         return Step()
     step = _store_wait(view, node, moment) or _move_pods(view, node, memory, moment)
-    # In the other modes, the reconciler that drains nodes does this.
     is_in_command = node.disruption and (node.has_command_marks or node.has_managed_cordon)
+    # Where commands run, the reconciler that drains nodes undoes abandoned surges.
     if not (view.identity.runs_commands or is_in_command):
         return join(step, surge_undo.undo_abandoned(view, node, moment))
     return step
@@ -89,10 +89,11 @@ def _move_pods(view: View, node: Node, memory: Memory | None, moment: Moment) ->
     pods = [pod for pod in pods if not _is_being_evicted(view, pod, moment)]
     awaited = [pod for pod in pods if external_drain.is_awaited(view, pod, moment)]
     step = _surge(ctx, awaited, memory)
-    # A new leader has seen no requests yet.
+    # A new leader has seen no requests yet, so it cannot tell at once that a client has given up.
     if moment.mono >= memory.started_at + GIVE_UP_S:
-        for pod in (pod for pod in pods if pod not in awaited and not _should_continue(ctx, pod)):
-            step = join(step, surge_undo.undo(view, node, pod, moment))
+        for pod in pods:
+            if pod not in awaited and not _should_continue(ctx, pod):
+                step = join(step, surge_undo.undo(view, node, pod, moment))
 
     effects, sent = event_dedupe.deduplicate(view, step.effects, memory.published, moment)
     return replace(

@@ -70,7 +70,7 @@ def _count_ready(view: View, workload: Workload) -> int:
 
 def reconcile(view: View, key: str, memory: Memory | None, moment: Moment) -> Step[Memory]:
     """Follow the workload named ``key`` until it has reached its floor again."""
-    seen = view.observation(QueryKind.UNSPARED_EVICTION, key)
+    seen = view.observation(QueryKind.EVICTION_BELOW_FLOOR, key)
     if seen is None or not isinstance(loss := seen.result, Loss):
         return Step()
     ready = _count_ready(view, loss.workload)
@@ -83,8 +83,9 @@ def reconcile(view: View, key: str, memory: Memory | None, moment: Moment) -> St
         down_s=earlier.down_s + (0 if earlier.ready else elapsed_s),
     )
     is_below = ready < loss.floor and moment.mono < seen.at.after(MAX_MEASURED_S)
-    may_yet_fall = not now.below_floor_s and moment.mono < seen.at.after(ADMITTED_S)
-    if is_below or may_yet_fall:
+    # The view may not show the admitted eviction yet.
+    awaits_eviction = not now.below_floor_s and moment.mono < seen.at.after(ADMITTED_S)
+    if is_below or awaits_eviction:
         return Step(memory=now, wake_at=moment.after(POLL_S))
     return _report(loss, now) if now.below_floor_s else Step()
 

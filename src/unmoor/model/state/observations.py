@@ -45,7 +45,7 @@ class QueryKind(StrEnum):
     """Node name -> the webhook's DrainRecord, from the first request until the sign is gone."""
     DRAINED_OWNER = "drained-owner"
     """Owner UID -> its MovedOwner, if its pods are counted and the webhook has let one go."""
-    UNSPARED_EVICTION = "unspared-eviction"
+    EVICTION_BELOW_FLOOR = "eviction-below-floor"
     """Workload -> the Loss of a pod that the webhook admitted although the floor needed it."""
     EXCLUSION_IN_FLIGHT = "exclusion-in-flight"
     """Node UID -> True from the step that decides to take the node out of its load balancers."""

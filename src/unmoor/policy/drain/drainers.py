@@ -14,6 +14,7 @@ that it survives a restart, and is cleared with the sign.
 | any other cordon | after ``unmoor.webhookCordonWait`` |
 
 Any other eviction from the node of a command is held as under a cordon, or within a spot notice.
+A process that runs no commands cannot tell these evictions apart, and admits them all.
 """
 
 from __future__ import annotations
@@ -86,7 +87,7 @@ def find_drainer(view: View, node: Node) -> Drainer | None:
 
 
 def find_drainer_for_user(view: View, node: Node, username: str) -> Drainer | None:
-    """By default, the handler only cordons a node, so that just its requests identify it."""
+    """By default, the termination handler only cordons a node, so it is known by its user name."""
     drainer = find_drainer(view, node)
     is_handler = drainer not in {None, Drainer.SPOT} and _HANDLER in username
     return Drainer.HANDLER if is_handler else drainer
@@ -112,7 +113,7 @@ def is_left_by_command(view: View, node: Node, pod: Pod) -> bool:
 
 
 def is_held_briefly(view: View, node: Node, pod: Pod) -> bool:
-    """Return whether the pod goes so soon that a drain which can wait must not rely on it."""
+    """Return whether the pod is evicted so soon that other drains must not rely on it."""
     if not is_guarded(view, node):
         return False
     has_notice = find_drainer(view, node) in {Drainer.SPOT, Drainer.HANDLER}
@@ -163,6 +164,12 @@ def is_opted_out(node: Node) -> bool:
     return spelling.get_word(node.metadata.annotations, names.WEBHOOK) == names.FALSE
 
 
+def describe_opt_out(node: Node) -> str:
+    """Return the remedy for a user who cannot wait for the node's drain."""
+    command = f"kubectl annotate --overwrite node {node.name} {names.WEBHOOK}={names.FALSE}"
+    return f"accept the downtime with `{command}`"
+
+
 def _is_drained_by_command(view: View, node: Node) -> bool:
     """Until its drain begins, a command accounts only for the signs that it has set itself."""
     if not view.identity.runs_commands:
@@ -193,7 +200,7 @@ def _has_autoscaler_taint(node: Node) -> bool:
 
 
 def _has_handler_mark(node: Node) -> bool:
-    """Its taints are off by default, and it labels a node only for scheduled maintenance."""
+    """The handler sets no taint by default, and labels a node only for scheduled maintenance."""
     keys = (*(t.key for t in node.spec.taints), *node.metadata.labels)
     return any(key.startswith(f"{_HANDLER}/") for key in keys)
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from enum import StrEnum
 from typing import NamedTuple
 
-from unmoor.model import kinds, names
+from unmoor.model import kinds
 from unmoor.model.core.admission_review import EvictionRequest
 from unmoor.model.core.node import Node
 from unmoor.model.core.pod import Pod
@@ -80,8 +80,8 @@ def answer(view: View, node: Node, pod: Pod, username: str, moment: Moment) -> A
         return Answer(Result.ADMITTED)
     record = external_drain.get_record(view, node, moment)
     drain = external_drain.build_drain(view, node, record, moment, username)
-    # The deadline is applied below, so that the answer can say what it has cost.
     timers = external_drain.get_timers(view, pod, moment)
+    # Decide without the deadline, so that an eviction which only the deadline allows is reported.
     ctx = MoveContext(view, drain._replace(left_s=None), moment, timers)
     move = decision.decide(ctx, pod)
     if move.action is MoveAction.EVICT:
@@ -92,9 +92,9 @@ def answer(view: View, node: Node, pod: Pod, username: str, moment: Moment) -> A
         if move.reason in _TIMEOUT_REASONS:
             return Answer(Result.GAVE_WAY, move.message, record)
         return Answer(Result.ADMITTED, record=record)
-    cause = _describe_move(view, pod, move)
     if drain.must_stop_waiting(pod):
         return Answer(Result.GAVE_WAY, _describe_giving_way(view, node, pod, username), record)
+    cause = _describe_move(view, pod, move)
     if view.identity.is_observing:
         return Answer(
             Result.OBSERVED, f"without --observe, this eviction would be refused: {cause}", record
@@ -104,7 +104,7 @@ def answer(view: View, node: Node, pod: Pod, username: str, moment: Moment) -> A
 
 
 def has_given_way(view: View, node: Node, pod: Pod, username: str, moment: Moment) -> bool:
-    """Return whether the table admits the eviction, which needs no count."""
+    """Return whether the table admits the eviction. A replica can tell that without a leader."""
     record = external_drain.read_stored(node, moment) or DrainRecord(())
     drain = external_drain.build_drain(view, node, record, moment, username)
     return drain.must_stop_waiting(pod) or drainers.is_left_by_command(view, node, pod)
@@ -128,7 +128,7 @@ def _find_repeated_pdb_block(view: View, pod: Pod) -> str:
 
 
 def _describe_move(view: View, pod: Pod, move: PodMove) -> str:
-    """The messages of unmoor's own drains name timeouts, which do not apply here."""
+    """Reword the messages of unmoor's own drains, whose timeouts and remedies may not apply."""
     name = "/".join(pod.key)
     if move.reason is Reason.SURGING and pod.is_released and surge.is_replaced(view, pod):
         return f"pod {name} keeps running until its replacement's node is in the load balancer"
@@ -145,8 +145,7 @@ def _describe_move(view: View, pod: Pod, move: PodMove) -> str:
 def _describe_remedy(view: View, drain: VoluntaryDrain, pod: Pod, username: str) -> str:
     end = external_drain.get_end(view, drain, pod, username)
     wait = f"keep retrying, until {rfc3339(end)} at most" if end else "keep retrying"
-    command = f"kubectl annotate --overwrite node {drain.node.name} {names.WEBHOOK}=false"
-    return f"{wait}, or accept the downtime with `{command}`"
+    return f"{wait}, or {drainers.describe_opt_out(drain.node)}"
 
 
 def _describe_giving_way(view: View, node: Node, pod: Pod, username: str) -> str:

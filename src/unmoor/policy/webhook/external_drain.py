@@ -66,11 +66,10 @@ def build_drain(
     """Return a drain whose ``must_stop_waiting`` says whether the table gives way for a pod."""
     since = record.since or moment.wall
     deadline = drainers.get_deadline(view, node, since, username)
-    left_s = None
-    if deadline.at is not None:
-        margin_s = 0.0 if deadline.includes_grace else reclaim.MARGIN_S
-        left_s = (deadline.at - moment.wall).total_seconds() + margin_s
-    max_grace_s = inf if deadline.includes_grace else 0.0
+    # ``must_stop_waiting`` reserves the pod's grace period and a margin before the deadline.
+    # If pods need not have stopped by the deadline, both are cancelled out.
+    max_grace_s, margin_s = (inf, 0.0) if deadline.includes_grace else (0.0, reclaim.MARGIN_S)
+    left_s = (deadline.at - moment.wall).total_seconds() + margin_s if deadline.at else None
     moved = {owner.uid: owner for owner in record.moved}
     for uid, owner in get_recent_counts(view, moment).items():
         if uid not in moved or owner.replicas > moved[uid].replicas:

@@ -809,7 +809,7 @@ _WEBHOOK_DRAINS = Reconciler(
     triggered_by=QueryKind.EXTERNAL_DRAIN,
 )
 _WEBHOOK_DOWNTIME = Reconciler(
-    name="webhook-downtime", step=downtime.reconcile, triggered_by=QueryKind.UNSPARED_EVICTION
+    name="webhook-downtime", step=downtime.reconcile, triggered_by=QueryKind.EVICTION_BELOW_FLOOR
 )
 WEBHOOK_RECONCILERS = (_WEBHOOK_DRAINS, _WEBHOOK_DOWNTIME)
 """They run in any mode that has the eviction webhook."""
