@@ -2,6 +2,7 @@
 
 import pytest
 
+from tests.support.policy.rollout_controls import window
 from tests.support.sim.simulated_cluster import BESIDE, BESIDE_MODEL, POOL, STANDALONE, with_cluster
 from unmoor.model import kinds, names
 from unmoor.model.moment import MINUTE
@@ -140,6 +141,18 @@ async def test_a_pdb_that_allows_evictions_is_waited_for(cluster):
     await wait_until_replaced(cluster, old, 10 * MINUTE)
 
     assert (cluster.fewest_ready, list_deleted_pods(cluster)) == (7, [])
+
+
+@with_cluster(BESIDE)
+async def test_a_closed_window_of_a_pod_gives_way(cluster):
+    add_pool(cluster)
+    cluster.deploy("nightly", annotations=window("01:00", "02:00"))
+    old = await drift(cluster, 1, "4m")
+
+    await cluster.run_for(MINUTE)
+    assert cluster.phases() == []
+
+    await wait_until_replaced(cluster, old, 3 * MINUTE)
 
 
 @with_cluster(BESIDE)

@@ -7,7 +7,7 @@ import pytest
 from tests.support.e2e.account import Account, read_audit_log
 from tests.support.e2e.beside import get_phase, run_beside
 from tests.support.e2e.karpenter import NAMESPACE, deployment, node_pool
-from unmoor.model import names
+from unmoor.model import kinds, names
 from unmoor.model.moment import rfc3339
 from unmoor.sim import fixtures
 
@@ -38,6 +38,9 @@ def deploy_blockers(beside):
     database = deployment("db", pool=POOL, replicas=2, cpu="5") | {"kind": "StatefulSet"}
     pinned = deployment("pinned", pool=POOL, cpu="5")
     pinned["spec"]["template"]["metadata"]["annotations"] = {names.DO_NOT_DISRUPT: names.TRUE}
+    # Karpenter itself would wait for these pods after the deletion of a NodeClaim.
+    agent = fixtures.pod_template("agent", {names.DO_NOT_DISRUPT: names.TRUE})
+    beside.plane.create(fixtures.workload(kinds.DAEMON_SETS, "agent", "default", agent)[1])
     for workload in (database, pinned, deployment("web", pool=POOL)):
         beside.karpenter.deploy(workload)
     for name in ("db", "web"):
