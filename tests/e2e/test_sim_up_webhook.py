@@ -1,20 +1,26 @@
 """Under ``unmoor sim up``, a webhook registered with --webhook-url protects a kubectl drain."""
 
+import shlex
 import subprocess
 
 from tests.support.e2e.deployment import UNMOOR
 from tests.support.e2e.sim_up import start_sim
 from tests.support.real_time import eventually
 
+FREE_PORTS = ("--address=127.0.0.1", "--webhook-port=0", "--metrics-port=0", "--health-port=0")
+
+
+def find_suggested_args(log_file):
+    lines = log_file.read_text().splitlines()
+    return next((shlex.split(line)[1:] for line in lines if line.startswith("  unmoor run ")), None)
+
 
 def test_kubectl_drain_evicts_a_single_replica_only_after_its_successor_is_ready(tmp_path):
     directory, log_file = tmp_path / "sim", tmp_path / "webhook.log"
-    command = [
-        *(UNMOOR, "run", "--mode=webhook", "--webhook-url=https://127.0.0.1", "--webhook-port=0"),
-        *("--address=127.0.0.1", "--metrics-port=0", "--health-port=0"),
-        f"--kubeconfig={directory / 'kubeconfig'}",
-    ]
-    with start_sim(directory, "--speed=1") as sim, log_file.open("w") as log:
+    options = ("--speed=1", "--mode=webhook", "--no-controller")
+    with start_sim(directory, *options) as sim, log_file.open("w") as log:
+        suggested = eventually("suggested command", lambda: find_suggested_args(directory / "log"))
+        command = [UNMOOR, *suggested, *FREE_PORTS]
         sim.kubectl("create", "deployment", "nginx", "--image=nginx")
         with subprocess.Popen(command, stdout=log, stderr=log) as webhook:
             try:

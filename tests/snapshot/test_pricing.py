@@ -205,7 +205,7 @@ async def test_empty_sim_up_prints_cost_summary(tmp_path: Path) -> None:
     summary, _ = await asyncio.wait_for(process.communicate(), sim_up.TIMEOUT_S)
 
     run_command = (
-        f"unmoor run --mode standalone --cloud simulated --kubeconfig {path} --prices=+10%"
+        f"unmoor run --mode standalone --cloud simulated --prices=+10% --kubeconfig {path}"
     )
     assert run_command in " ".join(banner.decode().split())
     assert b"Prices: catalog " in banner

@@ -132,8 +132,8 @@ EXAMPLES = (
     "--no-controller",
     is_flag=True,
     help=(
-        "Do not run unmoor: no node is launched until you start `unmoor run --mode standalone "
-        "--cloud simulated` separately."
+        "Do not run unmoor, and print the `unmoor run` command that starts it separately. Until "
+        "then, no node is launched and no eviction is held."
     ),
 )
 @click.option(
@@ -217,7 +217,7 @@ def up(
     )
     _warn_about_setup(options)
     price_flags = _format_price_flags(prices, keep_rest=keep_rest)
-    printer = _QuietPrinter() if quiet else _make_printer(output, price_flags)
+    printer = _QuietPrinter() if quiet else _make_printer(output, mode, price_flags)
     if len(objects) >= SLOW_LOAD_OBJECTS and not quiet:
         terminal.echo(f"unmoor: loading {len(objects):,} objects", err=True)
     _serve(options, printer, kubeconfig)
@@ -378,10 +378,12 @@ def _print_faults() -> None:
     )
 
 
-def _make_printer(output: str, prices: str) -> SandboxPrinter:
+def _make_printer(output: str, mode: str, prices: str) -> SandboxPrinter:
     from rich.console import Console  # noqa: PLC0415
 
-    return _JsonPrinter() if output == "json" else _TextPrinter(Console(highlight=False), prices)
+    if output == "json":
+        return _JsonPrinter()
+    return _TextPrinter(Console(highlight=False), mode, prices)
 
 
 def _format_price_flags(prices: str, *, keep_rest: bool) -> str:
@@ -389,6 +391,13 @@ def _format_price_flags(prices: str, *, keep_rest: bool) -> str:
     if not prices:
         return ""
     return f" --prices={shlex.quote(prices)}{' --keep-rest' if keep_rest else ''}"
+
+
+def _format_run_flags(mode: str, price_flags: str) -> str:
+    """Return the flags with which ``unmoor run`` does what ``--no-controller`` leaves out."""
+    if mode == "webhook":
+        return "--mode webhook --webhook-url https://127.0.0.1"
+    return f"--mode standalone --cloud simulated{price_flags}"
 
 
 def _describe_rehearsal(pools: tuple[str, ...], price_flags: str) -> str:
@@ -439,9 +448,9 @@ class _JsonPrinter:
 
 
 class _TextPrinter:
-    def __init__(self, console: Console, prices: str) -> None:
+    def __init__(self, console: Console, mode: str, prices: str) -> None:
         """``prices`` holds the price flags to suggest for a separate ``unmoor run``."""
-        self._console, self._prices = console, prices
+        self._console, self._mode, self._prices = console, mode, prices
 
     def print_started(self, info: SandboxInfo) -> None:
         echo = partial(self._console.print, soft_wrap=True)
@@ -471,7 +480,7 @@ class _TextPrinter:
         else:
             echo(
                 "unmoor is not running. To start it, run in another terminal:\n\n  unmoor run "
-                f"--mode standalone --cloud simulated --kubeconfig {path}{self._prices}\n"
+                f"{_format_run_flags(self._mode, self._prices)} --kubeconfig {path}\n"
             )
         echo(f"Prices: {format_price_book(info.prices)}.")
         if info.api is KarpenterApi.V1ALPHA5:
