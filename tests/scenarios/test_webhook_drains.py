@@ -276,6 +276,21 @@ async def test_without_a_leader_evictions_are_refused_for_30_seconds(cluster):
     assert all("no leader" in refusal for refusal in cluster.refusals)
 
 
+@with_webhook_cluster
+async def test_the_loss_of_the_next_leader_gets_its_own_30_seconds(cluster):
+    await start_on_a(cluster)
+    del cluster.replicas["leader"]
+    cluster.cordon("a")
+    await cluster.run_for(1)
+    [pod] = cluster.pods()
+    assert not await cluster.evict(pod)
+    lease = kinds.LEASES.ref(names.CONTROLLER_LEASE, config.NAMESPACE)
+    cluster.server.patch(lease, {"spec": {"leaseTransitions": 1}})
+    await cluster.run_for(60)
+
+    assert await cluster.time(cluster.drain("a")) == pytest.approx(30, abs=1)
+
+
 # The new pod has no room, or fails.
 
 

@@ -94,6 +94,8 @@ class LeaderElector:
         """Where the other replicas reach this one's webhook. It is published with the Lease."""
         self.holder_address = ""
         """That of another replica, if it held the Lease when that was last read."""
+        self.transitions = 0
+        """How often the Lease had changed its holder when it was last read."""
         self.is_forbidden = False
         """Whether the last attempt failed for lack of a permission."""
 
@@ -214,6 +216,7 @@ class LeaderElector:
         is_other = holder not in {"", self._identity}
         published = lease["metadata"].get("annotations") or {}
         self.holder_address = published.get(names.WEBHOOK_ADDRESS, "") if is_other else ""
+        self.transitions = int(spec.get("leaseTransitions") or 0)
         if holder == self._identity:
             # A conflict here raises but does not end leadership, because it may only mean that
             # someone edited the Lease's labels.
@@ -231,7 +234,7 @@ class LeaderElector:
         self.inherit_counts(published.get(names.WEBHOOK_COUNTS, ""))
         acquisition = {
             "acquireTime": rfc3339_micro(self._clock.now().wall),
-            "leaseTransitions": min(int(spec.get("leaseTransitions") or 0) + 1, MAX_TRANSITIONS),
+            "leaseTransitions": min(self.transitions + 1, MAX_TRANSITIONS),
         }
         return await self._try_write(lambda: self._write(lease, acquisition))
 

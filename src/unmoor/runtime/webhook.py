@@ -50,10 +50,16 @@ Forward = Callable[[str, bytes], Awaitable[bytes]]
 
 
 class _Outage(NamedTuple):
-    """The first and the latest failure to reach a leader (monotonic)."""
+    """The first and the latest failure to reach a leader (monotonic), and the Lease's count."""
 
     first_at: float
     last_at: float
+    transitions: int
+
+    def includes(self, failed_at: float, transitions: int) -> bool:
+        """A new leader ends an outage, unless the failures go on, which must not prolong it."""
+        max_gap_s = OUTAGE_TTL_S if transitions == self.transitions else MAX_LEADERLESS_S
+        return failed_at < self.last_at + max_gap_s
 
 
 class EvictionWebhook:
@@ -215,9 +221,10 @@ class EvictionWebhook:
         drained = self._get_drained(request)
         if drained is None or answer.has_given_way(self._store, *drained, request.username, moment):
             return encode_response(request)
-        is_new = earlier is None or moment.mono >= earlier.last_at + OUTAGE_TTL_S
-        first_at = moment.mono if earlier is None or is_new else earlier.first_at
-        self._outage = _Outage(first_at, moment.mono)
+        first_at, transitions = moment.mono, self._leader.transitions if self._leader else 0
+        if earlier and earlier.includes(moment.mono, transitions):
+            first_at = earlier.first_at
+        self._outage = _Outage(first_at, moment.mono, transitions)
         is_over = moment.mono >= first_at + MAX_LEADERLESS_S or self._store.identity.is_observing
         result = "admitted-without-leader" if is_over else "held-without-leader"
         self._record(Step(metrics=(reports.count(result),)), moment)
