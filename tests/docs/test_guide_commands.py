@@ -38,6 +38,21 @@ def test_every_call_has_known_commands_and_flags():
         parse(main, shlex.split(call))
 
 
+def find_helm_namespaces(page, verb):
+    commands = "\n".join(block.commands for name, block in BLOCKS if name == page)
+    return set(re.findall(rf"helm {verb} .*?(?:-n|--namespace) (\S+)", commands))
+
+
+def test_a_guide_that_installs_into_another_namespace_shows_how_to_uninstall():
+    """In the wrong namespace, `helm uninstall --ignore-not-found` succeeds and removes nothing."""
+    usual = find_helm_namespaces("docs/operate/uninstall.md", "uninstall")
+
+    assert usual
+    for page in set(guides.list_pages()) - {"README.md"}:
+        covered = usual | find_helm_namespaces(page, "uninstall")
+        assert find_helm_namespaces(page, "install") <= covered, page
+
+
 def list_help_texts(command, context=None):
     context = click.Context(command, context, command.name, terminal_width=1000)
     yield command.get_help(context)
