@@ -4,11 +4,12 @@ import asyncio
 from collections import Counter, defaultdict
 from dataclasses import dataclass, field
 from datetime import datetime
+from http import HTTPStatus
 from math import inf
 from typing import NamedTuple
 
 from unmoor.model import kinds, names
-from unmoor.runtime.ports import ObjectChange, Query
+from unmoor.runtime.ports import ApiError, ObjectChange, Query
 
 
 class Change(NamedTuple):
@@ -166,8 +167,17 @@ class Observer:
     async def run(self):
         await asyncio.gather(
             *map(self._watch, (kinds.PODS, kinds.NODES, kinds.DISRUPTIONS)),
-            self._watch(kinds.EVENTS, Query(fields="reason=RolloutHalted")),
+            self._watch_halts(),
         )
+
+    async def _watch_halts(self):
+        """A watch of events gets no bookmarks, so it expires while no rollout halts."""
+        while True:
+            try:
+                await self._watch(kinds.EVENTS, Query(fields="reason=RolloutHalted"))
+            except ApiError as error:
+                if error.code != HTTPStatus.GONE:
+                    raise
 
     async def _watch(self, resource, query=Query()):
         """An expired watch raises, since a new list could hide a loss."""

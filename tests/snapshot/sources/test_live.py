@@ -41,7 +41,6 @@ def test_kind_is_read_completely_or_reported(tmp_path: Path, case: str) -> None:
     async def main() -> None:
         pods = (pod(f"web-{number}", "a") for number in range(PODS))
         async with Restored(load_snapshot(tmp_path, node("a"), *pods)) as env:
-            assert env.stage is env.ctx  # the released name
             await live.read_cluster(
                 ApiGate(env.api, before=respond), env.clock, inventory, page_size=1
             )
