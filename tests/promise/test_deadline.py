@@ -45,3 +45,17 @@ def test_a_rollout_keeps_its_floors_and_ends_as_forecast(minutes, is_reachable):
     if is_reachable:
         assert not result.has_alerted
         assert {"Pod app0-0", "StatefulSet app0", "Deployment app1", "Job app3"} <= result.warned
+
+
+@pytest.mark.slow
+def test_a_surge_past_a_strict_pdb_is_not_undone_for_the_sake_of_a_spread():
+    """The successors of both pods of this case's first Deployment are bound to one zone."""
+    case = generate(106)
+
+    result = virtual_time.run(perform(case, 106))
+
+    assert (case.workloads[0].protection, case.workloads[0].case.placement) == (
+        "pdb",
+        "zone-spread",
+    )
+    assert (result.is_met, result.faults) == (True, [])

@@ -164,7 +164,10 @@ def _should_undo(ctx: MoveContext, pod: Pod) -> bool:
         return False
     if _expects_freed_quota(ctx, pod) and not surge.list_new_pods(view, pod):
         return False
-    return surge_room.lacks_room(view, pod, ctx.moment) or surge_spread.skews_spread(view, pod)
+    if surge_room.lacks_room(view, pod, ctx.moment):
+        return True
+    # A deadline allows the fallback despite a strict PDB, but an even spread is not worth that.
+    return surge_spread.skews_spread(view, pod) and not surge_eligibility.find_strict_pdb(view, pod)
 
 
 def _expects_freed_quota(ctx: MoveContext, pod: Pod) -> bool:
