@@ -34,6 +34,7 @@ from unmoor.model.core.workload import Deployment
 from unmoor.model.karpenter.api import KarpenterApi
 from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
+from unmoor.policy.drain.rollout_deadline import MIN_GRACE_S
 from unmoor.policy.verdict import Method
 from unmoor.runtime.operator import OperatorOptions
 from unmoor.sim.virtual_time import EPOCH
@@ -107,6 +108,8 @@ def test_plain_manifest_is_up_to_date(file):
         ("beside", {"aws": {"roleArn": ROLE}}, f"aws.roleArn is {ROLE}"),
         ("beside", {"api": "v1alpha5"}, "api is v1alpha5"),
         ("beside", {"affinity": {"nodeAfinity": {}}}, "'nodeAfinity'"),
+        ("beside", {"settings": {settings.DEADLINE_DELETES_PODS: True}}, "set deadline.deletePods"),
+        ("webhook", {"deadline": {"deletePods": True}}, "deadline.deletePods is set"),
         ("beside", {"uiPort": 8000}, "uiPort is 8000"),
         ("beside", {"podLabels": {"app.kubernetes.io/name": "a"}}, "podLabels has"),
         ("beside", {"prices": PRICES, "karpenter": {"metrics": "leader"}}, "karpenter.metrics"),
@@ -523,6 +526,30 @@ def test_surge_policy_admits_only_the_patches_of_a_surge(plane):
     assert patch(surge_patches.unmark_surplus(read_pod()).body) == ""
     assert (read_pod().metadata.labels, read_pod().metadata.annotations) == (meta["labels"], {})
     plane.kubectl("delete", "pod/web", "deployment/owner", "--namespace=default")
+
+
+def test_deadline_policy_refuses_a_force_deletion(plane):
+    values = {"deadline": {"deletePods": True}} | NO_SURGE
+    manifests = render("beside", values, release="patching")
+    plane.create(*(m for m in manifests if m["kind"].startswith(("ClusterRole", "Validating"))))
+    plane.kubectl("create", "serviceaccount", "default", "--namespace=default", check=False)
+    for name, grace_s in {"slow": 600, "quick": 5}.items():
+        containers = [{"name": "main", "image": "app"}]
+        spec = {"nodeName": "n", "terminationGracePeriodSeconds": grace_s, "containers": containers}
+        meta = {"name": name, "namespace": "default"}
+        plane.create({"apiVersion": "v1", "kind": "Pod", "metadata": meta, "spec": spec})
+
+    def delete(name, *options):
+        user = "--as=system:serviceaccount:karpenter:patching"
+        args = (f"pod/{name}", "--namespace=default", "--dry-run=server", "--wait=false", user)
+        return plane.kubectl("delete", *args, *options, check=False).stderr
+
+    refusal = "unmoor may delete a pod only"
+    eventually("the policy", lambda: refusal in delete("quick", "--force"))
+    assert refusal in delete("slow", f"--grace-period={MIN_GRACE_S - 1}")
+    assert delete("slow", f"--grace-period={MIN_GRACE_S}") == ""
+    assert delete("slow") == delete("quick") == ""
+    plane.kubectl("delete", "pod/slow", "pod/quick", "--namespace=default", "--force")
 
 
 def test_aws_kustomization_runs_what_the_chart_runs(plane):

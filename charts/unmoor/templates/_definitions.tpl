@@ -61,7 +61,7 @@ spec:
 {{- $aws := eq (include "unmoor.cloud" .) "aws" }}
 {{- if has $v.mode (list "rescue" "webhook") }}
   {{- range $name, $value := dict "api" $v.api "aws.statusChecks" $v.aws.statusChecks "commitments" $v.commitments "karpenter.metrics" $v.karpenter.metrics
-    "prices" $v.prices "prometheus.url" ($v.prometheus).url "uiPort" $v.uiPort
+    "prices" $v.prices "prometheus.url" ($v.prometheus).url "uiPort" $v.uiPort "deadline.deletePods" ($v.deadline).deletePods
     "surge.enabled" (and ($v.surge).enabled (not (include "unmoor.hasWebhook" .))) }}
     {{- if $value }}{{ fail (printf "%s is set, but mode %s has no use for it: remove it" $name $v.mode) }}{{ end }}
   {{- end }}
@@ -93,6 +93,8 @@ spec:
   {{- fail (printf "aws.roleArn is %s, but only aws.statusChecks, or mode standalone with cloud aws, uses credentials: remove it" $v.aws.roleArn) }}
 {{- else if and (eq $v.mode "beside") (eq $v.api "v1alpha5") }}
   {{- fail "api is v1alpha5, but mode beside needs Karpenter v1: remove it, or set mode to standalone" }}
+{{- else if and (eq $v.mode "beside") (not ($v.deadline).deletePods) (eq (lower (toString (get ($v.settings | default dict) "unmoor.deadlineDeletesPods"))) "true") }}
+  {{- fail "settings has unmoor.deadlineDeletesPods, but mode beside lacks the permission for it: set deadline.deletePods instead" }}
 {{- else if and $v.prices $v.karpenter.metrics }}
   {{- fail "prices and karpenter.metrics are both set: choose one source of prices" }}
 {{- else if and (eq $v.mode "standalone") (eq $v.cloud "none") (or $v.prices $v.karpenter.metrics) }}

@@ -138,7 +138,7 @@ rules:
   {{- end }}
   {{- end }}
   {{- if and $acts (eq .Values.mode "beside") (.Values.deadline).deletePods }}
-  # A rollout's deadline deletes a pod whose PDB refuses its eviction.
+  # A rollout's deadline deletes a pod whose PDB refuses its eviction. The policy in deadline.yaml forbids force deletions.
   - apiGroups: [""]
     resources: [pods]
     verbs: [delete]

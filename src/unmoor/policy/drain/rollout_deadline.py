@@ -5,7 +5,8 @@ drifted before it, so an old value forces nothing. An invalid value counts as no
 
 ``holds.deadline_schedule`` decides when the protections on a node give way. The controller then
 stores the deadline in an annotation of the node, and from then on it ``is_enforced``. So neither a
-restart nor a new estimate brings a protection back during a drain. An extension or a pause does.
+restart nor a new estimate brings a protection back during a drain. An extension, a pause or a halt
+does.
 """
 
 from __future__ import annotations
@@ -29,7 +30,10 @@ from unmoor.policy.verdict import EVENTUAL_METHODS
 
 REMEDY = 'use a positive duration such as "7d", or a time such as "2026-12-01T18:00:00Z"'
 MIN_GRACE_S = 60
-"""A deadline shortens no grace period below this, even if it is over."""
+"""A deadline shortens no grace period below this, even if it is over.
+
+The chart's admission policy in ``deadline.yaml`` has the same limit.
+"""
 REMOVAL_S = 30
 """A shortened grace period ends this long before the deadline, so that the node can go in time."""
 
