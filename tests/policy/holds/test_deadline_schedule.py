@@ -17,10 +17,12 @@ from tests.support.policy.tables import (
 )
 from unmoor.model import names
 from unmoor.model.core.storage import PersistentVolume
+from unmoor.model.disruption import DisruptionPhase, Health, HealthResult
 from unmoor.model.karpenter.node_pool import Budget
 from unmoor.model.moment import HOUR, MINUTE, rfc3339
 from unmoor.policy.context.context import DisruptionContext
 from unmoor.policy.drain import max_wait, rollout_deadline
+from unmoor.policy.drift import rollout
 from unmoor.policy.holds import deadline_schedule, table
 from unmoor.policy.holds.find import find_holds
 from unmoor.policy.holds.types import HoldContext
@@ -149,6 +151,17 @@ def test_the_pdb_of_a_leader_never_gives_way():
     assert "because PDB shop/web protects a leader" in hold.note
 
 
+def test_a_pdb_with_an_owner_that_is_not_marked_as_its_controller_never_gives_way():
+    owner = {"apiVersion": "example.com/v1", "kind": "Kafka", "name": "events", "uid": "1"}
+    owned = edit(pdb(selector={"app": "kafka"}), metadata={"ownerReferences": [owner]})
+    broker = replica("kafka-0", kind="StatefulSet", labels={"app": "kafka"})
+    objects = (drifted("a", 0, ENFORCED), broker, owned)
+
+    [hold] = check(build(objects, settings={"unmoor.deadlineDeletesPods": "true"}), "pdbs")
+
+    assert "because PDB shop/web belongs to Kafka events" in hold.note
+
+
 def test_local_data_never_gives_way():
     spec = local_volumes.volume_spec(local_volumes.LOCAL, local_volumes.term("a"))
     disk = named(PersistentVolume, "data", spec, namespace=""), volume_claim(volumeName="data")
@@ -164,6 +177,21 @@ def test_nothing_gives_way_during_a_pause(annotations, count):
     view = build(drifted("a"), deadline="1s", annotations=annotations)
 
     assert len([*deadlines.find_enforcements(DisruptionContext(view, moment()))]) == count
+
+
+@pytest.mark.parametrize(("has_failed", "changes"), [(False, []), (True, [("a", None)])])
+def test_a_halt_brings_the_protections_back(has_failed, changes):
+    node_a = drifted("a", 0, ENFORCED)
+    view = build(node_a, settings={})
+    canary = builders.replace_fields(
+        builders.disruption("canary", method="drift", phase=DisruptionPhase.SUCCEEDED),
+        spec__revisions={"default": rollout.get_revision(view, view.node_pool("default"))},
+        status__finished_at=at(-10),
+        status__health={"default": Health(HealthResult.NODE_NOT_READY, "it failed")},
+    )
+    ctx = DisruptionContext(build(node_a, canary, settings={}) if has_failed else view, moment())
+
+    assert [(n.name, deadline) for n, deadline in deadlines.find_enforcements(ctx)] == changes
 
 
 @pytest.mark.parametrize(("deadline", "is_held"), [("4h", False), ("6m", True), ("1s", False)])

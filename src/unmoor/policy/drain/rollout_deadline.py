@@ -107,7 +107,8 @@ def is_still_protected(view: View, pod: Pod, moment: Moment) -> bool:
 def explain_exemption(view: View, pod: Pod, pdb: PodDisruptionBudget) -> str:
     """Return why no deadline overrides a PDB that stands for the health of replicas, or ""."""
     name = "/".join(pdb.key)
-    if owner := pdb.metadata.controller:
+    # Some operators own their PDBs without marking the reference as the controller's.
+    if owner := pdb.metadata.controller or next(iter(pdb.metadata.owner_references), None):
         return f"PDB {name} belongs to {owner.kind} {owner.name}"
     return f"PDB {name} protects a leader" if pdb_advice.selects_leader(view, pod, pdb) else ""
 

@@ -99,20 +99,20 @@ def find_stale(ctx: DisruptionContext) -> Iterator[tuple[Node, dict[str, str | N
 def find_enforcements(ctx: DisruptionContext) -> Iterator[tuple[Node, str | None]]:
     """Yield the nodes whose protections give way now, each with its rollout's deadline.
 
-    A node comes with None if they apply again, as after a pause or an extension of the deadline.
+    A node comes with None if they apply again, as after a pause, a halt or a later deadline.
     """
     view, now = ctx.view, ctx.moment.wall
     times = {} if ctx.follows_karpenter else deadline_schedule.get_times(view, ctx.moment)
     for node in ctx.candidate_cache.nodes:
         is_marked = names.ENFORCED_DEADLINE in node.metadata.annotations
-        is_time = node.name in times and times[node.name] <= now
-        if not (is_marked or is_time):
+        is_round_due = node.name in times and times[node.name] <= now
+        if not (is_marked or is_round_due):
             continue
-        applies = _is_due(ctx, node) and not _is_paused(ctx, node)
+        applies = _is_due(ctx, node) and not _is_paused(ctx, node) and _may_drift_act(ctx, node)
         if applies and rollout_deadline.is_enforced(view, node):
             continue
         deadline = rollout_deadline.get_deadline(view, node)
-        if deadline and applies and is_time and _may_drift_act(ctx, node):
+        if deadline and applies and is_round_due:
             yield node, rfc3339(deadline)
         elif is_marked and not is_being_removed(view, node):
             yield node, None

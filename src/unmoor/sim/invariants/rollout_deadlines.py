@@ -13,7 +13,6 @@ from unmoor.sim.apiserver.storage import WriteRecord
 from unmoor.sim.invariants.command_history import CommandHistory, WriteInvariant
 from unmoor.sim.invariants.ground_truth import (
     GroundTruth,
-    controller_ref,
     get_annotations,
     get_status,
     pdb_selects,
@@ -90,7 +89,8 @@ def has_given_way(node: JSON) -> bool:
 
 def overrides_pdb(node: JSON, pdb: JSON) -> bool:
     roles = (pdb["spec"].get("selector") or {}).get("matchLabels", {}).values()
-    return has_given_way(node) and not controller_ref(pdb) and LEADER_ROLES.isdisjoint(roles)
+    is_owned = bool(pdb["metadata"].get("ownerReferences"))
+    return has_given_way(node) and not is_owned and LEADER_ROLES.isdisjoint(roles)
 
 
 def may_delete_pod(truth: GroundTruth, node: JSON | None, pod: JSON) -> bool:
