@@ -1,8 +1,8 @@
 """Names what keeps a rollout from meeting its deadline, and the values that would do.
 
 It repeats the forecast with other values of the pool's controls. It first lifts them all, then
-restores each one that is not in the way, and gives the others the mildest value that is enough. If
-even that is too slow, only a later deadline helps.
+restores each one that is not in the way, and changes the others as little as possible. If the
+rollout is too slow without any control, only a later deadline helps.
 """
 
 from __future__ import annotations
@@ -40,7 +40,7 @@ from unmoor.policy.schedules import domains, pace, rounds, windows
 from unmoor.policy.verdict import Hold, Reason, Scope
 
 MARGIN = 1.2
-"""A value must leave this much room, so that it still does once the user has applied it."""
+"""A value must leave this much room, so that it still suffices once the user has applied it."""
 ROUNDING_S = 5 * MINUTE
 _INTERVALS_S = (
     *(hours * HOUR for hours in (24, 12, 8, 6, 4, 3, 2, 1)),
@@ -52,8 +52,8 @@ _NODE_LIMITS = {
 }
 
 
-class _Knob(NamedTuple):
-    """A control with its other ``values``, the mildest first. None removes an annotation.
+class _Option(NamedTuple):
+    """A control with its other ``values``, the closest first. None removes an annotation.
 
     ``field`` is what the user edits. ``attribute`` is set for a setting.
     """
@@ -74,8 +74,8 @@ def find_obstacles(
     ctx: DisruptionContext, pool: NodePool, held: Mapping[str, Sequence[Hold]], late: Sequence[str]
 ) -> Iterator[DeadlineObstacle]:
     """``held`` has the holds of each drifted node, and ``late`` those that miss the deadline."""
-    knobs = [knob for knob in _list_knobs(ctx, pool) if knob.values]
-    adjustable = {reason for knob in knobs for reason in knob.reasons}
+    options = [option for option in _list_options(ctx, pool) if option.values]
+    adjustable = {reason for option in options for reason in option.reasons}
     lasting = {
         (hold.reason, hold.cause): hold
         for name in late
@@ -93,7 +93,7 @@ def find_obstacles(
         name: [hold for hold in holds if (hold.reason, hold.cause) not in lasting]
         for name, holds in held.items()
     }
-    yield from _WhatIf(ctx, pool, remaining, knobs).find_obstacles()
+    yield from _Alternatives(ctx, pool, remaining, options).find_obstacles()
 
 
 def _outlasts(ctx: DisruptionContext, name: str, hold: Hold) -> bool:
@@ -113,73 +113,77 @@ def _describe_hold(hold: Hold) -> DeadlineObstacle:
     return DeadlineObstacle(control, hold.cause, hold.remedy)
 
 
-def _list_knobs(ctx: DisruptionContext, pool: NodePool) -> Iterator[_Knob]:
+def _list_options(ctx: DisruptionContext, pool: NodePool) -> Iterator[_Option]:
     """Yield the pool's controls, starting with those that a user is least willing to change."""
     view, settings = ctx.view, ctx.view.settings
     size = len(view.present_node_claims(pool.name))
     if key := domains.get_key(pool):
         cause = f"it drains one {key} at a time"
-        yield _Knob(
+        yield _Option(
             Control.TOPOLOGY_KEY, names.ROLLOUT_TOPOLOGY_KEY, cause, [None], (Reason.OTHER_DOMAIN,)
         )
     if windows.has_windows(pool):
         cause = "its maintenance windows leave too little time"
-        yield _Knob(
+        yield _Option(
             Control.WINDOWS, names.MAINTENANCE_WINDOWS, cause, [None], (Reason.OUTSIDE_WINDOW,)
         )
     bake_s, field = settings.drift_bake_time_s, "unmoor.driftBakeTime"
     shorter = [s for s in _INTERVALS_S if Settings().drift_bake_time_s <= s < bake_s]
     cause = f"its canary bakes for {format_duration(bake_s)}"
-    yield _Knob(
+    yield _Option(
         Control.CANARY, field, cause, shorter, (Reason.ROLLOUT_WAITING,), "drift_bake_time_s"
     )
     for field, attribute in _NODE_LIMITS.items():
         if (limit := getattr(settings, attribute)) is not None:
             cause, reasons = f"{field} is {limit}", (Reason.CONCURRENCY_LIMIT,)
-            yield _Knob(Control.CONCURRENCY, field, cause, range(1, size + 1), reasons, attribute)
+            yield _Option(Control.CONCURRENCY, field, cause, range(1, size + 1), reasons, attribute)
     if not rounds.allows_concurrency(view, pool):
         field, cause = "unmoor.maxConcurrentCommands", "it replaces one node at a time"
-        yield _Knob(Control.CONCURRENCY, field, cause, [size], (), "max_concurrent_commands")
+        yield _Option(Control.CONCURRENCY, field, cause, [size], (), "max_concurrent_commands")
     if interval_s := pace.get_interval_s(pool, budgets.DRIFTED):
         paces = [*(format_duration(s) for s in _INTERVALS_S if s < interval_s), None]
         cause = f"its pace is {format_duration(interval_s)}"
-        yield _Knob(Control.PACE, names.PACE, cause, paces, (Reason.PACE,))
+        yield _Option(Control.PACE, names.PACE, cause, paces, (Reason.PACE,))
     own = rounds.read_limits(view, pool, max(size, 1), budgets.DRIFTED).pool_budgets
     cause = budgets.get_allowed(pool, budgets.DRIFTED, size, ctx.moment.wall).parts.cause
     if any(budget.schedule for budget in own):
         cause = "its scheduled budgets leave too little time"
     cause = cause or "it has no budget, so it replaces one node at a time"
     reasons = (Reason.BUDGET_EXHAUSTED,)
-    yield _Knob(Control.BUDGET, pool.terms.budgets, cause, range(1, size + 1), reasons)
+    yield _Option(Control.BUDGET, pool.terms.budgets, cause, range(1, size + 1), reasons)
 
 
-class _WhatIf(NamedTuple):
+class _Alternatives(NamedTuple):
     ctx: DisruptionContext
     pool: NodePool
     held: Mapping[str, Sequence[Hold]]
-    knobs: Sequence[_Knob]
+    options: Sequence[_Option]
 
     def find_obstacles(self) -> Iterator[DeadlineObstacle]:
         present = self._estimate({})
         if self._is_in_time(present, 1.0):
             return
-        values = {knob.field: knob.values[-1] for knob in self.knobs}
+        values = {option.field: option.values[-1] for option in self.options}
         if self._is_enough(values):
             # The control that takes longest is restored last, so it is the one that is named.
-            for knob in sorted(self.knobs, key=lambda knob: knob.control is present.control):
-                others = {field: value for field, value in values.items() if field != knob.field}
+            for option in sorted(
+                self.options, key=lambda option: option.control is present.control
+            ):
+                others = {field: value for field, value in values.items() if field != option.field}
                 values = others if self._is_enough(others) else values
-            for knob in (knob for knob in self.knobs if knob.field in values):
-                values[knob.field] = self._find_mildest(knob, values)
-                yield _describe_knob(knob, values[knob.field])
+            for option in (option for option in self.options if option.field in values):
+                values[option.field] = self._find_smallest_change(option, values)
+                yield _describe_option(option, values[option.field])
         else:
             yield self._describe_later_deadline(present)
 
-    def _find_mildest(self, knob: _Knob, values: _Values) -> Any:
+    def _find_smallest_change(self, option: _Option, values: _Values) -> Any:
         def is_enough(value: Any) -> bool:
-            return self._is_enough({**values, knob.field: value})
+            return self._is_enough({**values, option.field: value})
 
-        return knob.values[bisect_left(knob.values, True, hi=len(knob.values) - 1, key=is_enough)]
+        return option.values[
+            bisect_left(option.values, True, hi=len(option.values) - 1, key=is_enough)
+        ]
 
     def _is_enough(self, values: _Values) -> bool:
         return self._is_in_time(self._estimate(values), MARGIN)
@@ -190,19 +194,19 @@ class _WhatIf(NamedTuple):
 
     def _estimate(self, values: _Values) -> RolloutEstimate:
         ctx, pool = self.ctx, self.pool
-        edited = [knob for knob in self.knobs if knob.field in values]
-        for knob in edited:
-            value = values[knob.field]
-            if knob.attribute:
+        edited = [option for option in self.options if option.field in values]
+        for option in edited:
+            value = values[option.field]
+            if option.attribute:
                 ctx = copy(ctx)
                 ctx.view = ctx.view.freeze()
-                ctx.view.settings = replace(ctx.view.settings, **{knob.attribute: value})
-            elif knob.control is Control.BUDGET:
+                ctx.view.settings = replace(ctx.view.settings, **{option.attribute: value})
+            elif option.control is Control.BUDGET:
                 pool = with_disruption(pool, budgets=(Budget(nodes=str(value)),))
             else:
-                annotations = {**pool.metadata.annotations, knob.field: value}
+                annotations = {**pool.metadata.annotations, option.field: value}
                 pool = with_meta(pool, annotations={k: v for k, v in annotations.items() if v})
-        lifted = {reason for knob in edited for reason in knob.reasons}
+        lifted = {reason for option in edited for reason in option.reasons}
         held = {n: [h for h in holds if h.reason not in lifted] for n, holds in self.held.items()}
         return estimate_drift(ctx, held=held, edited=pool)[pool.name]
 
@@ -222,7 +226,7 @@ class _WhatIf(NamedTuple):
             )
             passed_s = (now - min(filter(None, drifts), default=now)).total_seconds()
             value = format_duration(ceil((passed_s + MARGIN * needed_s) / ROUNDING_S) * ROUNDING_S)
-        fastest = self._estimate({knob.field: knob.values[-1] for knob in self.knobs})
+        fastest = self._estimate({option.field: option.values[-1] for option in self.options})
         if fastest.control is Control.WORKLOAD:
             cause = f"the time is too short for {fastest.cause}"
             other = ", or raise the maxUnavailable of that workload or of its PDB"
@@ -232,12 +236,12 @@ class _WhatIf(NamedTuple):
         return DeadlineObstacle(Control.DEADLINE, cause, remedy, names.ROLLOUT_DEADLINE, value)
 
 
-def _describe_knob(knob: _Knob, value: Any) -> DeadlineObstacle:
+def _describe_option(option: _Option, value: Any) -> DeadlineObstacle:
     if value is None:
-        remedy = f"remove {knob.field} until the rollout has ended"
-        return DeadlineObstacle(knob.control, knob.cause, remedy, knob.field)
-    text = format_duration(value) if knob.control is Control.CANARY else str(value)
-    remedy = f"set {knob.field} to {text}"
-    if knob.control is Control.BUDGET:
-        remedy = f"let {knob.field} allow {pluralize(value, 'drifted node')} at all times"
-    return DeadlineObstacle(knob.control, knob.cause, remedy, knob.field, text)
+        remedy = f"remove {option.field} until the rollout has ended"
+        return DeadlineObstacle(option.control, option.cause, remedy, option.field)
+    text = format_duration(value) if option.control is Control.CANARY else str(value)
+    remedy = f"set {option.field} to {text}"
+    if option.control is Control.BUDGET:
+        remedy = f"let {option.field} allow {pluralize(value, 'drifted node')} at all times"
+    return DeadlineObstacle(option.control, option.cause, remedy, option.field, text)

@@ -29,7 +29,7 @@ UNMOOR, KARPENTER, NO_OWNER = "unmoor", "karpenter", "none"
 INPUT = "input"
 """The kind of a problem that may make the whole answer wrong."""
 IGNORED = "ignored"
-"""The kind of an annotation or a setting without effect that stays out of the headline."""
+"""The kind of problem for an annotation or a setting without effect. The headline omits it."""
 _KARPENTER_STOPPED = "Karpenter is not running"
 
 

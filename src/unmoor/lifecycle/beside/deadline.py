@@ -1,7 +1,7 @@
 """Hands the deadline of a forced drain over to Karpenter, and likewise the end of a repair.
 
-Beside Karpenter, unmoor may evict pods but not delete them. When a pod must be deleted, the drain
-deletes the NodeClaim instead, and Karpenter deletes the pod. Karpenter would count
+Beside Karpenter, only a rollout's deadline lets unmoor delete a pod. When a forced drain needs
+that, it deletes the NodeClaim instead, and Karpenter deletes the pod. Karpenter would count
 ``terminationGracePeriod`` again from that moment, so the claim then gets the drain's own deadline.
 A repair has none, and sets one only when nothing is left but the pods that it may delete.
 

@@ -114,7 +114,7 @@ def _drain_node(
     if would_act and eviction_check.find_stop(view, command, node, moment):
         return wait
     if deadline.needs_deletion(progress):
-        # unmoor may not delete pods here. Karpenter does so once the claim is deleted.
+        # A forced drain may not delete pods here. Karpenter does so once the claim is deleted.
         moves = _describe_remaining_pods(view, node, moment)
         return join(wait, _delete_claim(view, command, node, claim, moves))
     if progress.is_drained:

@@ -102,7 +102,8 @@ def _describe(view: View, blocking: BlockingPod) -> str:
 
 
 def _list_gauges(blockers: Iterable[Sequence[BlockingPod]]) -> Iterator[MetricSample]:
-    yield MetricSample(METRIC, value=None)  # It drops the series of namespaces that block no more.
+    # This drops the series of the namespaces that no longer block a node.
+    yield MetricSample(METRIC, value=None)
     kept = {(b.pod.namespace, b.pod.node_name) for blocking in blockers for b in blocking}
     for namespace, count in sorted(Counter(namespace for namespace, _ in kept).items()):
         yield MetricSample(METRIC, {"workload_namespace": namespace}, count)

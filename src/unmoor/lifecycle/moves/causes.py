@@ -1,4 +1,4 @@
-"""Says why a node is drained, in words for the owners of its pods."""
+"""Describes why a node is drained, for the owners of its pods."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Tells a pod's namespace of its move.
+"""Builds the events that report a pod's move in its namespace.
 
 ``kubectl describe`` cannot show the events of a pod that is gone, so its workload gets one too. The
 event recorder limits them for each workload, and those of overrides have a limit of their own.

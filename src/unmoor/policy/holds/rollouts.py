@@ -1,6 +1,6 @@
 """Holds the nodes with pods while their pool's rollout is halted or waits for its canary.
 
-A rollout that is short of time for its deadline also keeps savings from using its budget and pace.
+Near its deadline, a rollout also keeps consolidation from using the budget and pace that it needs.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ from unmoor.policy.schedules import pace
 from unmoor.policy.types import Candidate
 from unmoor.policy.verdict import Ends, Hold, Method, Reason, describe_until
 
-SAVING_S = 10 * MINUTE
+CONSOLIDATION_S = 10 * MINUTE
 """How long a consolidation is assumed to use the budget."""
 
 
@@ -48,14 +48,14 @@ def check_node(ctx: HoldContext, candidate: Candidate) -> Iterator[Hold]:
 
 
 def _check_deadline(ctx: HoldContext, pool: NodePool, reason: str) -> Iterator[Hold]:
-    """The hold ends with the deadline, so a node that cannot go does not stop savings for good."""
+    """The hold ends with the deadline, so a node that cannot go does not prolong it."""
     view, interval_s = ctx.view, pace.get_interval_s(pool, reason)
-    is_costly = ctx.method is Method.CONSOLIDATION or (
+    delays_rollout = ctx.method is Method.CONSOLIDATION or (
         ctx.method is Method.EMPTINESS and interval_s
     )
-    if not is_costly or ctx.state.follows_karpenter:
+    if not delays_rollout or ctx.state.follows_karpenter:
         return
-    soon = ctx.moment.plus(SAVING_S + (interval_s or 0.0))
+    soon = ctx.moment.plus(CONSOLIDATION_S + (interval_s or 0.0))
     times = deadline_schedule.get_times(view, ctx.moment)
     nodes = filter(None, (view.node(name) for name, at in times.items() if at <= soon))
     ends = (rollout_deadline.get_deadline(view, n) for n in nodes if n.node_pool_name == pool.name)

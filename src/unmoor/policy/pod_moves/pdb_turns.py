@@ -1,8 +1,8 @@
 """Decides whether waiting would get a pod past its PDBs, and how many pods may bypass one at once.
 
-A PDB that allows nothing although all its pods are healthy says nothing about a pace, so the
-workload's floor sets one. Any other is bypassed by one pod at a time, and only while its missing
-pods are broken and not on their way.
+If a PDB allows no eviction although all its pods are healthy, the workload's floor limits how many
+go at once. Any other PDB is bypassed by one pod at a time, and only while its missing pods are
+broken rather than starting or terminating.
 """
 
 from __future__ import annotations

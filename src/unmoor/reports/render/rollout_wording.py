@@ -1,4 +1,4 @@
-"""Words the deadline and the blockers of a rollout, for a plan and for ``rollout status``."""
+"""Describes the deadline and the blockers of a rollout, for a plan and for ``rollout status``."""
 
 from __future__ import annotations
 
