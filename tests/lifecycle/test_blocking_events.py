@@ -272,5 +272,8 @@ def _blocking_verdicts_without_event() -> list[str]:
 
 
 def test_every_blocking_verdict_has_an_event() -> None:
-    """The exception is the termination of an orphaned instance, which blocks nothing."""
-    assert _blocking_verdicts_without_event() == ["garbage_collection.py reason"]
+    """A lost replacement gets the event of ``exclusion_events``, and the termination of an orphaned
+    instance blocks nothing.
+    """
+    exceptions = ["events.py reason", "garbage_collection.py reason"]
+    assert _blocking_verdicts_without_event() == exceptions

@@ -16,6 +16,7 @@ from unmoor.policy.drain.drain import DrainDeadline
 from unmoor.policy.drain.pod_protection import get_pod_protection
 from unmoor.policy.holds.deadline_overrides import is_kept_by_pdbs
 from unmoor.policy.jobs.running_work import RunningWork
+from unmoor.policy.modes.modes import get_mode
 from unmoor.policy.schedules import pod_windows
 from unmoor.policy.verdict import EVENTUAL_METHODS, Method, Reason, Verdict
 
@@ -76,7 +77,8 @@ class Overrides:
         if self._is_enforced and protections != (FLOOR,):  # That deadline lifts no floor.
             return names.ROLLOUT_DEADLINE
         if deadline.at is not None:
-            if names.DRAIN_DEADLINE in node.metadata.annotations and not view.identity.is_beside:
+            is_annotated = names.DRAIN_DEADLINE in node.metadata.annotations
+            if is_annotated and get_mode(view.identity).has_own_deadlines:
                 return names.DRAIN_DEADLINE
             has_period = forced_drain.get_grace_period_s(view, node) is not None
             return "terminationGracePeriod" if has_period else "unmoor.drainDeadline"
