@@ -15,9 +15,16 @@ from unmoor.model.disruption import Disruption
 from unmoor.model.move_record import MoveRecord
 from unmoor.model.state.snapshot import View
 
+_SHORT_KINDS = {
+    "deploy": "deployment",
+    "ds": "daemonset",
+    "rs": "replicaset",
+    "sts": "statefulset",
+}
+
 
 class MoveFilter(NamedTuple):
-    """An empty field matches every move. ``workload`` is a name, or ``kind/name``."""
+    """An empty field matches every move. ``workload`` is ``[kind/]name``, as for kubectl."""
 
     namespace: str = ""
     workload: str = ""
@@ -26,13 +33,19 @@ class MoveFilter(NamedTuple):
     until: datetime | None = None
 
     def matches(self, move: MoveRecord) -> bool:
-        workload = move.workload.lower()
         return (
             self.namespace in {"", move.namespace}
-            and self.workload.lower() in {"", workload, workload.partition("/")[2]}
+            and (not self.workload or self._is_workload(move.workload))
             and self.node in {"", move.node}
             and self.overlaps(move.moved_at, move.moved_at)
         )
+
+    def _is_workload(self, workload: str) -> bool:
+        kind, _, name = workload.lower().partition("/")
+        resource, _, wanted_name = self.workload.lower().rpartition("/")
+        wanted_kind = resource.partition(".")[0]  # It drops an API group.
+        is_kind = _SHORT_KINDS.get(wanted_kind, wanted_kind) in {"", kind, f"{kind}s"}
+        return is_kind and name == wanted_name
 
     def overlaps(self, start: datetime, end: datetime | None) -> bool:
         ends_before = self.since is not None and end is not None and end < self.since

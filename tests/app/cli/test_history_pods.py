@@ -13,6 +13,7 @@ from unmoor.model.core.meta import Ref
 from unmoor.sim import fixtures
 
 FORCED = {"overridden": ["PDB db", "grace period"], "overriddenBy": "terminationGracePeriod"}
+UID = "29e821a4-c748-43e3-aba1-621582283d15"
 
 
 def move(pod, workload, hour, namespace="shop", **fields):
@@ -50,7 +51,7 @@ def cluster(tmp_path):
     cluster = LoopbackCluster(tmp_path, now=NOW)
     cluster.server.create(Ref("Node", "a"), node_manifest("a"))
     records = [
-        move("web-1", "Deployment/web", "09"),
+        move("web-1", "Deployment/web", "09", uid=UID),
         move("1e5", "StatefulSet/db", "10", cause='=HYPERLINK("x")\n\x1b[2J', **FORCED),
         move("web-2", "Deployment/web", "11", namespace="007"),
     ]
@@ -71,6 +72,10 @@ async def read(cluster, *args):
         (("-n", "shop"), ["web-1", "1e5"]),
         (("--workload", "web", "-n", "007"), ["web-2"]),
         (("--workload", "statefulset/db"), ["1e5"]),
+        (("--workload", "sts/db"), ["1e5"]),
+        (("--workload", "deployments.apps/web"), ["web-1", "web-2"]),
+        (("--workload", "deploy/db"), []),
+        (("--node", "node/old"), ["web-1", "1e5", "web-2"]),
         (("--since", "2020-03-01T10:30:00+01:00", "--until", "2020-03-01T10:00"), ["1e5"]),
         (("--since", "1h"), []),
         (("--node", "other"), []),
@@ -103,6 +108,7 @@ async def test_the_cells_of_the_csv_stay_text(cluster):
     web, db, other = csv.DictReader(result.stdout.splitlines())
     assert (web["movedAt"], web["pod"], web["overridden"]) == ("2020-03-01T09:00:00Z", "web-1", "")
     assert (db["pod"], db["cause"][:3], other["namespace"]) == ("'1e5", "'=H", "'007")
+    assert (web["uid"], db["uid"]) == (UID, "'1e5")
     assert db["overridden"] == "PDB db; grace period"
     assert "reach back to" in result.stderr
 
@@ -113,6 +119,7 @@ async def test_the_cells_of_the_csv_stay_text(cluster):
         (("-o", "csv"), "need --pods"),
         (("-n", "shop"), "need --pods"),
         (("--pods", "--since", "2020-13-01"), "is not a time such as"),
+        (("--pods", "--since", "yesterday"), "is not a time such as"),
         (("--pods", "--since", "1h", "--until", "2h"), "--until is before --since"),
     ],
 )

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 
 import click
 
-from unmoor.app.cli.options import DURATION, CliCommand
+from unmoor.app.cli.options import DURATION, CliCommand, parse_node_name
 from unmoor.app.cli.source_options import SourceOptions, read_snapshot, source_options
 
 if TYPE_CHECKING:
@@ -24,12 +24,13 @@ class TimeParam(click.ParamType[float | datetime]):
     def convert(
         self, value: Any, param: click.Parameter | None, ctx: click.Context | None
     ) -> float | datetime:
-        if not re.match(r"\d{4}-", value):
+        if re.match(r"-?\.?\d", value) and not re.match(r"\d{4}-", value):
             return DURATION.convert(value, param, ctx)
         try:
             at = datetime.fromisoformat(value)
         except ValueError:
-            self.fail(f"{value!r} is not a time such as 2026-03-01T09:00:00Z", param, ctx)
+            examples = "a time such as 2026-03-01T09:00:00Z, or a duration such as 24h"
+            self.fail(f"{value!r} is not {examples}", param, ctx)
         return at if at.tzinfo else at.replace(tzinfo=UTC)
 
 
@@ -94,6 +95,8 @@ def history(source: SourceOptions, **kwargs: Any) -> None:
     With --pods, it shows when and why each pod moved, and which protections were overridden.
     """
     options = HistoryOptions(**kwargs)
+    if options.node:
+        options = options._replace(node=parse_node_name(options.node))
     has_filter = options.until is not None or options.pod_namespace or options.workload
     if not options.pods and (has_filter or options.output == "csv"):
         raise click.UsageError("--until, --pod-namespace, --workload and -o csv need --pods")
