@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable, Iterable, Sequence
+from collections.abc import Awaitable, Callable, Iterable, Iterator, Sequence
 from http import HTTPStatus
 from math import inf
 from typing import Literal, NamedTuple
@@ -11,6 +11,7 @@ from typing import Literal, NamedTuple
 import msgspec
 from msgspec.structs import replace
 
+from unmoor.analysis.mistakes.unread import check_unadopted_pools
 from unmoor.analysis.plan.schema import ReportStruct
 from unmoor.analysis.rollout import status, unmarked_drift
 from unmoor.analysis.rollout.schema import PoolRollout, RolloutReport, RolloutState, build_report
@@ -24,8 +25,11 @@ from unmoor.model import kinds, names
 from unmoor.model.duration import format_rounded
 from unmoor.model.karpenter.api import Origin
 from unmoor.model.karpenter.node_pool import NodePool
+from unmoor.model.moment import rfc3339
+from unmoor.policy.drain import rollout_deadline
 from unmoor.policy.drift import rollout
 from unmoor.policy.modes import permission
+from unmoor.policy.schedules.annotation_errors import validate_annotations
 from unmoor.reports.render import rollout_text
 from unmoor.runtime.ports import Api, ApiError, Clock, PortError
 from unmoor.snapshot.setup import get_setup
@@ -113,6 +117,25 @@ def list_selector_warnings(
     complete = (view.node_pool(p.name) for p in report.pools if p.state is RolloutState.COMPLETE)
     warnings = (unmarked_drift.describe_changing_selector(view, p) for p in complete if p)
     return () if request.image else tuple(dict.fromkeys(filter(None, warnings)))
+
+
+def list_ignored_controls(snapshot: ClusterSnapshot, report: RolloutReport) -> Iterator[str]:
+    """Say which annotations of the reported pools have no effect on their rollouts."""
+    view = snapshot.store
+    listed = {found.name for found in report.pools}
+    written = (pool for name, pool in snapshot.karpenter_pools.items() if name in listed)
+    for mistake in check_unadopted_pools(view, written):
+        yield f"{mistake.subject}: {mistake.cause}; {mistake.remedy}"
+    for found in report.pools:
+        if (pool := view.node_pool(found.name)) is None:
+            continue
+        yield from (f"{found.object}: {error.message}" for error in validate_annotations(pool))
+        at = deadline.at if (deadline := rollout_deadline.read(pool)) else None
+        if at and at <= snapshot.moment.wall and found.deadline is None:
+            yield (
+                f"{found.object}: {names.ROLLOUT_DEADLINE} is {rfc3339(at)}, which has passed and "
+                "applies only to nodes that had drifted before; set a later time or a duration"
+            )
 
 
 def read_status(

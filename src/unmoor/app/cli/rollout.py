@@ -92,7 +92,7 @@ def status(
     from msgspec.structs import replace  # noqa: PLC0415
 
     from unmoor.analysis.rollout.schema import RolloutState  # noqa: PLC0415 - heavy
-    from unmoor.app.rollout import StatusRequest, list_selector_warnings, read_status  # noqa: PLC0415
+    from unmoor.app import rollout as rollouts  # noqa: PLC0415
     from unmoor.reports.render import reports, rollout_text  # noqa: PLC0415
 
     if wait and (source.paths or source.sample):
@@ -102,17 +102,21 @@ def status(
     # An unset variable in a pipeline must not turn the check off.
     if image is not None and not (image.strip() and pools):
         raise click.UsageError("--image needs the ID of an image, and nodepool/NAME")
-    request = StatusRequest(_parse_names(pools), (image or "").strip())
+    request = rollouts.StatusRequest(_parse_names(pools), (image or "").strip())
     if wait:
         snapshot, report = asyncio.run(_wait(source, read_prices(source), request, timeout_s))
     else:
         snapshot = read_snapshot(source)
         if not (source.paths or source.sample):
             snapshot = asyncio.run(_add_live_facts(source, snapshot))
-        report = read_status(snapshot, request)
+        report = rollouts.read_status(snapshot, request)
     lines = rollout_text.format_report(report, snapshot.moment.wall)
     # The other notes are about savings, and about what unmoor would do in Karpenter's place.
-    notes = (*snapshot.unserved_notes, *list_selector_warnings(snapshot, request, report))
+    notes = (
+        *snapshot.unserved_notes,
+        *rollouts.list_ignored_controls(snapshot, report),
+        *rollouts.list_selector_warnings(snapshot, request, report),
+    )
     reports.print_report(replace(snapshot, notes=notes), output, report, lines)
     if wait and report.state is not RolloutState.COMPLETE:
         terminal.echo(f"unmoor: {_describe_ending(report)}", err=True)
