@@ -423,7 +423,7 @@ def _describe_estimate(estimate: PlanRollout) -> str:
 def _build_rollouts(estimates: Sequence[PlanRollout], limit: int | None) -> Section:
     """List what is in the way of each deadline, and then the workloads that keep nodes."""
     entries = [
-        Entry(f"In the way of {estimate.pool}: {obstacle.message}. Fix: {obstacle.remedy}.")
+        Entry(f"In the way of {estimate.pool}: {obstacle.message}.", [("Fix", obstacle.remedy)])
         for estimate in estimates
         if estimate.deadline
         for obstacle in estimate.deadline.obstacles
