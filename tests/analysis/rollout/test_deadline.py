@@ -11,6 +11,7 @@ from tests.support.app.v1_dumps import plan, read_report, run
 from unmoor.app.rollout import StatusRequest, read_status
 from unmoor.model import names
 from unmoor.model.moment import rfc3339
+from unmoor.sim.apiserver.json_patch import merge
 
 START = datetime.fromisoformat(NOW)
 PROTECTED = {names.DO_NOT_DISRUPT: "true"}
@@ -182,5 +183,47 @@ def test_the_text_and_the_plan_have_the_same_forecast():
     for command in (("rollout", "status"), ("plan", "-v")):
         text = read_report(items, *command)
         assert "is expected to be missed by 3 nodes" in text
-        assert f"Fix: {status['deadline']['obstacles'][0]['remedy']}" in text
+        assert status["deadline"]["obstacles"][0]["remedy"] in text
         assert f"Its pod moves at {status['blockers'][0]['movesAt']}" in text
+
+
+def test_a_short_plan_keeps_the_remedy_of_a_long_obstacle():
+    items = cluster(after(hours=4), more=[*busy_node("db", "Drifted"), strict_pdb("db")])
+
+    assert "set the chart's value deadline.deletePods" in read_report(items, "plan")
+
+
+def test_a_pod_whose_protection_has_given_way_stays_listed_until_it_moves():
+    node, *rest = kept()
+    enforced = {"metadata": {"annotations": {names.ENFORCED_DEADLINE: after(minutes=1)}}}
+    items = cluster(after(minutes=1), nodes=1, more=[merge(node, enforced), *rest])
+
+    [workload] = read(items).blockers
+    explanation = json.loads(run(items, "explain", "pod/shop/web-kept", "-o", "json"))
+
+    assert (workload.pods[0].reason, workload.pods[0].protected_until) == ("do-not-evict", START)
+    assert workload.moves_at >= START
+    assert explanation["outcome"] == "movable"
+    assert "has ended" in explanation["because"][-1]["message"]
+
+
+def test_explain_says_until_when_a_pod_is_protected():
+    items = cluster(after(hours=4), nodes=1, more=kept())
+    until = read(items).blockers[0].pods[0].protected_until
+
+    text = read_report(items, "explain", "pod/shop/web-kept")
+
+    assert f"the wait ends by {rfc3339(until)} ({names.ROLLOUT_DEADLINE})" in text
+
+
+@pytest.mark.parametrize(
+    ("items", "note"),
+    [
+        (cluster("soon", nodes=1), "is 'soon': no deadline applies"),
+        (cluster("2020-01-01T00:00:00Z", nodes=1), "2020-01-01T00:00:00Z, which has passed"),
+        (cluster("4h", {"unmoor.dev/pacee": "1h"}, nodes=1), f"did you mean {names.PACE}?"),
+        (cluster("4h", nodes=1, is_adopted=False), f"Karpenter ignores {names.ROLLOUT_DEADLINE}"),
+    ],
+)
+def test_the_status_names_an_annotation_that_has_no_effect(items, note):
+    assert note in read_report(items, "rollout", "status")

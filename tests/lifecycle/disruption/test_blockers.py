@@ -168,6 +168,18 @@ def test_a_new_deadline_is_announced_at_once():
     assert f"({names.ROLLOUT_DEADLINE}); unmoor then moves the pod; remove" in message
 
 
+def test_a_workload_is_warned_although_its_protection_has_already_given_way():
+    node, *rest = KEPT
+    enforced = replace_fields(
+        node, metadata__annotations={names.ENFORCED_DEADLINE: rfc3339(at(60))}
+    )
+
+    step = report_with_deadline(60, enforced, *rest)
+
+    assert "so the protection of pod shop/db-1 has ended" in get_messages(step)["pod/shop/db-1"]
+    assert get_counts(step) == {}
+
+
 @pytest.mark.parametrize(("pace", "late"), [("10m", 0), ("3h", 2)])
 def test_the_gauges_count_the_nodes_that_will_miss_the_deadline(pace, late):
     nodes = (drifted("a"), drifted("b"), drifted("c"), KEPT)

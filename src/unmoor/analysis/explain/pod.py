@@ -30,7 +30,9 @@ from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
 from unmoor.policy import pods
 from unmoor.policy.context.context import DisruptionContext
-from unmoor.policy.drain import do_not_disrupt, forced_drain
+from unmoor.policy.drain import do_not_disrupt, forced_drain, rollout_deadline
+from unmoor.policy.forecast.blockers import list_blockers
+from unmoor.policy.forecast.node_holds import list_due_nodes
 from unmoor.policy.holds import protected_pods, replicas, table
 from unmoor.policy.holds.find import find_holds
 from unmoor.policy.holds.types import Deadline, HoldContext
@@ -108,6 +110,7 @@ def _explain_eviction(ctx: FocusedContext, node: Node, pod: Pod) -> Explanation:
             message = causes.describe_refusals(refusals)
             checks.append(GateCheck(gates.PLACEMENT, GateResult.INFO, message))
     checks += _list_other_holds(ctx, node, pod, {gate.reason for gate in checks})
+    checks, deadline_gates = _apply_rollout_deadline(ctx, node, pod, checks)
     outcome = "movable" if drain_class.is_evicted else "ignored"
     if any(gate.result is GateResult.REFUSE for gate in checks):
         outcome = "blocking"
@@ -115,7 +118,30 @@ def _explain_eviction(ctx: FocusedContext, node: Node, pod: Pod) -> Explanation:
     if is_overridden and forced_drain.get_grace_period_s(view, node) is not None:
         message = f"expiration and drift go ahead: {forced_drain.describe(view, node)}"
         checks.append(GateCheck("drain deadline", GateResult.INFO, message))
-    return _build_explanation(view, pod, outcome, checks, plan)
+    explanation = _build_explanation(view, pod, outcome, checks, plan)
+    return replace(explanation, because=(*explanation.because, *deadline_gates))
+
+
+def _apply_rollout_deadline(
+    ctx: DisruptionContext, node: Node, pod: Pod, checks: list[GateCheck]
+) -> tuple[list[GateCheck], list[GateCheck]]:
+    """Return the checks under the node's deadline, and what that deadline does to the pod."""
+    if rollout_deadline.get_deadline(ctx.view, node) is None:
+        return checks, []
+    blockers = list_blockers(ctx, list_due_nodes(ctx, Method.DRIFT, ())).values()
+    found = next((b for blocking in blockers for b in blocking if b.pod.key == pod.key), None)
+    if found is None or not (
+        effect := found.hold.cause if found.has_given_way else found.hold.note
+    ):
+        return checks, []
+    gate = GateCheck("deadline", GateResult.INFO, effect)
+    return [*map(_mark_overridden, checks)] if found.has_given_way else checks, [gate]
+
+
+def _mark_overridden(gate: GateCheck) -> GateCheck:
+    if gate.result is GateResult.REFUSE and gate.reason in table.list_reasons(Deadline.ROLLOUT):
+        return GateCheck(gate.name, GateResult.INFO, gate.message, gate.reason)
+    return gate
 
 
 def _build_annotation_gate(

@@ -88,22 +88,25 @@ def _build_warning(view: View, blocking: Sequence[BlockingPod], moment: Moment) 
 
 def _describe(view: View, blocking: BlockingPod) -> str:
     hold = blocking.hold
-    if blocking.limited_by:  # The hold's note has the time.
-        end = "unmoor then moves the pod"
-    elif hold.until:
-        end = f"unmoor waits until {rfc3339(hold.until)}, and then moves the pod"
-    else:
-        end = "no deadline ends this wait"
     node = view.node(name := blocking.pod.node_name)
     deadline = rollout_deadline.get_deadline(view, node) if node else None
     when = f" by {rfc3339(deadline)}" if deadline else ""
     due = f"node {name} is due for replacement{when} ({blocking.method})"
+    if blocking.has_given_way:
+        return f"{due}, so {hold.cause}; unmoor moves the pod as soon as it is the node's turn"
+    if blocking.limited_by:  # The hold's note has the time.
+        end = "unmoor then moves the pod"
+    elif hold.until:
+        end = f"unmoor waits until {rfc3339(hold.until)}, and then moves the pod"
+    else:  # The note already says why a rollout's deadline does not end it.
+        end = "" if deadline and hold.outlasts_deadline else "no deadline ends this wait"
     return join_clauses(f"{due}, but {hold.full_cause}", end, hold.remedy)
 
 
 def _list_gauges(blockers: Iterable[Sequence[BlockingPod]]) -> Iterator[MetricSample]:
     # This drops the series of the namespaces that no longer block a node.
     yield MetricSample(METRIC, value=None)
-    kept = {(b.pod.namespace, b.pod.node_name) for blocking in blockers for b in blocking}
+    pods = (b.pod for blocking in blockers for b in blocking if not b.has_given_way)
+    kept = {(pod.namespace, pod.node_name) for pod in pods}
     for namespace, count in sorted(Counter(namespace for namespace, _ in kept).items()):
         yield MetricSample(METRIC, {"workload_namespace": namespace}, count)

@@ -1,7 +1,8 @@
 """Lists the pods that keep due nodes, by workload, and says until when they do.
 
 A node is due if repair, expiration or drift would replace it. A hold that ends soon, such as that
-of a PDB whose other pod is being moved, makes no pod a blocker.
+of a PDB whose other pod is being moved, makes no pod a blocker. A pod whose protection has given
+way to a rollout's deadline stays listed until its node's turn, so that its owners are still warned.
 """
 
 from __future__ import annotations
@@ -25,6 +26,7 @@ from unmoor.policy.drain.drain import DrainDeadline
 from unmoor.policy.drain.voluntary_drain import get_draining_command
 from unmoor.policy.forecast.node_holds import NodeHolds, gives_way
 from unmoor.policy.holds import deadline_schedule, table
+from unmoor.policy.holds.deadline_overrides import find_protection
 from unmoor.policy.holds.find import find_holds
 from unmoor.policy.holds.types import Deadline, HoldContext
 from unmoor.policy.pod_moves.late_moves import describe_workload
@@ -41,11 +43,12 @@ class BlockingPod(NamedTuple):
     pod: Pod
     method: Method
     hold: Hold
+    has_given_way: bool = False
 
     @property
     def limited_by(self) -> str:
         """The deadline that ends the hold although its cause remains, or ""."""
-        if gives_way(self.hold):
+        if self.has_given_way or gives_way(self.hold):
             return names.ROLLOUT_DEADLINE
         return str(self.hold.evidence.get(max_wait.LIMITED_BY, ""))
 
@@ -57,13 +60,7 @@ def list_blockers(
 
     The workloads are sorted by namespace, and their pods by the end of their holds.
     """
-    found = [
-        BlockingPod(pod, node.method, hold)
-        for node in held
-        for hold in node.holds
-        if hold.ends is not Ends.SOON
-        for pod in _list_protected_pods(ctx, node.candidate.node, node.method, hold)
-    ]
+    found = [blocking for node in held for blocking in _list_on_node(ctx, node)]
     found += _list_in_drains(ctx)
     found.sort(key=lambda blocking: (blocking.hold.until or MAX_TIME, blocking.pod.key))
     last_holds = {blocking.pod.key: blocking for blocking in found}
@@ -71,6 +68,22 @@ def list_blockers(
     for blocking in (b for b in found if last_holds[b.pod.key] is b):
         by_workload[describe_workload(ctx.view, blocking.pod)].append(blocking)
     return dict(sorted(by_workload.items(), key=lambda item: (item[1][0].pod.namespace, item[0])))
+
+
+def _list_on_node(ctx: DisruptionContext, due: NodeHolds) -> Iterator[BlockingPod]:
+    view, moment, cache, node = ctx.view, ctx.moment, ctx.candidate_cache, due.candidate.node
+    for hold in (hold for hold in due.holds if hold.ends is not Ends.SOON):
+        for pod in _list_protected_pods(ctx, node, due.method, hold):
+            yield BlockingPod(pod, due.method, hold)
+    if not rollout_deadline.is_enforced(view, node):
+        return
+    for pod in (pod for pod in cache.get_counted_pods(node.name) if not pod.is_deleting):
+        if reason := find_protection(view, node, pod, moment, cache.running_work):
+            cause = (
+                f"the protection of pod {'/'.join(pod.key)} has ended ({names.ROLLOUT_DEADLINE})"
+            )
+            hold = Hold(reason, cause, "", Ends.AT_TIME, moment.wall)
+            yield BlockingPod(pod, due.method, hold, has_given_way=True)
 
 
 def _list_protected_pods(

@@ -14,19 +14,24 @@ from unmoor.policy.drain.pod_protection import get_pod_protection
 from unmoor.policy.jobs.running_work import RunningWork
 from unmoor.policy.pod_moves import pdb_turns, surge_eligibility
 from unmoor.policy.schedules import pod_windows
+from unmoor.policy.verdict import Reason
 
 DELETION_REMEDY = f"set the chart's value deadline.deletePods, which sets {DEADLINE_DELETES_PODS}"
 
 
-def is_protected(view: View, node: Node, pod: Pod, moment: Moment, work: RunningWork) -> bool:
-    """Return whether the pod would keep its node now without a deadline."""
+def find_protection(
+    view: View, node: Node, pod: Pod, moment: Moment, work: RunningWork
+) -> Reason | None:
+    """Return why the pod would keep its node now without a deadline, if it would."""
+    if is_kept_by_pdbs(view, pod, moment):
+        return Reason.PDB_BLOCKED
+    if get_pod_protection(pod, moment):
+        return Reason.DO_NOT_EVICT
+    if work.would_lose_work(node, pod):
+        return Reason.RUNNING_WORK
     source = pod_windows.get_source(view, pod) if view.has_pod_windows else None
-    return (
-        is_kept_by_pdbs(view, pod, moment)
-        or get_pod_protection(pod, moment) is not None
-        or work.would_lose_work(node, pod)
-        or (source is not None and not source.is_open(budgets.DRIFTED, moment.wall))
-    )
+    is_closed = source is not None and not source.is_open(budgets.DRIFTED, moment.wall)
+    return Reason.POD_WINDOW if is_closed else None
 
 
 def is_kept_by_pdbs(view: View, pod: Pod, moment: Moment) -> bool:

@@ -205,7 +205,7 @@ class _Backlog:
         if node.disruption:
             return _Turn.RUNNING
         is_blocked = not rollout_deadline.is_enforced(view, node) and any(
-            deadline_overrides.is_protected(view, node, pod, moment, self._work)
+            deadline_overrides.find_protection(view, node, pod, moment, self._work)
             for pod in view.pods_on(node.name)
             if not (pod.is_terminal or pod.is_deleting)
             if not pod.is_daemon_or_static or pod.metadata.annotations
