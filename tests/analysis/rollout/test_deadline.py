@@ -5,7 +5,7 @@ from datetime import datetime, timedelta
 
 import pytest
 
-from tests.support.app.kubectl_dumps import NOW, load_snapshot, obj
+from tests.support.app.kubectl_dumps import NOW, load_snapshot, obj, pod
 from tests.support.app.rollouts import busy_node, drift_command, node_class, rolled_pool
 from tests.support.app.v1_dumps import plan, read_report, run
 from unmoor.app.rollout import StatusRequest, read_status
@@ -65,13 +65,15 @@ def test_a_protection_that_gives_way_does_not_block_the_rollout():
     assert (status.deadline.is_met, status.deadline.obstacles) == (True, ())
     assert (status.counts["blocked"], status.is_blocked) == (0, False)
     [workload] = status.blockers
-    [pod] = workload.pods
-    assert (workload.namespace, pod.node, pod.limited_by) == (
+    [blocking] = workload.pods
+    assert (workload.namespace, blocking.node, blocking.limited_by) == (
         "shop",
         "kept",
         names.ROLLOUT_DEADLINE,
     )
-    assert START + timedelta(hours=3) < pod.moves_at < status.estimated_end <= status.deadline.at
+    assert (
+        START + timedelta(hours=3) < blocking.moves_at < status.estimated_end <= status.deadline.at
+    )
 
 
 @pytest.mark.parametrize("deadline", [None, "soon", "2020-01-01T00:00:00Z"])
@@ -227,3 +229,21 @@ def test_explain_says_until_when_a_pod_is_protected():
 )
 def test_the_status_names_an_annotation_that_has_no_effect(items, note):
     assert note in read_report(items, "rollout", "status")
+
+
+def test_a_plan_blames_no_workload_for_a_pod_that_a_running_command_moves():
+    owner = {"apiVersion": "apps/v1", "kind": "ReplicaSet", "name": "api", "controller": True}
+    owned = {"metadata": {"ownerReferences": [owner | {"uid": "ReplicaSet-api"}]}}
+    pods = [merge(pod(f"api-{name}", name, cpu="10m"), owned) for name in ("busy", "old-0")]
+    template = {"spec": {"containers": pods[0]["spec"]["containers"]}}
+    api = obj(
+        "ReplicaSet", "api", {"namespace": "shop"}, spec={"replicas": 2, "template": template}
+    )
+    command = drift_command("drift-1", "busy", phase="Deleting")
+    node = busy_node("busy", "Drifted", annotations={names.DISRUPTION: "drift-1"})
+
+    [planned] = plan(cluster(after(hours=4), nodes=1, more=[command, *node, api, *pods]))[
+        "rollouts"
+    ]
+
+    assert (planned["deadline"]["isMet"], planned.get("blockers")) == (True, None)
