@@ -29,7 +29,7 @@ from unmoor.model.karpenter.node_claim import CLAIM_DRIFTED, CLAIM_INITIALIZED
 from unmoor.model.karpenter.node_pool import NodePool
 from unmoor.model.kinds import NODE_POOLS
 from unmoor.model.memo import memoize
-from unmoor.model.message import Message, join_clauses
+from unmoor.model.message import join_clauses
 from unmoor.model.moment import HOUR, MINUTE, Moment, rfc3339
 from unmoor.model.state.snapshot import View
 from unmoor.policy import pods
@@ -41,7 +41,6 @@ from unmoor.policy.expiration.expiry_schedule import list_gangs
 from unmoor.policy.holds import deadline_overrides
 from unmoor.policy.jobs.running_work import RunningWork
 from unmoor.policy.modes import ownership
-from unmoor.policy.pod_moves import pdb_turns
 from unmoor.policy.schedules import domains, durations, rounds, windows
 from unmoor.policy.schedules.round_assignment import Calendar, PoolTiming, shorten_periods
 from unmoor.policy.verdict import Hold, Verdict
@@ -54,22 +53,6 @@ TOGETHER_S = 10 * MINUTE
 HORIZON_DAYS = 62
 """The openings of a pool are listed for this long before a deadline."""
 _MAX_TIMESTAMP = datetime(9000, 1, 1, tzinfo=UTC).timestamp()
-
-
-class GiveWay(NamedTuple):
-    """When a pod's protections give way, or else why they ``never`` do."""
-
-    at: datetime | None = None
-    never: Message | None = None
-
-
-def explain_pod(view: View, node: Node, pod: Pod, moment: Moment) -> GiveWay | None:
-    """Say what the node's deadline does to a pod that blocks it. Return None without a deadline."""
-    if (at := get_give_way_time(view, node, moment)) is None:
-        return None
-    is_refused = pdb_turns.is_wait_futile(view, pod, moment)
-    never = deadline_overrides.explain_lasting_pdb(view, pod) if is_refused else None
-    return GiveWay(never=never) if never else GiveWay(at)
 
 
 def add_end(view: View, node: Node, hold: Hold, moment: Moment) -> Hold:
