@@ -25,7 +25,7 @@ from unmoor.policy.drain import forced_drain, max_wait, rollout_deadline
 from unmoor.policy.drain.drain import DrainDeadline
 from unmoor.policy.drain.voluntary_drain import get_draining_command
 from unmoor.policy.forecast.node_holds import NodeHolds, gives_way
-from unmoor.policy.holds import deadline_schedule, table
+from unmoor.policy.holds import deadline_ends, table
 from unmoor.policy.holds.deadline_overrides import find_protection
 from unmoor.policy.holds.find import find_holds
 from unmoor.policy.holds.types import Deadline, HoldContext
@@ -130,7 +130,7 @@ def _list_in_drains(ctx: DisruptionContext) -> Iterator[BlockingPod]:
                 continue
             if rollout_deadline.is_enforced(view, node) and not hold.outlasts_deadline:
                 continue
-            limited = deadline_schedule.add_end(view, node, hold, ctx.moment)
+            limited = deadline_ends.add_end(view, node, hold, ctx.moment)
             for pod in _list_protected_pods(ctx, node, method, hold):
                 yield BlockingPod(pod, method, _add_drain_deadline(limited, pod, deadline))
 

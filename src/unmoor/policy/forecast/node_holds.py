@@ -17,7 +17,7 @@ from unmoor.model.kinds import PODS
 from unmoor.model.message import Message
 from unmoor.policy.context.context import DisruptionContext
 from unmoor.policy.drain import drain, max_wait
-from unmoor.policy.holds import deadline_schedule, table
+from unmoor.policy.holds import deadline_ends, table
 from unmoor.policy.holds.find import find_holds
 from unmoor.policy.holds.types import HoldContext
 from unmoor.policy.methods.registry import select_methods
@@ -124,7 +124,7 @@ def may_last(hold: Hold) -> bool:
 
 def gives_way(hold: Hold) -> bool:
     """Return whether the hold ends in time for the deadline of a rollout."""
-    return deadline_schedule.GIVES_WAY_AT in hold.evidence
+    return deadline_ends.GIVES_WAY_AT in hold.evidence
 
 
 def is_held(verdict: Verdict) -> bool:

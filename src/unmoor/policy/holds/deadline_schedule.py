@@ -20,17 +20,13 @@ from math import ceil, inf
 from statistics import mean, median
 from typing import NamedTuple
 
-from msgspec.structs import replace
-
-from unmoor.model import names
 from unmoor.model.core.node import Node
 from unmoor.model.core.pod import Pod
 from unmoor.model.karpenter.node_claim import CLAIM_DRIFTED, CLAIM_INITIALIZED
 from unmoor.model.karpenter.node_pool import NodePool
 from unmoor.model.kinds import NODE_POOLS
 from unmoor.model.memo import memoize
-from unmoor.model.message import join_clauses
-from unmoor.model.moment import HOUR, MINUTE, Moment, rfc3339
+from unmoor.model.moment import MINUTE, Moment
 from unmoor.model.state.snapshot import View
 from unmoor.policy import pods
 from unmoor.policy.budgets import budgets
@@ -43,40 +39,13 @@ from unmoor.policy.jobs.running_work import RunningWork
 from unmoor.policy.modes import ownership
 from unmoor.policy.schedules import domains, durations, rounds, windows
 from unmoor.policy.schedules.round_assignment import Calendar, PoolTiming, shorten_periods
-from unmoor.policy.verdict import Hold, Verdict
 
-GIVES_WAY_AT = "givesWayAt"
-"""The evidence key for the time at which a rollout's deadline ends a hold."""
 MARGIN = 1.5
 TOGETHER_S = 10 * MINUTE
 """Nodes whose deadlines are this close count as having drifted together."""
 HORIZON_DAYS = 62
 """The openings of a pool are listed for this long before a deadline."""
 _MAX_TIMESTAMP = datetime(9000, 1, 1, tzinfo=UTC).timestamp()
-
-
-def add_end(view: View, node: Node, hold: Hold, moment: Moment) -> Hold:
-    """Return the hold with the time at which the node's deadline ends it, or why it does not."""
-    if never := hold.outlasts_deadline:
-        note = f"{names.ROLLOUT_DEADLINE} does not end this wait, because {never}"
-        return replace(hold, note=join_clauses(hold.note, note))
-    at = get_give_way_time(view, node, moment)
-    if at is None or (hold.until and hold.until <= at):
-        return hold
-    # A due time is always the present, which would make each pass publish another message.
-    when = "now" if at <= moment.wall else f"by {rfc3339(at)}"
-    return replace(
-        hold,
-        until=at,
-        evidence={**hold.evidence, "until": rfc3339(at), GIVES_WAY_AT: rfc3339(at)},
-        note=f"the wait ends {when} ({names.ROLLOUT_DEADLINE})",
-    )
-
-
-def gives_way_soon(verdict: Verdict, moment: Moment) -> bool:
-    """Pods should avoid the verdict's node, since they would soon have to move again."""
-    at = verdict.hold.until if verdict.hold and GIVES_WAY_AT in verdict.evidence else None
-    return at is not None and at <= moment.plus(HOUR)
 
 
 def get_give_way_time(view: View, node: Node, moment: Moment) -> datetime | None:

@@ -15,7 +15,7 @@ from unmoor.model.karpenter.node_pool import NodePool
 from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
 from unmoor.policy.drain import forced_drain, max_wait, rollout_deadline
-from unmoor.policy.holds import deadline_schedule, table, workload_waits
+from unmoor.policy.holds import deadline_ends, table, workload_waits
 from unmoor.policy.holds.types import (
     Action,
     Deadline,
@@ -153,7 +153,7 @@ def _apply_deadline(
     if Deadline.MAX_WAIT in rule.yields_to or all(hold.yields_to_max_wait for hold in holds):
         holds = tuple(workload_waits.limit(ctx, candidate, holds))
     if has_deadline:
-        return [deadline_schedule.add_end(ctx.view, node, hold, ctx.moment) for hold in holds]
+        return [deadline_ends.add_end(ctx.view, node, hold, ctx.moment) for hold in holds]
     return holds
 
 

@@ -19,7 +19,7 @@ from unmoor.model.state.snapshot import View
 from unmoor.policy.context.context import DisruptionContext
 from unmoor.policy.drain import max_wait, rollout_deadline
 from unmoor.policy.drift import rollout
-from unmoor.policy.holds import deadline_schedule, workload_waits
+from unmoor.policy.holds import deadline_ends, deadline_schedule, workload_waits
 from unmoor.policy.methods import registry as methods_registry
 from unmoor.policy.methods import waiting
 from unmoor.policy.modes import observe_mode, pause
@@ -173,7 +173,7 @@ def describe_deadline(view: View, node: Node, verdict: Verdict, moment: Moment) 
     """Return the announcement for a node that starts to wait now."""
     start = max_wait.get_valid_start(node, moment.wall, _get_cause(verdict)) or moment.wall
     deadline = max_wait.get_deadline(view, node, start) or moment.wall
-    if gives_way_at := verdict.evidence.get(deadline_schedule.GIVES_WAY_AT):
+    if gives_way_at := verdict.evidence.get(deadline_ends.GIVES_WAY_AT):
         return f"{verdict.method} waits for node {node.name} until {gives_way_at}: {verdict.body}"
     windows = "its pool's windows" if verdict.reason is Reason.POD_WINDOW else "windows"
     action = "replaces it"

@@ -35,7 +35,12 @@ from unmoor.policy.cost import buffer_room, capacity_reservations, committed_cap
 from unmoor.policy.cost.removal import Removal, reject_infeasible, reject_unschedulable
 from unmoor.policy.drain import forced_drain, max_wait, pdb_deadlock
 from unmoor.policy.drift import rollout
-from unmoor.policy.holds import budget_accounting, deadline_schedule, local_data, table
+from unmoor.policy.holds import (
+    budget_accounting,
+    deadline_ends,
+    local_data,
+    table,
+)
 from unmoor.policy.holds.types import Deadline
 from unmoor.policy.modes import observe_mode
 from unmoor.policy.modes.modes import get_mode, is_ranked, uses_soft_taints
@@ -107,7 +112,7 @@ def find_due_nodes(ctx: DisruptionContext, spec: RollingMethod) -> list[Node]:
     view, nodes = ctx.view, []
     for result in eligibility.scan_pass(ctx, spec.method, spec.should_disrupt).results:
         if result.candidate is None and not all(
-            v.ends_soon or deadline_schedule.gives_way_soon(v, ctx.moment) for v in result.verdicts
+            v.ends_soon or deadline_ends.gives_way_soon(v, ctx.moment) for v in result.verdicts
         ):
             continue
         node = view.node(result.verdict.subject.name)

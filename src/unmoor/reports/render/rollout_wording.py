@@ -38,6 +38,6 @@ def _describe_moves(pods: Sequence[BlockerPod]) -> str:
     text = f"{subject} between {first} and {last}" if moves[1:] else f"{subject} at {first}"
     # If the nodes before it are faster than estimated, a pod moves as soon as it may.
     if (earliest := min(pod.protected_until or moves[0] for pod in moving)) < moves[0]:
-        text += f", with no protection from {rfc3339(earliest)}"
+        text += f", but the protection ends at {rfc3339(earliest)}"
     limits = sorted({pod.limited_by for pod in moving if pod.limited_by})
     return f"{text} ({', '.join(limits)})" if limits else text
