@@ -74,6 +74,8 @@ def test_what_has_no_effect_is_named(command, items, texts):
         ("standalone", "unmoor.expirationLeadTime", True),
         ("standalone", "unmoor.drainDeadline", False),
         ("webhook", "unmoor.webhookCordonWait", False),
+        ("webhook", "timing.surgeTimeout", False),
+        ("webhook", "unmoor.driftBakeTime", True),
         ("rescue", "timing.volumeDetachTimeout", False),
         ("rescue", "unmoor.maxWait", True),
     ],
@@ -83,6 +85,14 @@ def test_the_mode_is_that_of_the_running_controller(mode, key, is_ignored):
     report = read_report(cluster(POOL, NODE, *REST, config, mode=mode), "check")
 
     assert (f"{key} has no effect in {mode} mode" in report) is is_ignored
+
+
+@pytest.mark.parametrize("mode", ["beside", "webhook"])
+def test_webhook_mode_ignores_the_surge_default_of_a_pool(mode):
+    pool = annotated(POOL, {names.SURGE_BY_DEFAULT: "false"})
+    report = read_report(cluster(pool, NODE, *REST, mode=mode), "check")
+
+    assert (f"{names.SURGE_BY_DEFAULT} has no effect" in report) is (mode == "webhook")
 
 
 def test_a_grace_period_that_every_node_has_is_not_reported():

@@ -9,7 +9,7 @@ from enum import StrEnum
 from typing import NamedTuple
 
 from unmoor.model import names
-from unmoor.model.config.scopes import ALL_MODES, STANDALONE
+from unmoor.model.config.scopes import ALL_MODES, DISRUPTING, STANDALONE
 
 
 class KeyForm(StrEnum):
@@ -55,6 +55,11 @@ def _control(key: str, kinds: tuple[str, ...], description: str, since: str = ""
     return KeySpec(key, kinds, description, is_safeguard=True, since=since, needs_adoption=True)
 
 
+def _surge_default(key: str, description: str) -> KeySpec:
+    """Return a safeguard on a pool. ``--mode webhook`` reads no pools."""
+    return KeySpec(key, POOL, description, is_safeguard=True, modes=DISRUPTING)
+
+
 USER_KEYS = (
     _safeguard(names.ADOPTED, ("NodePool",), "With a budget of 0, it hands the pool to unmoor."),
     _control(
@@ -89,19 +94,16 @@ USER_KEYS = (
         "`true` ranks the pool's nodes, `auto` taints only leaving ones, and `false` none.",
         needs_adoption=True,
     ),
-    _safeguard(
+    _surge_default(
         names.SURGE_BY_DEFAULT,
-        POOL,
         "`true`, which `unmoor adopt` sets, lets Deployments that can spare no pod surge.",
     ),
-    _safeguard(
+    _surge_default(
         names.SURGE_SINGLE_REPLICAS,
-        POOL,
         "`true` lets single replicas surge, and `false` turns off the pool's default surges.",
     ),
-    _safeguard(
+    _surge_default(
         names.SURGE_PASSES_PDBS,
-        POOL,
         "`true` lets those pass a PDB with `minAvailable: 1`, and `false` lets none pass a PDB.",
     ),
     KeySpec(names.REPLACE, NODE, "`true` has the node replaced.", needs_adoption=True),

@@ -40,9 +40,7 @@ def check_setting(identity: OperatorIdentity, subject: str, key: str) -> Iterato
 def _check_mode(
     identity: OperatorIdentity, subject: str, key: str, modes: tuple[str, ...]
 ) -> Iterator[Mistake]:
-    # The webhook shares the code of a drain beside Karpenter, so it may read the same settings.
-    running = {scopes.BESIDE if mode == scopes.WEBHOOK else mode for mode in identity.modes}
-    if running and running.isdisjoint(modes):
+    if identity.modes and set(identity.modes).isdisjoint(modes):
         cause = (
             f"{key} has no effect in {join_with_and(identity.modes)} mode "
             f"({scopes.describe_modes(modes)})"
