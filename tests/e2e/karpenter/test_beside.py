@@ -179,6 +179,9 @@ def test_it_runs_an_applied_plan(karpenter, beside, tmp_path):
 
 @pytest.mark.audits_module
 def test_the_tests_above_needed_exactly_the_granted_writes(beside):
+    # An invalid setting stops the pruning, so that comes first.
+    beside.configure(NO_HISTORY)
+    beside.until("pruning", lambda: "delete disruptions" not in beside.account.find_unused_writes())
     beside.configure(NO_HISTORY | {"unmoor.minSavingsRatio": "much"})
     beside.wait_for_event(CONFIG_MAP_NAME, "InvalidSetting")
     beside.restart()  # The event is repeated, which patches it.
