@@ -77,7 +77,8 @@ async def test_crashing_pods_halt_every_method_and_their_node_is_replaced_first(
     events = cluster.list_events("RolloutHalted", POOL)
     assert any(f"{gate.message}; {gate.remedy}" in events for gate in explanation.because)
     samples = rollout_controller.reconcile(view, now).metrics
-    assert [s.labels["reason"] for s in samples if s.value] == ["PodNotReady"]
+    halts = [s for s in samples if s.name == rollout_controller.METRIC and s.value]
+    assert [s.labels["reason"] for s in halts] == ["PodNotReady"]
     assert fleet.list_sizes(cluster) == [1]
 
     fleet.edit(cluster, "3")

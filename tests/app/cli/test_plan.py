@@ -114,7 +114,7 @@ def test_what_if_edit_triggers_expected_rollout(what_if: str, reason: str | None
             "--set settings.unmoor.minSavingsRatio=much",
             "--set: settings.unmoor.minSavingsRatio is 'much': invalid value; ",
         ),
-        ("--set settings.unmoor.leastSavng=0.2", 'did you mean "unmoor.minSavingsRatio"?'),
+        ("--set settings.unmoor.minSavngsRatio=0.2", 'did you mean "unmoor.minSavingsRatio"?'),
         ("--set pdb/shop/cart.spec.maxUnavailable=1", "the other one to null"),
         ("--set pdb/shop/cart.spec.minAvailable=-1", "such as 2 or 50%"),
         ("--set pdb/shop/cart.spec.selector.matchLabels.a=b", "whose selector changed"),

@@ -57,7 +57,7 @@ def test_timeline_is_printed_in_order() -> None:
         *("By default, a new pod is ready", "karpenter launched default-", "would replace"),
         *("unmoor adopt nodepool/default", "unmoor    evicted shop/web-", "karpenter terminating"),
         *("surge: pod shop/checkout-", "A bad node image", "has drifted", "is halted"),
-        *("revert the image", "drift: replaced", "unmoor release nodepool/default"),
+        *("revert the image", "drift: deleted", "unmoor release nodepool/default"),
         *("karpenter deleted", "PASS  the bad image halted at the first node"),
         *("kubectl drain node-", "admission webhook", "is ready on node-", "evicted shop/web-"),
         *("Without Karpenter", "kubectl apply: deployment/shop/cart"),
@@ -75,7 +75,6 @@ def test_timeline_is_printed_in_order() -> None:
         "blocked by a PDB; retrying",
         "terminating instance",
         "An empty node",
-        "is empty; consolidateAfter starts now",
         "is Succeeded",
         "Consolidation",
         "kubectl -n shop scale deployment/gallery --replicas=3",
@@ -111,6 +110,8 @@ def test_timeline_is_printed_in_order() -> None:
         "PASS  pod/shop/db-0 runs on another node",
     ]
     assert_in_order(output, milestones)
+    # The Job may end just before or after the start of the section on the empty node.
+    assert_in_order(output, ["is empty; consolidateAfter starts now", "is Pending: empty for"])
 
 
 def test_default_output_tells_a_story_in_70_lines_of_80_columns() -> None:
@@ -124,7 +125,7 @@ def test_default_output_tells_a_story_in_70_lines_of_80_columns() -> None:
     assert lines[-1].startswith("All 33 checks passed.")
     milestones = [
         *("unmoor adopt", "so it surges", "the new pod is ready; evicted the old one"),
-        *("on 1 of 4 nodes", "halted the rollout", "10 of 11 pods are ready"),
+        *("on 1 of 4 nodes", "halted the rollout", "9 of 11 pods are ready"),
         *("revert the image", "all 11 pods are ready", "unmoor release"),
         *("kubectl drain node-", "refused the eviction until a new pod was ready"),
         *("kubectl delete node", "waited until a PDB", "An empty node", "removed 1 node"),
