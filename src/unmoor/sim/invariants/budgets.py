@@ -336,6 +336,8 @@ class DrainBudgetInvariant(BudgetInvariant):
         """By the UID of the node."""
         self._deleted_at: dict[str, float] = {}
         """By provider ID: when the deletion of the node or its NodeClaim began."""
+        self._failed_uids: set[str] = set()
+        """The nodes whose drain began as that of a failed replacement."""
 
     def check(self, entry: WriteRecord, writer: str) -> Iterator[str]:
         starts = [*self._list_starts(entry, writer)]
@@ -396,13 +398,14 @@ class DrainBudgetInvariant(BudgetInvariant):
 
     def _is_exempt(self, node: JSON) -> bool:
         """Return whether unmoor may see the node as NotReady or failed, and as serving no pod."""
-        if self._is_failed_replacement(node):
+        pods = [pod for pod in self._truth.pods_on(name_of(node)) if not is_deleting(pod)]
+        is_emptied = uid_of(node) in self._failed_uids and not any(map(is_workload, pods))
+        if is_emptied or self._is_failed_replacement(node):
             return True
         outage = self._find_visible_outage(node)
         if outage is None:
             return False
         age_s = self._truth.time_s() - outage.start_s + self._history.tolerances.skew_s
-        pods = (pod for pod in self._truth.pods_on(name_of(node)) if not is_deleting(pod))
         known = (p for p in pods if self._truth.bound_at.get(uid_of(p), inf) < self._get_cutoff_s())
         return age_s >= POD_EVICTION_DELAY_S or not any(map(is_workload, known))
 
@@ -420,13 +423,16 @@ class DrainBudgetInvariant(BudgetInvariant):
         now_s = self._truth.time_s()
         if writer:
             for node, command in [*self._list_starts(entry, writer)]:
-                if not self._is_exempt(node):
+                if self._is_failed_replacement(node):
+                    self._failed_uids.add(uid_of(node))
+                elif not self._is_exempt(node):
                     self._drains[uid_of(node)] = _Drain(name_of(command), writer, now_s)
         if (kind := kind_of(obj)) in {"Node", "NodeClaim"} and is_deleting(obj):
             holder = obj["spec"] if kind == "Node" else get_status(obj)
             self._deleted_at.setdefault(holder.get("providerID", "-"), now_s)
         elif kind == "Node" and names.DISRUPTION not in get_annotations(obj):
             self._drains.pop(uid_of(obj), None)
+            self._failed_uids.discard(uid_of(obj))
         super().record(entry, writer)
 
 
