@@ -6,19 +6,16 @@ Run ``make docs`` afterwards, as for ``halted_rollout``.
 """
 
 import argparse
-import gzip
 from pathlib import Path
 
+from hack.data.example_dumps import read_dump, write_example
 from tests.support.model.v1_manifests import node_pool
 from tests.support.sim.cluster import TYPES_BY_NAME
 from tests.support.sim.simulated_cluster import STANDALONE, SimulatedCluster
 from unmoor.model import kinds, names
 from unmoor.model.moment import HOUR, MINUTE
-from unmoor.reports.dump.writer import encode_dump
-from unmoor.sim import fixtures, virtual_time
+from unmoor.sim import fixtures
 from unmoor.sim.node.kubelet import RUN_SECONDS
-from unmoor.snapshot.loader import SnapshotOptions
-from unmoor.snapshot.sources import live
 
 PATH = Path(__file__).resolve().parents[2] / "examples/deadline-rollout.json.gz"
 POOL = kinds.NODE_POOLS.ref("shop")
@@ -56,12 +53,9 @@ async def dump() -> bytes:
         }
         cluster.server.patch(POOL, patch)
         await cluster.run_for(10 * MINUTE)
-        inventory = SnapshotOptions(keeps_raw=True).inventory(lambda _: None)
-        await live.read_cluster(cluster.env.api, cluster.env.clock, inventory)
-    return encode_dump(inventory)
+        return await read_dump(cluster)
 
 
 if __name__ == "__main__":
     argparse.ArgumentParser(description=__doc__).parse_args()
-    PATH.write_bytes(gzip.compress(virtual_time.run(dump()), mtime=0))
-    print(f"wrote examples/{PATH.name}")
+    write_example(PATH, dump())

@@ -7,19 +7,16 @@ controller's timing would change its names and times.
 """
 
 import argparse
-import gzip
 from pathlib import Path
 
+from hack.data.example_dumps import read_dump, write_example
 from tests.support.model.v1_manifests import node_pool
 from tests.support.sim.cluster import TYPES_BY_NAME
 from tests.support.sim.simulated_cluster import STANDALONE, SimulatedCluster
 from unmoor.model import kinds
 from unmoor.model.moment import MINUTE
-from unmoor.reports.dump.writer import encode_dump
-from unmoor.sim import fixtures, virtual_time
+from unmoor.sim import fixtures
 from unmoor.sim.node.pod_start import STUCK
-from unmoor.snapshot.loader import SnapshotOptions
-from unmoor.snapshot.sources import live
 
 PATH = Path(__file__).resolve().parents[2] / "examples/halted-rollout.json.gz"
 NODES = 5
@@ -37,12 +34,9 @@ async def dump() -> bytes:
         bad = {"metadata": {"labels": {STUCK: "ImagePullBackOff"}}}
         cluster.server.patch(kinds.NODE_POOLS.ref("shop"), {"spec": {"template": bad}})
         await cluster.run_for(12 * MINUTE)
-        inventory = SnapshotOptions(keeps_raw=True).inventory(lambda _: None)
-        await live.read_cluster(cluster.env.api, cluster.env.clock, inventory)
-    return encode_dump(inventory)
+        return await read_dump(cluster)
 
 
 if __name__ == "__main__":
     argparse.ArgumentParser(description=__doc__).parse_args()
-    PATH.write_bytes(gzip.compress(virtual_time.run(dump()), mtime=0))
-    print(f"wrote examples/{PATH.name}")
+    write_example(PATH, dump())

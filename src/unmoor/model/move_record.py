@@ -13,7 +13,7 @@ from unmoor.model.core.meta import Struct
 from unmoor.model.moment import MIN_TIME
 
 MAX_STORED_BYTES = 384 * 1024
-"""The records of one Disruption, which are about a thousand. etcd allows an object 1.5 MiB."""
+"""The space for one Disruption's records, about a thousand. etcd allows an object 1.5 MiB."""
 ORDINARY_SHARE = 0.75
 """The rest of the space is kept for the moves that overrode a protection."""
 

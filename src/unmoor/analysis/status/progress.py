@@ -32,9 +32,9 @@ from unmoor.policy.verdict import EVENTUAL_METHODS, Hold, Method, Reason
 MAX_SIMULATED_NODES = 3
 """The cause is sought for this many nodes of each pool and method, as each needs a simulation."""
 FIRST_PASS_S = 30.0
-"""The controller has looked at a node that has been due for this long."""
+"""A node that has been due for this long has been seen by the controller."""
 INTERFERENCE = frozenset({Reason.MANUALLY_UNCORDONED, Reason.NODE_UPDATE_REJECTED})
-"""These holds end by themselves, but come back for as long as something works against unmoor."""
+"""These holds end by themselves, but return for as long as something undoes unmoor's writes."""
 _WAIT_REMEDY = "if none starts within a minute, read the controller's log"
 
 

@@ -56,7 +56,7 @@ def report(
     ctx: DisruptionContext, held: Iterable[NodeHolds], sent: SentWarnings
 ) -> Step[SentWarnings]:
     view, moment = ctx.view, ctx.moment
-    # Karpenter or nothing replaces an observed node, so unmoor has nothing to announce.
+    # unmoor does not replace a node that it only observes, so there is nothing to announce.
     own = (node for node in held if all(h.reason is not Reason.OBSERVED for h in node.holds))
     blockers = list_blockers(ctx, own)
     # A PDB stops blocking for a moment whenever one of its pods moves, which must not reset this.

@@ -45,7 +45,7 @@ SHORT_SPOT_NOTICE_S = 30.0
 WARNING_EVENT = "SpotInterrupted"
 """If Karpenter is draining a node already, this event is its only sign of a spot warning."""
 _HANDLER = "aws-node-termination-handler"
-"""It gives up after two minutes, whatever it drains for, and the instance then ends."""
+"""The handler gives up after two minutes for any kind of event, and the instance then ends."""
 _SHORT_NOTICE_PROVIDERS = ("gce://", "azure://")
 _WARNING_TAINTS = (f"{_HANDLER}/spot-itn", "cloud.google.com/impending-node-termination")
 _WARNING_CONDITION = "PreemptionScheduled"

@@ -235,7 +235,7 @@ class _Backlog(NamedTuple):
     holds: Sequence[_Wait]
     longest_queue: WorkloadQueue | None
     protected_until: float
-    """When the last node is gone whose protections give way to a deadline."""
+    """When all nodes whose protections give way to a deadline are gone."""
 
 
 def _read_backlog(

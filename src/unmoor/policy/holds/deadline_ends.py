@@ -24,7 +24,7 @@ def add_end(view: View, node: Node, hold: Hold, moment: Moment) -> Hold:
     at = get_give_way_time(view, node, moment)
     if at is None or (hold.until and hold.until <= at):
         return hold
-    # A due time is always the present, which would make each pass publish another message.
+    # Once due, the time follows the clock, so naming it would change the message in each pass.
     when = "now" if at <= moment.wall else f"by {rfc3339(at)}"
     return replace(
         hold,
