@@ -22,6 +22,7 @@ import yaml
 
 from hack.docs import (
     cases,
+    checks,
     command_output,
     demo_images,
     holds,
@@ -120,6 +121,7 @@ PAGES = (
                 "model/keys.py",
                 keys.render_lines,
             ),
+            ("checks.md", "Checks", "analysis/check/rules.py", checks.render_lines),
             ("holds.md", "Holds", "policy/holds/table.py", holds.render_lines),
             ("metrics.md", "Metrics", "app/observability/metric_definitions.py", metrics_lines),
             ("reasons.md", "Reasons", "policy/verdict.py", reasons.render_lines),

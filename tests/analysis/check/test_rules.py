@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from pathlib import Path
 from typing import Any
 
 import msgspec
@@ -36,7 +35,8 @@ from tests.support.policy.priced_cluster import (
     pod,
 )
 from unmoor.analysis.check import applications
-from unmoor.analysis.check.finding import RULES, Finding
+from unmoor.analysis.check.finding import Finding
+from unmoor.analysis.check.rules import RULES
 from unmoor.analysis.check.runner import run_checks
 from unmoor.analysis.explain.pod import explain_pod
 from unmoor.lifecycle.shutdown import node_patches
@@ -428,9 +428,7 @@ def test_rule_reports_only_its_own_problem(rule: str, common: Any, bad: Any, goo
     assert run_check(common, good) == ()
 
 
-def test_every_rule_is_tested_and_documented() -> None:
-    page = (Path(__file__).parents[3] / "docs/reference/checks.md").read_text()
-
+def test_every_rule_is_tested() -> None:
     # These need settings, facts or manifests, and are tested with them.
     elsewhere = {"manifest-invalid", "value-unknown", "window-misses-expiry", "alert-query-holds"}
     elsewhere |= {"repair-blocked", "repair-condition-missing", "commitment-overpriced"}
@@ -458,7 +456,6 @@ def test_every_rule_is_tested_and_documented() -> None:
     }
 
     assert {rule for rule, *_ in (*CASES, *ADOPTION_CASES)} == set(RULES) - elsewhere
-    assert [rule for rule, (level, _) in RULES.items() if f"`{rule}` | {level}" not in page] == []
 
 
 def test_finding_includes_object_cause_cost_and_fix() -> None:

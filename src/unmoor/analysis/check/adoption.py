@@ -10,13 +10,8 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 
 import msgspec
 
-from unmoor.analysis.check.finding import (
-    UNSAFE_RULES,
-    CheckContext,
-    Finding,
-    Severity,
-    get_adopted_impact,
-)
+from unmoor.analysis.check.finding import CheckContext, Finding
+from unmoor.analysis.check.rules import RULES, Severity, prevents_adoption
 from unmoor.analysis.diagnosis.focus import FocusedContext
 from unmoor.analysis.mistakes.values import list_blocking_errors
 from unmoor.engine.node_prices import describe_pool_overlays
@@ -102,7 +97,7 @@ class Difference(msgspec.Struct, frozen=True):
 
 
 def make_difference(rule: str, cause: str, remedy: str, nodes: Iterable[str] = ()) -> Difference:
-    return Difference(rule, rule in UNSAFE_RULES, cause, remedy, tuple(sorted(set(nodes))))
+    return Difference(rule, prevents_adoption(rule), cause, remedy, tuple(sorted(set(nodes))))
 
 
 def list_differences(cluster: CheckContext, facts: HandoverFacts, name: str) -> list[Difference]:
@@ -160,7 +155,7 @@ def check_handovers(cluster: CheckContext, facts: HandoverFacts) -> Iterator[Fin
                 continue
             is_skipped = found.rule == "adopt-pool-unserved" and permission.is_handed_over(pool)
             rule = "handover-unserved" if is_skipped else found.rule
-            impact = get_adopted_impact(rule) if permission.is_handed_over(pool) else ""
+            impact = RULES[rule].impact if permission.is_handed_over(pool) else ""
             finding = cluster.make_finding(
                 rule, subject, found.cause, found.remedy, found.nodes, impact=impact
             )

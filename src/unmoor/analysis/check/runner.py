@@ -24,7 +24,8 @@ from unmoor.analysis.check import (
     surges,
     workloads,
 )
-from unmoor.analysis.check.finding import CheckContext, Finding, Severity
+from unmoor.analysis.check.finding import CheckContext, Finding
+from unmoor.analysis.check.rules import Severity
 from unmoor.analysis.mistakes.objects import list_mistakes
 from unmoor.analysis.mistakes.unread import check_unadopted_pools
 from unmoor.analysis.shutdown_preview import ShutdownOverrides

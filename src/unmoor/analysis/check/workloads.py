@@ -9,8 +9,9 @@ from collections import Counter
 from collections.abc import Iterator
 from functools import partial
 
-from unmoor.analysis.check.finding import RULES, CheckContext, Finding
+from unmoor.analysis.check.finding import CheckContext, Finding
 from unmoor.analysis.check.local_volumes import find_limited_pods
+from unmoor.analysis.check.rules import RULES
 from unmoor.analysis.diagnosis.fixes import describe_fix
 from unmoor.engine.pods import replacement
 from unmoor.engine.pods.pod_info import required_anti_affinity
@@ -69,7 +70,7 @@ def check_jobs(cluster: CheckContext) -> Iterator[Finding]:
 def _report_work(
     cluster: CheckContext, rule: str, name: str, message: str, fix: str, pods: list[Pod]
 ) -> Finding:
-    impact, nodes = RULES[rule][1], (pod.node_name for pod in pods)
+    impact, nodes = RULES[rule].impact, (pod.node_name for pod in pods)
     if cluster.is_keeping_a_node("running-work", pods):
         impact += ", so consolidation keeps them, and drift and expiration wait for the pods"
     return cluster.make_finding(rule, name, message, fix, nodes, impact=impact)

@@ -77,16 +77,14 @@ def check(
     Shutdown checks use the configuration that each node's agent reports, or --config and the
     shutdown flags for all nodes.
     """
-    from unmoor.analysis.check import finding  # noqa: PLC0415
+    from unmoor.analysis.check.rules import RULES  # noqa: PLC0415
     from unmoor.analysis.check.runner import run_checks  # noqa: PLC0415
     from unmoor.reports.render import reports  # noqa: PLC0415 - heavy
     from unmoor.snapshot.loader import without_gc  # noqa: PLC0415
 
     for rule in (pattern.partition(":")[0] for pattern in ignore):
-        if rule not in finding.RULES:
-            raise click.UsageError(
-                f"--ignore: unknown rule {rule!r}; use {', '.join(finding.RULES)}"
-            )
+        if rule not in RULES:
+            raise click.UsageError(f"--ignore: unknown rule {rule!r}; use {', '.join(RULES)}")
     with without_gc(), status_line() as progress:
         snapshot = read_snapshot(source, edits=kwargs["edits"])
         if snapshot.is_manifests:
