@@ -101,8 +101,8 @@ def _describe_crd_remedy(required: list[Resource[Any]], missing: list[Resource[A
         return f"install the CRD with `{APPLY_DISRUPTION_CRD}`"
     flag = " --api v1" if NODE_CLAIMS in required else ""
     remedy = (
-        f"add the missing CRDs with `unmoor crds{flag} | kubectl create -f -`, which leaves "
-        "existing ones as they are"
+        f"add the missing CRDs with `unmoor crds --mode standalone{flag} | kubectl create -f -`, "
+        "which leaves existing ones as they are"
     )
     if NODE_CLAIMS in required and NODE_CLAIMS not in missing:
         return f"if Karpenter runs in this cluster, use --mode beside; otherwise {remedy}"

@@ -120,7 +120,8 @@ async def test_missing_crds_are_reported_with_remedy(cluster: LoopbackCluster) -
     assert error == (
         "unmoor: the API server does not serve disruptions.unmoor.dev/v1alpha1, "
         "machines.karpenter.sh/v1alpha5: add the missing CRDs with "
-        "`unmoor crds | kubectl create -f -`, which leaves existing ones as they are"
+        "`unmoor crds --mode standalone | kubectl create -f -`, "
+        "which leaves existing ones as they are"
     )
 
 

@@ -423,7 +423,7 @@ def test_a_cooldown_is_not_offered_as_a_fix() -> None:
 def test_a_shortened_summary_has_whole_sentences_and_its_cautions(kinds: int) -> None:
     plan, caution = halving_plan(10), "a reservation does not count; correct it"
     risks = [PlanRisk(kind, f"shop/{kind}", "", f"Job shop/{kind}") for kind in [*RiskKind][:kinds]]
-    blocked = (PlanSkipReason("drift", Reason.PDB_BLOCKED, "a PDB blocks it"),)
+    blocked = (PlanSkipReason("drift", Reason.PDB_BLOCKED, "a PDB blocks it", ends="by-user"),)
     remedy = f"relax it (first this; then that); {'or do something else ' * 10}instead"
     plan = replace(
         with_risks(plan, *risks),

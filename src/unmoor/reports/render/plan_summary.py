@@ -39,7 +39,6 @@ from unmoor.model.formatting import (
 from unmoor.model.moment import MAX_TIME, rfc3339
 from unmoor.model.names import DO_NOT_DISRUPT
 from unmoor.policy.cost.savings import sum_usd
-from unmoor.policy.holds import table
 from unmoor.policy.verdict import Ends, Method, Reason
 from unmoor.reports.render import plan_cautions, plan_comparison
 from unmoor.reports.render.plan_wording import (
@@ -466,15 +465,13 @@ def _describe_rollouts(plan: PlanDocument) -> Iterator[str]:
         for ends in (Ends.SOON, Ends.AT_TIME)
         if estimate.ends_at
     }
-    # A plan that an older release has saved does not say how its holds end.
-    protections = {reason for rule in table.PROTECTIONS for reason in rule.reasons}
     for rolling_method in ROLLING_METHODS:
         blocked = {
             node.name: skip.reason
             for node in plan.nodes
             for skip in node.skip_reasons
             if skip.method == rolling_method
-            and (skip.ends or skip.reason in protections)
+            and skip.ends
             and (skip.method, node.node_pool, skip.ends) not in waits
         }
         if blocked:
