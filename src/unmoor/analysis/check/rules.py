@@ -574,15 +574,15 @@ GENERAL_RULES = {
     "handover-incomplete": Rule(
         Severity.ERROR,
         (
-            "a pool with only the annotation, or only the budget, of a handover. The budget alone "
-            "freezes the pool"
+            "a pool with only the annotation, or only the budget, that `adopt` adds. With the "
+            "budget alone, no controller disrupts the pool"
         ),
         "unmoor disrupts none of its nodes",
     ),
     "handover-without-budget": Rule(
         Severity.ERROR,
         (
-            "an adopted pool whose only budget is that of the handover, so that it has lost the "
+            "an adopted pool whose only budget is the one that `adopt` adds, so it has lost the "
             'default of 10%. Write `nodes: "100%"` if you want no limit'
         ),
         "no budget limits the disruption of its nodes",
@@ -922,7 +922,7 @@ ADOPTION_RULES = {
         Severity.INFO,
         (
             "a pool that Argo CD, Flux, Config Sync, Terraform or Helm manages, or whose budgets "
-            "come from an applied manifest, unless the applied manifest has the handover"
+            "come from an applied manifest, unless the applied manifest has unmoor's patch"
         ),
         "a sync may revert the handover, or half of it",
     ),
