@@ -44,6 +44,10 @@ IGNORED = {
         [rolled_pool(template={"terminationGracePeriod": "1h"}), NODE, *REST],
         ("terminationGracePeriod (1h) applies only to new nodes", "1 existing node", *DEADLINE),
     ),
+    "empty deadline": (
+        [rolled_pool(annotations={names.ROLLOUT_DEADLINE: ""}), NODE, *REST],
+        (*DEADLINE, "no deadline applies", "use a positive duration"),
+    ),
     "misspelled key": (
         [POOL, annotated(NODE, {"unmoor.dev/replase": "true"}), *REST],
         ("node/a", "did you mean unmoor.dev/replace?"),

@@ -16,6 +16,7 @@ from unmoor.model.karpenter.node_claim import parse_seconds
 from unmoor.model.karpenter.node_pool import NodePool
 from unmoor.model.state.snapshot import OperatorIdentity, View
 from unmoor.model.validation import truncate_text
+from unmoor.policy.drain import rollout_deadline
 from unmoor.policy.modes.permission import is_handed_over
 from unmoor.policy.schedules import pod_windows, windows
 
@@ -61,7 +62,7 @@ def check_grace_period(view: View, pool: NodePool) -> Iterator[Mistake]:
     """A NodeClaim keeps the ``terminationGracePeriod`` with which it was created."""
     period = pool.spec.template.spec.termination_grace_period
     # With a deadline, the user has already done all that can be done for the existing nodes.
-    if not period or names.ROLLOUT_DEADLINE in pool.metadata.annotations:
+    if not period or rollout_deadline.read(pool):
         return
     if older := [
         claim

@@ -64,9 +64,9 @@ def _find_problems(annotations: Mapping[str, str]) -> Iterator[tuple[str, str, s
         value = annotations.get(mark, "")
         if value.strip().lower() not in {"", names.TRUE, names.FALSE}:
             yield mark, value, "it is treated as false", "use true or false"
-    value = annotations.get(names.ROLLOUT_DEADLINE, "")
-    if value and rollout_deadline.parse(value) is None:
-        yield names.ROLLOUT_DEADLINE, value, "no deadline applies", rollout_deadline.REMEDY
+    deadline = annotations.get(names.ROLLOUT_DEADLINE)
+    if deadline is not None and rollout_deadline.parse(deadline) is None:
+        yield names.ROLLOUT_DEADLINE, deadline, "no deadline applies", rollout_deadline.REMEDY
     value = annotations.get(names.PAUSED, "")
     if (parsed := pause.parse_pause(value)) is not None and parsed.parse_error:
         yield names.PAUSED, value, parsed.parse_error, pause.INVALID_TIME_REMEDY
