@@ -84,6 +84,8 @@ class HandoverFacts(msgspec.Struct, frozen=True, kw_only=True):
     chart_forbids_surge: bool = False
     """Set if the input has chart values, and they do not permit surges."""
     is_old_dump: bool = False
+    has_webhook: bool = False
+    """Set if a controller that does not only observe reports its eviction webhook as reachable."""
 
 
 class Difference(msgspec.Struct, frozen=True):

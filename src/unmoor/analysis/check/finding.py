@@ -5,17 +5,22 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable
 
 from msgspec import UNSET, UnsetType
+from msgspec.structs import replace
 
 from unmoor.analysis.check.rules import RULES, Severity, describe_impact
 from unmoor.analysis.diagnosis.focus import FocusedContext
 from unmoor.analysis.plan.schema import ReportStruct
+from unmoor.model.config import scopes
+from unmoor.model.config.settings import ANNOTATED
 from unmoor.model.core.pod import Pod
 from unmoor.model.formatting import format_cost, pluralize
+from unmoor.model.karpenter.api import Origin
 from unmoor.model.kinds import PODS
 from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
 from unmoor.policy import pods
 from unmoor.policy.cost.savings import NodePricer
+from unmoor.policy.drain import drainers
 from unmoor.policy.drain.forced_drain import get_grace_period_s
 from unmoor.policy.holds import table
 from unmoor.policy.holds.types import HoldContext
@@ -52,7 +57,14 @@ class Finding(ReportStruct):
 class CheckContext:
     """State shared by all checks. ``evictable`` lists the bound pods that a drain would evict."""
 
-    def __init__(self, view: View, moment: Moment, progress: Callable[[str], None]) -> None:
+    def __init__(
+        self,
+        view: View,
+        moment: Moment,
+        progress: Callable[[str], None],
+        *,
+        has_webhook: bool = False,
+    ) -> None:
         self.view, self.moment, self.progress = view, moment, progress
         self.ctx = FocusedContext(view, moment)
         # An outage passes, so it must not make a pool look unusable or a pod immovable.
@@ -72,6 +84,23 @@ class CheckContext:
                 candidate = Candidate(node, node_claim, node_pool, blocking)
                 self.managed.setdefault(node_pool.name, []).append(candidate)
         self._costs = NodePricer(view)
+        self._guarded = view
+        if has_webhook and view.settings.surge != ANNOTATED:
+            self._guarded = view.freeze()
+            self._guarded.settings = replace(view.settings, surges_on_every_node=True)
+
+    def get_surge_view(self, pod: Pod) -> View:
+        """Return the view in which to decide on the pod's surge.
+
+        Where only other clients drain, the eviction webhook surges as in a newly adopted pool.
+        """
+        view, node = self.view, self.view.node(pod.node_name)
+        if self._guarded is view or node is None or drainers.is_opted_out(node):
+            return view
+        pool = view.node_pool(node.node_pool_name)
+        runs_commands = not set(view.identity.modes).isdisjoint(scopes.DISRUPTING)
+        has_commands = runs_commands and pool is not None and pool.origin is not Origin.NODE_GROUP
+        return view if has_commands else self._guarded
 
     def make_finding(
         self,

@@ -112,7 +112,11 @@ def _check_exhausted(
     view = cluster.view
     replicas = max(len(pods), _count_desired_replicas(view, pods))
     ready = [pod for pod in pods if pod.is_ready and not pod.is_released]
-    held = [pod for pod in ready if not surge_eligibility.passes_pdb(view, pod, pdb)]
+    held = [
+        pod
+        for pod in ready
+        if not surge_eligibility.passes_pdb(cluster.get_surge_view(pod), pod, pdb)
+    ]
     if not held and (ready or any(pod.is_released for pod in pods)):
         return
     refusal = surge_advice.advise_on_pdb(view, held[0], pdb)[0] if held else ""

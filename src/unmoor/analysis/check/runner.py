@@ -93,7 +93,7 @@ def run_checks(
     facts: adoption.HandoverFacts = adoption.HandoverFacts(),
 ) -> tuple[Finding, ...]:
     """Return the findings sorted by severity, rule and cost, except ``ignored`` rules."""
-    cluster = CheckContext(view, moment, progress)
+    cluster = CheckContext(view, moment, progress, has_webhook=facts.has_webhook)
     slow = (check for rule, check in _SLOW_CHECKS.items() if rule not in ignored)
     results = [finding for check in (*_CHECKS, *slow) for finding in check(cluster)]
     # A manifest may belong to a pool that was adopted with the command.

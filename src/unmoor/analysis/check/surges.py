@@ -28,7 +28,8 @@ def check_surges(cluster: CheckContext) -> Iterator[Finding]:
     exposed: list[Pod] = []
     if surge_eligibility.is_possible(view):
         for pod in cluster.evictable:
-            decision = surge_eligibility.decide(view, pod) if pod.is_ready else None
+            own = cluster.get_surge_view(pod)
+            decision = surge_eligibility.decide(own, pod) if pod.is_ready else None
             if decision is not None and decision.obstacle and not decision.is_default:
                 value, _ = surge_eligibility.get_annotation(view, pod) or (names.TRUE, "")
                 # An invalid value is reported as a mistake.
@@ -53,7 +54,9 @@ def check_surges(cluster: CheckContext) -> Iterator[Finding]:
 def check_spreads(cluster: CheckContext) -> Iterator[Finding]:
     view = cluster.view
     spread = (pod for pod in cluster.evictable if _may_skew_spread(view, pod))
-    surging = (pod for pod in spread if surge_eligibility.will_surge(view, pod))
+    surging = (
+        pod for pod in spread if surge_eligibility.will_surge(cluster.get_surge_view(pod), pod)
+    )
     if workloads := sorted(cluster.group_by_workload(surging)):
         message = (
             "the topology spreads of these Deployments count the old pod during a surge: "

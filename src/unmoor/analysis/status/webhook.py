@@ -20,10 +20,10 @@ from unmoor.analysis.status.schema import (
     WebhookState,
     WebhookStatus,
 )
-from unmoor.analysis.status.setup import Setup, find_leader
+from unmoor.analysis.status.setup import Setup, find_leader, list_leaders
 from unmoor.model import names
 from unmoor.model.formatting import format_names
-from unmoor.model.installation import Leader
+from unmoor.model.installation import Installation, Leader
 from unmoor.model.kinds import PODS, VALIDATING_WEBHOOKS, object_ref
 from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
@@ -47,6 +47,14 @@ def assume_webhook_mode(view: View, setup: Setup) -> Setup:
         return setup
     message = "not found: no namespace has a Lease of unmoor"
     return setup._replace(controller=replace(setup.controller, message=message, mode="webhook"))
+
+
+def is_protecting(installation: Installation, now: datetime) -> bool:
+    """Return whether the webhook holds the evictions of other clients."""
+    return any(
+        leader.webhook == names.WEBHOOK_REACHABLE and leader.name != names.OBSERVER_LEASE
+        for leader in list_leaders(installation, now)
+    )
 
 
 def check_webhook(

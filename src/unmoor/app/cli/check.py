@@ -79,6 +79,7 @@ def check(
     """
     from unmoor.analysis.check.rules import RULES  # noqa: PLC0415
     from unmoor.analysis.check.runner import run_checks  # noqa: PLC0415
+    from unmoor.analysis.status.webhook import is_protecting  # noqa: PLC0415
     from unmoor.reports.render import reports  # noqa: PLC0415 - heavy
     from unmoor.snapshot.loader import without_gc  # noqa: PLC0415
 
@@ -94,6 +95,7 @@ def check(
         facts = replace(
             facts,
             is_old_dump=snapshot.is_old_dump,
+            has_webhook=is_protecting(snapshot.installation, snapshot.moment.wall),
             has_price_list=bool(source.prices),
             chart_forbids_surge=snapshot.chart_forbids_surge,
         )
