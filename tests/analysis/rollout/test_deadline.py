@@ -247,3 +247,39 @@ def test_a_plan_blames_no_workload_for_a_pod_that_a_running_command_moves():
     ]
 
     assert (planned["deadline"]["isMet"], planned.get("blockers")) == (True, None)
+
+
+def running_canary():
+    revision = read(cluster(None)).revision
+    command = drift_command("drift-1", "busy", revision=revision, phase="Launching")
+    command = merge(command, {"metadata": {"creationTimestamp": after(seconds=-20)}})
+    return [command, *busy_node("busy", "Drifted", annotations={names.DISRUPTION: "drift-1"})]
+
+
+def read_both_forecasts(items):
+    [status] = json.loads(run(items, "rollout", "status", "-o", "json"))["pools"]
+    [planned] = plan(items)["rollouts"]
+    return status["deadline"], planned["deadline"]
+
+
+def test_a_node_whose_pod_fits_nowhere_is_late_already_while_the_canary_runs():
+    node, claim, web = busy_node("pinned", "Drifted")
+    pinned = [node, claim, merge(web, {"spec": {"nodeSelector": {"disk": "ssd"}}})]
+    items = cluster(after(hours=4), nodes=1, more=[*running_canary(), *pinned])
+
+    for deadline in read_both_forecasts(items):
+        assert deadline["lateNodes"] == ["pinned"]
+        assert "disk" in deadline["obstacles"][0]["message"]
+
+
+def test_no_report_expects_a_pool_that_gets_no_new_nodes_to_meet_its_deadline():
+    pool, *others = cluster(after(hours=4), nodes=2, more=running_canary())
+    failing = {"type": "NodeRegistrationHealthy", "status": "False", "message": "no node joins"}
+    conditions = [*pool["status"]["conditions"], failing]
+
+    status, planned = read_both_forecasts(
+        [merge(pool, {"status": {"conditions": conditions}}), *others]
+    )
+
+    assert planned == status
+    assert "no node joins" in status["obstacles"][0]["message"]

@@ -16,7 +16,7 @@ from unmoor.analysis.plan.commands import MONEY_DIGITS, round_hourly, to_monthly
 from unmoor.analysis.plan.lower_bound import compute_lower_bound
 from unmoor.analysis.plan.planner import Planner, PlanScope
 from unmoor.analysis.plan.projection import Projection
-from unmoor.analysis.plan.rollouts import describe_blockers, describe_deadline
+from unmoor.analysis.plan.rollouts import describe_blockers, describe_deadline, list_drifted_nodes
 from unmoor.engine.scheduling.nodes import PodUsageCache
 from unmoor.model import names, resources
 from unmoor.model.cloudprovider.types import has_estimated_price
@@ -35,13 +35,7 @@ from unmoor.policy.context.context import DisruptionContext
 from unmoor.policy.cost import objective
 from unmoor.policy.drain import max_wait, rollout_deadline
 from unmoor.policy.forecast.estimate import estimate_drift
-from unmoor.policy.forecast.node_holds import (
-    NodeHolds,
-    index_holds,
-    is_held,
-    list_due_nodes,
-    to_hold,
-)
+from unmoor.policy.forecast.node_holds import index_holds, is_held, to_hold
 from unmoor.policy.methods.registry import select_methods
 from unmoor.policy.modes.modes import get_mode
 from unmoor.policy.pods import get_top_owner
@@ -234,7 +228,8 @@ def _estimate_rollouts(
 ) -> Iterator[schema.PlanRollout]:
     """Yield an estimate for each pool if the plan names drift, or else for those with controls.
 
-    A plan may end long before its rollouts do.
+    A plan may end long before its rollouts do. Like that of ``rollout status``, the estimate
+    includes the time that running commands still need.
     """
     scope = final.scope
     if scope.methods and Method.DRIFT not in scope.methods:
@@ -244,13 +239,11 @@ def _estimate_rollouts(
     ]
     if not pools:
         return
-    ctx = DisruptionContext(initial, initial.moment)
+    ctx = DisruptionContext(initial.with_running_commands(), initial.moment)
     ctx.candidate_cache.restrict(scope.includes)
     lengths_s = [c.duration_seconds for c in commands if c.method == Method.DRIFT and c.moves]
     assumed = (mean(lengths_s), "as in the plan") if lengths_s else None
-    due = list_due_nodes(ctx, Method.DRIFT, final.verdicts)
-    if initial.unfinished:
-        due = _drop_temporary_floors(due, final)
+    due = list_drifted_nodes(ctx, final.verdicts)
     estimates = estimate_drift(ctx, assumed, held=index_holds(due))
     for pool in pools:
         if (found := estimates.get(pool.name)) is None:
@@ -268,17 +261,6 @@ def _estimate_rollouts(
                 deadline or UNSET,
                 blockers or UNSET,
             )
-
-
-def _drop_temporary_floors(due: Sequence[NodeHolds], final: Planner) -> list[NodeHolds]:
-    """Drop the floors that hold a node only because a running command has pods left to move."""
-    floors = {Reason.MAX_UNAVAILABLE, Reason.LAST_REPLICA}
-    at_end = list_due_nodes(final.new_context(), Method.DRIFT, ())
-    lasting = {hold.pods for node in at_end for hold in node.holds if hold.reason in floors}
-    return [
-        node._replace(holds=[h for h in node.holds if h.reason not in floors or h.pods in lasting])
-        for node in due
-    ]
 
 
 def _has_rollout_controls(view: Projection, pool: NodePool) -> bool:

@@ -388,6 +388,22 @@ class Projection(View):
         for disruption in running:
             self._mark_succeeded(disruption)
 
+    def with_running_commands(self) -> Projection:
+        """Return a copy with the edits, in which the input's commands have yet to finish.
+
+        Once time has been advanced, they are taken to have finished.
+        """
+        running = [command for command in self.unfinished.values() if command.is_running]
+        if not running or self.moment != self.read_at:
+            return self
+        present = Projection(self, self.moment)
+        for command in running:
+            present.put(command)
+        for node in (node for node in self.sorted(kinds.NODES) if node.is_deleting):
+            if (read := self.original.node(node.name)) and not read.is_deleting:
+                present.put(with_meta(node, deletion_timestamp=None))
+        return present
+
     def _finish_partial_drains(self) -> None:
         """Make the room on which running commands count, and remove the taints that they set."""
         for command in self.disruptions_with_partial_drains():

@@ -6,16 +6,35 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from datetime import datetime
 
 from unmoor.analysis.plan import deadline_obstacles
-from unmoor.analysis.plan.schema import BlockerPod, BlockerWorkload, DeadlineStatus
+from unmoor.analysis.plan.schema import (
+    BlockerPod,
+    BlockerWorkload,
+    DeadlineStatus,
+)
 from unmoor.analysis.surge_advice import offer_surges
 from unmoor.model.karpenter.node_pool import NodePool
 from unmoor.model.moment import add_seconds
 from unmoor.policy.context.context import DisruptionContext
+from unmoor.policy.drain import rollout_deadline
 from unmoor.policy.forecast import deadlines
 from unmoor.policy.forecast.blockers import BlockingPod, list_blockers
 from unmoor.policy.forecast.estimate import RolloutEstimate
-from unmoor.policy.forecast.node_holds import NodeHolds, index_holds, may_last
-from unmoor.policy.verdict import Hold, Method, Scope
+from unmoor.policy.forecast.node_holds import NodeHolds, index_holds, list_due_nodes, may_last
+from unmoor.policy.methods import drift
+from unmoor.policy.replacement.rolling_replacement import find_unremovable
+from unmoor.policy.verdict import Hold, Method, Scope, Verdict
+
+
+def list_drifted_nodes(ctx: DisruptionContext, verdicts: Iterable[Verdict]) -> list[NodeHolds]:
+    """Return the drifted nodes with their holds, and with what a search's ``verdicts`` add.
+
+    A search skips the nodes that wait for a canary or a budget. Those that have a deadline get its
+    quick check here, so that a pod which fits nowhere is known before its turn.
+    """
+    candidates = ctx.candidate_cache.candidates.values()
+    urgent = [c for c in candidates if rollout_deadline.get_deadline(ctx.view, c.node)]
+    unremovable = find_unremovable(ctx, drift.ROLLING_METHOD, urgent)
+    return list_due_nodes(ctx, Method.DRIFT, (*unremovable.values(), *verdicts))
 
 
 def describe_deadline(

@@ -23,9 +23,10 @@ from unmoor.analysis.diagnosis.disruption import describe_state, describe_withou
 from unmoor.analysis.diagnosis.failure import REVERT, RolloutFailure, find_failure
 from unmoor.analysis.diagnosis.focus import FocusedContext
 from unmoor.analysis.diagnosis.launches import find_replacement_failure
-from unmoor.analysis.plan.rollouts import describe_blockers, describe_deadline
+from unmoor.analysis.plan.rollouts import describe_blockers, describe_deadline, list_drifted_nodes
 from unmoor.analysis.plan.schema import BlockerWorkload, DeadlineObstacle, DeadlineStatus
 from unmoor.analysis.rollout import unmarked_drift
+from unmoor.analysis.rollout.failures import correct_deadline
 from unmoor.analysis.rollout.schema import (
     NodeProgress,
     PoolRollout,
@@ -106,8 +107,8 @@ def get_status(
     elif has_old_nodes and (launch := find_replacement_failure(view, moment, pool)):
         end, estimate = None, "unknown, because the pool gets no new nodes"
         failure = RolloutFailure(launch.cause, launch.remedy, {})
-    if failure and deadline and deadline.is_met:
-        deadline = _miss(deadline, nodes, failure.cause, failure.remedy)
+    if failure and deadline:
+        deadline = correct_deadline(view, moment, pool, deadline)
     is_moving = unproven or counts[NodeProgress.RUNNING] or counts[NodeProgress.WAITING]
     now = moment.wall
     domain = domains.get_current_domain(view, pool, Method.DRIFT, now) if has_old_nodes else ""
@@ -201,7 +202,7 @@ def _look_ahead(own: DisruptionContext, pool: NodePool, blocked: set[str]) -> _O
     key = domains.get_key(pool)
     linked = {p.name for p in view.sorted(NODE_POOLS) if key and domains.get_key(p) == key}
     ctx = _focus(view, moment, linked) if linked else own
-    due = list_due_nodes(ctx, Method.DRIFT, own.get_cached(drift.propose).verdicts)
+    due = list_drifted_nodes(ctx, own.get_cached(drift.propose).verdicts)
     held = index_holds(due)
     if (found := estimate_drift(ctx, held=held).get(pool.name)) is None:
         judged = rollout.judge_open_commands(view, moment)

@@ -18,6 +18,7 @@ from unmoor.analysis.plan.build import draft_plan
 from unmoor.analysis.plan.planner import DEFAULT_WAIT_S, PlanScope
 from unmoor.analysis.plan.projection import Projection
 from unmoor.analysis.plan.schema import PlanDocument, PlanIgnoredInput, with_digest
+from unmoor.analysis.rollout.failures import correct_plan
 from unmoor.app.cli.options import DURATION, CliCommand, F
 from unmoor.app.cli.source_options import (
     SourceOptions,
@@ -194,7 +195,7 @@ def _build_plan(
         with _as_bad_parameter("--at"):
             what_if.advance_to(projection, options.at)
     with status_line() as progress:
-        draft = draft_plan(projection, projection.moment, scope, progress)
+        draft = correct_plan(draft_plan(projection, projection.moment, scope, progress))
     gc.freeze()  # A collection in a forked process would copy every page that it visits.
     with ExitStack() as screen, status_line() as progress:
         if shows_draft:

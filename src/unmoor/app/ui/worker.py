@@ -14,6 +14,7 @@ from typing import IO, Any
 import msgspec
 from msgspec.structs import replace
 
+from unmoor.analysis.rollout.failures import correct_plan
 from unmoor.model import names
 from unmoor.model.core.meta import with_annotations, with_meta
 from unmoor.model.formatting import format_names
@@ -134,7 +135,8 @@ def main() -> None:
         view, moment, prices = decode_input(sys.stdin.buffer)
         notes = (*describe_mistakes(view), *include_observed(view), *describe_skipped_pools(view))
         # Further copies of the cluster would count against the controller's memory limit.
-        plan = complete_plan(draft_plan(view, moment, PlanScope(), report), report, may_fork=False)
+        draft = correct_plan(draft_plan(view, moment, PlanScope(), report))
+        plan = complete_plan(draft, report, may_fork=False)
     source = f"cluster {view.identity.cluster}" if view.identity.cluster else "the live cluster"
     cautions = (*notes, *(plan.cautions or ()))
     plan = replace(plan, cautions=cautions, warnings=(*notes, *plan.warnings))

@@ -240,7 +240,7 @@ def propose(
     scan, allowed = batches.filter_individually_allowed(ctx, scan, non_empty)
     waiting = _find_queued(ctx, spec, allowed) | order.check(scan, allowed)
     allowed = tuple(c for c in allowed if c.node.uid not in waiting)
-    rejections = _find_unremovable(ctx, spec, [c for c in allowed if not c.node_pool.is_static])
+    rejections = find_unremovable(ctx, spec, allowed)
     for candidate in allowed:
         if candidate.node.uid in rejections:
             continue
@@ -642,10 +642,11 @@ def _is_only_requested(
     return spec.method is Method.REPAIR and not any(broken)
 
 
-def _find_unremovable(
+def find_unremovable(
     ctx: DisruptionContext, spec: RollingMethod, allowed: Sequence[Candidate]
 ) -> dict[str, Verdict]:
     """Return the nodes that certainly cannot be emptied, by UID, from a quick check."""
+    allowed = [candidate for candidate in allowed if not candidate.node_pool.is_static]
     if not allowed or ctx.simulation is None:
         return {}
     reasons = ctx.simulation.find_unremovable([c.node.name for c in allowed], ctx.work)
