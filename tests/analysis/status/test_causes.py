@@ -7,10 +7,10 @@ import pytest
 from msgspec.structs import replace
 
 from tests.support.analysis.applications import owned_by
-from tests.support.app.kubectl_dumps import load_snapshot, obj, read_inventory
+from tests.support.app.kubectl_dumps import NOW, load_snapshot, obj, read_inventory
 from tests.support.app.rollouts import annotated, busy_node, drift_command, dump, rolled_pool
 from tests.support.app.running_work import after, settings
-from tests.support.app.v1_dumps import run
+from tests.support.app.v1_dumps import read_report, run
 from tests.support.app.workloads import (
     DAY_S,
     deployment,
@@ -27,6 +27,7 @@ from unmoor.app.cli.status import read_status
 from unmoor.model import kinds, names
 from unmoor.model.cluster import Event, ObjectReference
 from unmoor.model.core.meta import ObjectMeta
+from unmoor.model.disruption import ExclusionReason
 from unmoor.model.installation import Installation, Leader
 from unmoor.model.moment import Moment
 from unmoor.policy.modes.karpenter_lease import LEASE_NAME as KARPENTER_LEASE
@@ -533,6 +534,34 @@ def test_a_rollout_to_a_family_that_the_catalog_lacks_is_not_failing():
     rollout = get_status(snapshot.store, snapshot.moment, snapshot.store.node_pool("main"))
 
     assert rollout.cause == ""
+
+
+@pytest.mark.parametrize(
+    ("name", "is_named"),
+    [("m5.larg", True), ("m5large", True), ("M5.large", True), ("m12i.large", False)],
+)
+def test_a_misspelled_instance_type_is_not_taken_for_a_newer_one(name, is_named):
+    text = dump(requiring((names.INSTANCE_TYPE, [name])), *busy_node("old", "Drifted"))
+
+    for command in (["status"], ["rollout", "status"]):
+        assert ("can launch no node" in read_report(text, *command)) is is_named
+
+
+def test_a_failed_launch_of_an_unknown_type_is_not_blamed_on_capacity():
+    excluded = {"old": {"reason": ExclusionReason.REPLACEMENT_FAILED, "message": "no capacity"}}
+    failed = {"finishedAt": NOW, "insufficientCapacity": True, "leftOut": excluded}
+    command = drift_command("c", "old", phase="Cancelled", **failed)
+    replacement = {"name": "new", "provisioner": "main"}
+    command = merge(
+        command,
+        {"metadata": {"creationTimestamp": NOW}, "spec": {"replacements": [replacement]}},
+    )
+    pool = requiring((names.INSTANCE_FAMILY, ["m55"]))
+
+    [problem] = read(pool, *busy_node("old", "Drifted"), command)["problems"]
+
+    assert "instance-family In [m55]" in problem["cause"]
+    assert "typo" in problem["remedy"]
 
 
 def test_conflicting_requirements_are_a_problem_as_soon_as_a_node_must_go():

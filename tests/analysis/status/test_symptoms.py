@@ -269,6 +269,22 @@ def misspell_the_architecture(cluster, _turn):
     edit_pool(cluster, spec={"requirements": [wrong]})
 
 
+def misspell_the_instance_type(cluster, _turn):
+    wrong = {"key": names.INSTANCE_TYPE, "operator": "In", "values": ["m5.larg"]}
+    edit_pool(cluster, spec={"requirements": [wrong]})
+
+
+def misspell_the_family(cluster, _turn):
+    wrong = {"key": names.INSTANCE_FAMILY, "operator": "In", "values": ["m55"]}
+    edit_pool(cluster, spec={"requirements": [wrong]})
+
+
+def delete_the_commands(cluster, _turn):
+    edit_pool(cluster, metadata={"labels": {"edition": "2"}})
+    for command in cluster.view.sorted(kinds.DISRUPTIONS):
+        cluster.server.delete(kinds.DISRUPTIONS.ref(command.name))
+
+
 def strip_the_taint(cluster, _turn):
     edit_pool(cluster, metadata={"labels": {"edition": "2"}})
     for name in cluster.tainted():
@@ -282,6 +298,9 @@ def rewrite_the_template(cluster, turn):
 INTERFERENCE = {
     taint_the_template: ("no command starts", "team"),
     misspell_the_architecture: ("can launch no node", "x86_64"),
+    misspell_the_instance_type: ("can launch no node", "m5.larg", "did you mean m5.large?"),
+    misspell_the_family: ("no offering matches", "m55"),
+    delete_the_commands: ("Disruptions of NodePool default", "were deleted while they ran"),
     strip_the_taint: ("is not replaced", "a program untainted"),
     rewrite_the_template: ("were cancelled", "template of NodePool default has changed again"),
 }
@@ -299,6 +318,21 @@ async def test_a_rollout_that_cannot_go_on_is_explained_within_a_minute(cluster,
     lines = get_screen(*await read(cluster))
     assert [text for text in INTERFERENCE[incident] if text not in " ".join(lines[:3])] == []
     assert incident is not strip_the_taint or "needs no action" not in " ".join(lines)
+
+
+@with_cluster(BESIDE_MODEL)
+async def test_deleted_commands_are_a_problem_only_while_a_series_lasts(cluster):
+    await start(cluster)
+
+    for expected in (0, 1):
+        edit_pool(cluster, metadata={"labels": {"edition": "2"}})
+        await cluster.until(lambda: cluster.view.all(kinds.DISRUPTIONS))
+        delete_the_commands(cluster, 0)
+        await cluster.run_for(2)
+        assert len((await read(cluster))[1].problems) == expected
+    await cluster.until(lambda: "Succeeded" in cluster.phases())
+
+    assert (await read(cluster))[1].problems == ()
 
 
 def refuse_evictions(call):

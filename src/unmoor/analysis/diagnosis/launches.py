@@ -20,6 +20,7 @@ from unmoor.analysis.diagnosis.causes import (
 from unmoor.analysis.diagnosis.focus import FocusedContext
 from unmoor.engine import node_classes
 from unmoor.engine.scheduling.diagnosis import explain_requirements
+from unmoor.lifecycle.disruption.events import DISRUPTION_DELETED
 from unmoor.model.core.meta import find_condition
 from unmoor.model.disruption import Disruption, DisruptionPhase, ExclusionReason
 from unmoor.model.failures import FailureCause
@@ -55,6 +56,8 @@ VALIDATION_S = 1 * MINUTE
 """A new pool is not Ready until its controller has seen it and its node class."""
 MIN_CANCELLATIONS = 2
 CANCELLATION_MEMORY_S = 30 * MINUTE
+DELETION_MEMORY_S = 10 * MINUTE
+"""During a long series, the rate limit lets an event through every five minutes."""
 _BEFORE_DRAIN = {DisruptionPhase.PENDING, DisruptionPhase.LAUNCHING}
 _SHORTAGE_EVENT = "InsufficientCapacityError"
 
@@ -76,7 +79,8 @@ def find_launch_failure(view: View, moment: Moment, pool: NodePool) -> Message |
 def find_replacement_failure(view: View, moment: Moment, pool: NodePool) -> Message | None:
     """Return why the pool cannot replace the nodes that are due, even if no launch was tried."""
     return (
-        find_launch_failure(view, moment, pool)
+        check_deletions(view, moment, pool)
+        or find_launch_failure(view, moment, pool)
         or check_requirements(view, moment, pool)
         or _check_cancellations(view, moment, pool)
     )
@@ -105,15 +109,20 @@ def check_readiness(view: View, moment: Moment, pool: NodePool) -> Message | Non
 
 def check_requirements(view: View, moment: Moment, pool: NodePool) -> Message | None:
     """Return why no instance type fits the pool. It matters only while something needs a node."""
-    if validate(pool):
-        return None
-    types = tuple(offerings.get_types_by_name(view).values())
-    resolved = node_classes.for_node_pool(view, pool).resolve(types)
-    conflict = explain_requirements(node_requirements(pool), resolved, pool.defaulted_keys)
+    conflict = find_conflict(view, pool)
     if not conflict or unknown_types.may_have_newer_types(FocusedContext(view, moment), pool.name):
         return None
     remedy = f"correct {pool.terms.requirements} of {pool.display_ref}"
     return Message(f"{pool.display_name} can launch no node: {conflict}", remedy)
+
+
+def find_conflict(view: View, pool: NodePool) -> str:
+    """Return why no instance type that this report knows meets the pool's requirements, or ""."""
+    if validate(pool):
+        return ""
+    types = tuple(offerings.get_types_by_name(view).values())
+    resolved = node_classes.for_node_pool(view, pool).resolve(types)
+    return explain_requirements(node_requirements(pool), resolved, pool.defaulted_keys)
 
 
 def check_claim(view: View, moment: Moment, claim: NodeClaim) -> Message | None:
@@ -204,6 +213,9 @@ def _check_replacements(
     count = pluralize(len(failed), "replacement") if failed[1:] else "replacement"
     subject = f"launches of {pool.terms.noun} {pool.name} fail: its last {count}"
     remedy = f"see unmoor explain disruption/{last.name}"
+    if is_shortage and (conflict := find_conflict(view, pool)):
+        # Karpenter reports a type that does not exist as a lack of capacity.
+        return Message(f"{subject} failed, and {conflict}", unknown_types.REMEDY)
     if is_shortage:
         return Message(f"{subject} found no capacity", join_clauses(CAPACITY_REMEDY, remedy))
     if last.exceeded_limits:
@@ -230,6 +242,35 @@ def _check_cancellations(view: View, moment: Moment, pool: NodePool) -> Message 
     return Message(
         f"the last {len(series):,} commands of {pool.display_name} were cancelled: {cause}",
         f"stop whatever keeps making that change; see unmoor explain disruption/{series[0].name}",
+    )
+
+
+def check_deletions(view: View, moment: Moment, pool: NodePool) -> Message | None:
+    """A user may delete one running command, but a series means that a program does.
+
+    A later command that has finished, or has been left alone for a while, ends the series.
+    """
+    kept = (
+        command.created_at
+        for command in view.all(DISRUPTIONS).values()
+        if pool.name in command.spec.node_pools
+        if command.is_finished or not moment.is_recent(command.created_at, RETRY_S)
+    )
+    since = max(kept, default=MIN_TIME)
+    count = sum(
+        max(event.count, 1)
+        for event in list_warnings(view)
+        if event.reason == DISRUPTION_DELETED and event.involved_object.uid == pool.uid
+        if (at := event.last_timestamp or event.created_at) > since
+        if moment.is_recent(at, DELETION_MEMORY_S)
+    )
+    if count < MIN_CANCELLATIONS:
+        return None
+    return Message(
+        f"{count:,} Disruptions of {pool.display_name} were deleted while they ran, so each "
+        "command was undone",
+        "stop whatever deletes them, such as a cleanup script or a GitOps prune; the API server's "
+        "audit log names it",
     )
 
 

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 
-from unmoor.analysis.diagnosis import gates, timing
+from unmoor.analysis.diagnosis import gates, launches, timing
 from unmoor.analysis.diagnosis.causes import LATE_S, NOT_FOUND, RETRY_S
 from unmoor.analysis.diagnosis.focus import FocusedContext
 from unmoor.analysis.status.schema import (
@@ -27,6 +27,7 @@ from unmoor.model.moment import Moment
 from unmoor.policy.context.context import DisruptionContext
 from unmoor.policy.forecast.node_holds import NodeHolds, list_node_holds, may_last, to_hold
 from unmoor.policy.methods.registry import select_methods
+from unmoor.policy.replacement import unknown_types
 from unmoor.policy.verdict import EVENTUAL_METHODS, Hold, Method, Reason
 
 MAX_SIMULATED_NODES = 3
@@ -131,6 +132,10 @@ def _find_cause(
     blocking = [v for v in proposal.verdicts if v.is_blocking and v.subject.name in nodes]
     if must_last:
         blocking = [verdict for verdict in blocking if may_last(to_hold(ctx, verdict))]
+    # The controller may have Karpenter's list of types, and know that the pool's do not exist.
+    is_guess = proposal.command and any(r.has_unknown_type for r in proposal.command.replacements)
+    if is_guess and (conflict := launches.find_conflict(ctx.view, group[0].candidate.node_pool)):
+        return Message(conflict, unknown_types.REMEDY)
     if proposal.command is not None or not blocking:
         return Message(
             NOT_FOUND, _WAIT_REMEDY, "a command could start now, so a hold may just have ended"

@@ -97,9 +97,10 @@ def _check_pool(
         return launches.check_readiness(view, moment, pool)
     claims = view.present_node_claims(pool.name)
     stuck = filter(None, (launches.check_claim(view, moment, claim) for claim in claims))
-    is_replacing = pool.name in replacing
-    find = launches.find_replacement_failure if is_replacing else launches.find_launch_failure
-    return find(view, moment, pool) or next(stuck, None)
+    if pool.name in replacing:
+        return launches.find_replacement_failure(view, moment, pool) or next(stuck, None)
+    failure = launches.find_launch_failure(view, moment, pool) or next(stuck, None)
+    return failure or launches.check_deletions(view, moment, pool)
 
 
 def _check_workloads(

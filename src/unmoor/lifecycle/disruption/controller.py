@@ -58,6 +58,8 @@ class Memory(msgspec.Struct, frozen=True):
     simulator: SimulationCache = msgspec.field(default_factory=SimulationCache)
     commands: Mapping[str, phases.Memory] = {}
     runs: Mapping[str, LastRun] = {}
+    running: Sequence[Disruption] = ()
+    """The commands that ran in the last reconcile, to notice their deletion."""
 
 
 def pause_gauges(view: View, moment: Moment) -> Iterator[MetricSample]:
@@ -126,6 +128,7 @@ def reconcile(view: View, key: str, memory: Memory | None, moment: Moment) -> St
     upkeep = due.run_upkeep(partial(_run_upkeep, view, moment))
     step: Step[Any] = join(upkeep, Step(metrics=tuple(command_gauges(running))))
     commands = [] if view.identity.is_observing else running
+    step = join(step, Step(effects=tuple(events.report_deletions(view, state.running))))
     memories: dict[str, phases.Memory] = {}
     for command in commands:
         previous = state.commands.get(command.uid) or phases.Memory(simulator=state.simulator)
@@ -135,7 +138,8 @@ def reconcile(view: View, key: str, memory: Memory | None, moment: Moment) -> St
         step, memories[command.uid] = join(step, result), result.memory or previous
     # The upkeep runs at the same ticks as the search, so that their reports agree.
     tick_at = moment.after(moment.until_tick_s(view.settings.timing.disruption_interval_s))
-    return join(step, Step(memory=Memory(state.simulator, memories, due.runs), wake_at=tick_at))
+    memory = Memory(state.simulator, memories, due.runs, commands)
+    return join(step, Step(memory=memory, wake_at=tick_at))
 
 
 def _run_upkeep(view: View, moment: Moment) -> Step[Any]:

@@ -5,7 +5,7 @@ Progress messages stay constant while the command waits, so that events are dedu
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import Any
 
 from unmoor.lifecycle.effects import Publish, publish
@@ -36,6 +36,28 @@ from unmoor.policy.verdict import Method, Reason, Verdict
 
 MAX_EXCLUSION_CHARS = 700
 """Enough for the names of a pod and a node, followed by the message of a webhook."""
+DISRUPTION_DELETED = "DisruptionDeleted"
+
+
+def report_deletions(view: View, were_running: Iterable[Disruption]) -> Iterator[Publish]:
+    """Warn on the pools of each command that was deleted, since nothing else is left of it.
+
+    The next command may have the same name, so the UID keeps the events apart.
+    """
+    for command in were_running:
+        stored = view.disruption(command.name)
+        if stored is None or stored.uid != command.uid or stored.is_deleting:
+            message = (
+                f"disruption {command.name} (UID {command.uid}) was deleted while it "
+                "ran, so it is undone; to stop disruption, use `unmoor pause` instead"
+            )
+            for pool in filter(None, map(view.node_pool, command.spec.node_pools)):
+                yield Publish(
+                    regarding=object_ref(pool),
+                    reason=DISRUPTION_DELETED,
+                    message=message,
+                    is_warning=True,
+                )
 
 
 def progress_verdict(command: Disruption, message: str) -> Verdict:

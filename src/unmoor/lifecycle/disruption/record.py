@@ -30,7 +30,7 @@ from unmoor.model.disruption import (
     ReplacementSpec,
 )
 from unmoor.model.formatting import format_usd
-from unmoor.model.kinds import DISRUPTIONS
+from unmoor.model.kinds import DISRUPTIONS, NODE_CLAIMS
 from unmoor.model.moment import Moment
 from unmoor.model.requirement import Requirements
 from unmoor.model.state.snapshot import View
@@ -201,7 +201,9 @@ def _is_name_taken(view: View, name: str) -> bool:
     existing = view.disruption(name)
     if existing is not None:
         return not existing.is_running
-    return ("", name) in view.decode_errors(DISRUPTIONS)
+    # The replacements of a deleted command are being cleaned up, so no new one may inherit them.
+    is_referenced = any(claim.replacement_for == name for claim in view.all(NODE_CLAIMS).values())
+    return is_referenced or ("", name) in view.decode_errors(DISRUPTIONS)
 
 
 def replacement_names(view: View, command: str, planned: Iterable[NewNodeClaim]) -> dict[str, str]:

@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import re
+from collections.abc import Collection
+from difflib import get_close_matches
 
 import msgspec
 
@@ -12,6 +14,8 @@ from unmoor.model.requirement import Requirements
 UNKNOWN_TYPE = "unknown"
 """The planned type of a replacement that is left to Karpenter, unless its pool names one."""
 _CATEGORY_AND_GENERATION = re.compile(r"([a-z]+)(?:-[0-9]+tb)?([0-9]+)")
+_MIN_SIMILARITY = 0.8
+_TYPE_NAME = re.compile(r"[a-z][a-z0-9-]*\.(nano|micro|small|medium|([0-9]*x)?large|metal(-\w+)?)")
 
 
 class CatalogGaps(msgspec.Struct, frozen=True):
@@ -40,6 +44,16 @@ def parse_type_name(name: str) -> dict[str, str]:
     if match := _CATEGORY_AND_GENERATION.match(family):
         labels[names.INSTANCE_CATEGORY], labels[names.INSTANCE_GENERATION] = match.groups()
     return labels
+
+
+def is_misspelled(name: str, known: Collection[str]) -> bool:
+    """Return whether the name resembles a known one, but lacks the form of an EC2 type's name.
+
+    Resemblance alone says nothing, since a new generation differs from the last in one digit.
+    """
+    return not _TYPE_NAME.fullmatch(name) and any(
+        map(_TYPE_NAME.fullmatch, get_close_matches(name, known, n=1, cutoff=_MIN_SIMILARITY))
+    )
 
 
 def describes_type(key: str) -> bool:

@@ -37,6 +37,7 @@ from unmoor.model.cloudprovider.catalog_gaps import (
     UNKNOWN_TYPE,
     CatalogGaps,
     describes_type,
+    is_misspelled,
 )
 from unmoor.model.cloudprovider.pricing import CAPACITY_TYPES
 from unmoor.model.cloudprovider.types import InstanceType, Offering
@@ -110,8 +111,11 @@ class _PoolGaps:
             return ""
         return "no instance type in unmoor's catalog meets its requirements"
 
-    def names_only_unknown_types(self) -> bool:
+    def names_only_newer_types(self) -> bool:
         named = Requirements.all_of(req for req in self.requirements if req.key in _NAME_KEYS)
+        types, known = named.get(names.INSTANCE_TYPE), self.template.resolved
+        if not types.is_complement and all(is_misspelled(name, known) for name in types.values):
+            return False
         return not filter_compatible(self._listed, named)
 
     def needs_unknown_type(self, pod: PodInfo) -> bool:
@@ -165,7 +169,7 @@ def may_have_newer_types(ctx: DisruptionContext, pool_name: str) -> bool:
     if not describe_gap(ctx, pool_name):
         return False
     gaps = ctx.get_cached(_list_pools)[pool_name]
-    return has_priced_types(ctx, pool_name) or gaps.names_only_unknown_types()
+    return has_priced_types(ctx, pool_name) or gaps.names_only_newer_types()
 
 
 def may_fit(ctx: DisruptionContext, node_name: str, key: Key) -> bool:
