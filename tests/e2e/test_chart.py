@@ -35,6 +35,7 @@ from unmoor.model.karpenter.api import KarpenterApi
 from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
 from unmoor.policy.drain.rollout_deadline import MIN_GRACE_S
+from unmoor.policy.pod_moves.surge_spread import Misplaced, Target
 from unmoor.policy.verdict import Method
 from unmoor.runtime.operator import OperatorOptions
 from unmoor.sim.virtual_time import EPOCH
@@ -517,6 +518,8 @@ def test_surge_policy_admits_only_the_patches_of_a_surge(plane):
     )
     deployment = msgspec.json.decode(created.stdout, type=Deployment)
     now = Moment(wall=EPOCH, mono=0.0)
+    misplaced = Misplaced(read_pod(), Target("topology.kubernetes.io/zone", "a"))
+    assert patch(surge_patches.mark_target(misplaced).body) == ""
     release = surge_patches.release(View(), read_pod(), deployment, Method.EVICTION, now)
     assert patch(release.body) == ""
     assert read_pod().is_released

@@ -161,6 +161,7 @@ FIXED_CASES = (
     Case(replicas=2, pdb="min-all", service="Local", method="consolidation"),
     Case(kind="StatefulSet/Parallel", replicas=8, pdb="min-1"),
     Case(replicas=5, strategy="unavailable-0", pod_grace_s=120, node_grace_s=120),
+    Case(replicas=3, placement="zone-spread", method="drain"),
 )
 """These common workloads depend on three or more values, so no pair guarantees them."""
 FIXED_BAD_DAYS = (

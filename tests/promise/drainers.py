@@ -32,6 +32,7 @@ SINGLE_REPLICA = {"replicas": 1, "start_s": 30}
 FIXED_WORKLOADS = (
     SINGLE_REPLICA,
     {"replicas": 3},
+    {"replicas": 3, "placement": "zone-spread"},
     {"replicas": 2, "pdb": "min-all"},
     {"kind": "StatefulSet/Parallel", "replicas": 5, "pdb": "min-1"},
 )

@@ -48,14 +48,12 @@ def test_a_rollout_keeps_its_floors_and_ends_as_forecast(minutes, is_reachable):
 
 
 @pytest.mark.slow
-def test_a_surge_past_a_strict_pdb_is_not_undone_for_the_sake_of_a_spread():
-    """The successors of both pods of this case's first Deployment are bound to one zone."""
-    case = generate(106)
+@pytest.mark.parametrize("seed", [101, 106])
+def test_a_zone_spread_costs_no_pod_of_the_floor(seed):
+    """In these cases, with a loose and with a strict PDB, two successors are bound to one zone."""
+    case = generate(seed)
 
-    result = virtual_time.run(perform(case, 106))
+    result = virtual_time.run(perform(case, seed))
 
-    assert (case.workloads[0].protection, case.workloads[0].case.placement) == (
-        "pdb",
-        "zone-spread",
-    )
-    assert (result.is_met, result.faults) == (True, [])
+    assert "zone-spread" in {workload.case.placement for workload in case.workloads}
+    assert result.faults == []

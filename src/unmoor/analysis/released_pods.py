@@ -25,7 +25,9 @@ def describe_abandonment(
     node = view.node(pod.node_name)
     if not pod.is_released or pod.is_deleting or pod.is_terminal or node is None:
         return ""
-    if _is_from_manual_drain(pod):
+    if pod.has_surge_target:
+        is_draining = True  # A second surge follows the drain of another node.
+    elif _is_from_manual_drain(pod):
         is_draining = node.is_cordoned
     elif pod.metadata.labels[names.SURGING] == names.SURGED_BY_WEBHOOK:
         is_draining = drainers.find_drainer(view, node) is not None
@@ -45,7 +47,7 @@ def describe_abandonment(
 def describe_remedy(view: View, pod: Pod, *, has_controller: bool | None = None) -> str:
     if has_controller:
         first = "see the pod's events for why the controller has not ended the surge"
-    elif _is_from_manual_drain(pod):
+    elif _is_from_manual_drain(pod) and not pod.has_surge_target:
         first = f"run `unmoor drain --surge {pod.node_name}` again"
     else:
         first = "make sure that the controller is running, which ends the surge"

@@ -190,6 +190,7 @@ STATE_KEYS = (
     KeySpec(names.SURGE_SINCE, POD, "The pod was released or restored at this time."),
     KeySpec(names.SURGE_REPLICAS, POD, "This many replicas were ready before the surge."),
     KeySpec(names.SURGE_DELETION_COST, POD, "It keeps the deletion cost during a surge's undo."),
+    KeySpec(names.SURGE_TARGET, POD, "The new pod surges too, to even out a topology spread."),
     KeySpec(names.SURGE_SAFE_TO_EVICT, POD, "An undo removes the pod's `safe-to-evict`."),
     KeySpec(names.OBSERVED, _COMMAND, "The command was recorded, but not run.", _LABEL),
     KeySpec(names.OBSERVER, _COMMAND, "A process with `--observe` recorded the command.", _LABEL),

@@ -74,7 +74,7 @@ class Drain:
         await self.start()
 
 
-async def deploy(web, replicas, *, anti_affinity=None, **spec):
+async def deploy(web, replicas, *, anti_affinity=None, spread=None, **spec):
     pool = node_pool(web.name, types=["c6a.large"])
     pool["spec"]["disruption"] = {"consolidateAfter": "Never", "budgets": [{"nodes": "1"}]}
     pool["spec"]["template"]["spec"]["requirements"].append(requirement(names.ZONE, *ZONES))
@@ -88,6 +88,10 @@ async def deploy(web, replicas, *, anti_affinity=None, **spec):
         term = {"topologyKey": anti_affinity, "labelSelector": workload["spec"]["selector"]}
         required = {"requiredDuringSchedulingIgnoredDuringExecution": [term]}
         template["spec"]["affinity"] = {"podAntiAffinity": required}
+    if spread:
+        term = {"topologyKey": spread, "labelSelector": workload["spec"]["selector"]}
+        required = term | {"maxSkew": 1, "minDomains": 2, "whenUnsatisfiable": "DoNotSchedule"}
+        template["spec"]["topologySpreadConstraints"] = [required]
     await web.client.post(f"{web.apps}/deployments", workload)
     await web.until("ready pods", lambda: len(web.ready()) == replicas)
     await web.wait_until_initialized()
@@ -149,6 +153,22 @@ async def one_pod_per_node(web, mover):
     await deploy(web, 2, anti_affinity=names.HOSTNAME)
     await mover.start()
     await expect_moved(web, mover, fewest_ready=2)
+
+
+@case
+async def required_zone_spread(web, mover):
+    """Under a manual drain, only the other zone has room for the successor."""
+    await deploy(web, len(ZONES), spread=names.ZONE)
+    await mover.start()
+    await expect_moved(web, mover, fewest_ready=2)
+
+    async def is_even():
+        nodes = await web.list_in_pool("/api/v1/nodes")
+        zones = {n["metadata"]["name"]: n["metadata"]["labels"][names.ZONE] for n in nodes}
+        return {zones.get(web.pods[name]["spec"]["nodeName"]) for name in web.ready()} == {*ZONES}
+
+    await web.until("a ready pod in each zone", is_even)
+    assert web.fewest_ready == 2
 
 
 @case

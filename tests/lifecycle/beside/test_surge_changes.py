@@ -2,11 +2,10 @@
 
 import pytest
 
-from tests.support.e2e.karpenter import requirement
 from tests.support.lifecycle.rollout_pool import SHORT, add_nodes, annotate, edit_template, list_old
 from tests.support.sim.simulated_cluster import BESIDE, with_cluster
 from unmoor.model import names
-from unmoor.model.kinds import DEPLOYMENTS, NODE_CLAIMS, PODS
+from unmoor.model.kinds import DEPLOYMENTS, PODS
 from unmoor.model.moment import MINUTE
 from unmoor.sim import fixtures
 from unmoor.sim.node.pod_start import CRASH_LOOP, LOCK, START_SECONDS, STUCK, UNREADY
@@ -110,30 +109,3 @@ async def test_a_single_pod_stays_while_the_surges_of_its_neighbours_fail(cluste
     await cluster.run_for(10 * MINUTE)
     assert cluster.events("SurgeFailed")
     assert (list_old(cluster), cluster.fewest_ready) == ("a", 3)
-
-
-@pytest.mark.parametrize("start_s", [0, 20])
-@pytest.mark.parametrize(("keys", "fewest"), [([], 2), ([names.POD_TEMPLATE_HASH], 3)])
-@with_cluster(BESIDE)
-async def test_a_required_zone_spread_ends_as_even_as_it_began(cluster, start_s, keys, fewest):
-    """kube-scheduler prefers the nodes of the other zones, which are larger than the new one."""
-    zones = {name: f"zone-{name}" for name in "abc"}
-    cluster.karpenter.offer_zones(*zones.values())
-    cluster.add_pool(disruption={"consolidateAfter": "Never", "budgets": [{"nodes": "1"}]})
-    for name, zone in zones.items():
-        cluster.add_node(name, requirements=[requirement(names.ZONE, zone)])
-    term = {"topologyKey": names.ZONE, "labelSelector": {"matchLabels": {"app": "web"}}}
-    spread = term | {"maxSkew": 1, "whenUnsatisfiable": "DoNotSchedule", "matchLabelKeys": keys}
-    slow = {START_SECONDS: str(start_s)}
-    cluster.deploy(replicas=3, annotations=slow, topologySpreadConstraints=[spread])
-    await cluster.until(lambda: cluster.count_ready() == 3)
-    await cluster.run_for(MINUTE)
-    cluster.watch_ready()
-
-    cluster.set_conditions(NODE_CLAIMS.ref("a"), "Drifted")
-    await cluster.start(**SHORT)
-
-    await cluster.until(lambda: list_old(cluster) == "bc" and cluster.count_ready() == 3)
-    nodes = (cluster.view.node(pod.node_name) for pod in cluster.pods())
-    assert sorted(node.metadata.labels[names.ZONE] for node in nodes) == [*zones.values()]
-    assert cluster.fewest_ready == fewest

@@ -279,7 +279,7 @@ CASES = [
         deleted_at=at(0),
     ),
     case("the second of two keeps its zone", SURGING, SPREAD_PAIR),
-    case("or joins the first", "undo_surge", SPREAD_PAIR, labels={names.ZONE: "another"}),
+    case("or joins the first", SURGING, SPREAD_PAIR, labels={names.ZONE: "another"}),
     case("no node comes", "undo_surge", surging("ready ready pending", 6, replicas=3)),
     case("a fourth crashes", FAILED, surging("ready ready crashing", 11, replicas=3)),
     case("a long grace period", TURN, LONG_GRACE, period="3h"),

@@ -1,20 +1,25 @@
 """Whether a surge from zone ``a`` leaves a spread less even. Each node is named for its zone."""
 
 from tests.support import builders
-from tests.support.builders import node
+from tests.support.builders import moment, node
 from tests.support.policy.tables import (
+    PROTECTED,
     build_view,
+    deployment,
     edit,
     pending,
     released,
     replica,
     row,
+    seen,
     spreading,
     table,
     unready,
 )
 from unmoor.model import names
-from unmoor.policy.pod_moves import surge_spread
+from unmoor.model.kinds import DEPLOYMENTS
+from unmoor.model.state.observations import QueryKind
+from unmoor.policy.pod_moves import second_surge, surge_spread, surge_start
 
 
 def in_zone(name, **fields):
@@ -34,6 +39,11 @@ def new(on):
     return unready("web-9", on=on)
 
 
+def marked(on, annotations=None, **fields):
+    target = {names.SURGE_TARGET: f"{names.ZONE}=a"} | (annotations or {})
+    return replica("web-9", 30, on=on, annotations=target, spec=spreading(), **fields)
+
+
 NODES = [in_zone("a", is_cordoned=True), in_zone("b"), in_zone("c")]
 SOFT, SPARE = old("ScheduleAnyway"), in_zone("a2")
 ONLY_B = {"key": names.ZONE, "operator": "In", "values": ["b"]}
@@ -50,6 +60,7 @@ BOTH_APPS = {"matchExpressions": [{"key": "app", "operator": "In", "values": ["w
     row("two and one become one and two", False, old(), SPARE, staying("a2", "b"), new("b")),
     row("two and two become one and three", True, old(), staying("a", "b", "b"), new("b")),
     row("the skew is older", False, old(), SPARE, staying("b", "b", "b"), new("a2")),
+    row("it is marked already", False, old(), staying("b", "c"), marked("b")),
     row("it has no node yet", False, old(), staying("b", "c"), pending("web-9", 30)),
     row("another may fill the zone", False, old(), staying("b"), new("b"), pending("web-8", 30)),
     row(
@@ -75,6 +86,61 @@ BOTH_APPS = {"matchExpressions": [{"key": "app", "operator": "In", "values": ["w
     row("its node is gone", False, released(spec=spreading(), on="gone"), staying("b"), new("b")),
 )
 def test_whether_a_surge_defeats_a_spread(objects, options, expected):
-    view = build_view([NODES, objects], options)
+    view = build_view([NODES, deployment(3), objects], options)
 
-    assert surge_spread.skews_spread(view, objects[0]) == expected
+    assert bool(surge_spread.find_misplaced(view, objects[0])) == expected
+
+
+READY_IN_B = replica("web-9", 30, on="b", spec=spreading())
+DENIED, CONFLICT = (seen(QueryKind.WRITE, "web-9", problem=p) for p in ("FORBIDDEN", "CONFLICT"))
+ALL_READY = edit(deployment(3)[1], status={"readyReplicas": 3, "availableReplicas": 3})
+OPTED_OUT = deployment(3, annotations={names.SURGE: "false"})
+
+
+@table(
+    row("it is ready", "web-9", READY_IN_B),
+    row("it is not ready yet", None, new("b")),
+    row("it is marked already", None, marked("b")),
+    row("its owner wants no surges", None, READY_IN_B, OPTED_OUT[0]),
+    row("its patch is denied", None, READY_IN_B, seen=DENIED),
+    row("its patch may be retried", "web-9", READY_IN_B, seen=CONFLICT),
+)
+def test_which_successor_is_marked_before_the_old_pod_goes(objects, options, expected):
+    others = [NODES, deployment(3), ALL_READY, old(), staying("b", "c")]
+    view = build_view([others, objects], options)
+
+    misplaced = second_surge.find_unmarked(view, view.pods_on("a")[0], moment())
+
+    assert (misplaced and misplaced.pod.name) == expected
+    assert not misplaced or str(misplaced.target) == f"{names.ZONE}=a"
+
+
+@table(
+    row("the old pod has gone", "RELEASE", marked("b")),
+    row("the old pod still counts", "WAIT", marked("b"), old()),
+    row("another surge uses maxSurge", "WAIT", marked("b"), released("web-7", on="c")),
+    row(
+        "the Deployments are being listed",
+        "WAIT",
+        marked("b"),
+        identity={"awaits_surge_kinds": True},
+    ),
+    row("another pod has filled the zone", "UNMARK", marked("b"), SPARE, replica("web-7", on="a2")),
+    row("its own node is drained", "UNMARK", marked("b"), in_zone("b", is_cordoned=True)),
+    row("it is protected", "UNMARK", marked("b", PROTECTED)),
+    row("it is no longer ready", "UNMARK", marked("b", is_ready=False)),
+    row("its mark is invalid", "UNMARK", marked("b", {names.SURGE_TARGET: "?"})),
+    row("its patch is denied", "UNMARK", marked("b"), seen=DENIED),
+)
+def test_when_a_second_surge_starts(objects, options, expected):
+    view = build_view([NODES, deployment(3), staying("b", "c"), objects], options)
+
+    assert second_surge.decide_start(view, objects[0], moment()).name == expected
+
+
+@table(row("it is due", False, marked("b")), row("it is not needed", True, marked("b", PROTECTED)))
+def test_whether_the_next_surge_may_start_before_a_second_one(objects, options, expected):
+    view = build_view([NODES, deployment(3), staying("b", "c"), objects], options)
+    [web], [pod] = view.sorted(DEPLOYMENTS), view.pods_on("c")
+
+    assert surge_start.may_release(view, pod, web, 0, moment()) == expected

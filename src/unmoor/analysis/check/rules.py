@@ -137,7 +137,7 @@ GENERAL_RULES = {
             "Deployments whose topology spread counts the old pod during a surge, because it "
             "lacks `matchLabelKeys: [pod-template-hash]`"
         ),
-        "each may lack a pod during a drain, or end up skewed",
+        "each may move a pod twice, or end up skewed",
     ),
     "surge-would-help": Rule(
         Severity.INFO,

@@ -251,7 +251,7 @@ def _print_surging(change: PoolChange, *, err: bool) -> None:
         f"In nodepool/{change.name}, these Deployments will surge": change.surging_deployments,
         "These PDBs will no longer keep a node, unless the pool has "
         f"{names.SURGE_PASSES_PDBS}=false": change.passed_pdbs,
-        "These may lose a pod to keep their topology spread, unless you add "
+        "These may move a pod twice to keep their topology spread, unless you add "
         f"matchLabelKeys: [{names.POD_TEMPLATE_HASH}] to it": change.skewed_deployments,
     }
     for heading, listed in lists.items():

@@ -29,7 +29,7 @@ from unmoor.errors import Failure
 from unmoor.lifecycle.effects import Patch
 from unmoor.lifecycle.moves import causes
 from unmoor.lifecycle.step import Step
-from unmoor.lifecycle.termination import drain
+from unmoor.lifecycle.termination import drain, manual_second_surges
 from unmoor.lifecycle.termination.events import describe_stuck_pod
 from unmoor.lifecycle.termination.eviction import Memory
 from unmoor.model.config import settings as config_settings
@@ -55,7 +55,7 @@ from unmoor.model.state.snapshot import View
 from unmoor.policy.drain.drain import DrainDeadline
 from unmoor.policy.pod_moves import decision, workload_recovery
 from unmoor.policy.pods import filter_counted, filter_evictable, filter_stuck, get_stuck_timeouts
-from unmoor.policy.verdict import Reason, Verdict
+from unmoor.policy.verdict import Method, Reason, Verdict
 from unmoor.runtime.cache.informer import Informer
 from unmoor.runtime.cache.store import Store
 from unmoor.runtime.ports import Api, Clock, Query, Recorder
@@ -213,11 +213,13 @@ class NodeDrainer:
         return self.current_result(is_drained=is_drained)
 
     async def _restore_pods(self) -> None:
+        api, clock = self._ports.api, self._ports.clock
+        successors = manual_second_surges.list_pods(self._store, self._moved_owners or ())
         try:
             async with asyncio.timeout(RESTORE_TIMEOUT_S):
-                notes = await surges.restore_pods(
-                    self._ports.api, self._ports.clock, self.node, self.moves
-                )
+                notes = await surges.restore_pods(api, clock, self.node, self.moves)
+                for node in sorted({pod.node_name for pod in successors}):
+                    notes += await surges.restore_pods(api, clock, node, self.moves, Method.DRAIN)
         except TimeoutError:
             notes = [f"a pod may still be released; run `unmoor drain --surge {self.node}` again"]
         for note in notes:

@@ -70,13 +70,15 @@ async def try_patches(api: Api, view: View, pod: Pod, moment: Moment) -> str:
     return ""
 
 
-async def restore_pods(api: Api, clock: Clock, node: str, moves: list[MoveRecord]) -> list[str]:
+async def restore_pods(
+    api: Api, clock: Clock, node: str, moves: list[MoveRecord], releaser: str = ""
+) -> list[str]:
     """Undo the surges on the node, and describe the outcome. Evictions are added to ``moves``."""
     notes, problem, remedy = list[str](), "", f"run `unmoor drain --surge {node}` again"
     for _ in range(MAX_ATTEMPTS):
         undoer = SurgeUndoer(api, clock)
         try:
-            async for key, action, cause in undoer.run(node):
+            async for key, action, cause in undoer.run(node, releaser):
                 notes.append(_NOTES[action].format(pod="/".join(key), cause=cause, remedy=remedy))
         except PortError as error:
             problem = str(error)

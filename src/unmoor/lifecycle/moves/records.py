@@ -19,6 +19,7 @@ from unmoor.model.disruption import Disruption
 from unmoor.model.move_record import MoveKind, MoveRecord
 from unmoor.model.state.snapshot import View
 from unmoor.model.validation import truncate_text
+from unmoor.policy.pod_moves import second_surge
 from unmoor.policy.verdict import Method, Verdict
 
 MAX_CAUSE_CHARS = 400
@@ -93,9 +94,11 @@ def build_for_partial_drain(view: View, command: Disruption, pod: Pod) -> MoveRe
 
 
 def build_for_undo(view: View, pod: Pod, cause: str) -> MoveRecord:
-    """Describe the eviction of a released pod whose drain has ended."""
+    """Describe the eviction of a released pod that no drain of its node moves."""
     node = view.node(pod.node_name)
     text = f"its surge was not undone, because {cause}"
+    if pod.has_surge_target:
+        text = second_surge.describe_cause(pod)
     command = view.disruption(node.disruption) if node else None
     if command is None:
         is_manual = pod.metadata.labels.get(names.SURGING) == Method.DRAIN
@@ -111,6 +114,7 @@ def recognize_external_surge(view: View, old: Pod | None, new: Pod | None) -> Mo
         return None
     if not old.is_released or old.is_deleting or not (new is None or new.is_deleting):
         return None
-    if not (new or old).has_eviction_condition:
+    # unmoor itself evicts the pod of a second surge, and has recorded that.
+    if old.has_surge_target or not (new or old).has_eviction_condition:
         return None
     return build_record(view, old, MoveCause(Method.EVICTION, "another client drains the node"))

@@ -25,6 +25,7 @@ from unmoor.lifecycle.termination import (
     drain_phase,
     events,
     eviction,
+    manual_second_surges,
     pod_deletions,
     pod_selection,
     surge,
@@ -257,6 +258,9 @@ def manual_drain_step(
         if trial := surge.dry_run(view, nodes, options.method, memory.started_at, moment):
             return join(trial, Step(memory=memory))
         progress = reconcile(view, node, options, memory, moment)
-        return confirm(view, node, options.method, progress, moment).step
+        confirmed = confirm(view, node, options.method, progress, moment).step
+        if surges and moved:
+            return manual_second_surges.extend(view, confirmed, moved, moment)
+        return confirmed
 
     return step

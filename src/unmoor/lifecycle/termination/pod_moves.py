@@ -11,7 +11,7 @@ from collections.abc import Container, Iterable, Mapping
 
 from msgspec.structs import replace
 
-from unmoor.lifecycle.effects import MetricSample
+from unmoor.lifecycle.effects import MetricSample, Patch
 from unmoor.lifecycle.step import Step, join
 from unmoor.lifecycle.termination import surge_patches
 from unmoor.lifecycle.termination.eviction import Memory
@@ -26,6 +26,7 @@ from unmoor.policy.pod_moves import (
     decision,
     last_replica,
     pdb_turns,
+    second_surge,
     surge,
     surge_eligibility,
     surge_failure,
@@ -60,6 +61,7 @@ def move_pods(
     queue += (pod for pod in ctx.retried_surges if pod.uid in allowed)
     moves: dict[str, PodMove] = {}
     releases_by_deployment = Counter[str]()
+    marks: dict[str, Patch] = {}
     step = Step[Memory]()
     while queue:
         pod = queue.popleft()
@@ -74,8 +76,11 @@ def move_pods(
             step = join(step, undo(view, ctx.drain.node, pod, ctx.moment))
         elif move.action is MoveAction.EVICT:
             ctx.evicting.append(pod)
+        elif misplaced := second_surge.find_unmarked(view, pod, ctx.moment):
+            marks[misplaced.pod.uid] = surge_patches.mark_target(misplaced)
         if move.reason is not None:
             step = join(step, Step(verdicts=(report(ctx, method, pod, move),)))
+    step = join(step, Step(effects=tuple(marks.values())))
     return join(step, _record_waits(ctx, moves, memory))
 
 

@@ -28,6 +28,7 @@ from unmoor.model.moment import Moment, rfc3339
 from unmoor.model.state.observations import QueryKind
 from unmoor.model.state.snapshot import View
 from unmoor.policy.pod_moves import surge, surge_eligibility
+from unmoor.policy.pod_moves.surge_spread import Misplaced
 from unmoor.policy.pod_moves.surge_undo import LOWEST_DELETION_COST
 from unmoor.policy.verdict import Method
 from unmoor.policy.workloads import deployments
@@ -75,6 +76,16 @@ def unmark_surplus(pod: Pod) -> Patch:
     return patch_metadata(pod, annotations=annotations, cause="it has outlasted a surge's undo")
 
 
+def mark_target(misplaced: Misplaced) -> Patch:
+    annotations = {names.SURGE_TARGET: str(misplaced.target)}
+    return patch_metadata(misplaced.pod, annotations=annotations, cause="it skews a spread")
+
+
+def unmark_target(pod: Pod) -> Patch:
+    cause = "it does not surge after all"
+    return patch_metadata(pod, annotations={names.SURGE_TARGET: None}, cause=cause)
+
+
 def restore(pod: Pod, moment: Moment) -> Patch:
     """Put the label back. The Deployment stays an owner, so that the pod is never without one."""
     metadata = {
@@ -89,6 +100,8 @@ def restore(pod: Pod, moment: Moment) -> Patch:
 def remove_marks(pod: Pod) -> Patch:
     current = pod.metadata.annotations
     marks = [names.SURGE_HASH, names.SURGE_SINCE, names.SURGE_REPLICAS]
+    if names.SURGE_TARGET in current:
+        marks.append(names.SURGE_TARGET)
     if names.SURGE_SAFE_TO_EVICT in current:
         marks.append(names.SURGE_SAFE_TO_EVICT)
         if current.get(names.SAFE_TO_EVICT) == names.TRUE:  # A user may have changed it since.

@@ -1,10 +1,14 @@
-"""Undoes the surges that no drain continues. ``surge_undo.decide`` chooses each step."""
+"""Continues or undoes the surges that are not part of a drain of the pod's own node.
+
+``second_surge`` and ``surge_undo.decide`` choose each step.
+"""
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from typing import Any
 
-from unmoor.lifecycle.effects import Evict, Patch
+from unmoor.lifecycle.effects import AnyEffect, Evict, Patch, Publish
 from unmoor.lifecycle.moves.records import build_for_undo
 from unmoor.lifecycle.step import Step, join, report_step
 from unmoor.lifecycle.termination import surge_patches
@@ -19,14 +23,17 @@ from unmoor.policy.drain import drainers, voluntary_drain
 from unmoor.policy.pod_moves import (
     last_replica,
     leaving_nodes,
+    second_surge,
     surge,
     surge_pdbs,
     surge_rejections,
     surge_timeout,
     surge_undo,
 )
+from unmoor.policy.pod_moves.second_surge import Start
 from unmoor.policy.pod_moves.surge_undo import UndoAction, UndoStep
 from unmoor.policy.verdict import Method, Reason, Verdict
+from unmoor.policy.workloads import deployments
 
 MANUAL_MARGIN_S = 60.0
 """The controller restores a pod that ``unmoor drain`` released this long after the timeout."""
@@ -45,15 +52,17 @@ def undo_abandoned(
     """
     marked = [pod for pod in view.pods_on(node.name) if pod.has_surge_marks and not pod.is_deleting]
     surplus = [pod for pod in view.pods_on(node.name) if pod.is_marked_surplus]
+    method = Method.TERMINATION if view.identity.runs_commands else Method.EVICTION
+    step = start_second_surges(view, view.pods_on(node.name), method, moment)
     if not marked and not surplus:
-        return Step()
+        return step
     unmarks = (
         surge_patches.unmark_surplus(pod)
         for pod in surplus
         if not surge_undo.is_still_surplus(view, pod, moment)
         if not surge_rejections.find_rejection(view, pod, moment)
     )
-    step = Step[Any](effects=tuple(unmarks), wake_at=moment.after(RETRY_S))
+    step = join(step, Step(effects=tuple(unmarks), wake_at=moment.after(RETRY_S)))
     if voluntary_drain.get_draining_command(view, node) and not is_drained_by_karpenter:
         return step
     if drainers.is_held(view, node):
@@ -64,8 +73,29 @@ def undo_abandoned(
             break
         if leaving_nodes.is_leaving(view, node):
             step = join(step, _leave_to_drain(view, node, pod, moment))
+        elif second_surge.awaits_successor(view, pod, moment):
+            continue
         elif not is_run_elsewhere(view, node, pod, moment):
             step = join(step, undo(view, node, pod, moment))
+    return step
+
+
+def start_second_surges(
+    view: View, pods: Iterable[Pod], method: Method, moment: Moment
+) -> Step[Any]:
+    """Release those of the pods whose second surge is due, and unmark those that need none."""
+    step = Step[Any]()
+    for pod in (pod for pod in pods if pod.has_surge_target and not pod.has_surge_marks):
+        start = second_surge.decide_start(view, pod, moment)
+        effects: tuple[AnyEffect, ...] = ()
+        if start is Start.UNMARK:
+            effects = (surge_patches.unmark_target(pod),)
+        elif start is Start.RELEASE and (deployment := deployments.get_deployment(view, pod)):
+            message = f"{surge.describe_wait(pod)}: {second_surge.describe_cause(pod)}"
+            event = Publish(regarding=object_ref(pod), reason="Surging", message=message)
+            effects = (surge_patches.release(view, pod, deployment, method, moment), event)
+        poll_at = moment.after(view.settings.timing.drain_poll_interval_s)
+        step = join(step, Step(effects=effects, wake_at=poll_at))
     return step
 
 
@@ -73,9 +103,10 @@ def is_run_elsewhere(view: View, node: Node, pod: Pod, moment: Moment) -> bool:
     """Return whether ``unmoor drain``, or another process's webhook, may continue the surge."""
     releaser = pod.metadata.labels[names.SURGING]
     if releaser == names.SURGED_BY_WEBHOOK:
-        is_running = not view.identity.has_webhook and drainers.find_drainer(view, node) is not None
+        is_needed = pod.has_surge_target or drainers.find_drainer(view, node) is not None
+        is_running = is_needed and not view.identity.has_webhook
     else:
-        is_running = releaser == Method.DRAIN and node.is_cordoned
+        is_running = releaser == Method.DRAIN and (pod.has_surge_target or node.is_cordoned)
     return is_running and not surge_timeout.has_timed_out(view, pod, moment, MANUAL_MARGIN_S)
 
 

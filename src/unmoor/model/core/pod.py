@@ -196,6 +196,11 @@ class Pod(Object):
         return names.SURGE_DELETION_COST in self.metadata.annotations and not self.is_deleting
 
     @property
+    def has_surge_target(self) -> bool:
+        """The pod is a successor that skews a topology spread, so it surges in turn."""
+        return names.SURGE_TARGET in self.metadata.annotations and not self.is_deleting
+
+    @property
     def is_released(self) -> bool:
         """A surge took the pod from its ReplicaSet, which has created its replacement already."""
         labels = self.metadata.labels

@@ -14,7 +14,8 @@ calls ``decision.decide`` for that, and candidates and plans call ``decision.dec
 | how many pods move at once, and which workloads go down | ``batches`` |
 | which pods surge | ``surge_eligibility``, ``surge_default``, ``surge_refusals`` |
 | how a surge starts and goes on | ``surge_rule``, ``surge_start``, ``surge`` |
-| when it falls back to an eviction | ``surge_room``, ``surge_spread`` |
+| when it falls back to an eviction | ``surge_room`` |
+| how it keeps a topology spread even | ``surge_spread``, ``second_surge`` |
 | when a surge has failed | ``surge_failure``, ``surge_timeout``, ``surge_rejections`` |
 | what happens when a new pod is late | ``late_pods``, ``late_moves``, ``move_clock`` |
 | how a surge is undone, or kept by a PDB | ``surge_undo``, ``surge_pdbs`` |

@@ -13,9 +13,9 @@ its surge notices what has changed since it began.
 | Deployments are being listed, or its surge is being undone. | It waits. | ``surge_undo`` |
 | A user may have deleted its node, and it has a fallback. | It is evicted. | |
 | It cannot surge, and no wait would change that. | It is evicted. | ``surge_eligibility`` |
-| Its surge is ruled out, lacks room or skews a spread. | The surge is undone. | ``surge_room`` |
+| Its surge is ruled out, or lacks room. | The surge is undone. | ``surge_room`` |
 | Its surge has failed or timed out. | It is evicted, or keeps its node. | ``late_pods`` |
-| It is released. | It is evicted once it is replaced. | ``successor`` |
+| It is released. | It is evicted once it is replaced. | ``successor``, ``second_surge`` |
 | A rollout or a PDB delays its surge. | It waits. | ``surge_start`` |
 | None of these applies. | It surges. | |
 
@@ -32,12 +32,12 @@ from unmoor.policy.pod_moves import (
     availability,
     last_replica,
     late_moves,
+    second_surge,
     surge,
     surge_eligibility,
     surge_failure,
     surge_rejections,
     surge_room,
-    surge_spread,
     surge_start,
     surge_undo,
 )
@@ -154,7 +154,7 @@ def _find_lasting_obstacle(ctx: MoveContext, pod: Pod) -> str | None:
 
 
 def _should_undo(ctx: MoveContext, pod: Pod) -> bool:
-    """Return whether the surge is ruled out, or has a fallback and no suitable room."""
+    """Return whether the surge is ruled out, or has a fallback and no room."""
     view = ctx.view
     if surge_eligibility.find_forbidding_pdb(view, pod):
         return True
@@ -164,10 +164,7 @@ def _should_undo(ctx: MoveContext, pod: Pod) -> bool:
         return False
     if _expects_freed_quota(ctx, pod) and not surge.list_new_pods(view, pod):
         return False
-    if surge_room.lacks_room(view, pod, ctx.moment):
-        return True
-    # A deadline allows the fallback despite a strict PDB, but an even spread is not worth that.
-    return surge_spread.skews_spread(view, pod) and not surge_eligibility.find_strict_pdb(view, pod)
+    return surge_room.lacks_room(view, pod, ctx.moment)
 
 
 def _expects_freed_quota(ctx: MoveContext, pod: Pod) -> bool:
@@ -216,6 +213,8 @@ def _evict_once_replaced(ctx: MoveContext, pod: Pod) -> PodMove:
         if surge_room.lacks_room(view, pod, ctx.moment):
             cause += ", but a quota, a topology constraint or the nodes have no room for it yet"
         return PodMove(MoveAction.WAIT, Reason.SURGING, cause)
+    if second_surge.find_unmarked(view, pod, ctx.moment):
+        return _WAIT
     is_needed = surge.get_desired(view, pod) > 0
     state = "is replaced by a ready pod; evicting it" if is_needed else "is not needed; removing it"
     return PodMove(MoveAction.EVICT, Reason.SURGING, f"pod {name} {state}")

@@ -2,14 +2,13 @@
 
 kube-scheduler counts the released pod, and nothing repairs the skew once that pod has gone. With
 one replica in each zone, the successor may therefore land in any zone, whereas after an eviction it
-returns to the empty one. So a surge is tried, and is undone if its successor adds to the skew.
+returns to the empty one. ``second_surge`` moves a successor that adds to the skew.
 """
 
 from __future__ import annotations
 
-from collections import Counter
+from collections import Counter, defaultdict
 from collections.abc import Iterator
-from datetime import datetime
 from typing import NamedTuple
 
 from unmoor.engine.pods.affinity_terms import PodSelector, build_spread_selector
@@ -25,15 +24,44 @@ from unmoor.model.state.snapshot import View
 from unmoor.policy.pod_moves import surge, surge_refusals
 
 
+class Target(NamedTuple):
+    """The domain of a spread in which a successor belongs."""
+
+    key: str
+    domain: str
+
+    def __str__(self) -> str:
+        return f"{self.key}={self.domain}"
+
+
+class Misplaced(NamedTuple):
+    """A successor that skews a spread, and the domain that it leaves without a pod."""
+
+    pod: Pod
+    target: Target
+
+
 class _Domains(NamedTuple):
-    """Where the pods are that a spread selects. Released pods are left out."""
+    """Where the pods are that a spread selects.
+
+    Released pods are left out, and a pod that has a target counts as being there.
+    """
 
     staying: Counter[str]
     leaving: Counter[str]
     """The pods on cordoned nodes."""
     unbound: int
-    newest: dict[str, datetime]
-    """When the newest pod that stays in each domain was created."""
+    newest: dict[str, dict[str, Pod]]
+    """By the UID of a controller, and by domain: its newest pod that stays there."""
+
+    def count_possible(self, domain: str) -> int:
+        """A pod that is yet to be placed, or that leaves the domain later, may still end there."""
+        return self.staying[domain] + self.leaving[domain] + self.unbound
+
+
+def get_target(pod: Pod) -> Target:
+    key, _, domain = pod.metadata.annotations.get(names.SURGE_TARGET, "").partition("=")
+    return Target(key, domain)
 
 
 def list_spreads_counting_released(pod: Pod) -> Iterator[TopologySpreadConstraint]:
@@ -50,43 +78,63 @@ def list_spreads_counting_released(pod: Pod) -> Iterator[TopologySpreadConstrain
             yield spread
 
 
-def skews_spread(view: View, released: Pod) -> bool:
-    """Return whether the successor is bound where it makes one of the pod's spreads less even."""
-    node = view.node(released.node_name)
-    return node is not None and any(
-        _adds_skew(view, released, node, spread)
-        for spread in list_spreads_counting_released(released)
-    )
+def find_misplaced(view: View, released: Pod) -> Misplaced | None:
+    """Return the successor if it is bound where it makes one of the pod's spreads less even."""
+    if (node := view.node(released.node_name)) is None:
+        return None
+    spreads = list_spreads_counting_released(released)
+    return next(filter(None, (_find_in(view, released, node, s) for s in spreads)), None)
 
 
-def _adds_skew(view: View, released: Pod, node: Node, spread: TopologySpreadConstraint) -> bool:
+def _find_in(
+    view: View, released: Pod, node: Node, spread: TopologySpreadConstraint
+) -> Misplaced | None:
     """A move is harmless unless its new domain ends with two pods more than its old one.
 
     From zones with 2 and 1 pods, it may lead to 1 and 2. From 1 and 1, it must not lead to 0 and 2.
-    A pod that is yet to be placed, or that leaves the same domain later, may still even that out.
     """
     key = spread.topology_key
-    if (own := node.metadata.labels.get(key)) is None:
-        return False
+    if (own := node.metadata.labels.get(key)) is None or view.is_in_shifted_zone(node.name):
+        return None
     domains = _count_domains(view, build_spread_selector(released, spread), key)
-    left = domains.staying[own] + domains.leaving[own] + domains.unbound
+    left = domains.count_possible(own)
     since = surge.get_since(released).replace(microsecond=0)
-    entered = (domain for domain, created_at in domains.newest.items() if created_at >= since)
-    if not any(domains.staying[domain] > left + 1 for domain in entered):
-        return False
-    if view.is_in_shifted_zone(node.name):
-        return False
+    newest = domains.newest.get(surge.get_replica_set_uid(view, released), {})
+    crowded = (pod for domain, pod in newest.items() if domains.staying[domain] > left + 1)
+    if (successor := next((pod for pod in crowded if pod.created_at >= since), None)) is None:
+        return None
     has_node = _has_schedulable_node(view, key, own)
     if spread.is_hard:
-        return has_node or _may_launch_in(view, node, key, own)
-    # A preference launches no node, and is worth an eviction only if one domain would have all.
-    return has_node and not left and len(domains.staying) == 1
+        is_worth_moving = has_node or _may_launch_in(view, node, key, own)
+    else:
+        # A preference launches no node, and is worth a move only if one domain would have all.
+        is_worth_moving = has_node and not left and len(domains.staying) == 1
+    return Misplaced(successor, Target(key, own)) if is_worth_moving else None
+
+
+def is_still_misplaced(view: View, pod: Pod) -> bool:
+    """Return whether the pod's domain has two pods more than its target, unless the pod moves."""
+    key, target = get_target(pod)
+    own = _get_domain(view, pod, key)
+    spreads = (s for s in list_spreads_counting_released(pod) if s.topology_key == key)
+    counts = (_count_domains(view, build_spread_selector(pod, s), key) for s in spreads)
+    # These counts have the pod in its target already.
+    return own is not None and any(c.staying[own] >= c.count_possible(target) for c in counts)
+
+
+def is_in_target(view: View, other: Pod, target: Target) -> bool:
+    return _get_domain(view, other, target.key) == target.domain
+
+
+def _get_domain(view: View, pod: Pod, key: str) -> str | None:
+    node = view.node(pod.node_name)
+    return node.metadata.labels.get(key) if node else None
 
 
 @memoize(PODS, NODES, key=lambda selector, key: (selector.content, key))
 def _count_domains(view: View, selector: PodSelector, key: str) -> _Domains:
     staying, leaving, unbound = Counter[str](), Counter[str](), 0
-    newest: dict[str, datetime] = {}
+    newest = defaultdict[str, dict[str, Pod]](dict)
     for pod in filter(selector.matches_pod, view.all(PODS).values()):
         if pod.is_released or pod.is_deleting or pod.is_terminal:
             continue
@@ -96,9 +144,12 @@ def _count_domains(view: View, selector: PodSelector, key: str) -> _Domains:
             continue
         if node.is_cordoned:
             leaving[domain] += 1
+        elif (target := get_target(pod)).key == key:
+            staying[target.domain] += 1
         else:
             staying[domain] += 1
-            newest[domain] = max(pod.created_at, newest.get(domain, pod.created_at))
+            own = newest[(pod.metadata.controller or pod).uid]
+            own[domain] = max(pod, own.get(domain, pod), key=lambda p: (p.created_at, p.name))
     return _Domains(staying, leaving, unbound, newest)
 
 
@@ -108,7 +159,7 @@ def _has_schedulable_node(view: View, key: str, domain: str) -> bool:
 
 
 def _may_launch_in(view: View, node: Node, key: str, domain: str) -> bool:
-    """If the node's pool has given up the domain, an evicted pod could not return to it either."""
+    """If the node's pool has given up the domain, no pod could return to it."""
     if (pool := view.node_pool(node.node_pool_name)) is None:
         return bool(node.node_pool_name)  # ``unmoor drain`` does not read pools.
     try:

@@ -11,9 +11,11 @@ from unmoor.model.state.snapshot import View
 from unmoor.policy.drain import drain, pdb_bypass, voluntary_drain
 from unmoor.policy.drain.rollout_deadline import is_still_protected
 from unmoor.policy.pod_moves import (
+    second_surge,
     surge,
     surge_eligibility,
 )
+from unmoor.policy.pod_moves.second_surge import Start
 
 
 def list_open(view: View, node: Node, moment: Moment) -> list[Pod]:
@@ -62,14 +64,22 @@ def may_release(
 
 @memoize(key=lambda deployment, node_name, moment: (deployment.uid, node_name, moment))
 def _count_surges_ahead(view: View, deployment: Deployment, node_name: str, moment: Moment) -> int:
+    """A successor that is marked for a second surge also goes first."""
     earlier_nodes = _list_earlier_nodes(view, node_name)
     siblings = surge.list_unreleased(view, view.replica_sets_owned_by(deployment.uid))
     return surge.count_marked(view, deployment).released + sum(
-        not is_still_protected(view, sibling, moment)
-        and surge_eligibility.will_surge(view, sibling)
+        _is_due_for_second_surge(view, sibling, moment)
+        or (
+            sibling.node_name in earlier_nodes
+            and not is_still_protected(view, sibling, moment)
+            and surge_eligibility.will_surge(view, sibling)
+        )
         for sibling in siblings
-        if sibling.node_name in earlier_nodes
     )
+
+
+def _is_due_for_second_surge(view: View, pod: Pod, moment: Moment) -> bool:
+    return pod.has_surge_target and second_surge.decide_start(view, pod, moment) is not Start.UNMARK
 
 
 def _list_earlier_nodes(view: View, node_name: str) -> set[str]:

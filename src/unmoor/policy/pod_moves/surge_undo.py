@@ -88,7 +88,7 @@ def decide(view: View, pod: Pod, moment: Moment) -> UndoStep:
         # The ReplicaSet deletes it, as it would have without the surge.
         return UndoStep(UndoAction.RESTORE, pod)
     step = _restore_if_safe(view, pod, adopter, moment)
-    if step.action in RESTORING_ACTIONS and _can_evict_now(view, pod, moment):
+    if step.action in RESTORING_ACTIONS and can_evict_now(view, pod, moment):
         return UndoStep(UndoAction.EVICT, pod, "its Deployment is available without it")
     return step
 
@@ -129,11 +129,11 @@ def _is_recreated(view: View, pod: Pod, adopter: ReplicaSet) -> bool:
     return is_recreate and not adopter.spec.desired
 
 
-def _can_evict_now(view: View, pod: Pod, moment: Moment) -> bool:
+def can_evict_now(view: View, pod: Pod, moment: Moment) -> bool:
     """Return whether the pod is replaced, and nothing speaks against its eviction."""
     if Successors(view, moment).assess(pod) is not SuccessorState.READY:
         return False
-    if _is_protected(view, pod, moment) or surge_spread.skews_spread(view, pod):
+    if is_protected(view, pod, moment) or surge_spread.find_misplaced(view, pod):
         return False
     if is_blocked_by_pdbs(view, pod) or surge_eligibility.find_forbidding_pdb(view, pod):
         return False
@@ -143,7 +143,7 @@ def _can_evict_now(view: View, pod: Pod, moment: Moment) -> bool:
     return not (may_be_restored or _is_eviction_refused(view, pod, moment))
 
 
-def _is_protected(view: View, pod: Pod, moment: Moment) -> bool:
+def is_protected(view: View, pod: Pod, moment: Moment) -> bool:
     node = view.node(pod.node_name)
     if node and node.metadata.annotations.get(names.DO_NOT_DISRUPT) == names.TRUE:
         return True

@@ -158,8 +158,9 @@ def map_deleting_node(view: View, old: Node | None, new: Node | None) -> Iterabl
 
 def map_released_pod(view: View, old: Pod | None, new: Pod | None) -> Iterable[str]:
     del view, old
-    is_marked = new is not None and (new.has_surge_marks or new.is_marked_surplus)
-    return (new.node_name,) if new is not None and is_marked else ()
+    if new is None or not (new.has_surge_marks or new.is_marked_surplus or new.has_surge_target):
+        return ()
+    return (new.node_name,)
 
 
 def map_surging_deployment(

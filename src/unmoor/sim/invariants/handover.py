@@ -137,7 +137,9 @@ def _list_disrupted(
         case "Node", dict(old) if set(list_marks(obj)).difference(list_marks(old)):
             yield obj
         case "Pod", dict(old) if not surge.is_released(old):
-            if write.call.verb != "patch" or surge.is_release(entry):
+            if write.call.verb != "patch" or (
+                surge.is_release(entry) and not surge.has_target(entry)
+            ):
                 yield truth.get("Node", old["spec"].get("nodeName", ""))
         case _:
             pass

@@ -95,7 +95,8 @@ def check_ownership(truth: GroundTruth, write: AuditedWrite, entry: WriteRecord)
                 uid_of(obj) in truth.displaced_by and write.call.subresource == "eviction"
             )
             is_surge = _is_early_surge(truth, entry) or surge.follows_refusal(truth, entry)
-            is_managed = is_drained or is_displaced or is_undo or is_surge
+            is_second = surge.is_surge_patch(entry) and surge.is_second_surge(truth, entry)
+            is_managed = is_drained or is_displaced or is_undo or is_surge or is_second
         case "PodDisruptionBudget":
             is_managed = write.call.subresource == "eviction"
         case "Lease":

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from collections import Counter
 from collections.abc import Iterator
 from math import inf
 
@@ -57,7 +56,23 @@ def is_surge_patch(entry: WriteRecord) -> bool:
     old, new = entry.old, entry.obj
     if old is None or old["spec"] != new["spec"]:
         return False
-    return is_released(old) or is_released(new) or marks_surplus(entry)
+    return is_released(old) or is_released(new) or marks_surplus(entry) or has_target(entry)
+
+
+def has_target(entry: WriteRecord) -> bool:
+    """Return whether the pod is marked for a second surge before or after the write."""
+    return any(
+        names.SURGE_TARGET in get_annotations(pod) for pod in (entry.old or entry.obj, entry.obj)
+    )
+
+
+def is_second_surge(truth: GroundTruth, entry: WriteRecord) -> bool:
+    """Return whether the pod had a target, or gets one while its Deployment has a released pod."""
+    if names.SURGE_TARGET in get_annotations(entry.old or entry.obj):
+        return True
+    deployment = find_deployment(truth, owner_uid(entry.obj))
+    owners = (_list_owner_uids(pod) for pod in truth.all("Pod") if is_released(pod))
+    return has_target(entry) and any(uid_of(deployment or entry.obj) in uids for uids in owners)
 
 
 def marks_surplus(entry: WriteRecord) -> bool:
@@ -146,8 +161,8 @@ class SurgeInvariant(WriteInvariant):
     eviction can only help a replacement that has no node, and ``SurgeRecoveryInvariant`` checks
     that it did. Neither consolidation nor a surge that an annotation asks for takes that risk.
     A surge is undone if its owner forbids it. So is a default surge of several replicas whose extra
-    pod gets no node, or leaves its domain of a spread. ``a-drain-is-as-gentle-as-a-rolling-update``
-    then checks that one pod is away at a time.
+    pod gets no node. ``a-drain-is-as-gentle-as-a-rolling-update`` then checks that one pod is away
+    at a time.
 
     A pod that something else took away, or a change of the replica count, is an excuse for as long
     as unmoor may not know about it. Other released pods count for as long as they are ready.
@@ -223,8 +238,7 @@ class SurgeInvariant(WriteInvariant):
         live = [other for other in truth.pods_of(replica_set) if not is_deleting(other)]
         bound = sum(truth.bound_at.get(uid_of(other), inf) < known_until_s for other in live)
         replicas: int = deployment["spec"].get("replicas", 1)
-        lacks_room = bound < replicas or _has_skewed_spread(truth, pod, live)
-        return not request and replicas > 1 and lacks_room
+        return not request and replicas > 1 and bound < replicas
 
     def record(self, entry: WriteRecord, writer: str) -> None:
         self._before.record(entry)
@@ -312,21 +326,6 @@ def _forbids_extra_pod(deployment: JSON) -> bool:
     strategy = deployment["spec"].get("strategy") or {}
     max_surge = (strategy.get("rollingUpdate") or {}).get("maxSurge")
     return strategy.get("type") == "Recreate" or max_surge in {0, "0%"}
-
-
-def _has_skewed_spread(truth: GroundTruth, pod: JSON, replicas: list[JSON]) -> bool:
-    """Return whether a domain of the pod's spreads has two of these replicas more than its own."""
-
-    def get_domain(replica: JSON, key: str) -> str | None:
-        node = truth.get("Node", replica["spec"].get("nodeName", ""))
-        return (node["metadata"].get("labels") or {}).get(key) if node else None
-
-    spreads = pod["spec"].get("topologySpreadConstraints") or ()
-    for key in sorted({spread["topologyKey"] for spread in spreads} - {names.HOSTNAME}):
-        counts = Counter(get_domain(r, key) for r in replicas if uid_of(r) != uid_of(pod))
-        if max(counts.values(), default=0) > counts[get_domain(pod, key)] + 1:
-            return True
-    return False
 
 
 def _is_binding(entry: WriteRecord) -> bool:

@@ -1,0 +1,107 @@
+"""Decides when a successor that skews a topology spread surges in turn.
+
+An eviction would keep the spread even, but cost the floor a pod. A second surge keeps both:
+
+1. The successor is marked with the old pod's domain as its *target*. Only then is the old pod
+   evicted, so that a restart loses nothing.
+2. Once kube-scheduler no longer counts the old pod, the successor is released. The spread now sends
+   the next pod to the target, and the Deployment stays within ``maxSurge``.
+3. The successor is evicted once it is replaced. If that fails, it is restored, and the spread is as
+   uneven as a rolling update could have left it.
+
+There is no third surge, since no drain runs on the successor's node.
+"""
+
+from __future__ import annotations
+
+from enum import Enum, auto
+
+from unmoor.model import names
+from unmoor.model.core.pod import Pod
+from unmoor.model.moment import Moment
+from unmoor.model.state.snapshot import View
+from unmoor.policy.pod_moves import (
+    surge,
+    surge_eligibility,
+    surge_refusals,
+    surge_rejections,
+    surge_room,
+    surge_spread,
+    surge_timeout,
+    surge_undo,
+)
+from unmoor.policy.pod_moves.surge_spread import Misplaced
+from unmoor.policy.workloads import deployments
+
+
+class Start(Enum):
+    """What happens next to a successor that is marked, but not yet released."""
+
+    WAIT = auto()
+    RELEASE = auto()
+    UNMARK = auto()
+
+
+def find_unmarked(view: View, released: Pod, moment: Moment) -> Misplaced | None:
+    """Return the successor that must be marked before this pod is evicted."""
+    if not released.is_released or not surge.is_replaced(view, released):
+        return None
+    misplaced = surge_spread.find_misplaced(view, released)
+    if misplaced is None or not _may_surge(view, misplaced.pod, moment):
+        return None
+    is_failing = surge_rejections.find_rejection(view, misplaced.pod, moment) is not None
+    return None if is_failing and surge_timeout.is_late(view, released, moment) else misplaced
+
+
+def decide_start(view: View, pod: Pod, moment: Moment) -> Start:
+    if view.identity.awaits_surge_kinds:
+        return Start.WAIT
+    deployment = deployments.get_deployment(view, pod)
+    if deployment is None or not _may_surge(view, pod, moment):
+        return Start.UNMARK
+    if not surge_spread.is_still_misplaced(view, pod):
+        return Start.UNMARK
+    released = [
+        p for p in view.pods_owned_by(deployment.uid) if p.is_released and not p.is_deleting
+    ]
+    target = surge_spread.get_target(pod)
+    is_old_pod_counted = any(surge_spread.is_in_target(view, old, target) for old in released)
+    if is_old_pod_counted or len(released) >= deployment.spec.max_surge:
+        return Start.WAIT
+    return Start.RELEASE
+
+
+def _may_surge(view: View, pod: Pod, moment: Moment) -> bool:
+    """A drain of the pod's own node moves it anyway, and by its own rules."""
+    node = view.node(pod.node_name)
+    if node is None or node.is_cordoned or surge_undo.is_protected(view, pod, moment):
+        return False
+    annotation = surge_eligibility.get_annotation(view, pod)
+    rejection = surge_rejections.find_rejection(view, pod, moment)
+    return not (
+        (annotation and annotation.value == names.FALSE)
+        or (rejection and surge_rejections.is_denial(rejection))
+        or surge_refusals.find_refusal(view, pod)
+        or deployments.is_rolling_out(view, pod)
+        or surge_eligibility.find_forbidding_pdb(view, pod)
+    )
+
+
+def awaits_successor(view: View, pod: Pod, moment: Moment) -> bool:
+    """Return whether a second surge goes on. If not, ``surge_undo`` evicts or restores the pod."""
+    if not (pod.has_surge_target and pod.is_released) or surge.is_restored(pod):
+        return False
+    # The old pod may still use the quota, so only a pod that exists can show a lack of room.
+    lacks_room = bool(surge.list_new_pods(view, pod)) and surge_room.lacks_room(view, pod, moment)
+    return not (
+        lacks_room
+        or surge_undo.can_evict_now(view, pod, moment)
+        or surge.has_failing_new_pod(view, pod)
+        or surge_eligibility.is_ruled_out(view, pod)
+        or surge_timeout.has_timed_out(view, pod, moment)
+    )
+
+
+def describe_cause(pod: Pod) -> str:
+    target = surge_spread.get_target(pod)
+    return f"it replaced a pod in {target}, and its topology spread needs a pod there"
