@@ -14,13 +14,13 @@ WORKERS ?= 2
 # End-to-end tests mostly wait, so more of them than there are cores can run at once.
 E2E_WORKERS ?= 3
 SEEDS ?= 1-6
-CI_SEEDS ?= 7-18
+CI_SEEDS ?= 7-10
 COMMIT ?= $(shell git rev-parse HEAD)
-SHUTDOWN_SEEDS ?= 1-4
+SHUTDOWN_SEEDS ?= 1-2
 SHUTDOWN_WIDE ?= 1-60
 SEED ?= 1
 # A stage with a + runs in the background, on the CPU time that the later ones leave unused.
-SOAK ?= install system-packages controlplane chart-tools +swarm-fresh +swarm-shutdowns +mutations soak-e2e random-clusters-fresh promise-deadline promise-real e2e-karpenter-1.15 e2e-kubernetes-1.37 e2e-provider e2e-nodes e2e-apps tutorial soak-slow thorough
+SOAK ?= install system-packages controlplane chart-tools +swarm-fresh +swarm-shutdowns +mutations +promise soak-e2e random-clusters-fresh promise-deadline promise-real e2e-karpenter-1.15 e2e-kubernetes-1.37 e2e-provider e2e-nodes e2e-apps demo tutorial soak-swarm soak-slow thorough
 
 # Write bytecode files; otherwise every worker and subprocess compiles its modules again.
 PYTEST := PYTHONDONTWRITEBYTECODE= $(BIN)/pytest
@@ -121,7 +121,9 @@ docs-check: $(STAMP) ## Gate: generated pages are up to date
 	@$(PY) -m hack.docs.generate --check
 	@$(PY) -m hack.data.sample_cluster --check
 
+# Seed 2 runs beside the model of Karpenter, and seed 3 in standalone mode.
 .PHONY: swarm-twice
+swarm-twice: SEEDS = 2-3
 swarm-twice: $(STAMP) ## Gate: a seed gives the same trace under any PYTHONHASHSEED
 	@$(PY) hack/ci/swarm_twice.py --seeds $(SEEDS) --hours 0.5
 	@$(PY) hack/ci/swarm_twice.py --seeds $(SHUTDOWN_SEEDS) --shutdowns --hours 0.5
@@ -185,7 +187,7 @@ e2e-aws: $(STAMP) controlplane chart-tools ## Run `unmoor run --cloud aws` on th
 	@$(PYTEST) -v -m e2e tests/cloud/aws/e2e
 
 .PHONY: e2e-karpenter
-e2e-karpenter: $(STAMP) controlplane chart-tools ## Run unmoor beside real Karpenter on that control plane
+e2e-karpenter: $(STAMP) controlplane chart-tools ## Run the tests of .ci/run beside real Karpenter on that control plane
 	@$(PYTEST_E2E) -m ci_karpenter tests/e2e/karpenter
 
 .PHONY: e2e-karpenter-1.15
@@ -193,7 +195,7 @@ e2e-karpenter-1.15: export UNMOOR_KARPENTER_VERSION = 1.15
 e2e-karpenter-1.15: $(STAMP) chart-tools ## Run a short part of those tests against Karpenter 1.15
 	@hack/controlplane/build.sh
 	@hack/controlplane/karpenter/build.sh
-	@$(PYTEST_E2E) -m ci_karpenter $(CORE_KARPENTER_TESTS)
+	@$(PYTEST_E2E) -m e2e $(CORE_KARPENTER_TESTS)
 
 # Without optimization and debug information, this second control plane compiles faster.
 # The embedded API server imitates 1.36, so the soak's tests of its fidelity are left out.
@@ -202,8 +204,9 @@ e2e-kubernetes-1.37: export UNMOOR_KUBERNETES_VERSION = 1.37
 e2e-kubernetes-1.37: $(STAMP) chart-tools ## Run that part, the scenarios and the API contracts on Kubernetes 1.37
 	@GOFLAGS="$$GOFLAGS '-gcflags=all=-N -l -dwarf=false'" hack/controlplane/1.37/build.sh
 	@hack/controlplane/karpenter/build.sh
-	@$(PYTEST_E2E) -m "ci_e2e or ci_karpenter" $(CORE_KARPENTER_TESTS) tests/e2e/test_scenarios.py \
-	  tests/e2e/test_read_and_apply.py tests/contract tests/model/e2e
+	@$(PYTEST_E2E) -m e2e $(CORE_KARPENTER_TESTS)
+	@$(PYTEST_E2E) -m ci_e2e tests/e2e/test_scenarios.py tests/e2e/test_read_and_apply.py \
+	  tests/contract tests/model/e2e
 
 .PHONY: e2e-provider
 e2e-provider: $(STAMP) chart-tools ## Run unmoor beside Karpenter's AWS provider and a fake AWS account (needs Linux)
@@ -255,8 +258,13 @@ ci-slow: $(STAMP) ## The slow tests of .ci/run
 	@$(PYTEST_PARALLEL) -m ci_slow --durations=10
 
 .PHONY: ci-swarm
-ci-swarm: $(STAMP) ## The swarm seeds of .ci/run beyond those of swarm-twice (CI_SEEDS=7-18)
+ci-swarm: $(STAMP) ## The swarm seeds of .ci/run beyond those of swarm-twice (CI_SEEDS=7-10)
 	@$(BIN)/unmoor swarm --seeds $(CI_SEEDS) --hours 1 --jobs $(WORKERS)
+
+.PHONY: ci-promise
+ci-promise: $(STAMP) ## The cases of `make promise` that .ci/run has: the fixed ones, a fifth of the others, and the webhook's
+	@$(PY) -m tests.promise --sample
+	@$(PY) -m tests.promise.webhook
 
 .PHONY: ci-e2e
 ci-e2e: $(STAMP) controlplane chart-tools ## The end-to-end tests of .ci/run: scenarios, API contracts, commands, real Karpenter
@@ -266,13 +274,17 @@ ci-e2e: $(STAMP) controlplane chart-tools ## The end-to-end tests of .ci/run: sc
 soak: ## Run everything that .ci/run leaves out, continuing after failures (SOAK="stage ..." picks stages)
 	@hack/ci/stages.sh --keep-going $(SOAK)
 
+.PHONY: soak-swarm
+soak-swarm: ## swarm-twice and ci-swarm with more fixed seeds
+	@$(MAKE) --no-print-directory swarm-twice ci-swarm SEEDS=1-6 SHUTDOWN_SEEDS=1-4 CI_SEEDS=11-18
+
 .PHONY: soak-slow
-soak-slow: $(STAMP) ## Planted bugs, crash points, plan sweeps, generated HTTP requests
+soak-slow: $(STAMP) ## Planted bugs, crash points, plan sweeps, generated HTTP requests, the cases outside CI's samples
 	@$(PYTEST_PARALLEL) -m soak_slow --durations=10
 
 .PHONY: soak-e2e
 soak-e2e: E2E_WORKERS = 4
-soak-e2e: $(STAMP) controlplane chart-tools ## kube-scheduler comparisons, kubectl, logind, the browser, network faults
+soak-e2e: $(STAMP) controlplane chart-tools ## kube-scheduler comparisons, standalone mode on AWS, kubectl, logind, the browser, network faults
 	@$(PYTEST_E2E) -m soak_e2e
 
 .PHONY: install

@@ -2,6 +2,7 @@
 
 import gc
 import os
+from collections import defaultdict
 from collections.abc import Generator
 from functools import cache
 from itertools import takewhile
@@ -130,13 +131,23 @@ def mark_stages(items: list[pytest.Item]) -> None:
         if "e2e" in module.parts:
             item.add_marker("e2e")
         markers = {marker.name for marker in item.iter_markers()}
-        stage = tiers.resolve_stage(module, item.name.partition("[")[0], markers)
+        function, is_in_sample = item.name.partition("[")[0], item.name in draw_samples(item.parent)
+        stage = tiers.resolve_stage(module, function, markers, is_in_sample=is_in_sample)
         if stage not in list_possible_stages(item.path):
             raise pytest.UsageError(
                 f"{item.nodeid} belongs to stage {stage}, which would not import its module; "
                 "write the mark in the module itself, or list the test in tests/tiers.toml"
             )
         item.add_marker(stage)
+
+
+@cache
+def draw_samples(collector: pytest.Collector) -> set[str]:
+    """Draw from all cases of each test, so that a stage does not depend on what was selected."""
+    cases = defaultdict(list)
+    for child in collector.stash[CHILDREN]:
+        cases[child.name.partition("[")[0]].append(child.name)
+    return {name for names in cases.values() for name in tiers.draw_sample(names)}
 
 
 def pytest_collection_finish() -> None:

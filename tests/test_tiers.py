@@ -51,7 +51,8 @@ def test_every_collected_test_has_exactly_one_stage(request):
 def test_the_table_lists_existing_tests_once_under_known_stages():
     assert set(tiers.TABLE) <= set(tiers.STAGES)
     assert len(tiers.LISTED) == sum(map(len, tiers.TABLE.values()))
-    assert [entry for entry in tiers.LISTED if not exists(entry)] == [], "update tests/tiers.toml"
+    entries = (*tiers.LISTED, *tiers.SAMPLED)
+    assert [entry for entry in entries if not exists(entry)] == [], "update tests/tiers.toml"
 
 
 @pytest.mark.parametrize(
@@ -75,6 +76,29 @@ def test_stage_follows_markers_and_the_most_specific_entry(test, markers, stage)
 
 
 @pytest.mark.parametrize(
+    ("module", "markers", "stage"),
+    [
+        ("new/test_new.py", {"slow"}, "ci_slow"),
+        ("scenarios/test_floor.py", set(), "quick"),
+        ("scenarios/test_floor.py", {"slow"}, "soak_slow"),
+        ("e2e/test_observe_mode.py", {"e2e"}, "soak_e2e"),
+    ],
+)
+def test_a_case_outside_the_sample_moves_only_if_it_is_slow_and_listed(module, markers, stage):
+    path = PurePosixPath(module)
+
+    assert tiers.resolve_stage(path, "test_new", markers, is_in_sample=False) == stage
+
+
+@pytest.mark.parametrize(("count", "drawn"), [(1, 1), (2, 1), (3, 1), (4, 2), (30, 10)])
+def test_a_sample_has_a_third_of_the_cases_in_whatever_order_they_come(count, drawn):
+    names = [f"test_new[{number}]" for number in range(count)]
+
+    assert len(tiers.draw_sample(names)) == drawn
+    assert tiers.draw_sample(names) == tiers.draw_sample(names[::-1])
+
+
+@pytest.mark.parametrize(
     ("module", "source", "stages"),
     [
         ("new/test_new.py", "", "quick"),
@@ -84,7 +108,9 @@ def test_stage_follows_markers_and_the_most_specific_entry(test, markers, stage)
         ("new/e2e/test_new.py", "", "ci_e2e"),
         ("contract/test_new.py", "", "quick ci_e2e"),
         ("sim/http/test_new.py", "", "soak_slow"),
-        ("analysis/plan/test_plan_validity.py", "", "quick ci_slow"),
+        ("app/cli/test_run.py", "", "quick ci_slow"),
+        ("scenarios/test_floor.py", "pytestmark = pytest.mark.slow\n", "ci_slow soak_slow"),
+        ("e2e/test_new.py", "param(1, marks=pytest.mark.soak_e2e)", "ci_e2e soak_e2e"),
     ],
 )
 def test_a_stage_imports_only_modules_that_may_have_its_tests(module, source, stages):

@@ -54,7 +54,13 @@ def test_nothing_declared_was_removed(name):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("name", outputs.SECTIONS)
+@pytest.mark.parametrize(
+    "name",
+    [
+        pytest.param(name, marks=pytest.mark.soak_slow) if name == "output-simulations" else name
+        for name in outputs.SECTIONS
+    ],
+)
 def test_no_json_key_or_route_was_removed(name, tmp_path):
     current = outputs.SECTIONS[name](record.LATEST, tmp_path)
 

@@ -82,7 +82,9 @@ def run_recorded(kubeconfig: Path, command: str, interrupt_at: str = "") -> Reco
     return asyncio.run(run())
 
 
-@pytest.fixture(scope="module", params=CLUSTERS)
+@pytest.fixture(
+    scope="module", params=["real", pytest.param("embedded", marks=pytest.mark.soak_e2e)]
+)
 def cluster(
     request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory
 ) -> Iterator[KubectlCluster]:

@@ -9,12 +9,13 @@ import json
 import sys
 
 from tests.promise import owners, real, simulated
-from tests.promise.cases import generate
+from tests.promise.cases import FIXED_BAD_DAYS, FIXED_CASES, generate
 from tests.promise.report import Report
 from tests.support.e2e import argo_rollouts
 from unmoor.app.observability.logging import configure_logging
 
 PROGRAM = ".venv/bin/python -m tests.promise"
+FIXED = (*FIXED_CASES, *FIXED_BAD_DAYS, *owners.FIXED_CASES)
 
 
 def build_parser():
@@ -30,6 +31,11 @@ def build_parser():
         "--owners",
         action="store_true",
         help="run only the cases of owners other than Deployments and StatefulSets",
+    )
+    parser.add_argument(
+        "--sample",
+        action="store_true",
+        help="run only the fixed cases and every fifth of the others, as CI does",
     )
     parser.add_argument(
         "--real",
@@ -63,6 +69,8 @@ def main(argv=None):
     cases = {number: cases[number] for number in args.case or cases}
     if args.owners:
         cases = {n: case for n, case in cases.items() if isinstance(case, owners.OwnerCase)}
+    if args.sample:
+        cases = {n: case for n, case in cases.items() if case in FIXED or n % 5 == 0}
     if args.real and real.needs_argo_rollouts(cases) and (problem := argo_rollouts.find_problem()):
         parser.error(problem)
 

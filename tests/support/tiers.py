@@ -1,7 +1,9 @@
 """Assigns every test to exactly one stage. A stage is a marker that one make target selects."""
 
+import math
 import re
 import tomllib
+from hashlib import sha256
 from pathlib import Path
 
 STAGES = (
@@ -17,7 +19,10 @@ STAGES = (
     "vm",
 )
 TABLE = tomllib.loads((Path(__file__).parents[1] / "tiers.toml").read_text())
+SAMPLED = TABLE.pop("sampled")
 LISTED = {entry: stage for stage, entries in TABLE.items() for entry in entries}
+SOAK_STAGES = {"ci_slow": "soak_slow", "ci_e2e": "soak_e2e", "ci_karpenter": "soak_e2e"}
+"""Where a case runs that is not in the sample of CI."""
 SHARING_KARPENTER = ("beside_faults", "beside_jobs", "beside_waves", "handover")
 """These modules leave nothing behind but workloads and NodePools, so one cluster serves them."""
 
@@ -30,22 +35,40 @@ def list_possible_stages(module, source):
     """Tell from a module's path and source, without importing it, which stages may need it."""
     certain = set(re.findall(r"^pytestmark = pytest\.mark\.(slow|e2e)$", source, re.MULTILINE))
     certain |= {"e2e"} & set(module.parts)
-    possible = set(re.findall(r"mark\.(slow|e2e|soak_slow)\b", source))
+    possible = set(re.findall(r"mark\.(slow|e2e|soak_slow|soak_e2e)\b", source))
     if "contract" in module.parts or "api_backends" in source:  # One backend is a real server.
         possible.add("e2e")
-    listed = [entry.partition("::")[2] for entry in LISTED if entry.startswith(f"{module}::")]
+    entries = (entry for entry in (*LISTED, *SAMPLED) if entry.startswith(f"{module}::"))
     return {
-        resolve_stage(module, function, {*certain, marker})
-        for function in ("", *listed)
+        resolve_stage(module, function, {*certain, marker}, is_in_sample=is_in_sample)
+        for function in ("", *(entry.partition("::")[2] for entry in entries))
         for marker in ("", *possible)
+        for is_in_sample in (True, False)
     }
 
 
-def resolve_stage(module, function, markers):
+def draw_sample(names):
+    """Return a third of a test's cases, and at least one.
+
+    Every third case would often have the same value of a parameter, so a hash orders them.
+    """
+    ordered = sorted(names, key=lambda name: sha256(name.encode()).digest())
+    return ordered[: math.ceil(len(ordered) / 3)]
+
+
+def resolve_stage(module, function, markers, *, is_in_sample=True):
     """`module` is a path relative to tests/; `markers` are the names of the test's markers."""
-    if "soak_slow" in markers:  # a single case of a parametrized test
-        return "soak_slow"
     entries = (f"{module}::{function}", str(module), *map(str, module.parents))
+    stage = _resolve_unsampled_stage(entries, markers)
+    if is_in_sample or not any(entry in SAMPLED for entry in entries):
+        return stage
+    return SOAK_STAGES.get(stage, stage)
+
+
+def _resolve_unsampled_stage(entries, markers):
+    for stage in ("soak_slow", "soak_e2e"):
+        if stage in markers:  # a single case of a parametrized test
+            return stage
     listed = next((LISTED[entry] for entry in entries if entry in LISTED), None)
     if listed not in {None, "quick", "ci_slow"}:
         return listed
