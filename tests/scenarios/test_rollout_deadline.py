@@ -106,11 +106,11 @@ async def test_a_deployment_surges_past_a_strict_pdb(cluster, replicas, settings
     add_pool(cluster)
     cluster.deploy("web", replicas=replicas, cpu="200m", annotations=PROTECTED)
     add_strict_pdb(cluster, "web")
-    old = await drift(cluster, replicas, "5m", **settings)
+    old = await drift(cluster, replicas, "6m", **settings)
 
     await cluster.run_for(30)
     assert cluster.phases() == []
-    await wait_until_replaced(cluster, old, 270)
+    await wait_until_replaced(cluster, old, 330)
 
     assert (cluster.fewest_ready, list_deleted_pods(cluster)) == (replicas, [])
     assert list_overrides(cluster) == {("Deployment/web", "Surged", "PDB web", *PROTECTED)}

@@ -8,11 +8,13 @@ from tests.support.policy.rollout_controls import window
 from tests.support.policy.tables import (
     PROTECTED,
     build_view,
+    deployment,
     edit,
     mounting,
     named,
     pool,
     replica,
+    stateful_set,
     volume_claim,
 )
 from unmoor.model import names
@@ -28,6 +30,7 @@ from unmoor.policy.holds.find import find_holds
 from unmoor.policy.holds.types import HoldContext
 from unmoor.policy.methods import deadlines
 from unmoor.policy.schedules import annotation_errors
+from unmoor.policy.schedules.rounds import LAUNCH_S
 from unmoor.policy.verdict import Method
 
 NO_CANARY = {"unmoor.driftCanary": "false"}
@@ -130,6 +133,39 @@ def test_a_grace_period_claims_at_most_half_of_the_time(grace_s, lead_s):
     view = build(*objects, edit(pod, spec={"terminationGracePeriodSeconds": grace_s}))
 
     assert lead_s < get_leads_s(view)["a"] < lead_s + 5 * MINUTE
+
+
+def slow_replica(name, start_s, **fields):
+    return replica(name, age_s=HOUR, since_s=HOUR - start_s, **fields)
+
+
+def test_only_the_next_round_waits_for_the_successor_of_an_evicted_pod():
+    def get_leads_with_start_s(start_s):
+        pods = (slow_replica(f"db-{n}", start_s, kind="StatefulSet") for n in range(2))
+        return get_leads_s(build(*map(drifted, "ab"), stateful_set(2, "db"), *pods))
+
+    fast, slow = get_leads_with_start_s(20), get_leads_with_start_s(220)
+
+    assert slow["b"] == fast["b"]
+    assert slow["a"] - fast["a"] == deadline_schedule.MARGIN * 200
+
+
+def test_a_surge_has_time_for_its_successor_to_become_available():
+    def get_lead_s(start_s, min_ready_s):
+        owners = deployment(annotations={names.SURGE: "true"}, minReadySeconds=min_ready_s)
+        return get_leads_s(build(drifted("a"), owners, slow_replica("web-0", start_s)))["a"]
+
+    assert get_lead_s(120, 100) - get_lead_s(20, 0) == deadline_schedule.MARGIN * 200
+
+
+def test_a_pod_keeps_its_whole_grace_period_after_a_slow_launch():
+    *objects, pod = drifted("a")
+    view = build(*objects, edit(pod, spec={"terminationGracePeriodSeconds": 600}))
+
+    late_s = view.settings.timing.disruption_interval_s + deadline_schedule.MARGIN * LAUNCH_S
+    evicted_at = moment(4 * HOUR - get_leads_s(view)["a"] + late_s)
+
+    assert rollout_deadline.get_allowed_grace_s(view, view.node("a"), evicted_at) >= 600
 
 
 def test_a_hold_says_when_it_gives_way_and_ends_once_the_node_is_marked():

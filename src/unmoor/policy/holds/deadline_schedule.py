@@ -5,7 +5,8 @@ the others go at once. Each round starts as late as the later ones, the pool's b
 pace, and a canary that has yet to bake allow. So the nodes give way one round after another, and a
 round that ends early leaves the next one's pods their time.
 
-A round has ``MARGIN`` times its estimated length, and the grace periods that it waits for. Pools
+A round has ``MARGIN`` times its estimated length, and the grace periods that it waits for. The next
+round waits until the moved pods are back, while the deadline only needs the nodes to be gone. Pools
 share one sequence of rounds if they have a topology key in common, or a limit of the cluster keeps
 them from going at once.
 """
@@ -37,6 +38,8 @@ from unmoor.policy.expiration.expiry_schedule import list_gangs
 from unmoor.policy.holds import deadline_overrides
 from unmoor.policy.jobs.running_work import RunningWork
 from unmoor.policy.modes import ownership
+from unmoor.policy.modes.modes import get_mode
+from unmoor.policy.pod_moves.surge_eligibility import surges_at_deadline, will_surge
 from unmoor.policy.schedules import domains, durations, rounds, windows
 from unmoor.policy.schedules.round_assignment import Calendar, PoolTiming, shorten_periods
 
@@ -86,7 +89,8 @@ def estimate_round_s(view: View, pool_name: str, moment: Moment, at_once: int) -
     backlog = _Backlog(view, view.all(NODE_POOLS)["", pool_name], moment)
     nodes = [node for _, node in _sort_by_turn([backlog])]
     starts = range(0, len(nodes), at_once)
-    return mean(backlog.estimate_s(nodes[index : index + at_once], 1.0) for index in starts)
+    *earlier, last = (backlog.estimate(nodes[index : index + at_once], 1.0) for index in starts)
+    return mean([*(length.settled_s for length in earlier), last.drained_s])
 
 
 class _Turn(IntEnum):
@@ -109,6 +113,13 @@ class _DueNode(NamedTuple):
     max_stop_s: float
 
 
+class _Length(NamedTuple):
+    """How long a round takes until its nodes are empty, and until their pods are back as well."""
+
+    drained_s: float
+    settled_s: float
+
+
 class _Backlog:
     """The nodes of one pool that have a deadline, and what limits their rounds."""
 
@@ -127,7 +138,11 @@ class _Backlog:
         self._periods = rounds.list_periods(self.limits, (windows.get_text(pool),), days)
         ready = ((claim.created_at, claim.since(CLAIM_INITIALIZED)) for claim in claims)
         launches_s = [(at - since).total_seconds() for since, at in ready if at and at > since]
-        self._launch_s = median(launches_s or [rounds.LAUNCH_S])
+        self._launch_s = durations.add_launch_s(
+            view.settings.timing.cordon_propagation_delay_s,
+            median(launches_s or [rounds.LAUNCH_S]),
+            is_at_once=get_mode(view.identity).karpenter_launches,
+        )
         self._measured_s = durations.measure_replacements(view)[0] or 0.0
         state = rollout.get_rollout(view, pool, moment)
         is_running = any(node.turn is _Turn.RUNNING for node in self.nodes)
@@ -166,28 +181,42 @@ class _Backlog:
 
     def find_last_start(self, members: Sequence[_DueNode], end: float) -> tuple[float, int]:
         """Return the last start of a round that ends in time, and how many nodes may go then."""
-        length_s = self.estimate_s(members, MARGIN)
-        timing = PoolTiming(self.pool.name, "", length_s, self.limits.interval_s)
-        calendar = Calendar(timing, shorten_periods(self._periods, length_s))
-        start = calendar.find_last_start(min(end, *(node.deadline for node in members)) - length_s)
+        drained_s, settled_s = self.estimate(members, MARGIN)
+        timing = PoolTiming(self.pool.name, "", settled_s, self.limits.interval_s)
+        calendar = Calendar(timing, shorten_periods(self._periods, settled_s))
+        # A grace period that lasted any longer would be shortened.
+        drained_by = min(node.deadline for node in members) - rollout_deadline.REMOVAL_S
+        start = calendar.find_last_start(min(end - settled_s, drained_by - drained_s))
         return start, calendar.find_start(start)[1] if start > -inf else 1
 
-    def estimate_s(self, members: Sequence[_DueNode], margin: float) -> float:
-        """Return the length of a round. A grace period is an upper bound, and needs no margin."""
-        view, timing = self.view, self.view.settings.timing
+    def estimate(self, members: Sequence[_DueNode], margin: float) -> _Length:
+        """Return the length of a round, with what past rounds took beyond such an estimate."""
+        unexplained_s = max(self._measured_s - self._add_up(members, 1.0).settled_s, 0.0)
+        return _Length(*(s + margin * unexplained_s for s in self._add_up(members, margin)))
+
+    def _add_up(self, members: Sequence[_DueNode], margin: float) -> _Length:
+        """Grace periods and the interval between passes are upper bounds, and need no margin."""
+        view, settings = self.view, self.view.settings
         moved = [pod for node in members for pod in node.pods]
         max_stop_s = min(node.max_stop_s for node in members)
-        queues_s = (
-            (ceil(count / limit.pods) - 1)
-            * (min(limit.stop_s, max_stop_s) + margin * limit.start_s)
-            for limit, count in durations.count_limited(view, moved).items()
-        )
-        drain_s = view.settings.load_balancer_wait_s + durations.NODE_DELETE_S
-        drain_s += durations.estimate_start_s(view, moved)
-        launch_s = timing.disruption_interval_s + timing.cordon_propagation_delay_s + self._launch_s
+        # A drain may order its workloads, so the longest stop can follow the longest queue.
         stop_s = min(max((pod.grace_s for pod in moved), default=0), max_stop_s)
-        estimated_s = margin * (launch_s + drain_s) + max(queues_s, default=0.0)
-        return max(estimated_s, margin * (self._measured_s - stop_s)) + stop_s
+        common_s = settings.timing.disruption_interval_s + settings.load_balancer_wait_s + stop_s
+        common_s += margin * self._launch_s + durations.NODE_DELETE_S
+        lengths = [_Length(common_s, common_s)]
+        for workload, own in durations.group_ready(view, moved).items():
+            found = durations.find_limit(view, own[0])
+            limit = found or durations.build_limit(view, own[0], workload, len(own))
+            start_s, earlier_batches = margin * limit.start_s, ceil(len(own) / limit.pods) - 1
+            queued_s = common_s + earlier_batches * (min(limit.stop_s, max_stop_s) + start_s)
+            # Even without a limit, the last replica may wait for the successor of another one.
+            awaits_start = _may_surge(view, own[0]) or (found is None and len(own) > 1)
+            lengths.append(_Length(queued_s + start_s * awaits_start, queued_s + start_s))
+        return _Length(*map(max, zip(*lengths, strict=True)))
+
+
+def _may_surge(view: View, pod: Pod) -> bool:
+    return will_surge(view, pod) or surges_at_deadline(view, pod)
 
 
 def _group(view: View, backlogs: Sequence[_Backlog]) -> list[list[_Backlog]]:

@@ -185,9 +185,11 @@ def _estimate_replacement_s(
     ) + estimate_drain_s(view, grace_s, uses, evicted, wait_s)
 
 
-def add_launch_s(validation_delay_s: float, *, is_at_once: bool) -> float:
+def add_launch_s(
+    validation_delay_s: float, launch_s: float = LAUNCH_S, *, is_at_once: bool
+) -> float:
     """Return the time from the cordon until the drain. A launch at once overlaps the delay."""
-    return max(validation_delay_s, LAUNCH_S) if is_at_once else validation_delay_s + LAUNCH_S
+    return max(validation_delay_s, launch_s) if is_at_once else validation_delay_s + launch_s
 
 
 def count_pdb_use(view: View, evicted: Iterable[Pod]) -> list[tuple[PodDisruptionBudget, int]]:
