@@ -142,7 +142,7 @@ def read_status(
     snapshot: ClusterSnapshot, request: StatusRequest, *, needs_classes: bool = False
 ) -> RolloutReport:
     """Without the node classes, nodes can be shown to be old, but not to be current."""
-    view, moment = snapshot.store, snapshot.moment
+    view, moment = snapshot.store.freeze(), snapshot.moment
     gaps = [gap.why for gap in snapshot.unread if gap.kind == kinds.NODE_CLASSES.kind]
     controller, statuses = judge_controller(snapshot.installation, moment.wall), []
     for pool in select_pools(snapshot, request.pool_names, needs_classes=needs_classes):

@@ -1,5 +1,6 @@
 """The forecast for a rollout's deadline and its blockers, in ``rollout status`` and ``plan``."""
 
+import cProfile
 import json
 from datetime import datetime, timedelta
 
@@ -11,6 +12,7 @@ from tests.support.app.v1_dumps import plan, read_report, run
 from unmoor.app.rollout import StatusRequest, read_status
 from unmoor.model import names
 from unmoor.model.moment import rfc3339
+from unmoor.policy.holds import deadline_schedule
 from unmoor.sim.apiserver.json_patch import merge
 
 START = datetime.fromisoformat(NOW)
@@ -283,3 +285,15 @@ def test_no_report_expects_a_pool_that_gets_no_new_nodes_to_meet_its_deadline():
 
     assert planned == status
     assert "no node joins" in status["obstacles"][0]["message"]
+
+
+@pytest.mark.parametrize("command", ["rollout status", "status", "check", "explain nodepool/main"])
+def test_no_report_computes_the_schedule_again_for_each_blocked_node(command):
+    def count_schedules(blocked):
+        nodes = [item for n in range(blocked) for item in kept(f"kept-{n}")]
+        with cProfile.Profile() as profile:
+            run(cluster("7d", nodes=1, more=nodes), *command.split())
+        code = deadline_schedule.get_times.__wrapped__.__code__
+        return sum(entry.callcount for entry in profile.getstats() if entry.code is code)
+
+    assert count_schedules(6) == count_schedules(3)

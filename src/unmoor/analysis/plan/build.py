@@ -239,7 +239,7 @@ def _estimate_rollouts(
     ]
     if not pools:
         return
-    ctx = DisruptionContext(initial.with_running_commands(), initial.moment)
+    ctx = DisruptionContext(initial.with_running_commands().freeze(), initial.moment)
     ctx.candidate_cache.restrict(scope.includes)
     lengths_s = [c.duration_seconds for c in commands if c.method == Method.DRIFT and c.moves]
     assumed = (mean(lengths_s), "as in the plan") if lengths_s else None
@@ -299,7 +299,7 @@ def _build_nodes(
         new.name: index for index, command in enumerate(commands) for new in command.replacements
     }
     skip_reasons: dict[str, list[schema.PlanSkipReason]] = {}
-    ctx = DisruptionContext(planner.projection, planner.projection.moment)
+    ctx = DisruptionContext(planner.projection.freeze(), planner.projection.moment)
     for verdict in lost_capacity.name_faults(ctx, planner.verdicts):
         constraints = str(verdict.evidence.get("constraints", ""))
         skip = schema.PlanSkipReason(

@@ -34,13 +34,13 @@ def correct_plan(draft: PlanDraft) -> PlanDraft:
     """The plan itself assumes that every replacement succeeds."""
     if not draft.document.rollouts:
         return draft
-    view = draft.initial.with_running_commands()
+    view = draft.initial.with_running_commands().freeze()
     pools = {pool.display_name: pool for pool in view.sorted(NODE_POOLS)}
 
     def correct(found: PlanRollout) -> PlanRollout:
         if not found.deadline:
             return found
-        deadline = correct_deadline(view, view.moment, pools[found.pool], found.deadline)
+        deadline = correct_deadline(view, draft.initial.moment, pools[found.pool], found.deadline)
         return replace(found, deadline=deadline)
 
     rollouts = tuple(map(correct, draft.document.rollouts))

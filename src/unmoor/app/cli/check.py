@@ -91,7 +91,7 @@ def check(
         if snapshot.is_manifests:
             snapshot = _without_cluster(snapshot)
         overrides: ShutdownOverrides = kwargs["overrides"]
-        view, facts = snapshot.store, _read_handover_facts(source, snapshot)
+        view, facts = snapshot.store.freeze(), _read_handover_facts(source, snapshot)
         facts = replace(
             facts,
             is_old_dump=snapshot.is_old_dump,

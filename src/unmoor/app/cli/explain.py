@@ -108,7 +108,7 @@ def explain(
         if (found := _find_subject(source, edits, (kind, kind_arg), parts, output)) is None:
             return
         snapshot, subject = found
-        view, moment = snapshot.store, snapshot.moment
+        view, moment = snapshot.store.freeze(), snapshot.moment
         explanation = explain_subject(view, moment, subject, *extra_args)
         if not is_shutdown:
             explanation = add_problems(explanation, subject, view, moment.wall, get_setup(snapshot))

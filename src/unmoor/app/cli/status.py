@@ -67,7 +67,7 @@ def read_status(
     from unmoor.snapshot.setup import get_setup  # noqa: PLC0415
 
     snapshot = read()
-    report = build_status(snapshot.store, snapshot.moment, get_setup(snapshot))
+    report = build_status(snapshot.store.freeze(), snapshot.moment, get_setup(snapshot))
     if not (is_live and any(map(needs_second_read, report.problems))):
         return snapshot, report
     click.echo("A due node has no hold. Waiting for the controller's next pass...", err=True)
