@@ -283,7 +283,6 @@ soak-slow: $(STAMP) ## Planted bugs, crash points, plan sweeps, generated HTTP r
 	@$(PYTEST_PARALLEL) -m soak_slow --durations=10
 
 .PHONY: soak-e2e
-soak-e2e: E2E_WORKERS = 4
 soak-e2e: $(STAMP) controlplane chart-tools ## kube-scheduler comparisons, standalone mode on AWS, kubectl, logind, the browser, network faults
 	@$(PYTEST_E2E) -m soak_e2e
 

@@ -24,7 +24,11 @@ from unmoor.engine.kube_scheduler.schedule_one import (
     score_nodes,
 )
 from unmoor.engine.kube_scheduler.score import WEIGHTS, ScorePlugin
-from unmoor.engine.pods.pod_info import PodInfo, build_required_pod_info
+from unmoor.engine.pods.pod_info import (
+    PodInfo,
+    build_required_pod_info,
+    without_empty_spread_selectors,
+)
 from unmoor.model.config.settings import MOST_ALLOCATED, Settings
 from unmoor.model.core.meta import JSON
 
@@ -58,7 +62,9 @@ class SimulatedScorer:
         self._cache.refresh(())
 
     def pod_info(self, body: JSON) -> PodInfo:
-        return build_required_pod_info(decoding.read_pod(body), self._view)
+        """As in the simulated cluster, whose version is older than 1.38 too."""
+        pod = without_empty_spread_selectors(decoding.read_pod(body))
+        return build_required_pod_info(pod, self._view)
 
     def scores(self, pod_info: PodInfo, names: Sequence[str]) -> dict[ScorePlugin, ByNode]:
         """Return the nodes' weighted scores, as kube-scheduler logs them."""
