@@ -205,7 +205,9 @@ def _check_controller(setup: Setup, pools: list[NodePool]) -> Iterator[SetupProb
         cause = "the controller runs in standalone mode, which ignores adopted pools"
     else:
         return
-    remedy = f"start `unmoor run{' --mode beside' if has_karpenter else ''}` without --observe"
+    remedy = (
+        f"start `unmoor run --mode {'beside' if has_karpenter else 'standalone'}` without --observe"
+    )
     if has_karpenter:
         remedy += f", or run `unmoor release {'--all' if pools[1:] else pools[0].display_ref}`"
     if controller.state is not ControllerState.RUNNING:
@@ -243,7 +245,8 @@ def find_stopped_provisioner(view: View, now: datetime, setup: Setup) -> Message
             remedy = permission.get_karpenter_remedy(status)
             return Message(_KARPENTER_STOPPED, remedy, status.message)
     elif setup.autoscaler == UNMOOR and setup.controller.state is ControllerState.STOPPED:
-        return Message("unmoor, which launches the nodes, is not running", "start `unmoor run`")
+        remedy = "start `unmoor run --mode standalone`"
+        return Message("unmoor, which launches the nodes, is not running", remedy)
     return None
 
 
