@@ -29,4 +29,5 @@ async def test_the_only_replica_is_evicted_after_its_successor_is_ready(tmp_path
     ready = texts.index(f"pod default/{new['metadata']['name']} is ready on node-2")
     assert ready < texts.index(f"evicted default/{old['metadata']['name']}")
     assert b"The eviction webhook is reachable" in printed
+    assert b"aws.clusterName" not in printed
     assert cluster.stderr == ""

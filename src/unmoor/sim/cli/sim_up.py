@@ -212,6 +212,7 @@ def up(
         controller_manager=controller_manager_options.pop_controller_manager_options(kwargs),
         has_controller=not off_flag,
         has_karpenter=is_beside,
+        seeds_cluster_name=mode != "webhook",
         has_webhook=mode == "webhook" and not no_controller,
         **kwargs,
     )

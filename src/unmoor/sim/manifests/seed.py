@@ -47,7 +47,7 @@ async def seed_cluster(
 ) -> None:
     """Store all objects.
 
-    Unless they include the settings ConfigMap, create one with ``cluster`` as the cluster name.
+    Unless they include the settings ConfigMap, create one with the name ``cluster``, if any.
     Raises Failure for the first object that is rejected, with its source file from ``report``.
     """
     report = report or reader.ManifestReport()
@@ -64,7 +64,8 @@ async def seed_cluster(
             await asyncio.sleep(0)  # Let a cancellation through.
         lacks_instance = ref.kind == kinds.NODES.kind and ref.name not in instance_names
         _store_object(server, ref, _label_hollow(body) if lacks_instance else body, report)
-    default_settings = settings_config_map(CONFIG_MAP_NAME, NAMESPACE, {"aws.clusterName": cluster})
+    data = {"aws.clusterName": cluster} if cluster else {}
+    default_settings = settings_config_map(CONFIG_MAP_NAME, NAMESPACE, data)
     for ref, body in (manifest(kinds.NAMESPACES, NAMESPACE), default_settings):
         if not server.has(ref):
             _store_object(server, ref, body, report)

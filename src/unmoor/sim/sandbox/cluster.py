@@ -108,6 +108,8 @@ class SandboxOptions(msgspec.Struct, frozen=True, kw_only=True):
     has_controller: bool = True
     has_karpenter: bool = False
     has_webhook: bool = False
+    seeds_cluster_name: bool = True
+    """Webhook mode does not read ``aws.clusterName``, so ``status`` would report it as ignored."""
     faults: tuple[str, ...] = ()
     controller_manager: ControllerManagerOptions = ControllerManagerOptions()
 
@@ -220,7 +222,7 @@ class Sandbox:
             await seed.seed_cluster(
                 self._env.server,
                 objects,
-                cluster=options.cluster,
+                cluster=options.cluster if options.seeds_cluster_name else "",
                 report=options.manifest_report,
             )
             await self._serve(file)
