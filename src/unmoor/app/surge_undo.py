@@ -6,12 +6,13 @@ These commands do not stay to wait for a Deployment, so they report a pod that m
 from __future__ import annotations
 
 from collections.abc import AsyncIterator
+from contextlib import suppress
 from http import HTTPStatus
 from typing import Any, NamedTuple
 
 from unmoor.app.moves import report_move
 from unmoor.lifecycle.effects import Evict, Patch
-from unmoor.lifecycle.termination.surge_patches import unmark_surplus
+from unmoor.lifecycle.termination.surge_patches import unmark_surplus, unmark_target
 from unmoor.lifecycle.termination.surge_undo import build_effect
 from unmoor.model import kinds, names
 from unmoor.model.core.meta import Key, Object
@@ -19,7 +20,7 @@ from unmoor.model.kinds import Resource
 from unmoor.model.move_record import MoveRecord
 from unmoor.model.state.observations import Observation, QueryKind
 from unmoor.model.state.snapshot import View
-from unmoor.policy.pod_moves import surge_undo
+from unmoor.policy.pod_moves import surge, surge_undo
 from unmoor.policy.pod_moves.surge_rejections import is_denial
 from unmoor.policy.pod_moves.surge_undo import UndoAction
 from unmoor.runtime.errors import to_problem
@@ -60,6 +61,8 @@ class SurgeUndoer:
         namespaces = {namespace for namespace, _ in waiting}
         for _ in range(MAX_ROUNDS):
             view = await self._read(namespaces, list(nodes))
+            if await self._unmark_successors(view, waiting):
+                view = await self._read(namespaces, list(nodes))
             for key in list(waiting):
                 if result := await self._advance(view, key):
                     waiting.remove(key)
@@ -75,6 +78,21 @@ class SurgeUndoer:
             for resource in _KINDS:
                 objects += (await self._api.list(resource, Query(namespace=namespace))).items
         return View.from_objects(*objects, observations=self._denials)
+
+    async def _unmark_successors(self, view: View, keys: list[Key]) -> bool:
+        """Cancel the second surges that would follow these pods, and return whether there are any.
+
+        No process may be left to run them. Without its mark, such a successor is deleted when the
+        old pod is restored, which keeps the spread even.
+        """
+        pods = filter(None, map(view.all(kinds.PODS).get, () if self._dry_run else keys))
+        replica_sets = {rs.uid: rs for pod in pods for rs in surge.list_replica_sets(view, pod)}
+        replicas = surge.list_unreleased(view, replica_sets.values())
+        marked = [pod for pod in replicas if pod.has_surge_target and not pod.has_surge_marks]
+        for pod in marked:
+            with suppress(ApiError):  # The undo matters more, and the next round tries again.
+                await self._send(unmark_target(pod))
+        return bool(marked)
 
     async def _unmark_surplus(self, view: View) -> bool:
         """Restore the deletion costs that no undo relies on, and return whether none is left."""

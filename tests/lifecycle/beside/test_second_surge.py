@@ -6,8 +6,9 @@ from tests.support.e2e.karpenter import requirement
 from tests.support.lifecycle.rollout_pool import SHORT, annotate, list_old
 from tests.support.sim.simulated_cluster import BESIDE, with_cluster
 from unmoor.app.drain.runner import DrainPorts, NodeDrainer
+from unmoor.app.surge_undo import SurgeUndoer
 from unmoor.model import names
-from unmoor.model.kinds import NODE_CLAIMS, NODES
+from unmoor.model.kinds import NODE_CLAIMS, NODE_POOLS, NODES, object_ref
 from unmoor.model.moment import MINUTE
 from unmoor.runtime.recorder import EventRecorder
 from unmoor.sim import fixtures
@@ -118,3 +119,35 @@ async def test_a_manual_drain_that_times_out_undoes_its_second_surge(cluster):
     assert not cluster.pods(on="a")
     assert not result.is_drained
     assert (cluster.fewest_ready, has_marks(cluster)) == (3, False)
+
+
+@with_cluster(BESIDE)
+async def test_a_second_surge_passes_the_pdb_that_the_first_one_passed(cluster):
+    """After a drain under the webhook or by hand, no pool needs to have ``surge-by-default``."""
+    await deploy_one_in_each_zone(cluster)
+    cluster.create(fixtures.pdb("web", "default", "web", minAvailable=3))
+    await start_drift(cluster)
+    await cluster.until(lambda: is_in_second_surge(cluster))
+
+    cluster.annotate(NODE_POOLS.ref("default"), {names.SURGE_BY_DEFAULT: None})
+
+    await cluster.run_for(3 * MINUTE)
+    assert (list_zones(cluster), cluster.fewest_ready, has_marks(cluster)) == (ZONES, 3, False)
+
+
+@with_cluster(BESIDE)
+async def test_an_undo_without_a_controller_leaves_no_successor_marked(cluster):
+    await deploy_one_in_each_zone(cluster)
+    await start_drift(cluster)
+    await cluster.until(lambda: any(pod.is_released for pod in cluster.pods()))
+    await cluster.process.kill()
+    await cluster.until(lambda: cluster.count_ready() == 4)
+    new = max(cluster.pods(), key=lambda pod: pod.created_at)
+    mark = {names.SURGE_TARGET: f"{names.ZONE}={ZONES[0]},uid={new.uid}"}
+    cluster.annotate(object_ref(new), mark)
+
+    results = [result async for result in SurgeUndoer(cluster.env.api, cluster.env.clock).run()]
+
+    await cluster.run_for(MINUTE)
+    assert len(results) == 1
+    assert (list_zones(cluster), cluster.fewest_ready, has_marks(cluster)) == (ZONES, 3, False)

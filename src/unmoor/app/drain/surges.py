@@ -73,8 +73,12 @@ async def try_patches(api: Api, view: View, pod: Pod, moment: Moment) -> str:
 async def restore_pods(
     api: Api, clock: Clock, node: str, moves: list[MoveRecord], releaser: str = ""
 ) -> list[str]:
-    """Undo the surges on the node, and describe the outcome. Evictions are added to ``moves``."""
-    notes, problem, remedy = list[str](), "", f"run `unmoor drain --surge {node}` again"
+    """Undo the surges on the node, and describe the outcome. Evictions are added to ``moves``.
+
+    With a ``releaser``, the node is that of a second surge, which the user does not want to drain.
+    """
+    notes, problem = list[str](), ""
+    remedy = "start the controller" if releaser else f"run `unmoor drain --surge {node}` again"
     for _ in range(MAX_ATTEMPTS):
         undoer = SurgeUndoer(api, clock)
         try:

@@ -77,12 +77,12 @@ def unmark_surplus(pod: Pod) -> Patch:
 
 
 def mark_target(misplaced: Misplaced) -> Patch:
-    annotations = {names.SURGE_TARGET: str(misplaced.target)}
+    annotations = {names.SURGE_TARGET: f"{misplaced.target},uid={misplaced.pod.uid}"}
     return patch_metadata(misplaced.pod, annotations=annotations, cause="it skews a spread")
 
 
 def unmark_target(pod: Pod) -> Patch:
-    cause = "it does not surge after all"
+    cause = "its second surge is cancelled"
     return patch_metadata(pod, annotations={names.SURGE_TARGET: None}, cause=cause)
 
 

@@ -60,6 +60,12 @@ class Node(Object):
         return self.spec.unschedulable or self.has_disrupted_taint
 
     @property
+    def is_cordoned_or_tainted(self) -> bool:
+        """Whether it is cordoned, or Karpenter or cluster-autoscaler has tainted it for a drain."""
+        keys = (names.KARPENTER_DISRUPTED, names.TO_BE_DELETED)
+        return self.is_cordoned or any(map(self.has_taint, keys))
+
+    @property
     def has_disrupted_taint(self) -> bool:
         return self.has_taint(names.DISRUPTED)
 

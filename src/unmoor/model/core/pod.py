@@ -197,8 +197,12 @@ class Pod(Object):
 
     @property
     def has_surge_target(self) -> bool:
-        """The pod is a successor that skews a topology spread, so it surges in turn."""
-        return names.SURGE_TARGET in self.metadata.annotations and not self.is_deleting
+        """The pod is a successor that skews a topology spread, so it surges in turn.
+
+        The mark names the pod's UID, so that a copy of it, as in a pod template, moves no pod.
+        """
+        mark = self.metadata.annotations.get(names.SURGE_TARGET)
+        return mark is not None and mark.endswith(f",uid={self.uid}") and not self.is_deleting
 
     @property
     def is_released(self) -> bool:

@@ -155,9 +155,7 @@ def get_deadline(view: View, node: Node, since: datetime, username: str = "") ->
 
 
 def _has_sign(view: View, node: Node) -> bool:
-    if node.is_cordoned or node.has_taint(names.KARPENTER_DISRUPTED):
-        return True
-    return node.has_taint(names.TO_BE_DELETED) or _has_spot_warning(view, node)
+    return node.is_cordoned_or_tainted or _has_spot_warning(view, node)
 
 
 def is_opted_out(node: Node) -> bool:

@@ -231,7 +231,7 @@ def _is_best_effort(ctx: MoveContext, pod: Pod) -> bool:
     return surge.get_desired(view, pod) <= 1 or any(other.is_ready for other in others)
 
 
-def _blocks_second_surge(ctx: MoveContext, pod: Pod) -> bool:
+def _blocks_retried_surge(ctx: MoveContext, pod: Pod) -> bool:
     """A second attempt on the same template shows that the successor needs the old pod's place."""
     view = ctx.view
     node = ctx.drain.node
@@ -261,5 +261,5 @@ _EXCEPTIONS: dict[HeldFor, tuple[Callable[[MoveContext, Pod], bool], ...]] = {
         _may_go_if_majority_stays,
     ),
     HeldFor.FAILING_SUCCESSOR: (_is_node_leaving, _is_node_at_fault),
-    HeldFor.SURGE: (_is_node_leaving, _is_best_effort, _blocks_second_surge),
+    HeldFor.SURGE: (_is_node_leaving, _is_best_effort, _blocks_retried_surge),
 }

@@ -18,10 +18,15 @@ from enum import Enum, auto
 
 from unmoor.model import names
 from unmoor.model.core.pod import Pod
+from unmoor.model.core.workload import Deployment
+from unmoor.model.memo import memoize
 from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
+from unmoor.policy.drain import drain
+from unmoor.policy.modes import observe_mode, pause
 from unmoor.policy.pod_moves import (
     surge,
+    surge_default,
     surge_eligibility,
     surge_refusals,
     surge_rejections,
@@ -56,35 +61,66 @@ def find_unmarked(view: View, released: Pod, moment: Moment) -> Misplaced | None
 def decide_start(view: View, pod: Pod, moment: Moment) -> Start:
     if view.identity.awaits_surge_kinds:
         return Start.WAIT
-    deployment = deployments.get_deployment(view, pod)
-    if deployment is None or not _may_surge(view, pod, moment):
+    if (deployment := deployments.get_deployment(view, pod)) is None:
         return Start.UNMARK
-    if not surge_spread.is_still_misplaced(view, pod):
-        return Start.UNMARK
-    released = [
-        p for p in view.pods_owned_by(deployment.uid) if p.is_released and not p.is_deleting
-    ]
+    owned = view.pods_owned_by(deployment.uid)
+    released = [other for other in owned if other.is_released and not other.is_deleting]
     target = surge_spread.get_target(pod)
-    is_old_pod_counted = any(surge_spread.is_in_target(view, old, target) for old in released)
-    if is_old_pod_counted or len(released) >= deployment.spec.max_surge:
+    # The mark stays for as long as the old pod does, whose drain would only set it again.
+    if any(surge_spread.is_in_target(view, old, target) for old in released):
         return Start.WAIT
-    return Start.RELEASE
+    due = list_due(view, deployment, moment)
+    if pod.name not in due:
+        return Start.UNMARK
+    ahead = len(released) + due.index(pod.name)
+    return Start.RELEASE if ahead < deployment.spec.max_surge else Start.WAIT
+
+
+@memoize(key=lambda deployment, moment: (deployment.uid, moment))
+def list_due(view: View, deployment: Deployment, moment: Moment) -> list[str]:
+    """Name the Deployment's marked pods that will surge, in the order of their release."""
+    return sorted(
+        pod.name
+        for pod in surge.list_unreleased(view, view.replica_sets_owned_by(deployment.uid))
+        if pod.has_surge_target and not pod.has_surge_marks and _may_surge(view, pod, moment)
+        if surge_spread.is_still_misplaced(view, pod) and _passes_pdbs(view, pod)
+    )
 
 
 def _may_surge(view: View, pod: Pod, moment: Moment) -> bool:
     """A drain of the pod's own node moves it anyway, and by its own rules."""
     node = view.node(pod.node_name)
-    if node is None or node.is_cordoned or surge_undo.is_protected(view, pod, moment):
+    if node is None or node.is_cordoned_or_tainted or _must_stay(view, pod, moment):
         return False
-    annotation = surge_eligibility.get_annotation(view, pod)
+    if annotation := surge_eligibility.get_annotation(view, pod):
+        is_turned_off = annotation.value == names.FALSE
+    else:
+        is_turned_off = surge_default.is_turned_off(view, node.name)
     rejection = surge_rejections.find_rejection(view, pod, moment)
     return not (
-        (annotation and annotation.value == names.FALSE)
+        is_turned_off
         or (rejection and surge_rejections.is_denial(rejection))
         or surge_refusals.find_refusal(view, pod)
         or deployments.is_rolling_out(view, pod)
-        or surge_eligibility.find_forbidding_pdb(view, pod)
     )
+
+
+def _must_stay(view: View, pod: Pod, moment: Moment) -> bool:
+    """Return whether an annotation, a pause or observe mode keeps the pod on its node."""
+    if (node := view.node(pod.node_name)) is None:
+        return False
+    pool = view.node_pool(node.node_pool_name)
+    return bool(
+        surge_undo.is_protected(view, pod, moment)
+        or pause.explain_pause(view, node, pool, moment)
+        or (pool and observe_mode.has_observe_annotation(pool))
+    )
+
+
+def _passes_pdbs(view: View, pod: Pod) -> bool:
+    """The Eviction API refuses every pod that has several PDBs."""
+    has_several = len(drain.get_pdbs(view, pod)) > 1
+    return not (has_several or surge_eligibility.find_strict_pdb(view, pod))
 
 
 def awaits_successor(view: View, pod: Pod, moment: Moment) -> bool:
@@ -95,6 +131,7 @@ def awaits_successor(view: View, pod: Pod, moment: Moment) -> bool:
     lacks_room = bool(surge.list_new_pods(view, pod)) and surge_room.lacks_room(view, pod, moment)
     return not (
         lacks_room
+        or _must_stay(view, pod, moment)
         or surge_undo.can_evict_now(view, pod, moment)
         or surge.has_failing_new_pod(view, pod)
         or surge_eligibility.is_ruled_out(view, pod)

@@ -36,14 +36,26 @@ def applies_to(view: View, node_name: str, scope: SurgeScope = SurgeScope.SINGLE
     if view.settings.surges_on_every_node:
         return True
     node = view.node(node_name)
-    pool = view.node_pool(node.node_pool_name) if node else None
     if node is not None and drainers.is_guarded(view, node):
-        marks = {names.SURGE_BY_DEFAULT: names.TRUE} | (pool.metadata.annotations if pool else {})
-        is_allowed = view.settings.surge != ANNOTATED and not view.identity.is_surge_forbidden
-        return is_allowed and scope in handover.read_surge_scopes(marks)
+        return not is_turned_off(view, node_name, scope)
+    pool = view.node_pool(node.node_pool_name) if node else None
     return (
         pool is not None and not view.identity.is_surge_forbidden and is_wanted(view, pool, scope)
     )
+
+
+def is_turned_off(
+    view: View, node_name: str, scope: SurgeScope = SurgeScope.SINGLE_REPLICAS
+) -> bool:
+    """Return whether the settings, the permissions or the node's pool rule these surges out."""
+    if view.settings.surges_on_every_node:
+        return False
+    if view.settings.surge == ANNOTATED or view.identity.is_surge_forbidden:
+        return True
+    node = view.node(node_name)
+    pool = view.node_pool(node.node_pool_name) if node else None
+    marks = {names.SURGE_BY_DEFAULT: names.TRUE} | (pool.metadata.annotations if pool else {})
+    return scope not in handover.read_surge_scopes(marks)
 
 
 def list_marked_pools(view: View) -> list[list[str]]:

@@ -374,7 +374,10 @@ def _may_pass(view: View, pod: Pod, pdb: PodDisruptionBudget) -> bool:
 
 def _may_pass_by_default(view: View, pod: Pod, pdb: PodDisruptionBudget) -> bool:
     deployment = get_deployment(view, pod)
-    is_enabled = surge_default.applies_to(view, pod.node_name, SurgeScope.PAST_PDBS)
+    if pod.has_surge_target:  # The drain that has led to this surge was on another node.
+        is_enabled = not surge_default.is_turned_off(view, pod.node_name, SurgeScope.PAST_PDBS)
+    else:
+        is_enabled = surge_default.applies_to(view, pod.node_name, SurgeScope.PAST_PDBS)
     return is_enabled and requires_only_availability(
         pdb, deployment.spec.desired if deployment else 1
     )

@@ -49,7 +49,7 @@ class _Domains(NamedTuple):
 
     staying: Counter[str]
     leaving: Counter[str]
-    """The pods on cordoned nodes."""
+    """The pods on nodes that are cordoned or tainted for a drain."""
     unbound: int
     newest: dict[str, dict[str, Pod]]
     """By the UID of a controller, and by domain: its newest pod that stays there."""
@@ -60,7 +60,8 @@ class _Domains(NamedTuple):
 
 
 def get_target(pod: Pod) -> Target:
-    key, _, domain = pod.metadata.annotations.get(names.SURGE_TARGET, "").partition("=")
+    mark = pod.metadata.annotations[names.SURGE_TARGET] if pod.has_surge_target else ""
+    key, _, domain = mark.partition(",")[0].partition("=")
     return Target(key, domain)
 
 
@@ -142,7 +143,7 @@ def _count_domains(view: View, selector: PodSelector, key: str) -> _Domains:
         node = view.node(pod.node_name)
         if node is None or (domain := node.metadata.labels.get(key)) is None:
             continue
-        if node.is_cordoned:
+        if node.is_cordoned_or_tainted:
             leaving[domain] += 1
         elif (target := get_target(pod)).key == key:
             staying[target.domain] += 1
@@ -155,7 +156,7 @@ def _count_domains(view: View, selector: PodSelector, key: str) -> _Domains:
 
 def _has_schedulable_node(view: View, key: str, domain: str) -> bool:
     nodes = (node for node in view.present_nodes() if node.metadata.labels.get(key) == domain)
-    return any(node.is_ready and not node.is_cordoned for node in nodes)
+    return any(node.is_ready and not node.is_cordoned_or_tainted for node in nodes)
 
 
 def _may_launch_in(view: View, node: Node, key: str, domain: str) -> bool:

@@ -15,7 +15,6 @@ from unmoor.policy.pod_moves import (
     surge,
     surge_eligibility,
 )
-from unmoor.policy.pod_moves.second_surge import Start
 
 
 def list_open(view: View, node: Node, moment: Moment) -> list[Pod]:
@@ -67,8 +66,9 @@ def _count_surges_ahead(view: View, deployment: Deployment, node_name: str, mome
     """A successor that is marked for a second surge also goes first."""
     earlier_nodes = _list_earlier_nodes(view, node_name)
     siblings = surge.list_unreleased(view, view.replica_sets_owned_by(deployment.uid))
+    due = second_surge.list_due(view, deployment, moment)
     return surge.count_marked(view, deployment).released + sum(
-        _is_due_for_second_surge(view, sibling, moment)
+        sibling.name in due
         or (
             sibling.node_name in earlier_nodes
             and not is_still_protected(view, sibling, moment)
@@ -76,10 +76,6 @@ def _count_surges_ahead(view: View, deployment: Deployment, node_name: str, mome
         )
         for sibling in siblings
     )
-
-
-def _is_due_for_second_surge(view: View, pod: Pod, moment: Moment) -> bool:
-    return pod.has_surge_target and second_surge.decide_start(view, pod, moment) is not Start.UNMARK
 
 
 def _list_earlier_nodes(view: View, node_name: str) -> set[str]:
