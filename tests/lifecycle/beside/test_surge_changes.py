@@ -109,3 +109,19 @@ async def test_a_single_pod_stays_while_the_surges_of_its_neighbours_fail(cluste
     await cluster.run_for(10 * MINUTE)
     assert cluster.events("SurgeFailed")
     assert (list_old(cluster), cluster.fewest_ready) == ("a", 3)
+
+
+@with_cluster(BESIDE)
+async def test_a_surge_in_a_crash_loop_halts_no_rollout_on_which_other_pods_work(cluster):
+    """On a real cluster, the timeout of a recovery may end just before the equal one of a surge."""
+    await add_nodes(cluster, "a", (1, 3))
+    annotate(cluster, "a1", {STUCK: CRASH_LOOP})
+    cluster.watch_ready()
+    edit_template(cluster, "true")
+
+    await cluster.start(**SHORT | {"timing__workloadRecoveryTimeout": "120s"})
+
+    await cluster.until(lambda: cluster.events("SurgeFailed"))
+    await cluster.run_for(MINUTE)
+    assert not cluster.events("RolloutHalted")
+    assert cluster.fewest_ready == 4

@@ -89,14 +89,17 @@ def find_unready(
             since = (ready.last_transition_time if ready else None) or command.created_at
             health = Health(HealthResult.NODE_NOT_READY, f"the new node {node.name} is not Ready")
             yield Unready(since, health, view.settings.timing.workload_recovery_timeout_s)
+    moved = set[str]()
     for owner, pod in list_unready_moved(view, command):
         if is_on_current_template(view, pod, pool):
+            moved.add(pod.uid)
             item = describe_pod(view, command, pod, owner.start_seconds)
             yield (
                 _as_surge(view, item, owner) if _is_covered_by_surge(view, owner, moment) else item
             )
     for node in (n for n in list_new_nodes(view, command, pool) if n.is_ready):
-        for pod in view.pods_on(node.name):
+        # A moved pod in a crash loop must not count again, as if it had not surged.
+        for pod in (pod for pod in view.pods_on(node.name) if pod.uid not in moved):
             is_down = pod.is_daemon and not pod.is_ready
             is_failing = is_down or workload_health.keeps_crashing(pod, moment)
             if not is_failing or _is_volume_at_fault(view, command, pod, pool, moment):
