@@ -154,7 +154,8 @@ class HoldCauseChecker:
             self._lost_at[uid_of(obj)] = now_s
         if entry.type == "DELETED" or has_condition(obj, "Ready"):
             is_back = entry.type != "DELETED"
-            if end_s == inf:
+            # A failed node that is being deleted is lost, even if it is Ready once more.
+            if end_s == inf and not (is_back and is_deleting(obj)):
                 self._failures[uid_of(obj)] = (zone, now_s if is_back else now_s + MAX_HOLD_S)
         elif has_condition(entry.old, "Ready"):
             self._failures[uid_of(obj)] = (zone, inf)
