@@ -706,6 +706,13 @@ WEBHOOK, QUOTA = deployment(refusal="denied"), deployment(refusal=FULL_QUOTA)
     row("in another namespace", NOT_CREATED, OLD, QUOTA, terminating("api-1", namespace="other")),
     row("a neighbour has just been replaced", None, OLD, QUOTA, replica("api-1", 100)),
     row("before its grace period", NOT_CREATED, OLD, QUOTA, replica("api-1", 101)),
+    row(
+        "its grace period outlasts the timeout",
+        NOT_CREATED,
+        OLD,
+        QUOTA,
+        replica("api-1", HOUR, spec={"terminationGracePeriodSeconds": 604800}),
+    ),
     row("a neighbour has just failed", NOT_CREATED, OLD, QUOTA, unready("api-1")),
     row(
         "a neighbour's surge has its pod",
@@ -715,6 +722,16 @@ WEBHOOK, QUOTA = deployment(refusal="denied"), deployment(refusal=FULL_QUOTA)
         deployment(1, "api"),
         released("api-0"),
         unready("api-1"),
+    ),
+    row(
+        "but has failed before",
+        NOT_CREATED,
+        OLD,
+        QUOTA,
+        deployment(1, "api"),
+        released("api-0"),
+        unready("api-1"),
+        failed_surge(("uid-ReplicaSet-api",)),
     ),
     row("no pod at all", Like("did not become available within 10m"), LATE),
     row(

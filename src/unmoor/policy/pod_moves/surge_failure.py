@@ -122,12 +122,16 @@ def _shows_freed_quota(view: View, pod: Pod, since: datetime) -> bool:
     if pod.is_deleting:
         return True
     if pod.is_released:
-        return has_replacement(view, pod)
+        # The holder of a lock has a replacement in every attempt, and never goes.
+        return has_replacement(view, pod) and not surge.list_failures(view, pod)
     # A ReplicaSet keeps its condition until its next attempt. By then, the only trace of a pod that
     # has gone is its successor, which became ready at most a grace period earlier.
     if not pod.is_ready or pod.ready_changed_at is None:
         return False
-    return add_seconds(pod.ready_changed_at, pod.grace_s + QUOTA_GRACE_S) >= since
+    # Without a limit, a grace period of a week would make every attempt wait for its timeout, by
+    # which the old pod no longer counts as being in the way.
+    stop_s = min(pod.grace_s, view.settings.timing.surge_timeout_s)
+    return add_seconds(pod.ready_changed_at, stop_s + QUOTA_GRACE_S) >= since
 
 
 def _describe_refused_eviction(view: View, pod: Pod) -> str | None:
