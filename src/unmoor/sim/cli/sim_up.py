@@ -193,11 +193,10 @@ def up(
     from unmoor.sim.sandbox.cluster import SandboxOptions  # noqa: PLC0415
 
     configure_logging(level="error", log_format="text")
-    kubeconfig: Path = kwargs.pop("kubeconfig")
-    api, report = kwargs.pop("api"), ManifestReport()
+    kubeconfig, report = kwargs.pop("kubeconfig"), ManifestReport()
     mode, no_controller = kwargs.pop("mode"), kwargs.pop("no_controller")
     is_beside, off_flag = mode == "beside", _find_off_flag(mode, no_controller=no_controller)
-    api = api or ("v1" if mode == "webhook" and not load else None)
+    api = kwargs.pop("api") or ("v1" if mode == "webhook" and not load else None)
     example = DEFAULT_EXAMPLES[api or "v1alpha5"] if mode == "standalone" else mode
     objects = _read_objects(load, report, example, is_empty=kwargs.pop("empty"))
     prices, keep_rest = kwargs.pop("prices"), kwargs.pop("keep_rest")
