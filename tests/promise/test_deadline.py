@@ -48,8 +48,8 @@ def test_a_rollout_keeps_its_floors_and_ends_as_forecast(minutes, is_reachable):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("seed", [101, 106])
-def test_a_zone_spread_costs_no_pod_of_the_floor(seed):
+@pytest.mark.parametrize(("seed", "must_be_on_time"), [(101, False), (106, True)])
+def test_a_zone_spread_costs_no_pod_of_the_floor(seed, must_be_on_time):
     """In these cases, with a loose and with a strict PDB, two successors are bound to one zone."""
     case = generate(seed)
 
@@ -57,3 +57,4 @@ def test_a_zone_spread_costs_no_pod_of_the_floor(seed):
 
     assert "zone-spread" in {workload.case.placement for workload in case.workloads}
     assert result.faults == []
+    assert result.is_met or not must_be_on_time

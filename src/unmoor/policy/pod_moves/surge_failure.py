@@ -128,8 +128,8 @@ def _shows_freed_quota(view: View, pod: Pod, since: datetime) -> bool:
     # has gone is its successor, which became ready at most a grace period earlier.
     if not pod.is_ready or pod.ready_changed_at is None:
         return False
-    # Without a limit, a grace period of a week would make every attempt wait for its timeout, by
-    # which the old pod no longer counts as being in the way.
+    # Without a limit, a very long grace period would make every surge wait for its timeout. A surge
+    # that times out never lets its pod be evicted to free the quota, so the node would stay.
     stop_s = min(pod.grace_s, view.settings.timing.surge_timeout_s)
     return add_seconds(pod.ready_changed_at, stop_s + QUOTA_GRACE_S) >= since
 

@@ -1,8 +1,8 @@
 """Decides whether a surge leaves a topology spread less even than an eviction would.
 
-kube-scheduler counts the released pod, and nothing repairs the skew once that pod has gone. With
-one replica in each zone, the successor may therefore land in any zone, whereas after an eviction it
-returns to the empty one. ``second_surge`` moves a successor that adds to the skew.
+kube-scheduler counts the released pod, and Kubernetes does not repair the skew once that pod has
+gone. With one replica in each zone, the successor may therefore land in any zone, whereas after an
+eviction it returns to the empty one. ``second_surge`` moves a successor that adds to the skew.
 """
 
 from __future__ import annotations
@@ -119,7 +119,7 @@ def is_still_misplaced(view: View, pod: Pod) -> bool:
     own = _get_domain(view, pod, key)
     spreads = (s for s in list_spreads_counting_released(pod) if s.topology_key == key)
     counts = (_count_domains(view, build_spread_selector(pod, s), key) for s in spreads)
-    # These counts have the pod in its target already.
+    # A marked pod is counted in its target, and not in the domain in which it runs.
     return own is not None and any(c.staying[own] >= c.count_possible(target) for c in counts)
 
 
