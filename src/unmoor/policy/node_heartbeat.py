@@ -42,7 +42,7 @@ def _is_lease_renewed(view: View, node: Node, moment: Moment) -> bool:
     ready = find_condition(node.status.conditions, "Ready")
     if lease is None or lease.spec.renew_time is None or ready is None or ready.status == "Unknown":
         return False
-    timeout_s, seen_at = view.settings.timing.heartbeat_timeout_s, view.renewal_seen_at(lease.key)
-    if seen_at is not None and moment.mono - seen_at < timeout_s:
+    timeout_s, renewal = view.settings.timing.heartbeat_timeout_s, view.last_renewal(lease.key)
+    if renewal is not None and moment.mono - renewal.seen_at < timeout_s:
         return True
     return moment.since_s(lease.spec.renew_time) < timeout_s

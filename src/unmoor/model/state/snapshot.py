@@ -130,6 +130,14 @@ class DecodeFailure(msgspec.Struct, frozen=True):
     node: str = ""
 
 
+class LeaseRenewal(msgspec.Struct, frozen=True):
+    """When this process first saw a Lease's current renewal time, on the monotonic clock."""
+
+    seen_at: float
+    is_first_read: bool
+    """If so, the renewal itself may have happened long before."""
+
+
 class Index(msgspec.Struct, frozen=True):
     """An index on one kind; ``index_fn`` returns the index keys of an object."""
 
@@ -362,7 +370,7 @@ class View:
         self._observations: defaultdict[QueryKind, dict[str, Observation[Any]]] = defaultdict(dict)
         self._undecodable: dict[str, dict[Key, DecodeFailure]] = by_kind(dict)
         self._caches: dict[tuple[str, Key], dict[object, Any]] = {}
-        self._renewals: dict[Key, float] = {}
+        self._renewals: dict[Key, LeaseRenewal] = {}
         self.lease_request_failed_at = -inf
         """When a request for a Lease last failed (monotonic). In an outage, none can be renewed."""
         self._aliases: LabelAliases | None = None
@@ -684,8 +692,8 @@ class View:
     def instance(self, provider_id: str) -> Observation[CloudInstance] | None:
         return self.observation(QueryKind.INSTANCE, provider_id)
 
-    def renewal_seen_at(self, lease: Key) -> float | None:
-        """When this process first saw the Lease's current renewal time (monotonic), if known."""
+    def last_renewal(self, lease: Key) -> LeaseRenewal | None:
+        """Only a process that watches the Lease knows this."""
         return self._renewals.get(lease)
 
     def decode_errors(self, resource: Resource[T]) -> Mapping[Key, str]:

@@ -2,14 +2,16 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
 from datetime import datetime
 from math import inf
+from types import MappingProxyType
 from typing import Literal
 
 import msgspec
 
 from unmoor.model.cluster import Lease
+from unmoor.model.core.meta import Key
 from unmoor.model.moment import rfc3339
 
 LEASE_NAME = "karpenter-leader-election"
@@ -41,17 +43,22 @@ class KarpenterStatus(msgspec.Struct, frozen=True):
 
 
 def judge_leases(
-    leases: Iterable[Lease], now: datetime, *, since_outage_s: float = inf
+    leases: Iterable[Lease],
+    now: datetime,
+    *,
+    since_outage_s: float = inf,
+    observed_ages_s: Mapping[Key, float] = MappingProxyType({}),
 ) -> KarpenterStatus:
     """Return Karpenter's status, given its Leases from all namespaces.
 
     An earlier installation may have left one behind, so the latest renewal decides. The holder's
-    clock wrote that time, so a difference between its clock and ours shifts the expiry.
+    clock wrote that time, so a difference between its clock and ours shifts the expiry. A caller
+    that has watched a renewal avoids this, by giving the time since then in ``observed_ages_s``.
     """
 
     def age_s(lease: Lease) -> float:
         renewed = lease.spec.renew_time
-        return (now - renewed).total_seconds() if renewed else float("inf")
+        return observed_ages_s.get(lease.key, (now - renewed).total_seconds()) if renewed else inf
 
     def rank(lease: Lease) -> tuple[float, tuple[str, ...]]:
         # A Lease that was just released must not hide one that is held.

@@ -25,9 +25,17 @@ def is_handed_over(pool: NodePool) -> bool:
 
 
 def get_karpenter_status(view: View, moment: Moment) -> karpenter_lease.KarpenterStatus:
-    leases = (x for x in view.all(LEASES).values() if x.name == karpenter_lease.LEASE_NAME)
-    since_outage_s = moment.mono - view.lease_request_failed_at
-    return karpenter_lease.judge_leases(leases, moment.wall, since_outage_s=since_outage_s)
+    leases = [x for x in view.all(LEASES).values() if x.name == karpenter_lease.LEASE_NAME]
+    return karpenter_lease.judge_leases(
+        leases,
+        moment.wall,
+        since_outage_s=moment.mono - view.lease_request_failed_at,
+        observed_ages_s={
+            lease.key: moment.mono - renewal.seen_at
+            for lease in leases
+            if (renewal := view.last_renewal(lease.key)) and not renewal.is_first_read
+        },
+    )
 
 
 def check_karpenter(view: View, moment: Moment) -> str:

@@ -26,7 +26,7 @@ from unmoor.model.karpenter.ignored_fields import (
 from unmoor.model.karpenter.node_pool import NodePool
 from unmoor.model.kinds import KIND_BY_TYPE, KINDS, NODE_POOLS, PODS, Resource, stored_kind, to_core
 from unmoor.model.state.observations import Observation, QueryKind
-from unmoor.model.state.snapshot import DecodeFailure, OperatorIdentity, View, by_kind
+from unmoor.model.state.snapshot import DecodeFailure, LeaseRenewal, OperatorIdentity, View, by_kind
 from unmoor.runtime.cache.decode_errors import to_undecodable
 from unmoor.runtime.cache.device_tracker import DeviceTracker
 from unmoor.runtime.ports import ListPage, Undecodable
@@ -320,7 +320,7 @@ class Store(View):
         while the Lease exists, since no query could restore it.
         """
         if new is not None and (old is None or old.spec.renew_time != new.spec.renew_time):
-            self._renewals[new.key] = now_s
+            self._renewals[new.key] = LeaseRenewal(now_s, is_first_read=old is None)
         elif new is None and old is not None:
             self._renewals.pop(old.key, None)
 

@@ -1,4 +1,4 @@
-"""A controller whose wall clock is ahead, on a cloud that does not show a new instance yet."""
+"""A controller whose wall clock differs from those of the kubelets and of Karpenter."""
 
 from __future__ import annotations
 
@@ -7,8 +7,9 @@ import pytest
 from tests.support.scenarios.settings import SETTINGS
 from tests.support.sim.machines import create_nodes, machine
 from tests.support.sim.planted_bugs import CloudWrapper
-from tests.support.sim.simulated_cluster import V1ALPHA5, with_cluster
+from tests.support.sim.simulated_cluster import BESIDE_MODEL, V1ALPHA5, with_cluster
 from unmoor.model import kinds
+from unmoor.policy.modes.permission import get_karpenter_status
 from unmoor.runtime.ports import CloudError
 from unmoor.sim.swarm.chaos import Interceptor
 
@@ -63,3 +64,33 @@ async def test_a_node_claim_is_kept_only_while_its_node_heartbeats(cluster, is_r
     await process.start()
     await env.clock.sleep(FIRST_COLLECTION_S)
     assert is_collected(cluster)
+
+
+def get_karpenter_state(cluster):
+    return get_karpenter_status(cluster.view, cluster.process.clock.now()).state
+
+
+@pytest.mark.parametrize("skew_s", [AHEAD_S, -AHEAD_S])
+@with_cluster(BESIDE_MODEL)
+async def test_karpenter_counts_as_running_only_while_it_renews_its_lease(cluster, skew_s):
+    await cluster.start()
+    cluster.process.clock.skew_s = skew_s
+
+    await cluster.run_for(30)
+    assert get_karpenter_state(cluster) == "alive"
+
+    await cluster.karpenter.kill()
+    await cluster.run_for(30)
+    assert get_karpenter_state(cluster) == "stale"
+
+
+@with_cluster(BESIDE_MODEL)
+async def test_reading_an_expired_lease_after_a_restart_is_no_renewal(cluster):
+    await cluster.run_for(30)
+    await cluster.karpenter.kill()
+    await cluster.run_for(30)
+
+    await cluster.start()
+    await cluster.run_for(1)
+
+    assert get_karpenter_state(cluster) == "stale"
