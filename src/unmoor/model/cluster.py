@@ -60,6 +60,12 @@ class EventSource(Struct):
     component: str = ""
 
 
+class EventSeries(Struct):
+    """API reference: v1.EventSeries."""
+
+    last_observed_time: datetime | None = None
+
+
 class Event(Object):
     """API reference: v1.Event, the kind that ``kubectl describe`` shows."""
 
@@ -71,6 +77,13 @@ class Event(Object):
     source: EventSource = EventSource()
     first_timestamp: datetime | None = None
     last_timestamp: datetime | None = None
+    series: EventSeries | None = None
+
+    @property
+    def last_seen_at(self) -> datetime:
+        """kube-scheduler uses the newer Events API, which records repeats only in ``series``."""
+        repeated_at = self.series.last_observed_time if self.series else None
+        return repeated_at or self.last_timestamp or self.created_at
 
 
 AWS_SCHEME = "aws"

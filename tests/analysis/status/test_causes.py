@@ -25,7 +25,7 @@ from unmoor.analysis.status.report import build_status
 from unmoor.analysis.status.schema import ControllerState, ControllerStatus
 from unmoor.app.cli.status import read_status
 from unmoor.model import kinds, names
-from unmoor.model.cluster import Event, ObjectReference
+from unmoor.model.cluster import Event, EventSeries, ObjectReference
 from unmoor.model.core.meta import ObjectMeta
 from unmoor.model.disruption import ExclusionReason
 from unmoor.model.installation import Installation, Leader
@@ -274,11 +274,16 @@ def test_a_warning_event_supplies_the_cause():
 
 
 @pytest.mark.parametrize(
-    ("replicas", "minutes", "is_listed"),
-    [(3, 10, True), (3, 1, False), (3, 40, False), (1, 10, False)],
-    ids=["a long outage", "a short one", "an earlier one", "a single replica's update"],
+    ("replicas", "minutes", "repeats", "is_listed"),
+    [
+        pytest.param(3, 10, False, True, id="a long outage"),
+        pytest.param(3, 1, False, False, id="a short one"),
+        pytest.param(3, 40, False, False, id="an earlier one"),
+        pytest.param(3, 40, True, True, id="an earlier one that has not ended"),
+        pytest.param(1, 10, False, False, id="a single replica's update"),
+    ],
 )
-def test_the_warning_of_a_replaced_member_dates_an_outage(replicas, minutes, is_listed):
+def test_the_warning_of_a_replaced_member_dates_an_outage(replicas, minutes, repeats, is_listed):
     new = unready("db-0", "a", "ContainerCreating", age_s=20, kind="StatefulSet")
     state = with_status(owner("db", replicas, "StatefulSet"), replicas=1)
     snapshot = load_snapshot(POOL, *NODE, state, new)
@@ -287,6 +292,7 @@ def test_the_warning_of_a_replaced_member_dates_an_outage(replicas, minutes, is_
         metadata=ObjectMeta(name="db-0.1", namespace="shop", creation_timestamp=created_at),
         involved_object=ObjectReference(kind="Pod", namespace="shop", name="db-0", uid="replaced"),
         reason="FailedScheduling",
+        series=EventSeries(snapshot.moment.wall - timedelta(minutes=1)) if repeats else None,
     )
     snapshot.store.put(kinds.EVENTS, event)
 

@@ -23,7 +23,7 @@ from unmoor.sim import fixtures
 from unmoor.sim.apiserver.pod_admission import POD_QUOTA, REFUSE_PODS
 from unmoor.sim.faults.crash_points import ApiGate
 from unmoor.sim.node.pod_start import START_SECONDS, STUCK
-from unmoor.sim.swarm.status import read_snapshot
+from unmoor.sim.swarm.status import StatusReader, read_snapshot
 from unmoor.snapshot.setup import get_setup
 
 pytestmark = pytest.mark.slow
@@ -213,15 +213,14 @@ async def test_a_rollout_has_no_end_while_its_launches_fail(cluster):
 
 
 @with_cluster(STANDALONE)
-async def test_the_simulator_publishes_the_refusal_of_a_stateful_set(cluster):
-    published = []
-    cluster.env.ctx.record_event = published.append
+async def test_the_swarm_reads_the_warnings_of_the_simulated_controllers(cluster):
+    reader = StatusReader(cluster.env)
 
     refuse_a_database(cluster)
-    await cluster.run_for(5)
+    await cluster.run_for(3 * MINUTE)
 
-    assert (published[0].reason, published[0].regarding.name) == ("FailedCreate", "db")
-    assert "a webhook denies it" in published[0].message
+    [problem] = (cause for cause in (await reader.read()).problems if "StatefulSet" in cause)
+    assert "a webhook denies it" in problem
 
 
 @with_cluster(BESIDE_MODEL)

@@ -30,7 +30,7 @@ def build_cause_gate(name: str, cause: Message, reason: str = "") -> GateCheck:
 def list_warnings(view: View) -> list[Event]:
     """Return the warning events, oldest first. Only a report on a live cluster has any."""
     events = view.sorted(EVENTS)
-    return sorted(events, key=lambda event: event.last_timestamp or event.created_at)
+    return sorted(events, key=lambda event: event.last_seen_at)
 
 
 def find_warning(view: View, obj: Object) -> Event | None:

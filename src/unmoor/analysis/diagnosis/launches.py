@@ -173,7 +173,7 @@ def _list_shortage_events(view: View, moment: Moment, pool: NodePool) -> Iterato
     launched = (c.created_at for c in view.present_node_claims(pool.name) if c.provider_id)
     launched_at = max(launched, default=MIN_TIME)
     for event in list_warnings(view):
-        at = event.last_timestamp or event.created_at
+        at = event.last_seen_at
         is_own = event.involved_object.name.rpartition("-")[0] == pool.name
         is_current = at >= launched_at and moment.is_recent(at, SHORTAGE_MEMORY_S)
         if event.reason == _SHORTAGE_EVENT and is_own and is_current:
@@ -261,7 +261,7 @@ def check_deletions(view: View, moment: Moment, pool: NodePool) -> Message | Non
         max(event.count, 1)
         for event in list_warnings(view)
         if event.reason == DISRUPTION_DELETED and event.involved_object.uid == pool.uid
-        if (at := event.last_timestamp or event.created_at) > since
+        if (at := event.last_seen_at) > since
         if moment.is_recent(at, DELETION_MEMORY_S)
     )
     if count < MIN_CANCELLATIONS:

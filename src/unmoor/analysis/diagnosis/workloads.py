@@ -264,7 +264,7 @@ def find_first_warning(
             for event in list_warnings(view)
             if (ref := event.involved_object).kind == kinds.PODS.kind
             if uids.get((ref.namespace, ref.name)) not in {None, ref.uid}
-            if moment.is_recent(event.last_timestamp or event.created_at, SAME_OUTAGE_S)
+            if moment.is_recent(event.last_seen_at, SAME_OUTAGE_S)
         ),
         default=None,
     )

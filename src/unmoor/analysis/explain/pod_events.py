@@ -6,7 +6,6 @@ This serves a pod that no longer exists, and a user who may read only one namesp
 from __future__ import annotations
 
 from collections.abc import Iterable
-from datetime import datetime
 from typing import NamedTuple
 
 from unmoor.analysis.diagnosis.schema import Explanation, GateCheck, GateResult
@@ -55,25 +54,21 @@ def explain_from_events(found: PodEvents) -> Explanation | None:
     )
 
 
-def _get_time(event: Event) -> datetime:
-    return event.last_timestamp or event.created_at
-
-
 def _sort(events: Iterable[Event]) -> list[Event]:
     """Put blocks first, so that routine events cannot hide them, and then the latest."""
-    return sorted(events, key=lambda e: (e.reason == BLOCKING_REASON, _get_time(e)), reverse=True)
+    return sorted(events, key=lambda e: (e.reason == BLOCKING_REASON, e.last_seen_at), reverse=True)
 
 
 def _conclude(pod: Pod | None, own: list[Event], of_owners: list[Event]) -> tuple[str, str]:
-    uid = pod.uid if pod else max(own, key=_get_time).involved_object.uid
+    uid = pod.uid if pod else max(own, key=lambda event: event.last_seen_at).involved_object.uid
     current = [event for event in own if event.involved_object.uid == uid]
     if move := next((event for event in current if event.reason in POD_REASONS.values()), None):
-        return "moved", f"was moved by unmoor at {rfc3339(_get_time(move))}"
+        return "moved", f"was moved by unmoor at {rfc3339(move.last_seen_at)}"
     if pod is None:
         return "gone", "no longer exists, and no event says that unmoor moved it"
     for events, subject in ((current, "blocks"), (of_owners, "belongs to a workload that blocks")):
         if events and events[0].reason == BLOCKING_REASON:
-            at = rfc3339(_get_time(events[0]))
+            at = rfc3339(events[0].last_seen_at)
             return "blocking", f"{subject} the replacement of a node, as of {at}"
     return "unknown", "has no recent event that says it blocks a node or is being moved"
 
@@ -85,7 +80,7 @@ def _to_gate(event: Event) -> GateCheck:
         GateResult.REFUSE if event.reason == BLOCKING_REASON else GateResult.INFO,
         event.message,
         since=event.first_timestamp,
-        evidence={"event": event.reason, "lastSeen": rfc3339(_get_time(event))},
+        evidence={"event": event.reason, "lastSeen": rfc3339(event.last_seen_at)},
     )
 
 

@@ -179,7 +179,7 @@ class SwarmRun:
             max_concurrent_commands=int(scenario.settings.get(CONCURRENCY_SETTING, 0)) or None,
         )
         self._checker = self._new_checker()
-        read_status = partial(status.read_status, self._env)
+        read_status = status.StatusReader(self._env).read
         self._status = StatusChecker(self._truth, read_status, self._checker.report)
         kubectl = DirectApi(self._env.server, manager="kubectl")
         self._user = RandomUser(kubectl, self._env.clock, scenario, self._tolerances)

@@ -2,9 +2,16 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterable
+
+from msgspec.structs import replace
+
 from unmoor.analysis.status.report import build_status
 from unmoor.analysis.status.schema import ProblemKind, StatusReport
 from unmoor.analysis.status.setup import IGNORED, KARPENTER
+from unmoor.lifecycle.effects import Publish
+from unmoor.model.cluster import Event, ObjectReference
+from unmoor.model.core.meta import ObjectMeta
 from unmoor.sim.apiserver.client import DirectApi
 from unmoor.sim.environment import Environment
 from unmoor.sim.invariants.status import ListedStatus
@@ -20,17 +27,42 @@ the annotations of the pool. An expiry is a forecast.
 """
 
 
-async def read_snapshot(env: Environment) -> ClusterSnapshot:
+async def read_snapshot(env: Environment, warnings: Iterable[Event] = ()) -> ClusterSnapshot:
     """Read the server as the command does, so that no fault of a controller's cache shows."""
     api, inventory = DirectApi(env.server), Inventory()
+    inventory.events += warnings
     await live.read_warnings(api, inventory)
     await live.read_cluster(api, env.clock, inventory)
     return loader.assemble(inventory, PriceSource())
 
 
-async def read_status(env: Environment) -> ListedStatus:
-    snapshot = await read_snapshot(env)
-    return summarize(build_status(snapshot.store, snapshot.moment, get_setup(snapshot)))
+class StatusReader:
+    """Collects the warnings of kube-scheduler and the other controllers, which the status reads.
+
+    They stay in memory, since only the status needs them, and API writes would slow every seed.
+    """
+
+    def __init__(self, env: Environment) -> None:
+        self._env = env
+        self._warnings: dict[Publish, Event] = {}
+        env.ctx.record_event = self._record
+
+    def _record(self, event: Publish) -> None:
+        if not event.is_warning:
+            return
+        now, ref = self._env.clock.wall(), event.regarding
+        first = self._warnings.get(event) or Event(
+            metadata=ObjectMeta(name=f"{ref.name}.{len(self._warnings)}", creation_timestamp=now),
+            involved_object=ObjectReference(ref.kind, ref.namespace, ref.name, ref.uid),
+            reason=event.reason,
+            message=event.message,
+            type="Warning",
+        )
+        self._warnings[event] = replace(first, last_timestamp=now)
+
+    async def read(self) -> ListedStatus:
+        snapshot = await read_snapshot(self._env, self._warnings.values())
+        return summarize(build_status(snapshot.store, snapshot.moment, get_setup(snapshot)))
 
 
 def summarize(report: StatusReport) -> ListedStatus:
