@@ -167,9 +167,8 @@ def build_eviction_waves(
         for pdb in drain.get_consumed_pdbs(view, pod):
             batch = evicted[group, pdb.key] // max(pdb.status.disruptions_allowed, 1)
             evicted[group, pdb.key] += 1
-        # A later turn matters only for a large pod whose room is not kept by a priority.
-        is_exposed = group == inf and get_pod_size(pod, requests) > 0
-        limit = get_batch_size(view, pod) if is_exposed else None
+        # The room of a workload in ``priorities`` is kept for it, so its later turns do not matter.
+        limit = get_batch_size(view, pod) if group == inf else None
         if limit and (owner := pod.metadata.controller):
             batch = max(batch, evicted[group, ("", owner.uid)] // limit)
             evicted[group, ("", owner.uid)] += 1
