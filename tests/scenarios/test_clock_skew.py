@@ -9,6 +9,7 @@ from tests.support.sim.machines import create_nodes, machine
 from tests.support.sim.planted_bugs import CloudWrapper
 from tests.support.sim.simulated_cluster import BESIDE_MODEL, V1ALPHA5, with_cluster
 from unmoor.model import kinds
+from unmoor.policy.modes.karpenter_lease import RESTART_GRACE_S
 from unmoor.policy.modes.permission import get_karpenter_status
 from unmoor.runtime.ports import CloudError
 from unmoor.sim.swarm.chaos import Interceptor
@@ -94,3 +95,18 @@ async def test_reading_an_expired_lease_after_a_restart_is_no_renewal(cluster):
     await cluster.run_for(1)
 
     assert get_karpenter_state(cluster) == "stale"
+
+
+@with_cluster(BESIDE_MODEL)
+async def test_commands_wait_for_the_first_renewal_after_a_restart(cluster):
+    await cluster.run_for(30)
+    await cluster.karpenter.kill()
+    await cluster.start()
+    clock = cluster.process.clock
+    clock.skew_s = AHEAD_S
+
+    await cluster.run_for(1)
+    assert get_karpenter_status(cluster.view, clock.now()).is_restarting
+
+    await cluster.run_for(RESTART_GRACE_S)
+    assert not get_karpenter_status(cluster.view, clock.now()).is_restarting

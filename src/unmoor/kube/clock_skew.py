@@ -16,8 +16,8 @@ A controller clock that is behind only delays things. One that is ahead has thes
 - Cooldowns and the wait for moved workloads end earlier, but budgets still hold.
 - The Lease of a node that has not registered may be collected early, and its kubelet recreates it.
 
-Leader election, the heartbeats of nodes, the hold for a stopped Karpenter and the age of orphaned
-instances are not affected.
+Leader election, the heartbeats of nodes and the age of orphaned instances are not affected. Neither
+is the check that Karpenter runs, once the controller has seen it renew its Lease.
 """
 
 from __future__ import annotations

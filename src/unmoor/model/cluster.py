@@ -81,7 +81,7 @@ class Event(Object):
 
     @property
     def last_seen_at(self) -> datetime:
-        """kube-scheduler uses the newer Events API, which records repeats only in ``series``."""
+        """When the event last occurred. kube-scheduler records repeats only in ``series``."""
         repeated_at = self.series.last_observed_time if self.series else None
         return repeated_at or self.last_timestamp or self.created_at
 

@@ -239,7 +239,7 @@ async def test_pods_wait_because_karpenter_has_stopped(cluster):
     assert page["answer"] == report.answer
     pod = view.pods_without_node()[-1]
     explanation = explain_pod(view, moment, pod)
-    explanation = add_problems(explanation, pod, view, moment.wall, get_setup(snapshot))
+    explanation = add_problems(explanation, pod, view, moment, get_setup(snapshot))
     assert "Karpenter is not running" in explanation.answer
 
 

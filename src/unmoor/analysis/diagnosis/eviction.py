@@ -230,7 +230,7 @@ def _find_refused_eviction(ctx: DisruptionContext, node: Node) -> GateCheck | No
         if event is None or event.reason != FAILED_DRAINING or pod.is_deleting:
             continue
         is_lasting = moment.since_s(event.first_timestamp) >= REFUSED_S
-        is_current = moment.is_recent(event.last_timestamp, max_age_s)
+        is_current = moment.is_recent(event.last_seen_at, max_age_s)
         if is_lasting and is_current and not any(_list_pod_blockers(ctx, node, pod)):
             remedy = (
                 'check that the controller may "create" pods/eviction, and that no admission '

@@ -173,7 +173,7 @@ def diagnose_owner(view: View, moment: Moment, owner: ReplicaSet | StatefulSet) 
     if not is_settled or view.count_pods_owned_by(owner.uid) >= owner.spec.desired:
         return None
     event = find_warning(view, owner)
-    if event and event.reason == "FailedCreate" and _is_current(view, owner, event.last_timestamp):
+    if event and event.reason == "FailedCreate" and _is_current(view, owner, event.last_seen_at):
         return Message(f"new pods are refused: {truncate_text(event.message)}", remedy)
     # Unlike a drain, a report does not wait for a current status, which may never be written.
     is_short = owner.status.ready_replicas < owner.spec.desired
@@ -184,10 +184,9 @@ def diagnose_owner(view: View, moment: Moment, owner: ReplicaSet | StatefulSet) 
     return None
 
 
-def _is_current(view: View, owner: StatefulSet, refused_at: datetime | None) -> bool:
+def _is_current(view: View, owner: StatefulSet, refused_at: datetime) -> bool:
     """A refusal is over once the owner has created another pod."""
-    pods = view.pods_owned_by(owner.uid)
-    return refused_at is not None and all(pod.created_at <= refused_at for pod in pods)
+    return all(pod.created_at <= refused_at for pod in view.pods_owned_by(owner.uid))
 
 
 def explain_shortage(view: View, workload: Workload) -> Message:

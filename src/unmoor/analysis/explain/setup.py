@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-from datetime import datetime
-
 from msgspec.structs import replace
 
 from unmoor.analysis.diagnosis.causes import build_cause_gate
@@ -14,19 +12,22 @@ from unmoor.model.core.pod import Pod
 from unmoor.model.karpenter.node_claim import NodeClaim
 from unmoor.model.karpenter.node_pool import NodePool
 from unmoor.model.message import Message
+from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
 
 
 def add_problems(
-    report: Explanation, subject: object, view: View, now: datetime, setup: Setup
+    report: Explanation, subject: object, view: View, moment: Moment, setup: Setup
 ) -> Explanation:
     """The outcome of a node stays what a controller would decide."""
     if isinstance(subject, Pod) and report.outcome in {"placeable", "not-provisioned"}:
-        return _add_stopped_provisioner(report, subject, find_stopped_provisioner(view, now, setup))
+        return _add_stopped_provisioner(
+            report, subject, find_stopped_provisioner(view, moment, setup)
+        )
     if not isinstance(subject, Node | NodeClaim | NodePool):
         return report
     pool = subject.name if isinstance(subject, NodePool) else subject.node_pool_name
-    own = (problem for problem in list_problems(view, now, setup) if pool in problem.pools)
+    own = (problem for problem in list_problems(view, moment, setup) if pool in problem.pools)
     checks = tuple(GateCheck(p.kind, GateResult.REFUSE, p.cause, remedy=p.remedy) for p in own)
     if not checks:
         return report

@@ -75,7 +75,7 @@ def build_status(view: View, moment: Moment, setup: Setup) -> StatusReport:
     summary = summarize_holds(ctx, [*evaluated.values()], started_at, failures, broken)
     due = [found for found in summary.free if _is_due(found)]
     commands = tuple(_list_commands(view, setup.controller.state))
-    problems = list_problems(view, moment.wall, setup)
+    problems = list_problems(view, moment, setup)
     problems += symptoms.list_problems(ctx, setup, summary.nodes, due, failures)
     problems += _list_missed_expiries(view, moment, owned)
     webhook, webhook_problems = check_webhook(view, moment, setup)

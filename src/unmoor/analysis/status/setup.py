@@ -18,9 +18,9 @@ from unmoor.model.formatting import format_names, format_price_book
 from unmoor.model.installation import Installation, Leader, SelfReport
 from unmoor.model.karpenter.api import Origin
 from unmoor.model.karpenter.node_pool import NodePool
-from unmoor.model.kinds import DISRUPTIONS, LEASES, NODE_CLAIMS, NODE_POOLS, PROVISIONERS, Resource
+from unmoor.model.kinds import DISRUPTIONS, NODE_CLAIMS, NODE_POOLS, PROVISIONERS, Resource
 from unmoor.model.message import Message
-from unmoor.model.moment import MIN_TIME, rfc3339
+from unmoor.model.moment import MIN_TIME, Moment, rfc3339
 from unmoor.model.state.snapshot import View
 from unmoor.policy.modes import handover_state, karpenter_lease, modes, pause, permission
 from unmoor.policy.modes.modes import get_mode
@@ -130,15 +130,15 @@ def describe_prices(source: str, spot_prices: str) -> str:
     return "; ".join(filter(None, (format_price_book(source), spot, problem)))
 
 
-def list_problems(view: View, now: datetime, setup: Setup) -> list[SetupProblem]:
+def list_problems(view: View, moment: Moment, setup: Setup) -> list[SetupProblem]:
     """Return what is missing. The problems that leave pools without disruption come first."""
     pools = [pool for pool in view.sorted(NODE_POOLS) if setup.get_owner(pool.name) == UNMOOR]
-    owned = tuple(pool.name for pool in pools)
+    owned, now = tuple(pool.name for pool in pools), moment.wall
     problems = [*check_crds(setup, owned), *_check_controller(setup, pools)]
     problems += check_self_report(view, setup.installation, now)
     problems += _check_missing_pools(view, setup)
     if setup.autoscaler == KARPENTER:
-        problems += (*_check_karpenter(view, now, setup, owned), *_check_handovers(setup))
+        problems += (*_check_karpenter(view, moment, setup, owned), *_check_handovers(setup))
     leases = (names.CONTROLLER_LEASE, names.WEBHOOK_LEASE)
     leader = next(filter(None, (find_leader(setup.installation, x, now) for x in leases)), None)
     if leader and leader.namespace != view.identity.namespace:
@@ -216,9 +216,9 @@ def _check_controller(setup: Setup, pools: list[NodePool]) -> Iterator[SetupProb
 
 
 def _check_karpenter(
-    view: View, now: datetime, setup: Setup, owned: tuple[str, ...]
+    view: View, moment: Moment, setup: Setup, owned: tuple[str, ...]
 ) -> Iterator[SetupProblem]:
-    status = _judge_karpenter(view, now, setup)
+    status = _judge_karpenter(view, moment, setup)
     is_required = owned and view.settings.require_karpenter_lease
     if is_required and status and (remedy := permission.get_karpenter_remedy(status)):
         summary = _KARPENTER_STOPPED if status.state == "stale" else status.message
@@ -226,21 +226,21 @@ def _check_karpenter(
 
 
 def _judge_karpenter(
-    view: View, now: datetime, setup: Setup
+    view: View, moment: Moment, setup: Setup
 ) -> karpenter_lease.KarpenterStatus | None:
     """Only the view of a controller that acts beside Karpenter has that Lease itself."""
-    name = karpenter_lease.LEASE_NAME
     if setup.installation.leaders is not None:
-        return karpenter_lease.judge_leases(setup.installation.list_leases(name), now)
+        leases = setup.installation.list_leases(karpenter_lease.LEASE_NAME)
+        return karpenter_lease.judge_leases(leases, moment.wall)
     if get_mode(view.identity).needs_karpenter and not view.identity.is_observing:
-        return karpenter_lease.judge_leases((x for x in view.sorted(LEASES) if x.name == name), now)
+        return permission.get_karpenter_status(view, moment)
     return None
 
 
-def find_stopped_provisioner(view: View, now: datetime, setup: Setup) -> Message | None:
+def find_stopped_provisioner(view: View, moment: Moment, setup: Setup) -> Message | None:
     """Say so if the controller that launches nodes has stopped. Without a Lease, it may run."""
     if setup.autoscaler == KARPENTER:
-        status = _judge_karpenter(view, now, setup)
+        status = _judge_karpenter(view, moment, setup)
         if status and status.state == "stale":
             remedy = permission.get_karpenter_remedy(status)
             return Message(_KARPENTER_STOPPED, remedy, status.message)

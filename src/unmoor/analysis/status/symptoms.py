@@ -113,7 +113,7 @@ def _check_workloads(
     view, moment = ctx.view, ctx.moment
     if any(gap.kind == INPUT for gap in setup.gaps) and not view.all(PODS):
         return []  # The pods could not be read.
-    pending = PendingCauses(view, moment, find_stopped_provisioner(view, moment.wall, setup))
+    pending = PendingCauses(view, moment, find_stopped_provisioner(view, moment, setup))
     down = {node.name for node, _ in ctx.get_cached(nodes.find_outages)}
     kinds = {ProblemKind.SURGE, ProblemKind.ROLLOUT}
     named = {ref for problem in known if problem.kind in kinds for ref in problem.objects}

@@ -111,7 +111,7 @@ def explain(
         view, moment = snapshot.store.freeze(), snapshot.moment
         explanation = explain_subject(view, moment, subject, *extra_args)
         if not is_shutdown:
-            explanation = add_problems(explanation, subject, view, moment.wall, get_setup(snapshot))
+            explanation = add_problems(explanation, subject, view, moment, get_setup(snapshot))
         is_brief = explanation.object.startswith("node/") and not (verbose or is_shutdown)
         reports.print_explanation(snapshot, output, explanation, is_brief=is_brief)
         gc.freeze()  # This avoids a full collection just before exit.

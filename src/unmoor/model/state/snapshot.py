@@ -134,8 +134,8 @@ class LeaseRenewal(msgspec.Struct, frozen=True):
     """When this process first saw a Lease's current renewal time, on the monotonic clock."""
 
     seen_at: float
-    is_first_read: bool
-    """If so, the renewal itself may have happened long before."""
+    has_advanced: bool
+    """Whether it is later than the time read before. If not, the renewal may be long past."""
 
 
 class Index(msgspec.Struct, frozen=True):
@@ -693,7 +693,7 @@ class View:
         return self.observation(QueryKind.INSTANCE, provider_id)
 
     def last_renewal(self, lease: Key) -> LeaseRenewal | None:
-        """Only a process that watches the Lease knows this."""
+        """Return when the renewal was seen, or None if this process does not watch the Lease."""
         return self._renewals.get(lease)
 
     def decode_errors(self, resource: Resource[T]) -> Mapping[Key, str]:

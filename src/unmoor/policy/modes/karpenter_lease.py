@@ -54,6 +54,7 @@ def judge_leases(
     An earlier installation may have left one behind, so the latest renewal decides. The holder's
     clock wrote that time, so a difference between its clock and ours shifts the expiry. A caller
     that has watched a renewal avoids this, by giving the time since then in ``observed_ages_s``.
+    As in client-go's leader election, a renewal that a watch delivers late then counts as new.
     """
 
     def age_s(lease: Lease) -> float:

@@ -26,15 +26,14 @@ def is_handed_over(pool: NodePool) -> bool:
 
 def get_karpenter_status(view: View, moment: Moment) -> karpenter_lease.KarpenterStatus:
     leases = [x for x in view.all(LEASES).values() if x.name == karpenter_lease.LEASE_NAME]
+    renewals = {x.key: renewal for x in leases if (renewal := view.last_renewal(x.key))}
+    # After the first read, as after an outage, the next renewal needs some time to arrive.
+    first_reads = [renewal.seen_at for renewal in renewals.values() if not renewal.has_advanced]
     return karpenter_lease.judge_leases(
         leases,
         moment.wall,
-        since_outage_s=moment.mono - view.lease_request_failed_at,
-        observed_ages_s={
-            lease.key: moment.mono - renewal.seen_at
-            for lease in leases
-            if (renewal := view.last_renewal(lease.key)) and not renewal.is_first_read
-        },
+        since_outage_s=moment.mono - max([view.lease_request_failed_at, *first_reads]),
+        observed_ages_s={k: moment.mono - r.seen_at for k, r in renewals.items() if r.has_advanced},
     )
 
 

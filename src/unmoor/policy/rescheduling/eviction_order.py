@@ -167,7 +167,7 @@ def build_eviction_waves(
         for pdb in drain.get_consumed_pdbs(view, pod):
             batch = evicted[group, pdb.key] // max(pdb.status.disruptions_allowed, 1)
             evicted[group, pdb.key] += 1
-        # The room of a workload in ``priorities`` is kept for it, so its later turns do not matter.
+        # Other pods wait for the workloads in ``priorities``, so their batches need no simulation.
         limit = get_batch_size(view, pod) if group == inf else None
         if limit and (owner := pod.metadata.controller):
             batch = max(batch, evicted[group, ("", owner.uid)] // limit)

@@ -320,7 +320,8 @@ class Store(View):
         while the Lease exists, since no query could restore it.
         """
         if new is not None and (old is None or old.spec.renew_time != new.spec.renew_time):
-            self._renewals[new.key] = LeaseRenewal(now_s, is_first_read=old is None)
+            before, after = old and old.spec.renew_time, new.spec.renew_time
+            self._renewals[new.key] = LeaseRenewal(now_s, bool(before and after and after > before))
         elif new is None and old is not None:
             self._renewals.pop(old.key, None)
 

@@ -483,7 +483,7 @@ class _TextPrinter:
                 f"{_format_run_flags(self._mode, self._prices)} --kubeconfig {path}\n"
             )
         echo(f"Prices: {format_price_book(info.prices)}.")
-        if info.api is KarpenterApi.V1ALPHA5:
+        if info.api is KarpenterApi.V1ALPHA5 and self._mode != "webhook":
             echo("This is the API of Karpenter 0.30. For NodePools, use --mode beside or --api v1.")
             echo("Node templates are optional: a Provisioner may have any providerRef, or none.")
         echo("Press Ctrl-C to stop. Events follow (negative times are from startup):\n")
