@@ -1,6 +1,6 @@
 # Development commands. `make` alone lists them.
 #
-# `make demo` and `make test` need only make and Python (3.11 or newer, with venv): the first call
+# `make demo` and `make test` need only make and Python (3.15 or newer, with venv): the first call
 # installs the hash-locked requirements into .venv, later calls reuse it.
 
 .DEFAULT_GOAL := help

@@ -103,7 +103,7 @@ def pytest_make_collect_report(collector: pytest.Collector):
 
 
 @pytest.hookimpl(wrapper=True, tryfirst=True)
-def pytest_collection_modifyitems(items: list[pytest.Item]) -> Generator[None, None, None]:
+def pytest_collection_modifyitems(items: list[pytest.Item]) -> Generator[None]:
     mark_stages(items)  # This precedes the selection by -m, -k and --lf.
     yield
     for audit in [item for item in items if item.get_closest_marker("audits_module")]:

@@ -1,7 +1,5 @@
 """The table of upstream cases: each names a test that exists, or a code and a reason."""
 
-from __future__ import annotations
-
 import ast
 import functools
 import re

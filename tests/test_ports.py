@@ -1,7 +1,5 @@
 """Two test processes never get the same ports."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 from pathlib import Path

@@ -30,7 +30,7 @@ jobs:
         run: |
           apt-get update -qq
           apt-get install -qq --no-install-recommends \
-            bzip2 ca-certificates curl gcc git libc6-dev make openssl procps python3 python3-venv
+            bzip2 ca-certificates curl gcc git libc6-dev make openssl procps
           git config --global --add safe.directory "$GITHUB_WORKSPACE"
       - uses: actions/checkout@v4
         with:
@@ -43,6 +43,10 @@ jobs:
       - uses: mamba-org/setup-micromamba@v2
         with:
           init-shell: none
+      - name: Install Python
+        run: |
+          micromamba create --yes --prefix /opt/python --override-channels --channel conda-forge python=3.15 pip
+          echo /opt/python/bin >>"$GITHUB_PATH"
       - name: Keep the control plane and the tools between runs
         uses: actions/cache@v4
         with:

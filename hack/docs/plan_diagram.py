@@ -3,8 +3,6 @@
 The output depends only on the engine's result and is reproducible byte for byte.
 """
 
-from __future__ import annotations
-
 import html
 from collections.abc import Iterator, Mapping
 from typing import NamedTuple

@@ -7,8 +7,9 @@ set -euo pipefail
 
 # This version works with the control plane, and still supports cgroup v1.
 readonly kubelet_version=1.34.3
-readonly base_packages=python3,python3-venv,python3-pip,python-is-python3,ca-certificates,tzdata,libstdc++6
-readonly vm_packages=python3-venv,libstdc++6,systemd-sysv,dbus,linux-image-cloud-amd64,iproute2,containerd,containernetworking-plugins
+readonly python_version=3.15
+readonly base_packages=ca-certificates,tzdata,libstdc++6
+readonly vm_packages=libstdc++6,systemd-sysv,dbus,linux-image-cloud-amd64,iproute2,containerd,containernetworking-plugins
 readonly sushy_version=2.2.0
 
 fail() { echo "hack/nodes/build.sh: $*" >&2; exit 1; }
@@ -29,16 +30,20 @@ import_image() { # import_image <name> <directory or archive with the root file 
   local container
   container=$(builder from scratch)
   builder add --quiet "$container" "$2" /
-  builder config --env PATH=/usr/bin:/bin --entrypoint "$3" "${@:4}" "$container"
+  builder config --env PATH=/usr/local/bin:/usr/bin:/bin --entrypoint "$3" "${@:4}" "$container"
   builder commit --quiet --rm "$container" "localhost/$1:test" >/dev/null
 }
 
 export_image() { builder push --quiet "localhost/$1:test" "docker-archive:$stage/$1.tar:localhost/$1:test"; }
 
+download() { # download <directory in the stage> <package of conda-forge> [argument...]
+  command -v micromamba >/dev/null || fail "install micromamba, which downloads $2."
+  [ -d "$stage/$1" ] ||
+    micromamba create --quiet --yes --prefix "$stage/$1" --override-channels --channel conda-forge "${@:2}"
+}
+
 download_node_program() {
-  command -v micromamba >/dev/null || fail "install micromamba, which downloads $1."
-  [ -d "$stage/conda" ] || micromamba create --quiet --yes --prefix "$stage/conda" --override-channels --channel conda-forge \
-    --no-deps "kubernetes-node==$kubelet_version"
+  download conda "kubernetes-node==$kubelet_version" --no-deps
   cp -L "$stage/conda/bin/$1" "$stage/$1"
 }
 
@@ -52,8 +57,12 @@ bootstrap() { # bootstrap <archive> <packages>
   read -r mirror suite < <(apt-get indextargets --format '$(REPO_URI) $(RELEASE)' 'Label: Debian') ||
     fail "apt knows no Debian mirror; run apt-get update on Debian 12."
   apt-config dump Acquire::http Acquire::https >"$stage/apt.conf"
+  # Debian 12's own Python is too old for unmoor.
+  download python "python=$python_version" pip --relocate-prefix /opt/python
   TMPDIR=$stage unshare --mount mmdebstrap --quiet --variant=essential --include="$2" \
     --aptopt="$stage/apt.conf" --aptopt='Acquire::Retries "3"' --dpkgopt=force-unsafe-io \
+    --customize-hook="copy-in $stage/python /opt" \
+    --customize-hook='ln -s /opt/python/bin/python /opt/python/bin/python3 /opt/python/bin/pip "$1/usr/local/bin"' \
     --customize-hook='rm "$1/etc/apt/apt.conf.d/99mmdebstrap"' "$suite" "$stage/$1" "$mirror"
 }
 
@@ -62,9 +71,9 @@ build_base() { bootstrap base.tar "$base_packages"; }
 # This kernel has NVMe and ext4 built in, so it needs no initrd.
 build_vm() { INITRD=No bootstrap vm.tar "$vm_packages"; }
 
-# The virtual machine has Debian 12's Python, and cannot reach a package index.
+# The virtual machine cannot reach a package index.
 build_wheels() {
-  local download=(python3 -m pip download --quiet --python-version 3.11 --only-binary :all: --dest "$stage/wheels")
+  local download=(python3 -m pip download --quiet --python-version "$python_version" --only-binary :all: --dest "$stage/wheels")
   "${download[@]}" --requirement requirements/runtime.txt --requirement requirements/build.txt
   "${download[@]}" "$(grep -o '^editables==[^ ]*' requirements/dev.txt)" # pyproject.toml requires it for every build
 }
@@ -124,7 +133,7 @@ digest() { find "$@" -name __pycache__ -prune -o -type f -print0 | sort -z | xar
 provide kubelet "$kubelet_version"
 provide pod.tar "$(digest hack/nodes/pod.c)"
 if [ "${2:-}" = vm ]; then
-  provide vm.tar "$vm_packages $(declare -f bootstrap build_vm | sha256sum)"
+  provide vm.tar "$python_version $vm_packages $(declare -f bootstrap build_vm | sha256sum)"
   provide wheels "$(digest requirements)"
   provide sushy "$sushy_version $(python3 --version)"
 elif [ "${2:-}" = apps ]; then
@@ -132,6 +141,6 @@ elif [ "${2:-}" = apps ]; then
   provide nginx.tar "$(digest hack/nodes/pod.c) $(declare -f build_nginx | sha256sum)"
 fi
 if [ "${2:-}" != vm ]; then
-  provide base.tar "$base_packages"
-  provide unmoor.tar "$base_packages $(digest Containerfile requirements pyproject.toml README.md LICENSE examples src)"
+  provide base.tar "$python_version $base_packages"
+  provide unmoor.tar "$python_version $base_packages $(digest Containerfile requirements pyproject.toml README.md LICENSE examples src)"
 fi

@@ -6,7 +6,7 @@
 #   hack/setup/lock.sh                        PYTHON is the interpreter to use, default python3
 set -euo pipefail
 
-uv_version=0.13.9
+uv_version=0.14.1
 python=${PYTHON:-python3}
 venv=.cache/uv
 

@@ -15,11 +15,11 @@ stop() {
 }
 
 command -v "$python" >/dev/null || stop \
-  "unmoor needs Python 3.11 or newer, and there is no '$python' on PATH." \
-  "Install one, or point to one: make PYTHON=/path/to/python3.11"
-"$python" -c 'import sys; sys.exit(sys.version_info < (3, 11))' || stop \
-  "unmoor needs Python 3.11 or newer, and '$python' is $("$python" --version 2>&1)." \
-  "Point to a newer one: make PYTHON=/path/to/python3.11"
+  "unmoor needs Python 3.15 or newer, and there is no '$python' on PATH." \
+  "Install one, or point to one: make PYTHON=/path/to/python3.15"
+"$python" -c 'import sys; sys.exit(sys.version_info < (3, 15))' || stop \
+  "unmoor needs Python 3.15 or newer, and '$python' is $("$python" --version 2>&1)." \
+  "Point to a newer one: make PYTHON=/path/to/python3.15"
 "$python" -c 'import ensurepip, venv' 2>/dev/null || stop \
   "'$python' cannot create virtual environments: its venv module is missing." \
   "On Debian and Ubuntu: apt-get install python3-venv"

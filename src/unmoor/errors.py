@@ -1,7 +1,5 @@
 """The error that ends a command with a one-line message and exit code 1."""
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Sequence
 from typing import Any

@@ -1,7 +1,5 @@
 """The history sums up observed and executed commands by pool."""
 
-from __future__ import annotations
-
 import json
 import re
 

@@ -1,7 +1,5 @@
 """An API server outage and its end are each reported once."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.support.runtime.scripted_api import ScriptedApi, WatchCut, api_error

@@ -1,13 +1,17 @@
 """The Prometheus client against servers that misbehave. tests/e2e/ has the real one."""
 
 import asyncio
+import ssl
 from contextlib import asynccontextmanager
+from ipaddress import ip_address
 
 import pytest
 from aiohttp import web
 from aiohttp.test_utils import TestServer
 from click.testing import CliRunner
+from cryptography import x509
 
+from tests.support.kube.certificates import CertificateAuthority
 from unmoor.app.cli.run import run
 from unmoor.app.operator.prometheus import PrometheusClient, is_valid_url
 from unmoor.runtime.ports import Unreachable
@@ -55,6 +59,29 @@ async def test_a_bad_answer_is_an_error_without_the_token(respond, expected, tok
             await client.query("up")
 
     assert TOKEN not in str(raised.value)
+
+
+async def test_a_private_ca_is_trusted_only_through_ssl_cert_file(tmp_path, monkeypatch):
+    async def answer(_request):
+        return web.json_response(EMPTY)
+
+    ca = CertificateAuthority("private")
+    identity = ca.issue("prometheus", x509.IPAddress(ip_address("127.0.0.1")))
+    (tmp_path / "ca.pem").write_text(ca.certificate)
+    (tmp_path / "server.pem").write_text(identity.certificate + identity.key)
+    tls = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    tls.load_cert_chain(tmp_path / "server.pem")
+    app = web.Application()
+    app.router.add_get("/api/v1/query", answer)
+    server = TestServer(app, host="127.0.0.1")
+    await server.start_server(ssl=tls)
+
+    async with server:
+        url = str(server.make_url("/"))
+        with pytest.raises(Unreachable, match="certificate"):
+            await PrometheusClient(url).query("up")
+        monkeypatch.setenv("SSL_CERT_FILE", str(tmp_path / "ca.pem"))
+        assert await PrometheusClient(url).query("up") == ()
 
 
 async def test_a_rotated_token_is_sent_and_is_removed_from_series(token_file):

@@ -1,7 +1,5 @@
 """A signal triggers cleanup; a later signal or a cleanup timeout forces an exit."""
 
-from __future__ import annotations
-
 import asyncio
 import signal
 import sys

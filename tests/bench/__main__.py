@@ -9,8 +9,6 @@ make bench BENCH="sync planning"    the named ones
 interrupted, the same command repeats only the runs that are missing or have failed.
 """
 
-from __future__ import annotations
-
 import argparse
 import sys
 import traceback

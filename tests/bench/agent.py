@@ -1,7 +1,5 @@
 """Measures the node agent's shutdown latency and idle memory."""
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections.abc import Iterator

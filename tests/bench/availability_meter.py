@@ -4,8 +4,6 @@ A workload's floor is what its own rolling update keeps available. It is compute
 Kubernetes, without unmoor's policy or its exceptions.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from typing import Any, NamedTuple
 

@@ -5,8 +5,6 @@ python -m tests.bench.binpacking --pods 10000
 The pods and instance types are those of Karpenter's public scheduling benchmark.
 """
 
-from __future__ import annotations
-
 import argparse
 import json
 from typing import Any

@@ -7,8 +7,6 @@ Each seed is replayed four times: `services` and `broken`, under unmoor and unde
 Karpenter. The two traces differ only in the broken workloads.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from itertools import product

@@ -7,8 +7,6 @@ Without the latter, only the trace is repeated. Each result has a dump of the cl
 from which the model starts too, since Karpenter provisions another cluster each time.
 """
 
-from __future__ import annotations
-
 import json
 import sys
 from collections.abc import Iterator, Sequence

@@ -6,8 +6,6 @@ sent one object per chunk, as by a real API server. A watch gets no events.
     python -m tests.bench.canned_server --nodes 100 --pods 3000
 """
 
-from __future__ import annotations
-
 import argparse
 import socket
 import sys

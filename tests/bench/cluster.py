@@ -5,8 +5,6 @@ others to ReplicaSets of 1 to 60 replicas, some to StatefulSets, and one in twen
 times are spread over a month, since equal times would make objects unrealistically alike.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from datetime import UTC, datetime, timedelta
 from itertools import islice

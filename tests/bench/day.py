@@ -15,8 +15,6 @@ Runs with the same ``--day-baselines NAME`` share Karpenter's replays even if ``
 Choose another name after a change to the simulator or to the engine, which the model uses too.
 """
 
-from __future__ import annotations
-
 import gc
 import json
 import sys

@@ -8,8 +8,6 @@ event loop to measure its latency. Last, the nodes are ranked. Generating and ch
 is not timed.
 """
 
-from __future__ import annotations
-
 import asyncio
 import gc
 import time

@@ -1,7 +1,5 @@
 """Profiles of generated clusters, and the cloud instances of their nodes."""
 
-from __future__ import annotations
-
 from datetime import datetime
 
 import msgspec

@@ -1,7 +1,5 @@
 """Benchmark types, and helpers that run servers and clients in separate processes."""
 
-from __future__ import annotations
-
 import json
 import subprocess
 import sys

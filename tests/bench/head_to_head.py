@@ -8,8 +8,6 @@ the machine's load. Both controllers have their default settings. The logs stay 
 ``.benchmarks/head-to-head``. It needs a whole core: on a busier machine Karpenter loses its Lease.
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 import os

@@ -3,8 +3,6 @@
 Counts are the sums over the seeds, with their totals. A figure that was not measured gets no row.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Any, NamedTuple
 

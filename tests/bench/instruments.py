@@ -1,7 +1,5 @@
 """Measures elapsed time, CPU time, memory and event loop latency."""
 
-from __future__ import annotations
-
 import argparse
 import asyncio
 import json

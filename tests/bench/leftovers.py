@@ -1,7 +1,5 @@
 """Finds what unmoor has left behind in a cluster, once its commands have had time to end."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterator
 
 from unmoor.app.uninstall.findings import OWN_TAINTS

@@ -9,8 +9,6 @@ eviction, which shows their part of the saving.
 The replays are those of ``day``, so ``--day-jobs`` and ``--day-baselines`` apply here too.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 from pathlib import Path
 from statistics import fmean
@@ -48,7 +46,7 @@ def read(raw: dict[str, Any]) -> Iterator[Figure]:
         )
         yield Figure(f"{trace}: {CANCELLED}", 100 * cancelled / max(finished, 1), "%")
         for pair in policies.list_pairs(runs):
-            lost = sum(map(_is_worse, runs[pair.unmoor], runs[pair.karpenter]))
+            lost = sum(map(_is_worse, runs[pair.unmoor], runs[pair.karpenter], strict=True))
             yield Figure(f"{trace}: {pair.qualify(LOST_SEEDS)}", lost, "")
     yield from day.read(raw)
 

@@ -6,8 +6,6 @@ A saved result replaces the published one of that benchmark, so the benchmarks c
 parts. The page ends with the commands, the versions that they measured and their caveats.
 """
 
-from __future__ import annotations
-
 import argparse
 import json
 import re

@@ -3,8 +3,6 @@
 make bench BENCH="plan-speed --baseline ef38d241"
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Any
 

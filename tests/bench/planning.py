@@ -5,8 +5,6 @@ python -m tests.bench.planning --nodes 5000 --pods 100000
 Writing the dump is not measured.
 """
 
-from __future__ import annotations
-
 import gc
 import os
 import re

@@ -5,8 +5,6 @@ microseconds, so 150,000 pods are generated in seconds. The pods have two contai
 environment, conditions, and managedFields, which are about 40% of the size as in real clusters.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Mapping
 from typing import Any

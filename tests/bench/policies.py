@@ -1,16 +1,14 @@
 """Pairs the runs of a comparison by consolidation policy, which an adopted pool keeps."""
 
-from __future__ import annotations
-
 from collections.abc import Container, Iterator, Mapping, Sequence
 from statistics import fmean
-from typing import Any, NamedTuple, TypeAlias
+from typing import Any, NamedTuple
 
 from tests.bench.harness import Figure
 from unmoor.model.karpenter.node_pool import BALANCED
 from unmoor.sim.replay import cleanup
 
-Runs: TypeAlias = Mapping[str, Sequence[Mapping[str, Any]]]
+type Runs = Mapping[str, Sequence[Mapping[str, Any]]]
 """The totals of each seed, by the name of the run."""
 AFTER_CLEANUP = "evictions after the cleanup"
 EVICTION_TOTALS = "evictionTotals"
@@ -55,7 +53,10 @@ def list_evictions_after_cleanup(runs: Runs, prefix: str = "") -> Iterator[Figur
     ends = [_find_cleanup_end(seed) if all(seed) else None for seed in by_seed]
     if None in ends:
         return
-    later = {name: [*map(cleanup.get_total_after, seeds, ends)] for name, seeds in totals.items()}
+    later = {
+        name: [*map(cleanup.get_total_after, seeds, ends, strict=True)]
+        for name, seeds in totals.items()
+    }
     for name, evictions in later.items():
         yield Figure(f"{prefix}{name}: {AFTER_CLEANUP}", fmean(evictions), "")
     yield from list_ranges(prefix + AFTER_CLEANUP, "", later)

@@ -1,7 +1,5 @@
 """Draws the prices of the comparison with real Karpenter, with a panel for each seed and policy."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Any
 

@@ -3,8 +3,6 @@
 Replacements launch as the cheapest offering that the plan allows.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Mapping
 from datetime import UTC, datetime

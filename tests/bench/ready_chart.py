@@ -1,7 +1,5 @@
 """Draws the ready pods during a bad image, with a line for each controller."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping, Sequence
 from statistics import fmean
 from typing import Any

@@ -7,8 +7,6 @@ of those are evicted. Every three seconds a node comes or goes, which starts a s
 the steps, their frozen views and the search for evictions, but not the store's own work.
 """
 
-from __future__ import annotations
-
 import gc
 from datetime import timedelta
 from typing import Any

@@ -1,7 +1,5 @@
 """The records of docs/evaluate/performance.json: one for each benchmark, with its figures."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 from typing import Any

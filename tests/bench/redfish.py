@@ -1,12 +1,10 @@
 """Measures how soon dead bare-metal nodes are tainted, with slow BMCs, in real time."""
 
-from __future__ import annotations
-
 import asyncio
 import tempfile
 from collections.abc import Awaitable, Callable, Iterator
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 from tests.bench.harness import Benchmark, BenchSize, Figure
 from tests.support.app.redfish import add_node, run_rescue_mode, serve_redfish
@@ -23,7 +21,6 @@ from unmoor.sim.environment import Environment
 
 RESPONSE_S = 2.0
 TIMEOUT_S = 180.0
-T = TypeVar("T")
 
 
 class RateLimitedApi(ApiMiddleware):
@@ -34,7 +31,7 @@ class RateLimitedApi(ApiMiddleware):
         self._clock = clock
         self._bucket = TokenBucket(ClientSettings().rate_per_s, ClientSettings().burst)
 
-    async def _intercept(self, _call: ApiCall, send: Callable[[], Awaitable[T]]) -> T:
+    async def _intercept[T](self, _call: ApiCall, send: Callable[[], Awaitable[T]]) -> T:
         await self._clock.sleep(self._bucket.reserve(self._clock.now().mono))
         return await send()
 

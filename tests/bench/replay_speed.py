@@ -8,8 +8,6 @@ that they meet about the same load. Only the first of ``--day-seeds`` is used. E
 generates its own trace, so the ratio includes any change to the traces since the baseline.
 """
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

@@ -5,8 +5,6 @@ last finished run, unless ``src/`` has changed. Delete ``.benchmarks/runs`` to m
 as is necessary after a change to what a benchmark measures.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import platform

@@ -12,8 +12,6 @@ finish its commands, and whatever it leaves behind then is an error.
 With ``--kill-every-s 240``, a real run kills and restarts unmoor's controller every four minutes.
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 import shutil

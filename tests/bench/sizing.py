@@ -6,8 +6,6 @@ This process simulates the cluster in real time and serves it over HTTPS. Reques
 stand for calls to the cloud, so they are not counted.
 """
 
-from __future__ import annotations
-
 import argparse
 import asyncio
 import gc

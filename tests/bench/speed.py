@@ -1,7 +1,5 @@
 """Starts the speed benchmarks that run in a process of their own, and names their figures."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Any
 

@@ -6,8 +6,6 @@ The Deployment has ``maxUnavailable: 0``, and one command drains its six nodes b
 ``maxSurge`` has its default, so a quarter of the replicas are released at a time.
 """
 
-from __future__ import annotations
-
 import argparse
 import json
 from collections import Counter

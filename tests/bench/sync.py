@@ -3,8 +3,6 @@
 python -m tests.bench.sync --url http://127.0.0.1:1234
 """
 
-from __future__ import annotations
-
 import argparse
 import asyncio
 import json

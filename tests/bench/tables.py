@@ -1,11 +1,9 @@
 """Formats published figures as Markdown. A figure that was not measured gets no row."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from functools import partial
-from typing import Any, NamedTuple, TypeAlias
+from typing import Any, NamedTuple
 
 from tests.bench import (
     broken,
@@ -23,7 +21,7 @@ from tests.bench.policies import BALANCED_PAIR, DEFAULT_PAIR
 from tests.promise import drainers
 from unmoor.model.formatting import pluralize
 
-Figures: TypeAlias = Mapping[str, Figure]
+type Figures = Mapping[str, Figure]
 
 NODES = ("node hours", "nodes at the end")
 DOWNTIMES = ("single-replica downtime", "multi-replica downtime")

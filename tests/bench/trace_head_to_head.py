@@ -9,8 +9,6 @@ is a process with its own ports, and unmoor's daily record must agree with what 
 stay in ``.benchmarks/head-to-head-trace``.
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 import os
@@ -296,7 +294,7 @@ def _compare_record(seeds: list[list[dict[str, list[float]]]]) -> Iterator[Figur
     for name in RECORDED:
         errors = []
         for writes in (writes for writes in seeds if len(writes) > 1):
-            recorded, counted = map(sub, writes[-1][name], writes[0][name])
+            recorded, counted = map(sub, writes[-1][name], writes[0][name], strict=False)
             errors.append(_divide(abs(recorded - counted), counted))
         if errors:
             yield Figure(f"the record's {name}, largest error", 100 * max(errors), "%")

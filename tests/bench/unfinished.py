@@ -1,7 +1,5 @@
 """Records and describes why a rollout was not over when its time ran out."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Any, NamedTuple
 

@@ -3,8 +3,6 @@
 tests/chaos/e2e runs the same scenarios against a real API server.
 """
 
-from __future__ import annotations
-
 from functools import partial
 
 from tests.support.chaos import scenarios

@@ -166,7 +166,7 @@ def python_api(names):
     for name in names:
         try:
             value = pkgutil.resolve_name(name)
-        except (ImportError, AttributeError):
+        except ImportError, AttributeError:
             continue
         section[name] = set()
         if inspect.isclass(value):

@@ -76,7 +76,7 @@ time,kind,namespace,workload,replicas
 
 def event_reasons():
     """Return the CamelCase literals that the source uses as the reason of an event."""
-    nodes = list(ast.walk(ast.parse(interfaces.source_text().replace("from __future__", "from _"))))
+    nodes = list(ast.walk(ast.parse(interfaces.source_text())))
     calls = [node for node in nodes if isinstance(node, ast.Call)]
     positions, values = {"Notice": 1}, []
     for node in nodes:

@@ -1,7 +1,5 @@
 """Defaults, names and responses of kinds that the simulator only stores."""
 
-from __future__ import annotations
-
 import base64
 from typing import Any
 

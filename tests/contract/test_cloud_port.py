@@ -4,8 +4,6 @@ It runs in virtual time on the embedded server, and as an e2e test on a real con
 ``tests/cloud/aws`` runs the same cases on the AWS provider.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator, Iterator
 from contextlib import asynccontextmanager

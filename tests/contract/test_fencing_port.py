@@ -1,7 +1,5 @@
 """Every kind of fencing plug-in meets the port's contract, even if it misbehaves."""
 
-from __future__ import annotations
-
 import asyncio
 import sys
 import threading

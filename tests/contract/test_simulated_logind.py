@@ -1,7 +1,5 @@
 """The logind contract on the simulated logind."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Coroutine
 
 import pytest

@@ -1,7 +1,5 @@
 """The benchmarks run on a tiny cluster, and the docs have the published results."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import re

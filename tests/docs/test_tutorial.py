@@ -1,7 +1,5 @@
 """The tutorial runner: block parsing and failure detection."""
 
-from __future__ import annotations
-
 import os
 
 import pytest

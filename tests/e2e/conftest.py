@@ -1,7 +1,5 @@
 """Shared end-to-end fixtures: a control plane for scheduler checks, and the non-graceful run."""
 
-from __future__ import annotations
-
 import json
 import subprocess
 import sys

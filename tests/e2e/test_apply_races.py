@@ -1,7 +1,5 @@
 """``unmoor apply`` with concurrent runs, a busy controller and interdependent pods."""
 
-from __future__ import annotations
-
 import asyncio
 from pathlib import Path
 

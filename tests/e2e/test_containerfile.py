@@ -14,7 +14,6 @@ import pytest
 
 from tests.support.app.loopback_cluster import serve_cluster
 from tests.support.app.run import TIMEOUT_S, ControllerProcess
-from tests.support.tools import require
 
 ROOT = Path(__file__).parents[2]
 IS_ROOT = os.getuid() == 0
@@ -43,8 +42,8 @@ def copy(argument, directory):
 @pytest.fixture
 def image():
     """A directory that holds what the last stage copies, and that stage's instructions."""
-    # Another user can enter neither tmp_path nor the home of root, where Python may be installed.
-    python = require("/usr/bin/python3") if IS_ROOT else Path(sys.executable).resolve()
+    # Another user cannot enter tmp_path. As root, use a Python outside the home of root.
+    python = Path(sys.executable).resolve()
     with tempfile.TemporaryDirectory() as name:
         root = Path(name)
         root.chmod(0o755)

@@ -229,5 +229,5 @@ def is_alive(pid: int) -> bool:
     """A zombie process counts as dead."""
     try:
         return Path(f"/proc/{pid}/stat").read_text().rpartition(") ")[2][0] != "Z"
-    except (FileNotFoundError, ProcessLookupError):
+    except FileNotFoundError, ProcessLookupError:
         return False

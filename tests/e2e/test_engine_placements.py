@@ -1,7 +1,5 @@
 """The real kube-scheduler accepts every placement of the engine."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from random import Random
 

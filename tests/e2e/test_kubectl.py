@@ -4,8 +4,6 @@ Every subcommand is in one of three lists: ``IDENTICAL`` (same output on both cl
 ``UNSUPPORTED`` (the simulated cluster returns a clear error) or ``LOCAL`` (needs no cluster).
 """
 
-from __future__ import annotations
-
 import asyncio
 import re
 from collections.abc import Iterator

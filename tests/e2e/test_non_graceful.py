@@ -1,7 +1,5 @@
 """Compares simulated pod GC, taint eviction and attach-detach with kube-controller-manager."""
 
-from __future__ import annotations
-
 import pytest
 
 from unmoor.model.core.meta import JSON

@@ -4,8 +4,6 @@
 setting, and with the Provisioner annotation.
 """
 
-from __future__ import annotations
-
 import asyncio
 import http.client
 from functools import partial

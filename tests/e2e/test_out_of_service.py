@@ -1,7 +1,5 @@
 """Automatic tainting and ``unmoor rescue`` against a real kube-controller-manager."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 from collections.abc import Iterator

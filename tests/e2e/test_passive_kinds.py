@@ -4,12 +4,9 @@ The objects are created, changed, printed and deleted. Only status that a contro
 is not covered.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Iterator
 from pathlib import Path
-from typing import TypeAlias
 
 import pytest
 
@@ -19,7 +16,7 @@ from tests.tidy import tree
 
 pytestmark = pytest.mark.e2e
 
-Kubectl: TypeAlias = Callable[..., str]
+type Kubectl = Callable[..., str]
 NAMESPACE = "--namespace=lab"
 FOLDER = """
 apiVersion: v1

@@ -1,7 +1,5 @@
 """On the real control plane, the controller's first command is that of ``unmoor plan``."""
 
-from __future__ import annotations
-
 import asyncio
 
 import msgspec

@@ -1,7 +1,5 @@
 """Whole plans against the controller and an independent checker; too slow for the default run."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -5,8 +5,6 @@ within a PDB, and an empty one is removed after its TTL. A second test runs ``un
 hollow node.
 """
 
-from __future__ import annotations
-
 import json
 import subprocess
 from collections.abc import Iterator

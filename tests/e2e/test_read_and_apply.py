@@ -3,8 +3,6 @@
 They run as subprocesses behind a recording proxy, on a real and on the simulated cluster.
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 import signal

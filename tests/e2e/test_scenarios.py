@@ -4,8 +4,6 @@ Scenarios share one control plane, each in its own namespace. They run serially,
 kill unmoor. It has only the permissions of the chart in standalone mode.
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 

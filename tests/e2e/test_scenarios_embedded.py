@@ -4,8 +4,6 @@ Only the simulated control plane and kubelets bypass HTTP. Sockets, TLS and the 
 production ones; the shared cluster clock runs faster than real time.
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 from collections.abc import AsyncIterator

@@ -1,7 +1,5 @@
 """Verifies the conformance cases against the real kube-scheduler."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.conformance.kube_scheduler.case import ConformanceCase

@@ -1,7 +1,5 @@
 """The scheduler harness tells correct predictions from wrong ones, and cleans up after a case."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.support.conformance.objects import (
@@ -96,7 +94,7 @@ async def test_predictions_are_checked_in_order(scheduler_harness: SchedulerHarn
     pods = [pod(f"w{index}", labels={"app": "web"}, **spreads(spread())) for index in range(6)]
 
     results = await scheduler_harness.verify(
-        SchedulingCase(cluster, [*map(Prediction, pods, node_names)])
+        SchedulingCase(cluster, [*map(Prediction, pods, node_names, strict=True)])
     )
 
     assert [result.bound for result in results] == node_names

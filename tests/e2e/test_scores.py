@@ -5,8 +5,6 @@ and kube-scheduler's choice must be among the best (it breaks ties at random). T
 assumed on that node.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from typing import Final
 

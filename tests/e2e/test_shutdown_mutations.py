@@ -4,8 +4,6 @@ Each mutation is one edit to a copy of the package. The search starts at a seed 
 and the detecting seed must pass without the edit.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import shutil

@@ -4,8 +4,6 @@ Nodes are listed, drained, deleted and watched, and a kubectl dump seeds a secon
 tutorial`` runs docs/adopt/rehearse.md.
 """
 
-from __future__ import annotations
-
 import subprocess
 from pathlib import Path
 from typing import Any

@@ -4,8 +4,6 @@ One node has a pod that a PDB blocks. The other is of the cheapest type, and its
 else.
 """
 
-from __future__ import annotations
-
 from functools import partial
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """When two views are equivalent for a simulation."""
 
-from __future__ import annotations
-
 from tests.support.builders import node, replace_fields
 from tests.support.engine.builder_updates import StoreFixture
 from unmoor.engine.cluster_state import is_view_unchanged

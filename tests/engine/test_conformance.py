@@ -2,8 +2,6 @@
 stricter.
 """
 
-from __future__ import annotations
-
 import pytest
 
 from tests.conformance.kube_scheduler.known_differences import AGREED, DIFFERENCES

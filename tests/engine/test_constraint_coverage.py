@@ -3,8 +3,6 @@
 A new kind without conformance cases fails here, since random states are drawn from those.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable, Iterator
 from random import Random

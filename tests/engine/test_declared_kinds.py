@@ -3,8 +3,6 @@
 Result caching and the simulator's invariants rely on these lists.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 from random import Random
 from typing import Any

@@ -4,8 +4,6 @@ The bin packer stores amounts as int64. Each case goes through a view, and the r
 must agree.
 """
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

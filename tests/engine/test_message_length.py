@@ -1,7 +1,5 @@
 """Failure messages stay short for arbitrarily large pod specs."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -4,8 +4,6 @@ The reference scheduler detects bin packer bugs. Conformance cases and capacity 
 the reference.
 """
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

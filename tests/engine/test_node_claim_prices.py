@@ -1,7 +1,5 @@
 """The types and price of a new machine: exotic types come last, and unknown is not free."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import msgspec

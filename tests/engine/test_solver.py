@@ -1,7 +1,5 @@
 """The solver reuses its result only while the inputs are unchanged."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any
 

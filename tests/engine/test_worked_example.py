@@ -1,7 +1,5 @@
 """The example in docs/contribute/engine.md matches the engine's output."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from tests.support.engine.states import solve

@@ -60,7 +60,8 @@ def test_unpacked_size_is_estimated_early(tmp_path: Path) -> None:
         file.write(gzip.compress(header("logs.txt", 2**40)) + block * 200)
         file.truncate(len(block) * 20_000)  # sparse
         file.seek(0)
-        with pytest.raises(LimitError, match="limit of 4 GiB; it would unpack to about 19 GiB"):
+        # The true size is 19.5 GiB. The estimate is lower, since gzip reads ahead.
+        with pytest.raises(LimitError, match="limit of 4 GiB; it would unpack to about 18 GiB"):
             unpack(file)
 
 

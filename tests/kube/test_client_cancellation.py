@@ -1,7 +1,5 @@
 """A cancellation that coincides with a timeout still cancels the request."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Coroutine
 from typing import Any

@@ -1,7 +1,5 @@
 """A closed client leaves no sockets, wherever its requests were cancelled."""
 
-from __future__ import annotations
-
 import asyncio
 import gc
 import socket

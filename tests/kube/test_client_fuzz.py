@@ -1,7 +1,5 @@
 """Any response bytes yield a result, ApiError or Unreachable, within the timeout."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 from collections.abc import Callable

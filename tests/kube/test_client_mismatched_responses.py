@@ -1,7 +1,5 @@
 """Responses from another source, or to another request, are rejected."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from typing import Any

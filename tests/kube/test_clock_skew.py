@@ -1,7 +1,5 @@
 """Clock skew is reported once, and latency is not mistaken for skew."""
 
-from __future__ import annotations
-
 from datetime import UTC, datetime, timedelta
 
 import pytest

@@ -1,7 +1,5 @@
 """A success response is accepted only if it is about the requested object."""
 
-from __future__ import annotations
-
 import pytest
 
 from unmoor.kube.errors import check_response_matches

@@ -1,7 +1,5 @@
 """Every wait or rejection has an event, whose message stays constant."""
 
-from __future__ import annotations
-
 import ast
 from collections.abc import Callable
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Scenarios from public bug reports, in the fake environment (`tests/reports.toml`)."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.support.builders import at, node, node_claim, pdb, pod, replace_fields

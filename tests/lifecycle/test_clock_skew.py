@@ -1,7 +1,5 @@
 """Wall clock skew and jumps shorten no grace period and no wait of a command."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """Effects carry UID and resourceVersion preconditions."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.support import builders

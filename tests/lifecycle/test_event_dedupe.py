@@ -1,7 +1,5 @@
 """Repeated events are dropped for a limited time."""
 
-from __future__ import annotations
-
 from tests.support.builders import moment
 from unmoor.lifecycle import event_dedupe
 from unmoor.lifecycle.effects import Evict, Publish

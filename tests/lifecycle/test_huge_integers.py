@@ -3,8 +3,6 @@
 Each integer field of every kind is made too large and too small, in an otherwise valid cluster.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 from typing import Any
 

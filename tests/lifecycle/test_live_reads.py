@@ -1,7 +1,5 @@
 """Live reads find pods and nodes that a watch missed, before anything is deleted."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

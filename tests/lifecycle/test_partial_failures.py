@@ -4,8 +4,6 @@ For termination, emptiness, replacement, launch and provisioning, each step in t
 subset of its effects: either the requests or only the responses, with and without a restart.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from itertools import chain, combinations
 from typing import Any, NamedTuple

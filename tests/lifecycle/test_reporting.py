@@ -1,7 +1,5 @@
 """Report-only reconcilers, event helpers and the joining of steps."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.support import builders

@@ -1,7 +1,5 @@
 """Every reconciler honours the cloud's Retry-After."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from tests.support import builders

@@ -1,7 +1,5 @@
 """At the largest cluster size, every step is bounded and all objects are handled."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.support import builders

@@ -1,7 +1,5 @@
 """Verdict messages for the reasons that other tests see only as events or effects."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 import pytest

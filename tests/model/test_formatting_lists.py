@@ -1,7 +1,5 @@
 """Truncation of long lists in messages."""
 
-from __future__ import annotations
-
 from unmoor.model.formatting import MAX_JOINED_CHARS, join_limited
 
 

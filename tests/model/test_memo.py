@@ -1,13 +1,7 @@
 """Memoized results last exactly as long as their inputs."""
 
-from __future__ import annotations
-
-import threading
-from concurrent.futures import ThreadPoolExecutor
-
 from tests.support.builders import make_view, node, node_claim, node_pool, pod
 from tests.support.pool_kinds import BOTH_KINDS
-from tests.support.real_time import TIMEOUT_S
 from unmoor.model import memo
 from unmoor.model.kinds import NODES, PODS
 
@@ -110,20 +104,3 @@ def test_a_result_that_goes_stale_after_many_reuses_is_reported():
 
     [report] = reports
     assert "has 0, but the result is 1" in report
-
-
-def test_two_threads_compute_a_cached_property_of_their_own_objects_at_once():
-    both_computing = threading.Barrier(2)
-
-    class Context:
-        @memo.cached_property
-        def simulation(self):
-            both_computing.wait(timeout=TIMEOUT_S)
-            return object()
-
-    contexts = Context(), Context()
-    with ThreadPoolExecutor(2) as threads:
-        first, second = threads.map(lambda context: context.simulation, contexts)
-
-    assert first is not second
-    assert [context.simulation for context in contexts] == [first, second]

@@ -1,7 +1,5 @@
 """Moment and time arithmetic."""
 
-from __future__ import annotations
-
 from datetime import UTC, datetime, timedelta, timezone
 
 import pytest

@@ -1,7 +1,5 @@
 """Tests the pod drain classes."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.support.builders import (

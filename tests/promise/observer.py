@@ -71,7 +71,7 @@ class Measurement:
     pdb_desired_at_end: int = 0
     zone_skews: tuple[int, int] = (0, 0)
     """Before and after: the pods in the fullest zone less those in the emptiest."""
-    neighbours: dict[str, "Measurement"] = field(default_factory=dict)
+    neighbours: dict[str, Measurement] = field(default_factory=dict)
     day: BadDay | None = None
 
 

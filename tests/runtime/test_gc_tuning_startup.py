@@ -1,7 +1,5 @@
 """The cycle collector is disabled during the initial cache sync only."""
 
-from __future__ import annotations
-
 import asyncio
 import gc
 

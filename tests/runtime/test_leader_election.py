@@ -1,7 +1,5 @@
 """Leader election: at most one leader and bounded takeover, despite clock skew and faults."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

@@ -1,7 +1,5 @@
 """Leader election with unusual Lease contents and API errors."""
 
-from __future__ import annotations
-
 from tests.support.runtime.leader_election import TIMES, Election, run_election
 from tests.support.runtime.scripted_api import advance_time, api_error
 from unmoor.runtime.leader_election import MAX_TRANSITIONS

@@ -1,7 +1,5 @@
 """The assembled operator: sync, leader election, live settings and clean shutdown."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable
 from typing import Any

@@ -1,7 +1,5 @@
 """The trace: size limits, deduplication and formatting."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.support.builders import moment, node, pod

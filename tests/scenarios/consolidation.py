@@ -1,7 +1,5 @@
 """Consolidation scenarios."""
 
-from __future__ import annotations
-
 from tests.support.scenarios import objects
 from tests.support.scenarios.cluster import ScenarioCluster
 from tests.support.scenarios.disruption import (

@@ -1,7 +1,5 @@
 """Scenarios in which a user deletes nodes, Machines, Provisioners or instances."""
 
-from __future__ import annotations
-
 from tests.support.scenarios import objects
 from tests.support.scenarios.cluster import ScenarioCluster
 from unmoor.model import kinds, names

@@ -1,7 +1,5 @@
 """Drift scenarios."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from tests.support.scenarios import objects

@@ -1,7 +1,5 @@
 """Observe-only mode scenarios."""
 
-from __future__ import annotations
-
 from tests.support.scenarios import objects
 from tests.support.scenarios.cluster import ScenarioCluster
 from unmoor.model import kinds, names

@@ -1,7 +1,5 @@
 """Scenarios in which a process restarts during a drain."""
 
-from __future__ import annotations
-
 from tests.support.scenarios import objects
 from tests.support.scenarios.cluster import ScenarioCluster
 from unmoor.model import kinds

@@ -1,7 +1,5 @@
 """Drain scenarios with special pods."""
 
-from __future__ import annotations
-
 from tests.support.scenarios import objects
 from tests.support.scenarios.cluster import ScenarioCluster
 from unmoor.model import kinds, names

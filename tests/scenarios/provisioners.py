@@ -1,7 +1,5 @@
 """Provisioner status scenarios."""
 
-from __future__ import annotations
-
 from tests.support.scenarios.cluster import ScenarioCluster
 from unmoor.model import kinds, names
 from unmoor.model.core.meta import JSON, Ref, find_condition

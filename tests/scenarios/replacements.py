@@ -1,7 +1,5 @@
 """Scenarios in which a replacement fails, is cancelled or outlives the process."""
 
-from __future__ import annotations
-
 import re
 from typing import Any
 

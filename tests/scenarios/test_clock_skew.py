@@ -1,7 +1,5 @@
 """A controller whose wall clock differs from those of the kubelets and of Karpenter."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.support.scenarios.settings import SETTINGS

@@ -239,7 +239,7 @@ async def test_only_stopping_and_terminating_states_delete_node_claims():
         nodes = await cluster.create_nodes("shop", *states)
         for node in nodes[:2]:
             await cluster.env.machines.power_off(node)
-        cluster.queue.send(*map(events.state_change, nodes, states))
+        cluster.queue.send(*map(events.state_change, nodes, states, strict=False))
         await cluster.elapse(10)
 
         assert await cluster.remaining_node_claims() == ["creating", "running"]

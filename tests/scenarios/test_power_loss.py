@@ -1,7 +1,5 @@
 """Node power loss from end to end, in virtual time with default intervals."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager

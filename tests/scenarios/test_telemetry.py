@@ -3,8 +3,6 @@
 Each scenario runs once, in a process instrumented like ``unmoor run``.
 """
 
-from __future__ import annotations
-
 import asyncio
 import re
 from functools import cache

@@ -1,7 +1,5 @@
 """Runs every scenario in virtual time. The e2e tests run them in real time."""
 
-from __future__ import annotations
-
 from importlib import import_module
 from pkgutil import iter_modules
 

@@ -1,7 +1,5 @@
 """Scenarios in which termination waits for volumes to detach (T05)."""
 
-from __future__ import annotations
-
 from tests.support.scenarios import objects
 from tests.support.scenarios.cluster import ScenarioCluster
 from tests.support.scenarios.settings import SETTINGS

@@ -1,7 +1,5 @@
 """Crashes of components and of unmoor are propagated."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Any, ClassVar
 

@@ -1,7 +1,5 @@
 """An hour without any cloud capacity causes events, but no flood of Machines."""
 
-from __future__ import annotations
-
 from collections import Counter
 
 import pytest

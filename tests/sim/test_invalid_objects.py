@@ -4,8 +4,6 @@ The server's schema is removed first, since an older CRD may have admitted the o
 crash.
 """
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

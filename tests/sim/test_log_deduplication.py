@@ -3,8 +3,6 @@
 The whole process runs at the production log level for an hour of virtual time.
 """
 
-from __future__ import annotations
-
 import io
 import json
 from collections import Counter

@@ -1,7 +1,5 @@
 """The API writes of an observe-only process on the embedded cluster."""
 
-from __future__ import annotations
-
 from collections import Counter
 
 from tests.support.scenarios import objects, virtual_cluster

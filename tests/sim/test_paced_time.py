@@ -1,7 +1,5 @@
 """The paced event loop."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import signal

@@ -4,8 +4,6 @@ The swarm rarely produces this, since it takes three faults within a second. Her
 without a lease, and one's launch attempt write is delayed.
 """
 
-from __future__ import annotations
-
 from typing import Any
 
 from tests.support.scenarios import objects

@@ -1,7 +1,5 @@
 """Two processes are safe without a lease, and only one acts with a lease."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.support.scenarios import objects

@@ -1,7 +1,5 @@
 """Virtual time is exact and deterministic, and detects deadlocks and livelocks."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

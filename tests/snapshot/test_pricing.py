@@ -1,7 +1,5 @@
 """``--prices``: price book selection, naming and file errors."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import re

@@ -8,11 +8,9 @@ NodeClaim. ``pool_kinds`` explains how a test asks for Provisioners instead.
 form, for servers and dumps. A subject that needs other defaults calls one of these.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from datetime import UTC, datetime, timedelta
-from typing import Any, TypedDict, TypeVar, Unpack
+from typing import Any, TypedDict, Unpack
 
 import msgspec
 
@@ -50,7 +48,6 @@ from unmoor.model.requirement import NodeSelectorRequirement
 from unmoor.model.state.observations import Observation, QueryKind
 from unmoor.model.state.snapshot import OperatorIdentity, View
 
-T = TypeVar("T", bound=msgspec.Struct)
 NOW = datetime(2024, 5, 1, 12, 0, 0, tzinfo=UTC)
 LONG_AGO = NOW - timedelta(days=1)
 CLUSTER = "harbour"
@@ -482,7 +479,7 @@ def make_view(
     )
 
 
-def replace_fields(obj: T, **fields: Any) -> T:
+def replace_fields[T: msgspec.Struct](obj: T, **fields: Any) -> T:
     """Copy an object with fields replaced; ``metadata__labels`` reaches one level down.
 
     A Provisioner has the fields of its own API version.

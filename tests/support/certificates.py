@@ -3,8 +3,6 @@
 Kubernetes takes the user from a certificate's common name, and the groups from its organization.
 """
 
-from __future__ import annotations
-
 import datetime as dt
 import ipaddress
 from collections.abc import Mapping, Sequence

@@ -335,7 +335,7 @@ class ControlPlane:
                 connection.request("GET", path, headers={"Authorization": f"Bearer {ADMIN_TOKEN}"})
                 response = connection.getresponse()
                 return response.status, response.read()
-            except (OSError, http.client.HTTPException):
+            except OSError, http.client.HTTPException:
                 return 0, b""
 
     def _kill_all(self) -> None:

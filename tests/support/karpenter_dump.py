@@ -1,7 +1,5 @@
 """The dump of a cluster that Karpenter v1 managed (tests/data/README.md)."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from unmoor.model import kinds

@@ -6,8 +6,6 @@ v1alpha5 if the test asks for Provisioners. It does so with a mark from this mod
 Provisioner or a Machine. A mark on a function takes precedence over its module's ``pytestmark``.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from typing import Any

@@ -4,8 +4,6 @@ No outgoing connection can take a port while its server restarts. Each test proc
 blocks of ports.
 """
 
-from __future__ import annotations
-
 import fcntl
 import os
 import socket

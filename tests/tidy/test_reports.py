@@ -1,7 +1,5 @@
 """Each public bug report and failure mode has a test, or a reason for having none."""
 
-from __future__ import annotations
-
 import ast
 import re
 import tomllib

@@ -5,8 +5,6 @@ named after the driver. Any other is recognized by how it registers with the kub
 to a driver by the words in their names, or else by elimination.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Collection, Sequence
 from math import inf

@@ -3,8 +3,6 @@
 Actual savings use the prices recorded when the command ran, not current prices.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterable, Sequence
 from datetime import datetime

@@ -1,7 +1,5 @@
 """Groups the verdicts of a disruption pass into the reasons why each pool's nodes are kept."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from unmoor.analysis.plan.schema import ReportStruct

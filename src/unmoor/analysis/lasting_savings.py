@@ -5,8 +5,6 @@ sum of its commands' savings grows without limit. So the price of each new node,
 replacement, is subtracted from the savings made before its launch.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Sequence
 from datetime import datetime
 from typing import NamedTuple

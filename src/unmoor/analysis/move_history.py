@@ -1,7 +1,5 @@
 """Lists the pods that the stored commands have moved, and says which moves are missing."""
 
-from __future__ import annotations
-
 from datetime import datetime
 from typing import NamedTuple
 

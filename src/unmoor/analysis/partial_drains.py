@@ -1,7 +1,5 @@
 """Describes partial drains in the same words in every report."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from unmoor.analysis.plan.schema import PlanPartialDrain

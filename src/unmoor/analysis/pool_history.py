@@ -4,8 +4,6 @@ A command that spans several pools is shared among them by the price of its node
 savings remain only for the released keys of ``history -o json``; people are shown the daily record.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Sequence
 from datetime import UTC, datetime
 from itertools import pairwise

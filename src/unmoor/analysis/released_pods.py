@@ -4,8 +4,6 @@ No rollout updates a released pod and no scale-down removes it, but its Services
 That is harmless only for as long as something continues the surge.
 """
 
-from __future__ import annotations
-
 from unmoor.model import names
 from unmoor.model.core.pod import Pod
 from unmoor.model.moment import Moment

@@ -1,7 +1,5 @@
 """Preview of a node's graceful shutdown, shared by ``explain shutdown`` and ``check``."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 import msgspec

@@ -1,7 +1,5 @@
 """Offers a surge where it would help, in words that need no knowledge of the term."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 
 from msgspec.structs import replace

@@ -16,8 +16,6 @@ the change of the other pools, nor a different mix of workloads can explain it.
   change in them takes weeks to show.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from datetime import date
 from enum import StrEnum

@@ -5,8 +5,6 @@ price on each day (a time-product dummy index). A move to cheaper offerings leav
 also links two days that share no offering, as after a cleanup, through the days between them.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 import numpy as np

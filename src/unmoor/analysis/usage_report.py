@@ -1,7 +1,5 @@
 """Builds the report of each pool's cost, evictions and downtime before and after its adoption."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from datetime import UTC, date, datetime, time, timedelta
 

@@ -1,7 +1,5 @@
 """Estimates how a daily rate changed between two sets of dates, comparing like days of the week."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from datetime import date
 from math import exp, inf, log, sqrt

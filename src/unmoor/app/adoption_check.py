@@ -1,7 +1,5 @@
 """Reads what the checks of a handover need, as far as the user's permissions allow."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from contextlib import suppress
 from http import HTTPStatus

@@ -4,8 +4,6 @@ The requests have the user's identity, not the controller's. A missing permissio
 nothing about the controller, and only a denial by admission counts as a difference.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Awaitable
 

@@ -4,17 +4,12 @@ A watch that cannot be opened counts as an outage. A long-running watch that is 
 because servers and load balancers close those routinely.
 """
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator, Awaitable, Callable
-from typing import TypeVar
 
 from unmoor.model.kinds import Resource
 from unmoor.runtime.cache.informer import HEALTHY_WATCH_S
 from unmoor.runtime.middleware import ApiCall, ApiMiddleware
 from unmoor.runtime.ports import ALL, Api, ApiError, Clock, Query, Unreachable, WatchEvent
-
-T = TypeVar("T")
 
 
 class ApiAvailabilityMonitor(ApiMiddleware):
@@ -30,7 +25,7 @@ class ApiAvailabilityMonitor(ApiMiddleware):
         super().__init__(api)
         self._clock, self._on_change = clock, on_change
 
-    async def watch(
+    async def watch[T](
         self, resource: Resource[T], query: Query = ALL, *, since: str
     ) -> AsyncIterator[WatchEvent[T]]:
         opened_at = self._clock.now().mono
@@ -44,7 +39,7 @@ class ApiAvailabilityMonitor(ApiMiddleware):
                 self._mark_unreachable()
             raise
 
-    async def _intercept(self, _call: ApiCall, send: Callable[[], Awaitable[T]]) -> T:
+    async def _intercept[T](self, _call: ApiCall, send: Callable[[], Awaitable[T]]) -> T:
         try:
             response = await send()
         except ApiError:

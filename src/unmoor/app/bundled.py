@@ -1,7 +1,5 @@
 """Locates ``examples``: inside the package in a wheel, next to ``src`` in a checkout."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import unmoor

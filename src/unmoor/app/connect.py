@@ -1,7 +1,5 @@
 """Connects to a cluster and checks that the required CRDs are installed."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator, Iterable
 from contextlib import asynccontextmanager
 from http import HTTPStatus

@@ -1,7 +1,5 @@
 """Hands NodePools over to unmoor and back, for ``unmoor adopt`` and ``unmoor release``."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator, Mapping, Sequence
 from contextlib import suppress
@@ -229,7 +227,7 @@ async def list_rollout_warnings(api: Api, released: Sequence[JSON], *, dry_run: 
     try:
         async with asyncio.timeout(WARNING_TIMEOUT_S):
             claims = (await api.list(NODE_CLAIMS)).items
-    except (PortError, TimeoutError):
+    except PortError, TimeoutError:
         return []
     drifted = [claim for claim in claims if claim.has(CLAIM_DRIFTED) and not claim.is_deleting]
     warnings = []

@@ -1,7 +1,5 @@
 """Reads from a running Karpenter: its Lease, and the prices and availability in its metrics."""
 
-from __future__ import annotations
-
 import asyncio
 import errno
 import os
@@ -19,6 +17,7 @@ from prometheus_client.parser import text_string_to_metric_families
 
 from unmoor.app.connect import connect
 from unmoor.errors import Failure
+from unmoor.kube.auth.tls import new_system_context
 from unmoor.kube.client import KubeApi
 from unmoor.kube.connection import ResponseTooLargeError, read_body
 from unmoor.kube.request import ApiRequest, object_path
@@ -275,11 +274,12 @@ async def _fetch(
     """``if_blocked`` is the remedy if no connection can be made."""
     deadline = asyncio.get_running_loop().time() + timeouts.total_s
     timeout = aiohttp.ClientTimeout(sock_connect=timeouts.connect_s)
+    tls = new_system_context() if url.startswith("https:") else True
     try:
         async with (
             asyncio.timeout_at(deadline),
             aiohttp.ClientSession(timeout=timeout) as session,
-            session.get(url, allow_redirects=False) as response,
+            session.get(url, allow_redirects=False, ssl=tls) as response,
         ):
             if response.status == HTTPStatus.OK:
                 return await read_body(response, max_bytes, deadline)
@@ -311,7 +311,7 @@ def parse_metrics(text: str) -> PriceBook:
             [sample] = family.samples
             kind, zone, capacity_type = (sample.labels[key].lower() for key in OFFERING_LABELS)
             values[sample.name][kind, zone, capacity_type] = float(sample.value)
-        except (ValueError, LookupError, OverflowError):
+        except ValueError, LookupError, OverflowError:
             raise PriceError(
                 f"cannot read the line {truncate_text(line)!r}: expected a number and the labels "
                 f"{', '.join(OFFERING_LABELS)}"

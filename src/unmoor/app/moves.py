@@ -1,7 +1,5 @@
 """Reports the pods that a command of the CLI moves, as the controller would."""
 
-from __future__ import annotations
-
 from msgspec.structs import replace
 
 from unmoor.app.observability.logging import print_move

@@ -4,13 +4,11 @@ Both are used during incidents. So only the write itself can fail: a read that m
 report has a timeout, and its failure becomes a warning.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator, Sequence
 from datetime import datetime
 from http import HTTPStatus
-from typing import Any, Literal, NamedTuple, TypeVar
+from typing import Any, Literal, NamedTuple
 
 import msgspec
 
@@ -25,8 +23,6 @@ from unmoor.policy.modes.karpenter_lease import judge_leases
 from unmoor.policy.modes.pause import Pause
 from unmoor.runtime.leader_election import LEASE_NAME
 from unmoor.runtime.ports import ALL, Api, ApiError, Clock, PortError, Query
-
-T = TypeVar("T")
 
 CLUSTER = "cluster"
 _CHART_LABEL = "app.kubernetes.io/name"
@@ -69,7 +65,7 @@ class Pauser:
         self._controllers: list[str] | None = None
         """The namespaces in which a controller holds its Lease, or None if that is unknown."""
 
-    async def try_list(
+    async def try_list[T](
         self, resource: Resource[T], purpose: str, query: Query = ALL, *, is_early: bool = False
     ) -> Sequence[T] | None:
         """List a kind, or warn that ``purpose`` cannot be checked and return None."""

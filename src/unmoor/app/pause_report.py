@@ -1,7 +1,5 @@
 """Finds what a pause does not stop, and what still holds disruption after a pause has ended."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Iterator, Sequence
 from typing import Literal
 

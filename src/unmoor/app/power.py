@@ -1,7 +1,5 @@
 """Queries a fencing plug-in for the nodes of a cluster, for ``unmoor power``."""
 
-from __future__ import annotations
-
 import asyncio
 from typing import NamedTuple
 

@@ -4,8 +4,6 @@ A release is the way out in an incident, and needs permissions only on NodePools
 here has a time limit, and one that fails gives a warning instead of an error.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Sequence
 from contextlib import suppress

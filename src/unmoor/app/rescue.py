@@ -1,7 +1,5 @@
 """Runs ``unmoor rescue``: watches one node, runs the checks and executes their effects."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from random import Random

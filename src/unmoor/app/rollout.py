@@ -1,7 +1,5 @@
 """Reads the status of rollouts, waits for their end and resumes them, for ``unmoor rollout``."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable, Iterable, Iterator, Sequence
 from http import HTTPStatus

@@ -4,17 +4,13 @@
 a second of the first therefore count as duplicates, until the process has exited.
 """
 
-from __future__ import annotations
-
 import asyncio
 import atexit
 import os
 import signal
 from collections.abc import Callable, Coroutine
 from types import FrameType
-from typing import Any, NoReturn, TypeVar
-
-T = TypeVar("T")
+from typing import Any, NoReturn
 
 STOP_TIMEOUT_S = 8.0
 """Time allowed for cleanup before a forced exit. The pod and the systemd unit allow 10 s."""
@@ -26,7 +22,7 @@ STOP_SIGNALS = (signal.SIGTERM, signal.SIGINT, signal.SIGHUP)
 def _noop() -> None: ...
 
 
-async def run_until_signal(
+async def run_until_signal[T](
     work: Coroutine[Any, Any, T],
     *,
     on_stop: Callable[[], None] = _noop,

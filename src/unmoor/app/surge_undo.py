@@ -3,8 +3,6 @@
 These commands do not stay to wait for a Deployment, so they report a pod that must remain released.
 """
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator
 from contextlib import suppress
 from http import HTTPStatus

@@ -11,8 +11,6 @@ thread-safe and keep no loop-bound state between calls. A plug-in only reports t
 never powers a machine off.
 """
 
-from __future__ import annotations
-
 import asyncio
 import os
 import pkgutil

@@ -4,8 +4,6 @@ The choice is deterministic: ties are broken by type, zone and capacity type. An
 unknown price is chosen only if no priced one matches.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Iterator
 from fnmatch import fnmatchcase
 

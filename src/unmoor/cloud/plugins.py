@@ -8,12 +8,9 @@ To handle interruptions, give your provider a method ``interruptions(clock)`` th
 of its provider ID. ``tests/support/contract/interruption_cases.py`` has the contract.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from contextlib import AbstractAsyncContextManager
 from importlib.metadata import entry_points
-from typing import TypeAlias
 
 import msgspec
 
@@ -44,7 +41,7 @@ class CloudContext(msgspec.Struct, frozen=True, kw_only=True):
     node_classes: Callable[[], Sequence[NodeClass]] = tuple
 
 
-CloudFactory: TypeAlias = Callable[[CloudContext], AbstractAsyncContextManager[Cloud]]
+type CloudFactory = Callable[[CloudContext], AbstractAsyncContextManager[Cloud]]
 
 
 def load(name: str) -> CloudFactory:

@@ -5,11 +5,8 @@ A ``StateNode`` is a node, or a launched NodeClaim whose node has not joined. An
 ``NodeClaimTemplate`` describes a NodePool's next NodeClaim.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Iterator, Mapping
 from operator import is_
-from types import MappingProxyType
 
 import msgspec
 
@@ -93,9 +90,9 @@ class Exclusions(msgspec.Struct, frozen=True):
 
     overdue_taint_nodes: frozenset[str] = frozenset()
     externally_drained: frozenset[str] = frozenset()
-    avoided: Mapping[str, Mapping[str, str]] = MappingProxyType({})
-    unavailable: Mapping[str, str] = MappingProxyType({})
-    holds: Mapping[str, NodePoolHold] = MappingProxyType({})
+    avoided: Mapping[str, Mapping[str, str]] = frozendict()
+    unavailable: Mapping[str, str] = frozendict()
+    holds: Mapping[str, NodePoolHold] = frozendict()
     shifted_zones: frozenset[str] = frozenset()
     down_zones: frozenset[str] = frozenset()
 
@@ -253,7 +250,7 @@ class ClusterState(msgspec.Struct, frozen=True, kw_only=True):
     nodes: tuple[StateNode, ...] = ()
     in_flight: tuple[InFlightNodeClaim, ...] = ()
     templates: tuple[NodeClaimTemplate, ...] = ()
-    nominations: Mapping[Key, str] = MappingProxyType({})
+    nominations: Mapping[Key, str] = frozendict()
 
     def iter_soft_tainted(self) -> Iterator[StateNode | InFlightNodeClaim | NodeClaimTemplate]:
         """Yield the nodes, NodeClaims and templates that have a PreferNoSchedule taint."""
@@ -323,10 +320,10 @@ def trim_common_pods(
     before: tuple[Pod, ...], after: tuple[Pod, ...]
 ) -> tuple[tuple[Pod, ...], tuple[Pod, ...]]:
     """Return both tuples without their common prefix and suffix, compared by identity."""
-    mismatch = bytes(map(is_, before, after)).find(0)
+    mismatch = bytes(map(is_, before, after, strict=False)).find(0)
     start = min(len(before), len(after)) if mismatch < 0 else mismatch
     before, after = before[start:], after[start:]
-    mismatch = bytes(map(is_, reversed(before), reversed(after))).find(0)
+    mismatch = bytes(map(is_, reversed(before), reversed(after), strict=False)).find(0)
     end = min(len(before), len(after)) if mismatch < 0 else mismatch
     return before[: len(before) - end], after[: len(after) - end]
 

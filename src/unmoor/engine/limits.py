@@ -7,8 +7,6 @@ type. Unparsable or negative limits allow nothing. ``limits.nodes`` is a limit l
 which every NodeClaim uses one.
 """
 
-from __future__ import annotations
-
 import msgspec
 
 from unmoor.engine.reasons import Constraint, FilterFailure

@@ -1,7 +1,5 @@
 """Finds a NodePool's node class, and adjusts instance types and volume limits for it."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterable, Mapping, Sized
 

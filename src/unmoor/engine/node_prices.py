@@ -1,7 +1,5 @@
 """Finds the NodeOverlays that apply to a pool, and the prices of existing nodes."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 
 from msgspec.structs import replace

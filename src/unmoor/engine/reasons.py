@@ -3,11 +3,9 @@
 Events, verdicts and log lines are all rendered from these values.
 """
 
-from __future__ import annotations
-
 from enum import StrEnum
 from itertools import groupby
-from typing import Self, TypeAlias
+from typing import Self
 
 import msgspec
 
@@ -108,7 +106,7 @@ INSUFFICIENT_CAPACITY = "stock"
 """The ``subject`` of a failure when the cloud has no capacity for a valid NodePool."""
 
 
-FilterFailures: TypeAlias = tuple[FilterFailure, ...]
+type FilterFailures = tuple[FilterFailure, ...]
 """The reasons why one node, NodeClaim or NodePool rejects a pod."""
 
 

@@ -1,7 +1,5 @@
 """The result of a simulation: placements, new NodeClaims and unschedulable pods."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 
 import msgspec

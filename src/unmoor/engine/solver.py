@@ -3,19 +3,16 @@
 It runs the bin packer and then the cost optimizer. numpy is imported on the first solve.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from operator import is_
-from typing import TYPE_CHECKING, NamedTuple
+from typing import NamedTuple
 
 from unmoor.engine.cluster_state import ClusterState, is_same_state
 from unmoor.engine.results import SchedulingResult
 from unmoor.engine.scheduling.nodes import PodUsageCache
 from unmoor.model.core.pod import Pod
-
-if TYPE_CHECKING:
-    from unmoor.engine.binpacking.kept_packer import KeptPacker
+lazy from unmoor.engine.binpacking import kept_packer, scheduler
+lazy from unmoor.engine.binpacking.kept_packer import KeptPacker
 
 
 class Solver:
@@ -45,8 +42,6 @@ class Solver:
         Never raises for the content of an API object: an invalid pod is reported as unschedulable,
         with field and value, and does not affect other pods.
         """
-        from unmoor.engine.binpacking import kept_packer, scheduler  # noqa: PLC0415 - numpy takes a tenth of a second
-
         last, self._last = self._last, None
         pending = tuple(pods)
         if last is not None and last[0].matches(state, pending):
@@ -68,7 +63,7 @@ class SolveInputs(NamedTuple):
     pods: tuple[Pod, ...]
 
     def matches(self, state: ClusterState, pods: tuple[Pod, ...]) -> bool:
-        has_same_pods = len(self.pods) == len(pods) and all(map(is_, self.pods, pods))
+        has_same_pods = len(self.pods) == len(pods) and all(map(is_, self.pods, pods, strict=True))
         return has_same_pods and is_same_state(state, self.state)
 
 

@@ -6,8 +6,6 @@ The last valid assignment wins, and only one drop-in per name is read.
 Files that unmoor did not write are never changed and never cause a failure.
 """
 
-from __future__ import annotations
-
 import os
 import re
 from collections.abc import Iterator

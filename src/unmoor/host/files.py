@@ -1,7 +1,5 @@
 """Bounded reads and atomic writes of small files on the node."""
 
-from __future__ import annotations
-
 import os
 import tempfile
 from pathlib import Path

@@ -6,8 +6,6 @@ from the owner of logind's bus name are accepted.
 Calls are not retried here. A file descriptor must never leak, since it may be an inhibitor lock.
 """
 
-from __future__ import annotations
-
 import asyncio
 import os
 from collections.abc import AsyncIterator

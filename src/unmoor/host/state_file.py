@@ -3,8 +3,6 @@
 Disk access runs on a thread, so it never blocks the event loop.
 """
 
-from __future__ import annotations
-
 import asyncio
 from concurrent.futures import ThreadPoolExecutor
 from datetime import datetime

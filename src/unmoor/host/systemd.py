@@ -4,8 +4,6 @@ Sends datagrams of ``KEY=value`` lines to ``NOTIFY_SOCKET``: a path, or "@name" 
 namespace. Without that variable or a listener, nothing happens. Never raises or blocks.
 """
 
-from __future__ import annotations
-
 import os
 import socket
 from collections.abc import Callable, Mapping

@@ -3,8 +3,6 @@
 The readable part of a corrupt archive is used. Nothing is extracted to disk.
 """
 
-from __future__ import annotations
-
 import gzip
 import io
 import re
@@ -24,6 +22,8 @@ MAX_MEMBERS = 20_000
 """The most archive members that are read."""
 MAX_SKIPPED_MEMBERS = 200_000
 """The most other members, such as the logs in a support bundle."""
+MAX_HEADER_BYTES = 2**20
+"""The headers of one archive member, with its long name and attributes."""
 MAX_EXPANSION = 200
 FREE_EXPANSION_BYTES = 32 * 2**20
 """MAX_EXPANSION applies beyond this size."""
@@ -48,8 +48,6 @@ class _Stream:
         self._pending, self._position = io.BytesIO(self.head), 0
 
     def read(self, size: int) -> bytes:
-        if not 0 <= size <= CHUNK_BYTES:  # tarfile reads an extended header in one piece.
-            raise tarfile.ReadError("an oversize header")
         size = min(size, self._size - self._position)
         data = bytearray(self._pending.read(size))
         while len(data) < size and (chunk := self._read(size - len(data))):
@@ -63,6 +61,21 @@ class _Stream:
     def seek(self, position: int) -> None:
         while position > self._position and self.read(min(position - self._position, CHUNK_BYTES)):
             pass
+
+
+class _TarHeaders:
+    """The stream as tarfile sees it. It reads only headers, and keeps each one whole in memory."""
+
+    def __init__(self, stream: _Stream) -> None:
+        self._read, self.tell, self.seek = stream.read, stream.tell, stream.seek
+        self.read_bytes = 0
+        """How much was read for the current member."""
+
+    def read(self, size: int) -> bytes:
+        self.read_bytes += size
+        if size < 0 or self.read_bytes > MAX_HEADER_BYTES:
+            raise tarfile.ReadError("an oversize header")
+        return self._read(size)
 
 
 class Unpacker:
@@ -168,10 +181,12 @@ class Unpacker:
             return
         raise LimitError(f"exceeds the limit of {limit}; unpack it, and pass the directory")
 
-    def _unpack_tar(self, stream: Any, name: str, layer: int) -> Iterator[tuple[str, bytes]]:
+    def _unpack_tar(self, stream: _Stream, name: str, layer: int) -> Iterator[tuple[str, bytes]]:
+        headers: Any = _TarHeaders(stream)
         try:
-            with tarfile.open(fileobj=stream, mode="r:") as archive:
+            with tarfile.open(fileobj=headers, mode="r:") as archive:
                 for member in archive:
+                    headers.read_bytes = 0
                     base_name = member.name.rpartition("/")[2]
                     is_read = member.isfile() and bool(FILE_NAME.fullmatch(base_name))
                     self._count_member(is_read=is_read)

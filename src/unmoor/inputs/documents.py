@@ -1,7 +1,5 @@
 """Decodes JSON or YAML into JSON values, and stops at the first error."""
 
-from __future__ import annotations
-
 import json
 import re
 from math import isfinite
@@ -75,7 +73,7 @@ def _load_json(text: str) -> list[Any]:
         msgspec.json.encode(documents)  # Encoding rejects half a surrogate pair.
     except RecursionError:
         raise LimitError(yaml_stream.TOO_DEEP) from None
-    except (json.JSONDecodeError, InputError):
+    except json.JSONDecodeError, InputError:
         raise
     except ValueError:
         raise InputError("invalid JSON: a number is too long, or an escape is invalid") from None

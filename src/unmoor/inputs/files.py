@@ -1,7 +1,5 @@
 """Bounded reads of files and streams, and their encodings."""
 
-from __future__ import annotations
-
 import codecs
 import io
 import json
@@ -14,6 +12,8 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import IO
+
+lazy import chardet
 
 from unmoor.model.message import Message
 
@@ -130,8 +130,6 @@ def reject_packed(data: bytes) -> None:
 
 def to_text(data: bytes) -> str:
     """Decode a file that users edit, in any of ``ENCODINGS``. Raises InputError."""
-    import chardet  # noqa: PLC0415 - slow to import
-
     reject_packed(data)
     # By default only the start is examined, but the first accent may be on the last line.
     encoding = chardet.detect(

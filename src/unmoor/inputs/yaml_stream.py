@@ -5,8 +5,6 @@ stack on deep nesting. A syntax error loses only the rest of its own document. T
 Python objects.
 """
 
-from __future__ import annotations
-
 import base64
 import re
 from collections.abc import Callable, Iterator

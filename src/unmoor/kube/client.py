@@ -7,8 +7,6 @@ connection just as it was reused.
 Requests raise only ApiError and Unreachable, apart from cancellation.
 """
 
-from __future__ import annotations
-
 import asyncio
 import os
 import ssl
@@ -16,7 +14,7 @@ from collections.abc import AsyncGenerator, AsyncIterator
 from contextlib import asynccontextmanager
 from http import HTTPStatus
 from random import Random
-from typing import Any, Self, TypeVar
+from typing import Any, Self
 
 import aiohttp
 import msgspec
@@ -72,8 +70,6 @@ from unmoor.runtime.ports import (
     WatchEvent,
 )
 from unmoor.runtime.rate_limit import TokenBucket
-
-T = TypeVar("T")
 
 MIN_REDACTED_SECRET_CHARS = 8
 """Shorter secrets are not redacted, because they could match part of any word."""
@@ -151,7 +147,7 @@ class KubeApi:
 
     # Reads
 
-    async def list(
+    async def list[T](
         self, resource: Resource[T], query: Query = ALL, *, limit: int = 0, continue_token: str = ""
     ) -> ListPage[T]:
         parameters = selector_params(query)
@@ -188,9 +184,9 @@ class KubeApi:
             isinstance(entry, dict) and entry.get("name") == resource.plural for entry in served
         )
 
-    async def watch(
+    async def watch[T](
         self, resource: Resource[T], query: Query = ALL, *, since: str
-    ) -> AsyncGenerator[WatchEvent[T], None]:
+    ) -> AsyncGenerator[WatchEvent[T]]:
         """Stream changes after a resourceVersion until the server ends the watch."""
         watch_timeout_s = self._settings.watch_s * (1.0 + self._rng.random())
         parameters = selector_params(query) | {

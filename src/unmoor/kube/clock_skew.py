@@ -20,8 +20,6 @@ Leader election, the heartbeats of nodes and the age of orphaned instances are n
 is the check that Karpenter runs, once the controller has seen it renew its Lease.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from datetime import UTC, datetime, timedelta
 from email.utils import parsedate_to_datetime
@@ -45,7 +43,7 @@ class ClockSkewDetector:
     def observe(self, sent_at: datetime, received_at: datetime, date: str) -> None:
         try:
             server_time = parsedate_to_datetime(date)
-        except (TypeError, ValueError):
+        except TypeError, ValueError:
             return  # Proxies and broken servers may omit or garble the header.
         ahead_s = estimate_min_skew_s(sent_at, received_at, server_time)
         was_skewed = bool(self.ahead_s)

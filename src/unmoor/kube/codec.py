@@ -7,10 +7,8 @@ object that still fails is reported and skipped, so that it cannot hide the othe
 Protobuf is not used, because decoding is only a small part of an event's cost.
 """
 
-from __future__ import annotations
-
 import functools
-from typing import Any, Generic, Literal, TypeVar
+from typing import Any, Literal
 
 import msgspec
 
@@ -23,8 +21,6 @@ from unmoor.model.karpenter.ignored_fields import (
 from unmoor.model.kinds import Resource
 from unmoor.runtime.cache.decode_errors import to_undecodable
 from unmoor.runtime.ports import Bookmark, ListPage, ObjectChange, Undecodable, WatchEvent
-
-T = TypeVar("T")
 
 
 class MalformedResponseError(ValueError):
@@ -44,14 +40,14 @@ class _ListMeta(msgspec.Struct, frozen=True, rename="camel"):
     next: str | None = msgspec.field(default=None, name="continue")
 
 
-class _List(msgspec.Struct, Generic[T], frozen=True, gc=False):
+class _List[T](msgspec.Struct, frozen=True, gc=False):
     # No default: a response without items is not a list. Null means an empty list.
     items: tuple[T, ...] | None
     metadata: _ListMeta | None = None
     kind: str = ""
 
 
-class _Event(msgspec.Struct, Generic[T], frozen=True, gc=False):
+class _Event[T](msgspec.Struct, frozen=True, gc=False):
     type: Literal["ADDED", "MODIFIED", "DELETED"]
     object: T
 
@@ -73,12 +69,12 @@ _DECODE_ERRORS = (msgspec.DecodeError, UnicodeDecodeError, RecursionError)
 
 
 @functools.cache
-def get_codec(resource: Resource[T]) -> Codec[T]:
+def get_codec[T](resource: Resource[T]) -> Codec[T]:
     """Return the codec for a kind. Codecs are cached, because building one takes about 1 ms."""
     return Codec(resource)
 
 
-class Codec(Generic[T]):
+class Codec[T]:
     """Decodes API responses for one kind."""
 
     def __init__(self, resource: Resource[T]) -> None:

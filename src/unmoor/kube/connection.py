@@ -3,22 +3,17 @@
 Every read has a byte limit. Deadlines are set by the caller.
 """
 
-from __future__ import annotations
-
 import asyncio
 import socket
 import ssl
 from collections.abc import AsyncIterator, Iterator
 from contextlib import suppress
-from typing import TYPE_CHECKING
 from weakref import WeakSet
 
 import aiohttp
-
-if TYPE_CHECKING:
-    from aiohttp.client_reqrep import ConnectionKey
-    from aiohttp.connector import Connection
-    from aiohttp.tracing import Trace
+lazy from aiohttp.client_reqrep import ConnectionKey
+lazy from aiohttp.connector import Connection
+lazy from aiohttp.tracing import Trace
 
 MAX_LINE_BYTES = 64 * 2**20
 """kube-apiserver rejects objects above a few MB, so no valid event is this long."""

@@ -6,8 +6,6 @@ object, so they are trusted only from the API server. From any other source they
 as does a success response about a different object.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping
 from datetime import datetime

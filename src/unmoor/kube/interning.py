@@ -9,8 +9,6 @@ table is cleared, which is safe: later objects just share less.
 Frozen structs are modified in place, so pass only freshly decoded objects.
 """
 
-from __future__ import annotations
-
 import types
 from collections.abc import Hashable
 from datetime import datetime

@@ -5,13 +5,11 @@ kubectl rather than curl: loopback is never proxied, and a name in ``NO_PROXY`` 
 subdomains.
 """
 
-from __future__ import annotations
-
 import re
 from base64 import b64encode
 from collections.abc import Mapping
 from ipaddress import IPv4Address, IPv6Address, ip_address, ip_network
-from typing import Any, TypeAlias
+from typing import Any
 from urllib.parse import SplitResult, unquote, urlsplit
 
 import msgspec
@@ -41,7 +39,7 @@ _DEFAULT_PORTS = {"http": 80, "https": 443}
 _SOCKS_SCHEMES = {"socks", "socks4", "socks4a", "socks5", "socks5h"}
 _REMEDY = "use http://host:port or https://host:port"
 
-IpAddress: TypeAlias = IPv4Address | IPv6Address
+type IpAddress = IPv4Address | IPv6Address
 
 
 class Proxy(msgspec.Struct, frozen=True):

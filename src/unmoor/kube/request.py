@@ -1,7 +1,5 @@
 """Builds the paths, query parameters and bodies of API requests."""
 
-from __future__ import annotations
-
 from typing import Any
 from urllib.parse import quote
 

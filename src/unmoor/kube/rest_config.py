@@ -1,7 +1,5 @@
 """Connection settings for one cluster, like client-go's ``rest.Config``."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import msgspec

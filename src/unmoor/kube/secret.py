@@ -1,7 +1,5 @@
 """A string wrapper that keeps secrets out of logs and errors."""
 
-from __future__ import annotations
-
 
 class Secret:
     """A string that is masked unless explicitly revealed."""

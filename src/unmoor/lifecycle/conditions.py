@@ -4,8 +4,6 @@
 not restart the registration timeout.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import Any
 

@@ -7,12 +7,10 @@ precondition, a resourceVersion, a deterministic name or a launch token.
 Objects are only written with JSON merge patches or through a subresource.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 from datetime import datetime
 from itertools import islice
-from typing import Any, TypeAlias
+from typing import Any
 
 import msgspec
 
@@ -195,7 +193,7 @@ class RecordRanks(Effect, frozen=True, kw_only=True):
     ranks: dict[str, taint.Rank]
 
 
-AnyEffect: TypeAlias = (
+type AnyEffect = (
     Patch
     | Create
     | Delete

@@ -4,8 +4,6 @@ A waiting drain reconciles every second. The state is only an optimization: the 
 deduplicates too.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 
 from unmoor.lifecycle.effects import AnyEffect, Publish

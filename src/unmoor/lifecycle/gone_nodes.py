@@ -1,7 +1,5 @@
 """Records that an instance is terminating, and reports the terminations that do not finish."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Any

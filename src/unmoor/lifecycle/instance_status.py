@@ -8,8 +8,6 @@ not-found and absence from a list prove nothing. That window is read from timest
 NodeClaim or Node, so it survives a restart. A state that the cloud does report is trusted at once.
 """
 
-from __future__ import annotations
-
 from datetime import datetime
 from typing import Any
 

@@ -5,8 +5,6 @@ reads from the API server; the result is merged into the view, and the next reco
 Instance types and selector results are refreshed periodically.
 """
 
-from __future__ import annotations
-
 import functools
 from collections.abc import Iterable
 from itertools import islice

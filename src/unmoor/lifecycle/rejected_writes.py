@@ -1,7 +1,5 @@
 """Reports a rejected write that keeps a drain from starting."""
 
-from __future__ import annotations
-
 from unmoor.model.core.meta import Object
 from unmoor.model.kinds import object_ref
 from unmoor.model.state.observations import QueryKind

@@ -12,9 +12,7 @@ only these costs:
 - Interruption notices are delivered again, events may be repeated or missed, and counters restart.
 """
 
-from __future__ import annotations
-
-from typing import Any, Generic, TypeVar
+from typing import Any
 
 import msgspec
 
@@ -22,12 +20,11 @@ from unmoor.lifecycle.effects import AnyEffect, MetricSample, publish_all
 from unmoor.model.moment import earliest
 from unmoor.policy.verdict import Verdict
 
-M = TypeVar("M")
 MAX_EFFECTS = 5_000
 """More effects than this in one step indicate a bug."""
 
 
-class Step(msgspec.Struct, Generic[M], frozen=True):
+class Step[M](msgspec.Struct, frozen=True):
     """The effects, memory, verdicts and requeue time of one reconcile.
 
     ``memory`` is in-process state per reconciler: losing it may cost time, never correctness.
@@ -46,7 +43,7 @@ class Step(msgspec.Struct, Generic[M], frozen=True):
             raise ValueError(f"step has {len(self.effects)} effects; the limit is {MAX_EFFECTS}")
 
 
-def join(first: Step[M], second: Step[M]) -> Step[M]:
+def join[M](first: Step[M], second: Step[M]) -> Step[M]:
     """Combine two steps. The second's memory wins if it has one."""
     return Step(
         effects=first.effects + second.effects,

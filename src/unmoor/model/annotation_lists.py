@@ -4,14 +4,13 @@ The list may be JSON or YAML, and a single object stands for a list of one. Ever
 read as text, because YAML 1.1 would make a number of ``22:00`` and a boolean of ``False``.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass
-from typing import Any, Generic, TypeVar
+from typing import Any
 
 import msgspec
 from msgspec.structs import FieldInfo
+lazy import yaml
 
 from unmoor.model import spelling
 from unmoor.model.validation import FieldProblem, hint_at_pasted_lines, truncate_text
@@ -21,15 +20,13 @@ MAX_YAML_CHARS = 16_000
 MAX_YAML_DEPTH = 3
 """A list of objects, whose fields may be lists."""
 
-T = TypeVar("T", bound=msgspec.Struct)
-
 
 class ListError(ValueError):
     """A list that cannot be read. The message is the cause."""
 
 
 @dataclass(frozen=True)
-class ListFormat(Generic[T]):
+class ListFormat[T: msgspec.Struct]:
     """The items of one annotation. ``spellings`` normalizes the values of fields, by name."""
 
     item: type[T]
@@ -107,7 +104,7 @@ def load_items(text: str) -> list[Any]:
     """Return the items as they are written. Raises ListError."""
     try:
         value = msgspec.json.decode(text)
-    except (msgspec.MsgspecError, UnicodeError, RecursionError):
+    except msgspec.MsgspecError, UnicodeError, RecursionError:
         value = _load_yaml(text)
     if isinstance(value, dict) and value:
         return [value]
@@ -117,8 +114,6 @@ def load_items(text: str) -> list[Any]:
 
 
 def _load_yaml(text: str) -> object:
-    import yaml  # noqa: PLC0415 - slow to import, and most values are JSON
-
     if len(text) > MAX_YAML_CHARS:
         raise ListError(f"it is not valid JSON, and YAML may have {MAX_YAML_CHARS:,} characters")
     stack: list[list[Any]] = [[]]

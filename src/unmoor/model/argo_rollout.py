@@ -3,8 +3,6 @@
 Its pods belong to ReplicaSets. With ``workloadRef``, only their template comes from a Deployment.
 """
 
-from __future__ import annotations
-
 from unmoor.model.core.meta import Object, Struct
 from unmoor.model.core.workload import PodTemplate, WorkloadSpec, scale_max_unavailable
 

@@ -1,7 +1,5 @@
 """The CapacityBuffer type, which asks for spare room in the shape of some pods."""
 
-from __future__ import annotations
-
 from unmoor.model.core import workload
 from unmoor.model.core.meta import Condition, Object, Struct
 

@@ -5,8 +5,6 @@ its launch. Python cannot suspend a thread from outside, so the inner loops of a
 ``checkpoint``. That never changes a result. It must not be called while a lock is held.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from contextvars import ContextVar

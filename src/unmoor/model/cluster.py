@@ -1,7 +1,5 @@
 """Namespaces, ConfigMaps, Leases, Events, PriorityClasses and simulated Instances."""
 
-from __future__ import annotations
-
 from datetime import UTC, datetime
 
 from msgspec import field
@@ -168,7 +166,7 @@ class Instance(Object):
         """Return the time in an interruption label, None if it is missing or not a time."""
         try:
             return datetime.fromtimestamp(int(self.metadata.labels.get(label, "")), UTC)
-        except (ValueError, OverflowError, OSError):
+        except ValueError, OverflowError, OSError:
             return None
 
     @property

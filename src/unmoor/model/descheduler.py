@@ -1,7 +1,5 @@
 """Recognizes the descheduler, which by default evicts the pods of nodes with NoSchedule taints."""
 
-from __future__ import annotations
-
 import re
 
 from unmoor.model import kinds, names

@@ -6,12 +6,10 @@ one too, and a request needs every resource that includes its own. These are the
 Hall's marriage theorem: they hold exactly if each request can have devices of its own.
 """
 
-from __future__ import annotations
-
 import json
 from collections import Counter
 from collections.abc import Collection, Iterable, Mapping
-from typing import NamedTuple, TypeAlias
+from typing import NamedTuple
 
 import msgspec
 
@@ -20,7 +18,7 @@ from unmoor.model.core.devices import Device, DeviceClass, ExactDeviceRequest
 from unmoor.model.device_resources import CATALOG_GPU, NVIDIA_DRIVER, DeviceGroup
 from unmoor.model.validation import truncate_text
 
-Selection: TypeAlias = tuple[str, ...]
+type Selection = tuple[str, ...]
 """CEL expressions, in the order in which kube-scheduler evaluates them."""
 
 MAX_UNIONS = 256

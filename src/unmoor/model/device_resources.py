@@ -4,13 +4,11 @@
 those that certain selectors accept; ``device_index`` decides which such resources there are.
 """
 
-from __future__ import annotations
-
 import hashlib
 import re
 from collections.abc import Iterable, Mapping
 from functools import lru_cache
-from typing import Annotated, TypeVar
+from typing import Annotated
 
 import msgspec
 
@@ -19,8 +17,6 @@ from unmoor.model.core.devices import Device
 from unmoor.model.core.meta import Struct
 from unmoor.model.karpenter.node_pool import NodePool
 from unmoor.model.resources import Resources
-
-V = TypeVar("V")
 
 PUBLISH_DELAY_S = 600.0
 """A DRA driver may publish its devices this long after its node is ready."""
@@ -94,7 +90,7 @@ def decode_record(text: str) -> DeviceRecord:
     """Return a pool's record. A malformed one counts as empty, and is written anew."""
     try:
         record = msgspec.json.decode(text, type=DeviceRecord)
-    except (msgspec.MsgspecError, UnicodeError, RecursionError):
+    except msgspec.MsgspecError, UnicodeError, RecursionError:
         return DeviceRecord()
     converted = {name: _convert(amounts, record.claims) for name, amounts in record.types.items()}
     return DeviceRecord(nodes=converted | record.nodes)
@@ -168,11 +164,11 @@ def summarize(amounts: Mapping[str, int]) -> dict[str, int]:
     return shown
 
 
-def only_devices(amounts: Mapping[str, V]) -> dict[str, V]:
+def only_devices[V](amounts: Mapping[str, V]) -> dict[str, V]:
     return {name: amount for name, amount in amounts.items() if is_device(name)}
 
 
-def without_devices(amounts: Mapping[str, V]) -> dict[str, V]:
+def without_devices[V](amounts: Mapping[str, V]) -> dict[str, V]:
     return {name: amount for name, amount in amounts.items() if not is_device(name)}
 
 

@@ -10,14 +10,14 @@ function, is too expensive, or fails on any published device. kube-scheduler als
 attribute that a device lacks, unless the selector tests for it with ``has()``.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Collection, Mapping
 from functools import cache, lru_cache
 from typing import Any, NamedTuple
 
 import msgspec
+lazy import cel
+lazy from cel import OptionalValue, stdlib
 
 from unmoor.model import quantity
 from unmoor.model.core.devices import Device
@@ -147,8 +147,6 @@ def _compile(expression: str) -> _Program:
 
 @lru_cache(maxsize=1024)
 def _try_compile(expression: str) -> _Program | str:
-    import cel  # noqa: PLC0415  # takes 0.15 s, and most clusters have no selector
-
     if len(expression) > MAX_EXPRESSION_CHARS:
         return f"it is longer than {MAX_EXPRESSION_CHARS} characters"
     literals: list[str] = []
@@ -299,8 +297,6 @@ def _limit_arguments(function: Callable[..., Any]) -> Callable[..., Any]:
 
 @cache
 def _get_functions() -> dict[str, Callable[..., Any]]:
-    from cel import OptionalValue, stdlib  # noqa: PLC0415
-
     strings = stdlib.EXTENSIONS["strings"]
     return {
         **stdlib.EXTENSIONS["core"],

@@ -15,8 +15,6 @@ and a ConfigMap has no schema. A Pending command that is planned again replaces 
 write, because ``kubectl`` would not see a second plan in the status.
 """
 
-from __future__ import annotations
-
 from datetime import datetime
 from enum import StrEnum
 

@@ -1,7 +1,5 @@
 """Parses and formats Go durations ("1h30m", "300ms")."""
 
-from __future__ import annotations
-
 import re
 
 MAX_TEXT_CHARS = 128

@@ -1,7 +1,5 @@
 """The failures that a Disruption records, by cause and subject. ``View.failures`` looks them up."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from enum import StrEnum, auto
 

@@ -1,7 +1,5 @@
 """Request and result types of fencing plug-ins, which report whether a host is powered off."""
 
-from __future__ import annotations
-
 from enum import StrEnum
 
 import msgspec

@@ -3,8 +3,6 @@
 Lists are truncated, since an API object may hold a megabyte of names.
 """
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Iterable, Sequence

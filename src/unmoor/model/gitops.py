@@ -1,7 +1,5 @@
 """Recognizes the tool that keeps an object equal to its source, such as a Git repository."""
 
-from __future__ import annotations
-
 from unmoor.model.core.meta import JSON
 
 LAST_APPLIED = "kubectl.kubernetes.io/last-applied-configuration"

@@ -15,19 +15,15 @@ set instead, control single replicas and PDBs. Decisions see only ``read_surge_s
 pool's first, or if the user wrote it without ``reasons``.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from enum import Enum, auto
-from typing import Annotated, Literal, TypeVar
+from typing import Annotated, Literal
 
 import msgspec
 
 from unmoor.model import gitops, names, spelling
 from unmoor.model.core.meta import JSON
 
-B = TypeVar("B")
-"""A budget, either as JSON or as a struct with the same fields."""
 Half = Literal["annotation", "budget"]
 
 ZERO_BUDGET: JSON = {"nodes": "0", "reasons": ["Underutilized", "Empty", "Drifted"]}
@@ -85,7 +81,7 @@ def find_missing_half(annotations: Mapping[str, str], budgets: Sequence[object])
     return None if is_handed_over(annotations, budgets) else "budget"
 
 
-def user_budgets(annotations: Mapping[str, str], budgets: Sequence[B]) -> tuple[B, ...]:
+def user_budgets[B](annotations: Mapping[str, str], budgets: Sequence[B]) -> tuple[B, ...]:
     """Return the budgets that apply to unmoor, which are all but the one that it added."""
     added = _find_added_budget(annotations, budgets)
     return tuple(budget for index, budget in enumerate(budgets) if index != added)
@@ -253,7 +249,7 @@ def _read_record(annotations: Mapping[str, str]) -> _Record | None:
     try:
         is_plain = text.strip().lower() == names.TRUE
         return _Record() if is_plain else msgspec.json.decode(text, type=_Record)
-    except (msgspec.MsgspecError, UnicodeError):
+    except msgspec.MsgspecError, UnicodeError:
         return None
 
 

@@ -1,7 +1,5 @@
 """What a report knows about the controllers and CRDs that are installed in a cluster."""
 
-from __future__ import annotations
-
 from datetime import datetime
 from typing import Annotated
 
@@ -32,7 +30,7 @@ class SelfReport(msgspec.Struct, frozen=True, rename="camel", omit_defaults=True
         text = lease.metadata.annotations.get(names.SELF_REPORT, "")
         try:
             report = msgspec.json.decode(text, type=cls)
-        except (msgspec.MsgspecError, UnicodeError):
+        except msgspec.MsgspecError, UnicodeError:
             return cls()
         return report if report.holder == lease.spec.holder_identity else cls()
 

@@ -1,7 +1,5 @@
 """The NodeClass of EKS Auto Mode, and the kinds of v1 and v1beta1 that plans read."""
 
-from __future__ import annotations
-
 from unmoor.model.core.meta import Condition, Object, Struct
 from unmoor.model.kinds import NODE_CLAIMS, NODE_CLASSES, NODE_POOLS, Resource
 from unmoor.model.names import AUTO_MODE_GROUP

@@ -4,8 +4,6 @@ A key is ignored if it is misspelled, on the wrong object or template, or a labe
 place of an annotation. The keys of other tools are never reported.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Iterator, Mapping
 from functools import lru_cache

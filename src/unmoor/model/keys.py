@@ -3,8 +3,6 @@
 It generates their reference page, and tells ``key_mistakes`` where each one takes effect.
 """
 
-from __future__ import annotations
-
 from enum import StrEnum
 from typing import NamedTuple
 

@@ -7,10 +7,8 @@ Karpenter's kinds exist in two API versions. The view holds the v1 types only, i
 kinds; ``CONVERSIONS`` says how an older kind is read and written.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
-from typing import Any, Generic, NamedTuple, TypeVar
+from typing import Any, NamedTuple
 
 import msgspec
 
@@ -25,10 +23,8 @@ from unmoor.model.karpenter.node_overlay import NodeOverlay
 from unmoor.model.karpenter.node_pool import NodePool
 from unmoor.model.names import AWS_GROUP, KARPENTER_GROUP, SIM_GROUP, UNMOOR_GROUP
 
-T = TypeVar("T")
 
-
-class Resource(msgspec.Struct, Generic[T], frozen=True):
+class Resource[T](msgspec.Struct, frozen=True):
     """A kind as the API serves it (API reference: metav1.APIResource)."""
 
     kind: str
@@ -146,7 +142,7 @@ CAPACITY_BUFFERS = Resource(
 )
 
 
-def _define_pod_groups(group: str, version: str, struct: type[T]) -> Resource[T]:
+def _define_pod_groups[T](group: str, version: str, struct: type[T]) -> Resource[T]:
     return Resource(f"PodGroup.{group}", "podgroups", group, version, True, struct)
 
 
@@ -246,7 +242,7 @@ _BY_CORE_TYPE = {entry.core.type: entry for entry in CONVERSIONS}
 _BY_KIND = {resource.kind: entry for entry in CONVERSIONS for resource in (entry.old, entry.core)}
 
 
-def list_versions(resource: Resource[T]) -> list[Resource[T]]:
+def list_versions[T](resource: Resource[T]) -> list[Resource[T]]:
     """Return the resource in each version that can be read, in the order in which to try them."""
     older = OLDER_VERSIONS.get(resource.kind, ())
     return [resource, *(msgspec.structs.replace(resource, version=version) for version in older)]

@@ -5,11 +5,9 @@ gets them too, so a requirement on one is a requirement on the label that it rep
 of a provider are predicted from the existing nodes that are of the same kind as the new one.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Collection, Iterable, Mapping, Sequence
-from typing import NamedTuple, TypeAlias, TypeVar
+from typing import NamedTuple
 
 from msgspec.structs import replace
 
@@ -20,8 +18,6 @@ from unmoor.model.handover import DEFAULT_REASONS
 from unmoor.model.karpenter.node_claim import NodeClaim
 from unmoor.model.karpenter.node_pool import NodePool
 from unmoor.model.requirement import DOES_NOT_EXIST, IN, NodeSelectorRequirement, Requirement
-
-R = TypeVar("R", bound=NodeSelectorRequirement)
 
 
 class LabelAlias(NamedTuple):
@@ -49,7 +45,7 @@ class DerivedLabel(NamedTuple):
     values: Mapping[tuple[str, ...], str]
 
 
-LabelAliases: TypeAlias = Mapping[str, LabelAlias | DerivedLabel]
+type LabelAliases = Mapping[str, LabelAlias | DerivedLabel]
 NO_ALIASES: LabelAliases = {}
 
 _TOPOLOGY_KEY = re.compile(r"topology\.[^/]+/(zone|region)")
@@ -168,7 +164,7 @@ def _get_kind(labels: Mapping[str, str], sources: Iterable[str]) -> tuple[str, .
     return tuple(labels.get(source, "") for source in sources)
 
 
-def translate(req: R, aliases: LabelAliases) -> R:
+def translate[R: NodeSelectorRequirement](req: R, aliases: LabelAliases) -> R:
     """Return a requirement on an alias as one on its target, and any other unchanged."""
     alias = aliases.get(req.key)
     if not isinstance(alias, LabelAlias) or req.operator == DOES_NOT_EXIST:

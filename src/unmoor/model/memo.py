@@ -5,7 +5,7 @@
 | ``memoize(PODS, ...)`` | the view's objects of these kinds | until one of them is written |
 | ``memoize()`` | anything in the view | in one frozen view, or for one step on a live one |
 | ``memoize_object`` | its only argument, which is immutable | for the latest arguments |
-| ``cached_property`` | its object | as long as that object |
+| ``functools.cached_property`` | its object | as long as that object |
 
 Callers share a result, so they must not modify it.
 
@@ -17,15 +17,12 @@ A result goes stale if the function reads more than its kinds and its key cover.
 that with ``recomputing``.
 """
 
-from __future__ import annotations
-
 import functools
-import sys
 from collections import Counter, defaultdict
 from collections.abc import Callable, Hashable, Iterator
 from contextlib import contextmanager
 from contextvars import ContextVar
-from typing import TYPE_CHECKING, Any, Protocol, TypeAlias, TypeVar, cast
+from typing import Any, Protocol, cast
 
 MAX_RESULTS = 20_000
 """A full table is emptied, since keys such as a pod's labels come and go without a write to it."""
@@ -33,34 +30,14 @@ RECOMPUTED_FIRST = 100
 RECOMPUTED_EVERY = 11
 """After a function's first reuses, one in this many is recomputed."""
 
-_Function: TypeAlias = Callable[..., Any]
-_Table: TypeAlias = dict[Hashable, tuple[Any, object]]
+type _Function = Callable[..., Any]
+type _Table = dict[Hashable, tuple[Any, object]]
 """Each result, with the objects that must stay alive because its key has their IDs."""
-_Check: TypeAlias = Callable[[_Function, tuple[Any, ...], object], None]
-_F = TypeVar("_F", bound=_Function)
+type _Check = Callable[[_Function, tuple[Any, ...], object], None]
 
 _SHARED: list[_Function] = []
 _READERS = defaultdict[str, list[_Function]](list)
 _CHECK = ContextVar[_Check | None]("memo check", default=None)
-
-
-class _UnlockedProperty(functools.cached_property[Any]):
-    """On Python 3.11, a cached property has one lock for all objects of its class.
-
-    A pass would then wait while another thread computes the same property of its own object.
-    """
-
-    def __get__(self, instance: object, owner: type | None = None) -> Any:
-        if instance is None:
-            return self
-        value = vars(instance)[str(self.attrname)] = self.func(instance)
-        return value
-
-
-if TYPE_CHECKING or sys.version_info >= (3, 12):
-    cached_property = functools.cached_property
-else:
-    cached_property = _UnlockedProperty
 
 
 class _HasKind(Protocol):
@@ -102,13 +79,15 @@ def by_identity(*args: object) -> Hashable:
     return tuple(map(id, args))
 
 
-def memoize(*reads: _HasKind, key: Callable[..., Hashable] | None = None) -> Callable[[_F], _F]:
+def memoize[F: _Function](
+    *reads: _HasKind, key: Callable[..., Hashable] | None = None
+) -> Callable[[F], F]:
     """Memoize a function of a view and further positional arguments.
 
     Calls share a result if those arguments are equal, or if ``key`` returns the same for them.
     """
 
-    def decorate(function: _F) -> _F:
+    def decorate(function: F) -> F:
         for resource in reads:
             _READERS[resource.kind].append(function)
         if reads:
@@ -127,12 +106,12 @@ def memoize(*reads: _HasKind, key: Callable[..., Hashable] | None = None) -> Cal
                 check(function, (view, *args), entry[0])
             return entry[0]
 
-        return cast("_F", memoized)
+        return cast("F", memoized)
 
     return decorate
 
 
-def memoize_object(function: _F, max_objects: int = 256) -> _F:
+def memoize_object[F: _Function](function: F, max_objects: int = 256) -> F:
     """Memoize a function of one immutable object of which there are few, such as a NodePool."""
     table: _Table = {}
 
@@ -146,7 +125,7 @@ def memoize_object(function: _F, max_objects: int = 256) -> _F:
             check(function, (obj,), entry[0])
         return entry[0]
 
-    return cast("_F", memoized)
+    return cast("F", memoized)
 
 
 @contextmanager

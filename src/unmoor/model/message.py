@@ -4,8 +4,6 @@ An event or a log line shows the whole message. A headline shows only the cause,
 the remedy a line of its own.
 """
 
-from __future__ import annotations
-
 import re
 
 import msgspec

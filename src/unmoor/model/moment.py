@@ -5,8 +5,6 @@ is for waits and never goes back. Each decision uses one reading, so it cannot s
 and after its deadline.
 """
 
-from __future__ import annotations
-
 from datetime import UTC, datetime, timedelta
 
 import msgspec

@@ -1,7 +1,5 @@
 """The record that each moved pod leaves: in the log, and in the Disruption of its command."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from datetime import datetime
 from enum import StrEnum

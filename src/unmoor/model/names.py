@@ -4,8 +4,6 @@ Covers the names of Kubernetes, Karpenter and unmoor. Always refer to a name by 
 that grep finds every use.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Mapping
 

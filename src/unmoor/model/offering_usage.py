@@ -4,8 +4,6 @@ A pool may use thousands of offerings, so only some are listed by name. Capacity
 apart, because spot prices move while on-demand prices do not.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 from typing import Annotated, NamedTuple
 from zlib import crc32

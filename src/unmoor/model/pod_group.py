@@ -1,7 +1,5 @@
 """The PodGroups of three schedulers. Only what makes a group a gang is read."""
 
-from __future__ import annotations
-
 from unmoor.model.core.meta import Object, Struct
 
 

@@ -5,8 +5,6 @@ floating-point error. As in the API, finer values are rounded away from zero, an
 2^63-1 whole units are capped.
 """
 
-from __future__ import annotations
-
 import re
 from functools import lru_cache
 

@@ -7,8 +7,6 @@ requires the label, and In [a] with In [b] allows nothing, not even a missing la
 Keys and values are sorted, so equal requirements always print the same.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from collections.abc import Set as AbstractSet

@@ -6,16 +6,13 @@ engine's 64-bit arrays cannot make a pod appear to fit. A request of ``MAX_AMOUN
 nowhere, since its real size is unknown.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
-from typing import TypeAlias
 
 from unmoor.model import quantity
 
-Resources: TypeAlias = Mapping[str, int]
+type Resources = Mapping[str, int]
 """Amounts by resource name: cpu in milli-cores, the rest in whole units. Missing means 0."""
-Quantities: TypeAlias = Mapping[str, str | float]
+type Quantities = Mapping[str, str | float]
 """A ResourceList in API form: quantities by resource name."""
 
 CPU = "cpu"

@@ -4,8 +4,6 @@ Text that is not recognized is returned unchanged, so that its error quotes it a
 that Kubernetes or Karpenter read never pass through here, since both must see the same value.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Mapping
 from contextlib import suppress
@@ -78,7 +76,7 @@ def normalize_days(text: str) -> str:
 def is_time_zone(name: str) -> bool:
     try:
         return bool(_ZONE.fullmatch(name) and ZoneInfo(name))
-    except (ZoneInfoNotFoundError, ValueError, OSError):
+    except ZoneInfoNotFoundError, ValueError, OSError:
         return False
 
 

@@ -4,8 +4,6 @@ No other module draws a conclusion from a message of unmoor's own. These functio
 Disruption or a dump is read, so that decisions see only the fields.
 """
 
-from __future__ import annotations
-
 from unmoor.model.message import Message
 
 FORBIDDEN_LIST = Message("forbidden", "grant deploy/rbac-reader.yaml")

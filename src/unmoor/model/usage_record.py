@@ -4,8 +4,6 @@ It is one JSON document in a ConfigMap beside the settings. Only sums are stored
 hours that they cover, so time without a controller is missing from the record instead of zero.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from datetime import date, datetime
 from enum import StrEnum

@@ -4,11 +4,8 @@ Objects decode leniently, so that one bad object cannot hide the others. Each ki
 then collects all errors. A controller skips an invalid object and reports its errors.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Mapping, Sequence
-from typing import TypeAlias
 
 import msgspec
 
@@ -30,7 +27,7 @@ MAX_REQUIREMENTS = 100
 """The API server requires these three limits to bound the cost of the CRDs' CEL rules."""
 MAX_SHOWN_CHARS = 200
 """How much of a user's value a message repeats; an API object may hold a megabyte."""
-FieldProblem: TypeAlias = tuple[str, str, str, str]
+type FieldProblem = tuple[str, str, str, str]
 """The field, value, problem and remedy of an error."""
 _PASTED_LINES = {
     re.compile(r"^[ \t]*```", re.MULTILINE): " (remove the lines with ```)",

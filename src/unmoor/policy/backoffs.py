@@ -8,8 +8,6 @@ A row describes commands by what they have recorded, and never asks its reader. 
 keep more than the reader needs, but must never keep less.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Sequence
 from datetime import datetime
 from functools import partial

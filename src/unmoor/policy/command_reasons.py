@@ -1,7 +1,5 @@
 """Builds ``spec.reason`` of the commands that replace nodes, and compares their triggers."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable
 

@@ -1,7 +1,5 @@
 """Selects the commands for the rows of ``backoffs``, by what they have recorded."""
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Callable, Hashable, Iterable, Iterator, Sequence
 from functools import partial

@@ -1,7 +1,5 @@
 """Looks up the nodes of partial drains, and the pods that are evicted from them to make room."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from unmoor.model.core.node import Node

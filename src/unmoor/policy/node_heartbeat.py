@@ -5,8 +5,6 @@ renewed kubelet Lease, or a fencing plug-in that reports the power as on, overru
 missing heartbeat never proves that a machine is gone.
 """
 
-from __future__ import annotations
-
 from unmoor.model import names
 from unmoor.model.core.meta import find_condition
 from unmoor.model.core.node import Node

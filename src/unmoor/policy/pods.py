@@ -15,8 +15,6 @@ therefore also record when they first saw it terminating, and its full grace per
 on the monotonic clock too.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 
 import msgspec

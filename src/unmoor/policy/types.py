@@ -4,8 +4,6 @@ A candidate is a node that may be disrupted. A command removes some candidates a
 replacements first. A pass proposes one command; other candidates get a verdict that they must wait.
 """
 
-from __future__ import annotations
-
 import traceback
 from collections.abc import Iterable, Mapping
 from datetime import datetime

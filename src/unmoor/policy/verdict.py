@@ -4,12 +4,9 @@ A blocked action is a value, never an exception. Events, metrics, logs and repor
 same verdicts, so each has both structured evidence and a one-sentence message.
 """
 
-from __future__ import annotations
-
 from datetime import datetime
 from enum import StrEnum
 from itertools import takewhile
-from typing import TypeAlias
 
 import msgspec
 
@@ -17,7 +14,7 @@ from unmoor.model.core.meta import Key, Ref
 from unmoor.model.message import Message, join_clauses
 from unmoor.model.moment import rfc3339
 
-Evidence: TypeAlias = dict[str, str | int | float | bool]
+type Evidence = dict[str, str | int | float | bool]
 
 
 class Method(StrEnum):

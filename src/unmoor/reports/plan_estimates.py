@@ -1,7 +1,5 @@
 """Completes a plan with its estimates. One that fails is left out, and the plan says so."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 
 from msgspec.structs import replace

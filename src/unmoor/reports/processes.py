@@ -4,8 +4,6 @@ The processes are forked, so they share the caller's snapshot of the cluster, wh
 from standard input or a live cluster and cannot be read again.
 """
 
-from __future__ import annotations
-
 import multiprocessing
 import os
 import signal
@@ -15,11 +13,10 @@ from collections.abc import Callable, Iterator, Mapping
 from contextlib import ExitStack, contextmanager
 from itertools import chain
 from multiprocessing.connection import Connection, wait
-from typing import Any, NamedTuple, TypeAlias, TypeVar
+from typing import Any, NamedTuple
 
-T = TypeVar("T")
-Progress: TypeAlias = Callable[[str], None]
-Job: TypeAlias = Callable[[Progress], T]
+type Progress = Callable[[str], None]
+type Job[T] = Callable[[Progress], T]
 """Computes a result that can be pickled, and may pass status lines to its argument."""
 
 
@@ -34,7 +31,7 @@ class _Status(NamedTuple):
     text: str
 
 
-def run_job(job: Job[T], progress: Progress) -> T | JobFailure:
+def run_job[T](job: Job[T], progress: Progress) -> T | JobFailure:
     """Run a job in this process."""
     try:
         return job(progress)
@@ -46,7 +43,7 @@ def run_job(job: Job[T], progress: Progress) -> T | JobFailure:
 
 
 @contextmanager
-def start_jobs(
+def start_jobs[T](
     jobs: Mapping[str, Job[T]], progress: Progress
 ) -> Iterator[Iterator[tuple[str, T | JobFailure]]]:
     """Start the jobs, and yield an iterator over their names and results, as they finish.
@@ -64,7 +61,7 @@ def start_jobs(
         yield chain(unstarted.items(), _collect(running, progress))
 
 
-def _start(job: Job[T], cleanup: ExitStack) -> Connection:
+def _start[T](job: Job[T], cleanup: ExitStack) -> Connection:
     context = multiprocessing.get_context("fork")
     reader, writer = context.Pipe(duplex=False)
     cleanup.enter_context(reader)
@@ -89,7 +86,7 @@ def _collect(running: dict[Connection, str], progress: Progress) -> Iterator[tup
         for reader in [reader for reader in running if reader in ready]:
             try:
                 message = reader.recv()
-            except (EOFError, OSError):
+            except EOFError, OSError:
                 message = JobFailure(
                     "was killed; check that there is enough memory for another copy of the cluster"
                 )
@@ -99,7 +96,7 @@ def _collect(running: dict[Connection, str], progress: Progress) -> Iterator[tup
                 yield running.pop(reader), message
 
 
-def _run_child(job: Job[T], writer: Connection) -> None:
+def _run_child[T](job: Job[T], writer: Connection) -> None:
     threading.Thread(target=_exit_with_parent, daemon=True).start()
     writer.send(run_job(job, lambda text: writer.send(_Status(text))))
 

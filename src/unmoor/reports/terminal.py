@@ -4,8 +4,6 @@ Names, annotations and file contents may hold escape sequences, which a terminal
 text that can contain them is printed through this module.
 """
 
-from __future__ import annotations
-
 import shutil
 import sys
 import textwrap

@@ -4,8 +4,6 @@
 virtual loop. ``wall`` is UTC, for API timestamps.
 """
 
-from __future__ import annotations
-
 import asyncio
 import time
 from datetime import UTC, datetime

@@ -1,7 +1,5 @@
 """Translates API and cloud errors into ``Problem`` values."""
 
-from __future__ import annotations
-
 import msgspec
 
 from unmoor.model.core.meta import Ref

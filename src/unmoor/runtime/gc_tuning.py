@@ -10,8 +10,6 @@ frozen afterwards (``gc.freeze``). To bound memory, a full collection runs whene
 doubled since the last one.
 """
 
-from __future__ import annotations
-
 import asyncio
 import gc
 import sys

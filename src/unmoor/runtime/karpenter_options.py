@@ -4,8 +4,6 @@ The cache holds no environment variables, and Deployments are watched only for s
 Karpenter's Deployment is read whenever one of its ReplicaSets changes, which a new option causes.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from contextlib import suppress

@@ -12,8 +12,6 @@ that of two controllers that start together, at least one sees the other.
 The elector cancels nothing. Callers check ``may_act`` before each step and each effect.
 """
 
-from __future__ import annotations
-
 import asyncio
 import math
 from collections.abc import Awaitable, Callable, Mapping
@@ -159,7 +157,7 @@ class LeaderElector:
                 lease = await self._api.get(self._ref)
                 if _lease_spec(lease).get("holderIdentity") == self._identity:
                     await self._write(lease, {"holderIdentity": "", "leaseDurationSeconds": 1})
-        except (PortError, TimeoutError):
+        except PortError, TimeoutError:
             return
 
     async def _try_lead(self) -> bool:

@@ -4,10 +4,8 @@ Every request except watches passes through one method, which subclasses overrid
 requests. The base class changes nothing.
 """
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator, Awaitable, Callable
-from typing import Any, TypeVar
+from typing import Any
 
 import msgspec
 
@@ -15,7 +13,6 @@ from unmoor.model.core.meta import JSON, Ref
 from unmoor.model.kinds import Resource
 from unmoor.runtime.ports import ALL, Api, DeleteOptions, ListPage, PatchType, Query, WatchEvent
 
-T = TypeVar("T")
 READ_VERBS = frozenset({"list", "watch", "get"})
 
 
@@ -38,7 +35,7 @@ class ApiMiddleware:
     def __init__(self, api: Api) -> None:
         self._api = api
 
-    async def list(
+    async def list[T](
         self, resource: Resource[T], query: Query = ALL, *, limit: int = 0, continue_token: str = ""
     ) -> ListPage[T]:
         return await self._intercept(
@@ -46,7 +43,7 @@ class ApiMiddleware:
             lambda: self._api.list(resource, query, limit=limit, continue_token=continue_token),
         )
 
-    async def watch(
+    async def watch[T](
         self, resource: Resource[T], query: Query = ALL, *, since: str
     ) -> AsyncIterator[WatchEvent[T]]:
         async for event in self._api.watch(resource, query, since=since):
@@ -90,7 +87,7 @@ class ApiMiddleware:
             ApiCall("delete", ref, "", options), lambda: self._api.delete(ref, options)
         )
 
-    async def _intercept(self, _call: ApiCall, send: Callable[[], Awaitable[T]]) -> T:
+    async def _intercept[T](self, _call: ApiCall, send: Callable[[], Awaitable[T]]) -> T:
         return await send()
 
 

@@ -4,8 +4,6 @@ The same reconcilers run against a real cluster and in the simulator. The caller
 the API client, cloud provider, clock and other I/O.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Mapping, Sequence
 from itertools import takewhile

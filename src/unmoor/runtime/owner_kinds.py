@@ -4,8 +4,6 @@ Other clusters get no request for it. Without the permission, its ReplicaSets ge
 an unknown parent, which is reported once.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from contextlib import suppress

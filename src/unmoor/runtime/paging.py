@@ -1,17 +1,12 @@
 """Reads a list from the API page by page."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator
-from typing import TypeVar
 
 from unmoor.model.kinds import Resource
 from unmoor.runtime.ports import ALL, Api, ListPage, Query
 
-T = TypeVar("T")
 
-
-async def list_pages(
+async def list_pages[T](
     api: Api, resource: Resource[T], query: Query = ALL, *, limit: int
 ) -> AsyncIterator[ListPage[T]]:
     """Yield every page of at most ``limit`` objects. An error ends the list, without a retry."""

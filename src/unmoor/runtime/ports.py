@@ -5,12 +5,10 @@ Ports raise only the errors defined here. The interpreter handles the errors tha
 informer, leader elector and recorder handle their own.
 """
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator, Callable, Mapping
 from datetime import datetime
 from http import HTTPStatus
-from typing import Any, Generic, Literal, Protocol, TypeAlias, TypeVar, runtime_checkable
+from typing import Any, Literal, Protocol, runtime_checkable
 
 import msgspec
 
@@ -27,9 +25,6 @@ from unmoor.model.fencing import FencingTarget, PowerState
 from unmoor.model.karpenter.discovery import Selection, SelectorTerms
 from unmoor.model.kinds import ADDRESSABLE_KINDS, Resource
 from unmoor.model.moment import Moment
-
-T = TypeVar("T")
-R = TypeVar("R")
 
 
 class PortError(Exception):
@@ -83,7 +78,7 @@ class Unreachable(PortError):
     """Timeout or broken connection: the request may or may not have been executed."""
 
 
-CloudErrorKind: TypeAlias = Literal[
+type CloudErrorKind = Literal[
     "not-found", "insufficient-capacity", "rate-limited", "invalid", "failed"
 ]
 
@@ -136,7 +131,7 @@ class Undecodable(msgspec.Struct, frozen=True, gc=False):
     node: str = ""
 
 
-class ListPage(msgspec.Struct, Generic[T], frozen=True, gc=False):
+class ListPage[T](msgspec.Struct, frozen=True, gc=False):
     """One page of a list. ``next`` is the token of the next page, or "" on the last."""
 
     items: tuple[T, ...]
@@ -145,7 +140,7 @@ class ListPage(msgspec.Struct, Generic[T], frozen=True, gc=False):
     next: str = ""
 
 
-class ObjectChange(msgspec.Struct, Generic[T], frozen=True, gc=False):
+class ObjectChange[T](msgspec.Struct, frozen=True, gc=False):
     """One watch event about an object."""
 
     type: Literal["ADDED", "MODIFIED", "DELETED"]
@@ -158,8 +153,8 @@ class Bookmark(msgspec.Struct, frozen=True, gc=False):
     resource_version: str
 
 
-WatchEvent: TypeAlias = ObjectChange[T] | Undecodable | Bookmark
-PatchType: TypeAlias = Literal["merge", "strategic", "json", "apply"]
+type WatchEvent[T] = ObjectChange[T] | Undecodable | Bookmark
+type PatchType = Literal["merge", "strategic", "json", "apply"]
 
 
 class DeleteOptions(msgspec.Struct, frozen=True):
@@ -180,7 +175,7 @@ class Api(Protocol):
     the body, as in the real API.
     """
 
-    async def list(
+    async def list[T](
         self,
         resource: Resource[T],
         query: Query = ...,
@@ -194,7 +189,7 @@ class Api(Protocol):
         """
         ...
 
-    def watch(
+    def watch[T](
         self, resource: Resource[T], query: Query = ..., *, since: str
     ) -> AsyncIterator[WatchEvent[T]]:
         """Yield the changes after version ``since`` until the server closes the watch.
@@ -367,7 +362,7 @@ class Clock(Protocol):
 class Executor(Protocol):
     """Runs a step that evaluates the whole cluster: on a thread, or inline in a simulation."""
 
-    async def run(self, work: Callable[[], R]) -> R:
+    async def run[R](self, work: Callable[[], R]) -> R:
         """Run ``work`` and return its result; whatever it raises is raised here."""
         ...
 

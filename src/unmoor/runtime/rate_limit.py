@@ -1,7 +1,5 @@
 """A token bucket. The caller supplies the time and does the waiting."""
 
-from __future__ import annotations
-
 
 class TokenBucket:
     """A token bucket that starts full, holds ``burst`` tokens and refills at ``rate_per_s``."""

@@ -8,13 +8,11 @@ content, so a restarted process or another replica continues the count.
 rejected are dropped and counted; they never block or fail the caller.
 """
 
-from __future__ import annotations
-
 import asyncio
 import hashlib
 from collections import Counter, OrderedDict, deque
 from datetime import datetime
-from typing import Any, Literal, TypeAlias
+from typing import Any, Literal
 
 import msgspec
 import structlog
@@ -38,7 +36,7 @@ DIGEST_CHARS = 16
 ERROR_LOG_INTERVAL_S = 60.0
 """A failure to send is logged at most this often. Failures in between are only counted."""
 
-DropReason: TypeAlias = Literal["queue-full", "rate-limited", "refused", "failed"]
+type DropReason = Literal["queue-full", "rate-limited", "refused", "failed"]
 
 log = structlog.get_logger()
 

@@ -8,8 +8,6 @@ If a user has asked for surges, a missing permission keeps the nodes and is repo
 If only a pool's default asks for them, it is reported once, and the pods are evicted as usual.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from contextlib import suppress

@@ -1,15 +1,10 @@
 """Runs calls concurrently, so that none outlives its caller."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Iterable
-from typing import TypeVar
-
-T = TypeVar("T")
 
 
-async def gather_in_order(calls: Iterable[Awaitable[T]]) -> list[T]:
+async def gather_in_order[T](calls: Iterable[Awaitable[T]]) -> list[T]:
     """Return the results, or raise the error of the first call in the list that fails.
 
     ``asyncio.gather`` raises whichever error comes soonest, and leaves the other calls running.

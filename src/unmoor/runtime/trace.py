@@ -5,8 +5,6 @@ holds neither secrets nor the state that reconcilers keep between steps, and no 
 it.
 """
 
-from __future__ import annotations
-
 from collections import OrderedDict, deque
 from collections.abc import Callable, Iterable
 from typing import Any

@@ -8,8 +8,6 @@ inherits the counts.
 An answer runs on the event loop and reads the live view, so it never waits for a pass.
 """
 
-from __future__ import annotations
-
 import asyncio
 import traceback
 from collections.abc import Awaitable, Callable
@@ -96,7 +94,7 @@ class EvictionWebhook:
             return encode_response(request)
         try:
             response = await self._forward_to_leader(body)
-        except (Unreachable, TimeoutError):
+        except Unreachable, TimeoutError:
             return self._answer_without_leader(request)
         self._outage = None
         return response

@@ -7,8 +7,6 @@ The counts are written with each renewal and with the release. They carry ages i
 since the clocks of two replicas are never compared, so they only last longer than they would have.
 """
 
-from __future__ import annotations
-
 from typing import Annotated, Any
 
 import msgspec

@@ -5,8 +5,6 @@ instead of syncing keys, and the environment runs it separately. Instances and k
 in, because their delays differ between environments.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable
 from typing import Any
 

@@ -6,14 +6,12 @@ event is harmless once the next one arrives. API responses are written to the ca
 failed API call requeues the key with backoff.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections import Counter
 from collections.abc import Callable, Sequence
 from datetime import datetime
 from random import Random
-from typing import Any, ClassVar, Literal, TypeAlias
+from typing import Any, ClassVar, Literal
 
 from unmoor.lifecycle.effects import Publish
 from unmoor.model.core.meta import JSON, Object, Ref
@@ -28,9 +26,9 @@ from unmoor.runtime.reconcile.workqueue import WorkQueue
 NOT_FOUND = 404
 CONFLICT = 409
 
-Seconds: TypeAlias = tuple[float, float]
+type Seconds = tuple[float, float]
 """A delay drawn uniformly from (min, max)."""
-Key: TypeAlias = tuple[str, ...]
+type Key = tuple[str, ...]
 """A work queue key: usually (namespace, name), or a tag and a name."""
 
 

@@ -5,8 +5,6 @@ components call the server directly. unmoor uses its own API and cloud ports, wh
 wrap with fault injection or auditing. The caller also supplies the cloud.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Mapping, Sequence
 from datetime import datetime

@@ -6,13 +6,11 @@ faults that start with it. Nothing is injected before ``run``, and an unmoor tha
 simulator is never touched.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections import Counter
 from collections.abc import Awaitable, Callable, Iterable
 from random import Random
-from typing import Any, TypeAlias
+from typing import Any
 
 import msgspec
 
@@ -102,7 +100,7 @@ FAULT_DESCRIPTIONS: dict[str, str] = {
 GROUPS = tuple(dict.fromkeys(name.partition("-")[0] for name in FAULT_DESCRIPTIONS))
 ALL = "all"
 
-FaultListener: TypeAlias = Callable[[str], None]
+type FaultListener = Callable[[str], None]
 
 
 def resolve_faults(names: Iterable[str]) -> tuple[str, ...]:

@@ -1,7 +1,5 @@
 """Builders for manifests, as plain JSON that a real API server accepts."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from unmoor.model import kinds, names

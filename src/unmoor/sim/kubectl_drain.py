@@ -4,8 +4,6 @@ It lists the node's pods once, evicts them all at the same time, retries each 42
 and waits until they are gone.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from http import HTTPStatus

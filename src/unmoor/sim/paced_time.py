@@ -5,15 +5,11 @@ Controllers, cloud, API server and unmoor all read this clock, so they run at th
 signals are served at any speed.
 """
 
-from __future__ import annotations
-
 import asyncio
 import selectors
 from collections.abc import Coroutine
 from math import inf
-from typing import Any, TypeVar
-
-T = TypeVar("T")
+from typing import Any
 
 MAX_SPEED = inf
 """The speed at which the loop skips every wait."""
@@ -73,7 +69,7 @@ def get_running_loop() -> PacedLoop:
     return loop
 
 
-def run(main: Coroutine[Any, Any, T]) -> T:
+def run[T](main: Coroutine[Any, Any, T]) -> T:
     """Run ``main`` to completion. The loop starts at ``MAX_SPEED``; ``main`` can change it."""
     with asyncio.Runner(loop_factory=PacedLoop) as runner:
         return runner.run(main)

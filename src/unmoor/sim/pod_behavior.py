@@ -14,14 +14,12 @@ so the two share no code. A pod on a node that is not Ready says nothing about i
 - So does a pod that crashes in an injected container, if a newer pod with that container is ready.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Iterable, Iterator
 from datetime import datetime
 from math import inf
 from statistics import median_low
-from typing import NamedTuple, TypeVar
+from typing import NamedTuple
 
 import msgspec
 
@@ -34,8 +32,6 @@ from unmoor.sim.controllers.controller_revision import REVISION_HASH_LABEL
 from unmoor.sim.node import pod_start
 from unmoor.sim.node.kubelet import READY
 from unmoor.sim.node.pod_start import NO_SANDBOX, START_SECONDS, STUCK
-
-T = TypeVar("T")
 
 QUICK_START_S = 10.0
 """A start that takes no longer than this is left to the kubelet's usual delay."""
@@ -360,7 +356,7 @@ def _add(objects: dict[Ref, JSON], ref: Ref, field: str, values: dict[str, str])
         objects[ref] = objects[ref] | {"metadata": meta | {field: values | (meta.get(field) or {})}}
 
 
-def _read(value: object, struct: type[T]) -> T:
+def _read[T](value: object, struct: type[T]) -> T:
     """Convert a part of an object. One that is missing or malformed shows nothing."""
     try:
         return msgspec.convert(without_nulls(value), struct)

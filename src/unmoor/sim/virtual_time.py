@@ -9,8 +9,6 @@ interval is a setting, so scenarios also run on a real control plane. ``unmoor s
 clock for all components, so at speeds other than 1, ``kubectl describe`` shows wrong ages.
 """
 
-from __future__ import annotations
-
 import asyncio
 import gc
 import heapq
@@ -18,17 +16,15 @@ from collections import deque
 from collections.abc import Callable, Coroutine
 from contextvars import Context
 from datetime import UTC, datetime, timedelta
-from typing import Any, TypeAlias, TypeVar, TypeVarTuple, Unpack
+from typing import Any
 
 from unmoor.model.moment import Moment
 
-T = TypeVar("T")
-Ts = TypeVarTuple("Ts")
 EPOCH = datetime(2026, 1, 5, 8, 0, tzinfo=UTC)
 """The default start of simulated time: a Monday morning."""
 
 
-TimeJumpHook: TypeAlias = Callable[[float], object]
+type TimeJumpHook = Callable[[float], object]
 """Called with the length of each skipped interval, in seconds."""
 MAX_ITERATIONS_PER_INSTANT = 300_000
 """More loop iterations than this without time advancing count as a livelock."""
@@ -78,8 +74,8 @@ class VirtualLoop(asyncio.SelectorEventLoop):
         """Advance the clock as if every task had been suspended. Overdue timers then fire once."""
         self._virtual_s += seconds
 
-    def call_soon(
-        self, callback: Callable[[Unpack[Ts]], object], *args: *Ts, context: Context | None = None
+    def call_soon[*Ts](
+        self, callback: Callable[[*Ts], object], *args: *Ts, context: Context | None = None
     ) -> asyncio.Handle:
         handle = asyncio.Handle(callback, args, self, context)
         self._ready.append(handle)
@@ -176,7 +172,7 @@ class VirtualClock:
         await asyncio.sleep(max(delay_s, 0.0))
 
 
-def run(main: Coroutine[Any, Any, T], *, on_jump: TimeJumpHook | None = None) -> T:
+def run[T](main: Coroutine[Any, Any, T], *, on_jump: TimeJumpHook | None = None) -> T:
     thresholds = gc.get_threshold()
     gc.set_threshold(*GC_THRESHOLDS)
     try:

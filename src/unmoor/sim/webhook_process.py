@@ -1,7 +1,5 @@
 """One replica of ``unmoor run --mode webhook``, which the API server calls without a network."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 import msgspec

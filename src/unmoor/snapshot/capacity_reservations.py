@@ -5,8 +5,6 @@ one instance if a node class lists it, and one more than it has now if Karpenter
 as available.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterable, Mapping, Sequence
 

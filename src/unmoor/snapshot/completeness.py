@@ -6,8 +6,6 @@ the input shows that they were listed. A dump is judged only by the kinds that i
 adding a kind never makes an older dump incomplete.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from unmoor.model import kinds, names, resources

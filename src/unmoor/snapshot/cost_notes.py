@@ -1,7 +1,5 @@
 """Notes on what makes a plan's costs differ from list prices: overlays, reservations, replicas."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 
 from unmoor.engine.node_prices import describe_pool_overlays, find_overlays

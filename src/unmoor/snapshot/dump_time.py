@@ -4,8 +4,6 @@ A clock that is too late makes every pod look old, and so every saving look last
 does not set the clock if the rest of the dump contradicts it.
 """
 
-from __future__ import annotations
-
 from contextlib import suppress
 from datetime import datetime, timedelta
 

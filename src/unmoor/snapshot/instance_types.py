@@ -6,13 +6,11 @@ mapped to the cluster's zones, and the nodes add their own types, labels and all
 types (docs/evaluate/prices.md). Prices are never guessed.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from functools import partial, wraps
 from pathlib import Path
-from typing import TYPE_CHECKING, Annotated, ParamSpec, TypeAlias
+from typing import Annotated
 
 import click
 import msgspec
@@ -41,14 +39,13 @@ from unmoor.snapshot import pricing
 from unmoor.snapshot.capacity_reservations import ReservationTracker
 from unmoor.snapshot.node_sizes import measure_allocatable
 from unmoor.snapshot.pricing import PricedCatalog
-
-if TYPE_CHECKING:
-    from unmoor.snapshot.sources.cloud import CloudCatalogReader, RegionCatalog
+lazy from unmoor.inputs.documents import load_document
+lazy from unmoor.snapshot.sources import cloud as sources_cloud
+lazy from unmoor.snapshot.sources.cloud import CloudCatalogReader, RegionCatalog
 
 FORMAT_HINT = 'expected [{"name", "resources", "offerings": [{"zone", "capacityType", "price"}]}]'
 MAX_REUSED_RESULTS = 4
-_P = ParamSpec("_P")
-_Types: TypeAlias = tuple[InstanceType, ...]
+type _Types = tuple[InstanceType, ...]
 _ARCHITECTURES = {"x86_64": "amd64", "aarch64": "arm64"}
 _Price = Annotated[float, msgspec.Meta(ge=MIN_PRICE_USD_PER_H, le=MAX_PRICE_USD_PER_H)]
 
@@ -77,8 +74,6 @@ def read_type_file(file: str, text: str) -> tuple[InstanceType, ...] | None:
     """
     if not text.lstrip().startswith("["):
         return None
-    from unmoor.inputs.documents import load_document  # noqa: PLC0415 - slow to import
-
     try:
         entries = msgspec.convert(
             load_document(text),
@@ -214,8 +209,6 @@ class PriceSource:
                 "to use both"
             )
         if cloud:
-            from unmoor.snapshot.sources import cloud as sources_cloud  # noqa: PLC0415 - imports asyncio
-
             self._cloud = sources_cloud.CloudCatalogReader(cloud)
 
     def build_catalog(
@@ -323,7 +316,7 @@ class PriceSource:
             yield f"{format_price_book(self._book.name)}: {warning}"
 
 
-def _reuse_results(convert: Callable[_P, _Types]) -> Callable[_P, _Types]:
+def _reuse_results[**P](convert: Callable[P, _Types]) -> Callable[P, _Types]:
     """Like ``lru_cache``, for arguments that cannot be hashed.
 
     The catalog has about a thousand types, and a process that reads a cluster repeatedly would
@@ -332,7 +325,7 @@ def _reuse_results(convert: Callable[_P, _Types]) -> Callable[_P, _Types]:
     recent = deque[tuple[object, _Types]](maxlen=MAX_REUSED_RESULTS)
 
     @wraps(convert)
-    def reuse(*args: _P.args, **kwargs: _P.kwargs) -> _Types:
+    def reuse(*args: P.args, **kwargs: P.kwargs) -> _Types:
         for known, result in tuple(recent):
             if known == (args, kwargs):
                 return result

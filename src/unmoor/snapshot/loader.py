@@ -5,8 +5,6 @@ groups are marked as managed, in memory only. No clock is read, so the same file
 snapshot.
 """
 
-from __future__ import annotations
-
 import gc
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Sequence

@@ -4,8 +4,6 @@ A broken node may have lost a device or some memory that its replacement will ha
 makes its instance type smaller.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import suppress
 

@@ -1,7 +1,5 @@
 """Applies ``--set`` and edited files to a snapshot. An edited NodePool is converted again."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable
 from contextlib import suppress
 from copy import copy

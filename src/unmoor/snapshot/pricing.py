@@ -3,8 +3,6 @@
 Without the option, the prices of the bundled instance catalog apply.
 """
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 

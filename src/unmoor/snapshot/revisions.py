@@ -3,8 +3,6 @@
 Either changes the template's digest, which would otherwise look like a fix and hide a halt.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from msgspec.structs import replace

@@ -1,7 +1,5 @@
 """Collects what a snapshot knows about the controllers, and about the gaps in its input."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from unmoor.analysis.status.schema import SetupProblem

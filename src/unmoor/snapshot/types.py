@@ -3,15 +3,13 @@
 A bad object is reported, never raised as an error.
 """
 
-from __future__ import annotations
-
 import re
 import uuid
 from collections import Counter
 from collections.abc import Callable, Iterator, Mapping
 from datetime import datetime
 from enum import StrEnum
-from typing import Any, NamedTuple, TypeVar
+from typing import Any, NamedTuple
 
 import msgspec
 
@@ -180,8 +178,6 @@ class ClusterSnapshot(msgspec.Struct, frozen=True, kw_only=True):
         }
 
 
-T = TypeVar("T", bound=Object)
-
 RBAC_REMEDY = stored_texts.FORBIDDEN_LIST.remedy
 FORBIDDEN = str(stored_texts.FORBIDDEN_LIST)
 """The error of a list that lacks permission."""
@@ -328,7 +324,7 @@ class Inventory:
             for file, refs in changed.items()
         ]
 
-    def sorted(self, resource: Resource[T]) -> list[T]:
+    def sorted[T: Object](self, resource: Resource[T]) -> list[T]:
         """Return all objects of a kind, sorted by (namespace, name)."""
         return [obj for _, obj in sorted(self.objects[resource.kind].items())]
 

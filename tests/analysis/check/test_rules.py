@@ -1,7 +1,5 @@
 """Tests each check rule on a cluster with the problem and a similar one without it."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import msgspec

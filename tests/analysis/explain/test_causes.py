@@ -1,7 +1,5 @@
 """Tests that reasons name the constraint that keeps a node, and that their remedies work."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import msgspec

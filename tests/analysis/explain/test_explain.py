@@ -1,7 +1,5 @@
 """Tests that explain agrees with the controller, and that its times are exact."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

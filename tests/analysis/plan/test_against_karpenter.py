@@ -1,7 +1,5 @@
 """A plan for a quiet cluster ends no more expensive than Karpenter's rules would."""
 
-from __future__ import annotations
-
 from functools import partial
 from random import Random
 

@@ -1,7 +1,5 @@
 """Tests plans for clusters small enough to verify by hand."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """Tests that no drain starts which a PDB and a topology constraint would keep from finishing."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

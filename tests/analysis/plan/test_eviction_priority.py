@@ -1,7 +1,5 @@
 """Tests that eviction order or an extra machine keeps every moved pod schedulable."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Any
 

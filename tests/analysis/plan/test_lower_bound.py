@@ -1,7 +1,5 @@
 """Tests the cost lower bound against hand-computed values and consolidation results."""
 
-from __future__ import annotations
-
 import sys
 from pathlib import Path
 from typing import Any

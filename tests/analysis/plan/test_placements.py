@@ -1,7 +1,5 @@
 """Tests that a plan's moves follow kube-scheduler's default scoring."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """Tests that the plan validator is independent, and that each of its rules can fail."""
 
-from __future__ import annotations
-
 import json
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """Tests that the independent validator accepts plans of random dumps, samples and what-ifs."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

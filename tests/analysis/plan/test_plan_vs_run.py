@@ -1,7 +1,5 @@
 """Tests that the controller follows the plan. tests/e2e has more seeds."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

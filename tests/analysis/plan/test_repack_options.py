@@ -1,7 +1,5 @@
 """Tests for a plan's ``repack`` field, and for the repack of the recorded cluster."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.support import karpenter_dump

@@ -1,7 +1,5 @@
 """Tests edge cases of pending pods and in-flight machines in a plan."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Tests that no method moves a pod which kube-scheduler would then leave Pending."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """Direct ``apply`` watches what can hold a node during its drain, and waits for slow pods."""
 
-from __future__ import annotations
-
 import json
 
 import pytest

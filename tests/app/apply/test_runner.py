@@ -1,7 +1,5 @@
 """``unmoor apply`` in virtual time: what it executes and what it rejects."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 from collections.abc import Callable

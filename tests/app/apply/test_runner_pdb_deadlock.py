@@ -1,7 +1,5 @@
 """A PDB tightens after planning, before apply's or the controller's validation."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """``unmoor apply`` is interrupted and run again, in virtual time."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

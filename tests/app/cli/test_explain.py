@@ -1,7 +1,5 @@
 """explain, check and history on whole clusters, and explain against the disruption methods."""
 
-from __future__ import annotations
-
 import asyncio
 import gzip
 import json

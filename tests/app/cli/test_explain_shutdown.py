@@ -1,7 +1,5 @@
 """``explain shutdown`` and the shutdown rules of ``check``, from a dump to the output."""
 
-from __future__ import annotations
-
 import json
 from typing import Any
 

@@ -1,7 +1,5 @@
 """``plan``, ``explain``, ``check`` and ``sim replay`` agree on what a PDB allows."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 

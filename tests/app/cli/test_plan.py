@@ -1,7 +1,5 @@
 """``unmoor plan`` on the sample dump: its JSON, and each what-if."""
 
-from __future__ import annotations
-
 import json
 import re
 from pathlib import Path

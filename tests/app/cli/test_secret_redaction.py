@@ -4,8 +4,6 @@ tests/kube covers the client. Here whole processes run with debug logs behind a 
 all of their output and metrics are searched.
 """
 
-from __future__ import annotations
-
 import asyncio
 import base64
 import json

@@ -1,7 +1,5 @@
 """Tests the warnings about pods that a manual drain evicts."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.support.builders import daemon_pod, mirror_pod, moment, pod

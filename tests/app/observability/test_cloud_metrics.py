@@ -1,7 +1,5 @@
 """Cloud errors are counted by kind and re-raised unchanged (T380)."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

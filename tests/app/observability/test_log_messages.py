@@ -1,7 +1,5 @@
 """Log lines for disruption and provisioning passes, and for unavailable offerings."""
 
-from __future__ import annotations
-
 import io
 
 import pytest

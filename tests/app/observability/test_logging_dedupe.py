@@ -1,7 +1,5 @@
 """Message deduplication and its memory bounds."""
 
-from __future__ import annotations
-
 import pytest
 
 from unmoor.app.observability.logging import MAX_DEDUPE_KEYS, Deduplicator

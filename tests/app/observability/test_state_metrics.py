@@ -1,7 +1,5 @@
 """Node and pod gauges are computed per scrape, and bounded (T378)."""
 
-from __future__ import annotations
-
 from datetime import timedelta
 
 import msgspec

@@ -1,7 +1,5 @@
 """The log in a terminal is laid out for reading, and says what the controller sees."""
 
-from __future__ import annotations
-
 import io
 import json
 import os

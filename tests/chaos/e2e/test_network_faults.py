@@ -1,7 +1,5 @@
 """The network fault scenarios against a real API server, and with more seeds."""
 
-from __future__ import annotations
-
 import asyncio
 import gc
 import random

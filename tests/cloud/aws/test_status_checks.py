@@ -1,7 +1,5 @@
 """Reading EC2's status checks."""
 
-from __future__ import annotations
-
 from tests.support.builders import at
 from unmoor.cloud.aws.status_checks import list_failed
 

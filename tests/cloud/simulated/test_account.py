@@ -1,7 +1,5 @@
 """Selector matching in a simulated account."""
 
-from __future__ import annotations
-
 import pytest
 
 from unmoor.cloud.simulated.account import discover_resources

@@ -1,7 +1,5 @@
 """A scheduling case that runs against both the real kube-scheduler and the engine."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass
 

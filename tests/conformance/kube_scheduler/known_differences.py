@@ -1,7 +1,5 @@
 """Known differences: cases in which the engine is stricter than kube-scheduler."""
 
-from __future__ import annotations
-
 from enum import StrEnum
 from typing import Final
 

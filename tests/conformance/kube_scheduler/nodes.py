@@ -1,7 +1,5 @@
 """Conformance cases for taints and node affinity. Every public function is a case."""
 
-from __future__ import annotations
-
 from tests.conformance.kube_scheduler.case import ConformanceCase
 from tests.support.conformance.objects import (
     PREFERRED,

@@ -1,7 +1,5 @@
 """Conformance cases for pods with ``status.nominatedNodeName``. Every public function is a case."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from tests.conformance.kube_scheduler.case import ConformanceCase

@@ -3,8 +3,6 @@
 By default a term is on the zone and selects pods with app=db.
 """
 
-from __future__ import annotations
-
 from tests.conformance.kube_scheduler.case import ConformanceCase
 from tests.support.conformance.objects import (
     HOSTNAME,

@@ -1,7 +1,5 @@
 """All conformance cases, keyed by ``<module>.<function>``."""
 
-from __future__ import annotations
-
 import inspect
 from collections.abc import Callable
 from types import ModuleType

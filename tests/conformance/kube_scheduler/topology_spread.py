@@ -3,8 +3,6 @@
 By default a constraint is hard, on the zone, with maxSkew 1, and selects app=web.
 """
 
-from __future__ import annotations
-
 from tests.conformance.kube_scheduler.case import ConformanceCase
 from tests.support.conformance.objects import (
     HOSTNAME,

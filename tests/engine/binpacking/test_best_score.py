@@ -1,7 +1,5 @@
 """Node choice with kube-scheduler's default scores."""
 
-from __future__ import annotations
-
 from random import Random
 from typing import Any
 

@@ -1,7 +1,5 @@
 """The cost optimizer never grows a machine beyond its provisioner's limits."""
 
-from __future__ import annotations
-
 from random import Random
 
 import pytest

@@ -1,7 +1,5 @@
 """Diagnoses are shared by identical pods and limited by a budget."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -4,8 +4,6 @@ A fixed sample runs by default, and thousands more in `make thorough`. Add failu
 regression states.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from random import Random
 from typing import Any

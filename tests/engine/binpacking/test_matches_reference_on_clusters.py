@@ -1,7 +1,5 @@
 """The bin packer matches the reference scheduler on whole generated clusters."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.support.conformance import decoding

@@ -1,7 +1,5 @@
 """A price list lookup equals a linear scan."""
 
-from __future__ import annotations
-
 from math import inf
 from random import Random
 

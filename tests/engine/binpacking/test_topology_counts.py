@@ -1,7 +1,5 @@
 """Unused count arrays take no memory, since nearly every workload has a topology group."""
 
-from __future__ import annotations
-
 import numpy as np
 
 from unmoor.engine.binpacking.interning import TopologyDomains

@@ -1,7 +1,5 @@
 """Pod affinity and anti-affinity (T348-T363)."""
 
-from __future__ import annotations
-
 import random
 from typing import Any
 

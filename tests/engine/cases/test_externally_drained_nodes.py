@@ -1,7 +1,5 @@
 """Pods on a deleting node that something else drains still count for topology."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

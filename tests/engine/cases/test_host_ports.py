@@ -1,7 +1,5 @@
 """Host port conflicts (T383)."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.support.engine.rounds import Rounds

@@ -1,7 +1,5 @@
 """Existing and in-flight nodes are used before new ones (T310-T323, T334, T365)."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """Pod node constraints against provisioner requirements (T213-T214, T260-T293, T364-T365)."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """Pods that kube-scheduler has nominated hold capacity, in every scheduler of the engine."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

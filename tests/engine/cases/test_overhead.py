@@ -1,7 +1,5 @@
 """How DaemonSets, init containers and limits affect machine size (T223-T234)."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

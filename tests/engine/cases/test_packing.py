@@ -1,7 +1,5 @@
 """Instance type filtering and bin packing (T215, T294-T309)."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """Topology spread over zones, hosts, capacity types and custom labels (T325-T347)."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Any, NamedTuple
 

@@ -1,7 +1,5 @@
 """Volume topology and attach limits (T249-T259, T324)."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Tests that caches built from one pod cache do not affect each other."""
 
-from __future__ import annotations
-
 from tests.support import builders
 from unmoor.engine.cluster_state import StateNode
 from unmoor.engine.kube_scheduler.cache import Cache, SchedulerPodCache

@@ -1,7 +1,5 @@
 """Filter failures are reported with kube-scheduler's messages and precedence."""
 
-from __future__ import annotations
-
 import pytest
 
 from unmoor.engine.kube_scheduler import schedule_one

@@ -1,7 +1,5 @@
 """Each score against numbers worked out by hand from the documented formulas."""
 
-from __future__ import annotations
-
 import math
 
 import msgspec

@@ -1,7 +1,5 @@
 """The limit on a pod's terms of each kind."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

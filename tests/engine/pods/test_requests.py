@@ -1,7 +1,5 @@
 """A pod's usage during an in-place resize (KEP 1287)."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import msgspec

@@ -1,7 +1,5 @@
 """Incrementally updated arrays equal freshly built ones."""
 
-from __future__ import annotations
-
 from random import Random
 from typing import Any
 

@@ -1,7 +1,5 @@
 """A reused removal simulator always matches the reference scheduler on a fresh state."""
 
-from __future__ import annotations
-
 import weakref
 from collections.abc import Iterator
 from random import Random

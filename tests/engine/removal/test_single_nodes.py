@@ -1,7 +1,5 @@
 """The matrix of single-node removals: stranded pods, their price, and blocking pods."""
 
-from __future__ import annotations
-
 import msgspec
 import pytest
 

@@ -1,7 +1,5 @@
 """A simulator follows changes to its state, and keeps the work that they do not affect."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

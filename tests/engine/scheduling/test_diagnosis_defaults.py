@@ -1,7 +1,5 @@
 """The diagnosis names the provisioner default that excludes a pod, and the fix."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from tests.support.builders import provisioner

@@ -1,7 +1,5 @@
 """The diagnosis names the requirement that no offering satisfies."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.support.engine.states import ZONES, instance_type

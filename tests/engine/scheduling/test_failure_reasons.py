@@ -1,7 +1,5 @@
 """The reported failure is the actionable one."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

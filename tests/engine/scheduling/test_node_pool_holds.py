@@ -1,7 +1,5 @@
 """A provisioner on hold launches nothing, except for one probe machine if allowed."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """Batch type filters equal the per-type checks."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.support.engine.objects import instance_type, make_requirement

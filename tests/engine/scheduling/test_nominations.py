@@ -1,7 +1,5 @@
 """Nominated pods are placed on their nominees first, if they still fit."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """The reference scheduler, with a case for each constraint."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """Inter-pod constraints: host ports, affinity, anti-affinity and topology spread."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import msgspec

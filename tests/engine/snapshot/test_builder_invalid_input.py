@@ -1,7 +1,5 @@
 """Invalid API objects never break the state or affect the valid ones."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from hypothesis import given, settings

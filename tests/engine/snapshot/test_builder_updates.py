@@ -1,7 +1,5 @@
 """The state stays correct as objects are added, updated and deleted in any order."""
 
-from __future__ import annotations
-
 import random
 from typing import Any
 

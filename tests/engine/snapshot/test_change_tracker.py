@@ -1,7 +1,5 @@
 """Incremental tracking equals reading the whole view."""
 
-from __future__ import annotations
-
 import random
 from datetime import timedelta
 from typing import Any

@@ -1,7 +1,5 @@
 """DaemonSet overhead on existing and future nodes."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

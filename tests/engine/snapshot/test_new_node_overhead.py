@@ -1,7 +1,5 @@
 """DaemonSet overhead of a new node, by instance type and with the node's final labels."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """Which StateNodes exist, and their effective data during startup and deletion."""
 
-from __future__ import annotations
-
 from collections.abc import Collection
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Machine templates and in-flight machines."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import msgspec

@@ -3,8 +3,6 @@
 No other exception may occur on load or on the first request, and no message may leak a secret.
 """
 
-from __future__ import annotations
-
 import asyncio
 import datetime as dt
 import re

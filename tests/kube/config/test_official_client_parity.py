@@ -198,7 +198,7 @@ async def test_valid_id_token_matches(tmp_path: Path) -> None:
 
 
 async def test_expired_id_token_is_refreshed_with_same_request(tmp_path: Path) -> None:
-    async with FakeIssuer(tmp_path) as issuer:
+    async with FakeIssuer(tmp_path, is_strict=True) as issuer:
         issuer.now, issuer.rotates = (lambda: START), False
         actual, reference = await load_with_both(tmp_path, issuer.user(issuer.id_token(-100)))
 

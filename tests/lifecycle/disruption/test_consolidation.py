@@ -1,7 +1,5 @@
 """Running consolidation commands: nodes are cordoned, then validated."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

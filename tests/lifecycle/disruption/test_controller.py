@@ -1,7 +1,5 @@
 """The disruption controller, tested with emptiness commands from proposal to completion."""
 
-from __future__ import annotations
-
 from datetime import datetime, timedelta, timezone
 
 import pytest

@@ -1,7 +1,5 @@
 """unmoor removes only the cordons that it set (R27)."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """Running drift commands."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """Scenarios from public bug reports on expiration and drift (`tests/reports.toml`)."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

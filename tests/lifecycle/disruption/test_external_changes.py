@@ -1,7 +1,5 @@
 """Users change commands, nodes and the history while a command runs."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from tests.support import builders

@@ -1,7 +1,5 @@
 """The outcome of a command for each kind of failure (`tests/reports.toml`)."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.support.lifecycle.consolidation import small_nodes_env

@@ -1,7 +1,5 @@
 """Finished commands are kept while a cooldown, backoff or circuit breaker needs them."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.support import builders

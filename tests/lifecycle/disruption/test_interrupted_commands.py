@@ -3,8 +3,6 @@
 An interruption, a user or the cloud deletes the Node or the Machine, or both disappear.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 import pytest

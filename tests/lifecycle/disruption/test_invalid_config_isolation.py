@@ -1,7 +1,5 @@
 """One invalid Provisioner, node template or instance type list blocks nothing else."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import msgspec

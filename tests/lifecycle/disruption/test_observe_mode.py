@@ -1,7 +1,5 @@
 """Observed commands are recorded once, never run, and block nothing."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import msgspec

@@ -1,7 +1,5 @@
 """A pod becomes pending while a command has cordoned nodes that it would fit."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

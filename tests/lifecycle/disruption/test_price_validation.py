@@ -1,7 +1,5 @@
 """Savings are validated again before a launch and before a node is deleted."""
 
-from __future__ import annotations
-
 from math import inf
 
 import pytest

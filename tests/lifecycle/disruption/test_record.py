@@ -1,7 +1,5 @@
 """How a command is recorded as a Disruption, and read back."""
 
-from __future__ import annotations
-
 import msgspec
 import pytest
 

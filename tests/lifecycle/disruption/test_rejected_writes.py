@@ -1,7 +1,5 @@
 """The API server rejects writes to a node, because of a webhook, a policy or RBAC."""
 
-from __future__ import annotations
-
 from tests.support.builders import pod
 from tests.support.lifecycle.disruption_controller import (
     WITH_CONDITIONS,

@@ -1,7 +1,5 @@
 """A user cancels a command while its replacement launches."""
 
-from __future__ import annotations
-
 from tests.support import builders
 from tests.support.lifecycle.environment import FakeEnvironment
 from tests.support.lifecycle.reconcilers import DISRUPTION

@@ -1,7 +1,5 @@
 """When a replacement fails, no node is deleted and the replacement is cleaned up."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """A replacement is ready before the node that it replaces is deleted."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.support import builders

@@ -1,7 +1,5 @@
 """A recorded ranking becomes soft taints, with few writes."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import msgspec

@@ -1,7 +1,5 @@
 """A drain that makes no progress is marked as stalled, and lets other commands start."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.support.builders import pdb

@@ -1,7 +1,5 @@
 """Tests how the cloud's status checks are polled and recorded on nodes."""
 
-from __future__ import annotations
-
 from tests.support.builders import (
     IDENTITY,
     at,

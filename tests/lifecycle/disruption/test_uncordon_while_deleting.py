@@ -1,7 +1,5 @@
 """A user uncordons a node while others of its command are being deleted (R65)."""
 
-from __future__ import annotations
-
 from tests.support import builders
 from tests.support.builders import pod
 from tests.support.lifecycle.disruption_controller import (

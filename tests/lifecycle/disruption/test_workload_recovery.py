@@ -1,7 +1,5 @@
 """The next command waits until evicted workloads are ready again (R3)."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from tests.support import builders

@@ -1,7 +1,5 @@
 """An instance is not terminated while a node may belong to it."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.support.builders import (

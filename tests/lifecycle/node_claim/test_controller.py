@@ -1,7 +1,5 @@
 """The Machine lifecycle: launch, liveness and deletion."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """The Empty condition and its transition time."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """A node is drained before its instance terminates, whether or not it was registered."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """The Drifted condition, its reason, and the node annotation (R11-R15)."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import msgspec

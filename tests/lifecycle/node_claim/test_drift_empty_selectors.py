@@ -1,7 +1,5 @@
 """A selector that matches nothing is reported and causes no drift (D08, R44, R60)."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import msgspec

@@ -1,7 +1,5 @@
 """Changes that cause no drift, and writes that drift never makes."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import msgspec

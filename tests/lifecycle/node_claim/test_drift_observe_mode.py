@@ -1,7 +1,5 @@
 """With --observe, drift hashes and conditions are kept in memory instead of written."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import msgspec

@@ -1,7 +1,5 @@
 """The Expired condition and the node annotation (R14)."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.support.builders import at, condition, node, node_claim

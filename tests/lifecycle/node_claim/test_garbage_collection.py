@@ -1,7 +1,5 @@
 """Garbage collection of Machines, instances and Leases, and consistency checks."""
 
-from __future__ import annotations
-
 from datetime import timedelta
 from typing import Any
 

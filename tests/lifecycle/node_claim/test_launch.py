@@ -1,7 +1,5 @@
 """Launch attempt numbers and tokens."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.support import builders

@@ -1,7 +1,5 @@
 """A Machine whose Node was force-deleted while its instance keeps running."""
 
-from __future__ import annotations
-
 from datetime import datetime, timedelta, timezone
 
 import pytest

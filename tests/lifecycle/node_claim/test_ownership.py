@@ -1,7 +1,5 @@
 """Unmanaged NodeClaims are not changed. Those annotated as unmoor's get an event."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

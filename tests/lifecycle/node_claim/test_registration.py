@@ -1,7 +1,5 @@
 """Node registration and initialization."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """Drift from a provisioner's requirements (R11)."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """Two Machines claim one instance: only deleting the last one terminates it."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.support import builders

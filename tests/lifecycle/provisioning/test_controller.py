@@ -1,7 +1,5 @@
 """The provisioning controller batches pending pods and creates each NodeClaim once."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.support import builders

@@ -1,7 +1,5 @@
 """A pod that was blocked by other pods gets no machine while a command moves pods."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.support import builders

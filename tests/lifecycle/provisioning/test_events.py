@@ -1,7 +1,5 @@
 """Provisioning events and verdicts, and their rate limits."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """NodePools that cannot launch are skipped, and their pods get the reason."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from datetime import timedelta
 

@@ -1,7 +1,5 @@
 """Provisioning while the cloud, the API server or the machines fail."""
 
-from __future__ import annotations
-
 from itertools import pairwise
 
 import pytest

@@ -1,7 +1,5 @@
 """An in-flight machine stays reserved for the pods that it was created for."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any
 

@@ -1,7 +1,5 @@
 """The state that provisioning keeps between passes."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.support.lifecycle.pending_pods import pending_pod, provisioned_env, unschedulable_pods

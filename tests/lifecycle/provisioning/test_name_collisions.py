@@ -1,7 +1,5 @@
 """A node may have the same name as an unrelated Machine."""
 
-from __future__ import annotations
-
 from tests.support.builders import node
 from tests.support.lifecycle.environment import FakeEnvironment
 from tests.support.lifecycle.pending_pods import (

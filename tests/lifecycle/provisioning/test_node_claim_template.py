@@ -1,7 +1,5 @@
 """The Machines that provisioning creates."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import msgspec

@@ -1,7 +1,5 @@
 """Pods get an event when their nominated node keeps a startup taint for too long."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from tests.support.builders import at, node, node_claim, replace_fields

@@ -1,7 +1,5 @@
 """Capacity on a command's replacements is reserved for the pods that it will evict."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.support import builders

@@ -1,7 +1,5 @@
 """The node agent's retries and volume counts when it deletes pods (R73)."""
 
-from __future__ import annotations
-
 import msgspec
 import pytest
 

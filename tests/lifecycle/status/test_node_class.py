@@ -1,7 +1,5 @@
 """A node template's hash annotation, status and events."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import msgspec

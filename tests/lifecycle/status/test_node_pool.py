@@ -1,7 +1,5 @@
 """A provisioner's status, hash annotation and validation events."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """A Provisioner reports requirements that no instance type meets."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from tests.support.builders import provisioner, replace_fields

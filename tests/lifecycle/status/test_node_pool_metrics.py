@@ -1,7 +1,5 @@
 """The limit and usage gauges of a provisioner."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from tests.support.builders import (

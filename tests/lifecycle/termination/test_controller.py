@@ -3,8 +3,6 @@
 The codes in the docstrings are upstream cases from tests/cases.toml, and rulings.
 """
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """The drain logic that node termination and ``unmoor drain`` share."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Any
 

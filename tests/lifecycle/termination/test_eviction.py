@@ -1,7 +1,5 @@
 """Eviction retries and deadlines during node termination."""
 
-from __future__ import annotations
-
 from tests.support.builders import at, pdb, pod
 from tests.support.lifecycle.reconcilers import TERMINATION
 from tests.support.lifecycle.scenarios import deleted_node_env

@@ -1,7 +1,5 @@
 """The cloud reports not-found for an instance whose node is alive (V230, V315)."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """One instance with two nodes, as after a kubelet rename: the last node terminates it."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.support.builders import NOW, instance, node, node_claim, pod

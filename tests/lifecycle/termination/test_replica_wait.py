@@ -1,7 +1,5 @@
 """A command keeps one ready replica of a workload until another one is ready."""
 
-from __future__ import annotations
-
 from itertools import permutations
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Drains across restarts, missed deadlines, recreated objects and user edits."""
 
-from __future__ import annotations
-
 from datetime import timedelta
 
 from tests.support import builders

@@ -1,7 +1,5 @@
 """An undecodable pod blocks the drain and disruption of its node, and is reported."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

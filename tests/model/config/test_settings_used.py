@@ -1,7 +1,5 @@
 """Checks that the source reads every setting, and which ones it reads only at startup."""
 
-from __future__ import annotations
-
 import ast
 from collections.abc import Iterable
 from pathlib import Path

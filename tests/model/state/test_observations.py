@@ -1,7 +1,5 @@
 """When a query may be repeated."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.support.builders import moment

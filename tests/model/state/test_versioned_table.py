@@ -1,7 +1,5 @@
 """A snapshot keeps showing the table as it was when the snapshot was taken."""
 
-from __future__ import annotations
-
 import gc
 import sys
 import threading

@@ -1,7 +1,5 @@
 """Tests parsing and evaluation of disruption budgets (V405, V407)."""
 
-from __future__ import annotations
-
 from datetime import UTC, datetime, timedelta, timezone
 from typing import Any
 

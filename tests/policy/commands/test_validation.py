@@ -1,7 +1,5 @@
 """Validation of a command whose nodes changed after it was proposed."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.support import builders

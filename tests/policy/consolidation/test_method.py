@@ -1,7 +1,5 @@
 """Tests which nodes are consolidated, their replacements, and the verdicts for others."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

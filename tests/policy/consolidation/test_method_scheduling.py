@@ -1,7 +1,5 @@
 """Tests where consolidation places pods: PDBs, uninitialized nodes and topology spread."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from tests.support import builders

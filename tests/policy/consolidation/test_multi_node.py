@@ -1,7 +1,5 @@
 """Tests multi-node consolidation against binary search and the reference scheduler."""
 
-from __future__ import annotations
-
 from random import Random
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Tests for the verification, prediction and validation of removals that make room first."""
 
-from __future__ import annotations
-
 import msgspec
 import pytest
 from msgspec.structs import replace

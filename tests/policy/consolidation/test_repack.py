@@ -1,7 +1,5 @@
 """Tests for repacking: what it proposes, what limits it, and what fails its validation."""
 
-from __future__ import annotations
-
 import msgspec
 import pytest
 from msgspec.structs import replace

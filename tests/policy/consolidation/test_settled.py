@@ -1,7 +1,5 @@
 """Tests that a search that found nothing is repeated only for the nodes that have changed."""
 
-from __future__ import annotations
-
 import gc
 import weakref
 from typing import Any

@@ -1,7 +1,5 @@
 """Tests consolidation on clusters from public bug reports (`tests/reports.toml`)."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import msgspec

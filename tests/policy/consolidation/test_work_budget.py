@@ -1,7 +1,5 @@
 """Tests that searches stop by work done, not by time, and keep their best result (R46)."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.support.policy.priced_cluster import (

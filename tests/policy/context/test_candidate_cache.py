@@ -1,7 +1,5 @@
 """Tests that cached candidate data equals freshly computed data after any change."""
 
-from __future__ import annotations
-
 from random import Random
 from typing import Any
 

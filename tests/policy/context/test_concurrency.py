@@ -1,7 +1,5 @@
 """When a command may start beside running ones, and what it must leave to them."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """Tests the per-pass cap on diagnosing unschedulable pods."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 
 from tests.support.builders import node

@@ -1,7 +1,5 @@
 """Tests the scheduling simulation: placement priority, moved pods and caching."""
 
-from __future__ import annotations
-
 from math import inf
 from typing import Any
 

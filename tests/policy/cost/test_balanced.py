@@ -1,7 +1,5 @@
 """Tests balanced consolidation, which weighs savings against disruption (R9)."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

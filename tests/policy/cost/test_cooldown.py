@@ -1,7 +1,5 @@
 """Tests the instance type and workload cooldowns."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

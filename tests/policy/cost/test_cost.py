@@ -1,7 +1,5 @@
 """Tests eviction cost and candidate ordering (R8)."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

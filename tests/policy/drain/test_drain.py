@@ -1,7 +1,5 @@
 """Tests drain tiers, drain deadlines and PDB lookups."""
 
-from __future__ import annotations
-
 from datetime import UTC, datetime
 from typing import Any
 

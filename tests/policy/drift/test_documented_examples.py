@@ -1,7 +1,5 @@
 """Checks for each field which edits make a node drift."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.support.policy.documented_examples import detect

@@ -1,7 +1,5 @@
 """The stage of a rollout, as derived from Disruptions, nodes and pods."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.support.app import kubectl_dumps, rollouts

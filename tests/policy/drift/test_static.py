@@ -1,7 +1,5 @@
 """Tests the drift hash annotations and the per-field differences."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import msgspec

@@ -1,7 +1,5 @@
 """Tests how budgets and concurrency limits count nodes that are already disrupted."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """Tests the circuit breakers that stop all disruption methods."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

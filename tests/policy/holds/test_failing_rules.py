@@ -1,7 +1,5 @@
 """A rule that raises an error holds what it was checking, is reported, and stops nothing else."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.support.builders import replace_fields
@@ -18,7 +16,7 @@ def plant_bug(cluster, name, annotation):
 
     class Annotations(dict):
         def get(self, key, default=None):
-            return self[key] if key in self else default  # noqa: SIM401 - it would call itself
+            return self[key] if key in self else default
 
         def __contains__(self, key):
             if key == annotation:

@@ -6,8 +6,6 @@ launching, drain start and eviction. Direct ``apply`` runs a saved plan and laun
 has three: before the cordon, drain start and eviction.
 """
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 import msgspec

@@ -1,7 +1,5 @@
 """Tests the emptiness method."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """Tests the method order and the revalidation of a running command's nodes."""
 
-from __future__ import annotations
-
 import re
 
 from tests.support.builders import (

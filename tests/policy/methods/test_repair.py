@@ -1,7 +1,5 @@
 """Tests the repair method, its holds, and what the reports say about it."""
 
-from __future__ import annotations
-
 import json
 import re
 

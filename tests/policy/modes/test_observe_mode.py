@@ -1,7 +1,5 @@
 """Tests observe mode and simulations that assume observed commands have run."""
 
-from __future__ import annotations
-
 import msgspec
 import pytest
 

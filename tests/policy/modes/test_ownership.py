@@ -1,7 +1,5 @@
 """Tests which nodes and machines are managed."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.support.builders import IDENTITY, make_view, node, node_claim, replace_fields

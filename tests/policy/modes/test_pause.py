@@ -1,7 +1,5 @@
 """Tests parsing and expiry of pauses."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.support.builders import at, moment

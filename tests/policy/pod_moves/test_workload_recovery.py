@@ -1,7 +1,5 @@
 """Tests which workloads are waited for after a command, and for how many pods (R3)."""
 
-from __future__ import annotations
-
 import msgspec
 import pytest
 

@@ -1,7 +1,5 @@
 """Tests which pods are nominated to a node (T114, T174, T188)."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

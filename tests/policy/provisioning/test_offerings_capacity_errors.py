@@ -1,7 +1,5 @@
 """Tests instance type refresh and the backoff after insufficient capacity errors."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

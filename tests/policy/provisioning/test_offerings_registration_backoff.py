@@ -1,7 +1,5 @@
 """Tests the backoff for offerings whose machines never registered."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import msgspec

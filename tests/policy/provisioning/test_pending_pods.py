@@ -1,7 +1,5 @@
 """Tests which pods need new capacity."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

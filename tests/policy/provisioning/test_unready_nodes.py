@@ -1,7 +1,5 @@
 """Tests how long a NotReady node counts as capacity (T313)."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """Tests the order, replacements and verdicts of expiration and drift."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.support.builders import pdb, replace_fields, with_budgets

@@ -1,7 +1,5 @@
 """Tests that small pods wait, up to a timeout, until larger ones are rescheduled."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """Tests that the drains of a command share one index of its pods, and that it stays current."""
 
-from __future__ import annotations
-
 import sys
 from itertools import product
 from random import Random

@@ -1,7 +1,5 @@
 """Tests the errors reported for invalid Provisioner annotations."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.support.builders import replace_fields

@@ -1,7 +1,5 @@
 """Tests backoff after failed validation and after failed replacements."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

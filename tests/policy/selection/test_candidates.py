@@ -1,7 +1,5 @@
 """Tests which nodes are disruption candidates, and the verdicts for the others."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

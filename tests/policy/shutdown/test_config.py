@@ -1,7 +1,5 @@
 """Tests validation of the graceful shutdown configuration, and its effective buckets."""
 
-from __future__ import annotations
-
 import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
@@ -127,7 +125,7 @@ IGNORED_LIST = replace(periods(30, 10), by_priority=(Bucket(5, 5),), priority_ga
     ],
 )
 def test_two_periods_become_two_buckets(config: Config, seconds: list[int]) -> None:
-    assert config.buckets == tuple(map(Bucket, (0, 2_000_000_000), seconds))
+    assert config.buckets == tuple(map(Bucket, (0, 2_000_000_000), seconds, strict=False))
     assert config.requested_s == sum(seconds)
 
 

@@ -1,7 +1,5 @@
 """Tests shutdown phases, grace periods and pod status patches."""
 
-from __future__ import annotations
-
 import pytest
 import yaml
 

@@ -1,7 +1,5 @@
 """Details extracted from objects that fail to decode."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import msgspec

@@ -1,7 +1,5 @@
 """List and watch: failures lose no change and are retried with backoff."""
 
-from __future__ import annotations
-
 import asyncio
 from itertools import pairwise
 

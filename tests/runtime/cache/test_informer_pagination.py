@@ -1,7 +1,5 @@
 """Long lists are fetched in pages and applied in batches."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

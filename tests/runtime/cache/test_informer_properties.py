@@ -1,7 +1,5 @@
 """After any sequence of faults, the sink converges to the server's state."""
 
-from __future__ import annotations
-
 from hypothesis import given
 from hypothesis import strategies as st
 

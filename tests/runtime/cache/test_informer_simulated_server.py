@@ -1,7 +1,5 @@
 """The informer and the store against the simulated API server, with injected faults."""
 
-from __future__ import annotations
-
 import asyncio
 from random import Random
 

@@ -1,7 +1,5 @@
 """Once the informer has synced, the cluster state has every Node and Machine."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any
 

@@ -1,7 +1,5 @@
 """The store converges to the server's state despite duplicate, late and reordered updates."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import msgspec

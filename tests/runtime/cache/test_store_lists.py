@@ -1,7 +1,5 @@
 """How lists interact with own reads and writes made while they are in progress."""
 
-from __future__ import annotations
-
 from tests.support.builders import machine, node
 from tests.support.runtime.store_inputs import apply_list, at_version, to_json, undecodable
 from unmoor.model.core.node import Node

@@ -1,7 +1,5 @@
 """Live lists of one node's pods, including undecodable pods."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import msgspec

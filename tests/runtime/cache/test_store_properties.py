@@ -1,7 +1,5 @@
 """After any operations, indexes and frozen views equal freshly built ones."""
 
-from __future__ import annotations
-
 from random import Random
 from typing import Any
 

@@ -1,7 +1,5 @@
 """API effects: error translation, storing responses, and reading back after failures."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 

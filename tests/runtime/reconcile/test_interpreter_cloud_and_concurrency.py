@@ -1,7 +1,5 @@
 """Cloud effects, queries, events and concurrent execution."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

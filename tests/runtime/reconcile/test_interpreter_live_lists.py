@@ -1,7 +1,5 @@
 """Live lists of a node's pods and of all nodes."""
 
-from __future__ import annotations
-
 from tests.support.runtime.interpreter_harness import InterpreterHarness
 from tests.support.runtime.scripted_api import SlowRequest, api_error
 from unmoor.lifecycle.effects import Observe

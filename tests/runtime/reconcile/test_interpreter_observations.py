@@ -1,7 +1,5 @@
 """Observations of instance types, unavailable offerings and nominations."""
 
-from __future__ import annotations
-
 from tests.support.runtime.interpreter_harness import REQUEST, InterpreterHarness, ScriptedCloud
 from unmoor.lifecycle.effects import Launch, MarkUnavailable, Nominate, Observe
 from unmoor.model.cloudprovider.types import OfferingName

@@ -1,7 +1,5 @@
 """A rejected write is stored as an observation until a later write succeeds."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.support.runtime.interpreter_harness import InterpreterHarness, cordon

@@ -1,7 +1,5 @@
 """Retry-After is honored, including by the read-back after a failure."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 import pytest

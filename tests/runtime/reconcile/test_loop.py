@@ -1,7 +1,5 @@
 """The reconcile loop: triggers, per-key serialization, rate limits and passes."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """The reconcile loop under failures, crashes, lost leadership and shutdown."""
 
-from __future__ import annotations
-
 import asyncio
 from typing import Any
 

@@ -1,7 +1,5 @@
 """A change enqueues exactly the keys whose step could have a different result."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

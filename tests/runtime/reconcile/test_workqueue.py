@@ -1,7 +1,5 @@
 """The work queue: examples and a stateful property test."""
 
-from __future__ import annotations
-
 import math
 
 import pytest

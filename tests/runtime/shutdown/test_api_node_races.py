@@ -2,7 +2,6 @@
 
 import asyncio
 from collections.abc import Awaitable, Callable
-from typing import TypeVar
 
 import pytest
 
@@ -15,7 +14,6 @@ from unmoor.runtime.middleware import ApiCall, ApiMiddleware
 from unmoor.runtime.ports import ApiError, Unreachable
 from unmoor.sim.node.kubelet import STOP_SECONDS
 
-T = TypeVar("T")
 DENIED = ApiError(403, "Forbidden", "admission webhook denied the request")
 
 
@@ -27,7 +25,7 @@ class SlowApi(ApiMiddleware):
         self._clock, self._outlives_caller = cluster.clock, outlives_caller
         self.delay_s: Callable[[ApiCall], float] = lambda _: 0
 
-    async def _intercept(self, call: ApiCall, send: Callable[[], Awaitable[T]]) -> T:
+    async def _intercept[T](self, call: ApiCall, send: Callable[[], Awaitable[T]]) -> T:
         async def arrive() -> T:
             await self._clock.sleep(self.delay_s(call))
             return await send()

@@ -1,7 +1,5 @@
 """The lock is released on every path: each call fails in each way, and events come in any order."""
 
-from __future__ import annotations
-
 from collections import Counter
 
 import pytest

@@ -1,7 +1,5 @@
 """One shutdown from the signal to the release of the lock, in virtual time."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

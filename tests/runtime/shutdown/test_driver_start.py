@@ -1,7 +1,5 @@
 """The shutdown manager and logind: start, reconnect, restart."""
 
-from __future__ import annotations
-
 from datetime import timedelta
 
 import pytest

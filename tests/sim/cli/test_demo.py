@@ -1,7 +1,5 @@
 """``unmoor demo`` on the bundled example, on custom folders and on invalid input."""
 
-from __future__ import annotations
-
 import re
 import shutil
 from pathlib import Path

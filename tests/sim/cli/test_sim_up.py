@@ -1,7 +1,5 @@
 """``unmoor sim up``: startup, use by clients, and shutdown."""
 
-from __future__ import annotations
-
 import asyncio
 import fcntl
 import json

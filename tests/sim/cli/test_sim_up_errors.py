@@ -1,7 +1,5 @@
 """Errors of ``unmoor sim up`` name the problem, the value and the remedy."""
 
-from __future__ import annotations
-
 import json
 import socket
 from pathlib import Path

@@ -1,7 +1,5 @@
 """How ``unmoor sim up`` reports pending pods."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from tests.support.real_time import wait_until

@@ -1,7 +1,5 @@
 """The attach-detach controller and the attacher. The tests write what a kubelet would."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from random import Random

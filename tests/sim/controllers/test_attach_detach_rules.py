@@ -1,7 +1,5 @@
 """Tests attach-detach state and messages, and non-graceful decisions on arbitrary states."""
 
-from __future__ import annotations
-
 import msgspec
 import pytest
 from hypothesis import given

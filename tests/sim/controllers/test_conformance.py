@@ -4,8 +4,6 @@ Each case runs in virtual time against the simulated controllers and, as an end-
 a real controller manager and scheduler with only the kubelets simulated.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
 from contextlib import asynccontextmanager

@@ -1,7 +1,5 @@
 """Template changes and rollbacks of StatefulSets and DaemonSets."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

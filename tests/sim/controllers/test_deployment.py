@@ -1,7 +1,5 @@
 """Paused Deployments and ReplicaSet annotations."""
 
-from __future__ import annotations
-
 from tests.support.sim.cluster import TYPES_BY_NAME, Cluster, workload
 from tests.support.virtual_time import in_virtual_time
 from unmoor.model.kinds import DEPLOYMENTS, REPLICA_SETS

@@ -1,7 +1,5 @@
 """How a Deployment's ReplicaSets are scaled during a rollout."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.support.sim.cluster import TYPES_BY_NAME, Cluster, workload

@@ -1,7 +1,5 @@
 """Non-graceful shutdown of a node with a stateful pod, with all components running."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from random import Random

@@ -1,7 +1,5 @@
 """Kinds that are only stored are still garbage collected with owners and namespaces."""
 
-from __future__ import annotations
-
 from datetime import UTC, datetime
 from typing import Any
 

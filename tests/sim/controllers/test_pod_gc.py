@@ -3,8 +3,6 @@
 A pod is written ``aF-fin@n``: its name, the initial of its phase (``_``: none), traits, its node.
 """
 
-from __future__ import annotations
-
 import msgspec
 import pytest
 

@@ -1,7 +1,5 @@
 """The simulated scheduler filters on required constraints and scores on preferred ones."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """Cost tracking for simulations. An unknown price is never treated as free."""
 
-from __future__ import annotations
-
 import pytest
 
 from unmoor.sim.demo.cost_report import MAX_UNPRICED_NAMES, CostSum, CostTracker

@@ -1,7 +1,5 @@
 """The demo's image rollout: new images, outdated instances and the summary."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

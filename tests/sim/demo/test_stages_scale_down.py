@@ -1,7 +1,5 @@
 """The demo's scale-down targets and consolidation summary."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

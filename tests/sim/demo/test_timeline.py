@@ -1,7 +1,5 @@
 """Timeline entries that the demo tests do not cover."""
 
-from __future__ import annotations
-
 import msgspec
 import pytest
 

@@ -1,7 +1,5 @@
 """Tracking of machines that were created but never ran a pod."""
 
-from __future__ import annotations
-
 from unmoor.sim.demo.unused_node_claims import MAX_DELETED_UNUSED, UnusedNodeClaimTracker
 
 WEB_1, WEB_2 = ("shop", "web-1"), ("shop", "web-2")

@@ -1,7 +1,5 @@
 """Every named fault can be selected, occurs and is reported."""
 
-from __future__ import annotations
-
 import asyncio
 from random import Random
 

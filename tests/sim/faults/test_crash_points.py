@@ -1,7 +1,5 @@
 """A crash before or after any write by unmoor leads to the same final state."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from functools import partial
 

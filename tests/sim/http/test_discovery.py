@@ -1,7 +1,5 @@
 """Discovery and OpenAPI."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """Table, YAML and protobuf encoding of requests and responses."""
 
-from __future__ import annotations
-
 import asyncio
 from datetime import timedelta
 from typing import Any

@@ -1,7 +1,5 @@
 """Malformed requests get a Status with the same code as from kube-apiserver."""
 
-from __future__ import annotations
-
 import json
 from typing import Any
 

@@ -4,15 +4,13 @@ Valid and invalid requests are generated for every operation, and none may crash
 runs in its own thread.
 """
 
-from __future__ import annotations
-
 import asyncio
 import os
 import re
 import threading
 from collections.abc import Iterator
 from dataclasses import dataclass
-from typing import Any, TypeAlias
+from typing import Any
 
 import pytest
 import requests
@@ -28,7 +26,7 @@ from unmoor.model.core.meta import JSON
 from unmoor.sim.apiserver import CONFORMANT, ApiServer
 from unmoor.sim.http import HttpApiServer
 
-Operation: TypeAlias = APIOperation[Any, Any, Any, Any]
+type Operation = APIOperation[Any, Any, Any, Any]
 EXAMPLES = int(os.environ.get("UNMOOR_SCHEMA_EXAMPLES", "8"))
 """Requests per document, mode and round."""
 MAX_ROUNDS = 5

@@ -1,7 +1,5 @@
 """Discovery and table output of passive kinds match kube-apiserver's."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

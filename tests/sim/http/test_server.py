@@ -1,7 +1,5 @@
 """The HTTPS server: authentication, listening, hooks and self reviews."""
 
-from __future__ import annotations
-
 import asyncio
 import base64
 import json

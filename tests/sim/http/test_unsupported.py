@@ -1,7 +1,5 @@
 """Unsupported APIs get an explanatory error that names no object."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.support.sim.http_client import TABLE, HttpClient

@@ -1,7 +1,5 @@
 """A recent change excuses an infeasible nomination only if it is relevant."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 import pytest

@@ -1,7 +1,5 @@
 """The invariants for concurrent commands: their number, and the capacity that they reserve."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.support.sim.commands import create_ready_node

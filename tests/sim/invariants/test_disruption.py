@@ -1,7 +1,5 @@
 """The disruption invariants: protection, budgets, workload cooldown and cost."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Callable
 

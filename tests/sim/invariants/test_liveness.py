@@ -1,7 +1,5 @@
 """The liveness checks for overdue nodes, the soft taint and unschedulable pods."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.support.sim.commands import create_ready_node

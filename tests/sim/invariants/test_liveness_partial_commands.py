@@ -1,7 +1,5 @@
 """The liveness check for partly executed commands."""
 
-from __future__ import annotations
-
 from tests.support.sim.commands import (
     create_command,
     create_ready_node,

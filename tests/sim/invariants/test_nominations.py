@@ -1,7 +1,5 @@
 """The nomination invariants: cases that pass and cases that violate them."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 import pytest

@@ -3,8 +3,6 @@
 Each exemption has a case in which it applies and a similar one in which it does not.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any
 

@@ -3,8 +3,6 @@
 With the bug an invariant is violated; without it the scenario passes.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable
 from typing import Any

@@ -1,7 +1,5 @@
 """The provisioning invariants: cases that pass and cases that violate them."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any
 

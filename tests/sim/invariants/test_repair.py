@@ -1,7 +1,5 @@
 """A repair may delete only unready pods under a PDB, and only once no ready pod is left."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.support.scenarios import objects

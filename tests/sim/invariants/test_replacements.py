@@ -1,7 +1,5 @@
 """The invariants for replacement Machines."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 import pytest

@@ -1,7 +1,5 @@
 """A command that a user has only just deleted still justifies a node deletion."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 import pytest

@@ -1,7 +1,5 @@
 """Deleting a pod without eviction is allowed only after the drain deadline."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.support.sim.invariant_harness import InvariantHarness

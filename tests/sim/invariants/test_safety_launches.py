@@ -1,7 +1,5 @@
 """The invariant that a Machine has one instance."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.support.sim.invariant_harness import InvariantHarness

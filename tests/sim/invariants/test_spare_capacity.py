@@ -1,7 +1,5 @@
 """The spare capacity invariant: what excuses a new NodeClaim and what does not."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any
 

@@ -1,7 +1,5 @@
 """An undo may take a ready pod only from a Deployment that has enough others."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.support.sim.invariant_harness import InvariantHarness

@@ -1,7 +1,5 @@
 """Simulated Instances for the Machines of a dump."""
 
-from __future__ import annotations
-
 from collections import Counter
 from typing import Any
 

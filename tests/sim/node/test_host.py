@@ -1,7 +1,5 @@
 """Graceful shutdown of a hollow kubelet's node, with all components running."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from random import Random

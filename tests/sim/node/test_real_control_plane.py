@@ -1,7 +1,5 @@
 """A real scheduler and controller manager work with simulated instances and kubelets."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Iterator
 from random import Random

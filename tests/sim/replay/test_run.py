@@ -1,7 +1,5 @@
 """``unmoor sim replay`` on dumps whose outcome can be worked out by hand."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Scheduled capacity shortages."""
 
-from __future__ import annotations
-
 import asyncio
 
 from unmoor.model.cluster import SIMULATED_CLOUD_CONFIG, UNAVAILABLE

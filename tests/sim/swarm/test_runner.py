@@ -1,7 +1,5 @@
 """What the swarm draws and how it reports a violation. `make ci-swarm` runs the seeds."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.support.sim import planted_bugs

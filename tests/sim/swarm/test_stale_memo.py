@@ -1,7 +1,5 @@
 """The swarm recomputes memoized results."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.support.sim import planted_bugs

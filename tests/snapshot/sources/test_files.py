@@ -133,7 +133,7 @@ INVALID_INPUTS = {
     "neither JSON nor": b"\x89PNG\r\n\x1a\n\0\0",
     "not a Kubernetes": b"NAME STATUS\nnode-a Ready\n",
     "neither kind nor items": b'{"name": "package"}',
-    "JSON is nested": b"[" * 100_000,
+    "JSON is nested": b"[" * 10_000_000,
     "it is nested": b"a: " + b"[" * 200,
     "zip archive": b"PK\3\4",
     "expands too far": b"a: &a " + b"x" * 10**6 + b"\nb: [" + b"*a, " * 200 + b"]",

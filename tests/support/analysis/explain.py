@@ -1,7 +1,5 @@
 """Shared objects for the tests of `explain`."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from tests.support.builders import NOW, disruption, replace_fields, with_budgets

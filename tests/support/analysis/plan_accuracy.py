@@ -1,7 +1,5 @@
 """Compare plan and run on a range of random dumps (tests/README.md)."""
 
-from __future__ import annotations
-
 import sys
 from argparse import ArgumentParser
 from collections import Counter

@@ -1,7 +1,5 @@
 """Compares a plan with what the controller does on the same cluster, in virtual time."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from dataclasses import dataclass
 from math import inf

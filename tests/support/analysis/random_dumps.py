@@ -1,7 +1,5 @@
 """Random dumps in which every method has work to do, and a runner for ``unmoor plan``."""
 
-from __future__ import annotations
-
 import json
 from collections import Counter
 from collections.abc import Container

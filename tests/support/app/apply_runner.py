@@ -1,7 +1,5 @@
 """Shared setup for the apply runner tests."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable
 from pathlib import Path

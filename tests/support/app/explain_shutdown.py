@@ -1,7 +1,5 @@
 """Shared setup for the cli explain shutdown tests."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from tests.support.app.kubectl_dumps import node, obj, pod

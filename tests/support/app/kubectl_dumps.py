@@ -1,7 +1,5 @@
 """Builders for small dumps in kubectl's format."""
 
-from __future__ import annotations
-
 import json
 from typing import Any
 

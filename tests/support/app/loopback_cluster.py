@@ -4,8 +4,6 @@
 ``LoopbackCluster.run`` serves only the API, for the duration of one command in this process.
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 import sys

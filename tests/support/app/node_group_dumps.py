@@ -1,7 +1,5 @@
 """Builders for small dumps of one node group, without the pods' owners."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """Shared setup for the apply runner resume tests."""
 
-from __future__ import annotations
-
 import asyncio
 
 from tests.support.app.apply_runner import ApplyHarness

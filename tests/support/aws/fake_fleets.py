@@ -106,7 +106,7 @@ class Fleets:
         codes = (
             code
             for pattern, code in self.capacity_errors.items()
-            if all(map(fnmatchcase, offering, pattern))
+            if all(map(fnmatchcase, offering, pattern, strict=False))
         )
         return next(codes, "")
 

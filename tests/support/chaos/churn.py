@@ -1,7 +1,5 @@
 """Changes objects on the server over a separate, reliable connection."""
 
-from __future__ import annotations
-
 from random import Random
 from typing import Any
 

@@ -1,13 +1,11 @@
 """unmoor's client, informer and store behind a faulty network."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import gc
 from collections.abc import AsyncIterator, Callable
 from random import Random
-from typing import Any, TypeAlias
+from typing import Any
 
 import msgspec
 
@@ -24,7 +22,7 @@ from unmoor.runtime.cache.store import Store
 from unmoor.runtime.clock import SystemClock
 from unmoor.runtime.ports import Api, Query
 
-Kinds: TypeAlias = tuple[Resource[Any], ...]
+type Kinds = tuple[Resource[Any], ...]
 WATCHED_KINDS: Kinds = (NODES, PODS, CONFIG_MAPS)
 NAMESPACE = "default"
 QUERIES = {"Pod": Query(namespace=NAMESPACE), "ConfigMap": Query(namespace=NAMESPACE)}
@@ -47,7 +45,7 @@ HANDSHAKE_ERROR_MESSAGE = "Error on transport creation for incoming connection"
 TASK_EXIT_TIMEOUT_S = 30.0
 
 
-Versions: TypeAlias = dict[str, dict[str, str]]
+type Versions = dict[str, dict[str, str]]
 
 
 class Endpoint:

@@ -4,8 +4,6 @@ Connections and each kind of request draw from separate seeded sequences, so the
 depend on request order or timing. Every fault occurs once before any repeats.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections import Counter
 from collections.abc import Callable, Iterator, Sequence

@@ -4,8 +4,6 @@ Clients trust its ``ca_pem`` and send the server's credentials. Faults never aff
 connections.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import itertools

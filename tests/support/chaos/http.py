@@ -1,7 +1,5 @@
 """Minimal HTTP/1.1 parsing and encoding for the gateway."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator
 from dataclasses import dataclass

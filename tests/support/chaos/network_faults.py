@@ -1,12 +1,10 @@
 """Shared setup for the network faults tests."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from collections.abc import AsyncIterator, Callable, Coroutine, Iterable
 from datetime import UTC, datetime
-from typing import Any, TypeAlias
+from typing import Any
 
 from tests.support.chaos.client import Endpoint, assert_no_leaks
 from tests.support.chaos.faults import (
@@ -48,7 +46,7 @@ async def embedded_server(
             await asyncio.wait({bookmark_task})
 
 
-Scenario: TypeAlias = Callable[[Endpoint, Api], Coroutine[Any, Any, None]]
+type Scenario = Callable[[Endpoint, Api], Coroutine[Any, Any, None]]
 
 
 async def run_concurrently(

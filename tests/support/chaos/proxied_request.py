@@ -1,7 +1,5 @@
 """One request in the gateway, with the client's connection."""
 
-from __future__ import annotations
-
 import asyncio
 from dataclasses import dataclass
 

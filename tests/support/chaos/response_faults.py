@@ -3,8 +3,6 @@
 Each fault writes to the client and returns whether the connection can be reused.
 """
 
-from __future__ import annotations
-
 import asyncio
 import gzip
 import json

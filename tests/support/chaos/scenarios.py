@@ -1,7 +1,5 @@
 """Chaos scenarios: inject network faults during writes, then check convergence."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from collections.abc import Awaitable, Callable, Sequence

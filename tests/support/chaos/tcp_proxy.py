@@ -1,7 +1,5 @@
 """A TCP proxy that injects connection faults. It does not parse TLS or HTTP."""
 
-from __future__ import annotations
-
 import asyncio
 import socket
 import struct

@@ -3,8 +3,6 @@
 Each fault writes to the client and returns whether the watch continues.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import AsyncIterator, Awaitable, Callable
 

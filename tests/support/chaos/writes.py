@@ -1,7 +1,5 @@
 """Writes through the production interpreter over a faulty network."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import itertools

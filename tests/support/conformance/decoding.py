@@ -4,8 +4,6 @@ It applies the defaulting of a real API server and its controllers, as far as sc
 it.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Compact builders of raw API objects for the conformance cases."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from typing import Final
 

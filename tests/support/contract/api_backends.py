@@ -13,7 +13,7 @@ import random
 from collections.abc import AsyncGenerator, AsyncIterator, Callable, Iterator
 from contextlib import AbstractAsyncContextManager as Opened
 from datetime import UTC, datetime
-from typing import Any, TypeAlias, TypeVar
+from typing import Any
 
 import pytest
 
@@ -46,8 +46,7 @@ from unmoor.sim.controllers.garbage_collector import GarbageCollector
 from unmoor.sim.controllers.namespace import NamespaceController
 from unmoor.sim.http import HttpApiServer
 
-T = TypeVar("T")
-Backend: TypeAlias = Callable[[], Opened[Api]]
+type Backend = Callable[[], Opened[Api]]
 
 BACKENDS = ["direct", "http", pytest.param("real", marks=pytest.mark.e2e)]
 
@@ -272,7 +271,7 @@ def query_for(ref: Ref) -> Query:
 
 
 @contextlib.asynccontextmanager
-async def watching(
+async def watching[T](
     api: Api, resource: Resource[T], query: Query, since: str
 ) -> AsyncIterator[AsyncIterator[WatchEvent[T]]]:
     """Open a watch that is closed on exit."""

@@ -5,8 +5,6 @@ shortages. Cases never check which provider they run on. A new provider adds one
 ``test_cloud_port.py``.
 """
 
-from __future__ import annotations
-
 import itertools
 from collections.abc import Awaitable, Callable
 from typing import Protocol

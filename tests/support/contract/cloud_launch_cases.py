@@ -1,7 +1,5 @@
 """Cloud provider contract: launching instances."""
 
-from __future__ import annotations
-
 import asyncio
 
 import msgspec

@@ -1,7 +1,5 @@
 """Cloud provider contract: reading, listing and terminating instances, and discovery."""
 
-from __future__ import annotations
-
 import msgspec
 
 from tests.support.contract.cloud_env import (

@@ -3,8 +3,6 @@
 Each case gets a fresh host with the default ``InhibitDelayMaxSec`` of 5 s.
 """
 
-from __future__ import annotations
-
 from typing import Protocol
 
 import pytest

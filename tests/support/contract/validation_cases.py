@@ -1,13 +1,11 @@
 """Valid and invalid Provisioners and node templates; `validate` and servers must agree."""
 
-from typing import TypeAlias
-
 from tests.support.model import provisioner_cases
 from unmoor.model import names, validation
 from unmoor.model.core.meta import JSON
 from unmoor.model.karpenter.node_template import MAX_BLOCK_DEVICES
 
-Case: TypeAlias = tuple[str, JSON]
+type Case = tuple[str, JSON]
 """A name, and the fields to add to a minimal spec."""
 
 PROVISIONER: JSON = {"providerRef": {"name": "default"}}

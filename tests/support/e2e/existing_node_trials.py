@@ -8,11 +8,8 @@ A starting node is shown to kube-scheduler without its temporary taints. Missing
 created after all other placements, and must fit the reserved capacity.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
-from typing import TypeAlias
 
 import msgspec
 
@@ -36,7 +33,7 @@ from unmoor.model.kinds import PODS
 from unmoor.model.state.snapshot import View
 from unmoor.sim.clusters import daemonsets
 
-Objects: TypeAlias = Sequence[JSON]
+type Objects = Sequence[JSON]
 UNCLAIMED = ("node.cloudprovider.kubernetes.io/uninitialized", "NoSchedule")
 EPHEMERAL_TAINTS = frozenset(
     (

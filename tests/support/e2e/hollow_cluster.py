@@ -4,8 +4,6 @@ Whatever kube-scheduler ignores is omitted: other kinds, finalizers and server-s
 ephemeral volume controller is emulated, since its PVCs need the pods' UIDs.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Iterable, Iterator, Mapping
 from http import HTTPStatus

@@ -4,8 +4,6 @@ An engine that ignores a constraint behaves as if no object had it. The off-by-o
 volume limit, since kube-scheduler does not know Provisioner limits.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Simulates scoring bugs by altering the cluster that the scorer sees."""
 
-from __future__ import annotations
-
 from tests.support.e2e.scoring_clusters import SOFT, Objects
 from unmoor.model.core.meta import JSON
 

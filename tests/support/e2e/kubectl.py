@@ -4,8 +4,6 @@ Generated names, times, ages, versions, addresses and features that the simulate
 masked.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import difflib

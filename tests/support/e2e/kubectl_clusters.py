@@ -3,8 +3,6 @@
 Both use hollow kubelets. The simulated one also runs simulated controllers.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import json

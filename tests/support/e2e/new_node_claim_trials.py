@@ -7,8 +7,6 @@ kube-scheduler must bind each pod where it was nominated.
 Unschedulable pods are not checked, since the actual type is usually larger than the smallest.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Mapping, Sequence
 from random import Random
 

@@ -6,8 +6,6 @@ and attacher. The real run waits out the 6-minute detach timeout, so it runs as 
 its own control plane, and exits when its stdin closes.
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 import os

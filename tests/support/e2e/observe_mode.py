@@ -1,7 +1,5 @@
 """Shared setup for the observe mode tests."""
 
-from __future__ import annotations
-
 import json
 import subprocess
 from collections.abc import Callable, Iterator

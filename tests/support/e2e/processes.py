@@ -1,7 +1,5 @@
 """Shared setup for the processes tests."""
 
-from __future__ import annotations
-
 import base64
 import os
 import subprocess

@@ -1,7 +1,5 @@
 """A minimal concurrent JSON client for an API server, independent of unmoor's own."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import ssl

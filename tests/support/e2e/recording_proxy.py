@@ -1,7 +1,5 @@
 """A proxy in front of an API server that records a client's writes."""
 
-from __future__ import annotations
-
 import base64
 import json
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Shared setup for the scenarios tests."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator, Iterator
 from contextlib import asynccontextmanager

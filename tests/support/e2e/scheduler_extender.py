@@ -4,8 +4,6 @@ kube-scheduler calls it after its own filters, so it also records the feasible n
 nomination pass unfiltered.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 from pathlib import Path

@@ -9,8 +9,6 @@ Nothing provisions or binds volumes, so a pod with a WaitForFirstConsumer volume
 once kube-scheduler has recorded its selected node.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import json

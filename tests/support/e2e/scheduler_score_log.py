@@ -3,18 +3,16 @@
 Each line has one weighted score for a pod, plugin and node. Skipped plugins are absent.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import Final, TypeAlias
+from typing import Final
 
 _ATTEMPT: Final = '"Attempting to schedule pod"'
 _SCORE: Final = '"Plugin scored node for pod"'
-ByNode: TypeAlias = dict[str, int]
-ByPlugin: TypeAlias = dict[str, ByNode]
+type ByNode = dict[str, int]
+type ByPlugin = dict[str, ByNode]
 _FIELD: Final = re.compile(r'(\w+)=(?:"([^"]*)"|(\S+))')
 
 

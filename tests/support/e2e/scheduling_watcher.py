@@ -1,7 +1,5 @@
 """Observes kube-scheduler's decisions through the API server."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator, Iterator
 from dataclasses import dataclass, field

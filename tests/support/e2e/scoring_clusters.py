@@ -4,12 +4,10 @@ A generated cluster is decorated: nodes get optional labels and PreferNoSchedule
 get owners and every kind of preference. Some pods are terminating or finished.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Callable, Sequence
 from random import Random
-from typing import Final, TypeAlias
+from typing import Final
 
 import msgspec
 
@@ -67,7 +65,7 @@ KINDS: Final = (
 )
 """The constraint kinds that can affect scores. Volumes do not, and have no provisioner here."""
 KINDS_PER_CLUSTER: Final = 9
-Objects: TypeAlias = list[JSON]
+type Objects = list[JSON]
 
 
 def cluster(seed: int) -> tuple[Objects, Objects]:

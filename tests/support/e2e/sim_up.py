@@ -1,7 +1,5 @@
 """Shared setup for the sim up tests."""
 
-from __future__ import annotations
-
 import json
 import os
 import subprocess

@@ -49,7 +49,7 @@ class VirtualMachine:
             f"route add {SERVICE_ADDRESS} via {GATEWAY}\n"
         )
         chroot = ["chroot", root, "bash", "-ec", f"cd /root/unmoor\n{commands}"]
-        subprocess.run(chroot, env={"PATH": "/usr/sbin:/usr/bin"}, check=True)
+        subprocess.run(chroot, env={"PATH": "/usr/local/bin:/usr/sbin:/usr/bin"}, check=True)
         shutil.copy(root / "vmlinuz", self.directory)
         disk = self.directory / "disk"
         subprocess.run(["mke2fs", "-q", "-t", "ext4", "-d", root, disk, "3G"], check=True)

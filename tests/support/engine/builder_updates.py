@@ -1,7 +1,5 @@
 """Shared setup for the snapshot builder updates tests."""
 
-from __future__ import annotations
-
 from tests.support import builders
 from tests.support.builders import replace_fields
 from tests.support.engine.objects import instance_type

@@ -3,8 +3,6 @@
 It shares only the request calculation with the reference scheduler, so it can find bugs there too.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 
 from unmoor.engine.cluster_state import ClusterState, StateNode

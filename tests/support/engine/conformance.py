@@ -1,7 +1,5 @@
 """Shared setup for the conformance tests."""
 
-from __future__ import annotations
-
 from tests.conformance.kube_scheduler.case import ConformanceCase
 from tests.support.conformance import decoding
 from tests.support.engine import mutants

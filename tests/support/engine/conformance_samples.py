@@ -1,7 +1,5 @@
 """Pod fields and nodes taken from the conformance cases, as input for random states."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import msgspec

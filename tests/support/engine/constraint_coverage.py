@@ -3,8 +3,6 @@
 A differential test proves nothing about a kind that the generator never produces.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
 from itertools import product

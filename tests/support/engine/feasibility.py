@@ -1,7 +1,5 @@
 """Checks that a result is feasible by replaying it, in order, through the reference filters."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from unmoor.engine.cluster_state import ClusterState

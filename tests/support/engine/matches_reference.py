@@ -1,7 +1,5 @@
 """Shared setup for the binpacking matches reference tests."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from tests.support.engine import constraint_coverage

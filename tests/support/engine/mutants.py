@@ -5,8 +5,6 @@ packer alone, where the reference detects it, and into the reference's modules, 
 cases and capacity sums detect it. The real engine is never modified.
 """
 
-from __future__ import annotations
-
 import contextlib
 import re
 import sys

@@ -1,7 +1,5 @@
 """Builders for the engine's tests: instance types, DaemonSets, pods with requests."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from tests.support import builders

@@ -4,10 +4,8 @@ A small vocabulary (three zones, two apps, two disks, one port) causes conflicts
 hypothesis bytes, so failures shrink: a zero or missing byte picks the simplest option.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
-from typing import Any, TypeVar
+from typing import Any
 
 from hypothesis import strategies as st
 from msgspec import structs
@@ -36,7 +34,6 @@ from unmoor.model import names
 from unmoor.model.core.pod import Pod
 from unmoor.model.core.taint import Taint
 
-T = TypeVar("T")
 BYTES = st.binary(min_size=400, max_size=400)
 """The input of the generator. With fewer bytes, states would be nearly empty."""
 APPS = ("web", "db")
@@ -58,7 +55,7 @@ class ByteChooser:
         """Return an integer from 0 to ``maximum``."""
         return next(self._bytes, 0) % (maximum + 1)
 
-    def choice(self, choices: Sequence[T]) -> T:
+    def choice[T](self, choices: Sequence[T]) -> T:
         """Pick one; the first should be the simplest."""
         return choices[self.number(len(choices) - 1)]
 
@@ -66,7 +63,7 @@ class ByteChooser:
         """Return True with probability 1/``once_in``, and never for a zero byte."""
         return self.number(once_in - 1) == once_in - 1
 
-    def choices(self, choices: Sequence[T], maximum: int) -> list[T]:
+    def choices[T](self, choices: Sequence[T], maximum: int) -> list[T]:
         """Pick one or more."""
         return [self.choice(choices) for _ in range(1 + self.number(maximum - 1))]
 

@@ -5,8 +5,6 @@ survive generator changes, so turn the output of ``format_state`` into a functio
 ``STATES``.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Sequence
 from typing import Any
 

@@ -4,8 +4,6 @@ A machine becomes an uninitialized node with its cheapest offering. A label with
 values gets the first.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterable, Mapping
 from typing import Any

@@ -1,7 +1,5 @@
 """Shared setup for the removal simulator tests."""
 
-from __future__ import annotations
-
 import msgspec
 
 from tests.support.engine.random_states import ByteChooser, random_pods, random_state

@@ -5,8 +5,6 @@ Types and prices follow the upstream test fixture: by default 4 cpu, 4 Gi and 5 
 3.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Any

@@ -1,7 +1,5 @@
 """The namespaces, claims and volumes of the random states."""
 
-from __future__ import annotations
-
 from itertools import product
 from typing import Any
 

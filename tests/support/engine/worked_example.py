@@ -1,7 +1,5 @@
 """The states of the worked example in docs/contribute/engine.md."""
 
-from __future__ import annotations
-
 import msgspec
 
 from tests.support.engine.states import (

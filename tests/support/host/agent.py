@@ -1,7 +1,5 @@
 """Runs ``unmoor agent`` between a real logind and an API server. Tests act as the kubelet."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import os

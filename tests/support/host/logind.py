@@ -5,8 +5,6 @@ It runs on a private dbus-daemon, on which this module stubs systemd: a reboot i
 /var, /dev and systemd's configuration are private. Without namespaces it is not started.
 """
 
-from __future__ import annotations
-
 import os
 import signal
 import subprocess

@@ -1,7 +1,5 @@
 """An HTTP proxy that forwards everything to one local port and records the requests."""
 
-from __future__ import annotations
-
 import asyncio
 import ssl
 

@@ -1,7 +1,5 @@
 """A scripted HTTP server that records its requests."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import ssl

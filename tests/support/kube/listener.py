@@ -1,7 +1,5 @@
 """A local TCP listener that aborts all its connections on exit."""
 
-from __future__ import annotations
-
 import asyncio
 import ssl
 from contextlib import suppress

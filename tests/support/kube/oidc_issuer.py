@@ -1,7 +1,5 @@
 """A fake OpenID Connect issuer that supports token refresh and verification."""
 
-from __future__ import annotations
-
 import asyncio
 import base64
 import json
@@ -39,8 +37,8 @@ class FakeIssuer:
     ID tokens last ``lifetime_s``. With ``rotates``, a refresh token can be used only once.
     """
 
-    def __init__(self, directory: Path) -> None:
-        self.ca = CertificateAuthority("issuers")
+    def __init__(self, directory: Path, *, is_strict: bool = False) -> None:
+        self.ca = CertificateAuthority("issuers", is_strict=is_strict)
         identity = self.ca.issue("issuer", x509.IPAddress(ip_address("127.0.0.1")))
         chain = directory / "issuer.pem"
         chain.write_text(identity.certificate + identity.key)

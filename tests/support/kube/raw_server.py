@@ -1,7 +1,5 @@
 """A server that sends scripted raw bytes."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 from collections.abc import Callable

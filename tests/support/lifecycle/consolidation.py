@@ -1,7 +1,5 @@
 """Shared setup for the disruption consolidation tests."""
 
-from __future__ import annotations
-
 from tests.support.builders import instance
 from tests.support.lifecycle.environment import FakeEnvironment
 from tests.support.lifecycle.replacements import last_command

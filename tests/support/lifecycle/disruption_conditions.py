@@ -1,7 +1,5 @@
 """Shared setup for the machine disruption conditions tests."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from tests.support.builders import condition, node_claim, node_pool

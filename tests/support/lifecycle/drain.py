@@ -1,7 +1,5 @@
 """Shared setup for the termination drain tests."""
 
-from __future__ import annotations
-
 from tests.support.lifecycle.environment import FakeReconciler
 from unmoor.lifecycle.termination import drain
 from unmoor.model.core.meta import ObjectMeta

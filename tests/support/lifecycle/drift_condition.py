@@ -1,7 +1,5 @@
 """Shared setup for the tests of the Drifted condition."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import msgspec

@@ -4,8 +4,6 @@ It implements merge patches with preconditions, finalizers, graceful deletion, e
 and launches by token. Other API behaviour is tested against the embedded API server.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable
 from datetime import datetime, timedelta
 from typing import Any

@@ -1,7 +1,5 @@
 """An unresponsive node ``a``, its Lease, and a pod with a volume on it."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import msgspec

@@ -1,7 +1,5 @@
 """JSON merge patch."""
 
-from __future__ import annotations
-
 from typing import Any
 
 

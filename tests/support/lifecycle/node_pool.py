@@ -1,7 +1,5 @@
 """Shared setup for the status provisioner tests."""
 
-from __future__ import annotations
-
 from tests.support.builders import IDENTITY
 from tests.support.lifecycle.environment import FakeEnvironment
 from tests.support.lifecycle.reconcilers import PROVISIONER

@@ -1,7 +1,5 @@
 """Accessors for a pool and its status in a test environment."""
 
-from __future__ import annotations
-
 from tests.support.lifecycle.environment import FakeEnvironment
 from unmoor.model.core.meta import Condition, find_condition
 from unmoor.model.karpenter.api import KarpenterApi

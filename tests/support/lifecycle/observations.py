@@ -1,7 +1,5 @@
 """The observations that in-memory effects leave in the view."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from unmoor.lifecycle.effects import (

@@ -1,7 +1,5 @@
 """Shared setup for the disruption observe mode tests."""
 
-from __future__ import annotations
-
 from tests.support.lifecycle.environment import FakeEnvironment
 from tests.support.lifecycle.reconcilers import combine_disruption
 from unmoor.lifecycle.effects import (

@@ -4,8 +4,6 @@ The instance types are those of the scheduling tests. The pools reference a clou
 template, so that no default requirements are added.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 from typing import Any
 

@@ -1,7 +1,5 @@
 """The reconcilers that tests run in the fake environment."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from tests.support.lifecycle.environment import FakeReconciler

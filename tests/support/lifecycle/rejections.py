@@ -1,7 +1,5 @@
 """The requests that the fake API server rejects."""
 
-from __future__ import annotations
-
 from unmoor.lifecycle.effects import Create, Delete, Patch
 from unmoor.model.core.pod import Pod
 from unmoor.model.state.observations import Problem, ProblemKind, QueryKind

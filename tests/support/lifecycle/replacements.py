@@ -1,7 +1,5 @@
 """Test environments in which consolidation replaces the oversized node ``a``."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from tests.support import builders

@@ -1,7 +1,5 @@
 """Initial environments and accessors that several test modules share."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from tests.support import builders

@@ -1,7 +1,5 @@
 """Shared setup for the termination stale state tests."""
 
-from __future__ import annotations
-
 from tests.support.lifecycle.environment import FakeEnvironment
 from unmoor.lifecycle.effects import Delete
 

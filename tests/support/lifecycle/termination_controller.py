@@ -1,7 +1,5 @@
 """Shared setup for the termination controller tests."""
 
-from __future__ import annotations
-
 from tests.support.lifecycle.environment import FakeEnvironment
 from tests.support.lifecycle.reconcilers import TERMINATION
 from unmoor.lifecycle.effects import Evict

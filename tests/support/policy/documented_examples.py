@@ -1,9 +1,7 @@
 """Shared setup for the drift documented examples tests."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
-from typing import Any, TypeAlias
+from typing import Any
 
 import msgspec
 import yaml
@@ -30,7 +28,7 @@ from unmoor.model.state.snapshot import View
 from unmoor.policy.drift.detection import DriftResult, detect_drift
 from unmoor.policy.drift.static import build_hash_annotations
 
-FieldValues: TypeAlias = Mapping[tuple[str, str], str]
+type FieldValues = Mapping[tuple[str, str], str]
 """The YAML value by kind and field, or "" if it is unset."""
 ZONES = ("z1", "z2")
 

@@ -1,7 +1,5 @@
 """Examples for each field that can cause drift."""
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 from unmoor.model.karpenter.drift_fields import NODE_TEMPLATE, PROVISIONER

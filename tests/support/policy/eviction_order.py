@@ -1,7 +1,5 @@
 """Shared setup for the orchestration eviction order tests."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from tests.support import builders

@@ -3,8 +3,6 @@
 The command removes node ``a``, whose pod fits on node ``b``. Nothing here reads the table of holds.
 """
 
-from __future__ import annotations
-
 from functools import cache
 
 import msgspec

@@ -1,7 +1,5 @@
 """Shared setup for the consolidation multi node tests."""
 
-from __future__ import annotations
-
 from unmoor.policy.consolidation.method import should_disrupt
 from unmoor.policy.context.context import DisruptionContext
 from unmoor.policy.cost import cost

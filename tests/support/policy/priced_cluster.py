@@ -1,7 +1,5 @@
 """One-line builders for priced nodes, their pods and disruption contexts."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Any
 

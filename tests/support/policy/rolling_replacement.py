@@ -1,7 +1,5 @@
 """Shared setup for the methods rolling replacement tests."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import msgspec

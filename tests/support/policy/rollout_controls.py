@@ -1,7 +1,5 @@
 """Builders for tests of paces, topology keys, the windows of pods and long rollouts."""
 
-from __future__ import annotations
-
 import json
 from typing import Any
 

@@ -4,7 +4,6 @@ import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager, suppress
 from random import Random
-from typing import TypeVar
 
 from tests.support.sim.cluster import TYPES_BY_NAME, Cluster
 from unmoor.lifecycle.shutdown import node_patches
@@ -21,7 +20,6 @@ from unmoor.sim.apiserver import ServerFeatures
 from unmoor.sim.node.kubelet import STOP_SECONDS, HollowKubelets
 from unmoor.sim.node.logind import LogindClient, SimulatedLogind
 
-T = TypeVar("T")
 CONFIG = Config(period_s=30, critical_period_s=10)
 
 SETTLED_S = 60.0
@@ -37,7 +35,7 @@ class Agent(ApiMiddleware):
         self.lines: list[Log] = []
         self.inject_error: Callable[[ApiCall], Exception | None] = lambda _: None
 
-    async def _intercept(self, call: ApiCall, send: Callable[[], Awaitable[T]]) -> T:
+    async def _intercept[T](self, call: ApiCall, send: Callable[[], Awaitable[T]]) -> T:
         if error := self.inject_error(call):
             raise error
         response = await send()

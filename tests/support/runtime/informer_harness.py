@@ -1,7 +1,5 @@
 """An informer that syncs a scripted server into a store, in virtual time."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable
 from typing import Any

@@ -1,7 +1,5 @@
 """An interpreter between a store, a scripted server and a scripted cloud."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from datetime import datetime
 from typing import Any

@@ -1,7 +1,5 @@
 """Shared setup for the leader election tests."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable
 from typing import Any

@@ -1,7 +1,5 @@
 """A reconcile loop over a store and a scripted server, in virtual time."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable, Iterable
 from typing import Any

@@ -4,8 +4,6 @@ It supports only resourceVersions, UIDs, preconditions, finalizers, paging and w
 ``inject`` queues faults for the next calls of a verb.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections import defaultdict, deque
 from collections.abc import AsyncIterator

@@ -1,7 +1,5 @@
 """A shutdown driver on a simulated logind and a node in memory; calls are recorded and can fail."""
 
-from __future__ import annotations
-
 import asyncio
 import inspect
 import math

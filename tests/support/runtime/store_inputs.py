@@ -1,7 +1,5 @@
 """Builds versioned objects and lists for store tests."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 from typing import Any
 

@@ -3,10 +3,8 @@
 The interface is the same in virtual and in real time.
 """
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
-from typing import Any, Protocol, TypeAlias, TypeVar
+from typing import Any, Protocol
 
 from tests.support.scenarios import objects
 from tests.support.virtual_time import wait_in_any_time
@@ -19,8 +17,7 @@ from unmoor.model.kinds import Resource
 from unmoor.runtime.ports import Api, ApiError, Clock, Cloud, DeleteOptions, Query, Unreachable
 from unmoor.sim.apiserver.passive_kinds import PASSIVE_KINDS
 
-T = TypeVar("T")
-Restart: TypeAlias = Callable[[], Awaitable[None]]
+type Restart = Callable[[], Awaitable[None]]
 POLL_INTERVAL_S = 0.1
 
 
@@ -71,7 +68,7 @@ class ScenarioCluster:
                 return None
             raise
 
-    async def list_objects(
+    async def list_objects[T](
         self, resource: Resource[T], namespace: str = "", labels: str = ""
     ) -> list[T]:
         """List objects of a kind, as a view would hold them."""
@@ -82,7 +79,7 @@ class ScenarioCluster:
         """Delete by name, as kubectl does."""
         await self.api.delete(ref, DeleteOptions(**options))
 
-    async def eventually(
+    async def eventually[T](
         self,
         description: str,
         probe: Callable[[], Awaitable[T]],

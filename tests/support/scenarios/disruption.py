@@ -1,7 +1,5 @@
 """Shared steps of the disruption scenarios."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from tests.support.scenarios import objects

@@ -3,8 +3,6 @@
 Names are fixed, so a scenario is the same in virtual and in real time.
 """
 
-from __future__ import annotations
-
 from typing import Any
 
 from tests.support.builders import pod_manifest

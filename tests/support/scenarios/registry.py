@@ -5,8 +5,6 @@ with the same short intervals. Every public coroutine in the modules below is a 
 disruption method has one named after it.
 """
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 from inspect import iscoroutinefunction, signature
 from types import ModuleType

@@ -1,7 +1,5 @@
 """Settings for scenarios, with intervals short enough for real time."""
 
-from __future__ import annotations
-
 SETTINGS = {
     "timing__disruptionInterval": "1s",
     "timing__pendingPodRetryInterval": "1s",

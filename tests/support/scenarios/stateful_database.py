@@ -1,7 +1,5 @@
 """A StatefulSet with a volume on one of two nodes, for power loss tests."""
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 from tests.support.scenarios import objects

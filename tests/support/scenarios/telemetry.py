@@ -1,7 +1,5 @@
 """Captures the metrics and logs that unmoor emits during scenarios."""
 
-from __future__ import annotations
-
 import io
 import json
 from collections.abc import Awaitable, Callable

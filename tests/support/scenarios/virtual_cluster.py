@@ -1,7 +1,5 @@
 """The scenario cluster in virtual time: the embedded cluster and unmoor."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 

@@ -1,7 +1,5 @@
 """An embedded cluster in virtual time that runs only the controllers a test names."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator, Callable, Sequence
 from contextlib import asynccontextmanager

@@ -4,12 +4,10 @@ A workload has a feature if its pods do, so one generated feature can count as s
 with ``minDomains`` is also a zone spread.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator
 from functools import partial
-from typing import Any, TypeAlias
+from typing import Any
 
 import msgspec
 
@@ -22,7 +20,7 @@ from unmoor.sim.clusters.nodes import DEVICE, LOW_VOLUME_LIMITS, STARTUP_TAINT, 
 from unmoor.sim.clusters.profile import ClusterFeature
 from unmoor.sim.fixtures import Manifest
 
-Detector: TypeAlias = Callable[[JSON, "ObjectIndex"], bool]
+type Detector = Callable[[JSON, "ObjectIndex"], bool]
 
 
 class ObjectIndex(msgspec.Struct, frozen=True):

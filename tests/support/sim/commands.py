@@ -1,7 +1,5 @@
 """Steps that write disruption commands to an invariant harness, as unmoor would."""
 
-from __future__ import annotations
-
 from tests.support.sim.invariant_harness import InvariantHarness
 from tests.support.sim.nomination_harness import DEFAULT_TYPE, node_claim_body
 from unmoor.model import names

@@ -8,8 +8,6 @@ Only the first event of each reason is a crash point: nothing depends on an even
 later one equals crashing before the next write.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections import Counter
 from collections.abc import Awaitable, Callable

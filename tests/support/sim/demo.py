@@ -1,7 +1,5 @@
 """Shared setup for the cli demo tests."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 from typing import Any

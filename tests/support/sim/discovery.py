@@ -1,7 +1,5 @@
 """Shared setup for the http discovery tests."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from tests.support.sim.http_client import HttpClient

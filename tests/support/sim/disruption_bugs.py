@@ -1,7 +1,5 @@
 """Planted bugs in the selection and validation of disruption candidates."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import msgspec

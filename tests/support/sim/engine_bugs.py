@@ -1,7 +1,5 @@
 """Runs the engine's planted bugs inside a complete controller."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import Any
 

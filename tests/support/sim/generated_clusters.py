@@ -1,7 +1,7 @@
 """Helpers for generating and decoding test clusters."""
 
 from collections.abc import Iterable
-from typing import Any, TypeVar
+from typing import Any
 
 import msgspec
 
@@ -14,8 +14,6 @@ from unmoor.model.kinds import Resource, to_core
 from unmoor.sim.clusters import generator
 from unmoor.sim.clusters.profile import ClusterProfile
 from unmoor.sim.fixtures import Manifest
-
-T = TypeVar("T")
 
 
 def generate(profile: ClusterProfile) -> tuple[Manifest, ...]:
@@ -37,7 +35,7 @@ def raw_objects(objects: Iterable[Manifest], kind: str) -> list[JSON]:
     return [body for ref, body in objects if ref.kind == kind]
 
 
-def decode_objects(objects: Iterable[Manifest], resource: Resource[T]) -> list[T]:
+def decode_objects[T](objects: Iterable[Manifest], resource: Resource[T]) -> list[T]:
     """Decode one kind as the client would; every object must decode."""
     text = msgspec.json.encode({"metadata": {}, "items": raw_objects(objects, resource.kind)})
     page = get_codec(resource).decode_page(text)

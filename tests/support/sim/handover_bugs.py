@@ -1,7 +1,5 @@
 """Planted bugs in the handover of a NodePool, and the swarm run that finds them."""
 
-from __future__ import annotations
-
 from msgspec.structs import replace
 
 from tests.support.sim.planted_bugs import DISRUPTION_RECONCILERS, TYPES, PatchedView, ReconcilerBug

@@ -1,7 +1,5 @@
 """A raw HTTP client for the embedded API server that can send invalid requests."""
 
-from __future__ import annotations
-
 import io
 import json
 import ssl

@@ -1,7 +1,5 @@
 """A small API server with all invariant checkers attached."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any
 

@@ -7,8 +7,6 @@ that is drawn separately. All ``preference_pods`` have the same preferences, whi
 satisfied.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from random import Random
 

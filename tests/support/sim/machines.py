@@ -1,7 +1,5 @@
 """Sets up the Provisioner "red" and its Machines in a cluster on v1alpha5."""
 
-from __future__ import annotations
-
 from tests.support.scenarios import objects
 from tests.support.sim.simulated_cluster import SimulatedCluster
 from unmoor.model import kinds, names

@@ -1,7 +1,5 @@
 """A small API server with only the nomination checker attached."""
 
-from __future__ import annotations
-
 from datetime import UTC, datetime, timedelta
 from typing import Any
 

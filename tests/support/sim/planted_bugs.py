@@ -3,8 +3,6 @@
 None modifies unmoor's internals.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Planted bugs in provisioning."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from tests.support.sim import planted_bugs

@@ -1,7 +1,5 @@
 """Planted bugs in the handling of replacements."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import msgspec

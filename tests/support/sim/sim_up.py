@@ -1,7 +1,5 @@
 """Runs ``unmoor sim up`` as a subprocess."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import signal

@@ -3,8 +3,6 @@
 Also an API that records requests and can fail them.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator
 from typing import Any

@@ -4,8 +4,6 @@ There is no Disruption in this mode. Two Node annotations record who owns the co
 workloads must recover, so that a later run can resume.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from contextlib import suppress
 from copy import copy

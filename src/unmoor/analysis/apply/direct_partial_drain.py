@@ -4,8 +4,6 @@ The controller's decisions are applied to a Disruption that exists only in memor
 value of the taint, so a controller that starts later removes a taint that a killed run has left.
 """
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 import msgspec

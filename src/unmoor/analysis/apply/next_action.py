@@ -3,12 +3,9 @@
 Progress is derived from the cluster, so a second run resumes where the first one stopped.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from enum import StrEnum
 from math import inf
-from typing import TypeAlias
 
 import msgspec
 
@@ -117,7 +114,7 @@ class DoneAction(msgspec.Struct, frozen=True):
     disruption: str
 
 
-ApplyAction: TypeAlias = (
+type ApplyAction = (
     WaitAction
     | AwaitRecoveryAction
     | FollowAction

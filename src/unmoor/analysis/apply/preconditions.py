@@ -3,8 +3,6 @@
 Validation never selects nodes or instance types that the plan does not name.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator, Sequence
 from contextlib import suppress

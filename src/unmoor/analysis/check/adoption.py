@@ -4,8 +4,6 @@ A difference is unsafe if unmoor may never replace a drifted node that Karpenter
 replace it with the wrong node. ``unmoor adopt`` and ``unmoor check`` show the same list.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 
 import msgspec

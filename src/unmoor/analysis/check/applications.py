@@ -3,8 +3,6 @@
 Each rule has one finding for all its workloads, so the output does not grow with the cluster.
 """
 
-from __future__ import annotations
-
 from collections import Counter, defaultdict
 from collections.abc import Collection, Iterator, Sequence
 from fnmatch import fnmatchcase

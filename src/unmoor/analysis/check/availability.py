@@ -1,7 +1,5 @@
 """Checks for zones that are down, and workloads that the loss of a node or zone would take down."""
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Iterator
 

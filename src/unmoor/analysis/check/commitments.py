@@ -1,7 +1,5 @@
 """Checks for Savings Plans and Reserved Instances that are invalid, ended, overpriced or unused."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from unmoor.analysis.check.finding import CheckContext, Finding

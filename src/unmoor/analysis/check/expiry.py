@@ -1,7 +1,5 @@
 """Checks for capacity blocks that end, and for tasks that a node's expiry would interrupt."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping, Sequence
 from math import ceil
 from typing import NamedTuple

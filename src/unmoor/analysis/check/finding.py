@@ -1,7 +1,5 @@
 """The findings of ``unmoor check``, and the context that all checks share."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable
 
 from msgspec import UNSET, UnsetType

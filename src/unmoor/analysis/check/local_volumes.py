@@ -1,7 +1,5 @@
 """Reports the nodes with a local volume that are due for replacement, or will expire."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Sequence
 
 from unmoor.analysis.check.finding import CheckContext, Finding

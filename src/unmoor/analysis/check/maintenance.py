@@ -1,7 +1,5 @@
 """Checks for maintenance windows that are too short or too rare, the alert query and pauses."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterator, Sequence
 from datetime import datetime

@@ -1,7 +1,5 @@
 """Checks for NodePool manifests that no API server has validated yet."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 
 from unmoor.analysis.check.finding import CheckContext, Finding

@@ -1,7 +1,5 @@
 """Checks for NodePools that cannot launch, overlap, or cannot replace their nodes."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from itertools import combinations
 

@@ -4,8 +4,6 @@ A PDB that is exhausted only while some of its pods are not ready is not reporte
 one whose workload has no pods at the moment.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator, Mapping, Sequence
 from math import ceil

@@ -1,7 +1,5 @@
 """Checks for workloads and nodes whose new pods cannot start, or need more time than they get."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from unmoor.analysis.check.finding import CheckContext, Finding

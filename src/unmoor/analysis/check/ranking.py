@@ -1,7 +1,5 @@
 """Checks for what users have asked of the scheduler, and the optional ranking would override."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Checks for blocked repairs, rules that match no node or all, and budgets that miss repairs."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from difflib import get_close_matches
 from itertools import chain

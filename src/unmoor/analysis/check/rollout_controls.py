@@ -1,7 +1,5 @@
 """Checks for topology keys, paces and the windows of pods that cannot work as they are written."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from itertools import chain
 

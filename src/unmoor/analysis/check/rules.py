@@ -1,7 +1,5 @@
 """The rules of ``unmoor check``, from which docs/reference/checks.md is generated."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from enum import StrEnum
 from typing import NamedTuple

@@ -1,7 +1,5 @@
 """Runs every check and sorts the findings."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Iterator
 
 from unmoor.analysis.check import (

@@ -4,8 +4,6 @@ A node whose shutdown configuration is unknown is not reported, since its kubele
 to handle shutdowns.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from datetime import datetime
 

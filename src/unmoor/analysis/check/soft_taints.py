@@ -1,7 +1,5 @@
 """Checks for soft taints that no controller keeps up to date."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from unmoor.analysis.check.adoption import NO_CONTROLLER, HandoverFacts

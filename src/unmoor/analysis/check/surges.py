@@ -1,7 +1,5 @@
 """Checks for outages that a surge would prevent, and for surges that cannot start or end."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 
 from msgspec.structs import replace

@@ -3,8 +3,6 @@
 Findings are reported per workload, not per pod.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterator
 from functools import partial

@@ -1,7 +1,5 @@
 """What the diagnoses share: when a wait becomes a symptom, and the warnings that may explain it."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 
 from unmoor.analysis.diagnosis.schema import GateCheck, GateResult

@@ -3,8 +3,6 @@
 The controller's next step is computed here but never executed.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from datetime import datetime
 

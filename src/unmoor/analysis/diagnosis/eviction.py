@@ -1,7 +1,5 @@
 """Explains how PodDisruptionBudgets affect a pod, and what a drain is waiting for."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 
 from msgspec.structs import replace

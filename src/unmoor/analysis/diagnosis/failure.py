@@ -1,7 +1,5 @@
 """Finds what is wrong with the new nodes of a rollout, during a halt and in the minutes before."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping, Sequence
 from typing import NamedTuple
 

@@ -1,7 +1,5 @@
 """Finds the change that would let a pod fit on a destination that rejects it."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 
 from msgspec.structs import replace

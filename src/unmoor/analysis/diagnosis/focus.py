@@ -5,8 +5,6 @@ verdict is the same as the controller's. With one candidate, multi-node consolid
 to do.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from functools import cached_property
 

@@ -5,8 +5,6 @@ feature gates. The table of holds names the gate of each rule. This module adds 
 what is decided outside the table: a node's eligibility, the fit of its pods and the savings.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 
 from msgspec.structs import replace

@@ -4,8 +4,6 @@ A launch that finds no capacity leaves no NodeClaim behind. It shows only in an 
 Disruption that needed the node, and in the memory of a standalone controller.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from datetime import datetime
 from itertools import takewhile

@@ -3,8 +3,6 @@
 It never claims that a machine is off: only ``unmoor rescue`` and the controller query the cloud.
 """
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 from msgspec.structs import replace

@@ -1,7 +1,5 @@
 """Explains the part that a node or a pod has in the partial drains of a running command."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from msgspec.structs import replace

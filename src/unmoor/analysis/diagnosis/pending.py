@@ -1,7 +1,5 @@
 """Finds why a pod has no node, with the simulation that provisions nodes for pending pods."""
 
-from __future__ import annotations
-
 from functools import cached_property
 
 from unmoor.analysis.diagnosis import launches

@@ -3,8 +3,6 @@
 A gate is one named check that an object passes or fails, such as "PDBs". It is not a feature gate.
 """
 
-from __future__ import annotations
-
 from datetime import datetime
 from enum import StrEnum
 

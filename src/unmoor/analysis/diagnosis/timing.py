@@ -3,8 +3,6 @@
 A time that the cluster does not record, such as the age of an annotation, is None.
 """
 
-from __future__ import annotations
-
 from datetime import datetime
 
 from unmoor.model.core.meta import find_condition

@@ -1,7 +1,5 @@
 """Measures a workload against its floor, and finds why its pods fail or are missing."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 from datetime import datetime
 from typing import NamedTuple

@@ -1,7 +1,5 @@
 """Lists the windows of a pool and of its pods, each in the time zone of its first window."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Sequence
 from datetime import date, datetime, timedelta
 from itertools import islice

@@ -1,7 +1,5 @@
 """Says how long the saving from removing a node is expected to last, and on what evidence."""
 
-from __future__ import annotations
-
 from unmoor.model.duration import format_hours
 from unmoor.model.formatting import pluralize
 from unmoor.policy.context.context import DisruptionContext

@@ -3,12 +3,9 @@
 Other nodes are not evaluated, and no multi-node search is run.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from datetime import datetime
 from itertools import islice
-from typing import TYPE_CHECKING
 
 from msgspec.structs import replace
 
@@ -60,9 +57,7 @@ from unmoor.policy.types import (
     to_verdict,
 )
 from unmoor.policy.verdict import EVENTUAL_METHODS, NOT_APPLICABLE_REASONS, Method, Reason, Verdict
-
-if TYPE_CHECKING:
-    from unmoor.engine.removal.single_nodes import BlockingPod
+lazy from unmoor.engine.removal.single_nodes import BlockingPod
 
 MAX_DETAILED_PODS = 3
 """For this many unschedulable pods, the report lists the nodes on which they come closest to

@@ -1,7 +1,5 @@
 """Explains a NodeClaim: its node, or why it has none."""
 
-from __future__ import annotations
-
 from msgspec.structs import replace
 
 from unmoor.analysis.diagnosis.outage import explain_termination

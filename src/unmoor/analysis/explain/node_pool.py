@@ -3,8 +3,6 @@
 Removals are not simulated; ``explain node`` and ``plan`` do that.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from datetime import datetime
 

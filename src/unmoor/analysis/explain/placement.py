@@ -1,7 +1,5 @@
 """Describes planned pod moves, and where unschedulable pods come closest to fitting."""
 
-from __future__ import annotations
-
 from collections import Counter
 
 from unmoor.analysis.diagnosis.schema import RejectedDestination, UnmetConstraint, UnschedulablePod
@@ -10,6 +8,7 @@ from unmoor.engine.results import NewNodeClaim, SchedulingResult
 from unmoor.model.core.meta import Key
 from unmoor.model.formatting import format_usd_per_h
 from unmoor.model.state.snapshot import View
+lazy from unmoor.engine.binpacking.scheduler import LazyFailures
 
 MAX_DESTINATIONS = 3
 """Number of nodes, and of NodePools, shown per pod."""
@@ -37,8 +36,6 @@ def explain_unschedulable(view: View, plan: SchedulingResult, key: Key) -> Unsch
     """Return the nodes on which an unschedulable pod comes closest to fitting, once the other pods
     are placed.
     """
-    from unmoor.engine.binpacking.scheduler import LazyFailures  # noqa: PLC0415 - imports numpy
-
     assert isinstance(plan.unschedulable, LazyFailures), (
         "the controller's plans come from the bin packing solver"
     )

@@ -3,8 +3,6 @@
 This serves a pod that no longer exists, and a user who may read only one namespace.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import NamedTuple
 

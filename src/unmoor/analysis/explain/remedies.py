@@ -4,8 +4,6 @@ A change is offered only if it addresses every failure of one destination, or if
 accepted with it.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from msgspec.structs import replace

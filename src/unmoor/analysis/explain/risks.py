@@ -1,7 +1,5 @@
 """Finds the risks of removing one node, with the code that finds those of a plan."""
 
-from __future__ import annotations
-
 from unmoor.analysis.plan import commands, lost_data
 from unmoor.analysis.plan.build import name_workloads
 from unmoor.analysis.plan.planner import Planner, PlanScope, count_affordable_passes

@@ -1,7 +1,5 @@
 """Adds to an explanation that no controller would act on its pool, or launch a node for its pod."""
 
-from __future__ import annotations
-
 from msgspec.structs import replace
 
 from unmoor.analysis.diagnosis.causes import build_cause_gate

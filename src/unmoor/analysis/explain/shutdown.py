@@ -4,8 +4,6 @@ The kubelet's shutdown settings are not in the API objects. Unless an agent or t
 settings, they are reported as unknown rather than guessed.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from msgspec.structs import replace

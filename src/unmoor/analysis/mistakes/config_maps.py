@@ -1,7 +1,5 @@
 """Finds the settings that do not take effect: wrong keys or values, and unread ConfigMaps."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from unmoor.analysis.mistakes import unread, values

@@ -3,8 +3,6 @@
 Nodes inherit the keys of their pool's template, and pods those of their workload's.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 from itertools import chain
 from typing import Any

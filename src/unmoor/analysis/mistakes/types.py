@@ -1,7 +1,5 @@
 """A mistake in the configuration."""
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 from unmoor.model.formatting import escape_unprintable

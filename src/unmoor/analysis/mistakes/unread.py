@@ -3,8 +3,6 @@
 The modes and releases come from the tables in ``model/keys.py`` and ``model/config/scopes.py``.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 
 from unmoor.analysis.mistakes.types import Mistake

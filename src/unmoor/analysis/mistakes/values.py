@@ -1,7 +1,5 @@
 """Finds the annotations that are in the right place, but whose value is not understood."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from unmoor.analysis.mistakes.types import Mistake

@@ -4,8 +4,6 @@ The cluster does not show for which architectures an image was built. Only a pod
 has succeeded proves one, and a pod that the plan itself has moved proves nothing.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Sequence
 
 from unmoor.analysis.plan.projection import Projection

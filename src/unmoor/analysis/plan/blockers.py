@@ -11,8 +11,6 @@ removed before the first command and everything is planned again.
 Only a cause that appears in a method's verdict is a blocker.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 from functools import partial

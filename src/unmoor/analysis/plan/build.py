@@ -1,7 +1,5 @@
 """Builds a plan: its commands, the totals before and after, the lower bound and blockers."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from datetime import datetime
 from math import ceil

@@ -1,7 +1,5 @@
 """Describes a command for a plan: its duration, budgets, risks and savings."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Collection, Container, Iterable, Iterator, Mapping, Sequence
 from functools import partial

@@ -11,12 +11,10 @@ An estimate that fails is left out with a caution, and one that takes too much w
 short".
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Sequence
 from functools import partial
 from math import inf
-from typing import Any, NamedTuple, TypeAlias
+from typing import Any, NamedTuple
 
 from msgspec import UNSET
 from msgspec.structs import replace
@@ -35,10 +33,10 @@ from unmoor.model.karpenter.api import Origin
 from unmoor.model.kinds import NODE_POOLS
 from unmoor.policy.provisioning.pending_pods import get_pending_pods
 
-_Progress: TypeAlias = Callable[[str], None]
-PlanFields: TypeAlias = dict[str, Any]
+type _Progress = Callable[[str], None]
+type PlanFields = dict[str, Any]
 """Values for fields of a PlanDocument, by attribute name."""
-Estimate: TypeAlias = Callable[[_Progress], PlanFields]
+type Estimate = Callable[[_Progress], PlanFields]
 
 
 class EstimateBudgets(NamedTuple):

@@ -5,8 +5,6 @@ restores each one that is not in the way, and changes the others as little as po
 rollout is too slow without any control, only a later deadline helps.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_left
 from collections.abc import Iterator, Mapping, Sequence
 from copy import copy

@@ -3,8 +3,6 @@
 A node expires at ``expireAfter``, or with its capacity block.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Iterator
 from datetime import datetime
 from math import inf

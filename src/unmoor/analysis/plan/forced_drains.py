@@ -1,7 +1,5 @@
 """Predicts which pods a forced drain waits for, and which ones a drain deletes by force."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from functools import partial
 from math import ceil, inf

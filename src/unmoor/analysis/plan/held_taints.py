@@ -4,8 +4,6 @@ Other soft taints only change where a command's pods land, so ``placements`` app
 drain. These also decide whether consolidation finds the command.
 """
 
-from __future__ import annotations
-
 from math import inf
 
 from msgspec.structs import replace

@@ -11,8 +11,6 @@ a small cluster that can decide a whole node. Real Karpenter also moves many of 
 again, so the estimate has too few pod moves, and the summary does not compare them.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from functools import partial
 

@@ -5,8 +5,6 @@ then only finds that the pods fit nowhere, or that a new node for them is too ex
 simulation with that capacity shows whether the fault is the cause.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 
 from msgspec.structs import replace

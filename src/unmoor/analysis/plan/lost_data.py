@@ -4,8 +4,6 @@ The simulation sizes a replacement as if such a pod had no volume, as Karpenter 
 the pod stays Pending until its claim is deleted, so the plan does not move it.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Iterator
 
 from msgspec.structs import replace

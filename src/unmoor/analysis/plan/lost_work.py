@@ -1,7 +1,5 @@
 """Describes the running work that a command waits for, interrupts or cuts off."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Sequence
 
 from unmoor.analysis.plan.forced_drains import HeldPod

@@ -14,8 +14,6 @@ only raise the cost. The bound is for reporting and affects no decision.
 It is furthest from what a plan can reach when the pods of on-demand nodes could also run on spot.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable
 from enum import StrEnum
 
@@ -38,6 +36,7 @@ from unmoor.policy.pod_moves.movable_pods import is_replica_of_several
 from unmoor.policy.provisioning import offerings
 from unmoor.policy.selection import eligibility
 from unmoor.policy.verdict import Ends, Hold, Reason
+lazy from unmoor.engine.lower_bound import lp
 
 _REMOVABLE = {Reason.PDB_BLOCKED, Reason.PAUSED}
 """The bound assumes that the user ends these holds."""
@@ -86,8 +85,6 @@ def compute_lower_bound(
     raises an error that names the package to install. ``removed`` names the nodes that other
     methods remove.
     """
-    from unmoor.engine.lower_bound import lp  # noqa: PLC0415 - numpy takes a tenth of a second
-
     instance_types = offerings.get_observed_types(ctx.view)
     if instance_types is None or instance_types.result is None:
         return None

@@ -9,8 +9,6 @@ The prediction never changes a command's nodes or replacements, and never leaves
 without a node.
 """
 
-from __future__ import annotations
-
 import msgspec
 from msgspec.structs import replace
 

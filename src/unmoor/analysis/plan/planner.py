@@ -9,8 +9,6 @@ With 200 pods or more, a plan of NodePools waits for all cooldowns to end before
 last small savings, so the controller may run those commands earlier.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from datetime import datetime
 from math import inf

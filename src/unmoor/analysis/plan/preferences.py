@@ -1,7 +1,5 @@
 """Finds out whether the preferences of moved pods make a command launch more nodes."""
 
-from __future__ import annotations
-
 from msgspec.structs import replace
 
 from unmoor.model.core.pod import Pod

@@ -5,8 +5,6 @@ would pick, pods move as planned, the history grows and time passes. NodeClaims 
 that a running controller would write. The source view is never modified.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable, Container, Iterable, Iterator, Mapping
 from contextlib import suppress

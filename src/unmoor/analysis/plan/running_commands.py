@@ -4,8 +4,6 @@ Such a command counts as a whole, with the replacements that already run and the
 already gone. A plan therefore reports the same saving before the command and in each of its phases.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from math import inf

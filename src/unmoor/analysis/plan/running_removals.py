@@ -3,8 +3,6 @@
 Until they do, their nodes use up disruption budgets, so a plan has to go on from their end.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Collection
 from math import inf

@@ -7,8 +7,6 @@ The new nodes count in the plan's final price, but not in its saving, and ``unmo
 before a command that removes one of them.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Collection, Iterable, Iterator, Sequence
 from math import inf
@@ -148,7 +146,7 @@ class ScaleUpSimulator:
         try:
             requirements = reported = Requirements.from_api(node_claim.spec.requirements)
             requests = resources.parse_resources(node_claim.spec.resources.requests)
-        except (RequirementError, QuantityError):
+        except RequirementError, QuantityError:
             return
         requests = {k: v for k, v in requests.items() if not projection.device_index.is_outdated(k)}
         if node_claim.is_launched:

@@ -5,8 +5,6 @@ Money is in USD, or null if a price is unknown; CPU is in millicores and memory 
 written ``namespace/name`` and keep that name when they move.
 """
 
-from __future__ import annotations
-
 import hashlib
 from collections.abc import Container, Iterable
 from datetime import datetime
@@ -620,5 +618,5 @@ def _select_present(value: object, document: object) -> object:
     if isinstance(value, dict) and isinstance(document, dict):
         return {k: _select_present(v, document[k]) for k, v in value.items() if k in document}
     if isinstance(value, list | tuple) and isinstance(document, list):
-        return list(map(_select_present, value, document))
+        return list(map(_select_present, value, document, strict=False))
     return value

@@ -4,8 +4,6 @@ Each function raises WhatIfError with the problem and the fix. A misspelled edit
 than ignored.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Collection, Iterable
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """Corrects the forecast of a deadline for failing nodes and launches, which no hold shows."""
 
-from __future__ import annotations
-
 from msgspec.structs import replace
 
 from unmoor.analysis.diagnosis.failure import find_failure

@@ -1,7 +1,5 @@
 """The output schema of ``unmoor rollout status -o json``."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from datetime import datetime
 from enum import StrEnum

@@ -8,8 +8,6 @@ current template is ``blocked`` while it is NotReady or cannot start pods, so th
 complete until it recovers or is removed.
 """
 
-from __future__ import annotations
-
 from collections import Counter, defaultdict
 from collections.abc import Container, Iterable, Iterator, Sequence
 from datetime import datetime

@@ -4,8 +4,6 @@ After an edit, a controller first updates the status and the hash of the pool or
 only then marks the NodeClaims. Until then, a pool without drifted nodes may still have old ones.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 

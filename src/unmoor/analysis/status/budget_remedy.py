@@ -1,7 +1,5 @@
 """Gives the remedy for a budget that an incident uses up, since raising it would not help."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 
 from msgspec.structs import replace

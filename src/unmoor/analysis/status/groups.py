@@ -1,7 +1,5 @@
 """Groups the holds of many nodes, and orders the groups by their importance."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping, Sequence
 from math import inf
 from typing import NamedTuple

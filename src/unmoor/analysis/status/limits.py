@@ -3,8 +3,6 @@
 The table of holds has no such rule, because the controller finds this out in its simulation.
 """
 
-from __future__ import annotations
-
 from unmoor.engine.cluster_state import NodeClaimTemplate
 from unmoor.engine.limits import NODE_COUNT, get_usage
 from unmoor.engine.pods.requests import pod_requests

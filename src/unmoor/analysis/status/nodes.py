@@ -7,8 +7,6 @@ pods blocks it, and otherwise after 10 minutes. A command's drain, and a PDB who
 is a number, get 30 seconds first.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 
 from unmoor.analysis.diagnosis import eviction, outage, workloads

@@ -5,8 +5,6 @@ at a set time is found by checking the holds of an earlier moment. One that an e
 trace, so ``unmoor status`` reads the cluster again before it reports a problem without a cause.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 
 from unmoor.analysis.diagnosis import gates, launches, timing

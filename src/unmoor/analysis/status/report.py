@@ -1,7 +1,5 @@
 """Builds the status from a view and a moment, and chooses its answer."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterator, Sequence
 from math import inf

@@ -1,7 +1,5 @@
 """Finds out which controllers run, which of them disrupts each pool, and what is missing."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 from datetime import datetime
 from typing import Any, NamedTuple

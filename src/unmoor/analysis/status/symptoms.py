@@ -9,8 +9,6 @@
 | a node is down, or its removal is stuck | ``nodes`` |
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterator, Mapping, Sequence
 
 from unmoor.analysis.diagnosis import launches

@@ -4,8 +4,6 @@ The leader publishes the result of its self-check on its Lease. A configuration 
 Lease means that nothing answers, so that the API server admits every eviction.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from datetime import datetime
 

@@ -4,8 +4,6 @@ A workload is also listed if its new pods are refused, or if every pod of one re
 Workloads with the same cause are one problem.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterator, Sequence
 from datetime import datetime
 from typing import NamedTuple

@@ -1,7 +1,5 @@
 """Agent options: command-line flags layered over a KubeletConfiguration and its drop-ins."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from pathlib import Path
 

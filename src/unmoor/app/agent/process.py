@@ -1,7 +1,5 @@
 """Wires up ``unmoor agent``: logind, API client, state file, metrics, logging, systemd."""
 
-from __future__ import annotations
-
 import asyncio
 import gc
 import signal

@@ -3,8 +3,6 @@
 Read-only. An unreachable logind or cluster produces a warning, not a failure.
 """
 
-from __future__ import annotations
-
 import asyncio
 import textwrap
 from collections.abc import Iterator

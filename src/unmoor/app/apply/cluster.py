@@ -1,10 +1,7 @@
 """Uncached, read-only access to the cluster that a plan is applied to."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator, Callable
 from http import HTTPStatus
-from typing import TypeVar
 
 import msgspec
 
@@ -22,7 +19,6 @@ from unmoor.snapshot.loader import SnapshotOptions, assemble, has_adopted_pool
 from unmoor.snapshot.sources import live
 from unmoor.snapshot.types import ClusterSnapshot
 
-T = TypeVar("T", bound=Object)
 POLL_S = 1.0
 """Interval between two reads of one object."""
 MAX_SNAPSHOT_INTERVAL_S = 30.0
@@ -78,7 +74,9 @@ class TargetCluster:
             await self.clock.sleep(delay_s)
             delay_s = min(2 * delay_s, MAX_SNAPSHOT_INTERVAL_S)
 
-    async def get(self, resource: Resource[T], name: str, namespace: str = "") -> T | None:
+    async def get[T: Object](
+        self, resource: Resource[T], name: str, namespace: str = ""
+    ) -> T | None:
         """Read one object from the API server; return None if it does not exist."""
         ref = resource.ref(name, namespace)
         try:

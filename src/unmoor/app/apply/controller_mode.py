@@ -1,7 +1,5 @@
 """Submits a command to the running controller as a Disruption, and waits for it to finish."""
 
-from __future__ import annotations
-
 from http import HTTPStatus
 
 from unmoor.app.apply.cluster import POLL_S, TargetCluster

@@ -7,8 +7,6 @@ To notice the holds that stop a drain, it watches the pools, the settings, names
 kind that the role may not watch is listed every second instead.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable, Sequence
 from http import HTTPStatus

@@ -1,7 +1,5 @@
 """Reads a plan file and validates it, without contacting a cluster."""
 
-from __future__ import annotations
-
 from typing import IO
 
 import msgspec

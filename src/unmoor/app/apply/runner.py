@@ -3,8 +3,6 @@
 ``preview`` never writes, and ``apply`` never relies on its result.
 """
 
-from __future__ import annotations
-
 import asyncio
 from enum import StrEnum
 from math import inf

@@ -4,7 +4,6 @@ To keep ``unmoor --help`` fast, a command's module is imported only when the com
 """
 
 # ruff: noqa: E402 - signals must be handled before anything slow is imported
-from __future__ import annotations
 
 import sys
 
@@ -14,16 +13,15 @@ startup.begin(sys.argv)
 
 import importlib
 import os
-from typing import TYPE_CHECKING, Any
+from typing import Any
+lazy from difflib import get_close_matches
 
 import click
+lazy from click.shell_completion import CompletionItem
 
 from unmoor import __version__
 from unmoor.app.cli.arguments import normalize_arguments, report_usage_errors
 from unmoor.app.cli.options import EXIT_CODES, handle_expected_errors
-
-if TYPE_CHECKING:
-    from click.shell_completion import CompletionItem
 
 __all__ = ["main"]
 
@@ -93,8 +91,6 @@ class _LazyGroup(click.Group):
     ) -> tuple[str | None, click.Command | None, list[str]]:
         """Resolve the command, suggesting the closest match for a typo."""
         if args[0] not in COMMANDS:
-            from difflib import get_close_matches  # noqa: PLC0415  # only needed here
-
             matches = get_close_matches(args[0], COMMANDS, n=1)
             if matches:
                 ctx.fail(f"No such command {args[0]!r}. Did you mean {matches[0]!r}?")
@@ -114,8 +110,6 @@ class _LazyGroup(click.Group):
 
     def shell_complete(self, ctx: click.Context, incomplete: str) -> list[CompletionItem]:
         """Complete a command name without importing the commands."""
-        from click.shell_completion import CompletionItem  # noqa: PLC0415  # only needed here
-
         matches = [name for name in COMMANDS if name.startswith(incomplete)]
         options = click.Command.shell_complete(self, ctx, incomplete)
         return [*(CompletionItem(name, help=COMMANDS[name]) for name in matches), *options]

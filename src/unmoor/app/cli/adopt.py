@@ -1,7 +1,5 @@
 """``unmoor adopt``: takes over the voluntary disruption of Karpenter's NodePools."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import click

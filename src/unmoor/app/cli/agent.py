@@ -1,7 +1,5 @@
 """``unmoor agent``: graceful node shutdown alongside a kubelet."""
 
-from __future__ import annotations
-
 import asyncio
 import socket
 import sys

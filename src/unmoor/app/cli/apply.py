@@ -1,7 +1,5 @@
 """``unmoor apply``: previews a saved plan, asks for confirmation and executes it."""
 
-from __future__ import annotations
-
 import asyncio
 import sys
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """Looks at the raw arguments, to accept kubectl's spellings and to report usage errors as JSON."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from itertools import pairwise

@@ -1,9 +1,9 @@
 """``unmoor check``: a read-only linter for configuration that harms node disruption."""
 
-from __future__ import annotations
-
+from collections.abc import Sequence
 from fnmatch import fnmatchcase
-from typing import TYPE_CHECKING, Any
+from typing import Any
+lazy import asyncio
 
 import click
 from msgspec.structs import replace
@@ -18,14 +18,18 @@ from unmoor.app.cli.source_options import (
     status_line,
 )
 from unmoor.errors import Failure
-
-if TYPE_CHECKING:
-    from collections.abc import Sequence
-
-    from unmoor.analysis.check.adoption import HandoverFacts
-    from unmoor.analysis.check.finding import Finding
-    from unmoor.analysis.shutdown_preview import ShutdownOverrides
-    from unmoor.snapshot.types import ClusterSnapshot
+lazy from unmoor.analysis.check.adoption import HandoverFacts
+lazy from unmoor.analysis.check.finding import Finding
+lazy from unmoor.analysis.check.rules import RULES
+lazy from unmoor.analysis.check.runner import run_checks
+lazy from unmoor.analysis.shutdown_preview import ShutdownOverrides
+lazy from unmoor.analysis.status.webhook import is_protecting
+lazy from unmoor.app.adoption_check import read_facts
+lazy from unmoor.app.connect import connect
+lazy from unmoor.reports.render import reports
+lazy from unmoor.runtime.clock import SystemClock, wall_time
+lazy from unmoor.snapshot.loader import consolidation_hint, controller_note, without_gc
+lazy from unmoor.snapshot.types import ClusterSnapshot
 
 _LEVELS = ("never", "error", "warning", "info")
 _MANIFESTS_NOTE = (
@@ -77,12 +81,6 @@ def check(
     Shutdown checks use the configuration that each node's agent reports, or --config and the
     shutdown flags for all nodes.
     """
-    from unmoor.analysis.check.rules import RULES  # noqa: PLC0415
-    from unmoor.analysis.check.runner import run_checks  # noqa: PLC0415
-    from unmoor.analysis.status.webhook import is_protecting  # noqa: PLC0415
-    from unmoor.reports.render import reports  # noqa: PLC0415 - heavy
-    from unmoor.snapshot.loader import without_gc  # noqa: PLC0415
-
     for rule in (pattern.partition(":")[0] for pattern in ignore):
         if rule not in RULES:
             raise click.UsageError(f"--ignore: unknown rule {rule!r}; use {', '.join(RULES)}")
@@ -122,8 +120,6 @@ def check(
 
 def _without_repeats(snapshot: ClusterSnapshot, findings: Sequence[Finding]) -> ClusterSnapshot:
     """Return the snapshot without the warnings about its input that are also findings."""
-    from msgspec.structs import replace  # noqa: PLC0415
-
     found = {(f.object, text) for f in findings for text in (f.why, f"{f.why}; {f.fix}")}
     others = (s for s in snapshot.left_out if not s.is_safe or (s.object, s.problem) not in found)
     notes = tuple(note for note in snapshot.notes if note not in snapshot.unserved_notes)
@@ -132,11 +128,6 @@ def _without_repeats(snapshot: ClusterSnapshot, findings: Sequence[Finding]) -> 
 
 def _without_cluster(snapshot: ClusterSnapshot) -> ClusterSnapshot:
     """Return the snapshot of manifests as of now, without the notes on a cluster that it lacks."""
-    from msgspec.structs import replace  # noqa: PLC0415
-
-    from unmoor.runtime.clock import wall_time  # noqa: PLC0415 - imports asyncio
-    from unmoor.snapshot.loader import consolidation_hint, controller_note  # noqa: PLC0415
-
     hints = map(consolidation_hint, snapshot.karpenter_pools)
     irrelevant = {controller_note(snapshot.controller), *hints}
     notes = (_MANIFESTS_NOTE, *(note for note in snapshot.notes if note not in irrelevant))
@@ -145,15 +136,8 @@ def _without_cluster(snapshot: ClusterSnapshot) -> ClusterSnapshot:
 
 
 def _read_handover_facts(source: SourceOptions, snapshot: ClusterSnapshot) -> HandoverFacts:
-    from unmoor.analysis.check.adoption import HandoverFacts  # noqa: PLC0415
-
     if source.paths or source.sample or snapshot.unconverted is None:
         return HandoverFacts(pools=snapshot.karpenter_pools, is_manifests=snapshot.is_manifests)
-    import asyncio  # noqa: PLC0415 - for a live cluster only
-
-    from unmoor.app.adoption_check import read_facts  # noqa: PLC0415
-    from unmoor.app.connect import connect  # noqa: PLC0415 - imports aiohttp
-    from unmoor.runtime.clock import SystemClock  # noqa: PLC0415
 
     async def read() -> HandoverFacts:
         async with connect(source.kubeconfig, source.context, SystemClock()) as api:

@@ -1,7 +1,5 @@
 """``unmoor completion``: prints the script with which a shell completes commands and flags."""
 
-from __future__ import annotations
-
 import click
 from click.shell_completion import BashComplete, FishComplete, ZshComplete
 

@@ -1,12 +1,11 @@
 """``unmoor crds``: prints the CustomResourceDefinitions that unmoor needs."""
 
-from __future__ import annotations
-
 import click
 from click.core import ParameterSource
 
 from unmoor.app.cli.options import CliCommand, output_option, print_yaml
 from unmoor.reports.render.json_output import print_json
+lazy from unmoor.model.crds import definitions
 
 _INSTANCE_NOTE = (
     "unmoor: the output includes the Instance CRD, in which the simulated cloud keeps its "
@@ -55,8 +54,6 @@ def crds(api: str, mode: str, output: str) -> None:
 
     Text output is YAML documents; JSON output is one List.
     """
-    from unmoor.model.crds import definitions  # noqa: PLC0415  # keeps --help fast
-
     items = (definitions.disruption_crd(),) if mode == "beside" else definitions.all_crds(api)
     if mode != "beside":
         click.echo(_INSTANCE_NOTE, err=True)

@@ -1,12 +1,10 @@
 """``unmoor drain``: drains nodes of any cluster with the controller's drain logic."""
 
-from __future__ import annotations
-
 import asyncio
 import sys
 from contextlib import suppress
 from http import HTTPStatus
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import click
 import msgspec
@@ -22,13 +20,24 @@ from unmoor.errors import Failure
 from unmoor.model.formatting import format_names, pluralize
 from unmoor.reports import terminal
 from unmoor.reports.render.json_output import print_json
-
-if TYPE_CHECKING:
-    from unmoor.app.drain.dry_run import NodeDryRun
-    from unmoor.app.drain.progress import DrainPrinter
-    from unmoor.app.drain.runner import DrainResult, NodeDrainer
-    from unmoor.kube.client import KubeApi
-    from unmoor.runtime.ports import Clock
+lazy from unmoor.app import signals
+lazy from unmoor.app.connect import connect
+lazy from unmoor.app.drain.dry_run import NodeDryRun, dry_run_drain, get_node
+lazy from unmoor.app.drain.history import ManualDrain
+lazy from unmoor.app.drain.progress import (
+    DrainPrinter,
+    JsonLinePrinter,
+    LinePrinter,
+    LiveTablePrinter,
+)
+lazy from unmoor.app.drain.runner import DrainPorts, DrainResult, NodeDrainer
+lazy from unmoor.app.observability.logging import configure_logging
+lazy from unmoor.kube.client import KubeApi
+lazy from unmoor.model.config.timing import Timing
+lazy from unmoor.model.kinds import NODES
+lazy from unmoor.runtime.clock import SystemClock
+lazy from unmoor.runtime.ports import ApiError, Clock, Query
+lazy from unmoor.runtime.recorder import EventRecorder
 
 MAX_BLOCKERS_SHOWN = 10
 """The most blockers that the final error lists. The progress output has shown all of them."""
@@ -56,8 +65,6 @@ def _validate_timeout(
         return None
     if timeout_s == 0:
         raise click.BadParameter("must be greater than 0; omit --timeout to wait indefinitely")
-    from unmoor.model.config.timing import Timing  # noqa: PLC0415  # keeps --help fast
-
     min_s = Timing().cordon_propagation_delay_s
     if timeout_s <= min_s:
         raise click.BadParameter(
@@ -155,9 +162,6 @@ def drain(nodes: tuple[str, ...], *, dry_run: bool, **kwargs: Any) -> None:
         raise click.UsageError("specify either NODE... or --selector")
     if options.selector is not None and not options.selector.strip():
         raise click.UsageError("--selector is empty, which would drain every node: name a label")
-    from unmoor.app import signals  # noqa: PLC0415 - heavy
-    from unmoor.app.observability.logging import configure_logging  # noqa: PLC0415 - heavy
-
     configure_logging(level="error", log_format="text")
     if dry_run:
         if asyncio.run(signals.run_until_signal(_dry_run(options))) is None:
@@ -193,9 +197,6 @@ class _DrainSession:
         return True
 
     async def _drain(self) -> None:
-        from unmoor.app.connect import connect  # noqa: PLC0415
-        from unmoor.runtime.clock import SystemClock  # noqa: PLC0415
-
         clock, options = SystemClock(), self._options
         async with connect(options.kubeconfig, options.context, clock) as api:
             options = self._options = await _resolve_selector(api, options)
@@ -209,19 +210,12 @@ class _DrainSession:
 
     async def _check_nodes_exist(self, api: KubeApi) -> None:
         """Check that all nodes exist before the first is modified."""
-        from unmoor.app.drain.dry_run import get_node  # noqa: PLC0415
-
         for name in self._options.nodes:
             await get_node(api, name)
 
     async def _drain_node(
         self, api: KubeApi, clock: Clock, name: str, printer: DrainPrinter
     ) -> DrainResult:
-        from unmoor.app.drain.history import ManualDrain  # noqa: PLC0415
-        from unmoor.app.drain.runner import DrainPorts, NodeDrainer  # noqa: PLC0415
-        from unmoor.model.config.timing import Timing  # noqa: PLC0415
-        from unmoor.runtime.recorder import EventRecorder  # noqa: PLC0415
-
         recorder = EventRecorder(api, clock, component="unmoor-drain")
         recorder_task = asyncio.create_task(recorder.run())
         manual, is_drained = ManualDrain(name, clock.now().wall), False
@@ -311,9 +305,6 @@ class _DrainSession:
 
 async def _resolve_selector(api: KubeApi, options: DrainCliOptions) -> DrainCliOptions:
     """Return the options with the nodes that match now. Nodes that join later are not drained."""
-    from unmoor.model.kinds import NODES  # noqa: PLC0415
-    from unmoor.runtime.ports import ApiError, Query  # noqa: PLC0415
-
     if options.selector is None:
         return options
     try:
@@ -334,18 +325,12 @@ async def _resolve_selector(api: KubeApi, options: DrainCliOptions) -> DrainCliO
 
 
 def _make_printer(output: str) -> DrainPrinter:
-    from unmoor.app.drain.progress import JsonLinePrinter, LinePrinter, LiveTablePrinter  # noqa: PLC0415
-
     if output == "json":
         return JsonLinePrinter()
     return LiveTablePrinter() if sys.stdout.isatty() else LinePrinter()
 
 
 async def _dry_run(options: DrainCliOptions) -> bool:
-    from unmoor.app.connect import connect  # noqa: PLC0415
-    from unmoor.app.drain.dry_run import dry_run_drain  # noqa: PLC0415
-    from unmoor.runtime.clock import SystemClock  # noqa: PLC0415
-
     clock = SystemClock()
     async with connect(options.kubeconfig, options.context, clock) as api:
         options = await _resolve_selector(api, options)

@@ -3,8 +3,6 @@
 An anonymized dump is written only if it yields the same plan as the original.
 """
 
-from __future__ import annotations
-
 import gzip
 import sys
 from pathlib import Path
@@ -24,6 +22,10 @@ from unmoor.errors import Failure
 from unmoor.model.formatting import pluralize
 from unmoor.reports import terminal
 from unmoor.reports.render.json_output import print_json
+lazy from unmoor.reports.dump import verify
+lazy from unmoor.reports.dump.writer import build_anonymizer, encode_dump
+lazy from unmoor.snapshot import completeness
+lazy from unmoor.snapshot import loader as snapshot_loader
 
 STDOUT = "-"
 PRICES_NOT_SAVED = "a dump holds no prices: pass the same source of prices when you read it"
@@ -64,11 +66,6 @@ def dump(
     Only lists objects. Secrets are never requested; environment variables, commands and user data
     are not saved. Read the result with --from.
     """
-    from unmoor.reports.dump import verify  # noqa: PLC0415
-    from unmoor.reports.dump.writer import build_anonymizer, encode_dump  # noqa: PLC0415
-    from unmoor.snapshot import completeness  # noqa: PLC0415
-    from unmoor.snapshot import loader as snapshot_loader  # noqa: PLC0415
-
     if file == STDOUT and sys.stdout.isatty():
         raise click.UsageError("specify a FILE, such as cluster.json.gz, or redirect the output")
     prices = read_prices(source)

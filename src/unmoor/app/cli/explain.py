@@ -1,11 +1,8 @@
 """``unmoor explain``: explains the state of a node, NodeClaim, pod, NodePool or disruption."""
 
-from __future__ import annotations
-
 import gc
 import importlib
 from difflib import get_close_matches
-from typing import TYPE_CHECKING
 
 import click
 
@@ -13,11 +10,16 @@ from unmoor.app.cli.options import CliCommand, output_option
 from unmoor.app.cli.shutdown_options import override_options
 from unmoor.app.cli.source_options import SourceOptions, read_snapshot, set_option, source_options
 from unmoor.errors import ClusterForbidden, Failure
-
-if TYPE_CHECKING:
-    from unmoor.analysis.shutdown_preview import ShutdownOverrides
-    from unmoor.model.state.snapshot import View
-    from unmoor.snapshot.types import ClusterSnapshot
+lazy from unmoor.analysis.explain.setup import add_problems
+lazy from unmoor.analysis.shutdown_preview import ShutdownOverrides
+lazy from unmoor.app.cli import explain_pod
+lazy from unmoor.model.formatting import format_names, join_limited
+lazy from unmoor.model.kinds import KINDS
+lazy from unmoor.model.state.snapshot import View
+lazy from unmoor.reports.render import reports
+lazy from unmoor.snapshot.loader import without_gc
+lazy from unmoor.snapshot.setup import get_setup
+lazy from unmoor.snapshot.types import ClusterSnapshot
 
 _KIND_ALIASES = {kind: kind for kind in ("node", "pod", "disruption")} | {
     "no": "node",
@@ -76,11 +78,6 @@ def explain(
     cut off, using the configuration that its agent reports or --config and the shutdown flags. For
     a node that is down, it shows what happens next to its pods and volumes.
     """
-    from unmoor.analysis.explain.setup import add_problems  # noqa: PLC0415
-    from unmoor.reports.render import reports  # noqa: PLC0415 - heavy
-    from unmoor.snapshot.loader import without_gc  # noqa: PLC0415
-    from unmoor.snapshot.setup import get_setup  # noqa: PLC0415
-
     if target == ("shutdown",):
         raise click.UsageError(
             "expected shutdown node/NAME; `unmoor check` lists nodes that are down"
@@ -125,8 +122,6 @@ def _find_subject(
     output: str,
 ) -> tuple[ClusterSnapshot, object] | None:
     """Return None for a pod that the cluster does not show, once its past has been printed."""
-    from unmoor.app.cli import explain_pod  # noqa: PLC0415 - heavy
-
     kind, kind_arg = kinds
     try:
         snapshot = read_snapshot(source, edits=edits, reads_warnings=True)
@@ -146,9 +141,6 @@ def _find_subject(
 def _resolve_object(
     view: View, kind: str, kind_arg: str, parts: list[str], warnings: list[str]
 ) -> object:
-    from unmoor.model.formatting import format_names, join_limited  # noqa: PLC0415
-    from unmoor.model.kinds import KINDS  # noqa: PLC0415 - heavy
-
     resource, full_name = KINDS[kind.title().replace("_", "")], "/".join(parts)
     namespace, _, name = full_name.rpartition("/")
     if kind == "pod" and not namespace:

@@ -1,7 +1,5 @@
 """``unmoor explain pod`` for a pod that is gone, or for a user with access to one namespace."""
 
-from __future__ import annotations
-
 import asyncio
 from datetime import datetime
 

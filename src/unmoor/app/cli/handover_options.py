@@ -5,30 +5,37 @@ to go on. With ``--yes``, ``-o json`` or redirected input or output, it only war
 of a halt that has not ended.
 """
 
-from __future__ import annotations
-
 import json
 import sys
 from collections import Counter
-from collections.abc import Iterable
-from typing import TYPE_CHECKING, NamedTuple
+from collections.abc import Callable, Iterable
+from typing import Any, NamedTuple
+lazy import asyncio
+lazy from difflib import ndiff
 
 import click
+lazy import msgspec
+lazy from msgspec.structs import replace
 
-from unmoor.app.cli.options import F, cluster_options, output_option, print_yaml
+from unmoor.app.cli.options import cluster_options, output_option, print_yaml
 from unmoor.app.cli.source_options import status_line
 from unmoor.model import names
 from unmoor.model.config.settings import CONFIG_MAP_NAME, NAMESPACE
 from unmoor.model.formatting import MAX_LISTED_NAMES, format_names
 from unmoor.reports import terminal
 from unmoor.reports.render.json_output import print_json
-
-if TYPE_CHECKING:
-    from unmoor.analysis.check.adoption import Difference
-    from unmoor.app.adoption_check import AdoptionReport
-    from unmoor.app.handover import Action, PoolChange
-    from unmoor.model.core.meta import JSON
-    from unmoor.runtime.ports import Api, Clock
+lazy from unmoor.analysis.check.adoption import CLUSTER_RULES, Difference
+lazy from unmoor.app import handover
+lazy from unmoor.app.adoption_check import AdoptionReport, check_pools, check_writes
+lazy from unmoor.app.connect import connect
+lazy from unmoor.app.handover import Action, PoolChange
+lazy from unmoor.app.release_check import ReleaseCheck
+lazy from unmoor.model.core.meta import JSON
+lazy from unmoor.reports.render.reports import format_application_findings
+lazy from unmoor.runtime.clock import SystemClock
+lazy from unmoor.runtime.ports import Api, Clock
+lazy from unmoor.snapshot.loader import without_gc
+lazy from unmoor.snapshot.types import Inventory
 
 _REFUSED = {"adopt": "is not adopted", "release": "is not released"}
 _UNCHANGED = {"adopt": "is already adopted", "release": "is not adopted"}
@@ -65,7 +72,7 @@ class HandoverOptions(NamedTuple):
     settings_name: str = CONFIG_MAP_NAME
 
 
-def handover_options(function: F) -> F:
+def handover_options[F: Callable[..., Any]](function: F) -> F:
     """Add the parameters that ``HandoverOptions`` lists."""
     function = cluster_options(output_option(function))
     for option in (
@@ -86,8 +93,6 @@ def handover_options(function: F) -> F:
 
 def run_handover(action: Action, options: HandoverOptions) -> None:
     """Change the pools and print the changes, including those that were made before an error."""
-    import asyncio  # noqa: PLC0415 - keeps --help fast
-
     if bool(options.pools) == options.all_pools:
         raise click.UsageError("specify either nodepool/NAME or --all")
     pool_names = [parse_pool_name(value) for value in options.pools]
@@ -114,9 +119,6 @@ async def _check_release(
     api: Api, clock: Clock, pools: list[JSON], options: HandoverOptions
 ) -> list[str]:
     """Print and return the warnings about halts and pauses. Raises _UnconfirmedError."""
-    from unmoor.app.release_check import ReleaseCheck  # noqa: PLC0415
-    from unmoor.snapshot.types import Inventory  # noqa: PLC0415
-
     with status_line() as progress:
         inventory = Inventory((options.namespace, options.settings_name), progress=progress)
         check = ReleaseCheck(api, clock, inventory)
@@ -140,13 +142,6 @@ def parse_pool_name(value: str, kinds: tuple[str, ...] = ("nodepool",)) -> str:
 async def _run(
     action: Action, pool_names: list[str], options: HandoverOptions, *, is_confirmed: bool = False
 ) -> None:
-    import msgspec  # noqa: PLC0415
-
-    from unmoor.analysis.check.adoption import CLUSTER_RULES  # noqa: PLC0415
-    from unmoor.app import handover  # noqa: PLC0415
-    from unmoor.app.connect import connect  # noqa: PLC0415 - imports aiohttp
-    from unmoor.runtime.clock import SystemClock  # noqa: PLC0415
-
     changes: list[PoolChange] = []
     is_dry, clock = options.dry_run or options.print_patch, SystemClock()
     how = handover.ChangeOptions(
@@ -192,8 +187,6 @@ async def _run(
 
 
 def _with_surges(change: PoolChange, report: AdoptionReport) -> PoolChange:
-    from msgspec.structs import replace  # noqa: PLC0415
-
     surging = tuple(sorted(report.surging.get(change.name, ())))
     passed = report.passed_pdbs.get(change.name, ())
     skewed = report.skewed.get(change.name, ())
@@ -203,8 +196,6 @@ def _with_surges(change: PoolChange, report: AdoptionReport) -> PoolChange:
 
 
 def _print_risks(changes: list[PoolChange], report: AdoptionReport, *, err: bool) -> None:
-    from unmoor.reports.render.reports import format_application_findings  # noqa: PLC0415
-
     if any(change.surging_deployments for change in changes):
         terminal.echo_wrapped(_SURGE_RISKS, err=err)
     for line in format_application_findings(report.findings):
@@ -214,10 +205,6 @@ def _print_risks(changes: list[PoolChange], report: AdoptionReport, *, err: bool
 async def _check_pools(
     api: Api, clock: Clock, pools: list[JSON], options: HandoverOptions
 ) -> AdoptionReport:
-    from unmoor.app.adoption_check import AdoptionReport, check_pools, check_writes  # noqa: PLC0415
-    from unmoor.snapshot.loader import without_gc  # noqa: PLC0415
-    from unmoor.snapshot.types import Inventory  # noqa: PLC0415
-
     if not pools:
         return AdoptionReport()
     with status_line() as progress, without_gc():
@@ -285,8 +272,6 @@ def _print_change(action: Action, change: PoolChange, options: HandoverOptions) 
 
 
 def _print_budgets(change: PoolChange) -> None:
-    from difflib import ndiff  # noqa: PLC0415  # only needed here
-
     before, after = (
         [f"budget {json.dumps(budget, sort_keys=True)}" for budget in budgets]
         for budgets in (change.budgets_before, change.budgets_after)

@@ -1,19 +1,23 @@
 """``unmoor history``: lists past commands with their savings, or the pods that they moved."""
 
-from __future__ import annotations
-
 import re
 from datetime import UTC, datetime
-from typing import TYPE_CHECKING, Any, NamedTuple
+from typing import Any, NamedTuple
 
 import click
 
 from unmoor.app.cli.options import DURATION, CliCommand, parse_node_name
 from unmoor.app.cli.source_options import SourceOptions, read_snapshot, source_options
-
-if TYPE_CHECKING:
-    from unmoor.analysis.usage_report import UsageReport
-    from unmoor.snapshot.types import ClusterSnapshot
+lazy from unmoor.analysis import pool_history, usage_report
+lazy from unmoor.analysis.history import build_entries, list_commands, sum_entries
+lazy from unmoor.analysis.move_history import MoveFilter, build_move_history
+lazy from unmoor.analysis.plan.build import describe_commitments
+lazy from unmoor.analysis.usage_report import UsageReport
+lazy from unmoor.model.usage_record import RecordError
+lazy from unmoor.policy.context import bill
+lazy from unmoor.reports import terminal
+lazy from unmoor.reports.render import history_text, move_output, reports
+lazy from unmoor.snapshot.types import ClusterSnapshot
 
 
 class TimeParam(click.ParamType[float | datetime]):
@@ -112,10 +116,6 @@ def _resolve_time(snapshot: ClusterSnapshot, time: float | datetime | None) -> d
 
 
 def _print_moves(snapshot: ClusterSnapshot, options: HistoryOptions) -> None:
-    from unmoor.analysis.move_history import MoveFilter, build_move_history  # noqa: PLC0415 - heavy
-    from unmoor.reports import terminal  # noqa: PLC0415
-    from unmoor.reports.render import move_output, reports  # noqa: PLC0415 - heavy
-
     since, until = (_resolve_time(snapshot, time) for time in (options.since, options.until))
     if since and until and until < since:
         raise click.UsageError("--until is before --since, so no move can match")
@@ -134,12 +134,6 @@ def _print_moves(snapshot: ClusterSnapshot, options: HistoryOptions) -> None:
 
 
 def _print_commands(snapshot: ClusterSnapshot, options: HistoryOptions) -> None:
-    from unmoor.analysis import pool_history  # noqa: PLC0415 - heavy
-    from unmoor.analysis.history import build_entries, list_commands, sum_entries  # noqa: PLC0415
-    from unmoor.analysis.plan.build import describe_commitments  # noqa: PLC0415
-    from unmoor.policy.context import bill  # noqa: PLC0415
-    from unmoor.reports.render import history_text, reports  # noqa: PLC0415 - heavy
-
     start, node, output = _resolve_time(snapshot, options.since), options.node, options.output
     view, moment = snapshot.store, snapshot.moment
     commands = list_commands(view, start)
@@ -160,10 +154,6 @@ def _print_commands(snapshot: ClusterSnapshot, options: HistoryOptions) -> None:
 
 def _read_measured(snapshot: ClusterSnapshot) -> UsageReport | None:
     """The commands are worth listing even if the record cannot be read."""
-    from unmoor.analysis import usage_report  # noqa: PLC0415 - heavy
-    from unmoor.model.usage_record import RecordError  # noqa: PLC0415
-    from unmoor.reports import terminal  # noqa: PLC0415
-
     view, problem = snapshot.store, snapshot.record_problem
     try:
         if not problem:

@@ -1,7 +1,5 @@
 """``unmoor infra``: prints the cloud resources that the controller needs."""
 
-from __future__ import annotations
-
 import re
 
 import click

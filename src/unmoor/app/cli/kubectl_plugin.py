@@ -1,8 +1,8 @@
 """The two programs through which kubectl runs and completes ``kubectl unmoor``."""
 
-from __future__ import annotations
-
 import sys
+
+lazy from click.shell_completion import ShellComplete
 
 from unmoor.app.cli import main
 from unmoor.app.cli.options import PLUGIN_NAME
@@ -18,8 +18,6 @@ def run() -> None:
 
 def complete() -> None:
     """Print the completions of the last argument, one on each line."""
-    from click.shell_completion import ShellComplete  # noqa: PLC0415  # only needed here
-
     *words, incomplete = sys.argv[1:] or [""]
     items = ShellComplete(main, {}, PLUGIN_NAME, "").get_completions(words, incomplete)
     values = [item.value for item in items if item.type == "plain"]

@@ -5,22 +5,27 @@ an unreachable server) prints the object, the value and the remedy to stderr; a 
 a bug. No adapter is imported before a command runs.
 """
 
-from __future__ import annotations
-
 import errno
 import re
 import sys
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import contextmanager
 from math import isfinite
-from typing import TYPE_CHECKING, Any, TypeVar
+from pathlib import Path
+from typing import Any
+lazy import asyncio
 
 import click
+lazy import yaml
 
 from unmoor.errors import Failure
-
-if TYPE_CHECKING:
-    from unmoor.model.cloudprovider.pricing import PriceBook
+lazy from unmoor.app.karpenter import read_prices
+lazy from unmoor.app.redfish.config import RedfishConfig, RedfishError
+lazy from unmoor.app.redfish.fencing import RedfishFencing
+lazy from unmoor.cloud import fencing
+lazy from unmoor.model import duration
+lazy from unmoor.model.cloudprovider.pricing import PriceBook
+lazy from unmoor.runtime.clock import SystemClock
 
 EXIT_CODES = "Exit codes: 0 success, 1 failure, 2 usage error."
 
@@ -65,8 +70,6 @@ _UNBREAKABLE_HYPHEN = "\N{NON-BREAKING HYPHEN}"
 EXAMPLE_COLUMNS = 80
 _SHELL_WORD = re.compile(r"""(?:--[\w-]+ (?!-))?(?:'[^']*'|"[^"]*"|\S)+""")
 """A word of a command line, or a flag with its value."""
-
-F = TypeVar("F", bound=Callable[..., Any])
 
 
 class _HelpFormatter(click.HelpFormatter):
@@ -207,7 +210,7 @@ def _wrap_example(example: str, indent: int) -> str:
     return f"{continuation}\n".join(lines)
 
 
-def output_option(function: F) -> F:
+def output_option[F: Callable[..., Any]](function: F) -> F:
     """Add ``-o text|json`` as the parameter ``output``."""
     return click.option(
         "-o",
@@ -219,7 +222,7 @@ def output_option(function: F) -> F:
     )(function)
 
 
-def price_options(function: F) -> F:
+def price_options[F: Callable[..., Any]](function: F) -> F:
     """Add ``--prices`` and ``--keep-rest``, which override instance prices."""
     function = click.option(
         "--keep-rest",
@@ -239,7 +242,7 @@ def price_options(function: F) -> F:
     )(function)
 
 
-def karpenter_metrics_option(function: F) -> F:
+def karpenter_metrics_option[F: Callable[..., Any]](function: F) -> F:
     """Add ``--karpenter-metrics``, whose value goes to :func:`read_karpenter_prices`."""
     return click.option(
         "--karpenter-metrics",
@@ -260,14 +263,10 @@ def read_karpenter_prices(
         return None
     if has_prices:
         raise click.UsageError("--karpenter-metrics cannot be combined with --prices")
-    import asyncio  # noqa: PLC0415  # keeps --help fast
-
-    from unmoor.app.karpenter import read_prices  # noqa: PLC0415 - imports aiohttp
-
     return asyncio.run(read_prices(source, kubeconfig, context))
 
 
-def cluster_options(function: F) -> F:
+def cluster_options[F: Callable[..., Any]](function: F) -> F:
     function = click.option(
         "--context",
         default="",
@@ -284,7 +283,7 @@ def cluster_options(function: F) -> F:
     )(function)
 
 
-def log_options(function: F) -> F:
+def log_options[F: Callable[..., Any]](function: F) -> F:
     function = click.option(
         "--log-format",
         type=click.Choice(["auto", "json", "text", "terminal"]),
@@ -305,7 +304,7 @@ def log_options(function: F) -> F:
     )(function)
 
 
-def fencing_option(function: F) -> F:
+def fencing_option[F: Callable[..., Any]](function: F) -> F:
     """Add ``--fencing``; the parameter is the loaded plug-in, or None."""
     function = click.option(
         "--redfish-config",
@@ -335,8 +334,6 @@ def _load_fencing(context: click.Context, _option: click.Parameter, value: str |
         return _load_redfish(path)
     if not value:
         return None
-    from unmoor.cloud import fencing  # noqa: PLC0415  # keeps --help fast
-
     try:
         return fencing.load(value)
     except fencing.PluginError as error:
@@ -344,14 +341,9 @@ def _load_fencing(context: click.Context, _option: click.Parameter, value: str |
 
 
 def _load_redfish(path: str) -> object:
-    from pathlib import Path  # noqa: PLC0415
-
-    from unmoor.app.redfish import config, fencing  # noqa: PLC0415  # imports aiohttp
-    from unmoor.runtime.clock import SystemClock  # noqa: PLC0415
-
     try:
-        return fencing.RedfishFencing(config.RedfishConfig(Path(path)), SystemClock())
-    except config.RedfishError as error:
+        return RedfishFencing(RedfishConfig(Path(path)), SystemClock())
+    except RedfishError as error:
         raise click.BadParameter(str(error), param_hint="'--redfish-config'") from None
 
 
@@ -367,8 +359,6 @@ def parse_node_name(value: str) -> str:
 
 def print_yaml(documents: Iterable[object]) -> None:
     """Print YAML documents without anchors or aliases."""
-    import yaml  # noqa: PLC0415  # keeps --help fast
-
     base: Any = getattr(yaml, "CSafeDumper", yaml.SafeDumper)
 
     class NoAliasDumper(base):  # type: ignore[misc]  # the base class depends on libyaml
@@ -388,8 +378,6 @@ class DurationParam(click.ParamType[float]):
     def convert(
         self, value: Any, param: click.Parameter | None, ctx: click.Context | None
     ) -> float:
-        from unmoor.model import duration  # noqa: PLC0415  # keeps --help fast
-
         if isinstance(value, int | float):
             return float(value)
         try:
@@ -421,7 +409,7 @@ class FiniteRange(click.FloatRange):
 def handle_expected_errors() -> Iterator[None]:
     try:
         yield
-    except (click.ClickException, click.exceptions.Exit, click.Abort):
+    except click.ClickException, click.exceptions.Exit, click.Abort:
         raise
     except ExceptionGroup as group:
         leaves = list(_flatten(group))

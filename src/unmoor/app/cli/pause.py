@@ -1,7 +1,5 @@
 """``unmoor pause``: stops the voluntary disruption of pools or of the whole cluster."""
 
-from __future__ import annotations
-
 import getpass
 from contextlib import suppress
 from typing import Any
@@ -10,6 +8,8 @@ import click
 
 from unmoor.app.cli.options import CliCommand
 from unmoor.app.cli.pause_options import PauseOptions, pause_options, run_pause
+lazy from unmoor.policy.modes.pause import make_pause, parse_end
+lazy from unmoor.runtime.clock import wall_time
 
 
 @click.command(
@@ -43,9 +43,6 @@ def pause(reason: str, end: str | None, by: str | None, **kwargs: Any) -> None:
     settings ConfigMap, which also covers pools that are created later. Karpenter reads neither, so
     it goes on disrupting the pools that are not adopted.
     """
-    from unmoor.policy.modes.pause import make_pause, parse_end  # noqa: PLC0415 - keeps --help fast
-    from unmoor.runtime.clock import wall_time  # noqa: PLC0415
-
     try:
         until = None if end is None else parse_end(end, wall_time())
     except ValueError as error:

@@ -1,11 +1,12 @@
 """The arguments and the output that ``unmoor pause`` and ``unmoor resume`` share."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
-from typing import TYPE_CHECKING, Any, NamedTuple
+from datetime import datetime
+from typing import Any, NamedTuple
+lazy import asyncio
 
 import click
+lazy import msgspec
 
 from unmoor.app.cli.handover_options import parse_pool_name
 from unmoor.app.cli.options import cluster_options, output_option
@@ -13,13 +14,14 @@ from unmoor.app.cli.source_options import settings_options, status_line
 from unmoor.model.formatting import escape_unprintable, format_names
 from unmoor.reports import terminal
 from unmoor.reports.render.json_output import print_json
-
-if TYPE_CHECKING:
-    from datetime import datetime
-
-    from unmoor.app.pause import PauseChange, Pauser
-    from unmoor.policy.modes.pause import Pause
-    from unmoor.runtime.ports import Clock
+lazy from unmoor.app import pause_report
+lazy from unmoor.app.connect import connect
+lazy from unmoor.app.pause import CLUSTER, PauseChange, Pauser, PauseRequest
+lazy from unmoor.model.duration import format_rounded
+lazy from unmoor.model.kinds import CONFIG_MAPS
+lazy from unmoor.policy.modes.pause import Pause
+lazy from unmoor.runtime.clock import SystemClock
+lazy from unmoor.runtime.ports import Clock
 
 _NOT_STOPPED = (
     "A pause does not stop interruptions, deletions by hand, or Karpenter's own expiration and "
@@ -59,8 +61,6 @@ def pause_options(function: Callable[..., Any]) -> Callable[..., Any]:
 
 def run_pause(wanted: Pause | None, options: PauseOptions) -> None:
     """Set this pause, or remove the pause if it is None. Print what was done before any error."""
-    import asyncio  # noqa: PLC0415 - keeps --help fast
-
     if bool(options.pools) == options.all_pools:
         raise click.UsageError("specify either nodepool/NAME or --all")
     kinds = ("nodepool", "provisioner")
@@ -68,13 +68,6 @@ def run_pause(wanted: Pause | None, options: PauseOptions) -> None:
 
 
 async def _run(wanted: Pause | None, pool_names: list[str], options: PauseOptions) -> None:
-    import msgspec  # noqa: PLC0415
-
-    from unmoor.app.connect import connect  # noqa: PLC0415 - imports aiohttp
-    from unmoor.app.pause import Pauser, PauseRequest  # noqa: PLC0415
-    from unmoor.model.kinds import CONFIG_MAPS  # noqa: PLC0415
-    from unmoor.runtime.clock import SystemClock  # noqa: PLC0415
-
     settings, clock = CONFIG_MAPS.ref(options.settings_name, options.namespace), SystemClock()
     request = PauseRequest(wanted, pool_names, settings, options.dry_run, options.force)
     async with connect(options.kubeconfig, options.context, clock) as api:
@@ -101,8 +94,6 @@ async def _run(wanted: Pause | None, pool_names: list[str], options: PauseOption
 async def _change_and_report(
     pauser: Pauser, server_clock: Clock, report: dict[str, Any], *, is_text: bool
 ) -> None:
-    from unmoor.app import pause_report  # noqa: PLC0415
-
     request = pauser.request
     running = await pause_report.list_running(pauser) if request.pause else None
     async for change in pauser.change():
@@ -140,9 +131,6 @@ def _format_list(title: str, items: list[str], empty: str) -> list[str]:
 
 def _format_change(change: PauseChange, now: datetime, *, is_dry_run: bool) -> list[str]:
     """A pool is never called resumed, since the cluster's pause may still hold it."""
-    from unmoor.app.pause import CLUSTER  # noqa: PLC0415
-    from unmoor.model.duration import format_rounded  # noqa: PLC0415
-
     subject = "the cluster" if change.target == CLUSTER else change.target
     is_unchanged = change.result == "unchanged"
     is_pending = is_dry_run and not is_unchanged

@@ -1,7 +1,5 @@
 """``unmoor plan``: shows the nodes to remove, their order, the savings and the blockers."""
 
-from __future__ import annotations
-
 import gc
 import sys
 from collections.abc import Callable, Iterator
@@ -19,7 +17,7 @@ from unmoor.analysis.plan.planner import DEFAULT_WAIT_S, PlanScope
 from unmoor.analysis.plan.projection import Projection
 from unmoor.analysis.plan.schema import PlanDocument, PlanIgnoredInput, with_digest
 from unmoor.analysis.rollout.failures import correct_plan
-from unmoor.app.cli.options import DURATION, CliCommand, F
+from unmoor.app.cli.options import DURATION, CliCommand
 from unmoor.app.cli.source_options import (
     SourceOptions,
     read_snapshot,
@@ -40,6 +38,7 @@ from unmoor.reports.plan_estimates import complete_plan
 from unmoor.snapshot import overrides
 from unmoor.snapshot.loader import consolidation_hint, controller_note, with_rare_gc, without_gc
 from unmoor.snapshot.types import ClusterSnapshot
+lazy from unmoor.reports.render import page, plan_markdown, plan_text
 
 
 class _PlanOptions(NamedTuple):
@@ -56,7 +55,9 @@ class _PlanOptions(NamedTuple):
     at: str
 
 
-def _repeatable_option(flag: str, name: str, metavar: str, description: str) -> Callable[[F], F]:
+def _repeatable_option[F: Callable[..., Any]](
+    flag: str, name: str, metavar: str, description: str
+) -> Callable[[F], F]:
     return click.option(
         flag, name, multiple=True, metavar=metavar, help=f"{description} May be repeated."
     )
@@ -157,16 +158,10 @@ def plan(source: SourceOptions, output: str, *, verbose: bool, **kwargs: Any) ->
     if output == "json":
         click.echo(escape_json(msgspec.json.encode(with_digest(result))))
     elif output == "html":
-        from unmoor.reports.render import page  # noqa: PLC0415 - only for this output
-
         click.echo(page.render_page(result).encode())
     elif output == "markdown":
-        from unmoor.reports.render import plan_markdown  # noqa: PLC0415 - only for this output
-
         click.echo(plan_markdown.render_markdown(result, is_verbose=verbose).encode())
     else:
-        from unmoor.reports.render import plan_text  # noqa: PLC0415 - rich is slow to import
-
         plan_text.print_plan(result, is_verbose=verbose)
 
 
@@ -199,8 +194,6 @@ def _build_plan(
     gc.freeze()  # A collection in a forked process would copy every page that it visits.
     with ExitStack() as screen, status_line() as progress:
         if shows_draft:
-            from unmoor.reports.render import plan_text  # noqa: PLC0415 - rich is slow to import
-
             described = _describe_input(draft.document, snapshot, projection, warnings)
             screen.enter_context(plan_text.showing_draft(described))
         original = _baseline_projection(snapshot, options)

@@ -1,8 +1,6 @@
 """``unmoor power``: tests a fencing plug-in before a node depends on it."""
 
-from __future__ import annotations
-
-from typing import TYPE_CHECKING
+lazy import asyncio
 
 import click
 
@@ -16,9 +14,8 @@ from unmoor.app.cli.options import (
 from unmoor.errors import Failure
 from unmoor.reports import terminal
 from unmoor.reports.render.json_output import print_json
-
-if TYPE_CHECKING:
-    from unmoor.runtime.ports import Fencing
+lazy from unmoor.app.power import read_power_states
+lazy from unmoor.runtime.ports import Fencing
 
 
 @click.command(
@@ -40,10 +37,6 @@ def power(
     The controller queries only nodes that are down, so use this to find a wrong address or password
     in advance. It changes nothing. It fails if a state is unknown, or if a Ready node reads as off.
     """
-    import asyncio  # noqa: PLC0415 - keeps --help fast
-
-    from unmoor.app.power import read_power_states  # noqa: PLC0415 - imports aiohttp
-
     if fencing is None:
         raise click.UsageError("name the plug-in to test with --fencing")
     selected = set(map(parse_node_name, nodes))

@@ -1,14 +1,13 @@
 """The options that locate a Prometheus server, and the client that they describe."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import click
 
-if TYPE_CHECKING:
-    from unmoor.app.operator.prometheus import PrometheusClient
+lazy from unmoor.app.operator import prometheus
+lazy from unmoor.app.operator.prometheus import PrometheusClient
+lazy from unmoor.runtime.ports import Unreachable
 
 
 def prometheus_options(url_help: str) -> Callable[[Callable[..., Any]], Callable[..., Any]]:
@@ -56,9 +55,6 @@ def prometheus_options(url_help: str) -> Callable[[Callable[..., Any]], Callable
 
 def build_prometheus_client(kwargs: dict[str, Any], timeout_s: float = 0.0) -> PrometheusClient:
     """Check and remove the flags. No message repeats a value, since it may hold a secret."""
-    from unmoor.app.operator import prometheus  # noqa: PLC0415 - heavy
-    from unmoor.runtime.ports import Unreachable  # noqa: PLC0415
-
     url, lines = kwargs.pop("prometheus_url"), kwargs.pop("prometheus_headers")
     token_file, file = kwargs.pop("prometheus_token_file"), kwargs.pop("prometheus_headers_file")
     for flag, value in (("token-file", token_file), ("header", lines), ("headers-file", file)):

@@ -1,7 +1,5 @@
 """``unmoor release``: returns the voluntary disruption of NodePools to Karpenter."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import click

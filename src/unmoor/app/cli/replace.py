@@ -1,9 +1,8 @@
 """``unmoor replace``: asks the controller to replace a node."""
 
-from __future__ import annotations
-
 from http import HTTPStatus
-from typing import TYPE_CHECKING, Any, NamedTuple
+from typing import Any, NamedTuple
+lazy import asyncio
 
 import click
 
@@ -13,10 +12,12 @@ from unmoor.errors import Failure
 from unmoor.model import names
 from unmoor.reports import terminal
 from unmoor.reports.render.json_output import print_json
-
-if TYPE_CHECKING:
-    from unmoor.model.core.node import Node
-    from unmoor.runtime.ports import Api
+lazy from unmoor.app.connect import connect
+lazy from unmoor.model import handover
+lazy from unmoor.model.core.node import Node
+lazy from unmoor.model.kinds import NODE_POOLS, NODES, object_ref
+lazy from unmoor.runtime.clock import SystemClock
+lazy from unmoor.runtime.ports import Api, ApiError, Query
 
 _MESSAGES = {
     "requested": "node/{0} is marked for replacement; follow it with unmoor explain node/{0}",
@@ -63,8 +64,6 @@ def replace(node: str, **kwargs: Any) -> None:
     Budgets, do-not-disrupt annotations and the PDBs of ready pods apply, but the alert query does
     not. The pool needs no repair rules.
     """
-    import asyncio  # noqa: PLC0415 - keeps --help fast
-
     options = ReplaceOptions(node=parse_node_name(node), **kwargs)
     result, warnings = asyncio.run(_run(options))
     for warning in warnings:
@@ -78,18 +77,12 @@ def replace(node: str, **kwargs: Any) -> None:
 
 
 async def _run(options: ReplaceOptions) -> tuple[str, list[str]]:
-    from unmoor.app.connect import connect  # noqa: PLC0415 - imports aiohttp
-    from unmoor.runtime.clock import SystemClock  # noqa: PLC0415
-
     async with connect(options.kubeconfig, options.context, SystemClock()) as api:
         return await annotate_node(api, options)
 
 
 async def annotate_node(api: Api, options: ReplaceOptions) -> tuple[str, list[str]]:
     """Set or remove the annotation. Return a key of ``_MESSAGES``, and the warnings."""
-    from unmoor.model.kinds import NODES, object_ref  # noqa: PLC0415
-    from unmoor.runtime.ports import ApiError, Query  # noqa: PLC0415
-
     subject = f"node/{options.node}"
     try:
         page = await api.list(NODES, Query(fields=f"metadata.name={options.node}"))
@@ -115,10 +108,6 @@ def _check_cancel(node: Node) -> list[str]:
 
 async def _check_request(api: Api, node: Node) -> list[str]:
     """Refuse a node that no controller would replace, and return the warnings for another."""
-    from unmoor.model import handover  # noqa: PLC0415
-    from unmoor.model.kinds import NODE_POOLS  # noqa: PLC0415
-    from unmoor.runtime.ports import ApiError  # noqa: PLC0415
-
     if node.is_deleting and not node.disruption:  # A command's drain may still wait for a window.
         raise Failure(f"node/{node.name} is already being deleted")
     if not (pool_name := node.node_pool_name):

@@ -1,21 +1,24 @@
 """``unmoor report``: compares each pool before and after its adoption, from the daily record."""
 
-from __future__ import annotations
-
 from datetime import date, datetime
-from typing import TYPE_CHECKING
 
 import click
+lazy import msgspec
+lazy from msgspec.structs import replace
 
 from unmoor.app.bundled import find_example
 from unmoor.app.cli.handover_options import parse_pool_name
 from unmoor.app.cli.options import CliCommand
 from unmoor.app.cli.source_options import SourceOptions, read_snapshot, source_options
-
-if TYPE_CHECKING:
-    from unmoor.analysis.usage_report import UsageReport
-    from unmoor.model.usage_record import Record
-    from unmoor.snapshot.types import ClusterSnapshot
+lazy from unmoor.analysis import usage_report
+lazy from unmoor.analysis.usage_report import UsageReport, read_record, rename_pool
+lazy from unmoor.errors import Failure
+lazy from unmoor.model.formatting import join_limited
+lazy from unmoor.model.usage_record import Record, RecordError
+lazy from unmoor.reports import terminal
+lazy from unmoor.reports.render import usage_output, usage_wording
+lazy from unmoor.reports.render.json_output import print_json
+lazy from unmoor.snapshot.types import ClusterSnapshot
 
 SAMPLE_RECORD = "sample-record.json"
 SAMPLE_NOTE = "The sample's record is made up. It is not a measurement of unmoor."
@@ -74,9 +77,6 @@ def report(
     memory at constant prices, and per pod. The pools that are not adopted serve as a control. Reads
     the daily record that an observing or acting controller keeps for 90 days. Read-only.
     """
-    from unmoor.analysis import usage_report  # noqa: PLC0415 - heavy
-    from unmoor.errors import Failure  # noqa: PLC0415
-
     if source.prices or source.commitments or source.karpenter_metrics:
         raise click.UsageError(
             "the record has the controller's prices of each day, which cannot be changed "
@@ -102,12 +102,6 @@ def report(
 
 
 def _print(result: UsageReport, output: str, *, is_sample: bool) -> None:
-    import msgspec  # noqa: PLC0415
-
-    from unmoor.reports import terminal  # noqa: PLC0415
-    from unmoor.reports.render import usage_output, usage_wording  # noqa: PLC0415 - heavy
-    from unmoor.reports.render.json_output import print_json  # noqa: PLC0415
-
     if output == "text":
         terminal.echo_lines(usage_output.format_text(result))
     elif output == "json":
@@ -124,12 +118,6 @@ def _print(result: UsageReport, output: str, *, is_sample: bool) -> None:
 
 
 def _read_record(snapshot: ClusterSnapshot, *, is_sample: bool) -> Record:
-    import msgspec  # noqa: PLC0415
-
-    from unmoor.analysis.usage_report import read_record  # noqa: PLC0415 - heavy
-    from unmoor.errors import Failure  # noqa: PLC0415
-    from unmoor.model.usage_record import Record, RecordError  # noqa: PLC0415
-
     if is_sample:
         # The sample cluster has not been adopted, so the other commands must not see this record.
         click.echo(SAMPLE_NOTE, err=True)
@@ -144,11 +132,6 @@ def _read_record(snapshot: ClusterSnapshot, *, is_sample: bool) -> Record:
 
 def _select(result: UsageReport, names: list[str]) -> UsageReport:
     """Return the report of these pools. The others still serve as the control."""
-    from msgspec.structs import replace  # noqa: PLC0415
-
-    from unmoor.errors import Failure  # noqa: PLC0415
-    from unmoor.model.formatting import join_limited  # noqa: PLC0415
-
     recorded = [pool.pool for pool in result.pools]
     if missing := [name for name in names if name not in recorded]:
         raise Failure(
@@ -158,9 +141,6 @@ def _select(result: UsageReport, names: list[str]) -> UsageReport:
 
 
 def _rename(record: Record, pair: str) -> Record:
-    from unmoor.analysis.usage_report import rename_pool  # noqa: PLC0415 - heavy
-    from unmoor.model.formatting import join_limited  # noqa: PLC0415
-
     old, _, new = (part.removeprefix("nodepool/") for part in pair.partition("="))
     if old == new or not {old, new} <= record.pools.keys():
         recorded = join_limited(sorted(record.pools)) or "none"

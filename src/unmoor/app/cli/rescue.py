@@ -1,10 +1,8 @@
 """``unmoor rescue``: frees the pods and volumes of a powered-off node."""
 
-from __future__ import annotations
-
 import asyncio
 import sys
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import click
 import msgspec
@@ -20,11 +18,14 @@ from unmoor.app.cli.options import (
 from unmoor.errors import Failure
 from unmoor.reports import terminal
 from unmoor.reports.render.json_output import print_json
-
-if TYPE_CHECKING:
-    from unmoor.app.rescue import RescueRunner
-    from unmoor.lifecycle.shutdown.rescue import RescueCheck
-    from unmoor.runtime.ports import Fencing
+lazy from unmoor.app import signals
+lazy from unmoor.app.connect import connect
+lazy from unmoor.app.observability.logging import configure_logging
+lazy from unmoor.app.rescue import RescuePorts, RescueRunner
+lazy from unmoor.cloud.simulated.provider import SimulatedCloud
+lazy from unmoor.lifecycle.shutdown.rescue import RescueCheck, RescueRequest
+lazy from unmoor.runtime.clock import SystemClock
+lazy from unmoor.runtime.ports import Fencing
 
 _FINAL_MESSAGES = {
     "tainting": "node/{0} would be tainted; nothing was changed",
@@ -109,8 +110,6 @@ def rescue(node: str, **kwargs: Any) -> None:
 
     Run it again at any time to resume. Once the node has recovered, it offers to remove the taint.
     """
-    from unmoor.app.observability.logging import configure_logging  # noqa: PLC0415 - heavy
-
     configure_logging(level="error", log_format="text")
     options = RescueOptions(node=parse_node_name(node), **kwargs)
     can_prompt = options.output == "text" and not options.dry_run and sys.stdin.isatty()
@@ -119,8 +118,6 @@ def rescue(node: str, **kwargs: Any) -> None:
 
 
 def _run_once(options: RescueOptions) -> str:
-    from unmoor.app import signals  # noqa: PLC0415
-
     runner = asyncio.run(signals.run_until_signal(_run(options)))
     if runner is None:
         raise Failure("interrupted: any taint that was set remains; run the same command to resume")
@@ -133,12 +130,6 @@ def _run_once(options: RescueOptions) -> str:
 
 
 async def _run(options: RescueOptions) -> RescueRunner:
-    from unmoor.app.connect import connect  # noqa: PLC0415
-    from unmoor.app.rescue import RescuePorts, RescueRunner  # noqa: PLC0415
-    from unmoor.cloud.simulated.provider import SimulatedCloud  # noqa: PLC0415
-    from unmoor.lifecycle.shutdown.rescue import RescueRequest  # noqa: PLC0415
-    from unmoor.runtime.clock import SystemClock  # noqa: PLC0415
-
     def print_progress(update: RescueCheck | str) -> None:
         if isinstance(update, str):
             line = f"{'note':<8} {update}"

@@ -1,7 +1,5 @@
 """``unmoor resume``: ends the pause of pools or of the whole cluster."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import click

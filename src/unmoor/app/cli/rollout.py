@@ -1,12 +1,12 @@
 """``unmoor rollout``: shows and waits for the replacement of drifted nodes, and ends a halt."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from functools import partial
-from typing import TYPE_CHECKING
+lazy import asyncio
 
 import click
+lazy import msgspec
+lazy from msgspec.structs import replace
 
 from unmoor.app.cli.handover_options import parse_pool_name
 from unmoor.app.cli.options import DURATION, EXIT_CODES, CliCommand, cluster_options, output_option
@@ -20,13 +20,17 @@ from unmoor.app.cli.source_options import (
 )
 from unmoor.reports import terminal
 from unmoor.reports.render.json_output import print_json
-
-if TYPE_CHECKING:
-    from unmoor.analysis.rollout.schema import RolloutReport
-    from unmoor.app.rollout import ResumeResult, StatusRequest
-    from unmoor.runtime.ports import Api, Clock
-    from unmoor.snapshot.instance_types import PriceSource
-    from unmoor.snapshot.types import ClusterSnapshot
+lazy from unmoor.analysis.rollout.schema import RolloutReport, RolloutState
+lazy from unmoor.app import rollout as rollouts
+lazy from unmoor.app.connect import connect
+lazy from unmoor.app.rollout import ResumeResult, RolloutWaiter, StatusRequest, with_server_version
+lazy from unmoor.reports.render import reports, rollout_text
+lazy from unmoor.runtime.clock import SystemClock
+lazy from unmoor.runtime.ports import Api, Clock
+lazy from unmoor.snapshot import loader
+lazy from unmoor.snapshot.instance_types import PriceSource
+lazy from unmoor.snapshot.sources import live
+lazy from unmoor.snapshot.types import ClusterSnapshot, Inventory
 
 EXIT_HALTED = 3
 EXIT_TIMEOUT = 4
@@ -87,14 +91,6 @@ def status(
     Without a pool, it covers all of them, including those that Karpenter still disrupts. It only
     reads. Without --wait, it exits with 0 whatever the state of the rollout.
     """
-    import asyncio  # noqa: PLC0415 - keeps --help fast
-
-    from msgspec.structs import replace  # noqa: PLC0415
-
-    from unmoor.analysis.rollout.schema import RolloutState  # noqa: PLC0415 - heavy
-    from unmoor.app import rollout as rollouts  # noqa: PLC0415
-    from unmoor.reports.render import reports, rollout_text  # noqa: PLC0415
-
     if wait and (source.paths or source.sample):
         raise click.UsageError("--wait needs a live cluster, since a dump does not change")
     if timeout_s is not None and not wait:
@@ -144,8 +140,6 @@ def resume(
     Use it if the cause was not the template, since a fixed template ends the halt by itself. A pool
     that is not halted stays as it is. To end a pause, use `unmoor resume`.
     """
-    import asyncio  # noqa: PLC0415 - keeps --help fast
-
     if bool(pools) == all_pools:
         raise click.UsageError("specify either nodepool/NAME or --all")
     source = SourceOptions(
@@ -172,10 +166,6 @@ def _describe_ending(report: RolloutReport) -> str:
 
 
 async def _add_live_facts(source: SourceOptions, snapshot: ClusterSnapshot) -> ClusterSnapshot:
-    from unmoor.app.connect import connect  # noqa: PLC0415 - imports aiohttp
-    from unmoor.app.rollout import with_server_version  # noqa: PLC0415
-    from unmoor.runtime.clock import SystemClock  # noqa: PLC0415
-
     clock = SystemClock()
     async with connect(source.kubeconfig, source.context, clock) as api:
         return await with_server_version(api, snapshot)
@@ -184,10 +174,6 @@ async def _add_live_facts(source: SourceOptions, snapshot: ClusterSnapshot) -> C
 async def _read(
     api: Api, clock: Clock, source: SourceOptions, prices: PriceSource
 ) -> ClusterSnapshot:
-    from unmoor.snapshot import loader  # noqa: PLC0415 - heavy
-    from unmoor.snapshot.sources import live  # noqa: PLC0415
-    from unmoor.snapshot.types import Inventory  # noqa: PLC0415
-
     inventory = Inventory((source.namespace, source.settings_name))
     inventory.source = f"context {source.context}" if source.context else "the live cluster"
     await live.read_cluster(api, clock, inventory)
@@ -197,10 +183,6 @@ async def _read(
 async def _wait(
     source: SourceOptions, prices: PriceSource, request: StatusRequest, timeout_s: float | None
 ) -> tuple[ClusterSnapshot, RolloutReport]:
-    from unmoor.app.connect import connect  # noqa: PLC0415 - imports aiohttp
-    from unmoor.app.rollout import RolloutWaiter, with_server_version  # noqa: PLC0415
-    from unmoor.runtime.clock import SystemClock  # noqa: PLC0415
-
     log_to_stderr()
     async with connect(source.kubeconfig, source.context, SystemClock()) as api:
         clock = api.server_clock
@@ -216,12 +198,6 @@ async def _resume(
     source: SourceOptions, pool_names: list[str], output: str, *, dry_run: bool
 ) -> None:
     """Print what was done before any error."""
-    import msgspec  # noqa: PLC0415
-
-    from unmoor.app import rollout as rollouts  # noqa: PLC0415 - heavy
-    from unmoor.app.connect import connect  # noqa: PLC0415 - imports aiohttp
-    from unmoor.runtime.clock import SystemClock  # noqa: PLC0415
-
     clock, results = SystemClock(), []
     log_to_stderr()
     async with connect(source.kubeconfig, source.context, clock) as api:

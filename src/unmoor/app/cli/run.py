@@ -1,15 +1,14 @@
 """``unmoor run``: runs the controller, in a pod or locally."""
 
-from __future__ import annotations
-
 import asyncio
 import faulthandler
 import os
 import re
 import socket
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import click
+lazy from msgspec.structs import replace
 
 from unmoor.app import startup
 from unmoor.app.cli.options import (
@@ -29,11 +28,14 @@ from unmoor.errors import Failure
 from unmoor.model.config.settings import CONFIG_MAP_NAME, NAMESPACE
 from unmoor.model.karpenter.api import KarpenterApi
 from unmoor.model.names import MANAGED_BY
-
-if TYPE_CHECKING:
-    from unmoor.app.operator.beside import BesideOptions
-    from unmoor.cloud.plugins import CloudFactory
-    from unmoor.model.cloudprovider.pricing import PriceBook
+lazy from unmoor.app import karpenter, signals
+lazy from unmoor.app.operator import probes, process
+lazy from unmoor.app.operator.beside import BesideOptions
+lazy from unmoor.cloud import fencing, plugins
+lazy from unmoor.cloud.plugins import CloudFactory
+lazy from unmoor.model.cloudprovider.pricing import PriceBook, identity_book
+lazy from unmoor.snapshot import pricing
+lazy from unmoor.snapshot.instance_types import PriceSource
 
 PORT = click.IntRange(0, 65535)
 CLUSTER_NAME_PLACEHOLDER = "CHANGE-ME"
@@ -243,9 +245,6 @@ def run(output: str, log_level: str, log_format: str, **kwargs: Any) -> None:
 
 
 def _run_controller(service: ServiceOutput, kwargs: dict[str, Any]) -> None:
-    from unmoor.app import signals  # noqa: PLC0415 - heavy
-    from unmoor.app.operator import probes, process  # noqa: PLC0415 - heavy
-
     faulthandler.enable(file=2)  # Otherwise a crash in a C extension leaves nothing in the log.
     if kwargs["mode"] == "rescue":
         _check_rescue_flags(kwargs)
@@ -296,10 +295,6 @@ def _reject_flags(kwargs: dict[str, Any], flags: tuple[str, ...]) -> None:
 
 def _build_beside_options(kwargs: dict[str, Any], prices: str, *, keep_rest: bool) -> BesideOptions:
     """Check the flags. Metrics are read later, so that unmoor starts while Karpenter is down."""
-    from unmoor.app import karpenter  # noqa: PLC0415 - heavy
-    from unmoor.app.operator.beside import BesideOptions  # noqa: PLC0415 - heavy
-    from unmoor.snapshot.instance_types import PriceSource  # noqa: PLC0415 - heavy
-
     metrics = kwargs.pop("karpenter_metrics")
     if kwargs["api"] not in {None, "", KarpenterApi.V1}:
         raise click.UsageError(f"--mode beside needs karpenter.sh/v1: remove --api {kwargs['api']}")
@@ -315,8 +310,6 @@ def _build_beside_options(kwargs: dict[str, Any], prices: str, *, keep_rest: boo
 
 
 def _load_provider(cloud: str) -> CloudFactory | None:
-    from unmoor.cloud import fencing, plugins  # noqa: PLC0415 - heavy
-
     try:
         return None if cloud == "none" else plugins.load(cloud)
     except fencing.PluginError as error:
@@ -325,9 +318,6 @@ def _load_provider(cloud: str) -> CloudFactory | None:
 
 def _load_price_book(cloud: str, prices: str, *, keep_rest: bool) -> tuple[PriceBook | None, str]:
     """Return the prices that replace the provider's, and a warning about the file."""
-    from unmoor.model.cloudprovider.pricing import identity_book  # noqa: PLC0415
-    from unmoor.snapshot import pricing  # noqa: PLC0415  # loads the catalog
-
     if cloud == "simulated":
         book = pricing.load_price_book(prices, keep_rest=keep_rest)
         return book, pricing.describe_problems(book, prices)
@@ -346,8 +336,6 @@ def _load_price_book(cloud: str, prices: str, *, keep_rest: bool) -> tuple[Price
 
 def _load_karpenter_book(kwargs: dict[str, Any], *, has_prices: bool) -> PriceBook | None:
     """Read Karpenter's prices once. Availability is left out, as it would soon be outdated."""
-    from msgspec.structs import replace  # noqa: PLC0415
-
     source = kwargs.pop("karpenter_metrics")
     if source and kwargs["cloud"] == "none":
         raise click.UsageError("--karpenter-metrics requires a cloud provider: add --cloud")

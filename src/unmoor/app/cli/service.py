@@ -4,13 +4,10 @@ A container runtime or journald collects stdout and stderr in one log. If that l
 bound ports and the error that ends the process are JSON log lines as well.
 """
 
-from __future__ import annotations
-
 import os
 import sys
 from collections.abc import Iterator
 from contextlib import contextmanager
-from typing import TYPE_CHECKING
 
 import click
 
@@ -19,17 +16,14 @@ from unmoor.app.cli.options import handle_expected_errors
 from unmoor.errors import Failure
 from unmoor.reports import terminal
 from unmoor.reports.render.json_output import print_json
-
-if TYPE_CHECKING:
-    from unmoor.app.operator.probes import BoundPorts
+lazy from unmoor.app.observability import logging
+lazy from unmoor.app.operator.probes import BoundPorts
 
 
 class ServiceOutput:
     """Reports what a service has to say outside its regular log."""
 
     def __init__(self, output: str, log_level: str, log_format: str) -> None:
-        from unmoor.app.observability import logging  # noqa: PLC0415 - heavy
-
         if log_format == "auto":
             log_format = logging.choose_format()
         logging.configure_logging(level=log_level, log_format=log_format)
@@ -89,7 +83,7 @@ def _is_output_collected() -> bool:
     """Return whether stdout and stderr end up in the same log."""
     try:
         is_one_file = os.path.sameopenfile(sys.stdout.fileno(), sys.stderr.fileno())
-    except (AttributeError, OSError):  # A stream is closed, or is not a file.
+    except AttributeError, OSError:  # A stream is closed, or is not a file.
         return False
     is_container = os.getpid() == 1 or "KUBERNETES_SERVICE_HOST" in os.environ
     return (is_one_file or is_container) and not sys.stdout.isatty()

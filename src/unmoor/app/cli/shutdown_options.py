@@ -1,7 +1,5 @@
 """Shutdown configuration flags shared by ``agent``, ``explain`` and ``check``."""
 
-from __future__ import annotations
-
 import functools
 from collections.abc import Callable
 from pathlib import Path
@@ -12,6 +10,8 @@ import click
 from unmoor.app.cli.options import DURATION
 from unmoor.errors import Failure
 from unmoor.reports import terminal
+lazy from unmoor.analysis.shutdown_preview import ShutdownOverrides
+lazy from unmoor.app.agent.options import ConfigOptions, load_config
 
 _OPTIONS = (
     click.option(
@@ -77,9 +77,6 @@ def override_options(function: Callable[..., Any]) -> Callable[..., Any]:
 
     @functools.wraps(function)
     def command(*args: Any, limit_s: float | None, **kwargs: Any) -> Any:
-        from unmoor.analysis.shutdown_preview import ShutdownOverrides  # noqa: PLC0415
-        from unmoor.app.agent.options import ConfigOptions, load_config  # noqa: PLC0415 - heavy
-
         flags = {name: kwargs.pop(name) for name in ConfigOptions.__struct_fields__}
         parsed = load_config(ConfigOptions(**flags))
         if parsed.errors:

@@ -3,26 +3,34 @@
 The reader is imported only when a command runs, and the HTTP client only for a live cluster.
 """
 
-from __future__ import annotations
-
 import functools
 import os
 import sys
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
-from typing import TYPE_CHECKING, Any, NamedTuple
+from typing import Any, NamedTuple
+lazy import asyncio
 
 import click
+lazy import structlog
 
 from unmoor.app.bundled import find_example
 from unmoor.app.cli.options import cluster_options, karpenter_metrics_option, read_karpenter_prices
 from unmoor.errors import Failure
 from unmoor.model.config.settings import CONFIG_MAP_NAME, NAMESPACE
 from unmoor.model.formatting import escape_unprintable
-
-if TYPE_CHECKING:
-    from unmoor.snapshot.instance_types import PriceSource
-    from unmoor.snapshot.types import ClusterSnapshot, Inventory
+lazy from unmoor.analysis.plan.what_if import WhatIfError
+lazy from unmoor.app.connect import connect
+lazy from unmoor.kube.rest_config import ConfigError
+lazy from unmoor.runtime.clock import SystemClock, monotonic_s
+lazy from unmoor.snapshot import loader as snapshot_loader
+lazy from unmoor.snapshot import overrides
+lazy from unmoor.snapshot import types as snapshot_types
+lazy from unmoor.snapshot.instance_types import PriceSource
+lazy from unmoor.snapshot.overrides import apply_replacements
+lazy from unmoor.snapshot.pricing import read_commitments
+lazy from unmoor.snapshot.sources import files, live
+lazy from unmoor.snapshot.types import ClusterSnapshot, Inventory
 
 TERMINAL_INTERVAL_S = 0.25
 LOG_INTERVAL_S = 5.0
@@ -188,9 +196,6 @@ def live_options(function: Callable[..., Any]) -> Callable[..., Any]:
 
 def read_prices(source: SourceOptions) -> PriceSource:
     """Read the prices that the options select. Raises Failure and API client errors."""
-    from unmoor.snapshot.instance_types import PriceSource  # noqa: PLC0415
-    from unmoor.snapshot.pricing import read_commitments  # noqa: PLC0415
-
     book = read_karpenter_prices(
         source.karpenter_metrics, source.kubeconfig, source.context, has_prices=bool(source.prices)
     )
@@ -216,14 +221,10 @@ def read_snapshot(
     are the ``--set`` arguments. ``reads_warnings`` adds the warning events of a live cluster.
     Raises Failure and API client errors.
     """
-    from unmoor.snapshot import loader as snapshot_loader  # noqa: PLC0415 - heavy
-
     prices = read_prices(source)
     with read_inventory(source, keeps_raw=keeps_raw, reads_warnings=reads_warnings) as objects:
         snapshot = snapshot_loader.assemble(objects, prices, source.cluster_name, source.mode)
     if objects.replaced:
-        from unmoor.snapshot.overrides import apply_replacements  # noqa: PLC0415
-
         apply_replacements(snapshot, objects)
     return apply_edits(snapshot, edits)
 
@@ -232,9 +233,6 @@ def apply_edits(snapshot: ClusterSnapshot, edits: Sequence[str]) -> ClusterSnaps
     """Apply the ``--set`` arguments. An invalid one is a usage error."""
     if not edits:
         return snapshot
-    from unmoor.analysis.plan.what_if import WhatIfError  # noqa: PLC0415
-    from unmoor.snapshot import overrides  # noqa: PLC0415
-
     with reporting_damage(snapshot):
         try:
             return overrides.apply_edits(snapshot, edits)
@@ -262,10 +260,6 @@ def read_inventory(
 
     Progress is shown until the block ends.
     """
-    from unmoor.snapshot import loader as snapshot_loader  # noqa: PLC0415 - heavy
-    from unmoor.snapshot import types as snapshot_types  # noqa: PLC0415
-    from unmoor.snapshot.sources import files  # noqa: PLC0415 - heavy
-
     with status_line() as progress, snapshot_loader.without_gc():
         key = (source.namespace, source.settings_name)
         objects = snapshot_types.Inventory(key, keeps_raw=keeps_raw, progress=progress)
@@ -275,26 +269,17 @@ def read_inventory(
         elif source.paths:
             files.read_paths(source.paths, objects)
         else:
-            import asyncio  # noqa: PLC0415 - for a live cluster only
-
             asyncio.run(_read_live(source, objects, reads_warnings=reads_warnings))
         yield objects
 
 
 def log_to_stderr() -> None:
     """By default, a warning of the API client would end up in the report."""
-    import structlog  # noqa: PLC0415 - heavy
-
     if not structlog.is_configured():
         structlog.configure(logger_factory=lambda *_: structlog.PrintLogger(sys.stderr))
 
 
 async def _read_live(source: SourceOptions, objects: Inventory, *, reads_warnings: bool) -> None:
-    from unmoor.app.connect import connect  # noqa: PLC0415 - imports aiohttp
-    from unmoor.kube.rest_config import ConfigError  # noqa: PLC0415
-    from unmoor.runtime.clock import SystemClock  # noqa: PLC0415
-    from unmoor.snapshot.sources import live  # noqa: PLC0415
-
     log_to_stderr()
     objects.source = f"context {source.context}" if source.context else "the live cluster"
     try:
@@ -309,8 +294,6 @@ async def _read_live(source: SourceOptions, objects: Inventory, *, reads_warning
 @contextmanager
 def status_line() -> Iterator[Callable[[str], None]]:
     """Yield a rate-limited function that prints progress to stderr; fast work prints none."""
-    from unmoor.runtime.clock import monotonic_s  # noqa: PLC0415 - imports asyncio
-
     if os.environ.get(NO_PROGRESS_VARIABLE):
         yield lambda _: None
         return

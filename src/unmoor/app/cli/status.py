@@ -1,20 +1,20 @@
 """``unmoor status``: shows what unmoor is doing, and why nothing is happening."""
 
-from __future__ import annotations
-
 import asyncio
 import gc
 from collections.abc import Callable
-from typing import TYPE_CHECKING
 
 import click
 
 from unmoor.app.cli.options import CliCommand, output_option
 from unmoor.app.cli.source_options import SourceOptions, read_snapshot, set_option, source_options
-
-if TYPE_CHECKING:
-    from unmoor.analysis.status.schema import StatusReport
-    from unmoor.snapshot.types import ClusterSnapshot
+lazy from unmoor.analysis.status.progress import needs_second_read
+lazy from unmoor.analysis.status.report import build_status
+lazy from unmoor.analysis.status.schema import StatusReport
+lazy from unmoor.reports.render import status_text
+lazy from unmoor.snapshot.loader import without_gc
+lazy from unmoor.snapshot.setup import get_setup
+lazy from unmoor.snapshot.types import ClusterSnapshot
 
 MAX_SECOND_READ_DELAY_S = 15.0
 
@@ -46,9 +46,6 @@ def status(source: SourceOptions, edits: tuple[str, ...], output: str, *, shows_
     It does not show where pods would go or what that would save: `unmoor explain node/NAME`
     and `unmoor plan` do. It exits with 0 whatever it finds, unless it cannot read the nodes.
     """
-    from unmoor.reports.render import status_text  # noqa: PLC0415 - heavy
-    from unmoor.snapshot.loader import without_gc  # noqa: PLC0415
-
     with without_gc():
         snapshot, report = read_status(
             lambda: read_snapshot(source, edits=edits, reads_warnings=True),
@@ -62,10 +59,6 @@ def read_status(
     read: Callable[[], ClusterSnapshot], *, is_live: bool
 ) -> tuple[ClusterSnapshot, StatusReport]:
     """Read a live cluster again if the controller's next pass may end one of its problems."""
-    from unmoor.analysis.status.progress import needs_second_read  # noqa: PLC0415 - heavy
-    from unmoor.analysis.status.report import build_status  # noqa: PLC0415
-    from unmoor.snapshot.setup import get_setup  # noqa: PLC0415
-
     snapshot = read()
     report = build_status(snapshot.store.freeze(), snapshot.moment, get_setup(snapshot))
     if not (is_live and any(map(needs_second_read, report.problems))):

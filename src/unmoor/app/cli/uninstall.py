@@ -1,10 +1,8 @@
 """``unmoor uninstall``: shows what a stopped controller leaves behind, and cleans it up."""
 
-from __future__ import annotations
-
 import asyncio
 import sys
-from typing import TYPE_CHECKING, Any, NamedTuple
+from typing import Any, NamedTuple
 
 import click
 import msgspec
@@ -16,10 +14,15 @@ from unmoor.errors import Failure
 from unmoor.model.formatting import pluralize
 from unmoor.reports import terminal
 from unmoor.reports.render.json_output import print_json
-
-if TYPE_CHECKING:
-    from unmoor.app.uninstall.runner import UninstallEntry
-    from unmoor.model.core.meta import JSON
+lazy from unmoor.app import signals
+lazy from unmoor.app.connect import connect
+lazy from unmoor.app.handover import list_rollout_warnings, require_released
+lazy from unmoor.app.release_check import ReleaseCheck
+lazy from unmoor.app.uninstall.runner import UninstallEntry, Uninstaller
+lazy from unmoor.model.core.meta import JSON
+lazy from unmoor.model.handover import is_adopted
+lazy from unmoor.runtime.clock import SystemClock
+lazy from unmoor.snapshot.types import Inventory
 
 
 class _UninstallOptions(NamedTuple):
@@ -69,8 +72,6 @@ def uninstall(*, dry_run: bool, yes: bool, output: str, **kwargs: Any) -> None:
 
     It warns of halts, pauses and drifted nodes, since Karpenter goes on to replace such nodes.
     """
-    from unmoor.app.handover import require_released  # noqa: PLC0415 - heavy
-
     if not (dry_run or yes or sys.stdin.isatty()):
         raise click.UsageError("cannot prompt without a terminal: use --yes or --dry-run")
     options, result = _UninstallOptions(**kwargs), _Result([], [], [], [])
@@ -97,14 +98,6 @@ def uninstall(*, dry_run: bool, yes: bool, output: str, **kwargs: Any) -> None:
 
 def _run(options: _UninstallOptions, result: _Result, *, dry_run: bool, refuses: bool) -> None:
     """Add to ``result`` as the work proceeds. ``refuses`` makes a running controller an error."""
-    from unmoor.app import signals  # noqa: PLC0415 - heavy
-    from unmoor.app.connect import connect  # noqa: PLC0415 - imports aiohttp
-    from unmoor.app.handover import list_rollout_warnings  # noqa: PLC0415
-    from unmoor.app.release_check import ReleaseCheck  # noqa: PLC0415
-    from unmoor.app.uninstall.runner import Uninstaller  # noqa: PLC0415
-    from unmoor.model.handover import is_adopted  # noqa: PLC0415
-    from unmoor.runtime.clock import SystemClock  # noqa: PLC0415
-    from unmoor.snapshot.types import Inventory  # noqa: PLC0415
 
     async def work() -> bool:
         async with connect(options.kubeconfig, options.context, clock) as api:

@@ -1,7 +1,5 @@
 """``unmoor version``: prints the unmoor and Python versions."""
 
-from __future__ import annotations
-
 import platform
 
 import click

@@ -1,21 +1,16 @@
 """The options of ``unmoor run`` that say how the API server reaches the eviction webhook."""
 
-from __future__ import annotations
-
-from typing import TYPE_CHECKING, Any
+from typing import Any
 from urllib.parse import urlsplit
 
 import click
 from click.core import ParameterSource
 
-if TYPE_CHECKING:
-    from unmoor.app.webhook.server import WebhookOptions
+lazy from unmoor.app.webhook.server import WebhookOptions
 
 
 def build_webhook_options(kwargs: dict[str, Any]) -> WebhookOptions | None:
     """Take the options out of ``kwargs``. Return None if the webhook is off."""
-    from unmoor.app.webhook.server import WebhookOptions  # noqa: PLC0415 - heavy
-
     source, default = click.get_current_context().get_parameter_source, ParameterSource.DEFAULT
     given = {key for key in WebhookOptions._fields if source(f"webhook_{key}") is not default}
     options = WebhookOptions(*(kwargs.pop(f"webhook_{key}") for key in WebhookOptions._fields))

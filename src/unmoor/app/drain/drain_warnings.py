@@ -4,8 +4,6 @@ Bare pods, pods with emptyDir data and pods that an annotation protects are evic
 ``kubectl drain`` rejects the first two without extra flags.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from enum import StrEnum
 

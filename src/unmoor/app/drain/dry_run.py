@@ -6,8 +6,6 @@ disruptions, so each result applies to that pod alone. As an exception, pods are
 if evicting them would exhaust a PDB permanently.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections import Counter
 from collections.abc import Iterable

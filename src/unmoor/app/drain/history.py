@@ -3,8 +3,6 @@
 The object has no ``spec.nodes``, so no controller of any release acts on it.
 """
 
-from __future__ import annotations
-
 import asyncio
 import hashlib
 from collections.abc import Sequence

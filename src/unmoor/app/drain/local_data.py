@@ -1,10 +1,7 @@
 """Warns a manual drain about the pods that a local volume ties to the node."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from contextlib import suppress
-from typing import TypeVar
 
 import msgspec
 
@@ -16,8 +13,6 @@ from unmoor.model.core.pod import Pod
 from unmoor.model.kinds import NODES, PVCS, VOLUMES, Resource
 from unmoor.model.state.snapshot import View
 from unmoor.runtime.ports import Api, ApiError, Query
-
-T = TypeVar("T")
 
 
 async def list_notes(api: Api, node: Node, pods: Sequence[Pod]) -> tuple[str, ...]:
@@ -42,6 +37,6 @@ async def list_notes(api: Api, node: Node, pods: Sequence[Pod]) -> tuple[str, ..
     )
 
 
-async def _get(api: Api, resource: Resource[T], name: str, namespace: str = "") -> T:
+async def _get[T](api: Api, resource: Resource[T], name: str, namespace: str = "") -> T:
     body = await api.get(resource.ref(name, namespace))
     return msgspec.convert(body, resource.type, strict=False)

@@ -3,11 +3,8 @@
 The drain itself needs no access to the owners, so whatever cannot be read is skipped.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 from contextlib import suppress
-from typing import TypeVar
 
 from unmoor.engine.pods.replacement import OWNER_KINDS, describe_pinned_node
 from unmoor.model import names
@@ -23,7 +20,6 @@ from unmoor.policy.workloads import workload_health
 from unmoor.runtime.paging import list_pages
 from unmoor.runtime.ports import Api, ApiError, Query, Undecodable
 
-T = TypeVar("T")
 PAGE_SIZE = 500
 
 
@@ -122,7 +118,7 @@ async def list_replica_sets(api: Api, pods: Iterable[Pod]) -> list[ReplicaSet]:
     return replica_sets
 
 
-async def list_all(
+async def list_all[T](
     api: Api, resource: Resource[T], query: Query
 ) -> tuple[list[T], list[Undecodable]]:
     items: list[T] = []

@@ -1,7 +1,5 @@
 """Prints the progress of a drain as text lines, JSON lines or a live table."""
 
-from __future__ import annotations
-
 import json
 import sys
 from types import TracebackType
@@ -9,6 +7,10 @@ from typing import Protocol, Self
 
 import click
 import msgspec
+lazy from rich.console import Console
+lazy from rich.live import Live
+lazy from rich.table import Table as Grid
+lazy from rich.text import Text
 
 from unmoor.app.drain.runner import DrainEvent, DrainResult
 from unmoor.model.formatting import escape_unprintable, pluralize
@@ -92,9 +94,6 @@ class LiveTablePrinter:
     """Shows a live table of the remaining pods on a terminal."""
 
     def __init__(self) -> None:
-        from rich.console import Console  # noqa: PLC0415 - `unmoor --help` must not import it
-        from rich.live import Live  # noqa: PLC0415
-
         self._console = Console(highlight=False)
         self._live = Live(
             console=self._console,
@@ -132,9 +131,6 @@ class LiveTablePrinter:
         self._console.print(format_result(result), markup=False)
 
     def _draw(self) -> None:
-        from rich.table import Table as Grid  # noqa: PLC0415
-        from rich.text import Text  # noqa: PLC0415
-
         grid = Grid(box=None, padding=(0, 2, 0, 0))
         for title in ("POD", "STATE", "SINCE", "WHY"):
             grid.add_column(title, overflow="fold")

@@ -7,8 +7,6 @@ No node is labelled, deleted or terminated. A node that is not fully drained sta
 pods may have moved already, and the user must decide how to continue.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Hashable, Iterable
 from datetime import datetime

@@ -1,7 +1,5 @@
 """The API calls that ``unmoor drain --surge`` makes before and after the drain itself."""
 
-from __future__ import annotations
-
 from contextlib import suppress
 from http import HTTPStatus
 from typing import Any

@@ -1,16 +1,11 @@
 """A cloud provider wrapper that records call durations and errors."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable
-from typing import TypeVar
 
 from unmoor.app.observability.metrics import Metrics
 from unmoor.model.cloudprovider.types import CloudInstance, InstanceType, LaunchRequest
 from unmoor.model.karpenter.discovery import Selection, SelectorTerms
 from unmoor.runtime.ports import Clock, Cloud, CloudError, Unreachable
-
-T = TypeVar("T")
 
 CONTROLLER = "unmoor"
 """The value of the ``controller`` label.
@@ -46,7 +41,7 @@ class MeteredCloud:
     async def discover(self, terms: SelectorTerms) -> Selection:
         return await self._measure("Discover", self._cloud.discover(terms))
 
-    async def _measure(self, method: str, call: Awaitable[T]) -> T:
+    async def _measure[T](self, method: str, call: Awaitable[T]) -> T:
         labels = {"controller": CONTROLLER, "method": method, "provider": self.scheme}
         started_s = self._clock.now().mono
         try:

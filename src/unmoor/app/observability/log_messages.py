@@ -4,8 +4,6 @@ A line is a constant message plus fields. Actions are logged at info, waits at d
 at warning or error. Object bodies are never logged, and effects carry no secrets.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Any
 

@@ -5,8 +5,6 @@ crash is logged once per log deduplication interval (a day by default). A crash 
 recent steps for the same key. Object bodies are never logged, and effects carry no secrets.
 """
 
-from __future__ import annotations
-
 import logging
 import os
 import sys

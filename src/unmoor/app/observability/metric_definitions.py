@@ -1,7 +1,5 @@
 """Definitions of all metrics, with Karpenter's names and labels."""
 
-from __future__ import annotations
-
 from enum import Enum
 from functools import partial
 

@@ -9,8 +9,6 @@ supports neither, so both have custom collectors. Quantiles are exact over the l
 NaN without observations, as in the Go client.
 """
 
-from __future__ import annotations
-
 import math
 import re
 import threading

@@ -1,7 +1,5 @@
 """Measures the time from a pod's creation until it first becomes ready."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from unmoor.app.observability.metrics import Metrics

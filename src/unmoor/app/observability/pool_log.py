@@ -4,8 +4,6 @@ Verdicts for single nodes are logged at debug level, so without these lines a co
 nothing to do would be silent.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 
 import structlog

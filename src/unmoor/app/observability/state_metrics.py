@@ -4,8 +4,6 @@ Nothing is kept between scrapes, so the series of deleted objects disappear. Nod
 ``MAX_NODES`` and pods beyond ``MAX_PODS`` are summed into series without identifying labels.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Iterator
 
 from prometheus_client.metrics_core import Metric

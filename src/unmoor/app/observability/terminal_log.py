@@ -1,7 +1,5 @@
 """Lays a log entry out for reading in a terminal: a short first line, then its sentences."""
 
-from __future__ import annotations
-
 import shutil
 import textwrap
 from collections.abc import MutableMapping

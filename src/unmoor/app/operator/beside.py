@@ -4,8 +4,6 @@ Types and NodePools are prepared as for ``unmoor plan``, so the controller and a
 cluster's nodes correct the sizes and labels, and add the types of clouds that have no catalog.
 """
 
-from __future__ import annotations
-
 from functools import partial
 from math import inf
 from typing import Any, NamedTuple, NoReturn

@@ -1,7 +1,5 @@
 """The checks and warnings at the start of a controller in a cluster that has Karpenter."""
 
-from __future__ import annotations
-
 from contextlib import suppress
 
 import structlog

@@ -5,8 +5,6 @@ The schema is read from the server's OpenAPI document. Every authenticated clien
 the check needs no permission on CRDs.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 import msgspec

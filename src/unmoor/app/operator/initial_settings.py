@@ -1,7 +1,5 @@
 """Reads the settings ConfigMap at startup, and reports one that is absent or misplaced."""
 
-from __future__ import annotations
-
 from contextlib import suppress
 from http import HTTPStatus
 

@@ -5,13 +5,11 @@ last prices stay in use for an hour, and then the bundled catalog applies. Insta
 always available, and only consolidation changes: see ``policy/cost/estimated_prices``.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable
 from datetime import datetime
 from math import inf
-from typing import Any, Generic, NoReturn, TypeVar
+from typing import Any, NoReturn
 
 import structlog
 from msgspec.structs import replace
@@ -34,8 +32,6 @@ from unmoor.runtime.ports import Api, Clock, Cloud, PortError
 from unmoor.runtime.reconcile.reconciler import SINGLETON_KEY
 from unmoor.snapshot.instance_types import ClusterCatalog
 
-T = TypeVar("T")
-
 MAX_STALE_S = HOUR
 """How long after a source began to fail its last prices stay in use."""
 RETRY_S = 60.0
@@ -44,7 +40,7 @@ TICK_S = 2.0
 log = structlog.get_logger()
 
 
-class PriceFeed(Generic[T]):
+class PriceFeed[T]:
     """One source. ``value`` is its last result, or None if it has none that is recent enough."""
 
     def __init__(self, read: Callable[[], Awaitable[T]], clock: Clock) -> None:

@@ -4,8 +4,6 @@ A failing watch reveals a missing read permission at once. A write may first be 
 in the middle of a command, and a standby makes none.
 """
 
-from __future__ import annotations
-
 import asyncio
 from typing import Any, NamedTuple
 
@@ -128,5 +126,5 @@ async def review_access(api: KubeApi, permission: Permission) -> bool | None:
             ApiRequest(method="POST", path=_REVIEW_PATH, body=body), _MAX_REVIEW_BYTES
         )
         return msgspec.json.decode(response, type=_Review).status.allowed
-    except (PortError, msgspec.MsgspecError):
+    except PortError, msgspec.MsgspecError:
         return None

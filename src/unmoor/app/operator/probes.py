@@ -4,8 +4,6 @@ Healthy means that the event loop responds. Ready means that all caches have syn
 watch, write or Lease request is forbidden, whether or not this replica is the leader.
 """
 
-from __future__ import annotations
-
 import errno
 import os
 import socket

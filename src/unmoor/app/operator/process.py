@@ -1,7 +1,5 @@
 """Wires up ``unmoor run``: API and cloud clients, controller, probes, logs, metrics, systemd."""
 
-from __future__ import annotations
-
 import asyncio
 import importlib
 from collections.abc import Callable

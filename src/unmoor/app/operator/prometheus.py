@@ -1,25 +1,23 @@
 """A client for queries to Prometheus. Its results and errors never contain credentials."""
 
-from __future__ import annotations
-
 import asyncio
 import re
+import ssl
 from collections.abc import Callable, Mapping
 from contextlib import suppress
+from functools import cached_property
 from http import HTTPStatus
 from pathlib import Path
-from typing import TypeAlias, TypeVar
 from urllib.parse import urlsplit
 
 import aiohttp
 import msgspec
 
+from unmoor.kube.auth.tls import new_system_context
 from unmoor.kube.connection import ResponseTooLargeError, read_body
 from unmoor.model.duration import format_duration
 from unmoor.model.validation import truncate_text
 from unmoor.runtime.ports import Unreachable
-
-T = TypeVar("T")
 
 TIMEOUT_S = 10.0
 MAX_RESPONSE_BYTES = 2**20
@@ -60,7 +58,7 @@ class _Response(msgspec.Struct, rename="camel"):
     is_partial: bool = False
 
 
-_Reader: TypeAlias = Callable[[_Response, msgspec.Raw, Callable[[str], str]], T | None]
+type _Reader[T] = Callable[[_Response, msgspec.Raw, Callable[[str], str]], T | None]
 """Takes a response, its result, and a function that makes the server's text safe to show.
 
 It returns None if the result is too incomplete to be used.
@@ -125,6 +123,10 @@ class PrometheusClient:
         self._headers = {name.lower(): value for name, value in (headers or {}).items()}
         self._headers_file = headers_file
 
+    @cached_property
+    def _tls(self) -> ssl.SSLContext:
+        return new_system_context()
+
     async def query(self, expression: str) -> tuple[str, ...]:
         if not self._url:
             raise Unreachable("the controller has no --prometheus-url; set it, or remove the query")
@@ -143,7 +145,7 @@ class PrometheusClient:
         }
         return await self._request("query_range", params, MAX_RANGE_RESPONSE_BYTES, _read_range)
 
-    async def _request(
+    async def _request[T](
         self, path: str, params: Mapping[str, str | int], max_bytes: int, read: _Reader[T]
     ) -> T:
         deadline = asyncio.get_running_loop().time() + self._timeout_s
@@ -193,11 +195,14 @@ class PrometheusClient:
                 params={**params, **NO_PARTIAL_RESPONSE},
                 headers=headers,
                 allow_redirects=False,
+                ssl=self._tls,
             ) as response,
         ):
             return response.status, await read_body(response, max_bytes, deadline)
 
-    def _parse(self, status: int, body: bytes, headers: Mapping[str, str], read: _Reader[T]) -> T:
+    def _parse[T](
+        self, status: int, body: bytes, headers: Mapping[str, str], read: _Reader[T]
+    ) -> T:
         def quote(text: str) -> str:
             printable = (c if c.isprintable() else " " for c in _redact(text, headers).strip())
             return truncate_text("".join(printable))

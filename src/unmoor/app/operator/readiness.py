@@ -1,7 +1,5 @@
 """Logs whether the controller is ready, from the same check that answers ``/readyz``."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 import structlog

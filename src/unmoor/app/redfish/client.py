@@ -6,8 +6,6 @@ sent. Errors quote nothing that the BMC sent, so they hold no credentials and ar
 time.
 """
 
-from __future__ import annotations
-
 import asyncio
 import base64
 import os
@@ -133,7 +131,7 @@ def _pin(digest: bytes) -> aiohttp.Fingerprint:
 def _get_tls_context(system: RedfishSystem) -> ssl.SSLContext:
     try:
         return _build_tls_context(read_text(system.ca_file) if system.ca_file else None)
-    except (ssl.SSLError, ValueError):
+    except ssl.SSLError, ValueError:
         raise RedfishError(f"{system.ca_file} has no valid PEM certificate; check caFile") from None
 
 

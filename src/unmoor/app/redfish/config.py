@@ -4,8 +4,6 @@ A mistake in one entry affects only that node. Messages quote no invalid value o
 because a YAML mistake can turn a part of a password into either.
 """
 
-from __future__ import annotations
-
 import json
 import re
 from collections import Counter, defaultdict

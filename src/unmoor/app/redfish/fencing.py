@@ -8,8 +8,6 @@ Every error or doubtful state counts as unknown. After a rejected login, the nex
 unless the entry changes, so that the BMC does not lock the account.
 """
 
-from __future__ import annotations
-
 from uuid import UUID
 
 import aiohttp
@@ -96,7 +94,7 @@ def _decode(body: bytes) -> _ComputerSystem:
     reply: _ComputerSystem | None
     try:
         reply = msgspec.json.decode(body, type=_ComputerSystem)
-    except (msgspec.DecodeError, ValueError, RecursionError):
+    except msgspec.DecodeError, ValueError, RecursionError:
         reply = None
     # A Chassis or a Manager has a PowerState too, but not that of the node.
     if reply is None or not reply.type.startswith("#ComputerSystem."):

@@ -1,7 +1,5 @@
 """Keeps the latest plan page, and computes a new one on demand, one at a time."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import sys

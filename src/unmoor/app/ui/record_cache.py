@@ -1,7 +1,5 @@
 """Reads the daily record for the live page. Only the leader has it otherwise."""
 
-from __future__ import annotations
-
 from math import inf
 
 import msgspec

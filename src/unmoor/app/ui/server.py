@@ -3,8 +3,6 @@
 There is no authentication; any user who may use ``kubectl port-forward`` on the pod can read it.
 """
 
-from __future__ import annotations
-
 import asyncio
 import re
 from collections.abc import AsyncIterator, Sequence

@@ -1,7 +1,5 @@
 """Computes the top of the live page, which is ``unmoor status`` on the controller's own view."""
 
-from __future__ import annotations
-
 import asyncio
 from datetime import datetime
 from functools import partial

@@ -3,8 +3,6 @@
 It reads a pickled view from stdin, and writes progress lines to stderr and the page to stdout.
 """
 
-from __future__ import annotations
-
 import pickle
 import sys
 from collections.abc import Iterator
@@ -31,6 +29,12 @@ from unmoor.policy.modes.observe_mode import has_observe_annotation
 from unmoor.policy.modes.permission import is_handed_over
 from unmoor.runtime.cache.store import Store
 from unmoor.runtime.ports import Undecodable
+lazy from unmoor.analysis.mistakes.objects import describe_mistakes
+lazy from unmoor.analysis.plan.build import draft_plan
+lazy from unmoor.analysis.plan.planner import PlanScope
+lazy from unmoor.reports.plan_estimates import complete_plan
+lazy from unmoor.reports.render.page import render_page
+lazy from unmoor.snapshot.loader import with_rare_gc
 
 BATCH_SIZE = 50
 """The controller pickles this many objects at a time, and runs its other tasks in between."""
@@ -120,14 +124,8 @@ def describe_skipped_pools(view: View) -> tuple[str, ...]:
 
 def main() -> None:
     """Plan the view on stdin."""
-    # The controller imports this module too, and does not need the planner.
-    from unmoor.analysis.mistakes.objects import describe_mistakes  # noqa: PLC0415
-    from unmoor.analysis.plan.build import draft_plan  # noqa: PLC0415
-    from unmoor.analysis.plan.planner import PlanScope  # noqa: PLC0415
-    from unmoor.reports.plan_estimates import complete_plan  # noqa: PLC0415
-    from unmoor.reports.render.page import render_page  # noqa: PLC0415
-    from unmoor.snapshot.loader import with_rare_gc  # noqa: PLC0415
 
+    # The controller imports this module too, and does not need the planner.
     def report(text: str) -> None:
         sys.stderr.write(f"{text}\n")
 

@@ -4,12 +4,10 @@ No decision deletes anything, or lets a deletion that has begun go on. Objects a
 that a field which unmoor cannot decode does not strand its object.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Iterable
 from datetime import datetime
-from typing import Any, NamedTuple, TypeVar
+from typing import Any, NamedTuple
 
 import msgspec
 
@@ -22,8 +20,6 @@ from unmoor.model.disruption import Disruption, DisruptionPhase
 from unmoor.model.formatting import format_names
 from unmoor.model.kinds import MACHINES, NODE_CLAIMS
 from unmoor.model.moment import rfc3339
-
-T = TypeVar("T")
 
 OWN_TAINTS = (
     names.LESS_PREFERRED,
@@ -277,7 +273,7 @@ def _is_deleting(body: JSON) -> bool:
     return bool(body["metadata"].get("deletionTimestamp"))
 
 
-def _decode(body: Any, struct_type: type[T]) -> T | None:
+def _decode[T](body: Any, struct_type: type[T]) -> T | None:
     try:
         return msgspec.convert(without_nulls(body), struct_type, strict=False)
     except msgspec.ValidationError:

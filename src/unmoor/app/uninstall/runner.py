@@ -4,8 +4,6 @@ It deletes only unmoor's Leases and the configurations of its eviction webhook, 
 old pods of surges that are replaced.
 """
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator, Callable
 from http import HTTPStatus
 from typing import Any

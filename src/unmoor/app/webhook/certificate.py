@@ -4,8 +4,6 @@ The certificate signs itself, so there is no CA key to keep, and ``caBundle`` li
 that may be served. ``cryptography`` is slow to load, so it is imported lazily.
 """
 
-from __future__ import annotations
-
 import ipaddress
 import os
 import re
@@ -15,12 +13,14 @@ from collections.abc import Iterable, Iterator
 from contextlib import contextmanager, suppress
 from datetime import datetime, timedelta
 from pathlib import Path
-from typing import TYPE_CHECKING, NamedTuple
+from typing import NamedTuple
+
+lazy from cryptography import exceptions, x509
+lazy from cryptography.hazmat.primitives import hashes, serialization
+lazy from cryptography.hazmat.primitives.asymmetric import ec
+lazy from cryptography.x509.oid import ExtendedKeyUsageOID
 
 from unmoor.kube.secret import Secret
-
-if TYPE_CHECKING:
-    from cryptography import x509
 
 VALIDITY = timedelta(days=365)
 RENEW_BEFORE = VALIDITY / 3
@@ -37,11 +37,6 @@ class KeyPair(NamedTuple):
 
 
 def issue(host: str, now: datetime) -> KeyPair:
-    from cryptography import x509  # noqa: PLC0415 - heavy
-    from cryptography.hazmat.primitives import hashes, serialization  # noqa: PLC0415
-    from cryptography.hazmat.primitives.asymmetric import ec  # noqa: PLC0415
-    from cryptography.x509.oid import ExtendedKeyUsageOID  # noqa: PLC0415
-
     key, serial = ec.generate_private_key(ec.SECP256R1()), x509.random_serial_number()
     # OpenSSL finds a trusted certificate by its subject, so two in one bundle must differ in that.
     subject = x509.Name.from_rfc4514_string(f"CN=unmoor webhook {serial:x}")
@@ -64,9 +59,6 @@ def issue(host: str, now: datetime) -> KeyPair:
 
 def needs_renewal(pair: KeyPair, host: str, now: datetime) -> bool:
     """Return whether the pair expires soon, is for another host, or is damaged."""
-    from cryptography import exceptions, x509  # noqa: PLC0415 - heavy
-    from cryptography.hazmat.primitives import serialization  # noqa: PLC0415
-
     if split_bundle(pair.certificate) != [pair.certificate]:
         return True
     try:
@@ -74,7 +66,7 @@ def needs_renewal(pair: KeyPair, host: str, now: datetime) -> bool:
         key = serialization.load_pem_private_key(pair.key.reveal().encode(), password=None)
         hosts = certificate.extensions.get_extension_for_class(x509.SubjectAlternativeName).value
         is_usable = key.public_key() == certificate.public_key() and _to_general_name(host) in hosts
-    except (ValueError, TypeError, x509.ExtensionNotFound, exceptions.UnsupportedAlgorithm):
+    except ValueError, TypeError, x509.ExtensionNotFound, exceptions.UnsupportedAlgorithm:
         return True
     return not is_usable or now >= certificate.not_valid_after_utc - RENEW_BEFORE
 
@@ -113,8 +105,6 @@ def _as_file(text: str) -> Iterator[Path]:
 
 
 def _to_general_name(host: str) -> x509.GeneralName:
-    from cryptography import x509  # noqa: PLC0415 - heavy
-
     try:
         return x509.IPAddress(ipaddress.ip_address(host))
     except ValueError:

@@ -1,7 +1,5 @@
 """The HTTP routes of the webhook, and the client that passes a review on to the leader."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable
 from http import HTTPStatus
@@ -52,7 +50,7 @@ async def _read_body(request: web.Request) -> bytes:
             return await request.clone(client_max_size=MAX_BODY_BYTES).read()
     except TimeoutError:
         raise web.HTTPRequestTimeout from None
-    except (web.RequestPayloadError, ConnectionError):
+    except web.RequestPayloadError, ConnectionError:
         raise web.HTTPBadRequest(text="the body cannot be read\n") from None
 
 

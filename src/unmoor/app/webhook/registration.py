@@ -4,8 +4,6 @@ In the cluster, the chart creates the configuration and an empty Secret that all
 Outside it, the leader creates a configuration for its URL, and keeps the pair in memory.
 """
 
-from __future__ import annotations
-
 import base64
 from collections.abc import Callable
 from contextlib import suppress

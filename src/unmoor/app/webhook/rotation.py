@@ -8,8 +8,6 @@ has three steps, which each replica takes on its own:
 3. After ``PRUNE_AFTER_S``, every replica has switched, and the others are removed.
 """
 
-from __future__ import annotations
-
 import ssl
 from http import HTTPStatus
 from typing import Any

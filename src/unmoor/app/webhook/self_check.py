@@ -4,8 +4,6 @@ The leader evicts a pod that does not exist, as a dry run. The webhook refuses t
 server cannot reach it, the request is admitted, and ends with 404.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from http import HTTPStatus
 

@@ -1,7 +1,5 @@
 """Listens with TLS for the API server's reviews, and for those that another replica passes on."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 from collections.abc import AsyncIterator, Awaitable, Callable

@@ -1,16 +1,12 @@
 """Merges concurrent requests into one call."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable, Mapping, Sequence
-from typing import Generic, TypeVar
 
-R = TypeVar("R")
 MAX_WAIT_S = 1.0
 
 
-class Batcher(Generic[R]):
+class Batcher[R]:
     """Sends a batch once no key was added for ``idle_s``, after MAX_WAIT_S, or when it is full.
 
     A key never joins a call that has started, so a result is never older than its request.

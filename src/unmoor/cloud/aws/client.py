@@ -1,7 +1,5 @@
 """Wraps the AWS SDK with rate limits, paging and assumed roles, and converts its errors."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 from collections.abc import AsyncIterator, Callable

@@ -5,21 +5,16 @@ With ``aws.clusterEndpoint``, ``aws.clusterCABundle`` and an image selector, onl
 only the cluster's IP family, and assumes IPv4 without an answer.
 """
 
-from __future__ import annotations
-
 import asyncio
 import math
-from typing import TYPE_CHECKING
 
 import msgspec
 import structlog
 
 from unmoor.cloud.aws.errors import AwsError
 from unmoor.runtime.ports import CloudError, PortError
-
-if TYPE_CHECKING:
-    from unmoor.cloud.aws.client import AwsClient
-    from unmoor.cloud.plugins import CloudContext
+lazy from unmoor.cloud.aws.client import AwsClient
+lazy from unmoor.cloud.plugins import CloudContext
 
 log = structlog.get_logger()
 

@@ -1,13 +1,11 @@
 """Resolves a node class's subnets, security groups, images and instance profiles, with a cache."""
 
-from __future__ import annotations
-
 import asyncio
 import math
 from collections.abc import Awaitable, Callable, Hashable, Mapping, Sequence
 from dataclasses import dataclass
 from functools import partial
-from typing import Any, TypeAlias
+from typing import Any
 
 import msgspec
 
@@ -25,8 +23,8 @@ UNUSED_ENTRY_TTL_S = 24 * HOUR
 LAUNCH_RETRY_S = 10.0
 """After a failed refresh, launches use the last good result this long without another attempt."""
 
-_Terms: TypeAlias = Sequence[Mapping[str, str]]
-_Fetch: TypeAlias = Callable[[], Awaitable[tuple[Any, ...]]]
+type _Terms = Sequence[Mapping[str, str]]
+type _Fetch = Callable[[], Awaitable[tuple[Any, ...]]]
 
 
 @dataclass

@@ -1,7 +1,5 @@
 """Classifies AWS error codes, and adds the IAM action and a remedy to each message."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping
 from http import HTTPStatus

@@ -1,7 +1,5 @@
 """Converts a node template's selectors to EC2 filters."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping
 from typing import Any

@@ -1,7 +1,5 @@
 """Builds the CreateFleet requests for one NodeClaim. Pure: nothing is sent from here."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping, Sequence
 from math import inf
 

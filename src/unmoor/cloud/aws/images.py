@@ -1,7 +1,5 @@
 """Finds the images of an AMI family through SSM, and those of selectors through EC2."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping, Sequence
 from datetime import datetime
 

@@ -4,8 +4,6 @@ CloudFormation names the resources, so they cannot collide with those of a Karpe
 and a long cluster name cannot exceed a limit. The outputs give the names.
 """
 
-from __future__ import annotations
-
 from unmoor.cloud.aws import infra_policy, tags
 from unmoor.cloud.aws.infra_policy import make_document, make_text_document
 from unmoor.model.core.meta import JSON

@@ -1,7 +1,5 @@
 """The controller's IAM permissions, as CloudFormation values for the template in ``infra``."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Sequence
 

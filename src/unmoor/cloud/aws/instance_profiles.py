@@ -5,8 +5,6 @@ has it, because the instance would lose its credentials. An unused one is delete
 refuses to delete a role that a profile holds.
 """
 
-from __future__ import annotations
-
 import asyncio
 import hashlib
 import math

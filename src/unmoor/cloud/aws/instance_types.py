@@ -4,11 +4,9 @@ Types, zones, on-demand prices and spot prices are four separate calls. Each kee
 result, so the failure of one does not hold back the others.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable, Mapping
-from typing import Any, Generic, TypeVar
+from typing import Any
 
 import structlog
 
@@ -28,11 +26,8 @@ RETRY_S = 5 * MINUTE
 
 log = structlog.get_logger()
 
-K = TypeVar("K")
-V = TypeVar("V")
 
-
-class _Table(Generic[K, V]):
+class _Table[K, V]:
     """The last good result of one AWS call, and the error of the last attempt."""
 
     def __init__(self, action: str, fetch: Callable[[], Awaitable[Mapping[K, V]]]) -> None:

@@ -1,7 +1,5 @@
 """Describes and terminates EC2 instances, in batches."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Mapping, Sequence
 

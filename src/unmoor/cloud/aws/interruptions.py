@@ -1,7 +1,5 @@
 """Reads interruption notices from SQS (EventBridge events) and from DescribeInstanceStatus."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterator
 from datetime import datetime

@@ -16,8 +16,6 @@ throttling or an internal error. If EC2 rejects the whole call for a quota, the 
 next NodeClaim falls back.
 """
 
-from __future__ import annotations
-
 import asyncio
 import hashlib
 from collections.abc import Awaitable, Callable, Sequence

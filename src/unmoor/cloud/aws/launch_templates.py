@@ -1,7 +1,5 @@
 """Launch templates: one for each distinct content, named by its hash, deleted when unused."""
 
-from __future__ import annotations
-
 import asyncio
 import base64
 import hashlib

@@ -5,11 +5,8 @@ GovCloud or China, or without ``pricing:GetProducts``. Spot prices are estimated
 without ``ec2:DescribeSpotPriceHistory``.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from datetime import datetime
-from typing import TypeAlias
 
 import msgspec
 
@@ -21,9 +18,9 @@ from unmoor.model.cloudprovider.types import Offering
 GET_PRODUCTS = "pricing:GetProducts"
 SPOT_PRICE_HISTORY = "ec2:DescribeSpotPriceHistory"
 
-OnDemandPrices: TypeAlias = Mapping[str, float]
+type OnDemandPrices = Mapping[str, float]
 """USD per hour by instance type."""
-SpotPrices: TypeAlias = Mapping[tuple[str, str], float]
+type SpotPrices = Mapping[tuple[str, str], float]
 """USD per hour by instance type and zone."""
 
 _OTHER_CURRENCY = ("cn-", "eusc-")

@@ -1,7 +1,5 @@
 """The EC2 implementation of the ``Cloud`` interface."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager, suppress

@@ -1,7 +1,5 @@
 """Finds the instances that fail EC2's system or instance status check."""
 
-from __future__ import annotations
-
 from datetime import datetime
 
 from unmoor.cloud.aws.client import AwsClient

@@ -1,7 +1,5 @@
 """The tags that mark EC2 resources as owned by one cluster's unmoor."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 
 from unmoor.model import names

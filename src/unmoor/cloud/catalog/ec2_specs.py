@@ -4,8 +4,6 @@ The bundled catalog and the AWS provider both use :func:`parse_description`, so 
 labels and capacity offline and online. Label values are spelled as in Karpenter.
 """
 
-from __future__ import annotations
-
 import re
 from collections import Counter
 from collections.abc import Mapping
@@ -156,7 +154,7 @@ def parse_description(
     """
     try:
         return _parse(info, branch_interfaces)
-    except (LookupError, TypeError, ValueError):
+    except LookupError, TypeError, ValueError:
         return None
 
 

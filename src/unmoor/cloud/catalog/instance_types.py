@@ -5,8 +5,6 @@ are not market data: they are an assumed share of the on-demand price in each zo
 on first use.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from functools import cache
 from importlib import resources

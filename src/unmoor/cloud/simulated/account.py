@@ -12,8 +12,6 @@ For example, ``kubectl create configmap -n kube-system unmoor-sim-cloud
 family=AL2023`` under the key ``images`` publishes an image.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 
 import msgspec

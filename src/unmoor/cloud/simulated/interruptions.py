@@ -10,8 +10,6 @@ All queue names refer to one in-memory queue. After a restart it delivers the no
 existing Instances again, which at-least-once delivery allows.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Iterator
 from contextlib import suppress

@@ -9,13 +9,11 @@ the ConfigMap ``kube-system/unmoor-sim-cloud``, which lists one pattern per line
 ``unavailable`` (``m5.* us-east-1a spot``) and is read at each launch.
 """
 
-from __future__ import annotations
-
 import hashlib
 from collections.abc import Awaitable, Callable
 from contextlib import AbstractAsyncContextManager, nullcontext
 from functools import cached_property, partial
-from typing import Any, TypeVar
+from typing import Any
 
 import msgspec
 
@@ -49,8 +47,6 @@ from unmoor.model.kinds import INSTANCES
 from unmoor.model.requirement import RequirementError, Requirements
 from unmoor.runtime.paging import list_pages
 from unmoor.runtime.ports import Api, ApiError, Clock, CloudError, Query, Unreachable
-
-T = TypeVar("T")
 
 CLUSTER_LABEL = "sim.unmoor.dev/cluster"
 """Instance label that holds a digest of the cluster name, since the name itself may not be a valid
@@ -387,7 +383,7 @@ def _decode(body: JSON) -> Instance:
     return msgspec.convert(body, Instance, strict=False)
 
 
-async def _map_errors(call: Callable[[], Awaitable[T]]) -> T:
+async def _map_errors[T](call: Callable[[], Awaitable[T]]) -> T:
     """Map API errors to cloud errors. After a server error the outcome is unknown."""
     try:
         return await call()

@@ -5,8 +5,6 @@ and the default spreading of an owner's pods. As elsewhere in the bin packer, a 
 preferences are requirements that are dropped one by one if it does not fit.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 from hashlib import sha256
 from math import inf

@@ -6,8 +6,6 @@ the largest gain are swapped while the two NodeClaims get cheaper in total. The 
 and in-flight NodeClaims are not changed.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Hashable, Iterator
 from typing import NamedTuple

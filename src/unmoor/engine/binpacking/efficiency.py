@@ -1,7 +1,5 @@
 """Prices pods by the instance type that runs them for the least money."""
 
-from __future__ import annotations
-
 from collections.abc import Hashable, Iterable, Iterator
 from math import inf
 

@@ -5,8 +5,6 @@ differ only in size (container requests and host ports) share a ``PodProfile``. 
 the structs out of the cyclic collector, which would otherwise scan them repeatedly.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Container, Hashable, Iterable, Sequence
 from contextlib import suppress
 from operator import attrgetter

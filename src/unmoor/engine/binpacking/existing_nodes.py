@@ -1,7 +1,5 @@
 """Existing nodes as arrays: free resources, pod signatures and node filter results."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable, Hashable, Iterable, Sequence
 from itertools import chain
@@ -141,7 +139,7 @@ class ExistingNodes:
         def compute(indices: Sequence[int]) -> Flags:
             keys = tuple(sorted(filters.filter_label_keys(info)))
             samples, groups = self._group_equivalent(keys, indices)
-            return np.array([*map(predicate, samples)], dtype=bool)[groups]
+            return np.array([*map(predicate, samples)], dtype=np.bool_).take(groups)
 
         return self._static.get(key, compute)
 

@@ -5,10 +5,6 @@ simulation, and are tried before a full scan. Capacity only shrinks while pods a
 earlier node can become feasible.
 """
 
-from __future__ import annotations
-
-from typing import TypeAlias
-
 from unmoor.engine.binpacking.equivalence_classes import EquivalenceClass
 from unmoor.engine.binpacking.existing_nodes import ExistingNodes
 from unmoor.engine.binpacking.instance_types import Counts
@@ -19,7 +15,7 @@ HEAD_SIZE = 6
 FIRST_BATCH_SIZE = 32
 """Topology is checked on this many nodes first, since one of them usually passes."""
 NO_NODE = -1
-_SizeKey: TypeAlias = tuple[int, tuple[tuple[int, int], ...]]
+type _SizeKey = tuple[int, tuple[tuple[int, int], ...]]
 """Classes with the same node filter id and requests fit on the same nodes."""
 
 

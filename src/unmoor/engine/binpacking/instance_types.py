@@ -5,9 +5,8 @@ are a boolean mask, and its possible topology domains are a table of types by do
 and the price order are computed once per group, per label value rather than per type.
 """
 
-from __future__ import annotations
-
 from collections.abc import Hashable, Iterable, Mapping, Sequence
+from functools import cached_property
 
 import numpy as np
 import numpy.typing as npt
@@ -26,7 +25,6 @@ from unmoor.engine.scheduling.nodes import (
 )
 from unmoor.model import names, resources
 from unmoor.model.cloudprovider.types import InstanceType
-from unmoor.model.memo import cached_property
 from unmoor.model.requirement import IN, Requirement, Requirements
 
 Flags = npt.NDArray[np.bool_]
@@ -384,7 +382,8 @@ class PriceList:
         ]
         if len(unresolved):
             index[unresolved] = self._search(requests[unresolved], int(index[unresolved].min()))
-        return self._costs[index]
+        costs: Costs = self._costs[index]
+        return costs
 
     def _search(self, requests: Amounts, start: int) -> Numbers:
         """Find the first fitting type from ``start`` on, in chunks that bound memory use."""

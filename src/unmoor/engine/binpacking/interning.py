@@ -1,17 +1,12 @@
 """Interning: equal values get the same integer id, in order of first use."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Hashable, Iterable
-from typing import Generic, TypeVar
 
 import numpy as np
 import numpy.typing as npt
 
-T = TypeVar("T", bound=Hashable)
 
-
-class Interner(Generic[T]):
+class Interner[T: Hashable]:
     """Assigns consecutive ids from 0."""
 
     def __init__(self) -> None:

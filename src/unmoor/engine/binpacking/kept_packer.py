@@ -4,8 +4,6 @@ The packer stays in its final state until the next solve, so that the latest res
 its unschedulable pods without packing them again.
 """
 
-from __future__ import annotations
-
 from unmoor.engine.binpacking import scheduler
 from unmoor.engine.binpacking.existing_nodes import ExistingNodes
 from unmoor.engine.binpacking.instance_types import InstanceTypeCache

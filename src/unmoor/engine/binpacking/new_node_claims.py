@@ -4,8 +4,6 @@
 type; a pod within it still needs an exact check.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Collection, Iterable, Iterator
 from copy import copy

@@ -1,16 +1,13 @@
 """Arrays with one row per node, which reuse the rows of an earlier list of nodes."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Hashable, Sequence
-from typing import TypeAlias, TypeVar, cast
+from typing import cast
 
 import numpy as np
 from numpy.typing import NDArray
 
 NEW = -1
-_Array: TypeAlias = NDArray[np.bool_ | np.int64 | np.float64]
-_T = TypeVar("_T", bound=_Array)
+type _Array = NDArray[np.bool_ | np.int64 | np.float64]
 
 
 class NodeArrays:
@@ -32,7 +29,7 @@ class NodeArrays:
         elif len(self._new) < self._count:
             self._previous = previous._arrays
 
-    def get(self, key: Hashable, compute: Callable[[Sequence[int]], _T]) -> _T:
+    def get[T: _Array](self, key: Hashable, compute: Callable[[Sequence[int]], T]) -> T:
         """Return an array. ``compute`` returns its rows for the given node indices."""
         if key not in self._arrays:
             if key in self._previous:
@@ -41,4 +38,4 @@ class NodeArrays:
             else:
                 array = compute(range(self._count))
             self._arrays[key] = array
-        return cast("_T", self._arrays[key])
+        return cast("T", self._arrays[key])

@@ -1,7 +1,5 @@
 """Fits a pod class onto a pending NodeClaim, with the same result as the reference scheduler."""
 
-from __future__ import annotations
-
 import numpy as np
 
 from unmoor.engine.binpacking.equivalence_classes import EquivalenceClass

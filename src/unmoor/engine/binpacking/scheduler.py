@@ -8,10 +8,9 @@ Failure reasons are computed lazily, by running the reference scheduler on the f
 scans every pod, so identical pods share a diagnosis and the total work is capped.
 """
 
-from __future__ import annotations
-
 from collections import Counter, deque
 from collections.abc import Callable, Collection, Hashable, Iterable, Iterator, Mapping, Sequence
+from functools import cached_property
 from math import inf
 from typing import Protocol
 
@@ -59,7 +58,6 @@ from unmoor.model import names, resources
 from unmoor.model.cloudprovider.types import InstanceType
 from unmoor.model.core.meta import Key
 from unmoor.model.core.pod import Pod
-from unmoor.model.memo import cached_property
 from unmoor.model.requirement import Requirements
 
 MAX_DIAGNOSIS_COST = 500_000
@@ -339,7 +337,7 @@ class BinPacker:
         }
         self._filters_by_profile: dict[Hashable, tuple[int, TopologyFilter]] = {}
         self._potential_domains: dict[int, PotentialDomainIds] = {}
-        self._launch_options: dict[Hashable, list[tuple[RequirementGroup, Flags]]] = {}
+        self._launch_options: dict[tuple[int, object], list[tuple[RequirementGroup, Flags]]] = {}
         self._compatibility: dict[int, MemoizedPredicate] = {}
         self._capacity: dict[str, Amounts] = {}
         self._spread_terms: dict[int, tuple[tuple[Hashable, AffinityTerm], ...]] = {}

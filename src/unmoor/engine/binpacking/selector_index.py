@@ -4,19 +4,16 @@ With a thousand applications that each spread their own pods, nearly all of a mi
 fail. The index only narrows the candidates; a selector without an index key is always evaluated.
 """
 
-from __future__ import annotations
-
 from collections.abc import Hashable, Iterable
-from typing import Generic, NamedTuple, TypeAlias, TypeVar
+from typing import NamedTuple
 
 from unmoor.engine.pods.affinity_terms import PodSelector
 from unmoor.engine.scheduling.pod_signatures import PodSignature
 from unmoor.model.core.pod import Pod
 
-T = TypeVar("T")
 IndexKey = Hashable
 MATCH_ALL: IndexKey = None
-_ByValue: TypeAlias = dict[str, PodSignature | list[PodSignature]]
+type _ByValue = dict[str, PodSignature | list[PodSignature]]
 """Signatures by label value. Most values have only one, which is stored without a list."""
 
 
@@ -55,7 +52,7 @@ def anti_affinity_index_key(content: Hashable) -> IndexKey:
     return ("anti-affinity", content)
 
 
-class SelectorIndex(Generic[T]):
+class SelectorIndex[T]:
     """Items by index key."""
 
     def __init__(self) -> None:

@@ -4,8 +4,6 @@ The bin packer fills a new NodeClaim up to its largest type, which may cost much
 smaller one. Repacking limits each NodeClaim to the most efficient type instead.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from itertools import islice
 from math import inf
@@ -95,4 +93,5 @@ class NodeClaimSizer:
         count = (usable * len(pods) / demand).min(axis=1)
         # So a type holds only whole pods of the average size, and leaves half a pod's room free.
         filled = (np.minimum(np.floor(count), count - 0.5) / len(pods)).clip(1e-9, 1.0)
-        return np.where((usable >= demand).all(axis=1), 1.0, filled)
+        shares: Costs = np.where((usable >= demand).all(axis=1), 1.0, filled)
+        return shares

@@ -1,7 +1,5 @@
 """Creates the topology groups that pod classes need, and keeps their counts current."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Hashable, Iterable, Mapping
 from functools import partial
 from weakref import proxy

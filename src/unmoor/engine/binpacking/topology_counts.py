@@ -8,8 +8,6 @@ The domains of pending NodeClaims are computed lazily, for all NodeClaims at onc
 needed: if a NodeClaim could be launched in an empty domain, the global minimum is already zero.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable
 
 import numpy as np

@@ -4,8 +4,6 @@ The reference scheduler recounts for every pod. Here the counts are incremental,
 are cached until a count changes.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 
 import msgspec

@@ -5,10 +5,8 @@ non-terminal pods. A node is rebuilt only when it changes, and pods are counted 
 labels, so one more pod is cheap in a large cluster. The cache can be dropped at any time.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Hashable, Iterable, Mapping
-from functools import partial
+from functools import cached_property, partial
 from itertools import compress
 
 from unmoor.engine.cluster_state import StateNode
@@ -33,7 +31,6 @@ from unmoor.model.core.node import Node
 from unmoor.model.core.node_selector import FIELD_NAME
 from unmoor.model.core.pod import Pod
 from unmoor.model.kinds import CSI_NODES, NODES, PODS
-from unmoor.model.memo import cached_property
 from unmoor.model.quantity import QuantityError
 from unmoor.model.resources import Resources
 from unmoor.model.state.scoring import get_scoring
@@ -286,7 +283,7 @@ class Cache:
             ]
             first: dict[Hashable, NodeInfo] = {}
             self._representatives[labels] = list(
-                map(first.setdefault, zip(*columns, strict=True), node_infos)
+                map(first.setdefault, zip(*columns, strict=True), node_infos, strict=False)
             )
         return self._representatives[labels]
 

@@ -4,11 +4,8 @@ Nodes are equivalent for a pod if they agree in everything that the filters read
 is faster when no reasons are needed, since it intersects sets of nodes instead of visiting each.
 """
 
-from __future__ import annotations
-
 from collections.abc import Hashable, Iterable, Iterator, Mapping, Sequence
 from functools import partial
-from typing import TypeAlias
 
 from unmoor.engine.kube_scheduler.cache import Cache, NodeInfo
 from unmoor.engine.pods.affinity_terms import AffinityTerm
@@ -24,7 +21,7 @@ from unmoor.engine.scheduling.topology import (
     filter_topology,
 )
 
-NodeColumn: TypeAlias = Sequence[Hashable]
+type NodeColumn = Sequence[Hashable]
 """One property of each node, in node order."""
 
 

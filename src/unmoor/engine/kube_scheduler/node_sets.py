@@ -1,14 +1,12 @@
 """Sets of the scheduler cache's nodes, so that filtering for a pod need not visit every node."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Mapping
 from itertools import compress
-from typing import Generic, Protocol, TypeAlias, TypeVar
+from typing import Protocol
 
 from unmoor.model.resources import MAX_AMOUNT, Resources
 
-NodeSet: TypeAlias = int
+type NodeSet = int
 """One bit per node. The lowest bit is the first node."""
 _TO_DIGITS, _TO_FLAGS = bytes.maketrans(b"\0\1", b"01"), bytes.maketrans(b"01", b"\0\1")
 
@@ -26,10 +24,7 @@ class IndexedNode(Protocol):
     def is_overcommitted(self) -> bool: ...
 
 
-N = TypeVar("N", bound=IndexedNode)
-
-
-class NodeSets(Generic[N]):
+class NodeSets[N: IndexedNode]:
     """An index of nodes by label and by free resources. Each set is built on first use."""
 
     def __init__(self, nodes: Iterable[N]) -> None:

@@ -4,11 +4,8 @@ Each simulated drain needs its own counts. A copy is cheap, because it shares th
 class or term with the original until either changes them.
 """
 
-from __future__ import annotations
-
 from collections.abc import Hashable, Iterable, Iterator, Mapping
 from copy import copy
-from typing import TypeAlias
 
 from unmoor.engine.cluster_state import StateNode
 from unmoor.engine.kube_scheduler.score import HARD_AFFINITY_WEIGHT
@@ -19,7 +16,7 @@ from unmoor.model.core.pod import Pod
 from unmoor.model.core.pod_spec import PodAffinity
 from unmoor.model.state.snapshot import View
 
-_PodClass: TypeAlias = tuple[str, bytes, bool]
+type _PodClass = tuple[str, bytes, bool]
 """Pods that no selector can tell apart: namespace, labels, and whether they are terminating."""
 
 

@@ -3,8 +3,6 @@
 Only required constraints filter; preferences count in the score.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from itertools import compress

@@ -7,14 +7,11 @@ The functions score many nodes at once. The bin packer, the drain prediction and
 scheduler all use them.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Mapping, Sequence
 from enum import StrEnum
 from functools import reduce
 from operator import add
-from typing import TypeAlias
 
 import numpy as np
 from numpy.typing import NDArray
@@ -22,9 +19,9 @@ from numpy.typing import NDArray
 from unmoor.model.config.settings import MOST_ALLOCATED
 from unmoor.model.resources import CPU, MEMORY, Resources
 
-Scores: TypeAlias = NDArray[np.float64]
+type Scores = NDArray[np.float64]
 """One whole number per node. Floats cannot overflow, and are exact up to 64 TiB of memory."""
-Sizes: TypeAlias = NDArray[np.float64]
+type Sizes = NDArray[np.float64]
 """A row of cpu and a row of memory, with one column per node or a single column for a pod."""
 MAX_NODE_SCORE = 100.0
 HARD_AFFINITY_WEIGHT = 1

@@ -8,10 +8,7 @@ An optimum uses few flows, so column generation starts with none and adds those 
 reduced cost. Import this module lazily: numpy and the solver take a quarter of a second.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
-from typing import TypeAlias
 
 import numpy as np
 from msgspec.structs import replace
@@ -20,9 +17,9 @@ from numpy.typing import NDArray
 from unmoor.engine.lower_bound.relaxation import Relaxation, RelaxedNode, RelaxedOffering
 from unmoor.model.resources import Resources
 
-Amounts: TypeAlias = NDArray[np.float64]
-Flags: TypeAlias = NDArray[np.bool_]
-Numbers: TypeAlias = NDArray[np.int64]
+type Amounts = NDArray[np.float64]
+type Flags = NDArray[np.bool_]
+type Numbers = NDArray[np.int64]
 
 MAX_FLOWS = 400_000
 """Larger problems are rejected, since solve time grows faster than the number of flows."""

@@ -5,8 +5,6 @@ their free memory-to-cpu ratio; otherwise one fractional pod could use the memor
 the cpu of another. Inter-pod constraints are ignored.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from math import log2

@@ -6,8 +6,6 @@ fit whole. ``lp`` solves the relaxation exactly; :func:`bound_by_resources` give
 from CPU and memory alone and needs no solver.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable, Iterable, Mapping
 from typing import NamedTuple

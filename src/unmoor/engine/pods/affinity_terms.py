@@ -5,8 +5,6 @@ A missing or invalid selector matches no pod, and an empty one matches all. ``ma
 has already done so.
 """
 
-from __future__ import annotations
-
 from collections.abc import Hashable, Iterable, Iterator, Mapping
 
 import msgspec

@@ -7,8 +7,6 @@ The host addresses "", "0.0.0.0" and "::" are wildcards. kube-scheduler treats "
 address; here it conflicts with the same port on any address.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Sequence
 from typing import ClassVar, Protocol
 

@@ -5,8 +5,6 @@ a label that a CSI driver gives each node. The claim of a generic ephemeral volu
 its pod, so it holds no lasting data and does not count.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import NamedTuple
 

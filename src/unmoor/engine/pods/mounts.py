@@ -4,8 +4,6 @@ A node has one for each volume, however many pods use it. It is expected to be l
 pod of that volume, or else like the newest one of the driver.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 from contextlib import suppress
 from typing import NamedTuple

@@ -13,8 +13,6 @@ directly, as in kube-scheduler.
 Invalid input is reported in ``PodInfo.problems``; nothing here raises.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Mapping
 from itertools import product
 

@@ -15,12 +15,9 @@ StatefulSet's ``partition``, has a custom owner, or its owner is not in the inpu
 labels of a template are not simulated.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Iterator
 from contextlib import suppress
 from operator import attrgetter
-from typing import TypeVar
 
 from msgspec.structs import replace
 
@@ -45,7 +42,6 @@ from unmoor.model.state.device_claims import follow_pool, pin_instance_type
 from unmoor.model.state.expected_devices import get_pool_devices
 from unmoor.model.state.snapshot import View
 
-T = TypeVar("T")
 Owner = ReplicaSet | StatefulSet | Job
 OWNER_KINDS = {kind: kinds.KINDS[kind] for kind in ("ReplicaSet", "StatefulSet", "Job")}
 """The kinds whose pod templates are known."""
@@ -203,7 +199,7 @@ def _get_term_identity(term: PodAffinityTerm | TopologySpreadConstraint) -> obje
     return replace(term, label_selector=None) if is_merged else term
 
 
-def _add_missing(
+def _add_missing[T](
     items: tuple[T, ...], others: tuple[T, ...] | list[T], identify: Callable[[T], object]
 ) -> tuple[T, ...]:
     if not others or items == others:

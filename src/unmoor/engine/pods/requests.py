@@ -7,10 +7,7 @@ The API server never returns an out-of-range integer, but a file or another serv
 is rejected individually, so that the value never reaches the arithmetic.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
-from typing import TypeAlias
 
 from unmoor.engine.reasons import Constraint, FilterFailure
 from unmoor.model import resources
@@ -71,7 +68,7 @@ def _format_int(value: int) -> str:
     return f"{'-' if value < 0 else ''}2^{value.bit_length() - 1} or more"
 
 
-ContainerResourcesFunc: TypeAlias = Callable[[Container], Resources]
+type ContainerResourcesFunc = Callable[[Container], Resources]
 """Returns one container's resources. Raises QuantityError with resource and value."""
 
 _POD_LEVEL = (resources.CPU, resources.MEMORY)

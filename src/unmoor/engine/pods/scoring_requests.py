@@ -1,7 +1,5 @@
 """A pod's requests as kube-scheduler's LeastAllocated score counts them."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 import msgspec

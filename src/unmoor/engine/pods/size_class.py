@@ -5,8 +5,6 @@ Within a class, pods with node constraints rank higher. All small pods rank equa
 almost anywhere.
 """
 
-from __future__ import annotations
-
 from unmoor.model import resources
 from unmoor.model.core.pod import Pod
 from unmoor.model.resources import Resources

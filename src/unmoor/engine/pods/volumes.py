@@ -14,8 +14,6 @@ A requirement also has what kube-scheduler does not know: the nodes that have ru
 before their limit, and the mount pod that the volume needs.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Container, Iterable, Iterator, Sequence
 

@@ -4,8 +4,6 @@ The bin packer's arrays rank all nodes by how close they come to fitting the pod
 are then checked in detail.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 import msgspec

@@ -8,8 +8,6 @@ One packer, with its pod classes, prices and topology groups, serves successive 
 variants. Each state has only its own node arrays, which reuse the rows of unchanged nodes.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from copy import copy

@@ -6,8 +6,6 @@ rest go. The matrix ignores how pods of different classes constrain each other, 
 strand more pods, but never fewer.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping, Sequence
 from itertools import islice
 from math import inf

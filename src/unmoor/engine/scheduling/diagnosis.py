@@ -8,8 +8,6 @@ If a Provisioner's default requirement is the cause, the message names it and th
 the cause, it names the largest type.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Iterator, Sequence
 from difflib import SequenceMatcher, get_close_matches
 from itertools import combinations

@@ -10,8 +10,6 @@ deprecated label names are aliases only on new nodes. A pod waits for its schedu
 a claim that is terminating, or is ReadWriteOncePod and in use.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Hashable, Iterable, Iterator, Mapping
 from collections.abc import Set as AbstractSet
 

@@ -4,12 +4,8 @@ A type is priced by its cheapest allowed, available offering. Types with an unkn
 smallest first.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from math import inf
-from types import MappingProxyType
-from typing import TypeAlias
 
 import msgspec
 
@@ -21,8 +17,8 @@ from unmoor.model.resources import CPU, MEMORY, Resources
 
 MAX_INSTANCE_TYPES = 60
 """The most instance types in one launch request."""
-NO_REQUESTS: Resources = MappingProxyType({})
-Size: TypeAlias = tuple[int, int]
+NO_REQUESTS: Resources = frozendict()
+type Size = tuple[int, int]
 NO_SIZE: Size = (0, 0)
 METAL = "metal"
 """The size prefix of bare metal types."""

@@ -1,7 +1,5 @@
 """Checks that the instance types of a new NodeClaim offer ``minValues`` values of a label."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 
 from unmoor.engine.reasons import Constraint, FilterFailure

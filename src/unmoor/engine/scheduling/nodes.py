@@ -5,10 +5,8 @@ several until its requirements are narrowed, so its pods count as possibly in ea
 certainly in none.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable
-from functools import cache, lru_cache
+from functools import cache, cached_property, lru_cache
 from operator import attrgetter
 from typing import Self
 
@@ -27,7 +25,6 @@ from unmoor.model.core.mount_pods import Mount
 from unmoor.model.core.pod import Pod
 from unmoor.model.kinds import NAMESPACES
 from unmoor.model.label_aliases import LabelAliases
-from unmoor.model.memo import cached_property
 from unmoor.model.quantity import QuantityError
 from unmoor.model.requirement import Requirement, Requirements
 from unmoor.model.resources import Resources

@@ -5,8 +5,6 @@ running there, but they satisfy no pod affinity. A pod whose topology spread wou
 avoids the node whatever the skew, which is stricter than kube-scheduler.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 import msgspec

@@ -4,8 +4,6 @@ A signature is the namespace, labels, required anti-affinity and terminating sta
 same signature are counted together.
 """
 
-from __future__ import annotations
-
 from collections.abc import Hashable
 
 import msgspec

@@ -14,8 +14,6 @@ neither the labels that agents add nor attach limits other than those of EBS. A 
 without a zone that a later pod of the same plan adds, so its new node may stay unused.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Iterable, Iterator, Mapping
 from datetime import UTC, datetime

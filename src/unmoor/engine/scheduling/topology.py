@@ -13,11 +13,8 @@ Some of kube-scheduler's rules are easy to miss, and Karpenter 0.30 did not foll
 - Terminating pods count for affinity, but not for spread.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Hashable, Iterable, Sequence
-from typing import TypeAlias
 
 import msgspec
 
@@ -33,10 +30,10 @@ from unmoor.model.core.pod import Pod
 from unmoor.model.formatting import format_names, pluralize
 from unmoor.model.state.snapshot import View
 
-SchedulingNode: TypeAlias = ExistingNode | PendingNodeClaim
+type SchedulingNode = ExistingNode | PendingNodeClaim
 NEW_HOST = "a new node"
 """The placeholder hostname of a NodeClaim that is not added yet."""
-PotentialDomains: TypeAlias = dict[str, frozenset[str]]
+type PotentialDomains = dict[str, frozenset[str]]
 """By label key, the domains where a NodeClaim for this pod could be launched."""
 
 

@@ -4,8 +4,6 @@ The pod would be bound there and never start: the node has run out of attachment
 reported limit, or has no room for the mount pod that the volume's driver creates.
 """
 
-from __future__ import annotations
-
 import msgspec
 
 from unmoor.engine.pods.pod_info import PodInfo

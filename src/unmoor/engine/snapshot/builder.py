@@ -5,8 +5,6 @@ NodeClaim with invalid requirements is omitted, and an unusable NodePool has
 ``NodeClaimTemplate.problem``. Nothing here raises for the content of an API object.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Sequence
 
 from unmoor.engine.cluster_state import ClusterState, Exclusions

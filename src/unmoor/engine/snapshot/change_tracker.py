@@ -4,12 +4,9 @@ Between two views of one store it revisits only what the changed keys affect, so
 proportional to the change.
 """
 
-from __future__ import annotations
-
 from bisect import insort
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from operator import attrgetter
-from typing import TypeAlias, TypeVar
 
 import msgspec
 
@@ -25,8 +22,7 @@ from unmoor.model.karpenter.node_claim import NodeClaim
 from unmoor.model.kinds import CSI_NODES, NODE_CLAIMS, NODES, PODS, Resource
 from unmoor.model.state.snapshot import View
 
-T = TypeVar("T", bound=Object)
-StateNodeKey: TypeAlias = tuple[bool, str]
+type StateNodeKey = tuple[bool, str]
 """A flag that is true for a node and false for a NodeClaim, and the object's name."""
 
 _KEY: Callable[[Pod], Key] = attrgetter("key")
@@ -255,7 +251,7 @@ def _is_unclaimed(node: Node) -> bool:
     return bool(node.node_pool_name) or taint.has(node.spec.taints, _UNCLAIMED)
 
 
-def _diff(last: View, view: View, kind: Resource[T]) -> tuple[list[T], list[T]] | None:
+def _diff[T: Object](last: View, view: View, kind: Resource[T]) -> tuple[list[T], list[T]] | None:
     """Return the old and new versions of the objects that may have changed."""
     keys = view.changed_since(last, kind)
     if keys is None:
@@ -265,11 +261,7 @@ def _diff(last: View, view: View, kind: Resource[T]) -> tuple[list[T], list[T]] 
     return old, [obj for key in keys if (obj := after.get(key)) is not None]
 
 
-K = TypeVar("K")
-V = TypeVar("V")
-
-
-def _set_or_remove(table: dict[K, V], key: K, value: V | None) -> None:
+def _set_or_remove[K, V](table: dict[K, V], key: K, value: V | None) -> None:
     if value is not None:
         table[key] = value
     else:

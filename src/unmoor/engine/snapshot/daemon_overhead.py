@@ -9,8 +9,6 @@ is reserved whether or not it fits.
 Other per-node pods count like a DaemonSet that is inferred from them (see ``per_node_pods``).
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 
 import msgspec

@@ -5,12 +5,9 @@ type and offering, those that registration adds, and those that agents such as N
 Discovery add. Where a label can still have several values, the largest overhead counts.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from itertools import product
 from math import prod
-from typing import TypeAlias
 
 import msgspec
 
@@ -35,8 +32,8 @@ from unmoor.model.state.snapshot import View
 MAX_LABEL_COMBINATIONS = 64
 """Above this many combinations of label values, every DaemonSet that matches any is counted."""
 _ANY_HOSTNAME = "new-node"
-_LabelValues: TypeAlias = dict[str, frozenset[str]]
-_Choices: TypeAlias = tuple[tuple[str, frozenset[str]], ...]
+type _LabelValues = dict[str, frozenset[str]]
+type _Choices = tuple[tuple[str, frozenset[str]], ...]
 """The possible values of each label; none if the node will not have it."""
 
 

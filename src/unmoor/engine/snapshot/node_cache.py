@@ -1,7 +1,5 @@
 """The StateNode cache."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 
 from unmoor.engine.cluster_state import StateNode

@@ -12,8 +12,6 @@ affinity names one node, so only the nodes that run them show where they belong:
 A pod's node selector and tolerations apply as well.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterable, Iterator, Sequence
 from datetime import datetime

@@ -7,8 +7,6 @@ Ephemeral taints such as not-ready are ignored unless they have stayed too long.
 A node with unparsable quantities, or with an undecodable pod, has no allocatable capacity.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection
 from operator import attrgetter
 

@@ -4,8 +4,6 @@ A NodeClaim with invalid requirements is omitted, since it will never launch. An
 gets a template with a ``problem``.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping, Sequence
 from functools import partial
 from itertools import takewhile

@@ -1,7 +1,5 @@
 """Takes the arrays of the trials from the bin packer."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Hashable, Iterator, Sequence
 from functools import cache
 from itertools import chain, groupby

@@ -1,7 +1,5 @@
 """Chooses the pods that leave a node which stays, so that a more valuable pod fits there."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from math import inf
 

@@ -1,7 +1,5 @@
 """Tracks where the pods are during a trial, and predicts the choices of kube-scheduler."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 from math import inf
 

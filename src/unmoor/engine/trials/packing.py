@@ -1,7 +1,5 @@
 """Runs one trial: finds a place for each pod of some nodes."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Hashable, Sequence
 from itertools import chain, groupby

@@ -1,7 +1,5 @@
 """The input of the trials. All prices, values and costs are in USD per hour."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import NamedTuple
 

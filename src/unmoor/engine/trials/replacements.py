@@ -1,7 +1,5 @@
 """Suggests replacements for nodes that go at any price, as in a rollout."""
 
-from __future__ import annotations
-
 from typing import NamedTuple
 from zlib import crc32
 

@@ -4,8 +4,6 @@ The next command has to wait until the pods of this one have moved, which takes 
 command takes as much as is worth taking, as far as the budgets allow.
 """
 
-from __future__ import annotations
-
 from bisect import insort
 from collections import Counter
 from collections.abc import Callable, Hashable, Iterable, Iterator, Sequence

@@ -1,7 +1,5 @@
 """Gives pods and free room a price, in USD per hour."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterable, Sequence
 

@@ -5,8 +5,6 @@ share of the change in usable room. A trial whose instances cost no less than be
 nothing, however many nodes it saves.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Hashable, Iterable
 from math import ceil, sqrt

@@ -4,8 +4,6 @@ Token files rotate, exec credentials and ID tokens expire, and certificates are 
 therefore queries its source before every request, and again after a 401.
 """
 
-from __future__ import annotations
-
 import base64
 import os
 import sys

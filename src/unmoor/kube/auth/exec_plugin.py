@@ -4,8 +4,6 @@ The plugin receives its input in ``KUBERNETES_EXEC_INFO`` and prints an ``ExecCr
 stderr is passed through to the user. Its stdout is secret and is never shown.
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 import os
@@ -85,7 +83,7 @@ def parse_exec_credential(plugin: ExecAuth, output: bytes) -> IssuedCredentials:
     except msgspec.ValidationError as error:
         # msgspec errors contain types and the path, never the value.
         raise _plugin_error(plugin, f"output is not an ExecCredential: {error}", remedy) from None
-    except (msgspec.DecodeError, UnicodeDecodeError):
+    except msgspec.DecodeError, UnicodeDecodeError:
         raise _plugin_error(plugin, "output is not JSON", remedy) from None
     if response.kind != "ExecCredential":
         raise _plugin_error(plugin, f"output is of kind {response.kind!r}", remedy)

@@ -5,8 +5,6 @@ a reload fails or is invalid (for example, only one of two files was replaced), 
 contents stay in use.
 """
 
-from __future__ import annotations
-
 import errno
 from collections.abc import Callable, Sequence
 from pathlib import Path
@@ -66,5 +64,5 @@ class ReloadingFiles:
             contents = tuple(read_small_file(path) for path in self._files)
             if contents != self._contents and self._is_valid(contents):
                 self._contents = contents
-        except (OSError, ValueError):
+        except OSError, ValueError:
             return

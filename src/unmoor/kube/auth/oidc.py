@@ -6,8 +6,6 @@ comments, order, owner and mode are kept. The file is replaced atomically under 
 Tokens never appear in error messages.
 """
 
-from __future__ import annotations
-
 import asyncio
 import base64
 import binascii
@@ -40,7 +38,7 @@ def read_stored_tokens(file: Path, user: str) -> dict[str, str]:
     """Return the user's current auth-provider config, or {} if it is unreadable."""
     try:
         config = _find_provider_config(load_document(read_text(file)), user)
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return {}
     return {key: value for key, value in config.items() if isinstance(value, str)}
 
@@ -91,7 +89,7 @@ def _find_provider_config(document: Any, user: str) -> dict[str, Any]:
                 config = entry["user"]["auth-provider"]["config"]
                 if isinstance(config, dict):
                     return config
-    except (KeyError, TypeError):
+    except KeyError, TypeError:
         pass
     raise ValueError("no such user")
 
@@ -145,7 +143,7 @@ def parse_jwt_expiry(token: Secret) -> datetime | None:
     try:
         claims = msgspec.json.decode(base64.urlsafe_b64decode(padded), type=_Claims)
         return datetime.fromtimestamp(claims.exp, UTC)
-    except (msgspec.DecodeError, binascii.Error, ValueError, OverflowError, OSError):
+    except msgspec.DecodeError, binascii.Error, ValueError, OverflowError, OSError:
         return None
 
 
@@ -261,7 +259,7 @@ class OidcTokenSource:
                 raise self._auth_error(f"{url} returned {response.status}", "check idp-issuer-url")
         try:
             metadata = msgspec.json.decode(body, type=_ProviderMetadata)
-        except (msgspec.DecodeError, UnicodeDecodeError):
+        except msgspec.DecodeError, UnicodeDecodeError:
             raise self._auth_error(f"{url} has no token_endpoint", "check idp-issuer-url") from None
         if urlsplit(metadata.token_endpoint).scheme != "https":
             raise self._auth_error(
@@ -287,7 +285,7 @@ class OidcTokenSource:
                 )
         try:
             return msgspec.json.decode(body, type=_TokenResponse)
-        except (msgspec.DecodeError, UnicodeDecodeError):
+        except msgspec.DecodeError, UnicodeDecodeError:
             raise self._auth_error(
                 f"{url} returned an invalid token response", "check the issuer"
             ) from None
@@ -327,7 +325,7 @@ def _format_oauth_error(body: bytes) -> str:
     """Format the OAuth error code only; the description may quote the request."""
     try:
         error = msgspec.json.decode(body, type=_ErrorResponse).error
-    except (msgspec.DecodeError, UnicodeDecodeError):
+    except msgspec.DecodeError, UnicodeDecodeError:
         return ""
     is_code = len(error) < 40 and error.replace("_", "").isalpha()  # noqa: PLR2004
     return f" ({error})" if is_code else ""

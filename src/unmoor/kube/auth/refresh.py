@@ -4,12 +4,9 @@ Concurrent requests share one fetch. A failed fetch is not retried for a while, 
 plugin is not started for every request.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable
 from datetime import datetime, timedelta
-from typing import TypeAlias
 
 import msgspec
 
@@ -40,7 +37,7 @@ class IssuedCredentials(msgspec.Struct, frozen=True, kw_only=True):
     expires_at: datetime | None = None
 
 
-CredentialFetcher: TypeAlias = Callable[[], Awaitable[IssuedCredentials]]
+type CredentialFetcher = Callable[[], Awaitable[IssuedCredentials]]
 
 
 class RefreshingSource:

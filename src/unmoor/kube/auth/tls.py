@@ -1,10 +1,8 @@
-"""TLS client contexts for one API server.
+"""TLS client contexts, for an API server and for other servers in the cluster.
 
 Python's ssl module loads keys only from a path. On Linux, they go through an in-memory file (memfd)
 and never reach the disk. Other systems use a private temporary file, which is deleted at once.
 """
-
-from __future__ import annotations
 
 import os
 import ssl
@@ -59,18 +57,24 @@ class TlsContextCache:
         return self._cached[1]
 
 
+def new_system_context() -> ssl.SSLContext:
+    """Trust the system roots, or those that ``SSL_CERT_FILE`` names."""
+    context = _new_context()
+    context.load_default_certs()
+    return context
+
+
 def new_verifying_context(
     ca_data: str, origin: str, field: str = "certificate-authority"
 ) -> ssl.SSLContext:
     """Trust ``ca_data``, or the system roots if it is empty. Raises ConfigError."""
-    context = _new_context()
     if not ca_data:
-        context.load_default_certs()
-        return context
+        return new_system_context()
+    context = _new_context()
     try:
         # Bundles may have non-ASCII comments, which ssl rejects.
         context.load_verify_locations(cadata=ca_data.encode("ascii", "ignore").decode())
-    except (ssl.SSLError, ValueError):
+    except ssl.SSLError, ValueError:
         raise ConfigError(origin, field, "contains no valid certificate", PEM_REMEDY) from None
     return context
 
@@ -117,9 +121,8 @@ def is_valid_key_pair(certificate: str, key: Secret) -> bool:
 
 
 def _new_context() -> ssl.SSLContext:
+    # Many cluster CAs lack the extensions that create_default_context would require.
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
-    # Many cluster CAs lack the extensions that Python 3.13 and later require.
-    context.verify_flags &= ~ssl.VERIFY_X509_STRICT
     # As in Go, a trusted certificate need not be a root.
     context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN
     return context

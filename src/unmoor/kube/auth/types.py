@@ -3,11 +3,9 @@
 Secrets are wrapped so that they never appear in a repr, log or error message.
 """
 
-from __future__ import annotations
-
 import string
 from pathlib import Path
-from typing import Literal, TypeAlias
+from typing import Literal
 
 import msgspec
 
@@ -32,7 +30,7 @@ __all__ = [
     "read_token",
 ]
 
-InteractiveMode: TypeAlias = Literal["Never", "IfAvailable", "Always"]
+type InteractiveMode = Literal["Never", "IfAvailable", "Always"]
 
 
 class AuthError(Exception):
@@ -111,7 +109,7 @@ class OidcAuth(msgspec.Struct, frozen=True, kw_only=True):
     user: str = ""
 
 
-Auth: TypeAlias = AnonymousAuth | TokenAuth | TokenFileAuth | BasicAuth | ExecAuth | OidcAuth
+type Auth = AnonymousAuth | TokenAuth | TokenFileAuth | BasicAuth | ExecAuth | OidcAuth
 
 
 def is_valid_token(text: str) -> bool:

@@ -4,8 +4,6 @@ Precedence follows kubectl: a token, password or client certificate wins over an
 Parsing never runs a plugin or contacts an issuer.
 """
 
-from __future__ import annotations
-
 import shutil
 from collections.abc import Mapping
 from pathlib import Path

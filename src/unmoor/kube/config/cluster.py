@@ -1,7 +1,5 @@
 """Parses the ``cluster`` entry of a kubeconfig."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Any
 from urllib.parse import urlsplit

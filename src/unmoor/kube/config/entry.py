@@ -4,21 +4,17 @@ Errors name the file, context, entry and field. They include the value only if i
 secret.
 """
 
-from __future__ import annotations
-
 import base64
 import binascii
 import re
 from collections.abc import Mapping
 from pathlib import Path
-from typing import Any, NoReturn, TypeVar
+from typing import Any, NoReturn
 
 import msgspec
 
 from unmoor.kube.auth.file_reload import read_small_file
 from unmoor.kube.errors import ConfigError
-
-T = TypeVar("T")
 
 MAX_VALUE_CHARS = 60
 """Length limit for a value quoted in an error."""
@@ -80,10 +76,10 @@ class EntryReader:
         text = format_public_value(field, value)
         raise ConfigError(self.origin, field, f"{text}: {problem}" if text else problem, remedy)
 
-    def decode(self, struct_type: type[T]) -> T:
+    def decode[T](self, struct_type: type[T]) -> T:
         try:  # Reject YAML values that could not be encoded later.
             msgspec.json.encode(self._entry.body, enc_hook=str)
-        except (UnicodeEncodeError, RecursionError):
+        except UnicodeEncodeError, RecursionError:
             self.fail(
                 self._entry.section,
                 "contains a recursive alias or invalid Unicode",
@@ -123,7 +119,7 @@ class EntryReader:
     def _decode_base64(self, field: str, inline: str) -> str:
         try:
             return base64.b64decode("".join(inline.split()), validate=True).decode()
-        except (binascii.Error, ValueError):
+        except binascii.Error, ValueError:
             self.fail(field, "not base64-encoded PEM", "encode it: base64 -w0 file.pem")
 
     def _read_file(self, field: str, path: Path) -> str:

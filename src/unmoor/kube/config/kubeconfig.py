@@ -4,8 +4,6 @@ As in kubectl, the first file to define a cluster, user, context or ``current-co
 paths are relative to their file. Only the entries that the context uses are validated.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping, Sequence
 from pathlib import Path
 from typing import Any

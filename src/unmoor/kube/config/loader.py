@@ -5,8 +5,6 @@ The search order is: an explicit file, ``KUBECONFIG``, the pod's service account
 like a broken cluster.
 """
 
-from __future__ import annotations
-
 import os
 from collections.abc import Mapping
 from pathlib import Path

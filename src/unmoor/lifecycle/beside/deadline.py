@@ -9,8 +9,6 @@ The deadline is written only after the deletion. On a claim that a cancelled com
 cut off a later drain.
 """
 
-from __future__ import annotations
-
 from datetime import datetime
 
 from unmoor.lifecycle.effects import Delete, patch_metadata
@@ -116,5 +114,5 @@ def _is_terminated_by(claim: NodeClaim, at: datetime) -> bool:
     text = claim.metadata.annotations.get(names.KARPENTER_TERMINATION_TIME, "")
     try:
         return datetime.fromisoformat(text) <= at
-    except (ValueError, TypeError):
+    except ValueError, TypeError:
         return False  # The time is missing or malformed, or has no zone.

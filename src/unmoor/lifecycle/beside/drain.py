@@ -7,8 +7,6 @@ makes its own ``announcement``. Only a forced drain and a repair delete the clai
 pods remain; see ``deadline``.
 """
 
-from __future__ import annotations
-
 from msgspec.structs import replace
 
 from unmoor.lifecycle.beside import deadline

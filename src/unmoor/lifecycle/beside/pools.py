@@ -1,7 +1,5 @@
 """Warns of a NodePool's invalid values, partial handover, or blocked replacements or surges."""
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 from unmoor.lifecycle.status.node_pool import build_error_verdicts

@@ -1,7 +1,5 @@
 """Warns on the NodePools when real prices cannot be read, or are estimated or unreliable."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from unmoor.engine.node_prices import describe_pool_overlays

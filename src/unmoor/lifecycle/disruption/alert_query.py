@@ -4,8 +4,6 @@ Each is a reconciler of its own, so that neither a slow Prometheus nor a rejecte
 anything else.
 """
 
-from __future__ import annotations
-
 from unmoor.lifecycle.effects import Observe, Patch
 from unmoor.lifecycle.step import Step
 from unmoor.model import names

@@ -4,12 +4,10 @@ The event goes on the workload and on its blocking pods, where ``kubectl describ
 team that cannot read nodes.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from math import inf
-from typing import NamedTuple, TypeAlias
+from typing import NamedTuple
 
 from unmoor.lifecycle.effects import MetricSample, Publish
 from unmoor.lifecycle.moves.records import find_workload
@@ -48,7 +46,7 @@ class SentWarning(NamedTuple):
         return new.limited_by == self.limited_by and new.at < self.at + interval_s
 
 
-SentWarnings: TypeAlias = Mapping[str, SentWarning]
+type SentWarnings = Mapping[str, SentWarning]
 """The last warning of each workload, by name."""
 
 

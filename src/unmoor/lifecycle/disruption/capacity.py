@@ -5,8 +5,6 @@ and name the error in its Launched condition. Neither says which offerings faile
 claim allowed count as unavailable.
 """
 
-from __future__ import annotations
-
 import re
 from itertools import product
 

@@ -4,8 +4,6 @@ A claim inherits nothing from its NodePool, so it carries the pool's whole templ
 hash.
 """
 
-from __future__ import annotations
-
 from collections.abc import Container, Iterator, Mapping
 from contextlib import suppress
 

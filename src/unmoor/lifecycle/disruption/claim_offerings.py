@@ -4,8 +4,6 @@ Karpenter does not know what a claim is meant to save. So the claim names one ca
 "reserved", and only the instance types and zones whose prices are acceptable.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping, Sequence
 from math import inf
 from typing import NamedTuple

@@ -5,8 +5,6 @@ claim for which no known type fits skips the first step: it has only the require
 and its pods. ``launch_checks`` then examines what Karpenter has made of the claim.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 from typing import Any
 

@@ -6,8 +6,6 @@ live read, since its informer may lag behind that of nodes. Nodes of a running c
 touched.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import Any
 

@@ -17,8 +17,6 @@ one command. A stalled command holds only what it is stuck on, and is not cancel
 nodes may already be deleted.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
 from functools import partial

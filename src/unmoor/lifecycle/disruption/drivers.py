@@ -4,8 +4,6 @@ The orchestrator runs every command through a :class:`NodeDriver`. The rules tha
 modes are in ``policy/modes/modes.py``.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Any, Protocol
 

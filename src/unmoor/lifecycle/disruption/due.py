@@ -5,8 +5,6 @@ run as often. A skipped part keeps its verdicts and has no effects. So every wri
 before it, is still decided on the present view.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from math import inf
 from typing import Any, NamedTuple

@@ -3,8 +3,6 @@
 Progress messages stay constant while the command waits, so that events are deduplicated.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import Any
 

@@ -3,8 +3,6 @@
 It runs on a timer of its own, since running commands can delay the search for a long time.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Sequence
 
 from unmoor.lifecycle.disruption import blockers

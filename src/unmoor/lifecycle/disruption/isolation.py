@@ -1,7 +1,5 @@
 """Keeps an error in one part of a reconcile from stopping the others."""
 
-from __future__ import annotations
-
 from functools import partial
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Cancels the drain of a node whose pods have been held for too long."""
 
-from __future__ import annotations
-
 from unmoor.model.disruption import Disruption, DisruptionPhase
 from unmoor.model.kinds import object_ref
 from unmoor.model.moment import Moment
@@ -28,7 +26,8 @@ def find_kept_nodes(
     """
     if command.phase is not DisruptionPhase.DELETING:
         return (), {}
-    verdicts, timers = list[Verdict](), WaitTimers()
+    verdicts: list[Verdict] = []
+    timers: WaitTimers = {}
     successors, availabilities = Successors(view, moment), dict[Workload, Availability]()
     for node in stall.list_remaining_nodes(view, command):
         ctx = held_drains.build_context(view, command, node, moment, held_since)

@@ -3,8 +3,6 @@
 Each check returns why the claim must be withdrawn, or "".
 """
 
-from __future__ import annotations
-
 from unmoor.engine.node_prices import NodePrices
 from unmoor.lifecycle.disruption import capacity
 from unmoor.model import names

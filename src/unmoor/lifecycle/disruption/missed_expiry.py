@@ -1,7 +1,5 @@
 """Exports how many nodes Karpenter will delete at ``expireAfter`` before unmoor replaces them."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from unmoor.lifecycle.effects import MetricSample

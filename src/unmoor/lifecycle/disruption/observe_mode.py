@@ -15,12 +15,10 @@ An observed command ends as ``Matched`` or ``PartlyMatched`` if Karpenter remove
 adoption, ``unmoor history`` shows ``Executed`` or ``PartlyExecuted``.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection
 from datetime import datetime
 from math import isfinite
-from typing import Any, TypeVar
+from typing import Any
 
 import msgspec
 
@@ -59,7 +57,6 @@ from unmoor.policy.modes import observe_mode
 from unmoor.policy.modes.modes import get_mode
 from unmoor.policy.types import Candidate, Command
 
-M = TypeVar("M")
 _USD_DIGITS = 6
 """Hides floating-point noise in sums of prices."""
 MAX_REVALIDATIONS_PER_PASS = 20
@@ -211,7 +208,7 @@ def observed_events(command: Command) -> tuple[Publish, ...]:
     )
 
 
-def drop_writes(step: Step[M]) -> Step[M]:
+def drop_writes[M](step: Step[M]) -> Step[M]:
     """Remove the effects that an observe-only process must not perform.
 
     NodeClaim conditions are recorded in the view instead, since the methods depend on them.

@@ -16,8 +16,6 @@ A node whose writes the API server keeps rejecting is excluded too, so that it d
 commands. If a replacement fails, no node is deleted. ``cleanup`` rolls back cancelled commands.
 """
 
-from __future__ import annotations
-
 from typing import Any, assert_never
 
 import msgspec

@@ -4,8 +4,6 @@ unmoor may patch nodes in every installation that acts, and dumps include them. 
 other nodes when those that carry it leave.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 
 from unmoor.lifecycle.effects import Patch, patch_metadata

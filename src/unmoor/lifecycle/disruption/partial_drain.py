@@ -7,8 +7,6 @@ Each step is stored in ``status.partialDrain`` before the next one begins. The t
 the command, so a taint is removed however its command has ended, even if that no longer exists.
 """
 
-from __future__ import annotations
-
 from typing import Any
 
 import msgspec

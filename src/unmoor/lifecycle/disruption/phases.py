@@ -17,12 +17,10 @@ user's deletion of a node is honoured. A node that fails validation is excluded;
 the command, it is cancelled.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from datetime import datetime
 from functools import partial
-from typing import Any, NamedTuple, TypeAlias, assert_never
+from typing import Any, NamedTuple, assert_never
 
 import msgspec
 
@@ -229,10 +227,10 @@ class CommandFinished(msgspec.Struct, frozen=True):
     """The Disruption is in a final phase."""
 
 
-ReplacementSituation: TypeAlias = (
+type ReplacementSituation = (
     CreatingReplacements | RecordingReplacements | AwaitingReplacements | ReplacementsFailed
 )
-Situation: TypeAlias = (
+type Situation = (
     NodesUncordoned
     | ExcludingNodes
     | MarkingNodes

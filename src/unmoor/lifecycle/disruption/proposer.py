@@ -1,7 +1,5 @@
 """The proposer: searches for the next command and creates its ``Disruption``."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Collection, Iterable, Iterator, Mapping
 from typing import Any

@@ -4,8 +4,6 @@ The ranks are only recorded in the view. ``soft_taint`` writes them, so that a f
 delay a command, and a long search does not delay the lifting of a taint.
 """
 
-from __future__ import annotations
-
 from collections.abc import Container
 
 from unmoor.lifecycle.disruption.soft_taint import get_recorded_ranks

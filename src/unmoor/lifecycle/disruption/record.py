@@ -5,8 +5,6 @@ Replacement names are derived from that name, and the spec holds enough to creat
 after a restart.
 """
 
-from __future__ import annotations
-
 import hashlib
 from collections.abc import Iterable, Mapping, Sequence
 from math import inf

@@ -4,8 +4,6 @@ A finished command has the outcome ``NotRecovered`` for as long as one of its wo
 ready pods. It then becomes ``RecoveredLate``, so that no later failure is blamed on the command.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 from typing import Any
 

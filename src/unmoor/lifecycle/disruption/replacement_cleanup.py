@@ -7,8 +7,6 @@ The annotation is only on the NodeClaim, so a user who removes it keeps the Node
 Beside Karpenter, a NodeClaim whose node another command is removing is left to that command.
 """
 
-from __future__ import annotations
-
 from typing import Any
 
 from unmoor.lifecycle import live_reads

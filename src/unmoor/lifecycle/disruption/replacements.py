@@ -7,10 +7,8 @@ but says nothing about the pool: its offerings are skipped for a while, and no c
 counts it.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
-from typing import Any, TypeAlias, assert_never
+from typing import Any, assert_never
 
 import msgspec
 
@@ -85,7 +83,7 @@ class ReplacementsReady(msgspec.Struct, frozen=True):
     """All replacements are ready for pods."""
 
 
-ReplacementState: TypeAlias = (
+type ReplacementState = (
     ReplacementsFailed
     | CreatingReplacements
     | RecordingReplacements
@@ -316,7 +314,7 @@ def _list_missing(view: View, node_claim: NodeClaim, node: Node) -> Iterator[str
         planned = record.to_new_node_claim(command, spec)
         requested = resources.parse_resources(node_claim.spec.resources.requests)
         reported = resources.parse_resources(node.status.allocatable)
-    except (RequirementError, QuantityError):
+    except RequirementError, QuantityError:
         return  # Validation then judges the node as it is.
     pods = [*filter(None, map(view.all(PODS).get, planned.pods))]
     substituted = extended_resources.list_substituted(view, node, pods)

@@ -5,8 +5,6 @@ gone, and a later outage of a workload does not count against a template that ha
 that becomes ready after all changes the result.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Any
 

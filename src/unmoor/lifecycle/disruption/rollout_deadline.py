@@ -1,7 +1,5 @@
 """Marks the nodes whose protections give way to the deadline of their pool, and announces that."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from unmoor.lifecycle.disruption.running_work import MAX_WRITES_PER_PASS

@@ -1,7 +1,5 @@
 """Taints the nodes that wait, announces their deadlines, and reports malformed restart costs."""
 
-from __future__ import annotations
-
 from collections.abc import Container, Iterable, Iterator, Sequence
 
 import msgspec

@@ -5,8 +5,6 @@ advance during a search. That is safe, because a new command waits for those tha
 is then validated on a fresh view, like one that ``unmoor apply`` has created.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from functools import partial
 from math import inf

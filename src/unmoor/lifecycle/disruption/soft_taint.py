@@ -10,8 +10,6 @@ says, and however often they have been written.
 When a command succeeds, a metric counts where its pods were scheduled.
 """
 
-from __future__ import annotations
-
 from collections.abc import Container, Mapping, Sequence
 from math import inf
 

@@ -4,8 +4,6 @@ The mark changes nothing about the drain itself: it only lets other commands sta
 the status and survives a restart. The timer before it is in memory, and starts again.
 """
 
-from __future__ import annotations
-
 import msgspec
 
 from unmoor.lifecycle.disruption import events

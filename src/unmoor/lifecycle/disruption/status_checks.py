@@ -4,8 +4,6 @@ The annotation lets ``plan``, ``explain`` and ``check`` see what the controller 
 when the cloud has not answered for a while, since the instance may have recovered.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 from datetime import datetime
 from itertools import islice

@@ -4,8 +4,6 @@ Some operators watch only ``spec.unschedulable``, so the node is cordoned beside
 time of the request is stored in the same patch, so that its timeout survives a restart.
 """
 
-from __future__ import annotations
-
 from typing import Any
 
 from unmoor.lifecycle.effects import AnyEffect, Publish, patch_if_unchanged

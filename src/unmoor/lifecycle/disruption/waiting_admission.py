@@ -9,8 +9,6 @@ A cordon would let DaemonSets in, but database operators take it for a drain and
 that the node is waiting for.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 
 import msgspec

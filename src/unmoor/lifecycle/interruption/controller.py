@@ -5,8 +5,6 @@ do-not-evict do not apply, because the cloud does not wait; PDBs do. A notice is
 only once the view shows its effect, so after a crash the queue delivers it again.
 """
 
-from __future__ import annotations
-
 from functools import reduce
 
 import msgspec

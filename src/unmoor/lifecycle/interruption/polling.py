@@ -3,8 +3,6 @@
 Each notice enters the view as an observation and enqueues the interruption controller.
 """
 
-from __future__ import annotations
-
 from unmoor.lifecycle.effects import Observe, Publish
 from unmoor.lifecycle.step import Step
 from unmoor.model.kinds import CONFIG_MAPS

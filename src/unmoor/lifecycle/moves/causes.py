@@ -1,7 +1,5 @@
 """Describes why a node is drained, for the owners of its pods."""
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 from unmoor.model import names

@@ -4,8 +4,6 @@
 event recorder limits them for each workload, and those of overrides have a limit of their own.
 """
 
-from __future__ import annotations
-
 from unmoor.lifecycle.effects import Publish
 from unmoor.model.core.meta import Ref
 from unmoor.model.kinds import PODS

@@ -1,7 +1,5 @@
 """Names the protections that a pod still has when a drain moves it, and what ends them."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 
 from unmoor.model import names

@@ -1,7 +1,5 @@
 """Builds the record of a pod's move, and attaches it to the effect that moves the pod."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 
 from msgspec.structs import replace

@@ -4,8 +4,6 @@ Every write of a Disruption wakes the orchestrator and the drains, so the record
 batches. A crash loses the last batch, which is then only in the log.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 import msgspec

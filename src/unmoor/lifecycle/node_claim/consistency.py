@@ -4,8 +4,6 @@
 a resource than was launched, or lacks it.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 import msgspec

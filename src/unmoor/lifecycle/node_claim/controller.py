@@ -4,9 +4,7 @@ The phases in order: finalizer, owner reference, launch, registration, initializ
 that gets no node in time is deleted (liveness). Unmanaged NodeClaims are never written.
 """
 
-from __future__ import annotations
-
-from typing import TypeAlias, assert_never
+from typing import assert_never
 
 import msgspec
 
@@ -93,7 +91,7 @@ class NodeClaimRunning(msgspec.Struct, frozen=True):
     node_claim: NodeClaim
 
 
-Phase: TypeAlias = (
+type Phase = (
     NodeClaimIgnored
     | UnmanagedNodeClaim
     | MissingFinalizer

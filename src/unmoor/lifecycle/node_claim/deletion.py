@@ -9,9 +9,7 @@ the instance list that garbage collection refreshes, or until a list shows that 
 instance.
 """
 
-from __future__ import annotations
-
-from typing import Any, TypeAlias, assert_never
+from typing import Any, assert_never
 
 import msgspec
 
@@ -81,7 +79,7 @@ class RemovingNodeClaimFinalizer(msgspec.Struct, frozen=True):
     node_claim: NodeClaim
 
 
-Phase: TypeAlias = (
+type Phase = (
     InstanceShared
     | AwaitingNodes
     | NodeAmbiguous

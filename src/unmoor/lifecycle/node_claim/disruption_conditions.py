@@ -7,8 +7,6 @@ The node annotation ``karpenter.sh/voluntary-disruption`` mirrors the conditions
 value that unmoor did not set.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Sequence
 from typing import Any
 

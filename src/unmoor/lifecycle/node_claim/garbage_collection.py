@@ -12,8 +12,6 @@ If the cloud does not find an instance whose node is alive, that is only reporte
 or the region may be wrong. A failed list changes nothing.
 """
 
-from __future__ import annotations
-
 from typing import Any
 
 import msgspec
@@ -330,9 +328,9 @@ def _confirm_orphaned(
         ref=ref,
         cause=f"confirming that the {view.identity.api.terms.claim_kind} is gone",
     )
-    queries = (get_claim,) if instance.node_claim else ()
+    queries = [get_claim] if instance.node_claim else []
     if not view.nodes_by_provider_id(instance.provider_id):
-        queries = (*queries, live_reads.LIST_NODES)
+        queries.append(live_reads.LIST_NODES)
     for query in queries:
         observation = _observed_since_list(view, query, listed)
         if observation is None:

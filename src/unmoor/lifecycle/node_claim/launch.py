@@ -9,11 +9,9 @@ The result is copied to the labels first, and to the status one step later, so a
 repeats the copy. The cloud chooses the instance type from the requirements.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping
-from typing import Any, TypeAlias, assert_never
+from typing import Any, assert_never
 
 import msgspec
 
@@ -101,7 +99,7 @@ class RecordingInstance(msgspec.Struct, frozen=True):
     instance: CloudInstance
 
 
-Phase: TypeAlias = (
+type Phase = (
     RecordingAttempt
     | CreatingInstance
     | LaunchBackoff

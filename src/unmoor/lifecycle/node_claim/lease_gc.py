@@ -4,8 +4,6 @@ The kubelet makes its Node the owner of its Lease. A Lease with no owner and no 
 name is left over from a deleted node.
 """
 
-from __future__ import annotations
-
 from typing import Any
 
 from unmoor.lifecycle.effects import MetricSample, delete_if_unchanged

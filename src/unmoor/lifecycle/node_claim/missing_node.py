@@ -6,8 +6,6 @@ warning with the deadline is published at once. After the deadline the NodeClaim
 Live reads confirm that the node is missing, and that no pod is bound to it before the deletion.
 """
 
-from __future__ import annotations
-
 from datetime import datetime
 from typing import Any
 

@@ -4,10 +4,7 @@
 leave it. Pods that leave while unmoor is not running are not noticed.
 """
 
-from __future__ import annotations
-
 from datetime import datetime
-from typing import TypeVar
 
 import msgspec
 
@@ -20,7 +17,6 @@ from unmoor.model.state.snapshot import View
 from unmoor.policy.drain.do_not_disrupt import get_last_pod_event
 from unmoor.policy.modes.ownership import is_managed_node_claim
 
-M = TypeVar("M")
 MIN_WRITE_INTERVAL_S = 10.0
 """An event this soon after the recorded one is written when the interval has passed."""
 
@@ -51,7 +47,7 @@ def reconcile(view: View, key: str, memory: Memory | None, moment: Moment) -> St
     return update_claim(view, claim, memory.changed_at, memory, moment)
 
 
-def update_claim(
+def update_claim[M](
     view: View, claim: NodeClaim, changed_at: datetime | None, memory: M, moment: Moment
 ) -> Step[M]:
     """Record a pod event at ``changed_at``, and set or remove the condition."""

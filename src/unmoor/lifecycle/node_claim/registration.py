@@ -8,8 +8,6 @@ requested resources.
 Nodes are matched by providerID; an empty one matches nothing.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Any
 

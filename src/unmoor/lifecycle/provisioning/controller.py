@@ -5,11 +5,8 @@ deleting nodes. In-flight NodeClaims count as capacity and NodeClaim names are d
 nothing is launched twice for the same pods and a crash costs only one pass.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterator, Mapping
-from typing import TypeVar
 
 import msgspec
 
@@ -42,7 +39,6 @@ from unmoor.policy.provisioning.pending_pods import PendingPods
 from unmoor.policy.provisioning.reservations import Reservations, is_blocked_by_pods
 from unmoor.policy.rescheduling import eviction_order
 
-V = TypeVar("V")
 MAX_CREATES_PER_STEP = 3_000
 URGENT = -math.inf
 """The batch start time that makes a batch end at once, after a spot warning."""
@@ -233,7 +229,7 @@ def _list_blocked_by_pods(demand: PendingPods, plan: SchedulingResult) -> Iterat
             yield pod.uid
 
 
-def _filter_keys(by_uid: dict[str, V], uids: set[str]) -> dict[str, V]:
+def _filter_keys[V](by_uid: dict[str, V], uids: set[str]) -> dict[str, V]:
     return {uid: value for uid, value in by_uid.items() if uid in uids}
 
 

@@ -5,8 +5,6 @@ NodePool's. So one NodeClaim is retried at growing intervals, and the others fol
 created. The error is kept in the view; the count is in memory, and restarts if lost.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 
 import msgspec

@@ -5,8 +5,6 @@ bucket. FailedScheduling is published once per pod in five minutes, for a limite
 pass; a changed cause is published at once, up to three times in that window.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from itertools import groupby
 from math import inf

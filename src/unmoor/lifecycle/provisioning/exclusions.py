@@ -5,8 +5,6 @@ insufficient capacity or registration failures, zones in a zonal shift, and Node
 launch for now.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 
 from unmoor.engine.cluster_state import Exclusions, NodePoolHold

@@ -8,8 +8,6 @@ A hash of all pods would change with each arrival, and a live read before each c
 stale by the time it returned.
 """
 
-from __future__ import annotations
-
 import hashlib
 from collections.abc import Collection, Iterable, Mapping
 

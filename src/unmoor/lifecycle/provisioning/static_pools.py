@@ -7,8 +7,6 @@ claim of a running replacement is not a surplus. A pool with an unmanaged claim 
 No disruption budget applies to a lower number of replicas.
 """
 
-from __future__ import annotations
-
 import msgspec
 
 from unmoor.engine.cluster_state import STATIC_HOLD

@@ -5,8 +5,6 @@ that is deleted while ``status.volumesInUse`` still lists it, on a NotReady node
 out-of-service taint.
 """
 
-from __future__ import annotations
-
 import msgspec
 
 from unmoor.lifecycle.effects import MetricSample, publish_all

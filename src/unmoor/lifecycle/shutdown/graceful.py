@@ -14,8 +14,6 @@ The phases go on if D-Bus or logind restarts, and finish before the process exit
 process that is killed loses the lock, and continues with the remaining time when it restarts.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import assert_never
 

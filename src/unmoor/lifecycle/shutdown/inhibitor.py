@@ -8,10 +8,6 @@ Subscribing comes first, so that no signal is lost. Any failure restarts the seq
 append their effects to ``out``.
 """
 
-from __future__ import annotations
-
-from typing import TypeAlias
-
 from msgspec.structs import replace
 
 from unmoor.lifecycle.shutdown.protocol import (
@@ -71,7 +67,7 @@ class LogindStartFailed(FrozenValue):
     """Every attempt at the first connection to logind has failed."""
 
 
-LogindStage: TypeAlias = (
+type LogindStage = (
     LogindInactive | CallingLogind | LogindBackoff | WatchingLogind | LogindStartFailed
 )
 

@@ -4,8 +4,6 @@ Each function returns the next strategic merge patch, or None if the Node is up 
 never writes the kubelet's Ready condition, or removes a cordon that it did not set.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from datetime import datetime
 

@@ -17,8 +17,6 @@ All state is on the Node. kube-controller-manager deletes the pods and detaches 
 power state of a Ready node is never queried.
 """
 
-from __future__ import annotations
-
 import msgspec
 
 from unmoor.lifecycle import event_dedupe

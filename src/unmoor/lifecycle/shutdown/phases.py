@@ -9,12 +9,10 @@ Every stage ends by a monotonic time ``until`` even if a call hangs, and never a
 deadline. Functions append their effects to ``out``.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Mapping, Sequence
 from datetime import datetime
-from typing import TypeAlias, assert_never
+from typing import assert_never
 
 from msgspec.structs import replace
 
@@ -109,7 +107,7 @@ class ShutdownFinished(FrozenValue):
     """The machine may go down."""
 
 
-ShutdownStage: TypeAlias = (
+type ShutdownStage = (
     ListingPods
     | AnnouncingShutdown
     | KillingPods

@@ -8,8 +8,6 @@ Bare pods are never deleted, as nothing else holds their spec; nor are pods with
 a Job has not counted yet.
 """
 
-from __future__ import annotations
-
 from unmoor.lifecycle.effects import MetricSample, delete_if_unchanged
 from unmoor.lifecycle.step import Step
 from unmoor.model.config.settings import observes_everything

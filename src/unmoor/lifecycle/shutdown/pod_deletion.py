@@ -4,8 +4,6 @@ Times are monotonic, durations in seconds. The grace period is never 0, which wo
 deletion.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterable
 

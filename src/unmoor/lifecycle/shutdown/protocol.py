@@ -4,11 +4,9 @@ A *call* is an effect that takes time: it ends in exactly one ``CallDone`` or ``
 ``limit_s``. The other effects are immediate and have no result. Effects start in order.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from datetime import datetime
-from typing import Literal, TypeAlias, dataclass_transform
+from typing import Literal, dataclass_transform
 
 import msgspec
 
@@ -129,13 +127,13 @@ class Log(FrozenValue):
     detail: str = ""
 
 
-NodeCall: TypeAlias = MarkNode | ListPods | CheckVolumes | FlushStatuses | Notice
-Call: TypeAlias = LoadRecord | SaveRecord | LogindCall | WriteDropIn | KillPod | NodeCall
-Immediate: TypeAlias = ReleaseLock | Disconnect | AbandonKills | SetGauges | Log
-Effect: TypeAlias = Call | Immediate
-Mounts: TypeAlias = Mapping[str, Sequence[str]]
+type NodeCall = MarkNode | ListPods | CheckVolumes | FlushStatuses | Notice
+type Call = LoadRecord | SaveRecord | LogindCall | WriteDropIn | KillPod | NodeCall
+Immediate = ReleaseLock | Disconnect | AbandonKills | SetGauges | Log
+type Effect = Call | Immediate
+type Mounts = Mapping[str, Sequence[str]]
 """The names of mounted volumes by pod uid."""
-Result: TypeAlias = Record | Sequence[Pod] | Mounts | bool | int | float | None
+type Result = Record | Sequence[Pod] | Mounts | bool | int | float | None
 
 
 class Tick(FrozenValue):
@@ -183,7 +181,7 @@ class CallFailed(FrozenValue):
     is_timeout: bool = False
 
 
-Input: TypeAlias = (
+type Input = (
     Tick | ShutdownSignal | BusLost | PodBound | MarksSeen | StopRequested | CallDone | CallFailed
 )
 

@@ -8,8 +8,6 @@ The state is derived from the cluster, so the command can be interrupted and rer
 bypassed.
 """
 
-from __future__ import annotations
-
 from enum import StrEnum
 from typing import Literal
 

@@ -5,8 +5,6 @@ resourceVersion precondition, so it fails if the kubelet has reported since. It 
 reading that showed the instance powered off has expired.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection
 from typing import Any, Literal
 

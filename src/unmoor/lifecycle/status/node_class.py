@@ -7,8 +7,6 @@ An EC2NodeClass also gets conditions, an instance profile and a finalizer. In ob
 never written, because Karpenter may still be writing it.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 
 import msgspec

@@ -10,8 +10,6 @@ another writer overwrites the status, it is restored only after
 ``timing.provisionerMetricsInterval``.
 """
 
-from __future__ import annotations
-
 from datetime import datetime
 from typing import Any
 

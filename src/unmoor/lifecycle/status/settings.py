@@ -3,8 +3,6 @@
 The last valid value stays in effect. The circuit breaker ``invalid-settings`` stops new commands.
 """
 
-from __future__ import annotations
-
 from typing import Any
 
 from unmoor.lifecycle.effects import publish_all

@@ -4,8 +4,6 @@ An older or looser CRD may have admitted a value of the wrong type. The view kee
 decodable version of such an object, if any, and everything else continues.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from itertools import islice
 from typing import Any

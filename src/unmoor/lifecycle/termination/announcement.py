@@ -5,8 +5,6 @@ Local`` is unreachable from then on. So the drain of a node with such pods begin
 is announced once their workloads can spare all that remain.
 """
 
-from __future__ import annotations
-
 from msgspec.structs import replace
 
 from unmoor.lifecycle.effects import Patch, announce_drain, patch_if_unchanged

@@ -10,8 +10,6 @@ The finalizer is shared with Karpenter, so unmanaged nodes are never touched. Ot
 kept.
 """
 
-from __future__ import annotations
-
 from typing import assert_never
 
 import msgspec

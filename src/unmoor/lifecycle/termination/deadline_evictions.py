@@ -1,7 +1,5 @@
 """Adapts the evictions of a command's drain to a rollout's deadline that is being enforced."""
 
-from __future__ import annotations
-
 from msgspec.structs import replace
 
 from unmoor.lifecycle.effects import Evict

@@ -8,8 +8,6 @@ An eviction counts only once its result is in the view. An undecodable pod block
 use :func:`confirm` before acting on a finished drain, since the view may have missed a pod.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import assert_never
 

@@ -1,7 +1,5 @@
 """The ways in which the drains of a termination, a command and ``unmoor drain`` differ."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 import msgspec

@@ -1,9 +1,5 @@
 """Derives the phase of a drain from the node and its pods."""
 
-from __future__ import annotations
-
-from typing import TypeAlias
-
 import msgspec
 from msgspec.structs import replace
 
@@ -60,7 +56,7 @@ class Drained(msgspec.Struct, frozen=True):
     skipped: tuple[str, ...] = ()
 
 
-Phase: TypeAlias = Cordoning | AwaitingLoadBalancers | Evicting | AwaitingScheduler | Drained
+type Phase = Cordoning | AwaitingLoadBalancers | Evicting | AwaitingScheduler | Drained
 
 
 def determine_phase(

@@ -1,7 +1,5 @@
 """Verdicts and events that report the progress of a drain and what blocks it."""
 
-from __future__ import annotations
-
 import msgspec
 
 from unmoor.model.core.meta import Key, Object

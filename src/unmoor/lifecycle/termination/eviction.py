@@ -7,10 +7,8 @@ A pod that tolerates the cordon may be scheduled back onto the node. After a few
 reported as *returning*, and ``returning_pods`` decides when it is evicted a last time.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
-from typing import NamedTuple, TypeAlias
+from typing import NamedTuple
 
 import msgspec
 
@@ -35,7 +33,7 @@ from unmoor.policy.pods import filter_counted, get_stuck_timeouts
 from unmoor.policy.verdict import Method, Reason, Verdict
 
 MAX_EVICTIONS_PER_STEP = 1_000
-PdbsByPod: TypeAlias = Mapping[str, tuple[PodDisruptionBudget, ...]]
+type PdbsByPod = Mapping[str, tuple[PodDisruptionBudget, ...]]
 """The PDBs of each pod in the current eviction group, by pod UID."""
 
 

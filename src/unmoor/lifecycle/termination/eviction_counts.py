@@ -5,8 +5,6 @@ to replace the one that left the node last. So a pod that has never left has a c
 however often its siblings have returned.
 """
 
-from __future__ import annotations
-
 from collections.abc import Container, Sequence
 from typing import NamedTuple
 

@@ -1,7 +1,5 @@
 """Finds the pods that a drain does not evict yet, for an annotation, running work or a schedule."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from itertools import islice
 from typing import NamedTuple

@@ -1,7 +1,5 @@
 """Runs the second surges that follow ``unmoor drain --surge``, which may have no controller."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from msgspec.structs import replace

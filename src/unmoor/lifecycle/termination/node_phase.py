@@ -1,9 +1,5 @@
 """Derives the phase of a node's termination from the node, its pods and its instance."""
 
-from __future__ import annotations
-
-from typing import TypeAlias
-
 import msgspec
 
 from unmoor.lifecycle import instance_status
@@ -97,7 +93,7 @@ class RemovingNodeFinalizer(msgspec.Struct, frozen=True):
     cause: str
 
 
-Phase: TypeAlias = (
+type Phase = (
     NodeIgnored
     | UnmanagedNode
     | InstanceGone

@@ -1,7 +1,5 @@
 """Deletes pods instead of evicting them: at a drain's deadline, and at the end of a repair."""
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 from msgspec.structs import replace

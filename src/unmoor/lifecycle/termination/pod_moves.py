@@ -4,8 +4,6 @@ Releasing a pod takes the place of its eviction in the eviction order, since bot
 ReplicaSet create a pod. ``surge_undo`` handles a surge that no drain continues.
 """
 
-from __future__ import annotations
-
 from collections import Counter, deque
 from collections.abc import Container, Iterable, Mapping
 

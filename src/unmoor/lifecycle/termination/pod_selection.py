@@ -7,8 +7,6 @@
 5. In a voluntary drain, ``pod_moves`` holds or surges those that their workloads cannot spare.
 """
 
-from __future__ import annotations
-
 from functools import partial
 from typing import NamedTuple
 

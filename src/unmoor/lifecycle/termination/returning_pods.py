@@ -14,11 +14,9 @@ A restart resets the count of returns. A pod that is bound to the node within 10
 check is lost with the instance.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from datetime import datetime
-from functools import partial
+from functools import cached_property, partial
 
 from msgspec.structs import replace
 
@@ -29,7 +27,6 @@ from unmoor.model import names
 from unmoor.model.core.meta import Key
 from unmoor.model.core.node import Node
 from unmoor.model.core.pod import Pod
-from unmoor.model.memo import cached_property
 from unmoor.model.moment import Moment, rfc3339
 from unmoor.model.state.snapshot import View
 from unmoor.policy.drain import drain, max_wait, pdb_deadlock, voluntary_drain

@@ -1,7 +1,5 @@
 """Tries the patches of a node's surges as dry runs, before its drain begins."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 from typing import Any, NamedTuple
 

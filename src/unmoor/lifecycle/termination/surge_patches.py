@@ -6,8 +6,6 @@ ReplicaSet has adopted the pod. If the new pod is ready by then, it first gets t
 cost, so that the ReplicaSet deletes that one. It gets its earlier cost back if it survives.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Any
 

@@ -3,8 +3,6 @@
 ``second_surge`` and ``surge_undo.decide`` choose each step.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import Any
 

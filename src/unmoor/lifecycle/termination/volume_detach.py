@@ -5,8 +5,6 @@ of DaemonSet and static pods, and multi-node volumes, are not. The wait is limit
 default, like the attach-detach controller's wait for an unmount.
 """
 
-from __future__ import annotations
-
 from unmoor.lifecycle.instance_status import proves_absence
 from unmoor.model.core.node import Node
 from unmoor.model.core.pod import Pod

@@ -5,8 +5,6 @@ offerings are sampled. Samples stay in memory until a read of the record shows t
 Losing the memory therefore leaves a gap of a few minutes, and nothing is counted twice.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 from datetime import datetime
 from typing import Any

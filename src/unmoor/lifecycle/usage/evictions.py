@@ -1,7 +1,5 @@
 """Recognizes evictions, whatever requested them, and measures the outages that they cause."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 from datetime import datetime
 from typing import NamedTuple

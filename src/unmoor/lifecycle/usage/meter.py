@@ -1,12 +1,10 @@
 """Keeps each pool's current price and requests, from only the nodes and pods that changed."""
 
-from __future__ import annotations
-
 import re
 from collections import Counter
 from collections.abc import Iterator, Mapping
 from operator import add, sub
-from typing import NamedTuple, TypeVar
+from typing import NamedTuple
 
 import msgspec
 
@@ -24,7 +22,6 @@ from unmoor.model.state.versioned_table import TableSnapshot
 from unmoor.model.usage_record import MAX_OFFERINGS, Usage
 from unmoor.policy.cost.savings import NodePricer
 
-T = TypeVar("T")
 NANO = 10**9
 GIB = 2**30
 _ACCELERATOR = re.compile(r"/(gpu(\.shared)?|mig-.+|neuron(core|device)?|gaudi|tpu)$")
@@ -43,10 +40,10 @@ class Load(NamedTuple):
     accelerators: int = 0
 
     def plus(self, other: Load) -> Load:
-        return Load(*map(add, self, other))
+        return Load(*map(add, self, other, strict=True))
 
     def minus(self, other: Load) -> Load:
-        return Load(*map(sub, self, other))
+        return Load(*map(sub, self, other, strict=True))
 
     def over(self, seconds: float) -> Usage:
         hours = seconds / HOUR
@@ -135,7 +132,7 @@ def is_node_changed(old: Node | None, new: Node | None) -> bool:
     return old is None or new is None or old.metadata.labels != new.metadata.labels
 
 
-def _list_changes(
+def _list_changes[T](
     before: TableSnapshot[Key, T] | None, after: TableSnapshot[Key, T]
 ) -> Iterator[tuple[T | None, T | None]]:
     if before is None:

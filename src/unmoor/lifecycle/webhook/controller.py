@@ -6,8 +6,6 @@ that a drain which is run again finds the pod gone. Once the node has lost its s
 ``surge_undo.undo_abandoned`` takes over.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 import msgspec

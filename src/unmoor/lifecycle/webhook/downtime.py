@@ -4,8 +4,6 @@ The webhook admits such an eviction with ``--observe``, and when its table gives
 in memory, so a change of leader loses the measurement.
 """
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 from unmoor.lifecycle.effects import MetricSample

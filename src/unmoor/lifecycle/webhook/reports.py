@@ -1,7 +1,5 @@
 """The event, the log line and the metric of an answer."""
 
-from __future__ import annotations
-
 from unmoor.lifecycle.effects import MetricSample, publish
 from unmoor.lifecycle.step import Step
 from unmoor.model.core.pod import Pod

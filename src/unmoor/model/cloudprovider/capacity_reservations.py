@@ -4,8 +4,6 @@ A reservation is billed whether or not it is used, so a node in it costs nothing
 of one instance type and zone count as one, under the name of that offering.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping
 

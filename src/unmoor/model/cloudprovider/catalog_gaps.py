@@ -1,7 +1,5 @@
 """Tells whether Karpenter may know instance types that unmoor's catalog lacks."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Collection
 from difflib import get_close_matches

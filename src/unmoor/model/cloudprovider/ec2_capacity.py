@@ -7,8 +7,6 @@ User input never raises here: an invalid kubelet value leaves the default in pla
 is never negative.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from fractions import Fraction
 from math import ceil, isfinite

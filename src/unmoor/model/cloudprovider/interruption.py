@@ -1,7 +1,5 @@
 """A cloud's notice that instances are about to be interrupted, in cloud-neutral terms."""
 
-from __future__ import annotations
-
 from datetime import datetime
 from enum import StrEnum
 

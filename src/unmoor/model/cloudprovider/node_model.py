@@ -5,8 +5,6 @@ image family, or for Custom from the pool's requirement. The fee of EKS Auto Mod
 disks are not modelled.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 from functools import lru_cache
 from math import ceil

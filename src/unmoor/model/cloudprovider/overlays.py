@@ -4,8 +4,6 @@ Overlays are ordered by precedence. Of those that match, the first with a price 
 the first with a resource sets that resource.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 from functools import lru_cache
 

@@ -11,8 +11,6 @@ Duplicate, non-numeric and zero prices are rejected. A free instance type is alw
 and never worth removing, so a typo would fill the cluster with it.
 """
 
-from __future__ import annotations
-
 import csv
 import io
 import json

@@ -1,7 +1,5 @@
 """What a controller beside Karpenter knows about its source of prices."""
 
-from __future__ import annotations
-
 from datetime import datetime
 from typing import NamedTuple
 

@@ -4,12 +4,9 @@ A book lists explicit prices, scales the catalog's prices, or both. Its name is 
 figure derived from it. An unknown price is None, never zero.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Mapping
 from functools import lru_cache
-from typing import TypeAlias
 
 import msgspec
 
@@ -26,7 +23,7 @@ MAX_PERCENT = 1000.0
 MAX_PLAUSIBLE_RATIO = 10
 """A price this many times above or below the catalog's is probably in another unit."""
 
-PriceList: TypeAlias = Mapping[tuple[str, str, str], float]
+type PriceList = Mapping[tuple[str, str, str], float]
 """USD per hour, keyed by (instance type, location, capacity type) in lower case.
 
 The location is a zone, a zone ID, a region or ANY_ZONE.

@@ -3,8 +3,6 @@
 These are not API objects. ``provider_id`` is a Node's ``spec.providerID``: ``scheme://...``.
 """
 
-from __future__ import annotations
-
 from collections.abc import Container, Mapping
 from datetime import datetime
 from enum import StrEnum

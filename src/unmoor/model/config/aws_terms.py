@@ -4,8 +4,6 @@ AWS spells each of them differently in its API, its console and its price list. 
 text that :func:`squash` has normalized.
 """
 
-from __future__ import annotations
-
 import re
 import unicodedata
 

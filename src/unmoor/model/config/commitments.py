@@ -6,13 +6,11 @@ Instance Savings Plans, and then Compute Savings Plans. Spot capacity is never c
 Instance covers only its own platform and tenancy, while a Savings Plan covers all of them.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping
 from datetime import datetime
 from enum import StrEnum
-from typing import NamedTuple, TypeAlias
+from typing import NamedTuple
 
 import msgspec
 
@@ -28,7 +26,7 @@ _SPECIALIZED_FAMILY = re.compile(r"(dl|f|gr?|hpc|inf|p|trn|u-?|vt)[0-9].*")
 """Accelerated, HPC and high-memory families. AWS gives most new ones no size flexibility."""
 _FLEXIBLE_SPECIALIZED_FAMILIES = frozenset({"f1", "f2", "g2", "g3", "p2", "p3", "trn1", "vt1"})
 
-Scope: TypeAlias = tuple[str, str, str]
+type Scope = tuple[str, str, str]
 """What a commitment covers: an instance type or a family, a zone, and a platform. "" means any."""
 ANY_SCOPE: Scope = ("", "", "")
 DEFAULT_PLATFORM = "Linux"

@@ -7,8 +7,6 @@ The optional columns say where and when AWS applies a commitment. They never mak
 because earlier releases accepted any text in them: a row that they rule out is skipped with a note.
 """
 
-from __future__ import annotations
-
 import csv
 import io
 import re

@@ -1,7 +1,5 @@
 """The options of Karpenter's own controller that matter to unmoor, read from its Deployment."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 
 import msgspec
@@ -53,7 +51,7 @@ def read_options(deployment: JSON) -> KarpenterOptions | None:
     try:
         listed = without_nulls(deployment)["spec"]["template"]["spec"]["containers"]
         containers = msgspec.convert(listed, list[_Container])
-    except (LookupError, TypeError, msgspec.ValidationError):
+    except LookupError, TypeError, msgspec.ValidationError:
         return None
     container = min(containers, key=lambda c: c.name != _CONTAINER, default=_Container())
     if not (container.env or container.args or container.command):

@@ -3,8 +3,6 @@
 Old dumps are converted with this table, and the error for such a key names its successor.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 
 OLD_KEYS: Mapping[str, str] = {

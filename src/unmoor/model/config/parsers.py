@@ -3,19 +3,14 @@
 Each takes the text and returns the value, or raises a ValueError that says what to use instead.
 """
 
-from __future__ import annotations
-
 import math
 import re
 from collections.abc import Callable
-from typing import TypeVar
 
 import msgspec
 
 from unmoor.model import duration, names
 from unmoor.model.spelling import fold, normalize_choice
-
-T = TypeVar("T")
 
 ALL = "all"
 """Selects every choice of a list setting."""
@@ -48,7 +43,7 @@ def parse_bool(raw: str) -> bool:
     raise ValueError("use true or false")
 
 
-def or_auto(parse: Callable[[str], T]) -> Callable[[str], T | None]:
+def or_auto[T](parse: Callable[[str], T]) -> Callable[[str], T | None]:
     """Return a parser that also accepts ``auto``, as None."""
 
     def parse_or_auto(raw: str) -> T | None:

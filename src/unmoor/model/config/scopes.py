@@ -3,8 +3,6 @@
 The reference pages list them, and reports name what the running controller does not read.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Collection, Mapping
 from fnmatch import fnmatchcase

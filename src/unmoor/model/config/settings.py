@@ -8,8 +8,6 @@ valid value. But the user may have meant to limit disruption, so no command star
 ``Settings.errors`` has an entry.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from functools import lru_cache

@@ -5,8 +5,6 @@ duration. They can be shortened, for example to speed up a real-time demo. The d
 windows and counts are in ``settings``.
 """
 
-from __future__ import annotations
-
 from typing import Annotated
 
 import msgspec

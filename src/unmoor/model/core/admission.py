@@ -3,8 +3,6 @@
 URLs, CA bundles and the expressions of match conditions are not decoded, so no dump has them.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 
 from unmoor.model.core.label_selector import LabelSelector, check_selector

@@ -1,7 +1,5 @@
 """The AdmissionReview of an eviction, as the API server sends it to a webhook, and its response."""
 
-from __future__ import annotations
-
 from typing import Annotated, Literal, NamedTuple
 
 import msgspec

@@ -1,7 +1,5 @@
 """The types of dynamic resource allocation (``resource.k8s.io/v1``)."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from msgspec import field

@@ -4,8 +4,6 @@ Selectors decode leniently, so that one bad operator cannot hide the rest of the
 an invalid selector raises :class:`SelectorError`, which the caller reports on the owning object.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping
 

@@ -8,18 +8,16 @@ Fields with initialisms (``providerID``, ``podIP``) need an explicit wire name, 
 decode to their default. A test compares every field name with the API.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from datetime import datetime
-from typing import Any, TypeAlias, TypeVar, dataclass_transform
+from typing import Any, dataclass_transform
 
 import msgspec
 from msgspec.structs import replace
 
 from unmoor.model.moment import MIN_TIME
 
-JSON: TypeAlias = dict[str, Any]
+type JSON = dict[str, Any]
 """An API object as plain JSON. Used only by adapters and the simulator."""
 
 
@@ -130,10 +128,7 @@ class Condition(TimedCondition):
     observed_generation: int = 0
 
 
-C = TypeVar("C", bound=ConditionState)
-
-
-def find_condition(conditions: tuple[C, ...], kind: str) -> C | None:
+def find_condition[C: ConditionState](conditions: tuple[C, ...], kind: str) -> C | None:
     for condition in conditions:
         if condition.type == kind:
             return condition
@@ -170,18 +165,15 @@ class Object(Struct):
         return self.metadata.deletion_timestamp is not None
 
 
-T = TypeVar("T", bound=Object)
-
-
-def with_meta(obj: T, **fields: Any) -> T:
+def with_meta[T: Object](obj: T, **fields: Any) -> T:
     return replace(obj, metadata=replace(obj.metadata, **fields))
 
 
-def with_annotations(obj: T, annotations: Mapping[str, str]) -> T:
+def with_annotations[T: Object](obj: T, annotations: Mapping[str, str]) -> T:
     return with_meta(obj, annotations={**obj.metadata.annotations, **annotations})
 
 
-Key: TypeAlias = tuple[str, str]
+type Key = tuple[str, str]
 """An object's (namespace, name)."""
 
 

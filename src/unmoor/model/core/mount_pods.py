@@ -4,8 +4,6 @@ The driver creates one when the first pod on a node uses the volume, and ends it
 left. It has no owner and looks like a batch pod, so only the driver's own labels identify it.
 """
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 from unmoor.model.core.meta import ObjectMeta

@@ -1,7 +1,5 @@
 """Services and NetworkPolicies, of which mainly the pod selectors are read."""
 
-from __future__ import annotations
-
 import msgspec
 
 from unmoor.model.core.label_selector import LabelSelector

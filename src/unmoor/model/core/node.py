@@ -1,7 +1,5 @@
 """The Node type and its predicates."""
 
-from __future__ import annotations
-
 from datetime import datetime
 
 from msgspec import field

@@ -1,7 +1,5 @@
 """Recognizes a broken node by its own conditions and annotations, without any repair rule."""
 
-from __future__ import annotations
-
 from unmoor.model import names, spelling
 from unmoor.model.core.node import Node
 

@@ -1,7 +1,5 @@
 """Node selector terms, evaluated as kube-scheduler does: label aliases are not normalized."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 
 from unmoor.model.core.label_selector import SelectorError

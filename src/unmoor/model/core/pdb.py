@@ -3,8 +3,6 @@
 The API server decides each eviction. The status only predicts its response and is used in reports.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from datetime import datetime
 

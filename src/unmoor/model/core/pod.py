@@ -1,7 +1,5 @@
 """The Pod type and its predicates (DaemonSet-owned, static, terminal, ...)."""
 
-from __future__ import annotations
-
 from datetime import datetime
 
 from unmoor.model import names

@@ -4,8 +4,6 @@ These are requests, ports, volumes, affinity and topology spread. Decoding does 
 values; the engine validates and evaluates them.
 """
 
-from __future__ import annotations
-
 import re
 from datetime import datetime
 

@@ -1,7 +1,5 @@
 """Parses the message with which the API server refuses a pod that exceeds a ResourceQuota."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping
 from typing import NamedTuple

@@ -1,7 +1,5 @@
 """Storage types: PVCs, PersistentVolumes, StorageClasses, CSINodes and VolumeAttachments."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping
 

@@ -5,8 +5,6 @@ whatever their values. Decoding accepts any strings. A toleration with an unknow
 nothing.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable
 from datetime import datetime

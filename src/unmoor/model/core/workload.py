@@ -4,8 +4,6 @@ The structs hold only the fields needed for reports, for the simulated controlle
 replacement pods, and to tell when evicted workloads are ready again.
 """
 
-from __future__ import annotations
-
 from datetime import datetime
 
 from unmoor.model import names

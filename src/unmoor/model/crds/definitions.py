@@ -4,8 +4,6 @@ The API server prunes fields that are missing here, so change a schema together 
 reads it. A test compares the two.
 """
 
-from __future__ import annotations
-
 from unmoor.model import names
 from unmoor.model.core.meta import JSON
 from unmoor.model.crds import karpenter_v1, schema, validation_rules

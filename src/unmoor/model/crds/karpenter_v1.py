@@ -4,8 +4,6 @@ They can replace Karpenter's in a cluster that has objects. They therefore keep 
 Karpenter stores, including those that unmoor does not read.
 """
 
-from __future__ import annotations
-
 from unmoor.model import names, requirement, validation
 from unmoor.model.core import taint
 from unmoor.model.core.meta import JSON

@@ -1,7 +1,5 @@
 """Builders for the OpenAPI schemas and printer columns of CRDs."""
 
-from __future__ import annotations
-
 from unmoor.model.core.meta import JSON
 
 

@@ -7,8 +7,6 @@ has a size limit. :data:`CODE_ONLY_CHECKS` lists what neither can express.
 Controllers must still call ``validate``, since an object may be older than the rules.
 """
 
-from __future__ import annotations
-
 from unmoor.model import names, requirement, validation
 from unmoor.model.core import taint
 from unmoor.model.core.meta import JSON

@@ -1,7 +1,5 @@
 """The versions of Karpenter's API, and the names that differ between them."""
 
-from __future__ import annotations
-
 from enum import StrEnum
 from typing import NamedTuple
 

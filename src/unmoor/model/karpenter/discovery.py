@@ -1,7 +1,5 @@
 """Request and result types for resolving a node class's selectors in the cloud account."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 import msgspec

@@ -5,8 +5,6 @@ Dynamic: the field allows several values, and a NodeClaim drifts when its own is
 Behavioural: the field configures the controller and never causes drift.
 """
 
-from __future__ import annotations
-
 from enum import StrEnum
 
 import msgspec

@@ -1,7 +1,5 @@
 """The EC2 types and checks that an EC2NodeClass and an AWSNodeTemplate share."""
 
-from __future__ import annotations
-
 from msgspec import field
 
 from unmoor.model import names, quantity

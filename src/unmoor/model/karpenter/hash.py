@@ -7,11 +7,9 @@ are significant, since the kubelet does not treat them as unset.
 Each hash has a version prefix. A hash of another version or program is not comparable.
 """
 
-from __future__ import annotations
-
 import hashlib
 from collections.abc import Iterable
-from typing import Any, TypeAlias
+from typing import Any
 
 import msgspec
 
@@ -38,7 +36,7 @@ METADATA_DEFAULTS = {
     "httpTokens": "required",
 }
 
-StaticFields: TypeAlias = dict[str, Any]
+type StaticFields = dict[str, Any]
 """Normalized values by field name, without empty ones."""
 
 

@@ -4,11 +4,9 @@ A struct holds only the fields that unmoor knows, so decoding would lose any oth
 decoder therefore calls ``with_unknown_fields``, which records their paths in the object.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from functools import cache
-from typing import Any, TypeVar
+from typing import Any
 
 from msgspec import inspect
 from msgspec.structs import replace
@@ -21,12 +19,11 @@ from unmoor.model.karpenter.node_overlay import NodeOverlay, parse_overlay
 from unmoor.model.karpenter.node_pool import NodePool
 from unmoor.model.validation import truncate_text
 
-T = TypeVar("T")
 CHECKED_TYPES = (NodePool, NodeClaim, NodeClass, NodeOverlay)
 MAX_UNKNOWN_FIELDS = 20
 
 
-def with_unknown_fields(obj: T, body: JSON) -> T:
+def with_unknown_fields[T](obj: T, body: JSON) -> T:
     """Return the object that was decoded from ``body``, with the spec fields that it lacks."""
     if not isinstance(obj, CHECKED_TYPES):
         return obj

@@ -1,7 +1,5 @@
 """The kubelet configuration of NodePools and NodeClaims, and its validation."""
 
-from __future__ import annotations
-
 from msgspec import field
 
 from unmoor.model import quantity

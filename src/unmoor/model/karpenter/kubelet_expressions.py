@@ -1,13 +1,12 @@
 """CEL expressions that compute ``maxPods`` and the reserved resources for each instance type."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from functools import lru_cache
 from math import ceil, isfinite
 from typing import Any
 
 import msgspec
+lazy import cel
 
 from unmoor.model.karpenter.kubelet import KubeletConfiguration
 from unmoor.model.resources import CPU, MEMORY
@@ -33,8 +32,6 @@ def is_supported(path: str) -> bool:
 @lru_cache(256)
 def compile_expression(text: str) -> Any:
     """Return the compiled program. Raises ExpressionError."""
-    import cel  # noqa: PLC0415  # takes 0.15 s, and most clusters have no expression
-
     if len(text) > MAX_EXPRESSION_CHARS:
         raise ExpressionError(f"longer than {MAX_EXPRESSION_CHARS} characters")
     try:

@@ -4,8 +4,6 @@ They come from the pool's NodeClass, from its kubelet configuration in API versi
 from what a plan's input says about its nodes.
 """
 
-from __future__ import annotations
-
 from functools import lru_cache
 from typing import Any
 
@@ -214,5 +212,5 @@ def _requires_windows(node_pool: NodePool) -> bool:
 def _decode_imported(text: str) -> ImportedNodeClass:
     try:
         return msgspec.json.decode(text, type=ImportedNodeClass)
-    except (msgspec.MsgspecError, RecursionError):
+    except msgspec.MsgspecError, RecursionError:
         return ImportedNodeClass(problem=f"the annotation {names.NODE_CLASS} is malformed")

@@ -1,7 +1,5 @@
 """The Machine as ``karpenter.sh/v1alpha5`` serves it. The view holds it as a NodeClaim."""
 
-from __future__ import annotations
-
 from msgspec import field
 
 from unmoor.model.core.meta import Object, Struct, TimedCondition

@@ -4,8 +4,6 @@ A claim is created before the cloud is called and removed only after its instanc
 billed instance has one. It has the fields of ``karpenter.sh/v1``; ``v1alpha5`` converts Machines.
 """
 
-from __future__ import annotations
-
 import re
 from datetime import datetime
 from functools import lru_cache

@@ -1,7 +1,5 @@
 """The NodeClass type, which is shaped like an EC2NodeClass, and its validation."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator, Sequence
 from datetime import datetime

@@ -1,7 +1,5 @@
 """The NodeOverlay type, which changes the prices and extended resources of instance types."""
 
-from __future__ import annotations
-
 import re
 
 import msgspec

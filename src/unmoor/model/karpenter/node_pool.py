@@ -3,8 +3,6 @@
 It has the fields of ``karpenter.sh/v1``; ``v1alpha5`` converts Provisioners.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from datetime import datetime
 from typing import Any

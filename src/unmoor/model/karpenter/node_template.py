@@ -1,7 +1,5 @@
 """The AWSNodeTemplate type and its validation."""
 
-from __future__ import annotations
-
 import re
 
 from msgspec import field

@@ -1,7 +1,5 @@
 """The Provisioner as ``karpenter.sh/v1alpha5`` serves it. The view holds it as a NodePool."""
 
-from __future__ import annotations
-
 from datetime import datetime
 
 from msgspec import field

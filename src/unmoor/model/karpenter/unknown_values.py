@@ -13,8 +13,6 @@ the user allowed.
 | operator | the pool is invalid, since a replacement might violate the requirement |
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from functools import lru_cache
 from typing import NamedTuple

@@ -1,7 +1,5 @@
 """Validates user data before launch. Messages never quote it, as it may hold credentials."""
 
-from __future__ import annotations
-
 import re
 import tomllib
 from functools import lru_cache

@@ -1,7 +1,5 @@
 """Converts between an AWSNodeTemplate and the core NodeClass."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 
 import msgspec

@@ -4,13 +4,10 @@ Writing omits what v1alpha5 has no field for. Reading accepts the ``converted.un
 annotations, in which release 0.1.0 kept those fields.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 from contextlib import suppress
 from datetime import datetime
 from functools import lru_cache, partial
-from typing import TypeVar
 
 from msgspec.structs import replace
 
@@ -62,7 +59,6 @@ _BUDGETS = ListFormat(
         "schedule": lambda text: text.lower() if text.startswith("@") else text,
     },
 )
-_C = TypeVar("_C", bound=TimedCondition)
 
 
 def read_pool(provisioner: Provisioner, origin: Origin | None = None) -> NodePool:
@@ -191,7 +187,9 @@ def rename_conditions(conditions: Iterable[Condition]) -> tuple[Condition, ...]:
     return tuple(replace(c, type=API.condition_type(c.type)) for c in conditions)
 
 
-def _convert(conditions: Iterable[TimedCondition], kind: type[_C]) -> tuple[_C, ...]:
+def _convert[C: TimedCondition](
+    conditions: Iterable[TimedCondition], kind: type[C]
+) -> tuple[C, ...]:
     return tuple(
         kind(c.type, c.status, c.reason, c.message, c.last_transition_time) for c in conditions
     )

@@ -12,8 +12,6 @@ The slices of a broken node may vanish. If no known device then satisfies a clai
 many devices of the same driver as it holds, on a node of the same instance type.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterator
 

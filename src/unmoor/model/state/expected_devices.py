@@ -8,8 +8,6 @@ DeviceClass exists, a type that has never run is expected to have the GPUs of th
 attributes are unknown, so only claims for any whole GPU count on them.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 

@@ -8,8 +8,6 @@ node. If Karpenter has requested it, repair sees no fault in that while a pod on
 device.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 from contextlib import suppress
 

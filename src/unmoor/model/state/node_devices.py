@@ -1,7 +1,5 @@
 """Finds the devices that a node publishes, and the claims that hold them."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from unmoor.model import kinds

@@ -4,17 +4,12 @@ A step that needs external state returns an effect, and reads the result from th
 run. Observations are only a cache: losing one costs a repeated query, never correctness.
 """
 
-from __future__ import annotations
-
 from enum import StrEnum
-from typing import Generic, TypeVar
 
 import msgspec
 
 from unmoor.model.cloudprovider.types import OfferingName
 from unmoor.model.moment import Moment
-
-T = TypeVar("T")
 
 MAX_RETRY_AFTER_S = 60.0
 """A longer Retry-After from a server is shortened to this."""
@@ -169,7 +164,7 @@ class Problem(msgspec.Struct, frozen=True):
     """
 
 
-class Observation(msgspec.Struct, Generic[T], frozen=True):
+class Observation[T](msgspec.Struct, frozen=True):
     """The result of a query. ``result`` is None exactly when there is a ``problem``."""
 
     at: Moment

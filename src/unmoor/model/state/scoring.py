@@ -6,8 +6,6 @@ Both strategies are assumed to weigh CPU and memory equally, with the default we
 plugins.
 """
 
-from __future__ import annotations
-
 from unmoor.model.config.settings import LEAST_ALLOCATED, MOST_ALLOCATED
 from unmoor.model.kinds import DISRUPTIONS
 from unmoor.model.state.snapshot import View

@@ -7,13 +7,11 @@ Snapshots can share index entries, because those are tuples that are replaced, n
 Readers must not modify a View. The underscored write methods are for the Store only.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_left
 from collections import defaultdict
 from collections.abc import Callable, Collection, Hashable, Iterator, Mapping
 from math import inf
-from typing import Any, TypeAlias, TypeVar
+from typing import Any
 
 import msgspec
 
@@ -57,10 +55,7 @@ from unmoor.model.names import MAINTENANCE_WINDOWS, POD_TEMPLATE_HASH, ZONAL_SHI
 from unmoor.model.state.observations import Observation, QueryKind
 from unmoor.model.state.versioned_table import TableSnapshot, VersionedTable
 
-T = TypeVar("T", bound=Object)
-K = TypeVar("K", bound=Hashable)
-V = TypeVar("V")
-AnyTable: TypeAlias = VersionedTable[K, V] | TableSnapshot[K, V]
+type AnyTable[K: Hashable, V] = VersionedTable[K, V] | TableSnapshot[K, V]
 """A table of a live or a frozen View."""
 
 
@@ -134,8 +129,8 @@ class LeaseRenewal(msgspec.Struct, frozen=True):
     """When this process first saw a Lease's current renewal time, on the monotonic clock."""
 
     seen_at: float
-    has_advanced: bool
-    """Whether it is later than the time read before. If not, the renewal may be long past."""
+    is_prompt: bool
+    """Whether it was seen as it happened. If not, the renewal may be long past."""
 
 
 class Index(msgspec.Struct, frozen=True):
@@ -337,7 +332,7 @@ _NO_FAILURES: dict[Key, DecodeFailure] = {}
 """Shared by frozen views for kinds without decode errors. Never modified."""
 
 
-def by_kind(factory: Callable[[], V]) -> dict[str, V]:
+def by_kind[V](factory: Callable[[], V]) -> dict[str, V]:
     """Return a new container for each kind. The versions of a Karpenter kind share one."""
     kinds = KIND_BY_TYPE.values()
     stored = {kind: factory() for kind in kinds if stored_kind(kind) == kind}
@@ -395,15 +390,15 @@ class View:
             view._observations[query_kind][subject] = observation
         return view
 
-    def all(self, resource: Resource[T]) -> Mapping[Key, T]:
+    def all[T: Object](self, resource: Resource[T]) -> Mapping[Key, T]:
         """Every object of a kind by (namespace, name), in no particular order."""
         return self._objects[resource.kind]
 
-    def sorted(self, resource: Resource[T]) -> list[T]:
+    def sorted[T: Object](self, resource: Resource[T]) -> list[T]:
         objects = self._objects[resource.kind]
         return list(objects.get_many(sorted(objects)))
 
-    def get(self, resource: Resource[T], name: str, namespace: str = "") -> T | None:
+    def get[T: Object](self, resource: Resource[T], name: str, namespace: str = "") -> T | None:
         obj: T | None = self._objects[resource.kind].get((namespace, name))
         return obj
 
@@ -696,7 +691,7 @@ class View:
         """Return when the renewal was seen, or None if this process does not watch the Lease."""
         return self._renewals.get(lease)
 
-    def decode_errors(self, resource: Resource[T]) -> Mapping[Key, str]:
+    def decode_errors[T: Object](self, resource: Resource[T]) -> Mapping[Key, str]:
         """The decode error of each undecodable object of a kind.
 
         The last decodable version of such an object, if any, stays in the View. Check this before
@@ -750,7 +745,9 @@ class View:
         }
         return frozen
 
-    def changed_since(self, earlier: View, resource: Resource[T]) -> Collection[Key] | None:
+    def changed_since[T: Object](
+        self, earlier: View, resource: Resource[T]
+    ) -> Collection[Key] | None:
         """Return the keys of a kind that may have changed since an earlier frozen View.
 
         Return None if that is unknown, because the views are of different stores, or ``earlier`` is
@@ -790,11 +787,11 @@ class View:
             for subject, observation in by_subject.items()
         }
 
-    def snapshot(self, resource: Resource[T]) -> TableSnapshot[Key, T]:
+    def snapshot[T: Object](self, resource: Resource[T]) -> TableSnapshot[Key, T]:
         """Return the objects of one kind as they are now. It is much cheaper than ``freeze``."""
         return _as_snapshot(self._objects[resource.kind])
 
-    def get_cache(self, obj: T, create: Callable[[T], V]) -> V:
+    def get_cache[T: Object, V](self, obj: T, create: Callable[[T], V]) -> V:
         """Return ``create(obj)``, which is kept until this object of the view changes.
 
         A cache may save work, but must never change the result of a decision.
@@ -857,16 +854,16 @@ class View:
         self.version += 1
 
 
-def _without_version(obj: T | None) -> T | None:
+def _without_version[T: Object](obj: T | None) -> T | None:
     return None if obj is None else with_meta(obj, resource_version="")
 
 
-def _as_live(table: AnyTable[K, V]) -> VersionedTable[K, V]:
+def _as_live[K: Hashable, V](table: AnyTable[K, V]) -> VersionedTable[K, V]:
     assert isinstance(table, VersionedTable), "a frozen view is read-only"
     return table
 
 
-def _as_snapshot(table: AnyTable[K, V]) -> TableSnapshot[K, V]:
+def _as_snapshot[K: Hashable, V](table: AnyTable[K, V]) -> TableSnapshot[K, V]:
     return table.snapshot() if isinstance(table, VersionedTable) else table
 
 

@@ -13,19 +13,14 @@ Only one thread may write, and only through ``put`` and ``remove``.
 Persistent maps would give snapshots too, but would slow down every lookup.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Hashable, ItemsView, Iterator, KeysView, Mapping, ValuesView
-from typing import Any, Final, Generic, TypeVar
+from typing import Any, Final
 from weakref import ref
-
-K = TypeVar("K", bound=Hashable)
-V = TypeVar("V")
 
 _ABSENT: Final[Any] = object()
 
 
-class VersionedTable(dict[K, V]):
+class VersionedTable[K: Hashable, V](dict[K, V]):
     """A dictionary that supports snapshots."""
 
     __slots__ = ("_latest", "_snapshots")
@@ -65,7 +60,7 @@ class VersionedTable(dict[K, V]):
                 snapshot.save_old_value(key, self.get(key, _ABSENT))
 
 
-class TableSnapshot(Mapping[K, V], Generic[K, V]):
+class TableSnapshot[K: Hashable, V](Mapping[K, V]):
     """A table's state at one moment. Lookups are cheap; the first iteration copies the table."""
 
     __slots__ = ("__weakref__", "_copy", "_old_values", "_table")
@@ -111,7 +106,7 @@ class TableSnapshot(Mapping[K, V], Generic[K, V]):
         """Return the values of keys that exist."""
         values: tuple[Any, ...] = tuple(map(self._table.get, keys))
         if self._old_values:
-            values = tuple(map(self._old_values.get, keys, values))
+            values = tuple(map(self._old_values.get, keys, values, strict=True))
         return values
 
     def __contains__(self, key: object) -> bool:

@@ -14,13 +14,10 @@ A node stops counting once the cloud has accepted its termination. Its NodeClaim
 condition ``InstanceTerminating``, and reports leave out its price.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Mapping, Sequence
 from datetime import UTC, datetime
 from math import ceil, inf
-from types import MappingProxyType
 
 import msgspec
 from cronsim import CronSim, CronSimError
@@ -54,7 +51,7 @@ MAX_WINDOWS = 1_000
 MAX_PERCENT = 100
 CRON_FIELDS = 5
 """Minute, hour, day of the month, month and day of the week."""
-MACROS: Mapping[str, str] = MappingProxyType(
+MACROS: Mapping[str, str] = frozendict(
     {
         "@yearly": "0 0 1 1 *",
         "@annually": "0 0 1 1 *",

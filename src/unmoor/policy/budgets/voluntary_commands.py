@@ -1,7 +1,5 @@
 """Reads the commands that a pace and a topology key depend on. Repairs are not among them."""
 
-from __future__ import annotations
-
 from unmoor.model.disruption import Disruption
 from unmoor.model.kinds import DISRUPTIONS
 from unmoor.model.state.snapshot import View

@@ -10,8 +10,6 @@ The command of a reviewed plan gets no further node. Nor does one for empty node
 passed the rules for moving pods. Static pools get none either.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from msgspec.structs import replace

@@ -3,8 +3,6 @@
 The orchestrator cancels a command for the same causes, but may be busy with a search meanwhile.
 """
 
-from __future__ import annotations
-
 from unmoor.model import names
 from unmoor.model.core.node import Node
 from unmoor.model.disruption import Disruption

@@ -5,8 +5,6 @@ while the orchestrator is busy with a search. Before the drain, ``revalidate_nod
 rules that a candidate has passed, together with the method's own test.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from unmoor.model.core.node import Node

@@ -9,8 +9,6 @@ the nodes that were to go. For one hour, the evicted workloads and the partly dr
 out of partial drains too.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 
 from msgspec.structs import replace

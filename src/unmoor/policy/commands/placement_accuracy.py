@@ -4,8 +4,6 @@ An evicted pod is replaced by a new one, so placements are compared per owner an
 existed before the command are not counted.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterator, Mapping
 from enum import StrEnum

@@ -9,8 +9,6 @@ reviewed plan never changes, and one for empty nodes must not begin to move pods
 nodes go in a fixed order is cancelled too, since another node may now be first.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from unmoor.model import names

@@ -5,8 +5,6 @@ their creation. That time is only known to the second. So one pod of each second
 counts only if the result is the same whether it was the first of them or the last.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Sequence
 from datetime import datetime

@@ -4,8 +4,6 @@ Such a Node stays for a minute or two, and kube-scheduler prefers it because it 
 tolerates its taints would be bound there, and would not run until the Node has been removed.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from unmoor.model.core import taint

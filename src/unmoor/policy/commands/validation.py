@@ -9,8 +9,6 @@ then the drain must not deadlock.
 The workload cooldown is always checked again, since pods that tolerate the cordon can arrive late.
 """
 
-from __future__ import annotations
-
 from collections.abc import Container, Sequence
 from functools import partial
 from math import ceil

@@ -4,15 +4,12 @@ At best, their pods fill all the free room of the other nodes, and the rest fill
 cheapest capacity to the brim.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
+from functools import cached_property
 from math import inf
-from typing import TYPE_CHECKING
 
 from unmoor.engine.results import SchedulingResult
 from unmoor.model import resources
-from unmoor.model.memo import cached_property
 from unmoor.model.resources import Resources
 from unmoor.policy.consolidation.estimate import SIZE_RESOURCES
 from unmoor.policy.consolidation.evaluation import get_worth
@@ -22,9 +19,7 @@ from unmoor.policy.cost.objective import SETTING
 from unmoor.policy.cost.removal import Removal, get_billed_price
 from unmoor.policy.types import Candidate, RemovalRejection
 from unmoor.policy.verdict import Reason
-
-if TYPE_CHECKING:
-    from unmoor.engine.removal.single_nodes import BlockingPod
+lazy from unmoor.engine.removal.single_nodes import BlockingPod
 
 
 class Bounds:

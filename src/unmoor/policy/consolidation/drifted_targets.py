@@ -12,8 +12,6 @@ A node that nothing holds is ordinary room during consolidation's turn in a long
 ``rollout_wait`` keeps the new replacements.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import NamedTuple
 

@@ -7,8 +7,6 @@ as long as that lowers the estimated cost: pods first use the free capacity of t
 and then new nodes.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Sequence
 from itertools import accumulate
 from math import inf

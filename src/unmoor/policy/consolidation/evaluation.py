@@ -7,8 +7,6 @@ The search, a rollout's repack, the validation of a command, ``apply`` and ``exp
 running.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 
 from msgspec.structs import replace

@@ -4,8 +4,6 @@ This is the first half of ``verify``. The second half compares prices, which end
 replacements are launched. The commands of other methods are validated by this test alone.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import NamedTuple
 

@@ -6,10 +6,7 @@ saving at list prices, however many pods have to move, which a context with ``fo
 allows.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Sequence
-from typing import TypeVar
 
 from msgspec.structs import replace
 
@@ -23,7 +20,6 @@ from unmoor.policy.cost import balanced, cost
 from unmoor.policy.cost.removal import Removal, get_total_price, try_removal
 from unmoor.policy.types import Candidate
 
-T = TypeVar("T")
 MAX_PREFIX_NODES = 100
 """Karpenter's multi-node search considers no more candidates than this."""
 
@@ -101,7 +97,7 @@ def find_prefix(ctx: DisruptionContext, ordered: Sequence[Candidate]) -> Removal
     return search_prefixes(selected, lambda prefix: try_scored_removal(ctx, prefix))
 
 
-def search_prefixes(
+def search_prefixes[T](
     ordered: Sequence[Candidate], attempt: Callable[[Sequence[Candidate]], T | None]
 ) -> T | None:
     """Return the result of the longest prefix of two or more nodes that a binary search finds."""

@@ -4,8 +4,6 @@
 nodes if one can go alone, or if together they have become noticeably more worth removing.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from math import inf
 from typing import NamedTuple

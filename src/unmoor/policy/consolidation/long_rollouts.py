@@ -8,8 +8,6 @@ The turn follows from the last command, so it needs no memory. A turn that finds
 costs the rollout no time.
 """
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 from unmoor.model.disruption import Disruption

@@ -6,8 +6,6 @@ winner of the search is compared with other removals, each together with the rem
 nodes that could follow it.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Sequence
 from math import inf
 

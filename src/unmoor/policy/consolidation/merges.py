@@ -5,8 +5,6 @@ they get a verdict that names the rule. The merge is tried among all nodes, and 
 the pools with the same taints.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from unmoor.policy.consolidation import karpenter_rules

@@ -2,8 +2,6 @@
 search, and ``_suggest`` lists the sources.
 """
 
-from __future__ import annotations
-
 from collections.abc import Container, Iterator, Mapping, Sequence
 from functools import partial
 
@@ -48,6 +46,7 @@ from unmoor.policy.types import (
     reject_candidate,
 )
 from unmoor.policy.verdict import Method, Reason, Verdict
+lazy from unmoor.policy.consolidation import trials
 
 METHOD = Method.CONSOLIDATION
 
@@ -184,8 +183,6 @@ def _run_trials(
     *closed: str,
 ) -> Iterator[Tier]:
     if nodes and ctx.work.can_search:
-        from unmoor.policy.consolidation import trials  # noqa: PLC0415 - numpy is slow to import
-
         yield from trials.suggest(ctx, search, nodes, closed, history)
 
 

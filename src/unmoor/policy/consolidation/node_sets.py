@@ -1,7 +1,5 @@
 """Suggests empty nodes, single nodes, and sets of the first nodes of a fixed order."""
 
-from __future__ import annotations
-
 from bisect import bisect_right
 from collections.abc import Iterable, Iterator, Sequence
 from itertools import accumulate, chain, zip_longest

@@ -1,7 +1,5 @@
 """The rules for evicting a few pods from nodes that stay, to make room there."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 
 from msgspec.structs import replace

@@ -4,8 +4,6 @@ Its NodeClaims are taken as ready nodes, over which kube-scheduler's scoring spr
 repack drops those that get no pod. A chosen one must still work whatever they launch as.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from math import inf
 

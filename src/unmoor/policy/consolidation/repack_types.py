@@ -6,8 +6,6 @@ them only as far as it still saves money when every NodeClaim launches as its mo
 A rollout has no such limit, and lets a spot replacement fall back to on-demand.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Collection, Iterable, Sequence
 from itertools import chain
@@ -193,7 +191,7 @@ class TypeSelector:
         """Return the NodeClaims with their type lists, if they can cost at most ``max_price``."""
         simulation = self._simulation
         options = [self.list_substitutes(node_claim) for node_claim in node_claims]
-        narrow = [*filter(None, map(self._take_required, node_claims, options))]
+        narrow = [*filter(None, map(self._take_required, node_claims, options, strict=False))]
         if len(narrow) < len(node_claims) or get_worst_price(simulation, narrow) > max_price:
             return None
         markup = min(max_price / get_worst_price(simulation, narrow), MAX_TYPE_MARKUP)

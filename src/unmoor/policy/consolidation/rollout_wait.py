@@ -7,8 +7,6 @@ the new ones are not available yet. A rollout that is held for long does not sto
 never wait.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Iterator, Sequence
 from datetime import datetime
 from typing import NamedTuple

@@ -9,8 +9,6 @@ removal so far wins. If there is none, a reserve pays for trying the remaining n
 take turns at it from pass to pass.
 """
 
-from __future__ import annotations
-
 from bisect import insort_left
 from collections.abc import Iterable
 from math import inf

@@ -1,7 +1,5 @@
 """Turns the chosen removal into a repack with more nodes, if that keeps replicas apart."""
 
-from __future__ import annotations
-
 from msgspec.structs import replace
 
 from unmoor.engine.results import NewNodeClaim

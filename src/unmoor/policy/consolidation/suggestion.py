@@ -1,9 +1,7 @@
 """A removal that a source suggests, and that has yet to be verified."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
-from typing import Literal, TypeAlias
+from typing import Literal
 
 import msgspec
 
@@ -61,5 +59,5 @@ class Suggestion(msgspec.Struct, frozen=True):
         return len(self.nodes) == 1 and self.may_launch and not self.closed
 
 
-Tier: TypeAlias = list[Suggestion]
+type Tier = list[Suggestion]
 """Suggestions that compete by their worth. All of them rank above those of the next tier."""

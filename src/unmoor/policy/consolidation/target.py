@@ -1,13 +1,11 @@
 """The nodes that consolidation should remove over the next commands."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
+from functools import cached_property
 
 from unmoor.model.disruption import Disruption, DisruptionPhase
 from unmoor.model.karpenter.node_pool import NodePool
 from unmoor.model.kinds import NODE_POOLS
-from unmoor.model.memo import cached_property
 from unmoor.policy.budgets import budgets
 from unmoor.policy.consolidation.estimate import rank_nodes
 from unmoor.policy.context.context import DisruptionContext

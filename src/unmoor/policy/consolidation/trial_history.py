@@ -8,8 +8,6 @@ It is dropped when the configuration changes or a search finds nothing, so a sav
 hidden is found by a later search. A cluster with few pods has none.
 """
 
-from __future__ import annotations
-
 from collections.abc import Hashable, Sequence
 from typing import NamedTuple
 

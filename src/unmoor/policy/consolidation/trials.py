@@ -1,7 +1,5 @@
 """Suggests the best of the engine's trials, which may repack nodes and make room."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from math import inf

@@ -1,7 +1,5 @@
 """Checks a consolidation command on fresh state, with the ``verify`` that found it."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from unmoor.engine.results import NewNodeClaim

@@ -1,7 +1,5 @@
 """Says why consolidation keeps a node, in a verdict with an ``Unconsolidatable`` event."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 
 from msgspec.structs import replace

@@ -5,8 +5,6 @@ no price of its own on that bill: a command saves the difference between two tot
 runs unless ``unmoor.commitments`` is set.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress

@@ -4,8 +4,6 @@ They take the room that every real pod leaves. One that fits nowhere is dropped,
 keep only the room that exists. The others are rescheduled with the pods of their node.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection
 from typing import NamedTuple
 

@@ -5,11 +5,9 @@ terminating or has a do-not-disrupt annotation with a duration, no PDB or input 
 in their namespaces, and neither a pod template nor the accepted schedulers changed.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Container
+from functools import cached_property
 from operator import is_
-from typing import TypeAlias
 
 import msgspec
 
@@ -22,7 +20,6 @@ from unmoor.model.core.pod import Pod
 from unmoor.model.karpenter.node_claim import NodeClaim
 from unmoor.model.karpenter.node_pool import NodePool, validate
 from unmoor.model.kinds import DAEMON_SETS, NAMESPACES, NODES, PDBS, REPLICA_SETS, SURGE_RESOURCES
-from unmoor.model.memo import cached_property
 from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
 from unmoor.model.validation import FieldError
@@ -37,7 +34,7 @@ from unmoor.policy.pod_moves.successor import Successors
 from unmoor.policy.types import Candidate
 from unmoor.policy.verdict import Hold, Method
 
-_Key: TypeAlias = tuple[Method, str, str, str]
+type _Key = tuple[Method, str, str, str]
 """The method, node UID, NodeClaim UID and NodeClaim name."""
 
 
@@ -52,7 +49,9 @@ class _Entry(msgspec.Struct, frozen=True, gc=False):
 
     def is_valid_for(self, node_pods: tuple[Pod, ...]) -> bool:
         """Return whether the entry can be reused for these pods at any later time."""
-        is_same = len(self.pods) == len(node_pods) and all(map(is_, self.pods, node_pods))
+        is_same = len(self.pods) == len(node_pods) and all(
+            map(is_, self.pods, node_pods, strict=True)
+        )
         return is_same and self.is_time_independent
 
 

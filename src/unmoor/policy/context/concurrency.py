@@ -12,8 +12,6 @@ A stalled command does not count against ``unmoor.maxConcurrentCommands``, and h
 workloads that it is stuck on.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Hashable, Iterable, Iterator, Sequence
 

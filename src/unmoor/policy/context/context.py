@@ -4,11 +4,10 @@ A pass is one evaluation of the whole cluster by the disruption methods. The sim
 first use. It is None until the instance types are known.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection
 from copy import copy
-from typing import TypeVar, cast
+from functools import cached_property
+from typing import cast
 
 from msgspec.structs import replace
 
@@ -23,7 +22,6 @@ from unmoor.model.disruption import Disruption
 from unmoor.model.formatting import pluralize
 from unmoor.model.karpenter.node_pool import NodePool
 from unmoor.model.kinds import DISRUPTIONS, NODE_POOLS, NODES
-from unmoor.model.memo import cached_property
 from unmoor.model.message import Message
 from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
@@ -45,8 +43,6 @@ from unmoor.policy.provisioning.buffers import Buffers, read_buffers
 from unmoor.policy.types import RemovalRejection, build_failure
 from unmoor.policy.verdict import Scope
 from unmoor.policy.workloads import workload_health
-
-_T = TypeVar("_T")
 
 
 class DisruptionContext:
@@ -104,11 +100,11 @@ class DisruptionContext:
         vars(other).update(simulation=simulation, cached={}, _with_closed={})
         return other
 
-    def get_cached(self, build: Callable[[DisruptionContext], _T]) -> _T:
+    def get_cached[T](self, build: Callable[[DisruptionContext], T]) -> T:
         """Return the result of ``build``, which is called once in this pass."""
         if build not in self.cached:
             self.cached[build] = build(self)
-        return cast("_T", self.cached[build])
+        return cast("T", self.cached[build])
 
     @cached_property
     def other_commands(self) -> list[Disruption]:

@@ -1,7 +1,5 @@
 """A quick estimate of the nodes that a pod fits on. It ignores topology, ports and volumes."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 
 from msgspec.structs import replace

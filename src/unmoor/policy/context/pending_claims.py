@@ -4,8 +4,6 @@ Kubernetes evicts the pods of a dead node long before its repair, so the node lo
 pod is counted on an unhealthy node that had devices for it, and the repair then replaces the node.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 
 from unmoor.engine import node_classes

@@ -7,11 +7,9 @@ virtual pods of CapacityBuffers are placed last. Every query keeps room for them
 moves them and ``state`` does not have them.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
-from types import MappingProxyType
-from typing import TYPE_CHECKING, NamedTuple
+from functools import cached_property
+from typing import NamedTuple
 
 import msgspec
 
@@ -30,7 +28,6 @@ from unmoor.model.core.meta import Key
 from unmoor.model.core.pod import Pod
 from unmoor.model.disruption import EvictionPriority
 from unmoor.model.formatting import pluralize
-from unmoor.model.memo import cached_property
 from unmoor.model.message import Message, join_clauses
 from unmoor.model.moment import Moment
 from unmoor.model.names import ZONAL_SHIFT
@@ -46,12 +43,10 @@ from unmoor.policy.provisioning.buffers import is_virtual
 from unmoor.policy.provisioning.pending_pods import PendingPods
 from unmoor.policy.provisioning.reservations import PendingMoves
 from unmoor.policy.repair import node_health
-
-if TYPE_CHECKING:
-    from unmoor.engine.removal.refusals import Refusals
-    from unmoor.engine.removal.simulator import RemovalSimulator
-    from unmoor.engine.removal.single_nodes import BlockingPod
-    from unmoor.engine.trials.problem import Removable, TrialProblem
+lazy from unmoor.engine.removal.refusals import Refusals
+lazy from unmoor.engine.removal.simulator import RemovalSimulator
+lazy from unmoor.engine.removal.single_nodes import BlockingPod
+lazy from unmoor.engine.trials.problem import Removable, TrialProblem
 
 MAX_VIEW_LAG = 200_000
 """Caches built from a view that is more than this many changes old are dropped to free memory."""
@@ -97,8 +92,8 @@ class SchedulingSimulation:
         what_if: RemovalSimulator,
         types: Mapping[str, InstanceType],
         removed: Collection[str] = (),
-        cached_loads: Mapping[str, _CachedLoad] = MappingProxyType({}),
-        virtual_pods: Mapping[str, Collection[Pod]] = MappingProxyType({}),
+        cached_loads: Mapping[str, _CachedLoad] = frozendict(),
+        virtual_pods: Mapping[str, Collection[Pod]] = frozendict(),
     ) -> None:
         """``types`` includes unavailable instance types. ``removed`` nodes are absent in every
         query. ``cached_loads`` come from an earlier simulation. ``virtual_pods`` are those in
@@ -523,8 +518,6 @@ class _CachedSimulation(NamedTuple):
 def _create_or_update(
     previous: RemovalSimulator | None, state: ClusterState, usage_cache: PodUsageCache | None
 ) -> RemovalSimulator:
-    from unmoor.engine.removal.simulator import RemovalSimulator  # noqa: PLC0415 - numpy takes a tenth of a second
-
     if previous is None:
         needs_room = is_active_workload if state.view.identity.plans_bare_pods else is_reschedulable
         return RemovalSimulator(state, needs_room, usage_cache=usage_cache)

@@ -4,8 +4,6 @@ Karpenter removes such a node regardless, whereas it keeps a drifted one. Once t
 over, the simulation leaves the pod out, so the other pods still get their replacement first.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Mapping
 
 from msgspec.structs import replace

@@ -9,8 +9,6 @@ An approximated pod follows kube-scheduler's rules, without its template's sched
 of the same instance type, or else one with at least as many GPUs and accelerators.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Sequence
 from typing import NamedTuple
 

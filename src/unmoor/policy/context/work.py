@@ -5,8 +5,6 @@ one pod. The budget has four shares, so that a long search cannot use up the wor
 checks, its explanations and the nodes that it did not reach need.
 """
 
-from __future__ import annotations
-
 SEARCH_BUDGET = 60_000.0
 PREDICTION_BUDGET = 30_000.0
 EXPLANATION_BUDGET = 10_000.0

@@ -7,8 +7,6 @@ one pod. It is ``unmoor.balanced`` for every pool, where only pods count. A comm
 Nodes with no pod of positive eviction cost always pass.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import NamedTuple
 

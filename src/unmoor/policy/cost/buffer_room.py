@@ -1,7 +1,5 @@
 """Finds the empty nodes that CapacityBuffers need, and builds the verdicts about them."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from unmoor.model.formatting import format_names

@@ -6,8 +6,6 @@ while its reservation is full, its pods move to other capacity and later back, w
 the risk ``idle-reservation``.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import suppress

@@ -7,8 +7,6 @@ Drift and expiration choose such replacements too, but still run if every replac
 if the covered one fails to launch.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterator, Sequence
 from itertools import takewhile
 from math import inf, isclose

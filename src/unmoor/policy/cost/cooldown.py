@@ -10,8 +10,6 @@ On NodePools the objective does this job, and a cooldown applies only if a user 
 was unschedulable.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from datetime import datetime
 from typing import NamedTuple

@@ -4,8 +4,6 @@ The default order is fewest pods, then soonest expiry, then lowest pod priority.
 combined disruption cost is available as an option.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable
 from math import isfinite

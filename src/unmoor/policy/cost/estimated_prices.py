@@ -5,8 +5,6 @@ replace a node whatever that costs. Plans and replays have no ``PriceStatus``, s
 estimates.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Sequence
 
 from msgspec.structs import replace

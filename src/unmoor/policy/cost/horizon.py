@@ -9,8 +9,6 @@ The evidence is read from Pods, NodeClaims and Disruptions, so a restarted contr
 a dump reach the same result.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_left, bisect_right
 from collections.abc import Iterable, Iterator
 from datetime import datetime

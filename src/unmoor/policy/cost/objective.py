@@ -16,17 +16,15 @@ makes one worthless.
 Provisioners follow fixed thresholds instead, unless ``unmoor.repack`` is on.
 """
 
-from __future__ import annotations
-
 from collections import Counter, defaultdict
 from collections.abc import Iterable, Sequence
+from functools import cached_property
 from operator import itemgetter
 
 from unmoor.model.core.pod import Pod
 from unmoor.model.duration import format_hours
 from unmoor.model.formatting import format_usd_per_h, pluralize
 from unmoor.model.karpenter.node_pool import BALANCED, NodePool
-from unmoor.model.memo import cached_property
 from unmoor.model.moment import HOUR
 from unmoor.model.state.snapshot import View
 from unmoor.policy.backoffs import get_workload_cooldown_s

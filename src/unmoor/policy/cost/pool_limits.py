@@ -4,8 +4,6 @@ The simulation already chooses pools within their limits. A command is checked a
 because it may drop instance types or combine the NodeClaims of several simulations.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Sequence
 

@@ -10,8 +10,6 @@ replacement of a repack. As in Karpenter, one is enough to merge several nodes. 
 replaced by an on-demand one only if an unused commitment covers that.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from math import inf
 

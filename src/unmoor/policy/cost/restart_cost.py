@@ -4,8 +4,6 @@ A pod may state the amount in an annotation. Otherwise a pod that runs to comple
 share of the node has cost since it started, unless it has no work to lose.
 """
 
-from __future__ import annotations
-
 from unmoor.model import names
 from unmoor.model.core.pod import Pod
 from unmoor.model.moment import HOUR

@@ -4,8 +4,6 @@ A node costs the current price of its offering, else the launch price recorded o
 Amounts are in USD per hour, or None if unknown. No disruption decision uses them.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Mapping
 from datetime import datetime
 from math import isfinite

@@ -4,8 +4,6 @@ The instances of an ordinary reservation become on-demand when it ends. Those of
 terminated, so Karpenter deletes all their NodeClaims shortly before, without a replacement.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 from datetime import datetime
 from typing import NamedTuple

@@ -12,8 +12,6 @@
 A NodePool's ``consolidateAfter`` also protects a node for a time after each pod event.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 from datetime import datetime
 

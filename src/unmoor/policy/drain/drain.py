@@ -11,8 +11,6 @@ unmoor knows only from the PDB's status whether a custom owner can be scaled. It
 evicting a bound pod without conditions uses up a disruption.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from datetime import datetime
 from math import inf

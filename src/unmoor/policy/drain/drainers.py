@@ -17,8 +17,6 @@ Any other eviction from the node of a command is held as under a cordon, or with
 A process that runs no commands cannot tell these evictions apart, and admits them all.
 """
 
-from __future__ import annotations
-
 from datetime import datetime
 from enum import Enum
 from math import inf

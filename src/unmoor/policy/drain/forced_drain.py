@@ -5,8 +5,6 @@ expiration and drift then take the node although its pods would block them. The 
 for those pods, but only until the period ends. ``unmoor.drainDeadline`` alone forces no drain.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from datetime import datetime
 

@@ -5,8 +5,6 @@ when the primary's node is cordoned. The PDB then selects another pod. Waiting f
 choosing the node would therefore keep the node for ever.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from datetime import datetime
 from typing import NamedTuple
@@ -80,5 +78,5 @@ def get_request_time(node: Node) -> datetime | None:
     """Return when the node's command requested a switchover, or None if it has not."""
     try:
         return to_utc(datetime.fromisoformat(node.metadata.annotations[names.SWITCHOVER_SINCE]))
-    except (KeyError, ValueError):
+    except KeyError, ValueError:
         return None

@@ -3,8 +3,6 @@
 A lifetime ends at ``expireAfter``, or when Karpenter deletes the nodes of a capacity block.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from datetime import datetime
 from typing import NamedTuple

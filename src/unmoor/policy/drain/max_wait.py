@@ -17,8 +17,6 @@ No default destroys data, so a node with a local volume has only a limit that th
 Karpenter would find no other place for the volume's pod, it has none at all.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from datetime import datetime
 from enum import Enum, auto

@@ -5,8 +5,6 @@ a replicated service selects one pod however many there are. And an operator rev
 a PDB that it manages.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable
 

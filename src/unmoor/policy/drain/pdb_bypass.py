@@ -4,8 +4,6 @@ That needs ``unmoor.deadlineDeletesPods``. The floor of the pod's workload appli
 eviction. A PDB that only waits for a moved pod is never bypassed.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from unmoor.model.core.pdb import PodDisruptionBudget

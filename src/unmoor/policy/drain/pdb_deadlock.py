@@ -6,11 +6,9 @@ the drain ends. Pods that tolerate the cordon may keep returning to the node, so
 allow evicting all of them at once.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable, Iterable, Sequence
-from typing import NamedTuple, TypeAlias
+from typing import NamedTuple
 
 from unmoor.model.core.meta import Key
 from unmoor.model.core.pdb import PodDisruptionBudget
@@ -21,7 +19,7 @@ from unmoor.policy.drain.drain import get_tier
 from unmoor.policy.pods import tolerates_cordon
 from unmoor.policy.types import Candidate
 
-PdbLookup: TypeAlias = Callable[[Pod], Sequence[PodDisruptionBudget]]
+type PdbLookup = Callable[[Pod], Sequence[PodDisruptionBudget]]
 
 
 class Deadlock(NamedTuple):

@@ -1,7 +1,5 @@
 """Reads the annotations that protect a pod from eviction."""
 
-from __future__ import annotations
-
 from datetime import datetime
 
 import msgspec

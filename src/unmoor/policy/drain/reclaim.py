@@ -5,8 +5,6 @@ kept running. So a pod stays until the node that provisioning has planned for it
 long as there is still time for its grace period. Every pod goes through the Eviction API.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from datetime import datetime
 

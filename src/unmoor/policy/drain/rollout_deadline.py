@@ -9,8 +9,6 @@ restart nor a new estimate brings a protection back during a drain. An extension
 does.
 """
 
-from __future__ import annotations
-
 from contextlib import suppress
 from datetime import datetime
 from functools import lru_cache

@@ -3,8 +3,6 @@
 Such a node counts as gone and holds nothing up, so without a report it would go unnoticed.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from datetime import datetime
 from typing import NamedTuple
@@ -54,7 +52,7 @@ def read_record(pool: NodePool) -> dict[str, datetime]:
         text = pool.metadata.annotations.get(names.STUCK_INSTANCES, "{}")
         record = msgspec.json.decode(text, type=dict[str, datetime])
         return {provider_id: to_utc(since) for provider_id, since in record.items()}
-    except (msgspec.MsgspecError, UnicodeError, OverflowError):
+    except msgspec.MsgspecError, UnicodeError, OverflowError:
         return {}
 
 

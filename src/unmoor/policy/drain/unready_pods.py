@@ -7,8 +7,6 @@ A ready pod leaves by eviction, unless its PDB is short only of the unready pods
 ``terminationGracePeriod`` of a node that matches a repair rule ends that wait.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 
 from unmoor.model import names

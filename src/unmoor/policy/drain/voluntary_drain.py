@@ -1,7 +1,5 @@
 """Tells the drain of a command, which can wait for workloads, from a deletion or interruption."""
 
-from __future__ import annotations
-
 from unmoor.model import names
 from unmoor.model.core.node import Node
 from unmoor.model.disruption import Disruption, DisruptionPhase

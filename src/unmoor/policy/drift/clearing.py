@@ -8,9 +8,8 @@
 | A user has resumed the rollout after such a pod of the workload halted it. | a surging pod |
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
+from functools import cached_property
 
 from unmoor.model import names
 from unmoor.model.core.pod import Pod
@@ -18,7 +17,6 @@ from unmoor.model.disruption import Disruption
 from unmoor.model.failures import FailureCause
 from unmoor.model.karpenter.node_claim import CLAIM_DRIFTED
 from unmoor.model.karpenter.node_pool import NodePool
-from unmoor.model.memo import cached_property
 from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
 from unmoor.policy.drift.unready import is_on_current_template

@@ -12,8 +12,6 @@ is newer than the launch. After a restart or an edit, the template's status serv
 lookup.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 
 import msgspec

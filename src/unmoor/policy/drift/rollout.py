@@ -36,8 +36,6 @@ starts after a delay that doubles with each failure, provided that the moved pod
 - ``unmoor apply`` does not wait for the bake time.
 """
 
-from __future__ import annotations
-
 import hashlib
 from collections.abc import Iterable, Iterator
 from datetime import datetime

@@ -17,10 +17,9 @@ of ``late_pods`` says which failures count against the template.
 | None of these applies. | The command is healthy. |
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Sequence
 from datetime import datetime
+from functools import cached_property
 from typing import NamedTuple
 
 from msgspec.structs import replace
@@ -36,7 +35,6 @@ from unmoor.model.disruption import (
 )
 from unmoor.model.karpenter.node_claim import CLAIM_DRIFTED
 from unmoor.model.kinds import DISRUPTIONS, PODS
-from unmoor.model.memo import cached_property
 from unmoor.model.message import join_clauses
 from unmoor.model.moment import MAX_TIME, Moment, add_seconds, rfc3339
 from unmoor.model.state.snapshot import View

@@ -9,8 +9,6 @@ A NodeClaim that had drifted before its hashes were filled in stays drifted. An 
 nothing, so it compares with the spec that it first saw after its start.
 """
 
-from __future__ import annotations
-
 import msgspec
 
 from unmoor.model import names
@@ -189,5 +187,5 @@ def _read_record(node_claim: NodeClaim) -> StaticFieldRecord:
         return msgspec.json.decode(
             node_claim.metadata.annotations.get(names.STATIC_FIELDS, "{}"), type=StaticFieldRecord
         )
-    except (msgspec.MsgspecError, RecursionError):
+    except msgspec.MsgspecError, RecursionError:
         return StaticFieldRecord()

@@ -8,8 +8,6 @@ A DaemonSet's pod is not moved, and a pod that keeps crashing may be Ready at th
 node, both count if their siblings work on the old nodes.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Iterable, Iterator
 from datetime import datetime

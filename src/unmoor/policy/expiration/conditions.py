@@ -3,8 +3,6 @@
 They exist only in memory. Drifted is Karpenter's own condition.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from msgspec.structs import replace

@@ -4,8 +4,6 @@ A block looks free, so consolidation would otherwise fill it just before it ends
 back the pods that expiration has moved out.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from datetime import datetime
 

@@ -10,8 +10,6 @@ The end of a capacity block counts like ``expireAfter``. It gets no jitter, sinc
 for until it ends.
 """
 
-from __future__ import annotations
-
 import hashlib
 from datetime import datetime
 from typing import NamedTuple

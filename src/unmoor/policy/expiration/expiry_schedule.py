@@ -17,18 +17,15 @@ Pools take turns if they have the same topology key, and otherwise only as far a
 its last quarter is never in its first quarter or its first 30 minutes.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping, Sequence
 from datetime import UTC, datetime
-from functools import lru_cache
+from functools import cached_property, lru_cache
 from itertools import islice
 from math import ceil, inf
 from typing import NamedTuple
 
 from unmoor.model.karpenter.node_pool import NodePool
 from unmoor.model.kinds import NODE_POOLS
-from unmoor.model.memo import cached_property
 from unmoor.model.moment import HOUR, MINUTE, Moment
 from unmoor.model.state.snapshot import View
 from unmoor.policy.budgets import budgets

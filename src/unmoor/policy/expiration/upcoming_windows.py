@@ -4,8 +4,6 @@ The interval could cover the whole window, and in a busy pool it would do so eve
 held while such a window is open, so a due node that cannot go does not stop consolidation for good.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from datetime import datetime
 

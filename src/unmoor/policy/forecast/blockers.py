@@ -5,8 +5,6 @@ of a PDB whose other pod is being moved, makes no pod a blocker. A pod whose pro
 way to a rollout's deadline stays listed until its node's turn, so that its owners are still warned.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Iterable, Iterator
 from typing import NamedTuple

@@ -5,8 +5,6 @@ them backwards from the deadline. Both take the length of a round from the latte
 therefore reachable if the rounds are early enough without the protections that give way to it.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from datetime import datetime
 from typing import NamedTuple

@@ -12,8 +12,6 @@ controller's ``deadline_schedule``. The rounds ignore the protections that give 
 so they show how early each node could go. Only the end of the rollout includes their wait.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Container, Iterable, Iterator, Mapping, Sequence
 from datetime import datetime

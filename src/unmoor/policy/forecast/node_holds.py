@@ -4,8 +4,6 @@ The controller stops at the first section of the table that holds a node. A repo
 since the node goes only when the last one has ended.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Sequence
 from datetime import datetime
 from math import inf

@@ -10,8 +10,6 @@ counts only if that query returns a series. With several clusters behind one ser
 cluster's ``Watchdog``.
 """
 
-from __future__ import annotations
-
 from datetime import datetime
 from functools import partial
 from typing import Annotated
@@ -54,7 +52,7 @@ class AlertStatus(msgspec.Struct, frozen=True, omit_defaults=True, rename="camel
 def decode_status(text: str) -> AlertStatus | None:
     try:
         return msgspec.json.decode(text, type=AlertStatus)
-    except (msgspec.MsgspecError, UnicodeError, RecursionError):
+    except msgspec.MsgspecError, UnicodeError, RecursionError:
         return None
 
 

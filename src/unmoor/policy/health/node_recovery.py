@@ -3,8 +3,6 @@
 Only Ready counts, since a health agent gives its conditions a new time whenever it starts.
 """
 
-from __future__ import annotations
-
 from datetime import datetime
 
 from unmoor.model.core.node import Node

@@ -5,8 +5,6 @@ a while. Then one command at a time tries again. A failure doubles the delay, an
 the breaker. Other pools, and commands that launch nothing, are not affected.
 """
 
-from __future__ import annotations
-
 from datetime import datetime
 from typing import NamedTuple
 

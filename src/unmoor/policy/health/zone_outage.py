@@ -22,8 +22,6 @@ After the failed nodes are deleted, consolidation resumes in the other zones aft
 unless new pods are still unschedulable.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from contextlib import suppress

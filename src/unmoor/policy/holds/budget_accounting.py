@@ -11,8 +11,6 @@ it. Otherwise one dead node would use up a small budget and then be refused its 
 exemption ends when the node recovers, so a command is checked again up to the drain of each node.
 """
 
-from __future__ import annotations
-
 from bisect import insort
 from collections import Counter, defaultdict
 from collections.abc import Callable, Collection, Iterable, Iterator, Sequence

@@ -17,8 +17,6 @@ The query does not hold repair: a broken node raises alerts that need not name i
 one that runs Prometheus. Repair has its own holds for an outage; see ``repair_holds``.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from msgspec.structs import replace

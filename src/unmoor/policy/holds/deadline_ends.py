@@ -1,7 +1,5 @@
 """Gives a hold the time at which a rollout's deadline ends it, from ``deadline_schedule``."""
 
-from __future__ import annotations
-
 from msgspec.structs import replace
 
 from unmoor.model import names

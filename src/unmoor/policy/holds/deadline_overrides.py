@@ -1,7 +1,5 @@
 """Finds the protections of a pod that its pool's deadline overrides, and those that it cannot."""
 
-from __future__ import annotations
-
 from unmoor.model.config.settings import DEADLINE_DELETES_PODS
 from unmoor.model.core.node import Node
 from unmoor.model.core.pod import Pod

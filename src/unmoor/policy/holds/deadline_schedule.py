@@ -11,8 +11,6 @@ share one sequence of rounds if they have a topology key in common, or a limit o
 them from going at once.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Iterator, Mapping, Sequence
 from datetime import UTC, datetime

@@ -6,8 +6,6 @@
 - A selector of the NodeClass matches nothing, so no NodeClaim can be launched.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from unmoor.model import names

@@ -8,8 +8,6 @@ known end, or forever if only the user can end it. Any other is assumed to end i
 short incident does not raise a warning about next week.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Mapping
 from datetime import UTC, datetime
 from functools import cache

@@ -1,12 +1,10 @@
 """Runs the table of holds, for proposals, validation, drains and reports alike."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable
 from functools import cache
 from itertools import islice
 from math import inf
-from typing import TypeVarTuple, cast
+from typing import cast
 
 from msgspec.structs import replace
 
@@ -27,7 +25,6 @@ from unmoor.policy.repair import node_health
 from unmoor.policy.types import Candidate, build_failure, to_verdict
 from unmoor.policy.verdict import EVENTUAL_METHODS, Hold, Method, Reason, Scope, Verdict
 
-_Subject = TypeVarTuple("_Subject")
 MAX_HOLDS_PER_RULE = 3
 """The most holds of one rule that are reported for a node. A drain needs all of them."""
 
@@ -113,12 +110,12 @@ def _check_shared(
     return found
 
 
-def _run(
+def _run[*Subject](
     ctx: HoldContext,
     rule: Rule,
     scope: Scope,
-    check: Callable[[HoldContext, *_Subject], Iterable[Hold]],
-    *subject: *_Subject,
+    check: Callable[[HoldContext, *Subject], Iterable[Hold]],
+    *subject: *Subject,
 ) -> tuple[Hold, ...]:
     try:
         found = iter(check(ctx, *subject))

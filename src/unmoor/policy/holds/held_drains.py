@@ -1,7 +1,5 @@
 """Applies the decision on a pod's move to a command's nodes, which can stay until deleted."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterator
 from functools import partial

@@ -8,8 +8,6 @@ A volume that no pod needs, such as that of a finished Job, keeps no node. Karpe
 That of a StatefulSet that is scaled down does, until its claim is deleted.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Iterable, Iterator
 

@@ -5,8 +5,6 @@ too. So one such workload holds the pools of its command, and several hold every
 command has ended, the workload holds only its own nodes; see ``replicas``.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import NamedTuple
 

@@ -1,7 +1,5 @@
 """Holds a node for a while after a command had to go on without it."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from datetime import datetime
 

@@ -1,7 +1,5 @@
 """Holds a node for its own state: an annotation, a missing label, a shutdown or a nomination."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from datetime import datetime
 

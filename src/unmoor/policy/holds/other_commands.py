@@ -1,7 +1,5 @@
 """Holds nodes for the commands that are running, or that only ``unmoor apply`` may start."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from unmoor.model.disruption import Disruption

@@ -4,8 +4,6 @@ The pods of that zone need the spare room of all others, so no node is removed t
 other methods go on, as long as their replacements are not in that zone.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from msgspec.structs import replace

@@ -1,7 +1,5 @@
 """Holds a node while the user has paused it, its pool or the cluster."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from datetime import datetime
 

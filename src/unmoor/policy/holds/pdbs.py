@@ -4,8 +4,6 @@ Repair passes the PDBs that its own node has exhausted; see ``unready_pods``. Th
 leader with a ready standby is left to the rule in ``switchover``.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 
 from msgspec.structs import replace

@@ -1,7 +1,5 @@
 """Holds the nodes of a pool that is invalid, only observed, or not unmoor's to disrupt."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from msgspec.structs import replace

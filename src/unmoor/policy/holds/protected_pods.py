@@ -1,7 +1,5 @@
 """Holds a node for a pod that is annotated, has running work, or cannot be moved as it should."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from unmoor.policy import pods

@@ -1,7 +1,5 @@
 """Holds the repairs of a pool for the causes that ``policy.repair.pool_holds`` finds."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from functools import partial
 

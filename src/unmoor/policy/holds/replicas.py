@@ -1,7 +1,5 @@
 """Holds the nodes of a workload that cannot spare a ready pod."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from functools import partial
 

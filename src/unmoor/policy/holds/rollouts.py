@@ -3,8 +3,6 @@
 Near its deadline, a rollout also keeps consolidation from using the budget and pace that it needs.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from msgspec.structs import replace

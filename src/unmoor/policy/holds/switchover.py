@@ -5,8 +5,6 @@ the operator finds room for whatever it restarts. The other pods stay meanwhile,
 stay too. After an unanswered request, later attempts ask before they launch anything.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from datetime import datetime
 

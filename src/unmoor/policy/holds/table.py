@@ -3,8 +3,6 @@
 The sections are in the order in which a pass reaches them.
 """
 
-from __future__ import annotations
-
 from functools import cache
 
 from unmoor.model import kinds

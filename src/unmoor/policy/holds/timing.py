@@ -3,8 +3,6 @@
 Karpenter reads none of these controls, so they do not apply in a pass that follows its rules.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 
 from msgspec.structs import replace

@@ -1,12 +1,10 @@
 """The rows of the table of holds, and the context in which their checks run."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Sequence
 from enum import StrEnum
-from functools import partial
+from functools import cached_property, partial
 from math import inf
-from typing import NamedTuple, TypeAlias, TypeVar, cast
+from typing import NamedTuple, cast
 
 import msgspec
 
@@ -18,7 +16,6 @@ from unmoor.model.disruption import Disruption, DisruptionPhase, PartialDrain
 from unmoor.model.karpenter.node_claim import NodeClaim
 from unmoor.model.karpenter.node_pool import NodePool, with_disruption
 from unmoor.model.kinds import AnyResource
-from unmoor.model.memo import cached_property
 from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
 from unmoor.policy import displaced_pods, pods
@@ -34,8 +31,6 @@ from unmoor.policy.pod_moves.types import (
 )
 from unmoor.policy.types import Candidate
 from unmoor.policy.verdict import DISRUPTION_METHODS, Hold, Method, Reason, Scope
-
-_T = TypeVar("_T")
 
 
 class Stage(StrEnum):
@@ -82,7 +77,7 @@ class Enforced(msgspec.Struct, frozen=True):
         return f"enforced, because {self.why}"
 
 
-Cell: TypeAlias = Action | Ignore | Enforced
+type Cell = Action | Ignore | Enforced
 
 
 class Stages(NamedTuple):
@@ -271,8 +266,8 @@ class HoldContext:
         moves.availabilities = self.get_cached(MoveContext, dict)
         return moves
 
-    def get_cached(self, key: object, build: Callable[[], _T]) -> _T:
+    def get_cached[T](self, key: object, build: Callable[[], T]) -> T:
         """Return the result of ``build``, which is called once for each key."""
         if key not in self.results:
             self.results[key] = build()
-        return cast("_T", self.results[key])
+        return cast("T", self.results[key])

@@ -3,8 +3,6 @@
 At its end, the hold gives way only if the table of ``late_pods`` would let the pod go.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Iterator
 
 from msgspec.structs import replace

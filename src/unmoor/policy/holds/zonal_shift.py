@@ -4,8 +4,6 @@ The zone is impaired or is being tested as if it were, and its instances may not
 marks its nodes with a taint, which is all that unmoor sees of a shift.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from unmoor.model import names

@@ -4,8 +4,6 @@ The Job controller counts an evicted pod as failed, unless ``podFailurePolicy`` 
 pod is assumed not to finish within its grace period.
 """
 
-from __future__ import annotations
-
 from unmoor.engine.pods.replacement import get_owner
 from unmoor.model import names
 from unmoor.model.core.pod import Pod

@@ -4,8 +4,6 @@ Such a pod is on a node that is down, has never started, or has finished except 
 Each of these states is normal for a short time, during which the pod still counts as working.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from datetime import datetime
 

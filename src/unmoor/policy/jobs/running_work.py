@@ -14,11 +14,10 @@
 ``max_wait`` sets the deadline. No rule applies to a pod that has no work, by ``pod_progress``.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterable, Iterator, Sequence
 from datetime import datetime
+from functools import cached_property
 from math import isfinite
 from typing import NamedTuple
 
@@ -32,7 +31,6 @@ from unmoor.model.core.workload import Job
 from unmoor.model.karpenter.node_claim import CLAIM_DRIFTED, CLAIM_EXPIRED
 from unmoor.model.karpenter.node_pool import NodePool
 from unmoor.model.kinds import PODS
-from unmoor.model.memo import cached_property
 from unmoor.model.moment import Moment, rfc3339
 from unmoor.model.state.snapshot import View
 from unmoor.model.validation import truncate_text

@@ -6,8 +6,6 @@ These are the missing pods of DaemonSets, the pods that a hostname, a pod affini
 ties to the node, and any other that fits there and has found no node for ``PENDING_TIMEOUT_S``.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 
 from msgspec.structs import replace

@@ -4,8 +4,6 @@ A workload's wait ends when the workload has recovered. The wait for the node's 
 for as long as the node is due. A pause restarts all of them, because a paused node takes new work.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Sequence
 from math import ceil
 

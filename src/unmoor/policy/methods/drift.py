@@ -3,8 +3,6 @@
 Nodes are never updated in place.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 
 from unmoor.model import names

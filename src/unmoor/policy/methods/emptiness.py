@@ -4,8 +4,6 @@ The TTL runs from the lastTransitionTime of the NodeClaim's ``Empty`` condition.
 nodes form one command. A node that receives a pod meanwhile is excluded, and the others continue.
 """
 
-from __future__ import annotations
-
 from collections.abc import Container
 
 from unmoor.model.duration import format_duration

@@ -4,8 +4,6 @@ It acts on the NodeClaim's ``Expired`` condition. Like the other methods, it res
 PDBs and do-not-disrupt pods block it unless the NodeClaim has a ``terminationGracePeriod``.
 """
 
-from __future__ import annotations
-
 from unmoor.model import names
 from unmoor.model.duration import format_duration
 from unmoor.model.karpenter.node_claim import CLAIM_EXPIRED

@@ -17,8 +17,6 @@ against a removal. A saving can therefore be late, but no command rests on an ol
 it only makes the search run sooner.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Sequence
 from enum import Enum, auto
 from typing import NamedTuple

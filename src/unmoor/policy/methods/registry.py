@@ -5,11 +5,8 @@ wins, and the next pass starts from the top. During a long rollout, drift comes 
 its commands; see ``long_rollouts``. Empty nodes may go before its drains; see ``unused_nodes``.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Iterable, Sequence
 from functools import partial
-from typing import TypeAlias
 
 import msgspec
 from msgspec.structs import replace
@@ -47,7 +44,7 @@ from unmoor.policy.types import (
 )
 from unmoor.policy.verdict import Method, Reason, Verdict
 
-CommandValidator: TypeAlias = Callable[
+type CommandValidator = Callable[
     [DisruptionContext, Disruption, Sequence[Candidate]], Verdict | None
 ]
 """Returns why a command is no longer valid, or None if it is."""

@@ -7,8 +7,6 @@ Kubernetes evicts most pods from an unreachable node after five minutes, so such
 empty when its rule is due, and is simply deleted.
 """
 
-from __future__ import annotations
-
 from msgspec.structs import replace
 
 from unmoor.model import names, spelling

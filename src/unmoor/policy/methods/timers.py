@@ -2,8 +2,6 @@
 for these times.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Container, Sequence
 from datetime import datetime

@@ -3,8 +3,6 @@
 Only drift gives way to them, since repair and expiration have deadlines.
 """
 
-from __future__ import annotations
-
 from datetime import datetime
 
 from unmoor.model.karpenter.node_claim import CLAIM_DRIFTED

@@ -11,8 +11,6 @@ pods to the nodes of a template that has halted its rollout. A node with a prote
 expected to end gets the taint only if it is due for repair.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Sequence
 from itertools import islice
 from math import ceil, inf

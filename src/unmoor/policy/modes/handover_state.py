@@ -1,7 +1,5 @@
 """Tells which controller, if any, disrupts the nodes of a NodePool that was handed over."""
 
-from __future__ import annotations
-
 from typing import Literal
 
 from unmoor.model import handover, names

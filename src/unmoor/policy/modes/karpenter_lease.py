@@ -1,11 +1,8 @@
 """Decides from its leader election Lease whether Karpenter is running."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 from datetime import datetime
 from math import inf
-from types import MappingProxyType
 from typing import Literal
 
 import msgspec
@@ -47,14 +44,14 @@ def judge_leases(
     now: datetime,
     *,
     since_outage_s: float = inf,
-    observed_ages_s: Mapping[Key, float] = MappingProxyType({}),
+    observed_ages_s: Mapping[Key, float] = frozendict(),
 ) -> KarpenterStatus:
     """Return Karpenter's status, given its Leases from all namespaces.
 
     An earlier installation may have left one behind, so the latest renewal decides. The holder's
     clock wrote that time, so a difference between its clock and ours shifts the expiry. A caller
     that has watched a renewal avoids this, by giving the time since then in ``observed_ages_s``.
-    As in client-go's leader election, a renewal that a watch delivers late then counts as new.
+    As in client-go's leader election, a renewal that a hung watch delivers late counts as new.
     """
 
     def age_s(lease: Lease) -> float:

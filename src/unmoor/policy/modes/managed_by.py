@@ -6,8 +6,6 @@ provider ID names another cloud, the state of its instance is unknown, and it mu
 as gone.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 
 from unmoor.model import names

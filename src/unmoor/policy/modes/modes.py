@@ -4,8 +4,6 @@ Decision code asks the :class:`Mode` and never tests which one it is. The writes
 launch, mark and delete nodes, are in ``lifecycle/disruption/drivers.py``.
 """
 
-from __future__ import annotations
-
 from unmoor.model import names
 from unmoor.model.config.parsers import AUTO
 from unmoor.model.core import taint

@@ -14,8 +14,6 @@ command stays active while the same decision would be made. Meanwhile its nodes 
 in the observing pass. They consume budgets for as long as a real command would take.
 """
 
-from __future__ import annotations
-
 import msgspec
 
 from unmoor.model import names, spelling

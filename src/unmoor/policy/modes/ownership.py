@@ -3,8 +3,6 @@
 ``unmoor drain`` and ``unmoor rescue`` act on nodes that the user names and skip this check.
 """
 
-from __future__ import annotations
-
 from unmoor.model.core.node import Node
 from unmoor.model.karpenter.node_claim import NodeClaim
 from unmoor.model.state.snapshot import OperatorIdentity, View

@@ -6,8 +6,6 @@ The annotation ``unmoor.dev/paused`` and the setting ``unmoor.paused`` take a va
 cloud interruptions are never paused.
 """
 
-from __future__ import annotations
-
 import re
 from contextlib import suppress
 from datetime import UTC, datetime, time, timedelta, tzinfo

@@ -3,8 +3,6 @@
 Each function returns the reason why not, or "".
 """
 
-from __future__ import annotations
-
 from unmoor.model import handover, names
 from unmoor.model.core.meta import find_condition
 from unmoor.model.karpenter.node_claim import READY
@@ -28,12 +26,12 @@ def get_karpenter_status(view: View, moment: Moment) -> karpenter_lease.Karpente
     leases = [x for x in view.all(LEASES).values() if x.name == karpenter_lease.LEASE_NAME]
     renewals = {x.key: renewal for x in leases if (renewal := view.last_renewal(x.key))}
     # After the first read, as after an outage, the next renewal needs some time to arrive.
-    first_reads = [renewal.seen_at for renewal in renewals.values() if not renewal.has_advanced]
+    late_reads = [renewal.seen_at for renewal in renewals.values() if not renewal.is_prompt]
     return karpenter_lease.judge_leases(
         leases,
         moment.wall,
-        since_outage_s=moment.mono - max([view.lease_request_failed_at, *first_reads]),
-        observed_ages_s={k: moment.mono - r.seen_at for k, r in renewals.items() if r.has_advanced},
+        since_outage_s=moment.mono - max([view.lease_request_failed_at, *late_reads]),
+        observed_ages_s={k: moment.mono - r.seen_at for k, r in renewals.items() if r.is_prompt},
     )
 
 

@@ -4,8 +4,6 @@ The count includes the evictions that are in flight, so it is the same for all d
 them never rely on each other's pod.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterable, Sequence
 from enum import IntEnum, auto

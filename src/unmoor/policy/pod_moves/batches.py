@@ -1,7 +1,5 @@
 """Predicts how a drain moves a healthy workload: in which batches, and whether it goes down."""
 
-from __future__ import annotations
-
 from unmoor.model.core.pod import Pod
 from unmoor.model.state.snapshot import View
 from unmoor.policy.pod_moves import movable_pods, surge_eligibility

@@ -11,8 +11,6 @@ The first row that matches a pod decides. The last three are the rule of the man
 | None of these applies. | It waits. | ``floor_waits`` |
 """
 
-from __future__ import annotations
-
 from unmoor.model.core.pod import Pod
 from unmoor.policy.pod_moves import (
     failing_successors,

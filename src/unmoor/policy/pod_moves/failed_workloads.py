@@ -9,8 +9,6 @@ further failure, up to eight hours. While new pods are refused throughout the cl
 to three days.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from datetime import datetime
 from typing import NamedTuple

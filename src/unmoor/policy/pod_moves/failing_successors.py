@@ -1,7 +1,5 @@
 """Keeps a pod, even above its workload's floor, if the cluster shows that its successor fails."""
 
-from __future__ import annotations
-
 from unmoor.model.core.pod import Pod
 from unmoor.policy.pod_moves import (
     last_replica,

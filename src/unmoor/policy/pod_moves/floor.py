@@ -3,8 +3,6 @@
 It is what the workload's own rolling update keeps. ``floor_exceptions`` lists what can lower it.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import NamedTuple
 

@@ -1,7 +1,5 @@
 """Checks whether a workload's floor, with its exceptions, holds without one of its pods."""
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 from unmoor.model.core.pod import Pod

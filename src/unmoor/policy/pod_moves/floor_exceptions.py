@@ -4,8 +4,6 @@ Interruptions, deletions outside a command and workloads that have opted out nee
 they have no floor. ``late_pods`` says what lets a pod go when new pods do not become available.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from enum import Enum, auto
 from typing import NamedTuple

@@ -1,7 +1,5 @@
 """Holds a pod without which its workload would be below its floor, and describes the wait."""
 
-from __future__ import annotations
-
 from unmoor.model.config.settings import LAST_REPLICA_WAIT
 from unmoor.model.core.pod import Pod
 from unmoor.model.formatting import pluralize

@@ -1,7 +1,5 @@
 """Holds a pod whose move would be in vain, whatever its workload's floor allows."""
 
-from __future__ import annotations
-
 from datetime import datetime
 from itertools import chain
 

@@ -5,8 +5,6 @@ StatefulSet of workers. A group serves only while all its pods do. So the move o
 worker takes a whole group from the leaders' floor, and the rest of that group then costs nothing.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 from datetime import datetime
 

@@ -3,8 +3,6 @@
 They are all workloads that have not opted out. Jobs, DaemonSets and bare pods have no workload.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 
 from unmoor.model.core.pod import Pod

@@ -3,8 +3,6 @@
 It also has the exceptions that let a pod go at a timeout, before the node's wait has ended.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from enum import Enum, auto
 

@@ -55,8 +55,6 @@ A pod that is in its successor's way still stays while the rollout is halted. ``
 collects the facts for a drain, and ``drift.rollout_health`` those for a rollout.
 """
 
-from __future__ import annotations
-
 from enum import Enum, auto
 from typing import NamedTuple
 

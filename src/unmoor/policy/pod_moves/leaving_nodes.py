@@ -1,7 +1,5 @@
 """Finds the nodes whose removal no pod can prevent any more."""
 
-from __future__ import annotations
-
 from unmoor.model import names
 from unmoor.model.core.node import Node
 from unmoor.model.state.snapshot import View

@@ -4,8 +4,6 @@ With ``externalTrafficPolicy: Local``, no other node forwards traffic to them. A
 load balancer only minutes after it is Ready, and nothing in the cluster shows when.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 
 from unmoor.model import names

@@ -9,8 +9,6 @@ projected or downward API volume. Critical pods stay too, as do those that shoul
 tolerate the cordon.
 """
 
-from __future__ import annotations
-
 from collections.abc import Container, Iterator
 
 from unmoor.model import names

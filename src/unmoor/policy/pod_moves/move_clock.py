@@ -4,8 +4,6 @@ The clock of a released pod is stored on the pod, and ``surge_timeout`` reads it
 pod is in memory, and starts again whenever another replica of its workload leaves.
 """
 
-from __future__ import annotations
-
 from math import inf
 
 from unmoor.model.config.settings import LAST_REPLICA_WAIT, RECOVERY_TIMEOUT

@@ -3,8 +3,6 @@
 A failure on those nodes cannot be due to the new template.
 """
 
-from __future__ import annotations
-
 from datetime import datetime
 
 from unmoor.model.core.pod import Pod

@@ -5,8 +5,6 @@ go at once. Any other PDB is bypassed by one pod at a time, and only while its m
 broken rather than starting or terminating.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from unmoor.model.core.pdb import PodDisruptionBudget

@@ -12,11 +12,9 @@ missing pods. It then goes on with the lower count in these cases:
 | It has replaced no pod for four hours. | The last one moves too. |
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 from datetime import datetime
-from typing import NamedTuple, TypeAlias
+from typing import NamedTuple
 
 from msgspec.structs import replace
 
@@ -46,7 +44,7 @@ class ShortageTimer(NamedTuple):
         return moment.mono >= self.since + CREATION_WAIT_S
 
 
-ShortageTimers: TypeAlias = Mapping[str, ShortageTimer]
+type ShortageTimers = Mapping[str, ShortageTimer]
 """By owner UID. They are in memory, so a restart can lengthen a wait but never cuts it short."""
 
 

@@ -12,8 +12,6 @@ An eviction would keep the spread even, but cost the floor a pod. A second surge
 There is no third surge, since no drain runs on the successor's node.
 """
 
-from __future__ import annotations
-
 from enum import Enum, auto
 
 from unmoor.model import names

@@ -1,7 +1,5 @@
 """Measures the progress of a command's drain, and finds what blocks one that makes none."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from datetime import datetime
 from typing import NamedTuple

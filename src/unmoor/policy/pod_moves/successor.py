@@ -4,12 +4,11 @@ The successor of a released pod exists already. For any other pod, the evidence 
 of its workload's newest pods. ``decision`` acts on the result.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Iterator, Mapping
 from datetime import datetime
 from enum import Enum, auto
+from functools import cached_property
 from itertools import filterfalse
 from typing import NamedTuple
 
@@ -18,7 +17,7 @@ from unmoor.model.core.node import Node
 from unmoor.model.core.pod import Pod
 from unmoor.model.disruption import Disruption, MovedOwner
 from unmoor.model.kinds import DISRUPTIONS, REPLICA_SETS
-from unmoor.model.memo import cached_property, memoize
+from unmoor.model.memo import memoize
 from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
 from unmoor.policy.backoffs import SUCCESSOR_MEMORY_S

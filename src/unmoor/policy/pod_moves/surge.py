@@ -11,8 +11,6 @@ stays empty.
 A Deployment may have hundreds of released pods, so whatever visits its replicas is memoized.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_right
 from collections.abc import Hashable, Iterable, Iterator
 from datetime import datetime

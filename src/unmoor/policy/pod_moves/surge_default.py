@@ -6,8 +6,6 @@ turns the mark off.
 A mark counts unless ``unmoor.surge`` is ``annotated``, or unmoor lacks the permission.
 """
 
-from __future__ import annotations
-
 from unmoor.model import handover, names
 from unmoor.model.config.settings import ANNOTATED
 from unmoor.model.handover import SurgeScope

@@ -6,8 +6,6 @@ eviction would cause the outage that the surge was meant to prevent. A surge tha
 have a *fallback*: a Deployment of several replicas can have one pod away at a time.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import NamedTuple
 

@@ -5,8 +5,6 @@ obstacle, such as a rollout or a quota under which pods take turns, is waited ou
 ``timing.surgeTimeout``.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from datetime import datetime
 

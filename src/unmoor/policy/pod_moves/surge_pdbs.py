@@ -1,7 +1,5 @@
 """Decides whether a PDB or an annotation keeps a pod whose surge has failed."""
 
-from __future__ import annotations
-
 from unmoor.model.core.node import Node
 from unmoor.model.core.pdb import compute_pdb_counts
 from unmoor.model.core.pod import Pod

@@ -4,8 +4,6 @@ A surge runs a second pod on another node, and removes the label ``pod-template-
 one. It is refused if the workload cannot have that second pod, or if something relies on the label.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from unmoor.engine.pods.replacement import get_owner

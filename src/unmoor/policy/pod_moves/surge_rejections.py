@@ -1,7 +1,5 @@
 """Finds and explains the API server's rejections of a surge's patches."""
 
-from __future__ import annotations
-
 from unmoor.model import names
 from unmoor.model.core.pod import Pod
 from unmoor.model.moment import (

@@ -1,7 +1,5 @@
 """Decides whether quotas, topology constraints and nodes leave room for a surge."""
 
-from __future__ import annotations
-
 from unmoor.engine.pods.affinity_terms import build_spread_selector
 from unmoor.model import names
 from unmoor.model.core.pod import Pod

@@ -22,8 +22,6 @@ its surge notices what has changed since it began.
 A pod that is not released, or whose surge was undone, is evicted only if its floor allows that.
 """
 
-from __future__ import annotations
-
 from unmoor.model.core.pod import Pod
 from unmoor.model.message import join_clauses
 from unmoor.model.state.snapshot import View

@@ -5,8 +5,6 @@ gone. With one replica in each zone, the successor may therefore land in any zon
 eviction it returns to the empty one. ``second_surge`` moves a successor that adds to the skew.
 """
 
-from __future__ import annotations
-
 from collections import Counter, defaultdict
 from collections.abc import Iterator
 from typing import NamedTuple

@@ -1,7 +1,5 @@
 """Finds a node's open surges, and decides when a PDB and ``maxSurge`` let one start."""
 
-from __future__ import annotations
-
 from unmoor.model.core.node import Node
 from unmoor.model.core.pod import Pod
 from unmoor.model.core.workload import Deployment

@@ -1,7 +1,5 @@
 """Decides when a released pod has waited too long for its successor."""
 
-from __future__ import annotations
-
 from unmoor.model.config.settings import SURGE_TIMEOUT
 from unmoor.model.core.pod import Pod
 from unmoor.model.moment import (

@@ -8,8 +8,6 @@ A pod that is replaced already is evicted at once where that is allowed. Restori
 ready successor, and the pod would have to move again later.
 """
 
-from __future__ import annotations
-
 import heapq
 from bisect import bisect_left
 from collections.abc import Iterable

@@ -1,18 +1,16 @@
 """The input and the result of the decision on a pod's move."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Container, Iterator, Sequence
 from datetime import datetime
 from enum import Enum, auto
+from functools import cached_property
 from math import inf
-from typing import NamedTuple, TypeAlias
+from typing import NamedTuple
 
 from unmoor.model.core.node import Node
 from unmoor.model.core.pod import Pod
 from unmoor.model.disruption import MovedOwner
 from unmoor.model.failures import FailureCause
-from unmoor.model.memo import cached_property
 from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
 from unmoor.policy.drain import reclaim
@@ -44,7 +42,7 @@ class WaitTimer(NamedTuple):
     queued: int
 
 
-WaitTimers: TypeAlias = dict[str, dict[Wait, WaitTimer]]
+type WaitTimers = dict[str, dict[Wait, WaitTimer]]
 """By pod UID, the timers of its waits. They are in memory, so a restart can lengthen a wait but
 never cuts it short.
 """

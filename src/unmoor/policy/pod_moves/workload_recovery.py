@@ -7,8 +7,6 @@ not count. An owner that was scaled down needs only its new replica count.
 That wait is limited. An owner that has not recovered by then loses no further ready pod.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Iterable, Iterator, Sequence
 from datetime import datetime

@@ -9,8 +9,6 @@ current spec yet, the number is computed from the spec. unmoor neither refills a
 its status.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import NamedTuple
 

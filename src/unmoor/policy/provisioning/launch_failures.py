@@ -6,8 +6,6 @@ NodePool pauses for a growing time, then launches one NodeClaim at a time and pr
 offerings. That ends when one of its nodes registers, or when its static fields change.
 """
 
-from __future__ import annotations
-
 import msgspec
 
 from unmoor.model.cloudprovider.types import OfferingName

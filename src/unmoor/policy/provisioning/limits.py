@@ -4,8 +4,6 @@ Old and new nodes count together: while a pool is over a limit, Karpenter launch
 for pending pods.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping, Sequence
 
 from unmoor.engine.limits import compute_remaining

@@ -13,8 +13,6 @@ sufficed. Placing the oldest pods first would pack worse, and hiding in-flight N
 their spare capacity twice.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 from math import inf
 

@@ -12,12 +12,9 @@ fields or template change.
 A broken image therefore costs one instance of each offering, until its registration times out.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from functools import cache
 from math import inf
-from typing import TypeAlias
 
 import msgspec
 
@@ -131,7 +128,7 @@ def _get_registration_backoff_s(view: View, attempts: int) -> float:
     )
 
 
-ObservedInstanceTypes: TypeAlias = Observation[tuple[InstanceType, ...]]
+type ObservedInstanceTypes = Observation[tuple[InstanceType, ...]]
 """The cloud's last response with its instance types."""
 
 

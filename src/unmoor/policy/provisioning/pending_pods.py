@@ -13,8 +13,6 @@
 | the same, without a controller | no | it is not recreated |
 """
 
-from __future__ import annotations
-
 import msgspec
 
 from unmoor.model import names

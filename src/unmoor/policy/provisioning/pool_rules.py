@@ -3,8 +3,6 @@
 The scheduler then skips a pool that they rule out, as it skips one at its resource limits.
 """
 
-from __future__ import annotations
-
 from collections.abc import Container
 
 from msgspec.structs import replace

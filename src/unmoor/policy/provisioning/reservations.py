@@ -7,8 +7,6 @@ If the pods of one command take the capacity of another, that one adds a replace
 must go. Otherwise it fails validation, and keeps the nodes whose pods no longer fit.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Container, Iterable, Iterator, Mapping, Sequence
 from math import inf
 

@@ -9,11 +9,8 @@ Each instance counts once. If a NodeClaim and its node name different NodePools,
 NodeClaim's.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterator
-from typing import TypeAlias
 
 import msgspec
 
@@ -26,8 +23,8 @@ from unmoor.model.resources import Resources
 from unmoor.model.state.snapshot import View
 from unmoor.policy.modes.ownership import is_managed_node, is_managed_node_claim
 
-_Quantities: TypeAlias = tuple[tuple[str, str | float], ...]
-_CapacityKey: TypeAlias = tuple[_Quantities, _Quantities, bool]
+type _Quantities = tuple[tuple[str, str | float], ...]
+type _CapacityKey = tuple[_Quantities, _Quantities, bool]
 
 
 class NodePoolUsage(msgspec.Struct, frozen=True):

@@ -7,8 +7,6 @@ A NodePool whose nodes repeatedly never become ready stops launching for a while
 taken as evidence that a NodeClaim is gone.
 """
 
-from __future__ import annotations
-
 from datetime import datetime
 
 import msgspec

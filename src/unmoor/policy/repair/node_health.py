@@ -4,8 +4,6 @@ A pool with the annotation also repairs nodes that never initialize or fail the 
 checks. If the annotation is invalid, no node has a fault.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator, Sequence
 from datetime import datetime
@@ -147,7 +145,7 @@ def get_status_check_failure(node: Node) -> datetime | None:
     """Return since when the node's instance has been failing a status check."""
     try:
         since = datetime.fromisoformat(node.metadata.annotations[names.STATUS_CHECK_FAILED])
-    except (KeyError, ValueError):
+    except KeyError, ValueError:
         return None
     return to_utc(since) if since.tzinfo else None
 

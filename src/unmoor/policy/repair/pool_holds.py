@@ -11,8 +11,6 @@ or the last ones would be replaced needlessly. The first hold ends after a while
 repair could remove a new node that is broken by chance.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Sequence
 from datetime import datetime
 from math import ceil

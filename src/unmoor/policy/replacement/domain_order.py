@@ -4,8 +4,6 @@ The domain of the method's last command comes first. Its nodes hold up the other
 only wait their turn, but not while they are blocked.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from unmoor.model.disruption import Disruption

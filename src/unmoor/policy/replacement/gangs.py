@@ -5,8 +5,6 @@ budget allows, if they cannot be drained together or span topology domains, or i
 static.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from unmoor.model.formatting import format_names

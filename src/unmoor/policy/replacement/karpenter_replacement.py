@@ -1,7 +1,5 @@
 """Karpenter's rule for outdated nodes, for the estimate in a plan and the simulated Karpenter."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from unmoor.model.karpenter.node_claim import CLAIM_DRIFTED

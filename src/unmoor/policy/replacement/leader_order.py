@@ -4,14 +4,12 @@ An operator promotes any standby whose node is not cordoned. If that node is due
 has to switch over again.
 """
 
-from __future__ import annotations
-
 from collections.abc import Container, Iterator
+from functools import cached_property
 
 from unmoor.model.core.node import Node
 from unmoor.model.core.pod import Pod
 from unmoor.model.kinds import DISRUPTIONS, PDBS
-from unmoor.model.memo import cached_property
 from unmoor.policy.context.context import DisruptionContext
 from unmoor.policy.drain import leaders
 from unmoor.policy.drain.leaders import LeaderPod

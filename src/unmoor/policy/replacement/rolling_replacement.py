@@ -12,8 +12,6 @@ would have to move again. A PreferNoSchedule (soft) taint steers kube-scheduler 
 the pool has enough other nodes with room. Turning off ``unmoor.softTaints`` disables both.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping, Sequence
 from itertools import filterfalse, groupby
 from typing import NamedTuple
@@ -75,6 +73,7 @@ from unmoor.policy.types import (
     to_verdict,
 )
 from unmoor.policy.verdict import Ends, Method, Reason, Verdict
+lazy from unmoor.policy.replacement import rollout_repack
 
 SLOW_STOP_S = 60
 """A pod with a longer grace period makes its node a slow canary."""
@@ -349,8 +348,6 @@ def _repack(
     ``waiting`` are the nodes that could go next, in order. A repair is too urgent for evictions
     that wait for each other.
     """
-    from unmoor.policy.replacement import rollout_repack  # noqa: PLC0415 - numpy loads slowly
-
     if not spec.is_serial and rollout_repack.is_allowed(ctx, batch, plain):
         nodes = [candidate.node.name for candidate in batch]
         outlook = rollout_repack.Outlook(

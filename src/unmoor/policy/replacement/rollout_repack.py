@@ -17,8 +17,6 @@ The plain plan also wins for a gang, and if a repack would drop more preferences
 on one node or in one zone.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Sequence
 from itertools import chain
 from math import inf

@@ -12,8 +12,6 @@ A rollout steers a single replica that cannot surge to a node that stays, unless
 off, the pod tolerates them, or other pods take its room first.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Iterator, Sequence
 
 from msgspec.structs import replace

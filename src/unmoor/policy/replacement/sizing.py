@@ -6,8 +6,6 @@ only a second eviction of the same pods could remove that room, and a spot node 
 replaced.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from math import inf
 

@@ -4,8 +4,6 @@ The replacement is launched even if no pod needs it. Where the pool allows, it i
 as the node that it replaces.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterator
 
 from msgspec.structs import replace

@@ -11,8 +11,6 @@ of them on the real node, whose type is known from then on. The exception is an 
 whose wait is over, which goes without room once such launches have failed.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Sequence
 from itertools import product
 from math import ceil

@@ -4,8 +4,6 @@ A PDB or a rolling update limits a workload across all nodes, so its pods would 
 while their nodes hold the budget. ``wave_queues`` leaves out those that would wait too long.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterable, Iterator
 from itertools import islice

@@ -5,8 +5,6 @@ joins a long queue holds the budget and an idle replacement, and uses up its
 ``terminationGracePeriod``. A node with nothing ahead of it always goes.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from math import inf
 from typing import NamedTuple

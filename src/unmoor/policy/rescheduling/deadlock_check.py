@@ -14,8 +14,6 @@ Only pods that can take part in such a deadlock are simulated. The others are as
 planned nodes. Most drains have no such pods and need no simulation.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from functools import partial

@@ -4,8 +4,6 @@ Counting shows that the claims on a node can all be satisfied. kube-scheduler, h
 claim the first free device that it accepts, which may be the only one that a later claim accepts.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterable, Iterator
 

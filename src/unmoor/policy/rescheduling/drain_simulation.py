@@ -5,8 +5,6 @@ could run anywhere may take the only node that fits another. If pods stay Pendin
 are moved to the front of the eviction order, and the drain is simulated again.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable, Collection, Container, Iterable, Mapping, Sequence
 from functools import partial

@@ -22,8 +22,6 @@ Once a PDB has refused evictions, they are retried node by node, so that nodes a
 enforces it on a running drain.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from functools import cache, partial

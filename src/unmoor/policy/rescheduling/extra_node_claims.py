@@ -5,8 +5,6 @@ launch a NodeClaim for it after the eviction. That NodeClaim is launched beforeh
 NodeClaims without which the drain would deadlock on a PDB, or on the wait for a ready replica.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 
 from msgspec.structs import replace

@@ -4,9 +4,8 @@ Their pods are bound while all nodes of the command are closed. The result is a 
 those pods have moved and their nodes are open again, so the rest is an ordinary repack.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Mapping, Sequence
+from functools import cached_property
 
 from msgspec.structs import replace
 
@@ -18,7 +17,6 @@ from unmoor.model.core.meta import Key
 from unmoor.model.core.pod import Pod
 from unmoor.model.disruption import EvictionPriority
 from unmoor.model.kinds import NODES
-from unmoor.model.memo import cached_property
 from unmoor.policy.context.context import DisruptionContext
 from unmoor.policy.context.simulation import SchedulingSimulation, is_reschedulable
 from unmoor.policy.displaced_pods import list_present

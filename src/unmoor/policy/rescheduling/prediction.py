@@ -1,8 +1,7 @@
 """The entry point of drain prediction. The modules that simulate a drain are private to it."""
 
-from __future__ import annotations
-
 from collections.abc import Collection
+from functools import cached_property
 
 from msgspec.structs import replace
 
@@ -12,7 +11,6 @@ from unmoor.model.core.meta import Key
 from unmoor.model.core.pod import Pod
 from unmoor.model.disruption import EvictionPriority
 from unmoor.model.kinds import NODES, PODS
-from unmoor.model.memo import cached_property
 from unmoor.model.state.snapshot import View
 from unmoor.policy.context.context import DisruptionContext
 from unmoor.policy.context.simulation import is_reschedulable

@@ -5,8 +5,6 @@ shared by those drains, and looks again only at the pods, nodes and owners that 
 holds nothing that depends on the time or on observations.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Iterator
 from math import inf
 

@@ -14,8 +14,6 @@ slot, or its mount pod no room. kube-scheduler considers neither.
 In small clusters, all of consolidation's removals are simulated.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterator, Sequence
 from typing import NamedTuple
 

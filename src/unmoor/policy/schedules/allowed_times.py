@@ -1,7 +1,5 @@
 """Finds the times at which a pool's scheduled budgets and its windows allow a disruption."""
 
-from __future__ import annotations
-
 from datetime import datetime
 from itertools import islice, takewhile
 

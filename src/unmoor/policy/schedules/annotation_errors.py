@@ -19,8 +19,6 @@
 Errors are reported on the NodePool. They never block provisioning.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 
 from unmoor.model import handover, names

@@ -11,8 +11,6 @@ only between the drains of other domains, unless its node is deleted or about to
 Nodes with other pods of the workload on which it stalled wait for it.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Iterator
 from datetime import datetime
 from math import inf

@@ -4,8 +4,6 @@ The windows of pods also stop a drain that has begun, since no pod may be evicte
 window. A drain that has lost its domain by stalling waits for its turn.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 from datetime import datetime
 

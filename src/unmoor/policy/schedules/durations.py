@@ -3,8 +3,6 @@
 Plans, the estimate of a rollout and the schedule of expiration all take their times from here.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterable, Sequence
 from math import ceil

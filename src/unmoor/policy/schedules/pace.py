@@ -9,8 +9,6 @@ The times come from the Disruptions, so a restart does not reset them. A drain t
 ended.
 """
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Iterable, Iterator

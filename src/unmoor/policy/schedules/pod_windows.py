@@ -7,8 +7,6 @@ If there is no such time, or a window is invalid, a drifted or expired node wait
 deadline of ``max_wait``. No window keeps a node past the time at which Karpenter would delete it.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 from datetime import datetime
 from functools import lru_cache

@@ -7,8 +7,6 @@ Times are in seconds. The latest rounds are the earliest ones on a reversed time
 algorithm serves both directions.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_left
 from collections import Counter, defaultdict, deque
 from collections.abc import Mapping, Sequence
@@ -39,9 +37,6 @@ class Openings(Protocol):
         """Return the first start from this time, or infinity, and the size of that round."""
 
 
-_Openings_co = TypeVar("_Openings_co", bound=Openings, covariant=True)
-
-
 class Calendar:
     """Openings that are listed, so that they can be reversed. The periods include their ends."""
 
@@ -67,7 +62,11 @@ class Calendar:
         return Calendar(self.pool, periods)
 
 
-class Request(NamedTuple, Generic[_Openings_co]):
+# mypy infers no covariance for the type parameter of a NamedTuple.
+_Openings_co = TypeVar("_Openings_co", bound=Openings, covariant=True)
+
+
+class Request(NamedTuple, Generic[_Openings_co]):  # noqa: UP046
     """A node whose round must start between two times. A round stays in one domain."""
 
     name: str

@@ -3,8 +3,6 @@
 The estimate of a rollout and the schedule of expiration both count in rounds.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from datetime import UTC, datetime
 from functools import lru_cache

@@ -8,8 +8,6 @@ A window belongs to the day on which it starts, and excludes its end. A time tha
 skips moves to the end of the gap, and a time that it repeats means its first occurrence.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Iterator
 from datetime import UTC, date, datetime, time, timedelta

@@ -1,7 +1,5 @@
 """Finds the workloads that need long to leave some nodes, however many of them drain at once."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Sequence
 from typing import NamedTuple

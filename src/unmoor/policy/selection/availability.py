@@ -8,8 +8,6 @@ Drift, expiration and repair do so too, but never keep a node for it, and a canc
 retried without it. The pods' own affinities and spread constraints come first.
 """
 
-from __future__ import annotations
-
 from collections import Counter, defaultdict
 from collections.abc import Collection, Iterable, Iterator, Sequence
 from itertools import islice

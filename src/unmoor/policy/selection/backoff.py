@@ -3,8 +3,6 @@
 Failures are read from the Disruption history, so they survive a restart. Old failures expire.
 """
 
-from __future__ import annotations
-
 from unmoor.model.failures import FailureCause
 from unmoor.model.formatting import pluralize
 from unmoor.model.karpenter.node_claim import CLAIM_DRIFTED

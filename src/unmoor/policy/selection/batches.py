@@ -1,7 +1,5 @@
 """Selects the candidates whose turn has come, and those that one command may take together."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping, Sequence
 
 from unmoor.policy.context.context import DisruptionContext

@@ -4,10 +4,7 @@ The messages omit how much of a resource is missing. That changes with every pod
 each new message would be a new event.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
-from typing import TYPE_CHECKING
 
 from msgspec.structs import replace
 
@@ -26,10 +23,8 @@ from unmoor.policy.cost.removal import reject_unschedulable
 from unmoor.policy.provisioning.buffers import list_buffer_names
 from unmoor.policy.types import RemovalRejection
 from unmoor.policy.verdict import Reason
-
-if TYPE_CHECKING:
-    from unmoor.engine.removal.refusals import Refusals
-    from unmoor.engine.removal.single_nodes import BlockingPod
+lazy from unmoor.engine.removal.refusals import Refusals
+lazy from unmoor.engine.removal.single_nodes import NO_DESTINATION, BlockingPod
 
 _KEPT_REASONS = frozenset({Reason.LOW_SAVINGS_OR_COOLDOWN, Reason.NODE_POOL_CONSTRAINT})
 """These reasons have their own remedy, so a CapacityBuffer is only added to their message."""
@@ -52,8 +47,6 @@ def reject_blocking_pod(
     ctx: DisruptionContext, node: str, blocking: BlockingPod
 ) -> RemovalRejection:
     """Explain why a pod that ``find_unremovable`` reported fits on no new or existing node."""
-    from unmoor.engine.removal.single_nodes import NO_DESTINATION  # noqa: PLC0415 - imports numpy
-
     simulation = ctx.required_simulation
     [pod] = find_pods(simulation, node, [blocking.pod])
     cause = str(blocking.failure)

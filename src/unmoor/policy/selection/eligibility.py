@@ -11,10 +11,7 @@ Emptiness and consolidation leave such a node, because the next one would probab
 way.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
-from typing import TypeAlias
 
 from msgspec.structs import replace
 
@@ -45,7 +42,7 @@ from unmoor.policy.types import (
 )
 from unmoor.policy.verdict import EVENTUAL_METHODS, Method, Reason, Verdict
 
-ShouldDisrupt: TypeAlias = Callable[[Candidate, Moment], Verdict]
+type ShouldDisrupt = Callable[[Candidate, Moment], Verdict]
 """A method's eligibility test. It returns a non-blocking verdict if the node is eligible."""
 OVERRIDES = "overrides"
 """The evidence key for the first blocker that a ``terminationGracePeriod`` overrides."""

@@ -4,8 +4,6 @@ A soft taint outweighs a pod's own preferences. If only one untainted node had r
 of a workload would land on it.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Container, Iterable, Sequence
 

@@ -4,8 +4,6 @@ The value is JSON: the shutdown fields of a KubeletConfiguration plus the agent'
 untrusted, since anyone who can patch the Node can write it.
 """
 
-from __future__ import annotations
-
 from typing import Annotated
 
 import msgspec

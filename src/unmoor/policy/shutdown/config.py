@@ -4,8 +4,6 @@ Errors use the kubelet's wording. Values that the kubelet accepts but that are p
 produce warnings. An invalid configuration disables the feature.
 """
 
-from __future__ import annotations
-
 import re
 import reprlib
 from collections import Counter

@@ -1,7 +1,5 @@
 """The kube-controller-manager options and the taint for non-graceful node shutdown."""
 
-from __future__ import annotations
-
 import msgspec
 
 from unmoor.model import names

@@ -4,8 +4,6 @@ This models kube-controller-manager with default flags. The controller, ``unmoor
 and ``unmoor explain`` all use it. It does not decide whether the machine is powered off.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from datetime import datetime
 from enum import StrEnum

@@ -6,8 +6,6 @@ taint's ``timeAdded``. A manually set taint has another time or none. When in do
 taint as someone else's.
 """
 
-from __future__ import annotations
-
 from datetime import datetime
 from typing import Literal
 
@@ -51,7 +49,7 @@ def read_taint_record(node: Node) -> TaintRecord | None:
     text = node.metadata.annotations.get(names.OUT_OF_SERVICE_RECORD)
     try:
         return msgspec.json.decode(text, type=TaintRecord) if text else None
-    except (msgspec.DecodeError, RecursionError):
+    except msgspec.DecodeError, RecursionError:
         return None
 
 

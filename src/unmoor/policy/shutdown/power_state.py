@@ -9,8 +9,6 @@ From the API, a network partition looks like a power cut, and tainting a running
 write to one volume. So no timeout counts as proof, and ``unmoor rescue`` has no flag that skips it.
 """
 
-from __future__ import annotations
-
 from datetime import datetime
 
 import msgspec

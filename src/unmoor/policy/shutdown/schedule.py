@@ -6,8 +6,6 @@ critical pods. A ``Bucket`` is the configuration of one phase. ``PriorityGroup``
 stop, and ``SchedulePhase`` describes the phase for reports.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_left
 from collections.abc import Iterable, Sequence
 

@@ -4,8 +4,6 @@ The texts are the kubelet's, and tools compare them literally. All patches are s
 patches for the ``status`` subresource.
 """
 
-from __future__ import annotations
-
 from datetime import datetime
 
 from unmoor.model.core.meta import JSON, find_condition

@@ -3,8 +3,6 @@
 Every CSI PersistentVolume counts as attachable, as in a cluster without CSIDriver objects.
 """
 
-from __future__ import annotations
-
 import hashlib
 
 import msgspec

@@ -5,8 +5,6 @@ taint for a hard one. Pending pods need no such care: kube-scheduler has found n
 the tainted nodes either.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from itertools import chain, zip_longest
 

@@ -20,8 +20,6 @@ This is what can happen in a ranked pool:
   return to the same nodes, and are evicted again on each run.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping, Sequence
 from math import inf
 

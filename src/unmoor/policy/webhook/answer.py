@@ -1,7 +1,5 @@
 """Admits or refuses one eviction. The answer is a pure function of the view."""
 
-from __future__ import annotations
-
 from enum import StrEnum
 from typing import NamedTuple
 

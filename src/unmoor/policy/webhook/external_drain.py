@@ -1,7 +1,5 @@
 """Describes a drain that another client runs, from its requests and from the marks on its node."""
 
-from __future__ import annotations
-
 from datetime import datetime
 from math import inf
 from typing import NamedTuple

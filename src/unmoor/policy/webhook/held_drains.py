@@ -1,7 +1,5 @@
 """Lists the drains that the webhook holds, for ``status`` and for the alert on long waits."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from datetime import datetime
 from typing import NamedTuple

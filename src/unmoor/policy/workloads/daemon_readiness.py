@@ -4,8 +4,6 @@ A node is Ready without them. Other pods depend on a node-critical one, such as 
 mesh, and a pod that starts before it may lose traffic or crash until it is deleted.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from unmoor.engine.snapshot.daemon_overhead import DaemonSetTracker

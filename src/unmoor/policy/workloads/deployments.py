@@ -1,7 +1,5 @@
 """Finds the Deployment of a pod, and the other revisions that it is rolling out."""
 
-from __future__ import annotations
-
 from unmoor.engine.pods.replacement import get_owner
 from unmoor.model import kinds
 from unmoor.model.core.pod import Pod

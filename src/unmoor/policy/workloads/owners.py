@@ -4,8 +4,6 @@ The last two rows make any owner safe without a permission. A kind needs a row o
 those are harsher than its own update.
 """
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 from unmoor.model import kinds

@@ -1,7 +1,5 @@
 """Reads the hard constraints that make a pod's placement depend on where other pods run."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from unmoor.engine.pods.affinity_terms import PodSelector, build_spread_selector, build_term

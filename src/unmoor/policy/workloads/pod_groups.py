@@ -1,7 +1,5 @@
 """Finds the gang that a pod belongs to. A group that needs only one member is no gang."""
 
-from __future__ import annotations
-
 from collections import defaultdict
 from typing import NamedTuple
 

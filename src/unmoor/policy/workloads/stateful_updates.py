@@ -5,8 +5,6 @@ Without the feature gate MaxUnavailableStatefulSet, the update of a ``Parallel``
 the members with lower ordinals. So a drain that evicts one in between takes a second member down.
 """
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 from unmoor.model import kinds

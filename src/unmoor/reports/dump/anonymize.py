@@ -6,8 +6,6 @@ dropped, except for the kubelet's fixed shutdown messages and the amounts of an 
 Structured values are parsed and re-encoded, never copied.
 """
 
-from __future__ import annotations
-
 import json
 import re
 import uuid
@@ -572,7 +570,7 @@ def _anonymize_record(text: str, rename: Callable[[str], str]) -> str:
     """Keep the figures under the pools' pseudonyms. A damaged record stays damaged."""
     try:
         record = msgspec.json.decode(text, type=usage_record.Record)
-    except (msgspec.MsgspecError, UnicodeError):
+    except msgspec.MsgspecError, UnicodeError:
         return "redacted"
     pools = {rename(name): pool for name, pool in record.pools.items()}
     return msgspec.json.encode(replace(record, pools=pools)).decode()

@@ -4,8 +4,6 @@ Both may hold private names, and comparisons would not survive pseudonyms. Inste
 one attribute for each selector with its result, and the selector only reads that attribute.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import suppress
 

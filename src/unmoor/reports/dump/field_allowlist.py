@@ -4,10 +4,8 @@ Environment variables, commands, the handlers of probes and hooks, managed field
 annotations and any future Kubernetes field are dropped implicitly.
 """
 
-from __future__ import annotations
-
 from functools import cache
-from typing import Any, TypeAlias
+from typing import Any
 
 import msgspec
 from msgspec import inspect
@@ -25,7 +23,7 @@ from unmoor.model.karpenter.unknown_values import may_limit_disruption
 from unmoor.model.key_mistakes import is_relevant
 from unmoor.snapshot.types import INPUT_KINDS, Inventory
 
-FieldTree: TypeAlias = "dict[str, FieldTree] | None"
+type FieldTree = "dict[str, FieldTree] | None"
 """The fields to keep of an object or of each list item; None keeps the whole value."""
 
 ANNOTATION_PREFIXES = (

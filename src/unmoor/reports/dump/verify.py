@@ -6,8 +6,6 @@ An empty plan would prove nothing. The plans are then compared with consolidatio
 are still empty, with all nodes expired.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from itertools import zip_longest
 from typing import NamedTuple

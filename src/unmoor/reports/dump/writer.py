@@ -3,8 +3,6 @@
 Objects keep their original API version; they are converted when the dump is read.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Iterator
 from itertools import chain
 from typing import Any

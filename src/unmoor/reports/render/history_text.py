@@ -1,7 +1,5 @@
 """Renders the history as text: the totals, a summary of each pool, and then the commands."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 
 from unmoor.analysis.history import HistoryEntry, HistoryTotals
@@ -226,7 +224,7 @@ def _build_row(entry: HistoryEntry) -> tuple[str, ...]:
 def format_table(rows: Sequence[Sequence[str]]) -> Iterator[str]:
     widths = [max(map(len, column)) for column in zip(*rows, strict=True)]
     gap = "  " if sum(widths) + 2 * (len(widths) - 1) <= TABLE_WIDTH else " "
-    return (gap.join(map(str.ljust, row, widths)).rstrip() for row in rows)
+    return (gap.join(map(str.ljust, row, widths, strict=False)).rstrip() for row in rows)
 
 
 def _name_pool(name: str) -> str:

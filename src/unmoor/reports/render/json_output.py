@@ -1,7 +1,5 @@
 """JSON output of commands."""
 
-from __future__ import annotations
-
 import json
 
 import click

@@ -1,7 +1,5 @@
 """Renders ``unmoor history --pods`` as text or CSV."""
 
-from __future__ import annotations
-
 import csv
 import io
 from collections.abc import Iterator, Sequence

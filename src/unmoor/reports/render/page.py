@@ -5,8 +5,6 @@ text. Control characters are spelled out first, since a browser obeys those that
 content security policy allows only the page's own script and style sheet, by hash.
 """
 
-from __future__ import annotations
-
 import base64
 import hashlib
 import json

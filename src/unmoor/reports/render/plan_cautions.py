@@ -1,7 +1,5 @@
 """The caveats that a reader must see before acting on a plan's headline."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterator
 

@@ -4,8 +4,6 @@ Pod moves are not compared. The estimate packs pods tightly, whereas kube-schedu
 Karpenter then moves many of them again, which only a replay shows.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from typing import NamedTuple
 

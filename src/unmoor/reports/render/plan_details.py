@@ -1,7 +1,5 @@
 """The details of a plan, which follow its summary with ``--verbose`` and on the page."""
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Iterator
 

@@ -4,8 +4,6 @@ Every word that is not a plain word or number goes into a code span. Backslashes
 enough, because GitHub and chat tools also turn unformatted text into links, mentions and emoji.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator, Sequence
 

@@ -4,8 +4,6 @@ It gives the cost now and afterwards, what happens, which workloads would go dow
 that are worth most.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterator, Sequence
 from datetime import UTC

@@ -4,8 +4,6 @@ Color is never the only signal. Lines break only between words, so names can be 
 strings are never interpreted as markup or escape sequences.
 """
 
-from __future__ import annotations
-
 import textwrap
 from collections import defaultdict
 from collections.abc import Iterable, Iterator, Sequence
@@ -258,7 +256,7 @@ def _lay_out_costs(layout: _Layout, costs: Sequence[plan_summary.CostRow]) -> It
     for index, (label, *numbers) in enumerate(table):
         *above, last = textwrap.wrap(label, label_width, subsequent_indent="  ") or [""]
         yield from (Text(f"  {line}") for line in above)
-        cells = (last.ljust(label_width), *map(str.rjust, numbers, widths))
+        cells = (last.ljust(label_width), *map(str.rjust, numbers, widths, strict=False))
         yield Text("  " + "  ".join(cells), "dim" if index < len(headers) else "")
 
 

@@ -4,8 +4,6 @@ Commands are numbered from 1. The strings are plain text and may contain anythin
 renderers must escape them.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Sequence
 from typing import NamedTuple

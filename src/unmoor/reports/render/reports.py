@@ -1,7 +1,5 @@
 """Renders explanations and findings as text, with the same content as the JSON."""
 
-from __future__ import annotations
-
 import math
 import shutil
 import textwrap

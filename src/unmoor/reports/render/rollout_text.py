@@ -1,7 +1,5 @@
 """Renders the status of rollouts as text."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from datetime import datetime
 from itertools import groupby

@@ -1,7 +1,5 @@
 """Describes the deadline and the blockers of a rollout, for a plan and for ``rollout status``."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from unmoor.analysis.plan.schema import BlockerPod, BlockerWorkload, DeadlineStatus

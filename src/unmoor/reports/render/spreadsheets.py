@@ -1,7 +1,5 @@
 """Keeps the text cells of a CSV file text when a spreadsheet opens it."""
 
-from __future__ import annotations
-
 import re
 
 from unmoor.model.formatting import escape_unprintable

@@ -1,7 +1,5 @@
 """Renders the status as one screen of text. The live page uses the same wording."""
 
-from __future__ import annotations
-
 import textwrap
 from collections.abc import Iterator, Sequence
 from datetime import UTC, datetime
@@ -207,7 +205,7 @@ def _format_pools(pools: Sequence[PoolStatus], max_chars: int | None) -> list[st
         nodes, due, held, leaving = ("-" if count is None else str(count) for count in counts)
         rows.append((name, describe_owner(pool), nodes, due, held, leaving))
     widths = [max(map(len, column)) for column in zip(*rows, strict=True)]
-    return ["  ".join(map(str.ljust, row, widths)).rstrip() for row in rows]
+    return ["  ".join(map(str.ljust, row, widths, strict=False)).rstrip() for row in rows]
 
 
 def _format_item(item: Item, limit: int | None) -> list[str]:

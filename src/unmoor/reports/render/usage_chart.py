@@ -1,7 +1,5 @@
 """Draws a pool's measures as SVG bar charts, with one bar for each day. A gap has no bar."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from itertools import groupby
 from math import ceil

@@ -1,7 +1,5 @@
 """Renders ``unmoor report`` as text, Markdown, CSV, or one page with charts and no script."""
 
-from __future__ import annotations
-
 import csv
 import io
 from collections.abc import Iterator, Sequence
@@ -30,7 +28,9 @@ def format_text(report: UsageReport) -> Iterator[str]:
         first, *widths = (max(map(len, column)) for column in zip(*rows, strict=True))
         yield ""
         for label, *cells in rows:
-            yield "  ".join(("", label.ljust(first), *map(str.rjust, cells, widths))).rstrip()
+            yield "  ".join(
+                ("", label.ljust(first), *map(str.rjust, cells, widths, strict=False))
+            ).rstrip()
         yield ""
     for note in (*usage_wording.describe_end(report), *usage_wording.list_notes(report)):
         yield from wrap("", note)

@@ -1,7 +1,5 @@
 """The sentences and tables of ``unmoor report``. ``history`` and the live page show them too."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from math import floor, log10
 

@@ -1,7 +1,5 @@
 """Extracts identity, node and error details from an object that fails to decode. Never raises."""
 
-from __future__ import annotations
-
 import json
 import re
 from typing import Any, NamedTuple
@@ -71,7 +69,7 @@ def _append_value(problem: str, raw: JSON) -> str:
         return problem
     try:
         offender = _find_offender(raw, location["path"], location["type"])
-    except (LookupError, TypeError, AttributeError):
+    except LookupError, TypeError, AttributeError:
         return problem
 
     field = location["path"].lstrip(".")

@@ -1,10 +1,8 @@
 """Keeps a view's ``DeviceIndex`` current without evaluating all devices after each change."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Hashable, Iterable, Iterator
-from typing import Any, Generic, TypeVar
+from typing import Any
 
 from unmoor.model import device_resources, kinds
 from unmoor.model.core.devices import DeviceClass, ResourceClaimTemplate, ResourceSlice
@@ -12,15 +10,13 @@ from unmoor.model.device_index import DeviceMatcher, Match, Selection, build_ind
 from unmoor.model.karpenter.node_pool import NodePool
 from unmoor.model.state.snapshot import View
 
-V = TypeVar("V", bound=Hashable)
 
-
-class _Union(Generic[V]):
+class _Union[V: Hashable]:
     """The union of the values of many objects."""
 
     def __init__(self) -> None:
         self.counts: Counter[V] = Counter()
-        self._by_object: dict[Hashable, frozenset[V]] = {}
+        self._by_object: dict[tuple[type, Hashable], frozenset[V]] = {}
 
     def put(self, obj: Any, values: Iterable[V]) -> bool:
         """Replace an object's values, and return whether that changed the union."""

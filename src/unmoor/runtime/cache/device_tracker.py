@@ -1,7 +1,5 @@
 """Keeps the devices of a store's pods and nodes in step with the objects that they follow from."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 from typing import Any
 

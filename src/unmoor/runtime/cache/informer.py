@@ -12,8 +12,6 @@ An object that fails to decode is passed to the cache as ``Undecodable``. An eve
 readable UID may have been a deletion, so it schedules a relist.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from typing import Any, Protocol

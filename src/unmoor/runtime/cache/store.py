@@ -8,8 +8,6 @@ versions: the server may have been restored from a backup, or a proxy may have s
 what the controller itself reads or writes while the list runs can be newer than the list.
 """
 
-from __future__ import annotations
-
 import math
 from collections import OrderedDict
 from collections.abc import Callable, Iterator, Sequence
@@ -38,6 +36,10 @@ MAX_TOMBSTONES = 20_000
 APPLY_BATCH, SCAN_BATCH = 250, 10_000
 """How many objects are applied or scanned before other tasks may run: a few milliseconds of
 work.
+"""
+WATCH_CATCH_UP_S = 1.0
+"""A resumed watch delivers the missed renewals of a Lease within this time. Karpenter renews its
+Lease every two seconds.
 """
 
 Listener = Callable[[str, Any | None, Any | None], None]
@@ -321,9 +323,18 @@ class Store(View):
         """
         if new is not None and (old is None or old.spec.renew_time != new.spec.renew_time):
             before, after = old and old.spec.renew_time, new.spec.renew_time
-            self._renewals[new.key] = LeaseRenewal(now_s, bool(before and after and after > before))
+            has_advanced = bool(before and after and after > before)
+            is_prompt = has_advanced and self._is_watch_current(new.key, now_s)
+            self._renewals[new.key] = LeaseRenewal(now_s, is_prompt)
         elif new is None and old is not None:
             self._renewals.pop(old.key, None)
+
+    def _is_watch_current(self, lease: Key, now_s: float) -> bool:
+        """After an outage, a watch first delivers the renewals that it has missed, all at once."""
+        previous = self._renewals.get(lease)
+        if previous is None or previous.seen_at <= self.lease_request_failed_at:
+            return False
+        return previous.is_prompt or now_s - previous.seen_at >= WATCH_CATCH_UP_S
 
     def configure(self, settings: Settings) -> None:
         self.settings = settings

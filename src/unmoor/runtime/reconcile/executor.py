@@ -11,8 +11,6 @@ second, so the interval is lowered.
 A paused pass waits at its next checkpoint (``model.checkpoints``).
 """
 
-from __future__ import annotations
-
 import asyncio
 import atexit
 import ctypes
@@ -21,12 +19,10 @@ import threading
 from collections.abc import Callable
 from contextlib import nullcontext, suppress
 from queue import SimpleQueue
-from typing import Any, TypeAlias, TypeVar
+from typing import Any
 
 from unmoor.model import checkpoints
 from unmoor.runtime.gc_tuning import GcTuner
-
-R = TypeVar("R")
 
 SWITCH_INTERVAL_S = 0.0001
 """How long a pass may hold the GIL while the event loop waits."""
@@ -37,7 +33,7 @@ MAX_PAUSED_S = 20.0
 PAUSE_SLICE_S = 0.25
 """A pass waits in slices of this length, which it counts against that limit."""
 
-_Job: TypeAlias = "tuple[Callable[[], Any], asyncio.Future[Any], asyncio.AbstractEventLoop]"
+type _Job = "tuple[Callable[[], Any], asyncio.Future[Any], asyncio.AbstractEventLoop]"
 
 
 class ThreadExecutor:
@@ -59,7 +55,7 @@ class ThreadExecutor:
         self._thread: threading.Thread | None = None
         self._working = threading.Lock()
 
-    async def run(self, work: Callable[[], R]) -> R:
+    async def run[R](self, work: Callable[[], R]) -> R:
         """Run ``work`` on the thread; if the caller is cancelled, the result is dropped."""
         event_loop = asyncio.get_running_loop()
         result: asyncio.Future[R] = event_loop.create_future()

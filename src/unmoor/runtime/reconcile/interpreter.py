@@ -7,14 +7,12 @@ a live read, unless the server sent Retry-After, so no step acts on an assumed r
 The interpreter never retries. A cancelled request may still have been executed.
 """
 
-from __future__ import annotations
-
 import asyncio
 import traceback
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import AbstractAsyncContextManager, asynccontextmanager, nullcontext
 from functools import partial
-from typing import Any, TypeAlias, TypeVar
+from typing import Any
 
 import msgspec
 
@@ -77,10 +75,9 @@ from unmoor.runtime.reconcile.write_order import WriteOrder
 from unmoor.runtime.trace import EffectOutcome
 
 CREATED_CLAIM_TTL_S = 600.0
-T = TypeVar("T")
 
 
-async def call_with_deadline(
+async def call_with_deadline[T](
     expires_at: float | None, clock: Clock, call: Callable[[], Awaitable[T]]
 ) -> T:
     """Make the call, raising Unreachable at the monotonic time ``expires_at``, if that is set.
@@ -101,7 +98,7 @@ async def call_with_deadline(
         raise Unreachable("the request expired before a response arrived") from None
 
 
-MayAct: TypeAlias = Callable[[], bool]
+type MayAct = Callable[[], bool]
 """Returns False when another replica may be the leader. No effect is started then."""
 
 MAX_CONCURRENT_REQUESTS = 100
@@ -124,8 +121,8 @@ _CLOUD_QUERIES: dict[QueryKind, Callable[[Cloud, str], Awaitable[Any]]] = {
     QueryKind.SELECTION: lambda cloud, subject: cloud.discover(decode_selectors(subject)),
 }
 _INTERNAL_ERROR = Problem(ProblemKind.UNKNOWN, "internal error")
-_Call: TypeAlias = Callable[[], Awaitable[Any]]
-_AsyncEffect: TypeAlias = (
+type _Call = Callable[[], Awaitable[Any]]
+type _AsyncEffect = (
     Patch
     | Create
     | Delete

@@ -1,7 +1,5 @@
 """Receives interruption notices into the Store, and acknowledges them."""
 
-from __future__ import annotations
-
 import asyncio
 
 from unmoor.model.cloudprovider.interruption import Interruption

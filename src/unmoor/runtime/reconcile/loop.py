@@ -5,8 +5,6 @@ crash is recorded, the key is retried with backoff and other keys continue. The 
 between steps, so leases, probes and watches never wait for more than one step.
 """
 
-from __future__ import annotations
-
 import asyncio
 import math
 import traceback

@@ -5,8 +5,6 @@ logged and written to its Disruption. A request that timed out counts once its o
 terminating. A repeated eviction of the same pod adds nothing.
 """
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 from itertools import takewhile
 from math import inf

@@ -1,10 +1,8 @@
 """The declaration of a reconciler: its name, watches and step function."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Hashable, Iterable
 from enum import Enum
-from typing import Any, TypeAlias
+from typing import Any
 
 import msgspec
 
@@ -14,10 +12,10 @@ from unmoor.model.moment import Moment
 from unmoor.model.state.observations import QueryKind
 from unmoor.model.state.snapshot import View
 
-Key: TypeAlias = Hashable
+type Key = Hashable
 """What is reconciled, such as a node's name, a NodeClaim's name or :data:`SINGLETON_KEY`."""
 
-StepFunction: TypeAlias = Callable[[View, Any, Any, Moment], Step[Any]]
+type StepFunction = Callable[[View, Any, Any, Moment], Step[Any]]
 """A reconciler's logic: ``step(view, key, memory, moment) -> Step``.
 
 ``memory`` is the state that the key's previous step returned. It is None the first time, and

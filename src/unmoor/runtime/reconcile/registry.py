@@ -7,8 +7,6 @@ Map functions run on every change in the cluster, so each does only a lookup or 
 heartbeats of healthy nodes.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable
 from functools import wraps
 from typing import Any

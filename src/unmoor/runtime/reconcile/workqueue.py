@@ -7,8 +7,6 @@ rate-limit window, so that a bug or two competing controllers cannot cause a hot
 The queue reads no clock and never waits: the caller passes the time and sleeps until ``next_at``.
 """
 
-from __future__ import annotations
-
 import heapq
 import math
 from collections import OrderedDict

@@ -1,7 +1,5 @@
 """Keeps the patches of one step from overtaking a deletion that another step has sent."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager

@@ -8,8 +8,6 @@ process stops. Webhooks apply to these deletions, but PDBs do not. A long Retry-
 deletion beyond its phase, and the Node cannot be marked while requests take more than 5 s.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable, Sequence
 from functools import partial

@@ -5,8 +5,6 @@ that hangs blocks nothing. An idle driver has no timer. The driver never exits w
 lock held.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine
 from contextlib import suppress

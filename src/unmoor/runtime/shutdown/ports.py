@@ -4,8 +4,6 @@ A method may raise anything, and a coroutine may hang: it is cancelled at its ti
 makes a priority group of pods take longer than its grace period.
 """
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator, Sequence
 from typing import Protocol
 

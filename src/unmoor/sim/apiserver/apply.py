@@ -1,7 +1,5 @@
 """Server-side apply: validates the configuration, then creates or merges the object."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any
 

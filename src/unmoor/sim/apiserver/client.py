@@ -5,12 +5,10 @@ webhook yield to other tasks. Latency and faults are added by wrappers around th
 client offers nothing that is not also available over HTTP.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator
 from functools import partial
-from typing import Any, Literal, TypeVar, cast
+from typing import Any, Literal, cast
 
 import msgspec
 
@@ -36,8 +34,6 @@ from unmoor.sim.apiserver import errors
 from unmoor.sim.apiserver.options import DEFAULT_OPTIONS, RequestOptions
 from unmoor.sim.apiserver.server import ApiServer
 
-T = TypeVar("T")
-
 BOOKMARK_INTERVAL_S = 60.0
 """How often kube-apiserver sends watch bookmarks."""
 MAX_CACHED_OBJECTS = 200_000
@@ -54,7 +50,7 @@ class CachingDecoder:
     def __init__(self) -> None:
         self._caches: dict[Any, dict[str, tuple[str, Any]]] = {}
 
-    def decode(self, resource: Resource[T], obj: JSON) -> T | Undecodable:
+    def decode[T](self, resource: Resource[T], obj: JSON) -> T | Undecodable:
         target_type: Any = resource.type
         if target_type == _RAW:
             return cast("T", obj)
@@ -104,7 +100,7 @@ class DirectApi:
         self._apply_options = RequestOptions(manager=manager, force=True)
         """A server-side apply takes over fields that other managers own, as controllers should."""
 
-    async def list(
+    async def list[T](
         self, resource: Resource[T], query: Query = ALL, *, limit: int = 0, continue_token: str = ""
     ) -> ListPage[T]:
         table = self._server.store.tables.get(resource.kind)
@@ -121,7 +117,7 @@ class DirectApi:
                 items.append(decoded)
         return ListPage(tuple(items), tuple(broken), result.resource_version, result.continue_token)
 
-    async def watch(
+    async def watch[T](
         self, resource: Resource[T], query: Query = ALL, *, since: str
     ) -> AsyncIterator[WatchEvent[T]]:
         watch = self._server.watch(resource, query, since=since)
@@ -185,7 +181,7 @@ class DirectApi:
         return self._server.delete(ref, options)
 
 
-def _to_watch_event(
+def _to_watch_event[T](
     change: Literal["ADDED", "MODIFIED", "DELETED"], decoded: T | Undecodable
 ) -> WatchEvent[T]:
     if not isinstance(decoded, Undecodable):

@@ -1,9 +1,7 @@
 """Object creation: metadata, admission, defaulting, validation and storage."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
-from typing import Any, TypeAlias
+from typing import Any
 
 from unmoor.model.core.meta import JSON
 from unmoor.model.kinds import Resource
@@ -23,7 +21,7 @@ _SERVER_SET_FIELDS = (
 )
 
 
-ManagedFieldsBuilder: TypeAlias = Callable[[JSON, JSON], list[JSON]]
+type ManagedFieldsBuilder = Callable[[JSON, JSON], list[JSON]]
 """Builds a new object's managedFields from the request body and the defaulted object."""
 
 

@@ -4,8 +4,6 @@ Only the Priority admission plugin and ``pod_admission`` can reject an object he
 that apply to every write are in the ``defaulting`` module.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any
 

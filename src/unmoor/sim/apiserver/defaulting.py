@@ -6,8 +6,6 @@ replaced, and wrong types are left to validation. Defaulting is off unless
 ``ServerFeatures.checks_types`` is set.
 """
 
-from __future__ import annotations
-
 import base64
 from collections.abc import Callable
 from functools import partial
@@ -148,7 +146,9 @@ def _set_defaults(obj: Any, defaults: JSON) -> Any:
     return {**obj, **missing} if missing else obj
 
 
-def _map_field(obj: Any, name: str, transform: Callable[[Any], Any], fallback: Any = None) -> Any:
+def _map_field[T](
+    obj: T, name: str, transform: Callable[[Any], Any], fallback: Any = None
+) -> T | JSON:
     """Transform one field; return the same object if the value is unchanged."""
     if not isinstance(obj, dict):
         return obj

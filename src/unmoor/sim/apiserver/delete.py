@@ -4,8 +4,6 @@ Only pods have a grace period. Foreground and orphan propagation add finalizers;
 collector handles the dependents and removes them.
 """
 
-from __future__ import annotations
-
 from datetime import datetime, timedelta
 from typing import Any
 

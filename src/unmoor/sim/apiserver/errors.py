@@ -4,8 +4,6 @@ Each ApiError carries the full Status object, so in-process and HTTP clients see
 wording was checked against kube-apiserver; clients match on it.
 """
 
-from __future__ import annotations
-
 from typing import Any
 
 import msgspec

@@ -6,8 +6,6 @@ pod is deleted. A pod that matches several PDBs gets a 500. The rest of the PDB 
 by the simulated PDB controller.
 """
 
-from __future__ import annotations
-
 import msgspec
 
 from unmoor.model.core.label_selector import LabelSelector, SelectorError
@@ -70,7 +68,7 @@ def selector_matches(selector: JSON, labels: dict[str, str]) -> bool:
         return all(labels.get(key) == value for key, value in match_labels.items())
     try:
         return msgspec.convert(selector, LabelSelector).matches(labels)
-    except (msgspec.ValidationError, SelectorError):
+    except msgspec.ValidationError, SelectorError:
         return False
 
 

@@ -5,8 +5,6 @@ server-side apply by kubectl updates an existing last-applied annotation, and ma
 recorded there without a conflict.
 """
 
-from __future__ import annotations
-
 from typing import Any
 
 import msgspec

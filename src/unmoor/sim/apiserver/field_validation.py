@@ -1,7 +1,5 @@
 """Field validation of request bodies: wrong types, unknown and duplicate fields."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from functools import lru_cache, partial
 from importlib import resources

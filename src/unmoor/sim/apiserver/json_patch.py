@@ -3,8 +3,6 @@
 Both return a new object that shares unchanged parts, or the same object if nothing changed.
 """
 
-from __future__ import annotations
-
 from typing import Any
 
 import msgspec

@@ -1,13 +1,11 @@
 """Server feature flags and per-request options."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
-from typing import Literal, TypeAlias
+from typing import Literal
 
 import msgspec
 
-FieldValidation: TypeAlias = Literal["Ignore", "Warn", "Strict"]
+type FieldValidation = Literal["Ignore", "Warn", "Strict"]
 
 
 class ServerFeatures(msgspec.Struct, frozen=True, kw_only=True):

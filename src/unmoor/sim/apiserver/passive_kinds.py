@@ -5,8 +5,6 @@ Service has no endpoints, a Role grants nothing, and admission policies are not 
 ResourceQuota, ``pod_admission`` enforces the number of pods.
 """
 
-from __future__ import annotations
-
 from typing import Any
 
 from unmoor.model.core.meta import JSON

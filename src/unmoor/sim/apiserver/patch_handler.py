@@ -1,7 +1,5 @@
 """Applies JSON, merge and strategic merge patches and maps failures to API errors."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from unmoor.model.core.meta import JSON

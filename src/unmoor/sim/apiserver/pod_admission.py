@@ -5,8 +5,6 @@ the Deployment of its ReplicaSet and from its Namespace. ``pod-quota`` is read f
 Of a ResourceQuota, only the limit on ``pods`` is enforced, and only if it has no scope.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 
 from unmoor.model import names

@@ -1,7 +1,5 @@
 """Sets the pod conditions that the API server itself writes."""
 
-from __future__ import annotations
-
 from unmoor.model.core.meta import JSON
 
 

@@ -1,7 +1,5 @@
 """The scale subresource (autoscaling/v1 Scale)."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from unmoor.model.core.meta import JSON

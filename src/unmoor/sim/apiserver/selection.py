@@ -1,7 +1,5 @@
 """List support: continue tokens, and namespace, label and field selection."""
 
-from __future__ import annotations
-
 import base64
 import json
 from typing import Any

@@ -4,13 +4,11 @@ It is deterministic (clock and seed are injected), never blocks, and raises ``Ap
 kube-apiserver's wording. The scheduler, kubelets and controllers are ordinary clients.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable
 from datetime import datetime
 from functools import cache, partial
 from random import Random
-from typing import Any, TypeAlias
+from typing import Any
 
 import msgspec
 
@@ -59,7 +57,7 @@ _CONTINUE_EXPIRED_MESSAGE = (
 )
 
 
-Objects: TypeAlias = list[JSON]
+type Objects = list[JSON]
 
 
 class ListResult(msgspec.Struct, frozen=True):

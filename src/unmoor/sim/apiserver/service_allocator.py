@@ -3,16 +3,12 @@
 Nothing listens on them. Values that the client sets are kept.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
-from typing import Any, TypeVar
+from typing import Any
 from zlib import crc32
 
 from unmoor.model.core.meta import JSON
 from unmoor.sim.apiserver.storage import ResourceTable
-
-T = TypeVar("T")
 
 CLUSTER_IP_PREFIX = "10.96"
 HEADLESS = "None"
@@ -78,7 +74,7 @@ def _port_key(port: JSON) -> tuple[Any, Any]:
     return port.get("port"), port.get("protocol", "TCP")
 
 
-def _find_free(start: int, count: int, value_at: Callable[[int], T], used: set[Any]) -> T:
+def _find_free[T](start: int, count: int, value_at: Callable[[int], T], used: set[Any]) -> T:
     """Return the first unused value from index ``start`` on, wrapping around. If all are used,
     return the value at ``start``.
     """

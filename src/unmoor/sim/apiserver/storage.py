@@ -4,13 +4,11 @@ Stored objects are immutable by convention: writes build new dicts and share unc
 reads return the stored object itself. Callers must not modify it.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_right
 from collections.abc import Callable, Iterable
 from datetime import datetime
 from random import Random
-from typing import Any, Literal, TypeAlias
+from typing import Any, Literal
 
 from unmoor.model.core.meta import JSON, Key
 from unmoor.model.kinds import Resource
@@ -22,7 +20,7 @@ from unmoor.sim.apiserver.strategies import ResourceStrategy, get_strategy
 MIN_HISTORY_ENTRIES = 4096
 """Writes per kind that can always be replayed; up to twice as many are kept."""
 
-ChangeType: TypeAlias = Literal["ADDED", "MODIFIED", "DELETED"]
+type ChangeType = Literal["ADDED", "MODIFIED", "DELETED"]
 _SUFFIX_ALPHABET = "bcdfghjklmnpqrstvwxz2456789"
 SUFFIX_LENGTH = 5
 
@@ -145,7 +143,7 @@ def _get_version(entry: WriteRecord) -> int:
     return entry.version
 
 
-Observer: TypeAlias = Callable[[Resource[Any], WriteRecord], None]
+type Observer = Callable[[Resource[Any], WriteRecord], None]
 
 
 class ApiStorage:

@@ -5,8 +5,6 @@ Lists in ``MERGE_KEYS`` are merged by key; all others are replaced. The supporte
 ``$retainKeys``.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Any
 

@@ -4,15 +4,13 @@ The differences were observed on kube-apiserver: what a status update may change
 ``generation`` is incremented, what a deletion returns, and which field selectors exist.
 """
 
-from __future__ import annotations
-
-from typing import Any, TypeAlias
+from typing import Any
 
 import msgspec
 
 from unmoor.model.kinds import Resource
 
-SelectableFields: TypeAlias = dict[str, tuple[str, ...]]
+type SelectableFields = dict[str, tuple[str, ...]]
 
 META_FIELDS: SelectableFields = {"metadata.name": ("metadata", "name")}
 NAMESPACED_FIELDS: SelectableFields = {

@@ -1,7 +1,5 @@
 """The pods/binding and namespaces/finalize subresources."""
 
-from __future__ import annotations
-
 from unmoor.model.core.meta import JSON, Key
 from unmoor.sim.apiserver import errors
 from unmoor.sim.apiserver.pod_conditions import set_pod_condition

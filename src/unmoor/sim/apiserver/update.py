@@ -4,10 +4,8 @@ As in kube-apiserver, fields that may not change are reset or rejected. A no-op 
 resourceVersion and no watch event.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
-from typing import Literal, TypeAlias
+from typing import Literal
 
 from unmoor.model.core.meta import JSON, Key
 from unmoor.model.names import TEMPLATE_GENERATION
@@ -29,7 +27,7 @@ from unmoor.sim.apiserver.validation import (
     validate_spec,
 )
 
-UpdateVerb: TypeAlias = Literal["update", "patch"]
+type UpdateVerb = Literal["update", "patch"]
 
 _MUTABLE_POD_FIELDS = ("tolerations", "activeDeadlineSeconds", "containers", "initContainers")
 _GATES = "schedulingGates"

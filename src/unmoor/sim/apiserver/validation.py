@@ -4,8 +4,6 @@ This is a small subset of kube-apiserver's rules, with the same messages. Custom
 validated against their CRD schema.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Iterator
 from functools import lru_cache

@@ -5,8 +5,6 @@ watches. As in kube-apiserver, an object that leaves the selection is reported a
 that enters it as ADDED. Watches never block; use ``when_ready`` to wait.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable
 
 from unmoor.model.core.meta import JSON

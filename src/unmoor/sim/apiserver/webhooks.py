@@ -8,8 +8,6 @@ A stored configuration is called only if its URL is on loopback. A Service has n
 and a configuration that was loaded from a real cluster must not reach that cluster's webhook.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable, Iterator
 from functools import partial

@@ -1,14 +1,12 @@
 """Command-line options of the simulated cluster's kube-controller-manager."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import click
 
-if TYPE_CHECKING:
-    from unmoor.policy.shutdown.controller_manager import ControllerManagerOptions
+lazy from unmoor.policy.shutdown import controller_manager
+lazy from unmoor.policy.shutdown.controller_manager import ControllerManagerOptions
 
 _OPTIONS = (
     click.option(
@@ -47,8 +45,6 @@ def controller_manager_options(command: Callable[..., None]) -> Callable[..., No
 
 def pop_controller_manager_options(kwargs: dict[str, Any]) -> ControllerManagerOptions:
     """Remove the controller manager's options from ``kwargs`` and parse them."""
-    from unmoor.policy.shutdown import controller_manager  # noqa: PLC0415
-
     gate, is_enabled = controller_manager.OUT_OF_SERVICE_GATE, True
     for pair in filter(None, kwargs.pop("feature_gates").split(",")):
         name, _, value = (part.strip() for part in pair.partition("="))

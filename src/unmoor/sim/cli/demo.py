@@ -1,14 +1,15 @@
 """``unmoor demo``: runs unmoor in a simulated cluster, optionally on the user's manifests."""
 
-from __future__ import annotations
-
 import threading
 from collections.abc import Callable
 from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import click
+lazy from msgspec import to_builtins
+lazy from rich.console import Console
+lazy from rich.text import Text
 
 from unmoor.app.bundled import find_example
 from unmoor.app.cli.options import CliCommand, FiniteRange, output_option, price_options
@@ -16,15 +17,17 @@ from unmoor.errors import Failure
 from unmoor.model.formatting import pluralize
 from unmoor.reports import terminal
 from unmoor.reports.render.json_output import print_json
-
-if TYPE_CHECKING:
-    from rich.console import Console
-
-    from unmoor.sim.demo.beside import BesideDemoResult
-    from unmoor.sim.demo.runner import DemoCheck, DemoResult
-    from unmoor.sim.demo.shutdown import ShutdownDemoResult
-    from unmoor.sim.demo.timeline import TimelineEntry
-    from unmoor.sim.demo.webhook import WebhookDemoResult
+lazy from unmoor.app.observability.logging import configure_logging
+lazy from unmoor.sim import virtual_time
+lazy from unmoor.sim.cli import timeline_format
+lazy from unmoor.sim.cli.timeline_format import print_wrapped
+lazy from unmoor.sim.demo.beside import BesideDemo, BesideDemoResult
+lazy from unmoor.sim.demo.runner import Demo, DemoCheck, DemoResult
+lazy from unmoor.sim.demo.shutdown import ShutdownDemo, ShutdownDemoResult
+lazy from unmoor.sim.demo.timeline import TimelineEntry
+lazy from unmoor.sim.demo.webhook import WebhookDemo, WebhookDemoResult
+lazy from unmoor.sim.manifests.reader import ManifestReport, read_manifests
+lazy from unmoor.snapshot import pricing
 
 DEFAULT_PACE = 150.0
 VERBOSE_PACE = 25.0
@@ -92,9 +95,6 @@ def demo(folder: Path | None, seed: int, only: str | None, output: str, **option
     Without FOLDER, a last cluster shows a graceful reboot and a power loss. The exit code is 1 if
     any check fails.
     """
-    from msgspec import to_builtins  # noqa: PLC0415 - `unmoor --help` must not import these
-    from rich.console import Console  # noqa: PLC0415
-
     is_customized = bool(folder or options["prices"] or options["keep_rest"])
     if only in {"beside", "webhook", "shutdown"} and is_customized:
         raise click.UsageError(
@@ -131,11 +131,6 @@ def demo(folder: Path | None, seed: int, only: str | None, output: str, **option
 
 
 def _run_beside_demo(printer: _DemoPrinter, seed: int) -> BesideDemoResult:
-    from unmoor.app.observability.logging import configure_logging  # noqa: PLC0415
-    from unmoor.sim import virtual_time  # noqa: PLC0415
-    from unmoor.sim.demo.beside import BesideDemo  # noqa: PLC0415 - heavy
-    from unmoor.sim.manifests.reader import read_manifests  # noqa: PLC0415
-
     async def run_demo() -> BesideDemoResult:
         objects = read_manifests(find_example("beside"))
         return await BesideDemo(seed, printer.print_entry, printer.print_title).run(objects)
@@ -147,10 +142,6 @@ def _run_beside_demo(printer: _DemoPrinter, seed: int) -> BesideDemoResult:
 
 
 def _run_webhook_demo(printer: _DemoPrinter, seed: int) -> WebhookDemoResult:
-    from unmoor.app.observability.logging import configure_logging  # noqa: PLC0415
-    from unmoor.sim import virtual_time  # noqa: PLC0415
-    from unmoor.sim.demo.webhook import WebhookDemo  # noqa: PLC0415 - heavy
-
     async def run_demo() -> WebhookDemoResult:
         return await WebhookDemo(seed, printer.print_entry, printer.print_title).run()
 
@@ -163,11 +154,6 @@ def _run_webhook_demo(printer: _DemoPrinter, seed: int) -> WebhookDemoResult:
 def _run_deprovisioning_demo(
     printer: _DemoPrinter, folder: Path | None, seed: int, options: dict[str, Any]
 ) -> DemoResult:
-    from unmoor.sim import virtual_time  # noqa: PLC0415
-    from unmoor.sim.demo.runner import Demo  # noqa: PLC0415
-    from unmoor.sim.manifests.reader import ManifestReport, read_manifests  # noqa: PLC0415 - heavy
-    from unmoor.snapshot import pricing  # noqa: PLC0415 - heavy
-
     report = ManifestReport()
     objects = read_manifests(folder or find_example("shop"), report=report)
     catalog, price_warning = pricing.load_catalog(options["prices"], keep_rest=options["keep_rest"])
@@ -188,9 +174,6 @@ def _run_deprovisioning_demo(
 
 
 def _run_shutdown_demo(printer: _DemoPrinter, seed: int) -> ShutdownDemoResult:
-    from unmoor.sim import virtual_time  # noqa: PLC0415
-    from unmoor.sim.demo.shutdown import ShutdownDemo  # noqa: PLC0415 - heavy
-
     async def run_demo() -> ShutdownDemoResult:
         return await ShutdownDemo(seed, printer.print_entry, printer.print_title).run()
 
@@ -211,17 +194,11 @@ class _DemoPrinter:
         self.console.print(f"\n[bold]{title}[/bold]")
 
     def print_entry(self, entry: TimelineEntry) -> None:
-        from unmoor.sim.cli import timeline_format  # noqa: PLC0415 - heavy
-
         if self.is_verbose or entry.is_highlight or entry.is_warning:
             timeline_format.print_entry(self.console, entry)
 
     def print_checks(self, checks: list[DemoCheck]) -> None:
         """Print the checks that failed, or all of them with ``--verbose``."""
-        from rich.text import Text  # noqa: PLC0415
-
-        from unmoor.sim.cli.timeline_format import print_wrapped  # noqa: PLC0415
-
         if shown := [check for check in checks if self.is_verbose or not check.passed]:
             self.console.print()
         for check in shown:

@@ -1,9 +1,6 @@
 """``unmoor sim``: simulated clusters, nodes and instances."""
 
-from __future__ import annotations
-
 import asyncio
-from typing import TYPE_CHECKING
 
 import click
 
@@ -19,9 +16,10 @@ from unmoor.reports.render.json_output import print_json
 from unmoor.sim.cli.sim_cluster import cluster
 from unmoor.sim.cli.sim_replay import replay
 from unmoor.sim.cli.sim_up import up
-
-if TYPE_CHECKING:
-    from unmoor.sim.sandbox.hollow_nodes import HollowNodeEvent
+lazy from unmoor.app import signals
+lazy from unmoor.app.observability.logging import configure_logging
+lazy from unmoor.sim.sandbox import hollow_nodes
+lazy from unmoor.sim.sandbox.hollow_nodes import HollowNodeEvent
 
 
 @click.group(epilog=EXIT_CODES)
@@ -62,10 +60,6 @@ def nodes(kubeconfig: str, context: str, speed: float, seed: int, output: str) -
     whose pods start, run and stop without containers. Nodes labelled sim.unmoor.dev/hollow=true
     also get a hollow kubelet. The cluster's own scheduler and controllers are used.
     """
-    from unmoor.app import signals  # noqa: PLC0415 - heavy
-    from unmoor.app.observability.logging import configure_logging  # noqa: PLC0415 - heavy
-    from unmoor.sim.sandbox import hollow_nodes  # noqa: PLC0415 - heavy
-
     configure_logging(level="warning", log_format="text")
     options = hollow_nodes.HollowNodeOptions(
         kubeconfig=kubeconfig, context=context, speed=speed, seed=seed

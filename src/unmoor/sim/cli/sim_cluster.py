@@ -1,22 +1,28 @@
 """``unmoor sim cluster``: generates a cluster as manifests, for ``unmoor sim up --load``."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Sequence
-from typing import TYPE_CHECKING
 
 import click
+lazy from msgspec import structs
 
 from unmoor.app.cli.options import CliCommand, output_option, print_yaml
 from unmoor.errors import Failure
 from unmoor.model.formatting import pluralize
 from unmoor.reports import terminal
 from unmoor.reports.render.json_output import print_json
-
-if TYPE_CHECKING:
-    from unmoor.sim.clusters.profile import ClusterFeature, ClusterProfile
-    from unmoor.sim.fixtures import Manifest
+lazy from unmoor.cloud.catalog.instance_types import ec2_types
+lazy from unmoor.model import names
+lazy from unmoor.sim.clusters import generator, v1
+lazy from unmoor.sim.clusters.objects import as_list
+lazy from unmoor.sim.clusters.profile import (
+    NODE_FEATURES,
+    REALISTIC,
+    ClusterFeature,
+    ClusterProfile,
+    hard_profile,
+)
+lazy from unmoor.sim.fixtures import Manifest
 
 HELP = "help"
 ONLY_KIND_SHARE = 0.3
@@ -75,10 +81,6 @@ def cluster(
     `unmoor sim up` loads it unchanged with --load. `kubectl apply -f` also works, but the API
     server assigns new UIDs, so the workloads recreate their pods.
     """
-    from unmoor.cloud.catalog.instance_types import ec2_types  # noqa: PLC0415 - heavy
-    from unmoor.sim.clusters import generator, v1  # noqa: PLC0415
-    from unmoor.sim.clusters.objects import as_list  # noqa: PLC0415
-
     if only == HELP:
         _print_kinds()
         return
@@ -112,8 +114,6 @@ def _summarize(objects: Sequence[Manifest], claim_kind: str) -> str:
 
 
 def _build_profile(seed: int, only: tuple[ClusterFeature, ...], *, is_hard: bool) -> ClusterProfile:
-    from unmoor.sim.clusters.profile import REALISTIC, ClusterProfile, hard_profile  # noqa: PLC0415
-
     if is_hard:
         return hard_profile(seed, *only)
     return ClusterProfile(
@@ -122,16 +122,11 @@ def _build_profile(seed: int, only: tuple[ClusterFeature, ...], *, is_hard: bool
 
 
 def _apply_size(profile: ClusterProfile, nodes: int, pods: int) -> ClusterProfile:
-    from msgspec import structs  # noqa: PLC0415
-
     sizes = {name: count for name, count in (("nodes", nodes), ("pods", pods)) if count}
     return structs.replace(profile, **sizes)
 
 
 def _parse_kinds(value: str | None) -> tuple[ClusterFeature, ...]:
-    from unmoor.model import names  # noqa: PLC0415
-    from unmoor.sim.clusters.profile import ClusterFeature  # noqa: PLC0415
-
     selected = []
     for item in (value or "").split(","):
         name = item.strip()
@@ -149,8 +144,6 @@ def _parse_kinds(value: str | None) -> tuple[ClusterFeature, ...]:
 
 
 def _print_kinds() -> None:
-    from unmoor.sim.clusters.profile import NODE_FEATURES, ClusterFeature  # noqa: PLC0415
-
     for is_node_kind, title in ((False, "Workloads"), (True, "Nodes")):
         names = ", ".join(k for k in ClusterFeature if (k in NODE_FEATURES) == is_node_kind)
         terminal.echo(f"{title}: {names}")

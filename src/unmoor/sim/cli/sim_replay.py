@@ -1,11 +1,10 @@
 """``unmoor sim replay``: runs unmoor on a dump or a seeded trace in virtual time."""
 
-from __future__ import annotations
-
 import gc
 import re
 from collections.abc import Callable
-from typing import TYPE_CHECKING, Any
+from typing import Any
+lazy import asyncio
 
 import click
 import msgspec
@@ -29,11 +28,19 @@ from unmoor.model.formatting import pluralize
 from unmoor.model.moment import HOUR
 from unmoor.reports import terminal
 from unmoor.reports.render.json_output import print_json
-
-if TYPE_CHECKING:
-    from unmoor.sim.replay.comparison import ReplayComparison
-    from unmoor.sim.replay.report import ReplayScenario
-    from unmoor.snapshot.types import ClusterSnapshot
+lazy from unmoor.app.observability.logging import configure_logging
+lazy from unmoor.sim import virtual_time
+lazy from unmoor.sim.demand import csv_file, kube_state_metrics
+lazy from unmoor.sim.replay import comparison, expectations, run, trace_cluster
+lazy from unmoor.sim.replay import comparison_output as formats
+lazy from unmoor.sim.replay.comparison import ReplayComparison
+lazy from unmoor.sim.replay.demand import match_recording
+lazy from unmoor.sim.replay.report import ReplayScenario
+lazy from unmoor.sim.replay.report_text import format_report
+lazy from unmoor.sim.replay.rollout import list_pools
+lazy from unmoor.sim.traces.generator import PROFILES
+lazy from unmoor.sim.traces.objects import SetupBatch
+lazy from unmoor.snapshot.types import ClusterSnapshot
 
 MAX_DEPLOYMENTS = 5000
 TRACES = (
@@ -80,8 +87,6 @@ class _DemandSource:
 
     def __init__(self, options: dict[str, Any]) -> None:
         """Remove the options of ``_demand_options``. Raises UsageError and Failure."""
-        from unmoor.sim.demand import csv_file, kube_state_metrics  # noqa: PLC0415 - heavy
-
         get_source = click.get_current_context().get_parameter_source
         self._has_hours = get_source("hours") is ParameterSource.COMMANDLINE
         value = options.pop("demand")
@@ -101,11 +106,6 @@ class _DemandSource:
 
     def apply(self, snapshot: ClusterSnapshot, scenario: ReplayScenario) -> ReplayScenario:
         """Return the scenario with the recorded demand. Raises Failure and Unreachable."""
-        import asyncio  # noqa: PLC0415 - heavy
-
-        from unmoor.sim.demand import kube_state_metrics  # noqa: PLC0415 - heavy
-        from unmoor.sim.replay.demand import match_recording  # noqa: PLC0415 - heavy
-
         recording, hours = self._recording, scenario.hours
         if self._query:
             selector, end_s = self._query[1] or "", snapshot.moment.wall.timestamp()
@@ -254,11 +254,6 @@ def replay(
     Where Karpenter manages the cluster, unmoor runs beside a model of it, with the NodePools
     adopted. The same dump, options and seed give the same report. A live cluster is only read.
     """
-    from unmoor.app.observability.logging import configure_logging  # noqa: PLC0415
-    from unmoor.sim import virtual_time  # noqa: PLC0415
-    from unmoor.sim.replay import comparison, expectations, run  # noqa: PLC0415
-    from unmoor.sim.replay.report_text import format_report  # noqa: PLC0415 - heavy
-
     configure_logging(level="warning", log_format="text")  # The default is standard output.
     if output in {"markdown", "html"} and not compare:
         raise click.UsageError(f"-o {output} shows a comparison with Karpenter: add --compare")
@@ -290,19 +285,17 @@ def replay(
 def _read_input(
     source: SourceOptions, edits: tuple[str, ...], options: dict[str, Any]
 ) -> tuple[ClusterSnapshot, ReplayScenario]:
-    from unmoor.sim.replay.report import ReplayScenario  # noqa: PLC0415 - heavy
-    from unmoor.sim.replay.rollout import list_pools  # noqa: PLC0415 - heavy
-    from unmoor.sim.traces.generator import PROFILES  # noqa: PLC0415 - heavy
-
     _check_combinations(click.get_current_context())
     demand = _DemandSource(options)
     if options["deployments"] is None:
         options["deployments"] = PROFILES[options["trace"] or "services"].default_deployments
     options |= {"churn": 0.0} if options["rollout"] else {"rollout": ""}
     if options["trace"]:
-        scenario = ReplayScenario(**options | {"churn": 0.0, "mode": source.mode or "beside"})
+        options |= {"churn": 0.0, "mode": source.mode or "beside"}
+        scenario = ReplayScenario(**options)
         return _provision_trace(source, scenario, edits), scenario
-    scenario = ReplayScenario(**options | {"trace": "", "mode": source.mode})
+    options |= {"trace": "", "mode": source.mode}
+    scenario = ReplayScenario(**options)
     snapshot = read_snapshot(source, keeps_raw=True, edits=edits)
     if scenario.rollout and not list_pools(snapshot.store):
         raise Failure(
@@ -313,8 +306,6 @@ def _read_input(
 
 
 def _print_comparison(both: ReplayComparison, snapshot: ClusterSnapshot, output: str) -> None:
-    from unmoor.sim.replay import comparison_output as formats  # noqa: PLC0415 - heavy
-
     if output == "text":
         terminal.echo_lines(formats.render_text(both, snapshot))
     else:
@@ -339,9 +330,6 @@ def _check_combinations(context: click.Context) -> None:
 def _provision_trace(
     source: SourceOptions, scenario: ReplayScenario, edits: tuple[str, ...]
 ) -> ClusterSnapshot:
-    from unmoor.sim.replay import trace_cluster  # noqa: PLC0415 - heavy
-    from unmoor.sim.traces.objects import SetupBatch  # noqa: PLC0415 - heavy
-
     prices, trace = read_prices(source), scenario.generate_trace()
     # Provisioning is slow, so first try the edits that need no workloads on the empty cluster.
     if early := [e for e in edits if not e.lower().startswith(("node/", "pod/", "pdb/"))]:

@@ -1,13 +1,14 @@
 """``unmoor sim up``: serves a complete simulated cluster to kubectl and other clients."""
 
-from __future__ import annotations
-
 import shlex
+from datetime import datetime
 from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import click
+lazy from msgspec import to_builtins
+lazy from rich.console import Console
 
 from unmoor.app.bundled import find_example
 from unmoor.app.cli.options import CliCommand, FiniteRange, output_option, price_options
@@ -16,21 +17,32 @@ from unmoor.model.karpenter.api import KarpenterApi
 from unmoor.reports import terminal
 from unmoor.reports.render.json_output import print_json
 from unmoor.sim.cli import controller_manager_options
-
-if TYPE_CHECKING:
-    from datetime import datetime
-
-    from rich.console import Console
-
-    from unmoor.sim.demo.timeline import TimelineEntry
-    from unmoor.sim.manifests.reader import ManifestList, ManifestReport
-    from unmoor.sim.sandbox.cluster import (
-        SandboxInfo,
-        SandboxOptions,
-        SandboxPrinter,
-        SandboxSummary,
-    )
-    from unmoor.snapshot.pricing import PricedCatalog
+lazy from unmoor.app import signals
+lazy from unmoor.app.observability.logging import configure_logging
+lazy from unmoor.model import kinds, names
+lazy from unmoor.sim import fault_catalog, paced_time
+lazy from unmoor.sim.cli import timeline_format
+lazy from unmoor.sim.demo.timeline import TimelineEntry
+lazy from unmoor.sim.manifests.instances import add_simulated_instances
+lazy from unmoor.sim.manifests.reader import (
+    ManifestList,
+    ManifestReport,
+    infer_api,
+    infer_cluster_name,
+    read_manifests,
+)
+lazy from unmoor.sim.manifests.recorded_cloud import build_catalog
+lazy from unmoor.sim.sandbox.cluster import (
+    Sandbox,
+    SandboxInfo,
+    SandboxOptions,
+    SandboxPrinter,
+    SandboxSummary,
+)
+lazy from unmoor.sim.sandbox.kubeconfig import KubeconfigFile, claim_kubeconfig
+lazy from unmoor.snapshot import pricing
+lazy from unmoor.snapshot.instance_types import PriceSource
+lazy from unmoor.snapshot.pricing import PricedCatalog
 
 DEFAULT_PORT = 17443
 DEFAULT_KUBECONFIG = "unmoor-sim.kubeconfig"
@@ -188,10 +200,6 @@ def up(
     if faults == HELP:
         _print_faults()
         return
-    from unmoor.app.observability.logging import configure_logging  # noqa: PLC0415 - heavy
-    from unmoor.sim.manifests.reader import ManifestReport, infer_cluster_name  # noqa: PLC0415
-    from unmoor.sim.sandbox.cluster import SandboxOptions  # noqa: PLC0415
-
     configure_logging(level="error", log_format="text")
     kubeconfig, report = kwargs.pop("kubeconfig"), ManifestReport()
     mode, no_controller = kwargs.pop("mode"), kwargs.pop("no_controller")
@@ -231,11 +239,6 @@ def _find_off_flag(mode: str, *, no_controller: bool) -> str:
 
 
 def _serve(options: SandboxOptions, printer: SandboxPrinter, kubeconfig: Path) -> None:
-    from unmoor.app import signals  # noqa: PLC0415 - heavy
-    from unmoor.sim import paced_time  # noqa: PLC0415
-    from unmoor.sim.sandbox.cluster import Sandbox  # noqa: PLC0415
-    from unmoor.sim.sandbox.kubeconfig import KubeconfigFile, claim_kubeconfig  # noqa: PLC0415
-
     async def serve(file: KubeconfigFile) -> None:
         await Sandbox(options, printer).run(file)
 
@@ -254,8 +257,6 @@ def _serve(options: SandboxOptions, printer: SandboxPrinter, kubeconfig: Path) -
 def _read_objects(
     load: tuple[Path, ...], manifest_report: ManifestReport, example: str, *, is_empty: bool
 ) -> ManifestList:
-    from unmoor.sim.manifests.reader import read_manifests  # noqa: PLC0415
-
     if load and is_empty:
         raise click.UsageError("--empty and --load are mutually exclusive")
     if not load:
@@ -267,10 +268,6 @@ def _read_objects(
 
 def _load_catalog(dump: ManifestList, prices: str, *, keep_rest: bool) -> PricedCatalog:
     """Return the bundled catalog, adapted to the zones and nodes of ``dump`` if there is one."""
-    from unmoor.sim.manifests.recorded_cloud import build_catalog  # noqa: PLC0415
-    from unmoor.snapshot import pricing  # noqa: PLC0415 - heavy
-    from unmoor.snapshot.instance_types import PriceSource  # noqa: PLC0415
-
     if dump:
         catalog, warning = build_catalog(dump, PriceSource(prices, keep_rest=keep_rest))
     else:
@@ -280,9 +277,6 @@ def _load_catalog(dump: ManifestList, prices: str, *, keep_rest: bool) -> Priced
 
 
 def _choose_api(objects: ManifestList, requested: str | None, *, is_beside: bool) -> KarpenterApi:
-    from unmoor.model import kinds  # noqa: PLC0415
-    from unmoor.sim.manifests.reader import infer_api  # noqa: PLC0415
-
     if is_beside and requested == KarpenterApi.V1ALPHA5:
         raise click.UsageError("--mode beside needs Karpenter's v1 API: omit --api v1alpha5")
     api = KarpenterApi.V1 if is_beside else KarpenterApi(requested or infer_api(objects))
@@ -301,9 +295,6 @@ def _warn(message: str) -> None:
 
 
 def _add_instances(objects: ManifestList, cluster: str) -> ManifestList:
-    from unmoor.sim.manifests.instances import add_simulated_instances  # noqa: PLC0415
-    from unmoor.sim.manifests.reader import infer_api  # noqa: PLC0415
-
     all_objects, replaced = add_simulated_instances(objects, cluster=cluster)
     for cloud, count in sorted(replaced.items()):
         node_claims = pluralize(count, infer_api(objects).terms.claim_noun)
@@ -313,8 +304,6 @@ def _add_instances(objects: ManifestList, cluster: str) -> ManifestList:
 
 
 def _warn_about_setup(options: SandboxOptions) -> None:
-    from unmoor.model import names  # noqa: PLC0415
-
     if options.has_karpenter:
         if options.speed != 1:
             _warn(
@@ -335,9 +324,6 @@ def _warn_about_setup(options: SandboxOptions) -> None:
 
 
 def _parse_faults(value: str | None, controller_off_flag: str) -> tuple[str, ...]:
-    from unmoor.model import names  # noqa: PLC0415
-    from unmoor.sim import fault_catalog  # noqa: PLC0415
-
     if value is None:
         return ()
     requested = [name.strip() for name in value.split(",") if name.strip()]
@@ -367,8 +353,6 @@ def _parse_faults(value: str | None, controller_off_flag: str) -> tuple[str, ...
 
 
 def _print_faults() -> None:
-    from unmoor.sim import fault_catalog  # noqa: PLC0415
-
     width = max(map(len, fault_catalog.FAULT_DESCRIPTIONS))
     for name, description in fault_catalog.FAULT_DESCRIPTIONS.items():
         terminal.echo(f"  {name:<{width}}  {description}")
@@ -379,8 +363,6 @@ def _print_faults() -> None:
 
 
 def _make_printer(output: str, mode: str, prices: str) -> SandboxPrinter:
-    from rich.console import Console  # noqa: PLC0415
-
     if output == "json":
         return _JsonPrinter()
     return _TextPrinter(Console(highlight=False), mode, prices)
@@ -440,8 +422,6 @@ class _JsonPrinter:
         self._print("down", summary)
 
     def _print(self, event: str, payload: Any, **extra: str) -> None:
-        from msgspec import to_builtins  # noqa: PLC0415
-
         fields: dict[str, Any] = to_builtins(payload, enc_hook=str)
         cost = fields.pop("cost", {})
         print_json({"event": event, **fields, **cost, **extra})
@@ -489,8 +469,6 @@ class _TextPrinter:
         echo("Press Ctrl-C to stop. Events follow (negative times are from startup):\n")
 
     def print_entry(self, entry: TimelineEntry, at: datetime) -> None:
-        from unmoor.sim.cli import timeline_format  # noqa: PLC0415
-
         del at
         timeline_format.print_entry(self._console, entry)
 

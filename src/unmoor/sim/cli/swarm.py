@@ -4,8 +4,6 @@ Each seed is one simulation in virtual time, run in a process pool. Output is in
 independent of the host, so two runs can be diffed.
 """
 
-from __future__ import annotations
-
 import gc
 import hashlib
 import os
@@ -17,7 +15,7 @@ from concurrent.futures import Executor, Future, ProcessPoolExecutor
 from concurrent.futures.process import BrokenProcessPool
 from contextlib import contextmanager
 from traceback import format_exc
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import click
 
@@ -25,9 +23,14 @@ from unmoor.app.cli.options import CliCommand, FiniteRange, output_option
 from unmoor.errors import Failure
 from unmoor.model.formatting import pluralize
 from unmoor.reports.render.json_output import print_json
-
-if TYPE_CHECKING:
-    from unmoor.sim.swarm.runner import SeedResult
+lazy from unmoor.app.observability.logging import configure_logging
+lazy from unmoor.cloud.catalog.instance_types import ec2_types
+lazy from unmoor.cloud.simulated.provider import SimulatedCloud
+lazy from unmoor.sim.invariants.tally import Tally
+lazy from unmoor.sim.swarm import coverage
+lazy from unmoor.sim.swarm.beside.runner import is_beside, run_beside_seed
+lazy from unmoor.sim.swarm.runner import SeedResult, run_seed
+lazy from unmoor.sim.swarm.shutdown.runner import run_shutdown_seed
 
 MAX_SEEDS = 1_000_000
 """A larger range is almost certainly a typo."""
@@ -118,8 +121,6 @@ def swarm(
     invariant's outcome: no workload went down needlessly (availability), every limit held (limits),
     or every wait ended (progress).
     """
-    from unmoor.sim.invariants.tally import Tally  # noqa: PLC0415  # keeps --help fast
-
     tally = Tally()
     digest = hashlib.sha256()
     failed: list[int] = []
@@ -161,14 +162,10 @@ def swarm(
 
 
 def _format_coverage(covered: Mapping[str, int], *, shutdowns: bool) -> Iterator[str]:
-    from unmoor.sim.swarm import coverage  # noqa: PLC0415  # keeps --help fast
-
     yield from coverage.format_coverage(covered, shutdowns=shutdowns)
 
 
 def _require_full_coverage(covered: Mapping[str, int], *, shutdowns: bool) -> None:
-    from unmoor.sim.swarm import coverage  # noqa: PLC0415  # keeps --help fast
-
     if missing := coverage.uncovered_points(covered, shutdowns=shutdowns):
         file = "sim/swarm/shutdown/scenario.py" if shutdowns else "sim/swarm/scenario.py"
         remedy = f"run more seeds, or raise the probability in {file}"
@@ -192,13 +189,6 @@ def _run_seeds(seeds: range, hours: float, jobs: int, *, shutdowns: bool) -> Ite
 
 def _simulate_seed(seed: int, hours: float, *, shutdowns: bool) -> SeedResult:
     """Simulate one seed, usually in a worker process. A crash is returned as a failed result."""
-    from unmoor.app.observability.logging import configure_logging  # noqa: PLC0415  # keeps --help fast
-    from unmoor.cloud.catalog.instance_types import ec2_types  # noqa: PLC0415
-    from unmoor.cloud.simulated.provider import SimulatedCloud  # noqa: PLC0415
-    from unmoor.sim.swarm.beside.runner import is_beside, run_beside_seed  # noqa: PLC0415
-    from unmoor.sim.swarm.runner import SeedResult, run_seed  # noqa: PLC0415
-    from unmoor.sim.swarm.shutdown.runner import run_shutdown_seed  # noqa: PLC0415
-
     # The controller's warnings are already in the trace.
     configure_logging(level="error", log_format="text")
     types = {instance_type.name: instance_type for instance_type in ec2_types()}

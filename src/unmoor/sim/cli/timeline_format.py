@@ -1,18 +1,12 @@
 """Formats timeline entries for ``unmoor demo`` and ``unmoor sim up``."""
 
-from __future__ import annotations
-
 import textwrap
-from typing import TYPE_CHECKING
 
 from rich.text import Text
+lazy from rich.console import Console
 
 from unmoor.model.formatting import escape_unprintable
-
-if TYPE_CHECKING:
-    from rich.console import Console
-
-    from unmoor.sim.demo.timeline import TimelineEntry
+lazy from unmoor.sim.demo.timeline import TimelineEntry
 
 STYLES = {
     "you": "bold magenta",

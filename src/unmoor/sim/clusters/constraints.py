@@ -6,8 +6,6 @@ They cover resource requests and priority, inter-pod constraints and node constr
 creation, with the same meaning.
 """
 
-from __future__ import annotations
-
 from unmoor.model import kinds, names, resources
 from unmoor.model.core.meta import JSON
 from unmoor.model.core.node_selector import FIELD_NAME

@@ -4,8 +4,6 @@ Three variants alternate: one tolerates every taint, one has only the controller
 tolerations, and one selects a subset of nodes.
 """
 
-from __future__ import annotations
-
 from unmoor.model import kinds, names
 from unmoor.model.core.meta import JSON
 from unmoor.model.core.node_selector import FIELD_NAME

@@ -6,10 +6,7 @@ owners; otherwise a live controller would create pods with the same names. The o
 on the profile, the instance types and the bundled data.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
-from typing import TypeAlias
 
 from unmoor.model import kinds
 from unmoor.model.cloudprovider.types import InstanceType
@@ -35,7 +32,7 @@ MAX_PEAK_FACTOR = 4.0
 """Caps the ratio of peak replicas to final replicas."""
 SUFFIX_CHARS = 5
 
-WorkloadSizes: TypeAlias = list[tuple[PodSize, int]]
+type WorkloadSizes = list[tuple[PodSize, int]]
 """(pod size, replicas) of each app."""
 
 

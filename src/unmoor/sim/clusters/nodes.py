@@ -5,8 +5,6 @@ have a startup taint or a temporary one such as not-ready. In-flight Machines ha
 every second one is launched.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Sequence
 from random import Random
 from typing import Any

@@ -3,8 +3,6 @@
 UIDs derive from names and timestamps are fixed, so an object has the same bytes in every process.
 """
 
-from __future__ import annotations
-
 import uuid
 from collections.abc import Sequence
 from typing import Any

@@ -10,12 +10,10 @@ constraints, and ignores preferences. Requests are overestimated, so a pod that 
 any scheduler.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Sequence
 from math import ceil
 from random import Random
-from typing import NamedTuple, TypeAlias
+from typing import NamedTuple
 
 import msgspec
 
@@ -38,7 +36,7 @@ NODE_SAMPLE_SIZE = 4
 """Nodes sampled before falling back to a full scan."""
 ANY_ADDRESS = ("", "0.0.0.0")  # noqa: S104  # only compared, never bound
 
-HostPortKey: TypeAlias = tuple[str, str, int]
+type HostPortKey = tuple[str, str, int]
 """(address, protocol, number)."""
 
 

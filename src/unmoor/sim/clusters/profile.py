@@ -5,8 +5,6 @@ Counts round up, so every feature with a nonzero share occurs. Each feature has 
 generator, so changing one share does not affect the draws for another.
 """
 
-from __future__ import annotations
-
 from enum import StrEnum
 from math import ceil
 from random import Random

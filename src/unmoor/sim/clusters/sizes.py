@@ -4,8 +4,6 @@ They are drawn from histograms of public data, loaded lazily. ``data/histograms.
 sources.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from functools import cache
 from importlib import resources as files

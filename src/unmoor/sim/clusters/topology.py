@@ -4,8 +4,6 @@ All pods of an app are identical, so the apps that a constraint selects are comp
 Required spread, affinity and anti-affinity are enforced; preferences are ignored.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterable, Sequence
 

@@ -4,8 +4,6 @@ The generator writes v1alpha5, whose output for a given seed is released. Transl
 versions the same nodes and pods.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 from typing import Any
 

@@ -4,8 +4,6 @@ A PVC is bound to a zonal volume if its pod runs. PVCs of the ``VOLUME_BOUND`` f
 even if the pod is pending.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from unmoor.model import kinds, names

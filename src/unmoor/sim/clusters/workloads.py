@@ -4,10 +4,8 @@ A workload, or app, starts with only a name, namespace, labels, size and replica
 ``assign_features`` then adds each feature to the fraction of apps that the profile specifies.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping, Sequence
-from typing import Any, TypeAlias
+from typing import Any
 
 import msgspec
 
@@ -100,7 +98,7 @@ class GenerationContext(msgspec.Struct, frozen=True, kw_only=True):
         return others[variant % len(others)] if others else app
 
 
-Mutator: TypeAlias = Callable[[GeneratedApp, int, GenerationContext], None]
+type Mutator = Callable[[GeneratedApp, int, GenerationContext], None]
 """Adds a feature to an app. The integer selects a variant of the feature; it starts at a random
 value and goes up by one for each app.
 """

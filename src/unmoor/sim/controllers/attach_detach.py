@@ -9,8 +9,6 @@ It does not simulate non-CSI plugins, CSIDriver objects, and waiting for a pendi
 detach.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Collection
 from typing import Any, ClassVar

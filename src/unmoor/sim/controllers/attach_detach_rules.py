@@ -3,8 +3,6 @@
 Times are monotonic seconds passed in by the caller.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection
 from enum import StrEnum
 

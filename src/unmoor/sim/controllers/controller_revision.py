@@ -5,8 +5,6 @@ its pods count as current, so a cluster loaded without revisions keeps its pods.
 never pruned (the real controllers keep ten).
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import Any
 

@@ -7,8 +7,6 @@ controller did not create.
 It does not simulate driver errors and the finalizer on the PersistentVolume.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable
 from typing import Any, ClassVar

@@ -5,8 +5,6 @@ a drain skips these pods. After a template change, pods are deleted as ``maxUnav
 there is no surge. Of several pods on a node, only the oldest is kept.
 """
 
-from __future__ import annotations
-
 from typing import Any, ClassVar
 
 import msgspec

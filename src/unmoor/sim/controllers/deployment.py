@@ -6,8 +6,6 @@ while the old ones shrink within ``maxUnavailable``, unready pods first. Each sy
 It does not simulate progress deadlines and proportional scaling.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Sequence
 from typing import Any, ClassVar, NamedTuple

@@ -6,8 +6,6 @@ devices are allocated, and those for extended resources once a pod has had one. 
 fails on a device keeps its pod from every node.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from itertools import chain
 from typing import Any

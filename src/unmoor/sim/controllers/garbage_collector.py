@@ -8,8 +8,6 @@ references.
 The graph can be stale, so each action is decided on a live read and carries the UID.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections import deque
 from collections.abc import Iterable, Iterator, Sequence

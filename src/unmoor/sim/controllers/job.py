@@ -8,8 +8,6 @@ memory. Pods finish according to the kubelet's ``run-seconds`` annotation, and a
 in place.
 """
 
-from __future__ import annotations
-
 from math import inf
 from typing import Any, ClassVar, NamedTuple
 

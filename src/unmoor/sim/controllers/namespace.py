@@ -4,8 +4,6 @@ Everything in it is deleted, honouring grace periods and finalizers. The ``kuber
 removed once nothing is left. Namespace conditions are not written.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable
 from typing import Any, ClassVar
 

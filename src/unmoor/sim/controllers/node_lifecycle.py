@@ -8,8 +8,6 @@ Leases are not watched. Each is read when it would expire, which detects failure
 outage handling and its reduced eviction rate are not simulated.
 """
 
-from __future__ import annotations
-
 from datetime import datetime
 from typing import Any, ClassVar
 

@@ -7,8 +7,6 @@ or has no scale, the sync fails: no disruption is allowed, and the rest of the s
 is.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from datetime import timedelta
 from typing import Any, ClassVar

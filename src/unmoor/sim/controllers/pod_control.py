@@ -3,8 +3,6 @@
 Templates are read from the API, because the cache keeps only the fields that unmoor uses.
 """
 
-from __future__ import annotations
-
 import hashlib
 from collections.abc import Iterable
 from typing import Any, ClassVar

@@ -7,8 +7,6 @@ Orphans are deleted as soon as their node has been missing for the quarantine pe
 earliest that Kubernetes would.
 """
 
-from __future__ import annotations
-
 from typing import Any, ClassVar
 
 from unmoor.model.core.pod import Pod

@@ -3,8 +3,6 @@
 Tolerations are ignored here: they only affect whether a deletion starts.
 """
 
-from __future__ import annotations
-
 import heapq
 from collections.abc import Collection
 from datetime import datetime

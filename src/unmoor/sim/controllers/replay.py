@@ -9,8 +9,6 @@ It does not simulate rollouts, Job completion, volume attachment and owner statu
 condition of a ReplicaSet whose pods are refused.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable, Sequence
 from contextlib import suppress

@@ -9,8 +9,6 @@ It does not simulate preemption, volumes still attached after their pods are gon
 for Services and ReplicationControllers, image locality, and percentageOfNodesToScore.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable
 from typing import Any, ClassVar

@@ -14,8 +14,6 @@ It does not simulate the claim retention policy. A deleted claim is only recreat
 pod.
 """
 
-from __future__ import annotations
-
 from http import HTTPStatus
 from typing import ClassVar
 

@@ -11,8 +11,6 @@ pre-provisioned volumes, two claims for one volume, classes without a provisione
 deletion.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import Any, ClassVar
 

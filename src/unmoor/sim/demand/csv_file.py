@@ -5,8 +5,6 @@ columns, totals, and rows in any order. An empty count is a gap. A value with tw
 rejected.
 """
 
-from __future__ import annotations
-
 import csv
 import re
 import unicodedata

@@ -1,7 +1,5 @@
 """Reads the desired replicas of Deployments and StatefulSets from Prometheus."""
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Callable
 from math import ceil

@@ -1,7 +1,5 @@
 """Collects samples of replica counts, and keeps only their changes and what is wrong with them."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 from datetime import UTC, datetime
 from math import inf

@@ -1,7 +1,5 @@
 """Parses a column of times, as exports and spreadsheets write them. The default zone is UTC."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping
 from contextlib import suppress

@@ -4,8 +4,6 @@ It runs ``examples/beside`` under the simulator's model of Karpenter. The handov
 ``unmoor adopt`` and ``unmoor release``.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager

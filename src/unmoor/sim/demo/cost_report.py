@@ -4,8 +4,6 @@ An instance with an unknown price is never treated as free: it is excluded from 
 separately.
 """
 
-from __future__ import annotations
-
 import msgspec
 
 from unmoor.model.formatting import (

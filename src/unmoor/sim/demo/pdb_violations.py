@@ -1,7 +1,5 @@
 """Detects PDB violations independently of both unmoor and the API server."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from unmoor.model import kinds

@@ -4,8 +4,6 @@ The stages are startup, deletion of the busiest node, removal of empty nodes, sc
 consolidation, image drift, a spot interruption, an expiration, and the final checks.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections import Counter
 from collections.abc import Callable

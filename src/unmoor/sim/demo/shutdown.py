@@ -4,8 +4,6 @@ It runs ``examples/shutdown`` in a separate cluster. Except for the user's actio
 entry reports a change observed in the API.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from typing import Any
 

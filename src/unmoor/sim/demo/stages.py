@@ -5,8 +5,6 @@ The annotation ``sim.unmoor.dev/evening-replicas`` gives a Deployment's size aft
 family.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable, Sequence
 

@@ -4,8 +4,6 @@ It observes changes in the store and the records of the controller's steps, and 
 the final summary.
 """
 
-from __future__ import annotations
-
 import math
 import re
 from collections import Counter

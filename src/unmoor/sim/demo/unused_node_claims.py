@@ -3,8 +3,6 @@
 Deleted objects are dropped, except for the names of NodeClaims that never ran a pod.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping, Sized
 
 from unmoor.model.core.meta import Key

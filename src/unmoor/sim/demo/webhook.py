@@ -3,8 +3,6 @@
 Its cluster has two fixed nodes, and neither Karpenter nor a cloud.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from contextlib import suppress

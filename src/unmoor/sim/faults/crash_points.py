@@ -6,17 +6,12 @@ before the response reaches the process. No later call gets through. The owner o
 notified and must end it.
 """
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator, Awaitable, Callable
 from enum import Enum
-from typing import TypeVar
 
 from unmoor.model.kinds import Resource
 from unmoor.runtime.middleware import ApiCall, ApiMiddleware, collection_call
 from unmoor.runtime.ports import ALL, Api, PortError, Query, Unreachable, WatchEvent
-
-T = TypeVar("T")
 
 
 def _ignore_call(_call: ApiCall) -> None: ...
@@ -44,7 +39,7 @@ class ApiGate(ApiMiddleware):
         """Block all further requests and responses."""
         self.is_closed = True
 
-    async def watch(
+    async def watch[T](
         self, resource: Resource[T], query: Query = ALL, *, since: str
     ) -> AsyncIterator[WatchEvent[T]]:
         self._admit(collection_call("watch", resource, query))
@@ -53,7 +48,7 @@ class ApiGate(ApiMiddleware):
                 raise Unreachable("the API connection is closed")
             yield event
 
-    async def _intercept(self, call: ApiCall, send: Callable[[], Awaitable[T]]) -> T:
+    async def _intercept[T](self, call: ApiCall, send: Callable[[], Awaitable[T]]) -> T:
         self._admit(call)
         try:
             response = await send()

@@ -5,14 +5,11 @@ a launch error with ``keeps_token`` may have created an instance. A call whose r
 take effect. When a watch is cut, the next watch replays the missed events.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections import Counter
 from collections.abc import AsyncIterator, Awaitable, Callable
 from math import inf
 from random import Random
-from typing import TypeAlias, TypeVar
 
 import msgspec
 
@@ -41,9 +38,7 @@ from unmoor.runtime.ports import (
 )
 from unmoor.sim.controller import Seconds
 
-T = TypeVar("T")
-
-Ratio: TypeAlias = tuple[int, int]
+type Ratio = tuple[int, int]
 """A probability as (numerator, denominator)."""
 NEVER: Ratio = (0, 1)
 ALWAYS: Ratio = (1, 1)
@@ -161,7 +156,7 @@ class FaultyApi(ApiMiddleware):
     def enable_faults(self) -> None:
         self._sampler.is_disabled = False
 
-    async def watch(
+    async def watch[T](
         self, resource: Resource[T], query: Query = ALL, *, since: str
     ) -> AsyncIterator[WatchEvent[T]]:
         """Watch with expired, cut, late or hung streams, but without gaps or reordering."""
@@ -202,7 +197,7 @@ class FaultyApi(ApiMiddleware):
             self._hung_watches -= 1
             self._hung_until = self._sampler.clock.now().mono
 
-    async def _intercept(self, call: ApiCall, send: Callable[[], Awaitable[T]]) -> T:
+    async def _intercept[T](self, call: ApiCall, send: Callable[[], Awaitable[T]]) -> T:
         sampler, faults = self._sampler, self.faults
         if sampler.should_inject("slow", faults.slow):
             await sampler.delay(faults.slow_s)
@@ -359,7 +354,7 @@ class FaultyCloud:
             until = self._sampler.clock.now().mono + self._sampler.rng.uniform(*self.faults.lag_s)
             self._stale_entries[provider_id] = (until, stale)
 
-    async def _through(self, call: Callable[[], Awaitable[T]], *, may_fail: bool = True) -> T:
+    async def _through[T](self, call: Callable[[], Awaitable[T]], *, may_fail: bool = True) -> T:
         sampler, faults = self._sampler, self.faults
         if sampler.should_inject("slow", faults.slow):
             await sampler.delay(faults.slow_s)
@@ -375,7 +370,7 @@ class FaultyCloud:
         return await _call_or_lose_response(call, is_lost=is_lost)
 
 
-async def _call_or_lose_response(call: Callable[[], Awaitable[T]], *, is_lost: bool) -> T:
+async def _call_or_lose_response[T](call: Callable[[], Awaitable[T]], *, is_lost: bool) -> T:
     """Make the call. If ``is_lost``, raise Unreachable instead of returning its result or error."""
     if not is_lost:
         return await call()

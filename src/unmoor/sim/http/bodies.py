@@ -4,8 +4,6 @@ Size and depth are limited as in kube-apiserver. Values that JSON cannot represe
 lone surrogates) never reach the server.
 """
 
-from __future__ import annotations
-
 import re
 from typing import Any
 
@@ -181,7 +179,7 @@ def find_duplicate_fields(body: bytes, media: str) -> tuple[str, ...]:
         if len(msgspec.json.encode(value)) == len(body.strip()):
             return ()  # A duplicate would make the body longer than its re-encoding.
         return type_errors.parse_with_duplicates(body)[1]
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         return ()
 
 

@@ -3,8 +3,6 @@
 The catalog is rebuilt whenever the served kinds change, so it includes kinds added by CRDs.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Any
 

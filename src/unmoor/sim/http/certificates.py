@@ -4,20 +4,18 @@ The serving key is written only to a temporary directory that is removed before 
 ``cryptography`` is slow to load, so it is imported lazily.
 """
 
-from __future__ import annotations
-
 import ipaddress
 import ssl
 import tempfile
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import msgspec
-
-if TYPE_CHECKING:
-    from cryptography import x509
-    from cryptography.hazmat.primitives.asymmetric import ec
+lazy from cryptography import x509
+lazy from cryptography.hazmat.primitives import hashes, serialization
+lazy from cryptography.hazmat.primitives.asymmetric import ec
+lazy from cryptography.x509.oid import NameOID
 
 VALIDITY = timedelta(days=3650)
 ADMIN_USER = "unmoor-admin"
@@ -54,10 +52,6 @@ class Certificates(msgspec.Struct, frozen=True):
 
 
 def generate(hosts: tuple[str, ...], now: datetime) -> Certificates:
-    from cryptography import x509  # noqa: PLC0415 - heavy
-    from cryptography.hazmat.primitives.asymmetric import ec  # noqa: PLC0415
-    from cryptography.x509.oid import NameOID  # noqa: PLC0415
-
     ca_key = ec.generate_private_key(ec.SECP256R1())
     ca_name = x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, "unmoor simulation")])
     key_usage = x509.KeyUsage(
@@ -97,9 +91,6 @@ class _Signer:
     def issue_key_pair(
         self, subject: x509.Name, extensions: tuple[tuple[x509.ExtensionType, bool], ...]
     ) -> KeyPair:
-        from cryptography.hazmat.primitives import serialization  # noqa: PLC0415
-        from cryptography.hazmat.primitives.asymmetric import ec  # noqa: PLC0415
-
         key = ec.generate_private_key(ec.SECP256R1())
         pem = key.private_bytes(
             serialization.Encoding.PEM,
@@ -114,9 +105,6 @@ class _Signer:
         key: ec.EllipticCurvePublicKey,
         extensions: tuple[tuple[x509.ExtensionType, bool], ...],
     ) -> x509.Certificate:
-        from cryptography import x509  # noqa: PLC0415
-        from cryptography.hazmat.primitives import hashes  # noqa: PLC0415
-
         builder = (
             x509.CertificateBuilder()
             .subject_name(subject)
@@ -137,14 +125,10 @@ class _Signer:
 
 
 def _to_pem(certificate: x509.Certificate) -> str:
-    from cryptography.hazmat.primitives import serialization  # noqa: PLC0415
-
     return certificate.public_bytes(serialization.Encoding.PEM).decode()
 
 
 def _to_san(name: str) -> Any:
-    from cryptography import x509  # noqa: PLC0415
-
     try:
         return x509.IPAddress(ipaddress.ip_address(name))
     except ValueError:

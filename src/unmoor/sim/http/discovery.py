@@ -1,7 +1,5 @@
 """API discovery, in both the legacy and the aggregated format."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Converts events between the stored core ``v1`` and ``events.k8s.io/v1``."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from unmoor.model.core.label_selector import parse_fields

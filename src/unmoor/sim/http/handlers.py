@@ -1,7 +1,5 @@
 """REST handlers: decode the request, call the API server and encode the response."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from aiohttp import web

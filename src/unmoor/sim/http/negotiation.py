@@ -1,7 +1,5 @@
 """Content negotiation from the Accept header."""
 
-from __future__ import annotations
-
 from typing import Any, Literal
 
 import msgspec

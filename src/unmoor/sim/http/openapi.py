@@ -4,8 +4,6 @@ Built-in kinds use kube-apiserver's schemas without descriptions; custom kinds u
 documents are for clients only and play no part in validation.
 """
 
-from __future__ import annotations
-
 import hashlib
 from collections.abc import Iterator
 from functools import lru_cache

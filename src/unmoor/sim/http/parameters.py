@@ -1,7 +1,5 @@
 """Parses and validates query parameters into list, write and delete options."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping
 from typing import Any

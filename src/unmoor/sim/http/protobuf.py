@@ -4,14 +4,12 @@ Go clients send built-in kinds as protobuf. The message table is generated from 
 types, and unknown fields are skipped. Responses are always JSON, which these clients accept.
 """
 
-from __future__ import annotations
-
 import base64
 from collections.abc import Callable, Iterator
 from datetime import UTC, datetime, timedelta
 from functools import lru_cache
 from importlib import resources
-from typing import Any, TypeAlias
+from typing import Any
 
 import msgspec
 
@@ -25,11 +23,11 @@ _ZERO_TIME_SECONDS = -62_135_596_800
 _MAX_SECONDS = 253_402_300_800  # the year 10,000
 _DELETE_OPTIONS = "DeleteOptions"
 
-FieldDescriptor: TypeAlias = tuple[str, str, str]
+type FieldDescriptor = tuple[str, str, str]
 """A field's JSON name, type and flags. Each flag is a letter: ``r`` for repeated, ``i`` for inline,
 ``o`` for omitted when empty and ``p`` for pointer.
 """
-WireValue: TypeAlias = int | bytes
+type WireValue = int | bytes
 
 
 class ProtobufDecodeError(ValueError):
@@ -189,7 +187,7 @@ def _read_raw_json(raw: WireValue) -> Any:
         return None
     try:
         return msgspec.json.decode(text)
-    except (msgspec.MsgspecError, RecursionError):
+    except msgspec.MsgspecError, RecursionError:
         raise ProtobufDecodeError("invalid embedded JSON") from None
 
 

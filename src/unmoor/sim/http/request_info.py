@@ -1,7 +1,5 @@
 """Resolves a request path to its resource, namespace, name and subresource."""
 
-from __future__ import annotations
-
 from urllib.parse import unquote
 
 import msgspec

@@ -1,7 +1,5 @@
 """Encodes objects, lists, tables and errors as HTTP responses."""
 
-from __future__ import annotations
-
 from datetime import datetime
 from typing import Any
 

@@ -3,8 +3,6 @@
 Every authenticated user is allowed to do everything.
 """
 
-from __future__ import annotations
-
 from typing import Any
 
 import msgspec

@@ -1,7 +1,5 @@
 """Routes authenticated requests to discovery, OpenAPI, reviews or the REST handlers."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 
 import msgspec

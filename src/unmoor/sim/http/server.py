@@ -4,9 +4,8 @@ Every request except a watch runs atomically against the current state. Invalid 
 Status with the reason.
 """
 
-from __future__ import annotations
-
 import asyncio
+import base64
 import hmac
 import secrets
 import ssl
@@ -242,6 +241,4 @@ def _get_peer_certificate(request: web.Request) -> Any:
 
 
 def _base64(text: str) -> str:
-    import base64  # noqa: PLC0415
-
     return base64.b64encode(text.encode()).decode()

@@ -4,8 +4,6 @@ Pending events are batched, and a slow client blocks only its own stream. An exp
 resourceVersion, or any error after the headers, is sent as an ERROR event.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from datetime import datetime

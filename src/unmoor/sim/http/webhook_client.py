@@ -1,7 +1,5 @@
 """Posts an AdmissionReview to the URL of a stored webhook."""
 
-from __future__ import annotations
-
 import ssl
 from base64 import b64decode
 

@@ -6,8 +6,6 @@ from all others. Only counts and a hash are kept; two runs with the same ``trace
 same writes.
 """
 
-from __future__ import annotations
-
 import hashlib
 from collections import Counter
 from collections.abc import Callable

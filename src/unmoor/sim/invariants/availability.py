@@ -1,7 +1,5 @@
 """The invariants that voluntary disruption leaves a replicated workload enough ready pods."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from math import ceil, inf
 

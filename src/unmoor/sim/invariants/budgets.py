@@ -1,7 +1,5 @@
 """Invariants for a NodePool's disruption budgets: when a command is created, and when it drains."""
 
-from __future__ import annotations
-
 import re
 from collections import Counter
 from collections.abc import Iterator

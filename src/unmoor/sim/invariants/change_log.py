@@ -5,8 +5,6 @@ relevant state. That state is the target node and, for a pod with topology const
 pods and their nodes. Recent changes to anything else are no excuse.
 """
 
-from __future__ import annotations
-
 from collections.abc import Hashable, Iterable
 from math import inf
 from typing import Any

@@ -4,8 +4,6 @@ A command has passed validation when its phase becomes ``Deleting``. The invaria
 validation saw every change older than ``staleness_s``, the maximum age of unmoor's cache.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterator
 from datetime import datetime

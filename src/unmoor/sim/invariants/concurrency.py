@@ -4,8 +4,6 @@ Each is checked when a Disruption is created, against the commands that its crea
 Reservations are checked again whenever the command gets a new plan.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 from math import inf
 

@@ -1,7 +1,5 @@
 """The invariants that consolidation lowers the bill, with or without commitments."""
 
-from __future__ import annotations
-
 import csv
 from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping

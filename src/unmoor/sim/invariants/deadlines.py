@@ -5,8 +5,6 @@ waited, is read from the server's true state, with no code of the policy. ``hold
 budgets, backoffs and circuit breakers which may also keep a node have a cause.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator
 from math import inf

@@ -1,7 +1,5 @@
 """The invariant that a Deployment surges if its own rolling update keeps all its replicas."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from math import inf
 

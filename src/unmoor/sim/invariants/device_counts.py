@@ -4,8 +4,6 @@ It shares no code with the resolution of claims. The swarm's selectors accept al
 every node of an instance type publishes the same number of them.
 """
 
-from __future__ import annotations
-
 import json
 from collections import Counter
 

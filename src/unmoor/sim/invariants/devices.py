@@ -4,8 +4,6 @@ It counts devices in raw objects, sharing no code with the policy. The swarm's s
 all its devices, so it only counts them.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from math import inf
 

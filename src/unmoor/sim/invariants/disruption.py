@@ -1,7 +1,5 @@
 """Invariants for voluntary disruption: protection and workload cooldown."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from math import inf
 

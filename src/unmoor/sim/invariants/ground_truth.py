@@ -7,8 +7,6 @@ margins excuse only what an unmoor process cannot know.
 The checks name kinds and conditions as v1 does. On v1alpha5, the queries and ``kind_of`` translate.
 """
 
-from __future__ import annotations
-
 import json
 from collections import Counter
 from collections.abc import Callable, Iterator, Mapping

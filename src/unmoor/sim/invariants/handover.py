@@ -1,7 +1,5 @@
 """Invariants for running beside Karpenter. They share no code with the policy that they check."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from itertools import pairwise
 from math import inf

@@ -4,8 +4,6 @@ Unlike ``holds``, this is checked on every step, also while faults are injected.
 justify a hold is the policy's decision. A hold is reported only if no recent failure explains it.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterator
 from math import inf

@@ -5,8 +5,6 @@ true state, with no code of the policy. A hold that only time can end, such as a
 budget's window, has no such cause: it must end within ``MAX_HOLD_S``.
 """
 
-from __future__ import annotations
-
 from unmoor.model.core.meta import JSON, Ref
 from unmoor.runtime.trace import StepRecord
 from unmoor.sim.invariants.budgets import list_effective_budgets

@@ -4,8 +4,6 @@ Each property yields what has not converged yet. Cases that only a user can reso
 each exemption is stated.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from math import inf
 

@@ -3,8 +3,6 @@
 The simulated provisioner ties a volume to a node only by its hostname, so no other key is read.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from unmoor.model import names

@@ -3,8 +3,6 @@
 A command whose method is not listed here is a violation.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable
 from math import inf
 

@@ -11,13 +11,10 @@ A nomination is not checked if the state that it depends on changed shortly befo
 ``change_log``).
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from itertools import chain
 from math import inf
-from types import MappingProxyType
 from typing import Any
 
 import msgspec
@@ -354,7 +351,7 @@ class InfeasibleNomination(msgspec.Struct, frozen=True):
 def find_infeasible(
     truth: GroundTruth,
     targets: PodsByTarget,
-    failed: Mapping[str, JSON] = MappingProxyType({}),
+    failed: Mapping[str, JSON] = frozendict(),
     devices: DeviceCounts | None = None,
     without: Collection[str] = (),
 ) -> Iterator[InfeasibleNomination]:

@@ -11,8 +11,6 @@ not repeat the conditions of a decision or read the text of a message. Test thos
 ``tests/policy/``.
 """
 
-from __future__ import annotations
-
 AVAILABILITY = (
     "a-claim-is-deleted-after-its-drain",
     "a-deployment-surges-by-default",

@@ -3,8 +3,6 @@
 Those of budgets, windows, paces, domains and last replicas cover these evictions too.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from math import inf
 

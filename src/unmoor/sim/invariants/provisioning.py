@@ -3,8 +3,6 @@
 The checks excuse what unmoor cannot know yet because a watch hangs or another process has acted.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 import msgspec

@@ -1,7 +1,5 @@
 """Invariant: repair takes only a node that is due, one per pool, and none in a wide outage."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator
 from datetime import datetime

@@ -1,7 +1,5 @@
 """Invariants for the replacement NodeClaims of disruption commands."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from unmoor.model import names

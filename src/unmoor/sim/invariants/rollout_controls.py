@@ -4,8 +4,6 @@ They read the annotations in the form in which the swarm writes them, and find d
 nodes' labels, with no code of the policy.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator
 from datetime import datetime

@@ -1,7 +1,5 @@
 """What a pool's rollout deadline permits, read from the server's true state."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from datetime import datetime, timedelta
 from math import inf

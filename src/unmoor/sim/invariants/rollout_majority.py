@@ -4,8 +4,6 @@ It judges by what happened to the members. No method, setting, PDB, toleration o
 exempts a drain, so it also finds an exception of the policy that is too wide.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Iterator
 from math import inf

@@ -1,7 +1,5 @@
 """The invariant that voluntary disruption destroys no work that would not run again."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from unmoor.model import names

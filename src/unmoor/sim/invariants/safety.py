@@ -7,8 +7,6 @@ Only what cannot be known is tolerated: a process sees a pod later than the serv
 (``watch_lag_s``), and its wall clock can be wrong (``skew_s``).
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator
 from functools import partial

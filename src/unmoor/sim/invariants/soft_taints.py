@@ -3,8 +3,6 @@
 They are checked at each write that taints a node, and again once the cluster is at rest.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from math import inf
 

@@ -4,10 +4,7 @@ The reference scheduler runs on the server's true state. A violation is therefor
 that uses the scheduling simulation; the reference scheduler itself is tested in tests/engine.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Mapping
-from types import MappingProxyType
 
 import msgspec
 
@@ -172,7 +169,7 @@ def build_true_state(
     pods: Iterable[Pod],
     without: Iterable[str] = (),
     late: Iterable[str] = (),
-    overrides: Mapping[str, JSON] = MappingProxyType({}),
+    overrides: Mapping[str, JSON] = frozendict(),
     devices: DeviceCounts | None = None,
 ) -> ClusterState:
     """Build the true cluster state, with ``pods`` to be scheduled.

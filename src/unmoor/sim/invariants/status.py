@@ -4,8 +4,6 @@ The symptoms are derived from the server's raw objects, and timed by this module
 The status is read only when there is something to check, since that takes as long as many steps.
 """
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Iterator
 from datetime import datetime
 from math import inf

@@ -1,7 +1,5 @@
 """The invariants of surges."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from math import inf
 

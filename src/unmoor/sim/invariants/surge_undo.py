@@ -3,8 +3,6 @@
 It reads raw objects and shares no code with the policy or with the simulated controllers.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 from math import inf
 

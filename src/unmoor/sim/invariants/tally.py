@@ -5,8 +5,6 @@ it passed only because of what a process could not know yet, or if it could not 
 invariant that is never checked, or always excused, proves nothing.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 from enum import StrEnum
 

@@ -3,8 +3,6 @@
 It compares local clock readings, and shares no code with the policy's arithmetic on periods.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator
 from datetime import datetime, timedelta

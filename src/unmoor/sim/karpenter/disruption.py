@@ -6,8 +6,6 @@ command taints its nodes, launches their replacements, and deletes the NodeClaim
 initialized. Commands exist only in memory, so a restart removes their taints.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 from typing import NamedTuple
 

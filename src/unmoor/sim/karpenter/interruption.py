@@ -4,8 +4,6 @@ Karpenter publishes an event, avoids the offering and deletes the NodeClaim. No 
 the instance ends, so the drain evicts at once and does not wait for a replacement.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from unmoor.lifecycle.effects import Acknowledge, AnyEffect, Delete, MarkUnavailable, Publish

@@ -7,8 +7,6 @@ its ``consolidateAfter``. ``make soak`` compares the policy Balanced with real K
 just above and below its threshold.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Iterator, Sequence
 from functools import cached_property
 from typing import NamedTuple

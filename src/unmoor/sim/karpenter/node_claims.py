@@ -1,7 +1,5 @@
 """Marks NodeClaims as drifted, and deletes those that have expired or were never launched."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from unmoor.lifecycle.effects import Delete, patch_metadata

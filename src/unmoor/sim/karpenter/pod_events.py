@@ -4,8 +4,6 @@ A pod causes one when it is bound, when it begins to terminate, and when it exit
 Karpenter drops an event that comes within ten seconds of the recorded one.
 """
 
-from __future__ import annotations
-
 from datetime import datetime
 from typing import NamedTuple
 

@@ -1,7 +1,5 @@
 """The simulated Karpenter as a process: its controllers, its settings and its Lease."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Any
 

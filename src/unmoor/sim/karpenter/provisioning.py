@@ -1,7 +1,5 @@
 """Launches nodes for pending pods, and for the pods of nodes that Karpenter is removing."""
 
-from __future__ import annotations
-
 from math import inf
 
 from msgspec.structs import replace

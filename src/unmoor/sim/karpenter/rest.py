@@ -5,8 +5,6 @@ NodePool's spec changes, or five minutes have passed since the last such change.
 ``consolidateAfter`` and a PDB that recovers are not among them, so Karpenter misses brief openings.
 """
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 from unmoor.model import kinds

@@ -3,8 +3,6 @@
 The identity of the model's process also makes the drain skip pods that tolerate Karpenter's taint.
 """
 
-from __future__ import annotations
-
 from unmoor.lifecycle import instance_status
 from unmoor.lifecycle.step import Step
 from unmoor.lifecycle.termination import controller

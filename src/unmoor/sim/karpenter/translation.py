@@ -5,8 +5,6 @@ find marks that real Karpenter would never set. So the controllers see every Nod
 keep their state under annotations of the simulator, and take Karpenter's taint for their cordon.
 """
 
-from __future__ import annotations
-
 from typing import Any
 
 from msgspec.structs import replace

@@ -1,7 +1,5 @@
 """Exports a snapshot as plain JSON objects, to seed a simulated cluster."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import msgspec

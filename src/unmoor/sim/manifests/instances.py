@@ -5,8 +5,6 @@ ID of another cloud is replaced on the NodeClaim and its Node, so that the simul
 terminate it. NodeClaims that are not launched yet are left unchanged.
 """
 
-from __future__ import annotations
-
 import uuid
 from collections import Counter
 from typing import Any

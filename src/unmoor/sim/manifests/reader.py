@@ -6,14 +6,12 @@ a CRD in the input defines them. An object with a UID came from an API server, s
 is validated.
 """
 
-from __future__ import annotations
-
 import sys
 import unicodedata
 from collections import Counter
 from collections.abc import Iterator
 from pathlib import Path
-from typing import IO, Any, NoReturn, TypeAlias
+from typing import IO, Any, NoReturn
 
 import msgspec
 
@@ -31,7 +29,7 @@ from unmoor.sim.apiserver.passive_kinds import SERVED_KINDS
 from unmoor.sim.manifests import validation
 from unmoor.snapshot.sources import old_dumps
 
-ManifestList: TypeAlias = list[tuple[Ref, JSON]]
+type ManifestList = list[tuple[Ref, JSON]]
 
 SUFFIXES = (".yaml", ".yml", ".json")
 MAX_ERRORS_SHOWN = 5

@@ -1,10 +1,7 @@
 """The cloud account that loaded objects describe: its zones, instance types, images and subnets."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import suppress
-from typing import TypeVar
 
 import msgspec
 from msgspec.structs import replace
@@ -19,8 +16,6 @@ from unmoor.runtime.ports import Api
 from unmoor.sim.manifests.reader import ManifestList
 from unmoor.snapshot.instance_types import PriceSource
 from unmoor.snapshot.pricing import PricedCatalog
-
-T = TypeVar("T")
 
 _ACCOUNT_KEYS = {
     "images": account.IMAGES,
@@ -78,7 +73,7 @@ def _split_terms(terms: SelectorTerms) -> dict[str, object]:
     }
 
 
-def _decode(objects: ManifestList, resource: kinds.Resource[T]) -> Iterator[T]:
+def _decode[T](objects: ManifestList, resource: kinds.Resource[T]) -> Iterator[T]:
     """Skip invalid objects, which the API server reports when they are loaded."""
     for ref, body in objects:
         if ref.kind == resource.kind:

@@ -6,8 +6,6 @@ apply``. A Node without a simulated Instance is labelled so that it gets a simul
 Pods start as slowly as the dump shows, and those that are stuck stay so.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Iterator
 

@@ -4,8 +4,6 @@ Built-in kinds use kube-apiserver's schemas, and custom kinds their CRDs. An unk
 error: it is usually a typo, and an API server would silently drop it.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterable, Iterator
 from functools import cache

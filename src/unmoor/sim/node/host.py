@@ -7,14 +7,12 @@ A host is created only when a node is configured or shut down, either from Pytho
 - ``sim.unmoor.dev/shutdown``: one of ``ACTIONS``; applied and removed once the host has started
 """
 
-from __future__ import annotations
-
 import asyncio
 import math
 from collections import deque
 from collections.abc import Callable, Coroutine
 from random import Random
-from typing import Literal, TypeAlias
+from typing import Literal
 
 import yaml
 from msgspec.structs import replace
@@ -41,7 +39,7 @@ HALT_S = 2.0
 ACTION_POLL_S = 1.0
 MAX_LOG_LINES = 200
 
-Agent: TypeAlias = Callable[[Config, ShutdownPorts], Coroutine[None, None, None]]
+type Agent = Callable[[Config, ShutdownPorts], Coroutine[None, None, None]]
 """A shutdown manager that runs next to the kubelet instead of inside it. It supplies its own
 ``node`` and ``killer`` ports.
 """

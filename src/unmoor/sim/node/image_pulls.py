@@ -7,8 +7,6 @@ A node counts as having a pod's image if another pod of the same controller runs
 only one pull, since those of its other containers would follow after the burst.
 """
 
-from __future__ import annotations
-
 from unmoor.model.core.pod import Pod
 from unmoor.sim.controller import ControllerContext, Seconds
 

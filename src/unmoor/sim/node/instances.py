@@ -9,8 +9,6 @@ instance. For example:
 ``kubectl patch instance NAME --type merge -p '{"spec":{"poweredOff":true}}'``.
 """
 
-from __future__ import annotations
-
 from typing import Any, ClassVar
 
 import msgspec

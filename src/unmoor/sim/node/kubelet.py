@@ -11,8 +11,6 @@ from the pod's owners), ``run-seconds`` (time until the containers exit), ``exit
 failing starts are in ``pod_start`` and ``image_pulls``, and graceful node shutdown is in ``host``.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Iterable, Mapping
 from datetime import datetime

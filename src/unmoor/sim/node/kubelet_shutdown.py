@@ -5,8 +5,6 @@ kill is a request to the pod worker, which writes the statuses and retries failu
 deletes a pod.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Sequence
 from typing import Protocol

@@ -3,8 +3,6 @@
 They are pure functions, and a real API server accepts their output.
 """
 
-from __future__ import annotations
-
 from datetime import datetime
 from typing import Any
 

@@ -5,8 +5,6 @@ On a shutdown request it emits ``PrepareForShutdown``, waits until every delay l
 this and the real logind. Block locks, sleep and sessions are not simulated.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator, Callable
 from itertools import count

@@ -5,8 +5,6 @@ its controller, and from the Deployment of its ReplicaSet. Annotating an owner c
 it can stand for an image that has left its registry while the running pods go on serving.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from math import isfinite
 from typing import Any

@@ -3,8 +3,6 @@
 A pod keeps its resolved volumes even if its claim is deleted.
 """
 
-from __future__ import annotations
-
 from typing import Any
 
 from unmoor.model.core.meta import Key

@@ -6,8 +6,6 @@ deleted while it was down. Nodes without the controller-managed-attach-detach an
 nothing, and their pods do not wait.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any
 

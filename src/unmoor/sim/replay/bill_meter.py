@@ -1,7 +1,5 @@
 """Adds up the bill of a replay, given the cluster's Savings Plans and Reserved Instances."""
 
-from __future__ import annotations
-
 from datetime import datetime
 
 import msgspec

@@ -4,8 +4,6 @@ Which workload scales, when, and by a pod of which size never depends on what a 
 So runs with different settings or controllers see the same demand.
 """
 
-from __future__ import annotations
-
 from random import Random
 from typing import Any
 

@@ -7,11 +7,8 @@ A cleanup ends once the evictions pause for five minutes. After the first half h
 once five minutes have no higher rate of evictions than the rest of the replay.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_left
 from collections.abc import Iterable, Sequence
-from typing import TypeAlias
 
 import msgspec
 
@@ -20,7 +17,7 @@ from unmoor.model.moment import MINUTE
 QUIET_S = 5 * MINUTE
 BUSY_CLEANUP_S = 30 * MINUTE
 """A busy cluster is never quiet. After this time, a steady rate of evictions is enough."""
-Totals: TypeAlias = Sequence[Sequence[float]]
+type Totals = Sequence[Sequence[float]]
 """Pairs of seconds and a running total, in the order of time."""
 
 

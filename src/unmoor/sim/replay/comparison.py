@@ -6,8 +6,6 @@ Karpenter's replays release every pool, and unmoor's adopts them all. ``--expect
 replay, and the exit code does not depend on the winner.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from functools import partial

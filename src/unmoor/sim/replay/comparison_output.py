@@ -1,7 +1,5 @@
 """Renders the comparison of unmoor with the model of Karpenter as text, Markdown or HTML."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from importlib.resources import files
 from string import Template
@@ -154,7 +152,9 @@ def _format_text_table(rows: Sequence[Sequence[str]]) -> Iterator[str]:
     for full_name, *values, last in rows:
         *first_lines, name = wrap(full_name, widths[0], subsequent_indent="  ")
         yield from first_lines
-        yield "  ".join((name.ljust(widths[0]), *map(str.rjust, values, widths[1:]), last)).rstrip()
+        yield "  ".join(
+            (name.ljust(widths[0]), *map(str.rjust, values, widths[1:], strict=False), last)
+        ).rstrip()
     yield ""
 
 

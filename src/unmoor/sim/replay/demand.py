@@ -10,8 +10,6 @@ If two Prometheus series of a workload disagree for ten minutes, the replay stop
 labels in which they differ.
 """
 
-from __future__ import annotations
-
 from collections import Counter, defaultdict
 from collections.abc import Iterator
 from contextlib import suppress

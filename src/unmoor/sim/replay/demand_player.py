@@ -1,7 +1,5 @@
 """Scales the workloads of a restored cluster to their recorded replica counts."""
 
-from __future__ import annotations
-
 import itertools
 from collections import Counter
 

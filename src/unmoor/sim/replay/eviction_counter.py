@@ -1,7 +1,5 @@
 """Counts the pods that controllers remove, by the same rule for unmoor and for Karpenter."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Container, Mapping
 

@@ -1,7 +1,5 @@
 """Checks a replay report against ``--expect FILE``. Rejects expectations that cannot fail."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from fnmatch import filter as matching
 from math import inf

@@ -4,8 +4,6 @@ A snapshot marks every node of a pool as managed by a standalone unmoor. This un
 the edits of ``--set`` and what the snapshot has learned about the pools' node classes.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Iterator
 

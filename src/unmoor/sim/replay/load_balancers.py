@@ -5,8 +5,6 @@ that targets nodes therefore loses the pods of each node that it leaves out, or 
 register.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 from itertools import takewhile
 

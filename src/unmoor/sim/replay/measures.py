@@ -13,8 +13,6 @@
 The outages of an unfinished rollout still lose to smaller ones in a finished rollout.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Literal, NamedTuple
 

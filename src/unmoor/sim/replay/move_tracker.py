@@ -1,7 +1,5 @@
 """Follows evicted pods to their replacements, and to the nodes that were launched for those."""
 
-from __future__ import annotations
-
 from collections import defaultdict
 from typing import NamedTuple
 

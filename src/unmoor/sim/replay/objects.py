@@ -4,8 +4,6 @@ Missing owners and fields are filled in, so that the simulated controllers do no
 the objects.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 
 from unmoor.model import kinds, names

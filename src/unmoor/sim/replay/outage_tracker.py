@@ -1,7 +1,5 @@
 """Measures how long workloads are down, and which of them lose their majority."""
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Iterable
 from typing import NamedTuple

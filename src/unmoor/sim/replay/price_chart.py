@@ -1,7 +1,5 @@
 """Draws price over time as an SVG, with one or more panels of a line for each controller."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterator, Sequence
 from html import escape

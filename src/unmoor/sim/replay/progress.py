@@ -1,7 +1,5 @@
 """Estimates how much longer a replay takes in real time."""
 
-from __future__ import annotations
-
 from collections import deque
 
 from unmoor.model.moment import MINUTE

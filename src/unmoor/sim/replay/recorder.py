@@ -1,7 +1,5 @@
 """Records the costs, evictions, commands and crashes of a replay, in bounded memory."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Any
 

@@ -11,8 +11,6 @@ The JSON lists the first 20,000 cases in ``violations``, and counts all by kind 
 ``priceSeries`` has a sample for each minute, or fewer in a replay of more than a week.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Literal
 

@@ -1,7 +1,5 @@
 """Renders the report of one replay as text."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from datetime import timedelta
 from math import ceil

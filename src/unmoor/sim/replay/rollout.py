@@ -27,10 +27,8 @@ The report has these keys in ``rollout``:
   ``deletion``.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
-from typing import Any, Literal, TypeAlias
+from typing import Any, Literal
 
 import msgspec
 
@@ -47,7 +45,7 @@ from unmoor.sim.demo.cost_report import CostReport
 from unmoor.sim.node.kubelet import READY
 from unmoor.sim.replay.workload_meter import WorkloadMeter
 
-Template: TypeAlias = Literal["good", "bad"]
+type Template = Literal["good", "bad"]
 POLL_S = 2.0
 REVERT_AFTER_S = 15 * MINUTE
 CONSOLIDATION_S = 10 * MINUTE

@@ -1,7 +1,5 @@
 """Runs unmoor, the model of Karpenter or both on a restored cluster, and reports the outcome."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from math import ceil

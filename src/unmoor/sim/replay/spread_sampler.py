@@ -1,7 +1,5 @@
 """Measures the share of workloads that have all their ready pods on one node or in one zone."""
 
-from __future__ import annotations
-
 from collections import Counter, defaultdict
 from collections.abc import Container, Mapping
 

@@ -1,7 +1,5 @@
 """The simulated cluster of a trace: its state at the start, and the controllers that change it."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Sequence
 from datetime import datetime, timedelta

@@ -3,8 +3,6 @@
 Problems that the dump already had are ignored.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Container, Iterator, Mapping
 from enum import StrEnum

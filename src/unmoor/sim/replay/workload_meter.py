@@ -1,7 +1,5 @@
 """Measures what evictions do to workloads, from the watch events of any cluster."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import Any
 

@@ -16,11 +16,9 @@ As on EKS, a simulated node can start ten image pulls at once and then five a se
 fail until their retry.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable, Mapping, Sequence
-from typing import Literal, Self, TypeAlias
+from typing import Literal, Self
 
 from msgspec.structs import replace
 
@@ -56,7 +54,7 @@ from unmoor.sim.replay.objects import PLACEHOLDER_LABEL, get_replay_scoring, pre
 from unmoor.snapshot.instance_types import PriceSource
 from unmoor.snapshot.types import ClusterSnapshot, make_uid
 
-ReplayMode: TypeAlias = Literal["standalone", "beside", "karpenter"]
+type ReplayMode = Literal["standalone", "beside", "karpenter"]
 """One of unmoor's modes, or the model of Karpenter alone."""
 FOREVER_S = 1e9
 SYNC_S = 1e-3

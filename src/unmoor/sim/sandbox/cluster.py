@@ -5,8 +5,6 @@ first minutes are fast-forwarded, so that machines have booted when the cluster 
 That warm-up ends at the host's current time, so at speed 1 both clocks agree afterwards.
 """
 
-from __future__ import annotations
-
 import asyncio
 import errno
 import os

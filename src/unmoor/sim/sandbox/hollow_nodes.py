@@ -4,8 +4,6 @@ Only nodes with a simulated Instance or the label ``sim.unmoor.dev/hollow=true``
 Scheduling, controllers and taints are left to the cluster's own control plane.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from datetime import datetime
 from random import Random

@@ -1,7 +1,5 @@
 """Prepares loaded objects for the simulated Karpenter, which takes over from the real one."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 from contextlib import suppress

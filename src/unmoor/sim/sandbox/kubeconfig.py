@@ -6,8 +6,6 @@ share it and a killed process leaves no stale lock. A file that ``unmoor sim up`
 never overwritten.
 """
 
-from __future__ import annotations
-
 import fcntl
 import json
 import os

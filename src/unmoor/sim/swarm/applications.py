@@ -5,8 +5,6 @@ The safety invariants judge those drains. Once the faults have stopped, every wa
 drifted nodes go, and all the applications serve.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterator
 from itertools import count

@@ -5,8 +5,6 @@ node is drained, so most episodes also cause a drain in a pool of their own. For
 all replicas of a new Deployment on a node that then becomes too large for them.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections import Counter
 from collections.abc import Callable, Iterable

@@ -5,8 +5,6 @@ standby, and the third runs briefly without leader election. Event times are dra
 ``recover`` ends all faults and leaves one healthy process.
 """
 
-from __future__ import annotations
-
 import asyncio
 import heapq
 from collections import Counter

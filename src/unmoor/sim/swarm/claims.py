@@ -1,7 +1,5 @@
 """Pods with resource claims, in some of the swarm runs on karpenter.sh/v1."""
 
-from __future__ import annotations
-
 from contextlib import suppress
 from random import Random
 

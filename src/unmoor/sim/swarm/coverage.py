@@ -5,8 +5,6 @@ state, for example a command phase or an injected fault. The expected points der
 and the fault lists, so additions to either are included automatically.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 
 from unmoor.sim.invariants.methods import METHODS

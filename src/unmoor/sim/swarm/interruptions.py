@@ -3,8 +3,6 @@
 They use their own random generators, so they do not change the rest of a seed's scenario.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterator
 from random import Random

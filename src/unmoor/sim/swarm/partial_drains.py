@@ -5,8 +5,6 @@ fits on neither, and gets a third node. That node can go once the small replicas
 the two. Each episode has new Deployments, since a failed partial drain leaves the old ones alone.
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 from collections import Counter

@@ -5,8 +5,6 @@ unaffected. Every constraint can be satisfied by a new NodeClaim of the standard
 capacity is available again.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Sequence
 from random import Random
 

@@ -1,7 +1,5 @@
 """Rollout deadlines in a sixth of the swarm's seeds, with workloads that block their nodes."""
 
-from __future__ import annotations
-
 from collections import Counter
 from contextlib import suppress
 from random import Random

@@ -4,8 +4,6 @@ The pools drift several times during the faults. Afterwards the last rollout mus
 controls are removed, since the later checks allow no time for them.
 """
 
-from __future__ import annotations
-
 import json
 from contextlib import suppress
 from random import Random

@@ -5,8 +5,6 @@ and within a bounded time the liveness properties must hold and unmoor must stop
 reproduces the same run on any machine.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Coroutine, Iterable, Mapping
 from functools import partial

@@ -4,8 +4,6 @@ Everything is drawn before the run starts. Separate concerns use separate random
 changing one does not change the others. Each seed has at least three kinds of faults.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterable, Iterator, Sequence
 from random import Random

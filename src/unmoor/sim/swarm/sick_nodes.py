@@ -1,7 +1,5 @@
 """Unhealthy nodes in a swarm run: a detector sets a node condition, or a user asks to replace."""
 
-from __future__ import annotations
-
 from contextlib import suppress
 from random import Random
 

@@ -6,8 +6,6 @@ converged, the workload's nodes drift, in most seeds because their pool loses a 
 keep a node, but each drain that it starts must finish.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from random import Random
 

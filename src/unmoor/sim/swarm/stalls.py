@@ -5,8 +5,6 @@ more drain is blocked. Its command must be marked as stalled, and another node m
 meanwhile.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections import Counter
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """Runs ``unmoor status`` on a simulated cluster, for the invariants that judge it."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from msgspec.structs import replace

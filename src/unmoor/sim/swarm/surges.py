@@ -1,7 +1,5 @@
 """Surges in a swarm run: the request for them, and the rollouts and policies that disturb them."""
 
-from __future__ import annotations
-
 import asyncio
 from collections import Counter
 from collections.abc import Iterator

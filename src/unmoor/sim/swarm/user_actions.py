@@ -5,8 +5,6 @@ touch fields that only unmoor writes. When fault injection ends, they remove the
 unmoor cannot: PDBs and their own finalizers.
 """
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from random import Random

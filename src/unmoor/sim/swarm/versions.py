@@ -4,8 +4,6 @@ Scenarios and user actions are written for v1alpha5, and translated here as a us
 them. unmoor's own conversion is not used, so that a bug in it cannot hide.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterable, Mapping
 from random import Random

@@ -1,7 +1,5 @@
 """Pods that run to completion, some of which never do, in the swarm runs on karpenter.sh/v1."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import suppress
 from itertools import count

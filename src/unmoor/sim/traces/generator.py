@@ -4,8 +4,6 @@ Demand never depends on the cluster, so every controller and setting sees the sa
 workload has its own random generators, so a longer trace begins with the events of a shorter one.
 """
 
-from __future__ import annotations
-
 import heapq
 import itertools
 import math
@@ -15,7 +13,7 @@ from collections.abc import Callable, Iterator, Sequence
 from enum import StrEnum
 from functools import cache, partial
 from random import Random
-from typing import NamedTuple, TypeAlias
+from typing import NamedTuple
 
 from unmoor.cloud.catalog.instance_types import all_ec2_types, on_demand_prices
 from unmoor.model.cloudprovider.types import InstanceType
@@ -280,7 +278,7 @@ class BreakEvent(NamedTuple):
     breakage: Breakage
 
 
-TraceEvent: TypeAlias = (
+type TraceEvent = (
     ScaleEvent
     | RolloutEvent
     | PodStartEvent

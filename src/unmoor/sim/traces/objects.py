@@ -1,7 +1,5 @@
 """The manifests of a trace, and the API calls for its events."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Iterator, Sequence
 from itertools import starmap

@@ -3,8 +3,6 @@
 All figures are assumptions, not market data. Like demand, they never depend on the cluster.
 """
 
-from __future__ import annotations
-
 import asyncio
 import itertools
 from collections.abc import Iterable, Iterator

@@ -8,10 +8,6 @@ been adopted. So their NodeClaims and nodes are marked as managed by a standalon
 Karpenter, such as those for limits and deadlines.
 """
 
-from __future__ import annotations
-
-from typing import TypeVar
-
 from msgspec.structs import replace
 
 from unmoor.lifecycle.effects import owner_reference
@@ -40,8 +36,6 @@ from unmoor.policy.modes.managed_by import get_scheme
 from unmoor.runtime.cache.store import Store
 from unmoor.snapshot.types import make_uid
 
-T = TypeVar("T", bound=Object)
-
 DISRUPTION_TAINTS = {
     names.KARPENTER_DISRUPTED: "by-karpenter",
     "karpenter.sh/disruption": "by-karpenter",
@@ -58,7 +52,7 @@ def overwrite(store: Store, obj: Object) -> None:
     store.put(kinds.KINDS[kinds.KIND_BY_TYPE[type(obj)]], with_meta(obj, resource_version=""))
 
 
-def with_pool_label(obj: T, pool: str) -> T:
+def with_pool_label[T: Object](obj: T, pool: str) -> T:
     """Label a node or claim so that it belongs to the pool, unless it already does."""
     if names.get_pool_name(obj.metadata.labels) == pool:
         return obj
@@ -83,7 +77,7 @@ def adopt(store: Store, node_claim: NodeClaim) -> None:
         overwrite(store, _with_owner(labelled, node_claim))
 
 
-def _with_owner(obj: T, owner: Object | None) -> T:
+def _with_owner[T: Object](obj: T, owner: Object | None) -> T:
     owners = [] if owner is None else [owner_reference(owner)]
     # The finalizers of a deleted object show what it still waits for.
     remaining = obj.metadata.finalizers if obj.is_deleting else ()

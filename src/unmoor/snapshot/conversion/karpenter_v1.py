@@ -7,8 +7,6 @@ Karpenter's Drifted conditions are kept, and a pool without a Ready condition co
 node without a NodeClaim stays, unless the input has no NodeClaims at all.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from msgspec.structs import replace

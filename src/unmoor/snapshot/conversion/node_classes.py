@@ -7,8 +7,6 @@ its class is missing, terminating or not Ready, or has an empty list in its stat
 ``aws.reservedENIs`` overrides the number that the nodes show.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator, Mapping, Sequence
 from itertools import cycle

@@ -5,8 +5,6 @@ capacity types, with the labels that all of its nodes share and the taints that 
 Control-plane and serverless nodes are never adopted.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Sequence
 

@@ -1,7 +1,5 @@
 """Reads values files of unmoor's chart as the ConfigMap of settings that Helm renders from them."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import msgspec

@@ -1,7 +1,5 @@
 """Reads instance types and prices from a cloud account, for ``--cloud``."""
 
-from __future__ import annotations
-
 import asyncio
 import threading
 from collections import Counter

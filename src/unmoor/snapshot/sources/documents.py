@@ -4,8 +4,6 @@ A JSON list is split into raw items, and each is decoded straight into its struc
 item of a truncated or corrupt list is used. Bad input is reported, never raised.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 from datetime import datetime
@@ -26,6 +24,7 @@ from unmoor.snapshot.types import (
     TypeMeta,
     resolve_resource,
 )
+lazy from unmoor.inputs.yaml_stream import JsonWriter
 
 MAX_SYNTAX_ERRORS = 20
 """The rest of a file is skipped after this many."""
@@ -100,8 +99,6 @@ def read_documents(data: bytes, file: str, inventory: Inventory) -> None:
 
 
 def _read_yaml(text: str, file: str, inventory: Inventory) -> None:
-    from unmoor.inputs.yaml_stream import JsonWriter  # noqa: PLC0415 - slow to import
-
     for position, document in JsonWriter(is_strict=False, splits_objects=True).convert(
         text, lambda line: inventory.progress(f"reading {file}: line {line:,}")
     ):

@@ -1,7 +1,5 @@
 """Reads the paths of ``--from``: files, directories, archives and standard input."""
 
-from __future__ import annotations
-
 import os
 import sys
 from collections.abc import Sequence

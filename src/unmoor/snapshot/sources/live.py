@@ -3,8 +3,6 @@
 It never requests Secrets, or a ConfigMap with another name than the settings or the daily record.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from contextlib import suppress
 from http import HTTPStatus

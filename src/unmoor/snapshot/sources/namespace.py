@@ -1,7 +1,5 @@
 """Reads a pod, its owners and the events of its namespace, with no access to anything else."""
 
-from __future__ import annotations
-
 from contextlib import suppress
 from http import HTTPStatus
 

@@ -4,8 +4,6 @@ Their controllers accepted old keys, so those must keep their effect in a plan o
 later dump, such a key held disruption when the dump was taken, and so it stays as it is.
 """
 
-from __future__ import annotations
-
 import re
 from contextlib import suppress
 from typing import Any

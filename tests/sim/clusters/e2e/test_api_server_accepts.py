@@ -1,7 +1,5 @@
 """A real API server with its default admission plugins accepts every generated object."""
 
-from __future__ import annotations
-
 import asyncio
 import functools
 from collections.abc import AsyncIterator, Iterator

@@ -1,7 +1,5 @@
 """Check a plan against its dump; exit with 1 if it breaks a rule (tests/README.md)."""
 
-from __future__ import annotations
-
 import gc
 import sys
 from argparse import ArgumentParser

@@ -1,7 +1,5 @@
 """A mutable cluster built from a dump, with a plan's what-if edits applied."""
 
-from __future__ import annotations
-
 import json
 import re
 from collections import defaultdict

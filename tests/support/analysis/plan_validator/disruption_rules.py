@@ -1,14 +1,11 @@
 """Checks that a disruption is allowed: annotations, ownership, PDBs and node budgets."""
 
-from __future__ import annotations
-
 import json
 import re
 from collections import Counter, defaultdict
 from collections.abc import Iterator
 from datetime import datetime, timedelta
 from math import ceil
-from typing import TypeAlias
 from zoneinfo import ZoneInfo
 
 from cronsim import CronSim
@@ -24,7 +21,7 @@ from tests.support.analysis.plan_validator.objects import (
     parse_seconds,
 )
 
-Violations: TypeAlias = Iterator[tuple[str, str]]
+type Violations = Iterator[tuple[str, str]]
 """The name of a rule, and what breaks it."""
 DO_NOT_DISRUPT = "karpenter.sh/do-not-disrupt"
 MANAGED_BY = "unmoor.dev/managed-by"

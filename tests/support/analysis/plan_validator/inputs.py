@@ -1,7 +1,5 @@
 """Loads raw JSON files and the instance catalog, the only data taken from unmoor."""
 
-from __future__ import annotations
-
 import gzip
 import json
 from functools import cache

@@ -1,7 +1,5 @@
 """Pods, nodes, quantities and selectors, read from raw JSON as the Kubernetes API defines them."""
 
-from __future__ import annotations
-
 import re
 from collections import Counter
 from collections.abc import Iterable, Mapping
@@ -9,9 +7,9 @@ from dataclasses import dataclass, field
 from decimal import Decimal
 from functools import cache, cached_property
 from math import ceil
-from typing import Any, TypeAlias
+from typing import Any
 
-JSON: TypeAlias = dict[str, Any]
+type JSON = dict[str, Any]
 HOSTNAME = "kubernetes.io/hostname"
 ZONE = "topology.kubernetes.io/zone"
 TYPE = "node.kubernetes.io/instance-type"

@@ -1,7 +1,5 @@
 """Checks the pods that a command evicts from nodes that stay."""
 
-from __future__ import annotations
-
 from tests.support.analysis.plan_validator.cluster import DumpedCluster
 from tests.support.analysis.plan_validator.disruption_rules import Violations
 from tests.support.analysis.plan_validator.objects import JSON, Node, Pod, dig

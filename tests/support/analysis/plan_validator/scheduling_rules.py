@@ -1,7 +1,5 @@
 """Checks a pod placement against kube-scheduler's hard constraints."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterable, Iterator
 from itertools import product

@@ -1,7 +1,5 @@
 """Replays a plan on its dump and lists every rule that it violates."""
 
-from __future__ import annotations
-
 from collections.abc import Container, Iterable
 from datetime import datetime, timedelta
 from typing import NamedTuple

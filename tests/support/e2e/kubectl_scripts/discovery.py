@@ -1,7 +1,5 @@
 """kubectl scripts for discovery, schemas and authorization."""
 
-from __future__ import annotations
-
 from tests.support import ports
 from tests.support.e2e.kubectl import Kubectl
 

@@ -1,7 +1,5 @@
 """Manifest builders and wait helpers for the kubectl scripts."""
 
-from __future__ import annotations
-
 import json
 from typing import Any
 

@@ -1,7 +1,5 @@
 """kubectl scripts that operate on nodes and workloads."""
 
-from __future__ import annotations
-
 from tests.support.e2e.kubectl import Kubectl
 from tests.support.e2e.kubectl_scripts import objects
 from tests.support.e2e.kubectl_scripts.objects import create_ready_nodes, to_documents, workload

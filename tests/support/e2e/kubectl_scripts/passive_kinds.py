@@ -1,7 +1,5 @@
 """kubectl scripts for kinds that the simulated cluster stores but does not act on."""
 
-from __future__ import annotations
-
 from tests.support.e2e.kubectl import Kubectl
 
 PORTS = "-o=jsonpath={.items[*].spec.ports[*].port}"

@@ -1,7 +1,5 @@
 """kubectl scripts that read objects."""
 
-from __future__ import annotations
-
 from tests.support.e2e.kubectl import Kubectl
 from tests.support.e2e.kubectl_scripts import objects
 from tests.support.e2e.kubectl_scripts.objects import config_map, manifest, to_documents

@@ -1,7 +1,5 @@
 """kubectl scripts that create, change and delete objects."""
 
-from __future__ import annotations
-
 import json
 
 from tests.support.e2e.kubectl import Kubectl

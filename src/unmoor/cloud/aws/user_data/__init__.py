@@ -4,8 +4,6 @@ The result depends on the arguments alone, because launch templates are named by
 Errors never quote the user's user data, which often holds credentials.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping, Sequence
 
 from unmoor.cloud.aws.cluster import ClusterInfo

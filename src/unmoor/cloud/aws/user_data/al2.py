@@ -1,7 +1,5 @@
 """User data for Amazon Linux 2: MIME with a script that calls ``bootstrap.sh``."""
 
-from __future__ import annotations
-
 import shlex
 
 from unmoor.cloud.aws.user_data import kubelet_flags, mime

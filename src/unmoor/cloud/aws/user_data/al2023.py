@@ -1,7 +1,5 @@
 """User data for Amazon Linux 2023: MIME with a NodeConfig for nodeadm."""
 
-from __future__ import annotations
-
 import json
 
 from unmoor.cloud.aws.user_data import kubelet_flags, mime

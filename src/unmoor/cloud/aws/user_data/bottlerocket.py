@@ -1,7 +1,5 @@
 """User data for Bottlerocket: one TOML document."""
 
-from __future__ import annotations
-
 import tomllib
 from typing import Any
 

@@ -1,7 +1,5 @@
 """The settings with which a node joins, common to all image families."""
 
-from __future__ import annotations
-
 import ipaddress
 from collections.abc import Mapping, Sequence
 
@@ -98,5 +96,5 @@ def _default_dns(cluster: ClusterInfo) -> tuple[str, ...]:
         return (cluster.dns_ip,)
     try:
         return (str(ipaddress.ip_network(cluster.service_cidr, strict=False)[_DNS_ADDRESS_OFFSET]),)
-    except (ValueError, IndexError):
+    except ValueError, IndexError:
         return ()

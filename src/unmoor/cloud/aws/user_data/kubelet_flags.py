@@ -6,8 +6,6 @@ survives all of that, so a value with such a character is refused. Valid labels,
 quantities have none.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping
 

@@ -1,7 +1,5 @@
 """Splits the user's user data into MIME parts, and joins parts into one document."""
 
-from __future__ import annotations
-
 import base64
 import email
 import itertools

@@ -1,7 +1,5 @@
 """User data for Windows: one PowerShell block that calls ``Start-EKSBootstrap.ps1``."""
 
-from __future__ import annotations
-
 import re
 
 from unmoor.cloud.aws.user_data import kubelet_flags

@@ -4,8 +4,6 @@ Nodes cache images, so pods go on starting on old nodes long after an image has 
 A failure therefore stands, for every pod with that image, until some node has pulled it since.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 from datetime import datetime
 

@@ -4,8 +4,6 @@ A pod that starts before its node's CNI plugin is installed can fail in such a c
 deleted. That says nothing about its workload if a younger pod has passed the same container.
 """
 
-from __future__ import annotations
-
 from datetime import datetime
 
 from unmoor.engine.pods.replacement import get_owner

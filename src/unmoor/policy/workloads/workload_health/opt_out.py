@@ -1,7 +1,5 @@
 """Reads the annotation with which a workload gives up the protections that it did not ask for."""
 
-from __future__ import annotations
-
 from unmoor.model import kinds, names, spelling
 from unmoor.model.core.meta import Object
 from unmoor.model.core.pod import Pod

@@ -1,7 +1,5 @@
 """Reads from the status of one pod whether it has failed, how, and since when."""
 
-from __future__ import annotations
-
 from datetime import datetime
 
 from unmoor.model.core.meta import find_condition

@@ -1,7 +1,5 @@
 """Decides whether admission or a quota keeps an owner from creating pods."""
 
-from __future__ import annotations
-
 from contextlib import suppress
 
 from unmoor.engine.pods.requests import pod_requests

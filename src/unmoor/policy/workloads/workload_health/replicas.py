@@ -1,7 +1,5 @@
 """Describes a workload, and decides which of its replicas serve."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 
 import msgspec

@@ -1,7 +1,5 @@
 """Resolves a pod to its workload, by the table in ``owners``."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Protocol
 

@@ -4,8 +4,6 @@ kube-scheduler does not keep such pods together, so after a drain one of them ma
 no new pod can attach the volume while an old one still runs, so none can wait for another.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from typing import NamedTuple
 

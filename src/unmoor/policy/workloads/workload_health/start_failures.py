@@ -1,7 +1,5 @@
 """Decides whether the pod that replaces an evicted one would become ready."""
 
-from __future__ import annotations
-
 from collections.abc import Hashable, Iterable, Sequence
 from typing import NamedTuple
 

@@ -1,7 +1,5 @@
 """Estimates how long a new pod needs until it is ready, and derives timeouts from that."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 from statistics import median_low
 from typing import NamedTuple

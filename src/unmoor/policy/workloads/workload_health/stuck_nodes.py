@@ -5,8 +5,6 @@ A pod that is stuck before its first container always counts. Any other failure 
 workload's own, so it counts only if the same thing works on another node.
 """
 
-from __future__ import annotations
-
 from unmoor.engine.pods.replacement import get_owner
 from unmoor.engine.pods.volumes import get_volume_requirements
 from unmoor.model.core.pod import Pod

@@ -8,14 +8,13 @@ A CRD is rejected if it uses ``optionalOldSelf``, optional fields (``.?``), esca
 (``__namespace__``), or any Kubernetes CEL function other than those for quantities.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Iterator
 from functools import lru_cache
 from typing import Any
 
 import msgspec
+lazy import cel
 
 from unmoor.model import quantity
 from unmoor.model.core.meta import JSON
@@ -110,8 +109,6 @@ class CelProgram(msgspec.Struct, frozen=True):
 @lru_cache(maxsize=MAX_CACHED_PROGRAMS)
 def compile_expression(expression: str) -> CelProgram:
     """Compile an expression. Raises CelError if it is invalid or unsupported."""
-    import cel  # noqa: PLC0415  # takes 0.15 s, and most servers never need it
-
     escaped = _ESCAPED.search(expression)
     if escaped is not None:
         raise CelError(

@@ -5,8 +5,6 @@ storage version is served, and there are no conversion webhooks. Kind names must
 groups.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable
 from functools import partial
 from typing import Any

@@ -6,13 +6,11 @@ change (validation ratcheting). Schema keywords are compiled to checks once, whe
 loaded. ``metadata`` is validated elsewhere.
 """
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Callable, Iterator
 from functools import lru_cache
-from typing import Any, TypeAlias
+from typing import Any
 
 from unmoor.model.core.meta import JSON
 from unmoor.sim.apiserver import errors
@@ -27,7 +25,7 @@ from unmoor.sim.apiserver.errors import StatusCause
 from unmoor.sim.apiserver.json_patch import is_json_equal
 from unmoor.sim.apiserver.managed_fields.schema import INT_OR_STRING, PRESERVE_UNKNOWN_FIELDS
 
-ValueCheck: TypeAlias = Callable[[Any, str], Iterator[StatusCause]]
+type ValueCheck = Callable[[Any, str], Iterator[StatusCause]]
 
 _DATE_TIME = re.compile(r"\d{4}-\d\d-\d\d[Tt]\d\d:\d\d:\d\d(\.\d+)?([Zz]|[+-]\d\d:\d\d)")
 _JSON_TYPES = ("array", "boolean", "integer", "null", "number", "object", "string")
@@ -175,7 +173,7 @@ _LOGICAL_KEYWORDS = ("oneOf", "anyOf", "allOf", "not")
 _NIL_FIELD = "<nil>"
 """The field that kube-apiserver reports for a cause that spans several fields."""
 
-Causes: TypeAlias = Iterator[StatusCause]
+type Causes = Iterator[StatusCause]
 
 
 class _SchemaNode:

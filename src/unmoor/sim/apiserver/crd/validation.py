@@ -3,8 +3,6 @@
 Covers common mistakes in hand-written CRDs: names, versions, untyped fields and invalid CEL rules.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from unmoor.model.core.meta import JSON

@@ -4,19 +4,17 @@ A path is a tuple of ``fieldsV1`` elements: ``f:name`` for a field, ``k:{...}`` 
 keyed list and ``v:...`` for an item of a set.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 from functools import lru_cache
-from typing import Any, Final, TypeAlias
+from typing import Any, Final
 
 import msgspec
 
 from unmoor.model.core.meta import JSON
 from unmoor.sim.apiserver.managed_fields.schema import ANY, Schema
 
-FieldPath: TypeAlias = tuple[str, ...]
-FieldSet: TypeAlias = frozenset[FieldPath]
+type FieldPath = tuple[str, ...]
+type FieldSet = frozenset[FieldPath]
 
 EMPTY_SET: FieldSet = frozenset()
 SELF = "."

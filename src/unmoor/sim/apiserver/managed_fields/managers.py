@@ -5,10 +5,8 @@ configuration, removes those that it no longer sets, and conflicts when it chang
 managers own.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
-from typing import Any, NamedTuple, TypeAlias
+from typing import Any, NamedTuple
 
 import msgspec
 
@@ -41,7 +39,7 @@ _UNOWNED: FieldSet = frozenset(
     | {("f:metadata", f"f:{name}") for name in (*_META, "resourceVersion", "selfLink", "uid")}
 )
 
-PathFilter: TypeAlias = Callable[[FieldPath], bool]
+type PathFilter = Callable[[FieldPath], bool]
 """Selects the fields that are tracked for the subresource being written."""
 
 
@@ -67,7 +65,7 @@ class OwnedFields(NamedTuple):
     time: str
 
 
-ManagedFields: TypeAlias = dict[ManagerIdentity, OwnedFields]
+type ManagedFields = dict[ManagerIdentity, OwnedFields]
 
 
 class ApplyConflictError(Exception):
@@ -115,7 +113,7 @@ def decode(entries: Any) -> ManagedFields | None:
             result[identity] = OwnedFields(
                 decode_fields_v1(entry.get("fieldsV1") or {}), entry.get("time", "")
             )
-    except (AttributeError, KeyError, TypeError, ValueError):
+    except AttributeError, KeyError, TypeError, ValueError:
         return None
     return result
 

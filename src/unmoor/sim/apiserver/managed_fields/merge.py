@@ -1,7 +1,5 @@
 """Merges an apply configuration into an object, and removes fields from it."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from unmoor.sim.apiserver.managed_fields.field_paths import (

@@ -4,14 +4,12 @@ Built from kube-apiserver's OpenAPI document (with references) or from a CRD (in
 built lazily because some schemas are recursive.
 """
 
-from __future__ import annotations
-
 from functools import cached_property
-from typing import Literal, TypeAlias
+from typing import Literal
 
 from unmoor.model.core.meta import JSON
 
-SchemaKind: TypeAlias = Literal[
+type SchemaKind = Literal[
     "any",
     "boolean",
     "bytes",

@@ -4,8 +4,6 @@ It imitates three decoders of kube-apiserver: the typed decoder stops at the fir
 strict decoding lists unknown fields, and server-side apply reports all errors at once.
 """
 
-from __future__ import annotations
-
 import base64
 import binascii
 import json
@@ -90,7 +88,7 @@ def _check_scalar(schema: Schema, value: Any, struct_name: str, path: str) -> It
     elif kind == "bytes":
         try:
             base64.b64decode(value, validate=True)
-        except (binascii.Error, ValueError):
+        except binascii.Error, ValueError:
             yield f"illegal base64 data at input byte {_find_bad_base64_byte(value)}"
 
 

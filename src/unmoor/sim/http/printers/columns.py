@@ -3,8 +3,6 @@
 Printers must tolerate any missing field. Pods and workloads have their own modules.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from datetime import datetime, timedelta
 from typing import Any

@@ -3,12 +3,10 @@
 Supports names, indices, ``[*]`` and ``[?(@.type=="Ready")]``. Missing fields never raise.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Iterator
 from functools import lru_cache
-from typing import Any, TypeAlias
+from typing import Any
 
 import msgspec
 
@@ -38,7 +36,7 @@ class FilterStep(msgspec.Struct, frozen=True):
     value: str
 
 
-JsonPathStep: TypeAlias = FieldStep | IndexStep | WildcardStep | FilterStep
+type JsonPathStep = FieldStep | IndexStep | WildcardStep | FilterStep
 
 _STEP = re.compile(
     r"""

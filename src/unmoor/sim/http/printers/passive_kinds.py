@@ -5,8 +5,6 @@ creation time. Admission policies and their bindings have no printer either, alt
 kube-apiserver shows more columns for them.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from datetime import datetime
 from typing import Any

@@ -1,7 +1,5 @@
 """Table printer for pods, following kube-apiserver's ``printPod``."""
 
-from __future__ import annotations
-
 from datetime import datetime
 from typing import Any
 

@@ -3,8 +3,6 @@
 Built-in kinds have their own printers; custom kinds use their CRD's printer columns.
 """
 
-from __future__ import annotations
-
 from datetime import datetime
 from functools import partial
 from typing import Any
@@ -43,7 +41,7 @@ def new_table(printer: TablePrinter, version: str, meta: JSON) -> JSON:
 def print_row(printer: TablePrinter, obj: JSON, now: datetime) -> list[Any]:
     try:
         return printer.cells(obj, now)
-    except (AttributeError, TypeError, ValueError):
+    except AttributeError, TypeError, ValueError:
         # A field has the wrong type; show only the name.
         return [get_name(obj) if column.format == "name" else None for column in printer.columns]
 

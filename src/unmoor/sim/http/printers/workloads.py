@@ -1,7 +1,5 @@
 """Table printers for workloads."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from datetime import datetime
 from typing import Any

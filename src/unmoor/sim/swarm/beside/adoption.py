@@ -8,8 +8,6 @@ Karpenter keeps some drifted nodes too. To tell which, the pools are released ag
 the model of Karpenter then removes is a violation.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection
 
 from unmoor.model import duration, kinds, names

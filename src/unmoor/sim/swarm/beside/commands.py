@@ -1,7 +1,5 @@
 """Runs the production code of ``adopt`` and ``release`` in the swarm."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Sequence
 
 from unmoor.analysis.check.adoption import SURGE_RULE

@@ -1,7 +1,5 @@
 """A user who adopts and releases NodePools, and a tool that reverts half of a handover."""
 
-from __future__ import annotations
-
 from collections import Counter
 from contextlib import suppress
 from random import Random

@@ -1,7 +1,5 @@
 """The processes of a run beside Karpenter: unmoor's usual ones, an observer and the model."""
 
-from __future__ import annotations
-
 from random import Random
 
 from msgspec.structs import replace

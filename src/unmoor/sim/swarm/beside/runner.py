@@ -3,8 +3,6 @@
 The invariants judge unmoor's writes. To them, the model is one more user of the cluster.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Coroutine, Mapping
 from random import Random
 

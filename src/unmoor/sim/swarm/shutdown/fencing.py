@@ -3,8 +3,6 @@
 Each response was true when it was read, but can be stale when it arrives.
 """
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 from random import Random
 

@@ -9,8 +9,6 @@ otherwise. A machine that is rebooting or being terminated counts as alive, beca
 outside the machine can tell whether its pods have stopped.
 """
 
-from __future__ import annotations
-
 import math
 from collections import defaultdict
 from collections.abc import Iterator, Mapping

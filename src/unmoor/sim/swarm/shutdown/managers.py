@@ -6,8 +6,6 @@ period, counted from the shutdown signal. For unmoor's agent, the kill begins wi
 to the pod.
 """
 
-from __future__ import annotations
-
 import math
 from random import Random
 

@@ -3,8 +3,6 @@
 Outages overlap and often hit the same node as the previous one, to provoke races.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Coroutine
 from contextlib import suppress

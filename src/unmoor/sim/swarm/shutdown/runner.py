@@ -6,8 +6,6 @@ inhibitor locks must be held, and no shutdown taint or condition may remain. Fin
 loses power for good, so that failover is tested even if no machine was off in the first part.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable, Coroutine, Iterable, Iterator, Mapping
 from functools import cached_property

@@ -4,8 +4,6 @@ Faults and NodePools are those of the same seed in the main swarm. The cluster i
 its workloads have volumes and priorities.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from random import Random
 from typing import Any
