@@ -5,7 +5,7 @@
 // modules at v0.0.0, so each of them is replaced by the release that fits.
 module unmoor/hack/controlplane
 
-go 1.26.0
+go 1.27.0
 
 godebug default=go1.26
 

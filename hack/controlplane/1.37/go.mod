@@ -2,7 +2,7 @@
 // that of the default version, and builds the module in the directory in which it is called.
 module unmoor/hack/controlplane/next
 
-go 1.26.0
+go 1.27.0
 
 godebug default=go1.26
 

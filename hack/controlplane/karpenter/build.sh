@@ -25,8 +25,6 @@ else
   package=kwok crds="pkg/apis/crds kwok/apis/crds"
   flags=(-trimpath)
 fi
-# Go downloads this toolchain if the installed one is older than go.mod requires.
-readonly toolchain=go1.27.3
 cd "$(dirname "${BASH_SOURCE[0]}")"
 
 say() { printf '%s\n' "$*" >&2; }
@@ -58,10 +56,6 @@ mkdir -p "$(dirname "$dir")"
 stage=$(mktemp -d "$dir.XXXXXX")
 trap 'rm -rf "$stage"' EXIT
 export CGO_ENABLED=0 GOWORK=off
-installed=$(GOTOOLCHAIN=local go env GOVERSION)
-if ! printf '%s\n' "$(awk '$1 == "go" { print $2; exit }' go.mod)" "${installed#go}" | sort -C -V; then
-  export GOTOOLCHAIN=$toolchain
-fi
 go build -mod=readonly "${flags[@]}" -ldflags "-s -w" -o "$stage/karpenter" $module/$package ||
   fail "go could not build $name; its message is above."
 source=$(go list -m -f '{{.Dir}}' $module)

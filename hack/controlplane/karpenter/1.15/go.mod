@@ -1,6 +1,8 @@
 module unmoor/hack/controlplane/karpenter
 
-go 1.26.11
+go 1.27.0
+
+godebug default=go1.26
 
 tool sigs.k8s.io/karpenter/kwok
 

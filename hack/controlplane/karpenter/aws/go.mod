@@ -1,7 +1,9 @@
 // Karpenter with its AWS provider, which `make e2e-provider` runs against the fake account.
 module unmoor/hack/controlplane/karpenter/aws
 
-go 1.26.11
+go 1.27.0
+
+godebug default=go1.26
 
 tool github.com/aws/karpenter-provider-aws/cmd/controller
 
