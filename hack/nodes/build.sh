@@ -62,7 +62,7 @@ bootstrap() { # bootstrap <archive> <packages>
   TMPDIR=$stage unshare --mount mmdebstrap --quiet --variant=essential --include="$2" \
     --aptopt="$stage/apt.conf" --aptopt='Acquire::Retries "3"' --dpkgopt=force-unsafe-io \
     --customize-hook="copy-in $stage/python /opt" \
-    --customize-hook='ln -s /opt/python/bin/python /opt/python/bin/python3 /opt/python/bin/pip "$1/usr/local/bin"' \
+    --customize-hook='ln -s /opt/python/bin/python /opt/python/bin/python3 /opt/python/bin/python3.15 /opt/python/bin/pip "$1/usr/local/bin"' \
     --customize-hook='rm "$1/etc/apt/apt.conf.d/99mmdebstrap"' "$suite" "$stage/$1" "$mirror"
 }
 

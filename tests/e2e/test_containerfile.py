@@ -42,7 +42,7 @@ def copy(argument, directory):
 @pytest.fixture
 def image():
     """A directory that holds what the last stage copies, and that stage's instructions."""
-    # Another user cannot enter tmp_path. As root, use a Python outside the home of root.
+    # The image's user cannot enter tmp_path, and must be able to run this Python.
     python = Path(sys.executable).resolve()
     with tempfile.TemporaryDirectory() as name:
         root = Path(name)

@@ -1,5 +1,7 @@
 """A controller whose wall clock differs from those of the kubelets and of Karpenter."""
 
+from datetime import UTC, datetime, timedelta
+
 import pytest
 
 from tests.support.scenarios.settings import SETTINGS
@@ -7,11 +9,15 @@ from tests.support.sim.machines import create_nodes, machine
 from tests.support.sim.planted_bugs import CloudWrapper
 from tests.support.sim.simulated_cluster import BESIDE_MODEL, V1ALPHA5, with_cluster
 from unmoor.model import kinds
-from unmoor.policy.modes.karpenter_lease import RESTART_GRACE_S
+from unmoor.model.cluster import Lease, LeaseSpec
+from unmoor.model.core.meta import ObjectMeta
+from unmoor.policy.modes.karpenter_lease import LEASE_NAME, RESTART_GRACE_S
 from unmoor.policy.modes.permission import get_karpenter_status
+from unmoor.runtime.cache.store import Store
 from unmoor.runtime.ports import CloudError
 from unmoor.sim.swarm.chaos import Interceptor
 
+START = datetime(2026, 1, 5, tzinfo=UTC)
 AHEAD_S = 600.0
 INVISIBLE_S = 200.0
 """Longer than the heartbeat timeout, and within the visibility window."""
@@ -108,3 +114,33 @@ async def test_commands_wait_for_the_first_renewal_after_a_restart(cluster):
 
     await cluster.run_for(RESTART_GRACE_S)
     assert not get_karpenter_status(cluster.view, clock.now()).is_restarting
+
+
+@with_cluster(BESIDE_MODEL)
+async def test_a_running_karpenter_is_recognized_again_after_a_failed_request(cluster):
+    await cluster.start()
+    clock = cluster.process.clock
+    clock.skew_s = AHEAD_S
+    await cluster.run_for(30)
+
+    cluster.view.lease_request_failed_at = clock.now().mono
+    await cluster.run_for(10)
+
+    assert get_karpenter_state(cluster) == "alive"
+
+
+def test_the_missed_renewals_of_a_stopped_karpenter_do_not_count_as_new():
+    store, previous = Store(), None
+
+    def deliver(renewed_s, seen_s):
+        nonlocal previous
+        renewed = START + timedelta(seconds=renewed_s)
+        lease = Lease(metadata=ObjectMeta(name=LEASE_NAME), spec=LeaseSpec(renew_time=renewed))
+        store.record_renewal(previous, lease, seen_s)
+        previous = lease
+        return store.last_renewal(lease.key).is_prompt
+
+    assert [deliver(0, 0), deliver(2, 2)] == [False, True]
+    store.lease_request_failed_at = 80
+    assert [deliver(4, 83), deliver(6, 83.01), deliver(8, 83.02)] == [False, False, False]
+    assert deliver(100, 100)

@@ -23,7 +23,7 @@ MAX_MEMBERS = 20_000
 MAX_SKIPPED_MEMBERS = 200_000
 """The most other members, such as the logs in a support bundle."""
 MAX_HEADER_BYTES = 2**20
-"""The headers of one archive member, with its long name and attributes."""
+"""The most bytes in the headers of one archive member, including its long name and attributes."""
 MAX_EXPANSION = 200
 FREE_EXPANSION_BYTES = 32 * 2**20
 """MAX_EXPANSION applies beyond this size."""
@@ -64,7 +64,7 @@ class _Stream:
 
 
 class _TarHeaders:
-    """The stream as tarfile sees it. It reads only headers, and keeps each one whole in memory."""
+    """Limits what tarfile reads. tarfile reads only headers, and keeps each one in memory."""
 
     def __init__(self, stream: _Stream) -> None:
         self._read, self.tell, self.seek = stream.read, stream.tell, stream.seek

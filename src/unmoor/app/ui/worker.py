@@ -29,6 +29,8 @@ from unmoor.policy.modes.observe_mode import has_observe_annotation
 from unmoor.policy.modes.permission import is_handed_over
 from unmoor.runtime.cache.store import Store
 from unmoor.runtime.ports import Undecodable
+
+# The controller imports this module too, and does not need the planner.
 lazy from unmoor.analysis.mistakes.objects import describe_mistakes
 lazy from unmoor.analysis.plan.build import draft_plan
 lazy from unmoor.analysis.plan.planner import PlanScope
@@ -125,7 +127,6 @@ def describe_skipped_pools(view: View) -> tuple[str, ...]:
 def main() -> None:
     """Plan the view on stdin."""
 
-    # The controller imports this module too, and does not need the planner.
     def report(text: str) -> None:
         sys.stderr.write(f"{text}\n")
 

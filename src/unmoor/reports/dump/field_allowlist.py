@@ -23,7 +23,7 @@ from unmoor.model.karpenter.unknown_values import may_limit_disruption
 from unmoor.model.key_mistakes import is_relevant
 from unmoor.snapshot.types import INPUT_KINDS, Inventory
 
-type FieldTree = "dict[str, FieldTree] | None"
+type FieldTree = dict[str, FieldTree] | None
 """The fields to keep of an object or of each list item; None keeps the whole value."""
 
 ANNOTATION_PREFIXES = (

@@ -44,10 +44,11 @@ def to_undecodable(kind: str, raw: JSON, error: object) -> Undecodable:
         namespace=_get_string(meta, "namespace"),
         uid=_get_string(meta, "uid"),
     )
+    is_too_deep = isinstance(error, RecursionError)
     return Undecodable(
         ref,
         _get_string(meta, "resourceVersion"),
-        _append_value(str(error), raw),
+        "it is nested too deeply" if is_too_deep else _append_value(str(error), raw),
         node=_get_string(_get_object(raw, "spec"), "nodeName"),
     )
 

@@ -33,7 +33,7 @@ MAX_PAUSED_S = 20.0
 PAUSE_SLICE_S = 0.25
 """A pass waits in slices of this length, which it counts against that limit."""
 
-type _Job = "tuple[Callable[[], Any], asyncio.Future[Any], asyncio.AbstractEventLoop]"
+type _Job = tuple[Callable[[], Any], asyncio.Future[Any], asyncio.AbstractEventLoop]
 
 
 class ThreadExecutor:

@@ -6,6 +6,7 @@ independent of the host, so two runs can be diffed.
 
 import gc
 import hashlib
+import multiprocessing
 import os
 import re
 import signal
@@ -219,7 +220,9 @@ def _without_gc() -> Iterator[None]:
 @contextmanager
 def _process_pool(processes: int) -> Iterator[Executor]:
     """Yield a pool that cancels its pending work on exit."""
-    pool = ProcessPoolExecutor(processes, initializer=_ignore_sigint)
+    # A fork server would import the command line again, and print a traceback on an early Ctrl-C.
+    context = multiprocessing.get_context("fork")
+    pool = ProcessPoolExecutor(processes, context, initializer=_ignore_sigint)
     try:
         yield pool
     except BrokenProcessPool:
