@@ -13,6 +13,8 @@ from typing import Any, NamedTuple
 
 import msgspec
 
+from unmoor.inputs import json_depth
+from unmoor.inputs.files import MAX_DEPTH
 from unmoor.kube.codec import Codec
 from unmoor.model import karpenter_v1, kinds, names, stored_texts, usage_record
 from unmoor.model.cloudprovider.types import InstanceType
@@ -413,7 +415,7 @@ class Inventory:
         if kind == "Lease" and key[0] != names.NODE_LEASES:
             return None
         if not isinstance(obj, Undecodable):
-            obj = self._validate(resource, obj)
+            obj = self._validate(resource, obj, text)
         if not isinstance(obj, Undecodable):
             return obj
         self.broken.append(obj)
@@ -431,7 +433,7 @@ class Inventory:
             return settings.has_own_keys(obj.data)
         return settings.has_own_keys(re.findall(r'"([\w.]+)"\s*:', text.decode()))
 
-    def _validate(self, resource: Resource[Any], obj: Object) -> Object | Undecodable:
+    def _validate(self, resource: Resource[Any], obj: Object, text: bytes) -> Object | Undecodable:
         """Enforce what an API server guarantees but a file does not."""
         meta, times = obj.metadata, [timestamp for timestamp in _past_times(obj) if timestamp]
         namespace = (meta.namespace or "default") if resource.is_namespaced else ""
@@ -443,6 +445,8 @@ class Inventory:
         for timestamp in (*times, meta.deletion_timestamp):
             if timestamp is not None and timestamp.tzinfo is None:
                 problem = f"timestamp {timestamp.isoformat()} has no time zone; append Z"
+        if json_depth.is_too_deep(text):
+            problem = f"it is nested more than {MAX_DEPTH} levels deep; correct the file"
         if problem:
             node = getattr(getattr(obj, "spec", None), "node_name", "")
             ref = resource.ref(meta.name, meta.namespace, meta.uid)

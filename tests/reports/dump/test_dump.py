@@ -268,3 +268,14 @@ def test_a_dump_warns_that_it_does_not_save_the_given_prices(options):
 
     assert result.exit_code == 0
     assert ("holds no prices" in result.stderr) is bool(options)
+
+
+@pytest.mark.parametrize("depth", [300, 50_000])
+def test_an_object_that_is_nested_too_deeply_is_skipped(depth: int) -> None:
+    brackets = node("brackets", annotations={"note": '\\"' + "[" * depth})
+    text = encode_list(brackets, node("deep") | {"unknown": "DEEP"})
+    text = text.replace(b'"DEEP"', b"[" * depth + b"]" * depth)
+
+    dumped = read(run_dump(text))
+
+    assert [found.name for found in dumped.store.sorted(kinds.NODES)] == ["brackets"]
