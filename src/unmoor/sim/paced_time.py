@@ -71,5 +71,9 @@ def get_running_loop() -> PacedLoop:
 
 def run[T](main: Coroutine[Any, Any, T]) -> T:
     """Run ``main`` to completion. The loop starts at ``MAX_SPEED``; ``main`` can change it."""
-    with asyncio.Runner(loop_factory=PacedLoop) as runner:
-        return runner.run(main)
+    loop = PacedLoop()
+    with asyncio.Runner(loop_factory=lambda: loop) as runner:
+        try:
+            return runner.run(main)
+        finally:
+            loop.speed = 1  # The runner waits for threads with a timeout, which must be real time.

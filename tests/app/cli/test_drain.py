@@ -243,6 +243,11 @@ async def test_api_outage_is_reported_once(cluster: LoopbackCluster) -> None:
 async def test_dry_run_queries_server_without_writing(cluster: LoopbackCluster) -> None:
     await cluster.create_deployment("web", 2, available=1)
     await wait_for_pods(cluster, 2)
+    web = Ref("Deployment", "web", namespace="default")
+    await wait_until(
+        "the Deployment counts both pods",
+        lambda: cluster.server.get(web).get("status", {}).get("availableReplicas") == 2,
+    )
     written = set()
     cluster.server.observers.append(lambda resource, _record: written.add(resource.kind))
 

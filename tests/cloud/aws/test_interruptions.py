@@ -10,6 +10,7 @@ from hypothesis import strategies as st
 
 from tests.support.aws import events
 from tests.support.contract.interruption_cases import CASES, QUEUE, Sender
+from unmoor.cloud.aws.client import MAX_ATTEMPTS
 from unmoor.cloud.aws.interruptions import AwsInterruptions, parse_message
 from unmoor.model.cloudprovider.interruption import InterruptionKind as Kind
 from unmoor.runtime.ports import CloudError
@@ -117,7 +118,7 @@ async def test_a_missing_queue_names_the_setting_at_start_and_later(aws, aws_cli
 async def test_denied_call_names_the_remedy(aws, aws_client, action, code, remedy):
     """Covers T392."""
     aws.boto("sqs").create_queue(QueueName="q")
-    aws.fail(action, code, status=403)
+    aws.fail(action, code, times=MAX_ATTEMPTS, status=403)  # botocore retries an expired token.
 
     with pytest.raises(CloudError, match=remedy):
         await AwsInterruptions(aws_client).receive("q", wait_s=1, visibility_s=1)
