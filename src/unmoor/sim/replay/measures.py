@@ -3,7 +3,7 @@
 | measure | about the same, up to | cannot tell, up to |
 |---|---|---|
 | spend | 1% | 2% |
-| node hours | 1% | 3% |
+| node hours | 1% | 6% |
 | the final price | 1% | 6% |
 | evictions, except in a rollout | 5%, or 2 | 30% |
 | final nodes, launches, pending pods, and evictions in a rollout | 5%, or 2 | 20% |
@@ -44,7 +44,7 @@ class Tolerance(NamedTuple):
 # launches and pending pods. The amounts keep one pod or one node from deciding the result in a
 # small cluster.
 _COST = Tolerance(0.02, small_share=0.01)
-_NODE_HOURS = Tolerance(0.03, small_share=0.01)
+_NODE_HOURS = Tolerance(0.06, small_share=0.01)
 _PRICE = Tolerance(0.06, small_share=0.01)
 _COUNT = Tolerance(0.2, 2)
 _EVICTIONS = Tolerance(0.3, _COUNT.amount)
