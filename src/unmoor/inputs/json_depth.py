@@ -1,6 +1,6 @@
 """Finds JSON that is nested too deeply for the code that copies, prunes or merges it.
 
-The decoder is limited only by the size of the stack, so it accepts far more than Python can follow.
+Only the size of the stack limits the decoder, so it accepts nesting beyond the recursion limit.
 """
 
 import re

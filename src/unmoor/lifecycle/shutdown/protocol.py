@@ -130,7 +130,7 @@ class Log(FrozenValue):
 type NodeCall = MarkNode | ListPods | CheckVolumes | FlushStatuses | Notice
 type Call = LoadRecord | SaveRecord | LogindCall | WriteDropIn | KillPod | NodeCall
 Immediate = ReleaseLock | Disconnect | AbandonKills | SetGauges | Log
-"""This is no ``type`` alias, because the driver passes it to ``isinstance``."""
+"""This is not a ``type`` alias, because the driver passes it to ``isinstance``."""
 type Effect = Call | Immediate
 type Mounts = Mapping[str, Sequence[str]]
 """The names of mounted volumes by pod uid."""

@@ -332,7 +332,7 @@ class Store(View):
     def _is_watch_current(self, lease: Key, now_s: float) -> bool:
         """After an outage, a watch first delivers the renewals that it has missed, all at once.
 
-        Any failed request for a Lease may be an outage, so the next renewal is judged by its time.
+        Any failed Lease request may mean an outage, so the next renewal is judged by renewTime.
         """
         previous = self._renewals.get(lease)
         if previous is None or previous.seen_at <= self.lease_request_failed_at:
