@@ -1,6 +1,7 @@
 """Every kind of fencing plug-in meets the port's contract, even if it misbehaves."""
 
 import asyncio
+import gc
 import sys
 import threading
 from pathlib import Path
@@ -16,7 +17,7 @@ case "$1" in
   hangs) sleep 600;; fails|exits) echo off; exit 3;; floods) echo off; yes "" >&"$2";; *) cat "$2";;
 esac
 """
-UNBLOCK = threading.Event()
+BLOCKED, UNBLOCK = threading.Event(), threading.Event()
 
 
 class FromFile:
@@ -26,6 +27,7 @@ class FromFile:
         if target.name == "hangs":
             await asyncio.Event().wait()
         if target.name == "blocks":
+            BLOCKED.set()
             UNBLOCK.wait()
         if target.name == "exits":
             sys.exit(3)
@@ -88,14 +90,31 @@ async def test_blocking_plugin_affects_only_its_node(tmp_path: Path) -> None:
     (tmp_path / "state").write_text("off")
     port = fencing.load(f"{__name__}:FromFile")
     stuck, other = (FencingTarget(name, name, f"{tmp_path}/state") for name in ("blocks", "a"))
+    BLOCKED.clear()
     UNBLOCK.clear()
     first = asyncio.create_task(port.power_state(stuck))
+    assert await asyncio.to_thread(BLOCKED.wait, 20)
 
     assert await port.power_state(other) is PowerState.OFF
     with pytest.raises(Unreachable, match="has not returned"):
         await port.power_state(stuck)
     UNBLOCK.set()
     assert await first is PowerState.OFF
+
+
+async def test_call_that_timed_out_keeps_its_node_busy(tmp_path: Path) -> None:
+    """The caller has given up, but the thread still runs, so no second one may start."""
+    (tmp_path / "state").write_text("off")
+    port = fencing.load(f"{__name__}:FromFile", timeout_s=0.1)
+    stuck = FencingTarget("blocks", "1", f"{tmp_path}/state")
+    UNBLOCK.clear()
+    with pytest.raises(Unreachable, match="timed out"):
+        await port.power_state(stuck)
+    gc.collect()
+
+    with pytest.raises(Unreachable, match="has not returned"):
+        await port.power_state(stuck)
+    UNBLOCK.set()
 
 
 @pytest.mark.parametrize("plugin", ["program"], indirect=True)

@@ -20,6 +20,7 @@ import threading
 from concurrent.futures import Future
 from contextlib import closing, suppress
 from importlib.metadata import entry_points
+from weakref import WeakValueDictionary
 
 from unmoor.model.fencing import FencingTarget, PowerState
 from unmoor.model.validation import truncate_text
@@ -84,15 +85,15 @@ class _Threaded:
 
     def __init__(self, plugin: Fencing, timeout_s: float) -> None:
         self._plugin = _Guarded(plugin, timeout_s)
-        self._busy: set[FencingTarget] = set()
+        # A running thread refers to its future, so an entry lasts at least as long as its call.
+        self._calls = WeakValueDictionary[FencingTarget, Future[PowerState]]()
 
     async def power_state(self, target: FencingTarget) -> PowerState:
-        if target in self._busy:
+        if (previous := self._calls.get(target)) and not previous.done():
             raise Unreachable(f"the previous call for node {target.name} has not returned")
         future: Future[PowerState] = Future()
         future.set_running_or_notify_cancel()
-        future.add_done_callback(lambda _: self._busy.discard(target))
-        self._busy.add(target)
+        self._calls[target] = future
         try:
             threading.Thread(target=self._call, args=(target, future), daemon=True).start()
         except RuntimeError as error:  # The system has no more threads.
