@@ -121,6 +121,7 @@ def has_canary(view: View, pool: NodePool) -> bool:
     return pool.origin.defaults.has_canary if is_enabled is None else is_enabled
 
 
+@memoize(key=by_identity)
 def _is_rolling_out(view: View, pool: NodePool) -> bool:
     claims = view.present_node_claims(pool.name)
     return has_canary(view, pool) and any(c.has(CLAIM_DRIFTED) for c in claims)
