@@ -123,11 +123,14 @@ def test_only_services_treat_a_signal_as_success(line, expected):
     assert startup._starts_service(line.split()) is expected
 
 
-@pytest.mark.parametrize("module", ["numpy", "cel"])
-async def test_library_that_cannot_be_loaded_fails_the_startup(cluster, start, tmp_path, module):
+@pytest.mark.parametrize(
+    ("module", "advice"), [("numpy", "Read this advice.\n\n"), ("cel", ""), ("aiohttp", "")]
+)
+async def test_library_that_cannot_be_loaded_fails_the_startup(
+    cluster, start, tmp_path, module, advice
+):
     cause = "libstdc++.so.6: cannot open shared object file"
-    source = f"raise ImportError('Read this advice.\\nAnd this.') from ImportError({cause!r})"
-    (tmp_path / f"{module}.py").write_text(source)
+    (tmp_path / f"{module}.py").write_text(f"raise ImportError({advice + cause + '\n'!r})")
 
     async with start(*RUN) as process:
         last = json.loads(await process.stdout.readline())

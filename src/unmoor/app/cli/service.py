@@ -72,7 +72,7 @@ def _explain_import_error() -> Iterator[None]:
         yield
     except ImportError as error:
         # numpy wraps the loader's error in a page of advice, which it ends with that error.
-        cause = str(error.__cause__ or error).strip().rpartition("\n")[2]
+        cause = str(error).strip().rpartition("\n")[2]
         raise Failure(
             f"cannot import a required library ({cause}): install what is missing, or build the "
             "image on the Containerfile's default base"
