@@ -106,7 +106,7 @@ spec:
 {{- end }}
 {{- range $key, $_ := $v.settings }}
   {{- if not (has $key ($.Files.Lines "files/settings.txt")) }}
-    {{- fail (printf "settings has the unknown key %q: see docs/reference/settings.md. With --set, escape the dots in a key" $key) }}
+    {{- fail (printf "settings has the unknown key %q: see docs/reference/settings.md, and CHANGELOG.md for renamed keys. With --set, escape the dots in a key" $key) }}
   {{- end }}
 {{- end }}
 {{- end }}

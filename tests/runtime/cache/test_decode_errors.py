@@ -63,3 +63,9 @@ def test_message_is_unchanged_if_path_does_not_exist() -> None:
     message = "Invalid - at `$.spec.priority.more[3]`"
 
     assert to_undecodable("Pod", {"spec": {"priority": "high"}}, message).problem == message
+
+
+def test_deep_nesting_is_named_instead_of_the_stack_overflow() -> None:
+    result = to_undecodable("Pod", {"metadata": META}, RecursionError("Stack overflow"))
+
+    assert result.problem == "it is nested too deeply"

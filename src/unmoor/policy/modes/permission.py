@@ -25,7 +25,7 @@ def is_handed_over(pool: NodePool) -> bool:
 def get_karpenter_status(view: View, moment: Moment) -> karpenter_lease.KarpenterStatus:
     leases = [x for x in view.all(LEASES).values() if x.name == karpenter_lease.LEASE_NAME]
     renewals = {x.key: renewal for x in leases if (renewal := view.last_renewal(x.key))}
-    # After the first read, as after an outage, the next renewal needs some time to arrive.
+    # After the first read or a late renewal, the next renewal needs some time to arrive.
     late_reads = [renewal.seen_at for renewal in renewals.values() if not renewal.is_prompt]
     return karpenter_lease.judge_leases(
         leases,

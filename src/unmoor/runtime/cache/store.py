@@ -37,7 +37,7 @@ APPLY_BATCH, SCAN_BATCH = 250, 10_000
 """How many objects are applied or scanned before other tasks may run: a few milliseconds of
 work.
 """
-WATCH_CATCH_UP_S = 1.0
+RENEWAL_BURST_S = 1.0
 """A resumed watch delivers the missed renewals of a Lease within this time. Karpenter renews its
 Lease every two seconds.
 """
@@ -337,7 +337,7 @@ class Store(View):
         previous = self._renewals.get(lease)
         if previous is None or previous.seen_at <= self.lease_request_failed_at:
             return False
-        return previous.is_prompt or now_s - previous.seen_at >= WATCH_CATCH_UP_S
+        return previous.is_prompt or now_s - previous.seen_at >= RENEWAL_BURST_S
 
     def configure(self, settings: Settings) -> None:
         self.settings = settings
