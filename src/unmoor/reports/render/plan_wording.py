@@ -84,7 +84,7 @@ REASON_PHRASES: dict[str, str] = {
     Reason.OTHER_DOMAIN: "drains stay in another topology domain",
     Reason.DOMAIN_NOT_RECOVERED: "pods that were moved in another topology domain are not ready",
     Reason.CONCURRENCY_LIMIT: "a limit on concurrent disruptions is reached",
-    Reason.CIRCUIT_BREAKER_OPEN: "a circuit breaker holds disruption",
+    Reason.CIRCUIT_BREAKER_OPEN: "the alert query or a circuit breaker holds disruption",
     Reason.PAUSED: "disruption is paused",
     Reason.OBSERVED: "unmoor only observes",
     Reason.SURGE_BLOCKED: "a pod cannot surge yet",
