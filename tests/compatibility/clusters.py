@@ -31,6 +31,7 @@ from tests.support.sim.simulated_cluster import (
     V1ALPHA5,
     SimulatedCluster,
 )
+from tests.support.sim.webhook_cluster import WebhookCluster
 from unmoor.app.drain.runner import DrainPorts, NodeDrainer
 from unmoor.app.pause import Pauser, PauseRequest
 from unmoor.model import kinds, names
@@ -48,6 +49,7 @@ CONSOLIDATE = {"spec": {"disruption": {"consolidateAfter": "0s"}}}
 SETTLE_S = 900
 SURGE_TIMEOUT_S = 60
 MAX_WAIT_S = 300
+WORKLOAD_WAIT_S = 1200
 PACE_S = 600
 PAUSE_ENDS = {(): "2026-01-05T08:08:00Z", ("default",): "2026-01-05T08:10:00Z"}
 """The end of each pause, by the pools that it names."""
@@ -97,7 +99,8 @@ async def restore(cluster, stored):
     items = sorted(stored["items"], key=lambda item: item["kind"] != "Namespace")
     missing = (item for item in items if not cluster.server.has(get_ref(item)))
     restored = [(item, cluster.server.restore(get_ref(item), item)) for item in missing]
-    for obj in (obj for _, obj in restored if obj["kind"] in {"Node", "Disruption"}):
+    judged = {"Node", "Disruption"} if isinstance(cluster, SimulatedCluster) else ()
+    for obj in (obj for _, obj in restored if obj["kind"] in judged):
         # The invariants must know that the cordons and the drains are those of unmoor.
         blank = obj | {"spec": {}, "status": {}}
         cluster.truth.record(WriteRecord(0, "MODIFIED", obj, blank), "the release")
@@ -122,7 +125,7 @@ def _encode(cluster):
     """Return the cluster as a List with one object on each line."""
     lines = []
     for resource in cluster.server.resources():
-        for item in cluster.get_all(resource) if resource.kind != "Event" else ():
+        for item in cluster.server.list(resource).items if resource.kind != "Event" else ():
             metadata = {k: v for k, v in item["metadata"].items() if k != "managedFields"}
             body = item | {"apiVersion": resource.api_version, "kind": resource.kind}
             body["metadata"] = metadata
@@ -133,7 +136,7 @@ def _encode(cluster):
 
 
 def _get_command_state(cluster):
-    commands = cluster.get_all(kinds.DISRUPTIONS)
+    commands = cluster.server.list(kinds.DISRUPTIONS).items
     commands = sorted(commands, key=lambda command: command["metadata"]["creationTimestamp"])
     phases = [get_phase(command).lower() for command in commands]
     if phases == ["succeeded", "launching"]:
@@ -288,7 +291,7 @@ async def _start_surging_pod(cluster, *, becomes_ready=True):
 
 
 def _get_surge_state(old_name, cluster):
-    pods = {pod["metadata"]["name"]: pod for pod in cluster.get_all(kinds.PODS)}
+    pods = {pod["metadata"]["name"]: pod for pod in cluster.server.list(kinds.PODS).items}
     if (old := pods.pop(old_name, {}).get("metadata")) is None:
         return ""
     if "deletionTimestamp" in old:
@@ -380,6 +383,21 @@ async def _wait_with_deadline(cluster):
     return {"deadline": states["waiting"]}
 
 
+async def _waiting_workload(cluster):
+    """A drifted node has waited for a single replica whose new pods never become ready."""
+    await start_pool(cluster, 1, "3")
+    cluster.configure(
+        unmoor__maxWait=f"{WORKLOAD_WAIT_S}s",
+        unmoor__driftCanary="false",
+        timing__surgeTimeout=f"{SURGE_TIMEOUT_S}s",
+    )
+    keep_new_pods_unready(cluster)
+    await cluster.run_for(5)
+    _drift(cluster)
+    await cluster.run_for(WORKLOAD_WAIT_S / 2)
+    return {"kept": _encode(cluster)}
+
+
 async def _ranked_nodes(cluster):
     """Leave a node of each rank: a spot node, an on-demand node, and an empty one."""
     await start_pool(cluster, 2, "7", "7")
@@ -468,6 +486,31 @@ async def _paced_rollout(cluster):
     return {"paced": _encode(cluster)}
 
 
+async def _held_surge(cluster):
+    """``kubectl drain`` waits for the surge of a single replica."""
+    cluster.add_nodes("a")
+    cluster.deploy()
+    await cluster.start()
+    await cluster.settle(1)
+    cluster.add_nodes("b")
+    [pod] = cluster.pods()
+    get_state = functools.partial(_get_surge_state, pod["metadata"]["name"])
+    cluster.drain("a")
+    return await _record_states(cluster, ("released", "starting", "replaced"), get_state, 60)
+
+
+async def _held_without_room(cluster):
+    """A drain has waited for two minutes, since no node has room for the pods that it moves."""
+    cluster.add_nodes("a")
+    cluster.deploy()
+    cluster.deploy("quorum", 3, kinds.STATEFUL_SETS, spec={"podManagementPolicy": "Parallel"})
+    await cluster.start()
+    await cluster.settle(4)
+    cluster.drain("a")
+    await cluster.run_for(120)
+    return {"unschedulable": _encode(cluster)}
+
+
 def record_fortnight():
     """Return a dump with the daily record of a control pool, and of a pool adopted after a week."""
     cluster = RecordedCluster("web", "batch")
@@ -530,6 +573,9 @@ SCENARIOS = (
     ("beside", "zones", _paced_rollout),
     ("beside", "canary", _unused_canary),
     ("beside", "command", _replanned_command),
+    ("beside", "workload", _waiting_workload),
+    ("webhook", "held", _held_surge),
+    ("webhook", "held", _held_without_room),
 )
 
 
@@ -537,7 +583,9 @@ def write_clusters(release):
     """Write every state into ``release``, and return the cluster of which to take a dump."""
 
     async def play(mode, scenario):
-        if scenario is _partial_drain:
+        if mode == "webhook":
+            opening = WebhookCluster()
+        elif scenario is _partial_drain:
             opening = SimulatedCluster(ROOM_MODES[mode])
         else:
             opening = SimulatedCluster(mode, **OPTIONS[mode])

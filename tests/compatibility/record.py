@@ -7,8 +7,12 @@ grow. Every other list may grow but not shrink.
 from collections import defaultdict
 from pathlib import Path
 
+from packaging.version import Version
+
 DIRECTORY = Path(__file__).parent / "releases"
-RELEASES = sorted(path for path in DIRECTORY.iterdir() if path.is_dir())
+RELEASES = sorted(
+    (path for path in DIRECTORY.iterdir() if path.is_dir()), key=lambda path: Version(path.name)
+)
 LATEST = RELEASES[-1]
 """Only this release has a record of names. Every release keeps the data that it stored."""
 REQUIRES = " requires"

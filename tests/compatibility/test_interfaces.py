@@ -31,10 +31,7 @@ SAMPLE_VALUES = (
     *("https://example.com", "arn:aws:iam::123456789012:role/example", COMMITMENTS),
 )
 """Every setting accepts one of these that is not its default."""
-INTENDED_BREAKS = [
-    "unmoor.model.pod:Pod lost is_naked",
-    "unmoor.model.pod:Pod lost is_of_its_node",
-]
+INTENDED_BREAKS = []
 """The changelog has an upgrade step for each. Empty this list when you pin a release."""
 
 

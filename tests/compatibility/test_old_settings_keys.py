@@ -6,7 +6,7 @@ import pytest
 from click.testing import CliRunner
 
 from tests.compatibility.outputs import invoke
-from tests.compatibility.record import LATEST, RELEASES
+from tests.compatibility.record import DIRECTORY, LATEST, RELEASES
 from tests.support.sim.simulated_cluster import BESIDE_MODEL, CONFIG_MAP, with_cluster
 from unmoor.app.cli import main
 from unmoor.model.config import settings
@@ -16,6 +16,8 @@ from unmoor.sim.replay.objects import prepare_objects
 from unmoor.snapshot.loader import SnapshotOptions, from_files
 
 OLD, NEW = "unmoor.nodesGoingMost", "unmoor.maxDisruptedNodes"
+LAST_OLD = DIRECTORY / "0.8.0"
+"""The last release that accepted the old keys, and so wrote them into dumps."""
 each_kind_of_key = pytest.mark.parametrize(
     ("key", "remedy"),
     [
@@ -26,7 +28,7 @@ each_kind_of_key = pytest.mark.parametrize(
 )
 
 
-def write_dump(directory, data, release=LATEST, **header):
+def write_dump(directory, data, release=LAST_OLD, **header):
     dump = json.loads((release / "dump.json").read_text())
     dump["unmoor"] |= header
     find_settings(dump["items"])["data"] = data
@@ -96,7 +98,7 @@ def test_a_flag_with_an_old_key_is_refused(key, remedy, flag):
     assert remedy in result.output
 
 
-@pytest.mark.parametrize("release", [RELEASES[0], LATEST], ids=lambda path: path.name)
+@pytest.mark.parametrize("release", [RELEASES[0], LAST_OLD], ids=lambda path: path.name)
 @pytest.mark.parametrize(
     ("stored", "expected"),
     [

@@ -14,6 +14,7 @@ from tests.compatibility.clusters import (
     PAUSE_ENDS,
     ROOM_MODES,
     RUNNING,
+    WORKLOAD_WAIT_S,
     get_phase,
     is_ready,
     read_cluster,
@@ -131,7 +132,7 @@ def upgrade(path, stored, duration_s=OBSERVED_S, *, stays_ready=False, is_done=N
     return items, phases, drifted
 
 
-@each_cluster("*-*.json*")
+@each_cluster("cluster-*.json", "beside-*.json.gz", "standalone-*.json.gz")
 def test_custom_resources_decode_whole(path):
     items = [item for item in read_cluster(path)["items"] if item["kind"] in CUSTOM_KINDS]
 
@@ -402,6 +403,22 @@ def test_a_wait_ends_at_the_deadline_that_was_announced(path):
     # A wait that started again with the upgrade would end later by the time already waited.
     assert 0 <= (started_at - since).total_seconds() - MAX_WAIT_S < waited_s / 2
     assert (get_phase(command), drifted) == ("Succeeded", list_drifted(stored["items"]))
+
+
+@each_cluster("*-workload-kept.json.gz")
+@pytest.mark.parametrize(("margin_s", "is_kept"), [(-30, True), (300, False)])
+def test_the_wait_for_a_workload_keeps_its_start(path, margin_s, is_kept):
+    stored = read_cluster(path)
+    [old] = filter(is_ready, by_name(stored["items"], "Pod").values())
+    marks = by_name(stored["items"], "Node")["old-0"]["metadata"]["annotations"]
+    [delay_s] = json.loads(marks["unmoor.dev/waiting-for"]).values()
+    since = datetime.fromisoformat(marks["unmoor.dev/waiting-since"])
+    waited_s = (datetime.fromisoformat(stored["takenAt"]) - since).total_seconds() - delay_s
+    assert waited_s > margin_s, "a wait that started again would end after the margin"
+
+    after, _, _ = upgrade(path, stored, WORKLOAD_WAIT_S - waited_s + margin_s)
+
+    assert (old["metadata"]["name"] in by_name(after, "Pod")) is is_kept
 
 
 def list_taint_keys(items):

@@ -19,6 +19,8 @@ from tests.support.e2e.deployment import UNMOOR
 from tests.support.e2e.karpenter import NAMESPACE
 from tests.support.e2e.surge import open_case
 from unmoor.app.connect import APPLY_DISRUPTION_CRD
+from unmoor.app.operator.crd_check import list_missing
+from unmoor.model.crds.definitions import disruption_crd
 
 VALUES = {
     "image": {"repository": "registry.example/unmoor"},
@@ -69,8 +71,13 @@ def upgrade(plane, start, old):
     """Upgrade the chart before the CRD, as a user does who skips that step."""
     helm(plane, "upgrade", "unmoor", CHART, "--reset-then-reuse-values")
     new = start("new")
-    wait_for_log(new, "the CRD disruptions.unmoor.dev is outdated")
-    assert APPLY_DISRUPTION_CRD in new.log_tail()
+    schemas = (
+        crd["spec"]["versions"][0]["schema"]["openAPIV3Schema"]
+        for crd in (disruption_crd(), plane.get("crd/disruptions.unmoor.dev"))
+    )
+    if any(list_missing(*schemas)):  # Not every release adds a field.
+        wait_for_log(new, "the CRD disruptions.unmoor.dev is outdated")
+        assert APPLY_DISRUPTION_CRD in new.log_tail()
 
     crds = subprocess.check_output([UNMOOR, "crds", "--mode", "beside"], text=True)
     plane.kubectl("apply", "--filename=-", input=crds)
