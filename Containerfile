@@ -18,7 +18,7 @@ RUN /opt/build/bin/python -m hatchling build --target wheel \
 FROM ${BASE}
 COPY --from=build /opt/unmoor /opt/unmoor
 ENV PATH=/opt/unmoor/bin:$PATH
-# The user owns no file, and unmoor writes none, so the root file system can be read-only.
+# The user owns no file, and unmoor writes only to TMPDIR, so the root file system can be read-only.
 USER 65532:65532
 ENTRYPOINT ["/opt/unmoor/bin/unmoor"]
 CMD ["--help"]

@@ -87,6 +87,11 @@ spec:
           #   - name: prices
           #     mountPath: /etc/unmoor
           #     readOnly: true
+          env:
+            # Private keys pass through a temporary file, and this is the pod's own volume in memory.
+            # With an emptyDir, `kubectl drain` would refuse the node without --delete-emptydir-data.
+            - name: TMPDIR
+              value: /dev/shm
           ports:
             - name: metrics
               containerPort: 8000

@@ -200,7 +200,6 @@ spec:
           #     mountPath: /etc/unmoor
           #     readOnly: true
             {{- end }}
-          {{- if or (eq $cloud "aws") $hasWebhook $v.extraEnv }}
           env:
             {{- if $hasWebhook }}
             # The other replica passes evictions on to the leader at this address.
@@ -217,8 +216,11 @@ spec:
             - name: AWS_EC2_METADATA_DISABLED
               value: "true"
             {{- end }}
+            # Private keys pass through a temporary file, and this is the pod's own volume in memory.
+            # With an emptyDir, `kubectl drain` would refuse the node without --delete-emptydir-data.
+            - name: TMPDIR
+              value: /dev/shm
             {{- with $v.extraEnv }}{{ toYaml . | nindent 12 }}{{ end }}
-          {{- end }}
           ports:
             - name: metrics
               containerPort: 8000

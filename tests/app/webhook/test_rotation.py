@@ -1,9 +1,11 @@
 """Renewals of the webhook's certificate, with real handshakes against what ``caBundle`` trusts."""
 
+import resource
 import ssl
 from contextlib import suppress
 
 import pytest
+from structlog.testing import capture_logs
 
 from tests.support.app.loopback_cluster import LoopbackCluster
 from tests.support.kube.fake_server import ManualClock
@@ -210,3 +212,20 @@ async def test_the_self_check_reports_a_webhook_that_has_failed_open_for_a_while
 
     assert check.is_failing
     assert "admitted a dry run" in check.status
+
+
+async def test_a_key_that_cannot_be_written_is_reported_and_tried_again(installed):
+    replica, limits = installed.add_replica(), resource.getrlimit(resource.RLIMIT_FSIZE)
+
+    resource.setrlimit(resource.RLIMIT_FSIZE, (0, limits[1]))
+    try:
+        with capture_logs() as logs:
+            await replica.sync()
+    finally:
+        resource.setrlimit(resource.RLIMIT_FSIZE, limits)
+
+    assert not replica.is_serving
+    assert replica.problem.startswith("TMPDIR: cannot write a private key to a temporary file")
+    assert "/dev/shm" in logs[-1]["remedy"]
+    await replica.sync()
+    assert replica.is_serving

@@ -3,6 +3,7 @@
 import base64
 import ssl
 import tempfile
+from contextlib import suppress
 from ipaddress import ip_address
 from pathlib import Path
 from random import Random
@@ -123,13 +124,14 @@ async def test_missing_or_untrusted_client_certificate_fails(tmp_path: Path, cas
     assert server.requests == []
 
 
-def list_temporary_keys():
-    return list(Path(tempfile.gettempdir()).glob("unmoor-tls-*"))
+def read_temporary_keys():
+    """Another process may be loading its own key."""
+    for path in Path(tempfile.gettempdir()).glob("unmoor-tls-*"):
+        with suppress(OSError):
+            yield path.read_text()
 
 
-async def test_a_client_certificate_works_without_memfd_and_leaves_no_file(tmp_path, monkeypatch):
-    """Python on macOS has no ``os.memfd_create``."""
-    monkeypatch.delattr("os.memfd_create", raising=False)
+async def test_a_client_certificate_leaves_no_file(tmp_path):
     config = {"ca_data": CA.certificate, "certificate": CLIENT.certificate}
 
     async with new_tls_server(tmp_path, SERVER, requires_client_cert=True) as server:
@@ -137,7 +139,7 @@ async def test_a_client_certificate_works_without_memfd_and_leaves_no_file(tmp_p
         with pytest.raises(ConfigError, match="do not match"):
             await get_node(server, key=Secret(SERVER.key), **config)
 
-    assert list_temporary_keys() == []
+    assert CLIENT.certificate not in "".join(read_temporary_keys())
 
 
 def encrypted(key: str) -> str:

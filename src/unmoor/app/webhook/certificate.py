@@ -5,14 +5,11 @@ that may be served. ``cryptography`` is slow to load, so it is imported lazily.
 """
 
 import ipaddress
-import os
 import re
 import ssl
-import tempfile
-from collections.abc import Iterable, Iterator
-from contextlib import contextmanager, suppress
+from collections.abc import Iterable
+from contextlib import suppress
 from datetime import datetime, timedelta
-from pathlib import Path
 from typing import NamedTuple
 
 lazy from cryptography import exceptions, x509
@@ -26,7 +23,6 @@ VALIDITY = timedelta(days=365)
 RENEW_BEFORE = VALIDITY / 3
 MAX_CLOCK_SKEW = timedelta(hours=1)
 _PEM_BLOCK = re.compile(r"-----BEGIN CERTIFICATE-----\n[A-Za-z0-9+/=\n]+-----END CERTIFICATE-----")
-_OPEN_FILES = Path("/proc/self/fd")
 
 
 class KeyPair(NamedTuple):
@@ -75,33 +71,12 @@ def split_bundle(bundle: str) -> list[str]:
     return [f"{block}\n" for block in _PEM_BLOCK.findall(bundle)]
 
 
-def load(context: ssl.SSLContext, pair: KeyPair) -> None:
-    """Serve the pair on new connections. Those that are open are not affected."""
-    with _as_file(pair.certificate + pair.key.reveal()) as path:
-        context.load_cert_chain(path)
-
-
 def build_client_context(trusted: Iterable[str]) -> ssl.SSLContext:
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     for certificate in trusted:
         with suppress(ssl.SSLError):  # The API server also skips one that it cannot parse.
             context.load_verify_locations(cadata=certificate)
     return context
-
-
-@contextmanager
-def _as_file(text: str) -> Iterator[Path]:
-    """``ssl`` reads keys only from files, and the pod has no writable file system."""
-    if hasattr(os, "memfd_create") and _OPEN_FILES.is_dir():
-        with os.fdopen(os.memfd_create("unmoor-webhook"), "w") as memory:
-            memory.write(text)
-            memory.flush()
-            yield _OPEN_FILES / str(memory.fileno())
-    else:
-        with tempfile.NamedTemporaryFile("w") as file:
-            file.write(text)
-            file.flush()
-            yield Path(file.name)
 
 
 def _to_general_name(host: str) -> x509.GeneralName:

@@ -18,6 +18,8 @@ import structlog
 from unmoor.app.webhook import certificate
 from unmoor.app.webhook.certificate import KeyPair
 from unmoor.app.webhook.registration import Registration, decode, encode, find_webhook
+from unmoor.kube.auth.tls import load_key_pair
+from unmoor.kube.errors import ConfigError
 from unmoor.model import names
 from unmoor.model.core.admission import Webhook
 from unmoor.model.core.meta import JSON
@@ -82,6 +84,9 @@ class CertificateRotation:
                 return False
             self._report(error.message if isinstance(error, ApiError) else str(error))
             return self.is_serving
+        except ConfigError as error:
+            self._report(f"{error.field}: {error.problem}", error.remedy)
+            return self.is_serving
         self.problem = ""
         return configuration is not None
 
@@ -122,13 +127,13 @@ class CertificateRotation:
 
     def _serve(self, pair: KeyPair) -> None:
         if pair != self._served:
-            certificate.load(self.server_context, pair)
+            load_key_pair(self.server_context, pair.certificate, pair.key)
             if self._served is not None:
                 log.info("the webhook serves its new certificate")
             self._served = pair
 
-    def _report(self, problem: str) -> None:
+    def _report(self, problem: str, remedy: str = "") -> None:
         if problem != self.problem:
-            remedy = self._registration.remedy
+            remedy = remedy or self._registration.remedy
             log.error("cannot update the webhook's certificate", problem=problem, remedy=remedy)
         self.problem = problem

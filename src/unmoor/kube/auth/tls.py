@@ -1,14 +1,8 @@
-"""TLS client contexts, for an API server and for other servers in the cluster.
+"""TLS client contexts, for an API server and for other servers, and the loading of private keys."""
 
-Python's ssl module loads keys only from a path. On Linux, they go through an in-memory file (memfd)
-and never reach the disk. Other systems use a private temporary file, which is deleted at once.
-"""
-
-import os
 import ssl
 import tempfile
-from collections.abc import Iterator
-from contextlib import contextmanager
+from collections.abc import Callable
 
 from unmoor.kube.auth.file_reload import ReloadingFiles
 from unmoor.kube.errors import ConfigError
@@ -79,6 +73,29 @@ def new_verifying_context(
     return context
 
 
+def load_key_pair(
+    context: ssl.SSLContext,
+    certificate: str,
+    key: Secret,
+    get_passphrase: Callable[[], bytes] | None = None,
+) -> None:
+    """Present the pair on new connections. Raises SSLError, and ConfigError without ``TMPDIR``.
+
+    ``ssl`` reads keys only from a path, so they pass through a file that only this user can read
+    and that is deleted at once. The chart sets ``TMPDIR`` to a file system in memory.
+    """
+    try:
+        with tempfile.NamedTemporaryFile(prefix="unmoor-tls-", buffering=0) as file:
+            file.write(f"{certificate}\n{key.reveal()}".encode())
+            context.load_cert_chain(file.name, password=get_passphrase)
+    except ssl.SSLError:
+        raise
+    except OSError as error:
+        problem = f"cannot write a private key to a temporary file ({error})"
+        remedy = "set it to a writable directory, such as /dev/shm in a container"
+        raise ConfigError("the environment", "TMPDIR", problem, remedy) from None
+
+
 def load_client_certificate(
     context: ssl.SSLContext, certificate: str, key: Secret, origin: str
 ) -> None:
@@ -93,8 +110,7 @@ def load_client_certificate(
         )
 
     try:
-        with _private_file(certificate) as cert_path, _private_file(key.reveal()) as key_path:
-            context.load_cert_chain(cert_path, key_path, password=reject_passphrase)
+        load_key_pair(context, certificate, key, reject_passphrase)
     except ssl.SSLError as error:
         raise ConfigError(
             origin,
@@ -126,18 +142,3 @@ def _new_context() -> ssl.SSLContext:
     # As in Go, a trusted certificate need not be a root.
     context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN
     return context
-
-
-@contextmanager
-def _private_file(text: str) -> Iterator[str]:
-    """Yield a path from which only this user can read the text."""
-    if hasattr(os, "memfd_create"):
-        with os.fdopen(os.memfd_create("unmoor-tls", os.MFD_CLOEXEC), "wb") as in_memory:
-            in_memory.write(text.encode())
-            in_memory.flush()
-            yield f"/proc/self/fd/{in_memory.fileno()}"
-    else:
-        with tempfile.NamedTemporaryFile(prefix="unmoor-tls-") as on_disk:
-            on_disk.write(text.encode())
-            on_disk.flush()
-            yield on_disk.name

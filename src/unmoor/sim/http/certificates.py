@@ -1,14 +1,11 @@
 """Generates an ephemeral CA, serving certificate and admin client certificate.
 
-The serving key is written only to a temporary directory that is removed before the server listens.
 ``cryptography`` is slow to load, so it is imported lazily.
 """
 
 import ipaddress
 import ssl
-import tempfile
 from datetime import UTC, datetime, timedelta
-from pathlib import Path
 from typing import Any
 
 import msgspec
@@ -16,6 +13,9 @@ lazy from cryptography import x509
 lazy from cryptography.hazmat.primitives import hashes, serialization
 lazy from cryptography.hazmat.primitives.asymmetric import ec
 lazy from cryptography.x509.oid import NameOID
+
+from unmoor.kube.auth.tls import load_key_pair
+from unmoor.kube.secret import Secret
 
 VALIDITY = timedelta(days=3650)
 ADMIN_USER = "unmoor-admin"
@@ -43,11 +43,7 @@ class Certificates(msgspec.Struct, frozen=True):
         context.load_verify_locations(cadata=self.ca_pem)
         context.verify_mode = ssl.CERT_OPTIONAL
         context.set_alpn_protocols(["http/1.1"])
-        with tempfile.TemporaryDirectory(prefix="unmoor-") as directory:
-            pem = Path(directory) / "server.pem"
-            pem.touch(mode=0o600)
-            pem.write_text(self.server.certificate + self.server.key, encoding="ascii")
-            context.load_cert_chain(pem)
+        load_key_pair(context, self.server.certificate, Secret(self.server.key))
         return context
 
 
