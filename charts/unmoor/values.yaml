@@ -17,13 +17,14 @@ deadline:
   deletePods: false
 
 # The eviction webhook keeps workloads available in the drains of kubectl, node groups and Karpenter. It needs Kubernetes 1.30.
-# It leaves out kube-system, and namespaces with the label unmoor.dev/webhook: "false".
 webhook:
   # `enabled: true` adds it to any mode. Mode webhook always has it.
   # The API server and the other replica must reach the pods on this port. Private GKE clusters allow 10250.
   port: 9443
   # The evictions of these users are never held. List the clients that do not retry, such as Ansible's k8s_drain.
   exemptUsers: []
+  # The pods of these namespaces are never held, like those of a namespace with the label unmoor.dev/webhook: "false".
+  excludedNamespaces: []
 
 image:
   # Required. The chart of a release names its image. In a checkout, build the Containerfile for

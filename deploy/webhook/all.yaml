@@ -288,6 +288,10 @@ spec:
                 fieldRef:
                   apiVersion: v1
                   fieldPath: status.podIP
+            # Private keys pass through a temporary file, and this is the pod's own volume in memory.
+            # With an emptyDir, `kubectl drain` would refuse the node without --delete-emptydir-data.
+            - name: TMPDIR
+              value: /dev/shm
           ports:
             - name: metrics
               containerPort: 8000
@@ -350,7 +354,7 @@ webhooks:
       matchExpressions:
         - key: kubernetes.io/metadata.name
           operator: NotIn
-          values: [kube-system, kube-node-lease]
+          values: ["kube-node-lease"]
         - key: unmoor.dev/webhook
           operator: NotIn
           values: ["false"]

@@ -1,12 +1,12 @@
 """``check`` and ``status`` name what is not read in this mode, release or pool."""
 
 import json
-from pathlib import Path
 
 import pytest
 import yaml
 from click.testing import CliRunner
 
+from tests.compatibility import record
 from tests.support.app.kubectl_dumps import NOW
 from tests.support.app.rollouts import annotated, busy_node, dump, rolled_pool
 from tests.support.app.running_work import settings
@@ -18,7 +18,6 @@ from unmoor.model.config import scopes
 from unmoor.model.config.settings import BY_KEY
 
 POOL, (NODE, *REST) = rolled_pool(), busy_node("a")
-RELEASES = Path(__file__).parents[1] / "compatibility/releases"
 DEADLINE = {names.ROLLOUT_DEADLINE: "7d"}
 
 
@@ -99,6 +98,25 @@ def test_webhook_mode_ignores_the_surge_default_of_a_pool(mode):
     assert (f"{names.SURGE_BY_DEFAULT} has no effect" in report) is (mode == "webhook")
 
 
+@pytest.mark.parametrize("command", ["check", "status"])
+@pytest.mark.parametrize(
+    ("field", "value", "remedy"),
+    [
+        ("labels", "false", ""),
+        ("labels", "False", 'use "false" to leave the namespace out'),
+        ("annotations", "false", "move it to the labels"),
+    ],
+)
+def test_only_a_label_takes_a_namespace_out_of_the_webhook(command, field, value, remedy):
+    metadata = {"name": "batch", field: {names.WEBHOOK: value}}
+    namespace = {"apiVersion": "v1", "kind": "Namespace", "metadata": metadata}
+
+    report = read_report(cluster(POOL, NODE, *REST, namespace), command)
+
+    assert (names.WEBHOOK in report) is bool(remedy)
+    assert remedy in report
+
+
 def test_a_grace_period_that_every_node_has_is_not_reported():
     members = busy_node("a", terminationGracePeriod="60m")
     pool = rolled_pool(template={"terminationGracePeriod": "1h"})
@@ -115,23 +133,18 @@ def test_a_key_that_is_newer_than_the_controller_is_named(command, version, is_o
     assert (text in read_report(items, command)) is is_old
 
 
-def read_interface(release, name):
-    lines = (RELEASES / release / f"{name}.txt").read_text().splitlines()
-    return {key: rest.split() for key, _, rest in (line.partition(":") for line in lines)}
+def read_interface(name):
+    return record.read(record.LATEST / f"{name}.txt")
 
 
-@pytest.mark.parametrize(
-    "release",
-    sorted(p.name for p in RELEASES.iterdir() if not scopes.is_older(p.name, scopes.UNVERSIONED)),
-)
-def test_every_key_and_setting_that_a_release_lacks_has_a_later_first_release(release):
-    known = read_interface(release, "labels-and-annotations")
+def test_every_key_and_setting_that_the_latest_release_lacks_has_a_later_first_release():
+    known = read_interface("labels-and-annotations")
     had = {f"{prefix}/{name}" for prefix, own in known.items() for name in own}
-    had |= read_interface(release, "settings").keys()
+    had |= read_interface("settings").keys()
     first = {spec.key: spec.since for spec in keys.USER_KEYS}
     first |= {key: scopes.SETTING_RELEASES.get(key, "") for key in BY_KEY}
 
-    newer = {key for key, since in first.items() if scopes.is_older(release, since)}
+    newer = {key for key, since in first.items() if scopes.is_older(record.LATEST.name, since)}
     assert newer == first.keys() - had, "set `since` in keys.py, or SETTING_RELEASES in scopes.py"
 
 

@@ -123,6 +123,7 @@ def test_plain_manifest_is_up_to_date(file):
         ("webhook", {"webhook": {"enabled": False}}, "webhook.enabled is false"),
         ("webhook", {"webhook": {"port": 8081}}, "webhook.port is 8081"),
         ("webhook", {"webhook": {"port": 443}}, "/webhook/port"),
+        ("webhook", {"webhook": {"excludedNamespaces": ["kube-*"]}}, "/webhook/excludedNamespaces"),
         ("beside", {"webhook": {"enabled": True}} | NO_SURGE, "the webhook needs surges"),
         ("standalone", {"clusterName": ""}, "clusterName is empty"),
         ("standalone", {"aws": {"region": ""}}, "aws.region is empty"),

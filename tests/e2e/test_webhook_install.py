@@ -30,7 +30,8 @@ IN_NAMESPACE, AS_UNMOOR = "--namespace=unmoor", "--as=system:serviceaccount:unmo
 ENV = {"PYTHONPATH": os.environ.get("PYTHONPATH", "")}
 PORT = ports.free()
 NODE_LABELS = {HOLLOW_LABEL: names.TRUE, names.INSTANCE_TYPE: "m5.large", names.OS: "linux"}
-VALUES = {"replicas": 1, "webhook": {"port": PORT, "exemptUsers": ["ansible"]}}
+WEBHOOK = {"port": PORT, "exemptUsers": ["ansible"], "excludedNamespaces": ["left-out"]}
+VALUES = {"replicas": 1, "webhook": WEBHOOK}
 
 
 @pytest.fixture(scope="module")
@@ -54,6 +55,7 @@ def install(plane, *options):
 @pytest.fixture(scope="module", autouse=True)
 def account(plane):
     install(plane, "--create-namespace")
+    plane.kubectl("create", "namespace", "left-out")
     plane.create(node_manifest("a", {"labels": NODE_LABELS, "annotations": {"team": "shop"}}))
     relabel = ("label", "node/a", "a=b", "--dry-run=server", AS_UNMOOR)
     until("the policies", lambda: "unmoor may" in plane.kubectl(*relabel, check=False).stderr)
@@ -141,6 +143,7 @@ def test_the_chart_and_the_flag_register_the_same_webhook(plane):
     [entry] = plane.get(CONFIGURATION)["webhooks"]
 
     del entry["matchConditions"], entry["objectSelector"]
+    entry["namespaceSelector"]["matchExpressions"][0]["values"].remove("left-out")
     assert entry == build_webhook(entry["clientConfig"])
 
 
@@ -215,7 +218,8 @@ def test_a_drain_is_held_throughout_a_renewal_of_the_certificate(plane, account)
         plane.kubectl("rollout", "status", "deployment/unmoor", IN_NAMESPACE)
         plane.kubectl("label", "namespace/kube-public", f"{names.WEBHOOK}=false")
         until("the label", lambda: not is_held(plane, "kube-public"))
-        assert not is_held(plane, "kube-system")
+        assert is_held(plane, "kube-system")
+        assert not is_held(plane, "left-out")
         assert not is_held(plane, "default", "--as=ansible", "--as-group=system:masters")
         failed_calls = count_failed_calls(plane)
 
@@ -253,7 +257,7 @@ def test_uninstall_removes_the_webhook_and_a_url_is_registered_until_the_end(pla
     args = ("--mode=webhook", "--webhook-url=https://127.0.0.1", f"--kubeconfig={plane.kubeconfig}")
     with running(plane, "outside", "run", IN_NAMESPACE, *args, *local) as wait_for:
         wait_for("the webhook is reachable")
-        assert is_held(plane)
+        assert is_held(plane, "kube-system")
         plane.kubectl("rollout", "status", "deployment/solo")
         drain = ("drain", "c", "--pod-selector=app=solo", "--timeout=1s")
         assert "keep retrying" in plane.kubectl(*drain, check=False).stderr

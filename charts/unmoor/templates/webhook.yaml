@@ -26,7 +26,7 @@ webhooks:
       matchExpressions:
         - key: kubernetes.io/metadata.name
           operator: NotIn
-          values: [kube-system, kube-node-lease]
+          values: {{ concat (list "kube-node-lease") ((.Values.webhook).excludedNamespaces | default list) | uniq | toJson }}
         - key: unmoor.dev/webhook
           operator: NotIn
           values: ["false"]

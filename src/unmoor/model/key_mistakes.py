@@ -77,7 +77,8 @@ def list_effective(locations: Iterable[KeyLocation]) -> Iterator[tuple[KeyLocati
     """Yield the location, key and value of each key that users set and that is read there."""
     for location in locations:
         for key in filter(_SETTABLE.__contains__, location.values):
-            if location.kind in _SETTABLE[key].kinds and location.form is _SETTABLE[key].form:
+            spec = _SETTABLE[key]
+            if location.kind in spec.kinds and location.form is spec.get_form(location.kind):
                 yield location, key, location.values[key]
 
 
@@ -144,7 +145,8 @@ def _explain(key: str, location: KeyLocation) -> tuple[str, str]:
             remedy = f"did you mean the setting {setting}, which goes into the settings ConfigMap?"
         return "it is ignored there" if key in keys.BY_KEY else f"unknown {location.form}", remedy
     if location.kind in intended.kinds:
-        return f"it is ignored as a {location.form}", "move it to the annotations"
+        form = "an annotation" if location.form is KeyForm.ANNOTATION else f"a {location.form}"
+        return f"it is ignored as {form}", f"move it to the {intended.get_form(location.kind)}s"
     if key == names.BUDGETS:
         return (
             "only a Provisioner's own annotation is read",
@@ -164,4 +166,5 @@ def _describe_targets(spec: KeySpec, kind: str) -> str:
     if kind in keys.WORKLOAD and "Pod" in spec.kinds:
         return "its pod template"
     nouns = dict.fromkeys(keys.POOL, "the pool itself") | {"Pod": "a pod template"}
+    nouns |= {target: f"the labels of a {target}" for target in spec.label_kinds}
     return " or ".join(dict.fromkeys(nouns.get(target, f"a {target}") for target in spec.kinds))

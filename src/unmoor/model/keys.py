@@ -24,7 +24,8 @@ class KeySpec(NamedTuple):
 
     If a key that ``is_safeguard`` is ignored, a protection is void or a pool is frozen. A key that
     users set is read in ``modes``, by the release ``since`` and later ones. With
-    ``needs_adoption``, it does nothing for a pool that Karpenter disrupts.
+    ``needs_adoption``, it does nothing for a pool that Karpenter disrupts. On ``label_kinds``, it
+    is a label whatever its ``form``.
     """
 
     key: str
@@ -35,6 +36,10 @@ class KeySpec(NamedTuple):
     modes: tuple[str, ...] = ALL_MODES
     since: str = ""
     needs_adoption: bool = False
+    label_kinds: tuple[str, ...] = ()
+
+    def get_form(self, kind: str) -> KeyForm:
+        return KeyForm.LABEL if kind in self.label_kinds else self.form
 
 
 POOL = ("NodePool", "Provisioner")
@@ -81,9 +86,10 @@ USER_KEYS = (
     ),
     KeySpec(
         names.WEBHOOK,
-        NODE,
-        "`false` makes the webhook admit every eviction from the node.",
+        (*NODE, "Namespace"),
+        "`false` makes the webhook admit every eviction there. On a namespace, it is a label.",
         since="0.9.0",
+        label_kinds=("Namespace",),
     ),
     KeySpec(names.RESUME_ROLLOUT, POOL, "The Disruption of this name no longer halts the rollout."),
     KeySpec(

@@ -35,7 +35,7 @@ class WebhookProcess(ControllerProcess):
         super()._prepare(controller)
         if controller.leader is not None:
             status = {names.MODE: "webhook", names.WEBHOOK_STATUS: names.WEBHOOK_REACHABLE}
-            controller.leader.get_annotations = status.copy
+            controller.leader.get_annotations = lambda: controller.get_lease_annotations() | status
 
     async def _review(self, body: bytes) -> bytes:
         controller = self.controller

@@ -6,7 +6,7 @@ import pytest
 
 from tests.support.app.loopback_cluster import UNMOOR
 from tests.support.sim.sim_up import start_sim
-from unmoor.model import kinds
+from unmoor.model import kinds, names
 from unmoor.runtime.clock import SystemClock
 from unmoor.sim import kubectl_drain
 
@@ -19,6 +19,8 @@ async def test_the_only_replica_is_evicted_after_its_successor_is_ready(tmp_path
         [old] = await cluster.list_all(kinds.PODS)
         await kubectl_drain.drain(cluster.api, SystemClock(), "node-1")
         [new] = await cluster.list_all(kinds.PODS)
+        opt_out = {"metadata": {"annotations": {names.WEBHOOK: names.FALSE}}}
+        await cluster.api.patch(kinds.NODES.ref("node-1"), opt_out)
         status = await asyncio.create_subprocess_exec(
             UNMOOR, "status", f"--kubeconfig={kubeconfig}", stdout=asyncio.subprocess.PIPE
         )
@@ -30,4 +32,5 @@ async def test_the_only_replica_is_evicted_after_its_successor_is_ready(tmp_path
     assert ready < texts.index(f"evicted default/{old['metadata']['name']}")
     assert b"The eviction webhook is reachable" in printed
     assert b"aws.clusterName" not in printed
+    assert b"or older" not in b" ".join(printed.split())
     assert cluster.stderr == ""

@@ -93,21 +93,25 @@ def check_value(subject: str, kind: str, key: str, value: str) -> Iterator[Mista
     elif key == names.DRAIN_DEADLINE and value and drain.parse_deadline(value, None)[1]:
         remedy = "use a duration such as 10m, or a time such as 2026-12-01T18:00:00Z"
         yield Mistake("key-ignored", subject, ignored, remedy)
-    elif key in {names.WORKLOAD_PROTECTION, names.SURGE}:
-        yield from _check_choice(subject, key, value, stated)
+    elif key in {names.WORKLOAD_PROTECTION, names.SURGE, names.WEBHOOK}:
+        yield from _check_choice(subject, kind, key, value, stated)
     elif cause := running_work.describe_malformed_cost(pod):
         yield Mistake("restart-cost-invalid", subject, cause, running_work.RESTART_COST_REMEDY)
     elif cause := repair.describe_malformed_request(Node(metadata=meta)):
         yield Mistake("repair-blocked", subject, cause, repair.REQUEST_REMEDY)
 
 
-def _check_choice(subject: str, key: str, value: str, stated: str) -> Iterator[Mistake]:
+def _check_choice(subject: str, kind: str, key: str, value: str, stated: str) -> Iterator[Mistake]:
     if key == names.WORKLOAD_PROTECTION and spelling.fold(value) not in {names.TRUE, names.FALSE}:
         remedy = 'use "false" to opt out, or "true" to keep the protections'
         yield Mistake("key-ignored", subject, f"{stated}, so the protections still apply", remedy)
     elif key == names.SURGE and not _is_surge_value(value):
         remedy = f"use one of {', '.join(surge_eligibility.VALUES)}"
         yield Mistake("surge-impossible", subject, f"{stated}, so no pod surges", remedy)
+    elif key == names.WEBHOOK and kind == "Namespace" and value not in {names.TRUE, names.FALSE}:
+        # The API server's selector accepts no other spelling.
+        remedy = 'use "false" to leave the namespace out'
+        yield Mistake("key-ignored", subject, f"{stated}, which is ignored", remedy)
 
 
 def check_windows(subject: str, kind: str, key: str, value: str) -> Iterator[Mistake]:

@@ -145,8 +145,7 @@ class UrlRegistration:
 
 def build_webhook(client_config: JSON) -> JSON:
     """Return the chart's webhook, without the conditions on users and on unmoor's own pods."""
-    excluded = {"kubernetes.io/metadata.name": ["kube-system", "kube-node-lease"]}
-    excluded[names.WEBHOOK] = [names.FALSE]
+    excluded = {"kubernetes.io/metadata.name": [names.NODE_LEASES], names.WEBHOOK: [names.FALSE]}
     expressions = [{"key": k, "operator": "NotIn", "values": v} for k, v in excluded.items()]
     rule = {"apiGroups": [""], "apiVersions": ["v1"], "resources": ["pods/eviction"]}
     return {

@@ -83,7 +83,7 @@ class SelfCheck:
         return self._rotation.problem or "the API server admitted a dry run without its answer"
 
     def _choose_namespace(self) -> str | None:
-        """Prefer unmoor's own, which the webhook does not cover if it is kube-system."""
+        """Prefer unmoor's own, unless the webhook leaves it out."""
         webhook, own = self._rotation.webhook, self._view.identity.namespace
         covered = (
             namespace.name
