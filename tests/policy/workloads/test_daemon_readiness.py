@@ -11,7 +11,7 @@ from tests.support.policy.tables import (
 )
 from unmoor.model import names
 from unmoor.model.core.workload import DaemonSet
-from unmoor.policy.workloads.daemon_readiness import list_unready_critical
+from unmoor.policy.workloads.daemon_readiness import find_without_sandbox, list_unready_critical
 
 DAEMON_SET = named(DaemonSet, "agent", {"template": {"spec": {}}})
 
@@ -43,3 +43,25 @@ def test_whether_a_replacement_waits_for_a_daemon_set(objects, options, expected
     unready = list_unready_critical(view, [view.node("a")], view.node("b"))
 
     assert [owner.name for owner in unready] == ["agent"] * expected
+
+
+HOST_NETWORK = {"hostNetwork": True}
+PULLING = {"conditions": [{"type": "PodReadyToStartContainers", "status": "True"}]}
+WAITING = agent("b", is_ready=False, phase="Pending")
+
+
+@table(
+    row("its pod does not exist yet", True, agent("a")),
+    row("its pod has no sandbox", True, agent("a"), WAITING),
+    row("its pod pulls its image", False, agent("a"), agent("b", phase="Pending", status=PULLING)),
+    row("its pod runs without being ready", False, agent("a"), agent("b", is_ready=False)),
+    row("another pod has a sandbox", False, agent("a"), WAITING, replica("web-1")),
+    row("only a host pod runs", True, agent("a"), WAITING, replica("web-1", spec=HOST_NETWORK)),
+    row("it needs no address", False, agent("a", spec=HOST_NETWORK)),
+    row("it fails on the old node too", False, agent("a", is_ready=False), WAITING),
+    row("there is no DaemonSet", False),
+)
+def test_whether_a_replacement_has_yet_to_show_a_sandbox(objects, options, expected):
+    view = build_view([host("a"), host("b"), DAEMON_SET, *objects], options)
+
+    assert bool(find_without_sandbox(view, [view.node("a")], view.node("b"))) is expected

@@ -273,8 +273,22 @@ def describe_not_ready(view: View, node_claim: NodeClaim, moment: Moment) -> str
                 f"its node {node.name} has no ready pod of DaemonSet {critical[0].name}, which is "
                 f"{names.SYSTEM_NODE_CRITICAL}"
             )
+        if cause := _describe_no_sandbox(view, old_nodes, node):
+            return cause
         if cause := _describe_unreachable(view, old_nodes, node, moment):
             return cause
+    return ""
+
+
+def _describe_no_sandbox(view: View, old_nodes: list[Node], node: Node) -> str:
+    """A workload with a floor tests the node with its own first pod, so it needs no such wait."""
+    owner = daemon_readiness.find_without_sandbox(view, old_nodes, node)
+    pods = (pod for old in old_nodes for pod in view.pods_on(old.name))
+    if owner and any(batches.goes_down(view, pod) for pod in pods if not pod.is_daemon_or_static):
+        return (
+            f"its node {node.name} has not given the pod of DaemonSet {owner.name} a sandbox; if "
+            "that lasts, check its CNI plugin and the free addresses of its subnet"
+        )
     return ""
 
 
