@@ -23,7 +23,7 @@ from unmoor.model.disruption import DisruptionPhase, Health, HealthResult
 from unmoor.model.karpenter.node_pool import Budget
 from unmoor.model.moment import HOUR, MINUTE, rfc3339
 from unmoor.policy.context.context import DisruptionContext
-from unmoor.policy.drain import max_wait, rollout_deadline
+from unmoor.policy.drain import max_wait, pdb_bypass, rollout_deadline
 from unmoor.policy.drift import rollout
 from unmoor.policy.holds import deadline_schedule, table
 from unmoor.policy.holds.find import find_holds
@@ -185,6 +185,26 @@ def test_the_pdb_of_a_leader_never_gives_way():
     [hold] = check(build(objects, settings={"unmoor.deadlineDeletesPods": "true"}), "pdbs")
 
     assert "because PDB shop/web protects a leader" in hold.note
+
+
+@pytest.mark.parametrize(
+    ("labels", "exemption"),
+    [
+        ({"spilo-role": "master"}, "PDB shop/web protects a leader"),
+        (
+            {"critical-operation": "true"},
+            "PDB shop/web protects a critical operation of a database",
+        ),
+        ({"app": "activemq"}, ""),
+    ],
+)
+def test_zalandos_pdbs_never_give_way_without_an_owner_or_a_standby(labels, exemption):
+    member, budget = replica("db-0", kind="StatefulSet", labels=labels), pdb(selector=labels)
+    objects = (drifted("a", 0, ENFORCED), member, budget)
+    view = build(objects, settings={"unmoor.deadlineDeletesPods": "true"})
+
+    assert rollout_deadline.explain_exemption(view, member, budget) == exemption
+    assert pdb_bypass.is_allowed(view, member) is not bool(exemption)
 
 
 def test_a_pdb_with_an_owner_that_is_not_marked_as_its_controller_never_gives_way():

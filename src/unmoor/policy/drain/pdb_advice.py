@@ -19,6 +19,10 @@ LEADER_REMEDY = (
     "operators start when the node is cordoned"
 )
 _LEADER_LABEL = re.compile(r"primary|master|leader|(?<!in)(?<!inter)active|writer", re.IGNORECASE)
+_LEADER_ROLES = frozenset({"primary", "master", "leader"})
+"""Whole values only, since ``_LEADER_LABEL`` also matches names such as ``app=activemq``."""
+_CRITICAL_OPERATION = "critical-operation"
+"""Zalando's operator puts this label on all members of a database during a major upgrade."""
 _FIXED_LABEL = re.compile(r"/(pod-name|pod-index)$")
 """A StatefulSet's pod keeps these labels, so no switchover moves the PDB to another pod."""
 
@@ -47,6 +51,16 @@ def selects_leader(view: View, pod: Pod, pdb: PodDisruptionBudget) -> bool:
     keys, labels = _list_keys(pdb), pod.metadata.labels
     distinct = [k for k in keys if any(o.metadata.labels.get(k) != labels.get(k) for o in others)]
     return _is_role(pod, pdb, distinct) and not any(map(_FIXED_LABEL.search, distinct))
+
+
+def protects_leader(view: View, pod: Pod, pdb: PodDisruptionBudget) -> bool:
+    """Like ``selects_leader``, but also true for a leader that has no standby at the moment."""
+    has_role = any(pod.metadata.labels.get(key) in _LEADER_ROLES for key in _list_keys(pdb))
+    return (has_role and not pod.runs_to_completion) or selects_leader(view, pod, pdb)
+
+
+def protects_critical_operation(pdb: PodDisruptionBudget) -> bool:
+    return _CRITICAL_OPERATION in _list_keys(pdb)
 
 
 def _list_keys(pdb: PodDisruptionBudget) -> list[str]:

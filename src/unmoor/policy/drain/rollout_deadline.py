@@ -108,7 +108,9 @@ def explain_exemption(view: View, pod: Pod, pdb: PodDisruptionBudget) -> str:
     # Some operators own their PDBs without marking the reference as the controller's.
     if owner := pdb.metadata.controller or next(iter(pdb.metadata.owner_references), None):
         return f"PDB {name} belongs to {owner.kind} {owner.name}"
-    return f"PDB {name} protects a leader" if pdb_advice.selects_leader(view, pod, pdb) else ""
+    if pdb_advice.protects_critical_operation(pdb):
+        return f"PDB {name} protects a critical operation of a database"
+    return f"PDB {name} protects a leader" if pdb_advice.protects_leader(view, pod, pdb) else ""
 
 
 def overrides_pdb(view: View, pod: Pod, pdb: PodDisruptionBudget) -> bool:

@@ -27,7 +27,10 @@ MAX_WAIT_S = 30 * MINUTE
 """The wait ends even if a standby keeps restarting."""
 RETRY_TIMEOUT_S = 2 * MINUTE
 """No other command starts while a retry waits. A later switchover still frees the node."""
-REMEDY = "check that the leader's operator is running, or switch over by hand"
+REMEDY = (
+    "check that the leader's operator is running, and that it does not wait for its "
+    "maintenanceWindows or for the removal of its node_readiness_label; or switch over by hand"
+)
 
 
 def check(ctx: HoldContext, candidate: Candidate) -> Iterator[Hold]:

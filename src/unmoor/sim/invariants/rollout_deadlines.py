@@ -86,9 +86,9 @@ def has_given_way(node: JSON) -> bool:
 
 
 def overrides_pdb(node: JSON, pdb: JSON) -> bool:
-    roles = (pdb["spec"].get("selector") or {}).get("matchLabels", {}).values()
-    is_owned = bool(pdb["metadata"].get("ownerReferences"))
-    return has_given_way(node) and not is_owned and LEADER_ROLES.isdisjoint(roles)
+    labels = (pdb["spec"].get("selector") or {}).get("matchLabels", {})
+    is_database = "critical-operation" in labels or not LEADER_ROLES.isdisjoint(labels.values())
+    return has_given_way(node) and not (is_database or pdb["metadata"].get("ownerReferences"))
 
 
 def may_delete_pod(truth: GroundTruth, node: JSON | None, pod: JSON) -> bool:
