@@ -55,13 +55,15 @@ class MoveCoverage(ReportStruct):
 
     They reach back to ``since``, which is None if there are none. With ``is_truncated``, the
     history limit has been reached, so earlier commands may have been deleted. ``omitted`` counts,
-    by command, the records that did not fit. The ``unrecorded`` commands moved pods but have no
-    records, as those of releases before 0.9.0.
+    by command, the records that did not fit. ``missing`` counts, by command, the pods that left its
+    nodes without a record: a crash lost the record, or unmoor did not move the pod. Of those
+    commands, the ``unrecorded`` ones have no record at all.
     """
 
     since: datetime | None
     is_truncated: bool
     omitted: dict[str, int]
+    missing: dict[str, int]
     unrecorded: tuple[str, ...]
 
 
@@ -87,11 +89,13 @@ def build_move_history(view: View, selected: MoveFilter) -> MoveHistory:
         if selected.overlaps(_get_start(command), command.status.finished_at)
     ]
     limits = _list_limits(view)
+    gaps = [(command, count) for command in relevant if (count := _count_missing(command)) > 0]
     coverage = MoveCoverage(
         since=max(limits, default=min(map(_get_start, commands), default=None)),
         is_truncated=bool(limits),
         omitted={c.name: count for c in relevant if (count := c.status.pod_moves.omitted)},
-        unrecorded=tuple(command.name for command in relevant if _lacks_records(command)),
+        missing={command.name: count for command, count in gaps},
+        unrecorded=tuple(c.name for c, _ in gaps if not c.status.pod_moves.last_uid),
     )
     return MoveHistory(tuple(sorted(moves, key=lambda move: move.moved_at)), coverage)
 
@@ -107,5 +111,7 @@ def _list_limits(view: View) -> list[datetime]:
     return [_get_start(group[-limit]) for group in executed if len(group) >= limit]
 
 
-def _lacks_records(command: Disruption) -> bool:
-    return not command.status.pod_moves.last_uid and bool(build_entry(command).pods_moved)
+def _count_missing(command: Disruption) -> int:
+    """The command counts its pods before it moves any, so a crash cannot lose that count."""
+    stored = command.status.pod_moves
+    return (build_entry(command).pods_moved or 0) - len(stored.records) - stored.omitted

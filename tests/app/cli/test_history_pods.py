@@ -97,9 +97,20 @@ async def test_the_text_says_what_is_missing(cluster):
 
     assert "The stored commands reach back to 2020-03-01T08:00:00Z. Older commands may" in text
     assert "drift-1 was too large to store 7 more moves." in text
-    assert "No pods are stored for drift-of-0.8.0" in text
+    assert "No record is stored for 3 pods that left the nodes of drift-of-0.8.0." in text
     assert "terminationGracePeriod overrode PDB db, grace period" in text
     assert "\x1b" not in text
+
+
+@pytest.mark.parametrize(("pods", "missing"), [(3, {}), (5, {"drift-2": 2})])
+async def test_moves_that_a_crash_has_lost_are_counted(cluster, pods, missing):
+    stored = {"records": [move("web-3", "Deployment/web", "09")], "omitted": 2, "lastUID": "x"}
+    actual = {"nodes": [{"name": "old", "pods": pods}]}
+    add_command(cluster, "drift-2", podMoves=stored, actual=actual)
+
+    coverage = (await read(cluster, "history", "--pods"))["coverage"]
+
+    assert (coverage["missing"], coverage["unrecorded"]) == (missing, [])
 
 
 async def test_the_cells_of_the_csv_stay_text(cluster):

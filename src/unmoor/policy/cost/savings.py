@@ -53,7 +53,7 @@ class NodePricer:
         view, nodes, replacements = self._view, [], []
         for ref in command.nodes:
             if (node := view.node(ref.name)) is not None and node.uid == ref.uid:
-                pods = sum(map(is_reschedulable, view.pods_on(ref.name)))
+                pods = _count_movable(view, ref.name)
                 created_at = node.metadata.creation_timestamp
                 nodes.append(_build_price_record(ref.name, self.get_price(node), pods, created_at))
         for replacement in command.replacements:
@@ -90,11 +90,16 @@ def record_kept_nodes(view: View, command: Disruption, kept: Collection[str]) ->
         return None
 
     def count_moved(node: PricedNode) -> PricedNode:
-        remaining = sum(map(is_reschedulable, view.pods_on(node.name)))
-        return replace(node, pods_moved=max(node.pods - remaining, 0))
+        return replace(node, pods_moved=max(node.pods - _count_movable(view, node.name), 0))
 
     nodes = (count_moved(node) if node.name in kept else node for node in actual.nodes)
     return replace(actual, nodes=tuple(nodes))
+
+
+def _count_movable(view: View, node_name: str) -> int:
+    """A pod that a surge has released has not moved yet, and stays if the surge is undone."""
+    pods = view.pods_on(node_name)
+    return sum(is_reschedulable(p) or (p.is_released and not p.is_deleting) for p in pods)
 
 
 def _record_bill(view: View, command: Disruption, at: datetime) -> BillChange | None:

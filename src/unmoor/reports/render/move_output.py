@@ -40,10 +40,11 @@ def describe_coverage(coverage: MoveCoverage) -> Iterator[str]:
         yield "Older commands may have been deleted; unmoor.disruptionHistoryLimit keeps more."
     for command, count in coverage.omitted.items():
         yield f"{command} was too large to store {pluralize(count, 'more move')}."
-    if coverage.unrecorded:
+    if missing := coverage.missing:
         yield (
-            f"No pods are stored for {format_names(coverage.unrecorded)}, for example because an "
-            "earlier release ran them."
+            f"No record is stored for {pluralize(sum(missing.values()), 'pod')} that left the "
+            f"nodes of {format_names([*missing])}. That happens if a pod ends or is deleted by "
+            "something else, or if the controller stops before it has stored the move."
         )
     yield 'The lines "moved pod" in the log also have the moves of nodes without a command.'
 
