@@ -229,7 +229,14 @@ class Pauser:
     async def _check_controller(self) -> None:
         if self._controllers is None:
             return
-        if not self._controllers:
+        has_webhook_mode = not self._controllers and await self._find_holders(names.WEBHOOK_LEASE)
+        if has_webhook_mode:
+            self.warnings.append(
+                "the controller runs in webhook mode, which ignores pauses: it starts no drain, "
+                "and goes on protecting those of other clients. To let a node's pods go, annotate "
+                f"the node with {names.WEBHOOK}=false"
+            )
+        elif not self._controllers:
             effect = await self._describe_effect_without_controller()
             self.warnings.append(
                 f"no controller holds the Lease {LEASE_NAME}, so {effect} until a controller "

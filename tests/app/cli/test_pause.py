@@ -182,6 +182,16 @@ async def test_an_observer_reads_the_pause(cluster, target):
     assert "the pause only stops the observer's proposals" in warning
 
 
+async def test_webhook_mode_is_said_to_ignore_the_pause(cluster):
+    spec = cluster.server.get(LEASE)["spec"]
+    cluster.server.delete(LEASE)
+    create(cluster, kinds.LEASES.ref(names.WEBHOOK_LEASE, LEASE.namespace), spec=spec)
+
+    [warning] = (await run_json(cluster, "pause", "--all", *WHY))["warnings"]
+
+    assert warning.startswith("the controller runs in webhook mode, which ignores pauses")
+
+
 async def test_a_standalone_pool_needs_no_adoption(cluster):
     cluster.server.patch(POOL, handover.release_patch(cluster.server.get(POOL)))
     own = {"labels": {names.NODE_POOL: "default"}, "annotations": {names.MANAGED_BY: "test"}}
