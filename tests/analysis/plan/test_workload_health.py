@@ -166,3 +166,17 @@ def test_explain_states_a_bounded_wait_for_any_pod(body, wait):
     report = read_report([pool(), *member("a"), owner("web", 1), body], "explain", "pod/shop/web-0")
 
     assert f"a command waits up to {wait}" in report
+
+
+@pytest.mark.parametrize("is_opted_out", [False, True])
+def test_check_names_a_leader_whose_standbys_are_never_ready(is_opted_out):
+    opt_out = {"metadata": {"annotations": {names.WORKLOAD_PROTECTION: "false"}}}
+    workload = merge(owner("web", 2), opt_out if is_opted_out else {})
+    items = [pool(), *member("a"), *SPARE, workload, WEB, unready("web-1", "spare")]
+
+    findings = find(items, "pods-cannot-start")
+
+    assert len(findings) == (0 if is_opted_out else 1)
+    for finding in findings:
+        assert "like the standbys of a leader" in finding["why"]
+        assert f"{names.WORKLOAD_PROTECTION}=false" in finding["fix"]

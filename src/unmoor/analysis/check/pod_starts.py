@@ -4,10 +4,12 @@ from collections.abc import Iterator
 
 from unmoor.analysis.check.finding import CheckContext, Finding
 from unmoor.model.config.settings import START_TIMEOUTS
+from unmoor.model.core.pod import Pod
 from unmoor.model.duration import format_duration
 from unmoor.model.formatting import format_names
 from unmoor.model.kinds import ATTACHMENTS
 from unmoor.policy.holds.replicas import name_halted_pool
+from unmoor.policy.pod_moves.old_template import list_standbys
 from unmoor.policy.workloads import workload_health
 
 
@@ -23,14 +25,44 @@ def check_workloads(cluster: CheckContext) -> Iterator[Finding]:
     for node in filter(None, map(view.node, sorted({p.node_name for p in cluster.evictable}))):
         sharing = successors.find_sharing_volumes(node)
         failures |= {pod.key: failure for pod, failure in sharing}
+    leaders = [pod for pod in cluster.evictable if _has_only_unready_standbys(cluster, pod)]
+    with_leader = cluster.group_by_workload(leaders)
+    yield from (_report_leader(cluster, name, pods[0]) for name, pods in with_leader.items())
     groups = cluster.group_by_workload(pod for pod in cluster.evictable if pod.key in failures)
     for name, members in groups.items():
+        if name in with_leader:
+            continue
         cause, remedy, _ = name_halted_pool(view, failures[members[0].key], cluster.moment)
         message = f"its pods would not come back after an eviction: {cause}"
         remedy = remedy or "make its new pods start, scale it down"
         fix = f"{remedy}, or {workload_health.describe_opt_out(members[0])}"
         nodes = (pod.node_name for pod in members)
         yield cluster.make_finding("pods-cannot-start", name, message, fix, nodes)
+
+
+def _has_only_unready_standbys(cluster: CheckContext, pod: Pod) -> bool:
+    """Return whether the pod is its workload's only ready one, while the others run as if idle."""
+    view, owner = cluster.view, pod.metadata.controller
+    if owner is None or not pod.is_ready or not view.count_unready_pods(owner.uid):
+        return False
+    if pod.runs_to_completion or workload_health.is_opted_out(view, pod):
+        return False
+    return any(
+        standby.status.phase == "Running"
+        and workload_health.has_failed_to_start(view, standby, cluster.moment)
+        for standby in list_standbys(view, owner.uid)
+    )
+
+
+def _report_leader(cluster: CheckContext, name: str, leader: Pod) -> Finding:
+    message = (
+        f"only pod {leader.name} is ready, and the others run without becoming ready, like the "
+        "standbys of a leader"
+    )
+    fix = f"if that is by design, {workload_health.describe_opt_out(leader)}; otherwise repair them"
+    impact = "its only ready pod is not evicted, so a drain of its node hangs"
+    nodes = [leader.node_name]
+    return cluster.make_finding("pods-cannot-start", name, message, fix, nodes, impact=impact)
 
 
 def check_nodes(cluster: CheckContext) -> Iterator[Finding]:

@@ -179,7 +179,10 @@ GENERAL_RULES = {
     ),
     "pods-cannot-start": Rule(
         Severity.WARNING,
-        "a workload whose serving pods would not come back after an eviction",
+        (
+            "a workload whose serving pods would not come back after an eviction, or a leader "
+            "whose standbys are never ready"
+        ),
         "these nodes are not consolidated, and are replaced only when their wait ends",
         page="disruption/workloads.md#pods-that-would-not-come-back",
     ),
