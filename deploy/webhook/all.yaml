@@ -410,6 +410,10 @@ spec:
       expression: "variables.oldAnnotations[?'controller.kubernetes.io/pod-deletion-cost'].orValue('')"
     - name: oldSafeToEvict
       expression: "variables.oldAnnotations[?'cluster-autoscaler.kubernetes.io/safe-to-evict'].orValue('')"
+    - name: isReleased
+      expression: >-
+        'unmoor.dev/surging' in variables.newLabels && !('pod-template-hash' in variables.newLabels) &&
+        variables.newAnnotations[?'unmoor.dev/surge-hash'].orValue('') != ''
   validations:
     - message: unmoor may not delete pods outside standalone mode
       expression: request.operation != 'DELETE'
@@ -448,12 +452,18 @@ spec:
           'unmoor.dev/surge-safe-to-evict' in variables.newAnnotations) ||
         (variables.oldSafeToEvict == 'true' && variables.newSafeToEvict == '' &&
           'unmoor.dev/surge-safe-to-evict' in variables.oldAnnotations)
-    # Only a dry run may drop the ReplicaSet, to find out whether other policies accept a restored pod.
-    - message: unmoor may only add or remove a Deployment as an owner that is not the controller
+    # A dry run may drop the ReplicaSet without a release, to find out whether other policies accept a restored pod.
+    - message: unmoor may only add or remove a Deployment as an owner, and remove the ReplicaSet of a pod that it releases
       expression: >-
         (variables.newOwners + variables.oldOwners).all(owner,
-          (owner in variables.oldOwners && (owner in variables.newOwners || request.?dryRun.orValue(false))) ||
-          (owner.apiVersion == 'apps/v1' && owner.kind == 'Deployment' && !owner.?controller.orValue(false)))
+          (owner in variables.oldOwners && owner in variables.newOwners) ||
+          (owner.apiVersion == 'apps/v1' && (owner.kind == 'Deployment' ||
+            (owner.kind == 'ReplicaSet' && !(owner in variables.newOwners) &&
+              (variables.isReleased || request.?dryRun.orValue(false))))))
+    - message: unmoor may only make a Deployment the controller of a pod that it releases
+      expression: >-
+        variables.isReleased ||
+        variables.newOwners.all(owner, owner in variables.oldOwners || !owner.?controller.orValue(false))
 ---
 # A webhook with other rules or another address could read any write, including those of Secrets.
 apiVersion: admissionregistration.k8s.io/v1

@@ -507,6 +507,7 @@ def test_surge_policy_admits_only_the_patches_of_a_surge(plane):
         {"finalizers": ["example.com/keep"]},
         {"ownerReferences": [owner | {"controller": True}]},
         {"ownerReferences": [owner | {"kind": "StatefulSet"}]},
+        {"ownerReferences": [owner | {"kind": "ReplicaSet"}]},
     ):
         assert "unmoor may" in patch({"metadata": metadata}), metadata
     assert patch(image)
@@ -524,6 +525,7 @@ def test_surge_policy_admits_only_the_patches_of_a_surge(plane):
     release = surge_patches.release(View(), read_pod(), deployment, Method.EVICTION, now)
     assert patch(release.body) == ""
     assert read_pod().is_released
+    assert read_pod().metadata.declared_controller.uid == deployment.uid
     assert patch(surge_patches.mark_surplus(read_pod()).body) == ""
     assert patch(surge_patches.restore(read_pod(), now).body) == ""
     assert patch(surge_patches.remove_marks(read_pod()).body) == ""

@@ -20,6 +20,7 @@ from tests.support.scenarios.surge import (
     list_released,
     make_due,
     make_pods_ready,
+    stop_replica_set_controller,
 )
 from tests.support.sim.disruption_bugs import ReleasedPodAlwaysRestored, ReplacementAssumedReady
 from tests.support.sim.simulated_cluster import BESIDE, V1ALPHA5, SimulatedCluster, with_cluster
@@ -727,21 +728,35 @@ async def test_an_orphaned_pod_is_evicted_once_it_is_replaced(cluster, is_recrea
 
 
 @with_cluster(V1ALPHA5, BESIDE)
-async def test_a_pod_that_its_replica_set_may_not_release_is_restored_within_seconds(cluster):
+async def test_a_slow_replica_set_controller_only_delays_a_surge(cluster):
     await add_single_replica(cluster)
-    patch = cluster.server.patch
-
-    def deny_disowning(ref, body, **options):
-        owners = body.get("metadata", {}).get("ownerReferences")
-        is_disowning = owners and not any(owner.get("controller") for owner in owners)
-        if ref.kind == "Pod" and is_disowning and not options.get("dry_run"):
-            raise ApiError(403, "Forbidden", "a policy protects ownerReferences")
-        return patch(ref, body, **options)
-
-    cluster.server.patch = deny_disowning
     make_due(cluster)
+    resume = stop_replica_set_controller(cluster.env)
     await cluster.until(lambda: list_released(cluster))
 
-    await cluster.until(lambda: not list_released(cluster), TIMEOUT_S / 3)
-    await expect_undone(cluster)
-    assert "let the ReplicaSet controller change" in cluster.events("SurgeFailed")
+    await cluster.run_for(TIMEOUT_S - 15)
+    assert len(cluster.pods()) == 1
+    resume()
+
+    await expect_moved(cluster)
+    assert cluster.fewest_ready == 1
+    assert not cluster.events("SurgeFailed")
+
+
+@pytest.mark.parametrize("does_start", [True, False])
+@with_cluster(BESIDE)
+async def test_a_surge_of_0_9_0_is_finished_or_undone(cluster, does_start):
+    """That release left the pod without a controller."""
+    await add_single_replica(cluster)
+    await start_slow_surge(cluster)
+    [owner] = cluster.server.get(get_old_pod(cluster))["metadata"]["ownerReferences"]
+    owners = [{key: value for key, value in owner.items() if key != "controller"}]
+    cluster.server.patch(get_old_pod(cluster), {"metadata": {"ownerReferences": owners}})
+
+    if does_start:
+        make_pods_ready(cluster)
+        await expect_moved(cluster)
+    else:
+        await expect_undone(cluster)
+
+    assert cluster.fewest_ready == 1

@@ -333,7 +333,6 @@ async def test_without_room_for_an_extra_pod_replicas_move_one_at_a_time(cluster
 
 @with_webhook_cluster
 async def test_a_full_quota_does_not_keep_a_pdb_closed_after_the_wait(cluster):
-    """A PDB expects no pods while its only pod is released, and then allows nothing."""
     await start_on_a(cluster)
     cluster.create(fixtures.pdb("web", "default", "web", maxUnavailable=1))
     [replica_set] = cluster.server.list(kinds.REPLICA_SETS).items

@@ -1,4 +1,4 @@
-"""A model of ``kubectl drain --ignore-daemonsets --force``, for runs in virtual time.
+"""A model of ``kubectl drain --ignore-daemonsets``, for runs in virtual time.
 
 It lists the node's pods once, evicts them all at the same time, retries each 429 without a limit,
 and waits until they are gone.
@@ -19,7 +19,13 @@ OnAttempt = Callable[[Pod, ApiError | None], None]
 """Receives each eviction, with its refusal if there is one."""
 
 
-async def drain(api: Api, clock: Clock, node: str, on_attempt: OnAttempt | None = None) -> None:
+class BarePodsError(Exception):
+    """The drain needs ``--force``, and has evicted nothing."""
+
+
+async def drain(
+    api: Api, clock: Clock, node: str, on_attempt: OnAttempt | None = None, *, force: bool = False
+) -> None:
     async def remove(pod: Pod) -> None:
         while refusal := await _evict(api, pod):
             if on_attempt:
@@ -32,7 +38,11 @@ async def drain(api: Api, clock: Clock, node: str, on_attempt: OnAttempt | None 
 
     await api.patch(kinds.NODES.ref(node), {"spec": {"unschedulable": True}})
     pods = (await api.list(kinds.PODS, Query(fields=f"spec.nodeName={node}"))).items
-    await asyncio.gather(*(remove(pod) for pod in pods if not pod.is_daemon_or_static))
+    pods = [pod for pod in pods if not pod.is_daemon_or_static]
+    bare = [p.name for p in pods if not (p.metadata.declared_controller or p.is_terminal)]
+    if bare and not force:
+        raise BarePodsError(f"cannot delete Pods that declare no controller: {', '.join(bare)}")
+    await asyncio.gather(*map(remove, pods))
 
 
 async def _evict(api: Api, pod: Pod) -> ApiError | None:

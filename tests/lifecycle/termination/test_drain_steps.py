@@ -20,6 +20,7 @@ from tests.support.policy.tables import (
     draining,
     edit,
     local_service,
+    orphaned,
     pending,
     pool,
     released,
@@ -64,7 +65,6 @@ LAG = {"unmoor.loadBalancerWait": "2m"}
 FORCED = {"is_forced": True}
 CRITICAL = replica(priority_class=names.SYSTEM_CLUSTER_CRITICAL)
 RECLAIMED = builders.node_claim(annotations={names.RECLAIM_AT: rfc3339(at(100))})
-CLOSED_PDB = edit(pdb(min_available=None, max_unavailable=1), status={"expectedPods": 0})
 
 
 def summarize(step):
@@ -176,11 +176,10 @@ def run_drain(objects, options):
     row("unless no ReplicaSet is left", ["evict web-0"], released(), deployment(0)[0], pdb()),
     row("it is given up", ["evict web-0"], released(), ASKED, left_s=35),
     row(
-        "which its PDB allows only once it is restored",
+        "but first wakes its ReplicaSet, which a quota refuses",
         ["patch web-0"],
         released(),
-        ASKED,
-        CLOSED_PDB,
+        deployment(annotations={names.SURGE: "true"}, refusal=FULL_QUOTA),
         left_s=35,
     ),
     row("it is deleted once at the deadline", ["delete web-0"], released(), ASKED, left_s=0),
@@ -529,14 +528,28 @@ def test_the_dry_runs_of_a_surge(objects, options, expected):
     assert (step and (len(summarize(step)), [*step.verdicts])) == expected
 
 
+def list_owners(patch):
+    return [(o["kind"], o.get("controller")) for o in patch.body["metadata"]["ownerReferences"]]
+
+
+def test_a_release_replaces_the_replica_set_with_the_deployment():
+    patch = surge_patches.release(build_view([WEB, ASKED]), WEB, ASKED[0], Method.DRAIN, moment())
+
+    assert list_owners(patch) == [("Deployment", True)]
+
+
+@pytest.mark.parametrize("pod", [released(), orphaned()], ids=["current", "0.9.0"])
+def test_a_restore_leaves_an_orphan_that_goes_with_its_deployment(pod):
+    assert list_owners(surge_patches.restore(pod, moment())) == [("Deployment", None)]
+
+
 def test_the_dry_run_of_a_restore_leaves_the_pod_without_a_controller():
     """A ReplicaSet adopts only a pod that has no controller."""
     view = build_view([WEB, ASKED])
 
     step = surge.dry_run(view, [view.node("a")], Method.DRIFT, moment(-60).mono, moment())
 
-    owners = step.effects[-1].body["metadata"]["ownerReferences"]
-    assert [(o["kind"], bool(o.get("controller"))) for o in owners] == [("Deployment", False)]
+    assert list_owners(step.effects[-1]) == [("Deployment", None)]
 
 
 @pytest.mark.parametrize(
@@ -616,7 +629,13 @@ SKIPPED, NOT_UNDONE = [Like(event="SurgeSkipped")], [Like(event="SurgeNotUndone"
     row("its node goes", ([], SKIPPED), released(), DELETED),
     row("after it was replaced", ([], []), released(), replica("web-1"), DELETED),
     row("or adopted again", ([], []), replica(labels={names.SURGING: "command", **HASH}), DELETED),
-    row("its PDB needs it restored", (["patch web-0"], SKIPPED), released(), CLOSED_PDB, DELETED),
+    row(
+        "a quota refuses its ReplicaSet",
+        (["patch web-0"], SKIPPED),
+        released(),
+        deployment(refusal=FULL_QUOTA),
+        DELETED,
+    ),
     row("it cannot be restored", ([], NOT_UNDONE), released(), NO_ADOPTER),
     row(
         "so it goes once it is not needed",

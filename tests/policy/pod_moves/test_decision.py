@@ -111,7 +111,7 @@ def surging(successor, minutes, app="web", replicas=1, **options):
         old,
         labels={"app": app, names.SURGING: names.SURGED_BY_COMMAND},
         annotations={names.SURGE_HASH: "v1", names.SURGE_SINCE: rfc3339(at(-60 * minutes))},
-        owner_references=(replace_fields(builders.owner("Deployment", app), controller=False),),
+        owner_references=(builders.owner("Deployment", app),),
     )
     return [released, *others]
 

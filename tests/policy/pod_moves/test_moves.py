@@ -23,6 +23,7 @@ from tests.support.policy.tables import (
     mounting,
     moved,
     named,
+    orphaned,
     pending,
     released,
     replica,
@@ -539,7 +540,7 @@ def build_context(objects, options, *, has_started):
     row(
         "it is being adopted",
         move("WAIT", reason=None),
-        released(labels={names.SURGING: "command", **HASH}),
+        orphaned(labels={names.SURGING: "command", **HASH}),
         deployment(),
     ),
     row(
@@ -857,7 +858,10 @@ def build_context(objects, options, *, has_started):
             metadata={
                 "name": "web-1",
                 "uid": "other",
-                "ownerReferences": [*WEB.metadata.owner_references, *OLD.metadata.owner_references],
+                "ownerReferences": [
+                    *WEB.metadata.owner_references,
+                    *orphaned().metadata.owner_references,
+                ],
             },
             spec={"nodeName": "b"},
         ),

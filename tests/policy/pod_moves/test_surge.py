@@ -23,6 +23,7 @@ from tests.support.policy.tables import (
     host,
     mounting,
     named,
+    orphaned,
     pending,
     released,
     replica,
@@ -85,7 +86,7 @@ def failed_surge(owners=("uid-ReplicaSet-web",), on="a", name="earlier", ended_s
 
 
 def restored(**fields):
-    return released(labels={"app": "web", names.SURGING: "command", **HASH}, **fields)
+    return orphaned(labels={"app": "web", names.SURGING: "command", **HASH}, **fields)
 
 
 @table(
@@ -836,67 +837,61 @@ def test_the_remedy_names_a_pdb_only_if_it_would_refuse_the_eviction():
 CLOSED = edit(pdb(min_available=None, max_unavailable=1), status={"expectedPods": 0})
 
 
+EXHAUSTED = edit(HALF, status={"disruptionsAllowed": 0, "expectedPods": 2})
+
+
 @table(
-    row("it expects no pod", (True, False), LATE, CLOSED),
-    row("it expects one", (False, True), LATE, edit(CLOSED, status={"expectedPods": 1})),
+    row("it does not count the pod", False, orphaned(since_s=HOUR), CLOSED),
+    row("it counts it", True, LATE, edit(CLOSED, status={"expectedPods": 1})),
     row(
         "its status is from before the adoption",
-        (False, False),
+        False,
         replica(labels={"app": "web", names.SURGING: "command", **HASH}),
         CLOSED,
     ),
-    row("two PDBs", (False, True), LATE, CLOSED, pdb("z")),
-    row("a new pod exists", (False, True), LATE, CLOSED, crashing()),
-    row(
-        "no ReplicaSet would adopt it",
-        (False, True),
-        LATE,
-        CLOSED,
-        revision(1, "web", deletion_timestamp=at(0)),
-    ),
-    row("it cannot be restored", (False, True), LATE, CLOSED, seen=DENIED),
-    row("or not at once", (True, False), LATE, CLOSED, seen=throttled()),
-    row(
-        "it would allow nothing either",
-        (False, True),
-        LATE,
-        edit(NO_EVICTION, status={"expectedPods": 0}),
-    ),
-    row("no PDB", (False, False), LATE),
-    row("it needs every pod", (False, True), WEB, NO_EVICTION),
-    row(
-        "it may allow one later",
-        (False, False),
-        WEB,
-        edit(HALF, status={"disruptionsAllowed": 0, "expectedPods": 2}),
-    ),
-    row(
-        "during the surge",
-        (False, False),
-        OLD,
-        edit(HALF, status={"disruptionsAllowed": 0, "expectedPods": 2}),
-    ),
-    row("the eviction was accepted", (False, False), WEB, NO_EVICTION, seen=EVICTED),
+    row("no PDB", False, LATE),
+    row("it needs every pod", True, WEB, NO_EVICTION),
+    row("it may allow one later", False, WEB, EXHAUSTED),
+    row("during the surge", False, OLD, EXHAUSTED),
+    row("the eviction was accepted", False, WEB, NO_EVICTION, seen=EVICTED),
     row(
         "which the PDB shows",
-        (False, False),
+        False,
         WEB,
         edit(NO_EVICTION, status={"disruptedPods": {"web-0": at(0)}}),
     ),
-    row(
-        "after its timeout",
-        (False, True),
-        LATE,
-        edit(HALF, status={"disruptionsAllowed": 0, "expectedPods": 2}),
-    ),
+    row("after its timeout", True, LATE, EXHAUSTED),
 )
-def test_whether_a_pdb_is_closed_by_the_release_or_holds_the_pod(objects, options, expected):
-    arguments = (surge_view(objects, options), objects[0], moment())
+def test_whether_a_pdb_holds_the_pod(objects, options, expected):
+    assert surge_pdbs.is_held_by_pdb(surge_view(objects, options), objects[0], moment()) == expected
 
-    assert (
-        surge_pdbs.is_pdb_closed_by_release(*arguments),
-        surge_pdbs.is_held_by_pdb(*arguments),
-    ) == expected
+
+REFUSED = deployment(refusal=FULL_QUOTA)
+
+
+@table(
+    row("its ReplicaSet is refused a pod", True, LATE, REFUSED),
+    row("after a release by 0.9.0", True, orphaned(since_s=HOUR), REFUSED),
+    row("its ReplicaSet is only slow", False, LATE),
+    row("a new pod exists", False, LATE, REFUSED, crashing()),
+    row("it is restored already", False, restored(), REFUSED),
+    row("it cannot be restored", False, LATE, REFUSED, seen=DENIED),
+    row("or not at once", True, OLD, REFUSED, seen=throttled()),
+    row("it is not released", False, WEB, REFUSED),
+)
+def test_whether_a_pod_is_restored_before_its_eviction(objects, options, expected):
+    view = surge_view(objects, options)
+
+    assert surge_undo.must_restore_before_eviction(view, objects[0], moment()) == expected
+
+
+def test_a_pod_that_has_only_its_label_back_is_still_restored():
+    """Its ReplicaSet does not adopt it while the Deployment is its controller."""
+    pod = released(labels={"app": "web", names.SURGING: "command", **HASH})
+
+    step = surge_undo.decide(surge_view([pod], {}), pod, moment())
+
+    assert step.action is surge_undo.UndoAction.RESTORE
 
 
 BOTH = [node("a", disruption="now"), node("b", disruption="now")]

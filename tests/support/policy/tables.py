@@ -164,9 +164,15 @@ def released(name="web-0", since_s=60, *, annotations=None, **fields):
     defaults = {
         "labels": {"app": app, names.SURGING: names.SURGED_BY_COMMAND},
         "annotations": marks | (annotations or {}),
-        "owners": (replace_fields(builders.owner("Deployment", app), controller=False),),
+        "owners": (builders.owner("Deployment", app),),
     }
     return replica(name, **defaults | fields)
+
+
+def orphaned(name="web-0", **fields):
+    """Return a released pod without a controller, as in an undo, or as 0.9.0 released it."""
+    owner = builders.owner("Deployment", name.rpartition("-")[0])
+    return released(name, owners=(replace_fields(owner, controller=None),), **fields)
 
 
 def named(struct, name, spec=None, status=None, **metadata):

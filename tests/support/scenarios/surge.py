@@ -1,8 +1,11 @@
 """One annotated replica under a PDB that allows nothing, on a node that must be replaced."""
 
+import asyncio
+
 from tests.support.sim.machines import create_node_with_pod
 from unmoor.model import kinds, names
 from unmoor.sim import fixtures
+from unmoor.sim.controllers.deployment import ReplicaSetController
 from unmoor.sim.invariants.ground_truth import is_deleting, name_of
 from unmoor.sim.node.kubelet import READY
 
@@ -80,6 +83,19 @@ def keep_new_pods_unready(cluster):
 def make_pods_ready(cluster):
     for pod in cluster.pods():
         cluster.annotate(kinds.object_ref(pod), {READY: None})
+
+
+def stop_replica_set_controller(env):
+    """Keep it from syncing, as a backlog does. Return the function that lets it go on."""
+    [controller] = (c for c in env.components if isinstance(c, ReplicaSetController))
+    sync, is_running = controller.sync, asyncio.Event()
+
+    async def sync_later(key, _moment):
+        await is_running.wait()
+        return await sync(key, env.clock.now())
+
+    controller.sync = sync_later
+    return is_running.set
 
 
 def edit_template(cluster, template):

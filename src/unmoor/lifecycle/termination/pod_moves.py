@@ -28,7 +28,6 @@ from unmoor.policy.pod_moves import (
     surge,
     surge_eligibility,
     surge_failure,
-    surge_pdbs,
     surge_start,
     surge_undo,
 )
@@ -131,12 +130,12 @@ def _record_waits(ctx: MoveContext, moves: Mapping[str, PodMove], memory: Memory
 
 
 def _must_restore(ctx: MoveContext, pod: Pod, move: PodMove) -> bool:
-    """Return whether a PDB lets a released pod go only once its ReplicaSet has it again."""
+    """Return whether a released pod may go only once its ReplicaSet has it again."""
     view = ctx.view
     if not pod.is_released or move.action is not MoveAction.EVICT:
         return False
     if move.reason is Reason.SURGE_SKIPPED:
-        return surge_pdbs.is_pdb_closed_by_release(view, pod, ctx.moment)
+        return surge_undo.must_restore_before_eviction(view, pod, ctx.moment)
     # After a scale to zero, no further ready pod will make the PDB allow the eviction.
     is_held = not surge.get_desired(view, pod) and surge_undo.is_blocked_by_pdbs(view, pod)
     return is_held and surge.find_adopter(view, pod) is not None

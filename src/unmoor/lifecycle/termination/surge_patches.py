@@ -1,15 +1,19 @@
 """The patches of a surge. The chart's admission policy allows exactly these.
 
-One patch releases a pod, and makes the Deployment an owner, so that the pod is deleted with it. To
-undo that, one patch restores ``pod-template-hash``, and another removes the marks once the
-ReplicaSet has adopted the pod. If the new pod is ready by then, it first gets the lowest deletion
-cost, so that the ReplicaSet deletes that one. It gets its earlier cost back if it survives.
+One patch releases a pod, and makes its Deployment its controller in place of its ReplicaSet. So
+kubectl drains it without ``--force``, a PDB counts it, and it is deleted with its Deployment. To
+undo that, one patch restores ``pod-template-hash`` and leaves the pod without a controller, since a
+ReplicaSet adopts only orphans. Another removes the marks once the ReplicaSet has adopted the pod.
+
+If the new pod is ready by then, it first gets the lowest deletion cost, so that the ReplicaSet
+deletes that one. It gets its earlier cost back if it survives.
 """
 
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from typing import Any
 
 import msgspec
+from msgspec.structs import replace
 
 from unmoor.lifecycle.effects import (
     MetricSample,
@@ -35,22 +39,20 @@ _RELEASERS = {Method.DRAIN: str(Method.DRAIN), Method.EVICTION: names.SURGED_BY_
 
 
 def release(view: View, pod: Pod, deployment: Deployment, method: Method, moment: Moment) -> Patch:
-    """Release the pod. The new owner reference has it deleted together with its Deployment."""
-    # Blocking an owner's deletion would need a permission on the Deployment.
-    owner = msgspec.structs.replace(owner_reference(deployment), block_owner_deletion=None)
+    """Release the pod. Its ReplicaSet need not let go of it, and only has to create another."""
     releaser = _RELEASERS.get(method, names.SURGED_BY_COMMAND)
     annotations = {
         names.SURGE_HASH: pod.metadata.labels[names.POD_TEMPLATE_HASH],
         names.SURGE_SINCE: rfc3339(moment.wall),
         names.SURGE_REPLICAS: str(surge.count_serving_with_released(view, deployment)),
     }
-    # The client may be cluster-autoscaler, which keeps the node of a pod without a controller.
+    # The client may be cluster-autoscaler, which does not accept a Deployment as a controller.
     if method is Method.EVICTION and names.SAFE_TO_EVICT not in pod.metadata.annotations:
         annotations |= {names.SAFE_TO_EVICT: names.TRUE, names.SURGE_SAFE_TO_EVICT: names.TRUE}
     metadata = {
         "labels": {names.POD_TEMPLATE_HASH: None, names.SURGING: releaser},
         "annotations": annotations,
-        "ownerReferences": msgspec.to_builtins([*_list_own_owners(pod), owner]),
+        "ownerReferences": msgspec.to_builtins(_list_released_owners(pod, deployment)),
     }
     cause = "starting its replacement first"
     metrics = (MetricSample("surges_started_total"),)
@@ -89,6 +91,7 @@ def restore(pod: Pod, moment: Moment) -> Patch:
     metadata = {
         "labels": {names.POD_TEMPLATE_HASH: pod.metadata.annotations[names.SURGE_HASH]},
         "annotations": {names.SURGE_SINCE: rfc3339(moment.wall)},
+        "ownerReferences": _without_deployment_as_controller(pod.metadata.owner_references),
     }
     cause = "undoing its surge"
     metrics = (MetricSample("surges_undone_total"),)
@@ -112,9 +115,23 @@ def remove_marks(pod: Pod) -> Patch:
     return patch_if_unchanged(pod, {"metadata": metadata}, cause="its surge is undone")
 
 
+def _list_released_owners(pod: Pod, deployment: Deployment) -> list[OwnerReference]:
+    # Blocking an owner's deletion would need a permission on the Deployment.
+    controller = replace(owner_reference(deployment, controller=True), block_owner_deletion=None)
+    return [*(owner for owner in _list_own_owners(pod) if not owner.controller), controller]
+
+
+def _without_deployment_as_controller(owners: Iterable[OwnerReference]) -> Any:
+    kept = [replace(owner, controller=None) if _is_deployment(owner) else owner for owner in owners]
+    return msgspec.to_builtins(kept) or None
+
+
 def _list_own_owners(pod: Pod) -> list[OwnerReference]:
-    owners = pod.metadata.owner_references
-    return [o for o in owners if o.controller or o.qualified_kind != kinds.DEPLOYMENTS.kind]
+    return [owner for owner in pod.metadata.owner_references if not _is_deployment(owner)]
+
+
+def _is_deployment(owner: OwnerReference) -> bool:
+    return owner.qualified_kind == kinds.DEPLOYMENTS.kind
 
 
 def list_dry_runs(view: View, pod: Pod, moment: Moment) -> Iterator[tuple[str, Patch]]:
@@ -140,7 +157,9 @@ def list_dry_runs(view: View, pod: Pod, moment: Moment) -> Iterator[tuple[str, P
     metadata = patch.body["metadata"]
     restored = metadata | {
         "labels": {names.SURGING: names.SURGED_BY_COMMAND},
-        "ownerReferences": [o for o in metadata["ownerReferences"] if not o.get("controller")],
+        "ownerReferences": _without_deployment_as_controller(
+            _list_released_owners(pod, deployment)
+        ),
     }
 
     def build(kind: QueryKind, new: dict[str, Any]) -> Patch:

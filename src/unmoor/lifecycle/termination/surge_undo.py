@@ -23,7 +23,6 @@ from unmoor.policy.pod_moves import (
     leaving_nodes,
     second_surge,
     surge,
-    surge_pdbs,
     surge_rejections,
     surge_timeout,
     surge_undo,
@@ -113,8 +112,8 @@ def _leave_to_drain(view: View, node: Node, pod: Pod, moment: Moment) -> Step[An
     if not pod.is_released or surge.is_replaced(view, pod):
         return Step()
     step = report_step(build_skip_verdict(node, pod, Method.TERMINATION, "its node is going away"))
-    is_closed = surge_pdbs.is_pdb_closed_by_release(view, pod, moment)
-    return join(step, undo(view, node, pod, moment)) if is_closed else step
+    must_restore = surge_undo.must_restore_before_eviction(view, pod, moment)
+    return join(step, undo(view, node, pod, moment)) if must_restore else step
 
 
 def undo(view: View, node: Node, pod: Pod, moment: Moment) -> Step[Any]:

@@ -30,7 +30,6 @@ from unmoor.policy.pod_moves import (
     surge_eligibility,
     surge_timeout,
 )
-from unmoor.policy.pod_moves.surge_rejections import describe_kept_controller
 from unmoor.policy.pod_moves.surge_undo import is_blocked_by_pdbs
 from unmoor.policy.pod_moves.types import MoveAction, MoveContext
 from unmoor.policy.verdict import Method, Reason, Verdict
@@ -116,9 +115,7 @@ def _surge(ctx: MoveContext, awaited: Iterable[Pod], memory: Memory) -> Step[Mem
             continue  # Counting the replicas for every waiting pod would delay the answers.
         if late_moves.was_restored_in_drain(ctx, pod):
             continue  # Its surge would only be undone again.
-        if _blocks_replica_set(ctx, pod):
-            step = join(step, surge_undo.undo(ctx.view, ctx.drain.node, pod, ctx.moment))
-        elif (dry_runs := _list_dry_runs(ctx, pod)) is None:
+        if (dry_runs := _list_dry_runs(ctx, pod)) is None:
             due.append(pod)
         else:
             step = join(step, Step(effects=dry_runs))
@@ -132,11 +129,6 @@ def _is_reported(verdict: Verdict) -> bool:
     """The answers report the other waits, and the eviction at the end is the client's."""
     is_surging = verdict.reason is Reason.SURGING and verdict.is_blocking
     return is_surging or verdict.reason is Reason.SURGE_SKIPPED
-
-
-def _blocks_replica_set(ctx: MoveContext, pod: Pod) -> bool:
-    """Any other failed surge stays as it is, since its new pod may yet become ready."""
-    return pod.is_released and bool(describe_kept_controller(ctx.view, pod, ctx.moment))
 
 
 def _list_dry_runs(ctx: MoveContext, pod: Pod) -> tuple[Patch, ...] | None:

@@ -16,6 +16,7 @@ import msgspec
 from msgspec.structs import replace
 
 from unmoor.model.moment import MIN_TIME
+from unmoor.model.names import SURGING
 
 type JSON = dict[str, Any]
 """An API object as plain JSON. Used only by adapters and the simulator."""
@@ -94,10 +95,20 @@ class ObjectMeta(Struct):
 
     @property
     def controller(self) -> OwnerReference | None:
+        """The controller that counts the object among its own, and would replace it.
+
+        A pod that a surge has released has none. Its Deployment is only its declared controller,
+        and neither counts nor replaces it.
+        """
         for owner in self.owner_references:  # A plain loop, since this is on a hot path.
             if owner.controller:
-                return owner
+                return None if owner.kind == "Deployment" and SURGING in self.labels else owner
         return None
+
+    @property
+    def declared_controller(self) -> OwnerReference | None:
+        """The controller as kubectl, a PDB and a ReplicaSet that looks for orphans see it."""
+        return next((owner for owner in self.owner_references if owner.controller), None)
 
     def is_owned_by(self, uid: str) -> bool:
         return any(owner.uid == uid for owner in self.owner_references)

@@ -1,8 +1,8 @@
 """Evaluates the progress of a surge, from the marks on the released pod and from its Deployment.
 
-A *released* pod has lost its ``pod-template-hash`` label, so its ReplicaSet no longer owns it and
-has created another. Services and PDBs still select it. Everything is recorded on the pod, so any
-process can finish or undo the surge.
+A *released* pod has lost its ``pod-template-hash`` label, and has its Deployment as its declared
+controller, so its ReplicaSet creates another. Services and PDBs still select it. Everything is
+recorded on the pod, so any process can finish or undo the surge.
 
 The released pod goes as soon as its Deployment no longer needs it, as after a scale-down, or when a
 spot warning arrives. If Karpenter drains the node, it may launch a node for that pod, which then
@@ -92,8 +92,11 @@ def find_adopter(view: View, pod: Pod) -> ReplicaSet | None:
 
 
 def is_restored(pod: Pod) -> bool:
-    """Return whether the pod has its label back. It is released until it is adopted."""
-    return pod.has_surge_marks and names.POD_TEMPLATE_HASH in pod.metadata.labels
+    """Return whether the pod has been restored for adoption. It is released until then."""
+    meta = pod.metadata
+    has_label = pod.has_surge_marks and names.POD_TEMPLATE_HASH in meta.labels
+    # A user may have put only the label back, and a ReplicaSet does not adopt such a pod.
+    return has_label and meta.declared_controller is meta.controller
 
 
 def list_unreleased(view: View, replica_sets: Iterable[ReplicaSet]) -> Iterator[Pod]:

@@ -23,7 +23,6 @@ from unmoor.policy.drain import drain
 from unmoor.policy.pod_moves import leaving_nodes, surge, surge_eligibility, surge_timeout
 from unmoor.policy.pod_moves.surge_rejections import (
     MAX_REJECTION_CHARS,
-    describe_kept_controller,
     describe_rejection,
     find_rejection,
     is_denial,
@@ -46,8 +45,6 @@ def find_failure(
     """
     if not pod.is_released:
         return _find_release_failure(view, pod, moment, started)
-    if cause := describe_kept_controller(view, pod, moment):
-        return cause
     if not (surge_timeout.has_timed_out(view, pod, moment) or _is_refused(view, pod, moment)):
         return None
     if surge.is_replaced(view, pod):

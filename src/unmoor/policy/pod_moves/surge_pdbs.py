@@ -1,13 +1,11 @@
 """Decides whether a PDB or an annotation keeps a pod whose surge has failed."""
 
 from unmoor.model.core.node import Node
-from unmoor.model.core.pdb import compute_pdb_counts
 from unmoor.model.core.pod import Pod
 from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
 from unmoor.policy.drain import drain, forced_drain, pdb_bypass
-from unmoor.policy.pod_moves import last_replica, surge, surge_eligibility, surge_timeout
-from unmoor.policy.pod_moves.surge_rejections import find_rejection, is_denial
+from unmoor.policy.pod_moves import last_replica, surge_eligibility, surge_timeout
 
 
 def has_deadline(view: View, node: Node, pod: Pod) -> bool:
@@ -27,32 +25,10 @@ def is_held_by_pdb(view: View, pod: Pod, moment: Moment) -> bool:
     is_recorded = any(pod.name in pdb.status.disrupted_pods for pdb in pdbs)
     if is_recorded or last_replica.was_evicted(view, pod):
         return False
-    if not drain.is_blocked_by_pdbs(pod, pdbs) or is_pdb_closed_by_release(view, pod, moment):
+    if not drain.is_blocked_by_pdbs(pod, pdbs):
         return False
-    if pod.has_surge_marks and not pod.is_released and not pdbs[0].status.expected_pods:
-        return False  # The status of the PDB does not show yet that the pod has been adopted.
+    if pod.has_surge_marks and not pdbs[0].status.expected_pods:
+        return False  # The PDB last saw the pod without a controller, as during an undo.
     return pdbs[0].needs_all_pods or (
         pod.is_released and surge_timeout.has_timed_out(view, pod, moment)
     )
-
-
-def is_pdb_closed_by_release(view: View, pod: Pod, moment: Moment) -> bool:
-    """Return whether the pod's PDB would allow its eviction once it is restored.
-
-    A PDB that counts in replicas expects no pods while none of them has a controller, and then it
-    allows nothing. That lasts for as long as the ReplicaSet cannot create the new pod.
-    """
-    pdbs = drain.get_pdbs(view, pod)
-    if len(pdbs) != 1 or not pod.is_ready:
-        return False
-    pdb = pdbs[0]
-    if pdb.status.expected_pods:
-        return False
-    adopter = surge.find_adopter(view, pod)
-    if adopter is None or any(surge.list_unreleased(view, [adopter])):
-        return False
-    problem = find_rejection(view, pod, moment)
-    if problem and is_denial(problem):
-        return False  # The pod cannot be restored.
-    _, allowed = compute_pdb_counts(pdb.spec, adopter.spec.desired, pdb.status.current_healthy)
-    return allowed > 0

@@ -70,8 +70,8 @@ def list_conflicts(view: View, pod: Pod, deployment: Deployment) -> Iterator[str
     for other in view.owners_without_template_hash(pod.namespace):
         if other is not own and _selects(other.spec.selector, labels):
             yield (
-                f"{type(other).__name__} {'/'.join(other.key)} selects it too, and would adopt and "
-                "delete it once it is released; narrow that selector"
+                f"{type(other).__name__} {'/'.join(other.key)} selects it too, and could adopt and "
+                "delete it if its surge is undone; narrow that selector"
             )
 
 

@@ -2,23 +2,16 @@
 
 from unmoor.model import names
 from unmoor.model.core.pod import Pod
-from unmoor.model.moment import (
-    Moment,
-)
+from unmoor.model.moment import Moment
 from unmoor.model.state.observations import Problem, ProblemKind, QueryKind
 from unmoor.model.state.snapshot import View
 from unmoor.model.validation import truncate_text
-from unmoor.policy.pod_moves import surge
 
 PERMISSION_REMEDY = "set the chart value surge.enabled=true, or grant the same permissions"
 MAX_REJECTION_CHARS = 400
 """The API server names the pod and the policy first, and the policy's own message last."""
 REJECTION_TTL_S = 30.0
 """A rejected patch fails the pod's surge for this long. Then the next one is sent."""
-RELEASE_GRACE_S = 10.0
-"""A ReplicaSet usually removes its owner reference from a released pod within a second."""
-RELEASE_GRACE_PER_POD_S = 0.25
-"""By default, the ReplicaSet controller sends 20 requests a second. A surge needs up to five."""
 
 
 def is_denial(problem: Problem) -> bool:
@@ -46,8 +39,7 @@ def describe_rejection(problem: Problem) -> str:
         remedy = "check the admission webhooks for pods"
     elif is_missing_permission(problem):
         remedy = PERMISSION_REMEDY
-    elif names.SURGE_SINCE in message and names.SURGE_DELETION_COST not in message:
-        # The chart's policy lists the annotations that it allows, and an older one lacks the last.
+    elif _is_from_older_chart(message):
         remedy = "upgrade the chart, whose admission policy is older than the controller"
     elif "unmoor may" in message or "pod updates may not change" in message:
         # These come from the chart's own policy and from the API server's validation.
@@ -56,29 +48,14 @@ def describe_rejection(problem: Problem) -> str:
             "rule, so restart the Deployment"
         )
     else:
-        remedy = (
-            "exempt unmoor from that policy, and the ReplicaSet controller too if it protects "
-            "ownerReferences, or restart the Deployment if its pods violate it"
-        )
+        remedy = "exempt unmoor from that policy, or restart the Deployment if its pods violate it"
     return f"({truncate_text(message, MAX_REJECTION_CHARS)}); {remedy}"
 
 
-def describe_kept_controller(view: View, pod: Pod, moment: Moment) -> str | None:
-    """Say that a released pod's ReplicaSet has not removed its owner reference in time.
-
-    A ReplicaSet whose patch is rejected fails every sync, so it replaces none of its pods until
-    this one is restored. It reports that neither in a condition nor in an event.
-    """
-    if (controller := pod.metadata.controller) is None:
-        return None
-    grace_s = RELEASE_GRACE_S + RELEASE_GRACE_PER_POD_S * view.count_released_pods()
-    if moment.is_recent(surge.get_since(pod), grace_s):
-        return None
-    return (
-        f"ReplicaSet {controller.name} has not removed its owner reference from the pod, and "
-        "creates no pods until it has; let the ReplicaSet controller change the ownerReferences "
-        "of pods in your admission policies, and check that kube-controller-manager is running"
-    )
+def _is_from_older_chart(message: str) -> bool:
+    """Older policies allow fewer annotations, or no Deployment as the controller."""
+    lacks_annotation = names.SURGE_SINCE in message and names.SURGE_DELETION_COST not in message
+    return lacks_annotation or "an owner that is not the controller" in message
 
 
 def find_rejection(view: View, pod: Pod, moment: Moment) -> Problem | None:

@@ -35,7 +35,7 @@ from unmoor.policy.pod_moves import (
 )
 from unmoor.policy.pod_moves.successor import Successors, SuccessorState
 from unmoor.policy.pod_moves.surge_rejections import is_denial
-from unmoor.policy.workloads import deployments
+from unmoor.policy.workloads import deployments, workload_health
 
 LOWEST_DELETION_COST = str(-(2**31))
 
@@ -77,7 +77,10 @@ def decide(view: View, pod: Pod, moment: Moment) -> UndoStep:
     if is_being_adopted(view, pod, moment):
         return UndoStep(UndoAction.AWAIT_ADOPTION, pod)
     if surge.is_restored(pod):
-        cause = f"ReplicaSet {adopter.name} has not adopted it; check kube-controller-manager"
+        cause = (
+            f"ReplicaSet {adopter.name} has not adopted it; check kube-controller-manager, and "
+            "that your admission policies let it change the ownerReferences of pods"
+        )
         return UndoStep(UndoAction.KEEP, pod, cause)
     if refusal := _describe_refusal(view, pod, pod, moment):
         return _evict_once_replaced(view, pod, moment, f"it cannot be restored {refusal}")
@@ -89,6 +92,19 @@ def decide(view: View, pod: Pod, moment: Moment) -> UndoStep:
     if step.action in RESTORING_ACTIONS and can_evict_now(view, pod, moment):
         return UndoStep(UndoAction.EVICT, pod, "its Deployment is available without it")
     return step
+
+
+def must_restore_before_eviction(view: View, pod: Pod, moment: Moment) -> bool:
+    """Return whether a released pod that is given up must first return to its ReplicaSet.
+
+    A ReplicaSet whose new pod is refused, as under a full quota, retries less and less often. The
+    eviction of a pod that it does not own would not wake it, so the workload would stay down for
+    minutes after the quota was freed. The adoption resets that delay.
+    """
+    adopter = surge.find_adopter(view, pod) if pod.is_released else None
+    if adopter is None or not workload_health.describe_refusal(view, adopter):
+        return False
+    return decide(view, pod, moment).action is UndoAction.RESTORE
 
 
 def is_still_surplus(view: View, pod: Pod, moment: Moment) -> bool:

@@ -150,7 +150,8 @@ class ReplicaSetController(AdoptingController):
         if kind != PODS.kind or old is None or new is None:
             return
         before, after = (pod.metadata.labels.get(TEMPLATE_HASH) for pod in (old, new))
-        if before and not after:
+        if before and not after and (controller := old.metadata.controller):
+            self.reserve_pod_names(controller.uid, old)
             self._to_release.add(new.uid)
         elif after and not before:
             self._to_release.discard(new.uid)
@@ -159,7 +160,6 @@ class ReplicaSetController(AdoptingController):
         if self._to_release:
             for pod in self.active_pods(owner):
                 if pod.uid in self._to_release and not selects(owner, pod):
-                    self.reserve_pod_names(owner)
                     await self.set_owners(pod, owner, [])
 
     async def sync(self, key: Key, moment: Moment) -> float | None:

@@ -125,7 +125,7 @@ class PdbController(SimController):
         return owner.uid, owner.spec.desired
 
     def _get_controller(self, obj: Object, kinds: tuple[str, ...]) -> Any | None:
-        reference = obj.metadata.controller
+        reference = obj.metadata.declared_controller
         if reference is None or reference.qualified_kind not in kinds:
             return None
         owner = self.store.get(KINDS[reference.qualified_kind], reference.name, obj.namespace)
@@ -140,7 +140,8 @@ def _one_per_owner(pods: list[Pod]) -> list[Pod]:
     """Return one pod of each controller. Bare pods are left out, because they do not count towards
     ``expectedPods``.
     """
-    return [*{owner.uid: pod for pod in pods if (owner := pod.metadata.controller)}.values()]
+    by_owner = {owner.uid: pod for pod in pods if (owner := pod.metadata.declared_controller)}
+    return [*by_owner.values()]
 
 
 def _pending_disruptions(

@@ -85,13 +85,14 @@ class WorkloadController(SimController):
             PODS.ref(name, owner.namespace), build_pod(self.owner, owner, name, template, overrides)
         )
 
-    def reserve_pod_names(self, owner: Object) -> None:
-        """Keep new pods from getting the name of a pod that the owner has now."""
-        if owner.uid not in self._next_suffix:
-            self._next_suffix[owner.uid] = next_name_suffix(self.store.pods_owned_by(owner.uid))
+    def reserve_pod_names(self, owner_uid: str, *released: Pod) -> None:
+        """Keep new pods from getting the name of a pod that the owner has, or has just lost."""
+        if released or owner_uid not in self._next_suffix:
+            suffix = next_name_suffix([*self.store.pods_owned_by(owner_uid), *released])
+            self._next_suffix[owner_uid] = max(suffix, self._next_suffix.get(owner_uid, 0))
 
     async def create_numbered_pod(self, owner: Object, template: JSON) -> None:
-        self.reserve_pod_names(owner)
+        self.reserve_pod_names(owner.uid)
         await self.create_pod(owner, f"{owner.name}-{self._next_suffix[owner.uid]}", template)
         self._next_suffix[owner.uid] += 1
 
@@ -118,9 +119,9 @@ class AdoptingController(WorkloadController):
 
     def on_event(self, kind: str, old: Any | None, new: Any | None) -> None:
         super().on_event(kind, old, new)
-        if kind != PODS.kind or old is None or new is None or not new.is_unmanaged:
+        if kind != PODS.kind or old is None or new is None or not _is_orphan(new):
             return
-        if not old.is_unmanaged or old.metadata.labels != new.metadata.labels:
+        if not _is_orphan(old) or old.metadata.labels != new.metadata.labels:
             for owner in self.store.sorted(self.owner):
                 if selects(owner, new):
                     self._to_adopt.setdefault(owner.key, []).append(new.key)
@@ -129,7 +130,7 @@ class AdoptingController(WorkloadController):
     async def adopt_pods(self, owner: ReplicaSet | DaemonSet) -> None:
         for key in self._to_adopt.get(owner.key, ()):
             pod = self.store.all(PODS).get(key)
-            if pod and pod.is_unmanaged and not pod.is_deleting and selects(owner, pod):
+            if pod and _is_orphan(pod) and not pod.is_deleting and selects(owner, pod):
                 await self.adopt(owner, pod)
         self._to_adopt.pop(owner.key, None)
 
@@ -141,6 +142,10 @@ class AdoptingController(WorkloadController):
         others = [ref for ref in pod.metadata.owner_references if ref.uid != owner.uid]
         body = {"metadata": {"ownerReferences": [*msgspec.to_builtins(others), *added] or None}}
         await self.ctx.patch(pod, body, precondition="this version")
+
+
+def _is_orphan(pod: Pod) -> bool:
+    return pod.metadata.declared_controller is None and not pod.is_static
 
 
 def is_available(pod: Pod, min_ready_s: int, moment: Moment) -> bool:

@@ -135,9 +135,6 @@ class PodReplacer(SimController):
     async def _replace(self, pod: Pod) -> None:
         current = self.store.get_by_ref(kinds.object_ref(pod))
         is_released = current is not None and current.is_released
-        if current is not None and is_released:
-            owners = [owner for owner in current.metadata.owner_references if not owner.controller]
-            await self._set_owners(pod, owners)
         if self._has_owner(pod):
             copy = await self._create_copy(pod, self.origin[pod.key])
             self._released |= {pod.uid: (pod, copy)} if is_released else {}

@@ -546,9 +546,15 @@ def created_at(obj: JSON) -> datetime:
 
 
 def controller_ref(obj: JSON) -> JSON:
-    """Return the controller owner reference, or {}."""
-    owners: list[Any] = obj["metadata"].get("ownerReferences") or []
-    return next((owner for owner in owners if owner.get("controller")), {})
+    """Return the controller owner reference, or {}.
+
+    The Deployment of a pod that a surge has released does not count, since it replaces no pods.
+    """
+    meta = obj["metadata"]
+    owners: list[JSON] = meta.get("ownerReferences") or []
+    ref = next((owner for owner in owners if owner.get("controller")), {})
+    is_released = ref.get("kind") == "Deployment" and names.SURGING in (meta.get("labels") or {})
+    return {} if is_released else ref
 
 
 def owner_uid(pod: JSON) -> str:

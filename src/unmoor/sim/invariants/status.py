@@ -135,7 +135,7 @@ def _check_pods(truth: GroundTruth) -> Iterator[Symptom]:
 
 
 def _list_replicas(truth: GroundTruth, workload: JSON) -> list[JSON]:
-    """A pod that a surge has released has no controller, but its Deployment still owns it."""
+    """A pod that a surge has released has no ReplicaSet, but its Deployment still owns it."""
     uid = uid_of(workload)
     owners = {
         uid,

@@ -38,8 +38,6 @@ class MoveTracker:
         Such a NodeClaim was created during a disruption while no other pod was waiting for a node,
         or its first pod is a replacement that had been unschedulable.
         """
-        self._released: set[str] = set()
-        """The UIDs of the pods that a surge has taken from their owners."""
         self._unschedulable: set[str] = set()
         """The UIDs of the replacement pods that have been unschedulable."""
         self._used_nodes = {name for _, name in store.all(kinds.NODES)}
@@ -56,17 +54,14 @@ class MoveTracker:
         target = find_condition(pod.status.conditions, "DisruptionTarget")
         if target and target.reason == "EvictionByEvictionAPI" and pod.uid not in self.evicted:
             self.evicted.add(pod.uid)
-            self._record_departure(pod)
-        elif pod.is_released and pod.metadata.controller and pod.uid not in self._released:
-            self._released.add(pod.uid)
-            self._record_departure(pod)
+            self.record_departure(pod)
         elif is_new:
             self._match_with_departure(pod)
         self._record_binding(pod)
 
     def prune(self, uids: set[str]) -> None:
         """Forget what has been deleted, also in ``evicted``. ``uids`` are the remaining pods."""
-        for tracked in (self.evicted, self._unschedulable, self._released):
+        for tracked in (self.evicted, self._unschedulable):
             tracked.intersection_update(uids)
         self._used_nodes = set(filter(self._store.node, self._used_nodes))
         for key in self.origins.keys() - self._store.all(kinds.PODS).keys():
@@ -76,7 +71,8 @@ class MoveTracker:
             if not departures or departures[-1].at_s < oldest_s:
                 del self._unreplaced[owner]
 
-    def _record_departure(self, pod: Pod) -> None:
+    def record_departure(self, pod: Pod) -> None:
+        """Expect a replacement from the pod's controller, after an eviction or a release."""
         if owner := pod.metadata.controller:
             origin = self.origins.get(pod.key, pod.key)
             self._unreplaced[owner.uid].append(_Departure(self._clock.now().mono, origin))

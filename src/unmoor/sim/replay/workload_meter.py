@@ -42,6 +42,8 @@ class WorkloadMeter:
         is_same_pod = old is not None and new is not None and old.uid == new.uid
         if old is not None and not is_same_pod:  # It is gone, though a new pod may have its name.
             self._record_pod(old, is_new=False, is_ready=False)
+        if old is not None and new is not None and new.is_released and not old.is_released:
+            self.moves.record_departure(old)
         if new is not None:
             is_ready = new.is_ready and not new.is_deleting
             self._record_pod(new, is_new=not is_same_pod, is_ready=is_ready)
