@@ -1,4 +1,8 @@
-"""An upgrade loses nothing of a drain that the webhook of a release was holding."""
+"""An upgrade loses nothing of a drain that the webhook of a release was holding.
+
+The client began before the release of the pod, so it does not mind that 0.9.0 left the pod without
+a controller. ``force`` stands for that.
+"""
 
 from tests.compatibility.clusters import read_cluster, restore
 from tests.compatibility.test_stored_data import by_name, each_cluster, list_surge_marks
@@ -23,7 +27,7 @@ async def upgrade(cluster, path):
 async def test_the_surge_goes_on_and_the_drain_finishes(cluster, path):
     before = await upgrade(cluster, path)
 
-    await cluster.time(cluster.drain("a"), timeout_s=3 * START_S)
+    await cluster.time(cluster.drain("a", force=True), timeout_s=3 * START_S)
 
     [pod] = cluster.pods()
     successors = {name for name, old in before.items() if old["spec"].get("nodeName") != "a"}
@@ -51,7 +55,7 @@ async def test_an_uncordon_ends_the_surge_and_leaves_no_mark(cluster, path):
 async def test_a_drain_without_room_keeps_its_floors_until_a_node_arrives(cluster, path):
     await upgrade(cluster, path)
 
-    client = cluster.drain("a")
+    client = cluster.drain("a", force=True)
     await cluster.run_for(START_S)
     cluster.add_nodes("b")
     await cluster.time(client)

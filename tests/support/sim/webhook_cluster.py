@@ -136,9 +136,10 @@ class WebhookCluster:
     def cordon(self, node, *, is_cordoned=True):
         self.server.patch(kinds.NODES.ref(node), {"spec": {"unschedulable": is_cordoned or None}})
 
-    def drain(self, node):
+    def drain(self, node, *, force=False):
         """Start ``kubectl drain``, and return its task."""
-        task = asyncio.create_task(drain(self.env.api, self.env.clock, node, self._note_attempt))
+        client = drain(self.env.api, self.env.clock, node, self._note_attempt, force=force)
+        task = asyncio.create_task(client)
         self._stack.callback(task.cancel)
         return task
 
