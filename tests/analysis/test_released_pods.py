@@ -53,8 +53,8 @@ def check(view, after_s, has_controller):
         (DRAINING, "command", 1, False, "no unmoor controller", "controller is running"),
         (DRAINING, "command", LATE_S, None, "timing.surgeTimeout", "controller is running"),
         (IDLE, "command", 1, True, "no longer being drained", "the pod's events"),
-        (IDLE, "drain", 1, False, "no longer being drained", "unmoor drain --surge a"),
-        (CORDONED, "drain", LATE_S, None, "timing.surgeTimeout", "unmoor drain --surge a"),
+        (IDLE, "drain", 1, False, "no longer being drained", "unmoor drain a"),
+        (CORDONED, "drain", LATE_S, None, "timing.surgeTimeout", "unmoor drain a"),
     ],
 )
 def test_check_names_the_pod_and_the_remedy(objects, releaser, after_s, has_controller, why, fix):

@@ -1,4 +1,4 @@
-"""Compares the time of `kubectl drain` under the webhook with that of `unmoor drain --surge`.
+"""Compares the time of `kubectl drain` under the webhook with that of `unmoor drain`.
 
 Ten workloads share one of three nodes. It runs in virtual time, so any machine gives the same
 figures.

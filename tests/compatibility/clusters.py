@@ -352,7 +352,7 @@ async def _undone_surge(cluster):
 
 
 async def _killed_drain(cluster):
-    """Leave what ``unmoor drain --surge`` leaves if it is killed. The new pod has no node."""
+    """Leave what ``unmoor drain`` leaves if it is killed. The new pod has no node."""
     await _start_surging_pod(cluster)
     api, clock = cluster.env.api, cluster.env.clock
     ports = DrainPorts(api, clock, EventRecorder(api, clock))

@@ -225,7 +225,7 @@ class Run:
                 await self.api.patch(self.pool, manifests.build_consolidation_patch())
 
     async def _drain(self, node):
-        """Run ``unmoor drain --surge``, or delete the node so that Karpenter drains it."""
+        """Run ``unmoor drain``, or delete the node so that Karpenter drains it."""
         if self.actor == "karpenter":
             await self.api.delete(kinds.NODES.ref(node))
             await self._until(lambda: node not in self.history.nodes)

@@ -46,7 +46,7 @@ def describe_remedy(view: View, pod: Pod, *, has_controller: bool | None = None)
     if has_controller:
         first = "see the pod's events for why the controller has not ended the surge"
     elif _is_from_manual_drain(pod) and not pod.has_surge_target:
-        first = f"run `unmoor drain --surge {pod.node_name}` again"
+        first = f"run `unmoor drain {pod.node_name}` again"
     else:
         first = "make sure that the controller is running, which ends the surge"
     when = "since it is replaced" if surge.is_replaced(view, pod) else "once it is replaced"

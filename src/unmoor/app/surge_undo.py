@@ -1,4 +1,4 @@
-"""Undoes surges for ``drain --surge``, ``uninstall`` and ``--webhook-url``, as the controller does.
+"""Undoes surges for ``drain``, ``uninstall`` and ``--webhook-url``, as the controller does.
 
 These commands do not stay to wait for a Deployment, so they report a pod that must remain released.
 """

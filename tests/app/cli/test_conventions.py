@@ -169,6 +169,7 @@ def test_overview_and_the_next_prompt_fit_a_terminal_of_80_by_40(monkeypatch) ->
         ("drain", "a", "-l", "x=y"),
         ("completion", "csh"),
         ("drain", "node/"),
+        ("drain", "a", "--surge", "--ignore-floors"),
         ("drain", "a", "--timeout", "soon"),
         ("drain", "a", "--deadline", "-5s"),
         ("run", "--metrics-port", "70000"),

@@ -6,6 +6,7 @@ import signal
 from collections.abc import AsyncIterator
 from pathlib import Path
 
+import msgspec
 import pytest
 
 from tests.support.app import loopback_cluster
@@ -14,6 +15,12 @@ from tests.support.app.loopback_cluster import LoopbackCluster
 from tests.support.kube.listener import Listener, pump
 from tests.support.real_time import wait_until
 from unmoor.model.core.meta import Ref
+from unmoor.model.core.pod import Pod
+from unmoor.model.kinds import PODS
+from unmoor.runtime.ports import Query
+from unmoor.sim import fixtures
+
+PDBS_ONLY = "--ignore-floors"
 
 
 @pytest.fixture
@@ -42,7 +49,7 @@ async def test_drain_respects_pdb_and_leaves_node_cordoned(cluster: LoopbackClus
     await wait_for_pods(cluster, 2)
     await cluster.create_node("b")
 
-    code, lines, err = await drain(cluster, "node/a")
+    code, lines, err = await drain(cluster, "node/a", PDBS_ONLY)
 
     assert code == 0
     records = [json.loads(line) for line in err.splitlines()]
@@ -61,7 +68,7 @@ async def test_history_shows_a_forced_drain(cluster: LoopbackCluster) -> None:
     await wait_for_pods(cluster, 2)
     pods = cluster.running_pods("a")
 
-    _, _, err = await drain(cluster, "a", "--deadline", "1s")
+    _, _, err = await drain(cluster, "a", PDBS_ONLY, "--deadline", "1s")
 
     logged = [json.loads(line) for line in err.splitlines() if line.startswith("{")]
     stored = json.loads((await cluster.run("history", "--pods", "-o", "json")).stdout)["moves"]
@@ -82,7 +89,7 @@ async def test_a_drain_that_cannot_be_stored_says_so(cluster: LoopbackCluster) -
     await cluster.create_node("b")
     cluster.forbidden.add(("create", "Disruption"))
 
-    code, _, err = await drain(cluster, "a")
+    code, _, err = await drain(cluster, "a", PDBS_ONLY)
 
     record, warning = err.splitlines()
     assert (code, json.loads(record)["action"]) == (0, "Evicted")
@@ -98,7 +105,7 @@ async def test_blocked_drain_exits_1_names_pdb_and_skips_later_nodes(
     await cluster.create_node("b")
 
     # The first eviction is tried five seconds after the cordon.
-    code, lines, err = await drain(cluster, "a", "b", "--timeout", "20s", "-o", "json")
+    code, lines, err = await drain(cluster, "a", "b", PDBS_ONLY, "--timeout", "20s", "-o", "json")
 
     events = [json.loads(line) for line in lines]
     assert code == 1
@@ -106,7 +113,9 @@ async def test_blocked_drain_exits_1_names_pdb_and_skips_later_nodes(
     assert first == "unmoor: node/a is not drained and stays cordoned"
     assert len(pods) == 2
     assert all("is blocked by PDB default/web: 0 disruptions" in pod for pod in pods)
-    assert advice == "  run `unmoor drain a` to resume, or `kubectl uncordon a` to cancel"
+    assert advice == (
+        "  run `unmoor drain a --ignore-floors` to resume, or `kubectl uncordon a` to cancel"
+    )
     assert not_started == "  not started: b"
     assert {"node": "a", "state": "cordoned"}.items() <= events[0].items()
     assert {event["state"] for event in events[:-1]} == {"cordoned", "waiting", "held"}
@@ -120,7 +129,7 @@ async def test_blocked_drain_exits_1_names_pdb_and_skips_later_nodes(
 async def test_interrupt_prints_state_and_next_steps(cluster: LoopbackCluster) -> None:
     await cluster.create_deployment("web", 2, available=2)
     await wait_for_pods(cluster, 2)
-    process = await start(cluster, "a")
+    process = await start(cluster, "a", PDBS_ONLY)
     await wait_until("the cordon", lambda: is_cordoned(cluster, "a"))
     assert process.stdout is not None
     seen = await asyncio.wait_for(process.stdout.readuntil(b" is blocked"), TIMEOUT_S)
@@ -133,7 +142,7 @@ async def test_interrupt_prints_state_and_next_steps(cluster: LoopbackCluster) -
     assert code == 1
     assert err == (
         "unmoor: interrupted: node/a stays cordoned with 2 pods remaining\n"
-        "  run `unmoor drain a` to resume, or `kubectl uncordon a` to cancel\n"
+        "  run `unmoor drain a --ignore-floors` to resume, or `kubectl uncordon a` to cancel\n"
     )
     assert is_cordoned(cluster, "a")
 
@@ -152,7 +161,7 @@ async def test_interrupt_still_prints_json_summary(cluster: LoopbackCluster) -> 
     await cluster.create_deployment("web", 2, available=2)
     await wait_for_pods(cluster, 2)
     await cluster.create_node("b")
-    process = await start(cluster, "a", "b", "-o", "json")
+    process = await start(cluster, "a", "b", PDBS_ONLY, "-o", "json")
     assert process.stdout is not None
     await asyncio.wait_for(process.stdout.readuntil(b'"held"'), TIMEOUT_S)
 
@@ -223,7 +232,7 @@ async def test_api_outage_is_reported_once(cluster: LoopbackCluster) -> None:
     async with Relay(int(endpoint["server"].rpartition(":")[2])) as relay:
         endpoint["server"] = f"https://127.0.0.1:{relay.port}"
         cluster.kubeconfig.write_text(json.dumps(config))
-        process = await start(cluster, "a")
+        process = await start(cluster, "a", PDBS_ONLY)
         assert process.stdout is not None
         seen = await asyncio.wait_for(process.stdout.readuntil(b" is blocked"), TIMEOUT_S)
     seen += await asyncio.wait_for(process.stdout.readuntil(b"; retrying."), TIMEOUT_S)
@@ -251,7 +260,7 @@ async def test_dry_run_queries_server_without_writing(cluster: LoopbackCluster) 
     written = set()
     cluster.server.observers.append(lambda resource, _record: written.add(resource.kind))
 
-    code, lines, _ = await drain(cluster, "a", "--dry-run")
+    code, lines, _ = await drain(cluster, "a", PDBS_ONLY, "--dry-run")
 
     assert code == 0
     assert lines[0] == "node/a would be cordoned"
@@ -282,8 +291,9 @@ async def test_risky_pods_are_listed_before_first_eviction(
     await cluster.api.create(bare_pod, {"metadata": meta, "spec": spec})
     await wait_until("the pod runs", lambda: cluster.running_pods("a") == ["lonely"])
 
-    _, dry_run, _ = await drain(cluster, "a", "--dry-run")
-    code, lines, _ = await drain(cluster, "a", "-o", "json")
+    flags = ("--force", "--delete-emptydir-data", "--ignore-daemonsets")
+    _, dry_run, _ = await drain(cluster, "a", *flags, "--dry-run")
+    code, lines, _ = await drain(cluster, "a", *flags, "-o", "json")
 
     assert dry_run[1].split(maxsplit=3)[3] == (
         "grace period 30 s, it has no controller and is not recreated, its emptyDir data is lost, "
@@ -305,12 +315,105 @@ async def test_risky_pods_are_listed_before_first_eviction(
     }
 
 
+async def create_risky_pod(cluster: LoopbackCluster, node: str) -> None:
+    spec = fixtures.pod_spec(nodeName=node, volumes=[{"name": "scratch", "emptyDir": {}}])
+    await cluster.api.create(*fixtures.bare_pod("lonely", "default", spec))
+
+
+BARE = "1 pod without a controller (default/lonely); add --force to accept that"
+EMPTY_DIR = (
+    "1 pod with emptyDir data that is lost (default/lonely); add --delete-emptydir-data to accept "
+    "that"
+)
+
+
+@pytest.mark.parametrize(
+    ("arguments", "expected"),
+    [
+        (("b",), f"b: {BARE}; {EMPTY_DIR}"),
+        (("b", "--force"), f"b: {EMPTY_DIR}"),
+        (("a", "b", "--delete-emptydir-data", "--ignore-floors"), f"a, b: {BARE}"),
+    ],
+    ids=["no flag", "one flag", "on a later node"],
+)
+async def test_losses_without_their_flags_are_refused_before_any_cordon(
+    cluster: LoopbackCluster, arguments: tuple[str, ...], expected: str
+) -> None:
+    await cluster.create_node("b")
+    await create_risky_pod(cluster, "b")
+
+    result = await drain(cluster, *arguments)
+
+    assert result == (1, [], f"unmoor: cannot drain {expected}; nothing was changed\n")
+    assert not any(is_cordoned(cluster, name) for name in "ab")
+
+
+async def test_a_bare_pod_that_arrives_after_the_cordon_stops_the_drain(
+    cluster: LoopbackCluster,
+) -> None:
+    process = await start(cluster, "a", "--delete-emptydir-data")
+    await wait_until("the cordon", lambda: is_cordoned(cluster, "a"))
+
+    await create_risky_pod(cluster, "a")
+
+    code, _, err = await wait_for_exit(process)
+    assert (code, err) == (1, f"unmoor: cannot drain a: {BARE}\n")
+    assert "deletionTimestamp" not in cluster.server.get(PODS.ref("lonely", "default"))["metadata"]
+
+
+async def test_dry_run_names_the_missing_flag(cluster: LoopbackCluster) -> None:
+    await create_risky_pod(cluster, "a")
+
+    code, lines, _ = await drain(cluster, "a", "--force", "--dry-run", "-o", "json")
+
+    (pod,) = json.loads(lines[0])["pods"]
+    assert (code, pod["what"]) == (1, "held")
+    assert pod["why"] == "its emptyDir data is lost, which needs --delete-emptydir-data"
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("flags", "fewest"), [((), 2), (("--surge",), 2), (("--ignore-floors",), 0)]
+)
+async def test_floors_are_kept_unless_ignored(
+    cluster: LoopbackCluster, flags: tuple[str, ...], fewest: int
+) -> None:
+    await cluster.create_deployment("web", 2)
+    await wait_for_pods(cluster, 2)
+    await cluster.create_node("b")
+    counts = set()
+
+    def count_ready(*_: object) -> None:
+        pods = msgspec.convert(cluster.server.list(PODS, Query()).items, list[Pod], strict=False)
+        counts.add(sum(pod.is_ready and not pod.is_deleting for pod in pods))
+
+    await wait_until("both pods are ready", lambda: count_ready() or 2 in counts)
+    counts.clear()
+    cluster.server.observers.append(count_ready)
+
+    code, _, _ = await drain(cluster, "a", *flags)
+
+    assert (code, min(counts)) == (0, fewest)
+
+
+async def test_a_role_that_cannot_keep_floors_is_told_the_flag(cluster: LoopbackCluster) -> None:
+    cluster.forbidden.add(("list", "StatefulSet"))
+
+    code, _, err = await drain(cluster, "a")
+
+    assert (code, is_cordoned(cluster, "a")) == (1, False)
+    assert "statefulsets" in err
+    assert "add --ignore-floors" in err
+
+
 async def test_dry_run_exits_1_if_eviction_is_blocked(cluster: LoopbackCluster) -> None:
     scratch = [{"name": "scratch", "emptyDir": {}}]
     await cluster.create_deployment("web", 1, available=1, volumes=scratch)
     await wait_for_pods(cluster, 1)
 
-    code, lines, err = await drain(cluster, "a", "--dry-run", "-o", "json")
+    code, lines, err = await drain(
+        cluster, "a", PDBS_ONLY, "--delete-emptydir-data", "--dry-run", "-o", "json"
+    )
 
     (pod,) = json.loads(lines[0])["pods"]
     assert code == 1
@@ -323,7 +426,7 @@ async def test_dry_run_exits_1_if_eviction_is_blocked(cluster: LoopbackCluster) 
 async def test_closed_stdout_causes_no_traceback(cluster: LoopbackCluster) -> None:
     await cluster.create_deployment("web", 2, available=2)
     await wait_for_pods(cluster, 2)
-    process = await start(cluster, "a", "--timeout", "6s")
+    process = await start(cluster, "a", PDBS_ONLY, "--timeout", "6s")
     assert process.stdout is not None
     await asyncio.wait_for(process.stdout.readline(), TIMEOUT_S)
 

@@ -1,6 +1,6 @@
 """Deployments of two and three replicas surge by default, and still move where they cannot.
 
-Each case runs under the controller and under `unmoor drain --surge`, side by side with the others.
+Each case runs under the controller and under `unmoor drain`, side by side with the others.
 A rolling update keeps all these replicas ready, and a drain without surges keeps all but one.
 """
 
@@ -46,7 +46,7 @@ class Drift:
 
 
 class Drain:
-    """`unmoor drain --surge` empties one node, and Karpenter provisions for the new pods."""
+    """`unmoor drain` empties one node, and Karpenter provisions for the new pods."""
 
     def __init__(self, web):
         self.web = web
@@ -57,7 +57,7 @@ class Drain:
         taint = {"key": "node.kubernetes.io/unschedulable", "effect": "NoSchedule"}
         await self.web.client.patch(f"/api/v1/nodes/{self.web.node}", {"spec": {"taints": [taint]}})
         plane = self.web.beside.plane
-        args = ("drain", self.web.node, "--surge", f"--kubeconfig={plane.kubeconfig}")
+        args = ("drain", self.web.node, f"--kubeconfig={plane.kubeconfig}")
         self.process = plane.spawn([UNMOOR, *args], self.log_file)
 
     async def wait_for_exit(self):

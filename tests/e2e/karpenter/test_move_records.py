@@ -94,7 +94,8 @@ def test_a_team_reads_why_its_pod_blocks_a_node(beside, old_pods):
 def test_the_records_are_the_removals_of_the_audit_log(beside, old_pods):
     plane, (_, node) = beside.plane, old_pods["blocked"]
     binding = ("clusterrolebinding", "operator", "--clusterrole=cluster-admin")
-    drain = run(add_account(plane, "operator", "default", *binding), "drain", node, "--deadline=8s")
+    operator = add_account(plane, "operator", "default", *binding)
+    drain = run(operator, "drain", node, "--ignore-floors", "--deadline=8s")
     assert drain.returncode == 0, drain.stderr
     users = {beside.account.user, "system:serviceaccount:default:operator"}
 

@@ -149,7 +149,13 @@ def test_drain_moves_both_replicas_and_the_leader_and_no_request_fails(cluster, 
     plane.kubectl("uncordon", other)
 
     with send_requests(cluster.endpoints, "blog") as traffic:
-        command = [UNMOOR, "drain", node, f"--kubeconfig={plane.kubeconfig}"]
+        command = [
+            UNMOOR,
+            "drain",
+            node,
+            "--delete-emptydir-data",
+            f"--kubeconfig={plane.kubeconfig}",
+        ]
         subprocess.run(command, check=True, timeout=TIMEOUT_S)
         # A drain does not wait for the kubelet to remove the object of a pod that has exited.
         left = f"--field-selector=spec.nodeName={node},status.phase!=Succeeded"

@@ -39,7 +39,7 @@ COMMANDS = {
     "check": "Find configuration that blocks or harms node disruption.",
     "history": "List past commands with predicted and actual savings.",
     "report": "Compare cost, evictions and downtime before and after adoption.",
-    "drain": "Drain nodes of any cluster, respecting PDBs.",
+    "drain": "Drain nodes of any cluster, keeping workloads available.",
     "replace": "Ask the controller to replace a node, with every protection.",
     "rescue": "Fail over the pods and volumes of a powered-off node.",
     "power": "Show the power state that a fencing plug-in reports.",

@@ -2,7 +2,9 @@
 
 import asyncio
 import sys
+from collections.abc import Sequence
 from contextlib import suppress
+from functools import partial
 from http import HTTPStatus
 from typing import Any
 
@@ -22,8 +24,11 @@ from unmoor.reports import terminal
 from unmoor.reports.render.json_output import print_json
 lazy from unmoor.app import signals
 lazy from unmoor.app.connect import connect
+lazy from unmoor.app.drain import drain_warnings, surges
+lazy from unmoor.app.drain.drain_warnings import DrainWarning
 lazy from unmoor.app.drain.dry_run import NodeDryRun, dry_run_drain, get_node
 lazy from unmoor.app.drain.history import ManualDrain
+lazy from unmoor.app.drain.owner_notes import list_all
 lazy from unmoor.app.drain.progress import (
     DrainPrinter,
     JsonLinePrinter,
@@ -34,7 +39,10 @@ lazy from unmoor.app.drain.runner import DrainPorts, DrainResult, NodeDrainer
 lazy from unmoor.app.observability.logging import configure_logging
 lazy from unmoor.kube.client import KubeApi
 lazy from unmoor.model.config.timing import Timing
-lazy from unmoor.model.kinds import NODES
+lazy from unmoor.model.core.pod import Pod
+lazy from unmoor.model.kinds import NODES, PODS
+lazy from unmoor.model.moment import Moment
+lazy from unmoor.model.state.snapshot import View
 lazy from unmoor.runtime.clock import SystemClock
 lazy from unmoor.runtime.ports import ApiError, Clock, Query
 lazy from unmoor.runtime.recorder import EventRecorder
@@ -53,8 +61,25 @@ class DrainCliOptions(msgspec.Struct, frozen=True, kw_only=True):
     selector: str | None = None
     deadline_s: float | None
     timeout_s: float | None
-    surge: bool = False
+    force: bool = False
+    delete_emptydir_data: bool = False
+    ignore_floors: bool = False
     output: str
+
+    @property
+    def refused(self) -> tuple[DrainWarning, ...]:
+        """The losses that no flag accepts."""
+        return tuple(kind for kind, flag in drain_warnings.FLAGS.items() if flag not in self.flags)
+
+    @property
+    def flags(self) -> tuple[str, ...]:
+        """The flags that were given and that a repeated drain needs too."""
+        given = {
+            "--force": self.force,
+            "--delete-emptydir-data": self.delete_emptydir_data,
+            "--ignore-floors": self.ignore_floors,
+        }
+        return tuple(flag for flag, is_given in given.items() if is_given)
 
 
 def _validate_timeout(
@@ -79,7 +104,7 @@ def _validate_timeout(
     examples=(
         "unmoor drain node/ip-10-0-1-7",
         "unmoor drain worker-1 worker-2 --timeout 15m",
-        "unmoor drain worker-1 --surge",
+        "unmoor drain worker-1 --force --delete-emptydir-data",
         "unmoor drain worker-1 --dry-run",
         "unmoor drain -l topology.kubernetes.io/zone=us-east-1a --dry-run",
         "unmoor drain worker-1 --deadline 10m -o json",
@@ -118,30 +143,46 @@ def _validate_timeout(
     ),
 )
 @click.option(
-    "--surge",
+    "--force", is_flag=True, help="Also evict pods without a controller, which are not recreated."
+)
+@click.option(
+    "--delete-emptydir-data",
+    is_flag=True,
+    help="Also evict pods with emptyDir volumes, whose data is lost.",
+)
+@click.option(
+    "--ignore-daemonsets",
+    is_flag=True,
+    expose_value=False,
+    help="Accepted for compatibility with kubectl. The pods of DaemonSets always stay.",
+)
+@click.option(
+    "--ignore-floors",
     is_flag=True,
     help=(
-        "Move pods as their rolling updates would. A workload loses only its maxUnavailable at a "
-        "time. If a Deployment can spare no pod, has one replica, or has the annotation "
-        "unmoor.dev/surge, each new pod starts first. If a new pod does not become ready, the "
-        "remaining ones stay and the drain fails."
+        "Evict pods as fast as their PDBs allow, as kubectl does. A workload without a PDB may "
+        "lose all its pods at once."
     ),
 )
+@click.option("--surge", is_flag=True, help="Keep the floors. This is the default.")
 @click.option(
     "--dry-run", is_flag=True, help="Show what would happen to each pod, without changing anything."
 )
 @cluster_options
 @output_option
-def drain(nodes: tuple[str, ...], *, dry_run: bool, **kwargs: Any) -> None:
-    """Cordon and drain nodes of any cluster, one at a time, respecting PDBs.
+def drain(nodes: tuple[str, ...], *, dry_run: bool, surge: bool, **kwargs: Any) -> None:
+    """Cordon and drain nodes of any cluster, one at a time, keeping workloads available.
+
+    Pods move as in their workloads' rolling updates. A workload keeps its floor, which is its
+    replicas minus its maxUnavailable. If a Deployment can spare no pod, each new pod starts before
+    an old one is evicted. PDBs are always respected, unless a --deadline passes; the remaining pods
+    are then deleted.
 
     Regular pods are evicted first, then system-cluster-critical and system-node-critical pods.
-    DaemonSet and static pods stay. PDBs are always respected, unless a --deadline passes; the
-    remaining pods are then deleted.
-
-    Unlike `kubectl drain`, it needs no --force or --delete-emptydir-data: bare pods and pods with
-    emptyDir volumes are evicted too, as are pods annotated karpenter.sh/do-not-disrupt or
-    karpenter.sh/do-not-evict. Such pods are listed before the first eviction.
+    DaemonSet and static pods stay. Like `kubectl drain`, it refuses pods without a controller
+    unless given --force, and pods with emptyDir volumes unless given --delete-emptydir-data. It
+    checks all nodes for them before it cordons any. Pods annotated karpenter.sh/do-not-disrupt or
+    karpenter.sh/do-not-evict are listed, and then evicted.
 
     If a drain fails or is interrupted with Ctrl-C, the node stays cordoned and later nodes are not
     started. Run the same command again to resume, or `kubectl uncordon` to make the node
@@ -162,6 +203,8 @@ def drain(nodes: tuple[str, ...], *, dry_run: bool, **kwargs: Any) -> None:
         raise click.UsageError("specify either NODE... or --selector")
     if options.selector is not None and not options.selector.strip():
         raise click.UsageError("--selector is empty, which would drain every node: name a label")
+    if surge and options.ignore_floors:
+        raise click.UsageError("--surge keeps the floors, so it excludes --ignore-floors")
     configure_logging(level="error", log_format="text")
     if dry_run:
         if asyncio.run(signals.run_until_signal(_dry_run(options))) is None:
@@ -200,7 +243,7 @@ class _DrainSession:
         clock, options = SystemClock(), self._options
         async with connect(options.kubeconfig, options.context, clock) as api:
             options = self._options = await _resolve_selector(api, options)
-            await self._check_nodes_exist(api)
+            await self._check_nodes(api, clock)
             with _make_printer(options.output) as printer:
                 for name in options.nodes:
                     self._results.append(await self._drain_node(api, clock, name, printer))
@@ -208,10 +251,27 @@ class _DrainSession:
                     if not self._results[-1].is_drained:
                         break
 
-    async def _check_nodes_exist(self, api: KubeApi) -> None:
-        """Check that all nodes exist before the first is modified."""
-        for name in self._options.nodes:
+    async def _check_nodes(self, api: KubeApi, clock: Clock) -> None:
+        """Check all nodes and their pods before the first is modified."""
+        options = self._options
+        for name in options.nodes:
             await get_node(api, name)
+        if not options.ignore_floors:
+            await surges.check_access(api, surges.WITHOUT_FLOORS)
+        if len(options.nodes) == 1:
+            return  # Its drain checks the pods before the cordon, and within --timeout.
+        on_nodes: list[Pod] = []
+        for name in options.nodes:
+            on_nodes += (await list_all(api, PODS, Query(fields=f"spec.nodeName={name}")))[0]
+        if refusal := self._refuse(options.nodes, View.from_objects(*on_nodes), clock.now()):
+            raise Failure(refusal)
+
+    def _refuse(self, nodes: Sequence[str], view: View, moment: Moment) -> str:
+        refusals = drain_warnings.list_refusals(view, nodes, moment, self._options.refused)
+        if not refusals:
+            return ""
+        state = "" if self._results or self._may_have_written else "; nothing was changed"
+        return f"cannot drain {format_names(nodes)}: {'; '.join(refusals)}{state}"
 
     async def _drain_node(
         self, api: KubeApi, clock: Clock, name: str, printer: DrainPrinter
@@ -220,11 +280,14 @@ class _DrainSession:
         recorder_task = asyncio.create_task(recorder.run())
         manual, is_drained = ManualDrain(name, clock.now().wall), False
         drainer = self._current = NodeDrainer(
-            DrainPorts(api, clock, recorder), name, printer.print_event
+            DrainPorts(api, clock, recorder),
+            name,
+            printer.print_event,
+            partial(self._refuse, (name,)),
         )
         drainer.cause = drainer.cause._replace(command=manual.name)
         try:
-            if self._options.surge:
+            if not self._options.ignore_floors:
                 drainer.enable_surges("all", Timing().surge_timeout_s)
             result = await drainer.run(
                 deadline_s=self._options.deadline_s, timeout_s=self._options.timeout_s
@@ -290,8 +353,8 @@ class _DrainSession:
         # Otherwise a user may have set the cordon.
         is_own_cordon = last.is_cordoned or self._may_have_written
         advice = f"resume, or `kubectl uncordon {name}` to cancel" if is_own_cordon else "retry"
-        flag = " --surge" if self._options.surge else ""
-        return (f"run `unmoor drain {name}{flag}` to {advice}", *self._describe_other_nodes())
+        arguments = " ".join((name, *self._options.flags))
+        return (f"run `unmoor drain {arguments}` to {advice}", *self._describe_other_nodes())
 
     def _describe_other_nodes(self) -> tuple[str, ...]:
         """Return a line each for the nodes already drained and those not started."""
@@ -335,7 +398,9 @@ async def _dry_run(options: DrainCliOptions) -> bool:
     async with connect(options.kubeconfig, options.context, clock) as api:
         options = await _resolve_selector(api, options)
         results = [
-            await dry_run_drain(api, name, clock.now(), surge=options.surge)
+            await dry_run_drain(
+                api, name, clock.now(), surge=not options.ignore_floors, refused=options.refused
+            )
             for name in options.nodes
         ]
     for result in results:

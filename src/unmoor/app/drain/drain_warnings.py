@@ -1,17 +1,18 @@
 """Warnings about the pods that a manual drain evicts.
 
-Bare pods, pods with emptyDir data and pods that an annotation protects are evicted anyway.
-``kubectl drain`` rejects the first two without extra flags.
+As in ``kubectl drain``, bare pods and pods with emptyDir data are refused unless a flag accepts
+their loss. Pods that an annotation protects are evicted anyway.
 """
 
-from collections.abc import Iterable
+from collections.abc import Collection, Iterable
 from enum import StrEnum
 
 from unmoor.model import names
 from unmoor.model.core.node import Node
 from unmoor.model.core.pod import Pod
-from unmoor.model.formatting import format_names
+from unmoor.model.formatting import format_names, pluralize
 from unmoor.model.moment import Moment
+from unmoor.model.state.snapshot import View
 from unmoor.policy import pods
 from unmoor.policy.drain.pod_protection import check_do_not_disrupt
 from unmoor.policy.pods import StuckPodTimeouts
@@ -44,6 +45,8 @@ SUMMARY_MESSAGES = {
     DrainWarning.DO_NOT_DISRUPT: f"annotated {names.DO_NOT_DISRUPT}",
 }
 """Phrases that follow a pod count."""
+FLAGS = {DrainWarning.BARE: "--force", DrainWarning.EMPTY_DIR: "--delete-emptydir-data"}
+"""The warnings that stop a drain, each with the flag of ``kubectl drain`` that accepts it."""
 
 
 def get_warnings(pod: Pod, moment: Moment) -> tuple[DrainWarning, ...]:
@@ -71,6 +74,20 @@ def group_by_warning(
         for warning in get_warnings(pod, moment):
             groups[warning].append("/".join(pod.key))
     return {warning: tuple(pod_names) for warning, pod_names in groups.items() if pod_names}
+
+
+def list_refusals(
+    view: View, nodes: Iterable[str], moment: Moment, refused: Collection[DrainWarning]
+) -> tuple[str, ...]:
+    """Return a line for each ``refused`` warning that applies to the pods of these nodes."""
+    on_nodes = (pod for node in nodes for pod in view.pods_on(node))
+    groups = group_by_warning(on_nodes, moment, pods.get_stuck_timeouts(view))
+    return tuple(
+        f"{pluralize(len(pod_names), 'pod')} {SUMMARY_MESSAGES[warning]} "
+        f"({format_names(pod_names)}); add {FLAGS[warning]} to accept that"
+        for warning, pod_names in groups.items()
+        if warning in refused
+    )
 
 
 def describe_warnings(groups: dict[DrainWarning, tuple[str, ...]]) -> str:

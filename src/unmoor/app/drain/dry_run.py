@@ -8,7 +8,7 @@ if evicting them would exhaust a PDB permanently.
 
 import asyncio
 from collections import Counter
-from collections.abc import Iterable
+from collections.abc import Collection, Iterable
 from functools import partial
 from http import HTTPStatus
 from itertools import chain
@@ -18,6 +18,7 @@ import msgspec
 
 from unmoor.analysis.diagnosis import outage
 from unmoor.app.drain import drain_warnings, local_data, surges
+from unmoor.app.drain.drain_warnings import DrainWarning
 from unmoor.app.drain.owner_notes import describe_lost_pods, list_all
 from unmoor.errors import Failure
 from unmoor.model.config.parsers import ALL
@@ -72,25 +73,29 @@ class NodeDryRun(msgspec.Struct, frozen=True, kw_only=True):
         return all(pod.action != "held" for pod in self.pods)
 
 
-async def dry_run_drain(api: Api, name: str, moment: Moment, *, surge: bool = False) -> NodeDryRun:
+async def dry_run_drain(
+    api: Api,
+    name: str,
+    moment: Moment,
+    *,
+    surge: bool = False,
+    refused: Collection[DrainWarning] = (),
+) -> NodeDryRun:
     """Predict the drain of one node. Raises Failure if it does not exist."""
     node = await get_node(api, name)
     on_node, broken = await list_all(api, PODS, Query(fields=f"spec.nodeName={name}"))
     pdbs, _ = await list_all(api, PDBS, Query())
     view = View.from_objects(node, *on_node, *pdbs)
     if surge:
-        await surges.check_access(api)
-        read: list[Resource[Any]] = [NODES, PODS, *surges.KINDS]
-        read += await surges.list_custom_owners(api)
-        listed = [(await list_all(api, kind, Query()))[0] for kind in read]
-        settings = Settings(surge=ALL, surges_on_every_node=True)
-        view = View.from_objects(*pdbs, *chain.from_iterable(listed), settings=settings)
+        view = await _read_for_surges(api, pdbs)
     moves = MoveContext(view, VoluntaryDrain(node, Method.DRAIN), moment)
     semaphore = asyncio.Semaphore(MAX_CONCURRENT_EVICTIONS)
     evicted = pods.filter_evictable(view.pods_on(name), moment, pods.get_stuck_timeouts(view))
     deadlocked = pdb_deadlock.find_deadlocked_pdbs(evicted, partial(drain.get_pdbs, view))
 
     async def predict(pod: Pod) -> PodDryRun:
+        if pod in evicted and (reason := _describe_refusal(pod, moment, refused)):
+            return PodDryRun(pod="/".join(pod.key), action="held", reason=reason)
         async with semaphore:
             result = await _dry_run_pod(api, view, pod, moment)
         stalled = [pdb for pdb in drain.get_consumed_pdbs(view, pod) if pdb in deadlocked]
@@ -128,6 +133,24 @@ async def dry_run_drain(api: Api, name: str, moment: Moment, *, surge: bool = Fa
     )
 
 
+async def _read_for_surges(api: Api, pdbs: Iterable[PodDisruptionBudget]) -> View:
+    await surges.check_access(api, surges.WITHOUT_FLOORS)
+    read: list[Resource[Any]] = [NODES, PODS, *surges.KINDS]
+    read += await surges.list_custom_owners(api)
+    listed = [(await list_all(api, kind, Query()))[0] for kind in read]
+    settings = Settings(surge=ALL, surges_on_every_node=True)
+    return View.from_objects(*pdbs, *chain.from_iterable(listed), settings=settings)
+
+
+def _describe_refusal(pod: Pod, moment: Moment, refused: Collection[DrainWarning]) -> str:
+    return "; ".join(
+        f"{drain_warnings.SINGLE_POD_MESSAGES[warning]}, which needs "
+        f"{drain_warnings.FLAGS[warning]}"
+        for warning in drain_warnings.get_warnings(pod, moment)
+        if warning in refused
+    )
+
+
 def _apply_move(ctx: MoveContext, pod: Pod, result: PodDryRun) -> PodDryRun:
     view, move = ctx.view, decision.decide_before_drain(ctx, pod)
     if move.action is MoveAction.KEEP:
@@ -151,7 +174,7 @@ def _describe_quorums(view: View, evicted: Iterable[Pod]) -> tuple[str, ...]:
     members = Counter(pods.get_top_owner(view, pod) for pod in unprotected)
     return tuple(
         f"{count} pods of StatefulSet {name} would be evicted at once, which may cost it its "
-        "majority; add --surge to move them one at a time"
+        "majority; omit --ignore-floors to move them one at a time"
         for (kind, name), count in sorted(members.items())
         if kind == STATEFUL_SETS.kind and count > 1
     )

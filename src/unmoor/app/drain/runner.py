@@ -219,7 +219,7 @@ class NodeDrainer:
                 for node in sorted({pod.node_name for pod in successors}):
                     notes += await surges.restore_pods(api, clock, node, self.moves, Method.DRAIN)
         except TimeoutError:
-            notes = [f"a pod may still be released; run `unmoor drain --surge {self.node}` again"]
+            notes = [f"a pod may still be released; run `unmoor drain {self.node}` again"]
         for note in notes:
             self._emit("note", note)
 
@@ -284,6 +284,9 @@ class NodeDrainer:
                     self._ports.api, self._store.pods_on(self.node)
                 ):
                     self._store.put(REPLICA_SETS, owner)
+            if reason := self._abort_reason(self._store, clock.now()):
+                self._fail(reason)
+                return
             await self._report_warnings()
             await self._report_local_volumes()
             self.may_have_written = True

@@ -1,5 +1,6 @@
-"""The API calls that ``unmoor drain --surge`` makes before and after the drain itself."""
+"""The API calls that a drain with surges makes before and after the drain itself."""
 
+from collections.abc import Sequence
 from contextlib import suppress
 from http import HTTPStatus
 from typing import Any
@@ -24,6 +25,7 @@ KINDS: tuple[Resource[Any], ...] = (
     *kinds.SURGE_RESOURCES,
 )
 """What a drain with surges reads in addition to nodes, pods and PDBs."""
+WITHOUT_FLOORS = ("grant that, or add --ignore-floors to rely on the PDBs alone",)
 MAX_ATTEMPTS = 5
 _NOTES = {
     UndoAction.REMOVE_MARKS: "returned pod {pod} to its ReplicaSet",
@@ -32,7 +34,7 @@ _NOTES = {
 }
 
 
-async def check_access(api: Api) -> None:
+async def check_access(api: Api, remedies: Sequence[str] = ()) -> None:
     """Raise Failure if a kind cannot be listed, since its watch would be retried for ever."""
     for resource in KINDS:
         try:
@@ -41,7 +43,8 @@ async def check_access(api: Api) -> None:
             if error.code == HTTPStatus.FORBIDDEN:
                 raise Failure(
                     f"a surge needs to list and watch {resource.plural} in all namespaces "
-                    f"({error.message}); nothing was changed"
+                    f"({error.message}); nothing was changed",
+                    remedies,
                 ) from None
             raise
 
@@ -76,7 +79,7 @@ async def restore_pods(
     With a ``releaser``, the node is that of a second surge, which the user does not want to drain.
     """
     notes, problem = list[str](), ""
-    remedy = "start the controller" if releaser else f"run `unmoor drain --surge {node}` again"
+    remedy = "start the controller" if releaser else f"run `unmoor drain {node}` again"
     for _ in range(MAX_ATTEMPTS):
         undoer = SurgeUndoer(api, clock)
         try:

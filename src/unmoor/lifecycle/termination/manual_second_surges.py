@@ -1,4 +1,4 @@
-"""Runs the second surges that follow ``unmoor drain --surge``, which may have no controller."""
+"""Runs the second surges that follow ``unmoor drain``, which may have no controller."""
 
 from collections.abc import Iterable
 

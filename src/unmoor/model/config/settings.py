@@ -500,7 +500,7 @@ class Settings(msgspec.Struct, frozen=True, kw_only=True):
     checks_workload_health: bool = True
     """False only where Karpenter is modelled, which evicts pods whatever becomes of them."""
     surges_on_every_node: bool = False
-    """True only in ``unmoor drain --surge``, which treats every node as a newly adopted one."""
+    """True only in ``unmoor drain``, which treats every node as a newly adopted one."""
     karpenter: KarpenterOptions = KarpenterOptions()
     """What Karpenter's Deployment says. It does not come from the ConfigMap."""
 
