@@ -474,6 +474,15 @@ def test_an_observer_can_write_its_record_and_no_other_config_map(plane):
     plane.kubectl("delete", record, "--namespace=karpenter")
 
 
+def add_replica_set_as_owner(plane):
+    """A ReplicaSet ignores a pod that it neither selects nor controls."""
+    [replica_set] = eventually("the ReplicaSet", lambda: plane.get("rs", "-lapp=owner")["items"])
+    owner = {key: replica_set["metadata"][key] for key in ("name", "uid")}
+    owners = [owner | {"apiVersion": "apps/v1", "kind": "ReplicaSet"}]
+    body = json.dumps({"metadata": {"ownerReferences": owners}})
+    plane.kubectl("patch", "pod/web", "--namespace=default", "--type=merge", f"--patch={body}")
+
+
 def test_surge_policy_admits_only_the_patches_of_a_surge(plane):
     manifests = render("beside", {"surge": {"enabled": True}}, release="surging")
     plane.create(*(m for m in manifests if m["metadata"]["name"] == "surging-surge"))
@@ -519,6 +528,8 @@ def test_surge_policy_admits_only_the_patches_of_a_surge(plane):
         "create", "deployment", "owner", "--image=app", "--replicas=0", "-ojson"
     )
     deployment = msgspec.json.decode(created.stdout, type=Deployment)
+    add_replica_set_as_owner(plane)
+    assert "unmoor may" in patch({"metadata": {"ownerReferences": None}})
     now = Moment(wall=EPOCH, mono=0.0)
     misplaced = Misplaced(read_pod(), Target("topology.kubernetes.io/zone", "a"))
     assert patch(surge_patches.mark_target(misplaced).body) == ""

@@ -262,6 +262,12 @@ def test_uninstall_removes_the_webhook_and_a_url_is_registered_until_the_end(pla
         drain = ("drain", "c", "--pod-selector=app=solo", "--timeout=1s")
         assert "keep retrying" in plane.kubectl(*drain, check=False).stderr
         until("the surge", lambda: names.SURGING in str(list_pods_on(plane, "c")))
+        # kubectl refuses to start if a pod has no controller.
+        assert "keep retrying" in plane.kubectl(*drain, check=False).stderr
+        # The PDB counts the replicas of the Deployment once, for the released and the new pod.
+        plane.kubectl("create", "pdb", "solo", "--selector=app=solo", "--max-unavailable=1")
+        until("the PDB", lambda: plane.get("pdb/solo")["status"]["disruptionsAllowed"] == 1)
+        assert plane.get("pdb/solo")["status"]["expectedPods"] == 1
     assert plane.get("validatingwebhookconfigurations")["items"] == []
     assert names.SURGING not in str(list_pods_on(plane, "c"))
     assert plane.get("deployment/solo")["status"]["readyReplicas"] == 1

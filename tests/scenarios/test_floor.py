@@ -253,7 +253,7 @@ async def test_a_bad_template_costs_no_replica(cluster):
 
 
 @with_cluster(BESIDE_MODEL)
-async def test_a_stuck_rollout_keeps_its_floor_and_its_node(cluster):
+async def test_a_stuck_rollout_keeps_its_floor_but_not_its_node(cluster):
     add_workload(cluster, 8)
     old = await provision(cluster, 8)
     template = {"metadata": {"annotations": {STUCK: "CrashLoopBackOff"}}}
@@ -263,9 +263,8 @@ async def test_a_stuck_rollout_keeps_its_floor_and_its_node(cluster):
 
     drift(cluster)
 
-    await cluster.until(lambda: cluster.events("WaitDeadlineSet"))
-    assert (cluster.fewest_ready, cluster.phases()) == (6, [])
-    assert old <= set(cluster.get_names(kinds.NODES))
+    await cluster.until(lambda: old.isdisjoint(cluster.get_names(kinds.NODES)))
+    assert cluster.fewest_ready == 6
 
 
 @with_cluster(BESIDE_MODEL, STANDALONE)

@@ -23,8 +23,8 @@ def describe_abandonment(
     node = view.node(pod.node_name)
     if not pod.is_released or pod.is_deleting or pod.is_terminal or node is None:
         return ""
-    if pod.has_surge_target:
-        is_draining = True  # A second surge follows the drain of another node.
+    if pod.has_surge_target or surge.outlasts_drain(view, pod):
+        is_draining = True  # Such a surge follows the drain of another node, or one that has ended.
     elif _is_from_manual_drain(pod):
         is_draining = node.is_cordoned
     elif pod.metadata.labels[names.SURGING] == names.SURGED_BY_WEBHOOK:

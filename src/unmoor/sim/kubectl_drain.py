@@ -37,8 +37,8 @@ async def drain(
             await clock.sleep(POLL_S)
 
     await api.patch(kinds.NODES.ref(node), {"spec": {"unschedulable": True}})
-    pods = (await api.list(kinds.PODS, Query(fields=f"spec.nodeName={node}"))).items
-    pods = [pod for pod in pods if not pod.is_daemon_or_static]
+    listed = (await api.list(kinds.PODS, Query(fields=f"spec.nodeName={node}"))).items
+    pods = [pod for pod in listed if not pod.is_daemon_or_static]
     bare = [p.name for p in pods if not (p.metadata.declared_controller or p.is_terminal)]
     if bare and not force:
         raise BarePodsError(f"cannot delete Pods that declare no controller: {', '.join(bare)}")

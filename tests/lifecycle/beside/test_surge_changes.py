@@ -39,7 +39,7 @@ async def test_a_bad_deploy_costs_no_healthy_pod(cluster, replicas):
     deploy_version(cluster, "a0", {STUCK: CRASH_LOOP})
 
     await cluster.run_for(10 * MINUTE)
-    assert (list_old(cluster), cluster.fewest_ready) == ("a", replicas)
+    assert (list_old(cluster), cluster.fewest_ready) == ("", replicas)
 
 
 @with_cluster(BESIDE)

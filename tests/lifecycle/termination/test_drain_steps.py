@@ -15,7 +15,6 @@ from tests.support.policy.tables import (
     build_view,
     claim_with_period,
     command,
-    crashing,
     deployment,
     draining,
     edit,
@@ -777,7 +776,7 @@ def test_the_end_of_an_undo_removes_only_the_deployment_as_an_owner(others):
 
 @pytest.mark.parametrize(("started_s", "expected"), [(599, "rolling out"), (600, "failed")])
 def test_the_timeouts_of_a_drain_without_a_command_count_from_its_start(started_s, expected):
-    cluster = [node(is_cordoned=True), WEB, ASKED, revision(), crashing("next-1")]
+    cluster = [node(is_cordoned=True), WEB, ASKED, revision(), unready("next-1", 3600)]
     options = {
         "drain": {"moved": (), "surges": True},
         "memory": {"started_at": moment(-started_s).mono},

@@ -53,6 +53,7 @@ from unmoor.policy.pod_moves import (
     surge_timeout,
     surge_undo,
 )
+from unmoor.policy.workloads import deployments
 
 WEB, OLD = replica(), released()
 ADOPTED = builders.node_pool(annotations={names.SURGE_BY_DEFAULT: "true"})
@@ -419,6 +420,49 @@ def test_which_pods_surge_only_because_of_their_pool(objects, options, expected)
     assert not any(surge_eligibility.list_surging_by_default(view, "missing"))
 
 
+def progressing(status, since_s):
+    condition = {"type": "Progressing", "status": status, "lastTransitionTime": ago(since_s)}
+    return edit(deployment()[0], status={"conditions": [condition]})
+
+
+NEXT = revision(2, creation_timestamp=ago(900))
+
+
+@table(
+    row("no rollout", False, WEB, progressing("False", 60)),
+    row("its pod is starting", False, WEB, NEXT, unready("next-1"), progressing("True", HOUR)),
+    row("its pod crashes", True, WEB, NEXT, crashing("next-1")),
+    row("while another starts", False, WEB, NEXT, crashing("next-1"), unready("next-2")),
+    row("it has missed its deadline", True, WEB, NEXT, unready("next-1"), progressing("False", 60)),
+    row(
+        "and an old pod has moved since",
+        True,
+        WEB,
+        NEXT,
+        unready("next-1"),
+        progressing("True", 60),
+    ),
+    row(
+        "and a new pod is ready since",
+        False,
+        WEB,
+        NEXT,
+        replica("next-1", 30),
+        progressing("True", 60),
+    ),
+    row(
+        "it follows one that had stalled",
+        False,
+        WEB,
+        NEXT,
+        unready("next-1"),
+        progressing("True", 900),
+    ),
+)
+def test_whether_a_rollout_has_stalled(objects, options, expected):
+    assert deployments.has_stalled_rollout(surge_view(objects, options), WEB) == expected
+
+
 @table(
     row("nothing is in the way", False, WEB),
     row("a rollout", True, WEB, revision()),
@@ -663,7 +707,12 @@ WEBHOOK, QUOTA = deployment(refusal="denied"), deployment(refusal=FULL_QUOTA)
         started_s=600,
     ),
     row(
-        "before any drain", Like("rolling out"), WEB, revision(), crashing("next-1"), started_s=None
+        "before any drain",
+        Like("rolling out"),
+        WEB,
+        revision(),
+        unready("next-1", HOUR),
+        started_s=None,
     ),
     row(
         "a newer revision",
@@ -769,8 +818,17 @@ WEBHOOK, QUOTA = deployment(refusal="denied"), deployment(refusal=FULL_QUOTA)
         "a rollout",
         Like("of a rollout"),
         LATE,
+        revision(0, "web"),
         revision(),
         crashing("next-1", labels={names.POD_TEMPLATE_HASH: "next"}),
+    ),
+    row(
+        "a stalled rollout is not blamed",
+        Like("pod web-1 was not scheduled"),
+        LATE,
+        pending(),
+        revision(),
+        crashing("next-1", 30, labels={names.POD_TEMPLATE_HASH: "next"}),
     ),
     row("an error", Like("is in CrashLoopBackOff"), LATE, crashing()),
     row("no error", Like("within 20m (extended", "lock"), LATE, unready()),

@@ -97,6 +97,8 @@ def build_for_undo(view: View, pod: Pod, cause: str) -> MoveRecord:
     text = f"its surge was not undone, because {cause}"
     if pod.has_surge_target:
         text = second_surge.describe_cause(pod)
+    elif names.SURGE_FOR_AUTOSCALER in pod.metadata.annotations:
+        text = "cluster-autoscaler has tried to remove the node"
     command = view.disruption(node.disruption) if node else None
     if command is None:
         is_manual = pod.metadata.labels.get(names.SURGING) == Method.DRAIN

@@ -29,6 +29,7 @@ from unmoor.model.core.workload import Deployment
 from unmoor.model.moment import Moment, rfc3339
 from unmoor.model.state.observations import QueryKind
 from unmoor.model.state.snapshot import View
+from unmoor.policy.drain import drainers
 from unmoor.policy.pod_moves import surge, surge_eligibility
 from unmoor.policy.pod_moves.surge_spread import Misplaced
 from unmoor.policy.pod_moves.surge_undo import LOWEST_DELETION_COST
@@ -49,6 +50,8 @@ def release(view: View, pod: Pod, deployment: Deployment, method: Method, moment
     # The client may be cluster-autoscaler, which does not accept a Deployment as a controller.
     if method is Method.EVICTION and names.SAFE_TO_EVICT not in pod.metadata.annotations:
         annotations |= {names.SAFE_TO_EVICT: names.TRUE, names.SURGE_SAFE_TO_EVICT: names.TRUE}
+    if method is Method.EVICTION and _is_drained_by_autoscaler(view, pod):
+        annotations[names.SURGE_FOR_AUTOSCALER] = names.TRUE
     metadata = {
         "labels": {names.POD_TEMPLATE_HASH: None, names.SURGING: releaser},
         "annotations": annotations,
@@ -57,6 +60,11 @@ def release(view: View, pod: Pod, deployment: Deployment, method: Method, moment
     cause = "starting its replacement first"
     metrics = (MetricSample("surges_started_total"),)
     return patch_if_unchanged(pod, {"metadata": metadata}, cause=cause, metrics=metrics)
+
+
+def _is_drained_by_autoscaler(view: View, pod: Pod) -> bool:
+    node = view.node(pod.node_name)
+    return node is not None and drainers.find_drainer(view, node) is drainers.Drainer.AUTOSCALER
 
 
 def mark_surplus(pod: Pod) -> Patch:
@@ -101,8 +109,7 @@ def restore(pod: Pod, moment: Moment) -> Patch:
 def remove_marks(pod: Pod) -> Patch:
     current = pod.metadata.annotations
     marks = [names.SURGE_HASH, names.SURGE_SINCE, names.SURGE_REPLICAS]
-    if names.SURGE_TARGET in current:
-        marks.append(names.SURGE_TARGET)
+    marks += (key for key in (names.SURGE_TARGET, names.SURGE_FOR_AUTOSCALER) if key in current)
     if names.SURGE_SAFE_TO_EVICT in current:
         marks.append(names.SURGE_SAFE_TO_EVICT)
         if current.get(names.SAFE_TO_EVICT) == names.TRUE:  # A user may have changed it since.

@@ -70,11 +70,17 @@ def undo_abandoned(
             break
         if leaving_nodes.is_leaving(view, node):
             step = join(step, _leave_to_drain(view, node, pod, moment))
-        elif second_surge.awaits_successor(view, pod, moment):
-            continue
-        elif not is_run_elsewhere(view, node, pod, moment):
+        elif not _goes_on(view, node, pod, moment):
             step = join(step, undo(view, node, pod, moment))
     return step
+
+
+def _goes_on(view: View, node: Node, pod: Pod, moment: Moment) -> bool:
+    return (
+        second_surge.awaits_successor(view, pod, moment)
+        or surge_undo.goes_on_after_drain(view, pod, moment)
+        or is_run_elsewhere(view, node, pod, moment)
+    )
 
 
 def start_second_surges(

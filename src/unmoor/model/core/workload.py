@@ -112,6 +112,7 @@ class DeploymentSpec(WorkloadSpec):
     template: PodTemplate | None = None
     strategy: DeploymentStrategy = DeploymentStrategy()
     paused: bool = False
+    progress_deadline_seconds: int = 600
 
     @property
     def max_surge(self) -> int:

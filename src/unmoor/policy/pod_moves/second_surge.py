@@ -21,14 +21,12 @@ from unmoor.model.memo import memoize
 from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
 from unmoor.policy.drain import drain
-from unmoor.policy.modes import observe_mode, pause
 from unmoor.policy.pod_moves import (
     surge,
     surge_default,
     surge_eligibility,
     surge_refusals,
     surge_rejections,
-    surge_room,
     surge_spread,
     surge_timeout,
     surge_undo,
@@ -88,7 +86,7 @@ def list_due(view: View, deployment: Deployment, moment: Moment) -> list[str]:
 def _may_surge(view: View, pod: Pod, moment: Moment) -> bool:
     """A drain of the pod's own node moves it anyway, and by its own rules."""
     node = view.node(pod.node_name)
-    if node is None or node.is_cordoned_or_tainted or _must_stay(view, pod, moment):
+    if node is None or node.is_cordoned_or_tainted or surge_undo.must_stay(view, pod, moment):
         return False
     if annotation := surge_eligibility.get_annotation(view, pod):
         is_turned_off = annotation.value == names.FALSE
@@ -103,18 +101,6 @@ def _may_surge(view: View, pod: Pod, moment: Moment) -> bool:
     )
 
 
-def _must_stay(view: View, pod: Pod, moment: Moment) -> bool:
-    """Return whether an annotation, a pause or observe mode keeps the pod on its node."""
-    if (node := view.node(pod.node_name)) is None:
-        return False
-    pool = view.node_pool(node.node_pool_name)
-    return bool(
-        surge_undo.is_protected(view, pod, moment)
-        or pause.explain_pause(view, node, pool, moment)
-        or (pool and observe_mode.has_observe_annotation(pool))
-    )
-
-
 def _passes_pdbs(view: View, pod: Pod) -> bool:
     """The Eviction API refuses every pod that has several PDBs."""
     has_several = len(drain.get_pdbs(view, pod)) > 1
@@ -123,18 +109,9 @@ def _passes_pdbs(view: View, pod: Pod) -> bool:
 
 def awaits_successor(view: View, pod: Pod, moment: Moment) -> bool:
     """Return whether a second surge goes on. If not, ``surge_undo`` evicts or restores the pod."""
-    if not (pod.has_surge_target and pod.is_released) or surge.is_restored(pod):
+    if not (pod.has_surge_target and pod.is_released) or surge.has_failing_new_pod(view, pod):
         return False
-    # The old pod may still use the quota, so only a pod that exists can show a lack of room.
-    lacks_room = bool(surge.list_new_pods(view, pod)) and surge_room.lacks_room(view, pod, moment)
-    return not (
-        lacks_room
-        or _must_stay(view, pod, moment)
-        or surge_undo.can_evict_now(view, pod, moment)
-        or surge.has_failing_new_pod(view, pod)
-        or surge_eligibility.is_ruled_out(view, pod)
-        or surge_timeout.has_timed_out(view, pod, moment)
-    )
+    return surge_undo.can_go_on(view, pod, moment)
 
 
 def describe_cause(pod: Pod) -> str:

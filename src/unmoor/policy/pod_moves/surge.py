@@ -29,7 +29,7 @@ from unmoor.model.moment import (
 )
 from unmoor.model.requirement import parse_int
 from unmoor.model.state.snapshot import View
-from unmoor.policy.drain import voluntary_drain
+from unmoor.policy.drain import drainers, voluntary_drain
 from unmoor.policy.pod_moves import last_replica, leaving_nodes
 from unmoor.policy.workloads import deployments, workload_health
 
@@ -97,6 +97,20 @@ def is_restored(pod: Pod) -> bool:
     has_label = pod.has_surge_marks and names.POD_TEMPLATE_HASH in meta.labels
     # A user may have put only the label back, and a ReplicaSet does not adopt such a pod.
     return has_label and meta.declared_controller is meta.controller
+
+
+def outlasts_drain(view: View, pod: Pod) -> bool:
+    """Return whether the webhook's surge goes on although it no longer holds the node's drain.
+
+    cluster-autoscaler removes its taint after two minutes and tries again later, and a client still
+    evicts the pod after an opt-out. In both cases, an undo would discard a successor that is needed
+    soon. An uncordon, in contrast, says that the pod is to stay.
+    """
+    if not pod.is_released or pod.metadata.labels[names.SURGING] != names.SURGED_BY_WEBHOOK:
+        return False
+    node = view.node(pod.node_name)
+    is_opted_out = node is not None and node.is_cordoned_or_tainted and drainers.is_opted_out(node)
+    return is_opted_out or names.SURGE_FOR_AUTOSCALER in pod.metadata.annotations
 
 
 def list_unreleased(view: View, replica_sets: Iterable[ReplicaSet]) -> Iterator[Pod]:
@@ -256,13 +270,30 @@ def list_failures(view: View, pod: Pod) -> dict[str, FailedSurge]:
 
 
 @memoize(key=by_surge)
+def list_replacing_pods(view: View, pod: Pod) -> list[Pod]:
+    """Return the pods of a released pod's Deployment that can make up for it.
+
+    As long as its own ReplicaSet creates the successor, the unready pods of another revision do not
+    count. They may belong to a stalled rollout, and say nothing about that successor.
+    """
+    replicas = [*list_unreleased(view, list_replica_sets(view, pod))]
+    if (adopter := find_adopter(view, pod)) is None:
+        return replicas
+    others = [replica for replica in replicas if not replica.metadata.is_owned_by(adopter.uid)]
+    ready = [replica for replica in others if replica.is_ready]
+    if adopter.spec.desired + len(ready) < get_needed(view, pod):
+        return replicas
+    return [*list_unreleased(view, [adopter]), *ready]
+
+
+@memoize(key=by_surge)
 def list_new_pods(view: View, pod: Pod) -> list[Pod]:
     """Return the unready pods for which a released pod waits.
 
     If the Deployment needs 3 ready pods and has 2, that is its newest unready pod. Older ones were
     unready before the surge.
     """
-    replicas = [*list_unreleased(view, list_replica_sets(view, pod))]
+    replicas = list_replacing_pods(view, pod)
     unready = sorted((r for r in replicas if not r.is_ready), key=lambda r: r.created_at)
     ready = len(replicas) - len(unready)
     missing = get_needed(view, pod) - ready
@@ -271,7 +302,7 @@ def list_new_pods(view: View, pod: Pod) -> list[Pod]:
 
 @memoize(key=by_surge)
 def has_failing_new_pod(view: View, pod: Pod) -> bool:
-    return any(map(has_error, list_new_pods(view, pod)))
+    return any(map(workload_health.has_error, list_new_pods(view, pod)))
 
 
 @memoize(key=by_surge)
@@ -281,12 +312,6 @@ def count_bound_new_pods(view: View, pod: Pod) -> int:
 
 def are_new_pods_bound(view: View, pod: Pod) -> bool:
     return 0 < count_bound_new_pods(view, pod) == len(list_new_pods(view, pod))
-
-
-def has_error(pod: Pod) -> bool:
-    """A crashing container shows no error while it runs, so a restart counts too."""
-    statuses = (*pod.status.init_container_statuses, *pod.status.container_statuses)
-    return bool(workload_health.get_start_error(pod)) or any(s.restart_count for s in statuses)
 
 
 def describe_wait(pod: Pod) -> str:

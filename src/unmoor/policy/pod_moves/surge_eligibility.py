@@ -1,9 +1,10 @@
 """Decides whether a pod surges: its replacement is started before it is evicted.
 
-By default, it does if its Deployment's floor is all its replicas. A pod that cannot surge is
-evicted as usual. If the obstacle is temporary or a mistake, its node is kept instead, since the
-eviction would cause the outage that the surge was meant to prevent. A surge that finds no room may
-have a *fallback*: a Deployment of several replicas can have one pod away at a time.
+By default, it does if its Deployment's floor, or a PDB that a surge may pass, can spare no pod. A
+pod that cannot surge is evicted as usual. If the obstacle is temporary or a mistake, its node is
+kept instead, since the eviction would cause the outage that the surge was meant to prevent. A surge
+that finds no room may have a *fallback*: a Deployment of several replicas can have one pod away at
+a time.
 """
 
 from collections.abc import Iterator
@@ -33,7 +34,12 @@ from unmoor.policy.pod_moves.surge_rejections import (
     find_denial,
 )
 from unmoor.policy.workloads import workload_health
-from unmoor.policy.workloads.deployments import get_deployment, is_rolling_out
+from unmoor.policy.workloads.deployments import (
+    get_deployment,
+    has_stalled_rollout,
+    is_rolling_out,
+    list_other_revisions,
+)
 
 SETTING = "unmoor.surge"
 BEST_EFFORT = "best-effort"
@@ -221,18 +227,29 @@ def _find_lack_of_room(view: View, pod: Pod) -> str | None:
 
 
 def suits_default(view: View, pod: Pod) -> bool:
-    """Return whether the floor of the pod's Deployment, or its overridden PDB, keeps all pods."""
-    pdb = find_strict_pdb(view, pod) if rollout_deadline.is_enforced_on(view, pod) else None
-    if pdb and rollout_deadline.overrides_pdb(view, pod, pdb):
-        return not _is_unsuited(view, pod)
+    """Return whether only a surge can move the pod, because of its floor or its PDB."""
+    needs_surge = _floor_keeps_all_pods(view, pod) or _has_pdb_to_pass(view, pod)
+    return needs_surge and not _is_unsuited(view, pod)
+
+
+def _floor_keeps_all_pods(view: View, pod: Pod) -> bool:
+    if has_stalled_rollout(view, pod):
+        return True  # It has taken away all the pods that the Deployment can spare.
     deployment = get_deployment(view, pod)
     if deployment and deployment.spec.max_unavailable:
         return False
-    if not _is_single_replica(view, pod):
-        floor = get_floor_if_limiting(view, pod)
-        if deployment is None or floor is None or floor.pods < floor.replicas:
-            return False
-    return not _is_unsuited(view, pod)
+    if _is_single_replica(view, pod):
+        return True
+    floor = get_floor_if_limiting(view, pod)
+    return deployment is not None and floor is not None and floor.pods >= floor.replicas
+
+
+def _has_pdb_to_pass(view: View, pod: Pod) -> bool:
+    """Return whether the pod's only PDB allows no eviction, but a surge may pass it."""
+    pdbs, deployment = drain.get_pdbs(view, pod), get_deployment(view, pod)
+    if len(pdbs) != 1 or deployment is None or not deployment.spec.desired:
+        return False
+    return not _allows_eviction(pdbs[0], deployment.spec.desired) and _may_pass(view, pod, pdbs[0])
 
 
 def _is_unsuited(view: View, pod: Pod) -> bool:
@@ -261,7 +278,11 @@ def list_surging_by_default(view: View, pool_name: str) -> Iterator[Pod]:
         return
     if not surge_default.is_wanted(view, pool):
         return
-    deployments = (d for d in view.all(kinds.DEPLOYMENTS).values() if not d.spec.max_unavailable)
+    deployments = (
+        deployment
+        for deployment in view.all(kinds.DEPLOYMENTS).values()
+        if not deployment.spec.max_unavailable or view.pdbs_in(deployment.namespace)
+    )
     for replica_set in (rs for d in deployments for rs in view.replica_sets_owned_by(d.uid)):
         for pod in view.pods_owned_by(replica_set.uid):
             if not surge_default.is_wanted(view, pool, _get_scope(view, pod)):
@@ -307,7 +328,8 @@ def may_keep_node(view: View, pod: Pod) -> bool:
     if not may_surge:
         return False
     is_invalid = annotation is not None and annotation.value not in VALUES
-    return is_invalid or _find_blocker(view, pod) is not None
+    # Whether a rollout has stalled depends on its pods, so any rollout counts.
+    return is_invalid or bool(list_other_revisions(view, pod) or _find_blocker(view, pod))
 
 
 def will_surge(view: View, pod: Pod) -> bool:
@@ -372,7 +394,8 @@ def _may_pass(view: View, pod: Pod, pdb: PodDisruptionBudget) -> bool:
 
 def _may_pass_by_default(view: View, pod: Pod, pdb: PodDisruptionBudget) -> bool:
     deployment = get_deployment(view, pod)
-    if pod.has_surge_target:  # The drain that has led to this surge was on another node.
+    # The drain that has led to such a surge was on another node, or has ended.
+    if pod.has_surge_target or surge.outlasts_drain(view, pod):
         is_enabled = not surge_default.is_turned_off(view, pod.node_name, SurgeScope.PAST_PDBS)
     else:
         is_enabled = surge_default.applies_to(view, pod.node_name, SurgeScope.PAST_PDBS)

@@ -98,11 +98,8 @@ def _is_refused(view: View, pod: Pod, moment: Moment) -> bool:
     return not moment.is_recent(surge.get_since(pod), ADMISSION_GRACE_S)
 
 
-@memoize(key=surge.by_surge)
 def has_replacement(view: View, pod: Pod) -> bool:
-    return len(
-        [*surge.list_unreleased(view, surge.list_replica_sets(view, pod))]
-    ) >= surge.get_needed(view, pod)
+    return len(surge.list_replacing_pods(view, pod)) >= surge.get_needed(view, pod)
 
 
 @memoize(key=lambda pod: (pod.namespace, surge.get_since(pod)))
@@ -148,7 +145,7 @@ def _describe_refused_replacement(view: View, pod: Pod) -> str | None:
 @memoize(key=surge.by_surge)
 def _find_late_replica(view: View, pod: Pod) -> Pod | None:
     """A replica that was unready before the release is older than the surge's new pods."""
-    replicas = surge.list_unreleased(view, surge.list_replica_sets(view, pod))
+    replicas = surge.list_replacing_pods(view, pod)
     waiting = (replica for replica in replicas if not surge.keeps_serving(view, replica))
     return max(waiting, key=lambda replica: (replica.created_at, replica.name), default=None)
 

@@ -26,10 +26,12 @@ from unmoor.model.state.observations import ProblemKind, QueryKind
 from unmoor.model.state.snapshot import View
 from unmoor.policy.drain import drain
 from unmoor.policy.drain.pod_protection import get_pod_protection
+from unmoor.policy.modes import observe_mode, pause
 from unmoor.policy.pod_moves import (
     surge,
     surge_eligibility,
     surge_rejections,
+    surge_room,
     surge_spread,
     surge_timeout,
 )
@@ -92,6 +94,41 @@ def decide(view: View, pod: Pod, moment: Moment) -> UndoStep:
     if step.action in RESTORING_ACTIONS and can_evict_now(view, pod, moment):
         return UndoStep(UndoAction.EVICT, pod, "its Deployment is available without it")
     return step
+
+
+def can_go_on(view: View, pod: Pod, moment: Moment) -> bool:
+    """Return whether a surge that no drain runs may still wait for its successor."""
+    # The old pod may still use the quota, so only a pod that exists can show a lack of room.
+    lacks_room = bool(surge.list_new_pods(view, pod)) and surge_room.lacks_room(view, pod, moment)
+    return not (
+        surge.is_restored(pod)
+        or lacks_room
+        or must_stay(view, pod, moment)
+        or can_evict_now(view, pod, moment)
+        or surge_eligibility.is_ruled_out(view, pod)
+        or surge_timeout.has_timed_out(view, pod, moment)
+    )
+
+
+def goes_on_after_drain(view: View, pod: Pod, moment: Moment) -> bool:
+    """Return whether a surge that outlasts its drain is neither finished nor failed."""
+    if not surge.outlasts_drain(view, pod) or must_restore_before_eviction(view, pod, moment):
+        return False
+    # Once the taint is gone, a successor that was pending may be bound to the same node.
+    has_returned = any(new.node_name == pod.node_name for new in surge.list_new_pods(view, pod))
+    return not has_returned and can_go_on(view, pod, moment)
+
+
+def must_stay(view: View, pod: Pod, moment: Moment) -> bool:
+    """Return whether an annotation, a pause or observe mode keeps the pod on its node."""
+    if (node := view.node(pod.node_name)) is None:
+        return False
+    pool = view.node_pool(node.node_pool_name)
+    return bool(
+        is_protected(view, pod, moment)
+        or pause.explain_pause(view, node, pool, moment)
+        or (pool and observe_mode.has_observe_annotation(pool))
+    )
 
 
 def must_restore_before_eviction(view: View, pod: Pod, moment: Moment) -> bool:

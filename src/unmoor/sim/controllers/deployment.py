@@ -6,8 +6,10 @@ while the old ones shrink within ``maxUnavailable``, unready pods first. Each sy
 It does not simulate progress deadlines and proportional scaling.
 """
 
+import operator
 from collections import Counter
 from collections.abc import Sequence
+from math import inf
 from typing import Any, ClassVar, NamedTuple
 
 from unmoor.model import names
@@ -210,6 +212,14 @@ class ReplicaSetController(AdoptingController):
         await self.update_status(owner, status | get_failure_patch(owner, error, moment))
 
 
+class _Progress(NamedTuple):
+    """A rollout to the ReplicaSet ``name``. It makes progress when one of its counts rises."""
+
+    name: str
+    counts: tuple[int, ...]
+    deadline: float
+
+
 class DeploymentController(WorkloadController):
     """Keeps a ReplicaSet for each Deployment's template and scales down the old ones."""
 
@@ -219,6 +229,8 @@ class DeploymentController(WorkloadController):
     def __init__(self, ctx: ControllerContext) -> None:
         super().__init__(ctx)
         self._condition_times: dict[tuple[str, str], tuple[str, str]] = {}
+        self._progress: dict[str, _Progress] = {}
+        """By UID: the state of each Deployment's latest rollout."""
 
     async def sync(self, key: Key, moment: Moment) -> float | None:
         owner = self.store.get(DEPLOYMENTS, key[1], key[0])
@@ -228,8 +240,30 @@ class DeploymentController(WorkloadController):
         name = await (
             self._sync_paused(owner) if spec.get("paused") else self._sync_rollout(owner, spec)
         )
+        deadline = self._track_progress(owner, name, moment)
         await self._update_status(owner, spec, name, moment)
-        return None
+        return deadline if moment.mono < deadline < inf else None
+
+    def _track_progress(self, owner: Deployment, name: str, moment: Moment) -> float:
+        """Return the progress deadline of the rollout to the named ReplicaSet.
+
+        As in Kubernetes, any further ready pod is progress, and a finished rollout has no deadline.
+        """
+        sets = self._replica_sets(owner)
+        updated = sum(rs.status.replicas for rs in sets if rs.name == name)
+        old = sum(rs.status.replicas for rs in sets) - updated
+        ready = sum(rs.status.ready_replicas for rs in sets)
+        available = sum(rs.status.available_replicas for rs in sets)
+        counts = (updated, -old, ready, available)
+        deadline = moment.after(owner.spec.progress_deadline_seconds)
+        last = self._progress.get(owner.uid)
+        if not old and available >= owner.spec.desired and updated == owner.spec.desired:
+            deadline = inf
+        elif last and last.name == name and not owner.spec.paused:
+            has_progress = any(map(operator.gt, counts, last.counts, strict=True))
+            deadline = max(deadline, last.deadline) if has_progress else last.deadline
+        self._progress[owner.uid] = _Progress(name, counts, deadline)
+        return deadline
 
     async def _sync_paused(self, owner: Deployment) -> str:
         """Apply scaling without a rollout; return the name of the newest ReplicaSet.
@@ -377,6 +411,9 @@ class DeploymentController(WorkloadController):
         progress = ("Progressing", "True", reason, f'ReplicaSet "{name}" {progress_text}')
         if spec.get("paused"):
             progress = ("Progressing", "Unknown", "DeploymentPaused", "Deployment is paused")
+        elif moment.mono >= self._progress[owner.uid].deadline:
+            message = f'ReplicaSet "{name}" has timed out progressing.'
+            progress = ("Progressing", "False", "ProgressDeadlineExceeded", message)
         failures = [
             self._condition(owner, c.type, c.status, c.reason, c.message, moment)
             for rs in sets
@@ -394,10 +431,10 @@ class DeploymentController(WorkloadController):
     def _condition(
         self, owner: Deployment, kind: str, status: str, reason: str, message: str, moment: Moment
     ) -> JSON:
-        """Build a condition, keeping its timestamp while the reason is unchanged."""
+        """Build a condition, keeping its timestamp while the status is unchanged."""
         transition = self._condition_times.get((owner.uid, kind))
-        if transition is None or transition[0] != reason:
-            transition = self._condition_times[owner.uid, kind] = (reason, rfc3339(moment.wall))
+        if transition is None or transition[0] != status:
+            transition = self._condition_times[owner.uid, kind] = (status, rfc3339(moment.wall))
         return {
             "type": kind,
             "status": status,

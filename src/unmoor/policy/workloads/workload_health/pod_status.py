@@ -44,6 +44,12 @@ def get_start_error(pod: Pod) -> str | None:
     return next((reason for reason in reasons if reason in START_ERRORS), None)
 
 
+def has_error(pod: Pod) -> bool:
+    """A crashing container shows no error while it runs, so a restart counts too."""
+    statuses = (*pod.status.init_container_statuses, *pod.status.container_statuses)
+    return bool(get_start_error(pod)) or any(status.restart_count for status in statuses)
+
+
 def get_unready_s(pod: Pod, moment: Moment) -> float:
     """Return for how long a bound pod has been unready. Its time in the queue does not count."""
     scheduled = find_condition(pod.status.conditions, "PodScheduled")
