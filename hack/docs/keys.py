@@ -9,6 +9,7 @@ from unmoor.model.config import scopes
 STATE_FOR_USERS = (
     names.DISRUPTION,
     names.CORDONED,
+    names.MAINTENANCE,
     names.VOLUNTARY_DISRUPTION,
     names.ZONE_OUTAGES,
     names.MANAGED_BY,

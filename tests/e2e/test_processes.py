@@ -6,6 +6,7 @@ hollow node.
 """
 
 import json
+import shlex
 import subprocess
 from collections.abc import Iterator
 from pathlib import Path
@@ -154,3 +155,16 @@ def test_drain_command_works_on_any_cluster(plane: ControlPlane) -> None:
         eventually("pods moved", lambda: len(ready_pod_nodes(plane)) == 4, timeout_s=TIMEOUT_S)
         assert set(ready_pod_nodes(plane).values()) == {"b"}
         assert plane.get("node", "a")["spec"]["unschedulable"] is True
+
+        plane.kubectl("uncordon", "a")
+        kubeconfig = f"--kubeconfig={plane.kubeconfig}"
+        kubectl = shlex.join((str(plane.binaries / "kubectl"), kubeconfig))
+        reboot = f'--exec={kubectl} annotate node "$NODE_NAME" sim.unmoor.dev/shutdown=reboot'
+        patch = (UNMOOR, "drain", "b", reboot, "--wait-for-reboot", kubeconfig)
+        subprocess.run(patch, check=True, timeout=TIMEOUT_S)
+
+        rebooted = plane.get("node", "b")
+        assert rebooted["status"]["nodeInfo"]["bootID"]
+        assert "unschedulable" not in rebooted["spec"]
+        assert names.MAINTENANCE not in rebooted["metadata"].get("annotations", {})
+        assert [*ready_pod_nodes(plane).values()] == ["a"] * 4

@@ -4,6 +4,9 @@
 one command, which ``reports`` renders. They run the controller's own rules, and share
 ``diagnosis``, ``policy.forecast`` and ``mistakes``, so that they agree with it and with each other.
 
+``maintenance`` decides the steps of ``unmoor drain --exec``, and ``room`` checks whether the pods
+of drained nodes fit elsewhere.
+
 ``history``, ``pool_history`` and ``move_history`` compute ``unmoor history``.
 ``usage_report`` computes ``unmoor report``. Its verdicts come from ``usage_comparison``, which uses
 ``usage_prices`` and ``usage_statistics``.

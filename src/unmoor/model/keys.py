@@ -165,6 +165,7 @@ STATE_KEYS = (
     KeySpec(names.WAITING_FOR, NODE, "It has the causes of a wait, and how much later each began."),
     KeySpec(names.WAITING_SINCE, NODE, "The deadline of a wait was announced at this time."),
     KeySpec(names.STATUS_CHECK_FAILED, NODE, "A status check has been failing since this time."),
+    KeySpec(names.MAINTENANCE, NODE, "It has the node's progress in `unmoor drain --exec`."),
     KeySpec(names.MOVED, NODE, "It lists the workloads for which `unmoor apply` waits."),
     KeySpec(names.HELD_SINCE, NODE, "The webhook first refused an eviction at this time."),
     KeySpec(names.HELD_WORKLOADS, NODE, "It has the counts of ready pods before that drain."),

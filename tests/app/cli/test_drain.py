@@ -20,7 +20,11 @@ from unmoor.model.kinds import PODS
 from unmoor.runtime.ports import Query
 from unmoor.sim import fixtures
 
-PDBS_ONLY = "--ignore-floors"
+PDBS_ONLY = ("--ignore-floors", "--allow-pending")
+RESUME = (
+    "  run `unmoor drain a --ignore-floors --allow-pending` to resume, or `kubectl uncordon a` to "
+    "cancel"
+)
 
 
 @pytest.fixture
@@ -49,7 +53,7 @@ async def test_drain_respects_pdb_and_leaves_node_cordoned(cluster: LoopbackClus
     await wait_for_pods(cluster, 2)
     await cluster.create_node("b")
 
-    code, lines, err = await drain(cluster, "node/a", PDBS_ONLY)
+    code, lines, err = await drain(cluster, "node/a", *PDBS_ONLY)
 
     assert code == 0
     records = [json.loads(line) for line in err.splitlines()]
@@ -68,7 +72,7 @@ async def test_history_shows_a_forced_drain(cluster: LoopbackCluster) -> None:
     await wait_for_pods(cluster, 2)
     pods = cluster.running_pods("a")
 
-    _, _, err = await drain(cluster, "a", PDBS_ONLY, "--deadline", "1s")
+    _, _, err = await drain(cluster, "a", *PDBS_ONLY, "--deadline", "1s")
 
     logged = [json.loads(line) for line in err.splitlines() if line.startswith("{")]
     stored = json.loads((await cluster.run("history", "--pods", "-o", "json")).stdout)["moves"]
@@ -89,7 +93,7 @@ async def test_a_drain_that_cannot_be_stored_says_so(cluster: LoopbackCluster) -
     await cluster.create_node("b")
     cluster.forbidden.add(("create", "Disruption"))
 
-    code, _, err = await drain(cluster, "a", PDBS_ONLY)
+    code, _, err = await drain(cluster, "a", *PDBS_ONLY)
 
     record, warning = err.splitlines()
     assert (code, json.loads(record)["action"]) == (0, "Evicted")
@@ -105,7 +109,7 @@ async def test_blocked_drain_exits_1_names_pdb_and_skips_later_nodes(
     await cluster.create_node("b")
 
     # The first eviction is tried five seconds after the cordon.
-    code, lines, err = await drain(cluster, "a", "b", PDBS_ONLY, "--timeout", "20s", "-o", "json")
+    code, lines, err = await drain(cluster, "a", "b", *PDBS_ONLY, "--timeout", "20s", "-o", "json")
 
     events = [json.loads(line) for line in lines]
     assert code == 1
@@ -113,9 +117,7 @@ async def test_blocked_drain_exits_1_names_pdb_and_skips_later_nodes(
     assert first == "unmoor: node/a is not drained and stays cordoned"
     assert len(pods) == 2
     assert all("is blocked by PDB default/web: 0 disruptions" in pod for pod in pods)
-    assert advice == (
-        "  run `unmoor drain a --ignore-floors` to resume, or `kubectl uncordon a` to cancel"
-    )
+    assert advice == RESUME
     assert not_started == "  not started: b"
     assert {"node": "a", "state": "cordoned"}.items() <= events[0].items()
     assert {event["state"] for event in events[:-1]} == {"cordoned", "waiting", "held"}
@@ -129,7 +131,7 @@ async def test_blocked_drain_exits_1_names_pdb_and_skips_later_nodes(
 async def test_interrupt_prints_state_and_next_steps(cluster: LoopbackCluster) -> None:
     await cluster.create_deployment("web", 2, available=2)
     await wait_for_pods(cluster, 2)
-    process = await start(cluster, "a", PDBS_ONLY)
+    process = await start(cluster, "a", *PDBS_ONLY)
     await wait_until("the cordon", lambda: is_cordoned(cluster, "a"))
     assert process.stdout is not None
     seen = await asyncio.wait_for(process.stdout.readuntil(b" is blocked"), TIMEOUT_S)
@@ -140,10 +142,7 @@ async def test_interrupt_prints_state_and_next_steps(cluster: LoopbackCluster) -
 
     assert b"node/a cordoned" in seen
     assert code == 1
-    assert err == (
-        "unmoor: interrupted: node/a stays cordoned with 2 pods remaining\n"
-        "  run `unmoor drain a --ignore-floors` to resume, or `kubectl uncordon a` to cancel\n"
-    )
+    assert err == (f"unmoor: interrupted: node/a stays cordoned with 2 pods remaining\n{RESUME}\n")
     assert is_cordoned(cluster, "a")
 
 
@@ -161,7 +160,7 @@ async def test_interrupt_still_prints_json_summary(cluster: LoopbackCluster) -> 
     await cluster.create_deployment("web", 2, available=2)
     await wait_for_pods(cluster, 2)
     await cluster.create_node("b")
-    process = await start(cluster, "a", "b", PDBS_ONLY, "-o", "json")
+    process = await start(cluster, "a", "b", *PDBS_ONLY, "-o", "json")
     assert process.stdout is not None
     await asyncio.wait_for(process.stdout.readuntil(b'"held"'), TIMEOUT_S)
 
@@ -201,13 +200,15 @@ async def test_too_short_timeout_is_rejected(
 async def test_result_is_unknown_if_pods_were_never_listed(cluster: LoopbackCluster) -> None:
     cluster.hanging_kinds.add("Pod")
 
-    code, lines, err = await drain(cluster, "a", "--timeout", "5100ms", "-o", "json")
+    code, lines, err = await drain(
+        cluster, "a", "--allow-pending", "--timeout=5100ms", "-o", "json"
+    )
 
     (node,) = json.loads(lines[-1])["nodes"]
     assert code == 1
     assert (node["is_cordoned"], node["left"]) == (None, None)
     assert err.startswith("unmoor: node/a is not drained and was not changed\n")
-    assert err.endswith("  run `unmoor drain a` to retry\n")
+    assert err.endswith("  run `unmoor drain a --allow-pending` to retry\n")
     assert not is_cordoned(cluster, "a")
 
 
@@ -232,7 +233,7 @@ async def test_api_outage_is_reported_once(cluster: LoopbackCluster) -> None:
     async with Relay(int(endpoint["server"].rpartition(":")[2])) as relay:
         endpoint["server"] = f"https://127.0.0.1:{relay.port}"
         cluster.kubeconfig.write_text(json.dumps(config))
-        process = await start(cluster, "a", PDBS_ONLY)
+        process = await start(cluster, "a", *PDBS_ONLY)
         assert process.stdout is not None
         seen = await asyncio.wait_for(process.stdout.readuntil(b" is blocked"), TIMEOUT_S)
     seen += await asyncio.wait_for(process.stdout.readuntil(b"; retrying."), TIMEOUT_S)
@@ -260,7 +261,7 @@ async def test_dry_run_queries_server_without_writing(cluster: LoopbackCluster) 
     written = set()
     cluster.server.observers.append(lambda resource, _record: written.add(resource.kind))
 
-    code, lines, _ = await drain(cluster, "a", PDBS_ONLY, "--dry-run")
+    code, lines, _ = await drain(cluster, "a", *PDBS_ONLY, "--dry-run")
 
     assert code == 0
     assert lines[0] == "node/a would be cordoned"
@@ -406,13 +407,35 @@ async def test_a_role_that_cannot_keep_floors_is_told_the_flag(cluster: Loopback
     assert "add --ignore-floors" in err
 
 
+@pytest.mark.parametrize("flags", [(), ("--ignore-floors",)])
+async def test_a_drain_without_room_is_refused(
+    cluster: LoopbackCluster, flags: tuple[str, ...]
+) -> None:
+    await cluster.create_deployment("web", 1)
+    await wait_for_pods(cluster, 1)
+    await cluster.create_node("b")
+    [pod] = cluster.running_pods("a")
+
+    code, _, err = await drain(cluster, "a", "b", *flags)
+    dry_code, dry_run, _ = await drain(cluster, "a", "b", *flags, "--dry-run")
+
+    lack = (
+        f"1 pod would have nowhere to go (default/{pod}): 0/2 nodes are available: 2 node(s) were"
+    )
+    assert (code, dry_code) == (1, 1)
+    assert err.startswith(f"unmoor: cannot drain a, b: {lack} unschedulable; nothing was changed\n")
+    assert "--allow-pending" in err
+    assert any(line.startswith(f"  refused: {lack}") for line in dry_run)
+    assert not any(is_cordoned(cluster, name) for name in "ab")
+
+
 async def test_dry_run_exits_1_if_eviction_is_blocked(cluster: LoopbackCluster) -> None:
     scratch = [{"name": "scratch", "emptyDir": {}}]
     await cluster.create_deployment("web", 1, available=1, volumes=scratch)
     await wait_for_pods(cluster, 1)
 
     code, lines, err = await drain(
-        cluster, "a", PDBS_ONLY, "--delete-emptydir-data", "--dry-run", "-o", "json"
+        cluster, "a", *PDBS_ONLY, "--delete-emptydir-data", "--dry-run", "-o", "json"
     )
 
     (pod,) = json.loads(lines[0])["pods"]
@@ -426,7 +449,7 @@ async def test_dry_run_exits_1_if_eviction_is_blocked(cluster: LoopbackCluster) 
 async def test_closed_stdout_causes_no_traceback(cluster: LoopbackCluster) -> None:
     await cluster.create_deployment("web", 2, available=2)
     await wait_for_pods(cluster, 2)
-    process = await start(cluster, "a", PDBS_ONLY, "--timeout", "6s")
+    process = await start(cluster, "a", *PDBS_ONLY, "--timeout", "6s")
     assert process.stdout is not None
     await asyncio.wait_for(process.stdout.readline(), TIMEOUT_S)
 

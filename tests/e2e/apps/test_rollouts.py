@@ -38,6 +38,10 @@ def test_the_webhook_keeps_them_serving_in_kubectl_drain_and_a_renewal(measure):
     expect_no_outage(measure(rollouts.roll_with_webhook, images="pod nginx unmoor"))
 
 
+def test_they_keep_serving_while_every_node_is_patched_and_the_run_is_killed(measure):
+    expect_no_outage(measure(rollouts.patch_in_turn))
+
+
 def expect_no_outage(results):
     for app in ETCDS:
         assert results.sum_quorum_loss_s(app.name) == 0

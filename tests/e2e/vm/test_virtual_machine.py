@@ -21,7 +21,7 @@ from tests.support.e2e import chart, karpenter
 from tests.support.e2e.deployment import UNMOOR
 from tests.support.e2e.processes import run_rescue_deployment
 from tests.support.e2e.real_nodes import POD_IMAGE, TIMEOUT_S, is_in_service, real_cluster
-from tests.support.e2e.virtual_machine import VirtualMachine
+from tests.support.e2e.virtual_machine import SHELL_PORT, VirtualMachine
 from tests.tidy import tree
 from unmoor.model import names
 from unmoor.runtime.clock import monotonic_s
@@ -298,6 +298,31 @@ def test_power_cut_moves_a_stateful_set_and_the_taint_goes_when_the_machine_is_b
     cluster.until("node without taints", lambda: is_in_service(machine.node))
     for text in (PASSWORD, "forbidden", "Traceback"):
         assert text not in controller_log.read_text()
+
+
+@pytest.mark.usefixtures("agent")
+def test_drain_with_exec_waits_for_a_real_reboot_and_the_daemon_set(machine):
+    plane, labels = machine.cluster.plane, {"app": "daemon"}
+    pod = build_pod_spec("daemon", needed_s=0) | {"nodeSelector": {names.HOSTNAME: MACHINE}}
+    template = {"metadata": {"labels": labels}, "spec": pod}
+    spec = {"selector": {"matchLabels": labels}, "template": template}
+    meta = {"name": "daemon"}
+    plane.create({"apiVersion": "apps/v1", "kind": "DaemonSet", "metadata": meta, "spec": spec})
+    machine.cluster.wait_for_pods("daemon", 1)
+    boot_id = "cat /proc/sys/kernel/random/boot_id"
+    boot, started = machine.run(boot_id), read_log(machine, "daemon")["start"]
+    shell = f'exec 3<>"/dev/tcp/$NODE_ADDRESS/{SHELL_PORT}"; echo "systemctl reboot; exit" >&3'
+    reboot = f"bash -c {shlex.quote(f'{shell}; timeout 60 cat <&3')}; exit 255"
+    flags = ("--force", f"--exec={reboot}", "--wait-for-reboot", f"--kubeconfig={plane.kubeconfig}")
+
+    subprocess.run([UNMOOR, "drain", MACHINE, *flags], check=True, timeout=2 * TIMEOUT_S)
+
+    assert machine.run(boot_id) != boot
+    assert read_log(machine, "daemon")["start"] > started
+    machine.wait_for_boot()
+    wait_for_agent(machine)
+    assert names.MAINTENANCE not in machine.node["metadata"]["annotations"]
+    plane.kubectl("delete", "daemonset/daemon")
 
 
 @pytest.mark.usefixtures("agent")

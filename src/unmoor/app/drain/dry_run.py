@@ -7,7 +7,7 @@ if evicting them would exhaust a PDB permanently.
 """
 
 import asyncio
-from collections import Counter
+from collections import Counter, defaultdict
 from collections.abc import Collection, Iterable
 from functools import partial
 from http import HTTPStatus
@@ -15,11 +15,16 @@ from itertools import chain
 from typing import Any
 
 import msgspec
+from msgspec.structs import replace
 
 from unmoor.analysis.diagnosis import outage
+from unmoor.analysis.maintenance import next_step
+from unmoor.analysis.room import RoomCheck
 from unmoor.app.drain import drain_warnings, local_data, surges
 from unmoor.app.drain.drain_warnings import DrainWarning
+from unmoor.app.drain.options import DrainCliOptions
 from unmoor.app.drain.owner_notes import describe_lost_pods, list_all
+from unmoor.app.drain.room import read_cluster
 from unmoor.errors import Failure
 from unmoor.model.config.parsers import ALL
 from unmoor.model.config.settings import Settings
@@ -66,11 +71,37 @@ class NodeDryRun(msgspec.Struct, frozen=True, kw_only=True):
     is_cordoned: bool
     pods: tuple[PodDryRun, ...]
     notes: tuple[str, ...] = ()
+    refusals: tuple[str, ...] = ()
+    """Why the drain would not start, apart from its blocked pods."""
 
     @property
     def is_drainable(self) -> bool:
-        """Whether no pod's eviction is currently blocked."""
-        return all(pod.action != "held" for pod in self.pods)
+        """Whether it would start, and no pod's eviction is currently blocked."""
+        return not self.refusals and all(pod.action != "held" for pod in self.pods)
+
+
+async def dry_run_all(api: Api, options: DrainCliOptions, moment: Moment) -> list[NodeDryRun]:
+    """Predict the drain of each node that a run would take, and add why it would not start."""
+    nodes, refusals = options.nodes, defaultdict[str, list[str]](list)
+    needs_cluster = options.command is not None or not options.allow_pending
+    view = await read_cluster(api) if needs_cluster else View.from_objects()
+    if options.command is not None:
+        run, records = options.to_run(), next_step.read_records(view)
+        if isinstance(records, next_step.Stop):
+            raise Failure(*records)
+        done = next_step.list_done(run, records)
+        nodes = tuple(name for name in nodes if name not in done)
+        if obstacle := next_step.find_obstacle(view, run, records, moment):
+            refusals[nodes[0]].append("; ".join((obstacle.cause, *obstacle.remedies)))
+    if not options.allow_pending:
+        room = RoomCheck(view)
+        # With a command, each node returns before the next one starts. Otherwise none does.
+        for drained in [nodes] if options.command is None else [(name,) for name in nodes]:
+            if lack := room.describe_lack_of_room(drained):
+                refusals[drained[0]].append(f"{lack}; {next_step.ROOM_REMEDY}")
+    surge, refused = not options.ignore_floors, options.refused
+    results = [await dry_run_drain(api, n, moment, surge=surge, refused=refused) for n in nodes]
+    return [replace(result, refusals=tuple(refusals[result.node])) for result in results]
 
 
 async def dry_run_drain(

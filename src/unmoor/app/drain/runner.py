@@ -64,6 +64,7 @@ from unmoor.runtime.reconcile.reconciler import Reconciler, WatchSpec
 from unmoor.runtime.trace import StepRecord, Trace, format_trace
 
 RESTORE_TIMEOUT_S = 20.0
+MAX_BLOCKERS_SHOWN = 10
 PERMANENT_ERRORS = frozenset({ProblemKind.FORBIDDEN, ProblemKind.INVALID})
 """Errors that a retry of the patch cannot fix."""
 BLOCKING_REASONS = frozenset(
@@ -83,6 +84,8 @@ class DrainEvent(msgspec.Struct, frozen=True, kw_only=True):
     pod: str = ""
     state: str
     message: str = ""
+    remaining_s: int | None = None
+    """The estimated time until all nodes of ``--exec`` are done."""
 
 
 class DrainResult(msgspec.Struct, frozen=True, kw_only=True):
@@ -102,6 +105,12 @@ class DrainResult(msgspec.Struct, frozen=True, kw_only=True):
     warnings: dict[DrainWarning, tuple[str, ...]] = msgspec.field(default={}, name="caveats")
     """Pods (namespace/name) whose eviction may surprise the user, by kind of warning."""
     duration_s: float = msgspec.field(name="took_s")
+
+    def list_blockers(self) -> tuple[str, ...]:
+        """Return the first blockers, for an error. The progress output has shown all of them."""
+        omitted = len(self.blockers) - MAX_BLOCKERS_SHOWN
+        shown = self.blockers[:MAX_BLOCKERS_SHOWN] or ("no blocker was found",)
+        return (*shown, f"and {omitted} more") if omitted > 0 else shown
 
 
 class DrainPorts(msgspec.Struct, frozen=True):

@@ -109,6 +109,7 @@ class Leftovers:
             names.WAITING_FOR,
             names.ENFORCED_DEADLINE,
             names.ZONE_OUTAGES,
+            names.MAINTENANCE,
             names.HELD_SINCE,
             names.HELD_WORKLOADS,
         )
@@ -218,6 +219,8 @@ def _list_kept_marks(node: Node, *, is_cordoned: bool) -> Iterable[str]:
     annotations = node.metadata.annotations
     if node.has_shutdown_claim or node.has_shutdown_taint or names.SHUTDOWN_CONFIG in annotations:
         yield "has marks of the shutdown agent: run `unmoor agent --uninstall` on the node"
+    elif is_cordoned and names.MAINTENANCE in annotations:
+        yield f"may be partly patched: check it, and run `kubectl uncordon {node.name}`"
     elif is_cordoned and (node.disruption or names.CORDONED in annotations):
         yield f"has a cordon that may be a user's: `kubectl uncordon {node.name}` removes it"
     if names.OUT_OF_SERVICE_RECORD in annotations:

@@ -29,6 +29,7 @@ from unmoor.runtime.shutdown.api_node import ApiNode
 from unmoor.runtime.shutdown.driver import ShutdownDriver
 from unmoor.runtime.shutdown.ports import ShutdownPorts
 from unmoor.sim.controller import Seconds
+from unmoor.sim.node import kubelet_status
 from unmoor.sim.node.kubelet_shutdown import KubeletOperations, KubeletShutdown
 from unmoor.sim.node.logind import LogindClient, SimulatedLogind
 
@@ -229,9 +230,17 @@ class SimHost:
         if self._boots_at is not None and moment.mono >= self._boots_at:
             body = {"status": {"nodeInfo": {"bootID": f"{node.uid}-{self.boots + 1}"}}}
             await self._ctx.patch(node, body, subresource="status")
+            await self._restart_pods(moment)
             self.boots += 1
             self._boots_at = None
             self._kubelets.crash(self.name, 0.0)  # Resync everything, as after a kubelet restart.
+
+    async def _restart_pods(self, moment: Moment) -> None:
+        """Report the pods as unready, until the kubelet has started their containers again."""
+        body = kubelet_status.pod_unready_patch(moment.wall)
+        for pod in self._ctx.store.pods_on(self.name):
+            if pod.is_ready and not pod.is_deleting:
+                await self._ctx.patch(pod, body, how="strategic", subresource="status")
 
     async def _has_power(self) -> bool:
         instance = self._ctx.store.get(INSTANCES, self.name)

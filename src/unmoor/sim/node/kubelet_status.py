@@ -194,6 +194,11 @@ def pod_ready_patch(status: JSON, now: datetime) -> JSON:
     return {"status": {"conditions": conditions, "containerStatuses": statuses}}
 
 
+def pod_unready_patch(now: datetime) -> JSON:
+    """Build the patch that takes the Ready condition from a running pod."""
+    return {"status": {"conditions": _readiness_conditions(now, is_ready=False)[:1]}}
+
+
 def _readiness_conditions(now: datetime, *, is_ready: bool) -> list[JSON]:
     reason = {"reason": None if is_ready else "ContainersNotReady"}
     kinds = ("Ready", "ContainersReady")

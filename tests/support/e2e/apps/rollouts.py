@@ -128,6 +128,45 @@ def roll_with_webhook(cluster):
     return _measure(cluster, old, replace)
 
 
+def patch_in_turn(cluster):
+    """Run `unmoor drain --exec`, kill it during the second node's command, and resume it.
+
+    The nodes share the kernel of the host, and with it one boot ID, so none is rebooted.
+    """
+    plane, log = cluster.plane, cluster.plane.directory / "patched"
+    script = (
+        'echo "$NODE_NAME" >> patched; until [ "$NODE_NAME" != old-1 ] || [ -e killed ]; '
+        "do sleep 1; done"
+    )
+    selector = ",".join(f"{key}={value}" for key, value in workloads.POOL_LABELS.items())
+    command = [UNMOOR, "drain", f"--selector={selector}", f"--exec={script}", "--no-reboot"]
+    command.append(f"--kubeconfig={plane.kubeconfig}")
+
+    def patch(_replaced):
+        log.touch()
+        with subprocess.Popen(command, cwd=plane.directory) as first:
+            try:
+                cluster.until(
+                    "the second command", lambda: first.poll() or "old-1" in log.read_text()
+                )
+                assert first.poll() is None
+            finally:
+                first.kill()
+                (plane.directory / "killed").touch()
+        subprocess.run(
+            [*command, "--rerun"], cwd=plane.directory, check=True, timeout=2 * TIMEOUT_S
+        )
+        assert log.read_text().split() == ["old-0", "old-1", "old-1", "old-2"]
+        for node in plane.get("nodes")["items"]:
+            assert is_in_service(node)
+            assert names.MAINTENANCE not in node["metadata"].get("annotations", {})
+
+    _start_pool(cluster, "old")
+    _deploy(cluster)
+    plane.kubectl("delete", "deployments", *(f"placeholder-{i}" for i in range(NODE_COUNT)))
+    return _measure(cluster, (), patch)
+
+
 def _start_pool(cluster, prefix):
     labels = [f"--node-labels={key}={value}" for key, value in workloads.POOL_LABELS.items()]
     _start_nodes(cluster, [f"{prefix}-{i}" for i in range(NODE_COUNT)], *labels)
