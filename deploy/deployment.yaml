@@ -1,4 +1,20 @@
 # Rendered from charts/unmoor by `make manifests`. See docs/adopt/install.md.
+# GKE admits a critical priority only in a namespace whose quota covers it.
+# This one limits nothing, since other critical pods may share the namespace.
+apiVersion: v1
+kind: ResourceQuota
+metadata:
+  name: unmoor-critical-pods
+  namespace: karpenter
+spec:
+  hard:
+    pods: 1G
+  scopeSelector:
+    matchExpressions:
+      - scopeName: PriorityClass
+        operator: In
+        values: ["system-cluster-critical"]
+---
 apiVersion: policy/v1
 kind: PodDisruptionBudget
 metadata:
@@ -39,9 +55,8 @@ spec:
       # As PID 1, unmoor would miss a SIGTERM that arrives while the interpreter starts.
       shareProcessNamespace: true
       securityContext:
+        # The image names its user. OpenShift assigns another, and rejects one that is set here.
         runAsNonRoot: true
-        runAsUser: 65532
-        runAsGroup: 65532
         seccompProfile:
           type: RuntimeDefault
       nodeSelector:

@@ -6,6 +6,10 @@ mode: beside
 # Records what would be done, without permission to modify nodes, pods or claims. Works in every mode.
 observe: false
 
+crd:
+  # The modes beside and standalone install the Disruption CRD unless it exists, and an uninstall keeps it.
+  install: true
+
 # `enabled: true` lets unmoor start a pod's replacement before it evicts the pod. This grants patch on pods, which a
 # ValidatingAdmissionPolicy confines to the marks of a surge, so it needs Kubernetes 1.30.
 # Unless you set it, it is true in mode beside on Kubernetes 1.30 or newer, and with the webhook. Otherwise it is false.
@@ -91,6 +95,7 @@ extraVolumeMounts: []
 extraContainers: []
 
 replicas: 2
+# A class of the system comes with the ResourceQuota that GKE requires for it.
 priorityClassName: system-cluster-critical
 resources:
   requests:

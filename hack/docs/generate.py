@@ -105,7 +105,7 @@ def render_setting_keys() -> str:
 
 
 PAGES = (
-    Page("charts/unmoor/crds/disruptions.yaml", render_chart_crd),
+    Page("charts/unmoor/files/disruptions.yaml", render_chart_crd),
     Page("charts/unmoor/files/settings.txt", render_setting_keys),
     Page("docs/reference/plan.schema.json", plan_schema.render_schema),
     Page("docs/images/demo.svg", demo_images.render_demo),

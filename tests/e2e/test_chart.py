@@ -608,7 +608,7 @@ def test_a_pause_before_the_installation_is_kept_by_it(plane):
     options = (f"--kubeconfig={plane.kubeconfig}", "--namespace=karpenter")
     subprocess.run([UNMOOR, "pause", "--all", "--reason=trial", *options], check=True)
 
-    check("helm", "install", "unmoor", CHART, values_option("beside"), "--skip-crds", *options)
+    check("helm", "install", "unmoor", CHART, values_option("beside"), *options)
     installed = plane.get(f"configmap/{settings.CONFIG_MAP_NAME}", "--namespace=karpenter")
     check("helm", "uninstall", "unmoor", *options)
 

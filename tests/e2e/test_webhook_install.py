@@ -49,7 +49,7 @@ def helm(plane, *args):
 
 def install(plane, *options):
     values = (chart.values_option("webhook"), "--values=-")
-    helm(plane, "upgrade", "unmoor", CHART, "--install", "--skip-crds", *values, *options)
+    helm(plane, "upgrade", "unmoor", CHART, "--install", *values, *options)
 
 
 @pytest.fixture(scope="module", autouse=True)

@@ -46,9 +46,8 @@ spec:
       # As PID 1, unmoor would miss a SIGTERM that arrives while the interpreter starts.
       shareProcessNamespace: true
       securityContext:
+        # The image names its user. OpenShift assigns another, and rejects one that is set here.
         runAsNonRoot: true
-        runAsUser: 65532
-        runAsGroup: 65532
         seccompProfile:
           type: RuntimeDefault
       {{- with $v.image.pullSecrets }}
@@ -294,3 +293,21 @@ spec:
   selector:
     matchLabels:
       {{- include "unmoor.label" . | nindent 6 }}
+{{- if hasPrefix "system-" ($v.priorityClassName | default "") }}
+---
+# GKE admits a critical priority only in a namespace whose quota covers it.
+# This one limits nothing, since other critical pods may share the namespace.
+apiVersion: v1
+kind: ResourceQuota
+metadata:
+  name: {{ .Release.Name }}-critical-pods
+  namespace: {{ .Release.Namespace }}
+spec:
+  hard:
+    pods: 1G
+  scopeSelector:
+    matchExpressions:
+      - scopeName: PriorityClass
+        operator: In
+        values: [{{ quote $v.priorityClassName }}]
+{{- end }}

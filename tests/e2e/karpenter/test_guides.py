@@ -17,7 +17,7 @@ TAINT = {"key": "guides", "effect": "NoSchedule"}
 RESET = """
 helm uninstall unmoor -n karpenter --ignore-not-found
 kubectl get namespace karpenter || kubectl create namespace karpenter
-kubectl get crd disruptions.unmoor.dev || kubectl create -f charts/unmoor/crds
+kubectl get crd disruptions.unmoor.dev || kubectl create -f charts/unmoor/files/disruptions.yaml
 kubectl annotate nodeclaims --all unmoor.dev/managed-by-
 kubectl get nodepool default -o yaml | grep -q unmoor.dev/adopted && unmoor release nodepool/default
 node=$(kubectl get pods -l app=web -o jsonpath='{.items[0].spec.nodeName}')

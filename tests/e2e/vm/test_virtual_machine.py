@@ -103,7 +103,7 @@ def controller_log(booted):
         plane.kubectl("create", "namespace", "unmoor")
         files = (f"--from-file={file}" for file in (config, plane.ca_file))
         plane.kubectl("create", "secret", "generic", "redfish", namespace, *files)
-        options = ("--skip-crds", "--set=image.repository=localhost/unmoor", values)
+        options = ("--set=image.repository=localhost/unmoor", values)
         result = chart.run_tool("helm", "install", "unmoor", CHART, namespace, kubeconfig, *options)
         assert result.returncode == 0, result.stderr
         plane.kubectl("annotate", "node", MACHINE, f"{names.MANAGED_BY}=shop")

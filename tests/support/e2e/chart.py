@@ -35,7 +35,8 @@ def render(mode, values=None, **names):
     """Return a mode's manifests, without CRDs. The arguments are those of `template`."""
     result = template(mode, values, **names)
     assert result.returncode == 0, result.stderr
-    return list(filter(None, yaml.safe_load_all(result.stdout)))
+    manifests = filter(None, yaml.load_all(result.stdout, yaml.CSafeLoader))
+    return [manifest for manifest in manifests if manifest["kind"] != "CustomResourceDefinition"]
 
 
 def get_container(manifests):

@@ -1,8 +1,8 @@
 """Checks at startup that the cluster's Disruption CRD can store everything that unmoor writes.
 
-Helm never upgrades a CRD, and the API server silently drops the fields that an outdated one lacks.
-The schema is read from the server's OpenAPI document. Every authenticated client may read that, so
-the check needs no permission on CRDs.
+The chart upgrades only a CRD that it has installed, and the API server silently drops the fields
+that an outdated one lacks. The schema is read from the server's OpenAPI document. Every
+authenticated client may read that, so the check needs no permission on CRDs.
 """
 
 from collections.abc import Iterator

@@ -24,7 +24,7 @@ def install(cluster):
     """Return once the self-check has passed. The cluster has neither Karpenter nor a CRD."""
     plane = cluster.plane
     options = (IN_NAMESPACE, f"--kubeconfig={plane.kubeconfig}", "--create-namespace")
-    args = ("install", "unmoor", CHART, "--skip-crds", "--values=-", *options)
+    args = ("install", "unmoor", CHART, "--values=-", *options)
     result = chart.run_tool("helm", *args, stdin=json.dumps(VALUES))
     assert result.returncode == 0, result.stderr
     cluster.wait_for_pods("unmoor-", 2)
