@@ -15,10 +15,11 @@ from unmoor.app.cli import main
 from unmoor.app.cli.uninstall import _print, _Result
 from unmoor.model import names
 from unmoor.model.core.meta import Ref
-from unmoor.model.kinds import LEASES
+from unmoor.model.kinds import DEPLOYMENTS, LEASES
 from unmoor.model.moment import rfc3339_micro
 from unmoor.runtime.clock import SystemClock
 from unmoor.runtime.ports import ApiError
+from unmoor.sim import fixtures
 from unmoor.sim.apiserver.client import DirectApi
 from unmoor.sim.apiserver.options import ServerFeatures
 from unmoor.sim.apiserver.server import ApiServer
@@ -148,6 +149,35 @@ async def test_beside_karpenter_releases_pools_and_keeps_its_finalizers(cluster)
     for kind in ("Node", "NodeClaim"):
         assert not cluster.get(kind, "a")["metadata"].get("annotations")
     assert cluster.finalizers("a") == [FINALIZERS] * 2
+
+
+async def test_every_mark_that_would_affect_a_later_installation_is_removed_or_listed(cluster):
+    state = dict.fromkeys((names.DRAINING, names.SWITCHOVER_SINCE, names.ENFORCED_DEADLINE), "x")
+    await cluster.add_node("a", annotations=state | {names.WEBHOOK: "false"})
+    pool = hashed_node_pool("web")
+    pool["metadata"]["annotations"] |= {names.ROLLOUT_DEADLINE: "7d", names.PAUSED: "true"}
+    await cluster.api.create(Ref("NodePool", "web"), pool)
+    await cluster.run("adopt", "web")
+    await cluster.run("pause", "--all", "--namespace=default")
+    labels = {"metadata": {"labels": {names.WEBHOOK: "false"}}}
+    await cluster.api.patch(Ref("Namespace", "default"), labels)
+    template = fixtures.pod_template("shop", {names.SURGE: "false"})
+    await cluster.api.create(*fixtures.workload(DEPLOYMENTS, "shop", "default", template))
+
+    _, preview, _ = await cluster.run("uninstall", "--dry-run", "-o", "json")
+    code, out, _ = await cluster.run("uninstall", "--yes", "-o", "json")
+
+    assert (code, json.loads(out)["objects"]) == (0, json.loads(preview)["objects"])
+    assert cluster.get("Node", "a")["metadata"]["annotations"].keys().isdisjoint(state)
+    patch = '{"data":{"unmoor.paused":null}}'
+    stays = [text for entry in json.loads(out)["objects"] for text in entry["stays"]]
+    assert [text.rpartition("run ")[2].strip("`") for text in stays] == [
+        "kubectl annotate node/a unmoor.dev/webhook-",
+        "kubectl annotate nodepool/web unmoor.dev/rollout-deadline- unmoor.dev/paused-",
+        "kubectl label namespace/default unmoor.dev/webhook-",
+        "has unmoor.dev/surge in its template, which a later installation would obey",
+        f"kubectl patch configmap/karpenter-global-settings -n default -p '{patch}'",
+    ]
 
 
 async def test_a_provisioner_loses_its_record_of_stuck_instances(tmp_path):

@@ -70,7 +70,8 @@ def uninstall(*, dry_run: bool, yes: bool, output: str, **kwargs: Any) -> None:
     webhook are deleted, and no instance is terminated. Your own cordons stay, and so do nodes that
     are already being deleted. Run it again to resume after an interruption.
 
-    It warns of halts, pauses and drifted nodes, since Karpenter goes on to replace such nodes.
+    It warns of halts, pauses and drifted nodes, since Karpenter goes on to replace such nodes. It
+    lists the pauses, deadlines and other settings of yours that a later installation would obey.
     """
     if not (dry_run or yes or sys.stdin.isatty()):
         raise click.UsageError("cannot prompt without a terminal: use --yes or --dry-run")
@@ -115,6 +116,8 @@ def _run(options: _UninstallOptions, result: _Result, *, dry_run: bool, refuses:
             result.warnings.extend((*check.unchecked, *drifted, *check.holds))
             keeps = options.keep_finalizers
             async for entry in uninstaller.run(dry_run=dry_run, keeps_finalizers=keeps):
+                result.entries.append(entry)
+            async for entry in uninstaller.list_configuration(options.settings_name):
                 result.entries.append(entry)
             result.notes.extend(uninstaller.notes)
         return True

@@ -13,7 +13,7 @@ import msgspec
 
 from unmoor.lifecycle.effects import uncordon
 from unmoor.lifecycle.shutdown.node_patches import is_cordoned_by_another
-from unmoor.model import handover, names
+from unmoor.model import handover, keys, names
 from unmoor.model.core.meta import JSON, without_nulls
 from unmoor.model.core.node import Node
 from unmoor.model.disruption import Disruption, DisruptionPhase
@@ -29,6 +29,14 @@ OWN_TAINTS = (
     names.MAKING_ROOM,
 )
 REPLACEMENT_RECORDS = (names.REPLACEMENT, names.REPLACED_TYPES)
+_NODE_RECORDS = tuple(
+    spec.key
+    for spec in keys.STATE_KEYS
+    if (spec.kinds, spec.form) == (keys.NODE, keys.KeyForm.ANNOTATION)
+    # These belong to a cordon, to the agent or to a taint that stays, or may be Karpenter's.
+    if spec.key not in {names.CORDONED, names.SHUTDOWN_CONFIG, names.OUT_OF_SERVICE_RECORD}
+    if spec.key != names.VOLUNTARY_DISRUPTION
+)
 FINISH_DELETION = (
     "is being deleted, so it is not changed: run the controller until it is gone, or drain the "
     "node, terminate its instance and remove the finalizer yourself"
@@ -103,17 +111,7 @@ class Leftovers:
             changes.append(f"remove label {label}")
         # Karpenter copies all of a claim's annotations to its node.
         changes += _remove_annotations(body, meta, (*REPLACEMENT_RECORDS, names.REPLACEMENT_FOR))
-        records = (
-            names.STATUS_CHECK_FAILED,
-            names.WAITING_SINCE,
-            names.WAITING_FOR,
-            names.ENFORCED_DEADLINE,
-            names.ZONE_OUTAGES,
-            names.MAINTENANCE,
-            names.HELD_SINCE,
-            names.HELD_WORKLOADS,
-        )
-        changes += _remove_annotations(body, meta, records)
+        changes += _remove_annotations(body, meta, _NODE_RECORDS)
         if is_managed and not self._keeps_finalizers:
             changes += _remove_finalizer(body, meta)
             # Without the finalizer, deleting the owner or its CRD would delete the node undrained.
@@ -227,8 +225,9 @@ def _list_kept_marks(node: Node, *, is_cordoned: bool) -> Iterable[str]:
         yield f"is out of service: `unmoor rescue node/{node.name} --remove-taint` ends that"
 
 
-def _remove_annotations(body: JSON, meta_patch: JSON, keys: Iterable[str]) -> list[str]:
-    found = [key for key in keys if key in handover.get_annotations(body)]
+def _remove_annotations(body: JSON, meta_patch: JSON, removed: Iterable[str]) -> list[str]:
+    left = handover.get_annotations(body).keys() - meta_patch.get("annotations", {}).keys()
+    found = [key for key in removed if key in left]
     for key in found:
         meta_patch.setdefault("annotations", {})[key] = None
     return [f"remove annotation {key}" for key in found]

@@ -13,6 +13,7 @@ import msgspec
 from unmoor.app import karpenter
 from unmoor.app.handover import disown_budgets
 from unmoor.app.surge_undo import SurgeUndoer
+from unmoor.app.uninstall import configuration
 from unmoor.app.uninstall.findings import Finding, Leftovers
 from unmoor.app.webhook.registration import find_webhook
 from unmoor.errors import Failure
@@ -25,7 +26,7 @@ from unmoor.policy.modes.karpenter_lease import judge_leases
 from unmoor.policy.pod_moves.surge_undo import UndoAction
 from unmoor.runtime.leader_election import LeaseTimes
 from unmoor.runtime.paging import list_pages
-from unmoor.runtime.ports import Api, ApiError, Clock, DeleteOptions, Query
+from unmoor.runtime.ports import ALL, Api, ApiError, Clock, DeleteOptions, Query
 
 ORDER: tuple[Resource[Any], ...] = (
     kinds.NODES,
@@ -117,10 +118,34 @@ class Uninstaller:
                     finding = leftovers.examine(resource.kind, body, self._clock.now().wall)
                 else:
                     finding = await self._clean(leftovers, resource, body)
-                if finding.changes or finding.stays:
-                    yield UninstallEntry(subject, finding.changes, finding.stays)
+                marks = configuration.describe_keys(resource.kind, body, subject, finding.patch)
+                if (stays := (*finding.stays, *marks)) or finding.changes:
+                    yield UninstallEntry(subject, finding.changes, stays)
         async for entry in self._remove_leases(dry_run=dry_run):
             yield entry
+
+    async def list_configuration(self, settings_name: str) -> AsyncIterator[UninstallEntry]:
+        """Yield the objects that are never changed, but would affect a later installation."""
+        for resource in configuration.RESOURCES:
+            for body in await self._try_list(resource):
+                subject = _describe(resource, body)
+                if stays := tuple(configuration.describe_keys(resource.kind, body, subject)):
+                    yield UninstallEntry(subject, (), stays)
+        # Nothing else needs --namespace, so it is often left out.
+        query = Query(fields=f"metadata.name={settings_name}")
+        for body in await self._try_list(kinds.CONFIG_MAPS, query):
+            subject = _describe(kinds.CONFIG_MAPS, body)
+            if stays := tuple(configuration.describe_settings(body, subject)):
+                yield UninstallEntry(subject, (), stays)
+
+    async def _try_list(self, resource: Resource[Any], query: Query = ALL) -> list[JSON]:
+        try:
+            return await self._list(resource, query)
+        except ApiError as error:
+            if error.code != HTTPStatus.FORBIDDEN:
+                raise
+            self.notes.append(f"{resource.plural} are forbidden, so their marks are not listed")
+            return []
 
     async def _remove_leases(self, *, dry_run: bool) -> AsyncIterator[UninstallEntry]:
         for lease in self._leases:
@@ -219,11 +244,11 @@ class Uninstaller:
                     leftovers.used_nodes.add(name)
         return leftovers
 
-    async def _list(self, resource: Resource[Any]) -> list[JSON]:
+    async def _list(self, resource: Resource[Any], query: Query = ALL) -> list[JSON]:
         items: list[JSON] = []
         self._progress(f"reading {resource.plural}: 0")
         try:
-            async for page in list_pages(self._api, resource.raw(), limit=PAGE_SIZE):
+            async for page in list_pages(self._api, resource.raw(), query, limit=PAGE_SIZE):
                 items += page.items
                 if page.next:
                     self._progress(f"reading {resource.plural}: {len(items):,}")
