@@ -23,7 +23,9 @@ compile() { # compile <output> <input> [option...]
 }
 
 compile requirements/runtime.txt pyproject.toml
+# The image has the CEL library on every platform.
+compile requirements/image.txt pyproject.toml --extra cel --no-annotate --constraint requirements/runtime.txt
 # dev.txt is constrained by runtime.txt, so both pin the same versions. Tests use every extra.
 compile requirements/dev.txt pyproject.toml --group dev --all-extras --constraint requirements/runtime.txt
-# The build backend alone, for the Containerfile.
-echo hatchling | compile requirements/build.txt - --no-annotate --constraint requirements/dev.txt
+# The build backends of unmoor and of the CEL library, for the Containerfile.
+printf '%s\n' hatchling maturin | compile requirements/build.txt - --no-annotate --constraint requirements/dev.txt

@@ -22,8 +22,13 @@ pytestmark = pytest.mark.e2e
 
 
 def read_instructions(root):
-    """Yield the instructions and their arguments, with paths moved below `root`."""
+    """Yield the instructions and their arguments, with paths moved below `root`.
+
+    The stage that installs the compilers for arm64 is left out, since it would change this machine.
+    """
     text = (ROOT / "Containerfile").read_text().replace("\\\n", "")
+    text, count = re.subn(r"(?ms)^FROM \S+ AS tools-arm64$.*?(?=^FROM)", "", text)
+    assert count == 1
     for name, argument in re.findall(r"(?m)^([A-Z]+) (.*)", text):
         yield name, re.sub(r"(?<![\w.])/(?=opt/|src)", f"{root}/", argument)
 
@@ -98,16 +103,3 @@ async def test_installed_controller_launches_a_node_without_root(image):
 
     assert code == 0
     assert "\nunmoor_leader 1.0\n" in metrics
-
-
-def test_every_locked_package_has_a_wheel_for_arm64(tmp_path):
-    # pip does not derive the older manylinux tags from a newer one. Debian 12 has glibc 2.36.
-    tags = ["manylinux2014", *(f"manylinux_2_{minor}" for minor in range(17, 37))]
-    command = [sys.executable, "-m", "pip", "download", "--quiet", f"--dest={tmp_path}"]
-    command += ["--require-hashes", "--only-binary=:all:"]
-    command += [f"--platform={tag}_aarch64" for tag in tags]
-    command += [f"--requirement={ROOT}/requirements/{name}.txt" for name in ("build", "runtime")]
-
-    subprocess.run(command, check=True)
-
-    assert list(tmp_path.glob("msgspec-*aarch64*.whl"))

@@ -16,10 +16,9 @@ from functools import cache, lru_cache
 from typing import Any, NamedTuple
 
 import msgspec
-lazy import cel
 lazy from cel import OptionalValue, stdlib
 
-from unmoor.model import quantity
+from unmoor.model import cel_library, quantity
 from unmoor.model.core.devices import Device
 from unmoor.model.validation import truncate_text
 
@@ -159,7 +158,7 @@ def _try_compile(expression: str) -> _Program | str:
     try:
         _check_cost(code, len(expression))
         text = _PLACEHOLDER.sub(lambda match: literals[int(match[1])], _rewrite(code))
-        program = cel.compile(text)
+        program = cel_library.compile_program(text)
     except (ValueError, IndexError) as error:
         if "Recursion limit" in str(error):
             return "it is nested too deeply"

@@ -446,6 +446,7 @@ def _is_expected(error: Exception) -> bool:
     names = (
         ("unmoor.kube.errors", "ConfigError"),
         ("unmoor.kube.auth.types", "AuthError"),
+        ("unmoor.model.cel_library", "MissingCelError"),
         ("unmoor.runtime.ports", "PortError"),
         ("unmoor.runtime.leader_election", "SecondControllerError"),
     )

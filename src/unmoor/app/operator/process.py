@@ -34,7 +34,7 @@ from unmoor.cloud.plugins import CloudContext, CloudFactory
 from unmoor.errors import Failure
 from unmoor.host.systemd import SystemdNotifier
 from unmoor.kube.client import KubeApi
-from unmoor.model import kinds, names
+from unmoor.model import cel_library, kinds, names
 from unmoor.model.cloudprovider.pricing import PriceBook
 from unmoor.model.config import settings
 from unmoor.model.config.settings import Settings
@@ -83,7 +83,7 @@ REQUIRED_CRDS: tuple[Resource[Any], ...] = (
 )
 """The kinds that ``unmoor crds`` installs."""
 SETUP_RETRY_S = 3.0
-DEFERRED_MODULES = ("unmoor.engine.binpacking.scheduler", "unmoor.engine.removal.simulator", "cel")
+DEFERRED_MODULES = ("unmoor.engine.binpacking.scheduler", "unmoor.engine.removal.simulator")
 """The modules with native libraries that steps import on first use, to keep other commands fast."""
 
 log = structlog.get_logger()
@@ -175,6 +175,11 @@ def import_deferred_modules() -> None:
     """Raise ImportError now, since a controller whose steps all crash would still be ready."""
     for name in DEFERRED_MODULES:
         importlib.import_module(name)
+    if cel_library.is_installed():
+        importlib.import_module("cel")
+    else:
+        message = "without the CEL library, a step fails if it needs a device selector or a formula"
+        log.warning(message, remedy=cel_library.REMEDY)
 
 
 async def run(options: RunOptions, on_bound: Callable[[BoundPorts], None]) -> None:

@@ -6,8 +6,8 @@ from math import ceil, isfinite
 from typing import Any
 
 import msgspec
-lazy import cel
 
+from unmoor.model import cel_library
 from unmoor.model.karpenter.kubelet import KubeletConfiguration
 from unmoor.model.resources import CPU, MEMORY
 
@@ -35,7 +35,7 @@ def compile_expression(text: str) -> Any:
     if len(text) > MAX_EXPRESSION_CHARS:
         raise ExpressionError(f"longer than {MAX_EXPRESSION_CHARS} characters")
     try:
-        program = cel.compile(text)
+        program = cel_library.compile_program(text)
     except ValueError:
         raise ExpressionError("neither a valid amount nor a CEL expression") from None
     # This also rules out loops, whose variables are not in the list.

@@ -19,7 +19,7 @@ from unmoor.reports.render.json_output import print_json
 from unmoor.sim.cli import controller_manager_options
 lazy from unmoor.app import signals
 lazy from unmoor.app.observability.logging import configure_logging
-lazy from unmoor.model import kinds, names
+lazy from unmoor.model import cel_library, kinds, names
 lazy from unmoor.sim import fault_catalog, paced_time
 lazy from unmoor.sim.cli import timeline_format
 lazy from unmoor.sim.demo.timeline import TimelineEntry
@@ -304,6 +304,8 @@ def _add_instances(objects: ManifestList, cluster: str) -> ManifestList:
 
 
 def _warn_about_setup(options: SandboxOptions) -> None:
+    if not cel_library.is_installed():
+        _warn(f"the CEL rules of CRDs are not enforced; to change that, {cel_library.REMEDY}")
     if options.has_karpenter:
         if options.speed != 1:
             _warn(

@@ -14,9 +14,8 @@ from functools import lru_cache
 from typing import Any
 
 import msgspec
-lazy import cel
 
-from unmoor.model import quantity
+from unmoor.model import cel_library, quantity
 from unmoor.model.core.meta import JSON
 from unmoor.sim.apiserver import errors
 from unmoor.sim.apiserver.errors import StatusCause
@@ -115,7 +114,7 @@ def compile_expression(expression: str) -> CelProgram:
             f"ERROR: the simulated API server does not support the escaped name {escaped[0]}"
         )
     try:
-        parsed = cel.compile(expression)
+        parsed = cel_library.compile_program(expression)
     except ValueError as error:
         raise CelError(_format_syntax_error(str(error))) from error
     references = parsed.references()
@@ -206,7 +205,12 @@ def compile_rules(schema: JSON) -> tuple[CelRule, ...]:
     """Compile a schema node's rules. An invalid rule raises CelError, but a CRD that passed
     validation has none.
     """
-    return tuple(CelRule(rule) for rule in schema.get(VALIDATIONS_KEY) or ())
+    return tuple(CelRule(rule) for rule in _list_rules(schema))
+
+
+def _list_rules(schema: JSON) -> list[JSON]:
+    """Without the library, the server enforces no rule, and ``unmoor sim up`` says so."""
+    return (schema.get(VALIDATIONS_KEY) or []) if cel_library.is_installed() else []
 
 
 # Validation of the rules in a CRD
@@ -221,7 +225,7 @@ def validate_rule_definitions(
     none. The items of such a list cannot be matched to their old values, so rules inside it may not
     use ``oldSelf``.
     """
-    for index, rule in enumerate(schema.get(VALIDATIONS_KEY) or ()):
+    for index, rule in enumerate(_list_rules(schema)):
         rule_path = f"{field_path}.{VALIDATIONS_KEY}[{index}]"
         if not (rule.get("rule") or "").strip():
             yield errors.required(f"{rule_path}.rule", "rule is not specified")
