@@ -13,7 +13,8 @@ COPY --from=rust /usr/local/rustup /usr/local/rustup
 COPY --from=rust /usr/local/cargo /usr/local/cargo
 ENV RUSTUP_HOME=/usr/local/rustup CARGO_HOME=/usr/local/cargo PATH=/usr/local/cargo/bin:$PATH
 
-FROM tools-${TARGETARCH} AS build
+# Older releases of buildah do not set TARGETARCH.
+FROM tools-${TARGETARCH:-amd64} AS build
 WORKDIR /src
 COPY requirements requirements
 RUN python -m venv --without-pip /opt/build \
