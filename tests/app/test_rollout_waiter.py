@@ -20,7 +20,7 @@ EDITED = load_snapshot(rolled_pool(), node_class("ami-1", "ami-2"), *busy_node("
 DOWN = Unreachable("connection refused")
 
 
-def wait(*reads, timeout_s=None):
+def wait(*reads, timeout_s=None, fails_if_blocked=False):
     """Return the report, the number of reads and the progress. The last read is repeated."""
     lines, served = [], []
 
@@ -31,7 +31,8 @@ def wait(*reads, timeout_s=None):
         return served[-1]
 
     async def follow():
-        waiter = rollout.RolloutWaiter(read, VirtualClock(), rollout.StatusRequest(), lines.extend)
+        request = rollout.StatusRequest(fails_if_blocked=fails_if_blocked)
+        waiter = rollout.RolloutWaiter(read, VirtualClock(), request, lines.extend)
         return await waiter.wait(timeout_s)
 
     return run(follow())[1], len(served), lines
@@ -58,6 +59,18 @@ def test_unchanged_progress_is_repeated_once_a_minute():
     _, _, lines = wait(DRIFTED, timeout_s=130)
 
     assert sum("0 done, 0 running, 1 waiting" in line for line in lines) == 3
+
+
+def test_the_wait_can_end_once_only_blocked_nodes_remain_in_all_pools():
+    kept = busy_node("a", "Drifted", pod_annotations={names.DO_NOT_DISRUPT: "true"})
+    items = (rolled_pool(), rolled_pool("apps"), node_class(), *kept)
+    blocked = load_snapshot(*items, *busy_node("b", pool_name="apps"))
+    rolling = load_snapshot(*items, *busy_node("b", "Drifted", pool_name="apps"))
+
+    report, served, _ = wait(*[rolling] * 3, blocked, rolling, blocked, fails_if_blocked=True)
+
+    assert (report.state, report.timed_out, served) == ("progressing", False, 7)
+    assert wait(blocked, timeout_s=60)[0].timed_out
 
 
 def test_the_wait_survives_a_short_outage():

@@ -415,3 +415,16 @@ tests:
             exp_annotations:
               summary: The eviction webhook has held the drain of node n1 for over 15 minutes.
               runbook: docs/operate/monitoring.md#unmoorwebhookholdsdrain
+  - interval: 1m
+    input_series:
+      - {series: 'unmoor_leader{job="unmoor", instance="a"}', values: "1x1500"}
+      - {series: 'unmoor_deprovisioning_blocked_nodes{job="unmoor", instance="a", reason="rollout-order"}', values: "2x1500"}
+    alert_rule_test:
+      - {alertname: UnmoorRolloutWaitsForPool, eval_time: 23h}
+      - alertname: UnmoorRolloutWaitsForPool
+        eval_time: 24h5m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: unmoor, reason: rollout-order}
+            exp_annotations:
+              summary: Drifted nodes have waited for the rollout of another pool for a day (rollout-order).
+              runbook: docs/operate/monitoring.md#unmoorrolloutwaitsforpool

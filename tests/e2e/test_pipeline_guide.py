@@ -1,4 +1,4 @@
-"""Runs the commands of the guide for pipelines in bash, on a simulated cloud with two images."""
+"""Runs the commands of the guide for pipelines in bash, on the simulated cloud."""
 
 import json
 
@@ -33,7 +33,6 @@ def build_cluster():
     apart = {"topologyKey": names.ZONE, "labelSelector": {"matchLabels": {"app": "web"}}}
     affinity = {"podAntiAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": [apart]}}
     return [
-        config_map("unmoor-sim-cloud", "kube-system", {"images": "ami-1\nami-2"}),
         config_map(CONFIG_MAP_NAME, NAMESPACE, SETTINGS),
         ec2_node_class(amiFamily="AL2023", amiSelectorTerms=[{"id": "ami-1"}]),
         node_pool(disruption={"consolidateAfter": "Never"}),

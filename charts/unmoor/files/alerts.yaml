@@ -211,6 +211,18 @@ groups:
         annotations:
           summary: The rollout of pool {{ $labels.provisioner }} is halted.
           runbook: docs/operate/monitoring.md#unmoorrollouthalted
+      - alert: UnmoorRolloutWaitsForPool
+        expr: >-
+          max by (cluster, job, namespace, reason) (
+            max_over_time(unmoor_deprovisioning_blocked_nodes{job="unmoor", reason=~"rollout-order|rollout-order-invalid|other-pool-halted"}[5m])
+            and on (cluster, job, instance) unmoor_leader == 1
+          ) > 0
+        for: 24h
+        labels:
+          severity: warning
+        annotations:
+          summary: Drifted nodes have waited for the rollout of another pool for a day ({{ $labels.reason }}).
+          runbook: docs/operate/monitoring.md#unmoorrolloutwaitsforpool
       - alert: UnmoorRolloutDeadlineAtRisk
         expr: >-
           max by (cluster, job, namespace, provisioner) (

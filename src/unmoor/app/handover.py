@@ -29,6 +29,7 @@ WARNING_TIMEOUT_S = 2.0
 """How long the read for a warning may take, once every pool is released."""
 _CONTROLS = {
     names.PACE: "pace",
+    names.ROLLOUT_AFTER: "rollout order",
     names.ROLLOUT_DEADLINE: "rollout deadline",
     names.ROLLOUT_TOPOLOGY_KEY: "topology key",
     names.MAINTENANCE_WINDOWS: "windows",

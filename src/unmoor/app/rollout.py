@@ -11,7 +11,7 @@ from msgspec.structs import replace
 
 from unmoor.analysis.mistakes.unread import check_unadopted_pools
 from unmoor.analysis.plan.schema import ReportStruct
-from unmoor.analysis.rollout import status, unmarked_drift
+from unmoor.analysis.rollout import status
 from unmoor.analysis.rollout.schema import PoolRollout, RolloutReport, RolloutState, build_report
 from unmoor.analysis.status.schema import ControllerState
 from unmoor.analysis.status.setup import check_crds, check_self_report, judge_controller
@@ -25,7 +25,7 @@ from unmoor.model.karpenter.api import Origin
 from unmoor.model.karpenter.node_pool import NodePool
 from unmoor.model.moment import rfc3339
 from unmoor.policy.drain import rollout_deadline
-from unmoor.policy.drift import rollout
+from unmoor.policy.drift import rollout, shared_halt, unmarked_drift
 from unmoor.policy.modes import permission
 from unmoor.policy.schedules.annotation_errors import validate_annotations
 from unmoor.reports.render import rollout_text
@@ -53,6 +53,7 @@ class StatusRequest(NamedTuple):
 
     pool_names: Sequence[str] = ()
     image: str = ""
+    fails_if_blocked: bool = False
 
 
 class ResumeResult(ReportStruct):
@@ -169,8 +170,14 @@ def _to_pending(found: PoolRollout, message: str) -> PoolRollout:
     return replace(found, state=RolloutState.PENDING, waits_for=(message,))
 
 
+def _is_blocked(report: RolloutReport) -> bool:
+    """A change that has yet to arrive, such as the expected image, may end what blocks a pool."""
+    unfinished = (pool for pool in report.pools if pool.state is not RolloutState.COMPLETE)
+    return all(pool.is_blocked and not pool.waits_for for pool in unfinished)
+
+
 class RolloutWaiter:
-    """Reads the status until the rollouts are complete, one halts, or the time is up."""
+    """Reads the status until the rollouts are complete or blocked, one halts, or the time is up."""
 
     def __init__(
         self,
@@ -191,7 +198,13 @@ class RolloutWaiter:
         started_at = self._clock.now().mono
         snapshot, report = await self._poll()
         read_at = self._clock.now().mono
+        was_blocked = False
         while report.state not in {RolloutState.COMPLETE, RolloutState.HALTED}:
+            # The objects of one read are not from one instant, so a second read must agree.
+            is_blocked = self._request.fails_if_blocked and _is_blocked(report)
+            if is_blocked and was_blocked:
+                break
+            was_blocked = is_blocked
             now = self._clock.now().mono
             if now >= deadline:
                 return snapshot, replace(report, timed_out=True)
@@ -256,17 +269,27 @@ class RolloutWaiter:
 async def resume(
     api: Api, snapshot: ClusterSnapshot, pool: NodePool, *, dry_run: bool
 ) -> ResumeResult:
-    """End the pool's halt, if it has one. The annotation names a command, so a later halt holds."""
-    halt = rollout.find_halt(snapshot.store, pool, snapshot.moment)
-    if halt is None or _get_replacer(snapshot, pool) != status.UNMOOR:
+    """End the pool's halt, and let it pass those of the pools that change to the same image.
+
+    The annotations name commands, so a later halt holds.
+    """
+    view, moment = snapshot.store, snapshot.moment
+    annotations, causes = dict[str, str](), list[str]()
+    if halt := rollout.find_halt(view, pool, moment):
+        annotations[names.RESUME_ROLLOUT] = rollout.list_history(view, pool)[0].name
+        causes.append(halt.cause)
+    if shared := [*shared_halt.list_halts(view, pool, moment)]:
+        known = filter(view.disruption, shared_halt.list_ignored(pool))
+        annotations[names.RESUME_DESPITE] = ",".join([*known, *(c.name for _, c in shared)])
+        causes += (f"{failed.name} has halted {other.display_name}" for other, failed in shared)
+    if not annotations or _get_replacer(snapshot, pool) != status.UNMOOR:
         return ResumeResult(pool.display_ref, "unchanged")
-    latest = rollout.list_history(snapshot.store, pool)[0]
     ref = kinds.object_ref(pool)
-    body = {"metadata": {"annotations": {names.RESUME_ROLLOUT: latest.name}}}
+    body = {"metadata": {"annotations": annotations}}
     try:
         await api.patch(ref, body, dry_run=dry_run)
     except ApiError as error:
         is_forbidden = error.code == HTTPStatus.FORBIDDEN
         remedy = f": you need patch on {ref.kind.lower()}s.karpenter.sh" if is_forbidden else ""
         raise Failure(f"cannot change {pool.display_ref} ({error.message}){remedy}") from None
-    return ResumeResult(pool.display_ref, "resumed", halt.cause)
+    return ResumeResult(pool.display_ref, "resumed", "; ".join(causes))

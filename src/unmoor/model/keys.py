@@ -70,6 +70,9 @@ USER_KEYS = (
     ),
     _control(names.PACE, POOL, "It sets the least time between two drains."),
     _control(
+        names.ROLLOUT_AFTER, POOL, "Drift waits for the rollouts of these pools.", since="0.10.0"
+    ),
+    _control(
         names.ROLLOUT_DEADLINE,
         POOL,
         "Drifted nodes go by this time, or this long after their drift.",
@@ -92,6 +95,12 @@ USER_KEYS = (
         label_kinds=("Namespace",),
     ),
     KeySpec(names.RESUME_ROLLOUT, POOL, "The Disruption of this name no longer halts the rollout."),
+    KeySpec(
+        names.RESUME_DESPITE,
+        POOL,
+        "These Disruptions have halted other pools, but do not hold this one.",
+        since="0.10.0",
+    ),
     KeySpec(
         names.SOFT_TAINTS,
         POOL,

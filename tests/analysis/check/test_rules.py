@@ -444,7 +444,7 @@ def test_every_rule_is_tested() -> None:
     elsewhere |= {"repair-rule-matches-all", "protection-ignored", "key-ignored", "pause-invalid"}
     elsewhere |= {*applications.TEXTS, "adopt-write-denied", "surge-would-pass-pdb"}
     elsewhere |= {"setting-invalid", "settings-ignored", "surge-would-keep-replicas"}
-    elsewhere |= {"surge-skews-spread"}
+    elsewhere |= {"surge-skews-spread", "rollout-order-invalid"}
     elsewhere |= {"local-volume-keeps-node", "local-volume-deadline", "local-volume-expires"}
     elsewhere |= {
         "commitments-invalid",

@@ -87,6 +87,13 @@ def test_empty_account_has_defaults() -> None:
     assert ids(defaults.images) == ["ami-al2"]
 
 
+def test_a_pinned_image_exists_unless_the_account_lists_its_images() -> None:
+    selectors = SelectorTerms(family="AL2", images={"aws-ids": "ami-0abc"})
+
+    assert ids(discover_resources({}, selectors, ZONES).images) == ["ami-0abc"]
+    assert ids(discover_resources(ACCOUNT, selectors, ZONES).images) == []
+
+
 def test_equal_selectors_have_equal_subject() -> None:
     selectors = SelectorTerms(family="AL2", subnets={"a": "1", "b": "2"})
 

@@ -354,6 +354,25 @@ def too_many_drifted(c):
     c.set("unmoor.maxDriftedRatio", "0.1")
 
 
+@case("rollout-order", "rolls after", "stop go go go go | go go go", "drift")
+def earlier_pool_has_drifted(c):
+    c.add_pool("system")
+    c.add_node("s", node_pool="system", annotations=PROTECTED)
+    c.drift("s")
+    c.annotate("NodePool", "default", {names.ROLLOUT_AFTER: "system"})
+
+
+@case("shared-halt", "stays at its canary", UNTIL_DRAIN, "drift")
+def another_pool_halted_on_the_same_node_class(c):
+    c.add_pool("system")
+    c.patch("NodeClaim", "m-a", spec={"nodeClassRef": {"name": "previous"}})
+    view = c.build_view()
+    for name, result in (("default", HealthResult.HEALTHY), ("system", HealthResult.POD_NOT_READY)):
+        canary = other_command(-10, name=f"canary-{name}", health={name: Health(result, "it is")})
+        revisions = {name: rollout.get_revision(view, view.node_pool(name))}
+        c.add(replace_fields(canary, spec__revisions=revisions))
+
+
 @case("ownership", "", "stop stop stop stop stop | stop stop go")
 def node_given_up(c):
     c.annotate("NodePool", "default", {names.ADOPTED: None})

@@ -410,6 +410,12 @@ GENERAL_RULES = {
         ),
         "outside the windows, any number of its nodes may be disrupted at once",
     ),
+    "rollout-order-invalid": Rule(
+        Severity.ERROR,
+        "an `unmoor.dev/rollout-after` that names an unknown pool or makes a cycle",
+        "the drifted nodes of this pool, and of those after it, are not replaced",
+        page="disruption/drift.md#several-pools",
+    ),
     "rollout-halted": Rule(
         Severity.ERROR,
         "a pool whose rollout is halted",

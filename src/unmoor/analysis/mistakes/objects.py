@@ -16,6 +16,7 @@ from unmoor.model.karpenter.api import KarpenterApi, Origin
 from unmoor.model.karpenter.node_pool import NodePool
 from unmoor.model.key_mistakes import IgnoredKey, KeyLocation, list_locations
 from unmoor.model.state.snapshot import View
+from unmoor.policy.drift import order
 from unmoor.policy.pods import get_top_owner
 from unmoor.policy.schedules import pod_windows
 
@@ -31,6 +32,7 @@ def list_mistakes(view: View) -> list[Mistake]:
     checks = (
         config_maps.check_settings,
         _check_pools,
+        _check_order,
         _check_nodes,
         _check_workloads,
         _check_others,
@@ -60,6 +62,12 @@ def _check(
         yield from ((key, found) for found in unread.check_key(view.identity, subject, key))
         for check in (values.check_value, values.check_windows):
             yield from ((key, found) for found in check(subject, location.kind, key, value))
+
+
+def _check_order(view: View) -> Iterator[Mistake]:
+    for pool in view.sorted(kinds.NODE_POOLS):
+        if found := order.check_annotation(view, pool):
+            yield Mistake("rollout-order-invalid", pool.display_ref, found.cause, found.remedy)
 
 
 def _choose_rule(ignored: IgnoredKey, kind: str) -> str:

@@ -11,6 +11,7 @@ from msgspec.structs import replace
 
 from unmoor.analysis.plan import blockers, lost_capacity, running_commands, schema
 from unmoor.analysis.plan.commands import MONEY_DIGITS, round_hourly, to_monthly
+from unmoor.analysis.plan.larger_budget import find_larger_budget
 from unmoor.analysis.plan.lower_bound import compute_lower_bound
 from unmoor.analysis.plan.planner import Planner, PlanScope
 from unmoor.analysis.plan.projection import Projection
@@ -32,6 +33,7 @@ from unmoor.policy.context.bill import BillTotals, has_commitments, read_bill
 from unmoor.policy.context.context import DisruptionContext
 from unmoor.policy.cost import objective
 from unmoor.policy.drain import max_wait, rollout_deadline
+from unmoor.policy.drift import order
 from unmoor.policy.forecast.estimate import estimate_drift
 from unmoor.policy.forecast.node_holds import index_holds, is_held, to_hold
 from unmoor.policy.methods.registry import select_methods
@@ -258,6 +260,7 @@ def _estimate_rollouts(
                 found.describe(initial.moment.wall),
                 deadline or UNSET,
                 blockers or UNSET,
+                find_larger_budget(ctx, pool, found, index_holds(due), assumed) or UNSET,
             )
 
 
@@ -266,7 +269,7 @@ def _has_rollout_controls(view: Projection, pool: NodePool) -> bool:
     return (
         has_windows
         or pace.has_pace(pool)
-        or bool(domains.get_key(pool) or rollout_deadline.read(pool))
+        or bool(domains.get_key(pool) or rollout_deadline.read(pool) or order.read(pool))
     )
 
 

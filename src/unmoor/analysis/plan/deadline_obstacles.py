@@ -26,6 +26,7 @@ from unmoor.model.moment import HOUR, MINUTE, add_seconds, rfc3339
 from unmoor.policy.budgets import budgets
 from unmoor.policy.context.context import DisruptionContext
 from unmoor.policy.drain import rollout_deadline
+from unmoor.policy.drift import order
 from unmoor.policy.forecast import deadlines
 from unmoor.policy.forecast.estimate import (
     Control,
@@ -115,6 +116,9 @@ def _list_options(ctx: DisruptionContext, pool: NodePool) -> Iterator[_Option]:
     """Yield the pool's controls, starting with those that a user is least willing to change."""
     view, settings = ctx.view, ctx.view.settings
     size = len(view.present_node_claims(pool.name))
+    if earlier := order.read(pool):
+        cause = f"it rolls after {', '.join(earlier)}"
+        yield _Option(Control.ORDER, names.ROLLOUT_AFTER, cause, [None], (Reason.ROLLOUT_ORDER,))
     if key := domains.get_key(pool):
         cause = f"it drains one {key} at a time"
         yield _Option(

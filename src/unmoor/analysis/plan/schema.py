@@ -501,6 +501,15 @@ class BlockerWorkload(ReportStruct):
     pods: tuple[BlockerPod, ...]
 
 
+class LargerBudget(ReportStruct):
+    """With a budget of nodes, such as 50%, a rollout takes seconds instead of presentSeconds."""
+
+    nodes: str
+    seconds: int
+    present_seconds: int
+    message: str
+
+
 class PlanRollout(ReportStruct):
     """An estimate for the replacement of all drifted nodes of a pool, even past the plan's end.
 
@@ -516,6 +525,7 @@ class PlanRollout(ReportStruct):
     message: str
     deadline: DeadlineStatus | msgspec.UnsetType = msgspec.UNSET
     blockers: tuple[BlockerWorkload, ...] | msgspec.UnsetType = msgspec.UNSET
+    larger_budget: LargerBudget | msgspec.UnsetType = msgspec.UNSET
 
 
 class PlanDocument(ReportStruct):

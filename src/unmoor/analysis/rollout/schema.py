@@ -4,7 +4,7 @@ from collections.abc import Iterable
 from datetime import datetime
 from enum import StrEnum
 
-from unmoor.analysis.plan.schema import BlockerWorkload, DeadlineStatus, ReportStruct
+from unmoor.analysis.plan.schema import BlockerWorkload, DeadlineStatus, LargerBudget, ReportStruct
 
 
 class RolloutState(StrEnum):
@@ -60,7 +60,8 @@ class PoolRollout(ReportStruct, kw_only=True):
     In standalone mode, it is set only if that Lease exists.
     ``is_blocked`` is set if only blocked nodes are left. ``cause`` and ``remedy`` are set during a
     halt, and before it as soon as the new nodes are seen to fail, or cannot be launched.
-    ``deadline`` is set while a node remains that has one.
+    ``deadline`` is set while a node remains that has one, and ``larger_budget`` if one would end
+    the rollout much sooner.
     """
 
     name: str
@@ -81,6 +82,7 @@ class PoolRollout(ReportStruct, kw_only=True):
     remedy: str = ""
     deadline: DeadlineStatus | None = None
     blockers: tuple[BlockerWorkload, ...] = ()
+    larger_budget: LargerBudget | None = None
 
 
 class RolloutReport(ReportStruct):

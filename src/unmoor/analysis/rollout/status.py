@@ -21,9 +21,14 @@ from unmoor.analysis.diagnosis.disruption import describe_state, describe_withou
 from unmoor.analysis.diagnosis.failure import REVERT, RolloutFailure, find_failure
 from unmoor.analysis.diagnosis.focus import FocusedContext
 from unmoor.analysis.diagnosis.launches import find_replacement_failure
+from unmoor.analysis.plan.larger_budget import find_larger_budget
 from unmoor.analysis.plan.rollouts import describe_blockers, describe_deadline, list_drifted_nodes
-from unmoor.analysis.plan.schema import BlockerWorkload, DeadlineObstacle, DeadlineStatus
-from unmoor.analysis.rollout import unmarked_drift
+from unmoor.analysis.plan.schema import (
+    BlockerWorkload,
+    DeadlineObstacle,
+    DeadlineStatus,
+    LargerBudget,
+)
 from unmoor.analysis.rollout.failures import correct_deadline
 from unmoor.analysis.rollout.schema import (
     NodeProgress,
@@ -43,7 +48,7 @@ from unmoor.model.kinds import DISRUPTIONS, NODE_POOLS
 from unmoor.model.moment import Moment, add_seconds
 from unmoor.model.state.snapshot import View
 from unmoor.policy.context.context import DisruptionContext
-from unmoor.policy.drift import rollout
+from unmoor.policy.drift import order, rollout, unmarked_drift
 from unmoor.policy.drift.rollout_health import Undecided
 from unmoor.policy.forecast.estimate import Control, estimate_drift
 from unmoor.policy.forecast.node_holds import (
@@ -53,7 +58,7 @@ from unmoor.policy.forecast.node_holds import (
     may_last,
     to_hold,
 )
-from unmoor.policy.holds import table
+from unmoor.policy.holds import rollout_order, table
 from unmoor.policy.holds.find import find_holds
 from unmoor.policy.holds.types import HoldContext
 from unmoor.policy.methods import drift
@@ -99,7 +104,7 @@ def get_status(
     outlook = _look_ahead(ctx, pool, blocked) if is_open else _Outlook()
     if not is_own and len(nodes) > counts[NodeProgress.DONE]:
         outlook = _Outlook(blockers=_list_karpenters_blockers(ctx, pool))
-    end, estimate, deadline, blockers = outlook
+    end, estimate, deadline, blockers, larger_budget = outlook
     if failure:
         end, estimate = None, f"unknown, because the rollout is {failure.state}"
     elif has_old_nodes and (launch := find_replacement_failure(view, moment, pool)):
@@ -128,6 +133,7 @@ def get_status(
         remedy=failure.remedy if failure else "",
         deadline=deadline,
         blockers=blockers,
+        larger_budget=end and larger_budget,
     )
 
 
@@ -193,13 +199,15 @@ class _Outlook(NamedTuple):
     estimate: str = ""
     deadline: DeadlineStatus | None = None
     blockers: tuple[BlockerWorkload, ...] = ()
+    larger_budget: LargerBudget | None = None
 
 
 def _look_ahead(own: DisruptionContext, pool: NodePool, blocked: set[str]) -> _Outlook:
     view, moment = own.view, own.moment
     key = domains.get_key(pool)
     linked = {p.name for p in view.sorted(NODE_POOLS) if key and domains.get_key(p) == key}
-    ctx = _focus(view, moment, linked) if linked else own
+    linked |= {earlier.name for earlier in order.list_earlier(view, pool)}
+    ctx = _focus(view, moment, {pool.name, *linked}) if linked else own
     due = list_drifted_nodes(ctx, own.get_cached(drift.propose).verdicts)
     held = index_holds(due)
     if (found := estimate_drift(ctx, held=held).get(pool.name)) is None:
@@ -217,7 +225,8 @@ def _look_ahead(own: DisruptionContext, pool: NodePool, blocked: set[str]) -> _O
     without = f"; without {pluralize(len(blocked), 'blocked node')}" if blocked else ""
     # A deadline is for the old nodes, and an end after it would look like a miss.
     end = found.ends_at if deadline else add_seconds(found.ends_at, bake_s)
-    return _Outlook(end, f"mostly because of {found.cause}{without}", deadline, blockers)
+    larger = find_larger_budget(ctx, pool, found, held)
+    return _Outlook(end, f"mostly because of {found.cause}{without}", deadline, blockers, larger)
 
 
 def _list_karpenters_blockers(
@@ -290,7 +299,7 @@ def _describe_repair(node: Node | None) -> str:
     return f"{REVERT}; otherwise {remedy}"
 
 
-def _find_own_holds(ctx: DisruptionContext, _pool: NodePool) -> dict[str, list[Hold]]:
+def _find_own_holds(ctx: DisruptionContext, pool: NodePool) -> dict[str, list[Hold]]:
     """Return what keeps unmoor from replacing each drifted node, by name, the widest first."""
     held = defaultdict[str, list[Hold]](list)
     for found in list_node_holds(ctx, Method.DRIFT):
@@ -304,7 +313,21 @@ def _find_own_holds(ctx: DisruptionContext, _pool: NodePool) -> dict[str, list[H
         known = {Reason.AWAITING_NEXT_COMMAND, *(hold.reason for hold in own)}
         if verdict.is_blocking and verdict.subject.kind == "Node" and verdict.reason not in known:
             own.append(to_hold(ctx, verdict))
+    if lasting := _find_blocked_earlier_pool(ctx, pool):
+        return {n: [lasting if h.reason is lasting.reason else h for h in held[n]] for n in held}
     return held
+
+
+def _find_blocked_earlier_pool(ctx: DisruptionContext, pool: NodePool) -> Hold | None:
+    """Return the wait for an earlier pool as one that may last, if that pool is blocked."""
+    hold = rollout_order.find_hold(ctx, pool)
+    if hold is None or hold.reason is not Reason.ROLLOUT_ORDER or "until" in hold.evidence:
+        return None
+    earlier = ctx.view.node_pool(str(hold.evidence[rollout_order.POOL]))
+    if earlier is None or not get_status(ctx.view, ctx.moment, earlier).is_blocked:
+        return None
+    remedy = f"unblock that pool; see unmoor rollout status {earlier.display_ref}"
+    return replace(hold, remedy=remedy, ends=Ends.WITH_CAUSE)
 
 
 def _find_karpenters_holds(ctx: DisruptionContext, pool: NodePool) -> dict[str, list[Hold]]:

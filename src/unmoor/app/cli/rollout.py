@@ -34,6 +34,7 @@ lazy from unmoor.snapshot.types import ClusterSnapshot, Inventory
 
 EXIT_HALTED = 3
 EXIT_TIMEOUT = 4
+EXIT_BLOCKED = 5
 
 
 @click.group(epilog=EXIT_CODES)
@@ -51,8 +52,11 @@ def rollout() -> None:
         "unmoor rollout status nodepool/default -o json",
         "unmoor rollout status nodepool/default --wait --timeout 6h",
         "unmoor rollout status nodepool/default --wait --image ami-0abc",
+        "unmoor rollout status nodepool/system nodepool/apps --wait --fail-if-blocked",
     ),
-    more_exit_codes=f"With --wait: {EXIT_HALTED} halted, {EXIT_TIMEOUT} timed out.",
+    more_exit_codes=(
+        f"With --wait: {EXIT_HALTED} halted, {EXIT_TIMEOUT} timed out, {EXIT_BLOCKED} blocked."
+    ),
 )
 @click.argument("pools", nargs=-1, metavar="[nodepool/NAME]...")
 @click.option(
@@ -68,6 +72,11 @@ def rollout() -> None:
     help="Stop waiting after this long. The rollout goes on. The default, like 0, is no limit.",
 )
 @click.option(
+    "--fail-if-blocked",
+    is_flag=True,
+    help="Stop waiting as soon as only blocked nodes remain in the pools.",
+)
+@click.option(
     "--image",
     metavar="ID",
     help=(
@@ -80,25 +89,28 @@ def rollout() -> None:
 def status(
     pools: tuple[str, ...],
     *,
-    wait: bool,
     timeout_s: float | None,
     image: str | None,
     source: SourceOptions,
     output: str,
+    **flags: bool,
 ) -> None:
     """Show which nodes are done, running, waiting and blocked, and when the rollout should end.
 
     Without a pool, it covers all of them, including those that Karpenter still disrupts. It only
     reads. Without --wait, it exits with 0 whatever the state of the rollout.
     """
+    wait, fail_if_blocked = flags["wait"], flags["fail_if_blocked"]
     if wait and (source.paths or source.sample):
         raise click.UsageError("--wait needs a live cluster, since a dump does not change")
-    if timeout_s is not None and not wait:
-        raise click.UsageError("--timeout needs --wait")
+    if (timeout_s is not None or fail_if_blocked) and not wait:
+        raise click.UsageError(
+            f"{'--fail-if-blocked' if fail_if_blocked else '--timeout'} needs --wait"
+        )
     # An unset variable in a pipeline must not turn the check off.
     if image is not None and not (image.strip() and pools):
         raise click.UsageError("--image needs the ID of an image, and nodepool/NAME")
-    request = rollouts.StatusRequest(_parse_names(pools), (image or "").strip())
+    request = rollouts.StatusRequest(_parse_names(pools), (image or "").strip(), fail_if_blocked)
     if wait:
         snapshot, report = asyncio.run(_wait(source, read_prices(source), request, timeout_s))
     else:
@@ -115,8 +127,9 @@ def status(
     )
     reports.print_report(replace(snapshot, notes=notes), output, report, lines)
     if wait and report.state is not RolloutState.COMPLETE:
-        terminal.echo(f"unmoor: {_describe_ending(report)}", err=True)
-        raise click.exceptions.Exit(EXIT_TIMEOUT if report.timed_out else EXIT_HALTED)
+        code, message = _describe_ending(report)
+        terminal.echo(f"unmoor: {message}", err=True)
+        raise click.exceptions.Exit(code)
 
 
 @rollout.command(
@@ -137,8 +150,9 @@ def resume(
 ) -> None:
     """End the halt of a rollout, which then starts again with a new canary.
 
-    Use it if the cause was not the template, since a fixed template ends the halt by itself. A pool
-    that is not halted stays as it is. To end a pause, use `unmoor resume`.
+    Use it if the cause was not the template, since a fixed template ends the halt by itself. It
+    also frees a pool from the halts of others that change to the same image. Any other pool stays
+    as it is. To end a pause, use `unmoor resume`.
     """
     if bool(pools) == all_pools:
         raise click.UsageError("specify either nodepool/NAME or --all")
@@ -155,14 +169,16 @@ def _parse_names(pools: Sequence[str]) -> list[str]:
     return [parse_pool_name(value, ("nodepool", "provisioner")) for value in pools]
 
 
-def _describe_ending(report: RolloutReport) -> str:
+def _describe_ending(report: RolloutReport) -> tuple[int, str]:
+    if report.state is RolloutState.HALTED:
+        return EXIT_HALTED, "a rollout is halted"
     if not report.timed_out:
-        return "a rollout is halted"
+        return EXIT_BLOCKED, "only blocked nodes remain"
     if any(pool.lacks_controller for pool in report.pools):
-        return "timed out; no controller was found to continue the rollout"
+        return EXIT_TIMEOUT, "timed out; no controller was found to continue the rollout"
     if any(pool.is_blocked for pool in report.pools):
-        return "timed out; a rollout is blocked"
-    return "timed out; the rollout continues"
+        return EXIT_TIMEOUT, "timed out; a rollout is blocked"
+    return EXIT_TIMEOUT, "timed out; the rollout continues"
 
 
 async def _add_live_facts(source: SourceOptions, snapshot: ClusterSnapshot) -> ClusterSnapshot:
@@ -217,6 +233,4 @@ def _format_result(result: ResumeResult, *, dry_run: bool) -> str:
     if result.result == "unchanged":
         return f"The rollout of {result.object} is not halted, so nothing was changed."
     resumed = "would be resumed" if dry_run else "is resumed"
-    return (
-        f"The rollout of {result.object} {resumed} with a new canary. The halt was: {result.halt}."
-    )
+    return f"The rollout of {result.object} {resumed}. The halt was: {result.halt}."

@@ -4,8 +4,8 @@ The ConfigMap ``kube-system/unmoor-sim-cloud`` lists them under ``images``, ``su
 ``securityGroups``, one per line: the id, then ``key=value`` pairs. These are tags, except ``name``,
 ``family``, ``version``, ``ssmParameter`` and ``arch`` of an image, ``zone`` and ``zoneID`` of a
 subnet, and ``name`` of a group. Later images are newer. An empty list gets defaults that match
-every tag selector: a subnet per zone, one group, and an image per family and version. Every role
-exists and has an instance profile of the same name.
+every tag selector: a subnet per zone, one group, an image per family and version, and any image
+that is pinned by its ID. Every role exists and has an instance profile of the same name.
 
 For example, ``kubectl create configmap -n kube-system unmoor-sim-cloud
 --from-literal=unavailable='m5.* us-east-1a spot'`` takes that capacity away. A line such as ``ami-2
@@ -95,7 +95,10 @@ def _select_images(data: Mapping[str, str], selectors: SelectorTerms) -> Iterabl
     default = AccountResource(
         f"ami-{'-'.join(alias.values()).lower()}", alias, matches_any_tag=True
     )
-    for image in reversed(_parse_resources(data, IMAGES) or [default]):
+    pinned = (term[key] for term in selectors.image_terms for key in term if key in ID_FILTERS)
+    ids = dict.fromkeys(image_id.strip() for text in pinned for image_id in text.split(","))
+    defaults = [default, *(AccountResource(i) for i in ids if i and i != default.id)]
+    for image in reversed(_parse_resources(data, IMAGES) or defaults):
         if (
             image.matches(selectors.image_terms)
             if selectors.images

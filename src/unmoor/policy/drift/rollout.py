@@ -237,6 +237,14 @@ def find_halt(view: View, pool: NodePool, moment: Moment) -> Halt | None:
     return Halt(failed.name, health, cause, retry_advice)
 
 
+def find_unresolved_failure(view: View, pool: NodePool, moment: Moment) -> Disruption | None:
+    """Return the command that halts the rollout, or that did until a retry which has not passed."""
+    if not (failures := _list_failures(_list_current(view, pool), pool)):
+        return None
+    is_retrying = _is_rolling_out(view, pool) and not build_judge(view, pool, moment).is_proven
+    return failures[0] if is_retrying or find_halt(view, pool, moment) else None
+
+
 def passes_halt(method: Method, candidate: Candidate) -> bool:
     """Return whether the node is repaired during a halt, because it has the new template already.
 

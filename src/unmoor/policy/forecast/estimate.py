@@ -6,6 +6,7 @@ replacement succeeds.
 
 The table of holds says what keeps the nodes now. A hold with a known end delays them, and one that
 may last stops the pool or leaves its node out. A round takes as long as a command in a plan.
+A pool with ``unmoor.dev/rollout-after`` starts once the earlier pools have ended and baked.
 
 In a pool with a deadline, the order of the nodes and the length of a round are those of the
 controller's ``deadline_schedule``. The rounds ignore the protections that give way to the deadline,
@@ -30,7 +31,7 @@ from unmoor.model.state.snapshot import View
 from unmoor.policy.budgets import budgets
 from unmoor.policy.context.context import DisruptionContext
 from unmoor.policy.drain import max_wait, rollout_deadline
-from unmoor.policy.drift import rollout
+from unmoor.policy.drift import order, rollout
 from unmoor.policy.forecast.node_holds import gives_way, index_holds, list_node_holds, may_last
 from unmoor.policy.holds import deadline_schedule
 from unmoor.policy.holds.budget_accounting import get_budget_counts
@@ -66,6 +67,8 @@ class Control(StrEnum):
     WINDOWS = "windows"
     POD_WINDOWS = "pod-windows"
     TOPOLOGY_KEY = "topology-key"
+    ORDER = "order"
+    """Waiting for the rollouts of earlier pools."""
     HALT = "halt"
     DEADLINE = "deadline"
     """Waiting for protections that give way only as the deadline nears."""
@@ -80,6 +83,7 @@ _CONTROLS = {
     Reason.PACE: Control.PACE,
     Reason.ROLLOUT_WAITING: Control.CANARY,
     Reason.ROLLOUT_HALTED: Control.HALT,
+    Reason.ROLLOUT_ORDER: Control.ORDER,
 }
 """The holds that the rounds also meet later. Any other counts as ``Control.BLOCKED``."""
 
@@ -195,14 +199,16 @@ def estimate_rounds(
     if measured_s is None and assumed:
         measured_s, basis = assumed
     by_pool = defaultdict[str, list[Candidate]](list)
-    groups = defaultdict[object, list[_Backlog]](list)
+    groups = defaultdict[tuple[int, object], list[_Backlog]](list)
     for candidate in due:
         by_pool[candidate.node_pool.name].append(candidate)
     for name, members in by_pool.items():
         backlog = _read_backlog(ctx, members, reason, measured_s, held or {})
-        groups[backlog.timing.topology_key or (name,)].append(backlog)
+        rank = order.get_rank(ctx.view, backlog.pool) if reason == budgets.DRIFTED else 0
+        groups[rank, backlog.timing.topology_key or (name,)].append(backlog)
     estimates: dict[str, RolloutEstimate] = {}
-    for group in groups.values():
+    for (rank, _), unordered in sorted(groups.items(), key=lambda item: item[0][0]):
+        group = [_wait_for_earlier(ctx, b, estimates) for b in unordered] if rank else unordered
         assigned = _assign(ctx, group)
         for backlog in group:
             name = backlog.pool.name
@@ -246,11 +252,11 @@ def _read_backlog(
     view, now, pool = ctx.view, ctx.moment.wall, members[0].node_pool
     limits = read_limits(view, pool, max(get_budget_counts(ctx, pool.name)[0], 1), reason)
     interval_s, bake_s = limits.interval_s, view.settings.drift_bake_time_s
-    order = deadline_schedule.get_times(view, ctx.moment) if reason == budgets.DRIFTED else {}
-    members = sorted(members, key=lambda member: order.get(member.node.name, MAX_TIME))
+    times = deadline_schedule.get_times(view, ctx.moment) if reason == budgets.DRIFTED else {}
+    members = sorted(members, key=lambda member: times.get(member.node.name, MAX_TIME))
 
     def estimate_s(at_once: int) -> float:
-        if members[0].node.name in order:
+        if members[0].node.name in times:
             return deadline_schedule.estimate_round_s(view, pool.name, ctx.moment, at_once)
         return estimate_round_s(view, ctx.moment, members, at_once, measured_s)
 
@@ -267,6 +273,7 @@ def _read_backlog(
         busy_until = max(round_s - (now - since).total_seconds(), round_s / 4)
 
     ends = {Control.CANARY: busy_until + bake_s, Control.PACE: busy_until + interval_s}
+    ends[Control.ORDER] = bake_s / 2  # An earlier pool with nodes left adds its own estimate.
     shared = (h for m in waiting for h in held.get(m.node.name, ()) if h.scope is not Scope.NODE)
     holds = [*_list_waits({hold.full_cause: hold for hold in shared}.values(), now, ends)]
     held_until = max([busy_until, *(wait.until for wait in holds)])
@@ -282,6 +289,25 @@ def _read_backlog(
     protected_until = max(_list_protected_ends(ctx, waiting, held, round_s), default=0.0)
     longest = next(iter(queues), None)
     return _Backlog(pool, limits, timing, nodes, busy_until, holds, longest, protected_until)
+
+
+def _wait_for_earlier(
+    ctx: DisruptionContext, backlog: _Backlog, estimates: Mapping[str, RolloutEstimate]
+) -> _Backlog:
+    """Delay a pool until the pools before it have baked, which have their estimates by now."""
+    view, waits = ctx.view, [*backlog.holds]
+    is_held = any(wait.control is Control.ORDER for wait in waits)
+    for other in order.list_earlier(view, backlog.pool):
+        state = ctx.rollouts.get(other.name)
+        if found := estimates.get(other.name):
+            end_s = max(turn.end_s if turn else inf for turn in found.turns.values())
+            waits.append(_Wait(end_s + view.settings.drift_bake_time_s, Control.ORDER))
+        elif is_held and state and state.stage is rollout.Stage.CANARY:
+            waits.append(
+                _Wait(inf, Control.ORDER)
+            )  # All nodes that could be its canary are blocked.
+    held_until = max([backlog.timing.held_until, *(wait.until for wait in waits)])
+    return backlog._replace(holds=waits, timing=backlog.timing._replace(held_until=held_until))
 
 
 def _list_protected_ends(
@@ -362,8 +388,8 @@ def _assign(ctx: DisruptionContext, group: Sequence[_Backlog]) -> list[Round]:
             domain = domains.get_domain(backlog.pool, node)
             value = domain.value if domain else ""
             requests.append(Request(node.name, hold.until, MAX_LENGTH_S, value, calendars[texts]))
-    order = dict.fromkeys([*(d.value for d in current.values()), *(r.domain for r in requests)])
-    ranks = {value: rank for rank, value in enumerate(order)}
+    values = dict.fromkeys([*(d.value for d in current.values()), *(r.domain for r in requests)])
+    ranks = {value: rank for rank, value in enumerate(values)}
     requests.sort(key=lambda request: ranks[request.domain])
     return assign_earliest(requests, ClusterLimits(inf, inf), current)
 
@@ -452,6 +478,7 @@ def _summarize(
         Control.WINDOWS: "its maintenance windows",
         Control.POD_WINDOWS: "the windows of its pods",
         Control.TOPOLOGY_KEY: f"draining one {timing.topology_key} at a time",
+        Control.ORDER: f"the pools that roll before it ({', '.join(order.read(backlog.pool))})",
         Control.HALT: "its halt",
         Control.DEADLINE: "protections that give way only as its deadline nears",
         Control.BLOCKED: f"a hold ({hold})",

@@ -33,6 +33,7 @@ _ENDS_OUTSIDE_TABLE = {
     Reason.NOT_INITIALIZED: Ends.SOON,
     Reason.OTHER_DOMAIN: Ends.SOON,
     Reason.ROLLOUT_WAITING: Ends.SOON,
+    Reason.ROLLOUT_ORDER: Ends.SOON,
     Reason.COMMAND_RUNNING: Ends.SOON,
     Reason.TTL_NOT_EXPIRED: Ends.AT_TIME,
     Reason.FAULT_RECENT: Ends.AT_TIME,

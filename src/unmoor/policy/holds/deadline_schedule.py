@@ -8,7 +8,8 @@ round that ends early leaves the next one's pods their time.
 A round has ``MARGIN`` times its estimated length, and the grace periods that it waits for. The next
 round waits until the moved pods are back, while the deadline only needs the nodes to be gone. Pools
 share one sequence of rounds if they have a topology key in common, or a limit of the cluster keeps
-them from going at once.
+them from going at once. The rounds of a pool end and bake before those of the pools that roll after
+it, unless their deadline is earlier than its own: one pool's deadline never shortens another's.
 """
 
 from collections import defaultdict
@@ -31,7 +32,7 @@ from unmoor.policy import pods
 from unmoor.policy.budgets import budgets
 from unmoor.policy.drain import rollout_deadline
 from unmoor.policy.drain.forced_drain import MAX_GRACE_SHARE
-from unmoor.policy.drift import rollout
+from unmoor.policy.drift import order, rollout
 from unmoor.policy.expiration.expiry_schedule import list_gangs
 from unmoor.policy.holds import deadline_overrides
 from unmoor.policy.jobs.running_work import RunningWork
@@ -64,8 +65,8 @@ def get_times(view: View, moment: Moment) -> Mapping[str, datetime]:
     with_deadline = (pool for pool in view.sorted(NODE_POOLS) if rollout_deadline.read(pool))
     backlogs = [b for pool in with_deadline if (b := _Backlog(view, pool, moment)).nodes]
     starts: dict[str, float] = {}
-    for group in _group(view, backlogs):
-        starts |= _find_starts(group)
+    for group in sorted(_group(view, backlogs), key=lambda g: -max(b.rank for b in g)):
+        starts |= _find_starts(group, backlogs)
     now = moment.wall
     return {
         name: now if start < now.timestamp() + 1 else datetime.fromtimestamp(int(start), UTC)
@@ -123,6 +124,10 @@ class _Backlog:
 
     def __init__(self, view: View, pool: NodePool, moment: Moment) -> None:
         self.view, self.pool, self.moment = view, pool, moment
+        self.earlier = {other.name for other in order.list_earlier(view, pool)}
+        self.rank = len(self.earlier)
+        self.first_start = inf
+        """The start of the earliest round that ``_find_starts`` has placed so far."""
         self._work = RunningWork(view, moment)
         claims = view.present_node_claims(pool.name)
         found = (n for c in claims for n in view.nodes_by_provider_id(c.provider_id))
@@ -229,18 +234,17 @@ def _group(view: View, backlogs: Sequence[_Backlog]) -> list[list[_Backlog]]:
     return [*groups.values()]
 
 
-def _find_starts(group: Sequence[_Backlog]) -> dict[str, float]:
+def _find_starts(group: Sequence[_Backlog], backlogs: Sequence[_Backlog]) -> dict[str, float]:
     """Return the start of each node's round. It is minus infinity if none is early enough."""
     queue, starts, end = _sort_by_turn(group), dict[str, float](), inf
     blocked = [(backlog, node) for backlog, node in queue if node.turn is _Turn.BLOCKED]
     canaries = {backlog: node.name for backlog, node in blocked[::-1] if backlog.needs_canary}
-    next_starts: dict[_Backlog, float] = {}
     while queue:
         backlog, last = queue.pop()
         interval_s = backlog.limits.interval_s
         is_canary = canaries.get(backlog) == last.name
         gap_s = max(interval_s, backlog.view.settings.drift_bake_time_s if is_canary else 0.0)
-        end = min(end, next_starts.get(backlog, inf) - gap_s)
+        end = min(end, backlog.first_start - gap_s, _get_end_for_later(backlog, last, backlogs))
         members, (start, at_once) = [last], backlog.find_last_start([last], end)
         while queue and len(members) < at_once and not is_canary:
             owner, node = queue[-1]
@@ -248,11 +252,18 @@ def _find_starts(group: Sequence[_Backlog]) -> dict[str, float]:
             if is_apart or node.name == canaries.get(backlog) or node.deadline < start - interval_s:
                 break
             members.append(queue.pop()[1])
-        end = next_starts[backlog] = backlog.find_last_start(members, end)[0]
+        end = backlog.first_start = backlog.find_last_start(members, end)[0]
         # A free node that goes at once must leave the blocked ones of its round a whole interval.
         is_mixed = {node.turn for node in members} >= {_Turn.FREE, _Turn.BLOCKED}
         starts |= {node.name: end - (interval_s if is_mixed else 0.0) for node in members}
     return starts
+
+
+def _get_end_for_later(backlog: _Backlog, node: _DueNode, backlogs: Sequence[_Backlog]) -> float:
+    """Return when the node's round must end, so that the pools after it can start in time."""
+    later = (other for other in backlogs if backlog.pool.name in other.earlier)
+    starts = (b.first_start for b in later if node.deadline < b.nodes[0].deadline + TOGETHER_S)
+    return min(starts, default=inf) - backlog.view.settings.drift_bake_time_s
 
 
 def _sort_by_turn(group: Sequence[_Backlog]) -> list[tuple[_Backlog, _DueNode]]:
@@ -260,7 +271,14 @@ def _sort_by_turn(group: Sequence[_Backlog]) -> list[tuple[_Backlog, _DueNode]]:
     common = dict(_list_common_deadlines([node for _, node in ordered]))
     return sorted(
         ordered,
-        key=lambda p: (common[p[1].name], p[1].turn, p[1].domain, p[0].pool.name, p[1].name),
+        key=lambda p: (
+            common[p[1].name],
+            p[0].rank,
+            p[1].turn,
+            p[1].domain,
+            p[0].pool.name,
+            p[1].name,
+        ),
     )
 
 

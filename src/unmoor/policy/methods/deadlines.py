@@ -17,7 +17,7 @@ from unmoor.model.state.snapshot import View
 from unmoor.policy.context.context import DisruptionContext
 from unmoor.policy.drain import max_wait, rollout_deadline
 from unmoor.policy.drift import rollout
-from unmoor.policy.holds import deadline_ends, deadline_schedule, workload_waits
+from unmoor.policy.holds import deadline_ends, deadline_schedule, rollout_order, workload_waits
 from unmoor.policy.methods import registry as methods_registry
 from unmoor.policy.methods import waiting
 from unmoor.policy.modes import observe_mode, pause
@@ -121,7 +121,8 @@ def _may_drift_act(ctx: DisruptionContext, node: Node) -> bool:
     if pool is None or view.settings.drift_enabled is False or view.settings.apply_only:
         return False
     is_observed = observe_mode.get_observe_reason(view, Method.DRIFT, pool)
-    return not (is_observed or rollout.find_halt(view, pool, ctx.moment))
+    waits = not node.disruption and rollout_order.find_hold(ctx, pool)
+    return not (is_observed or waits or rollout.find_halt(view, pool, ctx.moment))
 
 
 def _is_paused(ctx: DisruptionContext, node: Node) -> bool:

@@ -12,8 +12,9 @@ from unmoor.policy.context.context import DisruptionContext
 from unmoor.policy.cost.removal import Removal
 from unmoor.policy.drift.rollout import passes_wait
 from unmoor.policy.health.pool_breaker import PoolBackoff
+from unmoor.policy.holds import rollout_order
 from unmoor.policy.types import RemovalRejection
-from unmoor.policy.verdict import Method, Reason
+from unmoor.policy.verdict import EVENTUAL_METHODS, Method, Reason
 
 
 def check_launch_backoff(ctx: DisruptionContext, removal: Removal) -> RemovalRejection | None:
@@ -58,6 +59,7 @@ def check_backoff(
 ) -> RemovalRejection | None:
     return (
         _check_rollouts(ctx, removal, method)
+        or _check_other_pools(ctx, removal, method)
         or check_launch_backoff(ctx, removal)
         or check_validation_backoff(ctx, removal, method)
     )
@@ -78,11 +80,30 @@ def _check_rollouts(
     }
     if not held:
         return None
+    pools = _list_target_pools(ctx, removal)
+    return next((rejection for name, rejection in held.items() if name in pools), None)
+
+
+def _check_other_pools(
+    ctx: DisruptionContext, removal: Removal, method: Method
+) -> RemovalRejection | None:
+    """Reject a saving that moves pods to the new template of a pool whose drift waits for others.
+
+    The drift of an earlier pool may move pods there, or the two could wait for each other.
+    """
+    if method in EVENTUAL_METHODS:
+        return None
+    pools = filter(None, map(ctx.view.node_pool, sorted(_list_target_pools(ctx, removal))))
+    hold = next(filter(None, (rollout_order.find_hold(ctx, pool) for pool in pools)), None)
+    return hold and RemovalRejection.from_message(hold.reason, hold.parts, hold.evidence)
+
+
+def _list_target_pools(ctx: DisruptionContext, removal: Removal) -> set[str]:
+    """Return the pools to whose current template the removal moves pods."""
     nodes = filter(None, map(ctx.view.node, removal.plan.placements.values()))
     claims = filter(None, map(ctx.view.node_claim_for_node, nodes))
     pools = {claim.node_pool_name for claim in claims if not claim.has(CLAIM_DRIFTED)}
-    pools |= {node_claim.node_pool for node_claim in removal.plan.node_claims}
-    return next((rejection for name, rejection in held.items() if name in pools), None)
+    return pools | {node_claim.node_pool for node_claim in removal.plan.node_claims}
 
 
 def check_validation_backoff(

@@ -40,7 +40,7 @@ from unmoor.policy.consolidation.target import Target
 from unmoor.policy.context.context import DisruptionContext
 from unmoor.policy.drain import do_not_disrupt, max_wait
 from unmoor.policy.drift import rollout
-from unmoor.policy.holds import circuit_breakers
+from unmoor.policy.holds import circuit_breakers, rollout_order
 from unmoor.policy.methods import registry as methods_registry
 from unmoor.policy.methods.registry import MethodSpec
 from unmoor.policy.modes import observe_mode, ownership, pause
@@ -313,6 +313,7 @@ def _find_leaving(
                 observe_mode.get_observe_reason(ctx.view, spec.method, pool)
                 or allowed_times.get_next_allowed_time(pool, reason, 1, 0, ctx.moment.wall) is None
                 or rollout.find_halt(ctx.view, pool, ctx.moment)
+                or (spec.method is Method.DRIFT and rollout_order.find_hold(ctx, pool))
             )
         if is_active[pool.name, reason]:
             yield candidate.node.name

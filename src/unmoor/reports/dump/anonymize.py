@@ -500,7 +500,7 @@ class Anonymizer:
             return self._provider_id(value)
         if key in _VERBATIM_ANNOTATIONS or (key != names.MANAGED_BY and _is_non_identifying(value)):
             return value
-        return ",".join(map(self.anonymize_name, value.split(",")))
+        return ",".join(self.anonymize_name(part.strip()) for part in value.split(","))
 
     def _settings(self, data: JSON) -> JSON:
         identifying: dict[str, Callable[[str], str]] = {

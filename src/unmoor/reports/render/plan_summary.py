@@ -412,6 +412,8 @@ def _describe_estimate(estimate: PlanRollout) -> str:
         left_out = pluralize(estimate.blocked_nodes, "blocked node")
         nodes = f"{pluralize(estimate.nodes, 'node')}, without {left_out}"
     text = f"The whole rollout of {estimate.pool} ({nodes}) {estimate.message}."
+    if larger := estimate.larger_budget:
+        text += f" {larger.message[0].upper()}{larger.message[1:]}."
     if deadline := estimate.deadline:
         text += f" Its deadline, {rfc3339(deadline.at)}, {describe_forecast(deadline)}."
     return text

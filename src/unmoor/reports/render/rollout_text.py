@@ -81,6 +81,7 @@ def _format_pool(pool: PoolRollout, now: datetime) -> Iterator[str]:
         ("Replaced by", "Karpenter, since the pool is not adopted" if is_karpenters else ""),
         ("Domain", pool.current_domain and f"{pool.topology_key}={pool.current_domain}"),
         ("End", ", ".join(filter(None, (end and f"about {end}", pool.estimate)))),
+        ("Faster", pool.larger_budget.message if pool.larger_budget else ""),
         *_list_deadline_facts(pool, now),
         *(("Waits for", message) for message in waits_for if message != pool.cause),
     ]

@@ -121,9 +121,9 @@ def _find_differences(view: View, claim: NodeClaim, pool: NodePool) -> Iterator[
     if not (is_karpenters or is_drift_enabled(view.settings, claim)):
         return
     node_class = get_node_class(view, pool)
-    if _has_other_hash(claim, pool, names.KARPENTER_POOL_HASH):
+    if has_other_hash(claim, pool, names.KARPENTER_POOL_HASH):
         yield f"it was launched from an earlier template of {pool.display_ref}"
-    if node_class and _has_other_hash(claim, node_class, names.KARPENTER_CLASS_HASH):
+    if node_class and has_other_hash(claim, node_class, names.KARPENTER_CLASS_HASH):
         yield f"it was launched from an earlier spec of {node_class.subject}"
     if not claim.is_launched:  # It lacks the labels that the requirements name.
         return
@@ -139,7 +139,7 @@ def _find_differences(view: View, claim: NodeClaim, pool: NodePool) -> Iterator[
     yield from (difference.description for difference in differences)
 
 
-def _has_other_hash(claim: NodeClaim, source: Object, key: str) -> bool:
+def has_other_hash(claim: NodeClaim, source: Object, key: str) -> bool:
     """Karpenter compares two hashes only if both exist and have the same version."""
     (old, old_version), (new, new_version) = (
         (obj.metadata.annotations.get(key), obj.metadata.annotations.get(f"{key}-version"))
