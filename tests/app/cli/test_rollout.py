@@ -111,6 +111,25 @@ async def test_a_timeout_exits_with_4(cluster):
     assert (code, report["state"], report["timedOut"]) == (4, "pending", True)
 
 
+@pytest.mark.slow
+async def test_a_blocked_pool_exits_with_5_on_request(cluster):
+    node, claim, _ = busy_node("old", "Drifted", annotations={names.DO_NOT_DISRUPT: "true"})
+    for resource, item in ((kinds.NODES, node), (kinds.NODE_CLAIMS, claim)):
+        ref = resource.ref(item["metadata"]["name"])
+        meta = {key: item["metadata"].get(key, {}) for key in ("name", "labels", "annotations")}
+        spec = (
+            cluster.server.get(POOL)["spec"]["template"]["spec"] if item is claim else node["spec"]
+        )
+        cluster.server.create(ref, {"metadata": meta, "spec": spec})
+        cluster.server.patch(ref, {"status": item["status"]}, subresource="status")
+    cluster.forbidden.add(("list", "Lease"))
+
+    result = await cluster.run("rollout", "status", "--wait", "--fail-if-blocked", "--timeout=1m")
+
+    assert (result.exit_code, "only blocked nodes remain" in result.stderr) == (5, True)
+    assert (await cluster.run("rollout", "status", "--fail-if-blocked")).exit_code == 2
+
+
 async def test_a_halt_exits_with_3_until_it_is_resumed(cluster):
     await halt(cluster)
     code, report = await read_json(cluster, "status", "nodepool/main", "--wait")

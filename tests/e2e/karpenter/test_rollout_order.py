@@ -55,7 +55,7 @@ def list_reasons(beside, pool):
 
 
 @pytest.mark.parametrize("is_ordered", [True, False], ids=["ordered", "unordered"])
-def test_a_bad_node_class_costs_only_canaries(karpenter, beside, is_ordered):
+def test_a_bad_node_class_costs_only_canaries(beside, is_ordered):
     """Without an order, it is good for the last pool, which only the shared halt can stop."""
     prefix = "ordered" if is_ordered else "unordered"
     pools = [f"{prefix}-{name}" for name in ("system", "apps", "data")]

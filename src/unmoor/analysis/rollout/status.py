@@ -133,7 +133,7 @@ def get_status(
         remedy=failure.remedy if failure else "",
         deadline=deadline,
         blockers=blockers,
-        larger_budget=end and larger_budget,
+        larger_budget=larger_budget if end else None,
     )
 
 

@@ -13,6 +13,7 @@ from unmoor.model.karpenter.drift_fields import DriftReason
 from unmoor.model.karpenter.node_claim import CLAIM_DRIFTED, NodeClaim
 from unmoor.model.karpenter.node_pool import NodePool
 from unmoor.model.kinds import NODE_POOLS
+from unmoor.model.memo import by_identity, memoize
 from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
 from unmoor.policy.drift import rollout, unready
@@ -57,15 +58,16 @@ def _list_sharing(view: View, pool: NodePool) -> Iterator[NodePool]:
         return
     changes = _list_changes(view, pool)
     for other in pools if changes else ():
-        is_rolling = other.name != pool.name and rollout.list_history(view, other)
-        if is_rolling and not mode.check_disruption(view, other):
-            yield from [other] if changes & _list_changes(view, other) else ()
+        is_shared = other.name != pool.name and changes & _list_changes(view, other)
+        if is_shared and not mode.check_disruption(view, other):
+            yield other
 
 
 def _list_drifted(view: View, pool: NodePool) -> list[NodeClaim]:
     return [claim for claim in view.present_node_claims(pool.name) if claim.has(CLAIM_DRIFTED)]
 
 
+@memoize(key=by_identity)
 def _list_changes(view: View, pool: NodePool) -> set[str]:
     """Return the images and the node class that are new to the pool.
 

@@ -19,7 +19,7 @@ from unmoor.policy.context.context import DisruptionContext
 from unmoor.policy.drift import order, rollout, shared_halt
 from unmoor.policy.holds import deadline_ends
 from unmoor.policy.holds.types import HoldContext, Rule
-from unmoor.policy.verdict import Ends, Hold, Method, Reason, Scope, describe_until
+from unmoor.policy.verdict import Ends, Evidence, Hold, Method, Reason, Scope, describe_until
 
 # The table imports this module, whose check runs the table for the nodes of other pools.
 lazy from unmoor.policy.holds import find, table
@@ -71,7 +71,7 @@ def _describe_order(pool: NodePool, other: NodePool) -> str:
 
 
 def _build_halt(other: NodePool, cause: str, remedy: str) -> Hold:
-    evidence = {POOL: other.name}
+    evidence: Evidence = {POOL: other.name}
     return Hold(
         Reason.OTHER_POOL_HALTED, cause, remedy, Ends.WITH_CAUSE, None, evidence, has_event=False
     )
@@ -138,7 +138,7 @@ def check_shared_halt(ctx: HoldContext, pool: NodePool, _reason: str = "") -> It
             f"the rollout of {pool.display_name} waits until the canary of {testing.display_name} "
             "is ready, which tests the same image or node class"
         )
-        evidence = {POOL: testing.name}
+        evidence: Evidence = {POOL: testing.name}
         yield Hold(
             Reason.ROLLOUT_WAITING, cause, "wait", Ends.SOON, None, evidence, has_event=False
         )

@@ -94,8 +94,10 @@ def _check_other_pools(
     if method in EVENTUAL_METHODS:
         return None
     pools = filter(None, map(ctx.view.node_pool, sorted(_list_target_pools(ctx, removal))))
-    hold = next(filter(None, (rollout_order.find_hold(ctx, pool) for pool in pools)), None)
-    return hold and RemovalRejection.from_message(hold.reason, hold.parts, hold.evidence)
+    for hold in filter(None, (rollout_order.find_hold(ctx, pool) for pool in pools)):
+        evidence = {key: str(value) for key, value in hold.evidence.items()}
+        return RemovalRejection.from_message(hold.reason, hold.parts, evidence)
+    return None
 
 
 def _list_target_pools(ctx: DisruptionContext, removal: Removal) -> set[str]:
