@@ -57,7 +57,7 @@ def _list_sharing(view: View, pool: NodePool) -> Iterator[NodePool]:
     if len(pools) == 1 or not _list_drifted(view, pool):
         return
     changes = _list_changes(view, pool)
-    for other in pools if changes else ():
+    for other in pools:
         is_shared = other.name != pool.name and changes & _list_changes(view, other)
         if is_shared and not mode.check_disruption(view, other):
             yield other
