@@ -5,6 +5,7 @@ metadata:
   name: default
 spec:
   role: node
+  amiFamily: AL2023 # needed once an image is pinned by its ID
   amiSelectorTerms:
     - alias: al2023@latest
   subnetSelectorTerms:

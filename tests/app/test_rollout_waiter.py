@@ -20,7 +20,7 @@ EDITED = load_snapshot(rolled_pool(), node_class("ami-1", "ami-2"), *busy_node("
 DOWN = Unreachable("connection refused")
 
 
-def wait(*reads, timeout_s=None, fails_if_blocked=False):
+def wait(*reads, timeout_s=None, **options):
     """Return the report, the number of reads and the progress. The last read is repeated."""
     lines, served = [], []
 
@@ -31,7 +31,7 @@ def wait(*reads, timeout_s=None, fails_if_blocked=False):
         return served[-1]
 
     async def follow():
-        request = rollout.StatusRequest(fails_if_blocked=fails_if_blocked)
+        request = rollout.StatusRequest(**options)
         waiter = rollout.RolloutWaiter(read, VirtualClock(), request, lines.extend)
         return await waiter.wait(timeout_s)
 
@@ -71,6 +71,7 @@ def test_the_wait_can_end_once_only_blocked_nodes_remain_in_all_pools():
 
     assert (report.state, report.timed_out, served) == ("progressing", False, 7)
     assert wait(blocked, timeout_s=60)[0].timed_out
+    assert wait(blocked, timeout_s=60, fails_if_blocked=True, image="ami-2")[0].timed_out
 
 
 def test_the_wait_survives_a_short_outage():

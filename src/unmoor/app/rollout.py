@@ -170,10 +170,16 @@ def _to_pending(found: PoolRollout, message: str) -> PoolRollout:
     return replace(found, state=RolloutState.PENDING, waits_for=(message,))
 
 
-def _is_blocked(report: RolloutReport) -> bool:
+def _is_blocked(snapshot: ClusterSnapshot, report: RolloutReport, image: str) -> bool:
     """A change that has yet to arrive, such as the expected image, may end what blocks a pool."""
-    unfinished = (pool for pool in report.pools if pool.state is not RolloutState.COMPLETE)
-    return all(pool.is_blocked and not pool.waits_for for pool in unfinished)
+    view = snapshot.store
+    unfinished = [found for found in report.pools if found.state is not RolloutState.COMPLETE]
+    pools = filter(None, (view.node_pool(found.name) for found in unfinished))
+    return all(found.is_blocked for found in unfinished) and not any(
+        any(unmarked_drift.find_unread_changes(view, pool))
+        or (image and unmarked_drift.check_image(view, pool, image))
+        for pool in pools
+    )
 
 
 class RolloutWaiter:
@@ -201,7 +207,8 @@ class RolloutWaiter:
         was_blocked = False
         while report.state not in {RolloutState.COMPLETE, RolloutState.HALTED}:
             # The objects of one read are not from one instant, so a second read must agree.
-            is_blocked = self._request.fails_if_blocked and _is_blocked(report)
+            request = self._request
+            is_blocked = request.fails_if_blocked and _is_blocked(snapshot, report, request.image)
             if is_blocked and was_blocked:
                 break
             was_blocked = is_blocked

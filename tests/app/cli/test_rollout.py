@@ -122,7 +122,6 @@ async def test_a_blocked_pool_exits_with_5_on_request(cluster):
         )
         cluster.server.create(ref, {"metadata": meta, "spec": spec})
         cluster.server.patch(ref, {"status": item["status"]}, subresource="status")
-    cluster.forbidden.add(("list", "Lease"))
 
     result = await cluster.run("rollout", "status", "--wait", "--fail-if-blocked", "--timeout=1m")
 
