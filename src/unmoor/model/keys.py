@@ -171,7 +171,9 @@ STATE_KEYS = (
     KeySpec(
         names.ENFORCED_DEADLINE, NODE, "Its pods' protections have given way to this deadline."
     ),
-    KeySpec(names.WAITING_FOR, NODE, "It has the causes of a wait, and how much later each began."),
+    KeySpec(
+        names.WAITING_FOR, NODE, "It records each wait: its cause, its start and its progress."
+    ),
     KeySpec(names.WAITING_SINCE, NODE, "The deadline of a wait was announced at this time."),
     KeySpec(names.STATUS_CHECK_FAILED, NODE, "A status check has been failing since this time."),
     KeySpec(names.MAINTENANCE, NODE, "It has the node's progress in `unmoor drain --exec`."),

@@ -25,8 +25,6 @@ from unmoor.policy.command_series import CommandSeries, Series
 KEPT_FAILURES = 5
 """Failures are also counted as attempts, so this many are kept even if fewer set the delay."""
 DEFAULT_WORKLOAD_COOLDOWN_S = 30 * MINUTE
-SUCCESSOR_MEMORY_S = 4 * HOUR
-"""For this long, a finished command is read for what it has shown about its workloads."""
 MAX_MIN_READY_S = 1 * HOUR
 """A command ends once its pods are Ready. Their ``minReadySeconds`` count for at most this long."""
 REPAIR_VERIFY_PERIOD_S = 1 * HOUR
@@ -173,7 +171,6 @@ def list_rows(view: View) -> Iterator[Row]:
     yield Row("reserved capacity", history.moves, for_s=timing.unschedulable_timeout_s)
     min_ready_s = min(history.get_longest_min_ready_s(), MAX_MIN_READY_S)
     yield Row("queues of the next wave", history.moves, for_s=min_ready_s)
-    yield Row("successors of moved pods", history.moves_in_doubt, for_s=SUCCESSOR_MEMORY_S)
     yield Row("lost replicas, their breaker and their domain", history.unrecovered, for_s=inf)
     yield Row("the evidence that ends those holds", history.moves_after_unrecovered, last=1)
 

@@ -27,7 +27,6 @@ from unmoor.model.kinds import (
     STATEFUL_SETS,
     AnyResource,
 )
-from unmoor.model.moment import MINUTE, add_seconds
 from unmoor.model.state.snapshot import View
 from unmoor.policy.verdict import Method
 
@@ -65,12 +64,6 @@ class CommandSeries:
 
     def moves(self) -> Series:
         return self._where(lambda c: c.all_moved and (c.has_drained or not c.failed_validation))
-
-    def moves_in_doubt(self) -> Series:
-        view = self._view
-        return self._where(
-            lambda c: c.has_drained and any(_is_in_doubt(view, c, o) for o in c.moved)
-        )
 
     def unrecovered(self) -> Series:
         return self._where(partial(_has_left_short, self._view))
@@ -246,19 +239,6 @@ def _may_lack_pods(view: View, owner: MovedOwner) -> bool:
         return False
     replicas = controller.spec.replicas
     return ready < (owner.ready if replicas is None else min(owner.ready, replicas))
-
-
-def _is_in_doubt(view: View, command: Disruption, owner: MovedOwner) -> bool:
-    """Return whether a pod since the move is not ready, or a custom owner has created none."""
-    pods = [p for p in view.pods_owned_by(owner.uid) if not (p.is_deleting or p.is_terminal)]
-    new = [pod for pod in pods if pod.created_at >= command.created_at]
-    if not new:
-        return bool(pods) and owner.kind not in {REPLICA_SETS.kind, STATEFUL_SETS.kind}
-    if not _has_moved_on(command) and command.status.finished_at:
-        # A later pod is from a scale-up. The minute allows for clock skew.
-        last_at = add_seconds(command.status.finished_at, MINUTE)
-        new = [pod for pod in new if pod.created_at <= last_at]
-    return not all(pod.is_ready for pod in new)
 
 
 def _classify_drain(command: Disruption, pool: str) -> Hashable:

@@ -28,6 +28,7 @@ from unmoor.model.state.snapshot import OperatorIdentity
 from unmoor.policy.drain import drainers
 from unmoor.policy.modes import karpenter_lease
 from unmoor.policy.workloads import pod_groups
+from unmoor.runtime import owner_counts
 from unmoor.runtime.cache.informer import ErrorHandler, Informer, InvalidObjectMessage, ignore_error
 from unmoor.runtime.cache.store import Store
 from unmoor.runtime.karpenter_options import KarpenterOptionsReader
@@ -264,6 +265,7 @@ class Operator:
         self.store.subscribe(self._record_renewal)
         if any(reconciler.name == usage_controller.NAME for reconciler in reconcilers):
             self.store.subscribe(self._record_eviction)
+        owner_counts.watch(self.store, ports.clock)
         if self.options.has_webhook and not self.options.is_observing:
             self.store.subscribe(self._record_external_surge)
         if self.options.moves_pods:

@@ -69,7 +69,6 @@ class EvictionWebhook:
         self._store, self._clock = loop.store, loop.clock
         self._outage: _Outage | None = None
         self._store.subscribe(self._forget_ended)
-        self._store.subscribe(self._record_baseline)
         if leader is not None:
             store, now = self._store, self._clock.now
             leader.get_counts = lambda: webhook_counts.encode(store, now())
@@ -156,42 +155,19 @@ class EvictionWebhook:
         is_held = decided.result is Result.HELD
         is_newly_held = is_held and not external_drain.is_awaited(store, pod, moment)
         seen = store.observation(QueryKind.EXTERNAL_DRAIN, node.name)
-        is_changed = seen is None or seen.result != decided.record
+        is_changed = seen is None or seen.result != decided.waits
         if is_held:
-            store.record(QueryKind.REFUSED_EVICTION, pod.uid, Observation(moment, decided.timers))
+            store.record(QueryKind.REFUSED_EVICTION, pod.uid, Observation(moment, result=True))
             # If the eviction is unmoor's own, its pod must not count against the next request.
             store.forget_observation(QueryKind.EVICTION_IN_FLIGHT, pod.uid)
-        elif decided.record is not None:
+        elif decided.waits is not None:
             store.record(QueryKind.ADMITTED_EVICTION, pod.uid, Observation(moment, result=True))
-            self._share_count(decided.record, pod, moment)
-        if decided.record is not None and (is_changed or is_newly_held):
-            store.record(QueryKind.EXTERNAL_DRAIN, node.name, Observation(moment, decided.record))
+        if decided.waits is not None and (is_changed or is_newly_held):
+            store.record(QueryKind.EXTERNAL_DRAIN, node.name, Observation(moment, decided.waits))
         is_below_floor = decided.result in {Result.GAVE_WAY, Result.OBSERVED}
         if is_below_floor and (loss := downtime.find_loss(store, pod)):
             key = str(loss.workload)
             store.record(QueryKind.EVICTION_BELOW_FLOOR, key, Observation(moment, loss))
-
-    def _share_count(self, record: external_drain.DrainRecord, pod: Pod, moment: Moment) -> None:
-        """Keep the count of the pod's owner for later drains, and drop those that have expired."""
-        store = self._store
-        recent = external_drain.get_recent_counts(store, moment)
-        for uid in dict(store.observations(QueryKind.DRAINED_OWNER)).keys() - recent.keys():
-            store.forget_observation(QueryKind.DRAINED_OWNER, uid)
-        if owner := external_drain.find_count_to_share(store, record, pod, moment):
-            store.record(QueryKind.DRAINED_OWNER, owner.uid, Observation(moment, owner))
-
-    def _record_baseline(self, kind: str, old: Any | None, new: Any | None) -> None:
-        """Count the workloads of a deleted node before Karpenter evicts their broken pods.
-
-        Those evictions are admitted unseen, and the new pods would seem to break in the drain.
-        """
-        if kind != kinds.NODES.kind or old is None or new is None or not new.is_deleting:
-            return
-        store, moment = self._store, self._clock.now()
-        is_new = store.observation(QueryKind.EXTERNAL_DRAIN, new.name) is None
-        if is_new and self._loop.is_running and drainers.is_guarded(store, new):
-            record = external_drain.get_record(store, new, moment)
-            store.record(QueryKind.EXTERNAL_DRAIN, new.name, Observation(moment, record))
 
     def _forget_ended(self, kind: str, old: Any | None, new: Any | None) -> None:
         """Drop what is known about a pod that is gone, and about a node that has lost its sign."""

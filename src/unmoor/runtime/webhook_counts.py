@@ -7,42 +7,45 @@ The counts are written with each renewal and with the release. They carry ages i
 since the clocks of two replicas are never compared, so they only last longer than they would have.
 """
 
-from typing import Annotated, Any
+from typing import Annotated
 
 import msgspec
 
+from unmoor.model import kinds
 from unmoor.model.disruption import MovedOwner
 from unmoor.model.moment import Moment
 from unmoor.model.state.observations import Observation, QueryKind
 from unmoor.policy.pod_moves.availability import ADMITTED_S
-from unmoor.policy.webhook.external_drain import OWNER_COUNT_TTL_S
+from unmoor.policy.workloads.workload_health.owner_counts import OwnerCount
 from unmoor.runtime.cache.store import Store
 
 MAX_ENTRIES = 250
 """Only the newest of each kind are passed on, since annotations may have 256 KiB in all."""
-_Age = Annotated[int, msgspec.Meta(ge=0, le=int(OWNER_COUNT_TTL_S))]
+_Number = Annotated[int, msgspec.Meta(ge=0, le=2**31)]
 
 
 class _Counts(msgspec.Struct, frozen=True, omit_defaults=True):
-    """The UIDs of admitted pods, and the owners that have lost a pod, with their ages."""
+    """The UIDs of admitted pods, and the UIDs and counts of owners that lack a pod, with ages."""
 
-    admitted: tuple[tuple[_Age, str], ...] = ()
-    owners: tuple[tuple[_Age, MovedOwner], ...] = ()
+    admitted: tuple[tuple[_Number, str], ...] = ()
+    replicas: tuple[tuple[_Number, str, _Number], ...] = ()
+    owners: tuple[tuple[_Number, MovedOwner], ...] = ()
+    """Release 0.9.0 stored the counts in this form."""
 
 
 def encode(store: Store, moment: Moment) -> str | None:
     """Return the annotation, or None if nothing counts."""
-
-    def list_newest(kind: QueryKind, ttl_s: float) -> list[tuple[int, str, Any]]:
-        aged = (
-            (int(moment.mono - o.at.mono), uid, o.result) for uid, o in store.observations(kind)
-        )
-        return sorted(entry for entry in aged if entry[0] < ttl_s)[:MAX_ENTRIES]
-
-    counts = _Counts(
-        tuple((age, uid) for age, uid, _ in list_newest(QueryKind.ADMITTED_EVICTION, ADMITTED_S)),
-        tuple((age, o) for age, _, o in list_newest(QueryKind.DRAINED_OWNER, OWNER_COUNT_TTL_S)),
+    admitted = sorted(
+        (int(moment.mono - seen.at.mono), uid)
+        for uid, seen in store.observations(QueryKind.ADMITTED_EVICTION)
+        if moment.mono < seen.at.after(ADMITTED_S)
     )
+    replicas = sorted(
+        (int(moment.mono - seen.at.mono), uid, seen.result.replicas)
+        for uid, seen in store.observations(QueryKind.OWNER_COUNT)
+        if seen.result and seen.result.replicas and store.count_pods_owned_by(uid)
+    )
+    counts = _Counts(tuple(admitted[:MAX_ENTRIES]), tuple(replicas[:MAX_ENTRIES]))
     return msgspec.json.encode(counts).decode() if counts != _Counts() else None
 
 
@@ -60,5 +63,7 @@ def inherit(store: Store, text: str, moment: Moment) -> None:
 
     for age_s, uid in counts.admitted:
         record(QueryKind.ADMITTED_EVICTION, uid, age_s, result=True)
-    for age_s, owner in counts.owners:
-        record(QueryKind.DRAINED_OWNER, owner.uid, age_s, owner)
+    older = ((age_s, owner.uid, owner.replicas) for age_s, owner in counts.owners)
+    for age_s, uid, replicas in (*counts.replicas, *older):
+        record(QueryKind.OWNER_COUNT, uid, age_s, OwnerCount(replicas))
+    store.memos.invalidate(kinds.PODS.kind)

@@ -387,8 +387,7 @@ def _count_above_floor(
     if cause or (floor := get_floor_if_limiting(view, moved[0])) is None:
         return len(moved), cause or "its pods move together"
     replicas = availability.measure(view, workload, floor.min_ready_s, view.moment)
-    recoverable = availability.count_recoverable(view, workload, replicas, (), view.moment)
-    spare = replicas.count(ReplicaState.AVAILABLE) - floor.lower_to(recoverable - 1).pods
+    spare = replicas.count(ReplicaState.AVAILABLE) - floor.pods
     if spare > 0 or replicas.moving:
         return min(spare, len(moved)), f"its maxUnavailable is {floor.batch_size}"
     return 1, "the command does not wait any longer for its other pods"

@@ -1,4 +1,4 @@
-"""Cancels the drain of a node whose pods have been held for too long."""
+"""Cancels the drain of a node on which the move of a pod has timed out."""
 
 from unmoor.model.disruption import Disruption, DisruptionPhase
 from unmoor.model.kinds import object_ref
@@ -11,27 +11,23 @@ from unmoor.policy.pod_moves.availability import Availability
 from unmoor.policy.pod_moves.successor import Successors
 from unmoor.policy.pod_moves.types import (
     MoveAction,
-    WaitTimers,
 )
 from unmoor.policy.verdict import Verdict
 from unmoor.policy.workloads.workload_health import Workload
 
 
-def find_kept_nodes(
-    view: View, command: Disruption, held_since: WaitTimers, moment: Moment
-) -> tuple[tuple[Verdict, ...], WaitTimers]:
-    """Return a verdict for each node that stays, and the timers of the pods that wait.
+def find_kept_nodes(view: View, command: Disruption, moment: Moment) -> tuple[Verdict, ...]:
+    """Return a verdict for each node that stays.
 
     A forced drain is not cancelled. It holds such a pod until its deadline is near.
     """
     if command.phase is not DisruptionPhase.DELETING:
-        return (), {}
+        return ()
     verdicts: list[Verdict] = []
-    timers: WaitTimers = {}
     successors, availabilities = Successors(view, moment), dict[Workload, Availability]()
     for node in stall.list_remaining_nodes(view, command):
-        ctx = held_drains.build_context(view, command, node, moment, held_since)
-        if ctx.is_leaving:
+        ctx = held_drains.build_context(view, command, node, moment)
+        if not held_drains.can_cancel(view, command, node, moment):
             continue
         ctx.successors, ctx.availabilities = successors, availabilities
         kept = [
@@ -49,7 +45,5 @@ def find_kept_nodes(
             for pod, move in held_drains.list_moves(ctx)
             if move.action is MoveAction.KEEP and move.reason in decision.REPLICA_REASONS
         ]
-        timers |= ctx.timers
-        if held_drains.can_cancel(view, command, node, moment):
-            verdicts += kept[:1]
-    return tuple(verdicts), timers
+        verdicts += kept[:1]
+    return tuple(verdicts)

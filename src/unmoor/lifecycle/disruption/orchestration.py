@@ -90,7 +90,7 @@ from unmoor.policy.cost.savings import (
     record_kept_nodes,
 )
 from unmoor.policy.drift import rollout
-from unmoor.policy.pod_moves import decision, scale_in, workload_recovery
+from unmoor.policy.pod_moves import decision, workload_recovery
 from unmoor.policy.verdict import Reason, Verdict
 
 MAX_NODE_EVENTS = 20
@@ -136,13 +136,8 @@ def reconcile(
         return Step(memory=memory)
     state = memory_for_phase(command, memory or Memory(), moment)
     claims = replacements.track_claims(view, command, state.claims)
-    kept, held_since = kept_nodes.find_kept_nodes(view, command, state.held_since, moment)
-    lowered, short_since = scale_in.lower_counts(view, command, state.short_since, moment)
-    state = msgspec.structs.replace(
-        state, claims=claims, held_since=held_since, short_since=short_since
-    )
-    if lowered:
-        return _record_scale_in(view, command, lowered, state, moment)
+    state = msgspec.structs.replace(state, claims=claims)
+    kept = kept_nodes.find_kept_nodes(view, command, moment)
     situation = ExcludingNodes(kept) if kept else determine_situation(view, command, state, moment)
     excluded_nodes = _excluded_marked_nodes(view, command)[:MAX_NODE_WRITES_PER_STEP]
     # Excluding nodes does not restart the validation wait of the others.
@@ -155,19 +150,6 @@ def reconcile(
     if isinstance(situation, TemporarilyBlocked | DeletingNodes):
         step = join(step, switchover.request(view, command, moment))
     return join(step, _reconcile_situation(view, command, situation, state, moment))
-
-
-def _record_scale_in(
-    view: View, command: Disruption, lowered: tuple[MovedOwner, ...], memory: Memory, moment: Moment
-) -> Step[Memory]:
-    """Store the lower counts. The first record of each owner stays, since it has the majority."""
-    late = command.all_moved[len(command.spec.moved) :]
-    revised = {o.uid: o for o in (*command.status.moved, *lowered) if o not in late}
-    patch = _patch_status(command, command.phase, moment, moved=(*late, *revised.values()))
-    # If the patch keeps failing, it is sent once in each wait and does not stop the command.
-    state = msgspec.structs.replace(memory, short_since={})
-    requeue_at = moment.after(view.settings.timing.drain_poll_interval_s)
-    return Step(effects=(patch,), memory=state, wake_at=requeue_at)
 
 
 def _reconcile_situation(

@@ -73,9 +73,7 @@ from unmoor.policy.methods.registry import (
 )
 from unmoor.policy.modes import ownership
 from unmoor.policy.modes.modes import get_mode
-from unmoor.policy.pod_moves import scale_in, stall, workload_recovery
-from unmoor.policy.pod_moves.scale_in import ShortageTimers
-from unmoor.policy.pod_moves.types import WaitTimers
+from unmoor.policy.pod_moves import stall, workload_recovery
 from unmoor.policy.pod_moves.workload_recovery import UnrecoveredWorkload
 from unmoor.policy.provisioning import offerings
 from unmoor.policy.rescheduling.prediction import Drain, predict_drain
@@ -94,10 +92,9 @@ class Memory(msgspec.Struct, frozen=True):
     Command ``name`` entered ``phase`` at ``phase_started_at``, and was first ready for validation
     at ``ready_at``. The controller has been trying to cordon or delete the nodes ``writing_uids``
     since ``writing_since``. The nodes and pods that the drain has left fell to ``fewest_remaining``
-    at ``progressed_at``. ``claims`` has the last known state of each replacement,
-    ``held_since`` the pods that the drain holds back, and ``short_since`` the owners that may have
-    been scaled in. ``simulator`` is the cache that all commands share. The phase's timers start
-    again at ``partial_drain_at``, the wall-clock time at which a partial drain started or finished.
+    at ``progressed_at``. ``claims`` has the last known state of each replacement.
+    ``simulator`` is the cache that all commands share. The phase's timers start again
+    at ``partial_drain_at``, the wall-clock time at which a partial drain started or finished.
     """
 
     name: str = ""
@@ -109,8 +106,6 @@ class Memory(msgspec.Struct, frozen=True):
     fewest_remaining: int | None = None
     progressed_at: float = 0.0
     claims: dict[str, NodeClaim] = {}
-    held_since: WaitTimers = {}
-    short_since: ShortageTimers = {}
     simulator: SimulationCache = msgspec.field(default_factory=SimulationCache)
     partial_drain_at: datetime | None = None
     change_attempts: int = 0
@@ -683,11 +678,7 @@ def track_writes(situation: MarkingNodes | DeletingNodes, memory: Memory, moment
 
 
 def _while_recovering(view: View, command: Disruption, memory: Memory, moment: Moment) -> Situation:
-    unrecovered = tuple(
-        workload
-        for workload in workload_recovery.find_awaited(view, command)
-        if scale_in.is_awaited(view, workload.owner, memory.short_since, moment)
-    )
+    unrecovered = workload_recovery.find_awaited(view, command)
     if not unrecovered:
         return Completing()
     waited_s = moment.mono - memory.phase_started_at

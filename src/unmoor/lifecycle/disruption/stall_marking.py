@@ -4,6 +4,8 @@ The mark changes nothing about the drain itself: it only lets other commands sta
 the status and survives a restart. The timer before it is in memory, and starts again.
 """
 
+from datetime import datetime
+
 import msgspec
 
 from unmoor.lifecycle.disruption import events
@@ -12,7 +14,7 @@ from unmoor.lifecycle.effects import Patch, patch_if_unchanged
 from unmoor.lifecycle.step import Step, join, report_step
 from unmoor.model.config.settings import STALL_TIMEOUT
 from unmoor.model.disruption import Disruption, Stall, StallReason
-from unmoor.model.moment import Moment
+from unmoor.model.moment import MIN_TIME, Moment
 from unmoor.model.state.snapshot import View
 from unmoor.policy.commands import held_nodes
 from unmoor.policy.modes import ownership
@@ -29,9 +31,12 @@ def reconcile(view: View, command: Disruption, memory: Memory, moment: Moment) -
         )
     if marked is not None and remaining < marked.remaining:
         return Step(effects=(_patch(command, None, "the drain continues"),), memory=memory)
-    progressed_at = max(memory.progressed_at, move_clock.get_progress_time(memory.held_since))
-    memory = msgspec.structs.replace(memory, progressed_at=progressed_at)
-    due_at = progressed_at + workload_recovery.get_timeout_s(view, command.moved, STALL_TIMEOUT)
+    timeout_s = workload_recovery.get_timeout_s(view, command.moved, STALL_TIMEOUT)
+    if marked is None and moment.mono >= memory.progressed_at + timeout_s:
+        # A pod that waits for its turn has advanced if another drain has moved a replica.
+        turn_at = moment.mono - moment.since_s(_get_last_turn(view, command, moment))
+        memory = msgspec.structs.replace(memory, progressed_at=max(memory.progressed_at, turn_at))
+    due_at = memory.progressed_at + timeout_s
     if marked is None and moment.mono < due_at:
         return Step(memory=memory, wake_at=due_at)
     found = msgspec.structs.replace(
@@ -42,6 +47,12 @@ def reconcile(view: View, command: Disruption, memory: Memory, moment: Moment) -
     if marked is not None and (marked.reason, marked.blocker) == (found.reason, found.blocker):
         return join(Step(memory=memory), report_step(events.stalled_verdict(command, marked)))
     return Step(effects=(_patch(command, found, f"stalled: {found.message}"),), memory=memory)
+
+
+def _get_last_turn(view: View, command: Disruption, moment: Moment) -> datetime:
+    awaited = (p for p in stall.list_awaited_pods(view, command, moment) if not p.is_deleting)
+    times = (move_clock.get_progress_time(view, pod, moment) for pod in awaited)
+    return max(times, default=MIN_TIME)
 
 
 def _find_held_node(view: View, command: Disruption, moment: Moment) -> Stall | None:

@@ -9,7 +9,7 @@ from unmoor.model.core.pod import Pod
 from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
 from unmoor.policy.budgets import voluntary_commands
-from unmoor.policy.drain import drain, forced_drain, max_wait, rollout_deadline
+from unmoor.policy.drain import drain, forced_drain, max_wait, rollout_deadline, waits
 from unmoor.policy.drain.drain import DrainDeadline
 from unmoor.policy.drain.pod_protection import get_pod_protection
 from unmoor.policy.holds.deadline_overrides import is_kept_by_pdbs
@@ -85,6 +85,6 @@ class Overrides:
         expiry = max_wait.get_deadline(view, node, None, pod.grace_s)
         if expiry is not None and self._moment.wall >= expiry:
             return "expireAfter"
-        if max_wait.get_first_start(node) is not None and not protections[0].startswith("PDB "):
+        if waits.read_announced(node) and not protections[0].startswith("PDB "):
             return MAX_WAIT
         return "the drain's timeout" if protections == (FLOOR,) else f"the {self._method}"

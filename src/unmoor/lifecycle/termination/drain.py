@@ -26,6 +26,7 @@ from unmoor.lifecycle.termination import (
     manual_second_surges,
     pod_deletions,
     pod_selection,
+    stored_waits,
     surge,
 )
 from unmoor.lifecycle.termination.drain_options import DrainOptions, describe_moves, missing_labels
@@ -43,7 +44,7 @@ from unmoor.model.disruption import MovedOwner
 from unmoor.model.formatting import MAX_LISTED_NAMES
 from unmoor.model.moment import Moment, earliest
 from unmoor.model.state.snapshot import View
-from unmoor.policy.drain import drain, unready_pods
+from unmoor.policy.drain import drain, unready_pods, waits
 from unmoor.policy.drain.drain import DrainDeadline
 from unmoor.policy.drain.forced_drain import MAX_GRACE_SHARE
 from unmoor.policy.verdict import Method, Verdict
@@ -257,6 +258,11 @@ def manual_drain_step(
             return join(trial, Step(memory=memory))
         progress = reconcile(view, node, options, memory, moment)
         confirmed = confirm(view, node, options.method, progress, moment).step
+        if progress.is_drained:
+            # The next drain must still know the count of an owner that lacks a pod.
+            counts = {name: w for name, w in waits.read_clients(node).items() if w.replicas}
+            patch = stored_waits.clear(node, kept=counts)
+            confirmed = join(confirmed, Step(effects=(patch,) if patch else ()))
         if surges and moved:
             return manual_second_surges.extend(view, confirmed, moved, moment)
         return confirmed

@@ -28,7 +28,7 @@ from unmoor.model.state.observations import ProblemKind, QueryKind
 from unmoor.model.state.snapshot import View
 from unmoor.policy.drain import pdb_deadlock
 from unmoor.policy.drain.drain import DrainPlan, get_pdbs, is_blocked_by_pdbs
-from unmoor.policy.pod_moves.types import WaitTimers
+from unmoor.policy.drain.waits import Waits
 from unmoor.policy.pods import filter_counted, get_stuck_timeouts
 from unmoor.policy.verdict import Method, Reason, Verdict
 
@@ -82,8 +82,8 @@ class Memory(msgspec.Struct, frozen=True):
     """When returning pods may next be evicted, all at once."""
     unready_since: float | None = None
     """Since when a repair has had nothing left but the unready pods that it may delete."""
-    kept_since: WaitTimers = {}
-    """The timers of the pods that wait for their workloads."""
+    waits: Waits = {}
+    """The waits of ``unmoor drain``, of which the node's record may lack the latest changes."""
     reported_waits: frozenset[tuple[str, Reason]] = frozenset()
     """The waits and timeouts that the metrics have counted, each with the UID of its pod."""
     published: dict[Publish, float] = {}

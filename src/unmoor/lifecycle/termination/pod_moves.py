@@ -11,7 +11,7 @@ from msgspec.structs import replace
 
 from unmoor.lifecycle.effects import MetricSample, Patch
 from unmoor.lifecycle.step import Step, join
-from unmoor.lifecycle.termination import surge_patches
+from unmoor.lifecycle.termination import stored_waits, surge_patches
 from unmoor.lifecycle.termination.eviction import Memory
 from unmoor.lifecycle.termination.surge_undo import build_skip_verdict, undo
 from unmoor.model.config.settings import LAST_REPLICA_WAIT, RECOVERY_TIMEOUT
@@ -21,6 +21,7 @@ from unmoor.model.state.snapshot import View
 from unmoor.policy.drain import pdb_bypass
 from unmoor.policy.drain.drain import get_pdbs, is_blocked_by_pdbs
 from unmoor.policy.pod_moves import (
+    client_waits,
     decision,
     last_replica,
     pdb_turns,
@@ -66,6 +67,9 @@ def move_pods(
             continue
         move = _decide(ctx, pod)
         moves[pod.uid] = move
+        if ctx.drain.is_manual:
+            waits = {**ctx.drain.waits, **client_waits.record(ctx, pod, move)}
+            ctx.drain = ctx.drain._replace(waits=waits)
         queue += (other for other in move.awaited if other.uid in allowed)
         if move.action is MoveAction.SURGE:
             step = join(step, _release(ctx, method, pod, releases_by_deployment))
@@ -78,7 +82,11 @@ def move_pods(
         if move.reason is not None:
             step = join(step, Step(verdicts=(report(ctx, method, pod, move),)))
     step = join(step, Step(effects=tuple(marks.values())))
-    return join(step, _record_waits(ctx, moves, memory))
+    if ctx.drain.is_manual:
+        memory = replace(memory, waits=ctx.drain.waits)
+        patch = stored_waits.store(ctx.drain.node, memory.waits)
+        step = join(step, Step(effects=(patch,) if patch else ()))
+    return join(step, _count_waits(moves, memory))
 
 
 def _decide(ctx: MoveContext, pod: Pod) -> PodMove:
@@ -115,17 +123,15 @@ def _release(
     return Step(effects=(surge_patches.release(ctx.view, pod, deployment, method, ctx.moment),))
 
 
-def _record_waits(ctx: MoveContext, moves: Mapping[str, PodMove], memory: Memory) -> Step[Memory]:
-    """Keep the timers for the next step, and count each wait once. ``moves`` is by pod UID."""
+def _count_waits(moves: Mapping[str, PodMove], memory: Memory) -> Step[Memory]:
+    """Count each wait once. ``moves`` is by pod UID."""
     reported = set(memory.reported_waits)
     metrics = []
     for uid, move in moves.items():
         if move.reason in _METRICS and (uid, move.reason) not in reported:
             reported.add((uid, move.reason))
             metrics.append(_METRICS[move.reason])
-    # A pod that was not due in this step keeps its timers.
-    timers = {uid: waits for uid, waits in memory.kept_since.items() if uid not in moves}
-    memory = replace(memory, kept_since=timers | ctx.timers, reported_waits=frozenset(reported))
+    memory = replace(memory, reported_waits=frozenset(reported))
     return Step(memory=memory, metrics=tuple(metrics))
 
 

@@ -25,8 +25,9 @@ from unmoor.model.core.node import Node
 from unmoor.model.core.pod import Pod
 from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
-from unmoor.policy.drain import reclaim, voluntary_drain
+from unmoor.policy.drain import reclaim, voluntary_drain, waits
 from unmoor.policy.drain.drain import DrainPlan
+from unmoor.policy.drain.drainers import Patience
 from unmoor.policy.drain.rollout_deadline import is_still_protected
 from unmoor.policy.drift import rollout
 from unmoor.policy.holds import held_drains
@@ -63,7 +64,7 @@ def select_pods(
 
     moves = Step(memory=memory)
     if voluntary := _build_voluntary_drain(view, node, options, memory, moment):
-        ctx = MoveContext(view, voluntary, moment, memory.kept_since)
+        ctx = MoveContext(view, voluntary, moment)
         ctx.returning = returning.find_leaving_together()
         due = (*_list_released(view, plan, moment), *plan.to_evict)
         allowed = _find_allowed_surges(ctx, options)
@@ -103,6 +104,12 @@ def _build_voluntary_drain(
             find_rollout=partial(rollout.describe_for_drain, view, node, None, moment),
             may_surge=options.surges,
         )
+        if not options.purpose:
+            known = waits.merge(waits.read_clients(node), memory.waits)
+            current = waits.resume(known, moment.wall)
+            voluntary = voluntary._replace(
+                client_patience=Patience.CORDON, waits=current, may_return=True
+            )
     else:
         return None
     left_s = options.deadline.get_remaining_s(moment.wall)

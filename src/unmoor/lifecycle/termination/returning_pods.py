@@ -29,13 +29,13 @@ from unmoor.model.core.node import Node
 from unmoor.model.core.pod import Pod
 from unmoor.model.moment import Moment, rfc3339
 from unmoor.model.state.snapshot import View
-from unmoor.policy.drain import drain, max_wait, pdb_deadlock, voluntary_drain
+from unmoor.policy.drain import drain, forced_drain, max_wait, pdb_deadlock, voluntary_drain
 from unmoor.policy.drain.drain import DrainDeadline, DrainPlan
 from unmoor.policy.drift import rollout
-from unmoor.policy.pod_moves import availability, last_replica, late_pods, workload_recovery
+from unmoor.policy.pod_moves import availability, last_replica, workload_recovery
 from unmoor.policy.pod_moves.availability import ReplicaState
 from unmoor.policy.pod_moves.floor import get_floor
-from unmoor.policy.pod_moves.late_pods import LatePod
+from unmoor.policy.pod_moves.types import Template
 from unmoor.policy.pods import tolerates_cordon
 from unmoor.policy.verdict import EVENTUAL_METHODS, Method, Reason, Verdict
 from unmoor.policy.workloads import workload_health
@@ -162,9 +162,9 @@ class ReturningPods:
         if command is None or self._is_optional:
             return None
         state = rollout.describe_for_drain(view, node, command, self._moment)
-        late = LatePod(wait_end=max_wait.get_expected_end(view, node), template=state.template)
-        start = command.status.phase_since if late_pods.decide(late).evicts else None
-        return max_wait.get_deadline(view, node, start)
+        has_period = forced_drain.get_grace_period_s(view, node) is not None
+        may_go = has_period or state.template is Template.PASSED
+        return max_wait.get_deadline(view, node, command.status.phase_since if may_go else None)
 
     @cached_property
     def _too_strict_pdbs(self) -> dict[Key, int]:

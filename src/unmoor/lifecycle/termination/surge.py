@@ -14,12 +14,12 @@ from unmoor.model.state.observations import Observation
 from unmoor.model.state.snapshot import View
 from unmoor.policy.drain import max_wait
 from unmoor.policy.pod_moves import (
-    late_moves,
     surge_eligibility,
     surge_failure,
     surge_pdbs,
     surge_rejections,
 )
+from unmoor.policy.pod_moves.floor import describe_workload
 from unmoor.policy.pod_moves.surge_rejections import is_denial
 from unmoor.policy.verdict import EVENTUAL_METHODS, Method, Verdict
 
@@ -85,5 +85,5 @@ def _list_dry_runs(
 
 
 def _has_waited(view: View, node: Node, pod: Pod, moment: Moment) -> bool:
-    wait_end = max_wait.get_end(view, node, moment.wall, late_moves.describe_workload(view, pod))
-    return wait_end is not None and surge_pdbs.has_deadline(view, node, pod)
+    has_timed_out = max_wait.has_timed_out(view, node, moment.wall, describe_workload(view, pod))
+    return has_timed_out and surge_pdbs.has_deadline(view, node, pod)

@@ -8,25 +8,21 @@ that a drain which is run again finds the pod gone. Once the node has lost its s
 
 from collections.abc import Iterable
 
-import msgspec
 from msgspec.structs import replace
 
 from unmoor.lifecycle import event_dedupe
-from unmoor.lifecycle.effects import Patch, patch_metadata, publish_all
+from unmoor.lifecycle.effects import Patch, publish_all
 from unmoor.lifecycle.step import Step, join
-from unmoor.lifecycle.termination import pod_moves, surge_patches, surge_undo
+from unmoor.lifecycle.termination import pod_moves, stored_waits, surge_patches, surge_undo
 from unmoor.lifecycle.termination.eviction import Memory, memory_for_node
-from unmoor.model import names
 from unmoor.model.core.node import Node
 from unmoor.model.core.pod import Pod
-from unmoor.model.moment import Moment, rfc3339
-from unmoor.model.state.observations import QueryKind
+from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
 from unmoor.policy.drain import drainers
 from unmoor.policy.pod_moves import (
     availability,
     decision,
-    late_moves,
     surge_eligibility,
     surge_timeout,
 )
@@ -36,14 +32,13 @@ from unmoor.policy.verdict import Method, Reason, Verdict
 from unmoor.policy.webhook import external_drain
 from unmoor.policy.webhook.external_drain import GIVE_UP_S
 
-_WAIT_KEYS = (names.HELD_SINCE, names.HELD_WORKLOADS)
-
 
 def reconcile(view: View, key: str, memory: Memory | None, moment: Moment) -> Step[Memory]:
     """Advance the drain of the node named ``key``."""
     if (node := view.node(key)) is None:
         return Step()
-    step = _store_wait(view, node, moment) or _move_pods(view, node, memory, moment)
+    step = _move_pods(view, node, memory, moment)
+    step = join(step, _store_wait(view, node) or Step())
     is_in_command = node.disruption and (node.has_command_marks or node.has_managed_cordon)
     # Where commands run, the reconciler that drains nodes undoes abandoned surges.
     if not (view.identity.runs_commands or is_in_command):
@@ -51,24 +46,14 @@ def reconcile(view: View, key: str, memory: Memory | None, moment: Moment) -> St
     return step
 
 
-def _store_wait(view: View, node: Node, moment: Moment) -> Step[Memory] | None:
-    """Return None if the node's annotations are up to date."""
-    stored = node.metadata.annotations
-    if drainers.find_drainer(view, node) is None:
-        cleared = dict.fromkeys(key for key in _WAIT_KEYS if key in stored)
-        patch = patch_metadata(node, annotations=cleared, cause="it is no longer being drained")
-        return Step(effects=(patch,)) if cleared else None
-    if view.observation(QueryKind.EXTERNAL_DRAIN, node.name) is None:
-        return None
-    record = external_drain.get_record(view, node, moment)
-    if record.since is None or external_drain.read_stored(node, moment):
-        return None
-    if stored.get(names.HELD_SINCE) == (since := rfc3339(record.since)):
-        return None
-    moved = msgspec.json.encode(record.moved).decode()
-    annotations = {names.HELD_SINCE: since, names.HELD_WORKLOADS: moved}
-    cause = "the webhook has refused an eviction"
-    return Step(effects=(patch_metadata(node, annotations=annotations, cause=cause),))
+def _store_wait(view: View, node: Node) -> Step[Memory] | None:
+    """Return None if the node's record is up to date."""
+    if drainers.find_drainer(view, node) is not None:
+        patch = stored_waits.store(node, external_drain.get_waits(view, node))
+    else:
+        # ``unmoor drain`` records its waits even on a node that has opted out of the webhook.
+        patch = None if node.is_cordoned else stored_waits.clear(node)
+    return Step(effects=(patch,)) if patch else None
 
 
 def _move_pods(view: View, node: Node, memory: Memory | None, moment: Moment) -> Step[Memory]:
@@ -79,9 +64,7 @@ def _move_pods(view: View, node: Node, memory: Memory | None, moment: Moment) ->
     if not pods:
         return Step()
     memory = memory_for_node(node, memory, moment)
-    record = external_drain.get_record(view, node, moment)
-    drain = external_drain.build_drain(view, node, record, moment)
-    ctx = MoveContext(view, drain, moment, memory.kept_since)
+    ctx = external_drain.build_context(view, node, moment)
 
     pods = [pod for pod in pods if not _is_being_evicted(view, pod, moment)]
     awaited = [pod for pod in pods if external_drain.is_awaited(view, pod, moment)]
@@ -113,8 +96,6 @@ def _surge(ctx: MoveContext, awaited: Iterable[Pod], memory: Memory) -> Step[Mem
     for pod in awaited:
         if not (pod.has_surge_marks or surge_eligibility.will_surge(ctx.view, pod)):
             continue  # Counting the replicas for every waiting pod would delay the answers.
-        if late_moves.was_restored_in_drain(ctx, pod):
-            continue  # Its surge would only be undone again.
         if (dry_runs := _list_dry_runs(ctx, pod)) is None:
             due.append(pod)
         else:

@@ -214,16 +214,17 @@ class Settings(msgspec.Struct, frozen=True, kw_only=True):
         "unmoor.maxWait",
         parsers.or_auto(parsers.limit_parser(0.0)),
         "how long a drifted, expired or unhealthy node without a terminationGracePeriod is kept "
-        "for a cause that would not stop Karpenter, such as running work; auto: 72h, but no limit "
-        "for a node with a local volume; Never: no limit",
+        "for a cause that would not stop Karpenter, such as running work; a node with a local volume "
+        "has no limit; auto: 72h; Never: no limit",
     ] = None
     webhook_cordon_wait_s: Annotated[
         float,
         "unmoor.webhookCordonWait",
         parsers.limit_parser(0.0),
-        "how long the eviction webhook holds the pods of a cordoned node, from its first refusal; "
-        "Never: no limit",
-    ] = 600.0
+        "how long a pod on a cordoned node waits without progress, under the webhook or `unmoor "
+        "drain`, before it may go for lack of room or to get out of its successor's way; Never: no "
+        "limit",
+    ] = 240.0
     max_waiting_ratio: Annotated[
         float,
         "unmoor.maxWaitingRatio",

@@ -28,7 +28,7 @@ from unmoor.policy.consolidation.fit import EVICTION_ORDERS, Fit, simulate_fit
 from unmoor.policy.consolidation.suggestion import Suggestion
 from unmoor.policy.context.context import DisruptionContext
 from unmoor.policy.cost.removal import Removal
-from unmoor.policy.drain import max_wait
+from unmoor.policy.drain import waits
 from unmoor.policy.schedules import allowed_times
 from unmoor.policy.selection.open_nodes import get_open_nodes
 from unmoor.policy.types import Candidate, RemovalRejection
@@ -46,7 +46,7 @@ class _Return(NamedTuple):
 def steer(ctx: DisruptionContext, removal: Removal) -> Removal:
     """Place the pods elsewhere if soft taints will keep them off the drifted nodes."""
     drifted = _find_avoided(ctx, removal)
-    returns = [r for r in _list_returns(removal, drifted) if max_wait.get_first_start(r.target)]
+    returns = [r for r in _list_returns(removal, drifted) if waits.read_announced(r.target)]
     if not returns or not all(_is_steered_away(ctx, removal, r) for r in returns):
         return removal
     fit = _place_without(ctx, removal, frozenset(drifted))
@@ -61,7 +61,7 @@ def check(ctx: DisruptionContext, removal: Removal) -> RemovalRejection | None:
     returns = _list_returns(removal, drifted)
     if not returns:
         return None
-    if not any(max_wait.get_first_start(r.target) for r in returns):
+    if not any(waits.read_announced(r.target) for r in returns):
         closed = frozenset(drifted)
         if _saves_without(ctx, removal, closed) or _place_without(ctx, removal, closed).holds:
             return None

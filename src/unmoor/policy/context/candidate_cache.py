@@ -29,7 +29,7 @@ from unmoor.policy.expiration.conditions import with_derived_conditions
 from unmoor.policy.jobs import running_work
 from unmoor.policy.modes import observe_mode, ownership
 from unmoor.policy.modes.modes import get_mode
-from unmoor.policy.pod_moves import surge_default, surge_eligibility, workload_recovery
+from unmoor.policy.pod_moves import surge_default, surge_eligibility
 from unmoor.policy.pod_moves.successor import Successors
 from unmoor.policy.types import Candidate
 from unmoor.policy.verdict import Hold, Method
@@ -122,10 +122,6 @@ class CandidateCache:
     def nodes(self) -> list[Node]:
         """The nodes that the methods evaluate, sorted by name."""
         return self.view.sorted(NODES)
-
-    @cached_property
-    def lost_replicas(self) -> workload_recovery.LostReplicas:
-        return workload_recovery.LostReplicas(self.view)
 
     @cached_property
     def successors(self) -> Successors:

@@ -1,29 +1,27 @@
-"""The table that says who is draining a node, and when the eviction webhook gives way.
+"""Recognizes who is draining a node, and the hard end and the patience of that client.
 
-The first row that matches decides. A wait begins at the first refusal. It is stored on the node, so
-that it survives a restart, and is cleared with the sign.
+The first row that matches decides. ``pod_moves.patience`` says what the two values mean.
 
-| sign on the node | the webhook admits every eviction |
-|---|---|
-| none, or the node is unreachable, or it has ``unmoor.dev/webhook: "false"`` | at once |
-| a command of unmoor | at once for its own evictions, and the pods that it leaves to Karpenter |
-| a spot warning, or a spot node that may have had one | in time for the pod's grace period |
-| a mark of aws-node-termination-handler, or its own request | as after a spot warning |
-| Karpenter's taint | in time for the node's deadline, or else after ``unmoor.maxWait`` |
-| cluster-autoscaler's taint | before its two minutes end |
-| any other cordon | after ``unmoor.webhookCordonWait`` |
+| sign on the node | hard end | patience |
+|---|---|---|
+| none, or the node is unreachable, or it has ``unmoor.dev/webhook: "false"`` | The webhook admits everything. | |
+| a command of unmoor | as for the other signs | as for a cordon |
+| a spot warning, or Karpenter or EKS draining a spot node without a known reason | the end of the notice | endless |
+| a mark of aws-node-termination-handler, or its own request | the end of the notice | endless |
+| Karpenter's taint | ``terminationGracePeriod`` | ``unmoor.maxWait`` |
+| cluster-autoscaler's taint | none | endless |
+| any other cordon | none | ``unmoor.webhookCordonWait`` |
 
-Any other eviction from the node of a command is held as under a cordon, or within a spot notice.
-A process that runs no commands cannot tell these evictions apart, and admits them all.
+A command has asked the table before its own evictions, so the webhook admits those. A process that
+runs no commands cannot tell them from other evictions on that node, and admits them all.
 """
 
 from datetime import datetime
-from enum import Enum
+from enum import Enum, auto
 from math import inf
 from typing import NamedTuple
 
 from unmoor.model import kinds, names, spelling
-from unmoor.model.config.settings import DEFAULT_MAX_WAIT_S
 from unmoor.model.core import taint
 from unmoor.model.core.meta import find_condition
 from unmoor.model.core.node import Node
@@ -33,17 +31,16 @@ from unmoor.model.moment import add_seconds
 from unmoor.model.state.observations import QueryKind
 from unmoor.model.state.snapshot import View
 from unmoor.policy import pods
-from unmoor.policy.drain import forced_drain, reclaim, voluntary_drain
+from unmoor.policy.drain import forced_drain, reclaim, voluntary_drain, waits
 from unmoor.policy.modes.modes import get_mode
 
-AUTOSCALER_WAIT_S = 90.0
-"""cluster-autoscaler retries every 10 seconds, and keeps the node after two minutes."""
 SPOT_NOTICE_S = 120.0
 SHORT_SPOT_NOTICE_S = 30.0
 WARNING_EVENT = "SpotInterrupted"
 """If Karpenter is draining a node already, this event is its only sign of a spot warning."""
 _HANDLER = "aws-node-termination-handler"
 """The handler gives up after two minutes for any kind of event, and the instance then ends."""
+_EKS_USER = "eks:node-manager"
 _SHORT_NOTICE_PROVIDERS = ("gce://", "azure://")
 _WARNING_TAINTS = (f"{_HANDLER}/spot-itn", "cloud.google.com/impending-node-termination")
 _WARNING_CONDITION = "PreemptionScheduled"
@@ -61,11 +58,22 @@ class Drainer(Enum):
     CORDON = "after a cordon"
 
 
-class Deadline(NamedTuple):
-    """The end of a wait, if it has one. With ``includes_grace``, pods must have stopped by then."""
+class Patience(Enum):
+    """How long a pod waits for its workload before it may go below the floor."""
 
-    at: datetime | None
-    includes_grace: bool = False
+    ENDLESS = auto()
+    MAX_WAIT = auto()
+    MOVE = auto()
+    """It ends when the move times out."""
+    CORDON = auto()
+
+
+class Limits(NamedTuple):
+    """What a drainer supplies. A pod's grace period may claim ``max_grace_s`` before the end."""
+
+    patience: Patience
+    hard_end: datetime | None = None
+    max_grace_s: float = inf
 
 
 @memoize(key=by_identity)
@@ -75,20 +83,24 @@ def find_drainer(view: View, node: Node) -> Drainer | None:
         return None
     if _is_drained_by_command(view, node):
         return Drainer.COMMAND
-    if _has_spot_warning(view, node) or (_is_spot(node) and not _is_voluntary(view, node)):
+    is_karpenter = node.has_taint(names.KARPENTER_DISRUPTED)
+    may_be_warned = is_karpenter and _is_spot(node) and not _is_voluntary(view, node)
+    if may_be_warned or _has_spot_warning(view, node):
         return Drainer.SPOT
     if _has_handler_mark(node):
         return Drainer.HANDLER
-    if node.has_taint(names.KARPENTER_DISRUPTED):
+    if is_karpenter:
         return Drainer.KARPENTER
     return Drainer.AUTOSCALER if _has_autoscaler_taint(node) else Drainer.CORDON
 
 
 def find_drainer_for_user(view: View, node: Node, username: str) -> Drainer | None:
-    """By default, the termination handler only cordons a node, so it is known by its user name."""
+    """The termination handler and EKS only cordon a node, so they are known by their user names."""
     drainer = find_drainer(view, node)
-    is_handler = drainer not in {None, Drainer.SPOT} and _HANDLER in username
-    return Drainer.HANDLER if is_handler else drainer
+    if drainer not in {None, Drainer.SPOT} and _HANDLER in username:
+        return Drainer.HANDLER
+    is_eks = drainer is Drainer.CORDON and username == _EKS_USER
+    return Drainer.SPOT if is_eks and _is_spot(node) else drainer
 
 
 def is_guarded(view: View, node: Node) -> bool:
@@ -98,7 +110,7 @@ def is_guarded(view: View, node: Node) -> bool:
 
 def is_held(view: View, node: Node) -> bool:
     """Return whether the webhook has refused an eviction, and so runs the node's surges."""
-    return is_guarded(view, node) and names.HELD_SINCE in node.metadata.annotations
+    return is_guarded(view, node) and any(w.is_held for w in waits.read_clients(node).values())
 
 
 def is_left_by_command(view: View, node: Node, pod: Pod) -> bool:
@@ -126,30 +138,16 @@ def _is_only_cordoned(view: View, node: Node) -> bool:
     return not (has_evictions or _has_spot_warning(view, node))
 
 
-def get_held_since(node: Node) -> datetime | None:
-    """Return the stored start of the wait. A later cordon is a new sign, and starts it again."""
-    if (since := _parse_time(node.metadata.annotations.get(names.HELD_SINCE, ""))) is None:
-        return None
-    cordons = (t.time_added for t in node.spec.taints if t.key == names.UNSCHEDULABLE)
-    return max([since, *filter(None, cordons)])
-
-
-def get_deadline(view: View, node: Node, since: datetime, username: str = "") -> Deadline:
-    """Return when the webhook gives way to this user, if the wait began at ``since``."""
+def get_limits(view: View, node: Node, since: datetime, username: str = "") -> Limits:
+    """Return the limits of this user's drain, which began at ``since``."""
     drainer = find_drainer_for_user(view, node, username)
-    if drainer in {Drainer.SPOT, Drainer.HANDLER} or (drainer and _has_spot_warning(view, node)):
-        ends = (_get_reclaim_time(view, node, since), _get_termination_time(view, node))
-        return Deadline(min(filter(None, ends)), includes_grace=True)
+    termination = _get_termination_time(view, node)
+    if drainer in {Drainer.SPOT, Drainer.HANDLER} or _has_spot_warning(view, node):
+        end = min(filter(None, (_get_reclaim_time(view, node, since), termination)))
+        return Limits(Patience.ENDLESS, end, _get_notice_s(node) * forced_drain.MAX_GRACE_SHARE)
     if drainer is Drainer.KARPENTER:
-        if end := _get_termination_time(view, node):
-            return Deadline(end, includes_grace=True)
-        wait_s = view.settings.max_wait_s
-        wait_s = DEFAULT_MAX_WAIT_S if wait_s is None else wait_s
-    elif drainer is Drainer.AUTOSCALER:
-        wait_s = AUTOSCALER_WAIT_S
-    else:
-        wait_s = view.settings.webhook_cordon_wait_s if drainer else 0.0
-    return Deadline(None if wait_s == inf else add_seconds(since, wait_s))
+        return Limits(Patience.MAX_WAIT, termination)
+    return Limits(Patience.ENDLESS if drainer is Drainer.AUTOSCALER else Patience.CORDON)
 
 
 def _has_sign(view: View, node: Node) -> bool:
@@ -221,9 +219,7 @@ def _get_warning_times(view: View) -> dict[str, datetime]:
 
 
 def _is_voluntary(view: View, node: Node) -> bool:
-    """After a spot warning, Karpenter and other handlers set the same signs as in any drain."""
-    if _has_autoscaler_taint(node):
-        return True
+    """After a spot warning, Karpenter sets the same taint as in any drain."""
     if (claim := view.node_claim_for_node(node)) is None:
         return False
     expiry, deleted_at = forced_drain.get_expiry_time(view, node), claim.metadata.deletion_timestamp
@@ -237,24 +233,21 @@ def _get_reclaim_time(view: View, node: Node, since: datetime) -> datetime:
     removed = (node, *view.node_claims_by_provider_id(node.provider_id))
     signs = (since, *filter(None, (obj.metadata.deletion_timestamp for obj in removed)))
     warned_at = _get_warning_times(view).get(node.uid) or min(signs)
+    return add_seconds(warned_at, _get_notice_s(node))
+
+
+def _get_notice_s(node: Node) -> float:
     is_short = node.provider_id.startswith(_SHORT_NOTICE_PROVIDERS)
-    return add_seconds(warned_at, SHORT_SPOT_NOTICE_S if is_short else SPOT_NOTICE_S)
+    return SHORT_SPOT_NOTICE_S if is_short else SPOT_NOTICE_S
 
 
 def _get_termination_time(view: View, node: Node) -> datetime | None:
     """Return the end of the NodeClaim's ``terminationGracePeriod``, once it is deleted."""
     if (claim := view.node_claim_for_node(node)) is None:
         return None
-    if stamped := _parse_time(claim.metadata.annotations.get(names.KARPENTER_TERMINATION_TIME, "")):
+    annotations = claim.metadata.annotations
+    if stamped := waits.parse_time(annotations.get(names.KARPENTER_TERMINATION_TIME, "")):
         return stamped
     deleted_at = claim.metadata.deletion_timestamp
     period_s = forced_drain.get_grace_period_s(view, node)
     return None if deleted_at is None or period_s is None else add_seconds(deleted_at, period_s)
-
-
-def _parse_time(text: str) -> datetime | None:
-    try:
-        time = datetime.fromisoformat(text)
-    except ValueError:
-        return None
-    return time if time.tzinfo else None

@@ -3,71 +3,53 @@
 unmoor keeps some nodes that Karpenter would replace: for running work, for a gang, for a workload
 that cannot spare a pod, for something that is not simulated, or because it predicts that the drain
 would go badly. A hold for such a cause goes through ``add_deadline``. The controller then
-announces the deadline, and stores the start of the wait in an annotation of the node.
+announces the deadline, and stores the start of the wait in the record of ``waits``.
 
 The wait lasts for the NodeClaim's ``terminationGracePeriod``, or else for ``unmoor.maxWait``. Once
 it ``is_over``, those causes no longer keep the node. Budgets, windows, PDBs and annotations do.
 
 A wait belongs to its cause. Each workload that cannot spare its pods has its own, and
-``pod_moves.late_pods`` says what its end does. All other causes share the wait of the ``NODE``, so
+``pod_moves.decision`` says what its end does. All other causes share the wait of the ``NODE``, so
 that one Job after another cannot prolong it. A pool's ``rollout_deadline`` can end that wait
 earlier, but never the wait for a workload or for local data.
 
-No default destroys data, so a node with a local volume has only a limit that the user has set. If
-Karpenter would find no other place for the volume's pod, it has none at all.
+Only a ``terminationGracePeriod`` limits the wait of a node with a local volume. If Karpenter would
+find no other place for the volume's pod, nothing does.
 """
 
 from collections.abc import Iterable
 from datetime import datetime
-from enum import Enum, auto
 from math import inf
-from typing import Annotated
 
-import msgspec
 from msgspec.structs import replace
 
 from unmoor.engine.pods import local_volumes
 from unmoor.engine.pods.local_volumes import LocalVolume
-from unmoor.model import names
 from unmoor.model.config.settings import DEFAULT_MAX_WAIT_S, MAX_WAIT
 from unmoor.model.core.node import Node
 from unmoor.model.duration import format_duration
 from unmoor.model.karpenter.node_claim import CLAIM_DRIFTED, CLAIM_EXPIRED
 from unmoor.model.message import Message, join_clauses
-from unmoor.model.moment import HOUR, add_seconds, rfc3339
+from unmoor.model.moment import MIN_TIME, add_seconds, rfc3339
 from unmoor.model.state.snapshot import View
-from unmoor.policy.drain import forced_drain, rollout_deadline
+from unmoor.policy.drain import forced_drain, reclaim, rollout_deadline
+from unmoor.policy.drain.waits import NODE, get_start, get_valid_start
 from unmoor.policy.modes.modes import get_mode
 from unmoor.policy.repair import node_health
 from unmoor.policy.verdict import Hold
 
 SETTING = MAX_WAIT
 DEFAULT_LIMIT_S = DEFAULT_MAX_WAIT_S
-MAX_CLOCK_SKEW_S = HOUR
-"""A time that lies further in the future is wrong, and must not prolong a wait."""
 KEPT_CLAIM = "keptClaim"
 """The evidence key for the claim whose local volume keeps a node without a deadline."""
 LIMITED_BY = "limitedBy"
 """The evidence key for what limits a wait: the setting, or ``terminationGracePeriod``."""
 CAUSE = "waitsFor"
 """The evidence key for the cause to which a wait belongs."""
-NODE = "node"
-"""The cause of every wait that does not belong to a workload."""
 EXPIRY_MARGIN_S = 600.0
 """A wait ends this long before Karpenter deletes an expired node, so that the node's other pods
 still get their replacement first.
 """
-_Delay = Annotated[int, msgspec.Meta(ge=0, le=2**31)]
-
-
-class WaitEnd(Enum):
-    """What ends a wait."""
-
-    DEFAULT = auto()
-    SET = auto()
-    """A value of ``unmoor.maxWait`` that the user has set."""
-    FORCED = auto()
-    """The node's ``terminationGracePeriod`` or ``expireAfter``."""
 
 
 def get_limit_s(view: View, node: Node) -> float | None:
@@ -85,8 +67,7 @@ def find_kept_volume(view: View, node: Node) -> LocalVolume | None:
         return None
     if pinned := [local for local in volumes if local.is_pinned and local.is_in_use]:
         return pinned[0]
-    has_period = forced_drain.get_grace_period_s(view, node) is not None
-    return volumes[0] if not has_period and view.settings.max_wait_s in (None, inf) else None
+    return volumes[0] if forced_drain.get_grace_period_s(view, node) is None else None
 
 
 def explain_no_deadline(view: View, node: Node, local: LocalVolume) -> Message:
@@ -95,7 +76,7 @@ def explain_no_deadline(view: View, node: Node, local: LocalVolume) -> Message:
         cause, remedy = "and no deadline applies, because its pod can run on no new node", ""
     else:
         cause = "so no default deadline applies"
-        remedy = f", or set terminationGracePeriod or {SETTING} to accept the loss at a deadline"
+        remedy = ", or set terminationGracePeriod to accept the loss at a deadline"
     return Message(cause + describe_expiry(view, node), describe_release(node) + remedy)
 
 
@@ -113,44 +94,6 @@ def describe_expiry(view: View, node: Node) -> str:
     return f", but Karpenter still deletes the node and its data at {rfc3339(expiry)} ({cause})"
 
 
-def get_first_start(node: Node) -> datetime | None:
-    """Return when the node's first deadline was announced. A malformed time counts as none."""
-    if (text := node.metadata.annotations.get(names.WAITING_SINCE)) is None:
-        return None
-    try:
-        start = datetime.fromisoformat(text)
-    except ValueError:
-        return None
-    return start if start.tzinfo else None
-
-
-def read_causes(node: Node) -> dict[str, int]:
-    """Return for each cause how many seconds after the first start its wait began."""
-    text = node.metadata.annotations.get(names.WAITING_FOR, "{}")
-    try:
-        return msgspec.json.decode(text, type=dict[str, _Delay])
-    except msgspec.DecodeError:
-        return {}
-
-
-def get_start(node: Node, cause: str = NODE) -> datetime | None:
-    """Return when the deadline for this cause was announced.
-
-    Releases up to 0.8.0 stored no causes, so the start of such a wait counts for any cause.
-    """
-    first = get_first_start(node)
-    if first is None or names.WAITING_FOR not in node.metadata.annotations:
-        return first
-    causes = read_causes(node)
-    return add_seconds(first, causes[cause]) if cause in causes else None
-
-
-def get_valid_start(node: Node, now: datetime, cause: str = NODE) -> datetime | None:
-    """Return the start of the wait, or None if the controller is about to write a new one."""
-    start = get_start(node, cause)
-    return start if start and start <= add_seconds(now, MAX_CLOCK_SKEW_S) else None
-
-
 def get_deadline(
     view: View, node: Node, start: datetime | None, grace_s: float = 0.0
 ) -> datetime | None:
@@ -163,15 +106,24 @@ def get_deadline(
         return None
     ends, expiry = [], forced_drain.get_expiry_time(view, node)
     if start and (limit_s := get_limit_s(view, node)) is not None:
-        if expiry and _is_due_only_to_expire(view, node):
-            # Replacing a node ahead of its expiry must take no time from its pods.
-            start = max(start, expiry)
-        has_period = forced_drain.get_grace_period_s(view, node) is not None
-        claimed_s = min(grace_s, limit_s * forced_drain.MAX_GRACE_SHARE)
-        ends.append(add_seconds(start, limit_s - claimed_s if has_period else limit_s))
+        ends.append(_get_limit_end(view, node, start, limit_s, grace_s))
     if expiry and get_mode(view.identity).expires_before_karpenter:
         ends.append(add_seconds(expiry, -EXPIRY_MARGIN_S - grace_s))
     return min(ends, default=None)
+
+
+def _get_limit_end(
+    view: View, node: Node, start: datetime, limit_s: float, grace_s: float
+) -> datetime:
+    has_period = forced_drain.get_grace_period_s(view, node) is not None
+    claimed_s = min(grace_s, limit_s * forced_drain.MAX_GRACE_SHARE) if has_period else 0.0
+    return add_seconds(postpone_start(view, node, start), limit_s - claimed_s)
+
+
+def postpone_start(view: View, node: Node, start: datetime) -> datetime:
+    """Replacing a node ahead of its expiry must take no time from its pods."""
+    expiry = forced_drain.get_expiry_time(view, node)
+    return max(start, expiry) if expiry and _is_due_only_to_expire(view, node) else start
 
 
 def _is_due_only_to_expire(view: View, node: Node) -> bool:
@@ -202,25 +154,37 @@ def is_over(view: View, node: Node, now: datetime) -> bool:
     return has_timed_out(view, node, now) or rollout_deadline.is_enforced(view, node)
 
 
-def has_timed_out(view: View, node: Node, now: datetime) -> bool:
-    """Return whether the deadline that was announced for the node has passed."""
-    deadline = get_deadline(view, node, start) if (start := get_start(node)) else None
+def has_timed_out(view: View, node: Node, now: datetime, cause: str = NODE) -> bool:
+    """Return whether the deadline that was announced for this cause has passed."""
+    deadline = get_deadline(view, node, start) if (start := get_start(node, cause)) else None
     return deadline is not None and now >= deadline
 
 
-def get_end(view: View, node: Node, now: datetime, workload: str) -> WaitEnd | None:
-    """Return what has ended the node's wait for a workload. The expiry ends it for all of them."""
-    expiry = get_deadline(view, node, None)
-    if expiry and now >= expiry:
-        return WaitEnd.FORCED
-    deadline = get_deadline(view, node, get_start(node, workload))
-    return get_expected_end(view, node) if deadline and now >= deadline else None
+def get_patience_s(view: View, node: Node) -> float:
+    """Return how long the node waits for a workload before a pod may go below its floor."""
+    if find_kept_volume(view, node):
+        return inf
+    return DEFAULT_LIMIT_S if view.settings.max_wait_s is None else view.settings.max_wait_s
 
 
-def get_expected_end(view: View, node: Node) -> WaitEnd:
-    if forced_drain.get_grace_period_s(view, node) is not None:
-        return WaitEnd.FORCED
-    return WaitEnd.DEFAULT if view.settings.max_wait_s is None else WaitEnd.SET
+def get_hard_end(view: View, node: Node, workload: str, grace_s: float) -> datetime | None:
+    """Return when a pod that needs ``grace_s`` to stop must go, whatever its workload's floor."""
+    ends, start = [], get_start(node, workload)
+    period_s = forced_drain.get_grace_period_s(view, node)
+    if find_kept_volume(view, node):
+        return None
+    if start and period_s is not None:
+        ends.append(_get_limit_end(view, node, start, period_s, grace_s))
+    if expiry := get_unprotected_expiry(view, node):
+        ends.append(add_seconds(expiry, -reclaim.MARGIN_S - grace_s))
+    return min(ends, default=None)
+
+
+def get_unprotected_expiry(view: View, node: Node) -> datetime | None:
+    """Return when Karpenter deletes the node, unless the webhook keeps the floors in that drain."""
+    if view.identity.has_webhook or not get_mode(view.identity).expires_before_karpenter:
+        return None
+    return forced_drain.get_expiry_time(view, node)
 
 
 def limit(view: View, node: Node, holds: Iterable[Hold], now: datetime) -> list[Hold]:
@@ -228,7 +192,14 @@ def limit(view: View, node: Node, holds: Iterable[Hold], now: datetime) -> list[
     return [] if is_over(view, node, now) else [add_deadline(view, node, h, now) for h in holds]
 
 
-def add_deadline(view: View, node: Node, hold: Hold, now: datetime, cause: str = NODE) -> Hold:
+def add_deadline(
+    view: View,
+    node: Node,
+    hold: Hold,
+    now: datetime,
+    cause: str = NODE,
+    restarted_at: datetime = MIN_TIME,
+) -> Hold:
     """Return a hold against repair, expiration or drift with the end of its wait."""
     if (limit_s := get_limit_s(view, node)) is None:
         if (local := find_kept_volume(view, node)) is None:
@@ -242,7 +213,7 @@ def add_deadline(view: View, node: Node, hold: Hold, now: datetime, cause: str =
     note = f"the wait lasts for at most {format_duration(limit_s)} ({limit})"
     # If the wait has not started, the controller starts it in its next pass.
     start = get_valid_start(node, now, cause)
-    deadline = get_deadline(view, node, start or now)
+    deadline = get_deadline(view, node, max(start or now, restarted_at))
     if start and deadline:
         end = rfc3339(deadline)
         evidence["until"] = min(end, str(evidence.get("until", end)))

@@ -66,8 +66,7 @@ from unmoor.policy.drift.rollout_health import (
 from unmoor.policy.drift.static import get_node_class
 from unmoor.policy.modes.modes import get_mode
 from unmoor.policy.pod_moves import surge
-from unmoor.policy.pod_moves.late_pods import Template
-from unmoor.policy.pod_moves.types import RolloutState
+from unmoor.policy.pod_moves.types import RolloutState, Template
 from unmoor.policy.pod_moves.workload_recovery import get_timeout_s
 from unmoor.policy.types import Candidate, Command, RemovalRejection
 from unmoor.policy.verdict import EVENTUAL_METHODS, Method, Reason
@@ -343,6 +342,9 @@ def describe_for_drain(
     view: View, node: Node, command: Disruption | None, moment: Moment
 ) -> RolloutState:
     """Return the worst state of the rollouts that the node's pods may move into."""
+    own = view.node_pool(node.node_pool_name) if view.identity.runs_commands else None
+    if command is None and (own is None or get_mode(view.identity).check_disruption(view, own)):
+        return RolloutState(is_adopted=False)
     pools = map(view.node_pool, [node.node_pool_name, *(command.spec.revisions if command else ())])
     states = (_describe_pool(view, pool, node, command, moment) for pool in pools if pool)
     return min(

@@ -1,7 +1,8 @@
 """Judges a command of a rollout: whether its new nodes, and the pods that it moved, stay ready.
 
-The first row that matches decides. ``unready`` finds what is not ready and times it, and the table
-of ``late_pods`` says which failures count against the template.
+The first row that matches decides. ``unready`` finds what is not ready and times it. A pod's failure
+counts against the template if it is on a canary, or if the evicted pods of two workloads fail after
+that, unless ``clearing`` shows that the template is not the cause.
 
 | if | then |
 |---|---|
@@ -42,9 +43,8 @@ from unmoor.policy.drift import unready
 from unmoor.policy.drift.clearing import TemplateEvidence
 from unmoor.policy.drift.unready import Unready
 from unmoor.policy.health import alerts
-from unmoor.policy.pod_moves import late_pods, workload_recovery
+from unmoor.policy.pod_moves import workload_recovery
 from unmoor.policy.pod_moves.failed_workloads import MIN_DOWN_S
-from unmoor.policy.pod_moves.late_pods import LateOutcome, LatePod
 from unmoor.policy.workloads import workload_health
 
 UNTESTED = Health(
@@ -156,12 +156,8 @@ class RolloutJudge:
         # For a workload whose surge was cleared, other pods have already served as the canary.
         is_canary = not (self.is_proven or self.evidence.has_cleared_surge(item.health.owner))
         others = self._failing_workloads - {item.workload}
-        late = LatePod(
-            has_failed_on_canary=is_canary,
-            is_second_failure=not (is_canary or item.is_surge) and bool(others),
-            is_template_cleared=bool(self._explain_clearing(item)),
-        )
-        return late_pods.decide(late) is LateOutcome.HALT
+        is_second_failure = not item.is_surge and bool(others)
+        return (is_canary or is_second_failure) and not self._explain_clearing(item)
 
     def _is_tolerated(self, command: Disruption, item: Unready) -> bool:
         """Return whether the pod is late, but its failure would not halt the rollout."""

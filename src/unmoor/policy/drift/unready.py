@@ -32,12 +32,12 @@ from unmoor.model.kinds import DISRUPTIONS
 from unmoor.model.moment import MAX_TIME, Moment
 from unmoor.model.state.snapshot import View
 from unmoor.policy.pod_moves import (
-    late_moves,
     leaving_nodes,
     surge_eligibility,
     surge_pdbs,
     workload_recovery,
 )
+from unmoor.policy.pod_moves.floor import describe_workload
 from unmoor.policy.workloads import workload_health
 
 
@@ -200,7 +200,7 @@ def describe_pod(view: View, command: Disruption, pod: Pod, recorded_s: float = 
     health = Health(
         HealthResult.POD_NOT_READY, message, name, owner=(pod.metadata.controller or pod).uid
     )
-    workload = "" if pod.is_daemon_or_static else late_moves.describe_workload(view, pod)
+    workload = "" if pod.is_daemon_or_static else describe_workload(view, pod)
     return Unready(since, health, timeout_s, late_s, workload)
 
 

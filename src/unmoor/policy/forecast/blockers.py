@@ -27,7 +27,7 @@ from unmoor.policy.holds import deadline_ends, table
 from unmoor.policy.holds.deadline_overrides import find_protection
 from unmoor.policy.holds.find import find_holds
 from unmoor.policy.holds.types import Deadline, HoldContext
-from unmoor.policy.pod_moves.late_moves import describe_workload
+from unmoor.policy.pod_moves.floor import describe_workload
 from unmoor.policy.schedules import pod_windows
 from unmoor.policy.verdict import EVENTUAL_METHODS, Ends, Hold, Method, Reason, describe_until
 

@@ -30,6 +30,7 @@ from unmoor.model.moment import HOUR, MAX_TIME, add_seconds, rfc3339
 from unmoor.model.state.snapshot import View
 from unmoor.policy.budgets import budgets
 from unmoor.policy.context.context import DisruptionContext
+from unmoor.policy.drain import waits
 from unmoor.policy.drain import max_wait, rollout_deadline
 from unmoor.policy.drift import order, rollout
 from unmoor.policy.forecast.node_holds import gives_way, index_holds, list_node_holds, may_last
@@ -351,7 +352,7 @@ class _OpenTimes:
     def __init__(self, ctx: DisruptionContext, backlog: _Backlog, node: Node) -> None:
         self.pool, self._backlog, self._now = backlog.timing, backlog, ctx.moment.wall
         self._sources = _list_windows(ctx, backlog, node)
-        waits_since = max_wait.get_valid_start(node, self._now) or self._now
+        waits_since = waits.get_valid_start(node, self._now) or self._now
         self._deadline = max_wait.get_deadline(ctx.view, node, waits_since)
         self._starts: dict[float, tuple[float, int]] = {}
 

@@ -8,6 +8,7 @@ from unmoor.model.core.node import Node
 from unmoor.model.core.pod import Pod
 from unmoor.model.disruption import Disruption, DisruptionPhase
 from unmoor.model.kinds import PDBS
+from unmoor.model.message import join_clauses
 from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
 from unmoor.policy import pods
@@ -26,7 +27,6 @@ from unmoor.policy.pod_moves import (
     batches,
     decision,
     last_replica,
-    late_moves,
     leaving_nodes,
     load_balancers,
     surge,
@@ -35,13 +35,11 @@ from unmoor.policy.pod_moves import (
 )
 from unmoor.policy.pod_moves.floor import get_floor_if_limiting
 from unmoor.policy.pod_moves.floor_check import check_floor
-from unmoor.policy.pod_moves.late_moves import HeldFor
 from unmoor.policy.pod_moves.types import (
     MoveAction,
     MoveContext,
     PodMove,
     VoluntaryDrain,
-    WaitTimers,
 )
 from unmoor.policy.schedules import drain_timing
 from unmoor.policy.verdict import Method, Reason, Verdict
@@ -62,10 +60,8 @@ def build_drain(view: View, command: Disruption, node: Node, moment: Moment) -> 
     )
 
 
-def build_context(
-    view: View, command: Disruption, node: Node, moment: Moment, timers: WaitTimers | None = None
-) -> MoveContext:
-    return MoveContext(view, build_drain(view, command, node, moment), moment, timers)
+def build_context(view: View, command: Disruption, node: Node, moment: Moment) -> MoveContext:
+    return MoveContext(view, build_drain(view, command, node, moment), moment)
 
 
 def list_moves(ctx: MoveContext) -> Iterator[tuple[Pod, PodMove]]:
@@ -80,10 +76,14 @@ def check_surges(view: View, command: Disruption, node: Node, moment: Moment) ->
     if voluntary_drain.get_draining_command(view, node) is None:
         return None
     ctx = build_context(view, command, node, moment)
-    moves = ((p, surge_rule.decide(ctx, p)) for p in view.pods_on(node.name) if not p.is_deleting)
-    if not (failed := [(pod, m) for pod, m in moves if m and m.action is MoveAction.KEEP]):
+    running = (pod for pod in view.pods_on(node.name) if not pod.is_deleting)
+    moves = ((pod, decision.decide(ctx, pod)) for pod in running if surge_rule.decide(ctx, pod))
+    timed_out = ((pod, move) for pod, move in moves if move.action is MoveAction.KEEP)
+    if not (
+        failed := [(pod, move) for pod, move in timed_out if move.reason is Reason.SURGE_FAILED]
+    ):
         return None
-    kept, cause = [pod for pod, _ in failed], failed[0][1].cause
+    kept, cause = [pod for pod, _ in failed], join_clauses(failed[0][1].cause, failed[0][1].note)
     return surge_failure.build_failure_verdict(view, node, kept, Method.TERMINATION, cause)
 
 
@@ -112,7 +112,7 @@ def delays_deletion(view: View, command: Disruption, node: Node, moment: Moment)
     is_due = _must_start_deadline(view, command, node, moment)
     for pod, move in list_moves(ctx):
         is_kept = move.reason in {Reason.LAST_REPLICA, Reason.PODS_CANNOT_START}
-        if pod.is_released or (is_kept and is_cancellable and not _goes_after_wait(ctx, pod)):
+        if pod.is_released or (is_kept and is_cancellable and move.action is not MoveAction.EVICT):
             return True
         if availability.has_returned(pod, command):
             continue
@@ -124,11 +124,6 @@ def delays_deletion(view: View, command: Disruption, node: Node, moment: Moment)
     return not is_due and any(
         not _is_new(pod, command) for pod in list_reachable_targets(view, node)
     )
-
-
-def _goes_after_wait(ctx: MoveContext, pod: Pod) -> bool:
-    has_waited = late_moves.get_wait_end(ctx, pod) is not None
-    return has_waited and late_moves.decide(ctx, pod, HeldFor.FLOOR).evicts
 
 
 def needs_floors_after_deletion(

@@ -8,55 +8,33 @@ from unmoor.model.karpenter.node_claim import CLAIM_DRIFTED
 from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
 from unmoor.policy.drift import rollout
-from unmoor.policy.holds import workload_waits
 from unmoor.policy.holds.types import HoldContext
 from unmoor.policy.pod_moves import (
     decision,
     failing_successors,
     last_replica,
-    late_moves,
 )
+from unmoor.policy.pod_moves.floor import describe_workload
 from unmoor.policy.pod_moves.types import (
     MoveAction,
     MoveContext,
     PodMove,
 )
 from unmoor.policy.types import Candidate
-from unmoor.policy.verdict import Ends, Hold, Method, Reason
+from unmoor.policy.verdict import Ends, Hold, Reason
 from unmoor.policy.workloads import workload_health
-from unmoor.policy.workloads.workload_health import OPT_OUT_REMEDY, StartFailure, Workload
+from unmoor.policy.workloads.workload_health import StartFailure, Workload
 
 
 def check(ctx: HoldContext, candidate: Candidate) -> Iterator[Hold]:
     """Report each workload that cannot spare its pods on the node, once."""
-    cache, method = ctx.cache, ctx.method
-    claim_name, reported = candidate.node_claim.name, set[str]()
-    for command, workload in cache.lost_replicas.find_blocking(candidate.pods, claim_name):
-        owned = cache.view.pods_owned_by(workload.owner.uid) if method is Method.REPAIR else ()
-        unready = sum(p.node_name == candidate.node.name and not p.is_ready for p in owned)
-        if unready and workload.ready + unready >= workload.desired:
-            continue  # The missing replicas are on the broken node, so only its repair can help.
-        reported.add(workload.owner.uid)
-        yield Hold(
-            Reason.REPLICAS_LOST,
-            f"disruption {command.name} evicted pods, and {workload}",
-            f"fix the workload, {OPT_OUT_REMEDY}, or run kubectl delete disruption {command.name} "
-            "to allow further evictions",
-            Ends.WITH_CAUSE,
-            evidence={"disruption": command.name},
-            pods=workload_waits.find_pod_of(candidate, [workload.owner.uid]),
-            may_wait=False,
-        )
-    yield from _check_moves(ctx, candidate, reported)
-
-
-def _check_moves(ctx: HoldContext, candidate: Candidate, reported: set[str]) -> Iterator[Hold]:
     settings = ctx.view.settings
     if not settings.checks_workload_health and settings.last_replica_wait_s is None:
         return  # No workload has a floor, and no failure keeps a pod.
     cache, moves = ctx.cache, ctx.build_move_context(candidate)
     if not moves.sharing_volumes and cache.has_complete_owners(candidate.node.name):
         return
+    reported = set[str]()
     for pod in candidate.pods:
         if cache.successors.has_all_replicas(pod) and pod.uid not in moves.sharing_volumes:
             continue
@@ -98,7 +76,7 @@ def _apply_rollouts(ctx: HoldContext, moves: MoveContext, pod: Pod, workload: Wo
         return move
     find_failing = partial(rollout.find_failing_workloads, view, pool, ctx.moment)
     failing = ctx.get_cached((_apply_rollouts, pool.name), find_failing)
-    cause = failing.get(late_moves.describe_workload(view, pod))
+    cause = failing.get(describe_workload(view, pod))
     return failing_successors.keep(pod, workload, StartFailure(cause)) if cause else move
 
 

@@ -297,7 +297,6 @@ PROTECTIONS = (
         _WORKLOADS,
         "a workload cannot spare its ready pod on the node",
         (
-            Reason.REPLICAS_LOST,
             Reason.PODS_CANNOT_START,
             Reason.LAST_REPLICA,
             Reason.MAX_UNAVAILABLE,

@@ -1,9 +1,10 @@
 """Gives each workload that keeps a node a wait of its own, and says when that wait is over.
 
-At its end, the hold gives way only if the table of ``late_pods`` would let the pod go.
+At its end, the hold gives way only if the table of ``pod_moves.decision`` would let the pod go.
 """
 
 from collections.abc import Collection, Iterable, Iterator
+from datetime import datetime
 
 from msgspec.structs import replace
 
@@ -14,13 +15,23 @@ from unmoor.model.disruption import Disruption
 from unmoor.model.failures import FailureCause
 from unmoor.model.kinds import PODS
 from unmoor.model.message import join_clauses
+from unmoor.model.moment import MIN_TIME
 from unmoor.model.state.snapshot import View
 from unmoor.policy.context.candidate_cache import CandidateCache
-from unmoor.policy.drain import max_wait
+from unmoor.policy.drain import forced_drain, max_wait, waits
 from unmoor.policy.drift import rollout
 from unmoor.policy.holds.types import HoldContext
-from unmoor.policy.pod_moves import decision, late_moves, surge, surge_eligibility
-from unmoor.policy.pod_moves.late_pods import LateOutcome
+from unmoor.policy.pod_moves import (
+    below_floor,
+    decision,
+    move_clock,
+    patience,
+    surge,
+    surge_eligibility,
+)
+from unmoor.policy.pod_moves.below_floor import Obstacle
+from unmoor.policy.pod_moves.floor import describe_workload
+from unmoor.policy.pod_moves.types import MoveContext
 from unmoor.policy.types import Candidate
 from unmoor.policy.verdict import Hold, Reason
 
@@ -30,7 +41,7 @@ REASONS = decision.REPLICA_REASONS | {
     Reason.SURGE_FAILED,
 }
 """The holds that belong to the workload of their pod."""
-_ROLLOUT_OUTCOMES = frozenset({LateOutcome.AWAIT_RESUME, LateOutcome.AWAIT_CANARY})
+_ROLLOUT_OBSTACLES = frozenset({Obstacle.HALT, Obstacle.CANARY})
 
 
 def limit(ctx: HoldContext, candidate: Candidate, holds: Iterable[Hold]) -> Iterator[Hold]:
@@ -48,19 +59,34 @@ def _limit_for_workload(
     ctx: HoldContext, candidate: Candidate, hold: Hold, pod: Pod
 ) -> Hold | None:
     view, node, now = ctx.view, candidate.node, ctx.moment.wall
-    workload = late_moves.describe_workload(view, pod)
-    wait_end = max_wait.get_end(view, node, now, workload)
-    expected_end = wait_end or max_wait.get_expected_end(view, node)
-    outcome = late_moves.forecast(ctx.build_move_context(candidate), pod, expected_end)
+    moves, workload = ctx.build_move_context(candidate), describe_workload(view, pod)
+    if patience.is_hard_end_near(moves, pod) or patience.is_about_to_expire(moves, pod):
+        return None
+    obstacle = below_floor.find_obstacle(moves, pod)
+    has_ended = patience.has_ended_for_row_6(moves, pod)
+    if hold.reason not in decision.REPLICA_REASONS:
+        # A short patience would end every backoff at once, so only the announced wait does.
+        has_ended = has_ended and max_wait.has_timed_out(view, node, now, workload)
+    may_be_canary = obstacle is Obstacle.CANARY and _may_be_canary(view, node, hold)
+    if has_ended and (obstacle is None or may_be_canary):
+        return None
+    has_period = forced_drain.get_grace_period_s(view, node) is not None
+    if obstacle is None or has_period:
+        return max_wait.add_deadline(view, node, hold, now, workload, _get_restart(moves, pod))
     # A rollout may have passed its canary by the time that the wait ends.
-    if wait_end is None and (outcome.evicts or outcome in _ROLLOUT_OUTCOMES):
-        limited = max_wait.add_deadline(view, node, hold, now, workload)
-        if outcome.evicts or max_wait.LIMITED_BY not in limited.evidence:
+    if obstacle in _ROLLOUT_OBSTACLES and not has_ended:
+        limited = max_wait.add_deadline(view, node, hold, now, workload, _get_restart(moves, pod))
+        if max_wait.LIMITED_BY not in limited.evidence:
             return limited
         return replace(limited, note=f"{limited.note}, if a canary has passed by then")
-    if outcome.evicts or (outcome is LateOutcome.AWAIT_CANARY and _may_be_canary(view, node, hold)):
-        return None
-    return replace(hold, note=join_clauses(hold.note, outcome.note))
+    return replace(hold, note=join_clauses(hold.note, obstacle.note))
+
+
+def _get_restart(moves: MoveContext, pod: Pod) -> datetime:
+    """A new replica restarts the patience, but does not put off a hard end."""
+    if forced_drain.get_grace_period_s(moves.view, moves.drain.node) is not None:
+        return MIN_TIME
+    return move_clock.get_progress_time(moves.view, pod, moves.moment)
 
 
 def _may_be_canary(view: View, node: Node, hold: Hold) -> bool:
@@ -73,7 +99,7 @@ def _may_be_canary(view: View, node: Node, hold: Hold) -> bool:
 
 def had_ended(view: View, node: Node, pod: Pod, command: Disruption) -> bool:
     """Return whether the wait for the pod's workload was over when the command was created."""
-    start = max_wait.get_start(node, late_moves.describe_workload(view, pod))
+    start = waits.get_start(node, describe_workload(view, pod))
     deadline = max_wait.get_deadline(view, node, start)
     return deadline is not None and command.created_at >= deadline.replace(microsecond=0)
 
@@ -95,7 +121,7 @@ def list_awaited_workloads(cache: CandidateCache, node: Node) -> set[str]:
     kept = {uid for command in cancelled for uid in command.status.excluded[node.name].owners}
     sharing = {pod.uid for pod, _ in successors.find_sharing_volumes(node)}
     return {
-        late_moves.describe_workload(view, pod)
+        describe_workload(view, pod)
         for pod in view.pods_on(node.name)
         if pod.is_released
         or pod.uid in sharing

@@ -34,7 +34,7 @@ from unmoor.model.kinds import PODS
 from unmoor.model.moment import Moment, rfc3339
 from unmoor.model.state.snapshot import View
 from unmoor.model.validation import truncate_text
-from unmoor.policy.drain import drain, forced_drain, max_wait, rollout_deadline
+from unmoor.policy.drain import drain, forced_drain, max_wait, rollout_deadline, waits
 from unmoor.policy.jobs import job_failure, pod_progress
 from unmoor.policy.types import Candidate
 from unmoor.policy.verdict import EVENTUAL_METHODS, FORCING_METHODS, Reason
@@ -142,7 +142,7 @@ def get_wait_end(view: View, node: Node, grace_s: float = 0.0) -> datetime | Non
 
     A ``terminationGracePeriod`` counts from the taint that keeps new pods away.
     """
-    starts, claim = [max_wait.get_start(node)], view.node_claim_for_node(node)
+    starts, claim = [waits.get_start(node)], view.node_claim_for_node(node)
     if claim is not None and forced_drain.get_grace_period_s(view, node) is not None:
         starts.append(get_tainted_since(node))
         if not view.settings.max_waiting_ratio:

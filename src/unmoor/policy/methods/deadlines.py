@@ -5,17 +5,15 @@ for as long as the node is due. A pause restarts all of them, because a paused n
 """
 
 from collections.abc import Iterable, Iterator, Sequence
-from math import ceil
-
-import msgspec
 
 from unmoor.model import names
 from unmoor.model.core.meta import with_meta
 from unmoor.model.core.node import Node
-from unmoor.model.moment import Moment, add_seconds, rfc3339
+from unmoor.model.moment import Moment, rfc3339
 from unmoor.model.state.snapshot import View
 from unmoor.policy.context.context import DisruptionContext
-from unmoor.policy.drain import max_wait, rollout_deadline
+from unmoor.policy.drain import forced_drain, max_wait, rollout_deadline, waits
+from unmoor.policy.drain.waits import Wait
 from unmoor.policy.drift import rollout
 from unmoor.policy.holds import deadline_ends, deadline_schedule, rollout_order, workload_waits
 from unmoor.policy.methods import registry as methods_registry
@@ -26,7 +24,6 @@ from unmoor.policy.modes.ownership import is_being_removed
 from unmoor.policy.types import Candidate, CandidateResult
 from unmoor.policy.verdict import EVENTUAL_METHODS, Method, Reason, Verdict
 
-_NO_WAIT: dict[str, str | None] = {names.WAITING_SINCE: None, names.WAITING_FOR: None}
 _PROTECTIONS = frozenset({Reason.DO_NOT_DISRUPT, Reason.DO_NOT_EVICT})
 
 
@@ -59,10 +56,11 @@ def _must_announce(ctx: DisruptionContext, candidate: Candidate, verdict: Verdic
     # that keeps new work away. The event of that taint announces the deadline.
     has_period = verdict.evidence[max_wait.LIMITED_BY] != max_wait.SETTING
     node = candidate.node
-    is_stored = max_wait.get_valid_start(node, ctx.moment.wall, _get_cause(verdict))
+    cause = _get_cause(verdict)
+    is_stored = cause in waits.read(node) and waits.get_valid_start(node, ctx.moment.wall, cause)
     return not (
         (has_period and verdict.reason is Reason.RUNNING_WORK)
-        or (is_stored and _get_cause(verdict) in max_wait.read_causes(node))
+        or is_stored
         or _is_paused(ctx, node)
         or observe_mode.get_observe_reason(ctx.view, verdict.method, candidate.node_pool)
     )
@@ -81,17 +79,18 @@ def find_kept(verdicts: Sequence[Verdict]) -> dict[str, Verdict]:
 def find_stale(ctx: DisruptionContext) -> Iterator[tuple[Node, dict[str, str | None]]]:
     """Yield the nodes with waits that have lost their cause, and the annotations without those."""
     for node in ctx.candidate_cache.nodes:
-        if names.WAITING_SINCE not in node.metadata.annotations or node.is_deleting:
+        if not (announced := waits.read_announced(node)) or node.is_deleting:
             continue
+        lasting = set(announced)
         has_limit = max_wait.get_limit_s(ctx.view, node) is not None
         if not has_limit or not _is_due(ctx, node) or _is_paused(ctx, node):
-            yield node, _NO_WAIT
-        elif (causes := max_wait.read_causes(node)) and not node.disruption:
+            lasting = set()
+        elif not node.disruption:
             awaited = workload_waits.list_awaited_workloads(ctx.candidate_cache, node)
-            lasting = {max_wait.NODE, *awaited}
-            kept = {cause: delay for cause, delay in causes.items() if cause in lasting}
-            if kept != causes:
-                yield node, {names.WAITING_FOR: _encode(kept)} if kept else _NO_WAIT
+            lasting &= {waits.NODE, waits.ANY, *awaited}
+        if stale := announced.keys() - lasting:
+            kept = {cause: wait for cause, wait in waits.read(node).items() if cause not in stale}
+            yield node, waits.build_annotations(node, kept)
 
 
 def find_enforcements(ctx: DisruptionContext) -> Iterator[tuple[Node, str | None]]:
@@ -141,25 +140,21 @@ def _is_due(ctx: DisruptionContext, node: Node) -> bool:
     )
 
 
-def build_annotations(node: Node, verdicts: Iterable[Verdict], moment: Moment) -> dict[str, str]:
-    """Return the annotations that start the waits for the causes of these verdicts."""
-    now = moment.wall
-    first, causes = max_wait.get_first_start(node), max_wait.read_causes(node)
-    if first is None or first > add_seconds(now, max_wait.MAX_CLOCK_SKEW_S):
-        first, causes = now, {}
-    for cause in map(_get_cause, verdicts):
-        start = max_wait.get_valid_start(node, now, cause) or now
-        causes[cause] = max(ceil((start - first).total_seconds()), 0)
-    return {names.WAITING_SINCE: rfc3339(first), names.WAITING_FOR: _encode(causes)}
-
-
-def _encode(causes: dict[str, int]) -> str:
-    return msgspec.json.encode(causes, order="sorted").decode()
+def build_annotations(
+    node: Node, verdicts: Iterable[Verdict], moment: Moment
+) -> dict[str, str | None]:
+    """Return the changes that start the waits for the causes of these verdicts."""
+    now = moment.wall.replace(microsecond=0)
+    # The wait that an earlier release stored without a cause now gets these causes.
+    kept = {c: wait for c, wait in waits.read(node).items() if c != waits.ANY or wait.asked_at}
+    causes = map(_get_cause, verdicts)
+    started = {cause: Wait(waits.get_valid_start(node, now, cause) or now) for cause in causes}
+    return waits.build_annotations(node, kept | started)
 
 
 def with_start(node: Node, verdicts: Iterable[Verdict], moment: Moment) -> Node:
-    annotations = node.metadata.annotations | build_annotations(node, verdicts, moment)
-    return with_meta(node, annotations=annotations)
+    changed = node.metadata.annotations | build_annotations(node, verdicts, moment)
+    return with_meta(node, annotations={k: v for k, v in changed.items() if v is not None})
 
 
 def with_enforcement(node: Node, deadline: str | None) -> Node:
@@ -170,14 +165,14 @@ def with_enforcement(node: Node, deadline: str | None) -> Node:
 
 def describe_deadline(view: View, node: Node, verdict: Verdict, moment: Moment) -> str:
     """Return the announcement for a node that starts to wait now."""
-    start = max_wait.get_valid_start(node, moment.wall, _get_cause(verdict)) or moment.wall
+    start = waits.get_valid_start(node, moment.wall, _get_cause(verdict)) or moment.wall
     deadline = max_wait.get_deadline(view, node, start) or moment.wall
     if gives_way_at := verdict.evidence.get(deadline_ends.GIVES_WAY_AT):
         return f"{verdict.method} waits for node {node.name} until {gives_way_at}: {verdict.body}"
     windows = "its pool's windows" if verdict.reason is Reason.POD_WINDOW else "windows"
     action = "replaces it"
-    is_default = max_wait.get_expected_end(view, node) is max_wait.WaitEnd.DEFAULT
-    if is_default and _get_cause(verdict) != max_wait.NODE:
+    has_period = forced_drain.get_grace_period_s(view, node) is not None
+    if not has_period and _get_cause(verdict) != waits.NODE:
         action = f"lets one pod of {_get_cause(verdict)} go below its floor"
     return (
         f"{verdict.method} waits for node {node.name} until {rfc3339(deadline)}, and then {action} "

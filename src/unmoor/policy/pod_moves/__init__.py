@@ -2,7 +2,7 @@
 
 Each workload has a *floor*: the number of its pods that must stay available. A pod is evicted if
 the floor holds without it. Otherwise it surges if it can, or else it waits. Every voluntary drain
-calls ``decision.decide`` for that, and candidates and plans call ``decision.decide_before_drain``.
+calls the table in ``decision``, and candidates and plans call ``decision.decide_before_drain``.
 
 | subject | modules |
 |---|---|
@@ -17,14 +17,14 @@ calls ``decision.decide`` for that, and candidates and plans call ``decision.dec
 | when it falls back to an eviction | ``surge_room`` |
 | how it keeps a topology spread even | ``surge_spread``, ``second_surge`` |
 | when a surge has failed | ``surge_failure``, ``surge_timeout``, ``surge_rejections`` |
-| what happens when a new pod is late | ``late_pods``, ``late_moves``, ``move_clock`` |
+| when a move times out, and a wait ends | ``move_clock``, ``patience``, ``client_waits`` |
+| when a pod goes below its floor | ``below_floor``, ``pinned_pods`` |
 | how a surge is undone, or kept by a PDB | ``surge_undo``, ``surge_pdbs`` |
 | what pods do on the nodes from before a rollout | ``old_template`` |
 | when a pod bypasses a PDB at a rollout's deadline | ``pdb_turns`` |
 | whether a pod's node can stay | ``leaving_nodes`` |
 | which pods a partial drain may take | ``movable_pods`` |
 | whether moved pods have come back | ``workload_recovery``, ``failed_workloads`` |
-| whether an owner lacks pods on purpose | ``scale_in`` |
 | whether a drain still advances | ``stall`` |
 
 docs/disruption/workloads.md has these tables for users.

@@ -5,14 +5,14 @@ them never rely on each other's pod.
 """
 
 from collections import Counter
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable
 from enum import IntEnum, auto
 from typing import NamedTuple
 
 from unmoor.model import kinds
 from unmoor.model.core.node import Node
 from unmoor.model.core.pod import Pod
-from unmoor.model.disruption import Disruption, MovedOwner
+from unmoor.model.disruption import Disruption
 from unmoor.model.memo import memoize
 from unmoor.model.moment import MINUTE, Moment
 from unmoor.model.state.observations import QueryKind
@@ -28,6 +28,8 @@ MAX_IN_FLIGHT_S = 2 * MINUTE
 """An eviction whose outcome is unknown may take effect for this long."""
 ADMITTED_S = 30.0
 """So may one that the webhook has admitted, since a PDB can still delay or refuse it."""
+CREATION_WAIT_S = 3 * MINUTE
+"""An owner whose pods are counted is expected to replace an evicted one within this time."""
 
 
 class ReplicaState(IntEnum):
@@ -75,8 +77,8 @@ class Availability(NamedTuple):
     """These include the pods that the owner has yet to create."""
     surplus: int
     """The ready pods that a scale-down is about to delete."""
-    stalled: int
-    """The pods on nodes that were deleted long ago, and that may therefore stay there."""
+    awaited: int
+    """The pods that the owner is about to create."""
     queued: int
     """The pods that drains have yet to evict, or that a StatefulSet's update has yet to replace."""
 
@@ -114,21 +116,23 @@ def measure(view: View, workload: Workload, min_ready_s: int, moment: Moment) ->
     desired = len(states) if workload.replicas is None else workload.replicas
     ready = len(states) - counts[ReplicaState.BROKEN] - counts[ReplicaState.STARTING]
 
-    uncreated = desired - len(states)
-    if uncreated > 0:
-        is_stuck = _cannot_create(view, workload, counts[ReplicaState.BROKEN], moment)
-        counts[ReplicaState.BROKEN if is_stuck else ReplicaState.STARTING] += uncreated
+    awaited = max(desired - len(states), 0)
+    if awaited and _cannot_create(view, workload, counts[ReplicaState.BROKEN], moment):
+        counts[ReplicaState.BROKEN] += awaited
+        awaited = 0
+    counts[ReplicaState.STARTING] += awaited
 
     # A released pod serves in the place of its successor, and goes once that is available.
     unavailable = max(desired - counts[ReplicaState.AVAILABLE], 0)
-    released = _count_available_released(view, workload, moment)
-    counts[ReplicaState.AVAILABLE] += min(released, unavailable)
+    released = _list_available_released(view, workload, moment)
+    counts[ReplicaState.AVAILABLE] += min(len(released), unavailable)
+    states |= dict.fromkeys((pod.uid for pod in released), ReplicaState.AVAILABLE)
 
     return Availability(
         states,
         counts,
         surplus=max(ready - desired, 0),
-        stalled=sum(_is_stalled(view, pod, states[pod.uid], moment) for pod in replicas),
+        awaited=awaited,
         queued=update.remaining + sum(is_queued(view, pod, states[pod.uid]) for pod in replicas),
     )
 
@@ -177,66 +181,16 @@ def is_queued(view: View, pod: Pod, state: ReplicaState) -> bool:
     return node.is_cordoned or drainers.is_guarded(view, node)
 
 
-def _is_stalled(view: View, pod: Pod, state: ReplicaState, moment: Moment) -> bool:
-    """Return whether the pod's node was deleted so long ago that the pod may stay there."""
-    if state not in {ReplicaState.UNPROTECTED, ReplicaState.ON_DELETED_NODE}:
-        return False
-    node = view.node(pod.node_name)
-    deleted_at = node.metadata.deletion_timestamp if node else None
-    timeout_s = view.settings.timing.drain_stall_timeout_s
-    return deleted_at is not None and not moment.is_recent(deleted_at, timeout_s)
-
-
-def _count_available_released(view: View, workload: Workload, moment: Moment) -> int:
-    """Count a Deployment's released pods that are available, and that it still needs."""
+def _list_available_released(view: View, workload: Workload, moment: Moment) -> list[Pod]:
+    """Return a Deployment's released pods that are available, and that it still needs."""
     deployment = view.get(kinds.DEPLOYMENTS, workload.name, workload.namespace)
     if deployment is None or not workload.can_surge:
-        return 0
+        return []
     owned = view.pods_owned_by(deployment.uid)
     released = (pod for pod in owned if pod.is_released and pod.metadata.controller is None)
     running = (pod for pod in released if pod.is_ready and not pod.is_deleting)
     needed = (pod for pod in running if not surge.is_replaced(view, pod))
-    states = (get_state(view, pod, min_ready_s=0, moment=moment) for pod in needed)
-    return sum(state is ReplicaState.AVAILABLE for state in states)
-
-
-def count_recoverable(
-    view: View, workload: Workload, now: Availability, moved: Sequence[MovedOwner], moment: Moment
-) -> int:
-    """Return how many available pods a drain can wait for. ``moved`` has the counts before it.
-
-    If one pod of five was broken before the drain, that is four. If it has broken since, it is
-    five, because the drain may be the cause.
-    """
-    desired = workload.replicas or 0
-    broken_before = count_broken_before(view, workload, now, moved, moment)
-    unreliable = now.counts[ReplicaState.UNRELIABLE] + now.counts[ReplicaState.NOT_SERVING]
-    return desired - broken_before - unreliable - now.stalled
-
-
-def count_broken_before(
-    view: View, workload: Workload, now: Availability, moved: Sequence[MovedOwner], moment: Moment
-) -> int:
-    """Count the broken pods that cannot be due to the drain. The lower of two estimates counts.
-
-    Say that all 5 pods were ready before the drain, and the workload has since been scaled to 7,
-    of which 2 are broken. Then 2 seem to have been missing before, but both have broken since. So
-    the result is 0.
-    """
-    recorded = {owner.uid: owner for owner in moved if owner.uid in workload.controller_uids}
-    ready_before = sum(
-        recorded[uid].ready if uid in recorded else workload_health.count_ready(view, uid)
-        for uid in workload.controller_uids
-    )
-    missing_before = (workload.replicas or 0) - ready_before
-
-    broken_since = sum(
-        max(workload_health.count_broken(view, owner.uid, moment) - owner.broken, 0)
-        for owner in recorded.values()
-        if owner.broken is not None
-    )
-    still_broken = now.counts[ReplicaState.BROKEN] - broken_since
-    return max(min(still_broken, missing_before), 0)
+    return [pod for pod in needed if get_state(view, pod, 0, moment) is ReplicaState.AVAILABLE]
 
 
 def is_being_evicted(view: View, pod: Pod, moment: Moment) -> bool:
@@ -255,7 +209,11 @@ def has_returned(pod: Pod, command: Disruption) -> bool:
 def _cannot_create(view: View, workload: Workload, broken: int, moment: Moment) -> bool:
     """Return whether a quota, or a member that is broken or stuck, delays the missing pods."""
     uids = workload.controller_uids
+    unready = [*workload.list_unready(view)]
+    if workload.is_counted and not any(pod.is_deleting for pod in unready):
+        lost = view.observation(QueryKind.OWNER_COUNT, uids[0])
+        if lost is None or moment.mono >= lost.at.after(CREATION_WAIT_S):
+            return True
     if workload.is_quorum:
-        unready = workload.list_unready(view)
         return bool(broken or pods.filter_stuck(unready, moment, pods.get_stuck_timeouts(view)))
     return any(rs.uid in uids for rs in view.replica_sets_over_quota(workload.namespace))

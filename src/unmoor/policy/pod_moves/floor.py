@@ -1,6 +1,6 @@
 """Computes a workload's floor: the number of its pods that must stay available during a drain.
 
-It is what the workload's own rolling update keeps. ``floor_exceptions`` lists what can lower it.
+It is what the workload's own rolling update keeps. ``floor_exceptions`` has the lower ones.
 """
 
 from collections.abc import Iterable
@@ -11,12 +11,12 @@ from unmoor.model import kinds
 from unmoor.model.core.pdb import PodDisruptionBudget, compute_pdb_counts
 from unmoor.model.core.pod import Pod
 from unmoor.model.core.workload import ReplicaSet
-from unmoor.model.disruption import MovedOwner
 from unmoor.model.memo import by_identity, memoize
 from unmoor.model.state.snapshot import View
 from unmoor.policy.drain import drain
-from unmoor.policy.pod_moves import last_replica
-from unmoor.policy.workloads import pod_groups, workload_health
+from unmoor.policy.pod_moves import last_replica, surge
+from unmoor.policy.pods import get_top_owner
+from unmoor.policy.workloads import deployments, pod_groups, workload_health
 from unmoor.policy.workloads.workload_health import Workload
 
 
@@ -68,15 +68,24 @@ def get_floor(view: View, pod: Pod) -> Floor | None:
     return _build_floor(view, pod, workload)
 
 
-def get_floor_in_drain(view: View, pod: Pod, moved: Iterable[MovedOwner]) -> Floor | None:
-    """Like ``get_floor``, with the counts before a drain. That of the CLI has no Disruption."""
-    floor = get_floor(view, pod)
-    if floor is None or not (workload := floor.workload).is_counted:
-        return floor
-    before = max((o.replicas for o in moved if o.uid in workload.controller_uids), default=0)
-    if before <= workload.desired:
-        return floor
-    return _build_floor(view, pod, workload_health.resize(view, workload, before))
+@memoize(key=by_identity)
+def get_workload_floor(view: View, pod: Pod) -> Floor | None:
+    """Like ``get_floor``, also for a released pod, and for one whose gang counts as a replica."""
+    if not pod.is_released:
+        return get_floor(view, pod_groups.find_replica(view, pod) or pod)
+    owner = surge.find_adopter(view, pod) or next(iter(surge.list_replica_sets(view, pod)), None)
+    if owner is None or view.settings.last_replica_wait_s is None:
+        return None
+    if workload_health.is_opted_out(view, pod, owner):
+        return None
+    return _build_floor(view, pod, workload_health.resolve_controller(view, owner))
+
+
+def describe_workload(view: View, pod: Pod) -> str:
+    """Name the workload to which a wait belongs. The name stays the same during a surge."""
+    if pod.is_released and (deployment := deployments.get_deployment(view, pod)):
+        return f"Deployment {'/'.join(deployment.key)}"
+    return " ".join(get_top_owner(view, pod))
 
 
 def _build_floor(view: View, pod: Pod, workload: Workload) -> Floor:

@@ -4,12 +4,12 @@ from typing import NamedTuple
 
 from unmoor.model.core.pod import Pod
 from unmoor.policy.drain import pdb_bypass
-from unmoor.policy.pod_moves import availability, gang_replicas, load_balancers
+from unmoor.policy.pod_moves import floor_exceptions, gang_replicas, load_balancers
 from unmoor.policy.pod_moves.availability import Availability, ReplicaState
-from unmoor.policy.pod_moves.floor import Floor, get_floor, get_floor_in_drain, get_revision_floor
-from unmoor.policy.pod_moves.floor_exceptions import Outcome, applies
+from unmoor.policy.pod_moves.floor import Floor, get_floor, get_revision_floor, get_workload_floor
 from unmoor.policy.pod_moves.types import MoveContext
-from unmoor.policy.workloads import pod_groups
+from unmoor.policy.workloads import pod_groups, workload_health
+from unmoor.policy.workloads.workload_health import Workload
 
 
 class FloorCheck(NamedTuple):
@@ -27,6 +27,10 @@ class FloorCheck(NamedTuple):
     """The pods that are available without the one that is to move."""
     after_evictions: int
     """Those of them that remain after the evictions that this step has decided so far."""
+    moving: int = 1
+    """The pod, and the replicas that stop serving with it."""
+    partner: Workload | None = None
+    """Another StatefulSet of the same controller that lacks a pod, so that this one must wait."""
 
     @property
     def with_pod(self) -> int:
@@ -34,34 +38,11 @@ class FloorCheck(NamedTuple):
 
     @property
     def holds(self) -> bool:
-        return self.after_evictions >= self.needed
-
-    @property
-    def may_hold_without_new_pods(self) -> bool:
-        """Whether the wait is not for a pod's start, and must not time out as if it were.
-
-        An eviction in flight may be refused, and its retries must not pass for progress. A ready
-        pod on a new node needs only time to become reachable, and an update deletes its next
-        member or stops within a minute.
-        """
-        states = (ReplicaState.EVICTED, ReplicaState.REGISTERING, ReplicaState.NEXT_TO_UPDATE)
-        pending = sum(self.replicas.counts[state] for state in states)
-        return self.without_pod + pending >= self.needed
-
-    @property
-    def holds_after_min_ready(self) -> bool:
-        """Whether enough pods are ready, and need only stay so for ``minReadySeconds``."""
-        return self.after_evictions + self.replicas.counts[ReplicaState.NEWLY_READY] >= self.needed
+        return self.after_evictions >= self.needed and self.partner is None
 
     @property
     def is_last_replica(self) -> bool:
         return self.after_evictions == 0
-
-    @property
-    def is_batch_full(self) -> bool:
-        """Whether this step already evicts as many of the workload's pods as may move at once."""
-        evicted_in_step = self.without_pod - self.after_evictions
-        return evicted_in_step >= self.floor.batch_size
 
     @property
     def costs_majority(self) -> bool:
@@ -72,23 +53,43 @@ class FloorCheck(NamedTuple):
         """Whether this or a later pod may have to wait. A member of a quorum can fail any time."""
         after_all_drains = self.with_pod - self.replicas.queued
         keeps_quorum = self.floor.majority > 0 and self.needed > 1
-        return after_all_drains < self.needed or keeps_quorum
+        return after_all_drains < self.needed or keeps_quorum or self.partner is not None
 
 
 def check_floor(ctx: MoveContext, pod: Pod) -> FloorCheck | None:
     """Return None if no floor applies to the pod."""
-    floor = get_floor_in_drain(ctx.view, pod, ctx.drain.moved)
-    if floor is None or applies(Outcome.NO_WAIT, ctx, pod):
+    if not workload_health.is_serving(ctx.view, pod) or ctx.drain.must_stop_waiting(pod):
         return None
-    if replica := pod_groups.find_replica(ctx.view, pod):
+    check = compare_with_floor(ctx, pod)
+    return check if check and (check.needed or check.partner) else None
+
+
+def compare_with_floor(ctx: MoveContext, pod: Pod) -> FloorCheck | None:
+    """Count the pods of a protected workload, even if its floor is zero."""
+    view = ctx.view
+    floor = get_workload_floor(view, pod) if pod.is_released else get_floor(view, pod)
+    if floor is None:
+        return None
+    if (replica := pod_groups.find_replica(view, pod)) and not ctx.is_returning_together(pod):
         return _check_gangs(ctx, replica)
-    if applies(Outcome.NO_FLOOR, ctx, pod):
-        return None
-    if own := get_revision_floor(ctx.view, pod, floor):
-        check = _compare(ctx, own, ctx.measure(own), [pod], ctx.evicting)
-        if not check.holds:
-            return check
-    return _compare(ctx, floor, ctx.measure(floor), [pod], ctx.evicting)
+    check = _compare(ctx, floor, ctx.measure(floor), [pod], ctx.evicting)
+    if floor_exceptions.has_no_floor(ctx, pod):
+        check = check._replace(needed=0)
+    elif own := get_revision_floor(view, pod, floor):
+        own_check = _compare(ctx, own, ctx.measure(own), [pod], ctx.evicting)
+        check = check if own_check.holds else own_check
+    return check._replace(partner=_find_lacking_partner(ctx, floor))
+
+
+def _find_lacking_partner(ctx: MoveContext, floor: Floor) -> Workload | None:
+    """An operator may keep each copy of a shard in another StatefulSet."""
+    for partner in workload_health.list_partners(ctx.view, floor.workload):
+        pod = next(partner.list_pods(ctx.view), None)
+        if floor.replicas and not (pod and workload_health.is_opted_out(ctx.view, pod)):
+            replicas = ctx.measure(floor._replace(workload=partner))
+            if replicas.count(ReplicaState.ON_DELETED_NODE, without=ctx.evicting) < partner.desired:
+                return partner
+    return None
 
 
 def _check_gangs(ctx: MoveContext, replica: Pod) -> FloorCheck | None:
@@ -118,35 +119,23 @@ def _compare(
     return FloorCheck(
         floor,
         replicas,
-        needed=_count_needed(ctx, moving, floor, replicas, min_state),
+        needed=_count_needed(ctx, moving, floor),
         without_pod=replicas.count(min_state, without=moving),
         after_evictions=replicas.count(min_state, without=[*moving, *evicting]),
+        moving=len(moving),
     )
 
 
-def _count_needed(
-    ctx: MoveContext,
-    moving: list[Pod],
-    floor: Floor,
-    replicas: Availability,
-    min_state: ReplicaState,
-) -> int:
-    """Return the floor after its exceptions.
-
-    A StatefulSet of 5 has a floor of 4. If one pod was already broken, only 4 can be available, and
-    one of those must be able to move. That leaves 3. With two broken pods, it is still 3, which is
-    the majority.
-    """
-    pod, attainable = moving[0], floor.replicas
-    is_in_gang = pod_groups.get_gang(ctx.view, pod) is not None
-    if is_in_gang or applies(Outcome.WITHOUT_BROKEN, ctx, pod):
-        attainable = min(attainable, _count_recoverable(ctx, floor, replicas, min_state))
-    if applies(Outcome.ONE_AWAY, ctx, pod):
-        attainable -= len(moving)
-    if applies(Outcome.LAST_POD, ctx, pod):
+def _count_needed(ctx: MoveContext, moving: list[Pod], floor: Floor) -> int:
+    """Return the floor after its exceptions."""
+    pod = moving[0]
+    if floor_exceptions.keeps_only_last_pod(ctx, pod):
         return 1
-    needed = floor.lower_to(attainable).pods
-    return 1 if not is_in_gang and _is_enforced_by_pdb(ctx, pod, floor, needed) else needed
+    if floor_exceptions.has_one_pod_away(ctx, pod):
+        floor = floor.lower_to(floor.replicas - len(moving))
+    is_in_gang = pod_groups.get_gang(ctx.view, pod) is not None
+    is_enforced = not (is_in_gang or pod.is_released) and _is_enforced_by_pdb(ctx, pod, floor)
+    return 1 if is_enforced else floor.pods
 
 
 def _get_min_state(ctx: MoveContext, own: ReplicaState | None) -> ReplicaState:
@@ -161,23 +150,8 @@ def _get_min_state(ctx: MoveContext, own: ReplicaState | None) -> ReplicaState:
     return ReplicaState.ON_DELETED_NODE if ctx.is_leaving else ReplicaState.AVAILABLE
 
 
-def _count_recoverable(
-    ctx: MoveContext, floor: Floor, replicas: Availability, min_state: ReplicaState
-) -> int:
-    """Return how many pods can be expected to reach ``min_state``."""
-    recoverable = availability.count_recoverable(
-        ctx.view, floor.workload, replicas, ctx.drain.moved, ctx.moment
-    )
-    if min_state is ReplicaState.UNRELIABLE:
-        recoverable += replicas.counts[ReplicaState.UNRELIABLE]
-    elif min_state > ReplicaState.EXCLUDED:
-        # No drain puts a node back into its load balancers if a user has excluded it.
-        recoverable -= replicas.counts[ReplicaState.EXCLUDED]
-    return recoverable
-
-
-def _is_enforced_by_pdb(ctx: MoveContext, pod: Pod, floor: Floor, needed: int) -> bool:
-    """Return whether the Eviction API itself keeps the ``needed`` pods.
+def _is_enforced_by_pdb(ctx: MoveContext, pod: Pod, floor: Floor) -> bool:
+    """Return whether the Eviction API itself keeps the floor.
 
     A wait is then reported as the PDB's, which no timeout overrides. But a PDB counts every Ready
     pod that it selects, even one that is too new, unreachable, unreliable or of another workload.
@@ -188,6 +162,6 @@ def _is_enforced_by_pdb(ctx: MoveContext, pod: Pod, floor: Floor, needed: int) -
     leaving = replicas.counts[ReplicaState.EVICTED] + replicas.counts[ReplicaState.UNPROTECTED]
     healthy = replicas.count(ReplicaState.ON_DELETED_NODE) + leaving
     return any(
-        pdb.status.desired_healthy >= needed and pdb.status.current_healthy <= healthy
+        pdb.status.desired_healthy >= floor.pods and pdb.status.current_healthy <= healthy
         for pdb in pdb_bypass.get_binding_pdbs(ctx.view, pod)
     )

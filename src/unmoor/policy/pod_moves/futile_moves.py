@@ -11,16 +11,12 @@ from unmoor.model.state.snapshot import View
 from unmoor.policy.drain import drain
 from unmoor.policy.pod_moves import (
     batches,
-    failing_successors,
     surge,
     surge_eligibility,
     surge_failure,
 )
 from unmoor.policy.pod_moves.floor import get_floor
-from unmoor.policy.pod_moves.floor_check import check_floor
-from unmoor.policy.pod_moves.floor_exceptions import Outcome, applies
-from unmoor.policy.pod_moves.late_pods import Template
-from unmoor.policy.pod_moves.types import MoveAction, MoveContext, PodMove
+from unmoor.policy.pod_moves.types import MoveAction, MoveContext, PodMove, Template
 from unmoor.policy.verdict import Reason
 from unmoor.policy.workloads import deployments, pod_constraints, workload_health
 from unmoor.policy.workloads.workload_health import Workload
@@ -31,33 +27,17 @@ UPDATE_DELAY_S = 5.0
 
 def check(ctx: MoveContext, pod: Pod) -> PodMove | None:
     """Return None if nothing speaks against the move."""
-    if pod.is_released or applies(Outcome.NO_WAIT, ctx, pod):
+    if pod.is_released or ctx.is_returning_together(pod):
         return None
     if ctx.drain.is_external:
-        # The client removes the node whatever becomes of its other pods, so only floors count.
-        return None if _is_spare(ctx, pod) else _check_failing_successor(ctx, pod)
+        # The client removes the node whatever becomes of its other pods.
+        return _check_running_update(ctx, pod)
     return (
-        _check_failing_successor(ctx, pod)
-        or _check_shared_volume(ctx, pod)
+        _check_shared_volume(ctx, pod)
         or _check_running_update(ctx, pod)
         or _check_open_surges(ctx, pod)
         or _check_uncreated_successors(ctx, pod)
     )
-
-
-def _is_spare(ctx: MoveContext, pod: Pod) -> bool:
-    """Return whether the whole floor holds without the pod, with no exception for broken pods."""
-    floor = check_floor(ctx, pod)
-    return floor is not None and floor.after_evictions >= floor.floor.pods
-
-
-def _check_failing_successor(ctx: MoveContext, pod: Pod) -> PodMove | None:
-    """A sibling's surge is left to fail by itself, since a retry relies on that record."""
-    view = ctx.view
-    is_surging = surge.count_marked(view, deployments.get_deployment(view, pod)).released > 0
-    if is_surging and surge_eligibility.will_surge(view, pod):
-        return None
-    return failing_successors.check(ctx, pod)
 
 
 def _check_shared_volume(ctx: MoveContext, pod: Pod) -> PodMove | None:

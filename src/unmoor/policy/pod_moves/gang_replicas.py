@@ -6,7 +6,6 @@ worker takes a whole group from the leaders' floor, and the rest of that group t
 """
 
 from collections.abc import Iterable, Sequence
-from datetime import datetime
 
 from unmoor.model.core.pod import Pod
 from unmoor.model.state.snapshot import View
@@ -43,16 +42,8 @@ def measure(ctx: MoveContext, floor: Floor) -> Availability:
 def _get_state(ctx: MoveContext, member: Pod, replicas: Availability) -> ReplicaState:
     if member.is_deleting:
         return ReplicaState.EVICTED
-    state = replicas.states.get(member.uid) or availability.get_state(
-        ctx.view, member, 0, ctx.moment
-    )
-    # A drain does not wait for a gang that was broken before it began.
-    is_broken_before = state is ReplicaState.BROKEN and _is_older(member, ctx.drain.started)
-    return ReplicaState.NOT_SERVING if is_broken_before else state
-
-
-def _is_older(pod: Pod, started: datetime | None) -> bool:
-    return started is None or pod.created_at < started.replace(microsecond=0)
+    state = replicas.states.get(member.uid)
+    return state or availability.get_state(ctx.view, member, 0, ctx.moment)
 
 
 def _lacks_members(view: View, members: Sequence[Pod], floor: Floor) -> bool:

@@ -1,74 +1,177 @@
-"""Reads the one clock of a pod that a drain holds. ``late_pods`` lists its limits.
+"""Decides when the move of a pod has timed out.
 
-The clock of a released pod is stored on the pod, and ``surge_timeout`` reads it. That of any other
-pod is in memory, and starts again whenever another replica of its workload leaves.
+| the move | it times out after |
+|---|---|
+| A surge | 10 minutes, or 20 to 60 without an error, or under a minute if the pod is refused |
+| An eviction, while the cluster shows that the successor fails | 1 minute |
+| An eviction of the last replica, or one that a topology constraint delays | 5 minutes |
+| Any other eviction | 10 minutes |
+| Any move under a cordon | ``unmoor.webhookCordonWait`` |
+
+These are the defaults, and a workload whose probes or running pods show a slow start gets longer.
+The clock has no state of its own. It counts from the start of the drain, or from the last change
+that the workload's pods show.
 """
 
-from math import inf
+from collections.abc import Iterator
+from datetime import datetime
 
 from unmoor.model.config.settings import LAST_REPLICA_WAIT, RECOVERY_TIMEOUT
 from unmoor.model.core.pod import Pod
-from unmoor.model.moment import MINUTE
-from unmoor.policy.pod_moves import last_replica, late_moves
-from unmoor.policy.pod_moves.floor import get_floor
-from unmoor.policy.pod_moves.floor_check import FloorCheck
-from unmoor.policy.pod_moves.late_moves import HeldFor
+from unmoor.model.memo import memoize
+from unmoor.model.moment import MIN_TIME, MINUTE, Moment, add_seconds, to_utc
+from unmoor.model.state.observations import QueryKind
+from unmoor.model.state.snapshot import View
+from unmoor.policy import pods
+from unmoor.policy.drain.drainers import Patience
+from unmoor.policy.pod_moves import last_replica, surge, surge_failure
+from unmoor.policy.pod_moves.availability import ReplicaState
+from unmoor.policy.pod_moves.floor import Floor, get_workload_floor
 from unmoor.policy.pod_moves.successor import SuccessorState
-from unmoor.policy.pod_moves.types import MoveContext, Wait, WaitTimers
-from unmoor.policy.workloads import workload_health
+from unmoor.policy.pod_moves.types import MoveContext
+from unmoor.policy.workloads import pod_groups, workload_health
+from unmoor.policy.workloads.workload_health import Workload
 
 FAILURE_GRACE_S = 1 * MINUTE
 """A pod whose successor is known to fail still waits this long, since one retry may end that."""
+_ABOUT_TO_CHANGE = (
+    ReplicaState.EVICTED,
+    ReplicaState.NEXT_TO_UPDATE,
+    ReplicaState.NEWLY_READY,
+    ReplicaState.REGISTERING,
+)
+"""A pod leaves each of these states within a known time, whatever becomes of its successor."""
 
 
-def has_ended(
-    ctx: MoveContext, pod: Pod, check: FloorCheck | None, *, has_failed: bool = False
-) -> bool:
-    """Keep the pod's clock running, and return whether it has ended.
-
-    ``check`` is given if the pod waits for its floor. With ``has_failed``, the cluster shows a
-    lasting failure of its successor.
-    """
-    view = ctx.view
-    floor = get_floor(view, pod)
-    queued = ctx.measure(floor).queued if floor else 0
-    if has_failed:
-        return ctx.has_waited(pod, Wait.SUCCESSOR, FAILURE_GRACE_S, queued)
-    if _awaits_old_pods(ctx, pod, check):
+def has_timed_out(ctx: MoveContext, pod: Pod) -> bool:
+    view, moment = ctx.view, ctx.moment
+    is_cordon = ctx.drain.patience is Patience.CORDON
+    if pod.is_released and not is_cordon:
+        return surge_failure.find_failure(view, pod, moment, ctx.drain.started) is not None
+    floor = get_workload_floor(view, pod)
+    has_failed = not pod.is_released and ctx.successors.get_failure(pod, only_lasting=True)
+    if floor and _is_changing(ctx, floor, awaits_creation=not has_failed):
         return False
-    start = last_replica.get_start_time(view, pod, ctx.drain.moved)
-    timeout_s = workload_health.get_timeout_s(view, _get_setting(ctx, pod, check), start.limit_s)
-    return ctx.has_waited(
-        pod, Wait.SUCCESSOR, timeout_s + (floor.min_ready_s if floor else 0), queued
+    since = get_start(ctx, pod)
+    if is_cordon:
+        timeout_s = view.settings.webhook_cordon_wait_s
+        if floor and _has_bound_successor(ctx, floor):
+            timeout_s = max(timeout_s, _get_start_time(ctx, pod).limit_s)
+    elif has_failed:
+        timeout_s = FAILURE_GRACE_S
+    else:
+        limit_s = _get_start_time(ctx, pod).limit_s
+        timeout_s = workload_health.get_timeout_s(view, _get_setting(ctx, pod), limit_s)
+    return moment.wall >= add_seconds(since, timeout_s)
+
+
+def is_successor_starting(ctx: MoveContext, pod: Pod) -> bool:
+    """Return whether a pod of the workload, or of its partners, is stopping or starting."""
+    floor = get_workload_floor(ctx.view, pod)
+    if floor is None:
+        return False
+    unready = _list_unready(ctx.view, floor.workload)
+    return _is_changing(ctx, floor, awaits_creation=True) or any(
+        workload_health.is_starting(ctx.view, other, ctx.moment) for other in unready
     )
 
 
-def _awaits_old_pods(ctx: MoveContext, pod: Pod, check: FloorCheck | None) -> bool:
-    """The clock starts once the owner can create the pods that this one waits for."""
-    if check and check.may_hold_without_new_pods:
-        return True
-    workload = last_replica.get_protected_workload(ctx.view, pod)
-    return bool(workload and last_replica.is_replacement_delayed(ctx.view, workload, ctx.moment))
+def _is_changing(ctx: MoveContext, floor: Floor, *, awaits_creation: bool) -> bool:
+    """Return whether the clock has yet to start, because the next new pod cannot exist yet."""
+    now = ctx.moment.wall
+    for workload in (floor.workload, *workload_health.list_partners(ctx.view, floor.workload)):
+        replicas = ctx.measure(floor._replace(workload=workload))
+        if any(replicas.counts[state] for state in _ABOUT_TO_CHANGE):
+            return True
+        if any(other.uid in replicas.states for other in ctx.evicting):
+            return True
+        if awaits_creation and replicas.awaited and not workload.is_counted:
+            return True
+    unready = _list_unready(ctx.view, floor.workload)
+    is_stopping = any(other.stops_by and other.stops_by > now for other in unready)
+    return is_stopping and last_replica.is_replacement_delayed(ctx.view, floor.workload, ctx.moment)
 
 
-def _get_setting(ctx: MoveContext, pod: Pod, check: FloorCheck | None) -> str:
-    """Return the key of the setting that limits the wait."""
-    if check is None:
-        return RECOVERY_TIMEOUT
-    is_set = ctx.view.settings.is_set(LAST_REPLICA_WAIT)
-    if check.without_pod == 0 or (is_set and late_moves.decide(ctx, pod, HeldFor.FLOOR).evicts):
+def _has_bound_successor(ctx: MoveContext, floor: Floor) -> bool:
+    unready = _list_unready(ctx.view, floor.workload)
+    return any(not (other.is_unschedulable or other.is_deleting) for other in unready)
+
+
+def _list_unready(view: View, workload: Workload) -> Iterator[Pod]:
+    """The workload also waits for its partners, and for the other pods of its gangs."""
+    for each in (workload, *workload_health.list_partners(view, workload)):
+        yield from each.list_unready(view)
+    for replica in workload.list_pods(view):
+        yield from (m for m in pod_groups.list_members(view, replica) if not m.is_ready)
+
+
+def get_start(ctx: MoveContext, pod: Pod) -> datetime:
+    """Return when the clock of a waiting pod last started."""
+    view = ctx.view
+    started = ctx.get_wait(pod).since if ctx.drain.has_client else ctx.drain.started
+    times = [started or ctx.moment.wall, surge.get_since(pod) if pod.is_released else MIN_TIME]
+    if floor := get_workload_floor(view, pod):
+        times.append(_get_change_time(view, floor.workload, ctx.moment))
+    return max(*times, get_progress_time(view, pod, ctx.moment))
+
+
+@memoize()
+def _get_change_time(view: View, workload: Workload, moment: Moment) -> datetime:
+    """Return when a pod last stopped or began to start. A crash loop restarts no clock."""
+    times = [MIN_TIME]
+    for pod in _list_unready(view, workload):
+        node = view.node(pod.node_name)
+        if node and node.is_cordoned_or_tainted and pods.tolerates_cordon(pod):
+            continue  # Such pods may come and go until their node is gone.
+        if pod.is_deleting:
+            times.append(pod.deleted_at or MIN_TIME)
+        elif pod.restarted_containers or workload_health.get_start_error(pod):
+            times.append(pod.created_at)
+        else:
+            times.append(workload_health.get_failed_at(pod))
+    for uid in workload.controller_uids:
+        if seen := view.observation(QueryKind.OWNER_COUNT, uid):
+            times.append(seen.at.wall)
+    return max(time for time in times if time <= moment.plus(MINUTE))
+
+
+def get_progress_time(view: View, pod: Pod, moment: Moment) -> datetime:
+    """Return when a new replica of the pod's workload last became available on another node."""
+    floor = get_workload_floor(view, pod)
+    if floor is None:
+        return MIN_TIME
+    workloads = (floor.workload, *workload_health.list_partners(view, floor.workload))
+    return max(_get_progress_time(view, each, pod.node_name, moment) for each in workloads)
+
+
+@memoize()
+def _get_progress_time(view: View, workload: Workload, node_name: str, moment: Moment) -> datetime:
+    """A pod that becomes ready long after its creation has only recovered, and is not new."""
+    times = [MIN_TIME]
+    for pod in workload.list_reliable(view, moment):
+        ready_at = to_utc(pod.ready_changed_at or MIN_TIME)
+        is_new = ready_at <= add_seconds(pod.created_at, workload_health.MAX_START_S)
+        if is_new and pod.node_name != node_name:
+            times.append(add_seconds(ready_at, workload.min_ready_s))
+    return max(time for time in times if time <= moment.plus(workload.min_ready_s + MINUTE))
+
+
+def _get_start_time(ctx: MoveContext, pod: Pod) -> workload_health.StartTime:
+    return last_replica.get_start_time(ctx.view, pod, ctx.drain.moved)
+
+
+def _get_setting(ctx: MoveContext, pod: Pod) -> str:
+    """Return the key of the setting that limits the wait of a pod that does not surge."""
+    if ctx.view.settings.is_set(LAST_REPLICA_WAIT) and not ctx.drain.is_optional:
+        return LAST_REPLICA_WAIT
+    floor = get_workload_floor(ctx.view, pod)
+    if floor and not ctx.measure(floor).count(ReplicaState.ON_DELETED_NODE, without=[pod]):
         return LAST_REPLICA_WAIT
     # A new pod that a topology constraint holds back needs time for a node, but none to start.
     is_blocked = ctx.successors.assess(pod) is SuccessorState.BLOCKED
     return LAST_REPLICA_WAIT if is_blocked else RECOVERY_TIMEOUT
 
 
-def describe_limit(ctx: MoveContext, pod: Pod, check: FloorCheck) -> str:
-    start = last_replica.get_start_time(ctx.view, pod, ctx.drain.moved)
-    return workload_health.describe_timeout(ctx.view, _get_setting(ctx, pod, check), start)
-
-
-def get_progress_time(timers: WaitTimers) -> float:
-    """Return when the clock of a waiting pod last started, as it does when a replica leaves."""
-    waits = (by_wait[Wait.SUCCESSOR] for by_wait in timers.values() if Wait.SUCCESSOR in by_wait)
-    return max((timer.since for timer in waits), default=-inf)
+def describe_limit(ctx: MoveContext, pod: Pod) -> str:
+    start = _get_start_time(ctx, pod)
+    return workload_health.describe_timeout(ctx.view, _get_setting(ctx, pod), start)

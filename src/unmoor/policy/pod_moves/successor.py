@@ -4,7 +4,6 @@ The successor of a released pod exists already. For any other pod, the evidence 
 of its workload's newest pods. ``decision`` acts on the result.
 """
 
-from collections import defaultdict
 from collections.abc import Iterator, Mapping
 from datetime import datetime
 from enum import Enum, auto
@@ -15,20 +14,15 @@ from typing import NamedTuple
 from unmoor.model import names
 from unmoor.model.core.node import Node
 from unmoor.model.core.pod import Pod
-from unmoor.model.disruption import Disruption, MovedOwner
-from unmoor.model.kinds import DISRUPTIONS, REPLICA_SETS
 from unmoor.model.memo import memoize
 from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
-from unmoor.policy.backoffs import SUCCESSOR_MEMORY_S
 from unmoor.policy.pod_moves import (
     last_replica,
     load_balancers,
-    scale_in,
     surge,
     surge_room,
     surge_timeout,
-    workload_recovery,
 )
 from unmoor.policy.repair import node_health
 from unmoor.policy.verdict import EVENTUAL_METHODS
@@ -132,6 +126,10 @@ class Successors:
             for replica_set in surge.list_replica_sets(view, pod)
         )
 
+    def is_not_created(self, pod: Pod) -> bool:
+        """Return whether its StatefulSet would wait for a member that is stuck."""
+        return self._start_failures.awaits_earlier_ordinal(pod)
+
     def find_sharing_volumes(
         self, node: Node, method: str = ""
     ) -> Iterator[tuple[Pod, StartFailure]]:
@@ -159,68 +157,6 @@ class Successors:
                     )
                     yield pod, failure
 
-    @cached_property
-    def _recent_moves(self) -> dict[str, list[tuple[Disruption, MovedOwner]]]:
-        """The commands that have recently finished moving pods, by the UID of each owner."""
-        moves = defaultdict[str, list[tuple[Disruption, MovedOwner]]](list)
-        for command in self._view.sorted(DISRUPTIONS):
-            if _has_drained_recently(command, self._moment):
-                for owner in command.moved:
-                    moves[owner.uid].append((command, owner))
-        return moves
-
-    def find_moved_unready(self, pod: Pod) -> str | None:
-        """Name a sibling that was unready before a command moved it, and only looks new."""
-        view = self._view
-        uid = (pod.metadata.controller or pod).uid
-        for command, moved in self._recent_moves.get(uid, ()):
-            if moved.ready != workload_health.count_ready(view, uid):
-                continue
-            ended_at = command.status.finished_at or self._moment.wall
-            for sibling in view.unready_pods_owned_by(uid):
-                # A ReplicaSet replaces an evicted pod at once, so a later pod is from a scale-up.
-                delay_s = (sibling.created_at - ended_at).total_seconds()
-                if moved.kind == REPLICA_SETS.kind and delay_s > workload_recovery.CLOCK_MARGIN_S:
-                    continue
-                is_moved = workload_recovery.may_have_moved(command, sibling)
-                if is_moved and workload_health.is_starting(view, sibling, self._moment):
-                    name = "/".join(sibling.key)
-                    return f"pod {name} replaces an unready pod, and is not ready either"
-        return None
-
-    def find_unreplaced(self, pod: Pod) -> str | None:
-        """Say why the pod is needed for the majority of an owner that may be unable to replace it.
-
-        ``list_lost`` covers its last pod.
-        """
-        uid = (pod.metadata.controller or pod).uid
-        if (unreplaced := scale_in.find_unreplaced(self._view, uid)) is None:
-            return None
-        present = workload_health.count_present(self._view, uid)
-        if unreplaced.command.is_running or not 1 < present <= unreplaced.count_kept(self._moment):
-            return None
-        return (
-            f"its owner has {present} of the {unreplaced.replicas} pods that it had before "
-            f"disruption {unreplaced.command.name}, and has created none since"
-        )
-
-    def list_lost(self, workload: Workload) -> list[MovedOwner]:
-        """Return the earlier ready counts of a custom owner that has not replaced evicted pods.
-
-        Its replica count is unknown, so a refusal looks like a scale-in to a single replica.
-        """
-        if workload.replicas is not None and not workload.is_counted:
-            return []
-        [uid] = workload.controller_uids
-        if workload.is_counted:
-            unreplaced = scale_in.find_unreplaced(self._view, uid)
-            if unreplaced is None or not unreplaced.count_kept(self._moment):
-                return []
-            return [owner for owner in unreplaced.command.all_moved if owner.uid == uid]
-        newest = max(pod.created_at for pod in workload.list_pods(self._view))
-        moves = self._recent_moves.get(uid, ())
-        return [moved for command, moved in moves if newest < command.created_at]
-
     def are_complete(self, pod_by_owner: Mapping[str, Pod]) -> bool:
         """Return whether these owners, each given by its UID and one pod, have all replicas."""
         unproven = filterfalse(self._is_complete.get, pod_by_owner)
@@ -239,7 +175,7 @@ class Successors:
         view = self._view
         if deployments.has_several_revisions(view, pod):
             return False  # The pods of the other revision may be stuck.
-        if self.find_unreplaced(pod):
+        if not workload_health.has_healthy_partners(view, pod):
             return False
         if self._pods_by_node and owner_uid not in self._owners_on_unreliable_nodes:
             return workload_health.has_healthy_pods(view, pod)
@@ -267,10 +203,6 @@ class Successors:
             if is_stopping or workload_health.is_starting(self._view, pod, self._moment):
                 return True
         return False
-
-
-def _has_drained_recently(command: Disruption, moment: Moment) -> bool:
-    return command.has_drained and moment.is_recent(command.status.finished_at, SUCCESSOR_MEMORY_S)
 
 
 def _awaits_load_balancers(view: View, pod: Pod, moment: Moment) -> bool:

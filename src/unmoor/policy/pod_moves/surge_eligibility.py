@@ -149,7 +149,7 @@ def _decide_by_default(view: View, pod: Pod) -> SurgeDecision | None:
         # A fallback is no way out, since a pod that is evicted during a bad deploy may not return.
         is_rollout = is_rolling_out(view, pod)
         return surges._replace(obstacle=blocker, keeps_node=True, is_rollout=is_rollout)
-    if has_fallback(view, pod):
+    if may_fall_back(view, pod):
         return surges._replace(obstacle=_find_lack_of_room(view, pod))
     return surges
 
@@ -197,8 +197,13 @@ def _get_scope(view: View, pod: Pod) -> SurgeScope:
 
 def has_fallback(view: View, pod: Pod) -> bool:
     """Return whether the pod's Deployment may have one pod away if its surge is prevented."""
+    return may_fall_back(view, pod, min_replicas=2)
+
+
+def may_fall_back(view: View, pod: Pod, min_replicas: int = 1) -> bool:
+    """Return whether the pod may be evicted instead if it keeps its own successor out."""
     deployment = get_deployment(view, pod)
-    if deployment is None or (replicas := deployment.spec.desired) <= 1:
+    if deployment is None or (replicas := deployment.spec.desired) < min_replicas:
         return False
     pdbs = pdb_bypass.get_binding_pdbs(view, pod)
     allows_eviction = all(_allows_eviction(pdb, replicas) for pdb in pdbs)
@@ -218,7 +223,9 @@ def depends_on_surge(view: View, pod: Pod) -> bool:
 
 def _find_lack_of_room(view: View, pod: Pod) -> str | None:
     if surge.count_marked(view, get_deployment(view, pod)).adopted:
-        return "a quota, a topology constraint or the nodes had no room for an extra pod"
+        return "a quota or a topology constraint had no room for an extra pod"
+    if _is_single_replica(view, pod):
+        return None
     # The extra pod could take the quota that an evicted pod has freed for its own successor.
     for waiting in view.replica_sets_over_quota(pod.namespace):
         if any(other.is_deleting for other in view.pods_owned_by(waiting.uid)):
@@ -421,6 +428,11 @@ def is_one_pod_short(pdb: PodDisruptionBudget, pod: Pod) -> bool:
     """Return whether one more ready pod would make the PDB allow an eviction."""
     is_known = not (pdb.is_stale or drain.get_sync_error(pdb, [pod]))
     return is_known and pdb.status.current_healthy >= pdb.status.desired_healthy
+
+
+def is_requested(view: View, pod: Pod) -> bool:
+    """Return whether the pod surges even if its floor does not need that."""
+    return _is_requested(view, pod, get_annotation(view, pod))
 
 
 def _is_requested(view: View, pod: Pod, annotation: SurgeAnnotation | None) -> bool:

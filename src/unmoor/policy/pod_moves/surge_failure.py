@@ -20,7 +20,7 @@ from unmoor.model.state.observations import QueryKind
 from unmoor.model.state.snapshot import View
 from unmoor.model.validation import truncate_text
 from unmoor.policy.drain import drain
-from unmoor.policy.pod_moves import leaving_nodes, surge, surge_eligibility, surge_timeout
+from unmoor.policy.pod_moves import surge, surge_eligibility, surge_timeout
 from unmoor.policy.pod_moves.surge_rejections import (
     MAX_REJECTION_CHARS,
     describe_rejection,
@@ -82,16 +82,15 @@ def _get_rollout_start(view: View, pod: Pod, moment: Moment) -> datetime:
 def _is_refused(view: View, pod: Pod, moment: Moment) -> bool:
     """Return whether a quota or a webhook refuses the replacement, so that waiting is in vain.
 
-    A pod that would be evicted whatever the cause still gets the whole timeout.
+    A best-effort surge still gets the whole timeout.
     """
-    node = view.node(pod.node_name)
     replica_sets = surge.list_replica_sets(view, pod)
-    if node is None or moment.is_recent(surge.get_since(pod), QUOTA_GRACE_S):
+    if moment.is_recent(surge.get_since(pod), QUOTA_GRACE_S):
         return False
     refused = [rs for rs in replica_sets if workload_health.describe_refusal(view, rs)]
     if not refused or has_replacement(view, pod):
         return False
-    if leaving_nodes.is_leaving(view, node) or surge_eligibility.is_marked_best_effort(view, pod):
+    if surge_eligibility.is_marked_best_effort(view, pod):
         return False
     if any(map(workload_health.get_quota_refusal, refused)):
         return not (surge_eligibility.has_fallback(view, pod) or _may_get_quota(view, pod))
@@ -107,10 +106,10 @@ def _may_get_quota(view: View, pod: Pod) -> bool:
     """Return whether another pod of the namespace is about to free quota, or may just have."""
     since = surge.get_since(pod)
     neighbors = (p for p in view.all(kinds.PODS).values() if p.namespace == pod.namespace)
-    return any(_shows_freed_quota(view, neighbor, since) for neighbor in neighbors)
+    return any(shows_freed_quota(view, neighbor, since) for neighbor in neighbors)
 
 
-def _shows_freed_quota(view: View, pod: Pod, since: datetime) -> bool:
+def shows_freed_quota(view: View, pod: Pod, since: datetime) -> bool:
     if pod.is_deleting:
         return True
     if pod.is_released:

@@ -17,7 +17,7 @@ from unmoor.model.core.workload import Deployment
 from unmoor.model.memo import memoize
 from unmoor.model.state.snapshot import View
 from unmoor.policy import pods
-from unmoor.policy.pod_moves import surge
+from unmoor.policy.pod_moves import pinned_pods, surge
 from unmoor.policy.workloads.deployments import get_deployment
 
 NOT_READY = "it is not ready"
@@ -40,6 +40,8 @@ def list_refusals(view: View, pod: Pod) -> Iterator[str]:
         yield NOT_READY
     if pods.tolerates_cordon(pod):
         yield "it tolerates the cordon, so its replacement may start on the same node"
+    if pinned_pods.is_pinned(view, pod):
+        yield "it can run only on this node"
     yield from filter(None, (_explain_volume(view, pod, volume) for volume in pod.spec.volumes))
     for claim in filter(None, (c.resource_claim_name for c in pod.spec.resource_claims)):
         yield f"its replacement could not use ResourceClaim {claim} on another node"

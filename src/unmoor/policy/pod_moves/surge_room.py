@@ -15,20 +15,26 @@ LAUNCH_WAIT_S = 2 * workload_recovery.LAUNCH_DELAY_S
 
 
 def lacks_room(view: View, pod: Pod, moment: Moment) -> bool:
-    """Return whether a released pod's successor cannot be created or scheduled beside it."""
-    new_pods = surge.list_new_pods(view, pod)
+    """Like ``has_no_room``, but not while a node may still be launched for the successor."""
+    node = view.node(pod.node_name)
+    is_new = moment.is_recent(surge.get_since(pod), workload_health.MIN_FAILING_S)
+    may_get_node = is_new and node is not None and bool(node.node_pool_name)
+    return (is_kept_out if may_get_node else has_no_room)(view, pod, moment)
+
+
+def is_kept_out(view: View, pod: Pod, moment: Moment) -> bool:
+    """Return whether a quota or a topology constraint allows no extra pod beside a released one."""
     if surge.is_replaced(view, pod) or surge.count_bound_new_pods(view, pod):
         return False
-    if not new_pods:
-        return any(map(workload_health.get_quota_refusal, surge.list_replica_sets(view, pod)))
-    # The successor is pending. It has room if a node is launched for it in time.
-    node = view.node(pod.node_name)
-    may_get_node = node is not None and bool(node.node_pool_name)
-    if not may_get_node and any(new.is_unschedulable for new in new_pods):
-        return True
-    if _keeps_new_pod_out(view, pod, moment):
-        return True
-    return not moment.is_recent(surge.get_since(pod), workload_health.MIN_FAILING_S)
+    if surge.list_new_pods(view, pod):
+        return _keeps_new_pod_out(view, pod, moment)
+    return any(map(workload_health.get_quota_refusal, surge.list_replica_sets(view, pod)))
+
+
+def has_no_room(view: View, pod: Pod, moment: Moment) -> bool:
+    """Return whether a released pod's successor fits on no node, or not into its quota."""
+    is_unschedulable = any(new.is_unschedulable for new in surge.list_new_pods(view, pod))
+    return is_unschedulable or is_kept_out(view, pod, moment)
 
 
 @memoize(key=lambda pod, moment: surge.by_surge(pod, moment, *pod.metadata.labels.items()))

@@ -9,12 +9,10 @@ its surge notices what has changed since it began.
 | if | then | see |
 |---|---|---|
 | No surge is expected of it. | ``decision`` goes on. | ``surge_eligibility`` |
-| The deadline of the drain is near. | It is evicted. | |
 | Deployments are being listed, or its surge is being undone. | It waits. | ``surge_undo`` |
-| A user may have deleted its node, and it has a fallback. | It is evicted. | |
-| It cannot surge, and no wait would change that. | It is evicted. | ``surge_eligibility`` |
-| Its surge is ruled out, or lacks room. | The surge is undone. | ``surge_room`` |
-| Its surge has failed or timed out. | It is evicted, or keeps its node. | ``late_pods`` |
+| It cannot surge, and no wait would change that. | ``decision`` goes on. | ``surge_eligibility`` |
+| Its surge is ruled out, or its old pod is in the way. | The surge is undone. | ``surge_room`` |
+| Its surge has failed or timed out. | It keeps its node. | ``surge_failure`` |
 | It is released. | It is evicted once it is replaced. | ``successor``, ``second_surge`` |
 | A rollout or a PDB delays its surge. | It waits. | ``surge_start`` |
 | None of these applies. | It surges. | |
@@ -23,13 +21,11 @@ A pod that is not released, or whose surge was undone, is evicted only if its fl
 """
 
 from unmoor.model.core.pod import Pod
-from unmoor.model.message import join_clauses
 from unmoor.model.state.snapshot import View
 from unmoor.policy.drain import drain
 from unmoor.policy.pod_moves import (
     availability,
     last_replica,
-    late_moves,
     second_surge,
     surge,
     surge_eligibility,
@@ -39,11 +35,9 @@ from unmoor.policy.pod_moves import (
     surge_start,
     surge_undo,
 )
-from unmoor.policy.pod_moves.late_moves import HeldFor
-from unmoor.policy.pod_moves.late_pods import LateOutcome
 from unmoor.policy.pod_moves.successor import SuccessorState
 from unmoor.policy.pod_moves.surge_eligibility import SurgeDecision
-from unmoor.policy.pod_moves.types import MoveAction, MoveContext, PodMove, Wait
+from unmoor.policy.pod_moves.types import MoveAction, MoveContext, PodMove
 from unmoor.policy.verdict import Reason
 from unmoor.policy.workloads import deployments, workload_health
 
@@ -58,15 +52,8 @@ def decide(ctx: MoveContext, pod: Pod) -> PodMove | None:
     if not _is_surge_expected(ctx, pod):
         return None
 
-    if ctx.drain.must_stop_waiting(pod):
-        return _skip_surge("the drain's deadline is near")
-
     if _awaits_deployments(ctx, pod) or surge_undo.is_being_adopted(view, pod, ctx.moment):
         return _WAIT
-
-    if _falls_back_on_deleted_node(ctx, pod):
-        # Only a surge that has begun is worth a warning.
-        return _skip_surge("its node is going away") if pod.is_released else None
 
     if obstacle := _find_lasting_obstacle(ctx, pod):
         return _skip_surge(obstacle)
@@ -125,20 +112,11 @@ def _awaits_deployments(ctx: MoveContext, pod: Pod) -> bool:
     return ctx.moment.is_recent(ctx.drain.started, ctx.view.settings.timing.surge_timeout_s)
 
 
-def _falls_back_on_deleted_node(ctx: MoveContext, pod: Pod) -> bool:
-    """A released pod still waits if it is the last replica, or if it is replaced already."""
-    view = ctx.view
-    if not (ctx.may_be_deleted_by_user and surge_eligibility.has_fallback(view, pod)):
-        return False
-    if not pod.is_released:
-        return True
-    has_other = surge.count_available(view, pod, surge.list_replica_sets(view, pod)) > 0
-    return has_other and not surge.is_replaced(view, pod)
-
-
 def _find_lasting_obstacle(ctx: MoveContext, pod: Pod) -> str | None:
     """Return why the pod's surge does not start. A fallback waits only briefly for a webhook."""
     view = ctx.view
+    if pod.is_released and _has_opted_out(view, pod):
+        return "its workload has opted out of protection"
     if (request := _get_request(ctx, pod)) is None:
         return None
     if request.obstacle:
@@ -151,52 +129,63 @@ def _find_lasting_obstacle(ctx: MoveContext, pod: Pod) -> str | None:
     return f"it cannot be released {surge_rejections.describe_rejection(problem)}"
 
 
+def _has_opted_out(view: View, pod: Pod) -> bool:
+    """A surge that only the floor has required ends with the floor."""
+    owner = surge.find_adopter(view, pod)
+    if not workload_health.is_opted_out(view, pod, owner) or surge.is_replaced(view, pod):
+        return False
+    is_held = drain.is_blocked_by_pdbs(pod, drain.get_pdbs(view, pod))
+    return not (is_held or surge_eligibility.is_requested(view, pod))
+
+
 def _should_undo(ctx: MoveContext, pod: Pod) -> bool:
-    """Return whether the surge is ruled out, or has a fallback and no room."""
+    """Return whether the surge is ruled out, or has a fallback and is kept out."""
     view = ctx.view
     if surge_eligibility.find_forbidding_pdb(view, pod):
         return True
     if surge_eligibility.is_ruled_out(view, pod):
         return not surge.is_replaced(view, pod)
-    if not surge_eligibility.has_fallback(view, pod):
+    if not surge_eligibility.may_fall_back(view, pod):
         return False
     if _expects_freed_quota(ctx, pod) and not surge.list_new_pods(view, pod):
         return False
-    return surge_room.lacks_room(view, pod, ctx.moment)
+    if not surge_room.is_kept_out(view, pod, ctx.moment):
+        return False
+    # A single replica goes down, which is worth it only if its successor can then start.
+    return surge.get_desired(view, pod) > 1 or surge_room.is_in_the_way(view, pod, ctx.moment)
 
 
 def _expects_freed_quota(ctx: MoveContext, pod: Pod) -> bool:
     """Return whether the pod's surge follows one whose old pod was still using the quota.
 
-    The ReplicaSet retries only some time after that pod has gone, so a timer remembers it.
+    The ReplicaSet retries only some time after that pod has gone.
     """
-    deployment = deployments.get_deployment(ctx.view, pod)
-    is_stopping = surge.count_marked(ctx.view, deployment).terminating > 0
-    if not (is_stopping or ctx.is_waiting(pod, Wait.FREED_QUOTA)):
+    view, since = ctx.view, surge.get_since(pod)
+    if not ctx.moment.is_recent(since, workload_health.MIN_FAILING_S):
         return False
-    return not ctx.has_waited(pod, Wait.FREED_QUOTA, workload_health.MIN_FAILING_S)
+    if surge.count_marked(view, deployments.get_deployment(view, pod)).terminating:
+        return True
+    started = (ctx.drain.started or since).replace(microsecond=0)
+    replicas = surge.list_unreleased(view, surge.list_replica_sets(view, pod))
+    moved = (replica for replica in replicas if replica.created_at >= started)
+    return any(surge_failure.shows_freed_quota(view, replica, since) for replica in moved)
 
 
 def _can_undo(ctx: MoveContext, pod: Pod) -> bool:
     """An undo deletes the new pod, so it must not coincide with the eviction of the old one."""
-    if ctx.may_be_deleted_by_user or availability.is_being_evicted(ctx.view, pod, ctx.moment):
+    if availability.is_being_evicted(ctx.view, pod, ctx.moment):
         return False
     return surge_undo.decide(ctx.view, pod, ctx.moment).action in surge_undo.RESTORING_ACTIONS
 
 
 def _check_failure(ctx: MoveContext, pod: Pod) -> PodMove | None:
-    """Evict the old pod of a failed surge, or keep its node. Return None if the surge goes on."""
+    """Return None if the surge goes on."""
     cause = surge_failure.find_failure(ctx.view, pod, ctx.moment, ctx.drain.started)
-    if not (cause or late_moves.was_restored_in_drain(ctx, pod)):
+    if cause is None:
         return None
-    outcome = late_moves.decide(ctx, pod, HeldFor.SURGE)
-    if cause is None:  # The pod was restored for its eviction, so it must not surge again.
-        return PodMove(MoveAction.EVICT) if outcome.evicts else None
-    if outcome.evicts:
-        return _skip_surge(cause)
-    if outcome is LateOutcome.HALT:  # The new pod is kept until the halt has been recorded.
+    if ctx.rollout.has_unready_surges:  # The new pod is kept until the halt has been recorded.
         return PodMove(MoveAction.WAIT, Reason.SURGING, surge.describe_wait(pod))
-    return PodMove(MoveAction.KEEP, Reason.SURGE_FAILED, join_clauses(cause, outcome.note))
+    return PodMove(MoveAction.KEEP, Reason.SURGE_FAILED, cause)
 
 
 def _evict_once_replaced(ctx: MoveContext, pod: Pod) -> PodMove:
@@ -207,8 +196,10 @@ def _evict_once_replaced(ctx: MoveContext, pod: Pod) -> PodMove:
         cause = f"PDB {'/'.join(pdb.key)} forbids the eviction of pod {name}"
         return PodMove(MoveAction.WAIT, Reason.PDB_BLOCKED, cause, "let it allow a disruption")
     if ctx.successors.assess(pod) is not SuccessorState.READY:
-        cause = surge.describe_wait(pod)
-        if surge_room.lacks_room(view, pod, ctx.moment):
+        cause, new_pods = surge.describe_wait(pod), surge.list_new_pods(view, pod)
+        if error := next(filter(None, map(workload_health.get_start_error, new_pods)), None):
+            cause += f", but that pod is in {error}"
+        elif surge_room.lacks_room(view, pod, ctx.moment):
             cause += ", but a quota, a topology constraint or the nodes have no room for it yet"
         return PodMove(MoveAction.WAIT, Reason.SURGING, cause)
     if second_surge.find_unmarked(view, pod, ctx.moment):

@@ -14,38 +14,15 @@ from unmoor.model.failures import FailureCause
 from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
 from unmoor.policy.drain import reclaim
-from unmoor.policy.drain.voluntary_drain import is_deleted_by_command
+from unmoor.policy.drain.drainers import Patience
+from unmoor.policy.drain.waits import Wait, Waits
 from unmoor.policy.pod_moves import availability, leaving_nodes, surge, surge_start
 from unmoor.policy.pod_moves.availability import Availability
-from unmoor.policy.pod_moves.floor import Floor
-from unmoor.policy.pod_moves.late_pods import Template
+from unmoor.policy.pod_moves.floor import Floor, get_workload_floor
 from unmoor.policy.pod_moves.successor import Successors
-from unmoor.policy.pod_moves.workload_recovery import LostReplicas
 from unmoor.policy.repair import node_health
 from unmoor.policy.verdict import EVENTUAL_METHODS, Method, Reason
 from unmoor.policy.workloads.workload_health import StartFailure, Workload
-
-
-class Wait(Enum):
-    """What a pod is held for."""
-
-    SUCCESSOR = auto()
-    """Its workload would be below its floor, or its successor would fail."""
-    FREED_QUOTA = auto()
-    """Its surge needs the quota that the old pod of an earlier surge is giving back."""
-
-
-class WaitTimer(NamedTuple):
-    """The monotonic time since which the workload has had this many ``queued`` pods."""
-
-    since: float
-    queued: int
-
-
-type WaitTimers = dict[str, dict[Wait, WaitTimer]]
-"""By pod UID, the timers of its waits. They are in memory, so a restart can lengthen a wait but
-never cuts it short.
-"""
 
 
 class MoveAction(Enum):
@@ -58,7 +35,7 @@ class MoveAction(Enum):
     """Its ReplicaSet gets it back, so that it can be evicted without a surge."""
     WAIT = auto()
     KEEP = auto()
-    """Its node is not chosen, or the drain is cancelled."""
+    """It waits, and its move has timed out. Its node is not chosen, or a command gives it back."""
 
 
 class PodMove(NamedTuple):
@@ -71,22 +48,37 @@ class PodMove(NamedTuple):
     is_warning: bool = False
     awaited: tuple[Pod, ...] = ()
     yields_to_max_wait: bool = True
+    note: str = ""
+    """Why the pod stays although its patience has ended."""
+    is_below_floor: bool = False
+    restarts_patience: bool = False
 
     @property
     def message(self) -> str:
-        return "; ".join(filter(None, (self.cause, self.remedy)))
+        return "; ".join(filter(None, (self.cause, self.note, self.remedy)))
+
+
+class Template(Enum):
+    """What a pool's rollout has shown about its template, from worst to best."""
+
+    FAILED = auto()
+    UNTESTED = auto()
+    PASSED = auto()
+    """A canary has passed, a pod has been ready on it for the bake time, or no node is drifted."""
 
 
 class RolloutState(NamedTuple):
     """What the rollouts of a drain's pools mean for its pods.
 
     With ``has_unready_surges``, the drain is a canary, and the new pod of a surge may yet halt the
-    rollout. For the ``cleared`` owners, a canary that has not passed does not matter.
+    rollout. For the ``cleared`` owners, a canary that has not passed does not matter. Outside
+    adopted pools, no rollout says anything about a new node.
     """
 
     template: Template = Template.PASSED
     has_unready_surges: bool = False
     cleared: frozenset[str] = frozenset()
+    is_adopted: bool = True
 
     def get_template(self, owner_uid: str) -> Template:
         is_cleared = self.template is Template.UNTESTED and owner_uid in self.cleared
@@ -98,7 +90,7 @@ class VoluntaryDrain(NamedTuple):
 
     ``moved`` are the owners of its pods, as they were before it. ``left_s`` is the time until its
     deadline, of which a pod's grace period may claim ``max_grace_s``. ``find_rollout`` is called
-    only if a pod is held.
+    only if a pod is held. The drain of a client has a ``client_patience`` and its ``waits``.
     """
 
     node: Node
@@ -109,11 +101,28 @@ class VoluntaryDrain(NamedTuple):
     find_rollout: Callable[[], RolloutState] = RolloutState
     may_surge: bool = True
     max_grace_s: float = inf
+    client_patience: Patience | None = None
+    waits: Waits = frozendict()
+    may_return: bool = False
+    """The node may take pods again after its drain, as after a reboot."""
+
+    @property
+    def has_client(self) -> bool:
+        """Whether the webhook answers the drain, or ``unmoor drain`` runs it."""
+        return self.client_patience is not None
+
+    @property
+    def patience(self) -> Patience:
+        return self.client_patience or (Patience.ENDLESS if self.is_optional else Patience.MAX_WAIT)
 
     @property
     def is_optional(self) -> bool:
         """No saving justifies an outage, so such a drain is cancelled or stalls instead."""
-        return not (self.method in EVENTUAL_METHODS or self.is_external)
+        return not (self.method in EVENTUAL_METHODS or self.has_client)
+
+    @property
+    def is_manual(self) -> bool:
+        return self.has_client and not self.is_external
 
     @property
     def is_external(self) -> bool:
@@ -127,17 +136,12 @@ class VoluntaryDrain(NamedTuple):
 
 
 class MoveContext:
-    """One step of a drain. It shares work between the pods, and times their waits."""
+    """One step of a drain. It shares work between the pods."""
 
-    def __init__(
-        self, view: View, drain: VoluntaryDrain, moment: Moment, timers: WaitTimers | None = None
-    ) -> None:
+    def __init__(self, view: View, drain: VoluntaryDrain, moment: Moment) -> None:
         self.view = view
         self.drain = drain
         self.moment = moment
-        self._earlier_timers = timers or {}
-        self.timers: WaitTimers = {}
-        """The waits that go on, for the next step."""
         self.evicting: list[Pod] = []
         """The pods that the caller evicts in this step."""
         self.releasing: list[Pod] = []
@@ -153,6 +157,16 @@ class MoveContext:
             )
         return self.availabilities[floor.workload]
 
+    def get_wait(self, pod: Pod) -> Wait:
+        """Return a client's wait for the pod's workload, which may begin now."""
+        floor = get_workload_floor(self.view, pod)
+        known = self.drain.waits.get(str(floor.workload)) if floor else None
+        return known or Wait(self.moment.wall.replace(microsecond=0))
+
+    def is_returning_together(self, pod: Pod) -> bool:
+        """Return whether the pod keeps returning to a node that must go, and so goes with it."""
+        return pod.uid in self.returning and not self.drain.is_optional
+
     @cached_property
     def repairs_unhealthy_node(self) -> bool:
         return node_health.is_repair_of_broken(self.view, self.drain.node, self.drain.method)
@@ -160,10 +174,6 @@ class MoveContext:
     @cached_property
     def rollout(self) -> RolloutState:
         return self.drain.find_rollout()
-
-    @cached_property
-    def lost_replicas(self) -> LostReplicas:
-        return LostReplicas(self.view)
 
     @cached_property
     def successors(self) -> Successors:
@@ -175,10 +185,6 @@ class MoveContext:
         if self.drain.started is None or self.drain.is_external:
             return False
         return leaving_nodes.is_leaving(self.view, self.drain.node)
-
-    @cached_property
-    def may_be_deleted_by_user(self) -> bool:
-        return self.is_leaving and not is_deleted_by_command(self.view, self.drain.node)
 
     @cached_property
     def sharing_volumes(self) -> dict[str, StartFailure]:
@@ -208,14 +214,3 @@ class MoveContext:
         for other in view.nodes_in(node.disruption):
             if other.name != node.name and view.failures(FailureCause.SURGE, other.uid):
                 yield from surge_start.list_open(view, other, self.moment)
-
-    def is_waiting(self, pod: Pod, wait: Wait) -> bool:
-        return wait in self._earlier_timers.get(pod.uid, {})
-
-    def has_waited(self, pod: Pod, wait: Wait, timeout_s: float, queued: int = 0) -> bool:
-        """Time a wait. It starts again unless every step calls this with the same ``queued``."""
-        timer = self._earlier_timers.get(pod.uid, {}).get(wait)
-        if timer is None or timer.queued != queued:
-            timer = WaitTimer(self.moment.mono, queued)
-        self.timers.setdefault(pod.uid, {})[wait] = timer
-        return self.moment.mono >= timer.since + timeout_s

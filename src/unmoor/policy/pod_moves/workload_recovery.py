@@ -4,7 +4,7 @@ Before a command, the ready pod count of each affected owner is recorded. The co
 until each owner reaches that count again. Pods that were not ready, bare pods and finished Jobs do
 not count. An owner that was scaled down needs only its new replica count.
 
-That wait is limited. An owner that has not recovered by then loses no further ready pod.
+That wait is limited. An owner that has not recovered by then still keeps its floor.
 """
 
 from collections import defaultdict
@@ -301,49 +301,6 @@ def are_several(view: View, moved: Iterable[MovedOwner]) -> bool:
     return len({get_workload_uid(view, owner) for owner in moved}) > 1
 
 
-class LostReplicas:
-    """The workloads that lack ready pods after a command that no longer waits for them.
-
-    The next command would take the lower count as its baseline. Whatever keeps new pods from
-    starting, such as a quota or a failing probe, later commands would then take them all.
-    """
-
-    def __init__(self, view: View) -> None:
-        self._view = view
-        self._records: dict[str, list[tuple[Disruption, MovedOwner]]] = {}
-        self._found: dict[str, tuple[Disruption, UnrecoveredWorkload] | None] = {}
-        for command in view.sorted(DISRUPTIONS):
-            if has_stopped_waiting(command):
-                for owner in command.moved:
-                    self._records.setdefault(owner.uid, []).append((command, owner))
-
-    def find_blocking(
-        self, node_pods: Iterable[Pod], node_claim: str
-    ) -> Iterator[tuple[Disruption, UnrecoveredWorkload]]:
-        """Yield each such workload that has a ready pod among a node's pods, with its command.
-
-        A node that halted a rollout is exempt, since the workload recovers by leaving it.
-        """
-        refs = (p.metadata.controller for p in node_pods if p.is_ready) if self._records else ()
-        for uid in dict.fromkeys(ref.uid for ref in refs if ref):
-            commands = (command for command, _ in self._records.get(uid, ()))
-            is_exempt = any(is_failed_replacement(command, node_claim) for command in commands)
-            if not is_exempt and (found := self.find(uid)):
-                yield found
-
-    def find(self, uid: str) -> tuple[Disruption, UnrecoveredWorkload] | None:
-        if uid not in self._found:
-            unrecovered = (
-                (command, workload)
-                for command, owner in self._records.get(uid, ())
-                for workload in find_unrecovered(self._view, [owner])
-                if _is_missing_pods(self._view, workload)
-                and not had_recovered(self._view, command, workload)
-            )
-            self._found[uid] = next(unrecovered, None)
-        return self._found[uid]
-
-
 def had_recovered(view: View, command: Disruption, workload: UnrecoveredWorkload) -> bool:
     """Return whether a later command found all pods ready, so that there is another cause."""
     since = command.status.finished_at or command.created_at
@@ -365,7 +322,9 @@ def _is_missing_pods(view: View, workload: UnrecoveredWorkload) -> bool:
     job = view.get(JOBS, owner.name, owner.namespace) if owner.kind == JOBS.kind else None
     if job is not None and (job.spec.completions is not None or not job.status.succeeded):
         return workload.ready < job.desired_active
-    return workload.ready < sum(not pod.is_terminal for pod in view.pods_owned_by(owner.uid))
+    running = [pod for pod in view.pods_owned_by(owner.uid) if not pod.is_terminal]
+    counted = workload_health.get_workload(view, running[0]) if running else None
+    return workload.ready < max(len(running), counted.desired if counted else 0)
 
 
 def has_stopped_waiting(command: Disruption) -> bool:
@@ -377,12 +336,6 @@ def has_stopped_waiting(command: Disruption) -> bool:
     if command.phase is DisruptionPhase.CANCELLED:
         return command.has_drained
     return bool(command.stall) or command.has_failed_health
-
-
-def is_failed_replacement(command: Disruption, node_claim: str) -> bool:
-    """Return whether the command launched this NodeClaim, and has halted a rollout."""
-    is_replacement = any(r.name == node_claim for r in command.replacements)
-    return is_replacement and command.has_failed_health
 
 
 def get_desired_ready(view: View, owner: MovedOwner) -> int:

@@ -38,7 +38,7 @@ from unmoor.model.state.snapshot import View
 from unmoor.policy.commands.placement_accuracy import resolve_node_name
 from unmoor.policy.consolidation.target import Target
 from unmoor.policy.context.context import DisruptionContext
-from unmoor.policy.drain import do_not_disrupt, max_wait
+from unmoor.policy.drain import do_not_disrupt, max_wait, waits
 from unmoor.policy.drift import rollout
 from unmoor.policy.holds import circuit_breakers, rollout_order
 from unmoor.policy.methods import registry as methods_registry
@@ -267,7 +267,7 @@ def _is_protected(candidate: Candidate) -> bool:
 
 def has_drift_deadline(view: View, node: Node) -> bool:
     """Return whether the node is drifted, and is held only until a deadline."""
-    claim = view.node_claim_for_node(node) if max_wait.get_first_start(node) else None
+    claim = view.node_claim_for_node(node) if waits.read_announced(node) else None
     return claim is not None and claim.has(CLAIM_DRIFTED)
 
 
@@ -276,8 +276,8 @@ def _awaits_drift_deadline(ctx: DisruptionContext, node: Node) -> bool:
     view = ctx.view
     if not has_drift_deadline(view, node):
         return False
-    causes = max_wait.read_causes(node) or (max_wait.NODE,)
-    return not all(max_wait.get_end(view, node, ctx.moment.wall, cause) for cause in causes)
+    causes = waits.read_announced(node)
+    return not all(max_wait.has_timed_out(view, node, ctx.moment.wall, cause) for cause in causes)
 
 
 def _find_leaving(

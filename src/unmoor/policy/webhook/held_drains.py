@@ -7,12 +7,12 @@ from typing import NamedTuple
 from unmoor.model.core.node import Node
 from unmoor.model.core.pod import Pod
 from unmoor.model.state.snapshot import View
-from unmoor.policy.drain import drainers
+from unmoor.policy.drain import drainers, waits
 from unmoor.policy.drain.drainers import Drainer
 
 
 class HeldDrain(NamedTuple):
-    """A node whose wait has begun and not ended, and the pods that are still on it."""
+    """A node whose client waits, its hard end if it has one, and the pods that are still on it."""
 
     node: Node
     drainer: Drainer
@@ -22,12 +22,13 @@ class HeldDrain(NamedTuple):
 
 
 def list_held(view: View, now: datetime) -> Iterator[HeldDrain]:
-    """A node keeps its wait after a drain has emptied it, until it is uncordoned."""
+    """A node keeps its waits after a drain has emptied it, until it is uncordoned."""
     for node in view.present_nodes():
-        since = drainers.get_held_since(node)
-        if since is None or (drainer := drainers.find_drainer(view, node)) is None:
+        held = [w for w in waits.read_clients(node).values() if w.is_held and w.is_active(now)]
+        if not held or (drainer := drainers.find_drainer(view, node)) is None:
             continue
-        until = drainers.get_deadline(view, node, since).at
+        since = min(wait.since for wait in held)
+        until = drainers.get_limits(view, node, since).hard_end
         pods = tuple(
             pod
             for pod in view.pods_on(node.name)

@@ -312,7 +312,7 @@ class Store(View):
 
     def forget_observations(self) -> None:
         """Drop the observations that are only a cache. No query could restore past evictions."""
-        evictions = (QueryKind.EVICTED_PODS, QueryKind.ADMITTED_EVICTION, QueryKind.DRAINED_OWNER)
+        evictions = (QueryKind.EVICTED_PODS, QueryKind.ADMITTED_EVICTION, QueryKind.OWNER_COUNT)
         kept = {kind: self._observations[kind] for kind in (*evictions, QueryKind.MOVE)}
         self._observations.clear()
         self._observations.update(kept)

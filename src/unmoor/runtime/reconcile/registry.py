@@ -61,9 +61,10 @@ from unmoor.model.karpenter.node_class import NodeClass
 from unmoor.model.karpenter.node_pool import NodePool
 from unmoor.model.kinds import NODE_POOLS, NODES
 from unmoor.model.moment import Moment
-from unmoor.model.names import HELD_SINCE, NODE_LEASES
+from unmoor.model.names import NODE_LEASES
 from unmoor.model.state.observations import QueryKind
 from unmoor.model.state.snapshot import OperatorIdentity, View
+from unmoor.policy.drain import waits
 from unmoor.policy.modes.observe_mode import is_left_to_observer
 from unmoor.policy.rescheduling import eviction_order
 from unmoor.policy.soft_taints import lifting
@@ -205,7 +206,7 @@ def _filter_deleting(view: View, names: set[str]) -> Iterable[str]:
 
 def map_held_node(view: View, old: Node | None, new: Node | None) -> Iterable[str]:
     del view, old
-    return (new.name,) if new is not None and HELD_SINCE in new.metadata.annotations else ()
+    return (new.name,) if new is not None and waits.has_client(new) else ()
 
 
 # Beside Karpenter.

@@ -7,6 +7,7 @@ restart, and change as soon as the cluster does.
 | principle | modules |
 |---|---|
 | one function says what a pod belongs to | ``resolution`` |
+| an owner that is not read keeps its count | ``owner_counts`` |
 | Ready is trusted only if the pod's node and its restarts agree | ``pod_status``, ``replicas`` |
 | a failure that follows the node blames the node | ``stuck_nodes`` |
 | a failure that follows the image blames the image, whatever the owner | ``image_pulls`` |
@@ -20,10 +21,12 @@ from unmoor.policy.workloads.workload_health.opt_out import (
     describe_opt_out,
     is_opted_out,
 )
+from unmoor.policy.workloads.workload_health.owner_counts import count_present
 from unmoor.policy.workloads.workload_health.pod_status import (
     CRASH_LOOP,
     MIN_FAILING_S,
     describe_failure,
+    get_failed_at,
     get_start_error,
     get_unready_s,
     has_error,
@@ -46,10 +49,11 @@ from unmoor.policy.workloads.workload_health.replicas import (
     list_replicas,
 )
 from unmoor.policy.workloads.workload_health.resolution import (
-    count_present,
     get_workload,
+    has_healthy_partners,
     has_healthy_pods,
     is_complete,
+    list_partners,
     resize,
     resolve_controller,
 )
@@ -102,6 +106,7 @@ __all__ = [
     "find_claim_of_all_replicas",
     "find_start_failure",
     "frees_quota",
+    "get_failed_at",
     "get_majority",
     "get_quota_refusal",
     "get_start_error",
@@ -113,6 +118,7 @@ __all__ = [
     "has_error",
     "has_failed_late",
     "has_failed_to_start",
+    "has_healthy_partners",
     "has_healthy_pods",
     "has_new_error",
     "is_complete",
@@ -122,6 +128,7 @@ __all__ = [
     "is_starting",
     "is_stuck_release",
     "keeps_crashing",
+    "list_partners",
     "list_replicas",
     "list_shared_volumes",
     "may_fail_for_own_volume",

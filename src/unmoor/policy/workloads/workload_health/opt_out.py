@@ -9,10 +9,13 @@ from unmoor.model.state.snapshot import View
 OPT_OUT_REMEDY = f"annotate it with {names.WORKLOAD_PROTECTION}=false"
 
 
-def is_opted_out(view: View, pod: Pod) -> bool:
-    """Return whether the pod, or else its workload, has opted out. An invalid value protects."""
+def is_opted_out(view: View, pod: Pod, owner: Object | None = None) -> bool:
+    """Return whether the pod, or else its workload, has opted out. An invalid value protects.
+
+    ``owner`` is the ReplicaSet of a released pod, which no longer refers to it.
+    """
     value = pod.metadata.annotations.get(names.WORKLOAD_PROTECTION)
-    if value is None and (owner := _get_controller(view, pod)):
+    if value is None and (owner := owner or _get_controller(view, pod)):
         value = _read_owner(view, owner)
     return value is not None and spelling.fold(value) == names.FALSE
 

@@ -15,7 +15,8 @@ from unmoor.model.requirement import parse_int
 from unmoor.model.state.snapshot import View
 from unmoor.policy.workloads import owners
 from unmoor.policy.workloads.owners import OwnerKind
-from unmoor.policy.workloads.workload_health.replicas import Workload, list_replicas
+from unmoor.policy.workloads.workload_health import owner_counts
+from unmoor.policy.workloads.workload_health.replicas import Workload
 
 
 class _Owner(Protocol):
@@ -137,14 +138,39 @@ def _build(
     )
 
 
-@memoize(kinds.PODS, kinds.DISRUPTIONS)
-def _count_pods(view: View, workload: Workload) -> Workload:
-    """Take the pods of an owner that is not read for its replicas.
+def list_partners(view: View, workload: Workload) -> Sequence[Workload]:
+    """Return the other StatefulSets that have the same controller as this workload."""
+    return _list_partners(view, workload) if workload.keeps_names else ()
 
-    It may need a while to replace an evicted pod, so the count of a running command stands too.
-    """
-    [uid] = workload.controller_uids
-    return resize(view, workload, max(count_present(view, uid), _get_baselines(view).get(uid, 0)))
+
+@memoize(*owners.RESOURCES)
+def _list_partners(view: View, workload: Workload) -> Sequence[Workload]:
+    if (own := view.get(kinds.STATEFUL_SETS, workload.name, workload.namespace)) is None:
+        # The StatefulSets of single members are one workload, which has their controller's name.
+        members = (
+            s for s in view.all(kinds.STATEFUL_SETS).values() if s.uid in workload.controller_uids
+        )
+        own = next(members, None)
+    if own is None or own.uid not in workload.controller_uids or not own.metadata.controller:
+        return ()
+    siblings = view.stateful_sets_owned_by(own.metadata.controller.uid)
+    others = (s for s in siblings if s.spec.desired and s.uid not in workload.controller_uids)
+    return [*dict.fromkeys(resolve_controller(view, other) for other in others)]
+
+
+def has_healthy_partners(view: View, pod: Pod) -> bool:
+    owner = get_owner(view, pod)
+    if not (isinstance(owner, StatefulSet) and owner.metadata.controller):
+        return True
+    partners = list_partners(view, resolve_controller(view, owner))
+    return all(partner.count_serving(view) >= partner.desired for partner in partners)
+
+
+@memoize(kinds.PODS, kinds.DISRUPTIONS, kinds.NODES)
+def _count_pods(view: View, workload: Workload) -> Workload:
+    """Take the pods of an owner that is not read for its replicas, or its remembered count."""
+    present = owner_counts.count_present(view, *workload.controller_uids)
+    return resize(view, workload, max(present, owner_counts.get_remembered(view, workload)))
 
 
 def resize(view: View, workload: Workload, desired: int) -> Workload:
@@ -162,28 +188,6 @@ def resize(view: View, workload: Workload, desired: int) -> Workload:
         is_quorum=row.is_quorum,
         is_counted=True,
     )
-
-
-def count_present(view: View, owner_uid: str) -> int:
-    """Count an owner's pods. A terminating one counts until another has been created after it."""
-    replicas = list_replicas(view, owner_uid)
-    unready = view.unready_pods_owned_by(owner_uid)
-    deletions = [pod.deleted_at for pod in unready if pod.deleted_at and not pod.is_terminal]
-    if not deletions:
-        return len(replicas)
-    first_deletion = min(deletions)
-    successors = sum(pod.created_at >= first_deletion for pod in replicas)
-    return len(replicas) + max(len(deletions) - successors, 0)
-
-
-@memoize(kinds.DISRUPTIONS)
-def _get_baselines(view: View) -> dict[str, int]:
-    """Return, by owner UID, the highest number of pods that a running command has recorded."""
-    baselines: dict[str, int] = {}
-    for command in (c for c in view.all(kinds.DISRUPTIONS).values() if c.is_running):
-        for owner in command.moved:
-            baselines[owner.uid] = max(baselines.get(owner.uid, 0), owner.replicas)
-    return baselines
 
 
 def is_complete(view: View, pod: Pod) -> bool:
@@ -209,7 +213,8 @@ def has_healthy_pods(view: View, pod: Pod) -> bool:
     count = view.count_pods_owned_by(owner.uid)
     controller = get_owner(view, pod)
     if not isinstance(controller, ReplicaSet | StatefulSet):
-        return count > 1 and count >= _get_baselines(view).get(owner.uid, 0)
+        remembered = owner_counts.get_remembered(view, _read_owner(view, pod.namespace, owner))
+        return count > 1 and count >= remembered
     if count < controller.spec.desired:
         return False
     if count > 1:

@@ -151,6 +151,10 @@ class StartFailures:
         newest = max(siblings, key=lambda sibling: sibling.created_at, default=pod)
         return get_start_error(newest) == CONFIG_ERROR
 
+    def awaits_earlier_ordinal(self, pod: Pod) -> bool:
+        unready = self._view.unready_pods_owned_by((pod.metadata.controller or pod).uid)
+        return _find_earlier_ordinal(self._view, pod, unready, self._moment) is not None
+
     def _find_failed_sibling(
         self, pod: Pod, owner_uid: str, suspects: Iterable[Pod]
     ) -> StartFailure | None:
