@@ -262,9 +262,9 @@ ci-swarm: $(STAMP) ## The swarm seeds of .ci/run beyond those of swarm-twice (CI
 	@$(BIN)/unmoor swarm --seeds $(CI_SEEDS) --hours 1 --jobs $(WORKERS)
 
 .PHONY: ci-promise
-ci-promise: $(STAMP) ## The cases of `make promise` that .ci/run has: the fixed ones, a fifth of the others, and the webhook's
+ci-promise: $(STAMP) ## The cases of `make promise` that .ci/run has: the fixed ones and a sample of the others
 	@$(PY) -m tests.promise --sample
-	@$(PY) -m tests.promise.webhook
+	@$(PY) -m tests.promise.webhook --sample
 
 .PHONY: ci-e2e
 ci-e2e: $(STAMP) controlplane chart-tools ## The end-to-end tests of .ci/run: scenarios, API contracts, commands, real Karpenter

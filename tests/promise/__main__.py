@@ -9,7 +9,7 @@ import json
 import sys
 
 from tests.promise import owners, real, simulated
-from tests.promise.cases import FIXED_BAD_DAYS, FIXED_CASES, generate
+from tests.promise.cases import FIXED_BAD_DAYS, FIXED_CASES, generate, generate_slow
 from tests.promise.report import Report
 from tests.support.e2e import argo_rollouts
 from unmoor.app.observability.logging import configure_logging
@@ -61,7 +61,7 @@ def main(argv=None):
         place = "a real control plane, beside real Karpenter"
         command = f"hack/controlplane/loopback-only.sh {command} --real"
     else:
-        generated = [*generate(args.seed), *owners.generate(args.seed)]
+        generated = [*generate(args.seed), *owners.generate(args.seed), *generate_slow(args.seed)]
         place = "the simulator, where Kubernetes and Karpenter are models"
     cases = dict(enumerate(generated, start=1))
     if unknown := [number for number in args.case or () if number not in cases]:

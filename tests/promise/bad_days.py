@@ -136,7 +136,7 @@ class BadDayRun(RunWithNeighbours):
     def __init__(self, cluster, case, actor, name):
         super().__init__(cluster, case, actor, name)
         self.times = cluster.bad_days
-        self.day = BadDay(max_wait_s=self.times.max_wait_s)
+        self.day = BadDay()
         self.reason = manifests.STUCK_REASONS[case.symptom]
         self.pdb = kinds.PDBS.ref(name, name)
         self.old_nodes = set()
@@ -176,7 +176,6 @@ class BadDayRun(RunWithNeighbours):
         old_pods = [(w.history, w.history.get_pod_uids()) for w in self.workloads]
         due_at = self.acted_at = self.now()
         if self.expires_at:
-            self.day.expired_after_s = self.expires_at - self.started_at
             due_at = max(due_at, self.expires_at - self.cluster.lifetime_s / 4)
         if self.case.origin == "workload":
             await self._set_failure(self.own, self.reason)
@@ -289,44 +288,23 @@ class BadDayRun(RunWithNeighbours):
         if self.case.origin == "image":
             self._inspect_bad_image(working, halted_at)
             return
-        self.day.cleared_after_s = self._find_first_evidence(failing) - self.started_at
         is_rollout = self.case.method == "drift" and self.case.lasts_days
         if is_rollout and all(self._is_own_fault(workload, working) for workload in failing):
             self.day.halt_despite_evidence = await self._read_halt()
-        if locked := self.neighbours.get("locked"):
-            others = (workload for workload in self.workloads if workload is not locked)
-            has_others = any(
-                self._list_nodes(w.history.pods.values()) & self.old_nodes for w in others
-            )
-            is_on_old_node = self._list_nodes(locked.history.list_ready()) & self.old_nodes
-            self.day.has_lock_stayed = bool(is_on_old_node) and not has_others
 
     @staticmethod
     def _list_nodes(pods):
         return {pod["spec"].get("nodeName") for pod in pods}
 
-    def _list_pod_times(self, workloads, *, is_on_old_node, is_ready=False):
-        return [
-            at
-            for workload in workloads
-            for at, node in workload.history.list_pod_times(self.started_at, is_ready=is_ready)
-            if (node in self.old_nodes) == is_on_old_node
-        ]
-
     def _inspect_bad_image(self, working, halted_at):
-        failed_at = min(self._list_pod_times(working, is_on_old_node=False), default=inf)
+        times = (time for w in working for time in w.history.list_pod_times(self.started_at))
+        failed_at = min((at for at, node in times if node not in self.old_nodes), default=inf)
         self.day.failed_after_s = failed_at - self.started_at
         self.day.later_nodes = sorted(
             node
             for node, at in self.history.get_cordon_times().items()
             if node in self.old_nodes and failed_at < at < halted_at
         )
-
-    def _find_first_evidence(self, failing):
-        worked_at = self._list_pod_times(self.workloads, is_on_old_node=False, is_ready=True)
-        failed_at = self._list_pod_times(failing, is_on_old_node=True)
-        was_broken = [self.started_at] if "broken" in self.neighbours else []
-        return min((*worked_at, *failed_at, *was_broken), default=inf)
 
     def _is_own_fault(self, workload, working):
         """Return whether the cluster shows that the workload, and not the template, is at fault."""

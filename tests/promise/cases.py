@@ -55,6 +55,9 @@ BAD_DAY_DIMENSIONS = {
     "max_wait": ("auto", "set"),
 }
 """A cause and its duration are one value, so that each origin meets each other value for days."""
+SLOW_S = (150, 330, 600)
+"""Pods that need this long to start or to stop outlast one of unmoor's timeouts."""
+SLOW_CASES = 10
 PREFERRED = {("volume", "none"), ("placement", "none")}
 """These win ties, so that many cases have several pods on one node."""
 PREFERRED_ON_BAD_DAYS = PREFERRED | {("method", "drift"), ("pdb", "none")}
@@ -106,6 +109,10 @@ class Case:
     @property
     def is_bad_day(self):
         return {self.cause, self.neighbours, self.quota, self.change} != {"none"}
+
+    @property
+    def is_slow(self):
+        return max(self.start_s, self.stop_s) >= min(SLOW_S)
 
     @property
     def is_deployed(self):
@@ -216,6 +223,28 @@ def generate(seed, is_allowed=is_feasible):
     dimensions = DIMENSIONS | BAD_DAY_DIMENSIONS
     bad_days = _cover(dimensions, PREFERRED_ON_BAD_DAYS, is_allowed, covered, rng)
     return [*FIXED_CASES, *good_days, *FIXED_BAD_DAYS, *bad_days]
+
+
+def generate_slow(seed):
+    """Draw small workloads of slow pods. Pairing them with every value would take too long."""
+    rng = Random(f"slow/{seed}")
+    methods = tuple(method for method in DIMENSIONS["method"] if method != "expiration")
+    return [Case(**draw(draw_slow(rng) | {"method": methods}, rng)) for _ in range(SLOW_CASES)]
+
+
+def draw_slow(rng):
+    """Return the choices for a workload whose pods are slow to start or to stop."""
+    is_slow_to_start = {"start_s": SLOW_S}
+    is_slow_to_stop = {"stop_s": SLOW_S, "pod_grace_s": (7200,)}
+    return {"replicas": (1, 2, 3, 5)} | rng.choice((is_slow_to_start, is_slow_to_stop))
+
+
+def draw(choices, rng):
+    """Return the values of an ordinary workload. ``choices`` replace those of ``DIMENSIONS``."""
+    while True:
+        values = {name: rng.choice(options) for name, options in (DIMENSIONS | choices).items()}
+        if is_feasible(values) and is_ordinary(values):
+            return values
 
 
 def _cover(dimensions, preferred, is_allowed, covered, rng):

@@ -5,13 +5,14 @@ Each workload first goes through its own rolling update, which gives its floor a
 
 import json
 from contextlib import AsyncExitStack
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 from datetime import UTC, datetime
 from math import inf
 
 from tests.promise import manifests
-from tests.promise.judge import Runs, Verdict, judge_losses
+from tests.promise.judge import Verdict, judge_losses
 from tests.promise.observer import Observer, measure
+from tests.promise.rulings import LiveRulings, list_forbidden
 from tests.promise.runs import SetupError, in_background
 from tests.support.scenarios import objects
 from tests.support.scenarios.virtual_cluster import NAMESPACE
@@ -79,6 +80,7 @@ class RolloutRun:
     def __init__(self, env, case):
         self.env, self.case = env, case
         self.observer = Observer(env.api, env.clock)
+        self.findings = LiveRulings(env, has_webhook=False).findings
         self.now = self.observer.now
         self.workloads = {f"app{n}": workload for n, workload in enumerate(case.workloads)}
         self.services = {n: w.case for n, w in self.workloads.items() if w.protection != "job"}
@@ -263,14 +265,12 @@ class RolloutRun:
 
     def _measure(self, name, since):
         changes = self.histories[name].changes
-        return measure(self.services[name], changes, since, self.observer.drain_starts)
+        return measure(self.services[name], changes, since, self.findings)
 
     async def _judge_floors(self, restarts, started_at):
-        verdict = Verdict()
-        pdbs = (await self.env.api.list(kinds.PDBS.raw())).items
-        needed = {pdb["metadata"]["name"]: pdb["status"]["desiredHealthy"] for pdb in pdbs}
+        verdict = Verdict(list_forbidden(self.findings))
         for name, case in self.services.items():
-            own = replace(self._measure(name, started_at), pdb_desired_healthy=needed.get(name, 0))
-            # Karpenter's run matters only for pods that tolerate the cordon, which these do not.
-            judge_losses(case, Runs(restarts[name], own, own), verdict, f"{name}: ")
+            judge_losses(
+                case, restarts[name], self._measure(name, started_at), verdict, f"{name}: "
+            )
         return verdict.faults

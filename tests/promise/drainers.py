@@ -10,13 +10,14 @@ from contextlib import suppress
 from dataclasses import dataclass, replace
 from random import Random
 
-from tests.promise.cases import DIMENSIONS, Case, is_feasible, is_ordinary
-from tests.promise.judge import DEADLINE_MARGIN_S, TIMESTAMP_ERROR_S, judge
+from tests.promise.cases import DIMENSIONS, Case, draw, draw_slow
+from tests.promise.judge import judge
 from tests.promise.runs import Run, in_background
 from unmoor.model import kinds, names
 from unmoor.model.cluster import SPOT_WARNING
 from unmoor.runtime.ports import ApiError, DeleteOptions
 from unmoor.sim import kubectl_drain
+from unmoor.sim.drain_clients import HABITS, REPEATS, RETURNS, WAITS, DrainClient
 
 ACTORS = ("restart", "alone", "webhook")
 KUBECTL_DRAIN, DELETE_NODE, DRIFT, SPOT = DRAINERS = (
@@ -25,9 +26,12 @@ KUBECTL_DRAIN, DELETE_NODE, DRIFT, SPOT = DRAINERS = (
     "drift",
     "spot warning",
 )
+AUTOSCALER = "autoscaler"
+ELASTIC, FULL, PINNED = "elastic", "full", "pinned"
 SPOT_NOTICE_S = 120
 PATIENCE_S = 900
-"""It outlasts the ten minutes after which the webhook gives way to a cordon."""
+"""It outlasts the absence of a client, and the time until a blocked drain must be reported."""
+MAX_AUTOSCALER_ATTEMPTS = 3
 SINGLE_REPLICA = {"replicas": 1, "start_s": 30}
 FIXED_WORKLOADS = (
     SINGLE_REPLICA,
@@ -40,59 +44,100 @@ FIXED_WORKLOADS = (
 
 @dataclass(frozen=True)
 class DrainerCase(Case):
-    """``method`` is one of ``DRAINERS``."""
+    """``method`` is one of ``DRAINERS``, or ``AUTOSCALER``."""
+
+    habit: str = WAITS
+    is_parallel: bool = False
+    """All nodes are drained at the same time."""
+    room: str = ELASTIC
+    """Otherwise no node is added, and the client uncordons each node after its drain."""
+    replica_set_delay_s: int = 0
 
     @property
     def has_deadline(self):
         """The judge's deadlines are those of unmoor's own drains."""
         return False
 
-    @property
-    def held_s(self):
-        """For how long after a node's deletion the floor must hold, or None for the whole drain.
-
-        A cordon's ten minutes excuse nothing, since every one of these workloads can move sooner.
-        """
-        ends = [self.node_grace_s] if self.method != KUBECTL_DRAIN else []
-        ends.append(SPOT_NOTICE_S if self.method == SPOT else None)
-        if (end_s := min(filter(None, ends), default=None)) is None:
-            return None
-        return end_s - self.pod_grace_s - DEADLINE_MARGIN_S - TIMESTAMP_ERROR_S
+    def describe(self):
+        own = ("habit", "is_parallel", "room", "replica_set_delay_s")
+        return " ".join((super().describe(), *(f"{name}={getattr(self, name)}" for name in own)))
 
 
-def generate(seed, drawn_per_drainer):
-    rng = Random(f"drainers/{seed}")
-    fixed = [DrainerCase(**values, method=m) for m in DRAINERS for values in FIXED_WORKLOADS]
-    return [*fixed, *(_draw(m, rng) for m in DRAINERS for _ in range(drawn_per_drainer))]
+MEMBERS = {"kind": "StatefulSet/Parallel", "pods_per_node": 1}
+HARD_CASES = (
+    DrainerCase(**MEMBERS, replicas=5, start_s=330, is_parallel=True, method=KUBECTL_DRAIN),
+    DrainerCase("StatefulSet/Parallel", start_s=30, habit=RETURNS, method=KUBECTL_DRAIN),
+    DrainerCase(replicas=1, start_s=150, method=AUTOSCALER),
+    DrainerCase(replicas=1, start_s=150, habit=REPEATS, method=KUBECTL_DRAIN),
+    DrainerCase("StatefulSet/Parallel", replicas=2, room=PINNED, method=KUBECTL_DRAIN),
+    DrainerCase(replicas=1, room=FULL, method=KUBECTL_DRAIN),
+    DrainerCase("StatefulSet/Parallel", room=FULL, method=KUBECTL_DRAIN),
+    DrainerCase(replicas=2, replica_set_delay_s=45, method=KUBECTL_DRAIN),
+)
+"""Slow pods, impatient clients and groups without room."""
 
 
-def _draw(method, rng):
-    """Karpenter takes a node out of its load balancers before any eviction reaches a webhook."""
-    choices = DIMENSIONS | {"method": (method,), "mode": ("beside",)}
-    if method != KUBECTL_DRAIN:
-        choices["service"] = ("none",)
-    while True:
-        values = {name: rng.choice(options) for name, options in choices.items()}
-        if is_feasible(values) and is_ordinary(values):
-            return DrainerCase(**values)
+def generate(seed, drawn_per_drainer, drawn_hard=0):
+    rng, hard_rng = Random(f"drainers/{seed}"), Random(f"hard drains/{seed}")
+    return [
+        *(DrainerCase(**values, method=m) for m in DRAINERS for values in FIXED_WORKLOADS),
+        *(_draw(method, {}, rng) for method in DRAINERS for _ in range(drawn_per_drainer)),
+        *HARD_CASES,
+        *(_draw_hard(hard_rng) for _ in range(drawn_hard)),
+    ]
+
+
+def _draw(method, choices, rng):
+    """Karpenter takes a node out of its load balancers before any eviction reaches a webhook, and
+    so does cluster-autoscaler.
+    """
+    services = DIMENSIONS["service"] if method == KUBECTL_DRAIN else ("none",)
+    own = {"method": (method,), "mode": ("beside",), "service": services}
+    return DrainerCase(**draw(own | choices, rng))
+
+
+def _draw_hard(rng):
+    method = rng.choice((*DRAINERS, AUTOSCALER, AUTOSCALER, *[KUBECTL_DRAIN] * 6))
+    choices = draw_slow(rng) if rng.randrange(3) else {"replicas": (1, 2, 3, 5)}
+    choices["replica_set_delay_s"] = (0, 0, 15, 45)
+    if method in {KUBECTL_DRAIN, DELETE_NODE, AUTOSCALER}:
+        choices["is_parallel"] = (False, True)
+    if method == AUTOSCALER:  # It gives up on a pod that has not stopped after ten minutes.
+        choices["stop_s"] = DIMENSIONS["stop_s"]
+    if method == KUBECTL_DRAIN:
+        room = rng.choice((ELASTIC, ELASTIC, FULL, PINNED))
+        choices |= {"habit": HABITS, "room": (room,)}
+        if room == PINNED:
+            choices |= {"placement": ("none",), "pods_per_node": (8,)}
+    return _draw(method, choices, rng)
 
 
 def judge_drainer(case, runs):
-    """Apply the webhook's table, and then the rules of unmoor's own drains."""
-    result, floor = runs.unmoor, runs.restart.fewest_available
-    may_give_way = case.held_s is not None and not SINGLE_REPLICA.items() <= vars(case).items()
-    late = [x for x in result.losses if may_give_way and x.drained_for_s >= case.held_s]
-    early = [loss for loss in result.losses if loss not in late]
-    is_never_drained = _is_kept_by_karpenter(case, runs)
-    judged = replace(result, losses=early, has_finished=result.has_finished or is_never_drained)
+    """Apply the rules of unmoor's own drains, and add those for a client that must finish."""
+    result = runs.unmoor
+    excuse = ""
+    if _is_kept_by_karpenter(case, runs):
+        excuse = "PDB keeps Karpenter from starting"
+    elif _lacks_room_for_too_many(case, result) and not result.has_finished:
+        excuse = "no room for the pods that must stay"
+    judged = replace(result, has_finished=result.has_finished or bool(excuse))
     verdict = judge(case, runs._replace(unmoor=judged))
-    if is_never_drained:
-        verdict.exemptions.append("PDB keeps Karpenter from starting")
-    if any(loss.available < floor for loss in late):
-        verdict.exemptions.append("the table gave way")
-    if runs.karpenter.has_finished and not result.has_finished:
+    verdict.exemptions += filter(None, [excuse])
+    if runs.karpenter.has_finished and not judged.has_finished:
         verdict.faults.append("the drain finished only without the webhook")
+    if case in HARD_CASES and result.attempts > MAX_AUTOSCALER_ATTEMPTS:
+        verdict.faults.append(f"cluster-autoscaler needed {result.attempts} attempts")
     return verdict
+
+
+def _lacks_room_for_too_many(case, result):
+    """Return whether the nodes that are drained together have pods that no row or PDB lets go."""
+    per_node = 1 if case.placement == "one-per-node" else case.pods_per_node
+    drained = case.replicas if case.is_parallel else min(per_node, case.replicas)
+    is_quorum = not case.is_deployment and case.replicas >= 3
+    kept = case.replicas // 2 + 1 if is_quorum else int(case.replicas > 1)
+    kept = max(kept if case.room == FULL else 0, result.pdb_desired_healthy)
+    return case.room != ELASTIC and case.replicas - drained < kept
 
 
 def _is_kept_by_karpenter(case, runs):
@@ -104,20 +149,43 @@ def _is_kept_by_karpenter(case, runs):
 class DrainerRun(Run):
     """``actor`` is one of ``ACTORS``. On the simulator, kubectl and the cloud are models."""
 
+    _attempts = 0
+
+    async def perform(self):
+        result = await super().perform()
+        result.attempts = self._attempts
+        return result
+
+    def _build_application(self):
+        """Only the drains lack room or are pinned, since the rolling update is the reference."""
+        for ref, body in super()._build_application():
+            if self.case.room == PINNED and self.actor != "restart" and ref == self.workload:
+                [node] = self.history.nodes.values()
+                hostname = node["metadata"]["labels"][names.HOSTNAME]
+                body["spec"]["template"]["spec"]["nodeSelector"][names.HOSTNAME] = hostname
+            yield ref, body
+
     async def _attempt(self, coroutine, patience_s):
         return await super()._attempt(
-            coroutine, PATIENCE_S if self.actor == "webhook" else patience_s
+            coroutine,
+            PATIENCE_S if self.actor == "webhook" or self.case.habit == RETURNS else patience_s,
         )
 
     async def _move_pods(self):
         if self.actor == "restart":
             return await super()._move_pods()
         nodes = sorted({pod["spec"]["nodeName"] for pod in self.history.list_ready()})
+        if self.case.room != ELASTIC:
+            await self.api.patch(self.pool, {"spec": {"limits": {"cpu": "0"}}})
+        if self.case.replica_set_delay_s:
+            self.cluster.delay_replica_sets(self.case.replica_set_delay_s)
         if self.case.method == DRIFT:
             await self._disrupt(nodes)
             await self._until(lambda: self.history.nodes.keys().isdisjoint(nodes))
         elif self.case.method == SPOT:
             await self._interrupt(nodes[0])
+        elif self.case.is_parallel:
+            await asyncio.gather(*map(self._remove, nodes))
         else:
             for node in nodes:
                 await self._remove(node)
@@ -131,9 +199,14 @@ class DrainerRun(Run):
         return any(names.SURGING in pod["metadata"]["labels"] for pod in self._list_pods())
 
     async def _remove(self, node):
+        client = DrainClient(self.api, self.cluster.clock, self._run_kubectl_drain)
         if self.case.method == KUBECTL_DRAIN:
-            await self._run_kubectl_drain(node)
+            await client.run(node, self.case.habit)
+            if self.case.room != ELASTIC:
+                await client.give_back(node)
             return
+        if self.case.method == AUTOSCALER:
+            self._attempts = max(await client.scale_down(node), self._attempts)
         await self.api.delete(kinds.NODES.ref(node))
         await self._until(lambda: node not in self.history.nodes)
 

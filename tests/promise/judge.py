@@ -1,12 +1,11 @@
 """Compares unmoor's run with the workload's own rolling update, and with Karpenter's run.
 
-Only a row of the tables in docs/disruption/workloads.md excuses fewer available pods. The other
-rows need an unhealthy node or a setting, which no case has. The row for pods that were already
-broken excuses nothing here, because those pods show that a successor would fail too.
+``unmoor.sim.invariants.judge`` rules on each eviction, and only the row that it names excuses fewer
+available pods than the rolling update kept. This module adds what only a whole run shows.
 
-A node may stay only if the Eviction API would refuse the move, if returning pods would take a
-majority with it or pass a PDB, or if consolidation would cause an outage or save nothing. Karpenter
-still deletes a node that is kept until it expires.
+A node may stay only if the Eviction API would refuse the move, if the move would cost a majority or
+a last pod, or if consolidation would cause an outage or save nothing. Karpenter still deletes a
+node that is kept until it expires.
 """
 
 from dataclasses import dataclass, field, replace
@@ -14,15 +13,11 @@ from math import inf
 from typing import NamedTuple
 
 from tests.promise.observer import Measurement
+from unmoor.sim.invariants.judge.table import HARD_END
 
 MAX_EVICTIONS = 4
 WAITING_METHODS = {"drift", "expiration", "replace"}
 """Those whose nodes wait only until terminationGracePeriod or unmoor.maxWait."""
-DEADLINE_MARGIN_S = 10
-TIMESTAMP_ERROR_S = 2
-"""The API truncates the start of a drain to seconds, and the observer learns of it later."""
-EXPIRY_MARGIN_S = 600
-"""A wait ends this long before expireAfter."""
 PDB_DELAY_S = 5
 """An eviction may be under way when a PDB arrives."""
 
@@ -41,18 +36,13 @@ class Verdict:
 
 
 def judge(case, runs):
-    verdict, day = Verdict(), runs.unmoor.day
-    judge_losses(case, runs, verdict)
+    verdict, day = Verdict([*runs.unmoor.faults]), runs.unmoor.day
+    judge_losses(case, runs.restart, runs.unmoor, verdict)
     for name, neighbour in case.list_neighbours().items():
-        # Karpenter's run matters only for pods that tolerate the cordon, which these do not.
         restart, unmoor = runs.restart.neighbours[name], runs.unmoor.neighbours[name]
         if name == "broken":
             restart = replace(restart, fewest_available=neighbour.replicas - 1)
-        if name == "locked":  # The repair turns its surge off.
-            losses = [loss for loss in unmoor.losses if loss.after_s < day.ended_after_s]
-            unmoor = replace(unmoor, losses=losses)
-        own_runs = Runs(restart, runs.karpenter, replace(unmoor, day=day))
-        judge_losses(neighbour, own_runs, verdict, f"the neighbour {name}: ")
+        judge_losses(neighbour, restart, unmoor, verdict, f"the neighbour {name}: ")
     _judge_end(case, runs, verdict)
     if day:
         verdict.faults += _judge_rollout(case, day)
@@ -60,49 +50,44 @@ def judge(case, runs):
     return verdict
 
 
-def judge_losses(case, runs, verdict, prefix=""):
-    smallest = case.at_smallest
-    required = runs.restart.fewest_available
-    if smallest.replicas > 1:
-        required = max(required, 1)
+def judge_losses(case, restart, unmoor, verdict, prefix=""):
+    """The rolling update is the reference, so this also finds a wrong floor of the judge."""
+    required = max(restart.fewest_available, int(case.at_smallest.replicas > 1))
     unexcused = []
-    for loss in _list_losses(case, runs):
-        if _passes_new_pdb(case, runs, loss):
+    for loss in _list_losses(case, restart, unmoor):
+        if _passes_new_pdb(case, unmoor.day, loss):
             verdict.faults.append(
                 f"a pod of {loss.node} was evicted after {loss.after_s:.0f} s, although a PDB with "
-                f"maxUnavailable: 0 was added after {runs.unmoor.day.changed_after_s:.0f} s"
+                f"maxUnavailable: 0 was added after {unmoor.day.changed_after_s:.0f} s"
             )
         if loss.available >= required:
             continue
-        if exemption := _excuse_loss(smallest, runs, loss) or _excuse_on_bad_day(
-            case, runs, loss, required
-        ):
-            verdict.exemptions.append(exemption)
-        else:
+        causes = [f"row {found.row}: {found.text}" for found in loss.findings if found.text]
+        if causes and all(found.row for found in loss.findings):
+            verdict.exemptions += causes
+        elif not any(found.is_eviction and not found.row for found in loss.findings):
             unexcused.append(loss)
     if unexcused:
         worst = min(unexcused, key=lambda loss: loss.available)
         verdict.faults.append(
             f"{prefix}{worst.available} pods were available instead of {required} after "
-            f"{worst.after_s:.0f} s, {worst.drained_for_s:.0f} s into the drain of {worst.node}"
+            f"{worst.after_s:.0f} s, when {worst.node} lost a pod"
         )
 
 
-def _list_losses(case, runs):
+def _list_losses(case, restart, unmoor):
     """Leave out what the workload's controller does for a deploy or a scale-down in any case."""
-    losses = runs.unmoor.losses
-    changed_after_s = runs.unmoor.day.changed_after_s if runs.unmoor.day else inf
-    own = [x for x in losses if x.departure == "deleted" and x.after_s >= changed_after_s]
+    changed_after_s = unmoor.day.changed_after_s if unmoor.day else inf
+    own = [x for x in unmoor.losses if x.departure == "deleted" and x.after_s >= changed_after_s]
     expected = own[:1] if case.change == "scale-down" else []
     if case.is_deployed:
-        expected += [loss for loss in own if loss.available >= runs.restart.fewest_available]
-    return [loss for loss in losses if loss not in expected]
+        expected += [loss for loss in own if loss.available >= restart.fewest_available]
+    return [loss for loss in unmoor.losses if loss not in expected]
 
 
-def _passes_new_pdb(case, runs, loss):
+def _passes_new_pdb(case, day, loss):
     if case.change != "pdb-max-0" or loss.departure != "evicted":
         return False
-    day = runs.unmoor.day
     return day.changed_after_s + PDB_DELAY_S < loss.after_s < day.ended_after_s
 
 
@@ -119,6 +104,8 @@ def _judge_end(case, runs, verdict):
     is_only_drained = not case.is_deployed and case.change != "scale-down"
     if result.most_evictions > MAX_EVICTIONS and is_only_drained and not case.lasts_days:
         verdict.faults.append(f"a pod was evicted {result.most_evictions} times from one node")
+    if _has_expired_needlessly(case, runs):
+        verdict.faults.append("a node expired before its pods had moved")
     before, after = result.zone_skews
     is_spread = case.placement == "zone-spread" and is_only_drained
     if is_spread and result.has_finished and after > max(before, 1):
@@ -140,64 +127,6 @@ def _judge_rollout(case, day):
             yield f"{failure}, and {', '.join(day.later_nodes)} was drained before the halt"
     if day.halt_despite_evidence:
         yield f"a good image stayed halted, although it was cleared: {day.halt_despite_evidence}"
-    if day.has_lock_stayed and case.method in WAITING_METHODS and case.cause == "none":
-        yield "the holder of a lock stayed on its node after its wait had ended"
-
-
-def _excuse_on_bad_day(case, runs, loss, required):
-    """Apply the manual's table of what happens when a new pod does not become available."""
-    day = runs.unmoor.day
-    if day is None:
-        return ""
-    until_expiry_s = day.expired_after_s - loss.after_s - TIMESTAMP_ERROR_S
-    if case.mode == "beside" and until_expiry_s <= 0:
-        return "expireAfter"
-    if case.cause == "none" or loss.after_s > day.ended_after_s:
-        return ""
-    if until_expiry_s <= EXPIRY_MARGIN_S:
-        return "expireAfter ends the wait"
-    if case.method not in WAITING_METHODS and case.origin != "image":
-        return ""
-    if case.node_grace_s is not None:
-        return "terminationGracePeriod ends the wait" if loss.after_s >= case.node_grace_s else ""
-    is_unproven = case.method == "drift" and loss.after_s < day.cleared_after_s
-    if loss.after_s < day.max_wait_s or case.origin == "image" or is_unproven:
-        return ""
-    if case.max_wait == "set":
-        return "a set maxWait ends the wait"
-    if case.symptom != "pull" and _is_first_below_floor(case.at_smallest, runs, loss, required):
-        return "one pod after maxWait"
-    return ""
-
-
-def _is_first_below_floor(case, runs, loss, required):
-    """Return whether the floor held until this loss, and the PDB and a majority still do."""
-    majority = case.replicas // 2 + 1 if not case.is_deployment and case.replicas >= 3 else 0
-    if loss.available < max(runs.unmoor.pdb_desired_healthy, majority):
-        return False
-    before = replace(loss, available=loss.available + 1)
-    return before.available >= required or bool(_excuse_loss(case, runs, before))
-
-
-def _excuse_loss(case, runs, loss):
-    if _is_allowed_by_pdb(case, runs, loss):
-        return "PDB of a StatefulSet"
-    if _cannot_surge(case, runs) and loss.available >= case.replicas - 1:
-        return "cannot surge"
-    if case.quota != "none" and case.is_deployment and loss.available >= case.replicas - 1:
-        return "quota prevents the surge"
-    if case.must_share_a_node and runs.unmoor.has_finished:
-        return "shared volume"
-    if _is_deadline_near(case, loss):
-        return "deadline"
-    if _has_expired_under_karpenter(case, runs, loss) and _is_blocked_by_pdb(case, runs):
-        return "PDB forbids the move"
-    is_returning = case.tolerates != "none" and loss.has_returned_pod
-    may_end_wait = case.method == "expiration" or runs.unmoor.day
-    kept = 0 if may_end_wait else _count_kept_from_returning_pods(case, runs)
-    if is_returning and loss.ready >= max(runs.karpenter.fewest_ready, kept):
-        return "returning pods"
-    return ""
 
 
 def _excuse_kept_node(case, runs):
@@ -260,13 +189,6 @@ def _is_blocked_by_pdb(case, runs):
     return needed >= case.replicas + (surges and case.quota != "full")
 
 
-def _is_allowed_by_pdb(case, runs, loss):
-    if case.is_deployment or case.pdb not in {"max-1", "max-50%", "min-50%"}:
-        return False
-    majority = case.replicas // 2 + 1 if case.replicas >= 3 else 1
-    return loss.available >= max(runs.unmoor.pdb_desired_healthy, majority)
-
-
 def _cannot_surge(case, runs):
     """An anti-affinity counts only if it also stopped the rolling update."""
     is_blocked = not runs.restart.has_finished
@@ -278,15 +200,10 @@ def _may_block_own_update(case):
     return case.is_deployment and is_exclusive
 
 
-def _has_expired_under_karpenter(case, runs, loss):
-    """Karpenter then deletes every node that is left, which takes it out of its load balancers."""
-    expired_after_s = runs.unmoor.duration_s - runs.unmoor.due_for_s
+def _has_expired_needlessly(case, runs):
+    """On a good day, unmoor moves the pods before Karpenter expires their nodes."""
     is_expiring = (case.method, case.mode) == ("expiration", "beside")
-    return is_expiring and loss.after_s + TIMESTAMP_ERROR_S >= expired_after_s
-
-
-def _is_deadline_near(case, loss):
-    if not case.has_deadline:
+    if not is_expiring or case.has_deadline or case.is_bad_day or _is_blocked_by_pdb(case, runs):
         return False
-    claimed_s = min(case.pod_grace_s, case.node_grace_s / 2) + DEADLINE_MARGIN_S
-    return loss.drained_for_s + TIMESTAMP_ERROR_S >= case.node_grace_s - claimed_s
+    findings = (found for loss in runs.unmoor.losses for found in loss.findings)
+    return case.tolerates == "none" and any(found.text == HARD_END for found in findings)

@@ -6,18 +6,11 @@ from dataclasses import dataclass, field
 from datetime import datetime
 from http import HTTPStatus
 from math import inf
-from typing import NamedTuple
 
+from tests.promise.rulings import Change, Finding
 from unmoor.model import kinds, names
 from unmoor.runtime.ports import ApiError, ObjectChange, Query
-
-
-class Change(NamedTuple):
-    version: int
-    at: float
-    kind: str
-    body: dict
-    is_removal: bool = False
+from unmoor.sim.invariants.judge.objects import KINDS
 
 
 @dataclass(frozen=True)
@@ -28,11 +21,10 @@ class Loss:
     ready: int
     after_s: float = 0.0
     node: str = ""
-    drained_for_s: float = 0.0
-    has_returned_pod: bool = False
-    """A pod was bound to the node although that was cordoned or tainted."""
     departure: str = ""
     """"evicted" or "deleted" if the change was that to a pod."""
+    findings: tuple[Finding, ...] = ()
+    """The judge's rulings on the pods that were lost."""
 
 
 @dataclass
@@ -41,19 +33,13 @@ class BadDay:
 
     changed_after_s: float = inf
     ended_after_s: float = inf
-    max_wait_s: float = inf
-    expired_after_s: float = inf
     failed_after_s: float = inf
     """When a pod that works elsewhere first came to a node of the bad image."""
     halted_after_s: float = inf
     later_nodes: list[str] = field(default_factory=list)
     """The old nodes whose drains began between that failure and the halt."""
-    cleared_after_s: float = inf
-    """When a pod first worked on the new template, or failed on the old one."""
     halt_despite_evidence: str = ""
     """The cause of a halt at the end of the bad day, if the cluster then cleared the template."""
-    has_lock_stayed: bool = False
-    """At the end of the bad day, the holder of a lock was the last pod on its old node."""
 
 
 @dataclass
@@ -61,6 +47,10 @@ class Measurement:
     fewest_available: int
     fewest_ready: int
     losses: list[Loss] = field(default_factory=list)
+    faults: list[str] = field(default_factory=list)
+    """The evictions that no row allows, and the blocked drains that were not reported."""
+    attempts: int = 0
+    """The most that cluster-autoscaler needed for one node."""
     most_evictions: int = 0
     """Of one pod from one node, together with the pods that replaced it."""
     has_finished: bool = True
@@ -129,13 +119,13 @@ class History:
         counts = Counter(node["metadata"]["labels"][names.ZONE] for node in nodes)
         return max(counts[zone] for zone in zones) - min(counts[zone] for zone in zones)
 
-    def list_pod_times(self, since, *, is_ready=False):
+    def list_pod_times(self, since):
         """Yield the time and the node of each change to a bound pod that is new since then."""
         known = {change.body["metadata"]["uid"] for change in self.changes if change.at <= since}
         for change in self.changes:
             pod = change.body
             is_new = change.kind == "Pod" and pod["metadata"]["uid"] not in known
-            if is_new and _get_node_name(pod) and (_get_condition(pod, "Ready") or not is_ready):
+            if is_new and _get_node_name(pod):
                 yield change.at, _get_node_name(pod)
 
     def get_cordon_times(self):
@@ -147,12 +137,11 @@ class History:
 class Observer:
     """Keeps a history for each workload of a cluster."""
 
-    def __init__(self, api, clock):
+    def __init__(self, api, clock, rulings=None):
+        self.rulings = rulings
         self._api = api
         self._clock = clock
         self.histories = defaultdict(History)
-        self.drain_starts = defaultdict(list)
-        """By node, the start of each drain, from which its terminationGracePeriod counts."""
         self.neighbours = {}
         """By pool, the names of its workloads other than the one that has the pool's name."""
         self.running_phases = {}
@@ -165,30 +154,40 @@ class Observer:
         return self._clock.now().wall.timestamp()
 
     async def run(self):
+        watched = (kinds.PODS, kinds.NODES, kinds.DISRUPTIONS)
         await asyncio.gather(
-            *map(self._watch, (kinds.PODS, kinds.NODES, kinds.DISRUPTIONS)),
-            self._watch_halts(),
+            *(self._watch(resource, Query(), self._record) for resource in watched),
+            self._rewatch(kinds.EVENTS, Query(fields="reason=RolloutHalted"), self._record),
         )
 
-    async def _watch_halts(self):
-        """A watch of events gets no bookmarks, so it expires while no rollout halts."""
+    async def feed_judge(self, *, has_rollouts):
+        """Give the rulings of a real cluster its changes."""
+        resources = [kinds.KINDS[kind] for kind in KINDS if has_rollouts or kind != "Rollout"]
+        await asyncio.gather(*(self._rewatch(r, Query(), self._add_change) for r in resources))
+
+    def _add_change(self, kind, event):
+        version = int(event.object["metadata"]["resourceVersion"])
+        self.rulings.add(Change(version, self.now(), kind, event.object, event.type == "DELETED"))
+
+    async def _rewatch(self, resource, query, record):
+        """A watch that gets no bookmarks, such as that of events, expires while nothing changes."""
         while True:
             try:
-                await self._watch(kinds.EVENTS, Query(fields="reason=RolloutHalted"))
+                await self._watch(resource, query, record)
             except ApiError as error:
                 if error.code != HTTPStatus.GONE:
                     raise
 
-    async def _watch(self, resource, query=Query()):
+    async def _watch(self, resource, query, record):
         """An expired watch raises, since a new list could hide a loss."""
         page = await self._api.list(resource.raw(), query)
         for body in page.items:
-            self._record(resource.kind, ObjectChange("ADDED", body))
+            record(resource.kind, ObjectChange("ADDED", body))
         version = page.resource_version
         while True:
             async for event in self._api.watch(resource.raw(), query, since=version):
                 if isinstance(event, ObjectChange):
-                    self._record(resource.kind, event)
+                    record(resource.kind, event)
                     version = event.object["metadata"]["resourceVersion"]
                 else:
                     version = event.resource_version
@@ -202,8 +201,6 @@ class Observer:
         if kind == "Disruption":
             self._record_command(body, is_removal=event.type == "DELETED")
             return
-        if kind == "Node" and _is_deleting(body) and not self.drain_starts[metadata["name"]]:
-            self.drain_starts[metadata["name"]].append(self.now())
         run = metadata.get("labels", {}).get("app" if kind == "Pod" else names.NODE_POOL)
         version = int(metadata["resourceVersion"])
         change = Change(version, self.now(), kind, body, event.type == "DELETED")
@@ -218,24 +215,16 @@ class Observer:
         elif self.running_phases.get(name) != phase:
             self.running_phases[name] = phase
             self.command_changed_at = self.now()
-            if phase == "Deleting":
-                for node in command["spec"]["nodes"]:
-                    self.drain_starts[node["name"]].append(self.now())
 
 
-def measure(case, changes, started_at, drain_starts):
+def measure(case, changes, started_at, findings):
     """Replay the changes in the order of their writes, which separate watches do not keep."""
     changes = sorted(changes, key=lambda change: change.version)
     result = Measurement(case.replicas, case.replicas)
     state = History()
-    nodes_with_returns = set()
     for change in changes:
         name = change.body["metadata"]["name"]
         node = _get_node_name(change.body) if change.kind == "Pod" else name
-        was_bound = name in state.pods and _get_node_name(state.pods[name])
-        is_binding = change.kind == "Pod" and node in state.nodes and not was_bound
-        if is_binding and _is_cordoned(state.nodes[node]):
-            nodes_with_returns.add(node)
         before = state.count_available(case, change.at)
         state.add(change)
         if change.at < started_at:
@@ -245,15 +234,13 @@ def measure(case, changes, started_at, drain_starts):
         result.fewest_ready = min(result.fewest_ready, ready)
         if available < before:
             result.fewest_available = min(result.fewest_available, available)
-            starts = (at for at in drain_starts.get(node, ()) if at <= change.at)
             loss = Loss(
                 available,
                 ready,
                 after_s=change.at - started_at,
                 node=node,
-                drained_for_s=change.at - max(starts, default=change.at),
-                has_returned_pod=node in nodes_with_returns,
                 departure=_get_departure(change),
+                findings=tuple(findings.get(change.version, ())),
             )
             result.losses.append(loss)
     result.most_evictions = _count_most_evictions(case, changes)

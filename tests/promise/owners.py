@@ -254,6 +254,5 @@ class OwnerRun(Run):
                 for change in history.changes
                 if change.kind != "Pod" or change.body["metadata"]["labels"][REVISION] == name
             ]
-            drains = self.cluster.observer.drain_starts
-            result.neighbours[name] = measure(revision, changes, self.started_at, drains)
+            result.neighbours[name] = measure(revision, changes, self.started_at, self.findings)
         return result

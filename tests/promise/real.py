@@ -14,6 +14,7 @@ from tests.promise.cases import FIXED_BAD_DAYS, FIXED_CASES, generate, is_feasib
 from tests.promise.judge import Runs
 from tests.promise.observer import Observer
 from tests.promise.owners import OwnerCase
+from tests.promise.rulings import RecordedRulings
 from tests.promise.runs import POLL_S, BadDayTimes, Cluster, SetupError, in_background
 from tests.support.e2e.argo_rollouts import run_argo_rollouts
 from tests.support.e2e.beside import run_beside
@@ -115,13 +116,14 @@ async def run_all(karpenter, cases, report, run_case):
         ),
     )
     async with connect(str(karpenter.plane.kubeconfig), "", clock) as api:
-        observer = Observer(api, clock)
+        observer = Observer(api, clock, RecordedRulings())
         cluster = Cluster(
             api, clock, observer, NODE_CLASS, LIFETIME_S, PATIENCE_S, BAD_DAYS, NAMESPACE
         )
         cluster.has_argo_rollouts = needs_argo_rollouts(cases)
         async with (
             in_background(observer.run()),
+            in_background(observer.feed_judge(has_rollouts=cluster.has_argo_rollouts)),
             in_background(_taint_cordoned_nodes(cluster)),
             in_background(_fail_if_exited(karpenter, clock)),
             asyncio.TaskGroup() as tasks,
@@ -147,9 +149,14 @@ async def _taint_cordoned_nodes(cluster):
         nodes = {name: node for history in histories for name, node in history.nodes.items()}
         for name, node in nodes.items():
             taints = node["spec"].get("taints", [])
-            if node["spec"].get("unschedulable") and taint not in taints:
+            others = [other for other in taints if other["key"] != taint["key"]]
+            is_cordoned = bool(node["spec"].get("unschedulable"))
+            if is_cordoned == (others == taints):
                 version = {"resourceVersion": node["metadata"]["resourceVersion"]}
-                patch = {"metadata": version, "spec": {"taints": [*taints, taint]}}
+                patch = {
+                    "metadata": version,
+                    "spec": {"taints": [*others, taint] if is_cordoned else others},
+                }
                 with suppress(ApiError):  # The next pass retries after a conflict.
                     await cluster.api.patch(kinds.NODES.ref(name), patch)
         await cluster.clock.sleep(POLL_S)

@@ -7,6 +7,7 @@ from dataclasses import dataclass, field
 
 from tests.promise import manifests
 from tests.promise.observer import Observer, measure
+from tests.promise.rulings import MANUAL_DRAIN, Change, list_forbidden
 from tests.support.e2e.karpenter import conditions
 from unmoor.app.drain.runner import DrainPorts, NodeDrainer
 from unmoor.model import handover, kinds, names
@@ -15,6 +16,7 @@ from unmoor.runtime.ports import Api, Clock, Query
 from unmoor.runtime.recorder import EventRecorder
 from unmoor.sim import fixtures
 
+JUDGED_ACTORS = {"unmoor", "webhook"}
 POLL_S = 2.0
 TIMEOUT_S = 3600
 MAX_SETUPS = 8
@@ -56,6 +58,8 @@ class Cluster:
     bad_days: BadDayTimes
     settings_namespace: str
     has_argo_rollouts: bool = False
+    delay_replica_sets: Callable[[float], None] | None = None
+    """Makes the ReplicaSet controller see each change this late, if that is simulated."""
     claim_annotations: dict = field(default_factory=dict)
     setups: asyncio.Semaphore = field(default_factory=lambda: asyncio.Semaphore(MAX_SETUPS))
 
@@ -84,16 +88,22 @@ class Run:
         self.workload = manifests.get_workload_kind(case).ref(name, name)
         self.expires_at = 0.0
         self.started_at = 0.0
+        self.findings = {}
 
     async def perform(self):
         async with self.cluster.setups:
             if not await self._attempt(self._set_up(), self.cluster.patience_s):
                 raise SetupError(f"the pods of {self.name} did not become available")
+        if self.actor in JUDGED_ACTORS:
+            await self.cluster.clock.sleep(self.cluster.observer.rulings.settle_s)
         desired_healthy = await self._read_desired_healthy()
         skew = self.history.get_zone_skew(manifests.ZONES)
         self.started_at = self.now()
         has_finished = await self._run()
+        if self.actor in JUDGED_ACTORS:
+            self.findings = self.cluster.observer.rulings.find(self)
         result = self._measure(self.case, self.history)
+        result.faults = list_forbidden(self.findings)
         result.has_finished = has_finished
         result.duration_s = self.now() - self.started_at
         result.due_for_s = max(self.now() - max(self.started_at, self.expires_at), 0.0)
@@ -107,8 +117,7 @@ class Run:
         return await self._attempt(self._move_pods(), patience_s)
 
     def _measure(self, case, history):
-        drains = self.cluster.observer.drain_starts
-        return measure(case, history.changes, self.started_at, drains)
+        return measure(case, history.changes, self.started_at, self.findings)
 
     def _get_changed_at(self):
         return self.history.pod_changed_at
@@ -116,10 +125,12 @@ class Run:
     async def _attempt(self, coroutine, patience_s):
         """Return the coroutine's result, or False if it is stuck or never ends."""
         begins_at = max(self.now(), self.expires_at)
+        move_s = self.case.start_s + self.case.stop_s if self.case.is_slow else 0
 
         def is_hopeless():
             idle_s = self.now() - max(begins_at, self._get_changed_at())
-            return idle_s > patience_s or self.now() > begins_at + TIMEOUT_S
+            is_overdue = self.now() > begins_at + TIMEOUT_S + 2 * self.case.replicas * move_s
+            return idle_s > patience_s + move_s or is_overdue
 
         async with in_background(coroutine) as task:
             await self._until(lambda: task.done() or is_hopeless())
@@ -154,8 +165,11 @@ class Run:
         )
 
     async def _create_workloads(self):
-        for manifest in manifests.build_application(self.case, self.name, self.name):
+        for manifest in self._build_application():
             await self.api.create(*manifest)
+
+    def _build_application(self):
+        return manifests.build_application(self.case, self.name, self.name)
 
     async def _launch_nodes(self, pool):
         """Only these nodes expire, so their replacements stay and nothing drifts."""
@@ -234,7 +248,10 @@ class Run:
         recorder = EventRecorder(self.api, clock, component="unmoor-drain")
         drainer = NodeDrainer(DrainPorts(self.api, clock, recorder), node, lambda _event: None)
         drainer.enable_surges("all", Timing().surge_timeout_s)
-        self.cluster.observer.drain_starts[node].append(self.now())
+        metadata = (await self.api.get(kinds.NODES.ref(node)))["metadata"]
+        start = {"metadata": metadata, "deadline_s": self.case.node_grace_s}
+        version = int(metadata["resourceVersion"])
+        self.cluster.observer.rulings.add(Change(version, self.now(), MANUAL_DRAIN, start))
         async with in_background(recorder.run()):
             result = await drainer.run(deadline_s=self.case.node_grace_s, timeout_s=None)
         return result.is_drained

@@ -1,6 +1,6 @@
 """Gives each run a simulated cluster in virtual time, where Karpenter is a model.
 
-It leaves out the swarm's invariants, so that only the judge decides a case.
+Of the swarm's invariants, it has only the judge of evictions.
 """
 
 import asyncio
@@ -11,7 +11,8 @@ from tests.promise import manifests
 from tests.promise.bad_days import create_run
 from tests.promise.judge import Runs
 from tests.promise.observer import Observer
-from tests.promise.runs import BadDayTimes, Cluster, in_background
+from tests.promise.rulings import LiveRulings
+from tests.promise.runs import JUDGED_ACTORS, BadDayTimes, Cluster, in_background
 from tests.support.e2e.karpenter import FAST_KWOK_DELAYS
 from tests.support.scenarios import objects
 from tests.support.scenarios.virtual_cluster import NAMESPACE
@@ -24,8 +25,11 @@ from unmoor.model.moment import HOUR, MINUTE, add_seconds, rfc3339_micro
 from unmoor.runtime.operator import OperatorOptions
 from unmoor.sim import fixtures, virtual_time
 from unmoor.sim.apiserver.options import ServerFeatures
+from unmoor.sim.controllers.deployment import ReplicaSetController
 from unmoor.sim.environment import ControllerProcess, Environment
+from unmoor.sim.invariants.judge.blocked import BlockedDrainChecker
 from unmoor.sim.karpenter.process import SimKarpenter
+from unmoor.sim.swarm import status
 from unmoor.sim.webhook_process import WebhookProcess
 from unmoor.snapshot.instance_types import PriceSource
 
@@ -54,7 +58,8 @@ async def perform(case, actor, run_class=create_run):
         delays=FAST_KWOK_DELAYS,
         features=ServerFeatures(karpenter_api="v1", evaluates_cel=False, serves_passive_kinds=True),
     )
-    observer = Observer(env.api, env.clock)
+    rulings = LiveRulings(env, has_webhook=actor == "webhook") if actor in JUDGED_ACTORS else None
+    observer = Observer(env.api, env.clock, rulings)
     max_wait_h = MAX_WAIT_H[case.max_wait]
     times = BadDayTimes(5 * MINUTE, 5 * 24 * HOUR, max_wait_h * HOUR, partial(skip_time, env))
     cluster = Cluster(
@@ -66,6 +71,7 @@ async def perform(case, actor, run_class=create_run):
         PATIENCE_S,
         times,
         NAMESPACE,
+        delay_replica_sets=partial(delay_replica_sets, env),
     )
     settings = {"unmoor.maxWait": f"{max_wait_h}h"} if case.max_wait == "set" else {}
     crashes = []
@@ -81,7 +87,7 @@ async def perform(case, actor, run_class=create_run):
     if case.method == "spot warning":
         processes[0].interruptions = SimulatedInterruptions(env.api, env.clock)
     if actor == "webhook":
-        processes.append(WebhookProcess(env, observers=[record_crash]))
+        processes.append(WebhookProcess(env, observers=[record_crash], has_lease=True))
     if actor == "unmoor":
         catalog = KarpenterCatalog(env.api, env.clock, BesideOptions(PriceSource()), env.cloud)
         cloud = env.cloud if is_standalone else catalog
@@ -94,9 +100,30 @@ async def perform(case, actor, run_class=create_run):
         for process in processes:
             await process.start()
             stack.push_async_callback(process.kill)
+        faults = []
+        if actor == "webhook":
+            check = check_blocked_drains(env, rulings.judge, processes[-1].controller, faults)
+            await stack.enter_async_context(in_background(check))
         result = await run_class(cluster, case, actor, "web").perform()
+        result.faults += faults
         assert not crashes, crashes[0]
         return result
+
+
+async def check_blocked_drains(env, judge, controller, faults):
+    read_causes = status.StatusReader(env).read_causes
+    checker = BlockedDrainChecker(
+        judge.timeline, read_causes, partial(status.read_alerts, controller)
+    )
+    while True:
+        await env.clock.sleep(MINUTE)
+        faults += await checker.check()
+
+
+def delay_replica_sets(env, seconds):
+    """Give the ReplicaSet controller a backlog, as its limit of 20 requests a second can."""
+    [controller] = (c for c in env.components if isinstance(c, ReplicaSetController))
+    controller.enqueue = lambda key: controller.enqueue_at(key, env.clock.now().mono + seconds)
 
 
 async def skip_time(env, seconds):

@@ -20,15 +20,16 @@ from tests.promise.cases import (
     is_ordinary,
 )
 from tests.promise.judge import Runs, judge
-from tests.promise.observer import BadDay, Change, Loss, Measurement, measure
+from tests.promise.observer import BadDay, Loss, Measurement, measure
+from tests.promise.rulings import Change, Finding
 from tests.promise.runs import Run
 from tests.support.e2e.karpenter import deployment, karpenter_cluster, node_pool
 from unmoor.model import names
 from unmoor.model.moment import HOUR
 from unmoor.sim import virtual_time
+from unmoor.sim.invariants.judge.table import HARD_END
 
 STATEFUL = {"kind": "StatefulSet/Parallel", "replicas": 5}
-DEADLINE = Case(node_grace_s=120, pod_grace_s=120)
 
 
 @pytest.mark.parametrize("seed", [1, 2, 3])
@@ -78,43 +79,27 @@ def test_nothing_is_imported_from_the_policy():
 
 
 @pytest.mark.parametrize(
-    ("case", "loss", "exemption"),
+    ("findings", "exemption"),
     [
-        (Case(), Loss(2, 3), None),
-        (Case(tolerates="all"), Loss(2, 2), "cannot surge"),
-        (Case(tolerates="all"), Loss(1, 1), None),
-        (Case(tolerates="all"), Loss(1, 1, has_returned_pod=True), None),
-        (
-            Case(tolerates="all", method="drain"),
-            Loss(1, 1, has_returned_pod=True),
-            "returning pods",
-        ),
-        (Case(tolerates="all"), Loss(0, 0, has_returned_pod=True), None),
-        (Case(placement="zone-spread"), Loss(2, 2), None),
-        (DEADLINE, Loss(0, 0, drained_for_s=45), None),
-        (DEADLINE, Loss(0, 0, drained_for_s=50), "deadline"),
-        (Case(node_grace_s=120, method="consolidation"), Loss(0, 0, drained_for_s=120), None),
-        (Case(**STATEFUL, pdb="min-1"), Loss(3, 3), None),
-        (Case(**STATEFUL, pdb="max-50%"), Loss(3, 3), "PDB of a StatefulSet"),
-        (Case(**STATEFUL, pdb="max-50%"), Loss(2, 2), None),
+        ((), None),
+        ((Finding(2, ""),), None),
+        ((Finding(None, "no row allows it", is_eviction=False),), None),
+        ((Finding(2, "it tolerates the cordon"),), "row 2: it tolerates the cordon"),
     ],
 )
-def test_a_loss_fails_unless_a_row_excuses_it(case, loss, exemption):
-    kept = 3 if case.is_deployment else 4
-    unmoor = Measurement(loss.available, loss.ready, [loss], pdb_desired_healthy=2)
+def test_a_loss_fails_unless_its_row_says_why_the_floor_may_be_lower(findings, exemption):
+    unmoor = Measurement(2, 2, [Loss(2, 2, findings=findings)])
 
-    verdict = judge(case, Runs(Measurement(kept, kept), Measurement(1, 1), unmoor))
+    verdict = judge(Case(), Runs(Measurement(3, 3), Measurement(1, 1), unmoor))
 
     assert verdict.exemptions == ([exemption] if exemption else [])
     assert bool(verdict.faults) == (exemption is None)
 
 
-@pytest.mark.parametrize(
-    ("pdb_needs", "after_s", "fails"), [(5, 600, False), (5, 500, True), (1, 600, True)]
-)
-def test_expiration_by_karpenter_excuses_only_a_node_that_a_pdb_kept(pdb_needs, after_s, fails):
-    times = {"duration_s": 700, "due_for_s": 100}
-    unmoor = Measurement(0, 0, [Loss(0, 0, after_s)], pdb_desired_healthy=pdb_needs, **times)
+@pytest.mark.parametrize(("pdb_needs", "fails"), [(5, False), (1, True)])
+def test_karpenter_may_expire_only_a_node_that_a_pdb_kept(pdb_needs, fails):
+    loss = Loss(0, 0, findings=(Finding(1, HARD_END),))
+    unmoor = Measurement(0, 0, [loss], pdb_desired_healthy=pdb_needs)
     runs = Runs(Measurement(4, 4), Measurement(0, 0), unmoor)
 
     assert bool(judge(Case(**STATEFUL, method="expiration"), runs).faults) == fails
@@ -138,10 +123,7 @@ def test_a_pdb_may_keep_a_node_without_an_outage_until_the_deadline(node_grace_s
     assert bool(judge(case, Runs(Measurement(3, 3), Measurement(0, 0), unmoor)).faults) == fails
 
 
-DAYS = BadDay(
-    changed_after_s=20, ended_after_s=120 * HOUR, max_wait_s=72 * HOUR, cleared_after_s=60
-)
-LATE_S = 73 * HOUR
+DAYS = BadDay(changed_after_s=20, ended_after_s=120 * HOUR)
 OWN_FAULT = Case(cause="workload/5d")
 
 
@@ -151,45 +133,10 @@ def judge_bad_day(case, losses=(), day=DAYS, **measured):
     return judge(case, Runs(Measurement(kept, kept), Measurement(0, 0), unmoor))
 
 
-@pytest.mark.parametrize(
-    ("changes", "available", "after_s", "exemption"),
-    [
-        ({}, 2, LATE_S, "one pod after maxWait"),
-        ({}, 2, 71 * HOUR, None),
-        ({}, 2, 121 * HOUR, None),
-        ({}, 1, LATE_S, None),
-        ({"symptom": "pull"}, 2, LATE_S, None),
-        ({"method": "consolidation"}, 2, LATE_S, None),
-        ({"kind": "StatefulSet/Parallel"}, 1, LATE_S, None),
-        ({"cause": "image/5d"}, 2, LATE_S, None),
-        ({"cause": "image/5d", "max_wait": "set"}, 2, LATE_S, None),
-        ({"symptom": "pull", "max_wait": "set"}, 0, LATE_S, "a set maxWait ends the wait"),
-        (
-            {"cause": "image/5d", "node_grace_s": 3600},
-            0,
-            HOUR,
-            "terminationGracePeriod ends the wait",
-        ),
-        ({"cause": "image/5d", "node_grace_s": 3600}, 2, 600, None),
-    ],
-)
-def test_a_loss_on_a_bad_day_fails_unless_a_row_excuses_it(changes, available, after_s, exemption):
-    verdict = judge_bad_day(replace(OWN_FAULT, **changes), [Loss(available, available, after_s)])
-
-    assert verdict.exemptions == ([exemption] if exemption else [])
-    assert bool(verdict.faults) == (exemption is None)
-
-
-def test_max_wait_excuses_nothing_before_the_template_is_cleared():
-    day = replace(DAYS, cleared_after_s=LATE_S + 5)
-
-    assert judge_bad_day(OWN_FAULT, [Loss(2, 2, LATE_S)], day).faults
-
-
-def test_the_end_of_a_wait_excuses_no_loss_of_a_healthy_neighbour():
+def test_a_neighbour_has_its_own_floor():
     case = replace(OWN_FAULT, neighbours="healthy")
     restart = Measurement(3, 3, neighbours={"api": Measurement(3, 3), "db": Measurement(2, 2)})
-    neighbours = restart.neighbours | {"api": Measurement(2, 2, [Loss(2, 2, LATE_S)])}
+    neighbours = restart.neighbours | {"api": Measurement(2, 2, [Loss(2, 2)])}
 
     verdict = judge(
         case, Runs(restart, restart, Measurement(3, 3, neighbours=neighbours, day=DAYS))
@@ -240,13 +187,13 @@ def test_a_surge_must_not_pass_a_new_pdb_that_allows_nothing(departure, fails):
 
 
 @pytest.mark.slow
-def test_skipped_days_end_the_default_wait_and_harm_no_node():
-    """The holder of a lock moves only when unmoor.maxWait has ended."""
+def test_the_holder_of_a_lock_moves_only_once_it_has_its_annotation():
+    """The skipped days outlast unmoor.maxWait, and harm no node."""
     result = virtual_time.run(simulated.perform(Case(replicas=1, neighbours="locked"), "unmoor"))
 
     [loss] = result.neighbours["locked"].losses
-    assert 72 * HOUR < loss.after_s < result.day.ended_after_s
-    assert (result.has_finished, result.fewest_available) == (True, 1)
+    assert loss.after_s >= result.day.ended_after_s >= 120 * HOUR
+    assert (result.has_finished, result.fewest_available, result.faults) == (True, 1, [])
 
 
 @pytest.mark.parametrize(

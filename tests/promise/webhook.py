@@ -1,7 +1,7 @@
 """Checks that the eviction webhook makes other clients' drains as gentle as a rolling update.
 
-The drainers are `kubectl drain`, `kubectl delete node`, Karpenter's own drift and a spot warning.
-The exit code is 1 if a case fails.
+The drainers are `kubectl drain`, `kubectl delete node`, Karpenter's own drift, a spot warning and
+cluster-autoscaler. The exit code is 1 if a case fails.
 """
 
 import argparse
@@ -27,7 +27,8 @@ from unmoor.app.observability.logging import configure_logging
 from unmoor.sim import virtual_time
 
 PROGRAM = ".venv/bin/python -m tests.promise.webhook"
-DRAWN_PER_DRAINER = {"simulated": 6, "real": 2}
+DRAWN = {"simulated": (6, 30), "sample": (2, 0), "real": (2, 0)}
+"""How many ordinary cases are drawn for each drainer, and how many hard ones in all."""
 LEGEND = """\
 AVAILABLE is the fewest pods that were available and reachable, and SECONDS is how long all pods
 took to move, or - if they did not: in the rolling update / without the webhook / with it.
@@ -125,9 +126,13 @@ def main(argv=None):
     parser.add_argument("--seed", type=int, default=1, help="selects the cases (default: 1)")
     parser.add_argument("--case", type=int, nargs="+", metavar="N", help="run only these cases")
     parser.add_argument("--real", action="store_true", help="use real kubectl and real Karpenter")
+    parser.add_argument("--sample", action="store_true", help="draw fewer cases, as CI does")
     args = parser.parse_args(argv)
     form = "real" if args.real else "simulated"
-    cases = dict(enumerate(generate(args.seed, DRAWN_PER_DRAINER[form]), start=1))
+    generated = generate(args.seed, *DRAWN["sample" if args.sample else form])
+    # Only the simulator can delay its ReplicaSet controller.
+    possible = (case for case in generated if not (args.real and case.replica_set_delay_s))
+    cases = dict(enumerate(possible, start=1))
     if unknown := [number for number in args.case or () if number not in cases]:
         parser.error(f"seed {args.seed} has no case {unknown[0]}: use 1 to {len(cases)}")
     cases = {number: cases[number] for number in args.case or cases}
@@ -139,6 +144,7 @@ def main(argv=None):
     print(f"\n{len(failed)} of {len(cases)} cases failed.")
     if failed:
         flags = f"--seed {args.seed}{' --real' if args.real else ''}"
+        flags += " --sample" if args.sample else ""
         print(f"rerun: {PROGRAM} {flags} --case {' '.join(failed)}")
     return 1 if failed else 0
 

@@ -14,6 +14,7 @@ from typing import Self
 
 import msgspec
 
+from unmoor.model import names
 from unmoor.model.cloudprovider.types import InstanceType
 from unmoor.model.karpenter.api import KarpenterApi
 from unmoor.model.state.snapshot import OperatorIdentity
@@ -198,6 +199,11 @@ class ControllerProcess:
         """Beside Karpenter, the cloud port is a catalog that reads the process's own store."""
         if attach := getattr(self._cloud, "attach", None):
             attach(controller.store, controller.ports.executor)
+        if controller.leader is not None and self._options.has_webhook:
+            # No network lies between the server and the webhook, so there is nothing to check.
+            status = {names.WEBHOOK_STATUS: names.WEBHOOK_REACHABLE}
+            status |= {names.MODE: "webhook"} if self._options.is_webhook_only else {}
+            controller.leader.get_annotations = lambda: controller.get_lease_annotations() | status
 
     async def stop(self) -> None:
         """Stop gracefully, as on SIGTERM."""

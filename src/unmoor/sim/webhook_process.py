@@ -7,7 +7,7 @@ import msgspec
 from unmoor.app.webhook.registration import build_webhook
 from unmoor.model import names
 from unmoor.runtime.leader_election import LeaseTimes
-from unmoor.runtime.operator import WEBHOOK_MODE_KINDS, Operator, OperatorOptions
+from unmoor.runtime.operator import WEBHOOK_MODE_KINDS, OperatorOptions
 from unmoor.runtime.ports import Unreachable
 from unmoor.runtime.trace import Observer
 from unmoor.sim.environment import ControllerProcess, Environment
@@ -29,13 +29,6 @@ class WebhookProcess(ControllerProcess):
         )
         super().__init__(env, leading if has_lease else OPTIONS, observers=observers)
         env.server.webhooks.in_process.append((build_webhook({}), self._review))
-
-    def _prepare(self, controller: Operator) -> None:
-        """No network lies between the server and the webhook, so there is nothing to check."""
-        super()._prepare(controller)
-        if controller.leader is not None:
-            status = {names.MODE: "webhook", names.WEBHOOK_STATUS: names.WEBHOOK_REACHABLE}
-            controller.leader.get_annotations = lambda: controller.get_lease_annotations() | status
 
     async def _review(self, body: bytes) -> bytes:
         controller = self.controller

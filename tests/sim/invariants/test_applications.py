@@ -8,15 +8,15 @@ from msgspec.structs import replace
 from tests.support.scenarios import objects
 from tests.support.sim import disruption_bugs
 from tests.support.sim.simulated_cluster import BESIDE_MODEL, STANDALONE, SimulatedCluster
-from unmoor.model import handover, kinds
+from unmoor.model import handover, kinds, names
 from unmoor.model.karpenter.api import KarpenterApi
 from unmoor.sim import fixtures
 from unmoor.sim.apiserver.pod_admission import POD_QUOTA, REFUSE_PODS
-from unmoor.sim.invariants.availability import MajorityInvariant, UnavailableLimitInvariant
+from unmoor.sim.invariants.availability import ANY_EVICTION, MAJORITY, SURGING_POD
 from unmoor.sim.invariants.rollout_majority import RolloutMajorityInvariant
-from unmoor.sim.invariants.surge import RECOVERY_S, SurgeInvariant, SurgeRecoveryInvariant
+from unmoor.sim.invariants.surge import RECOVERY_S, SurgeRecoveryInvariant
 from unmoor.sim.node import pod_start
-from unmoor.sim.node.kubelet import STOP_SECONDS
+from unmoor.sim.node.kubelet import RUN_SECONDS, STOP_SECONDS
 from unmoor.sim.swarm import applications, versions, work
 from unmoor.sim.swarm.applications import CAPPED, GUARDED, LOCK, NAME, QUORUM
 from unmoor.sim.swarm.chaos import Interceptor
@@ -104,9 +104,17 @@ async def new_pods_are_refused(cluster, user):
     await cluster.run_for(RECOVERY_S + 200)
 
 
-async def lock_outlasts_max_wait(cluster, user):
+async def job_outlasts_max_wait(cluster, user):
     await work.set_max_wait(user, "400s")
-    await deploy(cluster, user, LOCK)
+    placement = {
+        "nodeSelector": {names.PROVISIONER_NAME: NAME},
+        "tolerations": [applications.TAINT],
+    }
+    pod = fixtures.pod_template("job", {RUN_SECONDS: "100000"}, **placement)
+    ref, job = fixtures.job("job", NAME, pod, 1)
+    job["spec"]["backoffLimit"] = 0
+    await user.apply(applications.build_pool(budget=3), (ref, job))
+    await cluster.until(lambda: cluster.count_ready() == 1)
     await roll_out(cluster, user)
 
 
@@ -149,13 +157,13 @@ BUGS = [
     (
         disruption_bugs.WorkloadLimitIgnored,
         quorum_has_a_loose_pdb_and_a_load_balancer,
-        UnavailableLimitInvariant.name,
+        ANY_EVICTION,
     ),
-    (disruption_bugs.WorkloadLimitIgnored, quorum_drifts, UnavailableLimitInvariant.name),
-    (disruption_bugs.WorkloadLimitIgnored, quorum_lacks_a_member, MajorityInvariant.name),
-    (disruption_bugs.SurgeGivenUp, image_is_bad_long_before_the_deadline, SurgeInvariant.name),
+    (disruption_bugs.WorkloadLimitIgnored, quorum_drifts, ANY_EVICTION),
+    (disruption_bugs.WorkloadLimitIgnored, quorum_lacks_a_member, MAJORITY),
+    (disruption_bugs.SurgeGivenUp, image_is_bad_long_before_the_deadline, SURGING_POD),
     (disruption_bugs.SurgeGivenUp, new_pods_are_refused, SurgeRecoveryInvariant.name),
-    (disruption_bugs.WaitNeverEnds, lock_outlasts_max_wait, applications.INVARIANT),
+    (disruption_bugs.WaitNeverEnds, job_outlasts_max_wait, applications.INVARIANT),
 ]
 
 

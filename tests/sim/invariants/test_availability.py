@@ -6,17 +6,15 @@ from tests.support.sim.custom_owner import OWNER
 from tests.support.sim.simulated_cluster import BESIDE, POOL, with_cluster
 from unmoor.model import kinds, names
 from unmoor.sim import fixtures
-from unmoor.sim.apiserver.pod_admission import REFUSE_PODS
-from unmoor.sim.invariants.availability import MajorityInvariant, UnavailableLimitInvariant
-from unmoor.sim.invariants.default_surges import DefaultSurgeInvariant
+from unmoor.sim.invariants import availability
 from unmoor.sim.invariants.rollout_majority import RolloutMajorityInvariant
 from unmoor.sim.node.pod_start import START_SECONDS
 from unmoor.sim.swarm.applications import WEEK_S
 
-LIMIT = UnavailableLimitInvariant.name
-MAJORITY = MajorityInvariant.name
+LIMIT = availability.ANY_EVICTION
+MAJORITY = availability.MAJORITY
 ROLLOUT = RolloutMajorityInvariant.name
-SURGE = DefaultSurgeInvariant.name
+SURGE = availability.POD_WITHOUT_SURGE
 START_S = 20
 PERIOD_S = 1200
 
@@ -115,7 +113,7 @@ async def test_the_members_of_an_operator_are_a_quorum(cluster, has_stateful_set
 
 @pytest.mark.parametrize(
     ("waited_s", "expected"),
-    [(0, {LIMIT, MAJORITY, ROLLOUT}), (PERIOD_S / 2 - 30, {ROLLOUT}), (PERIOD_S / 2, set())],
+    [(PERIOD_S / 2 - 30, {LIMIT, MAJORITY, ROLLOUT}), (PERIOD_S / 2, set())],
 )
 @with_cluster(BESIDE)
 async def test_a_grace_period_claims_only_half_of_the_period(cluster, waited_s, expected):
@@ -155,36 +153,38 @@ async def test_a_toleration_is_no_excuse_until_a_member_returns(cluster, has_ret
     assert (ROLLOUT in await remove(cluster, pods[1])) == expected
 
 
-@pytest.mark.parametrize("cause", ["pending member", "set wait"])
+@pytest.mark.parametrize(("wait", "expected"), [(None, {LIMIT}), ("1m", set())])
 @with_cluster(BESIDE)
-async def test_a_timeout_may_evict_one_more_member_but_not_the_majority(cluster, cause):
+async def test_a_set_wait_may_evict_one_more_member_but_not_the_majority(cluster, wait, expected):
     pods = await start_drain(cluster, replicas=5, nodeSelector={names.HOSTNAME: "a"})
-    if cause == "set wait":
-        cluster.configure(unmoor__lastReplicaWait="1m")
-        cluster.annotate(kinds.STATEFUL_SETS.ref("db", "default"), {REFUSE_PODS: "denied"})
+    cluster.configure(unmoor__lastReplicaWait=wait)
     await remove(cluster, pods[0])
     await cluster.run_for(400)
 
-    assert await remove(cluster, pods[1]) == set()
-    assert await remove(cluster, pods[2]) == {MAJORITY}
+    assert await remove(cluster, pods[1]) == expected
+    assert await remove(cluster, pods[2]) == {LIMIT, MAJORITY}
 
 
 @pytest.mark.parametrize(
-    ("annotation", "expected"),
-    [(names.REPLACE, {LIMIT, MAJORITY, ROLLOUT}), (names.STATUS_CHECK_FAILED, set())],
+    ("annotation", "expected"), [(names.REPLACE, {LIMIT}), (names.STATUS_CHECK_FAILED, set())]
 )
 @with_cluster(BESIDE)
-async def test_only_the_repair_of_an_unhealthy_node_is_an_exception(cluster, annotation, expected):
-    pods = await start_drain(cluster, method="repair")
+async def test_only_the_repair_of_an_unhealthy_node_has_a_short_patience(
+    cluster, annotation, expected
+):
+    pods = await start_drain(
+        cluster, method="repair", replicas=5, nodeSelector={names.HOSTNAME: "a"}
+    )
     cluster.annotate(kinds.NODES.ref("a"), {annotation: names.TRUE})
+    await remove(cluster, pods[0])
     await cluster.run_for(400)
 
-    assert await remove(cluster, *pods[:2]) == expected
+    assert await remove(cluster, pods[1]) == expected
 
 
 @pytest.mark.parametrize(
     ("replicas", "mark", "expected"),
-    [(3, names.TRUE, {SURGE}), (4, names.TRUE, set()), (3, None, set())],
+    [(3, names.TRUE, {LIMIT, SURGE}), (4, names.TRUE, set()), (3, None, set())],
 )
 @with_cluster(BESIDE)
 async def test_a_deployment_that_needs_all_its_pods_must_surge(cluster, replicas, mark, expected):

@@ -16,7 +16,7 @@ from unmoor.policy.verdict import Method, Reason, Verdict
 from unmoor.runtime.middleware import ApiCall
 from unmoor.runtime.trace import StepRecord
 from unmoor.sim import fixtures
-from unmoor.sim.invariants.availability import ConsolidationReplicaInvariant
+from unmoor.sim.invariants.availability import CONSOLIDATED_REPLICA
 from unmoor.sim.invariants.budgets import DrainBudgetInvariant
 from unmoor.sim.invariants.hold_causes import HoldCauseChecker
 from unmoor.sim.invariants.rollout_controls import DomainInvariant, PodWindowInvariant
@@ -128,12 +128,12 @@ def test_a_drain_that_began_on_a_dead_node_starts_again_when_that_recovers():
 def test_no_wait_lets_consolidation_take_the_last_replica(method, replicas, is_reported):
     harness = build_cluster(method, replicas)
     evict(harness, "a")
-    assert not harness.messages_for(ConsolidationReplicaInvariant.name)
+    assert not harness.messages_for(CONSOLIDATED_REPLICA)
     harness.time_s += 100 * LONG_S
 
     evict(harness, "b")
 
-    assert bool(harness.messages_for(ConsolidationReplicaInvariant.name)) == is_reported
+    assert bool(harness.messages_for(CONSOLIDATED_REPLICA)) == is_reported
 
 
 @pytest.mark.parametrize(

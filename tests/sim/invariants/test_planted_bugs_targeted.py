@@ -394,7 +394,7 @@ BUGS: list[tuple[type[Interceptor], Scenario, str]] = [
         "one-replica-stays-ready",
     ),
     (
-        disruption_bugs.ConsolidationWaitEnds,
+        disruption_bugs.LastReplicaEvicted,
         moved_replica_stays_unready,
         "consolidation-keeps-a-replica",
     ),

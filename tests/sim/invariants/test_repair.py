@@ -11,6 +11,7 @@ from unmoor.model.kinds import object_ref
 from unmoor.runtime.operator import OperatorOptions
 from unmoor.sim.environment import ControllerProcess, Environment
 from unmoor.sim.invariants.audit import AuditLog
+from unmoor.sim.invariants.availability import ANY_EVICTION, LAST_REPLICA
 from unmoor.sim.invariants.ground_truth import GroundTruth, InvariantTolerances
 from unmoor.sim.invariants.safety import InvariantChecker
 from unmoor.sim.node.kubelet import READY
@@ -77,7 +78,7 @@ async def list_violations(ready: int, unready: int, deleted: str) -> list[str]:
         (0, 2, "", []),
         (1, 1, "", []),
         (0, 2, "unready", [EVICTION]),
-        (1, 1, "ready", [EVICTION, "one-replica-stays-ready"]),
+        (1, 1, "ready", [ANY_EVICTION, EVICTION, LAST_REPLICA]),
     ],
 )
 def test_only_the_rules_of_repair_are_excused(ready, unready, deleted, expected):

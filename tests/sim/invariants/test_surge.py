@@ -1,17 +1,16 @@
 """A surge is given up only near a deadline, or if the workload then serves again."""
 
-from datetime import timedelta
-
 import pytest
 
 from tests.support.sim.commands import create_ready_node
 from tests.support.sim.invariant_harness import InvariantHarness
 from tests.support.sim.nomination_harness import STALENESS_S
 from unmoor.model import kinds, names
-from unmoor.model.moment import rfc3339
+from unmoor.model.moment import HOUR
 from unmoor.runtime.middleware import ApiCall
 from unmoor.sim import fixtures
-from unmoor.sim.invariants.surge import RECOVERY_S, SurgeInvariant, SurgeRecoveryInvariant
+from unmoor.sim.invariants.availability import SURGING_POD
+from unmoor.sim.invariants.surge import RECOVERY_S, SurgeRecoveryInvariant
 
 NODE, OLD, NEW = kinds.NODES.ref("a"), *(kinds.PODS.ref(name, "default") for name in ("old", "new"))
 
@@ -40,9 +39,7 @@ def start_surge(*, method="drift", is_bound=True, is_ready=False, request=None, 
     server.patch(OLD, {"metadata": owned_by(replica_set) | meta})
     set_ready(harness, OLD)
 
-    since = rfc3339(harness.truth.now() - timedelta(hours=waited_h))
-    marks = {names.DISRUPTION: "command", names.WAITING_SINCE: since}
-    node = server.patch(NODE, {"metadata": {"annotations": marks}})
+    node = server.patch(NODE, {"metadata": {"annotations": {names.DISRUPTION: "command"}}})
     spec = {"method": method, "nodes": [{"name": "a", "uid": node["metadata"]["uid"]}]}
     ref, body = fixtures.manifest(kinds.DISRUPTIONS, "command", spec)
     server.create(ref, body)
@@ -53,11 +50,11 @@ def start_surge(*, method="drift", is_bound=True, is_ready=False, request=None, 
     harness.pod(NEW.name, app="web")
     server.patch(NEW, {"metadata": owned_by(replica_set)})
     if is_bound:
-        binding = {"metadata": {"name": NEW.name}, "target": {"kind": "Node", "name": "b"}}
+        binding = {"metadata": {"name": NEW.name}, "target": {"kind": "Node", "name": "a"}}
         server.create(NEW, binding, subresource="binding")
     if is_ready:
         set_ready(harness, NEW)
-    harness.time_s += STALENESS_S + 1
+    harness.time_s += 2 * STALENESS_S + 1 + waited_h * HOUR
     return harness
 
 
@@ -70,39 +67,42 @@ def evict(harness):
     ("options", "is_reported"),
     [
         ({"is_ready": True}, False),
-        ({"waited_h": 71}, True),
-        ({"waited_h": 72}, False),
+        ({"waited_h": 72}, True),
         ({"waited_h": 72, "method": "consolidation"}, True),
-        ({"request": "best-effort"}, False),
-        ({"is_bound": False}, False),
+        ({"request": "best-effort"}, True),
+        ({"request": "best-effort", "waited_h": 1}, False),
+        ({"is_bound": False}, True),
         ({"is_bound": False, "request": "true"}, True),
         ({"is_bound": False, "method": "consolidation"}, True),
     ],
     ids=str,
 )
-def test_an_early_eviction_is_reported_unless_it_may_help(options, is_reported):
+def test_a_single_replica_waits_for_its_successor_unless_that_is_best_effort(options, is_reported):
     harness = start_surge(**options)
 
     evict(harness)
 
-    assert bool(harness.messages_for(SurgeInvariant.name)) == is_reported
+    assert bool(harness.messages_for(SURGING_POD)) == is_reported
 
 
 def test_restoring_the_pod_does_not_hide_its_eviction():
-    harness = start_surge()
-    harness.server.patch(OLD, {"metadata": {"labels": {names.SURGING: None}}})
+    harness = start_surge(request="true")
+    harness.checker.tolerances.may_refuse_surges = False
+    harness.server.patch(OLD, {"metadata": {"labels": {names.POD_TEMPLATE_HASH: "1"}}})
 
     evict(harness)
 
-    assert harness.messages_for(SurgeInvariant.name)
+    assert harness.messages_for(SURGING_POD)
 
 
 @pytest.mark.parametrize(
     ("waited_h", "recovers", "is_reported"),
-    [(0, True, False), (0, False, True), (72, False, False)],
+    [(0, True, False), (0, False, True), (1, False, False)],
 )
-def test_the_workload_must_serve_again_unless_a_deadline_took_it(waited_h, recovers, is_reported):
-    harness = start_surge(is_bound=False, waited_h=waited_h)
+def test_the_workload_must_serve_again_unless_its_patience_had_ended(
+    waited_h, recovers, is_reported
+):
+    harness = start_surge(is_bound=False, request="best-effort", waited_h=waited_h)
     evict(harness)
     if recovers:
         set_ready(harness, NEW)

@@ -24,7 +24,7 @@ def run_seed(seed, hours, bug, *, api=KarpenterApi.V1ALPHA5, extra=""):
     interceptor = bug()
     interceptor.allows_bad_days = extra == "bad days"
     interceptor.allows_rollout_controls = extra == "controls"
-    interceptor.allows_partial_drains = False
+    interceptor.allows_partial_drains = interceptor.allows_webhook_and_owners = False
     interceptor.settings = {"unmoor.softTaints": "true"}
     if extra == "Karpenter":
         return handover_bugs.run_seed(seed, hours, interceptor)

@@ -16,7 +16,6 @@ from unmoor.lifecycle.effects import AnyEffect, Create, Evict, Patch
 from unmoor.lifecycle.step import Step
 from unmoor.model import device_resources, names
 from unmoor.model.cloudprovider.types import InstanceType
-from unmoor.model.config.settings import LAST_REPLICA_WAIT
 from unmoor.model.core.meta import ConditionState, with_meta
 from unmoor.model.core.node import Node
 from unmoor.model.core.pod import Pod
@@ -363,37 +362,6 @@ class SurgeGivenUp(ReconcilerBug):
         due = (p for p in released if moment.mono > self._due_s.setdefault(p.uid, moment.after(15)))
         evictions = tuple(Evict(ref=object_ref(pod)) for pod in due)
         return msgspec.structs.replace(result, effects=evictions or result.effects)
-
-
-class ConsolidationWaitEnds(_ViewBug):
-    """Lets a consolidation evict a last replica after five minutes, instead of cancelling it."""
-
-    reconciler_names = (*DISRUPTION_RECONCILERS, "termination")
-
-    def overrides(self, view: View) -> dict[str, Any]:
-        replace = msgspec.structs.replace
-
-        def as_drift(name: str) -> Any:
-            command = view.disruption(name)
-            return command and replace(command, spec=replace(command.spec, method="drift"))
-
-        changes = {
-            "checks_workload_health": False,
-            "written_defaults": frozenset({LAST_REPLICA_WAIT}),
-        }
-        return {"settings": replace(view.settings, **changes), "disruption": as_drift}
-
-    def step(
-        self, step: StepFunction, view: View, key: Any, memory: Any, moment: Moment
-    ) -> Step[Any]:
-        """The orchestrator's own timer would otherwise race with the drain, and keep the node."""
-        result = super().step(step, view, key, memory, moment)
-        effects = tuple(
-            effect
-            for effect in result.effects
-            if not (isinstance(effect, Patch) and "leftOut" in effect.body.get("status", {}))
-        )
-        return msgspec.structs.replace(result, effects=effects)
 
 
 class OutageNeverEnds(_ViewBug):

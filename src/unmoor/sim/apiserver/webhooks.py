@@ -67,6 +67,8 @@ class ValidatingWebhooks:
         """Calls a stored webhook, given its ``clientConfig``. The HTTP server sets it."""
         self.pace = 1.0
         """How many seconds pass on the event loop per second of a stored webhook's time."""
+        self.observers: list[Callable[[Ref], None]] = []
+        """Each is called with the pod of every eviction but a dry run, before any webhook."""
         self._store = store
         self._requests = count(1)
 
@@ -76,6 +78,9 @@ class ValidatingWebhooks:
         """Raise ApiError if a webhook refuses the creation. ``user`` is a UserInfo."""
         if (ref.kind, subresource) != ("Pod", "eviction"):
             return
+        if not dry_run:
+            for observer in self.observers:
+                observer(ref)
         matching = [found for found in self._list() if self._matches(found[0], ref, body)]
         if not matching:
             return

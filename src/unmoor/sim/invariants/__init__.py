@@ -7,8 +7,8 @@ policy also repeats its faults, so those conditions are left to the policy's own
 ``audit`` attributes each write to a process, and ``ground_truth``, ``change_log`` and
 ``command_history`` keep the server's true state and its history. ``safety`` checks every write
 against them, and ``hold_causes`` every step. Once the faults have stopped, ``liveness``, ``holds``
-and ``deadlines`` check that everything ends. The other modules each have the invariants of one
-feature.
+and ``deadlines`` check that everything ends. ``judge`` names the row of the manual's table that
+allows each eviction. The other modules each have the invariants of one feature.
 
 The checks share no code with the decisions in ``policy``, and excuse only what a process could not
 know yet. ``tally`` counts how often each was made and excused. ``nominations`` and

@@ -9,6 +9,7 @@ same writes.
 import hashlib
 from collections import Counter
 from collections.abc import Callable
+from contextvars import ContextVar
 
 import msgspec
 
@@ -39,11 +40,20 @@ class AuditLog:
         self._time_s = time_s
         self._digest = hashlib.sha256()
         self._listeners: list[WriteListener] = []
-        self.current_write: AuditedWrite | None = None
+        self._current: ContextVar[AuditedWrite | None] = ContextVar("write", default=None)
         self.writes: Counter[str] = Counter()
         """Number of applied writes by verb and kind."""
         self.last_effect_s = 0.0
         """Time of the last write to anything but a Lease, an Event or the daily record."""
+
+    @property
+    def current_write(self) -> AuditedWrite | None:
+        """The write of this task. Other clients write while an eviction waits for a webhook."""
+        return self._current.get()
+
+    @current_write.setter
+    def current_write(self, write: AuditedWrite | None) -> None:
+        self._current.set(write)
 
     @property
     def trace_hash(self) -> str:
@@ -54,11 +64,7 @@ class AuditLog:
         self._listeners.append(listener)
 
     def audited_api(self, writer: str, api: Api, crash_point: CrashPoint | None = None) -> ApiGate:
-        """Return an audited API port for one process.
-
-        ``api`` must respond without suspending, or another client's write would be attributed to
-        this process.
-        """
+        """Return an audited API port for one process."""
         active_point = crash_point or CrashPoint()
 
         def begin(call: ApiCall) -> None:

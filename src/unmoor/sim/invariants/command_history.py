@@ -27,6 +27,7 @@ from unmoor.sim.invariants.ground_truth import (
     is_workload,
     list_marks,
     name_of,
+    read_wait_starts,
     starts_partial_drain,
     uid_of,
 )
@@ -154,13 +155,15 @@ class CommandHistory:
         return min((end_s for end_s in ends if end_s is not None), default=None)
 
     def _get_announced_end_s(self, node: JSON) -> float | None:
-        starts = [get_annotations(node).get(names.WAITING_SINCE)]
+        starts = [*read_wait_starts(node).values()]
         if self.grace_period_s(node) is not None:
             taints = node["spec"].get("taints") or ()
-            starts += [taint["timeAdded"] for taint in taints if taint["key"] == names.WAITING]
-        if not (start := min(filter(None, starts), default=None)):
+            starts += [
+                datetime.fromisoformat(t["timeAdded"]) for t in taints if t["key"] == names.WAITING
+            ]
+        if not starts:
             return None
-        waited = self.truth.now() - datetime.fromisoformat(start)
+        waited = self.truth.now() - min(starts)
         return self.truth.time_s() - waited.total_seconds() + self.wait_limit_s(node)
 
     def is_forced(self, node: JSON, command: JSON) -> bool:

@@ -5,22 +5,20 @@ waited, is read from the server's true state, with no code of the policy. ``hold
 budgets, backoffs and circuit breakers which may also keep a node have a cause.
 """
 
-import json
 from collections.abc import Iterator
 from math import inf
 
-from unmoor.model import names
 from unmoor.model.core.meta import JSON
 from unmoor.runtime.trace import StepRecord
 from unmoor.sim.invariants import rollout_deadlines
 from unmoor.sim.invariants.command_history import CommandHistory
 from unmoor.sim.invariants.ground_truth import (
     created_at,
-    get_annotations,
     get_status,
     is_deleting,
     name_of,
     pool_name,
+    read_wait_starts,
     uid_of,
 )
 from unmoor.sim.invariants.holds import REPORT_INTERVAL_S
@@ -113,14 +111,11 @@ class DeadlineTracker:
 
         Only a workload's wait may start again, after the workload has recovered.
         """
-        annotations, now_s = get_annotations(node), self._truth.time_s()
-        delays = json.loads(annotations.get(names.WAITING_FOR, "{}"))
-        is_workload = cause in delays and cause != "node"
-        wait = (cause, annotations[names.WAITING_SINCE], delays[cause]) if is_workload else cause
+        starts, now_s = read_wait_starts(node), self._truth.time_s()
+        wait = (cause, starts[cause]) if cause in starts and cause != "node" else cause
         released_s = self._truth.released_at.get(pool_name(node))
         key = (uid_of(node), self._get_drift_time(node), released_s, wait)
-        is_announced = cause in delays or cause is None or names.WAITING_FOR not in annotations
-        if key[1] and names.WAITING_SINCE in annotations and is_announced:
+        if key[1] and starts and (cause in starts or cause is None or "" in starts):
             self._started_s.setdefault(key, now_s)
         tolerances = self._history.tolerances
         margin_s = 2 * tolerances.skew_s + tolerances.staleness_s + REPORT_INTERVAL_S

@@ -14,18 +14,12 @@ from unmoor.sim.invariants import (
     rollout_deadlines,
     surge,
 )
-from unmoor.sim.invariants.availability import (
-    ConsolidationReplicaInvariant,
-    LastReplicaInvariant,
-    MajorityInvariant,
-    UnavailableLimitInvariant,
-    is_deadline_near,
-)
+from unmoor.sim.invariants.availability import COVERED, EvictionInvariant, ServerJudge
 from unmoor.sim.invariants.budgets import BudgetInvariant, DrainBudgetInvariant
 from unmoor.sim.invariants.command_history import CommandHistory, WriteInvariant
 from unmoor.sim.invariants.cost import CommittedCostInvariant, CostInvariant
-from unmoor.sim.invariants.default_surges import DefaultSurgeInvariant
 from unmoor.sim.invariants.devices import DeviceInvariant
+from unmoor.sim.invariants.drain_deadlines import is_deadline_near
 from unmoor.sim.invariants.ground_truth import (
     created_at,
     get_annotations,
@@ -299,8 +293,9 @@ def _is_in_moved_status(pod: JSON, command: JSON) -> bool:
     return owner_uid(pod) in {owner["uid"] for owner in moved}
 
 
-def disruption_invariants(history: CommandHistory) -> tuple[WriteInvariant, ...]:
-    surges = surge.SurgeInvariant(history)
+def disruption_invariants(
+    history: CommandHistory, judge: ServerJudge
+) -> tuple[WriteInvariant, ...]:
     return (
         ProtectionInvariant(history),
         rollout_deadlines.RolloutDeadlineInvariant(history),
@@ -317,15 +312,10 @@ def disruption_invariants(history: CommandHistory) -> tuple[WriteInvariant, ...]
         OscillationInvariant(history),
         concurrency.CommandLimitInvariant(history),
         concurrency.ReservationInvariant(history),
-        LastReplicaInvariant(history),
-        ConsolidationReplicaInvariant(history),
-        UnavailableLimitInvariant(history),
-        MajorityInvariant(history),
+        *(EvictionInvariant(history, judge, name) for name in COVERED),
         RolloutMajorityInvariant(history),
         RunningWorkInvariant(history),
-        surges,
-        surges.recovery,
-        DefaultSurgeInvariant(history),
+        surge.SurgeRecoveryInvariant(history, judge),
         SurgeUndoInvariant(history),
         DeviceInvariant(history),
         SoftTaintInvariant(history),

@@ -11,7 +11,7 @@ import json
 from collections import Counter
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager
-from datetime import datetime
+from datetime import datetime, timedelta
 from typing import Any
 
 import msgspec
@@ -172,6 +172,8 @@ class GroundTruth(msgspec.Struct, eq=False):
     """When a ResourceSlice or claim template was last written, or a ResourceClaim removed."""
     announced_nodes: set[str] = set()
     """Names of the nodes that a command has drained before their deletion, for a surge."""
+    reviewed_nodes: set[str] = set()
+    """Names of the nodes from which the eviction webhook was asked to let a pod go."""
     load_balancer_nodes: set[str] = set()
     """Names of the nodes that a command may drain unannounced, as a load balancer needs them."""
     displaced_by: dict[str, JSON] = {}
@@ -696,6 +698,19 @@ def list_marks(node: JSON) -> list[str]:
     keys = {*taints, *(node["metadata"].get("labels") or ()), *get_annotations(node)}
     waits = (names.WAITING, names.WAITING_SINCE, names.WAITING_FOR)
     return [key for key in (*COMMAND_MARKS, *waits) if key in keys]
+
+
+def read_wait_starts(node: JSON) -> dict[str, datetime]:
+    """Return the start of each wait by its cause. Releases up to 0.9.0 stored the first start, and
+    at most a delay for each cause. The cause is "" if they stored none.
+    """
+    annotations = get_annotations(node)
+    waits = json.loads(annotations.get(names.WAITING_FOR, "{}"))
+    if text := annotations.get(names.WAITING_SINCE):
+        first = datetime.fromisoformat(text)
+        return {cause: first + timedelta(seconds=s) for cause, s in (waits or {"": 0}).items()}
+    own = {cause: wait for cause, wait in waits.items() if "askedAt" not in wait}
+    return {cause: datetime.fromisoformat(wait["since"]) for cause, wait in own.items()}
 
 
 def get_status(obj: JSON | None) -> JSON:

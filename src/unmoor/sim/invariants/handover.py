@@ -9,8 +9,8 @@ from unmoor.model.core.meta import JSON
 from unmoor.sim.apiserver.storage import WriteRecord
 from unmoor.sim.invariants import repair, replacements, rollout_deadlines, surge
 from unmoor.sim.invariants.audit import AuditedWrite, AuditLog
-from unmoor.sim.invariants.availability import is_deadline_near
 from unmoor.sim.invariants.command_history import command_node_uids
+from unmoor.sim.invariants.drain_deadlines import is_deadline_near
 from unmoor.sim.invariants.ground_truth import (
     GroundTruth,
     InvariantTolerances,
@@ -110,6 +110,8 @@ def _check_adopted(
 ) -> Iterator[str]:
     """Nodes are selected, marked, drained, replaced and deleted only in adopted pools."""
     truth = checker.truth
+    if surge.is_for_held_drain(truth, entry):
+        return
     cutoff_s = truth.time_s() - checker.tolerances.staleness_s
     for name in sorted(set(map(pool_name, filter(None, _list_disrupted(checker, write, entry))))):
         yield Check.APPLIES

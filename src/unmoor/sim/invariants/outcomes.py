@@ -79,6 +79,7 @@ LIMITS = (
 """Every limit held: those that a user set, and those on what unmoor may change and spend."""
 
 PROGRESS = (
+    "a-blocked-drain-is-reported",
     "a-due-node-goes-by-its-deadline",
     "a-hold-has-its-cause",
     "a-release-leaves-no-marks",

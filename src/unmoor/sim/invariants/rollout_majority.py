@@ -13,9 +13,10 @@ import msgspec
 from unmoor.model import names
 from unmoor.model.core.meta import JSON
 from unmoor.sim.apiserver.storage import WriteRecord
-from unmoor.sim.invariants import availability, repair
+from unmoor.sim.invariants import drain_deadlines, repair
 from unmoor.sim.invariants.command_history import CommandHistory, WriteInvariant
 from unmoor.sim.invariants.ground_truth import (
+    GroundTruth,
     controller_ref,
     get_annotations,
     get_evicted_pod,
@@ -26,6 +27,8 @@ from unmoor.sim.invariants.ground_truth import (
     owner_uid,
     uid_of,
 )
+from unmoor.sim.invariants.judge import workloads
+from unmoor.sim.invariants.judge.objects import get_condition
 from unmoor.sim.invariants.tally import Check
 from unmoor.sim.node.pod_start import STUCK
 
@@ -64,11 +67,11 @@ class RolloutMajorityInvariant(WriteInvariant):
         if pod is None or (drain := self._find_drain(pod, writer)) is None:
             return
         members = [p for p in self._truth.pods_of(owner_uid(pod)) if uid_of(p) != uid_of(pod)]
-        if not availability.is_protected(self._truth, pod) or availability.moves_with(pod, members):
+        if not _is_protected(self._truth, pod) or _moves_with(pod, members):
             return
         ready = sum(map(is_serving, members))
         for owner in self._truth.revisions_of(owner_uid(pod)):
-            if not (majority := availability.get_kept_majority(owner)):
+            if not (majority := workloads.get_kept_majority(owner)):
                 continue
             yield Check.APPLIES
             if ready != majority - 1:
@@ -103,14 +106,14 @@ class RolloutMajorityInvariant(WriteInvariant):
         history = self._history
         if repair.is_for_unhealthy_node(self._truth, node, command):
             return True
-        if availability.has_replica_returned(history, node, command, pod):
+        if _has_replica_returned(history, node, command, pod):
             return True
         start_s = history.validated_at.get(uid_of(command), inf)
         has_waited_for_other_nodes = any(
             move.node != name_of(node) and start_s < move.ready_at_s < inf
             for move in self._moves[owner_uid(pod)].values()
         )
-        is_out_of_time = availability.overrides_floor(history, node, pod)
+        is_out_of_time = drain_deadlines.overrides_floor(history, node, pod)
         return is_out_of_time and not has_waited_for_other_nodes
 
     def record(self, entry: WriteRecord, writer: str) -> None:
@@ -130,3 +133,31 @@ def _get_removed_member(entry: WriteRecord) -> JSON | None:
     if pod is None or controller_ref(pod).get("kind") != "StatefulSet":
         return None
     return pod if is_serving(pod) else None
+
+
+def _is_protected(truth: GroundTruth, pod: JSON) -> bool:
+    """Return False for a pod that has opted out, or whose node is unreachable."""
+    sources = (pod, *truth.revisions_of(owner_uid(pod)))
+    values = (get_annotations(obj).get(names.WORKLOAD_PROTECTION) for obj in sources)
+    node = truth.get("Node", pod["spec"].get("nodeName", "")) or {}
+    is_unreachable = get_condition(node, "Ready").get("status") == "Unknown"
+    return next(filter(None, values), "") != names.FALSE and not is_unreachable
+
+
+def _moves_with(pod: JSON, others: list[JSON]) -> bool:
+    """Return whether the pod shares a gang or a volume with one of the other members."""
+    return any(
+        list_shared(pod) & list_shared(other)
+        for list_shared in (workloads.list_gangs, workloads.list_claim_names)
+        for other in others
+    )
+
+
+def _has_replica_returned(history: CommandHistory, node: JSON, command: JSON, pod: JSON) -> bool:
+    """Return whether a pod of this pod's owner has been bound to the node during its drain."""
+    truth = history.truth
+    start_s = history.validated_at.get(uid_of(command), inf)
+    return any(
+        owner_uid(other) == owner_uid(pod) and truth.bound_at.get(uid_of(other), -inf) >= start_s
+        for other in (pod, *truth.pods_since(name_of(node), inf))
+    )

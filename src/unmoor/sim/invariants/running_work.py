@@ -6,8 +6,8 @@ from unmoor.model import names
 from unmoor.model.core.meta import JSON
 from unmoor.sim.apiserver.storage import WriteRecord
 from unmoor.sim.invariants import rollout_deadlines
-from unmoor.sim.invariants.availability import DEADLINE_MARGIN_S, is_deadline_near
 from unmoor.sim.invariants.command_history import CommandHistory, WriteInvariant
+from unmoor.sim.invariants.drain_deadlines import DEADLINE_MARGIN_S, is_deadline_near
 from unmoor.sim.invariants.ground_truth import (
     controller_ref,
     get_evicted_pod,

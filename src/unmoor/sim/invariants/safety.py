@@ -32,6 +32,7 @@ from unmoor.sim.invariants import (
     surge,
 )
 from unmoor.sim.invariants.audit import CLOUD_SUFFIX, AuditedWrite, AuditLog
+from unmoor.sim.invariants.availability import ServerJudge
 from unmoor.sim.invariants.command_history import (
     CommandHistory,
     WriteInvariant,
@@ -73,6 +74,8 @@ def check_ownership(truth: GroundTruth, write: AuditedWrite, entry: WriteRecord)
     On a NodePool it may change only the status and its own hash annotation.
     """
     yield Check.APPLIES
+    if surge.is_for_held_drain(truth, entry):
+        return
     obj = entry.old or entry.obj
     kind = obj.get("kind", "")
     match kind_of(obj):
@@ -92,7 +95,7 @@ def check_ownership(truth: GroundTruth, write: AuditedWrite, entry: WriteRecord)
             is_displaced = (
                 uid_of(obj) in truth.displaced_by and write.call.subresource == "eviction"
             )
-            is_surge = _is_early_surge(truth, entry) or surge.follows_refusal(truth, entry)
+            is_surge = _is_early_surge(truth, entry)
             is_second = surge.is_surge_patch(entry) and surge.is_second_surge(truth, entry)
             is_managed = is_drained or is_displaced or is_undo or is_surge or is_second
         case "PodDisruptionBudget":
@@ -182,10 +185,11 @@ class InvariantChecker:
         """Names of the instances with an interruption notice that requires a drain."""
         self.limits = provisioning.LimitsInvariant(truth)
         self.history = CommandHistory(truth, tolerances)
+        self.judge = ServerJudge(self.history)
         self._audit_log = audit_log
         self._checking: dict[str, list[WriteInvariant]] = {}
         self._recording: dict[str, list[WriteInvariant]] = {}
-        for invariant in disruption.disruption_invariants(self.history):
+        for invariant in disruption.disruption_invariants(self.history, self.judge):
             truth.tally.declare([invariant.name])
             for kind in invariant.checked_kinds:
                 self._checking.setdefault(kind, []).append(invariant)
@@ -216,6 +220,7 @@ class InvariantChecker:
         self.history.record(entry, writer)
         for invariant in self._recording.get(kind_of(entry.obj), ()):
             invariant.record(entry, writer)
+        self.judge.record(entry, writer)
         self.truth.record(entry, writer)
 
     def _check_write(self, write: AuditedWrite, entry: WriteRecord) -> None:

@@ -184,7 +184,16 @@ def _check_floors(truth: GroundTruth) -> Iterator[Symptom]:
         is_below = len(ready) < _compute_floor(truth, workload, pods) and not is_deleting(workload)
         if is_below and not any(_is_starting_slowly(truth, pod) for pod in pods):
             ref = _format_ref(workload)
-            yield Symptom(f"{ref} has been below its floor", (ref,), ready)
+            yield Symptom(f"{ref} has been below its floor", _list_names(workload), ready)
+
+
+def _list_names(workload: JSON) -> tuple[str, ...]:
+    """The single-replica StatefulSets of one controller are one workload, with that name."""
+    owner = controller_ref(workload)
+    if workload["kind"] != "StatefulSet" or workload["spec"].get("replicas", 1) != 1 or not owner:
+        return (_format_ref(workload),)
+    meta = workload["metadata"] | {"name": owner["name"]}
+    return _format_ref(workload), _format_ref({"kind": owner["kind"], "metadata": meta})
 
 
 def _check_pools(truth: GroundTruth) -> Iterator[Symptom]:

@@ -6,7 +6,7 @@ from math import inf
 from unmoor.model import names
 from unmoor.model.core.meta import JSON
 from unmoor.sim.apiserver.storage import WriteRecord
-from unmoor.sim.invariants.availability import is_wait_over
+from unmoor.sim.invariants.availability import ServerJudge
 from unmoor.sim.invariants.command_history import CommandHistory, WriteInvariant, evicting_command
 from unmoor.sim.invariants.ground_truth import (
     GroundTruth,
@@ -18,8 +18,7 @@ from unmoor.sim.invariants.ground_truth import (
     owner_uid,
     uid_of,
 )
-from unmoor.sim.invariants.methods import is_cost_driven
-from unmoor.sim.invariants.tally import Check
+from unmoor.sim.invariants.judge.floors import KEPT_OUT
 from unmoor.sim.node.pod_start import STUCK
 
 RECOVERY_S = 900.0
@@ -38,10 +37,19 @@ def is_release(entry: WriteRecord) -> bool:
     return names.POD_TEMPLATE_HASH in old.keys() - new.keys()
 
 
-def follows_refusal(truth: GroundTruth, entry: WriteRecord) -> bool:
-    """Return whether the write releases a pod on a node whose drain the webhook holds."""
-    node = truth.get("Node", entry.obj["spec"].get("nodeName", ""))
-    return node is not None and is_release(entry) and names.HELD_SINCE in get_annotations(node)
+def is_for_held_drain(truth: GroundTruth, entry: WriteRecord) -> bool:
+    """Return whether the write is a surge or the record of a wait, in another client's drain."""
+    old, new = entry.old, entry.obj
+    if old is None or new["kind"] not in {"Pod", "Node"}:
+        return False
+    if new["kind"] == "Pod":
+        return new["spec"].get("nodeName") in truth.reviewed_nodes and is_surge_patch(entry)
+    changed = {key for key, _ in get_annotations(old).items() ^ get_annotations(new).items()}
+    is_record = old["spec"] == new["spec"] and changed <= {
+        names.WAITING_FOR,
+        names.WAITING_SINCE,
+    }
+    return is_record and name_of(new) in truth.reviewed_nodes
 
 
 def is_restored(pod: JSON) -> bool:
@@ -151,115 +159,6 @@ class ReadyBeforeRelease:
             )
 
 
-class SurgeInvariant(WriteInvariant):
-    """A pod that a command has released is evicted only while its Deployment has as many ready pods
-    without it as it had before, or all its replicas. That also holds after the pod is restored.
-
-    The surge may be given up near a deadline, or if the pod's owner asks for that. Earlier, the
-    eviction can only help a replacement that has no node, and ``SurgeRecoveryInvariant`` checks
-    that it did. Neither consolidation nor a surge that an annotation asks for takes that risk.
-    A surge is undone if its owner forbids it. So is a default surge of several replicas whose extra
-    pod gets no node. ``a-drain-is-as-gentle-as-a-rolling-update`` then checks that one pod is away
-    at a time.
-
-    A pod that something else took away, or a change of the replica count, is an excuse for as long
-    as unmoor may not know about it. Other released pods count for as long as they are ready.
-    """
-
-    name = "a-surge-keeps-its-replicas-ready"
-    checked_kinds: tuple[str, ...] = ("Pod",)
-    recorded_kinds: tuple[str, ...] = ("Pod", "Deployment")
-
-    def __init__(self, history: CommandHistory) -> None:
-        super().__init__(history)
-        self._disturbed_at: dict[str, float] = {}
-        """By UID: when a Deployment was last scaled, or a ReplicaSet last lost a ready pod."""
-        self._releases: dict[str, tuple[float, str]] = {}
-        """By UID: when a pod was released, and from which ReplicaSet."""
-        self._placed_at: dict[str, float] = {}
-        """By ReplicaSet UID: when its first pod since the last release was bound."""
-        self._before = ReadyBeforeRelease(history)
-        self.recovery = SurgeRecoveryInvariant(history)
-
-    def check(self, entry: WriteRecord, writer: str) -> Iterator[str]:
-        pod, truth, history = entry.old, self._truth, self._history
-        if pod is None or uid_of(pod) not in self._releases:
-            return
-        found = history.voluntary_drain(pod, writer)
-        if found is None or not (is_serving(pod) and stops_serving(entry)):
-            return
-        (node, command), (released_s, replica_set) = found, self._releases[uid_of(pod)]
-        if not is_released(pod) and released_s < history.validated_at[uid_of(command)]:
-            return
-        if is_deleting(node) and not history.is_forced(node, command):
-            return  # Nothing could keep the node any more.
-        yield Check.APPLIES
-        deployment = find_deployment(truth, replica_set)
-        if deployment is None or is_wait_over(history, node, command, pod):
-            return
-        known_until_s = truth.time_s() - history.tolerances.staleness_s
-        request = get_request(truth, pod, deployment)
-        if request == "best-effort" or not (gap := self._find_gap(pod, deployment, known_until_s)):
-            return
-        is_placed = self._placed_at.get(replica_set, inf) < known_until_s
-        if request or is_placed or is_cost_driven(command):
-            yield f"{gap}, and no deadline is near"
-        else:
-            self.recovery.expect(deployment, pod)
-
-    def _find_gap(self, pod: JSON, deployment: JSON, known_until_s: float) -> str:
-        truth, parent = self._truth, uid_of(deployment)
-        uids = {uid_of(rs) for rs in truth.all("ReplicaSet") if owner_uid(rs) == parent}
-        replicas = (p for p in truth.all("Pod") if self._get_replica_set(p) in uids)
-        ready = sum(map(is_serving, replicas))
-        desired = self._before.limit(pod, deployment["spec"].get("replicas", 1))
-        changed_at = max(self._disturbed_at.get(uid, -inf) for uid in (*uids, parent))
-        if ready < desired and changed_at < known_until_s:
-            return f"Deployment {name_of(deployment)} has {ready} of {desired} pods ready"
-        return ""
-
-    def _get_replica_set(self, pod: JSON) -> str:
-        _, released_from = self._releases.get(uid_of(pod), (-inf, ""))
-        return owner_uid(pod) or released_from
-
-    def _may_fall_back(self, pod: JSON) -> bool:
-        """Return whether the pod may be evicted without a surge once it is restored."""
-        truth = self._truth
-        replica_set = self._get_replica_set(pod)
-        deployment = find_deployment(truth, replica_set)
-        if deployment is None:
-            return False
-        request = get_request(truth, pod, deployment)
-        if request == names.FALSE or _forbids_extra_pod(deployment):
-            return True
-        known_until_s = truth.time_s() - self._history.tolerances.staleness_s
-        live = [other for other in truth.pods_of(replica_set) if not is_deleting(other)]
-        bound = sum(truth.bound_at.get(uid_of(other), inf) < known_until_s for other in live)
-        replicas: int = deployment["spec"].get("replicas", 1)
-        return not request and replicas > 1 and bound < replicas
-
-    def record(self, entry: WriteRecord, writer: str) -> None:
-        self._before.record(entry)
-        obj, old, now_s = entry.obj, entry.old, self._truth.time_s()
-        if old is None:
-            return
-        if _is_binding(entry):
-            self._placed_at.setdefault(owner_uid(obj), now_s)
-        elif obj.get("kind") == "Deployment" and old["spec"] != obj["spec"]:
-            self._disturbed_at[uid_of(obj)] = now_s
-        elif obj.get("kind") == "Pod" and is_serving(old) and stops_serving(entry):
-            if not (writer and is_released(old) and self._history.voluntary_drain(old, writer)):
-                self._disturbed_at[self._get_replica_set(old)] = now_s
-        elif is_restored(obj) and not is_restored(old) and self._may_fall_back(obj):
-            self._releases.pop(uid_of(obj), None)
-        elif is_release(entry):
-            self._releases[uid_of(obj)] = now_s, owner_uid(old)
-            self._placed_at.pop(owner_uid(old), None)
-            self._history.coverage["surges started"] += 1
-        elif obj.get("kind") == "Pod" and is_released(old) and not is_released(obj):
-            self._history.coverage["surges undone"] += 1
-
-
 class SurgeRecoveryInvariant(WriteInvariant):
     """A Deployment whose surge was given up without a deadline has a new ready pod soon afterwards.
 
@@ -278,12 +177,13 @@ class SurgeRecoveryInvariant(WriteInvariant):
     )
     recorded_kinds: tuple[str, ...] = ("Pod", "Deployment")
 
-    def __init__(self, history: CommandHistory) -> None:
+    def __init__(self, history: CommandHistory, judge: ServerJudge) -> None:
         super().__init__(history)
+        self._judge = judge
         self._awaited: dict[str, tuple[str, float]] = {}
         """By Deployment UID: the name of the evicted pod, and when its successor is due."""
 
-    def expect(self, deployment: JSON, pod: JSON) -> None:
+    def _expect(self, deployment: JSON, pod: JSON) -> None:
         if uid_of(deployment) not in self._awaited:
             # A pod that has never had a node cannot have shown that it would fail there.
             is_unknowable = STUCK in get_annotations(deployment)
@@ -297,9 +197,22 @@ class SurgeRecoveryInvariant(WriteInvariant):
             if self._truth.time_s() > due_s:
                 yield f"no pod is ready {RECOVERY_S:.0f}s after {name} was evicted to make room"
 
-    def record(self, entry: WriteRecord, _writer: str) -> None:
+    def record(self, entry: WriteRecord, writer: str) -> None:
         obj, old = entry.obj, entry.old
-        if not self._awaited or old is None:
+        if old is None:
+            return
+        if is_release(entry):
+            self._history.coverage["surges started"] += 1
+        elif is_released(old) and not is_released(obj):
+            self._history.coverage["surges undone"] += 1
+        ruling = self._judge.rule(entry, writer) if is_released(old) else None
+        if (
+            ruling
+            and ruling.facts.workload.is_deployment
+            and (not ruling.row or ruling.cause == KEPT_OUT)
+        ):
+            self._expect(ruling.facts.workload.owners[0], old)
+        if not self._awaited:
             return
         if obj.get("kind") == "Deployment":
             is_edited = old["spec"] != obj["spec"] or get_annotations(old) != get_annotations(obj)
@@ -313,23 +226,6 @@ class SurgeRecoveryInvariant(WriteInvariant):
 def find_deployment(truth: GroundTruth, replica_set: str) -> JSON | None:
     parents = {owner_uid(rs) for rs in truth.all("ReplicaSet") if uid_of(rs) == replica_set}
     return next((d for d in truth.all("Deployment") if uid_of(d) in parents), None)
-
-
-def get_request(truth: GroundTruth, pod: JSON, deployment: JSON) -> str:
-    sources = filter(None, (pod, deployment, truth.get("Namespace", pod["metadata"]["namespace"])))
-    return next(filter(None, (get_annotations(obj).get(names.SURGE) for obj in sources)), "")
-
-
-def _forbids_extra_pod(deployment: JSON) -> bool:
-    strategy = deployment["spec"].get("strategy") or {}
-    max_surge = (strategy.get("rollingUpdate") or {}).get("maxSurge")
-    return strategy.get("type") == "Recreate" or max_surge in {0, "0%"}
-
-
-def _is_binding(entry: WriteRecord) -> bool:
-    if entry.old is None or entry.obj.get("kind") != "Pod":
-        return False
-    return bool(entry.obj["spec"].get("nodeName")) and not entry.old["spec"].get("nodeName")
 
 
 def _list_owner_uids(pod: JSON) -> set[str]:

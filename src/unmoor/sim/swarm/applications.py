@@ -133,9 +133,14 @@ class Applications:
     async def check_end(self) -> None:
         """Report what is left after hours, then delete the applications.
 
-        The caller has removed all PDBs and shortened ``unmoor.maxWait``.
+        The caller has removed all PDBs and shortened ``unmoor.maxWait``. No timeout moves the
+        holder of a lock, so it gets the annotation that ``unmoor status`` advises.
         """
         await self._reset()
+        for ref in (ref for ref, _ in self._workloads if ref.name == LOCK):
+            await self._user.api.patch(
+                ref, {"metadata": {"annotations": {names.SURGE: names.FALSE}}}
+            )
         await check_waits_end(self._user, self._checker)
         for ref, _ in self._workloads:
             await self._user.api.delete(ref)

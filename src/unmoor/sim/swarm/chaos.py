@@ -62,7 +62,11 @@ class ChaosReplica:
         self.api = FaultyApi(audited, rng, clock, scenario.api)
         cloud_api = chaos.audit_log.audited_api(identity + CLOUD_SUFFIX, env.api, self.crash_point)
         self.cloud = FaultyCloud(chaos.cloud(cloud_api), rng, clock, scenario.cloud)
-        mode = OperatorIdentity(is_beside=scenario.is_beside, is_observing=is_observing)
+        mode = OperatorIdentity(
+            is_beside=scenario.is_beside,
+            is_observing=is_observing,
+            has_webhook=scenario.has_webhook and not is_observing,
+        )
         checks = () if is_observing else (chaos.holds.record, partial(chaos.check_step, identity))
         self.process = ControllerProcess(
             env,
@@ -72,6 +76,7 @@ class ChaosReplica:
                 lease=lease,
                 is_beside=mode.is_beside,
                 is_observing=is_observing,
+                has_webhook=mode.has_webhook,
             ),
             api=chaos.interceptor.wrap_api(self.api),
             cloud=chaos.interceptor.wrap_cloud(self.cloud),
@@ -95,6 +100,8 @@ class Interceptor:
     """Likewise for topology keys, paces and the windows of pods."""
     allows_partial_drains = True
     """Likewise for the pool in which partial drains happen."""
+    allows_webhook_and_owners = True
+    """Likewise for the webhook with its clients, and for the other owners."""
     settings: Mapping[str, str] = {}
     """These replace the drawn settings, for the same reason."""
 

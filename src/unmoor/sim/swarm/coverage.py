@@ -13,12 +13,14 @@ from unmoor.sim.swarm import (
     bad_days,
     claims,
     interruptions,
+    owners,
     partial_drains,
     rollout_deadlines,
     rollouts,
     spread,
     stalls,
     surges,
+    webhook,
     work,
 )
 from unmoor.sim.swarm.beside import handovers, processes
@@ -49,6 +51,8 @@ def expected_points(*, shutdowns: bool = False) -> list[str]:
         work.COVERAGE_POINT,
         work.ENDLESS_COVERAGE_POINT,
         *applications.COVERAGE_POINTS,
+        *owners.COVERAGE_POINTS,
+        *webhook.COVERAGE_POINTS,
         *surges.COVERAGE_POINTS,
         *partial_drains.COVERAGE_POINTS,
         claims.COVERAGE_POINT,

@@ -31,6 +31,7 @@ from unmoor.sim.faults.injectors import NEVER
 from unmoor.sim.invariants import deadlines, hold_causes, holds, liveness, rollout_controls
 from unmoor.sim.invariants.audit import AuditLog
 from unmoor.sim.invariants.ground_truth import GroundTruth, InvariantTolerances, name_of, uid_of
+from unmoor.sim.invariants.judge import blocked
 from unmoor.sim.invariants.safety import InvariantChecker, InvariantViolation
 from unmoor.sim.invariants.status import StatusChecker
 from unmoor.sim.invariants.tally import Tally
@@ -40,6 +41,7 @@ from unmoor.sim.swarm import (
     bad_days,
     claims,
     interruptions,
+    owners,
     partial_drains,
     rollout_deadlines,
     rollouts,
@@ -48,6 +50,7 @@ from unmoor.sim.swarm import (
     status,
     surges,
     versions,
+    webhook,
     work,
 )
 from unmoor.sim.swarm.chaos import ChaosRunner, Interceptor
@@ -84,6 +87,7 @@ SWARM_DELAYS = SimDelays(kubelet=KubeletDelays(lease_every_s=20.0, status_every_
 MEMO_INVARIANT = "no-memo-is-stale"
 OPTIONAL_INVARIANTS = (
     applications.INVARIANT,
+    blocked.INVARIANT,
     deadlines.INVARIANT,
     rollout_controls.ROLLOUT_ENDS,
     spread.INVARIANT,
@@ -177,8 +181,8 @@ class SwarmRun:
             max_concurrent_commands=int(scenario.settings.get(CONCURRENCY_SETTING, 0)) or None,
         )
         self._checker = self._new_checker()
-        read_status = status.StatusReader(self._env).read
-        self._status = StatusChecker(self._truth, read_status, self._checker.report)
+        self._status_reader = status.StatusReader(self._env)
+        self._status = StatusChecker(self._truth, self._status_reader.read, self._checker.report)
         kubectl = DirectApi(self._env.server, manager="kubectl")
         self._user = RandomUser(kubectl, self._env.clock, scenario, self._tolerances)
         self._chaos = ChaosRunner(
@@ -197,9 +201,20 @@ class SwarmRun:
                 replica.process.interruptions = self._interruptions
         self._has_checked_spread = False
         self._draw_workloads(scenario, interceptor)
+        self._draw_clients_and_owners(scenario, interceptor)
+
+    def _draw_clients_and_owners(self, scenario: SwarmScenario, interceptor: Interceptor) -> None:
+        self._clients: webhook.DrainingClients | None = None
+        if scenario.has_webhook:
+            self._clients = webhook.DrainingClients(self._chaos, self._status_reader)
+        is_allowed = self._may_stall and interceptor.allows_webhook_and_owners
+        has_owners = is_allowed and owners.has_owners(scenario.seed)
+        self._owners = owners.OtherOwners(self._user, self._truth) if has_owners else None
 
     def _draw_controls(self, scenario: SwarmScenario, interceptor: Interceptor) -> SwarmScenario:
-        """Return the scenario with the rollout controls that its seed draws, if any."""
+        """Return the scenario with the webhook and the rollout controls that its seed draws."""
+        if self._may_stall and interceptor.allows_webhook_and_owners:
+            scenario = replace(scenario, has_webhook=webhook.has_webhook(scenario.seed))
         is_allowed = self._may_stall and interceptor.allows_rollout_controls
         is_drawn = is_allowed and rollouts.has_controls(scenario.seed)
         self._controls = rollouts.RolloutControls(scenario) if is_drawn else None
@@ -295,6 +310,8 @@ class SwarmRun:
             **({"claims": self._claims.run()} if self._claims else {}),
             **({"applications": self._applications.run()} if self._applications else {}),
             **({"bad days": self._bad_days.run()} if self._bad_days.faults else {}),
+            **({"clients": self._clients.run()} if self._clients else {}),
+            **({"owners": self._owners.run()} if self._owners else {}),
             **({"partial drains": self._partial_drains.run()} if self._partial_drains else {}),
         }
 
@@ -306,6 +323,10 @@ class SwarmRun:
             await self._disturber.end()
         if self._deadlines is not None:
             await self._deadlines.end()
+        if self._clients is not None:
+            await self._clients.end()
+        if self._owners is not None:
+            await self._owners.end()
         await self._shortages.end()
         await self._bad_days.end()
         await self._user.remove_blockers()
@@ -323,6 +344,8 @@ class SwarmRun:
         return {
             **self._chaos.fault_counts(),
             **self._bad_days.counts,
+            **(self._clients.counts if self._clients else {}),
+            **(self._owners.counts if self._owners else {}),
             **(+self._applications.counts if self._applications else {}),
             **({spread.COVERAGE_POINT: 1} if self._has_checked_spread else {}),
             **({claims.COVERAGE_POINT: self._claims.submitted} if self._claims else {}),

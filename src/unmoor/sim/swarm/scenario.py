@@ -340,6 +340,7 @@ class SwarmScenario(msgspec.Struct, frozen=True, kw_only=True):
     """
     karpenter_api: KarpenterApi = KarpenterApi.V1ALPHA5
     """On v1, the manifests are translated when they are applied."""
+    has_webhook: bool = False
     is_beside: bool = False
     """Whether the model of Karpenter provisions, and unmoor runs beside it."""
     surge_marks: dict[str, str] = {}

@@ -3,13 +3,17 @@
 from collections.abc import Iterable
 
 from msgspec.structs import replace
+from prometheus_client.parser import text_string_to_metric_families
 
 from unmoor.analysis.status.report import build_status
 from unmoor.analysis.status.schema import ProblemKind, StatusReport
 from unmoor.analysis.status.setup import IGNORED, KARPENTER
+from unmoor.app.observability.metrics import Metrics
 from unmoor.lifecycle.effects import Publish
 from unmoor.model.cluster import Event, ObjectReference
 from unmoor.model.core.meta import ObjectMeta
+from unmoor.runtime.operator import Operator
+from unmoor.runtime.reconcile.loop import InlineExecutor
 from unmoor.sim.apiserver.client import DirectApi
 from unmoor.sim.environment import Environment
 from unmoor.sim.invariants.status import ListedStatus
@@ -19,6 +23,8 @@ from unmoor.snapshot.setup import get_setup
 from unmoor.snapshot.sources import live
 from unmoor.snapshot.types import ClusterSnapshot, Inventory
 
+ALERT_METRIC, ALERT_THRESHOLD_S = "unmoor_webhook_held_seconds", 600
+"""The rule of the alert for a drain without progress."""
 _NO_SYMPTOMS = {ProblemKind.CONTROLLER, KARPENTER, ProblemKind.HANDOVER, IGNORED, "expiry"}
 """The swarm stops controllers and reverts handovers at any time, after which Karpenter ignores
 the annotations of the pool. An expiry is a forecast.
@@ -59,8 +65,28 @@ class StatusReader:
         self._warnings[event] = replace(first, last_timestamp=now)
 
     async def read(self) -> ListedStatus:
+        return summarize(await self._build())
+
+    async def read_causes(self) -> frozenset[str]:
+        """Return the nodes for which a problem, a hold or a held drain gives a cause."""
+        report = await self._build()
+        refs = (ref.partition("/") for ref in summarize(report).objects)
+        held = (drain.node for drain in report.webhook.drains) if report.webhook else ()
+        return frozenset((*held, *(name for kind, _, name in refs if kind == "node")))
+
+    async def _build(self) -> StatusReport:
         snapshot = await read_snapshot(self._env, self._warnings.values())
-        return summarize(build_status(snapshot.store, snapshot.moment, get_setup(snapshot)))
+        return build_status(snapshot.store, snapshot.moment, get_setup(snapshot))
+
+
+async def read_alerts(controller: Operator) -> frozenset[str]:
+    """Scrape the process's metrics, and return the nodes whose blocked drains raise the alert."""
+    metrics = Metrics(controller.ports.clock)
+    metrics.view = controller.store
+    families = text_string_to_metric_families((await metrics.scrape(InlineExecutor())).decode())
+    samples = (sample for family in families for sample in family.samples)
+    alerting = (s for s in samples if s.name == ALERT_METRIC and s.value > ALERT_THRESHOLD_S)
+    return frozenset(sample.labels["node_name"] for sample in alerting)
 
 
 def summarize(report: StatusReport) -> ListedStatus:

@@ -18,7 +18,6 @@ from unmoor.model.kinds import Resource
 from unmoor.runtime.ports import Api, ApiError, Clock, DeleteOptions
 from unmoor.sim import fixtures
 from unmoor.sim.fixtures import Manifest
-from unmoor.sim.invariants.availability import get_kept_majority, tolerates_cordon
 from unmoor.sim.invariants.ground_truth import (
     InvariantTolerances,
     controller_ref,
@@ -26,6 +25,7 @@ from unmoor.sim.invariants.ground_truth import (
     is_deleting,
     kind_of,
 )
+from unmoor.sim.invariants.judge.workloads import get_kept_majority, tolerates_cordon
 from unmoor.sim.swarm import versions
 from unmoor.sim.swarm.scenario import (
     APPS_NAMESPACE,

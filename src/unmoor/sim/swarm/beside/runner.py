@@ -62,6 +62,7 @@ class _WithCatalog(Interceptor):
         self.allows_bad_days = inner.allows_bad_days
         self.allows_rollout_controls = inner.allows_rollout_controls
         self.allows_partial_drains = inner.allows_partial_drains
+        self.allows_webhook_and_owners = inner.allows_webhook_and_owners
 
     def wrap_api(self, api: Api) -> Api:
         return self._inner.wrap_api(api)
