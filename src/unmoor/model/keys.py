@@ -174,12 +174,12 @@ STATE_KEYS = (
     KeySpec(
         names.WAITING_FOR, NODE, "It records each wait: its cause, its start and its progress."
     ),
-    KeySpec(names.WAITING_SINCE, NODE, "The deadline of a wait was announced at this time."),
+    KeySpec(names.WAITING_SINCE, NODE, "Releases up to 0.9.0 stored the start of a wait."),
     KeySpec(names.STATUS_CHECK_FAILED, NODE, "A status check has been failing since this time."),
     KeySpec(names.MAINTENANCE, NODE, "It has the node's progress in `unmoor drain --exec`."),
     KeySpec(names.MOVED, NODE, "It lists the workloads for which `unmoor apply` waits."),
-    KeySpec(names.HELD_SINCE, NODE, "The webhook first refused an eviction at this time."),
-    KeySpec(names.HELD_WORKLOADS, NODE, "It has the counts of ready pods before that drain."),
+    KeySpec(names.HELD_SINCE, NODE, "Release 0.9.0 stored the first refusal of a drain."),
+    KeySpec(names.HELD_WORKLOADS, NODE, "Release 0.9.0 stored the counts before it."),
     KeySpec(names.SHUTDOWN_CONFIG, NODE, "It has the configuration of the node's agent."),
     KeySpec(names.OUT_OF_SERVICE_RECORD, NODE, "It records why the out-of-service taint was set."),
     KeySpec(

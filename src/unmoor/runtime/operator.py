@@ -265,7 +265,7 @@ class Operator:
         self.store.subscribe(self._record_renewal)
         if any(reconciler.name == usage_controller.NAME for reconciler in reconcilers):
             self.store.subscribe(self._record_eviction)
-        owner_counts.watch(self.store, ports.clock)
+        owner_counts.watch(self.store, self.ports.clock)
         if self.options.has_webhook and not self.options.is_observing:
             self.store.subscribe(self._record_external_surge)
         if self.options.moves_pods:

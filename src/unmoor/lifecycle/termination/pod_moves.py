@@ -141,7 +141,9 @@ def _must_restore(ctx: MoveContext, pod: Pod, move: PodMove) -> bool:
     if not pod.is_released or move.action is not MoveAction.EVICT:
         return False
     if move.reason is Reason.SURGE_SKIPPED:
-        return surge_undo.must_restore_before_eviction(view, pod, ctx.moment)
+        # Once restored, only a pod with a fallback is evicted. Any other would surge again.
+        has_fallback = surge_eligibility.may_fall_back(view, pod)
+        return has_fallback and surge_undo.must_restore_before_eviction(view, pod, ctx.moment)
     # After a scale to zero, no further ready pod will make the PDB allow the eviction.
     is_held = not surge.get_desired(view, pod) and surge_undo.is_blocked_by_pdbs(view, pod)
     return is_held and surge.find_adopter(view, pod) is not None

@@ -214,8 +214,8 @@ class Settings(msgspec.Struct, frozen=True, kw_only=True):
         "unmoor.maxWait",
         parsers.or_auto(parsers.limit_parser(0.0)),
         "how long a drifted, expired or unhealthy node without a terminationGracePeriod is kept "
-        "for a cause that would not stop Karpenter, such as running work; a node with a local volume "
-        "has no limit; auto: 72h; Never: no limit",
+        "for a cause that would not stop Karpenter, such as running work; a node with a local "
+        "volume has no limit; auto: 72h; Never: no limit",
     ] = None
     webhook_cordon_wait_s: Annotated[
         float,

@@ -23,12 +23,12 @@ from unmoor.model.karpenter.node_claim import CLAIM_INITIALIZED, NodeClaim
 from unmoor.model.message import Message
 from unmoor.model.moment import Moment, add_seconds, rfc3339
 from unmoor.model.state.snapshot import View
-from unmoor.policy.drain.max_wait import MAX_CLOCK_SKEW_S
 from unmoor.policy.drain.pod_protection import (
     ProtectedPod,
     check_do_not_disrupt,
     get_pod_protection,
 )
+from unmoor.policy.drain.waits import MAX_CLOCK_SKEW_S
 from unmoor.policy.types import Candidate, reject_candidate
 from unmoor.policy.verdict import Method, Reason, Verdict
 

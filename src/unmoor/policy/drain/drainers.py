@@ -14,7 +14,7 @@ The first row that matches decides. ``pod_moves.patience`` says what the two val
 
 A command has asked the table before its own evictions, so the webhook admits those. A process that
 runs no commands cannot tell them from other evictions on that node, and admits them all.
-"""
+"""  # noqa: E501
 
 from datetime import datetime
 from enum import Enum, auto

@@ -1,8 +1,8 @@
 """Judges a command of a rollout: whether its new nodes, and the pods that it moved, stay ready.
 
-The first row that matches decides. ``unready`` finds what is not ready and times it. A pod's failure
-counts against the template if it is on a canary, or if the evicted pods of two workloads fail after
-that, unless ``clearing`` shows that the template is not the cause.
+The first row that matches decides. ``unready`` finds what is not ready and times it. A pod's
+failure counts against the template if it is on a canary, or if the evicted pods of two workloads
+fail after that, unless ``clearing`` shows that the template is not the cause.
 
 | if | then |
 |---|---|

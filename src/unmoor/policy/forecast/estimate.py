@@ -30,8 +30,7 @@ from unmoor.model.moment import HOUR, MAX_TIME, add_seconds, rfc3339
 from unmoor.model.state.snapshot import View
 from unmoor.policy.budgets import budgets
 from unmoor.policy.context.context import DisruptionContext
-from unmoor.policy.drain import waits
-from unmoor.policy.drain import max_wait, rollout_deadline
+from unmoor.policy.drain import max_wait, rollout_deadline, waits
 from unmoor.policy.drift import order, rollout
 from unmoor.policy.forecast.node_holds import gives_way, index_holds, list_node_holds, may_last
 from unmoor.policy.holds import deadline_schedule

@@ -24,7 +24,7 @@ decides.
 A pod that has waited for longer than its move may take gets ``KEEP`` instead of ``WAIT``. A command
 then gives its node back, and the patience runs on. Before rows 2 and 3, a pod may wait briefly for
 its turn in the drain, which ``futile_moves`` decides.
-"""
+"""  # noqa: E501
 
 from unmoor.model.core.pod import Pod
 from unmoor.policy.drain import drain, pdb_bypass

@@ -129,9 +129,8 @@ def _get_change_time(view: View, workload: Workload, moment: Moment) -> datetime
             times.append(pod.created_at)
         else:
             times.append(workload_health.get_failed_at(pod))
-    for uid in workload.controller_uids:
-        if seen := view.observation(QueryKind.OWNER_COUNT, uid):
-            times.append(seen.at.wall)
+    losses = (view.observation(QueryKind.OWNER_COUNT, uid) for uid in workload.controller_uids)
+    times += (lost.at.wall for lost in losses if lost)
     return max(time for time in times if time <= moment.plus(MINUTE))
 
 

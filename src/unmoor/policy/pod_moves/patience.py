@@ -14,7 +14,7 @@ before one of the rows 5 and 6 may take it.
 The patience restarts when a new replica becomes available, when a PDB refuses, and when a client
 has been silent for ten minutes. It cannot end before the move has timed out, so a successor always
 has its time to start. ``drain.waits`` stores it, and ``drain.drainers`` recognizes other clients.
-"""
+"""  # noqa: E501
 
 from datetime import datetime
 from math import inf

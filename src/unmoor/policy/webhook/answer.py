@@ -107,7 +107,7 @@ def _find_pdb_block(view: View, pod: Pod, move: PodMove) -> str:
 
 
 def describe_hold(ctx: MoveContext, pod: Pod, move: PodMove) -> str:
-    """Say why the table holds the pod. A PDB that holds it too is named, since no wait ends that."""
+    """Say why the table holds the pod. A PDB that holds it too is named as well."""
     view, cause = ctx.view, move.cause or surge.describe_wait(pod)
     if move.reason is Reason.SURGING and pod.is_released and surge.is_replaced(view, pod):
         name = "/".join(pod.key)
