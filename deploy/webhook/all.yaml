@@ -541,9 +541,9 @@ spec:
     - name: oldAnnotations
       expression: oldObject.metadata.?annotations.orValue({})
     - name: ownKeys
-      expression: "['unmoor.dev/held-since', 'unmoor.dev/held-workloads']"
+      expression: "['unmoor.dev/waiting-for', 'unmoor.dev/waiting-since', 'unmoor.dev/held-since', 'unmoor.dev/held-workloads']"
   validations:
-    - message: unmoor may change only the annotations unmoor.dev/held-since and unmoor.dev/held-workloads of a node
+    - message: unmoor may change only the annotation unmoor.dev/waiting-for of a node, and those that it replaces
       expression: >-
         object.spec == oldObject.spec &&
         object.metadata.?labels == oldObject.metadata.?labels &&

@@ -54,6 +54,7 @@ from unmoor.policy.drain.drain import DrainDeadline
 from unmoor.policy.pod_moves import decision, workload_recovery
 from unmoor.policy.pods import filter_counted, filter_evictable, filter_stuck, get_stuck_timeouts
 from unmoor.policy.verdict import Method, Reason, Verdict
+from unmoor.runtime import owner_counts
 from unmoor.runtime.cache.informer import Informer
 from unmoor.runtime.cache.store import Store
 from unmoor.runtime.ports import Api, Clock, Query, Recorder
@@ -146,6 +147,7 @@ class NodeDrainer:
         self._on_event = on_event
         self._abort_reason = abort_reason
         self._store = Store()
+        owner_counts.watch(self._store, ports.clock)
         subscribe_moves(self._store, self.moves.append)
         subscribe_moves(self._store, print_move)
         self._moved_owners: tuple[MovedOwner, ...] | None = None

@@ -64,12 +64,7 @@ def read(node: Node) -> Waits:
     if stored.keys().isdisjoint(KEYS):
         return {}
     first = parse_time(stored.get(names.WAITING_SINCE, ""))
-    try:
-        found = msgspec.json.decode(
-            stored.get(names.WAITING_FOR, "{}"), type=dict[str, Wait | _Count]
-        )
-    except msgspec.DecodeError:
-        found = {}
+    found = decode(stored.get(names.WAITING_FOR, "{}"))
     waits = {cause: wait for cause, wait in found.items() if isinstance(wait, Wait)}
     # Release 0.9.0 stored each start as a delay after the first, and earlier ones only the first.
     if first:
@@ -78,6 +73,13 @@ def read(node: Node) -> Waits:
     if held_at := parse_time(stored.get(names.HELD_SINCE, "")):
         waits[ANY] = Wait(held_at, asked_at=held_at, is_held=True)
     return waits
+
+
+def decode(text: str) -> dict[str, Wait | int]:
+    try:
+        return msgspec.json.decode(text, type=dict[str, Wait | _Count])
+    except msgspec.DecodeError:
+        return {}
 
 
 def parse_time(text: str) -> datetime | None:

@@ -48,6 +48,7 @@ from unmoor.model.kinds import OLDER_VERSIONS
 from unmoor.model.label_aliases import find_aliases
 from unmoor.model.moment import rfc3339
 from unmoor.model.validation import ONE_INTEGER
+from unmoor.policy.drain import waits
 from unmoor.policy.expiration import expiry
 from unmoor.policy.health import alerts
 from unmoor.policy.modes import pause
@@ -496,11 +497,22 @@ class Anonymizer:
         if key in {names.REPAIR, names.DEVICES}:
             is_repair = key == names.REPAIR
             return (_anonymize_repair_rules if is_repair else self._devices.anonymize_record)(value)
-        if key == names.LINKED:
-            return self._provider_id(value)
+        if key in {names.LINKED, names.WAITING_FOR}:
+            return (self._provider_id if key == names.LINKED else self._waits)(value)
         if key in _VERBATIM_ANNOTATIONS or (key != names.MANAGED_BY and _is_non_identifying(value)):
             return value
         return ",".join(self.anonymize_name(part.strip()) for part in value.split(","))
+
+    def _waits(self, text: str) -> str:
+        """A wait is stored under the kind, namespace and name of its workload."""
+
+        def rename(cause: str) -> str:
+            kind, _, name = cause.rpartition(" ")
+            if not kind:
+                return cause if cause in {waits.NODE, waits.ANY} else self.anonymize_name(cause)
+            return f"{kind} {'/'.join(map(self.anonymize_name, name.split('/')))}"
+
+        return msgspec.json.encode({rename(c): w for c, w in waits.decode(text).items()}).decode()
 
     def _settings(self, data: JSON) -> JSON:
         identifying: dict[str, Callable[[str], str]] = {

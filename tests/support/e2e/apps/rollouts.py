@@ -109,7 +109,7 @@ def roll_with_webhook(cluster):
 
     def is_held():
         nodes = cluster.nodes.current().values()
-        return any(names.HELD_SINCE in node["metadata"].get("annotations", {}) for node in nodes)
+        return any(names.WAITING_FOR in node["metadata"].get("annotations", {}) for node in nodes)
 
     def replace(nodes):
         failed_calls = webhook.count_failed_calls(cluster.plane)
