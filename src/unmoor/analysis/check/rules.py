@@ -211,7 +211,7 @@ GENERAL_RULES = {
     ),
     "local-volume-deadline": Rule(
         Severity.WARNING,
-        "such a node whose data is lost at a deadline that you have set",
+        "such a node whose data is lost at the end of its `terminationGracePeriod`",
         "the data is lost when the node's wait ends",
     ),
     "local-volume-expires": Rule(

@@ -43,7 +43,7 @@ _SURGE_RISKS = (
     "A surge starts the new pod before it evicts the old one. That has these risks:\n"
     "  Each Deployment must tolerate an extra pod, as in a rolling update.\n"
     "  A HorizontalPodAutoscaler on memory may add replicas and keep them.\n"
-    "  A single replica whose rollout is stuck keeps its node for unmoor.maxWait.\n"
+    "  A single replica whose rollout is stuck may keep its node.\n"
     "  A pod with a required spread over zones may have to change zone, or stay.\n"
     "  Without the chart's permission for surges, the pods are evicted as usual.\n"
     f"To decline, annotate a Deployment with {names.SURGE}=false, or adopt with --no-surge. For a "
