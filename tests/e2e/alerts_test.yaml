@@ -180,9 +180,9 @@ tests:
       - {series: 'unmoor_deprovisioning_braked{job="unmoor", instance="a", brake="quiet-after-start"}', values: "1x60"}
       - {series: 'unmoor_deprovisioning_braked{job="unmoor", instance="b", brake="nodes-not-ready"}', values: "1x60"}
     alert_rule_test:
-      - {alertname: UnmoorDrainStalled, eval_time: 14m}
+      - {alertname: UnmoorDrainStalled, eval_time: 0m}
       - alertname: UnmoorDrainStalled
-        eval_time: 16m
+        eval_time: 1m
         exp_alerts:
           - exp_labels: {severity: warning, job: unmoor, blocker: Pod}
             exp_annotations:
@@ -401,19 +401,39 @@ tests:
             exp_annotations:
               summary: The API server cannot reach the eviction webhook, so it admits every eviction.
               runbook: docs/operate/monitoring.md#unmoorwebhookunreachable
-  - name: a drain is held for longer than the wait after a cordon
+  - name: a drain makes no progress, its patience ends, and a pod is evicted below the floor
     interval: 1m
     input_series:
       - {series: 'unmoor_leader{job="unmoor", instance="a"}', values: "1x30"}
       - {series: 'unmoor_webhook_held_seconds{job="unmoor", instance="a", node_name="n1"}', values: "0+60x30"}
+      - {series: 'unmoor_webhook_patience_ending{job="unmoor", instance="a", node_name="n2"}', values: "_ _ 1 1 stale"}
+      - {series: 'unmoor_evictions_below_floor_total{job="unmoor", instance="a"}', values: "0x3 1x26"}
     alert_rule_test:
+      - {alertname: UnmoorPatienceEnding, eval_time: 1m}
+      - alertname: UnmoorPatienceEnding
+        eval_time: 2m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: unmoor, node_name: n2}
+            exp_annotations:
+              summary: The drain of node n2 may soon take a workload below its floor.
+              runbook: docs/operate/monitoring.md#unmoorpatienceending
+      - {alertname: UnmoorPatienceEnding, eval_time: 4m}
+      - {alertname: UnmoorWorkloadBelowFloor, eval_time: 3m}
+      - alertname: UnmoorWorkloadBelowFloor
+        eval_time: 4m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: unmoor}
+            exp_annotations:
+              summary: A drain has taken a workload below its floor.
+              runbook: docs/operate/monitoring.md#unmoorworkloadbelowfloor
+      - {alertname: UnmoorWorkloadBelowFloor, eval_time: 15m}
       - {alertname: UnmoorWebhookHoldsDrain, eval_time: 10m}
       - alertname: UnmoorWebhookHoldsDrain
-        eval_time: 16m
+        eval_time: 11m
         exp_alerts:
           - exp_labels: {severity: warning, job: unmoor, node_name: n1}
             exp_annotations:
-              summary: The eviction webhook has held the drain of node n1 for over 15 minutes.
+              summary: The drain of node n1 has made no progress for ten minutes.
               runbook: docs/operate/monitoring.md#unmoorwebhookholdsdrain
   - interval: 1m
     input_series:

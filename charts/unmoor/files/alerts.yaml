@@ -56,11 +56,12 @@ groups:
           summary: unmoor has no real spot prices, so it moves no pod of NodePool {{ $labels.provisioner }} to spot.
           runbook: docs/operate/monitoring.md#unmoorspotpricesestimated
       - alert: UnmoorDrainStalled
+        # A command counts as stalled only after ten minutes without progress.
         expr: >-
           max by (cluster, job, namespace, blocker) (
             unmoor_deprovisioning_stalled_commands{job="unmoor"} and on (cluster, job, instance) unmoor_leader == 1
           ) > 0
-        for: 15m
+        for: 1m
         labels:
           severity: warning
         annotations:
@@ -286,9 +287,28 @@ groups:
         expr: >-
           max by (cluster, job, namespace, node_name) (
             unmoor_webhook_held_seconds{job="unmoor"} and on (cluster, job, instance) unmoor_leader == 1
-          ) > 900
+          ) > 600
         labels:
           severity: warning
         annotations:
-          summary: The eviction webhook has held the drain of node {{ $labels.node_name }} for over 15 minutes.
+          summary: The drain of node {{ $labels.node_name }} has made no progress for ten minutes.
           runbook: docs/operate/monitoring.md#unmoorwebhookholdsdrain
+      - alert: UnmoorPatienceEnding
+        # The gauge leaves only two minutes under a cordon, so the alert does not wait.
+        expr: >-
+          max by (cluster, job, namespace, node_name) (
+            unmoor_webhook_patience_ending{job="unmoor"} and on (cluster, job, instance) unmoor_leader == 1
+          ) > 0
+        labels:
+          severity: warning
+        annotations:
+          summary: The drain of node {{ $labels.node_name }} may soon take a workload below its floor.
+          runbook: docs/operate/monitoring.md#unmoorpatienceending
+      - alert: UnmoorWorkloadBelowFloor
+        expr: >-
+          sum by (cluster, job, namespace) (increase(unmoor_evictions_below_floor_total{job="unmoor"}[10m])) > 0
+        labels:
+          severity: warning
+        annotations:
+          summary: A drain has taken a workload below its floor.
+          runbook: docs/operate/monitoring.md#unmoorworkloadbelowfloor

@@ -46,7 +46,7 @@ async def test_status_lists_only_the_drains_that_are_still_held(cluster):
     await add_lease(cluster, names.WEBHOOK_REACHABLE)
     await add_held_node(cluster, "held", held_s=60)
     await add_held_node(cluster, "emptied", held_s=60, has_pod=False)
-    await add_held_node(cluster, "given-way", held_s=700)
+    await add_held_node(cluster, "given-up", held_s=100)
 
     report = json.loads((await cluster.run("status", "-o", "json")).stdout)
     text = " ".join((await cluster.run("status")).stdout.split())
@@ -57,9 +57,9 @@ async def test_status_lists_only_the_drains_that_are_still_held(cluster):
         "cordon",
         ["default/web-held"],
     )
-    assert report["answer"] == "The eviction webhook holds the drain of node held."
+    assert report["answer"].startswith("The eviction webhook holds the drain of node held: pod")
     assert (report["problems"], report["controller"]["state"]) == ([], "webhook-only")
-    assert f"kubectl annotate --overwrite node held {names.WEBHOOK}=false" in text
+    assert "pod default/web-held may go at the client's next attempt" in text
 
 
 async def test_status_leads_with_a_failing_self_check(cluster):

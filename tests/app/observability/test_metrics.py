@@ -380,10 +380,10 @@ async def test_scrape_is_rendered_off_event_loop(metrics: Metrics) -> None:
 
 
 async def test_a_held_drain_and_a_failing_self_check_are_exported(metrics: Metrics) -> None:
-    since = {names.HELD_SINCE: "2025-12-31T23:58:00Z"}
+    since = {names.HELD_SINCE: "2025-12-31T23:59:00Z"}
     identity = OperatorIdentity(cluster="shop", has_webhook=True)
     metrics.is_webhook_unreachable = lambda: True
-    for is_cordoned, expected in ((True, 120), (False, None)):
+    for is_cordoned, expected in ((True, 60), (False, None)):
         held = builders.node("a", annotations=since, is_cordoned=is_cordoned)
         metrics.view = builders.make_view(held, builders.pod(on="a"), identity=identity)
 

@@ -262,7 +262,11 @@ def test_the_wait_is_reported_and_times_out_with_a_warning():
     assert history == [
         ([], {("AwaitingReadyReplica", False)}, ["last_replica_waits_total"]),
         ([], {("AwaitingReadyReplica", False)}, []),
-        (["web-2"], {("ReadyReplicaTimeout", True)}, ["last_replica_timeouts_total"]),
+        (
+            ["web-2"],
+            {("ReadyReplicaTimeout", True)},
+            ["last_replica_timeouts_total", "evictions_below_floor_total"],
+        ),
         ([], set(), []),
     ]
 

@@ -145,6 +145,13 @@ class WebhookState(StrEnum):
     UNREACHABLE = "unreachable"
 
 
+class HeldDrainCause(ReportStruct):
+    """Why one workload holds a drain."""
+
+    cause: str
+    remedy: str
+
+
 class HeldDrainStatus(ReportStruct, kw_only=True):
     """A drain that the webhook holds. It gives way by ``until``, and ``pods`` are still there."""
 
@@ -155,6 +162,7 @@ class HeldDrainStatus(ReportStruct, kw_only=True):
     until: datetime | None
     pods: tuple[str, ...]
     remedy: str
+    causes: tuple[HeldDrainCause, ...]
 
 
 class WebhookStatus(ReportStruct):

@@ -12,6 +12,7 @@ from msgspec.structs import replace
 from unmoor.analysis.released_pods import describe_abandonment, describe_remedy
 from unmoor.analysis.status.schema import (
     ControllerState,
+    HeldDrainCause,
     HeldDrainStatus,
     ProblemKind,
     SetupProblem,
@@ -25,8 +26,8 @@ from unmoor.model.installation import Installation, Leader
 from unmoor.model.kinds import PODS, VALIDATING_WEBHOOKS, object_ref
 from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
-from unmoor.policy.drain.drainers import describe_opt_out, is_opted_out
-from unmoor.policy.webhook.held_drains import HeldDrain, list_held
+from unmoor.policy.drain.drainers import is_opted_out
+from unmoor.policy.webhook import held_drains
 
 _UNREACHABLE = "the eviction webhook is unreachable, so the drains of others are not protected"
 _NETWORK_REMEDY = (
@@ -62,16 +63,17 @@ def check_webhook(
     found = (find_leader(setup.installation, name, moment.wall) for name in names.OWN_LEASES)
     leaders = [leader for leader in found if leader and leader.webhook]
     acting = [leader for leader in leaders if leader.name != names.OBSERVER_LEASE]
-    status, problems = _check_reachability(view, moment.wall, setup, next(iter(leaders), None))
+    status, problems = _check_reachability(view, moment, setup, next(iter(leaders), None))
     has_controller = None if setup.installation.leaders is None else bool(acting)
     problems += _check_released_pods(view, moment, has_controller=has_controller)
     if acting:
         problems += (*_check_second_leader(acting), *_check_opt_outs(view))
+        problems += _check_stuck_pods(view, moment)
     return status, problems
 
 
 def _check_reachability(
-    view: View, now: datetime, setup: Setup, leader: Leader | None
+    view: View, moment: Moment, setup: Setup, leader: Leader | None
 ) -> tuple[WebhookStatus | None, list[SetupProblem]]:
     if leader is None:
         configured = _list_configurations(view)
@@ -86,7 +88,7 @@ def _check_reachability(
     message = "reachable" if is_checked else "starting"
     if leader.name == names.OBSERVER_LEASE:
         message += ", and only observes"
-    drains = tuple(map(_describe, list_held(view, now)))
+    drains = tuple(_list_drains(view, moment))
     state = WebhookState.REACHABLE if is_checked else WebhookState.STARTING
     return WebhookStatus(state, message, drains), []
 
@@ -124,13 +126,28 @@ def _check_opt_outs(view: View) -> Iterator[SetupProblem]:
         yield SetupProblem("opt-out", cause, remedy, objects=tuple(f"node/{n}" for n in nodes))
 
 
+def _check_stuck_pods(view: View, moment: Moment) -> Iterator[SetupProblem]:
+    for pod in sorted(held_drains.list_stuck_pods(view, moment), key=lambda pod: pod.key):
+        cause = (
+            f"the drain of node {pod.node_name} waits for pod {'/'.join(pod.key)}, which is stuck "
+            "terminating"
+        )
+        remedy = "check the node's kubelet and container runtime"
+        if finalizers := pod.metadata.finalizers:
+            cause += f" because of its finalizers ({format_names(finalizers)})"
+            remedy = "check that their controllers are running, or remove the finalizers"
+        objects = (f"node/{pod.node_name}", str(object_ref(pod)))
+        yield SetupProblem(ProblemKind.TERMINATION, cause, remedy, summary=cause, objects=objects)
+
+
 def describe_activity(status: WebhookStatus | None) -> str:
     """Return the sentence on the webhook for the headline of ``unmoor status``."""
     if status is None:
         return "The eviction webhook has stopped, so the drains of others are not protected."
     if nodes := [drain.node for drain in status.drains]:
         drains = "drains of nodes" if nodes[1:] else "drain of node"
-        return f"The eviction webhook holds the {drains} {format_names(nodes)}."
+        cause = f"{f'. On {nodes[0]},' if nodes[1:] else ':'} {status.drains[0].causes[0].cause}"
+        return f"The eviction webhook holds the {drains} {format_names(nodes)}{cause.rstrip('.')}."
     return f"The eviction webhook is {status.message}. It holds no drain."
 
 
@@ -149,15 +166,19 @@ def _list_configurations(view: View) -> list[str]:
     ]
 
 
-def _describe(drain: HeldDrain) -> HeldDrainStatus:
-    node = drain.node.name
-    return HeldDrainStatus(
-        node=node,
-        drainer=drain.drainer.name.lower(),
-        message=f"node {node} is being drained {drain.drainer.value}",
-        since=drain.since,
-        until=drain.until,
-        pods=tuple(sorted("/".join(pod.key) for pod in drain.pods)),
-        remedy="wait, since the pods' EvictionHeld events say why, or "
-        + describe_opt_out(drain.node),
-    )
+def _list_drains(view: View, moment: Moment) -> Iterator[HeldDrainStatus]:
+    """The table must decide as it does in the process that serves the webhook."""
+    view = view.freeze()
+    view.identity = replace(view.identity, has_webhook=True)
+    for drain in sorted(held_drains.list_held(view, moment), key=lambda d: (d.since, d.node.name)):
+        messages = held_drains.explain(view, drain, moment)
+        yield HeldDrainStatus(
+            node=drain.node.name,
+            drainer=drain.drainer.name.lower(),
+            message=f"node {drain.node.name} is being drained {drain.drainer.value}",
+            since=drain.since,
+            until=drain.until,
+            pods=tuple("/".join(pod.key) for pod in drain.pods),
+            remedy=messages[0].remedy,
+            causes=tuple(HeldDrainCause(message.cause, message.remedy) for message in messages),
+        )

@@ -214,7 +214,8 @@ KARPENTER_METRICS = (
 
 UNMOOR_METRICS = (
     _gauge("webhook_unreachable", "1 while the leader's self-check of the eviction webhook fails."),
-    _gauge("webhook_held_seconds", "How long the webhook has held a node's drain.", "node_name"),
+    _gauge("webhook_held_seconds", "How long a node's drain has made no progress.", "node_name"),
+    _gauge("webhook_patience_ending", "1 from shortly before a patience ends.", "node_name"),
     _gauge("leader", "1 on the replica that leads, and 0 on a standby."),
     _counter(
         "interruption_unmatched_messages",
@@ -377,6 +378,7 @@ UNMOOR_METRICS = (
         "last_replica_timeouts_total",
         "Waits for another ready replica that timed out, so that the pod was evicted.",
     ),
+    _counter("evictions_below_floor_total", "Evictions that took a workload below its floor."),
     _counter("shutdown_pods_deleted_total", "Pods deleted after a node shutdown terminated them."),
     _pool_counter("nodepool_spend_usd_total", "What the pool's priced nodes have cost."),
     _pool_counter("nodepool_node_hours_total", "Hours of the pool's nodes."),

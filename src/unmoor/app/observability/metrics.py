@@ -173,10 +173,17 @@ class Metrics:
         if not view.identity.has_webhook:
             return
         self._families["webhook_held_seconds"].drop({})
+        self._families["webhook_patience_ending"].drop({})
         now = self._clock.now()
-        for drain in held_drains.list_held(view, now.wall):
-            labels = {"node_name": drain.node.name}
-            self.observe("webhook_held_seconds", labels, now.since_s(drain.since))
+        idle = [
+            (p.node_name, now.since_s(p.stops_by)) for p in held_drains.list_stuck_pods(view, now)
+        ]
+        for drain in held_drains.list_held(view, now):
+            idle.append((drain.node.name, held_drains.get_idle_s(view, drain, now)))
+            if held_drains.is_patience_ending(view, drain, now):
+                self.observe("webhook_patience_ending", {"node_name": drain.node.name})
+        for node_name, idle_s in sorted(idle):  # The longest time of each node is set last.
+            self.observe("webhook_held_seconds", {"node_name": node_name}, idle_s)
 
     def render(self) -> bytes:
         """Render all metrics in the text format; safe to call from another thread."""

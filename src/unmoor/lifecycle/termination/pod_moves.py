@@ -86,7 +86,7 @@ def move_pods(
         memory = replace(memory, waits=ctx.drain.waits)
         patch = stored_waits.store(ctx.drain.node, memory.waits)
         step = join(step, Step(effects=(patch,) if patch else ()))
-    return join(step, _count_waits(moves, memory))
+    return join(step, _count_waits(ctx, moves, memory))
 
 
 def _decide(ctx: MoveContext, pod: Pod) -> PodMove:
@@ -123,14 +123,17 @@ def _release(
     return Step(effects=(surge_patches.release(ctx.view, pod, deployment, method, ctx.moment),))
 
 
-def _count_waits(moves: Mapping[str, PodMove], memory: Memory) -> Step[Memory]:
+def _count_waits(ctx: MoveContext, moves: Mapping[str, PodMove], memory: Memory) -> Step[Memory]:
     """Count each wait once. ``moves`` is by pod UID."""
     reported = set(memory.reported_waits)
     metrics = []
     for uid, move in moves.items():
-        if move.reason in _METRICS and (uid, move.reason) not in reported:
+        samples = [_METRICS[move.reason]] if move.reason in _METRICS else []
+        if move.is_below_floor and not ctx.drain.is_external:  # The webhook counts its answers.
+            samples.append(MetricSample("evictions_below_floor_total"))
+        if samples and move.reason and (uid, move.reason) not in reported:
             reported.add((uid, move.reason))
-            metrics.append(_METRICS[move.reason])
+            metrics += samples
     memory = replace(memory, reported_waits=frozenset(reported))
     return Step(memory=memory, metrics=tuple(metrics))
 

@@ -19,7 +19,9 @@ def count(result: str) -> MetricSample:
 
 
 def report(pod: Pod, answer: Answer) -> Step[None]:
-    metrics = (count(answer.result),)
+    metrics: tuple[MetricSample, ...] = (count(answer.result),)
+    if answer.result is Result.GAVE_WAY:
+        metrics += (MetricSample("evictions_below_floor_total"),)
     if answer.result is Result.ADMITTED:
         return Step(metrics=metrics)
     is_held = answer.result is Result.HELD

@@ -14,7 +14,14 @@ from unmoor.model.state.snapshot import View
 from unmoor.policy.drain import drainers, reclaim, voluntary_drain
 from unmoor.policy.drain.drain import describe_pdb_block, get_pdbs, is_blocked_by_pdbs
 from unmoor.policy.drain.waits import Waits
-from unmoor.policy.pod_moves import client_waits, decision, load_balancers, surge, surge_failure
+from unmoor.policy.pod_moves import (
+    client_waits,
+    decision,
+    floor_waits,
+    load_balancers,
+    surge,
+    surge_failure,
+)
 from unmoor.policy.pod_moves.types import MoveAction, MoveContext, PodMove
 from unmoor.policy.verdict import Reason
 from unmoor.policy.webhook import external_drain
@@ -127,14 +134,15 @@ def describe_remedy(ctx: MoveContext, pod: Pod, move: PodMove) -> str:
     view, drain = ctx.view, ctx.drain
     if move.reason is Reason.PDB_BLOCKED:
         return move.remedy
-    remedy = move.remedy or "keep retrying"
+    is_failing = floor_waits.describe_problem(ctx, pod)
+    remedy = move.remedy or ("fix that cause and keep retrying" if is_failing else "keep retrying")
     if move.reason is Reason.SURGE_FAILED or (move.note and pod.is_released):
         remedy = surge_failure.describe_remedy(view, pod)
     elif not move.remedy and drain.left_s is not None:
         reserved_s = min(pod.grace_s, drain.max_grace_s) + reclaim.MARGIN_S
         end = add_seconds(ctx.moment.wall, drain.left_s - reserved_s)
         remedy += f", until {rfc3339(end)} at most"
-    if move.reason in decision.REPLICA_REASONS and is_blocked_by_pdbs(pod, get_pdbs(view, pod)):
+    if is_blocked_by_pdbs(pod, get_pdbs(view, pod)):
         return remedy
     return f"{remedy}, or {drainers.describe_opt_out(drain.node)}"
 

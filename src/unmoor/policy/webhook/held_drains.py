@@ -1,38 +1,140 @@
-"""Lists the drains that the webhook holds, for ``status`` and for the alert on long waits."""
+"""Lists the drains that the webhook holds, with their causes, for ``status`` and the alerts."""
 
 from collections.abc import Iterator
 from datetime import datetime
+from math import inf
 from typing import NamedTuple
 
 from unmoor.model.core.node import Node
 from unmoor.model.core.pod import Pod
+from unmoor.model.message import Message
+from unmoor.model.moment import MINUTE, Moment
 from unmoor.model.state.snapshot import View
 from unmoor.policy.drain import drainers, waits
+from unmoor.policy.drain.drain import explain_pdb_block, get_pdbs, is_blocked_by_pdbs
 from unmoor.policy.drain.drainers import Drainer
+from unmoor.policy.pod_moves import decision, floor_waits, move_clock, patience
+from unmoor.policy.pod_moves.floor import get_workload_floor
+from unmoor.policy.pod_moves.types import MoveAction, MoveContext
+from unmoor.policy.verdict import Reason
+from unmoor.policy.webhook import answer, external_drain
+
+MAX_SILENCE_S = external_drain.GIVE_UP_S + 2 * waits.RESOLUTION_S
+"""A client whose last stored request is this old has given up, even if that record lags."""
+MIN_WARNING_S = 2 * MINUTE
+"""The alert precedes the end of a patience by a tenth of its length, and at least by this much."""
 
 
 class HeldDrain(NamedTuple):
-    """A node whose client waits, its hard end if it has one, and the pods that are still on it."""
+    """A node whose client waits, its hard end if it has one, and the pods that are still on it.
+
+    The ``held`` pods are those whose workloads the client is waiting for.
+    """
 
     node: Node
     drainer: Drainer
     since: datetime
     until: datetime | None
     pods: tuple[Pod, ...]
+    held: tuple[Pod, ...]
 
 
-def list_held(view: View, now: datetime) -> Iterator[HeldDrain]:
+def list_held(view: View, moment: Moment) -> Iterator[HeldDrain]:
     """A node keeps its waits after a drain has emptied it, until it is uncordoned."""
     for node in view.present_nodes():
-        held = [w for w in waits.read_clients(node).values() if w.is_held and w.is_active(now)]
-        if not held or (drainer := drainers.find_drainer(view, node)) is None:
+        active = {
+            cause: wait
+            for cause, wait in waits.read_clients(node).items()
+            if wait.is_held and moment.is_recent(wait.asked_at, MAX_SILENCE_S)
+        }
+        if not active or (drainer := drainers.find_drainer(view, node)) is None:
             continue
-        since = min(wait.since for wait in held)
+        since = min(wait.since for wait in active.values())
         until = drainers.get_limits(view, node, since).hard_end
         pods = tuple(
             pod
-            for pod in view.pods_on(node.name)
+            for pod in sorted(view.pods_on(node.name), key=lambda pod: pod.key)
             if not (pod.is_terminal or pod.is_deleting or pod.is_daemon_or_static)
         )
-        if pods and (until is None or now < until):
-            yield HeldDrain(node, drainer, since, until, pods)
+        held = tuple(p for p in pods if waits.ANY in active or _get_wait_key(view, p) in active)
+        if held and (until is None or moment.wall < until):
+            yield HeldDrain(node, drainer, since, until, pods, held)
+
+
+def _get_wait_key(view: View, pod: Pod) -> str:
+    floor = get_workload_floor(view, pod)
+    return str(floor.workload) if floor else ""
+
+
+def get_idle_s(view: View, drain: HeldDrain, moment: Moment) -> float:
+    """Return the longest time for which a held workload has made no progress.
+
+    A PDB's refusal restarts the patience, but is no progress.
+    """
+    stored = waits.read_clients(drain.node)
+
+    def get_progress_time(pod: Pod) -> datetime:
+        wait = stored.get(_get_wait_key(view, pod))
+        since = wait.since if wait else drain.since
+        return max(since, move_clock.get_progress_time(view, pod, moment))
+
+    return moment.since_s(min(map(get_progress_time, drain.held)))
+
+
+def is_patience_ending(view: View, drain: HeldDrain, moment: Moment) -> bool:
+    """Return whether the patience of a held pod ends soon if nothing changes, or has ended."""
+    ctx = external_drain.build_context(view, drain.node, moment)
+    for pod in _pick_one_per_workload(view, drain):
+        length_s = patience.get_length_s(ctx, pod)
+        if length_s == inf or _is_blocked_by_pdbs(view, pod):
+            continue
+        warning_s = max(MIN_WARNING_S, length_s / 10)
+        later = Moment(moment.plus(warning_s), moment.after(warning_s))
+        if patience.has_ended(MoveContext(view, ctx.drain, later), pod):
+            return True
+    return False
+
+
+def explain(view: View, drain: HeldDrain, moment: Moment) -> list[Message]:
+    """Say why each workload holds the drain. Those that need a user come first."""
+    ctx = external_drain.build_context(view, drain.node, moment)
+    found = (_explain_pod(ctx, pod) for pod in _pick_one_per_workload(view, drain))
+    return [message for _, message in sorted(found, key=lambda pair: not pair[0])]
+
+
+def _pick_one_per_workload(view: View, drain: HeldDrain) -> list[Pod]:
+    """The other pods of a workload wait for the one that is surging."""
+    picked: dict[str, Pod] = {}
+    for pod in sorted(drain.held, key=lambda pod: (not pod.is_released, not pod.is_ready)):
+        picked.setdefault(_get_wait_key(view, pod), pod)
+    return [*picked.values()]
+
+
+def _explain_pod(ctx: MoveContext, pod: Pod) -> tuple[bool, Message]:
+    """Return whether the pod's wait needs a user, and its cause and remedy."""
+    view, move = ctx.view, decision.decide(ctx, pod)
+    is_allowed = move.action is MoveAction.EVICT
+    is_left_to_pdb = is_allowed or (move.reason is Reason.PDB_BLOCKED and not move.remedy)
+    if is_left_to_pdb and _is_blocked_by_pdbs(view, pod):
+        return True, explain_pdb_block(view, pod, get_pdbs(view, pod))
+    if is_allowed:
+        cause = f"pod {'/'.join(pod.key)} may go at the client's next attempt"
+        return False, Message(cause, "keep retrying")
+    is_stuck = move.action is MoveAction.KEEP or bool(floor_waits.describe_problem(ctx, pod))
+    cause = answer.describe_hold(ctx, pod, move)
+    return is_stuck, Message(cause, answer.describe_remedy(ctx, pod, move))
+
+
+def _is_blocked_by_pdbs(view: View, pod: Pod) -> bool:
+    return is_blocked_by_pdbs(pod, get_pdbs(view, pod))
+
+
+def list_stuck_pods(view: View, moment: Moment) -> Iterator[Pod]:
+    """Yield the pods that outlast their grace period on a drained node, whose client waits."""
+    for node in view.present_nodes():
+        if drainers.find_drainer(view, node) in {None, Drainer.COMMAND}:
+            continue
+        for pod in view.pods_on(node.name):
+            is_late = pod.is_deleting and moment.since_s(pod.stops_by) >= move_clock.FAILURE_GRACE_S
+            if is_late and not pod.is_daemon_or_static:
+                yield pod

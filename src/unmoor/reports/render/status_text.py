@@ -82,7 +82,7 @@ def format_status(
     drains = report.webhook.drains if report.webhook else ()
     sections = {
         PROBLEMS: [_format_item(item, limit) for item in describe_problems(report)],
-        "Held drains": [_format_item(_describe_drain(drain, now), limit) for drain in drains],
+        "Held drains": [_format_item(i, limit) for d in drains for i in _describe_drain(d, now)],
         header: [[row] for row in rows],
         "Running commands": [_format_item(item, limit) for item in commands],
         get_holds_title(report): [_format_item(i, limit) for i in holds],
@@ -183,10 +183,10 @@ def _describe_command(command: CommandStatus, now: datetime) -> Item:
     return Item(heading, command.message, remedy)
 
 
-def _describe_drain(drain: HeldDrainStatus, now: datetime) -> Item:
+def _describe_drain(drain: HeldDrainStatus, now: datetime) -> list[Item]:
     end = f", and at most {_format_span(now, drain.until)} more" if drain.until else ""
     heading = f"{drain.message}: held for {_format_span(drain.since, now)}{end}"
-    return Item(heading, f"still there: {format_names(drain.pods)}", drain.remedy)
+    return [Item(heading, found.cause, found.remedy) for found in drain.causes]
 
 
 def describe_owner(pool: PoolStatus) -> str:
