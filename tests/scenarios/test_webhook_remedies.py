@@ -33,6 +33,16 @@ async def start_on_a(cluster, replicas=1, *, has_room=True, **workload):
         cluster.add_nodes("b")
 
 
+async def start_with_lock(cluster, kind, **spec):
+    """The first pod runs on the node a, and no other becomes ready until it has stopped."""
+    cluster.add_nodes("a")
+    pod = fixtures.pod_template("web", {pod_start.LOCK: pod_start.UNREADY})
+    cluster.create(fixtures.workload(kind, "web", "default", pod, replicas=1, **spec))
+    await cluster.start("leader")
+    await cluster.settle(1)
+    cluster.add_nodes("b")
+
+
 def annotate(cluster, ref, key, value):
     cluster.server.patch(ref, {"metadata": {"annotations": {key: value}}})
 
@@ -98,8 +108,7 @@ async def test_the_opt_out_of_the_node_ends_the_drain(cluster):
 
 @with_webhook_cluster
 async def test_turning_the_surge_off_moves_the_holder_of_a_lock(cluster):
-    await start_on_a(cluster)
-    annotate(cluster, WEB, pod_start.LOCK, pod_start.UNREADY)
+    await start_with_lock(cluster, kinds.DEPLOYMENTS)
     client = cluster.drain("a")
     await cluster.run_for(300)
     assert f"deployment/web {names.SURGE}=false" in await read_remedy(cluster, "last pod")
@@ -113,8 +122,7 @@ async def test_turning_the_surge_off_moves_the_holder_of_a_lock(cluster):
 @with_webhook_cluster
 async def test_the_opt_out_of_the_workload_moves_a_leader_whose_standby_is_never_ready(cluster):
     ref = kinds.STATEFUL_SETS.ref("web", "default")
-    await start_on_a(cluster, kind=kinds.STATEFUL_SETS, spec=PARALLEL)
-    annotate(cluster, ref, pod_start.LOCK, pod_start.UNREADY)
+    await start_with_lock(cluster, kinds.STATEFUL_SETS, **PARALLEL)
     cluster.cordon("a")
     cluster.server.patch(ref, {"spec": {"replicas": 2}})
     await cluster.run_for(60)
