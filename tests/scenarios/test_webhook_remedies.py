@@ -128,7 +128,7 @@ async def test_the_opt_out_of_the_workload_moves_a_leader_whose_standby_is_never
     await cluster.run_for(60)
     client = cluster.drain("a")
     await cluster.run_for(300)
-    assert f"{names.WORKLOAD_PROTECTION}=false" in await read_remedy(cluster, "last serving")
+    assert f"{names.WORKLOAD_PROTECTION}=false" in await read_remedy(cluster, "web-1")
 
     annotate(cluster, ref, names.WORKLOAD_PROTECTION, "false")
 
@@ -164,7 +164,7 @@ async def test_alerts_precede_and_follow_an_eviction_without_room(cluster):
     await start_on_a(cluster, has_room=False)
     client = cluster.drain("a")
     await cluster.run_for(100)
-    await read_remedy(cluster, "no room")
+    await read_remedy(cluster, "is unschedulable")
     assert ENDING not in await scrape(cluster)
 
     await cluster.run_for(40)

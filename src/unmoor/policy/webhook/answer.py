@@ -123,6 +123,8 @@ def describe_hold(ctx: MoveContext, pod: Pod, move: PodMove) -> str:
         cause = f"{surge.describe_wait(pod)}, but {move.cause}"
     elif move.reason is Reason.LAST_REPLICA and load_balancers.is_local_target(view, pod):
         cause += "; that node must also be in the load balancer"
+    elif cause == surge.describe_wait(pod) and (problem := floor_waits.describe_problem(ctx, pod)):
+        cause += f", but {problem}"
     pdbs = get_pdbs(view, pod)
     if move.reason in decision.REPLICA_REASONS and is_blocked_by_pdbs(pod, pdbs):
         return join_clauses(cause, describe_pdb_block(view, pod, pdbs))
