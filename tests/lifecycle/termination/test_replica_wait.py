@@ -187,6 +187,14 @@ def test_single_replicas_bare_pods_and_unready_pods_do_not_wait():
     assert evicted(*command(), PAIR[0], pod("web-2", on="b", is_ready=False)) == ["web-2"]
 
 
+def test_an_eviction_below_the_floor_is_counted_once():
+    view = make_view(*command(), workload("web", 2), PAIR[1], drain_deadline_s=35.0)
+    first = controller.reconcile(view, "b", None, moment(1))
+    second = controller.reconcile(view, "b", first.memory, moment(2))
+    metrics = [metric.name for metric in (*first.metrics, *second.metrics)]
+    assert (evictions(first), metrics.count("evictions_below_floor_total")) == (["web-2"], 1)
+
+
 def test_exemptions():
     both = ["web-1", "web-2"]
     assert evicted(*command(), *PAIR, last_replica_wait_s=None) == both
