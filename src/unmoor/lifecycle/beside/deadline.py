@@ -59,7 +59,7 @@ def _would_go_too_early(ctx: MoveContext, pod: Pod, move: PodMove) -> bool:
     if move.action is not MoveAction.EVICT:
         return True
     floor = check_floor(ctx, pod)
-    return floor is not None and floor.may_wait
+    return floor is not None and floor.may_wait and not ctx.drain.must_stop_waiting(pod)
 
 
 def pass_on(view: View, node: Node, moment: Moment) -> Step[Memory] | None:

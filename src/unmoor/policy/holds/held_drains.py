@@ -117,7 +117,7 @@ def delays_deletion(view: View, command: Disruption, node: Node, moment: Moment)
         if availability.has_returned(pod, command):
             continue
         floor = check_floor(ctx, pod)
-        may_wait = floor is not None and floor.may_wait
+        may_wait = floor is not None and floor.may_wait and not ctx.drain.must_stop_waiting(pod)
         if not is_due and (may_wait or not (is_kept or move.action is MoveAction.EVICT)):
             return True
     # The deletion takes the node out of its load balancers, so its targets go first.

@@ -58,7 +58,7 @@ class FloorCheck(NamedTuple):
 
 def check_floor(ctx: MoveContext, pod: Pod) -> FloorCheck | None:
     """Return None if no floor applies to the pod."""
-    if not workload_health.is_serving(ctx.view, pod) or ctx.drain.must_stop_waiting(pod):
+    if not workload_health.is_serving(ctx.view, pod):
         return None
     check = compare_with_floor(ctx, pod)
     return check if check and (check.needed or check.partner) else None
