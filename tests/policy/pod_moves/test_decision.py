@@ -65,6 +65,7 @@ STATUSES = {
     "restarted": UNREADY | {"containerStatuses": [{"restartCount": 1}]},
     "crashing": UNREADY | {"containerStatuses": [CRASH]},
     "broken": ready("False", -HOUR),
+    "failed": ready("False", -300),
     "pending": unschedulable("had untolerated taint"),
     "kept-out": unschedulable("didn't match pod topology spread constraints"),
 }
@@ -72,7 +73,7 @@ STATUSES = {
 
 def replica(app, index, state, kind, spec):
     """The first replica is on the drained node, and the others on one that stays."""
-    is_old, status = state in {"ready", "broken"}, STATUSES[state]
+    is_old, status = state in {"ready", "broken", "failed"}, STATUSES[state]
     built = pod(
         f"{app}-{index}",
         on="" if status.get("phase") == "Pending" else "stays" if index else "a",
@@ -138,10 +139,11 @@ def with_deleted_host(age_s=30, **fields):
 
 
 def decide(objects, method="drift", waited_s=0, **options):
-    """``before`` is the number of pods that were ready before the drain."""
+    """``before`` is the number of pods that were ready before the drain, of age ``drain_s``."""
     own = objects[0].metadata.owner_references[0]
     moved = (MovedOwner(own.kind, "shop", "web", own.uid, options.get("before", 0)),)
-    status = {"phase": DisruptionPhase.DELETING, "phase_since": at(-HOUR), "moved": moved}
+    since = at(-options.get("drain_s", HOUR))
+    status = {"phase": DisruptionPhase.DELETING, "phase_since": since, "moved": moved}
     command = builders.disruption("now", method=method, created_at=at(-HOUR), **status)
     command = replace_fields(command, spec__revisions={"default": "1"})
     waiting = {names.WAITING_SINCE: rfc3339(at(-100 * HOUR))} if options.get("overdue") else {}
@@ -165,8 +167,7 @@ def decide(objects, method="drift", waited_s=0, **options):
     if options.get("is_candidate"):
         ctx = MoveContext(view, VoluntaryDrain(drained, method), moment())
     ask = decision.decide if ctx.drain.started else decision.decide_before_drain
-    ask(ctx, objects[0])
-    ctx = MoveContext(view, ctx.drain, moment(waited_s), ctx.timers)
+    ctx = MoveContext(view, ctx.drain, moment(waited_s))
     if options.get("evicts_sibling"):
         ctx.evicting.append(objects[1])
     move = ask(ctx, objects[0])
@@ -179,6 +180,7 @@ def case(name, expected, objects, **options):
 
 TURN, SKIPPED, FAILED = "wait max-unavailable", "evict surge-skipped", "keep surge-failed"
 LIMITED, SURGING, PDB = "keep max-unavailable", "wait surging", "wait budget"
+BELOW_FLOOR = "evict max-unavailable"
 FOUR, MOVING = "ready ready ready ready", "ready ready ready starting"
 STUCK, SINGLE = deployment("ready ready ready pending"), deployment()
 LOCKED, CRASHING = surging("starting", 50), surging("crashing", 11)
@@ -200,6 +202,8 @@ ALL_BUT_ONE = edit(
     pdb(min_available=None, max_unavailable=1, allowed=1),
     status={"desiredHealthy": 2, "currentHealthy": 3, "expectedPods": 3},
 )
+DRAINED_ELSEWHERE = with_deleted_host(is_cordoned=True)
+KEEPS_OUT = deployment("ready ready kept-out", surge="false", pod_spec=SPREAD)
 THREE = deployment("ready ready ready")
 MOUNT = {"nodeName": "a", "volumes": [{"name": "d", "persistentVolumeClaim": {"claimName": "d"}}]}
 SHARING = [
@@ -225,7 +229,9 @@ CASES = [
         [*stateful_set("ready ready new", minReadySeconds=120), ALL_BUT_ONE],
     ),
     case(
-        "last despite a PDB", "wait last-replica", [*deployment("ready starting"), pdb(allowed=1)]
+        "last despite a PDB",
+        "wait last-replica",
+        [*deployment("ready starting", surge="false"), pdb(allowed=1)],
     ),
     # A StatefulSet without a PDB.
     case("all members ready", "evict", stateful_set(FOUR)),
@@ -234,9 +240,10 @@ CASES = [
     case("another drain evicts a member", TURN, stateful_set(FOUR), in_flight="web-1"),
     case("its own eviction is retried", "evict", stateful_set(FOUR), in_flight="web-0"),
     case("two members may go", "evict", stateful_set(MOVING, updateStrategy=unavailable(2))),
-    case("one of five was broken", "evict", stateful_set(f"{FOUR} broken")),
-    case("one of five broke since", TURN, stateful_set(f"{FOUR} broken"), before=5),
-    case("one of three was broken", TURN, NO_SPARE),
+    case("one of five has been broken for an hour", BELOW_FLOOR, stateful_set(f"{FOUR} broken")),
+    case("one of five failed before the drain", TURN, stateful_set(f"{FOUR} failed"), before=4),
+    case("one of five failed since", TURN, stateful_set(f"{FOUR} failed"), before=5),
+    case("one of three was broken", TURN, NO_SPARE, drain_s=0),
     case("no majority, no candidate", LIMITED, NO_SPARE, is_candidate=True),
     case("a starting member holds no candidate", "evict", stateful_set(MOVING), is_candidate=True),
     case("a majority keeps the node", LIMITED, NO_SPARE, waited_s=601),
@@ -244,7 +251,7 @@ CASES = [
     case("a majority at maxWait", LIMITED, NO_SPARE, waited_s=601, overdue=True),
     case(
         "and at one that is set",
-        "evict max-unavailable",
+        LIMITED,
         NO_SPARE,
         waited_s=601,
         overdue=True,
@@ -262,7 +269,10 @@ CASES = [
     case("a quarter of three", "surge", THREE),
     case("three in an older adoption", "evict", THREE, pool=OLD_ADOPTION),
     case("three that decline", "evict", deployment("ready ready ready", surge="false")),
-    case("one of three starts", TURN, deployment("ready ready starting")),
+    case("one of three starts", "surge", deployment("ready ready starting")),
+    case(
+        "one of three that decline starts", TURN, deployment("ready ready starting", surge="false")
+    ),
     case(
         "a quota refuses a fourth", "undo_surge", surging("ready ready", 0, replicas=3, quota=True)
     ),
@@ -274,13 +284,20 @@ CASES = [
     case("a fourth waits for a node", SURGING, surging("ready ready pending", 4, replicas=3)),
     case(
         "a user deletes its node",
-        SKIPPED,
+        SURGING,
         surging("ready starting", 1, replicas=2),
         deleted_at=at(0),
     ),
+    case(
+        "its surge times out on a deleted node",
+        SKIPPED,
+        surging("ready starting", 21, replicas=2),
+        deleted_at=at(-HOUR),
+    ),
     case("the second of two keeps its zone", SURGING, SPREAD_PAIR),
     case("or joins the first", SURGING, SPREAD_PAIR, labels={names.ZONE: "another"}),
-    case("no node comes", "undo_surge", surging("ready ready pending", 6, replicas=3)),
+    case("no node has come yet", SURGING, surging("ready ready pending", 6, replicas=3)),
+    case("no node comes", FAILED, surging("ready ready pending", 21, replicas=3)),
     case("a fourth crashes", FAILED, surging("ready ready crashing", 11, replicas=3)),
     case("a long grace period", TURN, LONG_GRACE, period="3h"),
     case("half of the node's period", "evict", LONG_GRACE, period="2h"),
@@ -288,16 +305,20 @@ CASES = [
     case("a quarter of seven", TURN, deployment(f"ready ready ready {MOVING}")),
     case("a quarter of eight", "evict", deployment(f"{FOUR} {MOVING}")),
     case("Recreate", "evict", deployment(MOVING, strategy={"type": "Recreate"})),
-    case("minReadySeconds", TURN, deployment("ready ready new", minReadySeconds=60)),
+    case("minReadySeconds", TURN, deployment("ready ready new", surge="false", minReadySeconds=60)),
     case("one of three was broken before", "surge", deployment("ready ready broken")),
-    case("one of four was broken", "evict", deployment("ready ready ready broken")),
+    case(
+        "one of four has been broken for an hour",
+        BELOW_FLOOR,
+        deployment("ready ready ready broken"),
+    ),
     case("broken pods use maxUnavailable", TURN, deployment(f"{MOVING} ready ready broken broken")),
     case("replace keeps a majority", LIMITED, NO_SPARE, waited_s=601, method="repair"),
     case("a scale-up adds no allowance", TURN, deployment(MOVING), before=2),
     case("the new pod stays Pending", LIMITED, STUCK, before=4, waited_s=601),
     case(
         "a repair goes on",
-        "evict max-unavailable",
+        BELOW_FLOOR,
         STUCK,
         before=4,
         waited_s=601,
@@ -306,7 +327,7 @@ CASES = [
     ),
     case("this step evicts a sibling", TURN, deployment(FOUR), evicts_sibling=True),
     case(
-        "a timeout frees one batch",
+        "a timeout frees only one pod",
         TURN,
         STUCK,
         before=4,
@@ -315,27 +336,23 @@ CASES = [
         is_unhealthy=True,
         evicts_sibling=True,
     ),
-    case(
-        "its spread keeps the new pod out",
-        "evict max-unavailable",
-        deployment("ready ready kept-out", pod_spec=SPREAD),
-        before=3,
-        waited_s=301,
-    ),
+    case("its spread keeps the new pod out", LIMITED, KEEPS_OUT, before=3, waited_s=301),
+    case("until maxWait", BELOW_FLOOR, KEEPS_OUT, before=3, waited_s=301, overdue=True),
     case(
         "its spread is not the cause",
         LIMITED,
-        deployment("ready ready pending", pod_spec=SPREAD),
+        deployment("ready ready pending", surge="false", pod_spec=SPREAD),
         before=3,
         waited_s=601,
     ),
-    case("another controller drains a replica", TURN, with_deleted_host(is_cordoned=True)),
-    case("so it is no candidate", LIMITED, with_deleted_host(is_cordoned=True), is_candidate=True),
+    case("another controller drains a replica", TURN, DRAINED_ELSEWHERE, drain_s=0),
+    case("so it is no candidate", LIMITED, DRAINED_ELSEWHERE, is_candidate=True),
     case("a deleted node that is not drained", "evict", with_deleted_host()),
-    case("that drain has stalled", "evict", with_deleted_host(HOUR, is_cordoned=True)),
+    case("that drain has stalled", LIMITED, with_deleted_host(HOUR, is_cordoned=True)),
     case("opted out", "evict", with_first(STUCK, annotations=OPT_OUT)),
     case("the wait is off", "evict", STUCK, settings={"unmoor.lastReplicaWait": "off"}),
-    case("a deleted node", "evict", STUCK, deleted_at=at(0)),
+    case("a deleted node", TURN, STUCK, deleted_at=at(0)),
+    case("its move times out", BELOW_FLOOR, STUCK, deleted_at=at(0), waited_s=601),
     case("a distant deadline", TURN, STUCK, period="24h"),
     case("a near deadline", "evict", STUCK, period="1h"),
     case("a new pod crashes", "wait pods-cannot-start", deployment("ready ready crashing")),
@@ -367,19 +384,22 @@ CASES = [
     case("nor is a restart", FAILED, surging("restarted", 50) + failed()),
     case("a distant grace period", FAILED, CRASHING + failed(), period="24h"),
     case("the end of the grace period", SKIPPED, CRASHING, period="1h"),
-    case("maxWait", SKIPPED, CRASHING + failed(), overdue=True),
+    case("maxWait takes no single replica", FAILED, CRASHING + failed(), overdue=True),
     case("maxWait, a PDB", FAILED, [*CRASHING, *failed(), pdb()], overdue=True),
     case("maxWait, annotated", FAILED, ASKED + failed(), overdue=True),
     case("a grace period, annotated", SKIPPED, ASKED + failed(), overdue=True, period="24h"),
     case("best effort", SKIPPED, surging("crashing", 11, surge="best-effort")),
     case("best effort, one of two", SKIPPED, surging("ready crashing", **BEST_EFFORT)),
     case("best effort, the last of two", FAILED, surging("crashing crashing", **BEST_EFFORT)),
-    case("the last at maxWait", SKIPPED, surging("crashing crashing", **BEST_EFFORT), overdue=True),
-    case("a full quota", FAILED, REFUSED),
-    case("a full quota again", SKIPPED, REFUSED + failed()),
-    case("another workload's failure", FAILED, REFUSED + failed("api")),
-    case("consolidation", FAILED, REFUSED + failed(), method="consolidation", overdue=True),
-    case("its spread counts the old pod", SKIPPED, KEPT_OUT + failed()),
+    case("the last at maxWait", FAILED, surging("crashing crashing", **BEST_EFFORT), overdue=True),
+    case("a full quota", "undo_surge", REFUSED),
+    case("a full quota again", "undo_surge", REFUSED + failed()),
+    case(
+        "another workload's failure adds no time", FAILED, surging("starting", 21) + failed("api")
+    ),
+    case("a full quota in a consolidation", "undo_surge", REFUSED, method="consolidation"),
+    case("a full quota, annotated", FAILED, surging("", 1, quota=True, surge="true") + failed()),
+    case("its spread counts the old pod", "undo_surge", KEPT_OUT),
     case("Pending for another cause", FAILED, surging("pending", 11, pod_spec=SPREAD) + failed()),
     # The neighbours of a surge.
     case("a database alone", "evict", DATABASE),
