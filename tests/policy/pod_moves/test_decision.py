@@ -79,7 +79,7 @@ def replica(app, index, state, kind, spec):
         on="" if status.get("phase") == "Pending" else "stays" if index else "a",
         labels={"app": app, **HASH},
         owners=(builders.owner(kind, app),),
-        created_at=at(-9 * HOUR if is_old else -40),
+        created_at=at(-200 * HOUR if is_old else -40),
     )
     return edit(built, spec=spec, status=status)
 

@@ -3,6 +3,7 @@
 from tests.support import builders
 from tests.support.builders import moment, node, pdb
 from tests.support.policy.tables import (
+    FULL_QUOTA,
     ago,
     build_view,
     crashing,
@@ -10,6 +11,7 @@ from tests.support.policy.tables import (
     edit,
     named,
     pending,
+    pool,
     released,
     replica,
     row,
@@ -27,6 +29,7 @@ from unmoor.policy.pod_moves.below_floor import Obstacle
 from unmoor.policy.pod_moves.floor import describe_workload
 from unmoor.policy.pod_moves.types import MoveContext, RolloutState, Template, VoluntaryDrain
 
+MAX_WAIT = {"unmoor.maxWait": "3h"}
 DRAINERS = {
     "cordon": {"method": "eviction", "client_patience": Patience.CORDON, "may_return": True},
     "autoscaler": {"method": "eviction", "client_patience": Patience.ENDLESS},
@@ -41,7 +44,7 @@ def decide(objects, options):
     The drain ``by`` a drainer began ``age_s`` ago, when ``others`` of the workload's pods belonged
     to other nodes. By default, those are all that are not on the node now.
     """
-    view = build_view(objects, options)
+    view = build_view([pool({names.SURGE_BY_DEFAULT: "true"}), objects], {"settings": MAX_WAIT})
     pod = next(pod for pod in view.pods_on("a") if pod.name == "web-0")
     started = ago(options.get("age_s", 0))
     wait = Wait(
@@ -96,7 +99,7 @@ EVICT, SURGE, WAIT, KEEP = "evict", "surge", "wait", "keep"
 BELOW_FLOOR, WITHOUT_ROOM = "evict below the floor", "evict below the floor and restart"
 LATE = {"age_s": 25 * MINUTE}
 """The patience of a cordon has ended, and every move has timed out."""
-OVERDUE = node("a", annotations=waiting_since(100 * HOUR))
+OVERDUE = node("a", annotations=waiting_since(4 * HOUR))
 CLOSED_PDB = pdb(min_available="100%")
 PINNED = {"nodeSelector": {names.HOSTNAME: "a"}}
 HOST = node("a", labels={names.HOSTNAME: "a"})
@@ -171,6 +174,7 @@ def test_row_4_evicts_a_pinned_pod_without_waiting(objects, options, expected):
     row("the patience has not ended", WAIT, members(5, NO_ROOM), others=3, age_s=3 * MINUTE),
     row("it has restarted", KEEP, members(5, NO_ROOM), others=3, restarted_s=60, **LATE),
     row("a single replica", WITHOUT_ROOM, surging(1, SUCCESSOR_WITHOUT_ROOM), **LATE),
+    row("a full quota", WITHOUT_ROOM, surging(3, [], surge="true", refusal=FULL_QUOTA), **LATE),
     row("one of three", WITHOUT_ROOM, surging(3, SUCCESSOR_WITHOUT_ROOM), **LATE),
     row(
         "a pod of another node is not available",
@@ -222,7 +226,7 @@ UNADOPTED = {"rollout": RolloutState(is_adopted=False), **LATE}
     row("the floor is lost", Obstacle.BELOW_FLOOR, members(7, STUCK, ALSO_STUCK), **LATE),
     row(
         "only one pod in a step",
-        Obstacle.BELOW_FLOOR,
+        WAIT,
         members(7, STUCK, replica("web-1", on="a", **MEMBER)),
         evicting="web-1",
         **LATE,
