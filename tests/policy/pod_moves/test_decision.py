@@ -300,7 +300,7 @@ CASES = [
     case("no node comes", FAILED, surging("ready ready pending", 21, replicas=3)),
     case("a fourth crashes", FAILED, surging("ready ready crashing", 11, replicas=3)),
     case("a long grace period", TURN, LONG_GRACE, period="3h"),
-    case("half of the node's period", "evict", LONG_GRACE, period="2h"),
+    case("half of the node's period", BELOW_FLOOR, LONG_GRACE, period="2h"),
     case("a quarter of four", TURN, deployment(MOVING)),
     case("a quarter of seven", TURN, deployment(f"ready ready ready {MOVING}")),
     case("a quarter of eight", "evict", deployment(f"{FOUR} {MOVING}")),
@@ -354,7 +354,7 @@ CASES = [
     case("a deleted node", TURN, STUCK, deleted_at=at(0)),
     case("its move times out", BELOW_FLOOR, STUCK, deleted_at=at(0), waited_s=601),
     case("a distant deadline", TURN, STUCK, period="24h"),
-    case("a near deadline", "evict", STUCK, period="1h"),
+    case("a near deadline", BELOW_FLOOR, STUCK, period="1h"),
     case("a new pod crashes", "wait pods-cannot-start", deployment("ready ready crashing")),
     # Which single replicas surge.
     case("a single replica", "surge", SINGLE),

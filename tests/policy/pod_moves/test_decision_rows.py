@@ -215,6 +215,7 @@ def stuck(error):
     return replica("web-9", 25 * MINUTE, error=error)
 
 
+DENIED = "admission webhook denied the request"
 ON_NEW_NODE = [node("new", is_ours=False), unready("web-4", 25 * MINUTE, on="new", **MEMBER)]
 UNADOPTED = {"rollout": RolloutState(is_adopted=False), **LATE}
 
@@ -257,9 +258,11 @@ UNADOPTED = {"rollout": RolloutState(is_adopted=False), **LATE}
     row(
         "its owner cannot create a pod",
         Obstacle.CANNOT_START,
-        surging(3, [], refusal="admission webhook denied the request"),
+        replicas(3),
+        deployment(4, refusal=DENIED),
         **LATE,
     ),
+    row("nor one for a surge", KEEP, surging(3, [], refusal=DENIED), **LATE),
     row(
         "the canary has not passed",
         Obstacle.CANARY,
