@@ -25,7 +25,6 @@ from unmoor.model.karpenter.api import KarpenterApi
 from unmoor.model.kinds import Resource
 from unmoor.model.state.observations import Observation, QueryKind
 from unmoor.model.state.snapshot import OperatorIdentity
-from unmoor.policy.drain import drainers
 from unmoor.policy.modes import karpenter_lease
 from unmoor.policy.workloads import pod_groups
 from unmoor.runtime import owner_counts
@@ -114,7 +113,7 @@ WEBHOOK_MODE_KINDS: tuple[Resource[Any], ...] = (
     kinds.EVENTS,
 )
 """The kinds that webhook mode watches. NodeClaims are optional there, and the only events are
-Karpenter's spot warnings.
+the warnings about nodes, which include Karpenter's interruption notices.
 """
 
 
@@ -330,7 +329,8 @@ class Operator:
                 fields=f"metadata.name={self.options.settings_name}",
             ),
             # Nodes have no namespace, so their events are in the default one.
-            "Event": Query(namespace="default", fields=f"reason={drainers.WARNING_EVENT}"),
+            # A field selector cannot list several reasons.
+            "Event": Query(namespace="default", fields="involvedObject.kind=Node,type=Warning"),
             "Lease": Query(fields=f"metadata.name={karpenter_lease.LEASE_NAME}")
             if self.options.is_beside
             else Query(namespace=names.NODE_LEASES),

@@ -60,7 +60,7 @@ class Node(Object):
     @property
     def is_cordoned_or_tainted(self) -> bool:
         """Whether it is cordoned, or Karpenter or cluster-autoscaler has tainted it for a drain."""
-        keys = (names.KARPENTER_DISRUPTED, names.TO_BE_DELETED)
+        keys = (names.KARPENTER_DISRUPTED, names.KARPENTER_REBOOTING, names.TO_BE_DELETED)
         return self.is_cordoned or any(map(self.has_taint, keys))
 
     @property

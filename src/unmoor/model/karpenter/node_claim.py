@@ -16,7 +16,7 @@ from unmoor.model.core.meta import Condition, Object, Struct, find_condition
 from unmoor.model.core.taint import Taint
 from unmoor.model.karpenter.api import KarpenterApi, Origin, PoolTerms
 from unmoor.model.karpenter.kubelet import KubeletConfiguration
-from unmoor.model.moment import Moment
+from unmoor.model.moment import Moment, add_seconds
 from unmoor.model.requirement import NodeSelectorRequirement
 
 CLAIM_LAUNCHED = "Launched"
@@ -133,6 +133,15 @@ class NodeClaim(Object):
         """Return when the condition of this type became True, or None if it is not True."""
         condition = self.condition(kind)
         return condition.last_transition_time if condition and condition.is_true else None
+
+    @property
+    def reboot_deadline(self) -> datetime | None:
+        """When Karpenter stops draining and reboots the node, if that drain has a limit."""
+        text = self.metadata.annotations.get(names.KARPENTER_REBOOT_GRACE_PERIOD, "")
+        since, period_s = self.since("Rebooting"), parse_seconds(text)
+        if since is None or period_s is None or period_s < 0:
+            return None
+        return add_seconds(since, period_s)
 
     def is_rebooting(self, moment: Moment) -> bool:
         """Return whether Karpenter is draining or rebooting the node, to repair it in place."""

@@ -20,6 +20,8 @@ ULTRASERVER_DELETION_LEAD_S = 70 * MINUTE
 """EC2 terminates instances 30 minutes before the end of their block, and UltraServers 60 minutes
 before it. Karpenter begins ten minutes earlier.
 """
+NOTICE_S = 10 * MINUTE
+"""The time from Karpenter's deletion of a block's NodeClaims to the end of their instances."""
 ULTRASERVER_PREFIXES = ("p6e-", "trn2u.")
 
 

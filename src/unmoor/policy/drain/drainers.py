@@ -6,9 +6,10 @@ The first row that matches decides. ``pod_moves.patience`` says what the two val
 |---|---|---|
 | none, or the node is unreachable, or it has ``unmoor.dev/webhook: "false"`` | The webhook admits everything. | |
 | a command of unmoor | as for the other signs | as for a cordon |
+| Karpenter's drain at the end of a capacity reservation or block | the end of the notice | endless |
 | a spot warning, or Karpenter or EKS draining a spot node without a known reason | the end of the notice | endless |
 | a mark of aws-node-termination-handler, or its own request | the end of the notice | endless |
-| Karpenter's taint | ``terminationGracePeriod`` | ``unmoor.maxWait`` |
+| one of Karpenter's taints | ``terminationGracePeriod``, the reboot's grace period, or the end of a capacity block | ``unmoor.maxWait`` |
 | cluster-autoscaler's taint | none | endless |
 | any other cordon | none | ``unmoor.webhookCordonWait`` |
 
@@ -31,13 +32,15 @@ from unmoor.model.moment import add_seconds
 from unmoor.model.state.observations import QueryKind
 from unmoor.model.state.snapshot import View
 from unmoor.policy import pods
-from unmoor.policy.drain import forced_drain, reclaim, voluntary_drain, waits
+from unmoor.policy.drain import capacity_blocks, forced_drain, reclaim, voluntary_drain, waits
 from unmoor.policy.modes.modes import get_mode
 
 SPOT_NOTICE_S = 120.0
 SHORT_SPOT_NOTICE_S = 30.0
-WARNING_EVENT = "SpotInterrupted"
+_SPOT_EVENT = "SpotInterrupted"
 """If Karpenter is draining a node already, this event is its only sign of a spot warning."""
+_RESERVATION_EVENT = "CapacityReservationInstanceInterrupted"
+"""The owner of an interruptible reservation takes it back, with the notice of a spot instance."""
 _HANDLER = "aws-node-termination-handler"
 """The handler gives up after two minutes for any kind of event, and the instance then ends."""
 _EKS_USER = "eks:node-manager"
@@ -51,11 +54,15 @@ class Drainer(Enum):
     """The rows of the table. Each value continues the words "the node is drained"."""
 
     COMMAND = "by a command of unmoor"
+    RESERVATION = "before its capacity reservation ends"
     SPOT = "as a spot node that may have been warned"
     HANDLER = f"by {_HANDLER}"
     KARPENTER = "by Karpenter"
     AUTOSCALER = "by cluster-autoscaler"
     CORDON = "after a cordon"
+
+
+_WITH_NOTICE = frozenset({Drainer.RESERVATION, Drainer.SPOT, Drainer.HANDLER})
 
 
 class Patience(Enum):
@@ -76,6 +83,11 @@ class Limits(NamedTuple):
     max_grace_s: float = inf
 
 
+class _Notice(NamedTuple):
+    end: datetime
+    length_s: float
+
+
 @memoize(key=by_identity)
 def find_drainer(view: View, node: Node) -> Drainer | None:
     """Return the row of the table that matches the node, or None for the first."""
@@ -83,13 +95,15 @@ def find_drainer(view: View, node: Node) -> Drainer | None:
         return None
     if _is_drained_by_command(view, node):
         return Drainer.COMMAND
-    is_karpenter = node.has_taint(names.KARPENTER_DISRUPTED)
-    may_be_warned = is_karpenter and _is_spot(node) and not _is_voluntary(view, node)
+    if _find_reservation_notice(view, node):
+        return Drainer.RESERVATION
+    is_removed = node.has_taint(names.KARPENTER_DISRUPTED)
+    may_be_warned = is_removed and _is_spot(node) and not _is_voluntary(view, node)
     if may_be_warned or _has_spot_warning(view, node):
         return Drainer.SPOT
     if _has_handler_mark(node):
         return Drainer.HANDLER
-    if is_karpenter:
+    if is_removed or node.has_taint(names.KARPENTER_REBOOTING):
         return Drainer.KARPENTER
     return Drainer.AUTOSCALER if _has_autoscaler_taint(node) else Drainer.CORDON
 
@@ -97,7 +111,7 @@ def find_drainer(view: View, node: Node) -> Drainer | None:
 def find_drainer_for_user(view: View, node: Node, username: str) -> Drainer | None:
     """The termination handler and EKS only cordon a node, so they are known by their user names."""
     drainer = find_drainer(view, node)
-    if drainer not in {None, Drainer.SPOT} and _HANDLER in username:
+    if drainer not in {None, *_WITH_NOTICE} and _HANDLER in username:
         return Drainer.HANDLER
     is_eks = drainer is Drainer.CORDON and username == _EKS_USER
     return Drainer.SPOT if is_eks and _is_spot(node) else drainer
@@ -126,7 +140,7 @@ def is_held_briefly(view: View, node: Node, pod: Pod) -> bool:
     """Return whether the pod is evicted so soon that other drains must not rely on it."""
     if not is_guarded(view, node):
         return False
-    has_notice = find_drainer(view, node) in {Drainer.SPOT, Drainer.HANDLER}
+    has_notice = find_drainer(view, node) in _WITH_NOTICE
     return (has_notice and not _is_only_cordoned(view, node)) or is_left_by_command(view, node, pod)
 
 
@@ -141,11 +155,14 @@ def _is_only_cordoned(view: View, node: Node) -> bool:
 def get_limits(view: View, node: Node, since: datetime, username: str = "") -> Limits:
     """Return the limits of this user's drain, which began at ``since``."""
     drainer = find_drainer_for_user(view, node, username)
-    termination = _get_termination_time(view, node)
-    if drainer in {Drainer.SPOT, Drainer.HANDLER} or _has_spot_warning(view, node):
-        end = min(filter(None, (_get_reclaim_time(view, node, since), termination)))
-        return Limits(Patience.ENDLESS, end, _get_notice_s(node) * forced_drain.MAX_GRACE_SHARE)
-    if drainer is Drainer.KARPENTER:
+    termination = _get_karpenter_deadline(view, node)
+    notice = _find_reservation_notice(view, node)
+    if notice is None and (drainer in _WITH_NOTICE or _has_spot_warning(view, node)):
+        notice = _Notice(_get_reclaim_time(view, node, since), _get_notice_s(node))
+    if notice:
+        end = min(notice.end, termination or notice.end)
+        return Limits(Patience.ENDLESS, end, notice.length_s * forced_drain.MAX_GRACE_SHARE)
+    if drainer is Drainer.KARPENTER or node.has_taint(names.KARPENTER_REBOOTING):
         return Limits(Patience.MAX_WAIT, termination)
     return Limits(Patience.ENDLESS if drainer is Drainer.AUTOSCALER else Patience.CORDON)
 
@@ -207,13 +224,29 @@ def _has_spot_warning(view: View, node: Node) -> bool:
     condition = find_condition(node.status.conditions, _WARNING_CONDITION)
     if (condition and condition.is_true) or any(map(node.has_taint, _WARNING_TAINTS)):
         return True
-    return node.uid in _get_warning_times(view) or reclaim.get_reclaim_time(view, node) is not None
+    has_event = node.uid in _get_warning_times(view, _SPOT_EVENT)
+    return has_event or reclaim.get_reclaim_time(view, node) is not None
+
+
+def _find_reservation_notice(view: View, node: Node) -> _Notice | None:
+    if warned_at := _get_warning_times(view, _RESERVATION_EVENT).get(node.uid):
+        return _Notice(add_seconds(warned_at, SPOT_NOTICE_S), SPOT_NOTICE_S)
+    claim = view.node_claim_for_node(node)
+    if claim is None or (deleted_at := claim.metadata.deletion_timestamp) is None:
+        return None
+    if block := capacity_blocks.find_block(view, claim.metadata.labels):
+        start = block.deleted_at if deleted_at >= block.deleted_at else None
+    else:
+        # Webhook mode reads no node classes, so a deletion without a known reason may be the end.
+        is_in_block = node.metadata.labels.get(names.RESERVATION_TYPE) == names.CAPACITY_BLOCK
+        start = deleted_at if is_in_block and not _is_voluntary(view, node) else None
+    return start and _Notice(add_seconds(start, capacity_blocks.NOTICE_S), capacity_blocks.NOTICE_S)
 
 
 @memoize(kinds.EVENTS)
-def _get_warning_times(view: View) -> dict[str, datetime]:
-    """Return when each object first got Karpenter's event, by UID."""
-    events = (event for event in view.all(kinds.EVENTS).values() if event.reason == WARNING_EVENT)
+def _get_warning_times(view: View, reason: str) -> dict[str, datetime]:
+    """Return when each object first got an event with this reason, by UID."""
+    events = (event for event in view.all(kinds.EVENTS).values() if event.reason == reason)
     times = [(e.first_timestamp or e.created_at, e.involved_object.uid) for e in events]
     return {uid: time for time, uid in sorted(times, reverse=True) if uid}
 
@@ -232,13 +265,26 @@ def _get_reclaim_time(view: View, node: Node, since: datetime) -> datetime:
         return recorded
     removed = (node, *view.node_claims_by_provider_id(node.provider_id))
     signs = (since, *filter(None, (obj.metadata.deletion_timestamp for obj in removed)))
-    warned_at = _get_warning_times(view).get(node.uid) or min(signs)
+    warned_at = _get_warning_times(view, _SPOT_EVENT).get(node.uid) or min(signs)
     return add_seconds(warned_at, _get_notice_s(node))
 
 
 def _get_notice_s(node: Node) -> float:
     is_short = node.provider_id.startswith(_SHORT_NOTICE_PROVIDERS)
     return SHORT_SPOT_NOTICE_S if is_short else SPOT_NOTICE_S
+
+
+def _get_karpenter_deadline(view: View, node: Node) -> datetime | None:
+    """Return when a drain by Karpenter ends, whether or not its pods have left."""
+    if (claim := view.node_claim_for_node(node)) is None:
+        return None
+    block = capacity_blocks.find_block(view, claim.metadata.labels)
+    ends = (
+        _get_termination_time(view, node),
+        None if claim.is_deleting else claim.reboot_deadline,  # A deletion cancels the reboot.
+        block and add_seconds(block.deleted_at, capacity_blocks.NOTICE_S),
+    )
+    return min(filter(None, ends), default=None)
 
 
 def _get_termination_time(view: View, node: Node) -> datetime | None:
