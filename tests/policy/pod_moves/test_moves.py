@@ -53,8 +53,7 @@ from unmoor.model.disruption import (
 from unmoor.model.moment import HOUR, rfc3339
 from unmoor.model.state.observations import Observation, QueryKind
 from unmoor.policy.pod_moves import decision
-from unmoor.policy.pod_moves.late_pods import Template
-from unmoor.policy.pod_moves.types import MoveAction, MoveContext, RolloutState, VoluntaryDrain
+from unmoor.policy.pod_moves.types import MoveAction, MoveContext, RolloutState, Template, VoluntaryDrain
 
 WEB, OLD = replica(), released()
 ADOPTED = builders.node_pool(annotations={names.SURGE_BY_DEFAULT: "true"})
@@ -170,16 +169,17 @@ def build_context(objects, options, *, has_started):
         drained = with_meta(
             drained, annotations=drained.metadata.annotations | waiting_since(100 * HOUR)
         )
+    started = ago(options.get("started_s", 0 if "waited_s" in options else 10))
     drain = VoluntaryDrain(
         drained,
         options.get("method", "drift"),
-        ago(options.get("started_s", 10)) if has_started else None,
+        started if has_started else None,
         options.get("moved", ()),
         left_s=options.get("left_s"),
         find_rollout=lambda: options.get("rollout", RolloutState()),
         may_surge=options.get("may_surge", True),
     )
-    return MoveContext(view, drain, moment())
+    return MoveContext(view, drain, moment(options.get("waited_s", 0)))
 
 
 @table(
@@ -1066,9 +1066,7 @@ def build_context(objects, options, *, has_started):
     ),
 )
 def test_the_move_during_a_drain(objects, options, expected):
-    first = build_context(objects, options, has_started=True)
-    decision.decide(first, objects[0])
-    ctx = MoveContext(first.view, first.drain, moment(options.get("waited_s", 0)), first.timers)
+    ctx = build_context(objects, options, has_started=True)
     ctx.returning = [objects[0].uid] if "returning" in options else []
 
     assert decision.decide(ctx, objects[0]) == expected
