@@ -32,7 +32,6 @@ from unmoor.model.disruption import (
     ActualCosts,
     Health,
     HealthResult,
-    ReplacementSpec,
     Stall,
     StallReason,
 )
@@ -341,46 +340,6 @@ def test_pods_that_have_finished_are_not_missing(objects, options, expected):
     own = command(spec={"moved": (moved(ready=2, **options),)})
 
     assert bool(workload_recovery.find_short_of_pods(build_view(objects), own)) == expected
-
-
-@table(
-    row("it gave up", True, gave_up(spec=TWO)),
-    row("it still waits", False, command("Settling", spec=TWO)),
-    row("the pod here is not ready", False, gave_up(spec=TWO), unready("web-0"), replica("web-1")),
-    row(
-        "a later command found both",
-        False,
-        gave_up(spec=TWO),
-        recovered(50, TWO),
-        command(name="x", age_s=9, spec=ONE),
-    ),
-    row("or only one", True, gave_up(spec=TWO), recovered(50)),
-    row(
-        "or another workload", True, gave_up(spec=TWO), recovered(50, {"moved": (moved("api", 2),)})
-    ),
-    row("one that ran meanwhile", True, gave_up(spec=TWO), recovered(90, TWO)),
-    row(
-        "this node has halted a rollout",
-        False,
-        gave_up(spec=TWO | {"replacements": (ReplacementSpec("m-a"),)}, health=HALTED),
-    ),
-    row(
-        "another node has",
-        True,
-        gave_up(spec=TWO | {"replacements": (ReplacementSpec("m-b"),)}, health=HALTED),
-    ),
-    row(
-        "this node is merely new",
-        True,
-        gave_up(spec=TWO | {"replacements": (ReplacementSpec("m-a"),)}),
-    ),
-)
-def test_whether_a_lost_replica_keeps_the_node_of_the_other(objects, options, expected):
-    view = build_view([replica_set(2), replica(), objects], options)
-
-    found = workload_recovery.LostReplicas(view).find_blocking(view.pods_on("a"), "m-a")
-
-    assert any(found) == expected
 
 
 def failed(*parts, is_early=False):

@@ -53,7 +53,13 @@ from unmoor.model.disruption import (
 from unmoor.model.moment import HOUR, rfc3339
 from unmoor.model.state.observations import Observation, QueryKind
 from unmoor.policy.pod_moves import decision
-from unmoor.policy.pod_moves.types import MoveAction, MoveContext, RolloutState, Template, VoluntaryDrain
+from unmoor.policy.pod_moves.types import (
+    MoveAction,
+    MoveContext,
+    RolloutState,
+    Template,
+    VoluntaryDrain,
+)
 
 WEB, OLD = replica(), released()
 ADOPTED = builders.node_pool(annotations={names.SURGE_BY_DEFAULT: "true"})
@@ -151,7 +157,11 @@ NEIGHBOR_RETRY = [
     failed_surge("api"),
 ]
 FAILED_AGAIN = [released(since_s=HOUR), RETRY, crashing()]
+BEST_EFFORT_FAILED = [released(since_s=HOUR, annotations=BEST_EFFORT), RETRY, crashing()]
+STUCK = [FIVE, pending("web-4", 1800, kind="StatefulSet")]
 KEPT, GIVEN_UP = move("KEEP", reason="surge-failed"), move("EVICT", reason="surge-skipped")
+LAST_POD = "would lose its last pod"
+BELOW_FLOOR = move("EVICT", "its wait has ended", is_warning=True, is_below_floor=True)
 EVICT, SURGE = move("EVICT", reason=None), move("SURGE")
 UNDO, REPLACED = move("UNDO_SURGE"), move("EVICT", "replaced by a ready pod")
 DECLINED = deployment(annotations={names.SURGE: "false"})
@@ -195,26 +205,26 @@ def build_context(objects, options, *, has_started):
         LAST,
         waited_s=300,
     ),
+    row("also after its patience", move("KEEP", LAST_POD), LAST, waited_s=300, is_overdue=True),
+    row("it waits on a deleted node", move("WAIT", LAST_POD), LAST, DELETED, waited_s=300),
     row(
-        "or goes at the node's deadline",
-        move("EVICT", "although no other replica", is_warning=True),
-        LAST,
-        waited_s=300,
-        is_overdue=True,
-    ),
-    row("or with a deleted node", move("EVICT", "although no other"), LAST, DELETED, waited_s=300),
-    row(
-        "unless that only saves money",
+        "also if that only saves money",
         move("WAIT", is_warning=True),
         LAST,
         DELETED,
         waited_s=300,
         method="consolidation",
     ),
-    row("or after a wait that is set", move("EVICT", "2m"), LAST, waited_s=120, settings=SET_WAIT),
     row(
-        "or if it runs to completion",
-        move("EVICT", "although"),
+        "a wait that is set does not take it",
+        move("KEEP", "2m", LAST_POD),
+        LAST,
+        waited_s=120,
+        settings=SET_WAIT,
+    ),
+    row(
+        "it stays even if it runs to completion",
+        move("KEEP", LAST_POD),
         replica(spec={"restartPolicy": "Never"}),
         LAST[1:],
         waited_s=300,
@@ -229,7 +239,8 @@ def build_context(objects, options, *, has_started):
     row(
         "so does minReadySeconds",
         move("WAIT"),
-        LAST,
+        WEB,
+        replica("web-1", since_s=-300),
         deployment(2, minReadySeconds=60),
         waited_s=359,
     ),
@@ -267,13 +278,13 @@ def build_context(objects, options, *, has_started):
     row("or is terminating", move("WAIT"), WORKERS, LEADERS, worker(1, terminating)),
     row("the rest of a gang follows", EVICT, WORKERS, LEADERS[:2], leader(0, build=unready), SET),
     row(
-        "a gang was broken before",
-        EVICT,
+        "a gang that was broken before does not lower the floor",
+        move("WAIT"),
         WORKERS,
         LEADERS,
         leader(4),
         stateful_set(5),
-        worker(1, crashing, age_s=OLD_S),
+        worker(1, crashing, age_s=1800),
     ),
     row("a gang of two replicas moves as one", EVICT, [leader(i, i // 2) for i in range(4)], SET),
     row(
@@ -300,29 +311,37 @@ def build_context(objects, options, *, has_started):
         waited_s=170,
     ),
     row("other Services reach it at once", EVICT, PAIR, host(since_s=10)),
-    row("nor a node that a user deletes", EVICT, QUORUM, DELETED),
-    row("but one that its command deletes", move("WAIT"), QUORUM, DELETED_BY_COMMAND),
-    row("its turn", move("WAIT", "moves 1 pod at a time"), FIVE, waited_s=599),
+    row("a node that a user deletes keeps the majority", move("WAIT", "majority"), QUORUM, DELETED),
+    row("so does one that its command deletes", move("WAIT"), QUORUM, DELETED_BY_COMMAND),
+    row("its turn", move("WAIT", "moves 1 pod at a time"), STUCK, waited_s=599),
     row(
         "it does not come",
         move("KEEP", "only 4 of its 5 pods", without="no other replica"),
-        FIVE,
+        STUCK,
         waited_s=600,
     ),
+    row("the owner has yet to create a member", move("WAIT"), FIVE, waited_s=HOUR - 1),
+    row("and never does", move("KEEP", "only 4 of its 5 pods"), FIVE, waited_s=HOUR),
     row(
-        "at the node's deadline",
-        move("EVICT", "after 10m", "only 4 of", is_warning=True),
+        "which no patience passes",
+        move("KEEP", "no new pod can be created"),
         FIVE,
+        waited_s=HOUR,
+        is_overdue=True,
+    ),
+    row(
+        "the patience has ended",
+        BELOW_FLOOR,
+        STUCK,
+        [replica(f"web-{index}", 101 * HOUR, kind="StatefulSet") for index in (1, 2, 3)],
         waited_s=600,
         is_overdue=True,
     ),
-    row("a wait that is set", move("EVICT", "after 2m"), FIVE, waited_s=120, settings=SET_WAIT),
-    row(
-        "does not shorten one for a majority", move("WAIT"), QUORUM, waited_s=120, settings=SET_WAIT
-    ),
+    row("a wait that is set", BELOW_FLOOR, STUCK, waited_s=120, settings=SET_WAIT),
+    row("does not end one for a majority", move("WAIT"), QUORUM, waited_s=120, settings=SET_WAIT),
     row(
         "a member is unreachable",
-        EVICT,
+        move("WAIT", "waits for its turn"),
         FIVE,
         node("c"),
         replica("web-4", kind="StatefulSet", on="c"),
@@ -330,7 +349,7 @@ def build_context(objects, options, *, has_started):
     ),
     row(
         "or crashes at times",
-        EVICT,
+        move("WAIT", "waits for its turn"),
         FIVE,
         replica("web-4", kind="StatefulSet", restarts=5, since_s=9, age_s=5 * HOUR),
         replica("web-3", 60, kind="StatefulSet"),
@@ -374,12 +393,18 @@ def build_context(objects, options, *, has_started):
     row("a minute later", move("KEEP", is_warning=True), PAIR, crashing(), waited_s=60),
     row(
         "the node's wait is over",
-        move("WAIT", "another replica"),
+        move("WAIT", "would not come back", LAST_POD),
         PAIR,
         crashing(),
         is_overdue=True,
     ),
-    row("the node is deleted", move("WAIT", "another replica"), PAIR, crashing(), DELETED),
+    row(
+        "the node is deleted",
+        move("WAIT", "would not come back", LAST_POD),
+        PAIR,
+        crashing(),
+        DELETED,
+    ),
     row(
         "the repair is the cure",
         move("WAIT", "another replica"),
@@ -457,7 +482,7 @@ def build_context(objects, options, *, has_started):
     ),
     row("one of two", SURGE, PAIR, ADOPTED),
     row("at its deadline", move("EVICT", "deadline is near"), PAIR, ADOPTED, left_s=30),
-    row("on a node that a user deletes", EVICT, PAIR, ADOPTED, DELETED),
+    row("on a node that a user deletes", SURGE, PAIR, ADOPTED, DELETED),
     row("on an overdue node", SURGE, PAIR, ADOPTED, is_overdue=True),
     row(
         "while Deployments are listed",
@@ -471,6 +496,15 @@ def build_context(objects, options, *, has_started):
     row(
         "until the timeout",
         move("KEEP", "rolling out"),
+        PAIR,
+        ADOPTED,
+        revision(),
+        unready("next-1", HOUR - 1),
+        started_s=600,
+    ),
+    row(
+        "or until its new pod has been unready for an hour",
+        BELOW_FLOOR,
         PAIR,
         ADOPTED,
         revision(),
@@ -488,7 +522,7 @@ def build_context(objects, options, *, has_started):
     ),
     row(
         "its sibling is starting",
-        move("WAIT", "another replica"),
+        SURGE,
         WEB,
         deployment(2),
         unready(),
@@ -519,10 +553,10 @@ def build_context(objects, options, *, has_started):
         DELETED,
     ),
     row("where the last of two waits", move("WAIT"), OLD, deployment(2), unready(), DELETED),
-    row("and is not restored", move("WAIT"), OLD, deployment(2, refusal=FULL_QUOTA), DELETED),
+    row("or is restored under a full quota", UNDO, OLD, deployment(2, refusal=FULL_QUOTA), DELETED),
     row(
-        "and a single replica times out",
-        move("EVICT", "did not become ready"),
+        "and a single replica stays after its timeout",
+        move("KEEP", "did not become ready"),
         released(since_s=HOUR),
         deployment(),
         crashing(),
@@ -550,16 +584,16 @@ def build_context(objects, options, *, has_started):
         deployment(2, refusal=FULL_QUOTA),
         replica("web-1"),
         released("web-2", gone_by=at(HOUR)),
-        waited_s=299,
+        waited_s=239,
     ),
     row(
-        "for five minutes",
+        "for five minutes after the release",
         move("UNDO_SURGE"),
         OLD,
         deployment(2, refusal=FULL_QUOTA),
         replica("web-1"),
         released("web-2", gone_by=at(HOUR)),
-        waited_s=300,
+        waited_s=240,
     ),
     row(
         "its eviction is in flight",
@@ -643,7 +677,7 @@ def build_context(objects, options, *, has_started):
     # Changes during a surge.
     row("it is annotated", UNDO, OLD, DECLINED, unready()),
     row("once it is replaced", REPLACED, OLD, DECLINED, replica("web-1")),
-    row("or on a deleted node", move("WAIT"), OLD, DECLINED, unready(), DELETED),
+    row("a deleted node changes nothing", UNDO, OLD, DECLINED, unready(), DELETED),
     row("a PDB forbids evictions", UNDO, OLD, deployment(), ADOPTED, unready(), NO_EVICTION),
     row("and counts the new pod", UNDO, OLD, deployment(), ADOPTED, replica("web-1"), NO_EVICTION),
     row("which an annotation permits", REPLACED, OLD, ASKED, replica("web-1"), NO_EVICTION),
@@ -693,7 +727,7 @@ def build_context(objects, options, *, has_started):
     row(
         "a stuck rollout does not lower the floor",
         move("WAIT", "waits for its turn"),
-        [WEB, replica("web-1"), replica("web-2"), crashing("next-1")],
+        [WEB, replica("web-1"), replica("web-2"), crashing("next-1", 1800)],
         [deployment(4), revision(3, "web"), revision(1)],
     ),
     row(
@@ -740,26 +774,16 @@ def build_context(objects, options, *, has_started):
         replica("web-1"),
         is_overdue=True,
     ),
+    row("or whose PDB holds the pod", KEPT, BEST_EFFORT_FAILED, pdb(), is_overdue=True),
     row(
-        "or whose PDB holds the pod",
-        KEPT,
+        "a hard end leaves that to the Eviction API",
+        EVICT,
         released(since_s=HOUR),
         RETRY,
         unready(),
         pdb(),
         claim_with_period(),
         is_overdue=True,
-    ),
-    row(
-        "which only a deadline passes",
-        GIVEN_UP,
-        released(since_s=HOUR),
-        RETRY,
-        unready(),
-        pdb(),
-        claim_with_period(),
-        is_overdue=True,
-        left_s=HOUR,
     ),
     row(
         "an annotation waits for the period",
@@ -770,25 +794,31 @@ def build_context(objects, options, *, has_started):
         pending(why=SKEW, spec=spreading()),
         claim_with_period(),
     ),
-    row("the node's wait is over", GIVEN_UP, FAILED_AGAIN, is_overdue=True),
+    row(
+        "a single replica outlasts its patience",
+        move("KEEP", LAST_POD),
+        FAILED_AGAIN,
+        is_overdue=True,
+    ),
+    row("unless its surge is best-effort", GIVEN_UP, BEST_EFFORT_FAILED, is_overdue=True),
     row(
         "but the rollout is halted",
         move("KEEP", "rollout is halted"),
-        FAILED_AGAIN,
+        BEST_EFFORT_FAILED,
         is_overdue=True,
         rollout=RolloutState(Template.FAILED),
     ),
     row(
         "or its canary has not passed",
         move("KEEP", "canary has not passed"),
-        FAILED_AGAIN,
+        BEST_EFFORT_FAILED,
         is_overdue=True,
         rollout=RolloutState(Template.UNTESTED),
     ),
     row(
         "which does not matter for this workload",
         GIVEN_UP,
-        FAILED_AGAIN,
+        BEST_EFFORT_FAILED,
         is_overdue=True,
         rollout=RolloutState(Template.UNTESTED, cleared=frozenset({moved().uid})),
     ),
@@ -800,24 +830,24 @@ def build_context(objects, options, *, has_started):
     ),
     row(
         "the image cannot be pulled",
-        move("KEEP", "pull its image"),
+        move("KEEP", "get its image"),
         released(since_s=HOUR),
         RETRY,
         replica("web-1", error="ImagePullBackOff"),
         is_overdue=True,
     ),
     row(
-        "which a wait that is set overrides",
-        GIVEN_UP,
+        "which a wait that is set does not override",
+        move("KEEP", "get its image"),
         released(since_s=HOUR),
         RETRY,
         replica("web-1", error="ImagePullBackOff"),
         is_overdue=True,
         settings={"unmoor.maxWait": "72h"},
     ),
-    row("a restored pod that was given up", EVICT, restored(10), RETRY, is_overdue=True),
-    row("in an earlier drain", SURGE, restored(11), RETRY, is_overdue=True),
-    row("or as best effort", EVICT, restored(**BEST_EFFORT), deployment()),
+    row("a restored pod surges again", SURGE, restored(10), RETRY, is_overdue=True),
+    row("also after an earlier drain", SURGE, restored(11), RETRY, is_overdue=True),
+    row("or as best effort", SURGE, restored(**BEST_EFFORT), deployment()),
     row("or that must still surge", SURGE, restored(), ASKED),
     row(
         "a single replica at its deadline", move("EVICT", "deadline is near"), WEB, ASKED, left_s=40
@@ -956,18 +986,22 @@ def build_context(objects, options, *, has_started):
         seen={(QueryKind.EXCLUSION_IN_FLIGHT, "uid-node-b"): Observation(moment(-30), True)},
     ),
     row(
-        "a member was broken before",
-        EVICT,
-        FIVE,
-        pending("web-4", kind="StatefulSet"),
+        "a member that was broken before does not lower the floor",
+        move("WAIT"),
+        STUCK,
         moved=(moved(ready=4, kind="StatefulSet", broken=1),),
     ),
     row(
-        "or has broken since",
+        "nor one that has broken since",
         move("WAIT"),
+        STUCK,
+        moved=(moved(ready=4, kind="StatefulSet", broken=0),),
+    ),
+    row(
+        "after an hour, it ends the patience",
+        BELOW_FLOOR,
         FIVE,
         pending("web-4", kind="StatefulSet"),
-        moved=(moved(ready=4, kind="StatefulSet", broken=0),),
     ),
     row(
         "a stuck release has no other replica",
@@ -978,8 +1012,8 @@ def build_context(objects, options, *, has_started):
         crashing("next-1"),
     ),
     row(
-        "a node that halted a rollout is the cure",
-        move("EVICT", "although"),
+        "a node that halted a rollout keeps the last pod too",
+        move("KEEP", "no other replica became ready", LAST_POD),
         WEB,
         replica_set(2),
         crashing(on="a"),
@@ -987,8 +1021,8 @@ def build_context(objects, options, *, has_started):
         waited_s=300,
     ),
     row(
-        "another node is not",
-        move("KEEP"),
+        "on another node, the successor is known to fail",
+        move("KEEP", "would not come back"),
         WEB,
         replica_set(2),
         crashing(on="a"),
@@ -1035,18 +1069,18 @@ def build_context(objects, options, *, has_started):
         unready("web-2"),
     ),
     row(
-        "an error that is always new",
+        "an error that is new at the timeout",
         move("WAIT", "would not come back"),
         PAIR,
         crashing(age_s=-570),
         waited_s=599,
     ),
     row(
-        "keeps the node at the timeout",
-        move("KEEP", is_warning=False),
+        "keeps the node once it has lasted",
+        move("KEEP", is_warning=True),
         PAIR,
         crashing(age_s=-570),
-        waited_s=600,
+        waited_s=630,
     ),
     row(
         "a single replica that surges waits for no other surge",
@@ -1098,6 +1132,14 @@ def test_the_move_during_a_drain(objects, options, expected):
         "its sibling was evicted",
         EVICT,
         WEB,
+        replica_set(2),
+        replica("web-1"),
+        seen=seen(QueryKind.EVICTION, "web-1"),
+    ),
+    row(
+        "and a third has no room",
+        move("KEEP", "last serving replica"),
+        WEB,
         replica_set(3),
         replica("web-1"),
         pending("web-2"),
@@ -1105,7 +1147,7 @@ def test_the_move_during_a_drain(objects, options, expected):
     ),
     row(
         "its sibling is kept out by it",
-        EVICT,
+        move("KEEP", "last serving replica"),
         replica(spec=spreading()),
         replica_set(2),
         pending(why=SKEW),
@@ -1159,11 +1201,12 @@ def test_the_move_before_a_drain(objects, options, expected):
     assert decision.decide_before_drain(ctx, objects[0]) == expected
 
 
-def test_a_wait_starts_again_when_the_queue_advances():
-    first = build_context([FIVE, node("b", is_cordoned=True)], {}, has_started=True)
-    decision.decide(first, QUORUM[0])
-    view = build_view([draining(), FIVE])
+@table(
+    row("before the timeout", move("WAIT"), waited_s=899),
+    row("at the timeout", move("KEEP"), waited_s=900),
+)
+def test_a_wait_starts_again_when_a_new_replica_becomes_available(objects, options, expected):
+    new = replica("web-3", -300, kind="StatefulSet")
+    ctx = build_context([STUCK, new], options, has_started=True)
 
-    ctx = MoveContext(view, first.drain, moment(HOUR), first.timers)
-
-    assert decision.decide(ctx, QUORUM[0]) == move("WAIT")
+    assert decision.decide(ctx, QUORUM[0]) == expected

@@ -1,4 +1,4 @@
-"""What earlier commands show about the pods that a node's removal would evict."""
+"""What earlier commands mean for the pods that a node's removal would evict."""
 
 import pytest
 
@@ -8,6 +8,7 @@ from tests.support.app.v1_dumps import member
 from tests.support.app.workloads import owner, replica, unready
 from unmoor.lifecycle.disruption.cleanup import find_prunable
 from unmoor.model.config.settings import Settings
+from unmoor.model.disruption import NOT_RECOVERED, RECOVERED_LATE
 from unmoor.policy.consolidation.method import METHOD, should_disrupt
 from unmoor.policy.selection import eligibility
 from unmoor.policy.verdict import Reason
@@ -34,24 +35,6 @@ def list_blockers(*items):
 
 
 @pytest.mark.parametrize(
-    ("minutes_ago", "age_s", "expected"),
-    [(30, 9000, [Reason.LAST_REPLICA]), (30, 1800, []), (300, 90_000, [])],
-    ids=["not replaced", "replaced and scaled in", "long ago"],
-)
-def test_the_last_pod_of_a_custom_owner_stays_after_a_lost_one(minutes_ago, age_s, expected):
-    last = replica("web-0", "a", kind="CloneSet", age_s=age_s)
-
-    assert list_blockers(last, command(minutes_ago, "CloneSet")) == expected
-
-
-@pytest.mark.parametrize(("age_s", "expected"), [(150, [Reason.PODS_CANNOT_START]), (30, [])])
-def test_a_pod_that_was_moved_unready_is_not_taken_for_a_starting_one(age_s, expected):
-    pods = [replica("web-0", "a"), replica("web-1", "b"), unready("web-2", "b", age_s=age_s)]
-
-    assert list_blockers(owner("web", 3), *pods, command(2)) == expected
-
-
-@pytest.mark.parametrize(
     ("minutes_ago", "expected"),
     [
         ([5], []),
@@ -72,19 +55,39 @@ def test_a_drain_that_keeps_being_cancelled_for_its_pods_backs_off(minutes_ago, 
 
 
 @pytest.mark.parametrize(
-    ("items", "is_kept"),
+    ("minutes_ago", "outcome", "expected"),
     [
-        ([command(239, "CloneSet"), replica("web-0", "a", kind="CloneSet", age_s=90_000)], True),
-        ([command(241, "CloneSet"), replica("web-0", "a", kind="CloneSet", age_s=90_000)], False),
-        ([command(60, "CloneSet"), replica("web-0", "a", kind="CloneSet", age_s=3630)], False),
-        ([command(60), owner("web", 1), replica("web-0", "a", age_s=90_000)], False),
-        ([command(60), owner("web", 3), unready("web-2", "b", age_s=3630)], True),
-        ([command(60), owner("web", 3), unready("web-2", "b", age_s=30)], False),
+        (30, NOT_RECOVERED, [Reason.LAST_REPLICA]),
+        (300, NOT_RECOVERED, [Reason.LAST_REPLICA]),
+        (30, RECOVERED_LATE, []),
     ],
-    ids=["not replaced", "long ago", "replaced", "scaled in", "moved unready", "scaled up"],
+    ids=["not replaced", "long ago", "replaced and scaled in"],
 )
-def test_a_command_is_not_pruned_while_it_is_evidence_about_a_successor(items, is_kept):
-    snapshot = load_cluster(*items)
+def test_the_last_pod_of_a_custom_owner_stays_after_a_lost_one(minutes_ago, outcome, expected):
+    last = replica("web-0", "a", kind="CloneSet", age_s=90_000)
+
+    assert list_blockers(last, command(minutes_ago, "CloneSet", outcome=outcome)) == expected
+
+
+@pytest.mark.parametrize("age_s", [150, 30])
+def test_an_earlier_command_does_not_decide_whether_a_pod_is_starting(age_s):
+    pods = [replica("web-0", "a"), replica("web-1", "b"), unready("web-2", "b", age_s=age_s)]
+
+    assert (
+        list_blockers(owner("web", 3), *pods, command(2))
+        == list_blockers(owner("web", 3), *pods)
+        == []
+    )
+
+
+@pytest.mark.parametrize(
+    ("outcome", "pods", "is_kept"),
+    [(NOT_RECOVERED, 1, True), (RECOVERED_LATE, 2, False), (RECOVERED_LATE, 1, False)],
+    ids=["not replaced", "replaced later", "scaled in"],
+)
+def test_a_command_is_not_pruned_while_it_holds_the_count_of_an_owner(outcome, pods, is_kept):
+    replicas = [replica(f"web-{i}", "a", kind="CloneSet", age_s=90_000) for i in range(pods)]
+    snapshot = load_cluster(command(300, "CloneSet", outcome=outcome), *replicas)
     snapshot.store.configure(Settings(disruption_history_limit=0))
 
     assert len(find_prunable(snapshot.store, snapshot.moment)) == (0 if is_kept else 1)

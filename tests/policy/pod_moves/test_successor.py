@@ -12,7 +12,6 @@ from tests.support.policy.tables import (
     affinity,
     ago,
     build_view,
-    command,
     crashing,
     deployment,
     draining,
@@ -20,7 +19,6 @@ from tests.support.policy.tables import (
     host,
     local_service,
     mounting,
-    moved,
     named,
     pending,
     released,
@@ -49,15 +47,10 @@ SPREAD, LAG = spreading(), {"unmoor.loadBalancerWait": "2m"}
 SKEW = "node(s) didn't match pod topology spread constraints"
 INTERRUPTED = builders.node_claim("m-b", node_name="b", annotations={names.INTERRUPTED: "spot"})
 DELETED = node("b", deleted_at=at(0))
-ONE = {"moved": (moved(),)}
 
 
 def kept_out(name="web-1", age_s=60, spec=SPREAD, why=SKEW):
     return pending(name, age_s, why, spec=spec)
-
-
-def finished(ended_s=100, spec=ONE, phase="Succeeded", **fields):
-    return command(phase, ended_s=ended_s, age_s=ended_s + 500, spec=spec, **fields)
 
 
 @table(
@@ -169,61 +162,6 @@ def test_which_pods_could_lose_their_shared_volume(objects, options, expected):
     others = {pod.name: failure.cause for pod, failure in found}
     assert sorted(others) == expected
     assert not any(name in cause for name, cause in others.items())
-
-
-@table(
-    row("it only looks new", True, finished(), unready(age_s=95)),
-    row("it is from a scale-up", False, finished(), unready(age_s=94)),
-    row("even if the command gave up", False, finished(message="gave up"), unready(age_s=94)),
-    row(
-        "it is older than the command",
-        False,
-        finished(),
-        unready(age_s=700, status={"startTime": ago(9)}),
-    ),
-    row("it has failed", False, finished(), crashing(age_s=95)),
-    row("it terminates", False, finished(), unready(age_s=95, gone_by=at(5))),
-    row("it has finished", False, finished(), unready(age_s=95, phase="Failed")),
-    row("it is ready", False, finished(), replica("web-1", 95)),
-    row(
-        "it replaces a ready pod",
-        False,
-        finished(spec={"moved": (moved(ready=2),)}),
-        unready(age_s=95),
-    ),
-    row("the command did not drain", False, finished(phase="Cancelled"), unready(age_s=95)),
-    row(
-        "the command is old",
-        False,
-        finished(4 * HOUR, message="gave up"),
-        unready(age_s=4 * HOUR),
-    ),
-    row(
-        "a moved pod has failed",
-        False,
-        finished(spec={"moved": (moved(ready=1),)}),
-        replica("web-1", 95, error="RunContainerError"),
-    ),
-)
-def test_whether_a_moved_pod_was_unready_before(objects, options, expected):
-    view = build_view([WEB, replica_set(2), objects], options)
-
-    is_found = bool(Successors(view, moment()).find_moved_unready(WEB))
-
-    assert is_found == expected
-
-
-@table(
-    row("no pod was created", True, WEB),
-    row("one was", False, WEB, replica("web-1", 600)),
-    row("its replicas are known", False, WEB, replica_set(2)),
-)
-def test_whether_an_unknown_owner_has_lost_pods(objects, options, expected):
-    view = build_view([finished(), objects], options)
-
-    lost = Successors(view, moment()).list_lost(workload_health.get_workload(view, WEB))
-
-    assert bool(lost) == expected
 
 
 def new_claim(age_s=60, **fields):
@@ -434,46 +372,44 @@ def test_the_states_of_the_other_replicas(objects, options, expected):
 
 
 @table(
-    row("a healthy pair", (0, 0, 0), PEER),
-    row("a scale-down", (1, 0, 0), PEER, replica("web-2")),
+    row("a healthy pair", (0, 0), PEER),
+    row("a scale-down", (1, 0), PEER, replica("web-2")),
     row(
         "whose extra pods are not ready",
-        (0, 0, 0),
+        (0, 0),
         PEER,
         unready("web-2", on="a"),
         crashing("web-3", since_s=9),
     ),
-    row("an old deletion", (0, 1, 0), PEER, node("b", deleted_at=ago(HOUR))),
-    row("during a command", (0, 1, 1), PEER, draining("b", deleted_at=ago(HOUR))),
-    row("of a broken pod's node", (0, 0, 0), crashing(), node("b", deleted_at=ago(HOUR))),
-    row("a recent one", (0, 0, 0), PEER, DELETED),
-    row("an interruption", (0, 0, 0), PEER, INTERRUPTED),
-    row("a command", (0, 0, 1), PEER, draining("b")),
+    row("an old deletion", (0, 0), PEER, node("b", deleted_at=ago(HOUR))),
+    row("during a command", (0, 1), PEER, draining("b", deleted_at=ago(HOUR))),
+    row("of a broken pod's node", (0, 0), crashing(), node("b", deleted_at=ago(HOUR))),
+    row("a recent one", (0, 0), PEER, DELETED),
+    row("an interruption", (0, 0), PEER, INTERRUPTED),
+    row("a command", (0, 1), PEER, draining("b")),
     row(
         "which has evicted it",
-        (0, 0, 0),
+        (0, 0),
         PEER,
         draining("b"),
         seen=seen(QueryKind.EVICTION, "web-1"),
     ),
-    row(
-        "to which it has returned", (0, 0, 0), replica("web-1", 600, spec=TOLERATING), draining("b")
-    ),
-    row("to which it may return", (0, 0, 1), replica("web-1", 601, spec=TOLERATING), draining("b")),
-    row("which it raced", (0, 0, 1), replica("web-1", 600), draining("b")),
-    row("a cordon", (0, 0, 1), PEER, node("b", is_cordoned=True)),
+    row("to which it has returned", (0, 0), replica("web-1", 600, spec=TOLERATING), draining("b")),
+    row("to which it may return", (0, 1), replica("web-1", 601, spec=TOLERATING), draining("b")),
+    row("which it raced", (0, 1), replica("web-1", 600), draining("b")),
+    row("a cordon", (0, 1), PEER, node("b", is_cordoned=True)),
     row(
         "and an eviction",
-        (0, 0, 0),
+        (0, 0),
         PEER,
         node("b", is_cordoned=True),
         seen=seen(QueryKind.EVICTION, "web-1"),
     ),
 )
-def test_the_surplus_stalled_and_queued_pods(objects, options, expected):
+def test_the_surplus_and_queued_pods(objects, options, expected):
     found = measure(objects, options)
 
-    assert (found.surplus, found.stalled, found.queued) == expected
+    assert (found.surplus, found.queued) == expected
 
 
 @table(

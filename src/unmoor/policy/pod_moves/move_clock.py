@@ -19,7 +19,7 @@ from datetime import datetime
 from unmoor.model.config.settings import LAST_REPLICA_WAIT, RECOVERY_TIMEOUT
 from unmoor.model.core.pod import Pod
 from unmoor.model.memo import memoize
-from unmoor.model.moment import MIN_TIME, MINUTE, Moment, add_seconds, to_utc
+from unmoor.model.moment import HOUR, MIN_TIME, MINUTE, Moment, add_seconds, to_utc
 from unmoor.model.state.observations import QueryKind
 from unmoor.model.state.snapshot import View
 from unmoor.policy import pods
@@ -34,6 +34,8 @@ from unmoor.policy.workloads.workload_health import Workload
 
 FAILURE_GRACE_S = 1 * MINUTE
 """A pod whose successor is known to fail still waits this long, since one retry may end that."""
+MAX_CREATION_S = 1 * HOUR
+"""No timestamp shows since when a pod is missing, so its owner gets this long to create it."""
 _ABOUT_TO_CHANGE = (
     ReplicaState.EVICTED,
     ReplicaState.NEXT_TO_UPDATE,
@@ -50,9 +52,10 @@ def has_timed_out(ctx: MoveContext, pod: Pod) -> bool:
         return surge_failure.find_failure(view, pod, moment, ctx.drain.started) is not None
     floor = get_workload_floor(view, pod)
     has_failed = not pod.is_released and ctx.successors.get_failure(pod, only_lasting=True)
-    if floor and _is_changing(ctx, floor, awaits_creation=not has_failed):
-        return False
     since = get_start(ctx, pod)
+    may_be_created = moment.since_s(since) < MAX_CREATION_S
+    if floor and _is_changing(ctx, floor, awaits_creation=may_be_created and not has_failed):
+        return False
     if is_cordon:
         timeout_s = view.settings.webhook_cordon_wait_s
         if floor and _has_bound_successor(ctx, floor):
@@ -164,8 +167,11 @@ def _get_setting(ctx: MoveContext, pod: Pod) -> str:
     if ctx.view.settings.is_set(LAST_REPLICA_WAIT) and not ctx.drain.is_optional:
         return LAST_REPLICA_WAIT
     floor = get_workload_floor(ctx.view, pod)
-    if floor and not ctx.measure(floor).count(ReplicaState.ON_DELETED_NODE, without=[pod]):
-        return LAST_REPLICA_WAIT
+    if floor:
+        replicas = ctx.measure(floor)
+        others = replicas.count(ReplicaState.ON_DELETED_NODE, without=[pod])
+        if others <= replicas.counts[ReplicaState.EXCLUDED]:
+            return LAST_REPLICA_WAIT
     # A new pod that a topology constraint holds back needs time for a node, but none to start.
     is_blocked = ctx.successors.assess(pod) is SuccessorState.BLOCKED
     return LAST_REPLICA_WAIT if is_blocked else RECOVERY_TIMEOUT

@@ -1,4 +1,4 @@
-"""The end of a node's wait for one workload, before and during a drain."""
+"""When the patience for a workload ends, and what still keeps its pod then."""
 
 import json
 
@@ -23,14 +23,13 @@ from unmoor.model import names
 from unmoor.model.disruption import NOT_RECOVERED
 from unmoor.model.kinds import PODS
 from unmoor.model.moment import HOUR
-from unmoor.policy.pod_moves import late_moves, old_template
-from unmoor.policy.pod_moves.late_moves import HeldFor
-from unmoor.policy.pod_moves.late_pods import LateOutcome, Template
-from unmoor.policy.pod_moves.types import MoveContext, RolloutState, VoluntaryDrain
+from unmoor.policy.pod_moves import below_floor, old_template, patience
+from unmoor.policy.pod_moves.below_floor import Obstacle
+from unmoor.policy.pod_moves.types import MoveContext, RolloutState, Template, VoluntaryDrain
 
 WEB = "Deployment shop/web"
 SET = {"unmoor.maxWait": "72h"}
-THREE = [replica(), replica("web-1"), replica("web-2"), deployment(3)]
+THREE = [*(replica(f"web-{index}", 100 * HOUR) for index in range(3)), deployment(3)]
 TWO_OF_THREE = [replica(), replica("web-1"), crashing("web-2"), deployment(3)]
 MEMBERS = [replica(f"web-{index}", kind="StatefulSet") for index in range(2)]
 STANDBYS = [replica(), unready("web-1", HOUR), unready("web-2", HOUR), deployment(3)]
@@ -47,82 +46,72 @@ def waiting(causes):
 OVER = waiting({WEB: 0})
 
 
-@table(
-    row("no wait", LateOutcome.CANCEL, THREE),
-    row("the wait is over", LateOutcome.EVICT_ONE, THREE, OVER),
-    row("that of another workload", LateOutcome.CANCEL, THREE, waiting({"Deployment shop/api": 0})),
-    row("that of the node", LateOutcome.CANCEL, THREE, waiting({"node": 0})),
-    row("its own began later", LateOutcome.CANCEL, THREE, waiting({"node": 0, WEB: 2 * 3600})),
-    row("an unreadable record", LateOutcome.CANCEL, THREE, waiting("[]")),
-    row(
-        "a record of 0.8.0",
-        LateOutcome.EVICT_ONE,
-        THREE,
-        node(annotations=waiting_since(73 * HOUR)),
-    ),
-    row("consolidation", LateOutcome.CANCEL, THREE, OVER, method="consolidation"),
-    row("a wait that is set", LateOutcome.EVICT_BATCH, THREE, OVER, settings=SET),
-    row(
-        "before the canary has passed",
-        LateOutcome.AWAIT_CANARY,
-        THREE,
-        OVER,
-        settings=SET,
-        template=Template.UNTESTED,
-    ),
-    row(
-        "during a halt",
-        LateOutcome.AWAIT_RESUME,
-        THREE,
-        OVER,
-        settings=SET,
-        template=Template.FAILED,
-    ),
-    row(
-        "a missing image",
-        LateOutcome.AWAIT_FIX,
-        THREE,
-        replica("web-2", HOUR, error="ImagePullBackOff"),
-        OVER,
-    ),
-    row(
-        "a missing Secret",
-        LateOutcome.AWAIT_FIX,
-        THREE,
-        replica("web-2", HOUR, error="CreateContainerConfigError"),
-        OVER,
-    ),
-    row("a refusal", LateOutcome.AWAIT_FIX, THREE, deployment(4, refusal="denied"), OVER),
-    row("a pod was broken before", LateOutcome.EVICT_ONE, TWO_OF_THREE, OVER),
-    row(
-        "this drain has taken it",
-        LateOutcome.AWAIT_FLOOR,
-        TWO_OF_THREE,
-        OVER,
-        moved=(moved(ready=3, broken=0),),
-    ),
-    row("an earlier one has", LateOutcome.AWAIT_FLOOR, TWO_OF_THREE, OVER, LOST),
-    row("a leader", LateOutcome.EVICT_ONE, STANDBYS, OVER),
-    row(
-        "a majority",
-        LateOutcome.AWAIT_MAJORITY,
-        MEMBERS,
-        crashing("web-2", kind="StatefulSet"),
-        stateful_set(3),
-        waiting({"StatefulSet shop/web": 0}),
-    ),
-)
-def test_what_happens_when_the_clock_ends(objects, options, expected):
+def build_context(objects, options):
     view = build_view(objects, options)
     state = RolloutState(options.get("template", Template.PASSED))
     method, started = options.get("method", "drift"), builders.at(-HOUR)
     drain = VoluntaryDrain(
         view.node("a"), method, started, options.get("moved", ()), find_rollout=lambda: state
     )
+    return MoveContext(view, drain, moment())
 
-    assert (
-        late_moves.decide(MoveContext(view, drain, moment()), objects[0], HeldFor.FLOOR) is expected
-    )
+
+@table(
+    row("no wait", False, THREE),
+    row("the wait is over", True, THREE, OVER),
+    row("that of another workload", False, THREE, waiting({"Deployment shop/api": 0})),
+    row("that of the node", False, THREE, waiting({"node": 0})),
+    row("its own began later", False, THREE, waiting({"node": 0, WEB: 2 * 3600})),
+    row("an unreadable record", False, THREE, waiting("[]")),
+    row("a record of 0.8.0", True, THREE, node(annotations=waiting_since(73 * HOUR))),
+    row("consolidation", False, THREE, OVER, method="consolidation"),
+    row("a wait that is set", True, THREE, OVER, settings=SET),
+    row("a longer one", False, THREE, OVER, settings={"unmoor.maxWait": "74h"}),
+    row("a new replica has restarted it", False, THREE, OVER, replica("web-2", 2 * HOUR)),
+)
+def test_whether_the_patience_has_ended(objects, options, expected):
+    assert patience.has_ended(build_context(objects, options), objects[0]) is expected
+
+
+@table(
+    row("nothing", None, THREE),
+    row(
+        "before the canary has passed",
+        Obstacle.CANARY,
+        THREE,
+        settings=SET,
+        template=Template.UNTESTED,
+    ),
+    row("during a halt", Obstacle.HALT, THREE, settings=SET, template=Template.FAILED),
+    row(
+        "a missing image",
+        Obstacle.CANNOT_START,
+        THREE,
+        replica("web-2", HOUR, error="ImagePullBackOff"),
+    ),
+    row(
+        "a missing Secret",
+        Obstacle.CANNOT_START,
+        THREE,
+        replica("web-2", HOUR, error="CreateContainerConfigError"),
+    ),
+    row("a refusal", Obstacle.CANNOT_START, THREE, deployment(4, refusal="denied")),
+    row("one pod may be away, and is", None, TWO_OF_THREE),
+    row("this drain has taken it", None, TWO_OF_THREE, moved=(moved(ready=3, broken=0),)),
+    row("an earlier one has", None, TWO_OF_THREE, LOST),
+    row("two pods are away", Obstacle.BELOW_FLOOR, TWO_OF_THREE, crashing("web-3"), deployment(4)),
+    row("a leader", Obstacle.BELOW_FLOOR, STANDBYS),
+    row("the last of two", Obstacle.LAST_POD, replica(), crashing(), deployment(2)),
+    row(
+        "a majority",
+        Obstacle.MAJORITY,
+        MEMBERS,
+        crashing("web-2", kind="StatefulSet"),
+        stateful_set(3),
+    ),
+)
+def test_what_keeps_a_pod_after_its_patience(objects, options, expected):
+    assert below_floor.find_obstacle(build_context(objects, options), objects[0]) is expected
 
 
 @table(
@@ -165,6 +154,6 @@ def test_the_end_of_a_wait_keeps_a_majority_of_gangs():
     view = build_view(objects)
     ctx = MoveContext(view, VoluntaryDrain(view.node("a"), "drift", builders.at(-HOUR)), moment())
 
-    outcome = late_moves.decide(ctx, view.all(PODS)["shop", "w0-0"], HeldFor.FLOOR)
+    obstacle = below_floor.find_obstacle(ctx, view.all(PODS)["shop", "w0-0"])
 
-    assert outcome is LateOutcome.AWAIT_MAJORITY
+    assert obstacle is Obstacle.MAJORITY

@@ -1,4 +1,4 @@
-"""Tests which nodes stay for a workload that did not recover, or for another scheduler."""
+"""Tests which nodes stay for a workload that lacks replicas, or for another scheduler."""
 
 import pytest
 
@@ -14,6 +14,7 @@ from tests.support.builders import (
     pod,
 )
 from tests.support.lifecycle.workload_recovery import web
+from tests.support.policy.tables import pending, replica, unready
 from unmoor.analysis.explain.pod import explain_pod
 from unmoor.lifecycle.disruption.cleanup import find_prunable
 from unmoor.model import names
@@ -58,6 +59,7 @@ def command(phase="Succeeded", ready=3, after_s=0, replacement="m-z", **status):
 
 
 GAVE_UP = command(message="stopped waiting")
+SHORT = (web(3), pod("web-1"), pod("web-2", on="b"), pending("web-3", 1800))
 
 
 def build_store(*objects):
@@ -76,27 +78,22 @@ def list_blockers(cache):
 
 
 @pytest.mark.parametrize(
-    ("commands", "stays"),
+    "commands",
     [
-        ([GAVE_UP], True),
-        ([command()], False),
-        ([GAVE_UP, command(after_s=1)], False),
-        ([GAVE_UP, command(after_s=1, ready=2)], True),
-        ([command(message="stopped waiting", finished_at=at(2)), command(after_s=1)], True),
-        ([command("Cancelled", message="invalid")], False),
-        ([command("Cancelled", actual=ActualCosts())], True),
-        ([command("Deleting", stalled=Stall(StallReason.PDB))], True),
-        ([command("Settling", health=FAILED)], True),
-        ([command("Settling", health=FAILED, replacement=node_claim().name)], False),
-        ([GAVE_UP, command("Settling", 2, 1, node_claim().name, health=FAILED)], False),
+        [],
+        [GAVE_UP],
+        [command()],
+        [GAVE_UP, command(after_s=1, ready=2)],
+        [command("Cancelled", actual=ActualCosts())],
+        [command("Deleting", stalled=Stall(StallReason.PDB))],
+        [command("Settling", health=FAILED)],
+        [command("Settling", health=FAILED, replacement=node_claim().name)],
     ],
 )
-def test_node_stays_if_no_command_has_seen_the_workload_recover(commands, stays):
-    view = build_store(web(3), pod("web-1"), pod("web-2", on="b"), *commands).freeze()
+def test_node_stays_for_the_floor_whatever_earlier_commands_have_seen(commands):
+    view = build_store(*SHORT, *commands).freeze()
 
-    # A NodePool also waits for the running pod of a Job, which is a rule of its own.
-    blockers = set(list_blockers(CandidateCache(view, moment()))) - {Reason.RUNNING_WORK}
-    assert blockers == ({Reason.REPLICAS_LOST} if stays else set())
+    assert list_blockers(CandidateCache(view, moment())) == [Reason.MAX_UNAVAILABLE]
 
 
 @pytest.mark.parametrize(
@@ -124,31 +121,31 @@ def job(succeeded, **spec):
 
 
 @pytest.mark.parametrize(
-    ("kind", "owners", "other_phase", "stays"),
+    ("kind", "owners", "other_phase"),
     [
-        ("Job", [job(9, parallelism=3, completions=10)], "Succeeded", False),
-        ("Job", [job(8, parallelism=3, completions=10)], "Succeeded", True),
-        ("Job", [job(1, parallelism=1, completions=10)], "Succeeded", False),
-        ("Job", [job(1, parallelism=3)], "Succeeded", False),
-        ("Job", [job(0, parallelism=3)], "Failed", True),
-        ("Workflow", [], "Succeeded", False),
-        ("Workflow", [], "Pending", True),
-        ("Pod", [pod("etl", on="b", uid="uid-etl", owners=())], "Succeeded", False),
+        ("Job", [job(9, parallelism=3, completions=10)], "Succeeded"),
+        ("Job", [job(8, parallelism=3, completions=10)], "Succeeded"),
+        ("Job", [job(1, parallelism=1, completions=10)], "Succeeded"),
+        ("Job", [job(1, parallelism=3)], "Succeeded"),
+        ("Job", [job(0, parallelism=3)], "Failed"),
+        ("Workflow", [], "Succeeded"),
+        ("Workflow", [], "Pending"),
+        ("Pod", [pod("etl", on="b", uid="uid-etl", owners=())], "Succeeded"),
     ],
 )
-def test_finished_pods_of_a_batch_workload_are_not_missing(kind, owners, other_phase, stays):
+def test_a_batch_workload_keeps_no_node_for_its_other_pods(kind, owners, other_phase):
     moved = MovedOwner(kind, "shop", "etl", "uid-etl", 3)
     owned_by = (OwnerReference(kind=kind, name="etl", uid="uid-etl", controller=True),)
     view = build_store(
         builders.replace_fields(GAVE_UP, status__moved=(moved,)),
-        pod("etl-1", owners=owned_by),
+        builders.replace_fields(pod("etl-1", owners=owned_by), spec__restart_policy="Never"),
         pod("etl-2", on="b", owners=owned_by, phase=other_phase, is_ready=False),
         *owners,
     ).freeze()
 
     # A NodePool also waits for the running pod of a Job, which is a rule of its own.
     blockers = set(list_blockers(CandidateCache(view, moment()))) - {Reason.RUNNING_WORK}
-    assert blockers == ({Reason.REPLICAS_LOST} if stays else set())
+    assert blockers == set()
 
 
 def scheduled_by_volcano(**options):
@@ -159,11 +156,12 @@ def scheduled_by_volcano(**options):
 def test_a_due_node_stays_for_the_workload_until_its_wait_ends(hours, stays):
     waiting = node(annotations={names.WAITING_SINCE: rfc3339(at(-hours * 3600))})
     waiting = builders.replace_fields(waiting, metadata__resource_version="2")
-    view = build_store(web(3), pod("web-1"), pod("web-2", on="b"), GAVE_UP, waiting).freeze()
+    ready = [replica(f"web-{index}", 100 * HOUR) for index in range(2)]
+    view = build_store(web(3), *ready, pending("web-3", 1800), GAVE_UP, waiting).freeze()
 
-    # A NodePool also waits for the running pod of a Job, which is a rule of its own.
-    blockers = set(list_blockers(CandidateCache(view, moment()))) - {Reason.RUNNING_WORK}
-    assert blockers == ({Reason.REPLICAS_LOST} if stays else set())
+    blockers = list_blockers(CandidateCache(view, moment()))
+
+    assert blockers == ([Reason.MAX_UNAVAILABLE] if stays else [])
 
 
 def test_accepting_a_scheduler_releases_the_node_in_the_next_pass():
@@ -189,7 +187,7 @@ def test_explanation_of_the_pod_names_both_causes():
     explanation = explain_pod(view, moment(), scheduled_by_volcano())
 
     reasons = {gate.reason for gate in explanation.because}
-    assert {Reason.OTHER_SCHEDULER, Reason.REPLICAS_LOST} <= reasons
+    assert {Reason.OTHER_SCHEDULER, Reason.LAST_REPLICA} <= reasons
 
 
 @pytest.mark.parametrize(
@@ -197,8 +195,8 @@ def test_explanation_of_the_pod_names_both_causes():
     [(Method.REPAIR, "a", False), (Method.REPAIR, "b", True), (Method.DRIFT, "a", True)],
 )
 def test_repair_goes_on_if_the_missing_replica_is_on_its_node(method, on, stays):
-    unready = builders.replace_fields(pod("web-3", on=on), status__conditions=())
-    view = build_store(web(3), pod("web-1"), pod("web-2", on="b"), unready, GAVE_UP).freeze()
+    broken = unready("web-3", 1800, on=on)
+    view = build_store(web(3), pod("web-1"), pod("web-2", on="b"), broken, GAVE_UP).freeze()
     candidate = Candidate(node(), node_claim(), node_pool(), view.pods_on("a"))
 
     found = find_holds(HoldContext(view, moment(), method), candidate, table.select("replicas"))
