@@ -14,7 +14,7 @@ from tests.support.builders import (
     pod,
 )
 from tests.support.lifecycle.workload_recovery import web
-from tests.support.policy.tables import pending, replica, unready
+from tests.support.policy.tables import edit, pending, replica, unready
 from unmoor.analysis.explain.pod import explain_pod
 from unmoor.lifecycle.disruption.cleanup import find_prunable
 from unmoor.model import names
@@ -196,8 +196,11 @@ def test_explanation_of_the_pod_names_both_causes():
 )
 def test_repair_goes_on_if_the_missing_replica_is_on_its_node(method, on, stays):
     broken = unready("web-3", 1800, on=on)
-    view = build_store(web(3), pod("web-1"), pod("web-2", on="b"), broken, GAVE_UP).freeze()
-    candidate = Candidate(node(), node_claim(), node_pool(), view.pods_on("a"))
+    conditions = [{"type": kind, "status": "True"} for kind in ("Ready", "KernelDeadlock")]
+    unhealthy = edit(node(), metadata={"resourceVersion": "2"}, status={"conditions": conditions})
+    pods = (pod("web-1"), pod("web-2", on="b"), broken)
+    view = build_store(web(3), *pods, GAVE_UP, unhealthy).freeze()
+    candidate = Candidate(unhealthy, node_claim(), node_pool(), view.pods_on("a"))
 
     found = find_holds(HoldContext(view, moment(), method), candidate, table.select("replicas"))
 

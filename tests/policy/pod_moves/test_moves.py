@@ -158,6 +158,8 @@ NEIGHBOR_RETRY = [
 ]
 FAILED_AGAIN = [released(since_s=HOUR), RETRY, crashing()]
 BEST_EFFORT_FAILED = [released(since_s=HOUR, annotations=BEST_EFFORT), RETRY, crashing()]
+SETTLED = [replica(f"web-{index}", 101 * HOUR, kind="StatefulSet") for index in (1, 2, 3)]
+"""These members became ready before the wait of an overdue node began."""
 STUCK = [FIVE, pending("web-4", 1800, kind="StatefulSet")]
 KEPT, GIVEN_UP = move("KEEP", reason="surge-failed"), move("EVICT", reason="surge-skipped")
 LAST_POD = "would lose its last pod"
@@ -259,7 +261,12 @@ def build_context(objects, options, *, has_started):
         seen=seen(QueryKind.EVICTION, "web-1"),
         waited_s=HOUR,
     ),
-    row("a deadline is near", EVICT, LAST, left_s=30),
+    row(
+        "a deadline is near",
+        move("EVICT", "deadline is near", is_below_floor=True),
+        LAST,
+        left_s=30,
+    ),
     row("an evicted pod", EVICT, LAST, seen=seen(QueryKind.EVICTION, "web-0")),
     row("an unreachable pod", EVICT, LAST, host("a", "Unknown", disruption="now")),
     row("a pod that returns", EVICT, LAST, returning=True),
@@ -326,17 +333,11 @@ def build_context(objects, options, *, has_started):
         "which no patience passes",
         move("KEEP", "no new pod can be created"),
         FIVE,
+        SETTLED,
         waited_s=HOUR,
         is_overdue=True,
     ),
-    row(
-        "the patience has ended",
-        BELOW_FLOOR,
-        STUCK,
-        [replica(f"web-{index}", 101 * HOUR, kind="StatefulSet") for index in (1, 2, 3)],
-        waited_s=600,
-        is_overdue=True,
-    ),
+    row("the patience has ended", BELOW_FLOOR, STUCK, SETTLED, waited_s=600, is_overdue=True),
     row("a wait that is set", BELOW_FLOOR, STUCK, waited_s=120, settings=SET_WAIT),
     row("does not end one for a majority", move("WAIT"), QUORUM, waited_s=120, settings=SET_WAIT),
     row(
@@ -1207,6 +1208,6 @@ def test_the_move_before_a_drain(objects, options, expected):
 )
 def test_a_wait_starts_again_when_a_new_replica_becomes_available(objects, options, expected):
     new = replica("web-3", -300, kind="StatefulSet")
-    ctx = build_context([STUCK, new], options, has_started=True)
+    ctx = build_context([STUCK, new, objects], options, has_started=True)
 
     assert decision.decide(ctx, QUORUM[0]) == expected
