@@ -108,6 +108,7 @@ STARTING = unready("web-2", **MEMBER)
 STUCK = unready("web-4", 25 * MINUTE, **MEMBER)
 ALSO_STUCK = unready("web-6", 25 * MINUTE, **MEMBER)
 SICK = unready("web-4", 2 * HOUR, **MEMBER)
+FAILED = unready("web-9", 2 * HOUR, status={"phase": "Failed"}, **MEMBER)
 NO_ROOM = pending("web-4", 25 * MINUTE, **MEMBER)
 STUCK_SUCCESSOR = unready("web-9", 25 * MINUTE)
 SUCCESSOR_WITHOUT_ROOM = pending("web-9", 25 * MINUTE)
@@ -289,6 +290,7 @@ UNADOPTED = {"rollout": RolloutState(is_adopted=False), **LATE}
     row("one has", BELOW_FLOOR, members(5), ON_NEW_NODE, replica("api-1", on="new"), **UNADOPTED),
     row("a member has been sick for an hour", BELOW_FLOOR, members(5, SICK), by="drift"),
     row("or for less", WAIT, members(5, STUCK), by="drift"),
+    row("a failed pod is no member", WAIT, members(5, STUCK, FAILED), by="drift"),
     row("an endless patience outlasts it", KEEP, members(5, SICK), by="consolidation", **LATE),
     row("its PDB holds it", KEEP, members(5, STUCK), CLOSED_PDB, **LATE),
 )

@@ -154,7 +154,9 @@ def is_outdated(stored: Waits, current: Waits) -> bool:
     """Return whether the waits of a client must be stored. A drain that no pod holds needs none."""
     if not any(wait.is_held or wait.replicas for wait in current.values()):
         return False
-    return any(c not in stored or _has_changed(stored[c], wait) for c, wait in current.items())
+    # ``resume`` moves the start of a silent wait on every request, which is not worth a write.
+    asked = {c: wait for c, wait in current.items() if wait.since <= (wait.asked_at or wait.since)}
+    return any(c not in stored or _has_changed(stored[c], wait) for c, wait in asked.items())
 
 
 def _has_changed(stored: Wait, current: Wait) -> bool:

@@ -79,9 +79,8 @@ def check_surges(view: View, command: Disruption, node: Node, moment: Moment) ->
     running = (pod for pod in view.pods_on(node.name) if not pod.is_deleting)
     moves = ((pod, decision.decide(ctx, pod)) for pod in running if surge_rule.decide(ctx, pod))
     timed_out = ((pod, move) for pod, move in moves if move.action is MoveAction.KEEP)
-    if not (
-        failed := [(pod, move) for pod, move in timed_out if move.reason is Reason.SURGE_FAILED]
-    ):
+    failed = [(pod, move) for pod, move in timed_out if move.reason is Reason.SURGE_FAILED]
+    if not failed:
         return None
     kept, cause = [pod for pod, _ in failed], join_clauses(failed[0][1].cause, failed[0][1].note)
     return surge_failure.build_failure_verdict(view, node, kept, Method.TERMINATION, cause)

@@ -61,9 +61,8 @@ def decide(ctx: MoveContext, pod: Pod) -> PodMove:
         return _EVICT if is_held_by_pdb else below_floor.evict_at_hard_end(ctx, pod)
 
     if move.action is MoveAction.KEEP and patience.is_about_to_expire(ctx, pod):
-        move = move._replace(
-            action=MoveAction.WAIT
-        )  # The node cannot stay, so it is not given back.
+        # The node cannot stay, so it is not given back.
+        move = move._replace(action=MoveAction.WAIT)
 
     if is_held_by_pdb or not _is_blocked(ctx, pod, move):  # Row 3
         return move

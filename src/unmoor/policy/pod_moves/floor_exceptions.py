@@ -10,7 +10,7 @@ from unmoor.policy.workloads import pod_groups, workload_health
 
 
 def has_no_floor(ctx: MoveContext, pod: Pod) -> bool:
-    """That is so for a single replica that cannot surge, and for a shared ReadWriteOnce volume.
+    """A single replica that cannot surge has no floor, nor do pods on one ReadWriteOnce volume.
 
     Pods that keep returning to a node that must go also leave it together.
     """

@@ -97,7 +97,7 @@ def _is_changing(ctx: MoveContext, floor: Floor, *, awaits_creation: bool) -> bo
 
 def _has_bound_successor(ctx: MoveContext, floor: Floor) -> bool:
     unready = _list_unready(ctx.view, floor.workload)
-    return any(not (other.is_unschedulable or other.is_deleting) for other in unready)
+    return any(not (p.is_unschedulable or p.is_deleting or p.is_terminal) for p in unready)
 
 
 def _list_unready(view: View, workload: Workload) -> Iterator[Pod]:

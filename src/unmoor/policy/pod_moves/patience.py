@@ -99,11 +99,15 @@ def _has_sick_member(ctx: MoveContext, pod: Pod) -> bool:
         return False
     workloads = (floor.workload, *workload_health.list_partners(ctx.view, floor.workload))
     unready = (p for workload in workloads for p in workload.list_unready(ctx.view))
-    if not any(
-        ctx.moment.since_s(workload_health.get_failed_at(p)) >= SICK_MEMBER_S for p in unready
-    ):
-        return False
-    return not move_clock.is_successor_starting(ctx, pod)
+    # A failed pod stays for days after it has been replaced, and is no longer a member.
+    times = (_get_unavailable_time(p) for p in unready if not p.is_terminal)
+    is_sick = any(ctx.moment.since_s(time) >= SICK_MEMBER_S for time in times)
+    return is_sick and not move_clock.is_successor_starting(ctx, pod)
+
+
+def _get_unavailable_time(pod: Pod) -> datetime:
+    """A terminating pod may still have the Ready condition that it got long ago."""
+    return pod.deleted_at if pod.is_ready and pod.deleted_at else workload_health.get_failed_at(pod)
 
 
 def is_hard_end_near(ctx: MoveContext, pod: Pod) -> bool:
