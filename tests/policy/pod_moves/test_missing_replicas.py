@@ -191,15 +191,22 @@ def test_explanation_of_the_pod_names_both_causes():
 
 
 @pytest.mark.parametrize(
-    ("method", "on", "stays"),
-    [(Method.REPAIR, "a", False), (Method.REPAIR, "b", True), (Method.DRIFT, "a", True)],
+    ("method", "on", "replicas", "stays"),
+    [
+        (Method.REPAIR, "a", 2, False),
+        (Method.REPAIR, "b", 2, True),
+        (Method.REPAIR, "b", 3, False),
+        (Method.DRIFT, "a", 3, True),
+    ],
 )
-def test_repair_goes_on_if_the_missing_replica_is_on_its_node(method, on, stays):
+def test_repair_waits_only_for_a_last_pod_whose_sibling_fails_elsewhere(
+    method, on, replicas, stays
+):
     broken = unready("web-3", 1800, on=on)
     conditions = [{"type": kind, "status": "True"} for kind in ("Ready", "KernelDeadlock")]
     unhealthy = edit(node(), metadata={"resourceVersion": "2"}, status={"conditions": conditions})
-    pods = (pod("web-1"), pod("web-2", on="b"), broken)
-    view = build_store(web(3), *pods, GAVE_UP, unhealthy).freeze()
+    others = [pod("web-2", on="b")][: replicas - 2]
+    view = build_store(web(replicas), pod("web-1"), *others, broken, GAVE_UP, unhealthy).freeze()
     candidate = Candidate(unhealthy, node_claim(), node_pool(), view.pods_on("a"))
 
     found = find_holds(HoldContext(view, moment(), method), candidate, table.select("replicas"))
